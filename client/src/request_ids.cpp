@@ -49,17 +49,17 @@ Uuid Context::key(std::string_view purpose) const {
 }
 
 Transaction& Context::transaction() const {
-    if (transaction_ == nullptr) {
-        throw ProgramError("a handler in steps has a transaction only in its steps. Use context.step().");
+    if (const auto* const transaction = std::get_if<0>(&work_)) {
+        return *transaction;
     }
-    return *transaction_;
+    throw ProgramError("a handler in steps has a transaction only in its steps. Use context.step().");
 }
 
 std::string Context::step(std::string_view name, const Step& run) const {
-    if (!run_step_) {
-        throw ProgramError("context.step() needs an operation in steps: set Operation::in_steps.");
+    if (const auto* const run_step = std::get_if<1>(&work_)) {
+        return (*run_step)(key("step " + std::string(name)), run);
     }
-    return run_step_(key("step " + std::string(name)), run);
+    throw ProgramError("context.step() needs an operation in steps: set Operation::in_steps.");
 }
 
 Uuid Context::new_request_id() { return random_uuid(); }

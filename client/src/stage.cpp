@@ -71,9 +71,7 @@ public:
           operation_(operation),
           request_(request),
           handler_(handler),
-          correlation_id_(correlation_id_of(request)) {
-        begin_time_limit();
-    }
+          correlation_id_(correlation_id_of(request)) {}
 
     http::Response respond(const Authenticate& authenticate) {
         http::Response response;
@@ -107,10 +105,9 @@ private:
         Event::Kind kind = Event::Kind::not_stored;
     };
 
-    void begin_time_limit() {
-        if (stage_.options_.deadline.count() > 0) {
-            deadline_ = Clock::now() + stage_.options_.deadline;
-        }
+    [[nodiscard]] Clock::time_point new_deadline() const {
+        const std::chrono::milliseconds limit = stage_.options_.deadline;
+        return limit.count() > 0 ? Clock::now() + limit : Clock::time_point::max();
     }
 
     http::Response respond_or_throw(const Authenticate& authenticate) {
@@ -167,6 +164,7 @@ private:
     /// Runs attempts until one has a response, each in a transaction of its own. An open transaction is rolled back at the end of its attempt.
     template <typename Attempt>
     std::invoke_result_t<Attempt, Transaction&, int> with_retries(Attempt run) {
+        deadline_ = operation_.in_steps ? new_deadline() : deadline_;  // the time between steps does not count
         for (int attempt = 1;; ++attempt) {
             try {
                 const Loan loan(stage_.source_, deadline_);
@@ -194,7 +192,7 @@ private:
 
     http::Response plain(Transaction& transaction, int attempt) {
         Context context(transaction, operation_, actor_, correlation_id_, key_, attempt, request_id_);
-        http::Response response = run_handler(transaction, context);
+        http::Response response = checked(transaction, run_handler(context));
         if (succeeds(response)) {
             transaction.commit();
             run_calls(context);
@@ -225,11 +223,9 @@ private:
     }
 
     http::Response keyed(Transaction& transaction, int attempt, const KeyedRequest& keyed) {
-        if (const auto known = claim(transaction, keyed)) {
-            return *known;
-        }
+        const std::optional<http::Response> known = claim(transaction, keyed);
         Context context(transaction, operation_, actor_, correlation_id_, key_, attempt, request_id_);
-        return end(transaction, keyed, run_handler(transaction, context), context);
+        return known ? *known : end(transaction, keyed, checked(transaction, run_handler(context)), context);
     }
 
     /// Claims the key, and sets a savepoint for the operation.
@@ -286,19 +282,14 @@ private:
 
     /// Runs a handler in steps. It has no transaction: only the look before it, its steps and the end have one each.
     http::Response in_steps(const KeyedRequest& keyed) {
-        const auto look = [&](Transaction& transaction, int) { return claim(transaction, keyed); };
-        if (const auto known = with_retries(look)) {
+        if (const auto known = with_retries([&](Transaction& look, int) { return claim(look, keyed); })) {
             return *known;
         }
-        const auto run_step = [&](const Uuid& key, const Context::Step& run) { return step(keyed, key, run); };
-        Context context(run_step, operation_, actor_, correlation_id_, key_);
-        http::Response response = handler_(request_, context);
+        Context context(std::bind_front(&Exchange::step, this, keyed), operation_, actor_, correlation_id_, key_, 1);
+        const http::Response response = handler_(request_, context);
         if (refusal_) {  // and the handler has caught it
             std::rethrow_exception(refusal_);
         }
-        require_sendable(response);
-        drop_forbidden_body(response);
-        begin_time_limit();
         return with_retries([&](Transaction& transaction, int) {
             if (const auto known = claim(transaction, keyed, false)) {
                 return *known;  // another copy of the request was faster
@@ -307,7 +298,7 @@ private:
                 transaction.queue("SELECT FROM idempotency_keys WHERE principal_id = $1 AND key = $2 FOR KEY SHARE",
                                   {keyed.principal_id, last_step_});
             }
-            return end(transaction, keyed, response, context);
+            return end(transaction, keyed, checked(transaction, response), context);
         });
     }
 
@@ -315,7 +306,6 @@ private:
     std::string step(KeyedRequest keyed, const Uuid& key, const Context::Step& run) {
         keyed.key = key.to_string();
         last_step_ = key;
-        begin_time_limit();
         return with_retries([&](Transaction& transaction, int) {
             transaction.queue("SET LOCAL idempotency.key_format = 'text'");  // the key is a UUID, but not of version 7
             const auto known = begin_request(transaction, keyed);
@@ -327,19 +317,18 @@ private:
                 refusal_ = std::make_exception_ptr(NotStored{*known, Event::Kind::refused});
                 std::rethrow_exception(refusal_);
             }
-            http::Response result{200, {}, run(transaction)};
-            if (const std::string sqlstate = transaction.failure(); !sqlstate.empty()) {
-                throw Error(sqlstate, "the step returned a result although its transaction had failed");
-            }
+            http::Response result = checked(transaction, {200, {}, run(transaction)});
             end_request(transaction, keyed, result, false, Then::commit);
             return result.body;
         });
     }
 
-    /// Runs the handler. It may have caught an error that makes its response worthless.
-    http::Response run_handler(const Transaction& transaction, Context& context) const {
-        http::Response response =
-            operation_.statement.empty() ? handler_(request_, context) : run_statement_in(context);
+    http::Response run_handler(Context& context) const {
+        return operation_.statement.empty() ? handler_(request_, context) : run_statement_in(context);
+    }
+
+    /// The response of a handler or a step. They may have caught an error that makes it worthless.
+    static http::Response checked(const Transaction& transaction, http::Response response) {
         if (const std::string sqlstate = transaction.failure(); !sqlstate.empty()) {
             const Error error(sqlstate, "the handler returned a response although its transaction had failed");
             if (is_success(response.status) || error.retryable()) {
@@ -441,7 +430,7 @@ private:
     const Handler& handler_;
     std::string correlation_id_;
     const Uuid request_id_ = random_uuid();  ///< the same in every attempt
-    Clock::time_point deadline_ = Clock::time_point::max();
+    Clock::time_point deadline_ = new_deadline();
     Actor actor_;
     bool in_doubt_ = false;           ///< an attempt has sent COMMIT, and nobody knows the result
     std::optional<Uuid> last_step_;   ///< the key of the last step of a handler in steps

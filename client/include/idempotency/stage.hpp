@@ -59,24 +59,18 @@ class Context {
 public:
     /// The code of a step. It returns JSON, or an empty string.
     using Step = std::function<std::string(Transaction&)>;
+    /// The transaction of the request or, for a handler in steps, the function that runs a step with its key.
+    using Work = std::variant<std::reference_wrapper<Transaction>, std::function<std::string(Uuid, const Step&)>>;
 
-    Context(Transaction& transaction, const Operation& operation, const Actor& actor, const std::string& correlation_id,
+    Context(Work work, const Operation& operation, const Actor& actor, const std::string& correlation_id,
             const std::optional<std::string>& key, int attempt, const Uuid& request_id = new_request_id())
-        : Context({}, operation, actor, correlation_id, key) {
-        transaction_ = &transaction;
-        attempt_ = attempt;
-        request_id_ = request_id;
-    }
-
-    /// For a handler in steps, which has no transaction.
-    /// @param run_step gets the key of the step
-    Context(std::function<std::string(const Uuid&, const Step&)> run_step, const Operation& operation,
-            const Actor& actor, const std::string& correlation_id, const std::optional<std::string>& key)
-        : run_step_(std::move(run_step)),
+        : work_(std::move(work)),
           operation_(operation),
           actor_(actor),
           correlation_id_(correlation_id),
-          key_(key) {}
+          key_(key),
+          attempt_(attempt),
+          request_id_(request_id) {}
 
     /// The transaction of the request. It commits together with a success, and is rolled back after an error.
     /// @throws std::logic_error in a handler in steps
@@ -129,13 +123,12 @@ public:
 private:
     [[nodiscard]] static Uuid new_request_id();
 
-    Transaction* transaction_ = nullptr;
-    std::function<std::string(const Uuid&, const Step&)> run_step_;
+    Work work_;
     const Operation& operation_;
     const Actor& actor_;
     const std::string& correlation_id_;
     const std::optional<std::string>& key_;
-    int attempt_ = 1;
+    int attempt_;
     Uuid request_id_;  ///< takes the place of a missing key
     bool one_time_secret_ = false;
     std::vector<std::function<void()>> calls_;
