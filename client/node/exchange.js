@@ -14,6 +14,7 @@ const begin = (fingerprint) => `SELECT (r).status, (r).headers, (r).body, pg_bac
 const FINGERPRINT = 'idempotency_fingerprint($4, $5, $6::bytea)';
 const BEGIN = begin(FINGERPRINT);
 const BEGIN_WITH_QUERY = begin(`sha256(${FINGERPRINT} || $9::bytea)`);
+const SAVEPOINT = ['SAVEPOINT operation', [], 'idempotency_savepoint'];
 const END = `SELECT (r).stored, (r).headers, (r).body
   FROM (SELECT idempotency_end_with_headers($1, $2, $3, $4, $5, $6, $7, $8) AS r OFFSET 0) AS ended`;
 // The key of a step is a UUID, but not of version 7.
@@ -137,7 +138,7 @@ class Exchange {
   /** Runs something in a transaction, and again if the database asks for it. Resolves with its result, or with a problem. */
   async #attempts(claims, run = (transaction) => this.#attempt(transaction, claims)) {
     const { isolationLevel } = this.#context.options;
-    const start = [[`BEGIN${isolationLevel ? ` ISOLATION LEVEL ${isolationLevel}` : ''}`]];
+    const start = [isolationLevel ? [`BEGIN ISOLATION LEVEL ${isolationLevel}`] : ['BEGIN', [], claims && 'idempotency_transaction']];
     if (!claims && this.#principal) start.push(["SELECT set_config('app.principal', $1, true)", [this.#principal]]);
     for (let attempt = 1; ; attempt++) {
       const transaction = new Transaction(this.#context.take, start);
@@ -184,7 +185,7 @@ class Exchange {
     const name = claim.length > 8 ? 'idempotency_begin_query' : 'idempotency_begin';
     const statement = claim.length > 8 ? BEGIN_WITH_QUERY : BEGIN;
     try {
-      const [[status, headers, body, pid, key], , settings] = await transaction.run([statement, claim, name], ['SAVEPOINT operation'], ...(isFirst ? [[SETTINGS]] : []));
+      const [[status, headers, body, pid, key], , settings] = await transaction.run([statement, claim, name], SAVEPOINT, ...(isFirst ? [[SETTINGS]] : []));
       if (isFirst) Object.assign(this.#context, { waitTimeout: Number(settings[0]), inProgressUrl: settings[1] });
       transaction.prepare(pid);
       this.#request.idempotency.useKey(key);
@@ -210,7 +211,8 @@ class Exchange {
   async #run(transaction) {
     const { idempotency } = this.#request;
     idempotency.start();
-    idempotency.beginSteps = () => this.#beginSteps(transaction);
+    // V8 takes a function literal that is assigned to a member for a long-lived one. It would keep the whole request until a major collection.
+    idempotency.beginSteps = this.#beginSteps.bind(this, transaction);
     if (idempotency.attempt > 1 && this.#json) this.#request.body = JSON.parse(this.#json); // the handler may have changed it
     try {
       const response = await transaction.lend(() => this.#responseOfHandler(transaction));
@@ -262,7 +264,7 @@ class Exchange {
       this.#refuse(this.#problem(400, 'validation_failed', 'This operation needs the header Idempotency-Key.'));
     }
     this.#isInSteps = true;
-    this.#request.idempotency.step = (name, operation) => this.#step(name, operation);
+    this.#request.idempotency.step = this.#step.bind(this);
   }
 
   /** Runs a part of the handler, unless an earlier request with this key has done that. All get the same result. */

@@ -22,6 +22,14 @@ const methods = {
   flushHeaders() { this[HELD].flush(); },
 };
 
+/** Object.assign() takes several times as long. */
+function setMethods(response, { write, end, writeHead, flushHeaders }) {
+  response.write = write;
+  response.end = end;
+  response.writeHead = writeHead;
+  response.flushHeaders = flushHeaders;
+}
+
 /** The headers that a handler has added to those that were there. Express makes weak ETags by itself. */
 function addedHeaders(headers, before) {
   /** @type {Record<string, string | string[]>} */
@@ -58,7 +66,7 @@ class HeldResponse {
     this.#methods = { end, write, writeHead, flushHeaders };
     this.#before = { statusCode: response.statusCode, headers: response.getHeaders() };
     response[HELD] = this;
-    Object.assign(response, methods);
+    setMethods(response, methods);
   }
 
   /** Whether the handler has written something, but not all of it. */
@@ -82,7 +90,7 @@ class HeldResponse {
     this.#chunks = [];
     this.#size = 0;
     const response = this.#response;
-    Object.assign(response, methods); // middleware of the first response, such as a session, ends a response only once
+    setMethods(response, methods); // middleware of the first response, such as a session, ends a response only once
     for (const name of response.getHeaderNames()) response.removeHeader(name);
     this.#setHeaders(this.#before.headers);
     response.statusCode = this.#before.statusCode;
@@ -91,7 +99,7 @@ class HeldResponse {
   /** Lets others respond. */
   release() {
     this.#isReleased = true;
-    Object.assign(this.#response, this.#methods);
+    setMethods(this.#response, this.#methods);
   }
 
   /**
@@ -183,7 +191,7 @@ class HeldResponse {
   }
 
   #setHeaders(headers) {
-    for (const [name, value] of Object.entries(headers)) this.#response.setHeader(name, value);
+    for (const name of Object.keys(headers)) this.#response.setHeader(name, headers[name]);
   }
 }
 

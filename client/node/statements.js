@@ -12,6 +12,12 @@
 const prepared = new WeakMap();
 
 /**
+ * For each connection, one of its class that only collects messages.
+ * @type {WeakMap<object, any>}
+ */
+const collectors = new WeakMap();
+
+/**
  * Sends the messages of a function in one piece. A socket takes several pieces more slowly.
  * @param {any} connection
  * @param {(collector: any) => void} send
@@ -19,9 +25,13 @@ const prepared = new WeakMap();
 function inOnePiece(connection, send) {
   /** @type {Buffer[]} */
   const pieces = [];
-  const stream = { writable: true, write: (/** @type {Buffer} */ piece) => pieces.push(piece) };
-  const { parsedStatements, submittedNamedStatements } = connection; // a Query looks into them
-  send(Object.assign(Object.create(Object.getPrototypeOf(connection)), { stream, parsedStatements, submittedNamedStatements }));
+  let collector = collectors.get(connection);
+  if (!collector) collectors.set(connection, (collector = Object.create(Object.getPrototypeOf(connection))));
+  collector.stream = { writable: true, write: (/** @type {Buffer} */ piece) => pieces.push(piece) };
+  collector.parsedStatements = connection.parsedStatements; // a Query looks into them
+  collector.submittedNamedStatements = connection.submittedNamedStatements;
+  send(collector);
+  collector.stream = undefined;
   connection._send(Buffer.concat(pieces));
 }
 

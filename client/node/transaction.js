@@ -76,8 +76,7 @@ class Transaction {
     this.#start = start;
   }
 
-  async #connect() {
-    const { client, release } = await current.run(undefined, this.#take);
+  #use({ client, release }) {
     if (!client.connection) {
       release();
       throw new TypeError('pg-idempotency: pg.native does not work here. Use new pg.Pool() of the same package.');
@@ -88,7 +87,7 @@ class Transaction {
     client.pipeline = false; // it would refuse a Batch
     if (!running.has(client)) watch(client);
     running.set(client, this);
-    return release;
+    this.#lease = release;
   }
 
   lose(error) {
@@ -143,21 +142,27 @@ class Transaction {
   /** Runs statements in one round trip, each as [text, values, name]. Resolves with the first row of each, as text. */
   run(...statements) { return this.#inTurn(() => this.#runNow(statements)); }
 
-  async #runNow(statements) {
-    if (this.#cursor) await this.#closeCursor(); // the handler has left it open
-    const before = this.#lease ? [] : [...this.#start];
-    if (this.#guard === 'failed') before.push(...this.#leaveStatement().map((text) => [text])); // one that is open ends with the transaction
-    try {
-      this.#lease ??= await this.#connect();
-      const batch = new Batch([...before, ...statements], this.#client.connectionParameters.query_timeout);
-      const rows = await new Promise((resolve, reject) => {
-        this.#client.query(batch, (error, all) => (error ? reject(error) : resolve(all)));
-      });
-      return rows.slice(before.length);
-    } catch (error) {
-      if (!error.severity && !(error instanceof TypeError)) this.lose(error); // it does not come from the server
-      throw error;
-    }
+  #runNow(statements) {
+    if (this.#cursor) return this.#closeCursor().then(() => this.#runNow(statements)); // the handler has left it open
+    // Each promise takes time while an AsyncLocalStorage is in use, so there is one for the whole round trip.
+    return new Promise((resolve, reject) => {
+      const fail = (error) => {
+        if (!error.severity && !(error instanceof TypeError)) this.lose(error); // it does not come from the server
+        reject(error);
+      };
+      const sendAfter = (before) => {
+        const batch = new Batch([...before, ...statements], this.#client.connectionParameters.query_timeout);
+        this.#client.query(batch, (error, rows) => (error ? fail(error) : resolve(rows.slice(before.length))));
+      };
+      // A savepoint that is open ends with the transaction.
+      if (this.#lease) sendAfter(this.#guard === 'failed' ? this.#leaveStatement().map((text) => [text]) : []);
+      else {
+        current.run(undefined, this.#take).then((loan) => {
+          this.#use(loan);
+          sendAfter(this.#start);
+        }).catch(fail);
+      }
+    });
   }
 
   /** Runs a last statement and commits, in one round trip. Resolves with its row. */
@@ -165,7 +170,8 @@ class Transaction {
     if (!this.#lease) return undefined;
     if (this.#guard === 'broken') throw this.error;
     this.#isCommitting = true;
-    const [row] = await this.run(...last, ['COMMIT']);
+    // A handler may have deallocated a statement with a name, and only a request with a key can run again.
+    const [row] = await this.run(...last, last.length ? ['COMMIT', [], 'idempotency_commit'] : ['COMMIT']);
     this.#isOver = true;
     if (this.#lastCommand === 'ROLLBACK') throw new Error('pg-idempotency: a statement has failed, and PostgreSQL has rolled the transaction back');
     return row;
@@ -234,7 +240,7 @@ class Transaction {
   /** A query of the handler. Statements about a transaction become statements about a savepoint. */
   async #query(own, first, rest) {
     const [, word, modes] = CONTROL.exec(first.text ?? first) ?? [];
-    const begins = /^[bs]/i.test(word);
+    const begins = word !== undefined && /^[bs]/i.test(word);
     if (own.isWaiting) await own.isWaiting;
     if (this.#cursor) await this.#cursorEnd();
     if (begins && !own.savepoint && this.#savepoints.length) {
@@ -280,9 +286,11 @@ class Transaction {
   }
 
   async #send(before, query) {
-    const isOne = !/;\s*\S/.test(query[0].text ?? query[0]);
-    if (before.length && !isOne) await this.#client.query(before.join(';'));
-    if (!before.length || !isOne) return this.#client.query(...query);
+    if (!before.length) return this.#client.query(...query);
+    if (/;\s*\S/.test(query[0].text ?? query[0])) { // several statements
+      await this.#client.query(before.join(';'));
+      return this.#client.query(...query);
+    }
     return new Promise((resolve, reject) => {
       const following = queryAfter(this.#client, before, query);
       following.query_timeout = query[0].query_timeout;
@@ -303,7 +311,7 @@ class Transaction {
     else if (isGuarded) before.push('SAVEPOINT statement');
     this.#guard = isGuarded ? 'open' : undefined;
     try {
-      return await this.#send(before, query);
+      return await (before.length ? this.#send(before, query) : this.#client.query(...query));
     } catch (error) {
       this.#guard = isGuarded ? 'failed' : 'broken';
       throw error;

@@ -48,11 +48,12 @@ test('the server parses the statements of the package once a connection', async 
     res.status(201).json({});
   }, { poolOptions: { max: 1 } });
   for (const forget of [false, false, false, true]) assert.equal((await send(newKey(), { forget })).status, 201);
-  assert.deepEqual([prepared, await effects(name)], [['idempotency_begin'], 4]);
+  assert.deepEqual([prepared, await effects(name)], [['idempotency_begin', 'idempotency_savepoint', 'idempotency_transaction'], 4]);
   await send(newKey());
-  assert.deepEqual(prepared, ['idempotency_begin', 'idempotency_end']);
+  assert.deepEqual(prepared, ['idempotency_begin', 'idempotency_commit', 'idempotency_end', 'idempotency_savepoint', 'idempotency_transaction']);
   assert.equal((await send(undefined, { forget: true })).status, 201); // without a key, nothing can run again
-  assert.equal(await effects(name), 6);
+  assert.equal((await send(newKey())).status, 201);
+  assert.equal(await effects(name), 7);
 });
 
 test('a first statement that fails leaves the key, and the next ones keep their effect', async () => {
