@@ -142,6 +142,19 @@ struct Given {
     }
 };
 
+/// The status, the body if it is JSON, and the resource. With a key and without headers, the body has to be JSON.
+Response response_argument(const pg::Arguments& arguments, std::string_view body, bool keyed,
+                           const std::optional<Given>& given) {
+    Response response{static_cast<std::int16_t>(arguments.integer(2, "status")), {}, arguments.optional_uuid(5)};
+    if (!given || given->may_be_json()) {
+        response.body = keyed && !given ? json_of(body) : json_or_nothing(body);
+    }
+    if (!response.resource_id) {
+        response.resource_id = Uuid::parse(string_member(response.body, "id"));
+    }
+    return response;
+}
+
 /// The arguments of idempotency_end_request.
 /// @param given nothing if the response is JSON, and has only our headers
 End end_request(const pg::Arguments& arguments, Oid function, const std::optional<Given>& given) {
@@ -165,13 +178,7 @@ End end_request(const pg::Arguments& arguments, Oid function, const std::optiona
     if (keyed) {
         check_size(body.size());
     }
-    Response response{static_cast<std::int16_t>(status), std::nullopt, arguments.optional_uuid(5)};
-    if (!given || given->may_be_json()) {
-        response.body = keyed && !given ? json_of(body) : json_or_nothing(body);
-    }
-    if (!response.resource_id) {
-        response.resource_id = Uuid::parse(string_member(response.body, "id"));
-    }
+    const Response response = response_argument(arguments, body, keyed, given);
     end.headers = headers_of(response, location).text();
     const bool plain = !given || is_plain(response, body, given->headers, end.headers);
     if (!plain) {

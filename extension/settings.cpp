@@ -45,7 +45,8 @@ std::optional<std::int64_t> read_duration(std::string& value, const char* unit) 
         return DatumGetIntervalP(
             DirectFunctionCall3(interval_in, CStringGetDatum(text), ObjectIdGetDatum(InvalidOid), Int32GetDatum(-1)));
     });
-    const double days = interval->month / 12 * DAYS_PER_YEAR + interval->month % 12 * DAYS_PER_MONTH + interval->day;
+    const int years = interval->month / 12;
+    const double days = years * DAYS_PER_YEAR + interval->month % 12 * DAYS_PER_MONTH + interval->day;
     const double all = days * static_cast<double>(USECS_PER_DAY) + static_cast<double>(interval->time);
     constexpr double longest = 1e18;  // more microseconds do not fit
     return all < longest ? std::optional(static_cast<std::int64_t>(all)) : std::nullopt;

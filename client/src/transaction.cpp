@@ -95,6 +95,7 @@ struct Transaction::State {
 
 private:
     Reply send(std::vector<Statement>& statements);
+    void require_complete(const Reply& reply, bool commits);
     [[nodiscard]] bool cure(const Reply& reply, std::vector<Statement>& statements) const;
     [[noreturn]] void stop_with(const Error& reason) {
         if (is_own) {  // else the application may repair its connection and go on
@@ -131,6 +132,18 @@ Reply Transaction::State::send(std::vector<Statement>& statements) {
     }
 }
 
+/// Throws if a part of the reply is missing.
+void Transaction::State::require_complete(const Reply& reply, bool commits) {
+    if (reply.end == Reply::End::late) {
+        stop_with(commits ? deadline_has_passed_during_commit() : deadline_has_passed());
+    }
+    if (reply.end == Reply::End::lost) {
+        const std::string reason =
+            reply.error && *reply.error->what() != '\0' ? reply.error->what() : message_of(connection);
+        stop_with(Error(commits ? "08007" : "08006", "connection lost: " + reason));
+    }
+}
+
 std::vector<Rows> Transaction::State::flush(bool commits) {
     std::vector<Statement> statements = std::exchange(queue, {});
     const bool opens = std::exchange(opening, 0) > 0;
@@ -147,14 +160,7 @@ std::vector<Rows> Transaction::State::flush(bool commits) {
 
     is_expected |= opens;  // also if sending fails: the next statement must not run by itself then
     Reply reply = send(statements);
-    if (reply.end == Reply::End::late) {
-        stop_with(commits ? deadline_has_passed_during_commit() : deadline_has_passed());
-    }
-    if (reply.end == Reply::End::lost) {
-        const std::string reason =
-            reply.error && *reply.error->what() != '\0' ? reply.error->what() : message_of(connection);
-        stop_with(Error(commits ? "08007" : "08006", "connection lost: " + reason));
-    }
+    require_complete(reply, commits);
     const bool has_failed = reply.error || (commits && reply.last_command == "ROLLBACK");
     is_expected = PQtransactionStatus(connection) != PQTRANS_IDLE || (is_expected && (!commits || has_failed));
     if (reply.error && reply.error->sqlstate() != "25P02") {

@@ -83,7 +83,7 @@ public:
     /// @return the JSON as PostgreSQL writes it
     /// @throws Error of the database, or the exception of the step. If the server was busy, or the key belongs to another request, the client
     /// gets that response, also if the handler catches the exception.
-    std::string step(std::string_view name, const Step& run) const;
+    std::string step(std::string_view name, const Step& run) const;  // NOLINT(modernize-use-nodiscard): can be empty
 
     [[nodiscard]] const Operation& operation() const noexcept { return operation_; }
     [[nodiscard]] const Actor& actor() const noexcept { return actor_; }
