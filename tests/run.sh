@@ -4,6 +4,8 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
+[[ ${HISTORIES_SECONDS:-1} =~ ^[1-9][0-9]*$ ]] || { echo 'HISTORIES_SECONDS is a number of seconds, such as 720' >&2; exit 2; }
+
 # The group of the suite (check runs test too, and all runs check too), its name, its time limit in seconds, and the command. The limit is
 # many times what the suite needs: it ends a suite that hangs, also on a slow machine.
 suites="
@@ -18,7 +20,7 @@ check portable      300  tests/sql.sh portable
 check portable_http 600  tests/conformance/run.sh portable
 check python        900  tests/conformance/run.sh python
 check node         1200  tests/conformance/run.sh node
-check histories     900  tests/histories/run.sh
+check histories     $((900 + 10 * ${HISTORIES_SECONDS:-0})) tests/histories/run.sh
 check rails         600  tests/conformance/run.sh rails
 check recipes       600  tests/recipes.py
 check migrations    600  tests/migrations.sh
