@@ -4,6 +4,7 @@
 The rule: a key is unused, or it has the response of its first request. Its effect is in the table once, exactly if that response is a success.
 A history is right if one request of each key can have been the first, so that all responses of the key make sense. Otherwise the smallest part of the
 history that cannot be right is printed, and the exit status is 1."""
+import argparse
 import collections
 import json
 import sys
@@ -18,7 +19,7 @@ def meaning(request: Line) -> str:
         return "unknown"  # the request may have taken effect, or may do so later
     if request["status"] < 400:
         return "final"
-    problem = json.loads(request["response"])
+    problem = {"code": "", "detail": "", **(json.loads(request["response"]) if request["response"].startswith("{") else {})}
     if problem["code"] == "idempotency_key_reuse":
         return "reused"
     if problem["code"] == "request_in_progress" or "Nothing was changed" in problem["detail"]:
@@ -57,7 +58,7 @@ def is_right(requests: list[Line], effects: Optional[list[str]]) -> bool:
     return any(can_be_right(requests, effects, first) for first in candidates) or can_be_right(requests, effects, None)
 
 
-def smallest_part(requests: list[Line], effects: Optional[list[str]]) -> list[Line]:
+def smallest_part(key: str, requests: list[Line], effects: Optional[list[str]]) -> list[Line]:
     """The responses that cannot be right together. The history would be right if one of them had not arrived."""
     if effects is not None and not is_right(requests, None):
         effects = None
@@ -66,7 +67,7 @@ def smallest_part(requests: list[Line], effects: Optional[list[str]]) -> list[Li
         if not is_right(unseen, effects):
             requests = unseen
     part = [request for request in requests if request["status"] is not None]
-    return part + ([{"key": requests[0]["key"], "effects": effects}] if effects is not None else [])
+    return part + ([{"key": key, "effects": effects}] if effects is not None else [])
 
 
 def judge(lines: Iterable[Line]) -> dict[str, list[Line]]:
@@ -78,17 +79,21 @@ def judge(lines: Iterable[Line]) -> dict[str, list[Line]]:
             effects[line["key"]] = line["effects"]
         else:
             requests[line["key"]].append(line)
-    return {key: smallest_part(all_of_key, effects.get(key)) for key, all_of_key in requests.items() if not is_right(all_of_key, effects.get(key))}
+    if not requests or requests.keys() - effects.keys():
+        raise ValueError("it has no line with the effects of some keys" if requests else "it has no request")
+    return {key: smallest_part(key, requests[key], effects[key]) for key in effects if not is_right(requests[key], effects[key])}
 
 
 def main() -> None:
-    if len(sys.argv) < 2:
-        print("usage: judge.py FILE...", file=sys.stderr)
-        sys.exit(2)
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("files", nargs="+", metavar="FILE")
     failed = False
-    for name in sys.argv[1:]:
-        with open(name, encoding="utf-8") as file:
-            wrong = judge(map(json.loads, file))
+    for name in parser.parse_args().files:
+        try:
+            with open(name, encoding="utf-8-sig") as file:
+                wrong = judge(json.loads(line) for line in file if line.strip())
+        except (OSError, ValueError, KeyError, TypeError) as error:
+            parser.error(f"{name} is not a whole history: {error!r}")
         print(f"{'not ok' if wrong else 'ok'} {name}: {len(wrong)} keys cannot be right")
         for part in wrong.values():
             print(*map(json.dumps, part), "", sep="\n")

@@ -271,7 +271,7 @@ def main() -> None:
         file.flush()
         with open(name, encoding="utf-8") as written:
             keys = {json.loads(line)["key"] for line in written}
-        for key in keys:
+        for key in keys | effects.keys():
             file.write(json.dumps({"key": key, "effects": effects.get(key, [])}) + "\n")
     print(f"# {recorder.seen.total()} requests, {len(keys)} keys; {dict(faults)}; responses: {dict(recorder.seen)}")
 

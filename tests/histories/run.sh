@@ -16,7 +16,8 @@ history() { # WAY [COMMAND...]: on servers of its own
   if [ "$1" = portable ]; then migrations/migrate portable "$conninfo"; else migrations/migrate up "$conninfo"; fi >/dev/null
   psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname "$conninfo" --file tests/orders/schema.sql \
     --command "INSERT INTO principals VALUES ('01890a5d-ac96-7b7c-8f89-37c3d0a6c0aa')"
-  PGHOST=$folder/db /usr/bin/python3 tests/histories/record.py "$histories/$1.jsonl" "${HISTORIES_SECONDS:-1}" "$folder" "${@:2}" || not_ok "$1 was recorded"
+  PGHOST=$folder/db /usr/bin/python3 tests/histories/record.py "$histories/$1.jsonl" "${HISTORIES_SECONDS:-1}" "$folder" "${@:2}" |
+    tee "$histories/$1.txt" || not_ok "$1 was recorded"
   test_that "$1: no key has two effects, and all responses make sense" tests/histories/judge.py "$histories/$1.jsonl"
   local cluster
   for cluster in "$folder"/*/bindir; do [ ! -e "$cluster" ] || tests/support/cluster.sh stop "${cluster%/bindir}" || not_ok 'no crash in the server log'; done
@@ -33,3 +34,12 @@ for way in ${WAYS:-sql portable cpp node python}; do
 done
 one=$(find "$histories" -name '*.jsonl' | sort | sed -n 1p)
 tests/histories/planted.py "$one" || failed=1
+
+# A file that proves nothing must not pass.
+judge_says() { ends_with "$1" "$2" tests/histories/judge.py <(printf '%s' "$3"); } # STATUS PATTERN HISTORY
+request='{"key": "a", "sent": 1, "received": 2, "body": "", "status": 502, "response": "<h1>Bad Gateway</h1>", "replay": false}'
+test_that 'an empty file is refused' judge_says 2 'no request' ''
+test_that 'a history without its end is refused' judge_says 2 'no line with the effects' "$request"
+test_that 'another file is refused' judge_says 2 usage 'key,status'
+test_that 'an effect that nobody asked for is found' judge_says 1 '"b"' "$request"$'\n{"key": "a", "effects": []}\n{"key": "b", "effects": ["1"]}'
+test_that 'an error page leaves the outcome open' judge_says 0 '^ok' "$request"$'\r\n{"key": "a", "effects": ["1"]}\r\n\r\n'
