@@ -13,7 +13,7 @@ jobs=${JOBS:-$(nproc)}
 flags='--coverage -fprofile-update=atomic'
 mkdir -p "$build"
 find "$build" -name '*.gcda' -delete
-{ cmake -S client -B "$build" -DIDEMPOTENCY_TESTS=ON -DCMAKE_BUILD_TYPE=None -DCMAKE_CXX_FLAGS="-O0 $flags" -DCMAKE_C_FLAGS="-O0 $flags" &&
+{ cmake -S client -B "$build" -DIDEMPOTENCY_TESTS=ON -DCMAKE_UNITY_BUILD=ON -DCMAKE_BUILD_TYPE=None -DCMAKE_CXX_FLAGS="-O0 $flags" -DCMAKE_C_FLAGS="-O0 $flags" &&
   cmake --build "$build" --parallel "$jobs" --target unit_tests idempotency-doctor idempotency-fingerprint idempotency-openapi \
     orders_server integration_tests; } >"$work/log" 2>&1 || { tail -n 100 "$work/log"; exit 1; }
 
