@@ -57,12 +57,14 @@ def pass_days(db, days):
 class Provider(http.server.BaseHTTPRequestHandler):
     """A payment provider. It charges once per key, and can do something before or after that."""
 
+    status = 200
+
     def do_POST(self):
         self.before()
         amount = json.loads(self.rfile.read(int(self.headers["Content-Length"])))["amount"]
         charge = self.charges.setdefault(self.headers["Idempotency-Key"], {"id": len(self.charges) + 1, "amount": amount})
         self.after()
-        self.send_response(200)
+        self.send_response(self.status)
         self.end_headers()
         self.wfile.write(json.dumps(charge).encode())
 
@@ -119,6 +121,12 @@ def charge_a_card_once(folder, db):
             Provider.charges = charges
         payments = db.execute("WITH gone AS (DELETE FROM payments RETURNING 1) SELECT count(*) FROM gone").fetchone()[0]
         assert (payments, len(Provider.charges)) == (1, 1), (moment, payments, Provider.charges)
+    if not RELEASED:  # only a decision is stored, and a declined charge has an id too
+        headers = {"Idempotency-Key": key()}
+        for Provider.status, status in (409, 500), (429, 500), (503, 500), (402, 422), (200, 422):
+            response = program.post("/payments", {"amount": 5}, **headers)
+            assert response[0] == status, (Provider.status, response)
+        assert db.execute("SELECT charge FROM payments").fetchall() == [(None,)]
     program.kill()
 
 
@@ -270,6 +278,8 @@ BROWSER = """
     }
     globalThis.localStorage = Object.assign(new Storage(), fs.existsSync('storage') && JSON.parse(fs.readFileSync('storage', 'utf8')));
     globalThis.dispatchEvent = ({ type, detail }) => console.log(type, detail.status, detail.body.quantity);
+    const { now } = Date;
+    Date.now = () => now() + Number(process.env.DAYS ?? 0) * 86_400_000;
     const { fetch } = globalThis;
     globalThis.fetch = async (path, options) => {
       const response = await fetch(new URL(path, process.env.SERVICE), options).catch((error) => console.log('no response') ?? Promise.reject(error));
@@ -316,9 +326,14 @@ def keep_writes_while_offline(folder, db):
     until_it_says(page, "received 201")
     assert page.wait() == 0
     pass_days(db, 29)
-    output, _ = browser("4").communicate()
+    output, _ = browser("4", DAYS="28.9").communicate()
     assert re.findall("^response.*", output, re.M) == ["response 201 1", "response 409 101", "response 201 2", "response 201 3", "response 201 4"], output
-    assert [row[0] for row in db.execute("SELECT quantity FROM orders WHERE sku = 'offline' ORDER BY id")] == [1, 2, 3, 4]
+    # Again, but until the server has forgotten the key.
+    browser("5", EMPTY_BATTERY_AT="201").communicate()
+    pass_days(db, 31)
+    output, _ = browser("6", DAYS="31").communicate()
+    assert re.findall("^response.*", output, re.M) == ["response null 5", "response 201 6"], output
+    assert [row[0] for row in db.execute("SELECT quantity FROM orders WHERE sku = 'offline' ORDER BY id")] == [1, 2, 3, 4, 5, 6]
     assert (folder / "storage").read_text() == "{}"
     service.kill()
 
