@@ -34,7 +34,7 @@ async function startBank() {
     if (card === 'empty') call.response = [402, { declined: 'no money' }];
     else {
       const charge = { charge: `ch_${bank.charges.length + 1}`, amount };
-      bank.charges.push({ ...charge, key });
+      bank.charges.push(charge);
       call.response = [200, charge];
     }
     return send(...call.response);
@@ -170,7 +170,7 @@ async function measure() {
     && (responses[0].status === 201 ? charged.get(responses[0].body.charge) === amount : responses[0].body.code === 'card_declined');
   const result = {
     mode, payments: all.length, kills: killed.length, seconds, 'calls of the bank': bank.calls,
-    'charged twice': bank.charges.length - new Set(bank.charges.map(({ key }) => key)).size,
+    'charged twice': bank.charges.length - new Set(bank.charges.map(({ amount }) => amount)).size,
     'charged, and not told': bank.charges.length - new Set(all.map(({ responses }) => responses[0].body.charge).filter(Boolean)).size,
     'wrong responses': all.filter((payment) => !isTrue(payment)).length,
     'wrong rows': rows.filter(({ charge, amount }) => charge && charged.get(charge) !== amount).length + Math.abs(rows.filter(({ charge }) => charge).length - charged.size),
