@@ -29,6 +29,7 @@ PATH = "/api/v1/orders"
 BEHAVIOURS = [""] * 12 + ["sleep=10", "sleep=50", "status=409", "status=409", "status=500", "error=once"]
 
 Response = tuple[Optional[int], str, bool]  # the status, the body, and whether it is a replay
+Send = Callable[[str, str, str, float], Optional[Response]]
 NO_RESPONSE: Response = (None, "", False)
 
 
@@ -55,12 +56,17 @@ class SqlClient:
             self.connection.execute("COMMIT" if is_final else "ROLLBACK")
             return response
         except psycopg.Error as error:
-            self.connection = None
+            self.close()
             detail = error.diag.message_detail or ""
             if not detail.startswith('{"status"'):
                 return NO_RESPONSE
             problem = json.loads(detail)
             return problem["status"], problem["body"], False
+
+    def close(self) -> None:
+        if self.connection:
+            self.connection.close()
+        self.connection = None
 
     def request(self, key: str, body: str, behaviour: str) -> tuple[Response, bool]:
         status, headers, text = self.connection.execute(self.BEGIN, [PRINCIPAL, key, PATH, body.encode()]).fetchone()
@@ -119,13 +125,13 @@ class Service:
 class Recorder:
     """Clients that send requests until they are stopped, and the file with what they saw."""
 
-    def __init__(self, file: Any, send: Callable[[], Callable[..., Optional[Response]]]) -> None:
-        self.file, self.connect = file, send
+    def __init__(self, file: Any, senders: list[Send]) -> None:
+        self.file = file
         self.lock, self.is_over = threading.Condition(), False
         self.keys = [self.new_key() for _ in range(CLIENTS // 2)]
         self.old_keys: collections.deque[str] = collections.deque(maxlen=200)
         self.seen: collections.Counter[str] = collections.Counter()
-        self.threads = [threading.Thread(target=self.client) for _ in range(CLIENTS)]
+        self.threads = [threading.Thread(target=self.client, args=[send], daemon=True) for send in senders]
         for thread in self.threads:
             thread.start()
 
@@ -142,8 +148,7 @@ class Recorder:
             self.keys[place] = self.new_key()
         return self.keys[place]
 
-    def client(self) -> None:
-        send = self.connect()
+    def client(self, send: Send) -> None:
         while not self.is_over:
             key = self.choose_key()
             body = json.dumps({"sku": key, "quantity": random.choice([1, 1, 1, 1, 1, 1, 2])})
@@ -252,7 +257,8 @@ def main() -> None:
 
     with open(name, "w", encoding="utf-8") as file:
         end = time.monotonic() + float(seconds)
-        recorder = Recorder(file, lambda: service.send if service else SqlClient(database.conninfo).send)
+        clients = [SqlClient(database.conninfo) for _ in range(CLIENTS)]
+        recorder = Recorder(file, [service.send if service else client.send for client in clients])
         while not faults["promoted standbys"] or time.monotonic() < end:
             for _ in range(4):
                 for _ in range(10):
@@ -265,6 +271,8 @@ def main() -> None:
             recorder.wait_for(100)
             strike("promoted standbys", database.promote)
         recorder.stop()
+        for client in clients:
+            client.close()
         if service:
             service.kill()
         effects = database.effects()
