@@ -1,6 +1,7 @@
 // The adapters behind real HTTP servers in this process: cpp-httplib and Boost.Beast have to agree.
 // Run by tests/integration/run.sh.
 #include <boost/asio/ip/tcp.hpp>
+#include <boost/asio/write.hpp>
 #include <boost/beast/core/flat_buffer.hpp>
 #include <boost/beast/http/parser.hpp>
 #include <boost/beast/http/read.hpp>
@@ -238,19 +239,23 @@ TYPED_TEST(HttpServers, ReadNoBodyWithoutALength) {
 
 TYPED_TEST(HttpServers, RefuseALargeChunkedBody) {
     const std::size_t before = peak_memory();
-    const auto result = this->with(this->creating(), [](httplib::Client& client) {
-        int left = 200;
-        const std::string mebibyte(std::size_t{1024} * 1024, 'x');
-        return client.Post(
-            "/things", {},
-            [&](std::size_t, httplib::DataSink& sink) {
-                left-- > 0 ? (void)sink.write(mebibyte.data(), mebibyte.size()) : sink.done();
-                return true;
-            },
-            "application/json");
-    });
-    ASSERT_TRUE(result);
-    EXPECT_EQ(result->status, 413);
+    const auto authenticate = [this](const auto&) { return this->actor; };
+    const TypeParam server({*this->stage, authenticate, this->operation, this->creating()});
+    boost::asio::io_context context;
+    boost::asio::ip::tcp::socket socket(context);
+    socket.connect({boost::asio::ip::make_address("127.0.0.1"), static_cast<std::uint16_t>(server.port())});
+    boost::system::error_code closed;  // newer versions of httplib respond and close while the client still sends
+    const auto send = [&](std::string_view text) { boost::asio::write(socket, boost::asio::buffer(text), closed); };
+    send("POST /things HTTP/1.1\r\nHost: test\r\nContent-Type: application/json\r\nTransfer-Encoding: chunked\r\n\r\n");
+    const std::string mebibyte = "100000\r\n" + std::string(0x100000, 'x') + "\r\n";
+    for (int i = 0; i < 200 && !closed; ++i) {
+        send(mebibyte);
+    }
+    send("0\r\n\r\n");
+    boost::beast::flat_buffer buffer;
+    boost::beast::http::response<boost::beast::http::string_body> response;
+    boost::beast::http::read(socket, buffer, response);
+    EXPECT_EQ(response.result_int(), 413);
     EXPECT_EQ(this->runs, 0);
 #ifndef __SANITIZE_ADDRESS__                         // it keeps memory that was freed
     if (std::is_same_v<TypeParam, HttplibServer>) {  // with Beast, the parser of the application has the limit
