@@ -119,17 +119,17 @@ std::int64_t delete_expired(Oid function, const std::string& name, TimestampTz f
     std::int64_t deleted = 0;
     std::int64_t batch = batch_size;
     // From the latest key of the last batch on: the index still has entries of the deleted ones before it.
-    while (batch == batch_size) {
-        run_as_owner(function, [&](const Table&) {
-            pg::execute("WITH deleted AS (DELETE FROM " + name +
+    const std::string sql = "WITH deleted AS (DELETE FROM " + name +
                             " WHERE ctid OPERATOR(pg_catalog.=) ANY (ARRAY(SELECT ctid FROM " + name +
                             " WHERE expires_at OPERATOR(pg_catalog.>=) $1 AND expires_at OPERATOR(pg_catalog.<=) $2"
                             " ORDER BY expires_at LIMIT $3 FOR UPDATE SKIP LOCKED))"
                             " RETURNING expires_at::pg_catalog.timestamptz AS expires_at)"
-                            " SELECT pg_catalog.count(*), pg_catalog.max(expires_at) FROM deleted",
-                        {{TIMESTAMPTZOID, TimestampTzGetDatum(from)},
-                         {TIMESTAMPTZOID, TimestampTzGetDatum(until)},
-                         {INT8OID, Int64GetDatum(batch_size)}});
+                            " SELECT pg_catalog.count(*), pg_catalog.max(expires_at) FROM deleted";
+    while (batch == batch_size) {
+        run_as_owner(function, [&](const Table&) {
+            pg::execute(sql, {{TIMESTAMPTZOID, TimestampTzGetDatum(from)},
+                              {TIMESTAMPTZOID, TimestampTzGetDatum(until)},
+                              {INT8OID, Int64GetDatum(batch_size)}});
             batch = DatumGetInt64(*pg::column(1));
             from = DatumGetTimestampTz(pg::column(2).value_or(TimestampTzGetDatum(from)));
         });

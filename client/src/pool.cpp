@@ -192,9 +192,9 @@ std::shared_ptr<Pool::State::Attempt> Pool::State::start_connection(const std::s
 
 PGconn* Pool::acquire() { return acquire_before(no_deadline); }
 
-PGconn* Pool::acquire_before(TimePoint latest) {
+PGconn* Pool::acquire_before(TimePoint deadline) {
     State& state = *state_;
-    const auto deadline = std::min(latest, Clock::now() + state.options.acquire_timeout);
+    deadline = std::min(deadline, Clock::now() + state.options.acquire_timeout);
     std::shared_ptr<State::Attempt> ours;
     std::unique_lock lock(state.mutex);
     for (bool in_time = true;; in_time = state.changed.wait_until(lock, deadline) == std::cv_status::no_timeout) {

@@ -79,7 +79,7 @@ void key_in_header(const ApiOperation& operation, const Report& report) {
     for (const Parameter& parameter : operation.parameters) {
         if (!operation.keyed && parameter.named_as_key()) {
             report(parameter.place, "has the parameter " + parameter.name + " with \"in: " + parameter.in +
-                                        "\", so the key is ignored and retries run again; write \"in: header\"");
+                                        R"(", so the key is ignored and retries run again; write "in: header")");
         }
     }
 }
