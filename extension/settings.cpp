@@ -41,15 +41,15 @@ std::optional<std::int64_t> read_duration(std::string& value, const char* unit) 
         value += unit;
     }
     const char* const text = value.c_str();
-    const Interval* const interval = pg::call([&] {
+    const Interval* const parts = pg::call([&] {
         return DatumGetIntervalP(
             DirectFunctionCall3(interval_in, CStringGetDatum(text), ObjectIdGetDatum(InvalidOid), Int32GetDatum(-1)));
     });
-    const int years = interval->month / 12;
-    const double days = years * DAYS_PER_YEAR + interval->month % 12 * DAYS_PER_MONTH + interval->day;
-    const double all = days * static_cast<double>(USECS_PER_DAY) + static_cast<double>(interval->time);
+    const int years = parts->month / 12;
+    const double days = years * DAYS_PER_YEAR + parts->month % 12 * DAYS_PER_MONTH + parts->day;
+    const double total = days * static_cast<double>(USECS_PER_DAY) + static_cast<double>(parts->time);
     constexpr double longest = 1e18;  // more microseconds do not fit
-    return all < longest ? std::optional(static_cast<std::int64_t>(all)) : std::nullopt;
+    return total < longest ? std::optional(static_cast<std::int64_t>(total)) : std::nullopt;
 }
 std::optional<std::int64_t> read_seconds(std::string& value) { return read_duration(value, " s"); }
 std::optional<std::int64_t> read_milliseconds(std::string& value) { return read_duration(value, " ms"); }

@@ -23,7 +23,10 @@ http::Response create_order(const http::Request& request, Context& context) {
     } catch (const Error& error) {
         // 22: a value has another type. 23: a rule of the table refuses it.
         const std::string kind = error.sqlstate().substr(0, 2);
-        return kind == "22" || kind == "23" ? context.invalid("#", "Send a sku and a quantity.") : throw;
+        if (kind == "22" || kind == "23") {
+            return context.invalid("#", "Send a sku and a quantity.");
+        }
+        throw;
     }
 }
 

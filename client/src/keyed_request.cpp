@@ -178,7 +178,10 @@ std::optional<http::Response> run_statement(Transaction& transaction, const Keye
         return response;
     } catch (const Error& error) {
         // If the key is not new, the statement may have failed because of the first request.
-        return error.retryable() || error.in_doubt() ? throw : response_in(error);
+        if (error.retryable() || error.in_doubt()) {
+            throw;
+        }
+        return response_in(error);
     }
 }
 
