@@ -158,7 +158,10 @@ std::optional<std::int64_t> read(const Setting& setting, std::string& value) {
     try {
         const std::optional<std::int64_t> number = setting.read(value);
         return number && *number > 0 && *number <= setting.largest ? number : std::nullopt;
-    } catch (const pg::ServerError&) {
+    } catch (const pg::ServerError& error) {
+        if (error.sqlstate() == ERRCODE_OUT_OF_MEMORY) {
+            throw std::bad_alloc();  // the value may be right
+        }
         return std::nullopt;  // the server's function only computes, so its error leaves nothing behind
     }
 }
@@ -181,8 +184,8 @@ std::int64_t value_of(Setting& setting) {
         if (!number) {
             fail(setting);
         }
+        setting.last_text = setting.text;  // first, since it can fail
         setting.last_value = *number;
-        setting.last_text = setting.text;
     }
     return setting.last_value;
 }

@@ -129,8 +129,9 @@ protected:
     [[nodiscard]] std::unique_ptr<Session> new_session(const Kind& kind) const {
         auto session = std::make_unique<Session>(conninfo);
         // If there is no memory for a library or a locale, the server gives other reasons. So it has them before.
-        expect_success(session->run({"LOAD 'pg_idempotency'", "LOAD 'plpgsql'", "SELECT to_char(now(), 'YYYY')",
-                                     "SET anomaly.kind = " + kind.name}));
+        // ORDER BY makes its cache of types. PostgreSQL 18 crashes in the next lookup_type_cache if it had memory for half of that.
+        expect_success(session->run({"LOAD 'pg_idempotency'", "LOAD 'plpgsql'",
+                                     "SELECT to_char(now(), 'YYYY') ORDER BY 1", "SET anomaly.kind = " + kind.name}));
         return session;
     }
 

@@ -105,11 +105,9 @@ void operator delete(void* memory, std::size_t) noexcept { operator delete(memor
 
 extern "C" {
 
-/// The last thing that the extension does when it is loaded is to define this one.
-void __wrap_DefineCustomEnumVariable(const char* name, const char* short_text, const char* long_text, int* value,
-                                     int boot, const config_enum_entry* options, GucContext context, int flags,
-                                     GucEnumCheckHook check, GucEnumAssignHook assign, GucShowHook show) {
-    DefineCustomEnumVariable(name, short_text, long_text, value, boot, options, context, flags, check, assign, show);
+/// The extension calls this once, when it is loaded.
+void __wrap_RegisterXactCallback(XactCallback callback, void* argument) {
+    RegisterXactCallback(callback, argument);
     DefineCustomEnumVariable("anomaly.kind", "What fails.", nullptr, &kind, allocation, kinds, PGC_USERSET, 0, nullptr,
                              nullptr, nullptr);
     DefineCustomIntVariable("anomaly.fail_at", "Which call.", nullptr, &fail_at, 0, 0, INT_MAX, PGC_USERSET, 0, nullptr,
