@@ -49,6 +49,6 @@ run() { "$folder/source/tests/sql.sh" "$@" || failed=1; } # SUITE [TEST...]
 run regress
 run isolation
 # Now each statement takes a tenth of a second or more, so these are the tests with few statements that do not count on time.
-export PGOPTIONS='-c debug_discard_caches=1'
+export SERVER_SETTING=debug_discard_caches=1
 run regress setup request settings fingerprint arguments extension
 run isolation late_rows principal waits

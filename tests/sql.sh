@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs the SQL tests with PostgreSQL's own programs: regress (one session), isolation (several that race), partitioned (those of regress that could
 # tell a partitioned table apart), statements (all on a table that the extension writes with SQL), and portable (all, with sql/portable.sql).
-# Called by tests/run.sh.
+# Called by tests/run.sh. SERVER_SETTING=NAME=VALUE holds for the sessions of all roles.
 . "$(dirname "$0")/support/lib.sh"
 
 suite=${1:?usage: tests/sql.sh regress|isolation|partitioned|statements|portable [TEST...]}
@@ -23,7 +23,7 @@ run_shared_tests() { # TEST...
 }
 add_helpers() { psql --no-psqlrc --quiet --dbname "$suite" --file tests/regress/helpers.sql; }
 
-start_server
+start_server ${SERVER_SETTING:+-c "$SERVER_SETTING"}
 case $suite in
   regress) run_tests regress/pg_regress "${regress[@]}" ;; # the first one makes the tables
   isolation)
