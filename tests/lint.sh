@@ -56,7 +56,7 @@ if command -v shellcheck >/dev/null; then
   test_nothing shellcheck "$(shellcheck --severity=warning --exclude=SC2034,SC2154,SC2164,SC2120 "${scripts[@]}" || true)"
 fi
 if command -v codespell >/dev/null; then
-  test_nothing codespell "$(of '\.(cpp|hpp|c|h|md|sql|spec|sh)$|^Makefile$' | xargs codespell --ignore-words-list=crate || true)"
+  test_nothing codespell "$(of '\.(cpp|hpp|c|h|md|sql|spec|sh)$|^Makefile$' | xargs codespell --ignore-words-list=brin,crate || true)"
 fi
 # The newer files in Python. JavaScript has its turn in the suite node, where its linter is installed.
 mapfile -t python < <(of '^client/python/pg_idempotency/forms\.py$|/contract[a-z_]*\.py$|^tests/histories/.*\.py$|^tests/support/program\.py$')

@@ -1,6 +1,6 @@
 # For all files in Ruby. Called by tests/lint.sh.
 AllCops:
-  NewCops: enable
+  NewCops: disable # each version has others on trial
   SuggestExtensions: false
   TargetRubyVersion: 3.0
 Layout/LineLength:

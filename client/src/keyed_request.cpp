@@ -150,6 +150,7 @@ bool end_request(Transaction& transaction, const KeyedRequest& request, http::Re
     }
     const std::string_view sql = headers ? end_with_headers_sql : end_sql;
     const Rows rows = then == Then::commit ? transaction.execute_and_commit(sql, std::move(parameters), Format::binary)
+                                           // cppcheck-suppress accessMoved ; only one of them runs
                                            : transaction.execute(sql, std::move(parameters), Format::binary);
     const auto columns = columns_of(rows[0][0].text());
     set_headers(response, headers_in(columns[1].value_or("{}")));

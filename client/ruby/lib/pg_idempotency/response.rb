@@ -48,7 +48,7 @@ class PgIdempotency
     private
 
     def read(body)
-      text = String.new
+      text = ''.b
       end_time = Process.clock_gettime(Process::CLOCK_MONOTONIC) + SECONDS_MAX
       body.each do |part|
         text << part.b
