@@ -82,9 +82,10 @@ async function measure() {
   }
   for (const { costs } of ways) costs.splice(0, costs.length / 2); // until then, Node compiles what it runs often
   const median = (values) => values.sort((a, b) => a - b)[Math.floor(values.length / 2)];
-  const plain = ways[0].costs.slice();
+  const [plain, inTransaction] = ways.map(({ costs }) => costs.slice());
   for (const { way, costs } of ways) {
-    console.log(JSON.stringify({ way, throughput: median(costs.map((cost, i) => plain[i] / cost)), microseconds: median(costs) }));
+    const nextTo = (other) => median(costs.map((cost, i) => other[i] / cost));
+    console.log(JSON.stringify({ way, throughput: nextTo(plain), ofTransaction: nextTo(inTransaction), microseconds: median(costs) }));
   }
   agent.destroy();
   await database.end();

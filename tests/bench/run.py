@@ -143,8 +143,9 @@ def main():
     version = run("pg_config", "--version").split()[1]
     text = f"PostgreSQL {version}, {os.cpu_count()} CPUs. The write without a key takes {first['no key']['cpu']:.0f} microseconds of CPU time.\n\n"
     replace_block("results", text + table(rows))
-    ways = measure_express(seconds)
-    replace_block("express", table([["In Express", "8 connections"], ["---", "---"], *([one["way"], f"{one['throughput']:.2f}"] for one in ways)]))
+    ways = measure_express(4 * seconds)  # Node compiles for half a minute, and the first half does not count
+    rows = [[one["way"], f"{one['throughput']:.2f}", f"{one['ofTransaction']:.2f}"] for one in ways]
+    replace_block("express", table([["In Express", "next to no key", "next to a transaction"], ["---"] * 3, *rows]))
     plot(ratios["8 connections"], FOLDER / "throughput.svg", "Requests for the same CPU time, write without a key = 1 (higher is better)")
     plot(ratios["latency at 0.5 ms"], FOLDER / "latency.svg", "Latency with a network delay of 0.5 ms, write without a key = 1 (lower is better)")
 
