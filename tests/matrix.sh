@@ -8,8 +8,8 @@
 for release in "$@"; do
   folder=$work/$release
   checked() {
-    tests/support/chroot.sh make "$folder" "$release" git,make,sudo && mkdir "$folder/src" && git archive HEAD | tar -x -C "$folder/src" &&
-      tests/support/chroot.sh run "$folder" 'cd /src && git init -q && git add -A && make check SUITES="crash anomalies"'
+    tests/support/chroot.sh make "$folder" "$release" git,make,sudo && git clone --quiet . "$folder/src" &&
+      tests/support/chroot.sh run "$folder" 'cd /src && make check SUITES="crash anomalies"'
   }
   test_that "$release" checked
   rm -rf --one-file-system "$folder"

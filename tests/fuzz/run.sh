@@ -3,7 +3,7 @@
 # Called by tests/run.sh: tests/fuzz/run.sh [SECONDS_EACH, default 60].
 . "$(dirname "$0")/../support/lib.sh"
 
-tests/support/packages.sh clang
+tests/support/packages.sh clang libclang-rt-dev
 seconds=${1:-60}
 folder=$build/fuzz
 mkdir -p "$folder"

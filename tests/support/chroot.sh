@@ -16,7 +16,7 @@ make_chroot() { # RELEASE PACKAGES OPTION...
   # shellcheck disable=SC2016
   local no_cluster='mkdir -p "$1/etc/postgresql-common" && echo "create_main_cluster = false" >"$1/etc/postgresql-common/createcluster.conf"'
   # A release that is being prepared is listed with dates that have passed.
-  mmdebstrap --variant=minbase --include="ca-certificates,$2" --aptopt='APT::Install-Recommends "false"' \
+  mmdebstrap --variant=minbase --dpkgopt=force-unsafe-io --include="ca-certificates,$2" --aptopt='APT::Install-Recommends "false"' \
     --aptopt='Acquire::Check-Valid-Until "false"' --setup-hook="$no_cluster" "${@:3}" "$1" "$folder" </dev/null
   echo '127.0.0.1 localhost' >"$folder/etc/hosts"
   local file
