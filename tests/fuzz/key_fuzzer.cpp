@@ -4,6 +4,7 @@
 #include <cstdlib>
 #include <cstring>
 #include <memory>
+#include <regex>
 #include <string>
 
 #include "core/key.hpp"
@@ -19,8 +20,17 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
         std::abort();
     }
     const auto key = idempotency::parse_key(value);
-    if (key && (key->version() != 7 || !key->is_rfc9562() ||
-                idempotency::parse_key("\t\"" + key->to_string() + "\" ") != key)) {
+    if (!key) {
+        return 0;
+    }
+    // A key that is not of version 7 has to be the number that a browser sends in quotes.
+    static const std::regex of_browser("^\"([0-9]{1,20})\"");
+    std::cmatch number;
+    const bool is_right =
+        std::regex_search(value.data() + value.find_first_not_of(" \t"), value.data() + size, number, of_browser)
+            ? idempotency::parse_key(number.str(1), idempotency::KeyFormat::text) == key
+            : key->version() == 7 && idempotency::parse_key("\t\"" + key->to_string() + "\" ") == key;
+    if (!is_right || !key->is_rfc9562()) {
         std::abort();
     }
     return 0;
