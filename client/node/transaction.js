@@ -10,6 +10,8 @@ const current = new AsyncLocalStorage();
 const CONTROL = /^\s*(begin|start\s+transaction|commit|end|rollback|abort)\b(?!.*\b(?:to|prepared)\b)(?:\s+(?:transaction|work)\b)?([^;]*);?\s*$/i;
 // After 64 savepoints that have written, other sessions of the server slow down.
 const SAVEPOINTS_MAX = 50;
+// The server is starting or shutting down, or has too many connections.
+const NO_SESSION_YET = ['57P01', '57P02', '57P03', '53300'];
 const SECOND = 1000;
 const OVER = 'pg-idempotency: the transaction of this request has ended';
 
@@ -148,6 +150,7 @@ class Transaction {
     return new Promise((resolve, reject) => {
       const fail = (error) => {
         if (!error.severity && !(error instanceof TypeError)) this.lose(error); // it does not come from the server
+        if (!this.#lease && NO_SESSION_YET.includes(error.code)) this.lose(error);
         reject(error);
       };
       const sendAfter = (before) => {

@@ -334,3 +334,13 @@ test('if the response to COMMIT is lost, a retry has no second effect, but with 
   }
   assert.deepEqual([await effects(ours), await effects(theirs)], [1, 2]);
 });
+
+test('a server that takes no connection for the moment gives a 503, and a wrong database does not', async () => {
+  const user = `full_${randomUUID().slice(0, 8)}`;
+  await sqlRow(`CREATE ROLE ${user} LOGIN CONNECTION LIMIT 0`);
+  for (const [poolOptions, status, retryAfter] of [[{ user }, 503, '1'], [{ database: 'no such database' }, 500, null]]) {
+    const send = await serve((req, res) => res.json({}), { poolOptions });
+    const response = await send(newKey());
+    assert.deepEqual([response.status, response.headers.get('retry-after')], [status, retryAfter]);
+  }
+});
