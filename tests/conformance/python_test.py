@@ -464,6 +464,36 @@ def test_fastapi_with_asyncpg():
     asyncio.run(check())
 
 
+def test_a_task_that_outlives_its_handler_keeps_its_write():
+    engine = create_async_engine('postgresql+asyncpg://', connect_args={'host': os.environ['PGHOST']})
+    app, tasks = FastAPI(), []
+    Session, app.router.route_class = pg_idempotency.fastapi.idempotency(engine, principal=lambda request: 'someone')
+
+    async def job(name, reached):
+        async with Session() as session:
+            reached['early'].set()
+            await session.execute(text(INSERT), {'name': name})
+            reached[name].set()
+            await asyncio.sleep(3600 if name == 'stuck' else 0.05)
+            await session.commit()
+
+    @app.post('/{name}')
+    async def endpoint(name: str):
+        reached = {'early': asyncio.Event(), name: asyncio.Event()}
+        tasks.append(asyncio.ensure_future(job(name, reached)))
+        await reached[name].wait()
+
+    async def check():
+        for name, key in [('late', new_key()), ('late', None), ('early', new_key()), ('early', None)]:
+            status, _ = await send(app, name, key)
+            await tasks.pop()
+            assert (seen := (status, effects(), engine.pool.checkedout())) == (200, [name], 0), (name, key, seen)
+        error, = await asyncio.gather(send(app, 'stuck', new_key()), return_exceptions=True)
+        assert 'on_commit' in str(error) and not effects() and not engine.pool.checkedout(), error
+        await engine.dispose()
+    asyncio.run(check())
+
+
 def test_fastapi_with_psycopg2():
     engine = create_engine('postgresql+psycopg2://')
     asyncio.run(check_fastapi(engine, engine.pool, False))

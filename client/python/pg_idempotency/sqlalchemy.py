@@ -22,6 +22,7 @@ current = contextvars.ContextVar('transaction', default=None)
 opened = contextvars.ContextVar('sessions', default=None)  # before the handler, the latest one last
 around = contextvars.ContextVar('connections', default=())  # lent to this task, or to the one that started it
 PATIENCE = 1
+PATIENCE_WITH_WORK = 10
 RUN = ('execute', '_execute_20', 'exec_driver_sql', 'scalar', 'scalars')  # the second one is the first in SQLAlchemy 1.4
 
 
@@ -29,6 +30,13 @@ def lender():
     """The transaction whose connection the handler uses, or None. A task that the handler started can outlive it."""
     transaction = current.get()
     return transaction if transaction and transaction.is_lent else None
+
+
+def note_quiet(connection: object, since: float) -> None:
+    """Notes since when no statement runs for a request. After the handler, its tasks can have other connections too."""
+    transaction = current.get()
+    if transaction and (transaction.is_lent or connection is transaction.connection):
+        transaction.quiet_since = since
 
 
 class SharedSessions(weakref.WeakKeyDictionary):
@@ -81,17 +89,15 @@ def share(engine, is_async=False):
     def note(context):
         if lender():
             lender().note(context.original_exception, context.is_disconnect)
-            lender().quiet_since = time.monotonic()
+        note_quiet(context.connection, time.monotonic())
 
     @event.listens_for(engine, 'before_cursor_execute')
-    def start(*_):
-        if lender():
-            lender().quiet_since = math.inf
+    def start(connection, *_):
+        note_quiet(connection, math.inf)
 
     @event.listens_for(engine, 'after_cursor_execute')
-    def finish(*_):
-        if lender():
-            lender().quiet_since = time.monotonic()
+    def finish(connection, *_):
+        note_quiet(connection, time.monotonic())
 
     @event.listens_for(Session, 'after_begin')
     def remember(session, _, connection):
@@ -112,6 +118,8 @@ class Transaction:
         self.commits = 0  # of the handler's sessions
         self.sessions = weakref.WeakKeyDictionary()  # of the handler, the latest one last
         self.lent = []  # the connections that the handler has not closed
+        self.task = None  # of the handler
+        self.tasks = {}  # that have one of those connections or wait for it, by connection
         self.quiet_since = 0
         self.is_lent = self.is_used = self.is_undone = False
 
@@ -146,6 +154,7 @@ class Transaction:
     @contextlib.contextmanager
     def lend(self):
         current.set(self)
+        self.task = asyncio._get_running_loop() and asyncio.current_task()
         self.is_lent = True
         try:
             yield
@@ -154,11 +163,23 @@ class Transaction:
 
     def take_turn(self, lent):
         """Transactions of parallel tasks run one after the other. One that begins inside of another one becomes a part of it."""
+        self.tasks[lent] = asyncio.current_task()
         outer = [one for one in around.get() if one in self.lent]
         while any(one not in outer for one in self.lent) and time.monotonic() < self.quiet_since + PATIENCE:
             await_only(asyncio.sleep(0.005))
         self.lent.append(lent)
         around.set((*outer, lent))
+
+    def wait_for_tasks(self, is_error: bool) -> None:
+        """A task that the handler did not wait for can be in the middle of a transaction, which is a part of this one."""
+        while busy := [lent for lent, task in self.tasks.items() if task is not self.task and not task.done()]:
+            has_work = not is_error and any(lent._savepoint and lent._savepoint.is_active and lent._savepoint.has_work for lent in busy)
+            if time.monotonic() >= self.quiet_since + (PATIENCE_WITH_WORK if has_work else PATIENCE):
+                self.tasks.clear()
+                if has_work:
+                    raise RuntimeError('The handler has responded, but a task that it started did not end its transaction. '
+                                       'Start the task with request.idempotency.on_commit().')
+            await_only(asyncio.sleep(0.005))
 
     def row(self, statement, values):
         return self.connection.execute(text(statement), values).one()
@@ -170,6 +191,7 @@ class Transaction:
         return self.row(statement, values)
 
     def end_sessions(self, is_error=False):
+        self.wait_for_tasks(is_error)
         for session in reversed(list(self.sessions)):  # those that stay open, such as a scoped one
             if session.in_transaction():
                 session.rollback()
@@ -183,6 +205,7 @@ class Transaction:
             self.outer.commit()
 
     def close(self):
+        self.wait_for_tasks(True)
         if self.connection is not None:
             self.end_sessions(True)
             self.connection.close()
@@ -222,6 +245,7 @@ class Lent:
     """The connection of a request, as the handler sees it. Its transactions are savepoints, and closing it only ends them."""
 
     def __init__(self, transaction):
+        self._savepoint = None
         transaction.is_used = True
         if transaction.is_async:
             transaction.take_turn(self)
@@ -286,5 +310,6 @@ class Lent:
 
     def close(self):
         self._savepoint.close()
+        self._transaction.tasks.pop(self, None)
         if self in self._transaction.lent:
             self._transaction.lent.remove(self)
