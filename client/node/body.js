@@ -1,6 +1,6 @@
 // @ts-check
 'use strict';
-// The body of a request for the fingerprint: as it was sent, or made again from the values of a parser.
+// The path and the body of a request for the fingerprint. The body is as it was sent, or made again from the values of a parser.
 const { createHash } = require('node:crypto');
 const { createReadStream } = require('node:fs');
 
@@ -9,6 +9,9 @@ const { createReadStream } = require('node:fs');
  * @returns {Error} that Express and Fastify turn into a 415
  */
 const refusal = (message) => Object.assign(new Error(`pg-idempotency: ${message}`), { status: 415, statusCode: 415 });
+
+/** @param {string} url a path, and perhaps a query */
+const pathOf = (url) => (url.includes('?') ? url.slice(0, url.indexOf('?')) : url);
 
 async function hashOf(file) {
   const hash = createHash('sha256');
@@ -40,9 +43,9 @@ async function bodyOfForm({ body, file, files }) {
 /**
  * The bodies that a first request with the key may have had: as this version takes it, and as version 1.0 did.
  * @param {any} request
- * @returns {Promise<(Buffer | null)[]>}
+ * @returns {(Buffer | null)[] | Promise<Buffer[]>} a promise for an upload
  */
-async function bodiesOf(request) {
+function bodiesOf(request) {
   const { rawBody, body, headers } = request;
   const sent = rawBody ?? body;
   if (Buffer.isBuffer(sent)) return [sent];
@@ -52,11 +55,8 @@ async function bodiesOf(request) {
     throw refusal(isForm ? 'the body of this upload was not read. Put multer() before idempotent(), or attachFieldsToBody into the options of @fastify/multipart.'
       : 'the body of this request was not read. Put express.json() before idempotent(), and send JSON.');
   }
-  if (isForm) {
-    const form = await bodyOfForm(request);
-    return request.raw ? [form] : [form, Buffer.from(JSON.stringify(body))];
-  }
+  if (isForm) return bodyOfForm(request).then((form) => (request.raw ? [form] : [form, Buffer.from(JSON.stringify(body))]));
   return [Buffer.from(typeof sent === 'string' ? sent : JSON.stringify(sent))];
 }
 
-module.exports = { bodiesOf };
+module.exports = { bodiesOf, pathOf };

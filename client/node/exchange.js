@@ -3,10 +3,11 @@
 const { isUtf8 } = require('node:buffer');
 const { STATUS_CODES } = require('node:http');
 const { setTimeout: pause } = require('node:timers/promises');
-const { bodiesOf } = require('./body.js');
+const { bodiesOf, pathOf } = require('./body.js');
 const { keyInForm, readable } = require('./form.js');
 const { Idempotency, isUuid, principalOf } = require('./key.js');
-const { Transaction, within } = require('./transaction.js');
+const { within } = require('./promises.js');
+const { Transaction } = require('./transaction.js');
 
 // A function in FROM would first fill a table with its row. Policies of row-level security can use the setting.
 const begin = (fingerprint) => `SELECT (r).status, (r).headers, (r).body, pg_backend_pid(), idempotency_key_of_header($2)
@@ -50,6 +51,7 @@ function warn(action, text) {
 
 class UnknownPrincipal extends Error {}
 
+// Each await takes time while an AsyncLocalStorage is in use, so a usual request awaits only what is not there yet.
 class Exchange {
   #context;
   #request;
@@ -81,7 +83,8 @@ class Exchange {
     const { options } = this.#context;
     const request = this.#request;
     this.#action = options.action(request);
-    this.#principal = principalOf(await options.principal(request));
+    const user = options.principal(request);
+    this.#principal = principalOf(user?.then ? await user : user);
     const field = keyInForm(request);
     this.#isForm = Boolean(field);
     this.#key = field ?? request.headers['idempotency-key'] ?? (options.keyRequired ? '' : undefined);
@@ -99,7 +102,12 @@ class Exchange {
    */
   async respond(held) {
     this.#held = held;
-    let response = await (this.#isKeyed ? this.#respondOnce() : this.#attempts()).catch((error) => this.#fail(error));
+    let response;
+    try {
+      response = await (this.#isKeyed ? this.#respondOnce() : this.#attempts());
+    } catch (error) {
+      response = await this.#fail(error);
+    }
     if (response?.isOurs) {
       if (this.#isForm) response = readable(response);
       this.#held.reset();
@@ -114,29 +122,31 @@ class Exchange {
     const id = `${this.#principal} ${this.#key}`;
     const end = Date.now() + (this.#context.waitTimeout ?? 10_000);
     while (this.#key && running.has(id)) {
-      if (!await within(end - Date.now(), running.get(id))) {
+      if (!await within(end - Date.now(), new Promise((resolve) => { running.get(id).push(resolve); }))) {
         return this.#problem(409, 'request_in_progress', IN_PROGRESS, { retryAfter: '1', type: this.#context.inProgressUrl });
       }
     }
-    let finish;
-    running.set(id, new Promise((resolve) => { finish = resolve; }));
+    const waiting = [];
+    running.set(id, waiting);
     try {
       const { options } = this.#context;
       const request = this.#request;
-      const [path, ...query] = request.originalUrl.split('?');
-      const bodies = await bodiesOf(request);
+      const path = pathOf(request.originalUrl);
+      const query = path === request.originalUrl ? [] : [Buffer.from(request.originalUrl.slice(path.length + 1))];
+      let bodies = bodiesOf(request);
+      if (!Array.isArray(bodies)) bodies = await bodies;
       if (request.body && typeof request.body === 'object' && !request.rawBody && !Buffer.isBuffer(request.body) && bodies.length === 1) [this.#json] = bodies;
       this.#claims = bodies.map((body) => [this.#principal, this.#key, this.#action, request.method, path, body,
-        options.location(request), options.correlationId(request), ...(query.length ? [Buffer.from(query.join('?'))] : [])]);
+        options.location(request), options.correlationId(request), ...query]);
       return await this.#attempts(this.#claims);
     } finally {
       running.delete(id);
-      finish(true);
+      for (const wake of waiting) wake(true);
     }
   }
 
   /** Runs something in a transaction, and again if the database asks for it. Resolves with its result, or with a problem. */
-  async #attempts(claims, run = (transaction) => this.#attempt(transaction, claims)) {
+  async #attempts(claims, run = this.#attempt.bind(this, claims)) {
     const { isolationLevel } = this.#context.options;
     const start = [isolationLevel ? [`BEGIN ISOLATION LEVEL ${isolationLevel}`] : ['BEGIN', [], claims && 'idempotency_transaction']];
     if (!claims && this.#principal) start.push(["SELECT set_config('app.principal', $1, true)", [this.#principal]]);
@@ -144,7 +154,7 @@ class Exchange {
       const transaction = new Transaction(this.#context.take, start);
       try {
         const response = await run(transaction);
-        await transaction.end();
+        if (transaction.isRunning) await transaction.end();
         transaction.leave();
         return response;
       } catch (error) {
@@ -161,7 +171,7 @@ class Exchange {
 
   get #isKeyed() { return this.#principal !== undefined && this.#key !== undefined; }
 
-  async #attempt(transaction, claims) {
+  async #attempt(claims, transaction) {
     if (claims) {
       const known = await this.#begin(transaction, claims);
       if (known) return known;
@@ -176,7 +186,7 @@ class Exchange {
     if (response.status < 300 && !transaction.isUsed && !/^text\/html/.test(response.headers['content-type'])) { // a page may be a form that is shown again
       warn(this.#action, 'ran no statement in its transaction. If it writes to the database, use the pool that idempotency() returns, and AsyncResource.bind() for functions that a shared queue calls.');
     }
-    return this.#end(transaction, response);
+    return await this.#end(transaction, response);
   }
 
   /** Resolves with a response if there is no need to run the handler. */
@@ -215,8 +225,8 @@ class Exchange {
     idempotency.beginSteps = this.#beginSteps.bind(this, transaction);
     if (idempotency.attempt > 1 && this.#json) this.#request.body = JSON.parse(this.#json); // the handler may have changed it
     try {
-      const response = await transaction.lend(() => this.#responseOfHandler(transaction));
-      await transaction.idle();
+      const response = await transaction.lend(this.#responseOfHandler.bind(this, transaction));
+      if (!transaction.isIdle) await transaction.idle();
       // The handler may have turned a conflict that will pass into an error response.
       if (this.#isKeyed && response?.status >= 300 && transaction.retryable) throw transaction.error;
       transaction.leave();

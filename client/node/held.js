@@ -22,6 +22,16 @@ const methods = {
   flushHeaders() { this[HELD].flush(); },
 };
 
+/**
+ * res.send() of Express. It would hash the body for a weak ETag, which a response that is held back loses. It does not if there is one already.
+ * @this {any}
+ * @param {unknown[]} args
+ */
+function sendWithoutHash(...args) {
+  if (typeof args[0] === 'string' && this[HELD].isEmpty && this.app.get('etag') === 'weak' && !this.hasHeader('etag')) this.setHeader('ETag', 'W/""');
+  return Object.getPrototypeOf(this).send.apply(this, args);
+}
+
 /** Object.assign() takes several times as long. */
 function setMethods(response, { write, end, writeHead, flushHeaders }) {
   response.write = write;
@@ -30,13 +40,13 @@ function setMethods(response, { write, end, writeHead, flushHeaders }) {
   response.flushHeaders = flushHeaders;
 }
 
-/** The headers that a handler has added to those that were there. Express makes weak ETags by itself. */
+/** The headers that a handler has added to those that were there. Express makes weak ETags by itself, and the length is that of the final body. */
 function addedHeaders(headers, before) {
   /** @type {Record<string, string | string[]>} */
   const added = {};
   for (const name in headers) {
     const value = headers[name];
-    if (String(value) === String(before[name]) || (name === 'etag' && String(value).startsWith('W/'))) continue;
+    if (name === 'content-length' || (name in before && String(value) === String(before[name])) || (name === 'etag' && String(value).startsWith('W/'))) continue;
     added[name] = Array.isArray(value) ? value.map(String) : String(value);
   }
   return added;
@@ -67,7 +77,11 @@ class HeldResponse {
     this.#before = { statusCode: response.statusCode, headers: response.getHeaders() };
     response[HELD] = this;
     setMethods(response, methods);
+    if (response.app?.get && !Object.hasOwn(response, 'send')) response.send = sendWithoutHash;
   }
+
+  /** Whether all of the response is still to come, and will be held back. */
+  get isEmpty() { return !this.#isReleased && !this.#isStream && !this.#chunks.length; }
 
   /** Whether the handler has written something, but not all of it. */
   get hasBegun() { return this.#chunks.length > 0 && !this.#isGiven; }
@@ -79,10 +93,12 @@ class HeldResponse {
    */
   next(start) {
     if (this.#isGiven || this.#chunks.length) this.reset();
-    return new Promise((resolve, reject) => {
-      this.#settle = { resolve, reject };
-      start(resolve, reject);
-    });
+    return new Promise(this.#start.bind(this, start));
+  }
+
+  #start(start, resolve, reject) {
+    this.#settle = { resolve, reject };
+    start(resolve, reject);
   }
 
   reset() {
@@ -117,7 +133,7 @@ class HeldResponse {
       else if (!this.#chunks.length) response.flushHeaders();
       return;
     }
-    if (String(response.getHeader('ETag')).startsWith('W/')) response.removeHeader('ETag'); // it was made from the body that the handler wrote
+    if (String(response.getHeader('etag')).startsWith('W/')) response.removeHeader('etag'); // it was made from the body that the handler wrote
     if (body?.length) response.setHeader('Content-Length', Buffer.byteLength(body));
     else response.removeHeader('Content-Length');
     response.end(body?.length ? body : undefined);
@@ -168,7 +184,7 @@ class HeldResponse {
     if (this.#isReleased && !this.#isGiven) return this.#methods.end.apply(response, args);
     if (this.#isStale || this.#isGiven) return response;
     const callback = args.find((arg) => typeof arg === 'function');
-    const [chunk, encoding] = args.filter((arg) => arg !== callback);
+    const [chunk, encoding] = callback ? args.filter((arg) => arg !== callback) : args;
     if (callback) response.once('finish', callback);
     if (chunk !== undefined && chunk !== null) this.#add(chunk, encoding);
     response.writeHead(response.statusCode); // some middleware adds its headers here

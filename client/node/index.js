@@ -1,5 +1,6 @@
 'use strict';
 // The functions of this package. See README.md and index.d.ts.
+const { pathOf } = require('./body.js');
 const { express, nest } = require('./express.js');
 const { fastify } = require('./fastify.js');
 const { formPages, idempotencyField } = require('./form.js');
@@ -9,7 +10,7 @@ const { tool } = require('./tool.js');
 const { web } = require('./web.js');
 
 const defaults = {
-  action: ({ method, originalUrl, url, routeOptions }) => `${method} ${routeOptions?.url ?? originalUrl?.split('?')[0] ?? new URL(url).pathname}`,
+  action: ({ method, originalUrl, url, routeOptions }) => `${method} ${routeOptions?.url ?? pathOf(originalUrl ?? new URL(url).pathname)}`,
   correlationId: ({ headers }) => (typeof headers.get === 'function' ? headers.get('correlation-id') : headers['correlation-id']),
   createPrincipals: true,
   isolationLevel: undefined,

@@ -18,22 +18,23 @@ function lender(pool) {
     if (waiting.length) waiting.shift()?.();
     else free++;
   };
-  return async () => {
+  /**
+   * @param {(client: import('pg').PoolClient, release: (isLost: boolean) => void) => void} use
+   * @param {(error: unknown) => void} fail
+   */
+  return async (use, fail) => {
     if (free) free--;
     else await new Promise((resolve) => { waiting.push(() => resolve(undefined)); });
+    let client;
     try {
-      const client = await pool.connect();
-      return {
-        client,
-        /** @param {boolean} isLost */
-        release(isLost) {
-          client.release(isLost);
-          giveBack();
-        },
-      };
+      client = await pool.connect();
+      use(client, (isLost) => {
+        client.release(isLost);
+        giveBack();
+      });
     } catch (error) {
-      giveBack();
-      throw error;
+      if (!client) giveBack();
+      fail(error);
     }
   };
 }

@@ -18,21 +18,44 @@ const prepared = new WeakMap();
 const collectors = new WeakMap();
 
 /**
- * Sends the messages of a function in one piece. A socket takes several pieces more slowly.
+ * The messages that a function sends, in one piece. A socket takes several pieces more slowly.
  * @param {any} connection
  * @param {(collector: any) => void} send
  */
-function inOnePiece(connection, send) {
+function messagesOf(connection, send) {
   /** @type {Buffer[]} */
   const pieces = [];
   let collector = collectors.get(connection);
   if (!collector) collectors.set(connection, (collector = Object.create(Object.getPrototypeOf(connection))));
-  collector.stream = { writable: true, write: (/** @type {Buffer} */ piece) => pieces.push(piece) };
+  collector.stream = { writable: true, write: pieces.push.bind(pieces) };
   collector.parsedStatements = connection.parsedStatements; // a Query looks into them
   collector.submittedNamedStatements = connection.submittedNamedStatements;
   send(collector);
   collector.stream = undefined;
-  connection._send(Buffer.concat(pieces));
+  return Buffer.concat(pieces);
+}
+
+/**
+ * @param {any} connection
+ * @param {string | undefined} statement its name
+ * @param {unknown[]} values
+ */
+function execute(connection, statement, values) {
+  connection.bind({ statement, values: values.map((value) => (value == null || Buffer.isBuffer(value) ? value : String(value))) });
+  connection.execute();
+}
+
+/** @type {Map<string, Buffer>} */
+const constants = new Map();
+
+/**
+ * The messages that run a prepared statement without values, such as COMMIT. They are the same each time.
+ * @param {any} connection
+ * @param {string} statement its name
+ */
+function constant(connection, statement) {
+  if (!constants.has(statement)) constants.set(statement, messagesOf(connection, (collector) => execute(collector, statement, [])));
+  return constants.get(statement);
 }
 
 /** Statements of ours. client.query() takes it, as it takes a cursor, and calls back with the first row of each, as text. */
@@ -57,7 +80,7 @@ class Batch {
 
   submit(connection) {
     this.#prepared = prepared.get(connection);
-    inOnePiece(connection, (collector) => this.#send(collector));
+    connection._send(messagesOf(connection, this.#send.bind(this)));
   }
 
   #send(connection) {
@@ -67,8 +90,8 @@ class Batch {
         if (statement) connection.close({ type: 'S', name }); // after an error, the server may have it already
         connection.parse({ name: statement, text });
       }
-      connection.bind({ statement, values: values.map((value) => (value == null || Buffer.isBuffer(value) ? value : String(value))) });
-      connection.execute();
+      if (statement && !values.length) connection._send(constant(connection, statement));
+      else execute(connection, statement, values);
     }
     connection.sync();
   }
@@ -123,14 +146,14 @@ function queryAfter(client, before, query) {
       requiresPreparation() { return true; }
 
       prepare(connection) {
-        inOnePiece(connection, (collector) => {
+        connection._send(messagesOf(connection, (collector) => {
           for (const text of this.#before) {
             collector.parse({ text });
             collector.bind();
             collector.execute();
           }
           super.prepare(collector);
-        });
+        }));
         this.#left = this.#before.length;
       }
 

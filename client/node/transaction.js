@@ -2,6 +2,7 @@
 // The transaction of a request. Handlers reach it through the pool, and their own transactions become savepoints in it.
 const { AsyncLocalStorage } = require('node:async_hooks');
 const { callbackify } = require('node:util');
+const { settle, withResolvers, within } = require('./promises.js');
 const { Batch, prepared, queryAfter } = require('./statements.js');
 
 const current = new AsyncLocalStorage();
@@ -14,12 +15,6 @@ const SAVEPOINTS_MAX = 50;
 const NO_SESSION_YET = ['57P01', '57P02', '57P03', '53300'];
 const SECOND = 1000;
 const OVER = 'pg-idempotency: the transaction of this request has ended';
-
-/** Resolves with false after some milliseconds, or earlier with the result of the event. */
-function within(milliseconds, event) {
-  let timer;
-  return Promise.race([event, new Promise((resolve) => { timer = setTimeout(resolve, milliseconds, false); })]).finally(() => clearTimeout(timer));
-}
 
 /** Reads a member of the object behind a proxy. */
 function member(target, name) {
@@ -37,6 +32,7 @@ function watch(client) {
   client.connection.on('commandComplete', (message) => running.get(client)?.succeed(message));
 }
 
+// A usual request runs in methods, not in closures: V8 compiles a closure again after each major collection that finds none of its kind.
 class Transaction {
   #take;
   #start;
@@ -56,7 +52,6 @@ class Transaction {
   #shared;
   #hasPipeline;
   #isCommitting = false;
-  #isOver = false;
 
   /** Whether it takes the queries of the handler. */
   open = false;
@@ -70,7 +65,7 @@ class Transaction {
   error = undefined;
 
   /**
-   * @param take resolves with { client, release }
+   * @param take calls back with a client and the function that releases it, or with an error
    * @param start the statements that begin it
    */
   constructor(take, start) {
@@ -78,13 +73,12 @@ class Transaction {
     this.#start = start;
   }
 
-  #use({ client, release }) {
+  #use(client, release) {
     if (!client.connection) {
       release();
       throw new TypeError('pg-idempotency: pg.native does not work here. Use new pg.Pool() of the same package.');
     }
     this.#client = client;
-    this.#lastUse = Date.now();
     this.#hasPipeline = client.pipeline;
     client.pipeline = false; // it would refuse a Batch
     if (!running.has(client)) watch(client);
@@ -101,7 +95,6 @@ class Transaction {
     if (/^(08|57P|25P03)/.test(error.code)) this.lost = true;
   }
   succeed({ text }) {
-    this.#lastUse = Date.now();
     this.#lastCommand = text;
     if (text !== 'ROLLBACK') this.error = undefined;
     if (this.#guard && !/^(SELECT|SAVEPOINT|RELEASE|ROLLBACK)/.test(text)) this.#writes++;
@@ -113,6 +106,12 @@ class Transaction {
     return this.lost || this.error?.isStale || ['40001', '40P01', '55P03'].includes(this.error?.code);
   }
 
+  /** Whether end() has a connection to give back. */
+  get isRunning() { return Boolean(this.#lease); }
+
+  /** Whether the handler has ended its own transactions. */
+  get isIdle() { return !this.#savepoints.length; }
+
   /** Whether it was lost during COMMIT. */
   get inDoubt() {
     return this.#isCommitting && this.lost;
@@ -121,13 +120,17 @@ class Transaction {
   /** Whether it waits for the handler, and has done so for some time. */
   hasBeenQuiet(milliseconds) { return !this.left && !this.#waiting && Date.now() - this.#lastUse >= milliseconds; }
 
-  #next = () => { this.#waiting--; };
+  #next() {
+    this.#waiting--;
+    this.#lastUse = Date.now();
+  }
 
   /** Handlers may run queries in parallel, but a connection takes one at a time. */
   #inTurn(query) {
     const result = this.#waiting ? this.#lastQuery.then(query) : query();
     this.#waiting++;
-    this.#lastQuery = result.then(this.#next, this.#next);
+    const next = this.#next.bind(this);
+    this.#lastQuery = result.then(next, next);
     return result;
   }
 
@@ -142,40 +145,42 @@ class Transaction {
   }
 
   /** Runs statements in one round trip, each as [text, values, name]. Resolves with the first row of each, as text. */
-  run(...statements) { return this.#inTurn(() => this.#runNow(statements)); }
+  run(...statements) { return this.#inTurn(this.#runNow.bind(this, statements)); }
 
   #runNow(statements) {
     if (this.#cursor) return this.#closeCursor().then(() => this.#runNow(statements)); // the handler has left it open
-    // Each promise takes time while an AsyncLocalStorage is in use, so there is one for the whole round trip.
-    return new Promise((resolve, reject) => {
-      const fail = (error) => {
-        if (!error.severity && !(error instanceof TypeError)) this.lose(error); // it does not come from the server
-        if (!this.#lease && NO_SESSION_YET.includes(error.code)) this.lose(error);
-        reject(error);
-      };
-      const sendAfter = (before) => {
-        const batch = new Batch([...before, ...statements], this.#client.connectionParameters.query_timeout);
-        this.#client.query(batch, (error, rows) => (error ? fail(error) : resolve(rows.slice(before.length))));
-      };
-      // A savepoint that is open ends with the transaction.
-      if (this.#lease) sendAfter(this.#guard === 'failed' ? this.#leaveStatement().map((text) => [text]) : []);
-      else {
-        current.run(undefined, this.#take).then((loan) => {
-          this.#use(loan);
-          sendAfter(this.#start);
-        }).catch(fail);
-      }
-    });
+    const trip = withResolvers();
+    // A savepoint that is open ends with the transaction.
+    if (this.#lease) this.#sendBatch(trip, this.#guard === 'failed' ? this.#leaveStatement().map((text) => [text]) : [], statements);
+    else current.run(undefined, this.#take, this.#sendFirst.bind(this, trip, statements), this.#receive.bind(this, trip, 0));
+    return trip.promise;
   }
 
-  /** Runs a last statement and commits, in one round trip. Resolves with its row. */
+  #sendFirst(trip, statements, client, release) {
+    this.#use(client, release);
+    this.#sendBatch(trip, this.#start, statements);
+  }
+
+  #sendBatch(trip, before, statements) {
+    const batch = new Batch([...before, ...statements], this.#client.connectionParameters.query_timeout);
+    this.#client.query(batch, this.#receive.bind(this, trip, before.length));
+  }
+
+  #receive(trip, skipped, error, rows) {
+    if (!error) return trip.resolve(rows.slice(skipped));
+    if (!error.severity && !(error instanceof TypeError)) this.lose(error); // it does not come from the server
+    if (!this.#lease && NO_SESSION_YET.includes(error.code)) this.lose(error);
+    return trip.reject(error);
+  }
+
+  /** Runs a last statement and commits, in one round trip, and gives the connection back. Resolves with the row of that statement. */
   async commit(...last) {
     if (!this.#lease) return undefined;
     if (this.#guard === 'broken') throw this.error;
     this.#isCommitting = true;
     // A handler may have deallocated a statement with a name, and only a request with a key can run again.
     const [row] = await this.run(...last, last.length ? ['COMMIT', [], 'idempotency_commit'] : ['COMMIT']);
-    this.#isOver = true;
+    this.#release();
     if (this.#lastCommand === 'ROLLBACK') throw new Error('pg-idempotency: a statement has failed, and PostgreSQL has rolled the transaction back');
     return row;
   }
@@ -185,7 +190,12 @@ class Transaction {
     this.open = false;
     if (!this.#lease) return;
     this.#guard = undefined;
-    if (!this.#isOver) await this.run(['ROLLBACK']).catch(() => {});
+    await this.run(['ROLLBACK']).catch(() => {});
+    this.#release();
+  }
+
+  #release() {
+    this.open = false;
     this.#client.pipeline = this.#hasPipeline;
     running.set(this.#client, undefined);
     this.#lease(this.lost);
@@ -226,18 +236,21 @@ class Transaction {
 
   #link() {
     const own = { savepoint: undefined };
-    const query = (first, ...rest) => {
-      if (!this.open) throw new Error(OVER);
-      this.isUsed = true;
-      if (typeof first.submit === 'function') return this.#queryByCursor(first, ...rest);
-      const callback = typeof rest.at(-1) === 'function' ? rest.pop() : undefined;
-      const result = this.#query(own, first, rest);
-      return callback ? callbackify(() => result)(callback) : result;
-    };
     const release = () => {
       if (own.savepoint && this.open) this.#query(own, 'ROLLBACK', []).catch(() => {});
     };
-    return { query, release };
+    return { query: this.#accept.bind(this, own), release };
+  }
+
+  /** query() of a link, in each of its forms. */
+  #accept(own, first, ...rest) {
+    if (!this.open) throw new Error(OVER);
+    this.isUsed = true;
+    if (typeof first.submit === 'function') return this.#queryByCursor(first, ...rest);
+    const callback = typeof rest.at(-1) === 'function' ? rest.pop() : undefined;
+    const isAlone = !own.savepoint && !own.isWaiting && !this.#cursor && !CONTROL.test(first.text ?? first);
+    const result = isAlone ? this.#inTurn(this.#sendAlone.bind(this, [first, ...rest])) : this.#query(own, first, rest);
+    return callback ? callbackify(() => result)(callback) : result;
   }
 
   /** A query of the handler. Statements about a transaction become statements about a savepoint. */
@@ -294,11 +307,11 @@ class Transaction {
       await this.#client.query(before.join(';'));
       return this.#client.query(...query);
     }
-    return new Promise((resolve, reject) => {
-      const following = queryAfter(this.#client, before, query);
-      following.query_timeout = query[0].query_timeout;
-      this.#client.query(following, (error, result) => (error ? reject(error) : resolve(result)));
-    });
+    const following = queryAfter(this.#client, before, query);
+    following.query_timeout = query[0].query_timeout;
+    const trip = withResolvers();
+    this.#client.query(following, settle.bind(undefined, trip));
+    return trip.promise;
   }
 
   /** Outside of a transaction of its own, a handler can go on after an error, as it can without this package. */
@@ -314,7 +327,11 @@ class Transaction {
     else if (isGuarded) before.push('SAVEPOINT statement');
     this.#guard = isGuarded ? 'open' : undefined;
     try {
-      return await (before.length ? this.#send(before, query) : this.#client.query(...query));
+      if (before.length || typeof query[0] !== 'string') return await this.#send(before, query);
+      // The promise of the client would keep the query and this transaction until a major collection.
+      const trip = withResolvers();
+      this.#client.query(query[0], query[1], settle.bind(undefined, trip));
+      return await trip.promise;
     } catch (error) {
       this.#guard = isGuarded ? 'failed' : 'broken';
       throw error;
@@ -354,6 +371,7 @@ class Transaction {
       const end = (handle, guard) => (...args) => {
         this.#cursor = undefined;
         this.#guard = guard;
+        this.#lastUse = Date.now();
         resolve(true);
         return handle?.apply(cursor, args);
       };
@@ -397,4 +415,4 @@ const isStale = () => {
   return transaction !== undefined && !transaction.open && !transaction.left;
 };
 
-module.exports = { Transaction, current, isInside, isStale, member, within };
+module.exports = { Transaction, current, isInside, isStale, member };

@@ -65,6 +65,28 @@ test('headers of other middleware stay, and the server adds its own', async () =
   }
 });
 
+test('a weak ETag of Express is neither made nor sent, and every other one is kept', async () => {
+  const ways = [
+    [(res) => res.app.set('etag fn', () => assert.fail('hashed')), /^null$/],
+    [(res) => res.app.set('etag', 'strong'), /^"2-/],
+    [(res) => res.app.set('etag', () => '"made"'), /^"made"$/],
+    [(res) => res.set('ETag', '"given"'), /^"given"$/],
+  ];
+  for (const [prepare, etag] of ways) {
+    const send = await serve((req, res) => prepare(res) && res.status(201).json({}));
+    const key = newKey();
+    for (const response of [await send(), await send(key), await send(key)]) {
+      assert.equal(response.status, 201);
+      assert.match(String(response.headers.get('etag')), etag);
+    }
+  }
+});
+
+test('a response that the handler leaves to others has the ETag of Express', async () => {
+  const send = await serve((req) => req.next(), { onError: () => (req, res) => res.json({}) });
+  assert.match((await send()).headers.get('etag'), /^W\/"2-/);
+});
+
 test('a response that comes in parts is stored if it ends', async () => {
   for (const respond of [(res) => res.write('a') && res.end('b'), (res) => Readable.from(['a', 'b']).pipe(res)]) {
     const send = await serve(async (req, res, pool) => {
