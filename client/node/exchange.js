@@ -288,6 +288,7 @@ class Exchange {
       if (status) return this.#known({ status: Number(status), headers: JSON.parse(headers), body });
       const value = await transaction.lend(operation);
       await transaction.idle();
+      transaction.leave();
       const [json] = await transaction.commit([END_STEP, [this.#principal, key, JSON.stringify(value ?? null)]]);
       return { body: json };
     }).catch((error) => this.#responseIn(error));

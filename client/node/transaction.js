@@ -107,7 +107,7 @@ class Transaction {
   }
 
   /** Whether end() has a connection to give back. */
-  get isRunning() { return Boolean(this.#lease); }
+  get isRunning() { return Boolean(this.#lease) || this.#isConnecting; }
 
   /** Whether the handler has ended its own transactions. */
   get isIdle() { return !this.#savepoints.length; }
@@ -119,6 +119,9 @@ class Transaction {
 
   /** Whether it waits for the handler, and has done so for some time. */
   hasBeenQuiet(milliseconds) { return !this.left && !this.#waiting && Date.now() - this.#lastUse >= milliseconds; }
+
+  /** Whether its first statement waits for a connection. A handler may respond before that. */
+  get #isConnecting() { return !this.#lease && this.#waiting > 0; }
 
   #next() {
     this.#waiting--;
@@ -152,6 +155,7 @@ class Transaction {
     const trip = withResolvers();
     // A savepoint that is open ends with the transaction.
     if (this.#lease) this.#sendBatch(trip, this.#guard === 'failed' ? this.#leaveStatement().map((text) => [text]) : [], statements);
+    else if (this.#client) trip.reject(new Error(OVER));
     else current.run(undefined, this.#take, this.#sendFirst.bind(this, trip, statements), this.#receive.bind(this, trip, 0));
     return trip.promise;
   }
@@ -175,6 +179,7 @@ class Transaction {
 
   /** Runs a last statement and commits, in one round trip, and gives the connection back. Resolves with the row of that statement. */
   async commit(...last) {
+    if (this.#isConnecting) await this.#lastQuery;
     if (!this.#lease) return undefined;
     if (this.#guard === 'broken') throw this.error;
     this.#isCommitting = true;
@@ -188,6 +193,7 @@ class Transaction {
   /** Rolls back everything that is not committed. Afterwards the connection can be used again, unless it is lost. */
   async end() {
     this.open = false;
+    if (this.#isConnecting) await this.#lastQuery;
     if (!this.#lease) return;
     this.#guard = undefined;
     await this.run(['ROLLBACK']).catch(() => {});
@@ -302,6 +308,7 @@ class Transaction {
   }
 
   async #send(before, query) {
+    if (!this.#lease) await this.#runNow([]);
     if (!before.length) return this.#client.query(...query);
     if (/;\s*\S/.test(query[0].text ?? query[0])) { // several statements
       await this.#client.query(before.join(';'));

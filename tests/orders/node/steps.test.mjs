@@ -171,6 +171,19 @@ test('a step whose transaction fails runs again', async () => {
   assert.deepEqual((await send(newKey())).json, { value: 2 });
 });
 
+test('writes that begin while a step commits go to the pool', async () => {
+  const ids = [randomUUID(), randomUUID()];
+  const send = await serve(async (req, res, pool, original) => {
+    let late;
+    await req.idempotency.step('first', () => {
+      late = pool.query('SELECT 1').then(() => Promise.allSettled(ids.map((id) => pool.query('INSERT INTO payments VALUES ($1)', [id]))));
+    });
+    await late;
+    res.json({ inUse: original.totalCount - original.idleCount });
+  }, { inSteps: 'alone' });
+  assert.deepEqual([(await send(newKey())).json, await Promise.all(ids.map(payments))], [{ inUse: 0 }, [1, 1]]);
+});
+
 test('only a handler of inSteps() has steps', async () => {
   const response = await (await serve(async (req) => { await req.idempotency.step('x', () => {}); }))(newKey());
   assert.match(response.json.error, /wrap it in inSteps\(\)/);

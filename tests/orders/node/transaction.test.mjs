@@ -1,6 +1,6 @@
 // Tests of the package: the transaction of a request, and the ways in which handlers and ORMs use it. Run by tests/conformance/run.sh.
 import assert from 'node:assert/strict';
-import { AsyncResource } from 'node:async_hooks';
+import { AsyncLocalStorage, AsyncResource } from 'node:async_hooks';
 import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
 import { access, writeFile } from 'node:fs/promises';
@@ -25,6 +25,68 @@ test('a handler can run queries in parallel', async () => {
   assert.equal((await send(newKey())).status, 201);
   assert.equal(await effects(name), 4);
   assert.deepEqual(warnings, []); // pg 9 will refuse what pg 8 warns of
+});
+
+test('writes that the handler does not wait for end with its transaction', async () => {
+  for (const [key, status, count] of [[newKey(), 201, 2], [undefined, 201, 2], [newKey(), 500, 0], [undefined, 500, 0]]) {
+    const name = randomUUID();
+    let inUse;
+    const send = await serve((req, res, pool, original) => {
+      const writes = Promise.all([insert(pool, name), insert(pool, name)]);
+      inUse = () => writes.then(() => original.totalCount - original.idleCount);
+      res.status(status).json({});
+    });
+    assert.deepEqual([(await send(key)).status, await inUse(), await effects(name)], [status, 0, count]);
+  }
+});
+
+test('a connection that comes after the response goes back to the pool', async () => {
+  let inUse;
+  const send = await serve((req, res, pool, original) => {
+    const released = pool.connect().then((client) => client.release());
+    inUse = () => released.then(() => original.totalCount - original.idleCount);
+    res.status(202).json({});
+  });
+  assert.deepEqual([(await send()).status, await inUse()], [202, 0]);
+});
+
+test('the first statement of a handler can be BEGIN', async () => {
+  const name = randomUUID();
+  const send = await serve(async (req, res, pool) => {
+    await pool.query('BEGIN');
+    await insert(pool, name);
+    await pool.query('COMMIT');
+    res.status(201).json({});
+  });
+  assert.deepEqual([(await send()).status, (await send(newKey())).status, await effects(name)], [201, 201, 2]);
+});
+
+test('a query whose turn comes after the commit is refused', async () => {
+  let outcome;
+  const send = await serve(async (req, res, pool, original) => {
+    await (await pool.connect()).query(new Cursor('SELECT generate_series(1, 9)')).read(1);
+    const late = pool.query('SELECT 1').catch((error) => error.message);
+    outcome = async () => [await late, original.totalCount - original.idleCount];
+    res.status(201).json({});
+  });
+  assert.deepEqual([(await send(newKey())).status, ...await outcome()], [201, 'pg-idempotency: the transaction of this request has ended', 0]);
+});
+
+test('a request that waits for a connection asks the pool in its own context', async () => {
+  const tenant = new AsyncLocalStorage();
+  const asking = [];
+  let arrive;
+  const allArrived = new Promise((resolve) => { arrive = resolve; });
+  let count = 0;
+  const send = await serve(async (req, res, pool, original) => {
+    original.connect = () => asking.push(tenant.getStore()) && pg.Pool.prototype.connect.call(original);
+    const query = pool.query('SELECT 1');
+    if (count === 3) arrive();
+    await Promise.all([query, allArrived]);
+    res.json({});
+  }, { before: [express.json(), (req, res, next) => tenant.run(++count, next)], poolOptions: { max: 1 } });
+  await Promise.all([send(), send(), send()]);
+  assert.deepEqual(asking, [1, 2, 3]);
 });
 
 test('a key works on a pool in pipeline mode', async () => {
