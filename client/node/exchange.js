@@ -51,7 +51,6 @@ function warn(action, text) {
 
 class UnknownPrincipal extends Error {}
 
-// Each await takes time while an AsyncLocalStorage is in use, so a usual request awaits only what is not there yet.
 class Exchange {
   #context;
   #request;
@@ -83,8 +82,7 @@ class Exchange {
     const { options } = this.#context;
     const request = this.#request;
     this.#action = options.action(request);
-    const user = options.principal(request);
-    this.#principal = principalOf(user?.then ? await user : user);
+    this.#principal = principalOf(await options.principal(request));
     const field = keyInForm(request);
     this.#isForm = Boolean(field);
     this.#key = field ?? request.headers['idempotency-key'] ?? (options.keyRequired ? '' : undefined);
@@ -133,8 +131,7 @@ class Exchange {
       const request = this.#request;
       const path = pathOf(request.originalUrl);
       const query = path === request.originalUrl ? [] : [Buffer.from(request.originalUrl.slice(path.length + 1))];
-      let bodies = bodiesOf(request);
-      if (!Array.isArray(bodies)) bodies = await bodies;
+      const bodies = await bodiesOf(request);
       if (request.body && typeof request.body === 'object' && !request.rawBody && !Buffer.isBuffer(request.body) && bodies.length === 1) [this.#json] = bodies;
       this.#claims = bodies.map((body) => [this.#principal, this.#key, this.#action, request.method, path, body,
         options.location(request), options.correlationId(request), ...query]);
@@ -146,7 +143,7 @@ class Exchange {
   }
 
   /** Runs something in a transaction, and again if the database asks for it. Resolves with its result, or with a problem. */
-  async #attempts(claims, run = this.#attempt.bind(this, claims)) {
+  async #attempts(claims, run = (transaction) => this.#attempt(claims, transaction)) {
     const { isolationLevel } = this.#context.options;
     const start = [isolationLevel ? [`BEGIN ISOLATION LEVEL ${isolationLevel}`] : ['BEGIN', [], claims && 'idempotency_transaction']];
     if (!claims && this.#principal) start.push(["SELECT set_config('app.principal', $1, true)", [this.#principal]]);
@@ -221,11 +218,10 @@ class Exchange {
   async #run(transaction) {
     const { idempotency } = this.#request;
     idempotency.start();
-    // V8 takes a function literal that is assigned to a member for a long-lived one. It would keep the whole request until a major collection.
-    idempotency.beginSteps = this.#beginSteps.bind(this, transaction);
+    idempotency.beginSteps = () => this.#beginSteps(transaction);
     if (idempotency.attempt > 1 && this.#json) this.#request.body = JSON.parse(this.#json); // the handler may have changed it
     try {
-      const response = await transaction.lend(this.#responseOfHandler.bind(this, transaction));
+      const response = await transaction.lend(() => this.#responseOfHandler(transaction));
       if (!transaction.isIdle) await transaction.idle();
       // The handler may have turned a conflict that will pass into an error response.
       if (this.#isKeyed && response?.status >= 300 && transaction.retryable) throw transaction.error;
@@ -274,7 +270,7 @@ class Exchange {
       this.#refuse(this.#problem(400, 'validation_failed', 'This operation needs the header Idempotency-Key.'));
     }
     this.#isInSteps = true;
-    this.#request.idempotency.step = this.#step.bind(this);
+    this.#request.idempotency.step = (name, operation) => this.#step(name, operation);
   }
 
   /** Runs a part of the handler, unless an earlier request with this key has done that. All get the same result. */

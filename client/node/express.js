@@ -5,21 +5,7 @@ const { Exchange, isWrite } = require('./exchange.js');
 const { HeldResponse } = require('./held.js');
 const { isInside } = require('./transaction.js');
 
-/**
- * Express replaces the prototype of each request and response. V8 then makes a new hidden class for each member that is added, and no cache of a
- * look-up ever hits. An object that has lost a member is a hash table instead, which is quicker. It has the same members afterwards.
- * @param {any} object
- * @param {string} name of one of its members, but not the newest
- */
-function makeHashTable(object, name) {
-  const value = object[name];
-  delete object[name];
-  object[name] = value;
-}
-
 async function handle(context, request, response, next, handler) {
-  makeHashTable(request, 'method');
-  makeHashTable(response, 'sendDate');
   const { url, baseUrl, params } = request;
   const framework = {
     run: (resolve, reject) => {

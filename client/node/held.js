@@ -23,13 +23,13 @@ const methods = {
 };
 
 /**
- * res.send() of Express. It would hash the body for a weak ETag, which a response that is held back loses. It does not if there is one already.
- * @this {any}
- * @param {unknown[]} args
+ * Whether an ETag is the weak one that Express makes of each body: its length and its SHA-1. The server may write the body in another way.
+ * @param {unknown} etag
+ * @param {Buffer | string} [body]
  */
-function sendWithoutHash(...args) {
-  if (typeof args[0] === 'string' && this[HELD].isEmpty && this.app.get('etag') === 'weak' && !this.hasHeader('etag')) this.setHeader('ETag', 'W/""');
-  return Object.getPrototypeOf(this).send.apply(this, args);
+function isETagOfExpress(etag, body = '') {
+  const [, length] = /^W\/"([0-9a-f]+)-[A-Za-z0-9+/]{27}"$/.exec(String(etag)) ?? [];
+  return parseInt(length, 16) === Buffer.byteLength(body);
 }
 
 /** Object.assign() takes several times as long. */
@@ -40,13 +40,13 @@ function setMethods(response, { write, end, writeHead, flushHeaders }) {
   response.flushHeaders = flushHeaders;
 }
 
-/** The headers that a handler has added to those that were there. Express makes weak ETags by itself, and the length is that of the final body. */
+/** The headers that a handler has added to those that were there. The length is that of the final body. */
 function addedHeaders(headers, before) {
   /** @type {Record<string, string | string[]>} */
   const added = {};
   for (const name in headers) {
     const value = headers[name];
-    if (name === 'content-length' || (name in before && String(value) === String(before[name])) || (name === 'etag' && String(value).startsWith('W/'))) continue;
+    if (name === 'content-length' || (name in before && String(value) === String(before[name]))) continue;
     added[name] = Array.isArray(value) ? value.map(String) : String(value);
   }
   return added;
@@ -77,11 +77,7 @@ class HeldResponse {
     this.#before = { statusCode: response.statusCode, headers: response.getHeaders() };
     response[HELD] = this;
     setMethods(response, methods);
-    if (response.app?.get && !Object.hasOwn(response, 'send')) response.send = sendWithoutHash;
   }
-
-  /** Whether all of the response is still to come, and will be held back. */
-  get isEmpty() { return !this.#isReleased && !this.#isStream && !this.#chunks.length; }
 
   /** Whether the handler has written something, but not all of it. */
   get hasBegun() { return this.#chunks.length > 0 && !this.#isGiven; }
@@ -93,12 +89,10 @@ class HeldResponse {
    */
   next(start) {
     if (this.#isGiven || this.#chunks.length) this.reset();
-    return new Promise(this.#start.bind(this, start));
-  }
-
-  #start(start, resolve, reject) {
-    this.#settle = { resolve, reject };
-    start(resolve, reject);
+    return new Promise((resolve, reject) => {
+      this.#settle = { resolve, reject };
+      start(resolve, reject);
+    });
   }
 
   reset() {
@@ -133,7 +127,6 @@ class HeldResponse {
       else if (!this.#chunks.length) response.flushHeaders();
       return;
     }
-    if (String(response.getHeader('etag')).startsWith('W/')) response.removeHeader('etag'); // it was made from the body that the handler wrote
     if (body?.length) response.setHeader('Content-Length', Buffer.byteLength(body));
     else response.removeHeader('Content-Length');
     response.end(body?.length ? body : undefined);
@@ -189,11 +182,9 @@ class HeldResponse {
     if (chunk !== undefined && chunk !== null) this.#add(chunk, encoding);
     response.writeHead(response.statusCode); // some middleware adds its headers here
     this.#isGiven = true;
-    this.#settle.resolve({
-      status: response.statusCode,
-      headers: addedHeaders(response.getHeaders(), this.#before.headers),
-      body: this.#chunks.length > 1 ? Buffer.concat(this.#chunks.map((part) => Buffer.from(part))) : this.#chunks[0],
-    });
+    const body = this.#chunks.length > 1 ? Buffer.concat(this.#chunks.map((part) => Buffer.from(part))) : this.#chunks[0];
+    if (!this.#isStream && isETagOfExpress(response.getHeader('etag'), body)) response.removeHeader('etag');
+    this.#settle.resolve({ status: response.statusCode, headers: addedHeaders(response.getHeaders(), this.#before.headers), body });
     return response;
   }
 

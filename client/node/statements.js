@@ -27,7 +27,7 @@ function messagesOf(connection, send) {
   const pieces = [];
   let collector = collectors.get(connection);
   if (!collector) collectors.set(connection, (collector = Object.create(Object.getPrototypeOf(connection))));
-  collector.stream = { writable: true, write: pieces.push.bind(pieces) };
+  collector.stream = { writable: true, write: (/** @type {Buffer} */ piece) => pieces.push(piece) };
   collector.parsedStatements = connection.parsedStatements; // a Query looks into them
   collector.submittedNamedStatements = connection.submittedNamedStatements;
   send(collector);
@@ -80,7 +80,7 @@ class Batch {
 
   submit(connection) {
     this.#prepared = prepared.get(connection);
-    connection._send(messagesOf(connection, this.#send.bind(this)));
+    connection._send(messagesOf(connection, (collector) => this.#send(collector)));
   }
 
   #send(connection) {

@@ -2,7 +2,7 @@
 // The transaction of a request. Handlers reach it through the pool, and their own transactions become savepoints in it.
 const { AsyncLocalStorage } = require('node:async_hooks');
 const { callbackify } = require('node:util');
-const { settle, withResolvers, within } = require('./promises.js');
+const { withResolvers, within } = require('./promises.js');
 const { Batch, prepared, queryAfter } = require('./statements.js');
 
 const current = new AsyncLocalStorage();
@@ -32,7 +32,6 @@ function watch(client) {
   client.connection.on('commandComplete', (message) => running.get(client)?.succeed(message));
 }
 
-// A usual request runs in methods, not in closures: V8 compiles a closure again after each major collection that finds none of its kind.
 class Transaction {
   #take;
   #start;
@@ -132,7 +131,7 @@ class Transaction {
   #inTurn(query) {
     const result = this.#waiting ? this.#lastQuery.then(query) : query();
     this.#waiting++;
-    const next = this.#next.bind(this);
+    const next = () => this.#next();
     this.#lastQuery = result.then(next, next);
     return result;
   }
@@ -148,7 +147,7 @@ class Transaction {
   }
 
   /** Runs statements in one round trip, each as [text, values, name]. Resolves with the first row of each, as text. */
-  run(...statements) { return this.#inTurn(this.#runNow.bind(this, statements)); }
+  run(...statements) { return this.#inTurn(() => this.#runNow(statements)); }
 
   #runNow(statements) {
     if (this.#cursor) return this.#closeCursor().then(() => this.#runNow(statements)); // the handler has left it open
@@ -156,18 +155,19 @@ class Transaction {
     // A savepoint that is open ends with the transaction.
     if (this.#lease) this.#sendBatch(trip, this.#guard === 'failed' ? this.#leaveStatement().map((text) => [text]) : [], statements);
     else if (this.#client) trip.reject(new Error(OVER));
-    else current.run(undefined, this.#take, this.#sendFirst.bind(this, trip, statements), this.#receive.bind(this, trip, 0));
+    else {
+      const use = (client, release) => {
+        this.#use(client, release);
+        this.#sendBatch(trip, this.#start, statements);
+      };
+      current.run(undefined, this.#take, use, (error) => this.#receive(trip, 0, error));
+    }
     return trip.promise;
-  }
-
-  #sendFirst(trip, statements, client, release) {
-    this.#use(client, release);
-    this.#sendBatch(trip, this.#start, statements);
   }
 
   #sendBatch(trip, before, statements) {
     const batch = new Batch([...before, ...statements], this.#client.connectionParameters.query_timeout);
-    this.#client.query(batch, this.#receive.bind(this, trip, before.length));
+    this.#client.query(batch, (error, rows) => this.#receive(trip, before.length, error, rows));
   }
 
   #receive(trip, skipped, error, rows) {
@@ -245,7 +245,7 @@ class Transaction {
     const release = () => {
       if (own.savepoint && this.open) this.#query(own, 'ROLLBACK', []).catch(() => {});
     };
-    return { query: this.#accept.bind(this, own), release };
+    return { query: (...query) => this.#accept(own, ...query), release };
   }
 
   /** query() of a link, in each of its forms. */
@@ -255,7 +255,7 @@ class Transaction {
     if (typeof first.submit === 'function') return this.#queryByCursor(first, ...rest);
     const callback = typeof rest.at(-1) === 'function' ? rest.pop() : undefined;
     const isAlone = !own.savepoint && !own.isWaiting && !this.#cursor && !CONTROL.test(first.text ?? first);
-    const result = isAlone ? this.#inTurn(this.#sendAlone.bind(this, [first, ...rest])) : this.#query(own, first, rest);
+    const result = isAlone ? this.#inTurn(() => this.#sendAlone([first, ...rest])) : this.#query(own, first, rest);
     return callback ? callbackify(() => result)(callback) : result;
   }
 
@@ -316,9 +316,9 @@ class Transaction {
     }
     const following = queryAfter(this.#client, before, query);
     following.query_timeout = query[0].query_timeout;
-    const trip = withResolvers();
-    this.#client.query(following, settle.bind(undefined, trip));
-    return trip.promise;
+    return new Promise((resolve, reject) => {
+      this.#client.query(following, (error, result) => (error ? reject(error) : resolve(result)));
+    });
   }
 
   /** Outside of a transaction of its own, a handler can go on after an error, as it can without this package. */
@@ -334,11 +334,7 @@ class Transaction {
     else if (isGuarded) before.push('SAVEPOINT statement');
     this.#guard = isGuarded ? 'open' : undefined;
     try {
-      if (before.length || typeof query[0] !== 'string') return await this.#send(before, query);
-      // The promise of the client would keep the query and this transaction until a major collection.
-      const trip = withResolvers();
-      this.#client.query(query[0], query[1], settle.bind(undefined, trip));
-      return await trip.promise;
+      return await this.#send(before, query);
     } catch (error) {
       this.#guard = isGuarded ? 'failed' : 'broken';
       throw error;
