@@ -60,10 +60,9 @@ CMAKE
 test_that 'Node: npm install with the URL' node_service "$url"
 test_that 'Node: the package' node_service "$work/$(npm pack --silent --pack-destination "$work" ./client/node)"
 test_that 'Python: pip install with the URL' python_service "$url#subdirectory=client/python"
-cp -rL client/python "$work/source" # pip builds in the folder
-test_that 'Python: the wheel is built' /usr/bin/python3 -m pip wheel --quiet --no-deps --no-build-isolation --wheel-dir "$work" "$work/source"
+git clone --quiet . "$work/source" # pip builds in the folder
+test_that 'Python: the wheel is built' /usr/bin/python3 -m pip wheel --quiet --no-deps --no-build-isolation --wheel-dir "$work" "$work/source/client/python"
 test_that 'Python: the wheel' python_service "$(find "$work" -maxdepth 1 -name '*.whl')"
 test_that 'C++: FetchContent' cpp_service
-cp -rL client/ruby "$work/ruby" # a gem has no links to files outside
-test_that 'Ruby: the gem is built' env --chdir="$work/ruby" gem build pg_idempotency.gemspec
-test_that 'Ruby: the gem' ruby_service "$(find "$work/ruby" -name '*.gem')"
+test_that 'Ruby: the gem is built' env --chdir=client/ruby gem build pg_idempotency.gemspec --output "$work/built.gem"
+test_that 'Ruby: the gem' ruby_service "$work/built.gem"
