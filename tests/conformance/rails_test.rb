@@ -81,7 +81,7 @@ class EffectsController < ActionController::Base
   end
 
   def migrated
-    Effect.where(name: 'x').to_a if first?
+    Effect.where(name: 'x').to_a
   end
 
   def secret

@@ -92,9 +92,11 @@ class OrdersController < ApplicationController
   def index = render(json: { orders: own.order(:created_at, :id).map(&:document) })
 
   def create
+    name, value = request.headers['Demo-Behaviour'].to_s.split('=')
+    behave(name, value) if name == 'status' && value.start_with?('3') # after a write, it would be a 500
     Order.transaction do
       order = own.create!(values)
-      behave(*request.headers['Demo-Behaviour'].to_s.split('='))
+      behave(name, value)
       render json: order.document, status: :created
     end
   end

@@ -2,6 +2,7 @@
 require 'json'
 require 'pg_idempotency/failure'
 require 'pg_idempotency/keys'
+require 'pg_idempotency/log'
 require 'pg_idempotency/response'
 require 'pg_idempotency/transaction'
 
@@ -19,12 +20,14 @@ class PgIdempotency
     SQL
     END_REQUEST = 'SELECT stored::text, headers::text, body FROM idempotency_end_with_headers($1, $2, $3, $4, $5, headers => $6)'.freeze
     ADD_PRINCIPAL = 'INSERT INTO principals (id) VALUES ($1) ON CONFLICT DO NOTHING'.freeze
-    WARNED = Concurrent::Set.new
+    SCHEMA = File.expand_path('../../schema.sql', __dir__)
+    WARNED = Log::WARNED
 
     attr_reader :attempt
 
     def initialize(env, connection_class, create_principals)
       @env = env
+      @log = Log.new(env)
       @connection_class = connection_class
       @create_principals = create_principals
       @attempt = 0
@@ -54,6 +57,10 @@ class PgIdempotency
 
     # Returns the response of the handler, or another one in its place. The handler runs again if the database asks for it.
     def respond(key, user_id, form, &handler)
+      unless Keys.identifies?(user_id)
+        raise TypeError, "#{route}: principal returned a #{user_id.class}, whose text does not identify a user. Return the id of the user."
+      end
+
       @key = key
       @principal = Keys.principal(user_id)
       @has_field = !form.key.nil?
@@ -69,23 +76,16 @@ class PgIdempotency
     end
 
     # Once per route.
-    def warn(text)
-      logger&.warn("#{route} #{text}") if WARNED.add?([route, text])
-    end
+    def warn(text) = @log.warn(text)
 
     # Errors show it, and the environment has secrets.
-    def inspect = "#<#{self.class} #{action}>"
+    def inspect = "#<#{self.class} #{route}>"
 
     private
 
     def now = Process.clock_gettime(Process::CLOCK_MONOTONIC)
-    def logger = ActiveRecord::Base.logger
+    def route = @log.route
     def action = "#{@env['REQUEST_METHOD']} #{@env['PATH_INFO']}"
-
-    # Rails knows it after it has called the controller.
-    def route
-      @env['action_dispatch.request.path_parameters']&.values_at(:controller, :action)&.compact.presence&.join('#') || action
-    end
 
     # As the client sent it, if the server tells.
     def path = (@env['REQUEST_URI'] || "#{@env['SCRIPT_NAME']}#{@env['PATH_INFO']}").partition('?').first
@@ -108,7 +108,10 @@ class PgIdempotency
     def run_once(values, &handler)
       @attempt += 1
       @secret = false
-      Transaction.open(@connection_class) { |transaction| begin_request(transaction, values) || run(transaction, &handler) }
+      Transaction.open(@connection_class, @log) do |transaction|
+        transaction.forget_prepared_statements if @had_stale_plan # this attempt may have another connection, with the same statements
+        begin_request(transaction, values) || run(transaction, &handler)
+      end
     rescue StandardError => e
       response_to(Failure.of(e) || raise)
     end
@@ -119,32 +122,54 @@ class PgIdempotency
       @begun = now
       reply(status, JSON.parse(headers), text) if status
     rescue PG::UndefinedFunction
-      raise 'The functions in this database are older than the gem pg_idempotency. Run migrations/migrate up.'
+      raise 'The functions in this database are missing, or older than the gem pg_idempotency. Run migrations/migrate up. ' \
+            "For a new installation on a server without the extension, run psql -f #{SCHEMA}"
     end
 
     def run(transaction)
-      response = transaction.lend(self) { Response.new(*yield) }
-      refusal = response.refusal?
-      raise transaction.failure.exception if refusal && transaction.failure
-      return response if response.headers['X-Cascade'] == 'pass' || (refusal && response.flaw) # there is no such route, or no text to store
+      response = transaction.lend { Response.new(*yield) }
+      return refuse(transaction, response) if response.refusal?
 
       hint = 'so a retry could not get it. Send it in a GET, or ignore the key of this route.'
       raise TypeError, "#{route}: the response is #{response.flaw}, #{hint}" if response.flaw
 
-      unless refusal || transaction.used || response.headers['Content-Type'].to_s.include?('html') # a page may be a form that is shown again
+      unless transaction.used?
         warn('ran no statement in its transaction. If it wrote to the database, it used another connection, and a retry can write again.')
       end
-      store(transaction, response, refusal)
+      @secret ? store_without_secret(transaction, response) : store(transaction, response)
     end
 
-    def store(transaction, response, refusal)
-      secret = @secret && !refusal
-      stored, headers, text = transaction.end(refusal, END_REQUEST, [@principal, @key, response.status, (response.text.presence unless secret), secret,
-                                                                     response.headers_as_json])
+    # The work of the handler is rolled back. The key stays free, unless the response is stored.
+    def refuse(transaction, response)
+      raise transaction.failure.exception if transaction.failure&.temporary?
+
+      if response.other_3xx? && transaction.undo_writes
+        raise "#{route} responds with #{response.status} after a write, so nothing was committed. Redirect with 303 and a Location."
+      end
+
+      has_no_route = response.headers['X-Cascade'] == 'pass'
+      return response if response.other_3xx? || has_no_route || response.flaw || @secret || transaction.failure
+
+      store(transaction, response)
+    end
+
+    def store(transaction, response)
+      values = [@principal, @key, response.status, response.text.presence, false, response.headers_as_json]
+      stored, headers, text = transaction.end(response.refusal?, END_REQUEST, values)
       return response unless stored == 'true'
 
       transaction.commit
-      response.amend(JSON.parse(headers), secret ? response.text : text)
+      response.amend(JSON.parse(headers), text)
+    end
+
+    # The secret can also be in a header. The server only needs to know that a redirect has a Location.
+    def store_without_secret(transaction, response)
+      stand_ins = response.redirect? ? { 'Location' => '/' } : {}
+      stored, headers = transaction.end(false, END_REQUEST, [@principal, @key, response.status, nil, true, JSON.generate(stand_ins)])
+      return response unless stored == 'true'
+
+      transaction.commit
+      response.amend(JSON.parse(headers).reject { |name,| response.headers.key?(name) }, response.text)
     end
 
     def response_to(failure)
@@ -154,6 +179,8 @@ class PgIdempotency
         return reply(*JSON.parse(failure.detail).values_at('status', 'headers', 'body'))
       end
       raise failure.exception if !failure.temporary? || idled?(failure)
+
+      @had_stale_plan ||= failure.stale_plan?
       # After a lost COMMIT, idempotency_begin_request knows whether it happened.
       return if @attempt < ATTEMPTS
 
@@ -161,7 +188,7 @@ class PgIdempotency
     end
 
     def fail_with(failure, status, code, detail)
-      logger&.error("#{route}: #{code} #{failure.exception.message} (Correlation-Id #{correlation_id})")
+      @log.error("#{code} #{Log.printable(failure.exception.message)} (Correlation-Id #{Log.printable(correlation_id)})")
       title = Rack::Utils::HTTP_STATUS_CODES[status]
       document = { type: 'about:blank', title: title, status: status, detail: detail, code: code, correlation_id: correlation_id }
       reply(status, { 'Content-Type' => 'application/problem+json' }, JSON.generate(document))
@@ -183,7 +210,7 @@ class PgIdempotency
       @attempt -= 1 # the handler has not run
       @connection_class.connection_pool.with_connection { |connection| connection.exec_query(ADD_PRINCIPAL, 'Idempotency', [@principal]) }
     rescue ActiveRecord::StatementInvalid => e
-      logger&.warn("cannot add a row to the table principals: #{e.message}")
+      @log.error("cannot add a row to the table principals: #{e.message}")
       nil
     end
 

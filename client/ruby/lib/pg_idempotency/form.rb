@@ -1,5 +1,6 @@
 # HTML forms: the hidden field with the key, the fingerprint of a form with files, and the pages that a browser gets in place of a problem document.
 require 'json'
+require 'pg_idempotency/form_fields'
 require 'pg_idempotency/keys'
 
 class PgIdempotency
@@ -25,14 +26,19 @@ class PgIdempotency
     end
 
     def initialize(env)
+      @env = env
       @type = env['CONTENT_TYPE'].to_s[%r{\A(multipart/form-data|application/x-www-form-urlencoded)}i]&.downcase
       @values = @type ? Rack::Request.new(env).POST : {}
     rescue StandardError # Rails says what is wrong with it
       @values = {}
     end
 
+    # Different values of the field are joined like those of a header that comes twice, so the server refuses them.
     def key
-      @values['idempotency_key']&.to_s
+      return unless @values.key?('idempotency_key')
+
+      @keys ||= [*FormFields.values(@env, 'idempotency_key'), @values['idempotency_key']].map { |value| value&.to_s&.b }.uniq
+      @keys.join(', ') if @keys.any?
     end
 
     # Stands for the body in the fingerprint, if it has a boundary, which is another one in each request.

@@ -5,6 +5,7 @@ require 'securerandom'
 class PgIdempotency
   module Keys
     UUID = /\A\h{8}(-\h{4}){3}-\h{12}\z/
+    MEMORY_ADDRESS = /#<.*:0x\h+/
 
     module_function
 
@@ -20,6 +21,11 @@ class PgIdempotency
     def principal(user_id)
       text = user_id.to_s
       UUID.match?(text) ? text.downcase : derived('user', text)
+    end
+
+    # Whether the text of a value is the same for one user, and differs between users. That of a record is its address in memory.
+    def identifies?(user_id)
+      user_id.is_a?(String) || (user_id != true && !MEMORY_ADDRESS.match?(user_id.to_s.b))
     end
 
     # A random UUID of version 7, which every setting of idempotency.key_format accepts.

@@ -20,8 +20,13 @@ class PgIdempotency
 
     # Whether the response undoes the work of the handler. A browser takes a redirect for a success.
     def refusal?
-      status >= 300 && !([301, 302, 303].include?(status) && headers['Location'])
+      status >= 300 && !redirect?
     end
+
+    def redirect? = [301, 302, 303].include?(status) && !headers['Location'].nil?
+
+    # A client can follow a 307 or the like to a success, although it is a refusal.
+    def other_3xx? = status.between?(300, 399) && !redirect?
 
     # The reason why a retry could not get the response.
     def flaw

@@ -1,0 +1,39 @@
+# The advisory locks that a handler takes for its session.
+class PgIdempotency
+  # A handler locks, writes, commits and unlocks. But its commit only releases a savepoint, so the
+  # next holder of the lock would not see the write. Therefore our transaction takes each lock too.
+  class AdvisoryLocks
+    FUNCTION = /advisory_(?:un)?lock/i
+    # It never waits, because the session has these locks. objsubid is 1 for a key of one number.
+    KEEP = <<~SQL.freeze
+      SELECT CASE
+        WHEN objsubid = 1 AND exclusive THEN pg_try_advisory_xact_lock(key)
+        WHEN objsubid = 1 THEN pg_try_advisory_xact_lock_shared(key)
+        WHEN exclusive THEN pg_try_advisory_xact_lock(classid::integer, objid::integer)
+        ELSE pg_try_advisory_xact_lock_shared(classid::integer, objid::integer)
+      END
+      FROM pg_locks,
+        LATERAL (SELECT classid::bigint << 32 | objid::bigint, mode = 'ExclusiveLock')
+          AS lock (key, exclusive)
+      WHERE locktype = 'advisory' AND pid = pg_backend_pid() AND granted
+    SQL
+
+    def initialize
+      @used = false
+      @changed = false
+    end
+
+    def used? = @used
+
+    # Whether the session may have a lock that our transaction does not have yet.
+    def changed? = @changed
+
+    def see(text)
+      @used = @changed = true if FUNCTION.match?(text.b)
+    end
+
+    def kept
+      @changed = false
+    end
+  end
+end

@@ -1,0 +1,48 @@
+# The lines that the gem writes to the log.
+require 'concurrent'
+require 'logger'
+
+class PgIdempotency
+  # Each line starts with the route of the request. Text of a client cannot begin a new line.
+  class Log
+    WARNED = Concurrent::Set.new
+    WARNED_MAX = 1000
+    ROUTE_LENGTH_MAX = 200
+    ID_IN_PATH = %r{(?<=/)(?:\d+|[\h-]{16,})(?=/|\z)}
+
+    def self.printable(text)
+      valid = text.to_s.dup.force_encoding(Encoding::UTF_8).scrub
+      valid.gsub(/[[:cntrl:]\u2028\u2029]/) { |character| character.dump[1..-2] }
+    end
+
+    def initialize(env)
+      @env = env
+    end
+
+    # Rails knows the controller after it has called it. Until then, the path stands for it.
+    def route
+      names = @env['action_dispatch.request.path_parameters']&.values_at(:controller, :action)
+      name = names&.compact.presence&.join('#')
+      name ||= "#{@env['REQUEST_METHOD']} #{@env['PATH_INFO']}".b.gsub(ID_IN_PATH, ':id')
+      Log.printable(name)[0, ROUTE_LENGTH_MAX]
+    end
+
+    # Once per route.
+    def warn(text)
+      line = "#{route} #{Log.printable(text)}"
+      return if WARNED.include?(line)
+
+      WARNED.clear if WARNED.size >= WARNED_MAX
+      logger.warn(line) if WARNED.add?(line)
+    end
+
+    def error(text) = logger.error("#{route}: #{Log.printable(text)}")
+
+    # Errors show it, and the environment has secrets.
+    def inspect = "#<#{self.class} #{route}>"
+
+    private
+
+    def logger = ActiveRecord::Base.logger || Logger.new($stderr)
+  end
+end

@@ -1,0 +1,95 @@
+# The callbacks after_commit of Active Record.
+require_relative 'test_helper'
+
+class HooksTest < RequestTest
+  def test_a_hook_runs_once_after_the_commit
+    seen = []
+    hook = -> { seen << items }
+    key = new_key
+    2.times { post(key: key) { add('a', &hook).update!(name: 'b') } }
+    assert_equal [%w[b]], seen
+  end
+
+  def test_a_hook_runs_without_a_key
+    seen = []
+    hook = -> { seen << items }
+    post(key: nil) { add('a', &hook) }
+    assert_equal [%w[a]], seen
+  end
+
+  def test_a_hook_runs_once_for_two_objects_of_one_row
+    runs = 0
+    hook = -> { runs += 1 }
+    post { Item.transaction { Item.find(add('a', &hook).id).update!(name: 'b', hook: hook) } }
+    assert_equal 1, runs
+  end
+
+  def test_a_hook_runs_after_the_connection_is_back_in_the_pool
+    busy = nil
+    handler = lambda do |_env|
+      Item.create!(name: 'a', hook: -> { busy = Item.connection_pool.stat[:busy] })
+      [201, {}, []]
+    end
+    Item.connection_pool.release_connection
+    post(app: PgIdempotency.new(handler, principal: ->(_env) { 42 }))
+    assert_equal 0, busy
+  end
+
+  def test_a_hook_of_an_attempt_that_was_rolled_back_does_not_run
+    attempts = []
+    post do
+      attempt = request.idempotency.attempt
+      add('a') { attempts << attempt }
+      fail_with('serialization_failure') if first_attempt?
+    end
+    assert_equal [2], attempts
+  end
+
+  def test_an_error_of_a_hook_is_logged_and_keeps_the_response
+    assert_outcome(201, %w[a], post { add('a') { raise IOError, 'the broker is down' } })
+    assert_match(/items#create: after_commit failed.*IOError: the broker is down/, log)
+  end
+
+  def test_a_database_error_of_a_hook_is_not_taken_for_a_lost_commit
+    response = post { add('a') { lose_connection } }
+    assert_equal [201, nil], [response.status, response.headers['Idempotent-Replay']]
+    assert_includes log, 'after_commit failed'
+  end
+
+  def test_later_hooks_run_after_an_error
+    response = post do
+      add('a') { raise NotImplementedError }
+      add('b') { add('c') }
+    end
+    assert_outcome 201, %w[a b c], response
+  end
+
+  def test_a_hook_can_write
+    assert_outcome(201, %w[a b], post { add('a') { add('b') } })
+  end
+
+  def test_a_hook_can_add_a_hook
+    assert_outcome(201, %w[a b c], post { add('a') { add('b') { add('c') } } })
+  end
+
+  def test_an_error_that_before_commit_hides_fails_the_request
+    response = post do
+      add('a').define_singleton_method(:before_committed!) do
+        Item.connection.execute('SELECT 1 / 0')
+      rescue ActiveRecord::StatementInvalid
+        nil
+      end
+    end
+    assert_outcome 500, [], response
+  end
+
+  if ActiveRecord.respond_to?(:after_all_transactions_commit) # Rails 7.2
+    def test_later_blocks_run_after_an_error
+      response = post do
+        ActiveRecord.after_all_transactions_commit { raise IOError }
+        ActiveRecord.after_all_transactions_commit { add('a') }
+      end
+      assert_outcome 201, %w[a], response
+    end
+  end
+end

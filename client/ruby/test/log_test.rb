@@ -1,0 +1,46 @@
+# Warnings, and text of users in the log.
+require_relative 'test_helper'
+
+class LogTest < RequestTest
+  def test_a_redirect_without_a_statement_gets_a_warning
+    post { render html: 'Moved', status: 303, location: '/thanks' }
+    assert_includes log, 'items#create ran no statement'
+  end
+
+  def test_a_page_without_a_statement_gets_a_warning
+    post { render html: 'Thanks' }
+    assert_includes log, 'items#create ran no statement'
+  end
+
+  def test_a_statement_of_the_driver_counts_as_a_statement
+    post { raw.exec("INSERT INTO items (name) VALUES ('a')") }
+    assert_empty log
+  end
+
+  def test_a_warning_comes_once_per_route
+    %w[a b].each { |id| post("/items/#{id}") }
+    assert_equal 1, log.scan('ran no statement').size
+  end
+
+  def test_a_warning_comes_once_for_paths_that_differ_in_an_id
+    [1, 2, new_key].each { |id| post("/items/#{id}", app: rack_app, user: nil) }
+    assert_equal 1, log.scan('has no effect').size
+  end
+
+  def test_warnings_take_bounded_memory
+    app = rack_app
+    ('aaa'..'czz').each { |name| post("/#{name}", app: app, user: nil) }
+    assert_operator PgIdempotency::Exchange::WARNED.size, :<=, 1000
+  end
+
+  def test_a_path_cannot_begin_a_line
+    post(app: rack_app, user: nil, env: { 'PATH_INFO' => "/a\nb\r%s\xFF".b })
+    assert_equal 1, log.lines.size
+    assert_includes log, 'POST /a\nb\r%s'
+  end
+
+  def test_the_text_of_an_error_cannot_begin_a_line
+    post { add('a') { raise "a\nb" } }
+    assert_includes log, 'RuntimeError: a\nb'
+  end
+end

@@ -1,0 +1,52 @@
+# Responses with a one-time secret.
+require_relative 'test_helper'
+
+class SecretsTest < RequestTest
+  SECRET = 'open-sesame'.freeze
+
+  [201, 303, 422, 500].each do |status|
+    define_method("test_a_secret_with_status_#{status}_does_not_reach_the_server") do
+      response = nil
+      server_log = logging_statements { response = post_secret(status, new_key) }
+      assert_equal [status, SECRET, "/#{SECRET}", SECRET],
+                   [response.status, response.body, response.location, response['X-Token']]
+      assert_includes server_log, 'idempotency_begin_request'
+      refute_includes server_log, SECRET
+    end
+  end
+
+  [201, 303].each do |status|
+    define_method("test_a_secret_with_status_#{status}_is_shown_once") do
+      key = new_key
+      post_secret(status, key)
+      assert_outcome 409, %w[a], post_secret(status, key)
+    end
+  end
+
+  def test_a_refusal_with_a_secret_rolls_back_and_leaves_the_key_free
+    assert_outcome 422, [], post_secret(422, new_key)
+    assert_empty stored_keys
+  end
+
+  private
+
+  def post_secret(status, key)
+    post(key: key) do
+      add('a')
+      request.idempotency.one_time_secret
+      headers['X-Token'] = SECRET
+      render plain: SECRET, status: status, location: "/#{SECRET}"
+    end
+  end
+
+  # Returns the lines that the server logs for the block, with all statements and parameters.
+  def logging_statements
+    file = File.join(ENV.fetch('PGHOST'), 'log')
+    start = File.size(file)
+    Item.connection.execute("SET log_statement = 'all'")
+    yield
+    File.binread(file, nil, start)
+  ensure
+    Item.connection_pool.disconnect!
+  end
+end

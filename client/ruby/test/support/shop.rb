@@ -1,0 +1,52 @@
+# A Rails application whose only action runs the block of a test.
+require 'rails'
+require 'active_record/railtie'
+require 'action_controller/railtie'
+require 'pg_idempotency'
+require 'rack/mock'
+
+class Shop < Rails::Application
+  LOG = StringIO.new
+
+  config.load_defaults Rails::VERSION::STRING.to_f
+  config.root = __dir__
+  config.eager_load = false
+  config.secret_key_base = 'tests'
+  config.logger = Logger.new(LOG)
+  config.log_level = :warn
+  config.hosts.clear
+  config.action_controller.allow_forgery_protection = false
+  config.middleware.use PgIdempotency, principal: ->(env) { env['test.user'] }
+end
+
+class Item < ActiveRecord::Base
+  attr_accessor :hook
+
+  after_commit { hook&.call }
+end
+
+class ItemsController < ActionController::Base
+  def create
+    handler = request.env['test.handler']
+    instance_exec(&handler) if handler
+    render json: {}, status: :created unless performed?
+  end
+
+  private
+
+  def add(name, &hook) = Item.create!(name: name, hook: hook)
+  def sql(text) = Item.connection.execute(text)
+  def raw = Item.connection.raw_connection
+  def first_attempt? = request.idempotency.attempt == 1
+  def fail_with(condition) = sql("DO $$ BEGIN RAISE #{condition}; END $$")
+  def lose_connection = sql('SELECT pg_terminate_backend(pg_backend_pid())')
+
+  def ignoring(kind = StandardError)
+    yield
+  rescue kind
+    nil
+  end
+end
+
+Shop.initialize!
+Shop.routes.draw { post 'items(/:id)', to: 'items#create' }

@@ -1,0 +1,57 @@
+# Starts a PostgreSQL server and a Rails application for the tests. Build the extension first.
+#
+#   ruby client/ruby/test/hooks_test.rb                           runs one file
+#   ruby client/ruby/test/hooks_test.rb -n test_a_hook_can_write  runs one test
+$LOAD_PATH.unshift(File.expand_path('../lib', __dir__))
+require 'logger'
+require 'minitest/autorun'
+require_relative 'support/reporter'
+require_relative 'support/server'
+
+Server.start
+Server.create_database('shop')
+ENV['DATABASE_URL'] = 'postgresql:///shop?checkout_timeout=120'
+
+require_relative 'support/shop'
+
+# Sends requests to handlers that a test gives as blocks, and looks at the database.
+class RequestTest < Minitest::Test
+  OBSERVER = PG.connect(dbname: 'shop', options: '-c client_min_messages=warning')
+  OBSERVER.exec('CREATE TABLE items (id serial PRIMARY KEY, name text UNIQUE)')
+
+  def setup
+    OBSERVER.exec('DELETE FROM items; DELETE FROM idempotency_keys')
+    Shop::LOG.string = +''
+    PgIdempotency::Exchange::WARNED.clear
+  end
+
+  def teardown
+    ActiveRecord::Base.connection_pool.release_connection
+  end
+
+  private
+
+  def new_key = PgIdempotency::Keys.random
+  def log = Shop::LOG.string
+
+  # The first column of a query on another connection, which sees only committed rows.
+  def observe(query) = OBSERVER.exec(query).column_values(0)
+  def items = observe('SELECT name FROM items ORDER BY name')
+  def stored_keys = observe('SELECT key FROM idempotency_keys')
+
+  # Runs the block as an action of a controller. The response is a 201 unless it renders another.
+  def post(path = '/items', key: new_key, user: 42, app: Shop, env: {}, &handler)
+    request = { 'HTTP_IDEMPOTENCY_KEY' => key, 'test.user' => user, 'test.handler' => handler }
+    Rack::MockRequest.new(app).post(path, request.merge(env).compact)
+  end
+
+  # The middleware around a Rack application that has no routes.
+  def rack_app(**options)
+    handler = ->(_env) { [201, {}, ['{}']] }
+    PgIdempotency.new(handler, principal: ->(env) { env['test.user'] }, **options)
+  end
+
+  def assert_outcome(status, names, response)
+    assert_equal [status, names], [response.status, items], log
+  end
+end
