@@ -7,16 +7,21 @@ import time
 from asgiref.sync import async_to_sync
 from django.core.exceptions import BadRequest, PermissionDenied, RequestDataTooBig, SuspiciousOperation
 from django.db import DEFAULT_DB_ALIAS, DatabaseError, InterfaceError, connections, transaction
-from django.http import Http404, HttpResponse, UnreadablePostError
+from django.http import Http404, HttpResponse, QueryDict, UnreadablePostError
+from django.http.multipartparser import MultiPartParserError
 from django.http.request import RawPostDataException
 from django.urls import Resolver404, resolve
 
-from pg_idempotency.exchange import SAFE_METHODS, STREAM_SECONDS, Exchange, logger, path_of, run
-from pg_idempotency.failure import DatabaseFailure
-from pg_idempotency.forms import FIELD, TYPES, idempotency_field, parts_of
+from pg_idempotency.exchange import SAFE_METHODS, STREAM_SECONDS, Exchange, path_of, run
+from pg_idempotency.failure import DatabaseFailure, Doomed
+from pg_idempotency.forms import FIELD, TYPES, idempotency_field, key_of, parts_of
+from pg_idempotency.locks import AdvisoryLocks, has_written
+from pg_idempotency.savepoints import PREFIX
+from pg_idempotency.statements import ENDS_TRANSACTION, Text
 
 # After 64 savepoints that have written, other sessions of the server slow down.
 SAVEPOINTS_MAX = 50
+SAVEPOINT = f'SAVEPOINT {PREFIX}'  # the one before a statement
 
 
 class IdempotencyMiddleware:
@@ -34,8 +39,8 @@ class IdempotencyMiddleware:
         """Returns the id of the user that the key belongs to. If it is None, the key has no effect."""
         user = user_of(request)
         if user.pk is None:
-            logger.warning('%s %s: the Idempotency-Key of an anonymous request has no effect. If your views authenticate users, override '
-                           'IdempotencyMiddleware.principal.', request.method, request.path)
+            request.idempotency.warn('got an Idempotency-Key in an anonymous request, where it has no effect. If your views authenticate users, '
+                                     'override IdempotencyMiddleware.principal.')
         return user.pk
 
     def location(self, request):
@@ -54,7 +59,7 @@ class IdempotencyMiddleware:
         field = field_of(request)
         exchange.is_form = bool(field)
         key = field or request.headers.get('Idempotency-Key', '' if exchange.in_steps else None)
-        user_id = None if key is None else self.principal(request)
+        user_id = None if key is None else exchange.checked(self.principal(request))
         if user_id is None:
             with connections[self.using].execute_wrapper(exchange.execute):
                 return run(exchange.respond_without_transaction(lambda: self.run_once(request)))
@@ -70,7 +75,9 @@ class IdempotencyMiddleware:
             return refused.response
 
     async def run_once(self, request):
-        return self.get_response(request)
+        response = self.get_response(request)
+        warn_of_unread_field(request)
+        return response
 
     async def run_view(self, request, attributes):
         if request.idempotency.attempt > 1:
@@ -82,6 +89,7 @@ class IdempotencyMiddleware:
         response = self.get_response(request)
         if not request.idempotency.has_reached_view:
             raise Refused(response)
+        warn_of_unread_field(request)
         return request.idempotency.read(response)
 
     def process_view(self, request, view, arguments, named_arguments):
@@ -119,7 +127,27 @@ def field_of(request):
     except UnreadablePostError:  # the client has gone
         return None
     with contextlib.suppress(UnreadablePostError):
-        return request.POST.get(FIELD) if is_possible else None
+        return key_of(fields_of(request).getlist(FIELD)) if is_possible else None
+
+
+def fields_of(request):
+    """Django reads only the form of a POST, and leaves other methods to the view."""
+    if request.method == 'POST':
+        return request.POST
+    try:
+        if request.content_type == TYPES[0]:
+            return QueryDict(request.body, encoding=request.encoding)
+        return request.parse_file_upload(request.META, io.BytesIO(request.body))[0]
+    except (RawPostDataException, RequestDataTooBig, MultiPartParserError):
+        return QueryDict()
+
+
+def warn_of_unread_field(request):
+    """The view has read a form that field_of left to it."""
+    form = vars(request).get('_post')
+    if not request.idempotency.is_form and request.content_type == TYPES[1] and form and form.get(FIELD):
+        request.idempotency.warn(f'got a large form whose {FIELD} has no effect, because the view reads the upload itself. '
+                                 'Remove csrf_exempt, or send the header Idempotency-Key.')
 
 
 def body_of(request):
@@ -140,10 +168,11 @@ def body_of(request):
     return body, parts_of(texts, files)
 
 
-def warn(execute, sql, *arguments):
-    if not sql.lstrip().upper().startswith('SELECT'):
-        logger.warning('The view wrote to another database. That is outside the transaction of the request: %s', sql)
-    return execute(sql, *arguments)
+def text_of(sql, connection):
+    """The drivers also take bytes, and statements that are composed of parts."""
+    if hasattr(sql, 'as_string'):
+        return sql.as_string(connection.connection)
+    return sql.decode(errors='replace') if isinstance(sql, bytes) else str(sql)
 
 
 class Refused(Exception):
@@ -178,6 +207,18 @@ class DjangoExchange(Exchange):
         self.has_executed = True
         return execute(*arguments)
 
+    async def commit(self, transaction):
+        await super().commit(transaction)
+        self.calls[:0] = transaction.hooks
+
+    async def run_calls(self):
+        if self.outer_step:  # a step inside of another one is a savepoint, so it commits with that one
+            self.outer_step.calls.extend(self.calls)
+            return
+        await super().run_calls()
+        if self.is_part:
+            self.current.close()  # a hook may have connected again
+
     def make_response(self, status):
         return HttpResponse(status=status)
 
@@ -206,43 +247,94 @@ class Transaction:
         self.in_steps = in_steps
         self.connection = connections[using]
         self.blocks = []
-        self.failure = None
+        self.vendor = self.connection.vendor
+        self.locks = AdvisoryLocks(self.control)
+        self.hooks = []  # of transaction.on_commit(), after the commit
+        self.driver = self.failure = self.overload = self.doom = None
+        self.is_controlling = self.is_outermost = False
         self.is_used = self.has_savepoint = self.has_recovered = False
         self.writes = 0
 
     def begin(self, statement, values):
         if not self.blocks:
+            self.is_outermost = not self.connection.in_atomic_block and self.connection.get_autocommit()
             self.enter()
+            self.driver = self.connection.connection
         row = self.row(statement, values)
         if row[0] is None:
             self.enter()
             self.depth = len(self.connection.savepoint_ids)
         return row
 
-    def lend(self):
+    def lend(self, warn):
+        def execute_elsewhere(execute, sql, parameters, many, context):
+            other = context['connection']
+            if not text_of(sql, other).lstrip().upper().startswith('SELECT'):
+                warn(f'wrote to another database, {other.alias}. That is outside the transaction of the request.')
+            return execute(sql, parameters, many, context)
+
         statements = contextlib.ExitStack()
         for name in connections:
-            statements.enter_context(connections[name].execute_wrapper(self.execute if name == self.using else warn))
+            statements.enter_context(connections[name].execute_wrapper(self.execute if name == self.using else execute_elsewhere))
         return statements
 
     def execute(self, execute, sql, *arguments):
-        self.is_used = True
-        text = str(sql).lstrip().upper()
-        is_ours = text.startswith(('SAVEPOINT', 'RELEASE', 'ROLLBACK'))
-        if not is_ours:
-            self.recover()
-        is_alone = not is_ours and self.is_alone()
-        if is_alone:
-            self.protect(text.startswith('SELECT') and ' FOR ' not in text)
-        try:
+        if self.is_controlling:
             return execute(sql, *arguments)
-        except (DatabaseError, InterfaceError) as error:
-            failure = DatabaseFailure(error)
-            self.failure = failure if failure.is_temporary else self.failure
-            if is_alone and self.has_savepoint and not failure.lost:
-                self.control('ROLLBACK TO SAVEPOINT statement')
+        self.is_used = True
+        source = text_of(sql, self.connection)
+        text = Text(source)
+        self.check(text)
+        is_protected = False
+        try:
+            is_protected = self.prepare(text, source)
+            self.locks.before(source)
+            result = execute(sql, *arguments)
+            self.locks.after()
+            return result
+        except Exception as error:
+            if isinstance(error, (DatabaseError, InterfaceError)):
+                self.note(DatabaseFailure(error))
+            if is_protected and not self.is_lost:
+                self.control(f'ROLLBACK TO {SAVEPOINT}')
                 self.has_recovered = True
             raise
+
+    def check(self, text):
+        """Refuses a statement that would end the transaction, or run outside of it."""
+        if text.ends_transaction:
+            self.doom = Doomed(ENDS_TRANSACTION)
+        elif self.has_reconnected():
+            self.doom = Doomed('The view connected to the database again, so it has left the transaction of the request. Do not call connect().')
+        else:
+            return
+        raise self.doom
+
+    @property
+    def is_lost(self):
+        return bool(self.driver.closed)
+
+    def has_reconnected(self):
+        return self.connection.connection not in (self.driver, None)
+
+    def note(self, failure):
+        if failure.is_temporary:
+            self.failure = failure
+        if failure.is_overload:
+            self.overload = failure
+
+    def prepare(self, text, source):
+        """Returns whether the statement has a savepoint of its own."""
+        if text.controls_savepoints:
+            # The release of our savepoint would take later ones along, so it ends first.
+            if self.has_savepoint and not self.connection.needs_rollback:
+                self.release()
+            return False
+        self.recover()
+        if not self.is_alone():
+            return False
+        self.protect(not text.writes and ' FOR ' not in source.upper())
+        return self.has_savepoint
 
     def is_alone(self):
         """Whether a statement is outside of the atomic blocks of the view."""
@@ -256,20 +348,33 @@ class Transaction:
         self.writes += not only_reads
         if self.writes > SAVEPOINTS_MAX and not only_reads:
             if self.has_savepoint:
-                self.control('RELEASE SAVEPOINT statement')
-            self.has_savepoint = False
+                self.release()
             return
-        self.control('RELEASE SAVEPOINT statement; SAVEPOINT statement' if self.has_savepoint else 'SAVEPOINT statement')
+        self.control(f'RELEASE {SAVEPOINT}; {SAVEPOINT}' if self.has_savepoint else SAVEPOINT)
         self.has_savepoint = True
 
+    def release(self):
+        self.has_savepoint = False
+        self.control(f'RELEASE {SAVEPOINT}')
+
     def control(self, sql):
-        with self.connection.cursor() as cursor:
-            cursor.execute(sql)
+        """Runs a statement of our own, and returns its rows."""
+        self.is_controlling = True
+        try:
+            with self.connection.cursor() as cursor:
+                cursor.execute(sql)
+                return cursor.fetchall() if cursor.description else []
+        finally:
+            self.is_controlling = False
 
     def recover(self):
         """Models tell Django that the transaction is broken, and it is not."""
         if self.has_recovered:
             self.connection.needs_rollback = self.has_recovered = False
+
+    def has_written(self):
+        self.recover()
+        return has_written(self.control, len([name for name in self.connection.savepoint_ids if name]))
 
     def end(self, is_error, statement, values):
         self.recover()
@@ -277,15 +382,26 @@ class Transaction:
             raise DatabaseError(f'The transaction of the request is broken. A statement failed after {SAVEPOINTS_MAX} others that wrote, '
                                 'or the view closed the connection. Use transaction.atomic().')
         self.leave(is_error)
+        self.locks.hand_over()
         return self.row(statement, values)
 
     def commit(self):
+        # Django would run its hooks inside of the commit, where their errors look like those of the database.
+        if self.is_outermost:
+            self.hooks = [hook[1] for hook in self.connection.run_on_commit]
+            self.connection.run_on_commit = []
         while self.blocks:
             self.leave(False)
 
     def close(self):
+        if self.blocks and self.has_reconnected():  # Django has forgotten the blocks
+            self.blocks.clear()
+            if not getattr(self.connection, 'pool', None):  # else another request may have it by now
+                self.driver.close()
         while self.blocks:
             try:
+                if len(self.blocks) == 1:
+                    self.locks.hand_over()
                 self.leave(True)
             except (DatabaseError, InterfaceError):  # the connection is lost
                 self.connection.close()

@@ -3,18 +3,19 @@
 The HTTP rules are in the SQL functions idempotency_begin_request and idempotency_end_with_headers.
 """
 import contextlib
+import contextvars
 import copy
 import http.client
 import json
-import logging
 import random
 import time
 import uuid
 
 import pg_idempotency
-from pg_idempotency.failure import DatabaseFailure
+from pg_idempotency.failure import DatabaseFailure, Doomed
 from pg_idempotency.forms import pages
-from pg_idempotency.keys import UUID, derived_key, principal_id
+from pg_idempotency.keys import UUID, derived_key, identifies, principal_id
+from pg_idempotency.log import log_error, warn_once
 
 SAFE_METHODS = ('GET', 'HEAD', 'OPTIONS', 'TRACE')
 ATTEMPTS = 4
@@ -39,11 +40,10 @@ STEP_SETTING = "set_config('idempotency.key_format', 'text', true),"  # the key 
 LOCK_STEP = """
 SELECT count(*) FROM (SELECT FROM idempotency_keys WHERE principal_id = CAST(:principal AS uuid) AND key = CAST(:last_step AS uuid) FOR KEY SHARE) AS step"""
 ADD_PRINCIPAL = """
-WITH added AS (INSERT INTO principals (id) VALUES (CAST(:principal AS uuid)) ON CONFLICT DO NOTHING RETURNING id)
+WITH added AS (INSERT INTO principals (id) VALUES (CAST(:principal AS uuid)) ON CONFLICT DO NOTHING RETURNING 1)
 SELECT count(*) FROM added"""
 
-logger = logging.getLogger('pg_idempotency')
-warned = set()
+running_step = contextvars.ContextVar('step', default=None)  # the exchange of a request, and that of its step
 
 
 class Stopped(Exception):
@@ -54,13 +54,16 @@ class Exchange:
     """A request and its response. Handlers find it as request.idempotency.
 
     Each framework has a subclass with make_response, the name of the attribute with the body of a response, and, if it is asynchronous, call,
-    call_back and pause. A transaction has the methods begin, lend, row, end, commit and close, the last temporary failure of a statement of the
-    handler, and whether the handler has used it.
+    call_to_begin, call_back and pause. A transaction has the methods begin, lend, row, has_written, end, commit and close. It tells its vendor,
+    whether the handler has used it, whether its connection is lost, the last temporary failure and overload that the handler met, and its doom.
     """
 
     body_attribute = 'data'
     is_form = False  # whether the key is from a hidden field, so that a person reads the response
     stopped = thrown = last_step = None  # in steps: the response of one that could not run, the exception of the handler, and a key
+    doom = overload = None  # in steps: errors that count even if the handler catches them
+    is_part = is_running = False  # of a step
+    outer_step = None
 
     def __init__(self, transaction, handler, action, correlation_id):
         self.transaction = transaction  # a function that returns a new one
@@ -69,9 +72,21 @@ class Exchange:
         self.correlation_id = correlation_id or str(uuid.uuid4())
         self.attempt = 0
         self.calls = []  # after the commit
+        self.step_names = set()
         self.idle_limit = 0
         self.is_keyed = self.has_secret = self.has_new_principal = self.is_committing = False
         self.error_page = None  # the detail of one that the framework made of an exception
+
+    def checked(self, user_id):
+        """Returns the result of principal(), or None if there is no user. Raises an error if it does not identify one."""
+        if user_id is None or user_id is False:
+            return None
+        if not identifies(user_id):
+            error = Doomed(f'principal() returned an object of the type {type(user_id).__name__}, whose text does not identify a user. '
+                           'Return the id of the user, or None.')
+            self.log(str(error))
+            raise error
+        return user_id
 
     def use_key(self, key, user_id, *, method, path, query, body, location, form=None):
         """For a request with the header Idempotency-Key. For an upload, form has its parts, and the body can be None."""
@@ -106,8 +121,16 @@ class Exchange:
         self.has_secret = True
 
     def on_commit(self, function):
-        """Calls a function after the commit, for jobs and mails. It never runs for an error, and never twice. After a crash it may not run at all."""
-        self.calls.append(function)
+        """Calls a function after the commit, for jobs and mails. It never runs for an error, and never twice. After a crash it may not run at all.
+
+        In a step, it runs when that step commits.
+        """
+        (self.open_step() or self).calls.append(function)
+
+    def open_step(self):
+        """The step that the caller is in, or None. A task can outlive the step that started it."""
+        request, step = running_step.get() or (None, None)
+        return step if request is self and step.is_running else None
 
     async def call_back(self, function):
         """Runs a function of the application, and returns its result."""
@@ -116,6 +139,10 @@ class Exchange:
     async def call(self, function, *arguments):
         """Runs a function that waits for the database."""
         return function(*arguments)
+
+    async def call_to_begin(self, function, *arguments):
+        """Runs a function that waits for a connection."""
+        return await self.call(function, *arguments)
 
     async def close(self, transaction):
         await self.call(transaction.close)
@@ -136,6 +163,10 @@ class Exchange:
                 response = await (self.run_keyed if self.is_keyed else self.run_once)(transaction, handler)
             except DatabaseFailure as error:
                 failure = error
+            except Doomed as error:
+                if not self.is_part:
+                    self.log(str(error))
+                raise
             finally:
                 await self.close(transaction)
             if failure is None:
@@ -151,6 +182,8 @@ class Exchange:
         """Runs the handler without a transaction, and stores its response in another one."""
         with contextlib.suppress(Stopped):
             response = await handler()
+        if self.doom is not None:
+            raise self.doom
         if self.stopped is not None:
             return self.stopped
         if self.thrown and response.status_code < 500 and response.status_code not in (401, 429):
@@ -169,26 +202,48 @@ class Exchange:
         """The same request for another transaction. Steps can run at the same time."""
         part = copy.copy(self)
         part.in_steps, part.attempt, part.values = False, 0, {**self.values, **values}
+        part.is_part = True
         return part
 
     async def run_step(self, name, function):
         if not self.in_steps:
             raise RuntimeError(f'{self.action}: step() needs a handler with the decorator in_steps.')
-        step, count = self.part(key=self.key(f'step {name}'), step=name), len(self.calls)
+        key = self.key(f'step {name}')
+        self.admit_step(str(name))
+        step = self.part(key=key, step=name)
         step.action += f' {name}'  # in events and in the log
+        step.outer_step, step.is_running = self.open_step(), True
 
         async def respond():
-            if step.attempt > 1:
-                del self.calls[count:]
             result = json.dumps(await step.call_back(function))
             return step.amend(step.make_response(200), {'Content-Type': 'application/json'}, result)
 
-        response = await step.respond(respond)
+        token = running_step.set((self, step))
+        try:
+            response = await step.respond(respond)
+        except Exception as error:
+            self.doom = error if isinstance(error, Doomed) else self.doom
+            self.overload = step.current.overload or self.overload
+            raise
+        finally:
+            step.is_running = False
+            running_step.reset(token)
         if response.status_code != 200:
             self.stopped = response
             raise Stopped(f'The step {name} could not run. The client gets the status {response.status_code}.')
         self.last_step = step.values['key']
         return json.loads(getattr(response, self.body_attribute))
+
+    def admit_step(self, name):
+        """Raises an error if a step must not run. The handler may have caught the error of an earlier one."""
+        if self.stopped is not None:
+            raise Stopped(f'The step {name} does not run, because an earlier one could not.')
+        if name in self.step_names and self.doom is None:
+            self.doom = Doomed(f'The step name {name!r} is used twice, so the second step would get the result of the first one. '
+                               'Give each step its own name, for example with the id of its item.')
+        if self.doom is not None:
+            raise self.doom
+        self.step_names.add(name)
 
     def note(self, error, *responses):
         """Notes what the handler raised, unless it is one of the exceptions that are responses."""
@@ -205,18 +260,21 @@ class Exchange:
         for function in self.calls:
             try:
                 await self.call_back(function)
-            except Exception:  # the request has succeeded
-                logger.exception('%s: a function of on_commit() failed (Correlation-Id %s)', self.action, self.correlation_id)
+            except Exception as error:  # the request has succeeded
+                self.log('a function of on_commit() failed', error)
 
     async def run_once(self, transaction, handler):
-        await self.run_statement(transaction.begin)
+        await self.run_statement(transaction.begin, call=self.call_to_begin)
         response = await self.run(transaction, handler)
         if response.status_code < 400:
+            check(transaction)
             await self.commit(transaction)
         return response
 
     async def run_keyed(self, transaction, handler):
-        known = await self.begin_request(transaction)
+        if transaction.vendor != 'postgresql':
+            raise Doomed(f'An Idempotency-Key needs PostgreSQL, and this database is {transaction.vendor}.')
+        known = await self.begin_request(transaction, self.call_to_begin)
         if known is not None:
             return known
         if self.in_steps:
@@ -227,34 +285,49 @@ class Exchange:
         is_error = is_refusal(response)
         if is_error and transaction.failure:
             raise transaction.failure
+        check(transaction)
+        overload = transaction.overload or self.overload
+        if overload and 400 <= response.status_code < 500:
+            return self.fail(503, 'service_unavailable', 'The server is busy. Retry later.', overload)
         if is_error:
             self.calls = []
-        elif not transaction.is_used and 'html' not in response.headers.get('Content-Type', ''):  # a page may be a form that is shown again
+            await self.check_redirect(transaction, response.status_code)
+        elif not transaction.is_used and not may_be_form_again(response):
             self.warn('ran no statement in its transaction. If it wrote to the database, it used another connection, and a retry can write again.')
         headers, text = self.content_of(response)
-        if text is None:
+        # A refused secret must not reach the server, and a person must be able to correct a refused form.
+        if text is None or (is_error and (self.has_secret or self.is_form)):
             self.report('not_stored', response.status_code)
             return response
-        secret = self.has_secret and not is_error
+        secret = self.has_secret
+        if secret:  # it can be in a header too. The server only needs to know that there is a Location.
+            headers = {'Location': '/'} if 'Location' in headers else {}
         stored, headers, body = await self.run_statement(transaction.end, is_error, END, {
             **self.values, 'status': response.status_code, 'body': None if secret else text or None, 'secret': secret,
             'resource_id': id_in(text) if secret else None, 'headers': json.dumps(headers)})
         if stored:
             await self.commit(transaction)
-            self.amend(response, json.loads(headers), text if secret else body)
+            headers = {name: value for name, value in json.loads(headers).items() if not (secret and name in response.headers)}
+            self.amend(response, headers, text if secret else body)
         self.report('stored' if stored else 'not_stored', response.status_code)
         return response
 
-    async def begin_request(self, transaction):
+    async def check_redirect(self, transaction, status):
+        """A client that follows a redirect can end at a success, so the redirect must not undo a write."""
+        if status < 400 and (self.last_step or await self.run_statement(transaction.has_written)):
+            raise Doomed(f'The handler wrote to the database and responded with {status}, which cannot be committed with a key. '
+                         'Redirect with 303 and a Location.')
+
+    async def begin_request(self, transaction, call):
         """Returns None to run the operation."""
         setting = STEP_SETTING if 'step' in self.values else ''
         statement = BEGIN.format(setting=setting, fingerprint=FINGERPRINT_WITH_QUERY if 'query' in self.values else FINGERPRINT)
         try:
-            status, headers, body, self.stored_key, self.idle_limit = await self.run_statement(transaction.begin, statement, self.values)
+            status, headers, body, self.stored_key, self.idle_limit = await self.run_statement(transaction.begin, statement, self.values, call=call)
         except DatabaseFailure as failure:
-            if failure.sqlstate == '42883':
-                raise RuntimeError('The functions in this database are older than the package pg_idempotency. '
-                                   'Run migrations/migrate up.') from failure.__cause__
+            if failure.sqlstate in ('42883', 'IK005'):
+                raise Doomed('The functions or tables of pg_idempotency are missing in this database, or older than this package. '
+                             'Run migrations/migrate up. On a managed server, run psql -f with the file schema.sql of this package.') from failure.__cause__
             raise
         self.began = time.monotonic()
         if status is None:
@@ -262,13 +335,13 @@ class Exchange:
         headers = json.loads(headers)
         if self.older_body and 'Idempotent-Replay' not in headers and '"idempotency_key_reuse"' in body:
             self.values['body'], self.older_body = self.older_body, None
-            return await self.begin_request(transaction)
+            return await self.begin_request(transaction, self.call)
         return self.reply(status, headers, body)
 
     async def run(self, transaction, handler):
         """Runs the handler. It may have hidden an error that makes its response worthless."""
         try:
-            with transaction.lend():
+            with transaction.lend(self.warn):
                 response = await handler()
         except Exception as error:
             if transaction.failure and transaction.failure.caused(error):
@@ -280,10 +353,12 @@ class Exchange:
         self.is_committing = True
         await self.run_statement(transaction.commit)
 
-    async def run_statement(self, function, *arguments):
+    async def run_statement(self, function, *arguments, call=None):
         """Runs a statement of the protocol."""
         try:
-            return await self.call(function, *arguments)
+            return await (call or self.call)(function, *arguments)
+        except Doomed:
+            raise
         except Exception as error:
             raise DatabaseFailure(error) from error
 
@@ -323,11 +398,11 @@ class Exchange:
         self.attempt -= 1  # the handler has not run
         transaction = self.transaction()
         try:
-            await self.run_statement(transaction.begin, ADD_PRINCIPAL, self.values)
+            await self.run_statement(transaction.begin, ADD_PRINCIPAL, self.values, call=self.call_to_begin)
             await self.run_statement(transaction.commit)
             return True
         except DatabaseFailure as failure:
-            logger.warning('cannot add a row to the table principals: %s', failure)
+            self.warn(f'cannot add a row to the table principals: {failure}')
             return False
         finally:
             await self.close(transaction)
@@ -370,9 +445,10 @@ class Exchange:
 
     def warn(self, text):
         """Once per route."""
-        if (self.action, text) not in warned:
-            warned.add((self.action, text))
-            logger.warning('%s %s', self.action, text)
+        warn_once(self.action, text)
+
+    def log(self, text, error=None):
+        log_error(self.action, text, self.correlation_id, error)
 
     def reply(self, status, headers, body):
         is_replay = 'Idempotent-Replay' in headers
@@ -384,7 +460,7 @@ class Exchange:
 
     def fail(self, status, code, detail, failure):
         self.report('failed', status, str(failure))
-        logger.error('%s: %s %s (Correlation-Id %s)', self.action, code, failure, self.correlation_id, exc_info=self.thrown)
+        self.log(f'{code} {failure}', self.thrown)
         response = self.problem(status, code, detail)
         if status == 503:
             response.headers['Retry-After'] = '1'
@@ -408,7 +484,10 @@ class Exchange:
 
     def report(self, kind, status=None, detail=None):
         for observe in pg_idempotency.observers:
-            observe(pg_idempotency.Event(kind, self.action, status, detail))
+            try:
+                observe(pg_idempotency.Event(kind, self.action, status, detail))
+            except Exception as error:  # metrics must not change a response
+                self.log('an observer failed', error)
 
 
 def run(coroutine):
@@ -417,6 +496,19 @@ def run(coroutine):
         coroutine.send(None)
     except StopIteration as end:
         return end.value
+
+
+def check(transaction):
+    """Raises the error that has ended the transaction, even if the handler caught it."""
+    if transaction.failure and transaction.is_lost:
+        raise transaction.failure
+    if transaction.doom:
+        raise transaction.doom
+
+
+def may_be_form_again(response):
+    """Whether a response can be a form that is shown again, so that its handler had nothing to write."""
+    return response.status_code == 200 and 'html' in response.headers.get('Content-Type', '')
 
 
 def is_refusal(response):

@@ -11,6 +11,8 @@ from typing import Any, BinaryIO
 
 FIELD = 'idempotency_key'
 TYPES = ('application/x-www-form-urlencoded', 'multipart/form-data')
+IN_MEMORY = 2**20  # bytes of a form
+LATE_FIELD = f'got a large form whose {FIELD} has no effect, because it comes after a file. Write the hidden field before the files.'
 PAGE = """<!DOCTYPE html>
 <html lang="en"><meta charset="utf-8"><meta name="viewport" content="width=device-width"><title>{0}</title>
 <h1>{0}</h1>
@@ -51,6 +53,11 @@ def idempotency_field() -> Markup:
     """A hidden field with a key of its own at each use, a UUID of version 7."""
     key = uuid.UUID(bytes=(time.time_ns() // 10**6).to_bytes(6, 'big') + uuid.uuid4().bytes[6:])
     return Markup(f'<input type="hidden" name="{FIELD}" value="{str(key)[:14]}7{str(key)[15:]}">')
+
+
+def key_of(values: Iterable[str]) -> str:
+    """The key in the values of the hidden field, or an empty text. Different values become a list, which the server refuses, as it does two headers."""
+    return ', '.join(dict.fromkeys(values)).replace('\0', '\ufffd')  # PostgreSQL has no text with NUL
 
 
 def parts_of(texts: Iterable[tuple[str, str]], files: Iterable[tuple[str, str | None, str | None, BinaryIO]]) -> bytes:

@@ -4,6 +4,7 @@ import re
 import uuid
 
 UUID = re.compile(r'[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}', re.IGNORECASE)
+ADDRESS = re.compile(r' at 0x[0-9a-f]+', re.IGNORECASE)
 
 
 def derived_key(*parts):
@@ -13,6 +14,15 @@ def derived_key(*parts):
     digest[6] = digest[6] & 0x0F | 0x80  # version 8 (RFC 9562 section 5.8)
     digest[8] = digest[8] & 0x3F | 0x80
     return str(uuid.UUID(bytes=bytes(digest)))
+
+
+def identifies(user_id: object) -> bool:
+    """Whether the text of an id is the same in each request of one user, and differs between users."""
+    if type(user_id) is str:
+        return True
+    text = str(user_id)
+    is_anonymous = getattr(user_id, 'is_authenticated', None) is False
+    return not (is_anonymous or text in ('True', 'False', 'None') or ADDRESS.search(text))
 
 
 def principal_id(user_id):

@@ -1,0 +1,33 @@
+"""The log of the package. A text from a client cannot begin a line in it, or fill the memory."""
+from __future__ import annotations
+
+import logging
+import threading
+
+WARNINGS_MAX = 1000
+
+logger = logging.getLogger("pg_idempotency")
+_warned: dict[tuple[str, str], None] = {}  # the oldest one first
+_lock = threading.Lock()
+
+
+def printable(value: object) -> str:
+    """Returns the text of a value, with escapes for line breaks and other control characters."""
+    return "".join(char if char.isprintable() else ascii(char)[1:-1] for char in str(value))
+
+
+def log_error(action: str, text: str, correlation_id: str, error: BaseException | None) -> None:
+    """Logs why a request or one of its hooks failed, with the traceback of the error."""
+    arguments = [printable(value) for value in (action, text, correlation_id)]
+    logger.error("%s: %s (Correlation-Id %s)", *arguments, exc_info=error)
+
+
+def warn_once(action: str, text: str) -> None:
+    """Logs a warning once per route. The client chooses the method, so old warnings make room."""
+    with _lock:
+        if (action, text) in _warned:
+            return
+        _warned[action, text] = None
+        if len(_warned) > WARNINGS_MAX:
+            del _warned[next(iter(_warned))]
+    logger.warning("%s %s", printable(action), printable(text))

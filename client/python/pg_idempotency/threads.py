@@ -1,0 +1,49 @@
+"""Threads for FastAPI with an engine that is not asynchronous.
+
+A request keeps its connection between threads. If all threads waited for a connection, the
+requests that have one could not go on. So requests wait before they begin, and never to end.
+"""
+from __future__ import annotations
+
+import contextlib
+from typing import Any, AsyncIterator, Callable
+
+from anyio import CapacityLimiter, to_thread
+from anyio.lowlevel import RunVar
+
+_requests: RunVar[CapacityLimiter] = RunVar("pg_idempotency_requests")
+_beginnings: RunVar[CapacityLimiter] = RunVar("pg_idempotency_beginnings")
+
+
+@contextlib.asynccontextmanager
+async def admitted() -> AsyncIterator[None]:
+    """Admits as many requests as Starlette has threads, so that each one always gets a thread."""
+    limiter, borrower = _limiter_of(_requests), object()
+    await limiter.acquire_on_behalf_of(borrower)
+    try:
+        yield
+    finally:
+        limiter.release_on_behalf_of(borrower)
+
+
+async def run_to_begin(function: Callable[..., Any], *arguments: Any) -> Any:
+    """Runs a function that waits for a connection, and leaves Starlette's threads to others."""
+    return await to_thread.run_sync(function, *arguments, limiter=_limiter_of(_beginnings))
+
+
+async def run_at_once(function: Callable[..., Any], *arguments: Any) -> Any:
+    """Runs a function of a request that has its connection. The pool limits their number."""
+    return await to_thread.run_sync(function, *arguments, limiter=CapacityLimiter(1))
+
+
+def _limiter_of(variable: RunVar[CapacityLimiter]) -> CapacityLimiter:
+    """Each event loop has its own. It is as large as Starlette's, which applications can change."""
+    size = to_thread.current_default_thread_limiter().total_tokens
+    try:
+        limiter = variable.get()
+    except LookupError:
+        limiter = CapacityLimiter(size)
+        variable.set(limiter)
+    if limiter.total_tokens != size:
+        limiter.total_tokens = size
+    return limiter
