@@ -1,0 +1,47 @@
+"""A look at the database from outside of the service."""
+import contextlib
+import functools
+import uuid
+
+import psycopg2
+
+DATABASE = "shop"
+
+
+def connect():
+    return contextlib.closing(psycopg2.connect(dbname=DATABASE))
+
+
+@functools.lru_cache(maxsize=None)
+def shared_connection(database):
+    connection = psycopg2.connect(dbname=database)
+    connection.autocommit = True
+    return connection
+
+
+def sql(statement, *values, database=DATABASE):
+    """Returns the first column of the result."""
+    with shared_connection(database).cursor() as cursor:
+        cursor.execute(statement, values or None)
+        return [row[0] for row in cursor.fetchall()] if cursor.description else []
+
+
+def effects():
+    return sql("SELECT name FROM effects ORDER BY name")
+
+
+def stored_keys():
+    return sql("SELECT count(*) FROM idempotency_keys")[0]
+
+
+def new_key():
+    key = str(uuid.uuid4())
+    return f"{key[:14]}7{key[15:]}"
+
+
+def insert(name):
+    return f"INSERT INTO effects VALUES ('{name}')"
+
+
+def fail_with(condition):
+    return f"DO $$ BEGIN RAISE EXCEPTION 'planned' USING ERRCODE = '{condition}'; END $$"

@@ -1,0 +1,273 @@
+"""The same small service in each framework. A test gives it a handler, and sends it requests.
+
+A handler gets a Context. It returns a Response, or None for a 201.
+"""
+import asyncio
+import dataclasses
+import itertools
+import os
+import threading
+import types
+from urllib.parse import unquote
+
+import django
+import django.db
+import django.http
+import django.test
+import django.urls
+import fastapi
+import flask
+import sqlalchemy
+from database import DATABASE, insert, new_key
+from django.conf import settings
+from sqlalchemy.ext.asyncio import create_async_engine
+from sqlalchemy.util import await_only, greenlet_spawn
+
+import pg_idempotency.django
+import pg_idempotency.fastapi
+import pg_idempotency.flask
+
+JSON = "application/json"
+PATIENCE = 120  # seconds, after which a test that hangs fails
+numbers = itertools.count()
+
+
+@dataclasses.dataclass
+class Response:
+    status: int
+    headers: dict = dataclasses.field(default_factory=dict)
+    text: str = "{}"
+
+    @property
+    def is_replay(self):
+        return "Idempotent-Replay" in self.headers
+
+
+class Context:
+    """The request of a handler, and its way to the database."""
+
+    def __init__(self, service, request):
+        self.request = request
+        self.idempotency = request.idempotency
+        self.on_commit = request.idempotency.on_commit
+        self.execute = service.execute
+        self.step = lambda name, function: service.step(request.idempotency, name, function)
+
+    def write(self, name):
+        self.execute(insert(name))
+
+
+class Service:
+    """Each one has its own route, because warnings come once per route."""
+
+    def __init__(self, principal=lambda request: "someone"):
+        self.principal = principal
+        self.path = f"/orders{next(numbers)}"
+        self.runs = 0
+
+    def handle(self, handler):
+        self.add_route(handler, lambda view: view)
+
+    def handle_in_steps(self, handler):
+        self.add_route(handler, pg_idempotency.in_steps)
+
+    def run(self, handler, request):
+        """Returns the arguments for a response of the framework."""
+        self.runs += 1
+        response = handler(Context(self, request)) or Response(201)
+        return response.text, response.status, {"Content-Type": JSON, **response.headers}
+
+    def step(self, idempotency, name, function):
+        return idempotency.step(name, function)
+
+    def post(self, key=True, body=b"{}", media_type=JSON, name="a", headers=None, method="POST"):
+        """The key is a text, True for a new one, or False for none."""
+        headers = {"Content-Type": media_type, **(headers or {})}
+        if key:
+            headers["Idempotency-Key"] = new_key() if key is True else key
+        status, headers, content = self.send(method, f"{self.path}/{name}", headers, body)
+        return Response(status, {name.title(): value for name, value in headers}, content.decode())
+
+
+urlpatterns = []
+
+
+class Middleware(pg_idempotency.django.IdempotencyMiddleware):
+    def principal(self, request):
+        principal = request.resolver_match.func.service.principal
+        if principal is None:
+            request.user = types.SimpleNamespace(pk=None, is_authenticated=False)
+            return super().principal(request)
+        return principal(request)
+
+
+settings.configure(
+    ALLOWED_HOSTS=["*"],
+    DATABASES={"default": {"ENGINE": "django.db.backends.postgresql", "NAME": DATABASE}},
+    LOGGING_CONFIG=None,
+    MIDDLEWARE=[f"{__name__}.Middleware"],
+    ROOT_URLCONF=__name__,
+    SECRET_KEY="tests",
+)
+django.setup()
+
+
+class Django(Service):
+    def add_route(self, handler, decorate):
+        def view(request, name):
+            text, status, headers = self.run(handler, request)
+            return django.http.HttpResponse(text, status=status, headers=headers)
+
+        view.service = self
+        urlpatterns.append(django.urls.path(f"{self.path[1:]}/<name>", decorate(view)))
+        django.urls.clear_url_caches()
+
+    def execute(self, statement):
+        with django.db.connection.cursor() as cursor:
+            cursor.execute(statement)
+            return cursor.fetchone()[0] if cursor.description else None
+
+    def send(self, method, path, headers, body):
+        media_type = headers.pop("Content-Type")
+        meta = {"HTTP_" + name.upper().replace("-", "_"): value for name, value in headers.items()}
+        client = django.test.Client(raise_request_exception=False)
+        response = client.generic(method, path, body, media_type, **meta)
+        if threading.current_thread() is not threading.main_thread():
+            self.stop()
+        return response.status_code, response.headers.items(), response.content
+
+    def stop(self):
+        django.db.connection.close()
+
+
+class Alchemy(Service):
+    def __init__(self, principal=lambda request: "someone", engine_options=None, **options):
+        super().__init__(principal)
+        self.install(engine_options or {}, options)
+
+    def execute(self, statement):
+        with self.engine.begin() as connection:
+            result = connection.exec_driver_sql(statement)
+            return result.scalar() if result.returns_rows else None
+
+    def session(self):
+        return sqlalchemy.orm.Session(self.engine)
+
+    def stop(self):
+        self.engine.dispose()
+
+
+class Flask(Alchemy):
+    def install(self, engine_options, options):
+        self.app = flask.Flask(__name__)
+        url = engine_options.pop("url", "postgresql+psycopg2://")
+        self.engine = sqlalchemy.create_engine(url, **engine_options)
+        pg_idempotency.flask.idempotency(self.app, self.engine, self.principal, **options)
+
+    def add_route(self, handler, decorate):
+        view = decorate(lambda name: self.run(handler, flask.request))
+        self.app.add_url_rule(f"{self.path}/<name>", "view", view, methods=["POST", "PUT"])
+
+    def send(self, method, path, headers, body):
+        response = self.app.test_client().open(path, method=method, headers=headers, data=body)
+        return response.status_code, response.headers.items(), response.data
+
+
+class FastAPI(Alchemy):
+    """Its endpoint is a plain function."""
+
+    def install(self, engine_options, options):
+        self.loop = asyncio.new_event_loop()
+        self.thread = threading.Thread(target=self.loop.run_forever, daemon=True)
+        self.thread.start()
+        self.app = fastapi.FastAPI()
+        self.Session, self.app.router.route_class = pg_idempotency.fastapi.idempotency(
+            self.create_engine(engine_options), self.principal, **options
+        )
+
+    def create_engine(self, options):
+        self.engine = sqlalchemy.create_engine("postgresql+psycopg2://", **options)
+        return self.engine
+
+    def add_route(self, handler, decorate):
+        endpoint = decorate(self.endpoint_of(handler))
+        self.app.add_api_route(self.path + "/{name}", endpoint, methods=["POST", "PUT"])
+
+    def endpoint_of(self, handler):
+        def endpoint(request: fastapi.Request):
+            return fastapi.Response(*self.run(handler, request))
+
+        return endpoint
+
+    def wait_for(self, coroutine):
+        return asyncio.run_coroutine_threadsafe(coroutine, self.loop).result(PATIENCE)
+
+    def send(self, method, path, headers, body):
+        return self.wait_for(self.call(method, path, headers, parts_of(body)))
+
+    async def call(self, method, path, headers, parts):
+        """Sends a request whose body is an asynchronous iterator."""
+        scope = {
+            "type": "http",
+            "method": method,
+            "path": unquote(path),
+            "raw_path": path.encode(),
+            "query_string": b"",
+            "headers": [(name.lower().encode(), value.encode()) for name, value in headers.items()],
+        }
+        sent, has_ended = [], False
+
+        async def receive():
+            nonlocal has_ended
+            async for part in parts:
+                return {"type": "http.request", "body": part, "more_body": True}
+            if has_ended:
+                await asyncio.Event().wait()  # the client stays
+            has_ended = True
+            return {"type": "http.request", "body": b""}
+
+        async def keep(message):
+            sent.append(message)
+
+        try:
+            await self.app(scope, receive, keep)
+        except Exception:  # Starlette raises the error again after its 500
+            assert sent[0]["status"] == 500
+        headers = [(name.decode(), value.decode()) for name, value in sent[0]["headers"]]
+        return sent[0]["status"], headers, b"".join(part["body"] for part in sent[1:])
+
+    def stop(self):
+        self.wait_for(greenlet_spawn(self.engine.dispose))
+        self.loop.call_soon_threadsafe(self.loop.stop)
+        self.thread.join()
+        self.loop.close()
+
+
+class AsyncFastAPI(FastAPI):
+    """Its endpoint is a coroutine. The handler waits in a greenlet, as an AsyncSession does."""
+
+    def create_engine(self, options):
+        arguments = {"host": os.environ["PGHOST"]}
+        self.async_engine = create_async_engine(
+            "postgresql+asyncpg://", connect_args=arguments, **options
+        )
+        self.engine = self.async_engine.sync_engine
+        return self.async_engine
+
+    def endpoint_of(self, handler):
+        async def endpoint(request: fastapi.Request):
+            return fastapi.Response(*await greenlet_spawn(self.run, handler, request))
+
+        return endpoint
+
+    def step(self, idempotency, name, function):
+        return await_only(idempotency.step(name, lambda: greenlet_spawn(function)))
+
+
+async def parts_of(body):
+    for start in range(0, len(body), 2**16):
+        yield body[start:][: 2**16]
+
+
+SERVICES = {"django": Django, "flask": Flask, "fastapi": FastAPI, "fastapi-async": AsyncFastAPI}
+WITH_SQLALCHEMY = ["flask", "fastapi", "fastapi-async"]

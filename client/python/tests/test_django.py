@@ -1,0 +1,146 @@
+"""The transactions and hooks of Django in a keyed request."""
+import contextlib
+import io
+
+import pytest
+from database import effects, fail_with, insert, stored_keys
+from django.db import connection, transaction
+from django.test import TestCase
+from services import Response
+
+
+@pytest.fixture
+def kind():
+    return "django"
+
+
+def test_error_of_a_hook_is_logged_and_later_hooks_run(service, caplog):
+    seen = []
+
+    def delay():
+        raise ConnectionRefusedError("the broker is down")
+
+    @service.handle
+    def handler(context):
+        context.write("order")
+        transaction.on_commit(delay)
+        transaction.on_commit(lambda: seen.append(effects()))
+
+    response = service.post()
+    assert (response.status, response.is_replay, seen) == (201, False, [["order"]])
+    assert "the broker is down" in caplog.text
+
+
+def test_hooks_of_work_that_was_rolled_back_do_not_run(service):
+    seen = []
+
+    @service.handle
+    def handler(context):
+        attempt = context.idempotency.attempt
+        transaction.on_commit(lambda: seen.append(attempt))
+        with contextlib.suppress(LookupError), transaction.atomic():
+            transaction.on_commit(lambda: seen.append("undone"))
+            raise LookupError
+        if attempt == 1:
+            context.execute(fail_with("serialization_failure"))
+
+    assert (service.post().status, seen) == (201, [2])
+
+
+def test_hook_of_a_stored_refusal_does_not_run(service):
+    seen = []
+
+    @service.handle
+    def handler(context):
+        transaction.on_commit(lambda: seen.append("mail"))
+        return Response(409)
+
+    assert (service.post().status, stored_keys(), seen) == (409, 1, [])
+
+
+def test_test_case_captures_the_hooks(service):
+    seen = []
+    service.handle(lambda context: transaction.on_commit(lambda: seen.append("mail")))
+    with transaction.atomic(), TestCase.captureOnCommitCallbacks() as hooks:
+        assert service.post().status == 201
+        transaction.set_rollback(True)
+        assert not seen
+    assert len(hooks) == 1
+
+
+def test_307_without_a_write_is_sent_in_a_test_case(service):
+    service.handle(lambda context: Response(307, {"Location": "/elsewhere"}))
+    with transaction.atomic(), transaction.atomic():
+        service.execute(insert("fixture"))
+        assert service.post().status == 307
+
+
+def test_hook_of_a_step_leaves_no_connection_open(service):
+    @service.handle_in_steps
+    def handler(context):
+        context.step("reserve", lambda: transaction.on_commit(lambda: context.write("job")))
+        assert connection.connection is None
+
+    assert (service.post().status, effects()) == (201, ["job"])
+
+
+def test_caught_error_in_a_nested_block_keeps_the_other_writes(service):
+    @service.handle
+    def handler(context):
+        context.write("first")
+        with transaction.atomic():
+            context.write("outer")
+            with contextlib.suppress(Exception), transaction.atomic():
+                context.write("inner")
+                context.write("first")
+        with contextlib.suppress(Exception):
+            context.write("first")
+
+    assert (service.post().status, effects()) == (201, ["first", "outer"])
+
+
+def test_model_can_go_on_after_the_driver_refused_a_value(service):
+    @service.handle
+    def handler(context):
+        context.write("first")
+        with contextlib.suppress(Exception), transaction.mark_for_rollback_on_error():
+            connection.cursor().execute("INSERT INTO effects VALUES (%s)", ["\0"])
+
+    assert (service.post().status, effects()) == (201, ["first"])
+
+
+def test_savepoint_of_the_view_can_have_any_name(service):
+    @service.handle
+    def handler(context):
+        context.write("kept")
+        context.execute("SAVEPOINT statement")
+        context.write("undone")
+        context.write("undone too")
+        context.execute("ROLLBACK TO SAVEPOINT statement")
+
+    assert (service.post().status, effects()) == (201, ["kept"])
+
+
+def copy_a_duplicate():
+    with connection.cursor() as cursor:
+        if hasattr(cursor, "copy_expert"):  # psycopg 2
+            cursor.copy_expert("COPY effects FROM STDIN", io.StringIO("first\n"))
+        else:
+            with cursor.copy("COPY effects FROM STDIN") as copy:
+                copy.write("first\n")
+
+
+@pytest.mark.parametrize(
+    "accident",
+    [copy_a_duplicate, lambda: connection.connection.rollback(), lambda: connection.connect()],
+    ids=["failed COPY", "rollback of the driver", "new connection"],
+)
+def test_view_that_breaks_the_transaction_commits_nothing(service, accident):
+    @service.handle
+    def handler(context):
+        context.write("first")
+        for action in accident, lambda: context.write("later"):
+            with contextlib.suppress(Exception):
+                action()
+
+    assert (service.post().status, effects(), stored_keys()) == (500, [], 0)

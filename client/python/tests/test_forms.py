@@ -1,0 +1,101 @@
+"""The hidden field with the key of a form."""
+import uuid
+from urllib.parse import urlencode
+
+import pytest
+from database import effects, new_key
+from django.views.decorators.csrf import csrf_exempt
+from fastapi import UploadFile
+from services import Response
+
+FIELD = "idempotency_key"
+LARGE = "x" * 3_000_000
+
+
+def urlencoded(fields):
+    return {"body": urlencode(fields).encode(), "media_type": "application/x-www-form-urlencoded"}
+
+
+def multipart(fields):
+    boundary, body = uuid.uuid4().hex, ""
+    for name, value in fields:
+        file = '; filename="a.txt"' if name == "file" else ""
+        body += f'--{boundary}\r\nContent-Disposition: form-data; name="{name}"{file}\r\n'
+        body += f"\r\n{value}\r\n"
+    body += f"--{boundary}--\r\n"
+    return {"body": body.encode(), "media_type": f"multipart/form-data; boundary={boundary}"}
+
+
+@pytest.fixture(params=[urlencoded, multipart])
+def encode(request):
+    return request.param
+
+
+@pytest.fixture
+def shop(service):
+    service.handle(lambda context: context.write(f"order {service.runs}"))
+    return service
+
+
+@pytest.mark.parametrize("method", ["POST", "PUT"])
+def test_double_click_has_one_effect(shop, encode, method):
+    fields = [("sku", "A-1"), (FIELD, new_key())]
+    responses = [shop.post(False, method=method, **encode(fields)) for _ in range(2)]
+    assert [response.is_replay for response in responses] == [False, True]
+    assert effects() == ["order 1"]
+
+
+def test_large_upload_has_one_effect(shop):
+    fields = [(FIELD, new_key()), ("file", LARGE)]
+    assert [shop.post(False, **multipart(fields)).status for _ in range(2)] == [201, 201]
+    assert effects() == ["order 1"]
+
+
+def test_equal_fields_are_one_key(shop, encode):
+    fields = [(FIELD, new_key())] * 2
+    assert [shop.post(False, **encode(fields)).status for _ in range(2)] == [201, 201]
+    assert effects() == ["order 1"]
+
+
+@pytest.mark.parametrize("other", [new_key(), ""], ids=["key", "empty"])
+def test_different_fields_are_refused(shop, encode, other):
+    fields = [(FIELD, new_key()), (FIELD, other)]
+    assert (shop.post(False, **encode(fields)).status, shop.runs) == (400, 0)
+
+
+def test_field_with_nul_is_refused(shop):
+    assert (shop.post(False, **urlencoded([(FIELD, "\0")])).status, shop.runs) == (400, 0)
+
+
+def test_changed_form_gets_a_page(shop):
+    key = new_key()
+    _, changed = (shop.post(False, **urlencoded([(FIELD, key), ("sku", sku)])) for sku in "ab")
+    assert changed.status == 422 and "You have already sent this form" in changed.text
+
+
+def test_refused_form_can_be_corrected(service):
+    service.handle(lambda context: Response(422) if service.runs == 1 else context.write("order"))
+    key = new_key()
+    responses = [service.post(False, **urlencoded([(FIELD, key), ("sku", sku)])) for sku in "ab"]
+    assert ([response.status for response in responses], effects()) == ([422, 201], ["order"])
+
+
+@pytest.mark.parametrize("kind", ["fastapi"])
+def test_field_behind_a_large_file_gets_a_warning(service, caplog):
+    @service.app.post(service.path + "/a")
+    def endpoint(file: UploadFile):
+        return len(file.file.read())
+
+    response = service.post(False, **multipart([("file", LARGE), (FIELD, new_key())]))
+    assert response.text == str(len(LARGE))
+    assert "before the files" in caplog.text
+
+
+@pytest.mark.parametrize("kind", ["django"])
+def test_field_of_an_upload_that_is_left_to_the_view_gets_a_warning(service, caplog):
+    def handler(context):
+        assert context.request.FILES["file"].size == len(LARGE)
+
+    service.add_route(handler, csrf_exempt)
+    assert service.post(False, **multipart([(FIELD, new_key()), ("file", LARGE)])).status == 201
+    assert f"{FIELD} has no effect" in caplog.text

@@ -1,0 +1,61 @@
+"""Databases and drivers that the package cannot use."""
+import flask
+import psycopg2.pool
+import pytest
+from database import DATABASE, sql
+from django.db import connection
+
+import pg_idempotency.fastapi
+import pg_idempotency.flask
+
+
+@pytest.fixture(scope="module")
+def empty_database(server):
+    sql("CREATE DATABASE empty")
+    return "empty"
+
+
+def test_empty_database_gets_the_command(start, kind, empty_database, monkeypatch, caplog):
+    monkeypatch.setenv("PGDATABASE", empty_database)
+    monkeypatch.setitem(connection.settings_dict, "NAME", empty_database)
+    service = start(kind)
+    service.handle(lambda context: None)
+    assert (service.post().status, service.runs) == (500, 0)
+    assert any("missing" in line and "migrations/migrate up" in line for line in caplog.messages)
+
+
+@pytest.mark.parametrize(
+    "thing, name", [("FUNCTION", "idempotency_key_of_header"), ("TABLE", "idempotency_keys")]
+)
+def test_incomplete_database_gets_the_command(service, caplog, thing, name):
+    service.handle(lambda context: None)
+    sql(f"ALTER {thing} {name} RENAME TO renamed")
+    try:
+        assert (service.post().status, service.runs) == (500, 0)
+    finally:
+        sql(f"ALTER {thing} renamed RENAME TO {name}")
+    assert any("migrations/migrate up" in line for line in caplog.messages)
+
+
+@pytest.mark.parametrize(
+    "install",
+    [
+        lambda pool: pg_idempotency.flask.idempotency(flask.Flask(__name__), pool, str),
+        lambda pool: pg_idempotency.fastapi.idempotency(pool, str),
+    ],
+    ids=["flask", "fastapi"],
+)
+def test_pool_of_a_driver_is_refused_by_name(install):
+    with pytest.raises(TypeError, match="psycopg2.pool.SimpleConnectionPool.*Engine"):
+        install(psycopg2.pool.SimpleConnectionPool(0, 1, dbname=DATABASE))
+
+
+def test_key_on_another_database_system_is_refused_by_name(start, caplog):
+    service = start("flask", engine_options={"url": "sqlite://"})
+
+    @service.handle
+    def handler(context):
+        assert context.execute("SELECT 1") == 1
+
+    assert [service.post(key).status for key in (False, True)] == [201, 500]
+    assert "needs PostgreSQL, and this database is sqlite" in caplog.text

@@ -1,0 +1,35 @@
+"""Texts from clients in the log."""
+import pg_idempotency.log
+
+
+def lines_of(caplog):
+    return [record.getMessage() for record in caplog.records if record.name == "pg_idempotency"]
+
+
+def test_anonymous_key_gets_one_warning_without_its_path(start, kind, caplog):
+    service = start(kind, principal=None if kind == "django" else lambda request: None)
+    service.handle(lambda context: None)
+    assert [service.post(name=name).status for name in ("a%0Ab", "%25s")] == [201, 201]
+    (line,) = lines_of(caplog)
+    assert service.path in line and "no effect" in line and "\n" not in line
+
+
+def test_step_name_and_correlation_id_cannot_begin_a_line(service, caplog):
+    @service.handle_in_steps
+    def handler(context):
+        context.step("a\n%s", lambda: context.on_commit(lambda: 1 / 0))
+
+    assert service.post(headers={"Correlation-Id": "b\x0b%d"}).status == 201
+    lines = lines_of(caplog)
+    assert any(r"a\n%s" in line and r"b\x0b%d" in line for line in lines)
+    assert all(len(line.splitlines()) == 1 for line in lines)
+
+
+def test_warnings_for_invented_methods_do_not_fill_the_memory(start, monkeypatch, caplog):
+    monkeypatch.setattr(pg_idempotency.log, "WARNINGS_MAX", 3)
+    monkeypatch.setattr(pg_idempotency.log, "_warned", {})
+    service = start("django", principal=None)
+    service.handle(lambda context: None)
+    for method in "A", "B", "C", "D", "A":
+        service.post(method=method)
+    assert len(lines_of(caplog)) == 5  # the first one was forgotten

@@ -1,0 +1,64 @@
+"""The result of principal(), and the row that a new user needs."""
+import uuid
+
+import pytest
+from database import effects, sql, stored_keys
+
+ID = uuid.uuid4()
+
+
+class ObjectId:
+    def __str__(self):
+        return "507f1f77bcf86cd799439011"
+
+
+class Anonymous:
+    is_authenticated = False
+
+    def __str__(self):
+        return "AnonymousUser"
+
+
+def principals():
+    return sql("SELECT principal_id::text FROM idempotency_keys")
+
+
+@pytest.mark.parametrize("user", [0, "true", ObjectId()], ids=str)
+def test_id_with_a_text_of_its_own_is_a_principal(start, kind, user):
+    service = start(kind, principal=lambda request: user)
+    service.handle(lambda context: context.write("order"))
+    assert service.post().status == 201
+    assert principals() == sql("SELECT idempotency_key('user', %s)::text", str(user))
+
+
+def test_uuid_is_its_own_principal(start, kind):
+    service = start(kind, principal=lambda request: ID)
+    service.handle(lambda context: context.write("order"))
+    assert (service.post().status, principals()) == (201, [str(ID)])
+
+
+@pytest.mark.parametrize("user", [object(), True, Anonymous()], ids=["address", "true", "nobody"])
+def test_object_that_identifies_nobody_is_an_error(start, kind, user, caplog):
+    service = start(kind, principal=lambda request: user)
+    service.handle(lambda context: context.write("order"))
+    assert (service.post().status, service.runs) == (500, 0)
+    assert "Return the id of the user" in caplog.text
+
+
+def test_false_means_no_user(start, kind):
+    service = start(kind, principal=lambda request: False)
+    service.handle(lambda context: context.write("order"))
+    assert (service.post().status, effects(), stored_keys()) == (201, ["order"], 0)
+
+
+def test_insert_on_principals_is_enough_for_a_new_user(start, kind, monkeypatch):
+    role = f"role_{uuid.uuid4().hex}"
+    sql(f"CREATE ROLE {role} LOGIN IN ROLE idempotency_app; GRANT INSERT ON principals TO {role}")
+    monkeypatch.setenv("PGUSER", role)
+    service = start(kind, principal=lambda request: role)
+
+    @service.handle
+    def handler(context):
+        assert context.execute("SELECT current_user") == role
+
+    assert service.post().status == 201
