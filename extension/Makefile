@@ -3,10 +3,10 @@ EXTENSION = ../sql/pg_idempotency
 MODULE_big = pg_idempotency
 DATA = $(wildcard ../sql/pg_idempotency--*.sql)
 core = canonical_json.o canonical_json_parser.o canonical_number.o fingerprint.o key.o uuid.o
-OBJS = module.o settings.o begin.o complete.o request.o http_response.o fingerprint.o cleanup.o key_table.o direct_write.o started_keys.o \
-       pg/boundary.o pg/arguments.o pg/spi.o $(addprefix ../client/core/, $(core))
+OBJS = module.o settings.o begin.o complete.o effect.o request.o http_response.o fingerprint.o cleanup.o key_table.o direct_write.o \
+       principals.o started_keys.o pg/boundary.o pg/arguments.o pg/spi.o $(addprefix ../client/core/, $(core))
 
-REGRESS = setup claims request responses find settings fingerprint commit_guard arguments maintenance privileges search_path extension direct_write table_owner partitions
+REGRESS = setup claims request responses effects find settings fingerprint commit_guard arguments odd_input maintenance privileges search_path extension direct_write table_owner partitions
 REGRESS_OPTS = --inputdir=../tests/regress
 ISOLATION = waits late_rows principal waiting cleanup maintenance partitions
 ISOLATION_OPTS = --inputdir=../tests/isolation --use-existing

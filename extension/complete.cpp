@@ -34,6 +34,8 @@ Response response_arguments(const pg::Arguments& arguments, int status_index) {
              "Call idempotency_begin first, and complete the key if the outcome is started.");
 }
 
+}  // namespace
+
 const StartedRow& started_row(const Uuid& principal_id, const Uuid& key) {
     const StartedRow* const started = started_keys::in_progress(principal_id, key);
     if (started == nullptr) {
@@ -41,8 +43,6 @@ const StartedRow& started_row(const Uuid& principal_id, const Uuid& key) {
     }
     return *started;
 }
-
-}  // namespace
 
 void check_size(std::size_t bytes) {
     const std::int64_t limit = settings::response_limit();
@@ -59,11 +59,6 @@ void complete(const KeyTable& table, const Uuid& principal_id, const Uuid& key, 
         fail_not_in_progress();
     }
     started_keys::complete(principal_id, key);
-}
-
-bool has_written(const Uuid& principal_id, const Uuid& key) {
-    // The server counts the commands that write, also those of functions and triggers.
-    return pg::call([] { return GetCurrentCommandId(false); }) != started_row(principal_id, key).next_command;
 }
 
 void give_back(const KeyTable& table, const Uuid& principal_id, const Uuid& key) {

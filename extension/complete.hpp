@@ -13,8 +13,9 @@ void check_size(std::size_t bytes);
 /// @throws pg::ServerError IK003 if this transaction has no such key in progress
 void complete(const KeyTable& table, const Uuid& principal_id, const Uuid& key, const Response& response);
 
-/// Whether the operation has written anything since its key was started. What failed counts too.
-[[nodiscard]] bool has_written(const Uuid& principal_id, const Uuid& key);
+/// The row of a key that this transaction started.
+/// @throws pg::ServerError IK003 if this transaction has no such key in progress
+[[nodiscard]] const StartedRow& started_row(const Uuid& principal_id, const Uuid& key);
 
 /// Ends a key in progress without a response, so that the next request with it runs.
 void give_back(const KeyTable& table, const Uuid& principal_id, const Uuid& key);

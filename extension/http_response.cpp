@@ -3,6 +3,7 @@
 #include "http_response.hpp"
 
 #include <algorithm>
+#include <cstdlib>
 
 #include "core/final_status.hpp"
 #include "pg/arguments.hpp"
@@ -33,7 +34,7 @@ std::string quoted(std::string_view text) {
 
 /// A member of the outermost object of a body.
 std::optional<JsonbValue> member(const std::optional<Datum>& body, std::string_view name) {
-    Jsonb* const document = body ? DatumGetJsonbP(*body) : nullptr;
+    Jsonb* const document = body ? pg::call([&] { return DatumGetJsonbP(*body); }) : nullptr;
     if (document == nullptr || !JB_ROOT_IS_OBJECT(document)) {
         return std::nullopt;
     }
@@ -76,6 +77,40 @@ bool is_stored(std::string_view name) {
     return std::ranges::none_of(never_stored, [&](std::string_view other) {
         return name.size() == other.size() && pg_strncasecmp(name.data(), other.data(), name.size()) == 0;
     });
+}
+
+/// These headers describe the request that they came with. The first response has them, and a retry gets its own.
+/// @param name as header_name writes it
+bool is_replayed(std::string_view name) {
+    const bool is_rate_limit = name.starts_with("Ratelimit") || name.starts_with("X-Ratelimit");
+    return !is_rate_limit && name != "Retry-After" && name != "Correlation-Id";
+}
+
+std::string_view string_of(const JsonbValue& value) {
+    return {value.val.string.val, static_cast<std::size_t>(value.val.string.len)};
+}
+
+/// The headers in the row of a whole response. Somebody may have edited it, so a value can have any type.
+JsonObject replayed_headers(const Response& stored) {
+    JsonObject headers;
+    const std::optional<JsonbValue> object = member(stored.body, "headers");
+    if (!object || object->type != jbvBinary || !JsonContainerIsObject(object->val.binary.data)) {
+        return headers;
+    }
+    JsonbIterator* iterator = pg::call([&] { return JsonbIteratorInit(object->val.binary.data); });
+    std::string_view name;
+    JsonbValue value{};
+    for (;;) {
+        const JsonbIteratorToken token = pg::call([&] { return JsonbIteratorNext(&iterator, &value, true); });
+        if (token == WJB_DONE) {
+            return headers;
+        }
+        if (token == WJB_KEY) {
+            name = string_of(value);
+        } else if (token == WJB_VALUE && value.type == jbvString && is_replayed(name)) {
+            headers.add(name, string_of(value));
+        }
+    }
 }
 
 /// The media type, without the charset that JSON has anyway.
@@ -147,7 +182,7 @@ Headers headers_argument(std::string_view json) {
                      "Each member of the argument headers is a string, or an array of strings.",
                      "Convert the value to text.");
         }
-        const std::string_view text(value.val.string.val, static_cast<std::size_t>(value.val.string.len));
+        const std::string_view text = string_of(value);
         if (token == WJB_KEY) {
             name = header_name(text);
         } else if (is_stored(name)) {
@@ -223,9 +258,7 @@ Datum text_of(Datum body) {
 
 std::string_view string_member(const std::optional<Datum>& body, std::string_view name) {
     const std::optional<JsonbValue> value = member(body, name);
-    return value && value->type == jbvString
-               ? std::string_view(value->val.string.val, static_cast<std::size_t>(value->val.string.len))
-               : std::string_view();
+    return value && value->type == jbvString ? string_of(*value) : std::string_view();
 }
 
 bool is_plain(const Response& response, std::string_view body, const Headers& given, std::string_view ours) {
@@ -256,14 +289,16 @@ Response spent_secret(const Response& response) {
 
 HttpResponse replay(const Response& stored, std::string_view location, std::string_view correlation_id) {
     constexpr std::string_view mark = R"("Idempotent-Replay":"true")";
+    const int status = std::abs(stored.status);
+    if (status < 200 || status > 599) {
+        pg::fail(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, "the stored response has no valid status",
+                 "Somebody has changed response_status in the row of this key.",
+                 "Correct the row in idempotency_keys. If you delete it, the request runs again.");
+    }
     if (stored.status < 0) {
-        const std::optional<JsonbValue> headers = member(stored.body, "headers");
-        const std::string_view members = pg::call([&]() -> std::string_view {
-            return headers ? JsonbToCString(nullptr, headers->val.binary.data, headers->val.binary.len) : "{}";
-        });
-        const bool has_body = member(stored.body, "body").has_value();
-        return {-stored.status, JsonObject().add(members.substr(1, members.size() - 2)).add(mark).text(),
-                has_body ? std::optional(pg::text_datum(string_member(stored.body, "body"))) : std::nullopt};
+        const std::string_view text = string_member(stored.body, "body");
+        return {status, replayed_headers(stored).add(mark).text(),
+                text.empty() ? std::nullopt : std::optional(pg::text_datum(text))};
     }
     const std::optional<Datum> body = stored.body ? std::optional(text_of(*stored.body)) : std::nullopt;
     if (is_success(stored.status) && body && pg::bytes_of(*body) == spent_secret_text) {

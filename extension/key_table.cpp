@@ -203,43 +203,6 @@ std::optional<StoredKey> KeyTable::find(const Uuid& principal_id, const Uuid& ke
     return found;
 }
 
-bool KeyTable::has_principal(const Uuid& principal_id) const {
-    if (!spi_) {
-        spi_.emplace();
-    }
-    const char* query = nullptr;
-    Oid owner = InvalidOid;
-    pg::call([&] {
-        Relation keys =
-            table_open(get_relname_relid("idempotency_keys", get_namespace_oid(schema_, false)), AccessShareLock);
-        ListCell* cell = nullptr;
-        foreach (cell, RelationGetFKeyList(keys)) {
-            const auto* const reference = static_cast<ForeignKeyCacheInfo*>(lfirst(cell));
-            if (std::strcmp(get_attname(keys->rd_id, reference->conkey[0], false), "principal_id") == 0) {
-                Relation principals = table_open(reference->confrelid, AccessShareLock);
-                owner = principals->rd_rel->relowner;
-                query = psprintf("SELECT FROM %s WHERE %s OPERATOR(pg_catalog.=) $1",
-                                 quote_qualified_identifier(get_namespace_name(principals->rd_rel->relnamespace),
-                                                            RelationGetRelationName(principals)),
-                                 quote_identifier(get_attname(principals->rd_id, reference->confkey[0], false)));
-                table_close(principals, NoLock);
-            }
-        }
-        table_close(keys, NoLock);
-    });
-    if (query == nullptr) {
-        return true;
-    }
-    // As the check of a foreign key does it: the caller may have no rights on that table. After an error, the server takes these rights back.
-    Oid user = InvalidOid;
-    int context = 0;
-    GetUserIdAndSecContext(&user, &context);
-    SetUserIdAndSecContext(owner, context | SECURITY_LOCAL_USERID_CHANGE | SECURITY_NOFORCE_RLS);
-    const bool found = pg::execute(query, {principal_id}) > 0;
-    SetUserIdAndSecContext(user, context);
-    return found;
-}
-
 bool KeyTable::has_expired(const StoredKey& row, const Request& request) const {
     if (row.expires_at > request.called_at) {
         return false;

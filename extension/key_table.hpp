@@ -74,9 +74,6 @@ public:
                                                 std::optional<Datum> request_sha256,
                                                 pg::Sees sees = pg::Sees::now) const;
 
-    /// Whether the table of principals has this one, or the keys do not refer to such a table.
-    [[nodiscard]] bool has_principal(const Uuid& principal_id) const;
-
     /// Whether the row was there when the calling statement began, and has expired by then. A row that appeared later belongs to a request that
     /// ran at the same time: running this one too would be a second effect, however short the ttl.
     [[nodiscard]] bool has_expired(const StoredKey& row, const Request& request) const;

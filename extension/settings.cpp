@@ -31,8 +31,18 @@ struct Setting {
     std::int64_t last_value = 0;  ///< 0 if none was read
 };
 
-bool is_number(std::string_view text) {
-    return !text.empty() && text.find_first_not_of("0123456789.") == std::string_view::npos;
+/// Whether a duration lacks its unit. 1.0 had settings of the type integer, which can also be written as +500 or 5e2.
+/// @param value gets the digits of such an integer
+bool is_number(std::string& value) {
+    if (!value.empty() && value.find_first_not_of("0123456789.", value.starts_with('+') ? 1 : 0) == std::string::npos) {
+        return true;
+    }
+    int number = 0;
+    if (!parse_int(value.c_str(), &number, 0, nullptr)) {
+        return false;
+    }
+    value = std::to_string(number);
+    return true;
 }
 
 /// Microseconds. As for EXTRACT(EPOCH FROM interval), a month has 30 days and a year 365.25.

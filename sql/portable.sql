@@ -26,7 +26,7 @@ $$;
 
 -- Settings.
 
-CREATE FUNCTION public.idempotency_version() RETURNS text LANGUAGE sql IMMUTABLE AS $$SELECT '1.2'$$;
+CREATE FUNCTION public.idempotency_version() RETURNS text LANGUAGE sql IMMUTABLE AS $$SELECT '1.3'$$;
 
 -- Only a superuser can store settings that PostgreSQL does not know with ALTER DATABASE.
 CREATE TABLE IF NOT EXISTS public.idempotency_settings (name text PRIMARY KEY, value text NOT NULL);
@@ -57,7 +57,9 @@ BEGIN
       WHEN 'error_url' THEN is_valid := value ~ '^\S+$';
       WHEN 'response_limit' THEN is_valid := pg_size_bytes(value) BETWEEN 1 AND 2147483647;
       ELSE
-        value := value || CASE WHEN value !~ '^[0-9.]+$' THEN '' WHEN name = 'wait_timeout' THEN ' ms' ELSE ' s' END;
+        IF value ~* '^[+]?[0-9.]+(e[-+]?[0-9]+)?$' THEN
+          value := value::numeric || CASE name WHEN 'wait_timeout' THEN ' ms' ELSE ' s' END;
+        END IF;
         is_valid := extract(epoch FROM value::interval) BETWEEN 1e-6 AND CASE name WHEN 'wait_timeout' THEN 2147483.647 WHEN 'cleanup_interval' THEN 86400 ELSE 2147483647 END;
     END CASE;
   EXCEPTION WHEN data_exception THEN
@@ -74,9 +76,21 @@ BEGIN
 END
 $$;
 
-CREATE FUNCTION public.idempotency_configure(name text, value text) RETURNS void LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
-  SELECT set_config('idempotency.' || name, value, false), public.idempotency_setting(name);
-  INSERT INTO public.idempotency_settings VALUES ($1, $2) ON CONFLICT (name) DO UPDATE SET value = excluded.value
+CREATE FUNCTION public.idempotency_configure(name text, value text) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+#variable_conflict use_variable
+BEGIN
+  PERFORM public.idempotency_require('name', name);
+  DELETE FROM public.idempotency_settings AS s WHERE s.name = name;
+  IF value IS NOT NULL THEN
+    INSERT INTO public.idempotency_settings VALUES (name, value) ON CONFLICT ON CONSTRAINT idempotency_settings_pkey DO UPDATE SET value = excluded.value;
+  END IF;
+  PERFORM set_config('idempotency.' || name, '', false), public.idempotency_setting(name);
+  -- New sessions would prefer a value from ALTER DATABASE to that of the table.
+  IF EXISTS (SELECT FROM pg_db_role_setting JOIN pg_database AS d ON d.oid = setdatabase, unnest(setconfig) AS setting
+    WHERE datname = current_database() AND setrole = 0 AND starts_with(setting, format('idempotency.%s=', name))) THEN
+    EXECUTE format('ALTER DATABASE %I RESET idempotency.%I', current_database(), name);
+  END IF;
+END
 $$;
 
 -- PL/pgSQL cannot have an argument and a result of the same name, but a row can have such a column.
@@ -289,9 +303,9 @@ DECLARE
 BEGIN
   IF batch_size < 1 THEN
     RAISE invalid_parameter_value USING MESSAGE = 'batch_size must be positive', HINT = 'Leave it out to use idempotency.cleanup_batch_size.';
-  ELSIF (SELECT relowner::regrole <> CURRENT_USER::regrole FROM pg_class WHERE oid = 'public.idempotency_keys'::regclass) THEN
+  ELSIF (SELECT pg_get_userbyid(relowner) <> CURRENT_USER FROM pg_class WHERE oid = 'public.idempotency_keys'::regclass) THEN
     RAISE insufficient_privilege USING MESSAGE = 'the functions of pg_idempotency do not belong to the owner of the table idempotency_keys',
-      HINT = 'Run migrations/migrate portable as the owner of the table.';
+      HINT = 'Run migrations/migrate up as a superuser, or as a member of both roles.';
   END IF;
   DELETE FROM public.idempotency_keys WHERE ctid = ANY (ARRAY(SELECT ctid FROM public.idempotency_keys WHERE expires_at <= moment
     ORDER BY expires_at LIMIT coalesce(batch_size, public.idempotency_setting('cleanup_batch_size')::integer) FOR UPDATE SKIP LOCKED));
@@ -339,6 +353,9 @@ BEGIN
 END
 $$;
 
+-- These need the privileges of their caller on the tables. The default privileges of a database may lack this grant.
+GRANT EXECUTE ON FUNCTION public.idempotency_require, public.idempotency_version, public.idempotency_setting, public.idempotency_configure,
+  public.idempotency_claim, public.idempotency_check_size, public.idempotency_store TO PUBLIC;
 REVOKE ALL ON FUNCTION public.idempotency_begin, public.idempotency_complete, public.idempotency_save_final, public.idempotency_key, public.idempotency_stats,
-  public.idempotency_schedule_cleanup, public.idempotency_delete_expired FROM PUBLIC;
+  public.idempotency_schedule_cleanup, public.idempotency_delete_expired, public.idempotency_check_completed FROM PUBLIC;
 REVOKE ALL ON PROCEDURE public.idempotency_cleanup FROM PUBLIC;

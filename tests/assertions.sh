@@ -50,5 +50,5 @@ run regress
 run isolation
 # Now each statement takes a tenth of a second or more, so these are the tests with few statements that do not count on time.
 export SERVER_SETTING=debug_discard_caches=1
-run regress setup request settings fingerprint arguments extension
+run regress setup request find settings fingerprint arguments extension
 run isolation late_rows principal waits

@@ -36,10 +36,15 @@ std::string_view Arguments::bytes(int index, const char* name) const {
 }
 
 std::string_view Arguments::bytes_or_empty(int index) const {
+    const std::optional<Datum> value = detoasted(index);
+    return value ? bytes_of(*value) : std::string_view();
+}
+
+std::optional<Datum> Arguments::detoasted(int index) const {
     if (is_null(index)) {
-        return {};
+        return std::nullopt;
     }
-    return bytes_of(PointerGetDatum(call([&] { return PG_DETOAST_DATUM_PACKED(datum(index)); })));
+    return make([&] { return PointerGetDatum(PG_DETOAST_DATUM_PACKED(datum(index))); });
 }
 
 int Arguments::integer(int index, const char* name) const {

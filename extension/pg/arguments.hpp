@@ -28,6 +28,8 @@ public:
     [[nodiscard]] std::string_view bytes(int index, const char* name) const;
     /// As bytes, empty for NULL.
     [[nodiscard]] std::string_view bytes_or_empty(int index) const;
+    /// A text or bytea argument that bytes_of can read. A value from a table can be compressed, or stored somewhere else.
+    [[nodiscard]] std::optional<Datum> detoasted(int index) const;
     [[nodiscard]] int integer(int index, const char* name) const;
     [[nodiscard]] bool boolean(int index) const noexcept { return !is_null(index) && DatumGetBool(datum(index)); }
     /// The elements of an argument text[], at least one and none of them NULL.

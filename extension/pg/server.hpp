@@ -16,8 +16,10 @@ extern "C" {
 #include <catalog/namespace.h>
 #include <catalog/pg_am.h>
 #include <catalog/pg_class.h>
+#include <catalog/pg_constraint.h>
 #include <catalog/pg_proc.h>
 #include <catalog/pg_type.h>
+#include <commands/async.h>
 #include <commands/trigger.h>
 #include <executor/executor.h>
 #include <executor/spi.h>

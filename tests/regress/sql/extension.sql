@@ -12,6 +12,19 @@ CREATE FUNCTION older_save(uuid, uuid, text, bytea, integer, jsonb, uuid, interv
 LANGUAGE c AS '$libdir/pg_idempotency', 'idempotency_save_final';
 SELECT try('SELECT older_save(key(1), key(1), ''x'', sha256(''x''), 422, ''1'', NULL, NULL, NULL)');
 DROP FUNCTION older_save;
+-- A notification is an effect too. One that was rolled back is not.
+PREPARE redirect AS
+SELECT stored FROM idempotency_end_with_headers('00000000-0000-7000-8000-000000000001', key(1)::text, 303, headers => '{"Location": "/"}');
+BEGIN;
+SELECT start(1);
+SAVEPOINT handler;
+NOTIFY jobs;
+ROLLBACK TO handler;
+EXECUTE redirect;
+SELECT start(1), pg_notify('jobs', 'mail');
+EXECUTE redirect;
+SELECT abs(response_status) FROM idempotency_keys;
+ROLLBACK;
 -- The schema may be renamed in the middle of a session.
 ALTER SCHEMA public RENAME TO renamed;
 SET search_path = renamed;

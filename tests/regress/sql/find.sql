@@ -43,6 +43,23 @@ REVOKE SELECT ON idempotency_keys FROM reader;
 DROP ROLE reader;
 DELETE FROM idempotency_keys;
 DROP FUNCTION find;
+-- The foreign key says which table has the principals. They can be in any partition of it.
+BEGIN;
+CREATE TABLE users (name text, "User" uuid PRIMARY KEY) PARTITION BY HASH ("User");
+CREATE TABLE users_0 PARTITION OF users FOR VALUES WITH (MODULUS 2, REMAINDER 0);
+CREATE TABLE users_1 PARTITION OF users FOR VALUES WITH (MODULUS 2, REMAINDER 1);
+GRANT SELECT ON users TO PUBLIC;
+INSERT INTO users ("User") SELECT key(n) FROM generate_series(1, 20) AS n;
+ALTER TABLE idempotency_keys DROP CONSTRAINT idempotency_keys_principal_id_fkey, ADD FOREIGN KEY (principal_id) REFERENCES users;
+SELECT count(status) AS unknown FROM users, idempotency_find_request("User", key(1)::text);
+SELECT status FROM idempotency_find_request('00000000-0000-7000-8000-000000000001', key(1)::text);
+ROLLBACK;
+-- As for the foreign key, a row of a child table does not count.
+BEGIN;
+CREATE TABLE guests () INHERITS (principals);
+INSERT INTO guests VALUES (key(1));
+SELECT status FROM idempotency_find_request(key(1), key(1)::text);
+ROLLBACK;
 -- Without the foreign key, the application decides who exists.
 BEGIN;
 ALTER TABLE idempotency_keys DROP CONSTRAINT idempotency_keys_principal_id_fkey;

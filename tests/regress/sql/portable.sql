@@ -21,5 +21,14 @@ SELECT relowner::regrole AS owner FROM pg_class WHERE relname = 'idempotency_key
 ALTER TABLE idempotency_keys OWNER TO other_owner;
 CALL idempotency_cleanup();
 ALTER TABLE idempotency_keys OWNER TO :owner;
+-- A role that cannot read the keys cannot find out which principals exist.
+SELECT left(try($$SELECT idempotency_has_principal('00000000-0000-7000-8000-000000000001')$$, 'other_owner'), 5);
 DROP ROLE other_owner;
+-- The owner can have any name.
+BEGIN;
+CREATE ROLE "Shop.owner@example";
+ALTER TABLE idempotency_keys OWNER TO "Shop.owner@example";
+ALTER FUNCTION idempotency_delete_expired OWNER TO "Shop.owner@example";
+SELECT idempotency_delete_expired(1);
+ROLLBACK;
 DELETE FROM idempotency_keys;

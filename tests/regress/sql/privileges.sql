@@ -11,6 +11,7 @@ INSERT INTO attempts (statement) VALUES
   ($$SELECT idempotency_end_with_headers(NULL, NULL, 204)$$),
   ($$SELECT idempotency_find_request('00000000-0000-7000-8000-000000000001', key(1)::text)$$),
   ($$SELECT idempotency_key_of_header(key(1)::text)$$),
+  ($$SELECT idempotency_may_have_written('idempotency_keys')$$),
   ($$SELECT idempotency_key('x')$$),
   ($$SELECT idempotency_complete('00000000-0000-7000-8000-000000000001', key(1), 204)$$),
   ($$SELECT start(1), finish(1)$$),

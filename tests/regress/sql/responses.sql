@@ -20,7 +20,7 @@ BEGIN
   SELECT * INTO retry FROM idempotency_begin_request(principal, key(n)::text, 'orders.create', sha256('x'), location => '/orders/{resource_id}');
   RETURN concat_ws(E'\n  ', CASE WHEN retry.status IS NULL THEN 'the key is free again'
     WHEN retry.status = status AND retry.headers::jsonb = first.headers::jsonb || '{"Idempotent-Replay": "true"}' AND retry.body IS NOT DISTINCT FROM first.body THEN 'same'
-    ELSE 'another response: ' || retry::text END, stored, first.headers::jsonb, first.body);
+    ELSE concat_ws(' ', 'the retry gets', retry.status, retry.headers::jsonb, retry.body) END, stored, first.headers::jsonb, first.body);
 END
 $$;
 -- Plain JSON is stored as JSON.
@@ -45,6 +45,12 @@ SELECT respond(n + 3, status, headers, body) FROM (VALUES
   (12, 200, '{"Link": ["<a>; rel=next", "<b>; rel=last"], "etag": "\"x\"", "x-request-id": "7"}', NULL)) AS response (n, status, headers, body) ORDER BY n;
 -- Some headers belong to a connection, to a browser, or to this moment.
 SELECT respond(20, 200, '{"Set-Cookie": ["a=1", "b=2"], "Date": "now", "Content-Length": "2", "Connection": "close", "Transfer-Encoding": "chunked", "Content-Type": "text/plain"}', 'OK');
+-- Only the first response has those that describe its own request.
+SELECT respond(41, 409, '{"Retry-After": "1", "correlation-id": "c", "RateLimit": "r=0", "RateLimit-Policy": "q=9", "X-RateLimit-Remaining": "0", "Link": "<a>"}');
+-- A long body from a table is compressed there.
+CREATE TABLE receipts AS SELECT repeat('hello ', 2000) AS content;
+SELECT split_part(respond(42, 200, '{"Content-Type": "text/plain"}', content), E'\n', 1), pg_column_size(content) < 1000 FROM receipts;
+DROP TABLE receipts;
 -- A form that is shown again leaves its key to the corrected form, and so does a redirect that wrote nothing. Writes of a function count.
 CREATE FUNCTION write_note() RETURNS void LANGUAGE sql AS 'INSERT INTO notes VALUES (''x'')';
 BEGIN;
@@ -64,6 +70,13 @@ SELECT stored, body FROM idempotency_end_with_headers('00000000-0000-7000-8000-0
 COMMIT;
 SELECT response_status, response_body FROM idempotency_keys;
 SELECT status, body::json ->> 'reason' FROM idempotency_begin_request('00000000-0000-7000-8000-000000000001', key(31)::text, 'tokens.create', sha256('x'));
+-- An error with a secret is not stored at all.
+BEGIN;
+SELECT idempotency_begin_request('00000000-0000-7000-8000-000000000001', key(32)::text, 'tokens.create', sha256('x'));
+SELECT stored, body FROM idempotency_end_request('00000000-0000-7000-8000-000000000001', key(32)::text, 409, '{"token": "s3cret"}', true);
+SELECT stored, body FROM idempotency_end_with_headers('00000000-0000-7000-8000-000000000001', key(32)::text, 409, 's3cret', true, headers => '{"Token": "s3cret"}');
+SELECT count(*) FROM idempotency_keys WHERE response_body::text LIKE '%s3cret%';
+ROLLBACK;
 -- Without a key, the headers are those of the handler too.
 SELECT stored, headers::jsonb, body FROM idempotency_end_with_headers(NULL, NULL, 201, '{"version": 7}', headers => '{"Content-Type": "application/json"}');
 SELECT stored FROM idempotency_end_with_headers(NULL, NULL, 303, headers => '{"Location": "/"}');

@@ -18,7 +18,7 @@ SELECT format('"%s": %s', value, life_with(value)) FROM unnest(ARRAY['2 days', '
 SELECT value, regexp_replace(life_with(value), '.*"idempotency.key_ttl".*', format('invalid value for the setting idempotency.key_ttl: "%s"', value)) AS error
 FROM unnest(ARRAY['0', '-1', '-1 day', 'infinity', 'two days', '1000 years']) AS value;
 -- A bare number of wait_timeout is in milliseconds.
-SELECT set_config('idempotency.wait_timeout', value, true), idempotency_setting('wait_timeout')::interval FROM unnest(ARRAY['500', '2s', '1 minute']) AS value;
+SELECT set_config('idempotency.wait_timeout', value, true), idempotency_setting('wait_timeout')::interval FROM unnest(ARRAY['500', '+500', '5e2', '2s', '1 minute']) AS value;
 -- Names ignore letter case.
 BEGIN;
 SET LOCAL idempotency.key_format = 'Text';
@@ -40,6 +40,18 @@ SELECT idempotency_configure('key_ttl', '3 days');
 SELECT expires_at = '2026-01-04 00:00+00' AS three_days
 FROM idempotency_begin('00000000-0000-7000-8000-000000000001', key(1), 'x', sha256('x'), at => '2026-01-01 00:00+00') AS started, finish(1);
 SELECT try('SELECT idempotency_setting(''no_such_setting'')');
+-- Null takes it back, in this session and in new ones.
+SELECT idempotency_configure('key_ttl', NULL);
+SELECT idempotency_setting('key_ttl');
+\c
+SELECT idempotency_setting('key_ttl');
+SELECT left(try('SELECT idempotency_configure(''no_such_setting'', NULL)'), 2), try('SELECT idempotency_configure(NULL, ''1d'')');
+-- It replaces a value from ALTER DATABASE.
+ALTER DATABASE :DBNAME SET idempotency.key_ttl = '2 days';
+SELECT idempotency_configure('key_ttl', '60 days');
+\c
+SELECT idempotency_setting('key_ttl');
+SELECT idempotency_configure('key_ttl', NULL);
 -- A value that is not valid got there while the library was not loaded.
 \c
 SELECT set_config('idempotency.' || name, value, false) FROM (VALUES ('key_ttl', 'two days'), ('key_format', 'uuid4'), ('cleanup_batch_size', 'many')) AS wrong (name, value);

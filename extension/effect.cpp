@@ -1,0 +1,52 @@
+// Whether an operation has had an effect since its key was started.
+// Called by request.
+#include "effect.hpp"
+
+namespace idempotency::effect {
+namespace {
+
+/// The server counts the commands that write or lock rows, also those of functions and triggers.
+bool has_run_command(const StartedRow& started) {
+    const CommandId next_command = pg::call([] {
+        CommandCounterIncrement();  // the calling statement may be the one that writes
+        return GetCurrentCommandId(false);
+    });
+    return next_command != started.next_command;
+}
+
+/// The server shows pending notifications in one place only: it refuses to prepare such a transaction. That check changes nothing.
+bool has_notified() {
+    try {
+        pg::call([] { AtPrepare_Notify(); });
+        return false;
+    } catch (const pg::ServerError& error) {
+        if (error.sqlstate() != ERRCODE_FEATURE_NOT_SUPPORTED) {
+            throw;
+        }
+        return true;
+    }
+}
+
+bool may_have_written(const char* schema) {
+    // The library can be newer than the SQL objects. Then a function of that name is not ours.
+    constexpr const char* has_function =
+        "SELECT FROM pg_catalog.pg_extension WHERE extname OPERATOR(pg_catalog.=) 'pg_idempotency'"
+        " AND extversion OPERATOR(pg_catalog.<>) ALL ('{1.0,1.2}')";
+    static pg::Statement statement("SELECT WHERE %s.idempotency_may_have_written($1)");
+    const pg::Spi spi;
+    if (pg::execute(has_function) == 0) {
+        return true;
+    }
+    const Oid keys = pg::call([&] { return lock_keys(schema); });
+    return statement.execute(schema, {{REGCLASSOID, ObjectIdGetDatum(keys)}}, pg::Sees::now) > 0;
+}
+
+}  // namespace
+
+bool was_attempted(const StartedRow& started) { return has_run_command(started) || has_notified(); }
+
+bool may_remain(const StartedRow& started, const char* schema) {
+    return has_notified() || (has_run_command(started) && may_have_written(schema));
+}
+
+}  // namespace idempotency::effect

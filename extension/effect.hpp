@@ -1,0 +1,16 @@
+// Whether an operation has had an effect since its key was started. A page or a redirect without one leaves the key free.
+// Used by request.
+#pragma once
+
+#include "key_table.hpp"
+
+namespace idempotency::effect {
+
+/// Whether the operation has sent a notification, or has run a command that writes or locks rows. It counts even if it was rolled back.
+[[nodiscard]] bool was_attempted(const StartedRow& started);
+
+/// The same, but false if all of that was rolled back or only locked rows. In doubt it is true. This reads pg_locks, which takes longer.
+/// @param schema of the extension
+[[nodiscard]] bool may_remain(const StartedRow& started, const char* schema);
+
+}  // namespace idempotency::effect

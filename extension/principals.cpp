@@ -1,0 +1,83 @@
+// Looks a principal up as the foreign key of idempotency_keys would, but without a lock on its row.
+// Called by request.
+#include "principals.hpp"
+
+#include "pg/spi.hpp"
+
+namespace idempotency {
+namespace {
+
+/// The server repeats a foreign key for each partition of the table that it refers to. May raise a server error.
+bool is_for_a_partition(Oid constraint) {
+    const HeapTuple row = SearchSysCache1(CONSTROID, ObjectIdGetDatum(constraint));
+    if (!HeapTupleIsValid(row)) {
+        return true;  // the partition has just been detached
+    }
+    const bool has_parent = OidIsValid(reinterpret_cast<Form_pg_constraint>(GETSTRUCT(row))->conparentid);
+    ReleaseSysCache(row);
+    return has_parent;
+}
+
+/// The foreign keys on the column principal_id. May raise a server error.
+/// @return a list of ForeignKeyCacheInfo
+List* references_of(const char* schema) {
+    Relation keys =
+        table_open(get_relname_relid("idempotency_keys", get_namespace_oid(schema, false)), AccessShareLock);
+    // A copy: the server can free its own list at each look into the catalogs.
+    const List* const all = static_cast<List*>(copyObjectImpl(RelationGetFKeyList(keys)));
+    const AttrNumber column = get_attnum(RelationGetRelid(keys), "principal_id");
+    table_close(keys, NoLock);
+    List* references = NIL;
+    for (int i = 0; i < list_length(all); ++i) {
+        auto* const reference = list_nth_node(ForeignKeyCacheInfo, all, i);
+        if (reference->nkeys == 1 && reference->conkey[0] == column && !is_for_a_partition(reference->conoid)) {
+            references = lappend(references, reference);
+        }
+    }
+    return references;
+}
+
+struct Lookup {
+    const char* query;
+    Oid owner;  ///< of the table that it reads
+};
+
+/// Locks the table, so that its name stays its own. May raise a server error.
+Lookup lookup_for(const ForeignKeyCacheInfo& reference) {
+    Relation table = table_open(reference.confrelid, AccessShareLock);
+    const char* const name =
+        quote_qualified_identifier(get_namespace_name(RelationGetNamespace(table)), RelationGetRelationName(table));
+    const char* const column = quote_identifier(get_attname(reference.confrelid, reference.confkey[0], false));
+    const char* const only = table->rd_rel->relkind == RELKIND_PARTITIONED_TABLE ? "" : "ONLY";
+    const Lookup lookup{psprintf("SELECT FROM %s %s WHERE %s OPERATOR(pg_catalog.=) $1", only, name, column),
+                        table->rd_rel->relowner};
+    table_close(table, NoLock);
+    return lookup;
+}
+
+/// The caller may have no privileges on that table. After an error, the server takes those of the owner back.
+bool finds(const Lookup& lookup, const Uuid& principal_id) {
+    Oid user = InvalidOid;
+    int context = 0;
+    GetUserIdAndSecContext(&user, &context);
+    SetUserIdAndSecContext(lookup.owner, context | SECURITY_LOCAL_USERID_CHANGE | SECURITY_NOFORCE_RLS);
+    const bool found = pg::execute(lookup.query, {principal_id}) > 0;
+    SetUserIdAndSecContext(user, context);
+    return found;
+}
+
+}  // namespace
+
+bool has_principal(const char* schema, const Uuid& principal_id) {
+    const pg::Spi spi;
+    const List* const references = pg::call([&] { return references_of(schema); });
+    for (int i = 0; i < list_length(references); ++i) {
+        const Lookup lookup = pg::call([&] { return lookup_for(*list_nth_node(ForeignKeyCacheInfo, references, i)); });
+        if (!finds(lookup, principal_id)) {
+            return false;
+        }
+    }
+    return true;
+}
+
+}  // namespace idempotency
