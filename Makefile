@@ -107,8 +107,9 @@ codegen-check: ## fail when that is stale
 migrations-lock: ## lock new migrations by their hash
 	@migrations/migrate lock
 
-migrations-lint: ## check hashes, numbers and sections of the migrations
+migrations-lint: ## check hashes, numbers and sections of the migrations, and the hashes of released scripts
 	@migrations/migrate lint
+	@cd sql && sha256sum --check --strict --quiet released.sha256
 
 clean: ## remove what was built
 	$(MAKE) -s -C extension PG_CONFIG=$(PG_CONFIG) clean

@@ -89,7 +89,60 @@ test_that the_functions_in_plpgsql_refuse_partitions ends_with 1 'Only the exten
 next_database
 $migrate portable "dbname=$database" >/dev/null
 test_that they_cannot_be_partitioned_later ends_with 1 'only the extension maintains partitions' $migrate up "dbname=$database" migrations/partitioned
-test_that lint_accepts_ours $migrate lint
+test_that lint_accepts_ours make migrations-lint
+for script in pg_idempotency--1.0.sql pg_idempotency--1.0--1.2.sql; do
+  rm -rf "$work/tree" && mkdir "$work/tree" && cp -r Makefile migrations sql "$work/tree" && echo '-- changed' >>"$work/tree/sql/$script"
+  test_that "lint_refuses_a_changed_script: $script" ends_with 2 "$script: FAILED" make -C "$work/tree" migrations-lint
+done
+
+next_database
+sql "$database" 'CREATE ROLE "Shop" LOGIN' "ALTER DATABASE $database OWNER TO \"Shop\""
+test_that a_role_without_the_extension_gets_a_hint ends_with 1 'run: migrate portable' $migrate up "dbname=$database user=Shop password=s3cret"
+test_nothing the_hint_has_no_password "$(grep s3cret "$work/said")"
+
+# New functions are not for PUBLIC in this database.
+sql "user=Shop dbname=$database" 'ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC'
+$migrate portable "dbname=$database user=Shop" >/dev/null
+sql "$database" "INSERT INTO principals VALUES ('00000000-0000-7000-8000-000000000001')" 'CREATE ROLE service' 'CREATE ROLE stranger'
+serves() { # ROLE: it calls each function that a library needs
+  local request="'00000000-0000-7000-8000-000000000001', '01890a5d-ac96-7b7c-8f89-37c3d0a6c001'"
+  is $'\n\nt\n400' "$database" "SET ROLE $1" BEGIN "SELECT status FROM idempotency_find_request($request)" \
+    "SELECT status FROM idempotency_begin_request($request, 'a', idempotency_fingerprint('POST', '/', '{\"a\": [1.5]}'))" \
+    "SELECT stored FROM idempotency_end_with_headers($request, 200, '<p>', headers => '{\"Content-Type\": \"text/html\"}')" \
+    "SELECT status FROM idempotency_begin_request(idempotency_key('user'), 'no key', 'a', sha256(''))" COMMIT
+}
+test_that the_application_needs_no_default_privileges serves idempotency_app
+
+# Owners, privileges and settings stay when the functions are replaced.
+sql "$database" 'GRANT ALL ON idempotency_keys TO service' 'GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA public TO service WITH GRANT OPTION' \
+  'GRANT SELECT ON idempotency_waiting TO service' 'ALTER DEFAULT PRIVILEGES GRANT EXECUTE ON FUNCTIONS TO stranger' \
+  "CREATE FUNCTION idempotency_of_the_application() RETURNS void LANGUAGE sql AS ''"
+privileges() {
+  sql "$database" "SELECT oid::regprocedure::text, proowner::regrole, unnest(proacl)::text FROM pg_proc WHERE proname LIKE 'idempotency%'
+    UNION SELECT relname, relowner::regrole, unnest(relacl)::text FROM pg_class WHERE relname LIKE 'idempotency%' ORDER BY 1, 3"
+}
+updates_and_keeps_privileges() {
+  privileges >"$work/before"
+  sql "$database" "COMMENT ON FUNCTION idempotency_version IS 'the hash of an older version'"
+  ends_with 0 'replaced the functions' $migrate up "dbname=$database" && diff "$work/before" <(privileges)
+}
+test_that an_update_by_a_superuser_keeps_owners_and_privileges updates_and_keeps_privileges
+sql "$database" 'ALTER FUNCTION idempotency_delete_expired OWNER TO postgres'
+test_that the_cleanup_says_what_to_do_about_another_owner refuses 'Run migrations/migrate up' "$database" 'CALL idempotency_cleanup()'
+test_that that_replaces_the_functions ends_with 0 'replaced the functions' $migrate up "dbname=$database"
+test_that and_the_cleanup_works_again sql "user=Shop dbname=$database" 'CALL idempotency_cleanup()'
+
+settings="SELECT idempotency_setting('key_ttl'), idempotency_setting('key_format'), idempotency_setting('error_url')"
+sql "user=Shop dbname=$database" "SELECT idempotency_configure('key_ttl', '30 days'), idempotency_configure('key_format', 'uuid'),
+  idempotency_configure('error_url', 'https://example.com/?it''s={code}')" 'REVOKE ALL ON FUNCTION idempotency_configure FROM PUBLIC' >/dev/null
+for edition in extension portable extension portable; do
+  $migrate "$edition" "dbname=$database" >/dev/null
+  test_that "settings_survive_the_change_to_$edition" is "30 days|uuid|https://example.com/?it's={code}" "$database" "$settings"
+  test_that "privileges_survive_the_change_to_$edition" serves service
+  test_that "a_revoked_privilege_stays_revoked_in_$edition" is f "$database" "SELECT has_function_privilege('public', 'idempotency_configure(text, text)', 'EXECUTE')"
+done
+sql "user=Shop dbname=$database" "SELECT idempotency_configure('key_ttl', '60 days')" >/dev/null
+test_that the_owner_can_change_them_afterwards is '60 days' "$database" "SELECT idempotency_setting('key_ttl')"
 
 # The functions are replaced while clients use keys: each of their transactions commits, after a retry at most.
 next_database
