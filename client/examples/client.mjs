@@ -4,6 +4,7 @@ export async function write(url, body, key = newKey()) {
   const end = Date.now() + 23 * 60 * 60 * 1000; // the server forgets a key after a day
   for (let pause = 500; Date.now() < end; pause = Math.min(2 * pause, 30_000)) {
     const response = await fetch(url, { method: 'POST', headers, body: JSON.stringify(body) }).catch(() => undefined);
+    if (response?.headers.has('Idempotent-Replay')) return response; // every retry would get the same
     // A 409 with Retry-After says that the first request is still running.
     const isFinal = response?.status < 500 && response.status !== 429 && !response.headers.has('Retry-After');
     if (isFinal) return response;
