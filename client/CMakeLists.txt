@@ -1,6 +1,6 @@
 # The C++ library with client/core, which the extension uses too, and the tools.
 cmake_minimum_required(VERSION 3.25)
-project(idempotency VERSION 1.2.0 LANGUAGES CXX)
+project(idempotency VERSION 1.3.0 LANGUAGES CXX)
 
 option(IDEMPOTENCY_TESTS "build the tests" OFF)
 option(IDEMPOTENCY_ORDERS "build the orders server, which the demo and the tests need" ${IDEMPOTENCY_TESTS})
@@ -87,7 +87,7 @@ install(FILES ${CMAKE_CURRENT_BINARY_DIR}/idempotency.pc DESTINATION ${CMAKE_INS
 # Everybody can read them, also if nobody but the owner can read the sources.
 install(DIRECTORY ../migrations/ DESTINATION ${CMAKE_INSTALL_DATADIR}/idempotency/migrations PATTERN migrate EXCLUDE)
 install(PROGRAMS ../migrations/migrate DESTINATION ${CMAKE_INSTALL_DATADIR}/idempotency/migrations)
-install(FILES ../sql/portable.sql ../sql/portable_fingerprint.sql ../sql/portable_http.sql DESTINATION ${CMAKE_INSTALL_DATADIR}/idempotency/sql)
+install(DIRECTORY ../sql/ DESTINATION ${CMAKE_INSTALL_DATADIR}/idempotency/sql FILES_MATCHING PATTERN *.sql PATTERN pg_idempotency* EXCLUDE)
 
 # --- tools ------------------------------------------------------------------------------------------------------------
 if(NOT PROJECT_IS_TOP_LEVEL) # FetchContent needs neither the tools nor their libraries

@@ -26,7 +26,7 @@ $$;
 
 -- Settings.
 
-CREATE FUNCTION public.idempotency_version() RETURNS text LANGUAGE sql IMMUTABLE AS $$SELECT '1.3'$$;
+CREATE FUNCTION public.idempotency_version() RETURNS text LANGUAGE sql STABLE AS $$SELECT '1.3'$$;
 
 -- Only a superuser can store settings that PostgreSQL does not know with ALTER DATABASE.
 CREATE TABLE IF NOT EXISTS public.idempotency_settings (name text PRIMARY KEY, value text NOT NULL);
@@ -357,5 +357,5 @@ $$;
 GRANT EXECUTE ON FUNCTION public.idempotency_require, public.idempotency_version, public.idempotency_setting, public.idempotency_configure,
   public.idempotency_claim, public.idempotency_check_size, public.idempotency_store TO PUBLIC;
 REVOKE ALL ON FUNCTION public.idempotency_begin, public.idempotency_complete, public.idempotency_save_final, public.idempotency_key, public.idempotency_stats,
-  public.idempotency_schedule_cleanup, public.idempotency_delete_expired, public.idempotency_check_completed FROM PUBLIC;
+  public.idempotency_schedule_cleanup, public.idempotency_delete_expired FROM PUBLIC;
 REVOKE ALL ON PROCEDURE public.idempotency_cleanup FROM PUBLIC;

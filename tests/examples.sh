@@ -103,7 +103,7 @@ test_that 'hello.cpp: a retry gets the first response' hello "$console" "$work/h
 test_that 'hello.py: a retry gets the first response' hello "$console" /usr/bin/python3 "$work/examples/hello.py"
 test_that 'FastAPI: a retry gets the first response' hello "$console" /usr/bin/python3 -m uvicorn --app-dir "$work" --port "$port" readme:app
 test_that 'hello.mjs: a retry gets the first response' hello "$(grep -lF hello.mjs "$blocks"/*.console)" node "$work/examples/hello.mjs"
-if [ "$folder" = . ]; then # version 1.0 has no page for Ruby
+if [ -e "$folder/client/ruby" ]; then # version 1.0 has no page for Ruby
   cp "$(grep -l '^run ' "$blocks"/*.ruby)" "$work/config.ru"
   test_that 'Rails: a retry gets the first response' hello "$console" \
     env RUBYLIB=client/ruby/lib DATABASE_URL=postgresql:///shop_rb puma --bind "tcp://127.0.0.1:$port" "$work/config.ru"
@@ -112,6 +112,7 @@ fi
 test_that 'the services in Python made one order each' is 2 shop_py 'SELECT count(*) FROM orders'
 test_that 'and so did the one in Node' is 1 shop_js 'SELECT count(*) FROM orders'
 # The client of the README. The server loses its first request, is busy at the second one, and still at work at the third one.
+# The next write gets a replay.
 client_retries() {
   cp client/examples/client.mjs "$work"
   cat >"$work/retries.mjs" <<'JS'
@@ -123,7 +124,7 @@ import { write } from './client.mjs';
 globalThis.crypto ??= webcrypto; // Node 18 does not have it
 
 const keys = [];
-const responses = [undefined, [503], [409, { 'Retry-After': '1' }], [201]];
+const responses = [undefined, [503], [409, { 'Retry-After': '1' }], [201], [409, { 'Retry-After': '1', 'Idempotent-Replay': 'true' }], [201]];
 const server = createServer((request, response) => {
   keys.push(request.headers['idempotency-key']);
   const next = responses.shift();
@@ -132,6 +133,7 @@ const server = createServer((request, response) => {
 }).listen(0, '127.0.0.1', async () => {
   const { status } = await write(`http://127.0.0.1:${server.address().port}/`, {});
   assert.deepEqual([status, keys.length, new Set(keys).size], [201, 4, 1]);
+  assert.equal((await write(`http://127.0.0.1:${server.address().port}/`, {})).status, 409);
   assert.match(keys[0], /^[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$/);
   process.exit();
 });

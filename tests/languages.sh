@@ -44,7 +44,7 @@ language() { # NAME COMMAND...
   test_that "$name: a bug runs once" responds 'division by zero' "$@" "${key}4" 'SELECT 1 / 0' 201 /orders
   test_that "$name: the first request still runs" responds '^409 .*Retry-After.*request_in_progress.* 0$' "$@" "$running" 'SELECT' 201 /orders
   test_that "$name: two effects" is 2 "$database" "WITH made AS (DELETE FROM orders RETURNING 1) SELECT count(*) FROM made"
-  [ "$programs" = ./tests/languages ] || return 0 # version 1.0 did less
+  [[ $programs != */1.0/* ]] || return 0 # version 1.0 did less
 
   sql "$database" 'TRUNCATE log'
   test_that "$name: requests share a connection" respond '201:1 201:0 409:1 409:0 400:0 422:0 500:1 503:1 201:2 409:0 201:0 500:1' "$@" \

@@ -23,7 +23,7 @@ from support.program import Program
 
 ROOT = pathlib.Path(__file__).resolve().parents[1]
 PAGE = ROOT.joinpath(*sys.argv[1:], "docs/recipes.md").read_text()
-RELEASED = len(sys.argv) > 1  # its programs keep what they could do then
+IS_1_0 = sys.argv[-1].endswith("/1.0")  # its programs keep what they could do then
 BLOCKS = {title: re.findall(r"^```(\w+)\n(.*?)^```$", text, re.M | re.S) for title, text in re.findall(r"^## (.*?)$(.*?)(?=^## |\Z)", PAGE, re.M | re.S)}
 SCHEMA = """
     CREATE TABLE orders (id serial PRIMARY KEY, sku text, quantity integer, payments integer NOT NULL DEFAULT 0);
@@ -111,9 +111,9 @@ def charge_a_card_once(folder, db):
             program.process.wait()
             program.start()
         first = until(lambda: program.post("/payments", {"amount": 5}, **headers))
-        second = program.post("/payments", {"amount": 5}, **(headers if RELEASED else {**headers, "Authorization": next(tokens)}))  # the client has refreshed it
+        second = program.post("/payments", {"amount": 5}, **(headers if IS_1_0 else {**headers, "Authorization": next(tokens)}))  # the client has refreshed it
         assert first[0] == second[0] == 201 and first[2] == second[2] and second[1]["Idempotent-Replay"] == "true", (moment, first, second)
-        if not RELEASED:  # a late retry, when everybody has forgotten the key
+        if not IS_1_0:  # a late retry, when everybody has forgotten the key
             pass_days(db, 2)
             charges, Provider.charges = Provider.charges, {}
             third = program.post("/payments", {"amount": 5}, **headers)
@@ -121,7 +121,7 @@ def charge_a_card_once(folder, db):
             Provider.charges = charges
         payments = db.execute("WITH gone AS (DELETE FROM payments RETURNING 1) SELECT count(*) FROM gone").fetchone()[0]
         assert (payments, len(Provider.charges)) == (1, 1), (moment, payments, Provider.charges)
-    if not RELEASED:  # only a decision is stored, and a declined charge has an id too
+    if not IS_1_0:  # only a decision is stored, and a declined charge has an id too
         headers = {"Idempotency-Key": key()}
         for Provider.status, status in (409, 500), (429, 500), (503, 500), (402, 422), (200, 422):
             response = program.post("/payments", {"amount": 5}, **headers)
@@ -139,7 +139,7 @@ def receive_webhooks(folder, db):
         statuses = [response[0] for response in pool.map(lambda _: program.post("/webhooks/stripe", event), range(46))]
     assert statuses == [204] * 46, statuses
     assert db.execute("SELECT payments FROM orders WHERE id = %s", [order]).fetchone() == (1,)
-    if not RELEASED:
+    if not IS_1_0:
         # It comes again after weeks, and tells how often it was sent. Other events with its id are errors.
         pass_days(db, 29)
         assert program.post("/webhooks/stripe", {**event, "attempt": 47, "data": {"order": order, "balance": 0}})[0] == 204
@@ -188,7 +188,7 @@ def consume_a_queue(folder, db):
     until(lambda: db.execute("SELECT count(*) FROM orders WHERE id > 1000").fetchone()[0])
     program.kill()
     server.send_signal(signal.SIGCONT)
-    if not RELEASED:
+    if not IS_1_0:
         pass_days(db, 29)
 
     def is_done():
@@ -205,7 +205,7 @@ def consume_a_queue(folder, db):
     program.start()
     until(is_done)
     program.kill()
-    if not RELEASED:
+    if not IS_1_0:
         # Another message with its id is an error, and stays in the queue. So is a message without an id.
         queue.delete("orders")
         queue.xgroup_create("orders", "shop", mkstream=True)
@@ -414,7 +414,7 @@ def write_an_outbox(folder, db):
     assert db.execute("SELECT topic, message ->> 'sku' FROM outbox").fetchall() == [("order.created", "O")]
     program.kill()
     # Later messages fill the places of old ones, and two relays send them.
-    later = 0 if RELEASED else 450
+    later = 0 if IS_1_0 else 450
     db.execute("INSERT INTO outbox (topic) SELECT 'gone' FROM generate_series(1, 50)")
     db.execute("INSERT INTO outbox (topic) SELECT 'order.paid' FROM generate_series(1, %s)", [later // 3])
     db.execute("DELETE FROM outbox WHERE topic = 'gone'")
@@ -433,11 +433,11 @@ def write_an_outbox(folder, db):
             for (let batch = 2; batch < 5; batch++) await relay(send);
             process.exit();"""
         return subprocess.Popen(["node", "--input-type=module", "--eval", script], cwd=folder, env=environment, stdout=subprocess.PIPE, text=True)
-    if not RELEASED:  # One is killed while it sends the first message, and three others wait for it.
+    if not IS_1_0:  # One is killed while it sends the first message, and three others wait for it.
         killed = relays("({ id }) => new Promise(() => console.log(id))")
         assert killed.stdout.readline() == "1\n"
     relay = relays("({ id }) => console.log(id)")
-    if not RELEASED:
+    if not IS_1_0:
         until(lambda: db.execute("SELECT count(*) FROM pg_locks WHERE NOT granted").fetchone() == (3,))
         killed.kill()
         killed.wait()

@@ -1,34 +1,46 @@
 #!/usr/bin/env bash
-# Runs the programs of a released version, as they were then, on this extension, library, packages and tools. Prints a line per program.
+# Runs the programs of the released versions, as they were then, on this extension, library, packages and tools. Prints a line per program.
 # Called by tests/run.sh.
 . "$(dirname "$0")/support/lib.sh"
 
 released=$PWD/tests/released/1.0
 # The programs on its pages have servers of their own, and run meanwhile.
-{ tests/examples.sh "$released" || failed=1; tests/recipes.py "$released" || failed=1; exit "$failed"; } >"$work/pages" 2>&1 &
+run_pages() {
+  local folder
+  for folder in "$PWD"/tests/released/[0-9]*; do
+    { tests/examples.sh "$folder" || failed=1; tests/recipes.py "$folder" || failed=1; } >"$work/of_a_version" 2>&1
+    sed -E "s/^(not )?ok /&${folder##*/}: /" "$work/of_a_version"
+  done
+  exit "$failed"
+}
+run_pages >"$work/pages" &
 pages=$!
 start_server -c fsync=on # the doctor says so if it is off
-new_database extension migrations
-new_database portable
-migrations/migrate portable dbname=portable >/dev/null
 
 # Both editions have these functions, columns and rights, and do the same as then.
-catalog() { # DATABASE
-  sql "$1" "$(cat "$released/catalog.sql")" >"$work/catalog"
-  ! grep -vxFf "$work/catalog" "$released/catalog.out"
+catalog() { # FOLDER DATABASE
+  sql "$2" "$(cat "$released/catalog.sql")" >"$work/catalog"
+  ! grep -vxFf "$work/catalog" "$1/catalog.out"
 }
-regress() { # DATABASE TEST
-  PG_ABS_SRCDIR=$released/tests/regress PGDATABASE=$1 PGTZ=PST8PDT PGDATESTYLE='Postgres, MDY' \
-    psql --no-psqlrc --echo-all --quiet <"$released/tests/regress/sql/$2.sql" >"$work/$2.out" 2>&1
+regress() { # FOLDER DATABASE TEST
+  PG_ABS_SRCDIR=$1/tests/regress PGDATABASE=$2 PGTZ=PST8PDT PGDATESTYLE='Postgres, MDY' PGOPTIONS='-c intervalstyle=postgres_verbose' \
+    psql --no-psqlrc --echo-all --quiet <"$1/tests/regress/sql/$3.sql" >"$work/$3.out" 2>&1
   # Since 1.2, a key in quotes can have spaces, as RFC 9651 says.
-  same_facts <(grep -vF '"a \" b"|' "$released/tests/regress/expected/$2.out") <(grep -vF '"a \" b"|' "$work/$2.out")
+  same_facts <(grep -vF '"a \" b"|' "$1/tests/regress/expected/$3.out") <(grep -vF '"a \" b"|' "$work/$3.out")
 }
-for database in extension portable; do
-  test_that "catalog, $database" catalog "$database"
-  psql --no-psqlrc --quiet --dbname "$database" --file "$released/tests/regress/helpers.sql"
-  for file in "$released"/tests/regress/sql/*.sql; do
-    name=$(basename "$file" .sql)
-    test_that "$name, $database" regress "$database" "$name"
+for folder in "$PWD"/tests/released/[0-9]*; do
+  for edition in extension portable; do
+    # The tests after this loop use the databases of 1.0.
+    database=$edition
+    [ "$folder" = "$released" ] || database=${edition}_${folder##*.}
+    new_database "$database"
+    migrations/migrate "$edition" "dbname=$database" >/dev/null
+    test_that "${folder##*/}: catalog, $edition" catalog "$folder" "$database"
+    psql --no-psqlrc --quiet --dbname "$database" --file "$folder/tests/regress/helpers.sql"
+    for file in "$folder"/tests/regress/sql/*.sql; do
+      name=$(basename "$file" .sql)
+      test_that "${folder##*/}: $name, $edition" regress "$folder" "$database" "$name"
+    done
   done
 done
 test_that 'IK005: the table is missing' refuses IK005 extension 'BEGIN; ALTER TABLE idempotency_keys RENAME TO others; SELECT start(1)'
@@ -64,6 +76,12 @@ declarations() {
     $(pkg-config --cflags --libs idempotency libpq cpp-httplib prometheus-cpp-core) -pthread && PGDATABASE=extension "$work/declarations"
 }
 test_that 'every declaration of the C++ library' declarations
+steps_and_tenants() {
+  # shellcheck disable=SC2046
+  g++ -std=c++20 -O0 "$released/../1.2/steps_and_tenants.cpp" -o "$work/steps" $(pkg-config --cflags --libs idempotency) -pthread &&
+    PGDATABASE=extension_2 "$work/steps"
+}
+test_that '1.2: steps, redirects, hooks and options of the C++ library' steps_and_tenants
 test_that 'every option of the Python package' env PGDATABASE=extension PYTHONPATH=client/python PYTHONDONTWRITEBYTECODE=1 /usr/bin/python3 "$released/options.py"
 mkdir "$work/node"
 cp "$released/options.mjs" "$work/node"

@@ -24,7 +24,7 @@ check histories     $((900 + 10 * ${HISTORIES_SECONDS:-0})) tests/histories/run.
 check rails         600  tests/conformance/run.sh rails
 check recipes       600  tests/recipes.py
 check migrations    600  tests/migrations.sh
-check upgrade       600  tests/upgrade.sh
+check upgrade       600  tests/operations/upgrade/run.sh
 check cron          300  tests/cron.sh
 check doctor        1200 tests/doctor/run.sh
 check fingerprint   300  tests/fingerprint.sh
@@ -37,11 +37,13 @@ check arch           60  tests/arch.sh
 check docs          300  tests/docs.sh
 check lint          300  tests/lint.sh
 all   crash         600  tests/crash/run.sh
+all   upgrade_from_source 1800 tests/operations/upgrade/from_source.sh
 all   anomalies    1800  tests/anomalies/run.sh
 all   sessions      300  tests/sessions.py
 all   portable_sessions 300 tests/sessions.py 60 portable
 all   languages     900  tests/languages.sh
 all   released_languages 900 tests/languages.sh tests/released/1.0
+all   released_languages_1_2 900 tests/languages.sh tests/released/1.2
 all   payments      600  tests/conformance/run.sh payments
 all   next          900  tests/conformance/run.sh next
 all   prisma        600  tests/prisma.sh

@@ -5,17 +5,6 @@
 
 principals=01890a5d-ac96-7b7c-8f89-37c3d0a6c0aa,01890a5d-ac96-7b7c-8f89-37c3d0a6c0bb
 
-start_http_server() { # COMMAND...: sets $server and $url
-  : >"$work/server"
-  setsid "$@" >"$work/server" 2>&1 &
-  server=$!
-  # The line that says where it listens is the event to wait for.
-  until url=$(grep --max-count=1 --only-matching --ignore-case --extended-regexp 'listening (on|at:) http://[^ ]+' "$work/server"); do
-    kill -0 "$server" || { cat "$work/server" && exit 1; }
-    sleep 0.05
-  done
-  url=${url##* }
-}
 conforms() { # FILTER COMMAND...: starts the server; these tests pass, and then it meets some accidents
   start_http_server "${@:2}"
   CONFORMANCE_URL=$url CONFORMANCE_PRINCIPALS=$principals "$build/tests/conformance_tests" --gtest_filter="$1" || not_ok "$2"

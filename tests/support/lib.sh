@@ -57,6 +57,17 @@ start_server() { # [-c NAME=VALUE ...]
   conninfo=$(tests/support/cluster.sh start "$cluster" "$@")
   export PGHOST=$cluster PGPORT=5432 PGUSER=postgres PGDATABASE=postgres
 }
+start_http_server() { # COMMAND...: sets $server and $url
+  : >"$work/server"
+  setsid "$@" >"$work/server" 2>&1 &
+  server=$!
+  # The line that says where it listens is the event to wait for.
+  until url=$(grep --max-count=1 --only-matching --ignore-case --extended-regexp 'listening (on|at:) http://[^ ]+' "$work/server"); do
+    kill -0 "$server" || { cat "$work/server" && exit 1; }
+    sleep 0.05
+  done
+  url=${url##* }
+}
 new_database() { # NAME [FOLDER...]: with the tables of these migrations; without a folder, those of migrations/
   local folder
   psql --no-psqlrc --quiet --command "CREATE DATABASE $1"

@@ -1,0 +1,76 @@
+#!/usr/bin/env bash
+# Servers that run 1.2, 1.0 and a commit before it get this version: every stored key replays the same response, and requests go on. Prints a line per
+# claim. The old versions come from git, and are compiled.
+# Called by tests/run.sh.
+. "$(dirname "$0")/lib.sh"
+
+# A server with the extension of another commit, built without optimisation.
+start_old_server() { # COMMIT
+  old=$work/$1
+  mkdir -p "$old/tests/support"
+  git archive "$1" extension client sql migrations | tar -x -C "$old"
+  cp tests/support/cluster.sh "$old/tests/support"
+  make -s -j "$(nproc)" -C "$old/extension" INSTRUMENT=-O0
+  cluster=$work/${1:0:2}
+  "$old/tests/support/cluster.sh" start "$cluster" >/dev/null
+  export PGHOST=$cluster PGPORT=5432 PGUSER=postgres PGDATABASE=postgres
+}
+install_this_version() { make -s -C extension DESTDIR="$cluster/root" install >/dev/null; }
+
+before_1_0=99940bd
+for commit in 19745f7 66b7b13 $before_1_0; do
+  start_old_server "$commit"
+  sql postgres 'CREATE DATABASE fresh'
+  for database in plain partitioned; do
+    sql postgres "CREATE DATABASE $database"
+    "$old/migrations/migrate" up "dbname=$database" >/dev/null
+    # The extension of the older commit belongs to the application's migrations.
+    [ "$commit" != $before_1_0 ] || sql "$database" 'CREATE EXTENSION IF NOT EXISTS pg_idempotency'
+    [ "$database" = plain ] || "$old/migrations/migrate" up "dbname=$database" "$old/migrations/partitioned" >/dev/null
+    store "$database"
+  done
+  if [ "$commit" = 19745f7 ]; then
+    sql postgres 'CREATE DATABASE portable'
+    "$old/migrations/migrate" portable dbname=portable >/dev/null
+    use_packages "$old/client"
+    for database in plain partitioned portable; do
+      create_effects "$database"
+      with_each_service "$database" requests down >"$work/first-$database"
+    done
+  fi
+  # A pool keeps its sessions, which have loaded the old library.
+  mkfifo "$work/pool-$commit"
+  psql --no-psqlrc --quiet --dbname plain <"$work/pool-$commit" >"$work/pooled" 2>&1 &
+  exec 3>"$work/pool-$commit"
+  echo "BEGIN; $begin; ROLLBACK; SELECT 'first';" >&3
+  until grep -q first "$work/pooled"; do sleep 0.05; done
+
+  install_this_version
+  migrations/migrate up dbname=fresh >/dev/null
+  for database in plain partitioned; do
+    if [ "$commit" != $before_1_0 ]; then
+      test_that "$commit, $database: new sessions work before the update" begins "$database"
+      test_that "$commit, $database: every key replays before the update" replays "$database"
+    else
+      test_that "$commit, $database: a function that has changed is refused, and the hint says what to type" refuses 'Run migrations/migrate up' "$database" \
+        "SELECT idempotency_save_final($principal, '$(key 8)', 'a', sha256('x'), 422, '1')"
+    fi
+    test_that "$commit, $database: migrate up" update "$database"
+    test_that "$commit, $database: every key replays the same response" replays "$database"
+    test_that "$commit, $database: the application may go on" begins "$database" 'SET ROLE idempotency_app'
+    test_that "$commit, $database: the functions are those of a new database" is_like fresh "$database"
+    test_that "$commit, $database: the cleanup works" sql "$database" 'SET client_min_messages = warning' 'CALL idempotency_cleanup()'
+  done
+  if [ "$commit" = 19745f7 ]; then
+    test_that "$commit, portable: migrate up" update portable
+    test_that "$commit: its packages work with the new database" goes_on partitioned "$work/first-partitioned"
+    use_packages "$PWD/client"
+    for database in plain portable; do
+      test_that "$commit, $database: redirects, forms and uploads replay, and steps go on" goes_on "$database" "$work/first-$database"
+    done
+  fi
+  echo "BEGIN; $begin; ROLLBACK; SELECT 'last';" >&3
+  exec 3>&-
+  until grep -q last "$work/pooled"; do sleep 0.05; done
+  test_nothing "$commit: a pooled session goes on" "$(grep -A 3 ERROR "$work/pooled")"
+done

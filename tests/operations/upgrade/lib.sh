@@ -1,0 +1,93 @@
+# The keys that an older version stores, and how a test sees that they replay. Sourced by run.sh and from_source.sh.
+# shellcheck shell=bash
+. "$(dirname "${BASH_SOURCE[0]}")/../../support/lib.sh"
+
+version=$(sed -n "s/^default_version = '\(.*\)'/\1/p" sql/pg_idempotency.control)
+stored=$PWD/tests/released/1.2/stored
+principal="'01890a5d-ac96-7b7c-8f89-37c3d0a6c0aa'"
+key() { echo "01890a5d-ac96-7b7c-8f89-37c3d0a6c00$1"; }
+begin="SELECT outcome FROM idempotency_begin($principal, '$(key 9)', 'a', sha256('x'))"
+
+# Each kind of response of format 1. All versions have these functions with these arguments.
+store() { # DATABASE
+  local responses=("1, 201, '{\"id\": \"01890a5d-ac96-7b7c-8f89-37c3d0a6d001\", \"price\": 1.50, \"version\": 3}', '01890a5d-ac96-7b7c-8f89-37c3d0a6d001'"
+    '3, 204' "4, 201, '{\"one_time_secret\": true}'" "5, 200, '\"Zoë\"'") response
+  sql "$1" "INSERT INTO principals VALUES ($principal)" \
+    "SELECT FROM idempotency_save_final($principal, '$(key 2)', 'orders.create', sha256('x'), 422, '{\"code\": \"sold_out\", \"status\": 422}')"
+  for response in "${responses[@]}"; do
+    sql "$1" BEGIN "SELECT FROM idempotency_begin($principal, '$(key "${response%%,*}")', 'orders.create', sha256('x'))" \
+      "SELECT FROM idempotency_complete($principal, '$(key "${response%%,*}")', ${response#*, })" COMMIT
+  done
+}
+# A client gets these responses since 1.0.
+replays() { # DATABASE
+  sql "$1" "SELECT status, headers->>'ETag', headers->>'Location', headers->>'Idempotent-Replay', coalesce(body::json->>'reason', body)
+    FROM generate_series(1, 5) AS n, idempotency_begin_request($principal, '01890a5d-ac96-7b7c-8f89-37c3d0a6c00' || n, 'orders.create', sha256('x'), '/orders/{resource_id}')" >"$work/replayed"
+  diff - "$work/replayed" <<'TEXT'
+201|"3"|/orders/01890a5d-ac96-7b7c-8f89-37c3d0a6d001|true|{"id": "01890a5d-ac96-7b7c-8f89-37c3d0a6d001", "price": 1.50, "version": 3}
+422|||true|{"code": "sold_out", "status": 422}
+204|||true|
+409|||true|one_time_secret
+200|||true|"Zoë"
+TEXT
+}
+begins() { is started "$1" BEGIN "${@:2}" "$begin" ROLLBACK; } # DATABASE STATEMENT...
+update() { # DATABASE
+  migrations/migrate up "dbname=$1" && is "$version" "$1" 'SELECT idempotency_version()' && [ "$(migrations/migrate up "dbname=$1")" = 'nothing to do' ]
+}
+
+# The definition, the comment, the owner and the grants of each of our objects.
+objects() { # DATABASE
+  sql "$1" "
+    SELECT pg_get_functiondef(oid), obj_description(oid, 'pg_proc'), proowner::regrole, ARRAY(SELECT unnest(proacl)::text ORDER BY 1)
+    FROM pg_proc WHERE proname LIKE 'idempotency%' ORDER BY oid::regprocedure::text" "
+    SELECT pg_get_viewdef(oid), reloptions, obj_description(oid, 'pg_class'), relowner::regrole, ARRAY(SELECT unnest(relacl)::text ORDER BY 1)
+    FROM pg_class WHERE relname = 'idempotency_waiting'" "
+    SELECT pg_get_triggerdef(oid) FROM pg_trigger WHERE tgname LIKE 'idempotency%'" "
+    SELECT pg_describe_object(classid, objid, 0) FROM pg_depend JOIN pg_extension AS e ON e.oid = refobjid WHERE extname = 'pg_idempotency' ORDER BY 1"
+}
+is_like() { # FRESH-DATABASE DATABASE
+  objects "$1" >"$work/fresh" && objects "$2" >"$work/updated" && diff "$work/fresh" "$work/updated"
+}
+
+# Format 2: three services store redirects, forms, uploads, and requests in steps.
+create_effects() { sql "$1" 'CREATE TABLE effects (id serial PRIMARY KEY, name text)'; } # DATABASE
+use_packages() { # FOLDER: has the folders node, python and ruby
+  rm -rf "$work/node" && mkdir "$work/node" && cp "$stored/service.mjs" "$work/node"
+  npm install --silent --no-audit --no-fund --install-links --prefix "$work/node" express@5 multer@2 pg "$1/node"
+  export PYTHONPATH=$1/python:$stored RUBYLIB=$1/ruby/lib PYTHONDONTWRITEBYTECODE=1
+}
+send() { # KEY-NUMBER PATH CURL-OPTION...: prints the response in one line. Without a number, the request has no header.
+  curl --silent --show-error ${1:+--header "Idempotency-Key: $(key "$1")"} "${@:3}" "$url$2" --output "$work/body" \
+    --write-out "$service $2 %{http_code} %header{location} %header{content-type} replay=%header{idempotent-replay} "
+  tr -d '\n' <"$work/body" && echo .
+}
+requests() { # down|up: the bank
+  send 1 /redirect --json '{"sku": "A-1"}'
+  send 2 '/redirect?next=%2Fa&b' --json '{"sku": "A-1"}'
+  send '' /form --data "idempotency_key=$(key 3)&name=Zo%C3%AB+B&tags[]=a&tags[]=b"
+  send 4 /upload --form title=receipt --form 'file=two words;filename=a.txt;type=text/plain'
+  send '' /upload --form "idempotency_key=$(key 5)" --form 'file=Grüße;filename=b.txt'
+  [ "$service" != express ] || send 6 /web --json '{"sku": "A-1"}'
+  [ "$service" = rails ] || send 7 /steps --json '{"amount": 5}' --header "Bank: $1"
+}
+with_each_service() { # DATABASE COMMAND...
+  local service
+  for service in express flask rails; do
+    case $service in
+      express) PGDATABASE=$1 start_http_server node "$work/node/service.mjs" ;;
+      flask) PGDATABASE=$1 start_http_server gunicorn --bind 127.0.0.1:0 service:app ;;
+      rails) PGDATABASE=$1 start_http_server puma --bind tcp://127.0.0.1:0 "$stored/service.ru" ;;
+    esac
+    "${@:2}"
+    kill "$server"
+    wait "$server" || true
+  done
+}
+# Each request gets its first response again. Those in steps, whose bank was down, go on with their second step.
+goes_on() { # DATABASE FILE-WITH-FIRST-RESPONSES
+  with_each_service "$1" requests up >"$work/retries"
+  diff <(grep -v ' /steps ' "$2" | sed 's/ replay= / replay=true /') <(grep -v ' /steps ' "$work/retries") &&
+    [ "$(grep -c ' /steps 201 .* same key: true' "$work/retries")" = 2 ] &&
+    is '20|12' "$1" 'SELECT count(*), count(*) FILTER (WHERE name ~ '"'redirect|upload'"') FROM effects'
+}

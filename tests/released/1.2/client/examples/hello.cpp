@@ -1,0 +1,44 @@
+// A service with one keyed route. Clients can retry POST /orders, and get one order and one response.
+#include <idempotency/adapters/httplib.hpp>
+
+#include <iostream>
+
+using namespace idempotency;
+
+/// Finds out who sends the request. Look up your own users or tokens here.
+/// Each user needs a row in the table principals. If your ids are not UUIDs, return Actor{Uuid::of("user", 4711)}.
+std::variant<Actor, Problem> authenticate(const http::Request& request) {
+    if (request.headers.get("Authorization") != "Bearer secret") {
+        return Problem{401, "unauthorized", "Send a valid token."};
+    }
+    return Actor{Uuid::parse("01890a5d-ac96-7b7c-8f89-37c3d0a6c0aa")};
+}
+
+http::Response create_order(const http::Request& request, Context& context) {
+    try {
+        const Rows rows = context.transaction().execute(
+            "INSERT INTO orders SELECT * FROM json_populate_record(NULL::orders, $1) RETURNING to_json(orders)",
+            {request.body});
+        return http::Response::json(201, rows[0][0].as<std::string>());
+    } catch (const Error& error) {
+        // 22: a value has another type. 23: a rule of the table refuses it.
+        const std::string kind = error.sqlstate().substr(0, 2);
+        if (kind == "22" || kind == "23") {
+            return context.invalid("#", "Send a sku and a quantity.");
+        }
+        throw;
+    }
+}
+
+int main() {
+    Pool pool("dbname=shop");
+    const Stage stage(pool);
+    const HttplibAdapter adapter(stage, authenticate);
+    httplib::Server server;
+    HttplibAdapter::configure(server, 16);
+    server.Post("/orders", adapter.wrap({.action = "orders.create", .keyed = true}, create_order));
+    if (!server.listen("127.0.0.1", 8080)) {
+        std::cerr << "hello: port 8080 is in use\n";
+        return 1;
+    }
+}
