@@ -28,7 +28,7 @@ undocumented_settings() {
 }
 undocumented_suites() {
   local suite
-  for suite in $(awk '/^(test|check|all) +[a-z_]+ +[0-9]+ / { print $2 }' tests/run.sh); do
+  for suite in $(awk '/^(test|check|all) +[a-z_0-9]+ +[0-9]+ / { print $2 }' tests/run.sh); do
     grep -q "^| .*\`$suite\`.* |" CONTRIBUTING.md || echo "$suite"
   done
 }

@@ -5,7 +5,7 @@ Use one of the modules django, fastapi and flask.
 import collections
 from typing import Any, Callable, TypeVar
 
-__version__ = '1.2.0'
+__version__ = '1.3.0'
 
 Event = collections.namedtuple('Event', 'kind action status detail')
 Event.__doc__ = """One thing that happened to a request, for metrics. It never contains a key or a body.
