@@ -37,7 +37,10 @@ public:
         server_.Get(path, adapter.wrap(things.operation, things.handler));
         server_.Post(path, adapter.wrap(things.operation, things.handler));
         server_.Delete(path, adapter.wrap(things.operation, things.handler));
-        server_.Put(path, httplib::Server::Handler(adapter.wrap(things.operation, things.handler)));
+        // Behind a middleware of the application, for which httplib reads the body.
+        server_.Put(path,
+                    [next = adapter.wrap(things.operation, things.handler)](
+                        const httplib::Request& request, httplib::Response& response) { next(request, response); });
         port_ = server_.bind_to_any_port("127.0.0.1");
         thread_ = std::thread([this] { server_.listen_after_bind(); });
         while (!server_.is_running()) {  // it forgets a stop() that comes before

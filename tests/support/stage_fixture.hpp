@@ -5,6 +5,7 @@
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
+#include <algorithm>
 #include <atomic>
 #include <memory>
 #include <mutex>
@@ -62,6 +63,7 @@ protected:
     using Operation = idempotency::Operation;
     using Request = idempotency::http::Request;
     using Response = idempotency::http::Response;
+    using Transaction = idempotency::Transaction;
     using json = nlohmann::json;
 
     explicit StageTest(std::chrono::milliseconds lock_timeout = std::chrono::seconds(5))
@@ -112,6 +114,23 @@ protected:
     static void raise(Context& context, const std::string& sqlstate) {
         context.transaction().execute("DO $$ BEGIN RAISE EXCEPTION 'a test' USING ERRCODE = '" + sqlstate +
                                       "'; END $$");
+    }
+
+    static void write(Transaction& transaction, const std::string& note) {
+        transaction.execute("INSERT INTO effects VALUES ($1)", {note});
+    }
+
+    [[nodiscard]] static Response created() { return Response::json(201, "{}"); }
+
+    /// The notes of the effects in alphabetical order, with commas between them.
+    [[nodiscard]] std::string notes() const {
+        return database.value("SELECT string_agg(note, ',' ORDER BY note) FROM effects");
+    }
+
+    /// How many events and warnings contain this text.
+    [[nodiscard]] std::ptrdiff_t logged(std::string_view text) const {
+        return std::ranges::count_if(observer.events(),
+                                     [&](const std::string& event) { return event.find(text) != std::string::npos; });
     }
 
     [[nodiscard]] int effects() const { return std::stoi(database.value("SELECT count(*) FROM effects")); }

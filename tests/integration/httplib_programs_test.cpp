@@ -1,0 +1,157 @@
+// Programs that mix operations with routes and limits of their own on cpp-httplib, as versions 1.0 and 1.2 allowed.
+// Run by tests/integration/run.sh.
+#include <csignal>
+#include <thread>
+
+#include "adapters/httplib.hpp"
+#include "stage_fixture.hpp"
+
+namespace {
+
+class HttplibProgram : public StageTest {
+protected:
+    using HttplibAdapter = idempotency::HttplibAdapter;
+
+    static constexpr std::size_t mebibyte = std::size_t{1} << 20;
+
+    HttplibProgram() { std::signal(SIGPIPE, SIG_IGN); }
+    ~HttplibProgram() override {
+        if (thread_.joinable()) {
+            server.stop();
+            thread_.join();
+        }
+    }
+
+    /// An operation that responds with 201 and the size of the body.
+    [[nodiscard]] idempotency::HttplibHandler measuring() const {
+        return adapter.wrap(operation, [](const Request& made, Context& context) {
+            write(context.transaction(), "order");
+            return Response::json(201, std::to_string(made.body.size()));
+        });
+    }
+
+    /// A route of the application that responds with 200 and the size of the body.
+    static void own(const httplib::Request& made, httplib::Response& response) {
+        response.set_content(std::to_string(made.body.size()), "text/plain");
+    }
+
+    /// Starts the server if it does not run yet.
+    [[nodiscard]] httplib::Client client() {
+        if (!thread_.joinable()) {
+            port_ = server.bind_to_any_port("127.0.0.1");
+            thread_ = std::thread([this] { server.listen_after_bind(); });
+            while (!server.is_running()) {  // it forgets a stop() that comes before
+                std::this_thread::yield();
+            }
+        }
+        httplib::Client made("127.0.0.1", port_);
+        made.set_read_timeout(60, 0);
+        made.set_default_headers({{"Idempotency-Key", new_key()}});
+        return made;
+    }
+
+    /// @return the status and the body
+    [[nodiscard]] static std::string summary(const httplib::Result& result) {
+        return result ? std::to_string(result->status) + " " + result->body : "no response";
+    }
+
+    [[nodiscard]] std::string post(const std::string& path, const std::string& body,
+                                   const std::string& type = "text/plain") {
+        return summary(client().Post(path, body, type));
+    }
+
+    const HttplibAdapter adapter{*stage, [this](const Request&) { return actor; }};
+    httplib::Server server;
+    const std::string upload_type = "multipart/form-data; boundary=x";
+    const std::string upload =
+        "--x\r\nContent-Disposition: form-data; name=\"f\"; filename=\"f\"\r\n\r\none\r\n--x--\r\n";
+    const std::string form_type = "application/x-www-form-urlencoded";
+
+private:
+    int port_ = 0;
+    std::thread thread_;
+};
+
+}  // namespace
+
+TEST_F(HttplibProgram, KeepsTheOrderOfItsRoutes) {
+    HttplibAdapter::configure(server, 2);
+    server.Post("/orders/preview", own).Post("/orders/([^/]+)", measuring()).Post(".*", own);
+    server.Put("/orders/preview", own).Put("/orders/([^/]+)", measuring());
+    server.Patch("/orders/preview", own).Patch("/orders/([^/]+)", measuring());
+    server.Delete("/orders/preview", own).Delete("/orders/([^/]+)", measuring());
+    for (const auto& [path, status] : {std::pair("/orders/preview", "200"), std::pair("/orders/7", "201")}) {
+        EXPECT_EQ(post(path, "abc"), status + std::string(" 3"));
+        EXPECT_EQ(summary(client().Put(path, "abc", "text/plain")), status + std::string(" 3"));
+        EXPECT_EQ(summary(client().Patch(path, "abc", "text/plain")), status + std::string(" 3"));
+        EXPECT_EQ(summary(client().Delete(path)), status + std::string(" 0"));
+    }
+    EXPECT_EQ(post("/other", "abc"), "200 3");
+}
+
+TEST_F(HttplibProgram, KeepsTheOrderOfItsRoutesWithoutConfigure) {
+    server.Post("/orders/preview", own).Post("/orders/([^/]+)", measuring());
+    EXPECT_EQ(post("/orders/preview", "abc"), "200 3");
+    EXPECT_EQ(post("/orders/7", "abc"), "201 3");
+}
+
+TEST_F(HttplibProgram, GivesItsEarlierRouteTheRequestAsHttplibReadsIt) {
+    HttplibAdapter::configure(server, 2);
+    server.Post("/orders/(pre)view", [](const httplib::Request& made, httplib::Response& response) {
+        response.set_content(made.matches[1].str() + ":" + made.get_param_value("a") + ":" + made.body, "text/plain");
+    });
+    server.Post("/orders/([^/]+)", measuring());
+    EXPECT_EQ(post("/orders/preview", "a=1", form_type), "200 pre:1:a=1");
+    EXPECT_EQ(post("/orders/preview", upload, upload_type), "200 pre::") << "httplib has taken it apart";
+    EXPECT_EQ(post("/orders/preview", "no parts", upload_type), "400 ");
+    const auto in_chunks = [](std::size_t, httplib::DataSink& sink) {
+        sink.write("a=2", 3);
+        sink.done();
+        return true;
+    };
+    EXPECT_EQ(summary(client().Post("/orders/preview", in_chunks, form_type)), "200 pre:2:a=2");
+}
+
+TEST_F(HttplibProgram, GivesUploadsLargeFormsAndThePathToAnOperationBehindItsOwnRoute) {
+    HttplibAdapter::configure(server, 2);
+    server.Post("/orders/preview", own);
+    server.Post("/orders/([^/]+)", adapter.wrap(operation, [](const Request& made, Context&) {
+        return Response::json(201, HttplibAdapter::native().matches[1].str() + "." + std::to_string(made.body.size()));
+    }));
+    EXPECT_EQ(post("/orders/7", upload, upload_type), "201 7." + std::to_string(upload.size()));
+    EXPECT_EQ(post("/orders/7", std::string(20'001, 'a'), form_type), "201 7.20001");
+}
+
+TEST_F(HttplibProgram, CanRegisterAnOperationAsAReaderWithoutConfigure) {
+    server.Post("/orders", httplib::Server::HandlerWithContentReader(measuring()));
+    EXPECT_EQ(post("/orders", upload, upload_type), "201 " + std::to_string(upload.size()));
+}
+
+TEST_F(HttplibProgram, KeepsItsOwnLargeLimit) {
+    server.set_payload_max_length(100 * mebibyte);
+    HttplibAdapter::configure(server, 2);
+    server.Post("/own", own);
+    EXPECT_EQ(post("/own", std::string(17 * mebibyte, 'x')), "200 " + std::to_string(17 * mebibyte));
+}
+
+TEST_F(HttplibProgram, KeepsItsOwnSmallLimit) {
+    HttplibAdapter::configure(server, 2);
+    server.set_payload_max_length(100);
+    server.Post("/own", own).Post("/orders", measuring());
+    EXPECT_THAT(post("/own", std::string(101, 'x')), ::testing::StartsWith("413"));
+    EXPECT_THAT(post("/orders", std::string(101, 'x')), ::testing::StartsWith("413"));
+}
+
+TEST_F(HttplibProgram, HasTheLimitOfConfigureUnlessAnOperationTakesMore) {
+    HttplibAdapter::configure(server, 2, 100);
+    operation.body_limit = 2 * mebibyte;
+    server.Post("/own", own).Post("/orders", measuring());
+    if (std::string_view(CPPHTTPLIB_VERSION) != "0.11.4") {  // newer versions can remove the body of the 413
+        server.set_error_handler([&](const httplib::Request& made, httplib::Response& response) {
+            adapter.refuse(made, response, {response.status, "content_too_large", "The body is too large."});
+        });
+    }
+    EXPECT_EQ(post("/orders", std::string(2 * mebibyte, 'x')), "201 " + std::to_string(2 * mebibyte));
+    EXPECT_THAT(post("/orders", std::string(2 * mebibyte + 1, 'x')), ::testing::HasSubstr("content_too_large"));
+    EXPECT_THAT(post("/own", std::string(2 * mebibyte + 1, 'x')), ::testing::StartsWith("413"));
+}
