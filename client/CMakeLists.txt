@@ -42,8 +42,9 @@ find_package(nlohmann_json REQUIRED)
 find_package(Threads REQUIRED)
 
 add_library(idempotency
-  src/connection_state.cpp src/http.cpp src/keyed_request.cpp src/log_text.cpp src/pipeline.cpp src/pool.cpp src/problem.cpp
-  src/request_ids.cpp src/rows.cpp src/sendable.cpp src/stage.cpp src/statement.cpp src/transaction.cpp
+  src/connection_state.cpp src/http.cpp src/installation.cpp src/keyed_request.cpp src/log_text.cpp src/pipeline.cpp src/pool.cpp
+  src/problem.cpp src/request_fingerprint.cpp src/request_ids.cpp src/request_transaction.cpp src/rollback_watch.cpp src/rows.cpp
+  src/savepoint.cpp src/sendable.cpp src/stage.cpp src/statement.cpp src/transaction.cpp
   $<TARGET_OBJECTS:idempotency_core>)
 add_library(idempotency::idempotency ALIAS idempotency)
 # Programs that were built on 1.0 need libidempotency.so.1, whose classes were smaller. Both can be installed. Add one when a class in a public

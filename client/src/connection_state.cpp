@@ -13,6 +13,7 @@ namespace {
 constexpr std::string_view failed_before = "25P02";
 
 void note_result(PGconn* connection, const PGresult* result, ConnectionState& state) {
+    ++state.results;
     if (PQresultStatus(result) == PGRES_FATAL_ERROR) {
         const char* const sqlstate = PQresultErrorField(result, PG_DIAG_SQLSTATE);
         if (sqlstate != nullptr && sqlstate != failed_before) {
@@ -20,8 +21,9 @@ void note_result(PGconn* connection, const PGresult* result, ConnectionState& st
         }
         return;
     }
-    // An application may clean its connections before it uses them again. In a pipeline of ours, the reply to the next statement tells.
     const std::string_view command = PQcmdStatus(const_cast<PGresult*>(result));
+    state.rollbacks.see_command(command);
+    // An application may clean its connections before it uses them again. In a pipeline of ours, the reply to the next statement tells.
     if (PQpipelineStatus(connection) == PQ_PIPELINE_OFF && (command == "DISCARD ALL" || command == "DEALLOCATE ALL")) {
         state.forget_prepared();
     }

@@ -9,7 +9,11 @@
 #include <memory>
 #include <string>
 
+#include "rollback_watch.hpp"
+
 namespace idempotency {
+
+struct RequestScope;
 
 struct ConnectionState {
     std::map<std::string, std::string, std::less<>> prepared;  ///< SQL text to the name of the prepared statement
@@ -20,6 +24,10 @@ struct ConnectionState {
     std::string last_error;          ///< the SQLSTATE of the last error that was not a consequence of another one
     bool was_reset = false;          ///< PQreset has connected again, without the settings of the pool
     bool is_open = true;             ///< false after PQfinish
+    bool stores_headers = false;     ///< the database is known to have idempotency_end_with_headers
+    unsigned results = 0;            ///< how many came so far, also for the application's own statements
+    RollbackWatch rollbacks;
+    std::shared_ptr<RequestScope> request;  ///< null unless the stage has borrowed the connection
 
     void forget_prepared() {
         prepared.clear();

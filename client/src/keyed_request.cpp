@@ -5,13 +5,14 @@
 
 #include <array>
 #include <cstring>
-#include <iterator>
 #include <map>
 #include <nlohmann/json.hpp>
 #include <utility>
 #include <vector>
 
 #include "core/final_status.hpp"
+#include "installation.hpp"
+#include "sendable.hpp"
 #include "statement.hpp"
 
 namespace idempotency {
@@ -83,9 +84,7 @@ std::optional<std::string_view> text_or_null(std::string_view text) {
 
 /// The headers that the operation has set, as JSON. Nothing for plain JSON, which needs none.
 std::optional<std::string> own_headers(const http::Response& response) {
-    const auto count = std::distance(response.headers.begin(), response.headers.end());
-    const std::string_view json_type = is_success(response.status) ? "application/json" : "application/problem+json";
-    if (count == 0 || (count == 1 && response.headers.get("Content-Type") == json_type)) {
+    if (!has_own_headers(response)) {
         return std::nullopt;
     }
     std::map<std::string, std::vector<std::string_view>> headers;
@@ -117,6 +116,49 @@ std::vector<Parameter> begin_parameters(const KeyedRequest& request) {
                          text_or_null(request.correlation_id));
 }
 
+/// The parts of a response that go to the server.
+struct Ending {
+    int status;
+    Parameter body = std::nullopt;
+    std::optional<std::string> headers = {};  ///< JSON
+    bool one_time_secret = false;
+    std::optional<Uuid> resource_id = {};
+};
+
+Rows call_end(Transaction& transaction, const KeyedRequest& request, Ending ending, Then then) {
+    auto parameters = parameters_of(Parameter::binary(bytes_of(request.principal_id.bytes)), request.key, ending.status,
+                                    std::move(ending.body), ending.one_time_secret, ending.resource_id,
+                                    text_or_null(request.location));
+    if (ending.headers) {
+        parameters.emplace_back(*ending.headers);
+    }
+    const std::string_view sql = ending.headers ? end_with_headers_sql : end_sql;
+    if (then == Then::commit) {
+        return transaction.execute_and_commit(sql, std::move(parameters), Format::binary);
+    }
+    return transaction.execute(sql, std::move(parameters), Format::binary);
+}
+
+/// The secret can be in the body or in any header, so the server gets neither.
+bool end_with_secret(Transaction& transaction, const KeyedRequest& request, http::Response& response, Then then) {
+    if (!is_success(response.status) && !is_redirect(response)) {
+        return false;
+    }
+    Ending ending{.status = response.status, .one_time_secret = true, .resource_id = id_in(response.body)};
+    if (is_redirect(response)) {
+        require_stored_headers(transaction);
+        ending.headers = R"({"Location": "/"})";  // without one, the server would not take it for a success
+    }
+    const Rows rows = call_end(transaction, request, std::move(ending), then);
+    const auto columns = columns_of(rows[0][0].text());
+    for (const auto& [name, value] : headers_in(columns[1].value_or("{}")).items()) {
+        if (!response.headers.get(name)) {
+            response.headers.set(name, value.get<std::string>());
+        }
+    }
+    return columns[0] == "\1";
+}
+
 }  // namespace
 
 std::optional<http::Response> begin_request(Transaction& transaction, const KeyedRequest& request) {
@@ -139,24 +181,21 @@ std::optional<http::Response> begin_request(Transaction& transaction, const Keye
 
 bool end_request(Transaction& transaction, const KeyedRequest& request, http::Response& response, bool one_time_secret,
                  Then then) {
-    const bool secret = one_time_secret && response.status < 400;
-    const std::optional<std::string> headers = own_headers(response);
-    auto parameters =
-        parameters_of(Parameter::binary(bytes_of(request.principal_id.bytes)), request.key, response.status,
-                      secret || response.body.empty() ? Parameter(std::nullopt) : Parameter(std::move(response.body)),
-                      secret, secret ? id_in(response.body) : std::nullopt, text_or_null(request.location));
-    if (headers) {
-        parameters.emplace_back(*headers);
+    if (one_time_secret) {
+        return end_with_secret(transaction, request, response, then);
     }
-    const std::string_view sql = headers ? end_with_headers_sql : end_sql;
-    const Rows rows = then == Then::commit ? transaction.execute_and_commit(sql, std::move(parameters), Format::binary)
-                                           // cppcheck-suppress accessMoved ; only one of them runs
-                                           : transaction.execute(sql, std::move(parameters), Format::binary);
+    std::optional<std::string> headers = own_headers(response);
+    if (headers && !stores_headers(transaction)) {
+        if (is_redirect(response) || (!response.body.empty() && !json::accept(response.body))) {
+            require_stored_headers(transaction);
+        }
+        headers.reset();  // as in version 1.0: only the first response has them
+    }
+    Parameter body = response.body.empty() ? Parameter(std::nullopt) : Parameter(std::move(response.body));
+    const Rows rows = call_end(transaction, request, {response.status, std::move(body), std::move(headers)}, then);
     const auto columns = columns_of(rows[0][0].text());
     set_headers(response, headers_in(columns[1].value_or("{}")));
-    if (!secret) {
-        response.body = columns[2].value_or("");
-    }
+    response.body = columns[2].value_or("");
     return columns[0] == "\1";
 }
 

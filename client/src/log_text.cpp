@@ -10,6 +10,8 @@
 #include <typeinfo>
 #include <utility>
 
+#include "core/sqlstate.hpp"
+#include "installation.hpp"
 #include "program_error.hpp"
 
 namespace idempotency {
@@ -38,6 +40,7 @@ constexpr std::pair<std::string_view, std::string_view> condition_names[] = {
     {"23514", "check_violation"},
     {"23P01", "exclusion_violation"},
     {"25006", "read_only_sql_transaction"},
+    {"25P01", "no_active_sql_transaction"},
     {"25P02", "in_failed_sql_transaction"},
     {"40001", "serialization_failure"},
     {"40P01", "deadlock_detected"},
@@ -67,24 +70,59 @@ std::string name_of_type(const std::exception& error) {
     return name ? name.get() : mangled;
 }
 
+/// A message can quote a request, which must not begin a line of its own in the log.
+std::string on_one_line(std::string text) {
+    std::ranges::replace_if(
+        text, [](unsigned char c) { return c < 0x20 || c == 0x7F; }, ' ');
+    return text;
+}
+
+/// The remedy for an error whose message is not logged or does not have one. Empty for most.
+std::string remedy_for(const Error& error) {
+    const std::string& code = error.sqlstate();
+    const bool names_our_function =
+        std::string_view(error.what()).find("idempotency_begin_request") != std::string_view::npos;
+    if ((code == "42883" && names_our_function) || code == sqlstate::table_not_expected) {
+        return ". The database lacks the functions or the tables of pg_idempotency. " + std::string(how_to_install);
+    }
+    if (code == "25P01" || code == sqlstate::key_left_in_progress || code == sqlstate::key_not_in_progress) {
+        return ". A handler must not end the transaction of its request. Open an inner one with Transaction::begin,"
+               " and end it before you use the outer one again.";
+    }
+    return "";
+}
+
 }  // namespace
 
 std::string log_text(const Error& error, bool with_message) {
     const std::string& sqlstate = error.sqlstate();
     // Without a connection, no statement was sent that could have a value.
     if (with_message || sqlstate == "08001") {
-        return sqlstate + ": " + error.what() + (error.hint().empty() ? "" : ". " + error.hint());
+        const std::string hint = error.hint().empty() ? "" : ". " + error.hint();
+        return on_one_line(sqlstate + ": " + error.what() + hint) + remedy_for(error);
     }
     const auto* const found = std::ranges::find(condition_names, sqlstate, [](const auto& one) { return one.first; });
     const std::string name = found != std::end(condition_names) ? ": " + std::string(found->second) : "";
-    return sqlstate + name + how_to_see_more;
+    return sqlstate + name + how_to_see_more + remedy_for(error);
 }
 
 std::string log_text(const std::exception& error, bool with_message) {
     if (with_message || dynamic_cast<const ProgramError*>(&error) != nullptr) {
-        return error.what();
+        return on_one_line(error.what());
     }
     return name_of_type(error) + how_to_see_more;
+}
+
+std::string log_text(const std::exception_ptr& exception, bool with_message) {
+    try {
+        std::rethrow_exception(exception);
+    } catch (const Error& error) {
+        return log_text(error, with_message);
+    } catch (const std::exception& error) {
+        return log_text(error, with_message);
+    } catch (...) {
+        return "an exception that is not a std::exception";
+    }
 }
 
 }  // namespace idempotency

@@ -17,4 +17,7 @@ namespace idempotency {
 /// @param with_message adds what()
 [[nodiscard]] std::string log_text(const std::exception& error, bool with_message);
 
+/// The same for an exception of any type.
+[[nodiscard]] std::string log_text(const std::exception_ptr& exception, bool with_message);
+
 }  // namespace idempotency

@@ -250,7 +250,20 @@ Reply receive(PGconn* connection, const Expected& expected, Limited& limited) {
     return reply;
 }
 
+Error connection_is_busy() {
+    return {"55006",
+            "the connection is busy with another statement",
+            {},
+            "Read all results of a statement that you sent yourself before you use the connection here."};
+}
+
 }  // namespace
+
+void check_connection_is_free(const PGconn* connection) {
+    if (PQtransactionStatus(connection) == PQTRANS_ACTIVE) {
+        throw connection_is_busy();
+    }
+}
 
 void check_statement(const Statement& statement) {
     std::size_t size = statement.sql.size();
@@ -278,8 +291,7 @@ Reply run_pipeline(PGconn* connection, const std::vector<Statement>& statements,
         throw Error("08006", "connection lost: " + message_of(connection));  // also for COMMIT: nobody has sent it
     }
     if (PQpipelineStatus(connection) != PQ_PIPELINE_OFF || PQenterPipelineMode(connection) == 0) {
-        throw Error("55006", "the connection is busy with another statement", {},
-                    "Read all results of a statement that you sent yourself before you use the connection here.");
+        throw connection_is_busy();
     }
     Limited limited(connection, deadline);
     const std::optional<Expected> expected = send(connection, statements);

@@ -33,6 +33,9 @@ struct Statement {
 /// @throws Error if no server would take the statement. Once it was sent, that would cost the connection.
 void check_statement(const Statement& statement);
 
+/// @throws Error 55006 if the application is not done with a statement of its own
+void check_connection_is_free(const PGconn* connection);
+
 /// The server's reply to one pipeline.
 struct Reply {
     enum class End {

@@ -2,9 +2,11 @@
 #include "sendable.hpp"
 
 #include <algorithm>
+#include <iterator>
 #include <string>
 #include <string_view>
 
+#include "core/final_status.hpp"
 #include "program_error.hpp"
 
 namespace idempotency {
@@ -21,6 +23,16 @@ bool is_header_name(std::string_view name) {
 }
 
 }  // namespace
+
+bool is_redirect(const http::Response& response) {
+    return response.status >= 301 && response.status <= 303 && response.headers.get("Location");
+}
+
+bool has_own_headers(const http::Response& response) {
+    const auto count = std::distance(response.headers.begin(), response.headers.end());
+    const std::string_view json_type = is_success(response.status) ? "application/json" : "application/problem+json";
+    return count > 1 || (count == 1 && response.headers.get("Content-Type") != json_type);
+}
 
 void require_sendable(const http::Response& response) {
     if (response.status < 200 || response.status > 599) {

@@ -6,6 +6,12 @@
 
 namespace idempotency {
 
+/// A 301, 302 or 303 with a Location: the client goes on with a GET, as after a success.
+[[nodiscard]] bool is_redirect(const http::Response& response);
+
+/// Whether it has more headers than the Content-Type of plain JSON or of a problem.
+[[nodiscard]] bool has_own_headers(const http::Response& response);
+
 /// @throws ProgramError if the status or a header cannot be sent
 void require_sendable(const http::Response& response);
 

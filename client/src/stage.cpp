@@ -1,11 +1,10 @@
 // The HTTP stage. The rules for statuses, headers and bodies are in the extension, and keyed_request.cpp calls them.
 #include "idempotency/stage.hpp"
 
+#include <algorithm>
 #include <chrono>
 #include <cstdio>
-#include <cstring>
 #include <mutex>
-#include <new>
 #include <set>
 #include <type_traits>
 #include <utility>
@@ -13,40 +12,17 @@
 #include "core/final_status.hpp"
 #include "core/sqlstate.hpp"
 #include "idempotency/keyed_request.hpp"
+#include "installation.hpp"
 #include "log_text.hpp"
 #include "program_error.hpp"
+#include "request_fingerprint.hpp"
 #include "request_ids.hpp"
+#include "request_transaction.hpp"
 #include "sendable.hpp"
 #include "statement.hpp"
 
 namespace idempotency {
 namespace {
-
-/// The body of an upload without its boundary, which is another one in each request. Nothing for other bodies.
-std::optional<std::string> without_boundary(const http::Request& request) {
-    const std::string_view type = request.headers.get("Content-Type").value_or("");
-    const std::size_t found = type.find("boundary=");
-    if (!type.starts_with("multipart/") || found == std::string_view::npos) {
-        return std::nullopt;
-    }
-    std::string_view boundary = type.substr(found + std::strlen("boundary="));
-    boundary = boundary.starts_with('"') ? boundary.substr(1, boundary.find('"', 1) - 1)
-                                         : boundary.substr(0, boundary.find(';'));
-    const std::string delimiter = "--" + std::string(boundary);
-    std::string body;
-    std::size_t from = 0;
-    for (std::size_t at = 0; (at = request.body.find(delimiter, from)) != std::string::npos;
-         from = at + delimiter.size()) {
-        body.append(request.body, from, at - from).append("--");
-    }
-    return body.append(request.body, from);
-}
-
-Fingerprint fingerprint_of(const http::Request& request, std::string_view body) {
-    thread_local Fingerprinter fingerprinter;
-    const auto fingerprint = fingerprinter.compute(request.method, request.path(), body);
-    return fingerprint ? *fingerprint : throw std::bad_alloc();  // OpenSSL fails for want of memory only
-}
 
 /// A conflict; or the server is shutting down, starting, too busy, or a standby; or the handler waited in vain for a key of its own.
 bool is_temporary(const Error& error) {
@@ -54,6 +30,16 @@ bool is_temporary(const Error& error) {
     return error.retryable() || sqlstate.starts_with("08") || sqlstate.starts_with("53") ||
            sqlstate.starts_with("57") || sqlstate == "25006" || sqlstate == sqlstate::request_in_progress;
 }
+
+Error handler_ignored(const std::string& sqlstate) {
+    return {sqlstate, "the handler returned a response although its transaction had failed"};
+}
+
+/// Ends the loan of a connection at the end of a scope.
+struct GiveBack {
+    RequestTransaction& transaction;
+    ~GiveBack() { transaction.give_back(); }
+};
 
 }  // namespace
 
@@ -82,10 +68,13 @@ public:
             response = refused.response;
         } catch (const Error& error) {
             response = problem_of(error);
-        } catch (const std::exception& error) {
-            response = server_error(log_text(error, stage_.options_.log_messages));
         } catch (...) {
-            response = server_error("an exception that is not a std::exception");
+            response = server_error(reason_of_exception());
+        }
+        if (has_committed_) {
+            run_hooks(transaction_, 0);
+        } else if (context_) {
+            drop_hooks(0);
         }
         drop_forbidden_body(response);  // of a response that was stored with one
         // A 401 has to name a way to authenticate (RFC 9110 section 11.6.1).
@@ -107,7 +96,9 @@ private:
 
     [[nodiscard]] Clock::time_point new_deadline() const {
         const std::chrono::milliseconds limit = stage_.options_.deadline;
-        return limit.count() > 0 ? Clock::now() + limit : Clock::time_point::max();
+        const Clock::time_point now = Clock::now();
+        const auto longest = std::chrono::floor<std::chrono::milliseconds>(Clock::time_point::max() - now);
+        return limit.count() > 0 && limit < longest ? now + limit : Clock::time_point::max();
     }
 
     http::Response respond_or_throw(const Authenticate& authenticate) {
@@ -118,6 +109,7 @@ private:
             return response;
         }
         actor_ = std::get<Actor>(std::move(authenticated));
+        deadline_ = new_deadline();
         if (request_.body.size() > operation_.body_limit) {
             return problem(413, "content_too_large",
                            "The body can have at most " + std::to_string(operation_.body_limit) + " bytes.");
@@ -135,7 +127,7 @@ private:
                     "a keyed request has no principal, so its retries run again. If your users have ids that are not UUIDs,"
                     " authenticate them as Actor{Uuid::of(\"user\", id)}.");
             }
-            return with_retries([this](Transaction& transaction, int attempt) { return plain(transaction, attempt); });
+            return with_retries(transaction_, [this](int attempt) { return plain(attempt); });
         }
         if (request_.target.find('?') != std::string::npos) {
             return problem(400, "validation_failed", "A request with an Idempotency-Key cannot have a query.");
@@ -149,30 +141,29 @@ private:
             return in_steps(keyed);
         }
         if (!operation_.statement.empty()) {
-            const auto response = with_retries([&](Transaction& transaction, int) {
-                return run_statement(transaction, keyed, operation_.statement, request_);
+            const auto response = with_retries(transaction_, [&](int) {
+                return run_statement(transaction_.get(), keyed, operation_.statement, request_);
             });
             if (response) {
                 report({Event::Kind::stored, operation_.action, response->status});
                 return *response;
             }
         }
-        return with_retries(
-            [&](Transaction& transaction, int attempt) { return this->keyed(transaction, attempt, keyed); });
+        return with_retries(transaction_, [&](int attempt) { return this->keyed(attempt, keyed); });
     }
 
     /// Runs attempts until one has a response, each in a transaction of its own. An open transaction is rolled back at the end of its attempt.
     template <typename Attempt>
-    std::invoke_result_t<Attempt, Transaction&, int> with_retries(Attempt run) {
+    std::invoke_result_t<Attempt, int> with_retries(RequestTransaction& transaction, Attempt run) {
         deadline_ = operation_.in_steps ? new_deadline() : deadline_;  // the time between steps does not count
         for (int attempt = 1;; ++attempt) {
             try {
-                const Loan loan(stage_.source_, deadline_);
-                Transaction transaction = Transaction::begin(loan.connection, deadline_);
+                const GiveBack at_the_end{transaction};
+                transaction.begin(deadline_);
                 if (stage_.options_.at_begin) {
-                    stage_.options_.at_begin(transaction, actor_);
+                    stage_.options_.at_begin(transaction.get(), actor_);
                 }
-                return run(transaction, attempt);
+                return run(attempt);
             } catch (const Error& error) {
                 if (error.in_doubt()) {
                     in_doubt_ = true;
@@ -190,55 +181,93 @@ private:
         }
     }
 
-    http::Response plain(Transaction& transaction, int attempt) {
-        Context context(transaction, operation_, actor_, correlation_id_, key_, attempt, request_id_);
-        http::Response response = checked(transaction, run_handler(context));
+    http::Response plain(int attempt) {
+        http::Response response = run_handler(attempt);
         if (succeeds(response)) {
-            transaction.commit();
-            run_calls(context);
+            transaction_.get().commit();
+            has_committed_ = true;
         }
         return response;
     }
 
-    void run_calls(const Context& context) const {
-        for (const std::function<void()>& call : context.calls()) {
-            try {
-                call();
-            } catch (const std::exception& error) {
-                report({Event::Kind::failed, operation_.action, 0, log_text(error, stage_.options_.log_messages)});
-            } catch (...) {
-                report({Event::Kind::failed, operation_.action, 0, "an exception that is not a std::exception"});
+    http::Response keyed(int attempt, const KeyedRequest& keyed) {
+        if (auto known = claim(keyed)) {
+            return *std::move(known);
+        }
+        if (operation_.redirects) {
+            require_stored_headers(transaction_.get());
+        }
+        http::Response response = run_handler(attempt);
+        if (!is_final_error(response.status) || !is_temporary(Error(transaction_.last_error(), ""))) {
+            return end(keyed, std::move(response));
+        }
+        // The handler has made a final error of a temporary one. A retry has to run again.
+        if (const std::string sqlstate = transaction_.get().failure(); !sqlstate.empty()) {
+            throw handler_ignored(sqlstate);
+        }
+        throw NotStored{std::move(response)};
+    }
+
+    http::Response run_handler(int attempt) {
+        if (response_without_statement_) {
+            return *response_without_statement_;
+        }
+        Context& context =
+            context_.emplace(transaction_.get(), operation_, actor_, correlation_id_, key_, attempt, request_id_);
+        transaction_.enter_handler();
+        http::Response response = checked(
+            transaction_, operation_.statement.empty() ? handler_(request_, context) : run_statement_in(context));
+        if (!transaction_.was_used()) {
+            response_without_statement_ = response;
+        }
+        return response;
+    }
+
+    /// The response of a handler or a step. They may have caught an error that makes it worthless.
+    static http::Response checked(RequestTransaction& transaction, http::Response response) {
+        transaction.leave_handler();
+        if (const std::string sqlstate = transaction.get().failure(); !sqlstate.empty()) {
+            if (is_success(response.status) || handler_ignored(sqlstate).retryable()) {
+                throw handler_ignored(sqlstate);
             }
         }
+        require_sendable(response);
+        drop_forbidden_body(response);
+        return response;
     }
 
-    /// Whether a response commits what its handler did.
+    /// Whether a response commits what its handler did. Warns of a rollback that the handler may not expect.
     [[nodiscard]] bool succeeds(const http::Response& response) const {
-        const bool is_redirect = response.status >= 301 && response.status <= 303 && response.headers.get("Location");
         const bool redirects = operation_.redirects || operation_.in_steps;  // steps are never rolled back
-        if (is_redirect && !redirects) {
-            warn("a redirect has rolled back what its handler did. If it is a success, set Operation::redirects.");
+        if (is_success(response.status) || (is_redirect(response) && redirects)) {
+            return true;
         }
-        return is_success(response.status) || (is_redirect && redirects);
-    }
-
-    http::Response keyed(Transaction& transaction, int attempt, const KeyedRequest& keyed) {
-        const std::optional<http::Response> known = claim(transaction, keyed);
-        Context context(transaction, operation_, actor_, correlation_id_, key_, attempt, request_id_);
-        return known ? *known : end(transaction, keyed, checked(transaction, run_handler(context)), context);
+        const bool is_cached = response.status == 304 && !key_;
+        if (is_redirect(response)) {
+            warn("a redirect has rolled back what its handler did. If it is a success, set Operation::redirects.");
+        } else if (response.status < 400 && !is_cached) {
+            warn("a " + std::to_string(response.status) +
+                 " is not stored, and rolls back what its handler did outside of steps. For a success, use a 303 with a"
+                 " Location, and Operation::redirects.");
+        } else if (transaction_.has_inner_commit()) {
+            warn(
+                "an error response has rolled back an inner transaction that its handler had committed. To keep such a"
+                " write, use another connection.");
+        }
+        return false;
     }
 
     /// Claims the key, and sets a savepoint for the operation.
     /// @param starts whether the handler runs next
     /// @return the response to send if the key is not free
-    std::optional<http::Response> claim(Transaction& transaction, const KeyedRequest& keyed, bool starts = true) {
+    std::optional<http::Response> claim(const KeyedRequest& keyed, bool starts = true) {
         const auto before = Clock::now();
-        std::optional<http::Response> known = begin_request(transaction, keyed);
+        std::optional<http::Response> known = begin_request(transaction_.get(), keyed);
         if (known && known->body.find("\"idempotency_key_reuse\"") != std::string::npos &&
             !known->headers.get("Idempotent-Replay") && without_boundary(request_)) {
             KeyedRequest older = keyed;  // version 1.0 has stored it with its boundary
             older.fingerprint = fingerprint_of(request_, request_.body);
-            known = begin_request(transaction, older);
+            known = begin_request(transaction_.get(), older);
         }
         const auto duration = Clock::now() - before;
         if (known) {
@@ -250,94 +279,138 @@ private:
         if (starts) {
             report({Event::Kind::started, operation_.action, 0, {}, duration});
         }
-        transaction.queue("SAVEPOINT operation");
+        transaction_.hold_key();
+        transaction_.mark_handler();
         return std::nullopt;
     }
 
     /// Stores the response of the handler, and commits.
-    http::Response end(Transaction& transaction, const KeyedRequest& keyed, http::Response response,
-                       const Context& context) {
+    http::Response end(const KeyedRequest& keyed, http::Response response) {
+        Transaction& transaction = transaction_.get();
         const bool success = succeeds(response);
-        if (!success && !is_final_error(response.status)) {
+        const bool secret = context_->has_one_time_secret();
+        if (!success && (secret || !is_final_error(response.status))) {
             report({Event::Kind::not_stored, operation_.action, response.status});
             return response;
         }
         if (!success) {
-            transaction.queue("ROLLBACK TO operation");
+            transaction_.undo_handler();
+        } else if (operation_.in_steps ? !last_step_ : response_without_statement_.has_value()) {
+            warn(
+                "a keyed request succeeded, but its handler ran no statement on the connection of the stage. A write on"
+                " another connection can happen twice. Use context.transaction(), or a step.");
+        }
+        if (!secret && has_own_headers(response) && !stores_headers(transaction)) {
+            warn("the database has pg_idempotency 1.0, so a retry does not get the headers of the handler. " +
+                 std::string(how_to_install));
         }
         // A page with an error is not stored, nor is the 409 request_in_progress of another service. Only the extension can tell.
         const bool is_certain =
             success || (response.status != 409 && response.headers.get("Content-Type") == "application/problem+json");
         const Then then = is_certain ? Then::commit : Then::stay_open;
-        const bool stored = end_request(transaction, keyed, response, context.has_one_time_secret(), then);
+        const bool stored = end_request(transaction, keyed, response, secret, then);
         if (stored && then == Then::stay_open) {
             transaction.commit();
         }
+        has_committed_ = success;
         report({stored ? Event::Kind::stored : Event::Kind::not_stored, operation_.action, response.status});
-        if (success) {
-            run_calls(context);
-        }
         return response;
     }
 
     /// Runs a handler in steps. It has no transaction: only the look before it, its steps and the end have one each.
     http::Response in_steps(const KeyedRequest& keyed) {
-        if (const auto known = with_retries([&](Transaction& look, int) { return claim(look, keyed); })) {
+        if (const auto known = with_retries(transaction_, [&](int) { return claim(keyed); })) {
             return *known;
         }
-        Context context(std::bind_front(&Exchange::step, this, keyed), operation_, actor_, correlation_id_, key_, 1);
-        const http::Response response = handler_(request_, context);
+        context_.emplace(std::bind_front(&Exchange::step, this, keyed), operation_, actor_, correlation_id_, key_, 1);
+        const http::Response response = handler_(request_, *context_);
         if (refusal_) {  // and the handler has caught it
             std::rethrow_exception(refusal_);
         }
-        return with_retries([&](Transaction& transaction, int) {
-            if (const auto known = claim(transaction, keyed, false)) {
+        return with_retries(transaction_, [&](int) {
+            if (const auto known = claim(keyed, false)) {
                 return *known;  // another copy of the request was faster
             }
             if (last_step_) {  // a redirect or a page is only stored if its transaction wrote something, and this counts
-                transaction.queue("SELECT FROM idempotency_keys WHERE principal_id = $1 AND key = $2 FOR KEY SHARE",
-                                  {keyed.principal_id, last_step_});
+                transaction_.get().queue(
+                    "SELECT FROM idempotency_keys WHERE principal_id = $1 AND key = $2 FOR KEY SHARE",
+                    {keyed.principal_id, last_step_});
             }
-            return end(transaction, keyed, checked(transaction, response), context);
+            return end(keyed, checked(transaction_, response));
         });
     }
 
-    /// Runs a step like a request with a key of its own, or finds its result.
+    /// Runs a step like a request with a key of its own, or finds its result. Then calls the hooks that the step has added.
     std::string step(KeyedRequest keyed, const Uuid& key, const Context::Step& run) {
+        if (!refusal_ && std::ranges::find(finished_steps_, key) != finished_steps_.end()) {
+            refusal_ = std::make_exception_ptr(
+                ProgramError("two steps have the same name. In a loop, add the id of the item to the name."));
+        }
+        if (refusal_) {  // a retry goes on at the step that was refused, so this run must not take another way
+            std::rethrow_exception(refusal_);
+        }
         keyed.key = key.to_string();
         last_step_ = key;
-        return with_retries([&](Transaction& transaction, int) {
-            transaction.queue("SET LOCAL idempotency.key_format = 'text'");  // the key is a UUID, but not of version 7
-            const auto known = begin_request(transaction, keyed);
-            in_doubt_ = false;
-            if (known && is_success(known->status)) {
-                return known->body;
-            }
-            if (known) {
-                refusal_ = std::make_exception_ptr(NotStored{*known, Event::Kind::refused});
-                std::rethrow_exception(refusal_);
-            }
-            http::Response result = checked(transaction, {200, {}, run(transaction)});
-            end_request(transaction, keyed, result, false, Then::commit);
-            return result.body;
-        });
+        RequestTransaction transaction(stage_.source_);
+        const std::size_t first_hook = context_->calls_.size();
+        const std::size_t steps_before = finished_steps_.size();
+        std::string result;
+        try {
+            result = with_retries(transaction, [&](int) {
+                finished_steps_.resize(steps_before);  // a new attempt calls the steps inside of it again
+                return attempt_step(transaction, keyed, run, first_hook);
+            });
+        } catch (...) {
+            drop_hooks(first_hook);
+            throw;
+        }
+        finished_steps_.push_back(key);
+        run_hooks(transaction, first_hook);
+        return result;
     }
 
-    http::Response run_handler(Context& context) const {
-        return operation_.statement.empty() ? handler_(request_, context) : run_statement_in(context);
+    std::string attempt_step(RequestTransaction& transaction, const KeyedRequest& keyed, const Context::Step& run,
+                             std::size_t first_hook) {
+        transaction.get().queue(
+            "SET LOCAL idempotency.key_format = 'text'");  // the key is a UUID, but not of version 7
+        const auto known = begin_request(transaction.get(), keyed);
+        in_doubt_ = in_doubt_ && known;  // if the key is free, the attempt before was not committed
+        drop_hooks(first_hook);
+        in_doubt_ = false;
+        if (known && is_success(known->status)) {
+            return known->body;
+        }
+        if (known) {
+            refusal_ = std::make_exception_ptr(NotStored{*known, Event::Kind::refused});
+            std::rethrow_exception(refusal_);
+        }
+        transaction.hold_key();
+        http::Response result = checked(transaction, {200, {}, run(transaction.get())});
+        end_request(transaction.get(), keyed, result, false, Then::commit);
+        return result.body;
     }
 
-    /// The response of a handler or a step. They may have caught an error that makes it worthless.
-    static http::Response checked(const Transaction& transaction, http::Response response) {
-        if (const std::string sqlstate = transaction.failure(); !sqlstate.empty()) {
-            const Error error(sqlstate, "the handler returned a response although its transaction had failed");
-            if (is_success(response.status) || error.retryable()) {
-                throw error;
+    /// Calls the hooks from this position on, and removes them. The connection is back in its pool by now, so a hook can take one.
+    void run_hooks(RequestTransaction& transaction, std::size_t first) {
+        std::vector<std::function<void()>>& hooks = context_->calls_;
+        for (std::size_t next = first; next < hooks.size(); ++next) {
+            try {
+                const GiveBack at_the_end{transaction};
+                std::exchange(hooks[next], nullptr)();  // out of the vector first, since it can add a hook
+            } catch (...) {
+                report({Event::Kind::failed, operation_.action, 0, "on_commit: " + reason_of_exception()});
             }
         }
-        require_sendable(response);
-        drop_forbidden_body(response);
-        return response;
+        hooks.resize(first);
+    }
+
+    /// Removes the hooks from this position on. The log says so if their transaction may have committed.
+    void drop_hooks(std::size_t first) {
+        if (in_doubt_ && context_->calls_.size() > first) {
+            report({Event::Kind::failed, operation_.action, 0,
+                    "on_commit: not called, because the reply to COMMIT was lost"});
+        }
+        context_->calls_.resize(first);
     }
 
     /// Runs the statement of the operation in place of a handler.
@@ -361,9 +434,15 @@ private:
         }
     }
 
+    /// Call it in a catch block.
+    [[nodiscard]] std::string reason_of_exception() const {
+        return log_text(std::current_exception(), stage_.options_.log_messages);
+    }
+
     [[nodiscard]] http::Response problem_of(const Error& error) const {
         const std::string reason = log_text(error, stage_.options_.log_messages);
-        const std::string promise = operation_.in_steps ? "" : "Nothing was changed. ";
+        const bool may_have_effect = operation_.in_steps || response_without_statement_;
+        const std::string promise = may_have_effect ? "" : "Nothing was changed. ";
         return is_temporary(error) && !in_doubt_ ? busy("The server is busy. " + promise + "Retry later.", reason)
                                                  : server_error(reason);
     }
@@ -430,12 +509,18 @@ private:
     const Handler& handler_;
     std::string correlation_id_;
     const Uuid request_id_ = random_uuid();  ///< the same in every attempt
-    Clock::time_point deadline_ = new_deadline();
+    Clock::time_point deadline_;
     Actor actor_;
-    bool in_doubt_ = false;           ///< an attempt has sent COMMIT, and nobody knows the result
-    std::optional<Uuid> last_step_;   ///< the key of the last step of a handler in steps
-    std::exception_ptr refusal_;      ///< why a step did not run. Then no response of the handler counts.
-    std::optional<std::string> key_;  ///< the header Idempotency-Key of a keyed operation
+    bool in_doubt_ = false;             ///< an attempt has sent COMMIT, and nobody knows the result
+    std::optional<Uuid> last_step_;     ///< the key of the last step of a handler in steps
+    std::exception_ptr refusal_;        ///< why a step did not run. Then no response of the handler counts.
+    std::optional<std::string> key_;    ///< the header Idempotency-Key of a keyed operation
+    std::vector<Uuid> finished_steps_;  ///< their keys
+    RequestTransaction transaction_{stage_.source_};
+    std::optional<Context> context_;  ///< of the last run of the handler. Its hooks can have a reference to it.
+    bool has_committed_ = false;      ///< the work of that run is committed
+    /// Of a handler that did not use our connection. It may have written elsewhere, so a new attempt takes this and does not run it again.
+    std::optional<http::Response> response_without_statement_;
 };
 
 Stage::Stage(ConnectionSource& source, StageOptions options)

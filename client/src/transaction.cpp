@@ -8,8 +8,7 @@
 #include <cstdio>
 #include <utility>
 
-#include "connection_state.hpp"
-#include "pipeline.hpp"
+#include "transaction_state.hpp"
 
 namespace idempotency {
 namespace {
@@ -17,6 +16,18 @@ namespace {
 /// With this, the server looks twice a second whether the client is still there while a statement runs. A client that has a deadline leaves.
 constexpr std::string_view notice_leaving = "SET LOCAL client_connection_check_interval = 500";
 constexpr int first_version_that_notices = 140'000;
+
+/// Takes each advisory lock of the session once more, until the end of the transaction. If a handler released its lock before our commit, the
+/// next holder would not see its rows.
+constexpr std::string_view keep_advisory_locks = R"(
+    SELECT CASE
+        WHEN objsubid = 1 AND mode = 'ExclusiveLock' THEN pg_try_advisory_xact_lock(classid::bigint << 32 | objid::bigint)
+        WHEN objsubid = 1 THEN pg_try_advisory_xact_lock_shared(classid::bigint << 32 | objid::bigint)
+        WHEN mode = 'ExclusiveLock' THEN pg_try_advisory_xact_lock(classid::integer, objid::integer)
+        ELSE pg_try_advisory_xact_lock_shared(classid::integer, objid::integer)
+    END
+    FROM pg_locks
+    WHERE locktype = 'advisory' AND pid = pg_backend_pid())";
 
 /// Removes a keyword from the front of a statement.
 /// @return whether it was there
@@ -31,13 +42,14 @@ bool take(std::string_view& sql, std::string_view keyword) {
 
 bool opens_transaction(std::string_view sql) { return take(sql, "BEGIN") || take(sql, "START"); }
 
+bool commits_transaction(std::string_view sql) { return take(sql, "COMMIT") || take(sql, "END"); }
+
 bool ends_transaction(std::string_view sql) {
     if (take(sql, "ROLLBACK")) {
         (void)(take(sql, "WORK") || take(sql, "TRANSACTION"));
         return !take(sql, "TO");  // that is a savepoint
     }
-    return take(sql, "COMMIT") || take(sql, "END") || take(sql, "ABORT") ||
-           (take(sql, "PREPARE") && take(sql, "TRANSACTION"));
+    return commits_transaction(sql) || take(sql, "ABORT") || (take(sql, "PREPARE") && take(sql, "TRANSACTION"));
 }
 
 /// Whether a statement would run after the end of the transaction, and so be committed by itself.
@@ -48,10 +60,21 @@ bool goes_on_after_the_end(const std::vector<Statement>& statements) {
     return std::ranges::adjacent_find(statements, leaves) != statements.end();
 }
 
-Error transaction_has_ended() {
-    return {"25P01", "the transaction has ended before this statement",
-            "A statement such as COMMIT or ROLLBACK ended it, and this one would have been committed by itself.",
-            "Throw an exception to roll back, and call commit() to commit."};
+bool releases_advisory_lock(std::string_view sql) {
+    constexpr std::string_view name = "pg_advisory_unlock";
+    const auto lower = [](unsigned char c) { return std::tolower(c); };
+    return !std::ranges::search(sql, name, {}, lower).empty();
+}
+
+/// Whether the connection can take another statement.
+bool is_reachable(const PGconn* connection) {
+    return PQstatus(connection) == CONNECTION_OK && PQpipelineStatus(connection) == PQ_PIPELINE_OFF;
+}
+
+Error work_was_lost() {
+    return {"25P01", "an inner transaction could not end without the work of the outer one",
+            "Nothing more is committed.",
+            "Use a savepoint, and run no statement of the outer transaction while the inner one is open."};
 }
 
 Error deadline_has_passed() {
@@ -66,44 +89,118 @@ Error deadline_has_passed_during_commit() {
 
 }  // namespace
 
-struct Transaction::State {
-    State(PGconn* to, bool owned, TimePoint limit)
-        : connection(to), session(shared_state_of(to)), is_own(owned), deadline(limit) {}
+Error transaction_has_ended() {
+    return {"25P01", "the transaction has ended before this statement",
+            "A statement such as COMMIT or ROLLBACK ended it, and this one would have been committed by itself.",
+            "Throw an exception to roll back, and call commit() to commit."};
+}
 
-    PGconn* connection;
-    std::shared_ptr<ConnectionState> session;
-    bool is_own;  ///< opened by begin(), so it ends with this object
-    TimePoint deadline;
-    std::vector<Statement> queue;
-    std::size_t opening = 0;    ///< how many statements in front of the queue only open the transaction
-    bool is_expected = false;   ///< a transaction has to be open when the next statement runs
-    std::optional<Error> stop;  ///< why nothing can run any more
+Transaction::State::State(PGconn* to, bool owned, TimePoint limit)
+    : connection(to), session(shared_state_of(to)), is_own(owned), deadline(limit) {
+    session->rollbacks.see_status(PQtransactionStatus(connection));
+    losses_before = session->rollbacks.losses();
+}
 
-    [[nodiscard]] bool is_open() const {
-        return (is_expected || !is_own) && PQtransactionStatus(connection) != PQTRANS_IDLE;
+std::unique_ptr<Transaction::State> Transaction::State::begin(PGconn* connection, TimePoint deadline) {
+    auto state = std::make_unique<State>(connection, /*owned=*/true, deadline);
+    const ConnectionState& session = *state->session;
+    // Without a key, a handler may end the transaction of its request and open others.
+    if (session.request && (session.request->holds_key || session.request->outermost->is_open())) {
+        state->open_savepoint(session.request);
+        return state;
     }
+    state->queue.push_back({"BEGIN", {}});
+    if (!session.at_begin.empty()) {
+        state->queue.push_back({session.at_begin, {}});
+    }
+    if (deadline != no_deadline && session.can_notice_leaving &&
+        PQserverVersion(connection) >= first_version_that_notices) {
+        state->queue.push_back({std::string(notice_leaving), {}});
+    }
+    state->opening = state->queue.size();
+    return state;
+}
 
-    void add(Statement statement) {
-        check_statement(statement);
-        if (!is_own && queue.empty()) {
-            is_expected = is_open();
+void Transaction::State::use() {
+    ++uses;
+    if (connection == nullptr) {
+        PGconn* const borrowed = borrow();
+        session = shared_state_of(borrowed);
+        connection = borrowed;
+        losses_before = session->rollbacks.losses();
+    }
+}
+
+void Transaction::State::use_to_send() {
+    use();
+    if (!stop) {
+        check_connection_is_free(connection);
+    }
+}
+
+void Transaction::State::add(Statement statement) {
+    check_statement(statement);
+    if (!is_own && queue.empty()) {
+        is_expected = is_open();
+    }
+    if (session->request) {
+        guard_request(*session->request, statement);
+    }
+    queue.push_back(std::move(statement));
+}
+
+/// Looks at a statement of a handler before it is queued.
+void Transaction::State::guard_request(RequestScope& request, const Statement& statement) {
+    if (request.holds_key && request.was_ended) {
+        stop_with(transaction_has_ended());
+    }
+    request.was_ended |= ends_transaction(statement.sql);
+    if (releases_advisory_lock(statement.sql)) {
+        queue.push_back({std::string(keep_advisory_locks), {}});
+    }
+}
+
+std::optional<Error> Transaction::State::obstacle() const {
+    if (stop) {
+        return stop;
+    }
+    if (outer && outer->expired()) {
+        return transaction_has_ended();
+    }
+    const PGTransactionStatusType status = PQtransactionStatus(connection);
+    session->rollbacks.see_status(status);
+    const RequestScope* const request = session->request.get();
+    if (request != nullptr && request->is_doomed && !is_reachable(connection)) {
+        return Error("08006", "connection lost: " + message_of(connection));
+    }
+    if ((request != nullptr && request->is_doomed) || (is_own && session->rollbacks.losses() != losses_before)) {
+        return work_was_lost();
+    }
+    if (request != nullptr && request->holds_key && status == PQTRANS_IDLE) {
+        return transaction_has_ended();
+    }
+    return std::nullopt;
+}
+
+void Transaction::State::stop_with(const Error& reason) {
+    if (is_own) {  // else the application may repair its connection and go on
+        stop = reason;
+    }
+    throw Error(reason);
+}
+
+void Transaction::State::roll_back() noexcept {
+    if (outer) {
+        if (has_savepoint) {
+            roll_back_savepoint();
         }
-        queue.push_back(std::move(statement));
+        return;
     }
-
-    std::vector<Rows> flush(bool commits);
-
-private:
-    Reply send(std::vector<Statement>& statements);
-    void require_complete(const Reply& reply, bool commits);
-    [[nodiscard]] bool cure(const Reply& reply, std::vector<Statement>& statements) const;
-    [[noreturn]] void stop_with(const Error& reason) {
-        if (is_own) {  // else the application may repair its connection and go on
-            stop = reason;
-        }
-        throw Error(reason);
+    // If a flush was cut short, the pipeline is still on: only closing the connection ends the transaction then.
+    if (is_open() && PQpipelineStatus(connection) == PQ_PIPELINE_OFF) {
+        run_command(connection, "ROLLBACK", deadline);
     }
-};
+}
 
 /// Whether the server refused a statement for a reason that has nothing to do with the application.
 bool Transaction::State::cure(const Reply& reply, std::vector<Statement>& statements) const {
@@ -147,8 +244,8 @@ void Transaction::State::require_complete(const Reply& reply, bool commits) {
 std::vector<Rows> Transaction::State::flush(bool commits) {
     std::vector<Statement> statements = std::exchange(queue, {});
     const bool opens = std::exchange(opening, 0) > 0;
-    if (stop) {
-        throw Error(*stop);
+    if (const std::optional<Error> error = obstacle()) {
+        stop_with(*error);
     }
     if (std::chrono::steady_clock::now() >= deadline) {
         stop_with(deadline_has_passed());
@@ -158,9 +255,13 @@ std::vector<Rows> Transaction::State::flush(bool commits) {
         stop_with(transaction_has_ended());
     }
 
+    if (is_own && session->request) {
+        session->request->note_statements_at(level);
+    }
     is_expected |= opens;  // also if sending fails: the next statement must not run by itself then
     Reply reply = send(statements);
     require_complete(reply, commits);
+    session->rollbacks.see_status(PQtransactionStatus(connection));
     const bool has_failed = reply.error || (commits && reply.last_command == "ROLLBACK");
     is_expected = PQtransactionStatus(connection) != PQTRANS_IDLE || (is_expected && (!commits || has_failed));
     if (reply.error && reply.error->sqlstate() != "25P02") {
@@ -179,6 +280,13 @@ std::vector<Rows> Transaction::State::flush(bool commits) {
     return std::move(reply.results);
 }
 
+void Transaction::State::flush_queue() {
+    if (!queue.empty()) {
+        use_to_send();
+        flush(false);
+    }
+}
+
 Transaction::Transaction(PGconn* connection)
     : Transaction(std::make_unique<State>(connection, /*owned=*/false, no_deadline)) {}
 
@@ -187,31 +295,18 @@ Transaction::Transaction(std::unique_ptr<State> state) : state_(std::move(state)
 Transaction Transaction::begin(PGconn* connection) { return begin(connection, no_deadline); }
 
 Transaction Transaction::begin(PGconn* connection, TimePoint deadline) {
-    auto state = std::make_unique<State>(connection, /*owned=*/true, deadline);
-    state->queue.push_back({"BEGIN", {}});
-    if (!state->session->at_begin.empty()) {
-        state->queue.push_back({state->session->at_begin, {}});
-    }
-    if (deadline != no_deadline && state->session->can_notice_leaving &&
-        PQserverVersion(connection) >= first_version_that_notices) {
-        state->queue.push_back({std::string(notice_leaving), {}});
-    }
-    state->opening = state->queue.size();
-    return Transaction(std::move(state));
+    return Transaction(State::begin(connection, deadline));
 }
 
 void Transaction::prepare_statements(PGconn* connection, bool prepares) { state_of(connection).prepares = prepares; }
 
 Transaction::~Transaction() {
     State& state = *state_;
-    if (!state.session->is_open) {
+    if (state.connection == nullptr || !state.session->is_open) {
         return;
     }
     if (state.is_own) {
-        // If a flush was cut short, the pipeline is still on: only closing the connection ends the transaction then.
-        if (state.is_open() && PQpipelineStatus(state.connection) == PQ_PIPELINE_OFF) {
-            run_command(state.connection, "ROLLBACK", state.deadline);
-        }
+        state.roll_back();
         return;
     }
     // The application commits by itself. If the statement fails, the transaction has failed, and COMMIT rolls back.
@@ -227,17 +322,39 @@ Transaction::~Transaction() {
 }
 
 Rows Transaction::execute(std::string_view sql, std::vector<Parameter> parameters, Format result) {
+    state_->use_to_send();
+    if (state_->has_savepoint && ends_transaction(sql)) {  // it means the inner transaction
+        commits_transaction(sql) ? state_->release_savepoint() : state_->roll_back_savepoint();
+        return Rows(nullptr);
+    }
     state_->add({std::string(sql), std::move(parameters), result});
     return state_->flush(false).back();
 }
 
 void Transaction::queue(std::string_view sql, std::vector<Parameter> parameters) {
+    if (state_->has_savepoint && ends_transaction(sql)) {
+        execute(sql);
+        return;
+    }
+    state_->use();
     state_->add({std::string(sql), std::move(parameters)});
 }
 
 void Transaction::commit() {
     State& state = *state_;
-    if (!state.stop && !state.is_open() && state.queue.size() == state.opening) {
+    state.use_to_send();
+    if (state.has_savepoint) {
+        state.release_savepoint();
+        return;
+    }
+    if (state.outer) {  // it has ended, and COMMIT would be that of the request
+        if (state.stop) {
+            throw Error(*state.stop);
+        }
+        state.flush_queue();
+        return;
+    }
+    if (!state.is_open() && state.queue.size() == state.opening && !state.obstacle()) {
         state.queue.clear();  // nothing happened in it
         state.opening = 0;
         return;
@@ -247,6 +364,12 @@ void Transaction::commit() {
 }
 
 Rows Transaction::execute_and_commit(std::string_view sql, std::vector<Parameter> parameters, Format result) {
+    if (state_->outer) {
+        Rows rows = execute(sql, std::move(parameters), result);
+        commit();
+        return rows;
+    }
+    state_->use_to_send();
     state_->add({std::string(sql), std::move(parameters), result});
     std::vector<Statement>& queue = state_->queue;
     // The server runs the statements of one flush as one transaction, also without BEGIN and COMMIT. Only commands such as SAVEPOINT need these.
@@ -264,18 +387,20 @@ Rows Transaction::execute_and_commit(std::string_view sql, std::vector<Parameter
 }
 
 PGconn* Transaction::native_handle() {
-    if (!state_->queue.empty()) {
-        state_->flush(false);
-    }
+    state_->use();
+    state_->flush_queue();
     return state_->connection;
 }
 
 std::string Transaction::failure() const {
     const State& state = *state_;
-    if (state.stop) {
-        return state.stop->sqlstate();
+    if (state.connection == nullptr) {
+        return "";
     }
-    if (PQstatus(state.connection) != CONNECTION_OK || PQpipelineStatus(state.connection) != PQ_PIPELINE_OFF) {
+    if (const std::optional<Error> error = state.obstacle()) {
+        return error->sqlstate();
+    }
+    if (!is_reachable(state.connection)) {
         return "08006";
     }
     const bool has_failed = PQtransactionStatus(state.connection) == PQTRANS_INERROR;

@@ -2,6 +2,8 @@
 // Run by tests/integration/run.sh.
 #include <signal.h>
 
+#include <thread>
+
 #include "stage_fixture.hpp"
 
 namespace {
@@ -77,4 +79,20 @@ TEST_F(StageDeadline, EndsTheWaitForAServerThatStandsStill) {
     });
     kill(server, SIGCONT);
     expect_nothing_changed(response);
+}
+
+TEST_F(StageDeadline, BeginsAfterAuthenticate) {
+    options.deadline = std::chrono::seconds(2);
+    use(patient);
+    const auto slow = [&](const Request&) {
+        std::this_thread::sleep_for(options.deadline);
+        return actor;
+    };
+    EXPECT_EQ(stage->handle(operation, slow, request(new_key()), creating()).status, 201);
+}
+
+TEST_F(StageDeadline, CanBeTheLongestDuration) {
+    options.deadline = std::chrono::milliseconds::max();
+    use(patient);
+    EXPECT_EQ(send(request(new_key()), creating()).status, 201);
 }

@@ -165,6 +165,8 @@ TEST_F(AtBegin, WorksForAHandlerInSteps) {
         redirect.headers.set("Location", json::parse(page)[0]);
         return redirect;
     };
+    send(request(new_key()), handler);  // the connection asks once whether the database stores redirects
+    proxy.round_trips();
     const std::string key = new_key();
     const Response first = send(request(key), handler);
     EXPECT_EQ(first.status, 303) << first.body;

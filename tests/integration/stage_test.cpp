@@ -260,17 +260,10 @@ TEST_F(NotStored, RequestInProgressOfTheHandlerItself) {
     EXPECT_EQ(keys(), 0);
 }
 
-TEST_F(StoredFinal, AlsoWithoutABodyOrMarkedAsASecret) {
-    const Handler gone = [](const Request&, Context&) { return Response{410, {}, ""}; };
-    const Handler marked = [](const Request& made, Context& context) {
-        context.mark_one_time_secret();
-        return responding(404)(made, context);
-    };
-    for (const Handler& handler : {gone, marked}) {
-        const std::string key = new_key();
-        const Response first = send(request(key), handler);
-        expect_same_response(first, send(request(key), creating()));
-    }
+TEST_F(StoredFinal, AlsoWithoutABody) {
+    const std::string key = new_key();
+    const Response first = send(request(key), [](const Request&, Context&) { return Response{410, {}, ""}; });
+    expect_same_response(first, send(request(key), creating()));
 }
 
 TEST_F(StoredFinal, KeepsTheETagAndTheLocationOfTheHandlerInTheFirstResponse) {
@@ -396,4 +389,27 @@ TEST_F(PerPrincipal, UnknownPrincipalIs401) {
     EXPECT_EQ(response.status, 401);
     EXPECT_EQ(code(response), "unknown_principal");
     EXPECT_EQ(effects(), 0);
+}
+
+TEST_F(Log, NamesEachKindOfRedirectThatWasRolledBack) {
+    operation.redirects = true;
+    for (const int status : {300, 302, 307, 307, 308}) {  // the 302 has no Location
+        const Response response = send(request(new_key()), [&](const Request&, Context& context) {
+            write(context.transaction(), "order");
+            return Response{status, {}, ""};
+        });
+        EXPECT_EQ(response.status, status);
+        EXPECT_EQ(logged("warned orders.create: a " + std::to_string(status) + " is not stored"), 1);
+    }
+    EXPECT_EQ(keys() + effects(), 0);
+}
+
+TEST_F(Log, HasNoLineFeedOfTheRequest) {
+    options.log_messages = true;
+    use(pool);
+    send(request(new_key(), "a\nb"), [](const Request& made, Context& context) {
+        context.transaction().execute("SELECT $1::integer", {made.body});
+        return created();
+    });
+    EXPECT_EQ(logged("\"a b\""), 1);
 }

@@ -31,8 +31,6 @@ private:
 
 class Steps : public StageTest {
 protected:
-    using Transaction = idempotency::Transaction;
-
     Steps() {
         database.value("CREATE TABLE payments (id uuid PRIMARY KEY, charge text)");
         operation = {.action = "payments.create", .in_steps = true};
@@ -371,4 +369,52 @@ TEST_F(Steps, AndTransactionsSayWhereTheyBelong) {
     EXPECT_EQ(send(request(new_key()), paying()).status, 500);
     EXPECT_THAT(observer.events(), ::testing::IsSupersetOf({::testing::HasSubstr("only in its steps"),
                                                             ::testing::HasSubstr("set Operation::in_steps")}));
+}
+
+TEST_F(Steps, WithTheSameNameEndTheRequestEvenIfTheHandlerCatchesThat) {
+    const Response response = send(request(new_key()), [](const Request&, Context& context) {
+        for (const char* item : {"a", "b"}) {
+            try {
+                context.step("book", [&](Transaction& transaction) { return write(transaction, item), ""; });
+            } catch (const std::exception&) {
+                continue;
+            }
+        }
+        return created();
+    });
+    EXPECT_EQ(response.status, 500);
+    EXPECT_EQ(logged("two steps have the same name"), 1);
+}
+
+TEST_F(Steps, ThatFailedCanRunAgainUnderTheirName) {
+    const Response response = send(request(new_key()), [](const Request& made, Context& context) {
+        const auto failing = [](Transaction&) -> std::string { throw std::runtime_error("taken"); };
+        EXPECT_THROW(context.step("write", failing), std::runtime_error);
+        return writing_then([](Context&) { return created(); })(made, context);
+    });
+    EXPECT_EQ(response.status, 201);
+    EXPECT_EQ(effects(), 1);
+}
+
+TEST_F(Steps, DoNotRunAfterOneWasRefused) {
+    const Handler shipping = [](const Request&, Context& context) {
+        try {
+            context.step("ship", [](Transaction& transaction) {
+                transaction.execute("SELECT FROM payments");
+                write(transaction, "shipped");
+                return "";
+            });
+        } catch (const idempotency::Error&) {
+            context.step("refund", [](Transaction& transaction) { return write(transaction, "refunded"), ""; });
+            return context.problem(409, "not_shipped", "You have your money back.");
+        }
+        return created();
+    };
+    const std::string key = new_key();
+    pool.run([&](Transaction& transaction) {
+        transaction.execute("LOCK TABLE payments");
+        EXPECT_EQ(send(request(key), shipping).status, 503);
+    });
+    EXPECT_EQ(send(request(key), shipping).status, 201);
+    EXPECT_EQ(notes(), "shipped");
 }

@@ -34,9 +34,11 @@ enum class Then { stay_open, commit };
 
 /// Stores the response of the operation. If it is an error, roll the effect back to a savepoint first.
 /// @param response gets the headers and the body that every retry will get; send it after the commit. It can be any text. Without a Content-Type, it has to be JSON.
-/// @param one_time_secret the body has a secret that is shown only once; it is not stored, and does not reach the server
+/// @param one_time_secret the response has a secret that is shown only once. Its body and headers do not reach the server. Unless it is a
+/// success, it is not stored at all.
 /// @return whether the response was stored; if not, roll back
 /// @throws Error class 22 if the body is not JSON that PostgreSQL can store. After an error, the response has no body any more.
+/// @throws std::logic_error for a redirect or another type of body, if the database still has version 1.0
 bool end_request(Transaction& transaction, const KeyedRequest& request, http::Response& response,
                  bool one_time_secret = false, Then then = Then::stay_open);
 

@@ -79,10 +79,10 @@ public:
     /// Runs a step of a handler in steps, in a transaction of its own. The handler holds no connection between its steps. A step that is done
     /// stays, also if the handler fails later. Every retry of the request gets its result, and does not run it again:
     ///     context.step("reserve", [&](Transaction& transaction) { return reserve_payment(transaction, request.body); });
-    /// @param name another one for each step of the handler
+    /// @param name another one for each step of the handler. The name of a step that is done ends the request with a 500.
     /// @return the JSON as PostgreSQL writes it
     /// @throws Error of the database, or the exception of the step. If the server was busy, or the key belongs to another request, the client
-    /// gets that response, also if the handler catches the exception.
+    /// gets that response and no further step runs, even if the handler catches the exception.
     std::string step(std::string_view name, const Step& run) const;  // NOLINT(modernize-use-nodiscard): can be empty
 
     [[nodiscard]] const Operation& operation() const noexcept { return operation_; }
@@ -112,15 +112,19 @@ public:
             .to_response(correlation_id_);
     }
 
-    /// The body of this response has a secret that is shown only once. It is not stored. A retry gets a 409 that says so.
+    /// This response has a secret that is shown only once. Its body and headers do not reach the database. After a success, a retry gets a 409
+    /// that says so. After an error, the key stays free.
     void mark_one_time_secret() noexcept { one_time_secret_ = true; }
     [[nodiscard]] bool has_one_time_secret() const noexcept { return one_time_secret_; }
 
-    /// Calls a function after the commit, for jobs and mails. It is not called if the request is refused, and never twice. An exception of it is logged.
+    /// Calls a function after the commit, for jobs and mails. The connection is back in its pool by then. Inside of a step, it is the commit of
+    /// that step. The function is not called for work that was rolled back, and never twice. It can add another one. An exception is logged.
     void on_commit(std::function<void()> call) { calls_.push_back(std::move(call)); }
     [[nodiscard]] const std::vector<std::function<void()>>& calls() const noexcept { return calls_; }
 
 private:
+    friend class Stage;  // runs and removes the hooks
+
     [[nodiscard]] static Uuid new_request_id();
 
     Work work_;
@@ -148,6 +152,7 @@ struct StageOptions {
     /// level. They travel with the first statement.
     std::function<void(Transaction&, const Actor&)> at_begin = {};
     /// How long a request can take in the database: waits for a connection and for locks, statements, and new attempts. 0: no limit.
+    /// It begins after authenticate.
     /// A handler in steps has this time for each step.
     std::chrono::milliseconds deadline{0};
     /// Whether failures are logged with the messages of the server and of exceptions, which can contain values of the request.

@@ -162,6 +162,10 @@ public:
 
     /// Opens a transaction. BEGIN travels with the first statement. The destructor rolls back unless commit() succeeded.
     /// If a statement of yours ends the transaction, such as ROLLBACK, the next one throws Error 25P01, unless it is BEGIN.
+    ///
+    /// On the connection of a handler, it sets a savepoint at once. A rollback then undoes only the work of this object, and commit() leaves
+    /// that work to the transaction of the request.
+    /// @throws Error if the savepoint cannot be set
     [[nodiscard]] static Transaction begin(pg_conn* connection);
 
     /// Opens a transaction that has to be done by then. Nothing here waits longer for the server, commit() and the destructor included.
@@ -198,6 +202,7 @@ public:
     [[nodiscard]] std::string failure() const;
 
 private:
+    friend struct TransactionAccess;
     struct State;
 
     explicit Transaction(std::unique_ptr<State> state);

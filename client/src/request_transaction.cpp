@@ -1,0 +1,83 @@
+// The transaction of a request, from the loan of its connection to the return.
+#include "request_transaction.hpp"
+
+#include <memory>
+
+#include "transaction_state.hpp"
+
+namespace idempotency {
+namespace {
+
+ConnectionState& session_of(const Transaction& transaction) noexcept {
+    return *TransactionAccess::state(transaction).session;
+}
+
+}  // namespace
+
+RequestTransaction::RequestTransaction(ConnectionSource& source)
+    : source_(source), transaction_(TransactionAccess::without_connection()) {}
+
+PGconn* RequestTransaction::borrow(TimePoint deadline) { return loan_.emplace(source_, deadline).connection; }
+
+void RequestTransaction::begin(TimePoint deadline) {
+    auto& state = TransactionAccess::state(transaction_);
+    state = TransactionAccess::State::begin(borrow(deadline), deadline);
+    state->borrow = [this] { return borrow(no_deadline); };
+    std::shared_ptr<RequestScope>& request = state->session->request;
+    if (!request) {  // else a handler has called the stage, and the source has lent the same connection
+        request = std::make_shared<RequestScope>();
+        request->outermost = state.get();
+    }
+}
+
+void RequestTransaction::give_back() noexcept {
+    TransactionAccess::State& state = *TransactionAccess::state(transaction_);
+    if (state.connection != nullptr && state.session->is_open) {
+        state.roll_back();
+    }
+    if (state.session && state.session->request && state.session->request->outermost == &state) {
+        state.session->request.reset();
+    }
+    TransactionAccess::State without_connection;
+    without_connection.borrow = std::move(state.borrow);
+    state = std::move(without_connection);
+    loan_.reset();
+}
+
+void RequestTransaction::hold_key() noexcept { session_of(transaction_).request->holds_key = true; }
+
+void RequestTransaction::mark_handler() {
+    static const std::string sql = "SAVEPOINT " + savepoint_name(0);
+    transaction_.queue(sql);
+}
+
+void RequestTransaction::undo_handler() {
+    static const std::string sql = "ROLLBACK TO " + savepoint_name(0);
+    transaction_.queue(sql);
+}
+
+void RequestTransaction::enter_handler() {
+    // A handler can reach the connection of its application's pool without us, so BEGIN and SAVEPOINT cannot wait for its first statement.
+    if (dynamic_cast<const Pool*>(&source_) == nullptr) {
+        TransactionAccess::state(transaction_)->flush_queue();
+    }
+    session_of(transaction_).last_error.clear();
+    activity_before_ = activity();
+}
+
+void RequestTransaction::leave_handler() noexcept {
+    RequestScope& request = *session_of(transaction_).request;
+    request.is_doomed |= request.savepoints.size() > TransactionAccess::state(transaction_)->level;
+}
+
+bool RequestTransaction::has_inner_commit() const noexcept {
+    return session_of(transaction_).request->has_inner_commit;
+}
+
+const std::string& RequestTransaction::last_error() const noexcept { return session_of(transaction_).last_error; }
+
+unsigned RequestTransaction::activity() const noexcept {
+    return TransactionAccess::state(transaction_).uses + session_of(transaction_).results;
+}
+
+}  // namespace idempotency

@@ -1,0 +1,111 @@
+// The inside of a Transaction.
+// Shared by transaction.cpp, savepoint.cpp and request_transaction.cpp.
+#pragma once
+
+#include <libpq-fe.h>
+
+#include <cstddef>
+#include <functional>
+#include <memory>
+#include <optional>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "connection_state.hpp"
+#include "idempotency/transaction.hpp"
+#include "pipeline.hpp"
+
+namespace idempotency {
+
+struct Transaction::State {
+    /// Has no connection yet.
+    State() = default;
+    State(PGconn* to, bool owned, TimePoint limit);
+
+    /// Opens a transaction, or a savepoint inside of the transaction of a request.
+    [[nodiscard]] static std::unique_ptr<State> begin(PGconn* connection, TimePoint deadline);
+
+    PGconn* connection = nullptr;  ///< null while the stage has given it back
+    std::shared_ptr<ConnectionState> session;
+    std::function<PGconn*()> borrow;  ///< gets another connection then
+    bool is_own = true;               ///< opened by begin(), so it ends with this object
+    TimePoint deadline = no_deadline;
+    std::vector<Statement> queue;
+    std::size_t opening = 0;     ///< how many statements in front of the queue only open the transaction
+    bool is_expected = false;    ///< a transaction has to be open when the next statement runs
+    std::optional<Error> stop;   ///< why nothing can run any more
+    unsigned uses = 0;           ///< how often somebody called it, also in vain
+    unsigned losses_before = 0;  ///< the count of the connection's RollbackWatch at the beginning
+
+    /// Of an inner transaction: the request that it belongs to.
+    std::optional<std::weak_ptr<RequestScope>> outer;
+    std::size_t level = 0;       ///< how many savepoints of inner transactions its statements belong to
+    bool has_savepoint = false;  ///< it is an inner transaction that has not ended
+
+    [[nodiscard]] bool is_open() const {
+        return (is_expected || !is_own) && PQtransactionStatus(connection) != PQTRANS_IDLE;
+    }
+
+    /// Each call of the application begins with this.
+    void use();
+    /// Like use(), for a call that sends the queue.
+    /// @throws Error 55006 before anything in the queue is lost
+    void use_to_send();
+    void add(Statement statement);
+    std::vector<Rows> flush(bool commits);
+    /// Sends the queue unless it is empty.
+    void flush_queue();
+    /// The error that every further statement gets, if there is one.
+    [[nodiscard]] std::optional<Error> obstacle() const;
+    /// Rolls back unless it was committed.
+    void roll_back() noexcept;
+
+    // In savepoint.cpp.
+    void open_savepoint(const std::shared_ptr<RequestScope>& request);
+    void release_savepoint();
+    void roll_back_savepoint() noexcept;
+
+private:
+    void guard_request(RequestScope& request, const Statement& statement);
+    Reply send(std::vector<Statement>& statements);
+    void require_complete(const Reply& reply, bool commits);
+    [[nodiscard]] bool cure(const Reply& reply, std::vector<Statement>& statements) const;
+    [[noreturn]] void stop_with(const Error& reason);
+};
+
+/// Lets the other parts of the library look inside.
+struct TransactionAccess {
+    using State = Transaction::State;
+
+    [[nodiscard]] static Transaction without_connection() { return Transaction(std::make_unique<State>()); }
+    [[nodiscard]] static std::unique_ptr<State>& state(Transaction& transaction) noexcept { return transaction.state_; }
+    [[nodiscard]] static const State& state(const Transaction& transaction) noexcept { return *transaction.state_; }
+};
+
+/// The facts that all Transaction objects on a connection share while the stage runs a request on it.
+struct RequestScope {
+    /// The savepoint of an inner transaction.
+    struct Savepoint {
+        bool has_foreign_work = false;  ///< an outer transaction ran a statement while it was open
+    };
+
+    TransactionAccess::State* outermost = nullptr;
+    std::vector<Savepoint> savepoints;  ///< the open ones, from the outside to the inside
+    bool holds_key = false;             ///< then no statement may run after the end of the transaction
+    bool was_ended = false;             ///< a statement such as ROLLBACK was queued
+    bool is_doomed = false;             ///< work was lost or could not be undone, so nothing may commit
+    bool has_inner_commit = false;      ///< an inner transaction was committed
+
+    /// A transaction of this level runs statements. The savepoints inside of it cannot be rolled back without them.
+    void note_statements_at(std::size_t level) noexcept;
+};
+
+/// A name that no handler can know, with its quotes.
+/// @param level 0 for the savepoint in front of the handler, and more for inner transactions
+[[nodiscard]] std::string savepoint_name(std::size_t level);
+
+/// 25P01, for a statement that would run outside of its transaction.
+[[nodiscard]] Error transaction_has_ended();
+
+}  // namespace idempotency
