@@ -2,7 +2,7 @@
 // Express, and NestJS on top of it.
 const { AsyncResource } = require('node:async_hooks');
 const { Exchange, isWrite } = require('./exchange.js');
-const { HeldResponse } = require('./held.js');
+const { HeldResponse, afterEnd } = require('./held.js');
 const { isInside } = require('./transaction.js');
 
 async function handle(context, request, response, next, handler) {
@@ -21,7 +21,10 @@ async function handle(context, request, response, next, handler) {
   };
   const exchange = new Exchange(context, request, framework);
   const isKeyed = await exchange.prepare();
-  if (!isKeyed && !context.options.transactionWithoutKey) return handler(request, response, next);
+  if (!isKeyed && !context.options.transactionWithoutKey) {
+    afterEnd(response, (status) => exchange.endWithoutTransaction(status));
+    return handler(request, response, next);
+  }
   const held = new HeldResponse(response, isKeyed);
   const final = await exchange.respond(held);
   if (final) return held.send(final);
@@ -62,7 +65,10 @@ const nest = (context) => ({
         skip: (known, done) => done(),
       });
       exchange.prepare().then(async (isKeyed) => {
-        if (!isKeyed && !context.options.transactionWithoutKey) return settle(resolve, handler.handle());
+        if (!isKeyed && !context.options.transactionWithoutKey) {
+          afterEnd(response, (status) => exchange.endWithoutTransaction(status));
+          return settle(resolve, handler.handle());
+        }
         const held = new HeldResponse(response, isKeyed);
         const final = await exchange.respond(held);
         held.send(final);

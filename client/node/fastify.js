@@ -1,7 +1,8 @@
 'use strict';
 // Fastify: the handler of each route that writes runs in a transaction, and the hook onSend holds back its response.
-const { Exchange, isWrite, warn } = require('./exchange.js');
-const { BODY_MAX, HeldResponse, addedHeaders, STREAMED } = require('./held.js');
+const { Exchange, isWrite } = require('./exchange.js');
+const { BODY_MAX, HeldResponse, addedHeaders, afterEnd, STREAMED } = require('./held.js');
+const { warn } = require('./log.js');
 const { isInside, isStale } = require('./transaction.js');
 
 /** A stream that ends can be stored. */
@@ -100,14 +101,14 @@ const fastify = (context) => {
       routes.add(route.url);
       const respond = async (own, request, reply) => {
         let held;
+        const callHandler = async () => {
+          const result = handler.call(own, request, reply);
+          const payload = await result;
+          // A handler that returns no promise replies in a callback.
+          if (payload !== undefined || (typeof result?.then === 'function' && !held?.isGiven && !reply.sent)) reply.send(payload);
+        };
         const exchange = new Exchange(context, request, {
-          run: (resolve, reject) => {
-            (async () => {
-              const result = handler.call(own, request, reply);
-              const payload = await result;
-              if (payload !== undefined || (typeof result?.then === 'function' && !held.isGiven && !reply.sent)) reply.send(payload);
-            })().catch(reject);
-          },
+          run: (resolve, reject) => { callHandler().catch(reject); },
           fail: (error) => {
             if (reply.sent) {
               request.log.error(error); // after reply.hijack(), Fastify does not respond
@@ -118,8 +119,8 @@ const fastify = (context) => {
         });
         const isKeyed = await exchange.prepare();
         if (!isKeyed && !context.options.transactionWithoutKey) {
-          const payload = await handler.call(own, request, reply);
-          if (!reply.sent) reply.send(payload);
+          afterEnd(reply.raw, (status) => exchange.endWithoutTransaction(status));
+          await callHandler();
           return;
         }
         held = new HeldReply(reply, isKeyed);

@@ -11,16 +11,18 @@ function idempotencyField() {
   return `<input type="hidden" name="idempotency_key" value="${time.slice(0, 8)}-${time.slice(8)}-7${randomUUID().slice(15)}">`;
 }
 
+/** @param {string | null | undefined} type of a body */
+const isForm = (type) => FORM.test(type ?? '');
+
 /**
- * The key in a form, if a parser has read one.
+ * The different values of the hidden field, if a parser has read a form. A layout and a partial may both have written the field.
  * @param {any} request
- * @returns {string | undefined}
+ * @returns {unknown[]}
  */
-function keyInForm({ headers, body }) {
-  if (!FORM.test(headers['content-type'])) return undefined;
-  const field = body?.idempotency_key;
-  const key = field?.value ?? field; // @fastify/multipart describes its fields
-  return typeof key === 'string' && key ? key : undefined;
+function keysInForm({ headers, body }) {
+  if (!isForm(headers['content-type'])) return [];
+  const values = [body?.idempotency_key].flat().map((field) => field?.value ?? field); // @fastify/multipart describes its fields
+  return [...new Set(values.filter(Boolean))];
 }
 
 /** @param {string} title @param {string} text */
@@ -51,4 +53,4 @@ function readable(response) {
   return text ? { ...response, headers: { ...response.headers, 'Content-Type': 'text/html; charset=utf-8' }, body: text } : response;
 }
 
-module.exports = { formPages, idempotencyField, keyInForm, readable };
+module.exports = { formPages, idempotencyField, isForm, keysInForm, readable };

@@ -52,6 +52,20 @@ function addedHeaders(headers, before) {
   return added;
 }
 
+/**
+ * Calls a function when the handler has ended a response that is not held back. The event "finish" does not come if the client has gone.
+ * @param {any} response
+ * @param {(status: number) => void} call
+ */
+function afterEnd(response, call) {
+  const { end } = response;
+  response.end = (/** @type {unknown[]} */ ...args) => {
+    const result = end.apply(response, args);
+    call(response.statusCode);
+    return result;
+  };
+}
+
 class HeldResponse {
   #response;
   #methods;
@@ -202,4 +216,4 @@ class HeldResponse {
   }
 }
 
-module.exports = { BODY_MAX, HeldResponse, addedHeaders, STREAMED };
+module.exports = { BODY_MAX, HeldResponse, addedHeaders, afterEnd, STREAMED };

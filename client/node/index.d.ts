@@ -58,8 +58,14 @@ export function idempotencyField(): string;
 /** The pages that a browser gets if such a form is refused, by the code of the error. Put your own here. */
 export const formPages: Record<'idempotency_key_reuse' | 'request_in_progress', string>;
 
-/** A UUID is used as it is. Other ids become one, as idempotency_key('user', id) makes it in SQL. */
-export type Id = string | number | bigint | null | undefined;
+/**
+ * A UUID is used as it is. Other ids become one, as idempotency_key('user', id) makes it in SQL. An object needs a text of its own, as an ObjectId has.
+ * With false, null and undefined there is no user.
+ */
+export type Id = string | number | bigint | IdObject | false | null | undefined;
+
+/** Every object has toString(), so TypeScript would accept a whole user. Return String(id) for other classes. */
+export type IdObject = { toHexString(): string };
 
 export interface Event {
   event: 'started' | 'replayed' | 'refused' | 'stored' | 'not_stored' | 'retried' | 'in_doubt' | 'failed';
@@ -74,12 +80,12 @@ export interface Idempotency {
   key(purpose: string): string;
   /**
    * In a handler of inSteps(): runs a function in a short transaction of its own. Its result is stored as JSON, and every retry of the request gets it,
-   * instead of running the function again.
+   * instead of running the function again. Each step of a request needs a name of its own.
    */
   step<Result>(name: string, operation: () => Result | Promise<Result>): Promise<Result>;
-  /** The body of this response has a secret that is shown only once. It is not stored, and a retry gets a 409. */
+  /** This response has a secret that is shown only once. It is not stored. A retry of a success gets a 409, and a retry of an error runs again. */
   oneTimeSecret(): void;
-  /** Calls a function after the commit, for jobs and mails. It is not called if the request is refused, and never twice. */
+  /** Calls a function after the commit, for jobs and mails. It is not called if the request is refused, and never twice. In a step, it follows that step's commit. */
   onCommit(call: () => unknown): void;
   /** 1, and one more each time that the database asks for a new attempt. */
   readonly attempt: number;

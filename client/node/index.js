@@ -4,7 +4,8 @@ const { pathOf } = require('./body.js');
 const { express, nest } = require('./express.js');
 const { fastify } = require('./fastify.js');
 const { formPages, idempotencyField } = require('./form.js');
-const { ambient, lender } = require('./pool.js');
+const { printable } = require('./log.js');
+const { ambient, checkPool, lender } = require('./pool.js');
 const { inSteps } = require('./steps.js');
 const { tool } = require('./tool.js');
 const { web } = require('./web.js');
@@ -17,13 +18,14 @@ const defaults = {
   keyRequired: false,
   location: () => undefined,
   onEvent: ({ event, action, error }) => {
-    if (event === 'failed') console.error(`${action}:`, error);
+    if (event === 'failed') console.error('%s:', printable(action), error);
   },
   run: ({ _meta, sessionId }) => _meta?.run ?? sessionId,
   transactionWithoutKey: true,
 };
 
 function idempotency(pool, options) {
+  checkPool(pool);
   const context = { pool, take: lender(pool), running: new Map(), options: { ...defaults, ...options } };
   const idempotent = express(context);
   const stepsNeedKey = web({ ...context, options: { ...context.options, keyRequired: true } });

@@ -1,5 +1,6 @@
 'use strict';
 // Keys that are made from other values, as idempotency_key does it in SQL.
+const { isUtf8 } = require('node:buffer');
 const { createHash, randomUUID } = require('node:crypto');
 
 const NIL = '00000000-0000-0000-0000-000000000000';
@@ -16,11 +17,23 @@ function derivedKey(...parts) {
 
 const principals = new Map(); // those that were derived of late
 
+/** Whether the text of an id tells its user from others. */
+function hasOwnText(id) {
+  if (typeof id === 'string' || typeof id === 'bigint') return true;
+  if (typeof id === 'number') return Number.isFinite(id);
+  if (typeof id !== 'object' || typeof id.toString !== 'function') return false;
+  if (Buffer.isBuffer(id)) return isUtf8(id); // all other bytes become the same character
+  return !/\[object \w+\]/.test(String(id));
+}
+
 /** The principal of a user with any kind of id. */
 function principalOf(id) {
-  if (id === undefined || id === null) return undefined;
-  if (isUuid(id)) return id.toLowerCase();
+  if (id === undefined || id === null || id === false) return undefined;
+  if (!hasOwnText(id)) {
+    throw new TypeError('pg-idempotency: principal() returned a value whose text is the same for different users. Return the id of the user, such as req.user.id.');
+  }
   const text = String(id);
+  if (isUuid(text)) return text.toLowerCase();
   let principal = principals.get(text);
   if (!principal) {
     if (principals.size === 1000) principals.clear();
@@ -33,11 +46,13 @@ function principalOf(id) {
 class Idempotency {
   attempt = 0;
   hasSecret = false;
-  calls = []; // after the commit
   #principal;
   #key;
 
-  constructor(principal) { this.#principal = principal ?? NIL; }
+  constructor(principal, onCommit) {
+    this.#principal = principal ?? NIL;
+    this.onCommit = onCommit;
+  }
 
   /** The key that the server makes of the header. It is the same for every spelling. Without one, it is a new one each time. */
   useKey(key) { this.#key = key; }
@@ -45,7 +60,6 @@ class Idempotency {
   start() {
     this.attempt++;
     this.hasSecret = false;
-    this.calls = [];
   }
 
   /** The exchange replaces both if it runs the handler in a transaction. */
@@ -55,7 +69,6 @@ class Idempotency {
   // Handlers may take them out of their object.
   key = (purpose) => derivedKey(this.#principal, (this.#key ??= randomUUID()), purpose);
   oneTimeSecret = () => { this.hasSecret = true; };
-  onCommit = (call) => { this.calls.push(call); };
 }
 
 module.exports = { Idempotency, isUuid, principalOf };

@@ -1,6 +1,7 @@
 // @ts-check
 'use strict';
 // The pool for handlers and ORMs, and the connections for transactions of requests.
+const { queryFunction } = require('./link.js');
 const { current, member } = require('./transaction.js');
 
 /** @typedef {import('pg').Pool} Pool */
@@ -18,25 +19,31 @@ function lender(pool) {
     if (waiting.length) waiting.shift()?.();
     else free++;
   };
-  /**
-   * @param {(client: import('pg').PoolClient, release: (isLost: boolean) => void) => void} use
-   * @param {(error: unknown) => void} fail
-   */
-  return async (use, fail) => {
+  return async () => {
     if (free) free--;
     else await new Promise((resolve) => { waiting.push(() => resolve(undefined)); });
-    let client;
-    try {
-      client = await pool.connect();
-      use(client, (isLost) => {
-        client.release(isLost);
-        giveBack();
-      });
-    } catch (error) {
-      if (!client) giveBack();
-      fail(error);
-    }
+    const client = await pool.connect().catch((error) => {
+      giveBack();
+      throw error;
+    });
+    /** @param {boolean} discards */
+    const release = (discards) => {
+      client.release(discards);
+      giveBack();
+    };
+    return { client, release };
   };
+}
+
+/**
+ * Throws unless it is a pool of node-postgres, or one that works like it.
+ * @param {any} pool
+ */
+function checkPool(pool) {
+  if (typeof pool?.connect === 'function' && typeof pool.on === 'function' && pool.options) return;
+  const isPostgresJs = typeof pool === 'function' && typeof pool.unsafe === 'function';
+  const given = isPostgresJs ? 'postgres.js' : pool?.constructor?.name ?? pool;
+  throw new TypeError(`pg-idempotency: idempotency() needs a pool of the package pg, but got ${given}. Pass new pg.Pool(), and write through the pool that it returns.`);
 }
 
 /**
@@ -63,18 +70,22 @@ function ambient(pool) {
   return new Proxy(pool, {
     get: (target, name) => {
       const transaction = current.getStore();
-      if (!transaction || transaction.left || (name !== 'connect' && name !== 'query')) return member(target, name);
+      if (!transaction || transaction.isResumed || (name !== 'connect' && name !== 'query')) return member(target, name);
       if (name === 'query') {
-        warnOfPrisma();
-        return transaction.shared.query;
+        if (transaction.open) warnOfPrisma();
+        return queryFunction(async (query) => {
+          if (!transaction.left) return transaction.query(target, query);
+          await transaction.outcome();
+          return member(target, name)(...query);
+        });
       }
       /** @param {Function} [done] */
       return (done) => {
-        const connection = transaction.connection();
+        const connection = transaction.left ? transaction.outcome().then(() => target.connect()) : transaction.connection(target);
         return done ? connection.then((/** @type {any} */ one) => done(undefined, one, one.release), done) : connection;
       };
     },
   });
 }
 
-module.exports = { ambient, lender };
+module.exports = { ambient, checkPool, lender };

@@ -1,20 +1,19 @@
 'use strict';
-// The transaction of a request. Handlers reach it through the pool, and their own transactions become savepoints in it.
+// The transaction of a request, from its first statement to its commit. Handlers reach it through the pool.
 const { AsyncLocalStorage } = require('node:async_hooks');
-const { callbackify } = require('node:util');
+const { Connection } = require('./connection.js');
+const { statementsWithControl } = require('./control.js');
+const { RunningCursor, isCursor } = require('./cursor.js');
+const { Link, OVER, textOf } = require('./link.js');
 const { withResolvers, within } = require('./promises.js');
-const { Batch, prepared, queryAfter } = require('./statements.js');
+const { Savepoints } = require('./savepoints.js');
+const { Turns } = require('./turns.js');
 
 const current = new AsyncLocalStorage();
 
-// BEGIN, COMMIT, ROLLBACK and their synonyms, but not ROLLBACK TO.
-const CONTROL = /^\s*(begin|start\s+transaction|commit|end|rollback|abort)\b(?!.*\b(?:to|prepared)\b)(?:\s+(?:transaction|work)\b)?([^;]*);?\s*$/i;
-// After 64 savepoints that have written, other sessions of the server slow down.
-const SAVEPOINTS_MAX = 50;
-// The server is starting or shutting down, or has too many connections.
-const NO_SESSION_YET = ['57P01', '57P02', '57P03', '53300'];
-const SECOND = 1000;
-const OVER = 'pg-idempotency: the transaction of this request has ended';
+const PATIENCE = 10_000;
+const OPEN_CURSOR = 'a cursor is open on the connection of this request. Close it first, or read it from the original pool.';
+const UNENDED_CURSOR = 'the handler has responded, but did not end a cursor or a COPY. Wait for its end first.';
 
 /** Reads a member of the object behind a proxy. */
 function member(target, name) {
@@ -22,190 +21,155 @@ function member(target, name) {
   return typeof value === 'function' ? value.bind(target) : value;
 }
 
-/** The transaction that each connection is in. */
-const running = new WeakMap();
-
-/** Tells the transaction of a connection about errors. The listeners stay, because most connections live for many requests. */
-function watch(client) {
-  client.on('error', (error) => running.get(client)?.lose(error));
-  client.connection.on('errorMessage', (error) => running.get(client)?.fail(error));
-  client.connection.on('commandComplete', (message) => running.get(client)?.succeed(message));
-}
-
 class Transaction {
-  #take;
-  #start;
-  #client;
-  #lease;
-  #lastQuery;
-  #waiting = 0;
-  #lastUse = 0;
-  #lastCommand;
-  #savepoints = []; // of the handler's open transactions
-  #count = 0;
-  #ends = []; // called when one of those has ended
-  #guard; // the savepoint in front of the last statement: open, failed, or there is none. Or it is ready for the next statement
-  #guardName;
-  #writes = 0;
-  #cursor;
-  #shared;
-  #hasPipeline;
+  #connection;
+  #savepoints;
+  #turns;
+  #links = [];
+  #isFinishing = false; // the handler has responded, or has failed
+  #isSealed = false; // our last statements have begun, and none of the handler may come between them
   #isCommitting = false;
+  #wake; // finish()
+  #outcome = withResolvers(); // whether the work that waits for the end may run
 
   /** Whether it takes the queries of the handler. */
   open = false;
-  /** Whether the request is over. Later queries of its handler go to the pool, as they would without this package. */
+  /** Whether the request is over. Later queries of its handler wait for the outcome, and then go to the pool. */
   left = false;
+  /** Whether they need not wait any more. */
+  isResumed = false;
   /** Whether the handler has used it. */
   isUsed = false;
-  /** Whether the connection is gone. */
-  lost = false;
-  /** The last error, until another command succeeds. It comes from the connection, because ORMs hide it. */
-  error = undefined;
+  isCommitted = false;
+  /** Its id in the server, if it has claimed a key. */
+  id = undefined;
+  /** They run if it commits. */
+  hooks = undefined;
 
   /**
-   * @param take calls back with a client and the function that releases it, or with an error
+   * @param take resolves with a client and the function that releases it
    * @param start the statements that begin it
    */
   constructor(take, start) {
-    this.#take = take;
-    this.#start = start;
+    this.#connection = new Connection(() => current.run(undefined, take), start);
+    const savepoints = new Savepoints(this.#connection);
+    this.#savepoints = savepoints;
+    this.#turns = new Turns({
+      isFree: ({ link }) => !link || this.#isSealed || Boolean(savepoints.failure) || [undefined, link].includes(savepoints.owner),
+      isTransaction: ({ link, begins }) => begins || savepoints.isInTransaction(link),
+      onEnd: () => this.#leaveIfFinished(),
+    });
   }
 
-  #use(client, release) {
-    if (!client.connection) {
-      release();
-      throw new TypeError('pg-idempotency: pg.native does not work here. Use new pg.Pool() of the same package.');
-    }
-    this.#client = client;
-    this.#hasPipeline = client.pipeline;
-    client.pipeline = false; // it would refuse a Batch
-    if (!running.has(client)) watch(client);
-    running.set(client, this);
-    this.#lease = release;
-  }
-
-  lose(error) {
-    this.lost = true;
-    this.error ??= error;
-  }
-  fail(error) {
-    if (error.code !== '25P02') this.error = error; // that one only says that there was another one
-    if (/^(08|57P|25P03)/.test(error.code)) this.lost = true;
-  }
-  succeed({ text }) {
-    this.#lastCommand = text;
-    if (text !== 'ROLLBACK') this.error = undefined;
-    if (this.#guard && !/^(SELECT|SAVEPOINT|RELEASE|ROLLBACK)/.test(text)) this.#writes++;
-  }
+  /** The last error of the database, until another statement succeeds. */
+  get error() { return this.#connection.error; }
 
   /** Whether a new attempt can help. */
-  get retryable() {
-    if (this.error?.code === '25P03') return false; // the handler waits too long for something else
-    return this.lost || this.error?.isStale || ['40001', '40P01', '55P03'].includes(this.error?.code);
-  }
+  get retryable() { return this.#connection.isRetryable; }
 
-  /** Whether end() has a connection to give back. */
-  get isRunning() { return Boolean(this.#lease) || this.#isConnecting; }
+  /** Whether a statement has met a timeout or a conflict. A lost connection leads to a new attempt instead. */
+  get hadTemporaryError() { return this.#connection.hadTemporaryError && !this.#connection.isLost; }
 
-  /** Whether the handler has ended its own transactions. */
-  get isIdle() { return !this.#savepoints.length; }
+  /** The reason why it cannot give the handler what separate connections would have. */
+  get failure() { return this.#savepoints.failure; }
+
+  /** Whether the handler has met that failure. */
+  get isDoomed() { return this.#savepoints.isDoomed; }
 
   /** Whether it was lost during COMMIT. */
-  get inDoubt() {
-    return this.#isCommitting && this.lost;
-  }
+  get inDoubt() { return this.#isCommitting && this.#connection.isLost; }
 
   /** Whether it waits for the handler, and has done so for some time. */
-  hasBeenQuiet(milliseconds) { return !this.left && !this.#waiting && Date.now() - this.#lastUse >= milliseconds; }
+  hasBeenQuiet(milliseconds) { return !this.left && this.#turns.hasBeenQuiet(milliseconds); }
 
-  /** Whether its first statement waits for a connection. A handler may respond before that. */
-  get #isConnecting() { return !this.#lease && this.#waiting > 0; }
-
-  #next() {
-    this.#waiting--;
-    this.#lastUse = Date.now();
-  }
-
-  /** Handlers may run queries in parallel, but a connection takes one at a time. */
-  #inTurn(query) {
-    const result = this.#waiting ? this.#lastQuery.then(query) : query();
-    this.#waiting++;
-    const next = () => this.#next();
-    this.#lastQuery = result.then(next, next);
-    return result;
-  }
+  isInTransaction(link) { return this.#savepoints.isInTransaction(link); }
 
   /**
    * After SAVEPOINT operation, which guards the first statement of the handler too. The server can keep the statements that have a name.
    * @param pid of the process of the server that has run one
    */
   prepare(pid) {
-    this.#guard = 'ready';
-    const { connection, processID } = this.#client;
-    if (Number(pid) === processID && !prepared.has(connection)) prepared.set(connection, new Set());
+    this.#savepoints.useOperationAsGuard();
+    this.#connection.prepare(pid);
   }
 
   /** Runs statements in one round trip, each as [text, values, name]. Resolves with the first row of each, as text. */
-  run(...statements) { return this.#inTurn(() => this.#runNow(statements)); }
+  run(...statements) { return this.#inOurTurn(() => this.#runNow(statements)); }
 
   #runNow(statements) {
-    if (this.#cursor) return this.#closeCursor().then(() => this.#runNow(statements)); // the handler has left it open
-    const trip = withResolvers();
-    // A savepoint that is open ends with the transaction.
-    if (this.#lease) this.#sendBatch(trip, this.#guard === 'failed' ? this.#leaveStatement().map((text) => [text]) : [], statements);
-    else if (this.#client) trip.reject(new Error(OVER));
-    else {
-      const use = (client, release) => {
-        this.#use(client, release);
-        this.#sendBatch(trip, this.#start, statements);
-      };
-      current.run(undefined, this.#take, use, (error) => this.#receive(trip, 0, error));
-    }
-    return trip.promise;
+    const recovery = this.#savepoints.recovery().map((text) => [text]);
+    return this.#connection.run([...recovery, ...statements]).then((rows) => rows.slice(recovery.length));
   }
 
-  #sendBatch(trip, before, statements) {
-    const batch = new Batch([...before, ...statements], this.#client.connectionParameters.query_timeout);
-    this.#client.query(batch, (error, rows) => this.#receive(trip, before.length, error, rows));
+  /** Calls a function after the statements that wait. */
+  #inOurTurn(action) {
+    const run = async () => {
+      this.#isSealed = this.#isFinishing;
+      await this.#savepoints.check();
+      return action();
+    };
+    return this.#turns.add({ run });
   }
 
-  #receive(trip, skipped, error, rows) {
-    if (!error) return trip.resolve(rows.slice(skipped));
-    if (!error.severity && !(error instanceof TypeError)) this.lose(error); // it does not come from the server
-    if (!this.#lease && NO_SESSION_YET.includes(error.code)) this.lose(error);
-    return trip.reject(error);
+  /** Undoes the work of the handler but keeps the key, and runs a statement. Resolves with its row. */
+  undo(statement) {
+    this.hooks = undefined;
+    return this.#inOurTurn(async () => {
+      const [, row] = await this.#runNow([['ROLLBACK TO operation'], statement]);
+      this.#savepoints.failure = undefined;
+      return row;
+    });
+  }
+
+  /** Undoes the work of the handler but keeps the key. Resolves with whether it had written anything. */
+  async undoAndAsk() {
+    if (!this.isUsed) return false;
+    const savepoints = this.#savepoints;
+    return this.#inOurTurn(async () => Boolean(savepoints.failure) || savepoints.hasNotified || savepoints.endAndAsk('ROLLBACK TO operation'));
   }
 
   /** Runs a last statement and commits, in one round trip, and gives the connection back. Resolves with the row of that statement. */
   async commit(...last) {
-    if (this.#isConnecting) await this.#lastQuery;
-    if (!this.#lease) return undefined;
-    if (this.#guard === 'broken') throw this.error;
+    const row = await this.#inOurTurn(() => this.#commitNow(last));
+    this.isCommitted = true;
+    this.resume();
+    return row;
+  }
+
+  async #commitNow(last) {
+    const connection = this.#connection;
+    if (this.failure) throw this.failure;
+    if (!connection.isTaken) return undefined;
+    if (connection.isLost) throw connection.error;
     this.#isCommitting = true;
     // A handler may have deallocated a statement with a name, and only a request with a key can run again.
-    const [row] = await this.run(...last, last.length ? ['COMMIT', [], 'idempotency_commit'] : ['COMMIT']);
+    const [row] = await this.#runNow([...last, last.length ? ['COMMIT', [], 'idempotency_commit'] : ['COMMIT']]);
     this.#release();
-    if (this.#lastCommand === 'ROLLBACK') throw new Error('pg-idempotency: a statement has failed, and PostgreSQL has rolled the transaction back');
+    if (connection.lastCommand === 'ROLLBACK') throw new Error('pg-idempotency: a statement has failed, and PostgreSQL has rolled the transaction back');
     return row;
   }
 
   /** Rolls back everything that is not committed. Afterwards the connection can be used again, unless it is lost. */
   async end() {
-    this.open = false;
-    if (this.#isConnecting) await this.#lastQuery;
-    if (!this.#lease) return;
-    this.#guard = undefined;
-    await this.run(['ROLLBACK']).catch(() => {});
-    this.#release();
+    this.close();
+    if (!this.#connection.isTaken && this.#turns.isEmpty) return;
+    const run = async () => {
+      this.#isSealed = true;
+      if (!this.#connection.isTaken) return;
+      await this.#connection.run([['ROLLBACK']]).catch(() => { this.#connection.isSpoiled = true; });
+      this.#release();
+    };
+    await this.#turns.add({ run });
   }
 
   #release() {
-    this.open = false;
-    this.#client.pipeline = this.#hasPipeline;
-    running.set(this.#client, undefined);
-    this.#lease(this.lost);
-    this.#lease = undefined;
+    const { client } = this.#connection;
+    const release = this.#connection.detach();
+    const holders = this.#links.filter((link) => link.holdsLock);
+    const hasRefusedUnlock = this.#savepoints.usesLocks && this.isDoomed;
+    // Only this session can release its advisory locks. If it cannot be left to the one client that will do so, closing it releases them.
+    if (holders.length === 1 && !hasRefusedUnlock) holders[0].inherit({ client, release });
+    else release(holders.length > 0 || hasRefusedUnlock);
   }
 
   /** Calls a function whose queries belong to this transaction. */
@@ -214,198 +178,131 @@ class Transaction {
     return current.run(this, operation);
   }
 
-  /** Waits until the handler has ended its own transactions. Many handlers respond before that. Some never do, so their work would not be committed. */
-  async idle() {
-    while (this.#savepoints.length) {
-      const hasEnded = await within(10 * SECOND, this.#end());
-      if (!hasEnded && this.hasBeenQuiet(10 * SECOND)) throw new Error('pg-idempotency: the handler has responded, but did not end its transaction');
+  /** Refuses further queries of the handler. */
+  close() {
+    this.open = false;
+    this.#isFinishing = true;
+  }
+
+  /**
+   * Waits until the handler has ended the transactions that are open or waiting. Many handlers respond before that. Some never do, so their work would not be
+   * committed. Later work waits for the outcome.
+   */
+  async finish() {
+    this.#isFinishing = true;
+    this.#leaveIfFinished();
+    while (this.open) {
+      const hasLeft = await within(PATIENCE, new Promise((resolve) => { this.#wake = resolve; }));
+      if (!hasLeft && this.hasBeenQuiet(PATIENCE)) throw new Error('pg-idempotency: the handler has responded, but did not end its transaction');
     }
   }
 
-  leave() {
+  #leaveIfFinished() {
+    if (!this.#isFinishing || !this.open) return;
+    const hasTransaction = this.#savepoints.hasTransaction || this.#turns.hasBegin;
+    if (hasTransaction && !this.failure) return;
     this.open = false;
     this.left = true;
+    this.#wake?.(true);
   }
 
-  /** pool.query() uses it. */
-  get shared() {
-    return (this.#shared ??= this.#link());
+  /** Resolves when other connections can see its rows. Rejects if the work that waits for that must not run. */
+  async outcome() {
+    if (!await this.#outcome.promise) throw new Error(OVER);
+  }
+
+  /** The request has got the response of its handler, so later work can run. */
+  resume() {
+    this.left = true;
+    this.isResumed = true;
+    this.#outcome.resolve(true);
+  }
+
+  /** The request has failed. The work that waits for its commit is refused, but a timer that the handler has started can go on. */
+  fail() {
+    this.#outcome.resolve(false);
+    this.#outcome = withResolvers();
+    this.resume();
+  }
+
+  /** Another attempt takes its place, and does all of its work again. */
+  abandon() {
+    this.left = false;
+    this.#outcome.resolve(false);
   }
 
   /** pool.connect() returns it to the handler. */
-  async connection() {
+  async connection(pool) {
     if (!this.open) throw new Error(OVER);
-    if (!this.#lease) await this.run();
-    const link = this.#link();
-    return new Proxy(this.#client, { get: (client, name) => (Object.hasOwn(link, name) ? link[name] : member(client, name)) });
+    const connection = this.#connection;
+    if (!connection.isTaken) await this.#turns.add({ run: async () => connection.isTaken || connection.run([]) });
+    const link = new Link(this, pool);
+    this.#links.push(link);
+    return new Proxy(connection.client, { get: (client, name) => (name === 'query' || name === 'release' ? link[name] : member(client, name)) });
   }
 
-  #link() {
-    const own = { savepoint: undefined };
-    const release = () => {
-      if (own.savepoint && this.open) this.#query(own, 'ROLLBACK', []).catch(() => {});
-    };
-    return { query: (...query) => this.#accept(own, ...query), release };
+  /** Ends a transaction that a client has left open at its release. */
+  rollBack(link) {
+    if (this.isInTransaction(link) || this.#turns.hasBegin) this.query(link, ['ROLLBACK']).catch(() => {});
   }
 
-  /** query() of a link, in each of its forms. */
-  #accept(own, first, ...rest) {
+  /**
+   * A query of the handler.
+   * @param link stands for the connection that the query would have without this package
+   * @param query the arguments of client.query(), without a callback
+   */
+  async query(link, query) {
     if (!this.open) throw new Error(OVER);
     this.isUsed = true;
-    if (typeof first.submit === 'function') return this.#queryByCursor(first, ...rest);
-    const callback = typeof rest.at(-1) === 'function' ? rest.pop() : undefined;
-    const isAlone = !own.savepoint && !own.isWaiting && !this.#cursor && !CONTROL.test(first.text ?? first);
-    const result = isAlone ? this.#inTurn(() => this.#sendAlone([first, ...rest])) : this.#query(own, first, rest);
-    return callback ? callbackify(() => result)(callback) : result;
+    const statements = this.#statementsOf(query);
+    const run = async () => {
+      if (this.#isSealed) throw new Error(OVER);
+      return statements.length > 1 ? this.#savepoints.runAll(link, statements) : this.#savepoints.run(link, statements[0]);
+    };
+    return this.#turns.add({ link, run, begins: statements.some(({ control }) => control?.command === 'BEGIN') });
   }
 
-  /** A query of the handler. Statements about a transaction become statements about a savepoint. */
-  async #query(own, first, rest) {
-    const [, word, modes] = CONTROL.exec(first.text ?? first) ?? [];
-    const begins = word !== undefined && /^[bs]/i.test(word);
-    if (own.isWaiting) await own.isWaiting;
-    if (this.#cursor) await this.#cursorEnd();
-    if (begins && !own.savepoint && this.#savepoints.length) {
-      own.isWaiting = this.#turn();
-      await own.isWaiting;
-      own.isWaiting = undefined;
+  /** The query as one statement. A text with several is split if one of them is transaction control. */
+  #statementsOf(query) {
+    const [first, values] = query;
+    const text = textOf(query);
+    const parts = statementsWithControl(text);
+    if (isCursor(first)) {
+      return [{ text, control: parts.length ? { command: 'unknown' } : undefined, send: (before) => this.#sendCursor(before, query) }];
     }
-    if (own.savepoint && own.savepoint !== this.#savepoints.at(-1)) {
-      throw new Error('pg-idempotency: two transactions of one request overlap. Run one after the other.');
+    const sender = (one) => (before) => this.#connection.send(before, one);
+    const isPrepared = Boolean(first?.name || (values ?? first?.values)?.length); // the server refuses several statements then
+    if (!parts.length || (parts.length > 1 && isPrepared)) return [{ text, send: sender(query) }];
+    return parts.map((part) => ({ ...part, send: sender([{ ...(typeof first === 'object' && first), text: part.text }]) }));
+  }
+
+  /** Resolves when the cursor has ended. */
+  async #sendCursor(before, query) {
+    const connection = this.#connection;
+    if (before.length) await connection.sendCommands(before);
+    const cursor = new RunningCursor(connection.client, query);
+    while (!await cursor.ends()) {
+      const isOverdue = this.#isFinishing && cursor.quietSeconds * 1000 >= PATIENCE;
+      if (isOverdue) this.#savepoints.doom(UNENDED_CURSOR);
+      if (isOverdue || !this.open) await this.#closeCursor(cursor);
+      // It waits for the handler, which may wait for another query, for ever.
+      else if (cursor.isSuspended) this.#turns.refuseWaiting(() => this.#savepoints.doom(OPEN_CURSOR));
     }
-    if (!word) return own.savepoint ? this.#queryInside(own, [first, ...rest]) : this.#inTurn(() => this.#sendAlone([first, ...rest]));
-    if (begins === Boolean(own.savepoint)) return this.#inTurn(() => this.#send([], ['SELECT'])); // PostgreSQL only warns too
-    return begins ? this.#begin(own, modes.trim()) : this.#finish(own, /^[ce]/i.test(word));
+    if (!cursor.error) return;
+    connection.unsettle();
+    throw cursor.error;
   }
 
-  async #queryInside(own, query) {
-    try {
-      return await this.#inTurn(() => this.#send(this.#leaveStatement(), query));
-    } catch (error) {
-      own.hasFailed = true;
-      throw error;
-    }
-  }
-
-  #begin(own, modes) {
-    own.savepoint = `handler_${++this.#count}`;
-    own.hasFailed = false;
-    this.#savepoints.push(own.savepoint);
-    // PostgreSQL refuses an isolation level that differs from that of the whole transaction.
-    const commands = [`SAVEPOINT ${own.savepoint}`, ...(modes ? [`SET TRANSACTION ${modes}`] : [])];
-    return this.#inTurn(() => this.#send([...this.#leaveStatement(), ...commands.slice(0, -1)], commands.slice(-1)));
-  }
-
-  async #finish(own, keeps) {
-    const savepoint = this.#savepoints.pop();
-    own.savepoint = undefined;
-    try {
-      // As COMMIT does, it rolls back if a statement has failed.
-      return await this.#inTurn(() => this.#send(this.#leaveStatement(), [`${keeps && !own.hasFailed ? 'RELEASE' : 'ROLLBACK TO'} ${savepoint}`]));
-    } finally {
-      this.#ends.shift()?.(true);
-    }
-  }
-
-  async #send(before, query) {
-    if (!this.#lease) await this.#runNow([]);
-    if (!before.length) return this.#client.query(...query);
-    if (/;\s*\S/.test(query[0].text ?? query[0])) { // several statements
-      await this.#client.query(before.join(';'));
-      return this.#client.query(...query);
-    }
-    const following = queryAfter(this.#client, before, query);
-    following.query_timeout = query[0].query_timeout;
-    return new Promise((resolve, reject) => {
-      this.#client.query(following, (error, result) => (error ? reject(error) : resolve(result)));
-    });
-  }
-
-  /** Outside of a transaction of its own, a handler can go on after an error, as it can without this package. */
-  async #sendAlone(query) {
-    if (this.#guard === 'broken') {
-      throw new Error(`pg-idempotency: a statement has failed after ${SAVEPOINTS_MAX} writes, so this request cannot go on. Put the writes into a transaction.`);
-    }
-    if (!this.#lease) await this.#runNow([]);
-    const isReady = this.#guard === 'ready';
-    const before = this.#leaveStatement();
-    const isGuarded = this.#writes < SAVEPOINTS_MAX;
-    if (isReady) this.#guardName = 'operation';
-    else if (isGuarded) before.push('SAVEPOINT statement');
-    this.#guard = isGuarded ? 'open' : undefined;
-    try {
-      return await this.#send(before, query);
-    } catch (error) {
-      this.#guard = isGuarded ? 'failed' : 'broken';
-      throw error;
-    }
-  }
-
-  /** The commands that end the savepoint of the last statement. */
-  #leaveStatement() {
-    const guard = this.#guard;
-    const name = this.#guardName;
-    if (guard === 'broken') return [];
-    this.#guard = undefined;
-    this.#guardName = 'statement';
-    if (!guard || guard === 'ready') return [];
-    return [...(guard === 'failed' ? [`ROLLBACK TO ${name}`] : []), ...(name === 'statement' ? ['RELEASE statement'] : [])];
-  }
-
-  #end() { return new Promise((resolve) => { this.#ends.push(resolve); }); }
-
-  /** Transactions of one request take turns. One that begins inside of another one cannot wait for that, so it becomes a part of it. */
-  async #turn() {
-    while (this.#savepoints.length) {
-      const hasEnded = await within(SECOND, this.#end());
-      if (!hasEnded && this.hasBeenQuiet(SECOND)) return;
-    }
-  }
-
-  /** A cursor, or a COPY. The client takes it at once, and returns it. */
-  #queryByCursor(cursor, ...rest) {
-    const before = this.#leaveStatement();
-    this.#guard = 'open';
-    this.#client.query([...before, 'SAVEPOINT statement'].join(';')).catch(() => {});
-    const { handleReadyForQuery, handleError, handlePortalSuspended, handleDataRow } = cursor;
-    const waiting = { cursor, isStuck: false };
-    this.#cursor = waiting;
-    waiting.end = new Promise((resolve) => {
-      const end = (handle, guard) => (...args) => {
-        this.#cursor = undefined;
-        this.#guard = guard;
-        this.#lastUse = Date.now();
-        resolve(true);
-        return handle?.apply(cursor, args);
-      };
-      Object.assign(cursor, {
-        handleReadyForQuery: end(handleReadyForQuery, 'open'),
-        handleError: end(handleError, 'failed'),
-        handlePortalSuspended: (...args) => { waiting.isStuck = true; return handlePortalSuspended?.apply(cursor, args); },
-        handleDataRow: (...args) => { waiting.isStuck = false; return handleDataRow?.apply(cursor, args); },
-      });
-    });
-    return this.#client.query(cursor, ...rest);
-  }
-
-  async #closeCursor() {
-    const { cursor, end } = this.#cursor;
-    (cursor.close ?? cursor.destroy)?.call(cursor);
-    if (!await within(SECOND, end)) {
-      this.#cursor = undefined;
-      this.lose(new Error('pg-idempotency: the handler has not ended a statement')); // the connection would not take another one
-      throw this.error;
-    }
-  }
-
-  /** A cursor that waits for the handler, which waits for another query, would wait for ever. */
-  async #cursorEnd() {
-    while (this.#cursor) {
-      const { end, isStuck } = this.#cursor;
-      if (!await within(SECOND, end) && isStuck && this.#cursor?.isStuck) {
-        throw new Error('pg-idempotency: a cursor is open on the connection of this request. Close it first, or read it from the original pool.');
-      }
-    }
+  /** The handler has left it open. */
+  async #closeCursor(cursor) {
+    cursor.close();
+    const hasEnded = await cursor.ends();
+    if (hasEnded && !cursor.error) return;
+    const error = this.#savepoints.doom(UNENDED_CURSOR);
+    if (hasEnded) return;
+    this.#connection.lose(error); // it would not take another statement
+    this.#connection.client.connection.stream.destroy();
+    throw error;
   }
 }
 

@@ -3,10 +3,13 @@
 // Handlers that take a Request and return a Response, as in Next.js, Hono, Remix and SvelteKit.
 const { createHash } = require('node:crypto');
 const { Exchange, isWrite } = require('./exchange.js');
+const { isForm } = require('./form.js');
 const { BODY_MAX } = require('./held.js');
-const { current, isInside, member } = require('./transaction.js');
+const { printable, warn } = require('./log.js');
+const { isInside, member } = require('./transaction.js');
 
 const PATIENCE = 10_000;
+const FIELD = 'idempotency_key';
 
 /**
  * The Request of a handler. The first argument is it, or has it: the event of SvelteKit, the arguments of Remix, and the context of Hono.
@@ -55,7 +58,51 @@ async function fingerprinted(body, type) {
 /** Reads the body, and leaves it to the handler. Hono keeps a body that a validator has read. */
 async function bodyOf(request, hono) {
   if (request.bodyUsed && !hono) throw new Error('pg-idempotency: the body of this request was read before keyed(). Read that of request.clone() there.');
+  if (request.bodyUsed && Object.keys(hono.bodyCache ?? {})[0] === 'formData') return bytesOfForm(await hono.formData(), request.headers.get('content-type'));
   return Buffer.from(await (request.bodyUsed ? hono : request.clone()).arrayBuffer());
+}
+
+/** Writes a form again as its Content-Type says, because Hono may have kept only its fields. */
+async function bytesOfForm(form, type) {
+  const boundaryOf = (text) => /boundary="?([^";]+)/i.exec(text)?.[1];
+  const boundary = boundaryOf(type);
+  if (!boundary) return Buffer.from(new URLSearchParams(form).toString());
+  const written = new Response(form);
+  const text = Buffer.from(await written.arrayBuffer()).toString('latin1');
+  return Buffer.from(text.split(String(boundaryOf(written.headers.get('content-type')))).join(boundary), 'latin1');
+}
+
+/** Whether the name of the hidden field is in the first part of a body. An upload without a key may be too large for the memory. */
+async function mayHaveField(request) {
+  const reader = request.clone().body?.getReader();
+  let tail = '';
+  try {
+    for (let size = 0, part; reader && size <= BODY_MAX && !(part = await reader.read()).done; size += part.value.length) {
+      const text = tail + Buffer.from(part.value).toString('latin1');
+      if (text.includes(FIELD)) return true;
+      tail = text.slice(-FIELD.length);
+    }
+    return false;
+  } finally {
+    reader?.cancel().catch(() => {});
+  }
+}
+
+/** The values of the hidden field, as a parser of Express would give them. */
+async function fieldsOf(request, hono, action) {
+  const type = request.headers.get('content-type');
+  if (!isForm(type)) return undefined;
+  if (request.bodyUsed && !hono) {
+    warn(action(), 'got a form that was read before keyed(), so a key in its hidden field has no effect. Read that of request.clone() there.');
+    return undefined;
+  }
+  try {
+    if (!request.bodyUsed && !await mayHaveField(request)) return undefined;
+    const form = await new Response(await bodyOf(request, hono), { headers: { 'Content-Type': type } }).formData();
+    return { [FIELD]: form.getAll(FIELD) };
+  } catch {
+    return undefined; // the handler cannot read this form either
+  }
 }
 
 /** Lets the handler read the body again. */
@@ -104,12 +151,21 @@ async function givenBy(response, isKeyed, action) {
     const isJson = /^application\/json *(;|$)/.test(headers['content-type']);
     return isJson ? { status, headers, body: Buffer.from(await response.arrayBuffer()) } : { status, headers, isStream: true };
   }
-  if ((status === 307 || status === 308) && current.getStore()?.isUsed) {
-    throw new Error(`pg-idempotency: ${action} redirects with ${status}, so the client would send the write again to another place. Redirect with 303.`);
-  }
   const body = await collected(response);
   if (!body) throw new Error(`pg-idempotency: ${action} responds with a stream, and retries could not get it. Do not wrap this handler in keyed().`);
   return { status, headers, body };
+}
+
+/** Calls a handler as if this package was not there, and then its hooks. */
+async function withoutTransaction(exchange, call) {
+  try {
+    const response = await call();
+    exchange.endWithoutTransaction(isResponse(response) ? response.status : 200);
+    return response;
+  } catch (error) {
+    exchange.endWithoutTransaction(redirectOf(error).status); // it throws all other errors
+    throw error;
+  }
 }
 
 /** Wraps a handler. */
@@ -135,7 +191,7 @@ const web = (context) => {
       failure = undefined;
       if (seen.idempotency.attempt > 1) rewind(request, hono, body);
       response = await call().catch(redirectOf);
-      return givenBy(response, isKeyed, options.action(seen));
+      return givenBy(response, isKeyed, printable(options.action(seen)));
     };
     const exchange = new Exchange(own, seen, {
       run: (resolve, reject) => { run().then(resolve, reject); },
@@ -145,9 +201,10 @@ const web = (context) => {
       },
       skip: (known, resolve) => resolve(),
     });
+    seen.body = await fieldsOf(request, hono, () => options.action(seen));
     const isKeyed = await exchange.prepare();
     request.idempotency = seen.idempotency;
-    if (!isKeyed && !options.transactionWithoutKey) return call();
+    if (!isKeyed && !options.transactionWithoutKey) return withoutTransaction(exchange, call);
     if (isKeyed) {
       body = await bodyOf(request, hono);
       seen.rawBody = await fingerprinted(body, seen.headers['content-type']);

@@ -61,15 +61,15 @@ test('the first statement of a handler can be BEGIN', async () => {
   assert.deepEqual([(await send()).status, (await send(newKey())).status, await effects(name)], [201, 201, 2]);
 });
 
-test('a query whose turn comes after the commit is refused', async () => {
+test('a query that waits for a cursor that was left open runs before the commit', async () => {
   let outcome;
   const send = await serve(async (req, res, pool, original) => {
     await (await pool.connect()).query(new Cursor('SELECT generate_series(1, 9)')).read(1);
-    const late = pool.query('SELECT 1').catch((error) => error.message);
+    const late = pool.query('SELECT 1').then(({ rowCount }) => rowCount);
     outcome = async () => [await late, original.totalCount - original.idleCount];
     res.status(201).json({});
   });
-  assert.deepEqual([(await send(newKey())).status, ...await outcome()], [201, 'pg-idempotency: the transaction of this request has ended', 0]);
+  assert.deepEqual([(await send(newKey())).status, ...await outcome()], [201, 1, 0]);
 });
 
 test('a request that waits for a connection asks the pool in its own context', async () => {
@@ -142,15 +142,6 @@ test('an error of the first statement is stored', async () => {
   const key = newKey();
   assert.equal((await send(key)).status, 409);
   assert.equal((await send(key)).headers.get('idempotent-replay'), 'true');
-});
-
-test('the first statement needs no savepoint of its own', async () => {
-  const send = await serve(async (req, res, pool) => {
-    const errors = [];
-    for (let n = 0; n < 2; n++) await pool.query('RELEASE statement').catch((error) => errors.push(error.code));
-    res.status(201).json(errors);
-  });
-  assert.equal((await send(newKey())).text, '["3B001"]');
 });
 
 test('transactions of a handler become savepoints', async () => {

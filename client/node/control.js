@@ -1,0 +1,143 @@
+// @ts-check
+'use strict';
+// Finds BEGIN, COMMIT, SAVEPOINT and other transaction control in the SQL text of a handler.
+
+/**
+ * @typedef {object} Control
+ * @property {'BEGIN' | 'COMMIT' | 'ROLLBACK' | 'SAVEPOINT' | 'RELEASE' | 'ROLLBACK TO' | 'unknown'} command
+ * @property {string} [modes] of BEGIN, such as READ ONLY
+ * @property {string} [name] of the savepoint
+ */
+/** @typedef {{ text: string, control?: Control }} Statement */
+
+const FIRST_WORD = '(?:begin|start|commit|end|rollback|abort|savepoint|release|prepare)';
+const MAY_HAVE_CONTROL = new RegExp(`(?:^|[;\\n\\r]|\\*/)[ \\t\\f\\v]*${FIRST_WORD}\\b`, 'i');
+const IS_FIRST_WORD = new RegExp(`^${FIRST_WORD}$`, 'i');
+
+const TOKEN = new RegExp(
+  [
+    /--[^\n\r]*/,
+    /\/\*/,
+    /e'[^'\\]*(?:(?:\\[^]|'')[^'\\]*)*'?/,
+    /'[^']*'?/,
+    /(?:"[^"]*"?)+/,
+    /(\$(?:[a-z_\u0080-\uffff][\w\u0080-\uffff]*)?\$)[^]*?(?:\1|$)/,
+    /[\w\u0080-\uffff][\w$\u0080-\uffff]*/,
+    /[^ \t\n\r\f\v]/,
+  ]
+    .map(({ source }) => source)
+    .join('|'),
+  'gi',
+);
+
+const NOISE = '(?: work| transaction)?';
+const NAME = '(?<name>"[^]+"|[^ ]+)';
+/** @type {[Control['command'], RegExp][]} */
+const FORMS = [
+  ['BEGIN', new RegExp(`^(?:begin${NOISE}|start transaction)(?: (?<modes>[a-z ,]+))?$`, 'i')],
+  ['COMMIT', new RegExp(`^(?:commit|end)${NOISE}(?: and no chain)?$`, 'i')],
+  ['ROLLBACK', new RegExp(`^(?:rollback|abort)${NOISE}(?: and no chain)?$`, 'i')],
+  ['SAVEPOINT', new RegExp(`^savepoint ${NAME}$`, 'i')],
+  ['RELEASE', new RegExp(`^release(?: savepoint)? ${NAME}$`, 'i')],
+  ['ROLLBACK TO', new RegExp(`^rollback${NOISE} to(?: savepoint)? ${NAME}$`, 'i')],
+];
+
+/**
+ * The position after a block comment. Such comments can be nested.
+ * @param {string} text
+ * @param {number} start
+ */
+function endOfComment(text, start) {
+  const marks = /\/\*|\*\//g;
+  marks.lastIndex = start;
+  let depth = 0;
+  for (let mark = marks.exec(text); mark; mark = marks.exec(text)) {
+    depth += mark[0] === '/*' ? 1 : -1;
+    if (depth === 0) return marks.lastIndex;
+  }
+  return text.length;
+}
+
+/**
+ * The words, literals and signs of a text, without its comments.
+ * @param {string} text
+ * @returns {Generator<{ token: string, position: number }>}
+ */
+function* tokensOf(text) {
+  const pattern = new RegExp(TOKEN);
+  for (let match = pattern.exec(text); match; match = pattern.exec(text)) {
+    const [token] = match;
+    if (token === '/*') pattern.lastIndex = endOfComment(text, match.index);
+    else if (!token.startsWith('--')) yield { token, position: match.index };
+  }
+}
+
+/**
+ * Splits a text at its semicolons, except those in parentheses and in BEGIN ATOMIC ... END.
+ * @param {string} text
+ * @returns {{ text: string, tokens: string[] }[]}
+ */
+function split(text) {
+  const statements = [];
+  /** @type {string[]} */
+  let tokens = [];
+  let start = 0;
+  let parentheses = 0;
+  let blocks = 0;
+  for (const { token, position } of tokensOf(text)) {
+    if (token === ';' && parentheses <= 0 && blocks === 0) {
+      statements.push({ text: text.slice(start, position), tokens });
+      tokens = [];
+      start = position + 1;
+      continue;
+    }
+    const word = token.toLowerCase();
+    if (word === '(') parentheses++;
+    if (word === ')') parentheses--;
+    if (word === 'atomic' && tokens.at(-1)?.toLowerCase() === 'begin') blocks++;
+    if (word === 'case' && blocks > 0) blocks++;
+    if (word === 'end' && blocks > 0) blocks--;
+    tokens.push(token);
+  }
+  statements.push({ text: text.slice(start), tokens });
+  return statements.filter((statement) => statement.tokens.length > 0);
+}
+
+/**
+ * The name that PostgreSQL makes of an identifier.
+ * @param {string} identifier
+ */
+function nameOf(identifier) {
+  if (identifier.startsWith('"')) return identifier.slice(1, -1).replaceAll('""', '"');
+  return identifier.toLowerCase();
+}
+
+/**
+ * @param {string[]} tokens of one statement
+ * @returns {Control | undefined}
+ */
+function controlOf(tokens) {
+  if (!IS_FIRST_WORD.test(tokens[0])) return undefined;
+  const words = tokens.join(' ');
+  if (/^prepare (?!transaction e?['$])/i.test(words)) return undefined; // a prepared statement
+  for (const [command, form] of FORMS) {
+    const match = form.exec(words);
+    if (!match) continue;
+    const { modes, name } = match.groups ?? {};
+    return { command, modes, name: name && nameOf(name) };
+  }
+  return { command: 'unknown' };
+}
+
+/**
+ * The statements of a text that has transaction control. The result is empty for all other texts.
+ * @param {string} text
+ * @returns {Statement[]}
+ */
+function statementsWithControl(text) {
+  if (!MAY_HAVE_CONTROL.test(text)) return [];
+  const statements = split(text).map((one) => ({ text: one.text, control: controlOf(one.tokens) }));
+  return statements.some(({ control }) => control) ? statements : [];
+}
+
+module.exports = { statementsWithControl };

@@ -1,0 +1,121 @@
+// @ts-check
+'use strict';
+// The order in which the statements of a request get its one connection.
+
+/**
+ * @typedef {object} Turn
+ * @property {() => Promise<any>} run
+ * @property {object} [link] of the handler. The turns of one link keep their order.
+ * @property {boolean} [begins] whether it begins a transaction of the handler
+ */
+/** @typedef {Turn & { resolve: (result: any) => void, reject: (error: unknown) => void }} Waiting */
+/**
+ * @typedef {object} Rules
+ * @property {(turn: Turn) => boolean} isFree whether no transaction of another link is in its way
+ * @property {(turn: Turn) => boolean} isTransaction whether it belongs to a transaction of its link
+ * @property {() => void} onEnd called after each turn, before the handler gets the result
+ */
+
+const TRANSACTION_PATIENCE = 1000;
+
+/**
+ * Other work waits while a transaction of the handler is open. But if that transaction stops sending
+ * statements, it may be waiting for this work, which then has to run inside of it. The timers only
+ * decide when that happens. savepoints.js makes sure that a rollback loses none of it in silence.
+ */
+class Turns {
+  #rules;
+  /** @type {Waiting[]} */
+  #waiting = [];
+  /** @type {Waiting | undefined} */
+  #running;
+  /** @type {(() => void) | undefined} */
+  #stopTimer;
+  #lastUse = 0;
+
+  /** @param {Rules} rules */
+  constructor(rules) {
+    this.#rules = rules;
+  }
+
+  get isEmpty() {
+    return !this.#running && this.#waiting.length === 0;
+  }
+
+  /** Whether a transaction of the handler is about to begin. */
+  get hasBegin() {
+    return Boolean(this.#running?.begins) || this.#waiting.some(({ begins }) => begins);
+  }
+
+  /** @param {number} milliseconds */
+  hasBeenQuiet(milliseconds) {
+    return this.isEmpty && Date.now() - this.#lastUse >= milliseconds;
+  }
+
+  /**
+   * Resolves with the result of the turn.
+   * @param {Turn} turn
+   * @returns {Promise<any>}
+   */
+  add(turn) {
+    return new Promise((resolve, reject) => {
+      this.#waiting.push({ ...turn, resolve, reject });
+      this.#next();
+    });
+  }
+
+  /**
+   * Rejects the statements of the handler that wait.
+   * @param {() => Error} makeError
+   */
+  refuseWaiting(makeError) {
+    const refused = this.#waiting.filter(({ link }) => link);
+    this.#waiting = this.#waiting.filter(({ link }) => !link);
+    for (const { reject } of refused) reject(makeError());
+  }
+
+  #next() {
+    if (this.#running || this.#waiting.length === 0) return;
+    this.#stopTimer?.();
+    const free = this.#waiting.find((turn) => this.#rules.isFree(turn));
+    if (free) {
+      this.#start(free);
+      return;
+    }
+    // Many handlers query the pool in the middle of a transaction, so that must not take long.
+    const single = this.#firstSingleStatement();
+    if (single) {
+      const timer = setImmediate(() => this.#start(single));
+      this.#stopTimer = () => clearImmediate(timer);
+    } else {
+      const timer = setTimeout(() => this.#start(this.#waiting[0]), TRANSACTION_PATIENCE);
+      this.#stopTimer = () => clearTimeout(timer);
+    }
+  }
+
+  #firstSingleStatement() {
+    const blocked = new Set();
+    for (const turn of this.#waiting) {
+      if (this.#rules.isTransaction(turn)) blocked.add(turn.link);
+      if (!blocked.has(turn.link)) return turn;
+    }
+    return undefined;
+  }
+
+  /** @param {Waiting} turn */
+  async #start(turn) {
+    this.#waiting.splice(this.#waiting.indexOf(turn), 1);
+    this.#running = turn;
+    try {
+      turn.resolve(await turn.run());
+    } catch (error) {
+      turn.reject(error);
+    }
+    this.#running = undefined;
+    this.#lastUse = Date.now();
+    this.#rules.onEnd();
+    this.#next();
+  }
+}
+
+module.exports = { Turns };

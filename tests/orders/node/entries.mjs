@@ -1,0 +1,116 @@
+// Serves one handler through each entry point of the package. Used by *.test.mjs.
+import 'reflect-metadata';
+import { once } from 'node:events';
+import { parse } from 'node:querystring';
+import { after } from 'node:test';
+import { Controller, Module, Post, Req, Res } from '@nestjs/common';
+import { NestFactory } from '@nestjs/core';
+import multipart from '@fastify/multipart';
+import express from 'express';
+import Fastify from 'fastify';
+import multer from 'multer';
+import pg from 'pg';
+import { idempotency } from 'pg-idempotency';
+import { principal } from './support.mjs';
+
+/** @typedef {{ status?: number, headers?: Record<string, string>, body?: string }} Reply */
+/** @typedef {(idempotency: import('pg-idempotency').Idempotency) => Promise<Reply>} Run */
+/** @typedef {(init: RequestInit) => Promise<Response>} Fetch */
+
+const toClose = [];
+after(() => Promise.all(toClose.map((close) => close())));
+
+/**
+ * @param {import('node:http').Server} server
+ * @returns {Fetch}
+ */
+function fetchFrom(server) {
+  toClose.push(() => server.close());
+  return (init) => fetch(`http://127.0.0.1:${server.address().port}/`, init);
+}
+
+/** @param {Run} run */
+const onExpress = (run) => async (req, res) => {
+  const { status, headers, body } = await run(req.idempotency);
+  res.status(status).set(headers).send(body);
+};
+
+/** @type {Record<string, (made: any, run: Run) => Promise<Fetch>>} */
+const services = {
+  async Express({ idempotent }, run) {
+    const app = express().set('env', 'test'); // it logs no errors then
+    app.use(express.urlencoded(), multer().none(), idempotent(onExpress(run)));
+    const server = app.listen(0, '127.0.0.1');
+    await once(server, 'listening');
+    return fetchFrom(server);
+  },
+
+  async Fastify({ fastify }, run) {
+    const app = Fastify();
+    const form = 'application/x-www-form-urlencoded';
+    app.addContentTypeParser(form, { parseAs: 'string' }, async (request, text) => parse(text));
+    await app.register(multipart, { attachFieldsToBody: true });
+    await app.register(fastify);
+    app.post('/', async (request, reply) => {
+      const { status, headers, body } = await run(request.idempotency);
+      return reply.code(status).headers(headers).send(body);
+    });
+    await app.listen({ host: '127.0.0.1', port: 0 });
+    return fetchFrom(app.server);
+  },
+
+  async NestJS({ interceptor }, run) {
+    class Orders {
+      create(req, res) {
+        return onExpress(run)(req, res);
+      }
+    }
+    class Shop {}
+    const { prototype } = Orders;
+    Req()(prototype, 'create', 0);
+    Res()(prototype, 'create', 1);
+    Post()(prototype, 'create', Object.getOwnPropertyDescriptor(prototype, 'create'));
+    Controller()(Orders);
+    Module({ controllers: [Orders] })(Shop);
+    const app = await NestFactory.create(Shop, { logger: false });
+    app.use(multer().none()).useGlobalInterceptors(interceptor);
+    return fetchFrom(await app.listen(0, '127.0.0.1'));
+  },
+
+  async 'keyed()'({ keyed }, run) {
+    const POST = keyed(async (request) => {
+      const { status, headers, body } = await run(request.idempotency);
+      return new Response(body, { status, headers });
+    });
+    const failed = () => new Response(null, { status: 500 });
+    return (init) => POST(new Request('http://shop.test/', init)).catch(failed);
+  },
+};
+
+export const entries = Object.keys(services);
+
+/**
+ * Serves POST /. Returns send(key, form), the errors that were reported, and the original pool.
+ * @param {string} entry
+ * @param {(context: { pool: pg.Pool } & import('pg-idempotency').Idempotency) => Promise<Reply | void>} handler
+ * @param {Partial<import('pg-idempotency').Options>} [options]
+ */
+export async function serveIn(entry, handler, options) {
+  const original = new pg.Pool();
+  toClose.push(() => original.end());
+  const errors = [];
+  const onEvent = ({ event, error }) => event === 'failed' && errors.push(error.message);
+  const made = idempotency(original, { principal: () => principal, onEvent, ...options });
+  const run = async (own) => ({
+    status: 201,
+    headers: {},
+    ...(await handler({ ...own, pool: made.pool })),
+  });
+  const request = await services[entry](made, run);
+  const send = async (key, body) => {
+    const headers = key ? { 'Idempotency-Key': key } : {};
+    const response = await request({ method: 'POST', headers, body, redirect: 'manual' });
+    return { status: response.status, headers: response.headers, text: await response.text() };
+  };
+  return { send, errors, original };
+}

@@ -1,0 +1,86 @@
+// The hidden field with the key of a form, in each entry point. Run by tests/conformance/run.sh.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import express from 'express';
+import { Hono } from 'hono';
+import pg from 'pg';
+import { idempotency } from 'pg-idempotency';
+import { entries, serveIn } from './entries.mjs';
+import { collectWarnings, newRows } from './rows.mjs';
+import { newKey, principal, serve } from './support.mjs';
+
+const rows = newRows();
+
+/**
+ * @param {typeof FormData | typeof URLSearchParams} Form
+ * @param {string[]} keys
+ */
+function formWith(Form, ...keys) {
+  const form = new Form();
+  form.append('sku', 'A-1');
+  for (const key of keys) form.append('idempotency_key', key);
+  return form;
+}
+
+/** Sends a form twice. Resolves with the statuses, and the rows that were made. */
+async function doubleClick(send, form) {
+  const statuses = [(await send(undefined, form)).status, (await send(undefined, form)).status];
+  return [...statuses, ...(await rows.take())];
+}
+
+async function order({ pool }) {
+  await rows.write(pool, 'order');
+  return { status: 303, headers: { Location: '/thanks' } };
+}
+
+for (const entry of entries) {
+  for (const Form of [URLSearchParams, FormData]) {
+    const { send } = await serveIn(entry, order);
+
+    test(`${entry}, ${Form.name}: a double click has one effect`, async () => {
+      assert.deepEqual(await doubleClick(send, formWith(Form, newKey())), [303, 303, 'order']);
+    });
+
+    test(`${entry}, ${Form.name}: a field that comes twice with one value is that key`, async () => {
+      const key = newKey();
+      assert.deepEqual(await doubleClick(send, formWith(Form, key, key)), [303, 303, 'order']);
+    });
+
+    test(`${entry}, ${Form.name}: a field with two values or with NUL is a 400`, async () => {
+      assert.deepEqual(await doubleClick(send, formWith(Form, newKey(), newKey())), [400, 400]);
+      assert.deepEqual(await doubleClick(send, formWith(Form, 'a\0')), [400, 400]);
+    });
+
+    test(`${entry}, ${Form.name}: a form without the field has no key`, async () => {
+      assert.deepEqual(await doubleClick(send, formWith(Form)), [303, 303, 'order', 'order']);
+    });
+  }
+}
+
+for (const reader of ['nothing', 'parseBody', 'formData']) {
+  test(`Hono finds the field, and the handler its form, after a middleware has called ${reader}`, async (t) => {
+    const { pool, keyed } = idempotency(new pg.Pool(), { principal: () => principal });
+    t.after(() => pool.end());
+    const middleware = async (c, next) => {
+      await c.req[reader]?.();
+      await next();
+    };
+    const handler = keyed(async (c) => {
+      await rows.write(pool, (await c.req.formData()).get('sku'));
+      return c.redirect('/thanks', 303);
+    });
+    const app = new Hono().post('/', middleware, handler);
+    const send = (key, body) => app.request('/', { method: 'POST', body });
+    for (const Form of [URLSearchParams, FormData]) {
+      assert.deepEqual(await doubleClick(send, formWith(Form, newKey())), [303, 303, 'A-1']);
+    }
+  });
+}
+
+test('a form that is parsed after idempotent() causes a warning', async (t) => {
+  const warnings = collectWarnings(t);
+  const parse = express.urlencoded();
+  const send = await serve((req, res) => parse(req, res, () => res.redirect(303, '/thanks')));
+  await send(undefined, formWith(URLSearchParams, newKey()));
+  assert.match(warnings.join(), /POST \/ got a form whose key has no effect.*before idempotent/);
+});

@@ -1,0 +1,143 @@
+// Hooks run once, after the real commit, and change nothing about the response.
+// Run by tests/conformance/run.sh.
+import assert from 'node:assert/strict';
+import { randomUUID } from 'node:crypto';
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import { test } from 'node:test';
+import Fastify from 'fastify';
+import pg from 'pg';
+import { idempotency } from 'pg-idempotency';
+import { entries, serveIn } from './entries.mjs';
+import { newEvent, raise } from './rows.mjs';
+import { effects, insert, newKey, principal, serve } from './support.mjs';
+
+const modes = {
+  'with a key': { keyOf: newKey },
+  'without a key': { keyOf: () => undefined },
+  'with the transaction off': { keyOf: () => undefined, options: { transactionWithoutKey: false } },
+};
+for (const entry of entries) {
+  for (const [mode, { keyOf, options }] of Object.entries(modes)) {
+    test(`${entry}, ${mode}: a hook follows a success, with its connection back in the pool`, async () => {
+      const name = randomUUID();
+      const seen = [];
+      let status = 409;
+      const handler = async ({ pool, onCommit }) => {
+        if (status === 201) await insert(pool, name);
+        onCommit(() => seen.push([original.totalCount - original.idleCount, effects(name)]));
+        return { status };
+      };
+      const { send, original } = await serveIn(entry, handler, options);
+      await send(keyOf());
+      status = 201;
+      await send(keyOf());
+      assert.deepEqual(await Promise.all(seen.flat()), [0, 1]);
+    });
+  }
+}
+
+test('the error of a hook is reported, and the response and later hooks stay', async () => {
+  const calls = [];
+  const { send, errors } = await serveIn('Express', async ({ pool, onCommit }) => {
+    await pool.query('SELECT 1');
+    onCommit(() => assert.fail('thrown'));
+    onCommit(() => Promise.reject(Object.assign(new Error('rejected'), { code: '40001' })));
+    onCommit(() => calls.push('last'));
+  });
+  const { status, headers } = await send(newKey());
+  assert.deepEqual([status, headers.get('idempotent-replay')], [201, null]);
+  assert.deepEqual([errors, calls], [['thrown', 'rejected'], ['last']]);
+});
+
+test('a hook can add a hook, at once or later', async () => {
+  const calls = [];
+  const done = newEvent();
+  const { send } = await serveIn('Express', async ({ pool, onCommit }) => {
+    onCommit(async () => {
+      onCommit(() => calls.push('at once'));
+      await pool.query('SELECT 1');
+      onCommit(() => done.happen(calls.push('later')));
+    });
+    onCommit(() => calls.push('second'));
+  });
+  await send(newKey());
+  await done.happened;
+  assert.deepEqual(calls, ['second', 'at once', 'later']);
+});
+
+test('a hook of an attempt that was given up does not run, even if it is added late', async () => {
+  const calls = [];
+  const secondAttempt = newEvent();
+  const { send } = await serveIn('Express', async ({ pool, onCommit, attempt }) => {
+    onCommit(() => calls.push(attempt));
+    if (attempt === 1) {
+      secondAttempt.happened.then(() => onCommit(() => calls.push('late')));
+      await pool.query(raise('40001'));
+    }
+    secondAttempt.happen();
+    await nextTurn();
+  });
+  await send(newKey());
+  assert.deepEqual(calls, [2]);
+});
+
+/** Closes the socket of a client when its COMMIT has succeeded, before the client learns that. */
+function loseReplyToCommit({ connection }) {
+  connection.prependListener('commandComplete', ({ text }) => {
+    if (text !== 'COMMIT') return;
+    connection.removeAllListeners('readyForQuery');
+    connection.stream.destroy();
+  });
+}
+
+for (const inSteps of [undefined, 'alone']) {
+  const where = inSteps ? 'of a step' : 'of a request';
+  test(`a hook ${where} runs once if the reply to COMMIT is lost`, async () => {
+    const name = randomUUID();
+    const events = [];
+    let calls = 0;
+    const handler = async ({ idempotency: { onCommit, step } }, res, pool) => {
+      const work = async () => {
+        await insert(pool, name);
+        onCommit(() => calls++);
+        loseReplyToCommit(await pool.connect());
+      };
+      await (inSteps ? step('order', work) : work());
+      res.status(201).json({});
+    };
+    const options = { onEvent: ({ event }) => events.push(event) };
+    const send = await serve(handler, { inSteps, options });
+    assert.equal((await send(newKey())).status, 201);
+    assert.deepEqual([events.includes('in_doubt'), await effects(name), calls], [true, 1, 1]);
+  });
+}
+
+const observers = {
+  throws: () => assert.fail('no metrics'),
+  rejects: async () => assert.fail('no metrics'),
+};
+for (const [how, onEvent] of Object.entries(observers)) {
+  test(`an observer that ${how} is logged and changes nothing`, async (t) => {
+    const log = t.mock.method(console, 'error', () => {});
+    let calls = 0;
+    const handler = async ({ pool, onCommit }) => {
+      await pool.query('SELECT 1');
+      onCommit(() => calls++);
+    };
+    const { send } = await serveIn('Express', handler, { onEvent });
+    assert.deepEqual([(await send(newKey())).status, calls], [201, 1]);
+    assert.equal(log.mock.calls[0].arguments[0].message, 'no metrics');
+  });
+}
+
+test('with the transaction off, Fastify waits for a reply in a callback', async (t) => {
+  const options = { principal: () => principal, transactionWithoutKey: false };
+  const { pool, fastify } = idempotency(new pg.Pool(), options);
+  t.after(() => pool.end());
+  const app = Fastify();
+  await app.register(fastify);
+  app.post('/', (request, reply) => {
+    pool.query('SELECT 1 / 0', (error) => reply.code(error ? 500 : 201).send({}));
+  });
+  assert.equal((await app.inject({ method: 'POST', url: '/' })).statusCode, 500);
+});

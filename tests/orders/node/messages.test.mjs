@@ -1,0 +1,101 @@
+// Warnings, the log, and errors in the setup. Run by tests/conformance/run.sh.
+import assert from 'node:assert/strict';
+import { randomUUID } from 'node:crypto';
+import { once } from 'node:events';
+import { test } from 'node:test';
+import { format } from 'node:util';
+import express from 'express';
+import pg from 'pg';
+import { idempotency } from 'pg-idempotency';
+import { serveIn } from './entries.mjs';
+import { collectWarnings } from './rows.mjs';
+import { newKey, principal, serve, sqlRow } from './support.mjs';
+
+/** Serves a route of Express, and returns a function that sends a keyed request to a path. */
+async function serveRoute(t, route, handler, options) {
+  const made = idempotency(new pg.Pool(), { principal: () => principal, ...options });
+  const app = express().use(made.idempotent(express.Router().post(route, handler)));
+  const server = app.listen(0, '127.0.0.1');
+  t.after(() => server.close() && made.pool.end());
+  await once(server, 'listening');
+  return async (path) => {
+    const init = { method: 'POST', headers: { 'Idempotency-Key': newKey() } };
+    await (await fetch(`http://127.0.0.1:${server.address().port}${path}`, init)).text();
+  };
+}
+
+const page = (body) => ({ status: 200, headers: { 'Content-Type': 'text/html' }, body });
+const idleReplies = {
+  'a redirect': [{ status: 303, headers: { Location: '/thanks' } }, 1],
+  'a page': [page('<h1>Thanks</h1>'), 1],
+  'a form that is shown again': [page('<form method="post">'), 0],
+  'a refusal': [{ status: 422 }, 0],
+};
+for (const [kind, [reply, count]] of Object.entries(idleReplies)) {
+  test(`${kind} without a statement causes ${count ? 'a' : 'no'} warning`, async (t) => {
+    const warnings = collectWarnings(t);
+    const { send } = await serveIn('Express', async () => reply, { action: () => kind });
+    await send(newKey());
+    assert.equal(warnings.filter((text) => text.includes('ran no statement')).length, count);
+  });
+}
+
+test('a warning comes once per route, not once per path', async (t) => {
+  const warnings = collectWarnings(t);
+  const send = await serveRoute(t, '/shops/:name', (req, res) => res.json({}));
+  for (const name of ['north', 'south']) await send(`/shops/${name}`);
+  assert.equal(warnings.length, 1);
+  assert.match(warnings[0], /POST \/shops\/:name ran no statement/);
+});
+
+test('paths that a client makes up cause a limited number of warnings', async (t) => {
+  const warnings = collectWarnings(t);
+  const { keyed } = idempotency(new pg.Pool(), { principal: () => undefined });
+  const POST = keyed(async () => new Response());
+  const headers = { 'Idempotency-Key': newKey() };
+  const send = (path) => POST(new Request(`http://shop.test/${path}`, { method: 'POST', headers }));
+  for (const id of [1, 2, randomUUID(), randomUUID()]) await send(`orders/${id}`);
+  assert.equal(warnings.length, 1);
+  for (let n = 0; n < 500; n++) await send(`a${n}`);
+  assert.equal(warnings.length, 200);
+});
+
+test('a path in the log is no format string, and cannot begin a line', async (t) => {
+  const lines = [];
+  t.mock.method(console, 'error', (...parts) => lines.push(format(...parts).split('\n')[0]));
+  const warnings = collectWarnings(t);
+  const handler = (req, res) => {
+    req.idempotency.onCommit(() => Promise.reject(new Error('no mail')));
+    res.json({});
+  };
+  const action = ({ path }) => path.replace('%0A', '\n');
+  const send = await serveRoute(t, '/:name', handler, { action });
+  await send('/caf%c3%a9%0Aforged');
+  assert.deepEqual(lines, ['/caf%c3%a9%0Aforged: Error: no mail']);
+  assert.match(warnings[0], /%0Aforged ran no statement/);
+});
+
+test('a pool of another driver is refused by name', () => {
+  const postgresJs = Object.assign(() => {}, { unsafe() {}, options: {} });
+  const options = { principal: () => principal };
+  assert.throws(() => idempotency(postgresJs, options), /got postgres\.js\. Pass new pg\.Pool/);
+  assert.throws(() => idempotency(new pg.Client(), options), /got Client\. Pass new pg\.Pool/);
+});
+
+const databases = {
+  'an empty database': [],
+  'a database with version 1.0': ["CREATE EXTENSION pg_idempotency VERSION '1.0'"],
+  'a database without the tables': ['CREATE EXTENSION pg_idempotency'],
+};
+for (const [kind, statements] of Object.entries(databases)) {
+  test(`${kind} is an error that says what to type, before the handler runs`, async () => {
+    const database = `bare_${randomUUID().slice(0, 8)}`;
+    await sqlRow(`CREATE DATABASE ${database}`);
+    const client = new pg.Client({ database });
+    await client.connect();
+    for (const statement of statements) await client.query(statement);
+    await client.end();
+    const send = await serve(() => assert.fail('the handler ran'), { poolOptions: { database } });
+    assert.match((await send(newKey())).json.error, /Run: migrations\/migrate up/);
+  });
+}

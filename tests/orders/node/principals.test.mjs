@@ -1,0 +1,59 @@
+// The values that principal() can return. Run by tests/conformance/run.sh.
+import assert from 'node:assert/strict';
+import { randomUUID } from 'node:crypto';
+import { test } from 'node:test';
+import { entries, serveIn } from './entries.mjs';
+import { collectWarnings } from './rows.mjs';
+import { newKey, serve, sqlRow } from './support.mjs';
+
+const read = async ({ pool }) => void (await pool.query('SELECT 1'));
+
+for (const entry of entries) {
+  test(`${entry}: a value that does not identify the user is a 500 before the handler`, async () => {
+    let user;
+    let runs = 0;
+    const { send, errors } = await serveIn(entry, async () => void runs++, {
+      principal: () => user,
+    });
+    const bytes = Buffer.from([0xff]);
+    for (user of [{ id: 7 }, [{ id: 7 }], Object.create(null), true, NaN, () => 7, bytes]) {
+      assert.deepEqual([(await send(newKey())).status, runs], [500, 0]);
+      assert.match(errors.shift(), /Return the id of the user/);
+    }
+  });
+}
+
+test('an object with a text of its own is the same principal as that text', async () => {
+  let user;
+  const { send } = await serveIn('Express', read, { principal: () => user });
+  for (const text of [randomUUID().toUpperCase(), '507f1f77bcf86cd799439011']) {
+    const key = newKey();
+    user = text;
+    await send(key);
+    user = { toString: () => text };
+    assert.equal((await send(key)).headers.get('idempotent-replay'), 'true');
+  }
+});
+
+test('false means that there is no user', async (t) => {
+  const warnings = collectWarnings(t);
+  const { send } = await serveIn('Express', read, { principal: () => false });
+  const key = newKey();
+  await send(key);
+  assert.equal((await send(key)).headers.get('idempotent-replay'), null);
+  assert.match(warnings.join(), /principal\(\) returned nothing/);
+});
+
+test('a role needs only INSERT on principals to add one', async () => {
+  const user = `insert_${randomUUID().slice(0, 8)}`;
+  await sqlRow(`CREATE ROLE ${user} LOGIN`);
+  await sqlRow(`GRANT SELECT, INSERT, UPDATE, DELETE ON idempotency_keys TO ${user}`);
+  await sqlRow(`GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA public TO ${user}`);
+  await sqlRow(`GRANT INSERT ON principals TO ${user}`);
+  const handler = (req, res, pool) => read({ pool }).then(() => res.status(201).json({}));
+  const send = await serve(handler, {
+    poolOptions: { user },
+    options: { principal: () => randomUUID() },
+  });
+  assert.equal((await send(newKey())).status, 201);
+});

@@ -1,0 +1,67 @@
+// Rows, errors and events for tests of transactions. Used by *.test.mjs.
+import { randomUUID } from 'node:crypto';
+import { sqlRow } from './support.mjs';
+
+/** Rows in the table effects that belong to one test. */
+export function newRows() {
+  const prefix = `${randomUUID()} `;
+  /** @param {string | number} name */
+  const sql = (name) => `INSERT INTO effects VALUES ('${prefix}${name}')`;
+  return {
+    prefix,
+    sql,
+    /** @type {(client: { query: Function }, name: string) => Promise<void>} */
+    write: async (client, name) => {
+      await client.query(sql(name));
+    },
+    /** Deletes the committed rows, and resolves with their sorted names. */
+    async take() {
+      const text = `WITH gone AS (DELETE FROM effects WHERE starts_with(name, $1) RETURNING name)
+        SELECT coalesce(array_agg(substr(name, length($1) + 1) ORDER BY name), '{}') AS names FROM gone`;
+      return (await sqlRow(text, prefix)).names;
+    },
+  };
+}
+
+/** @param {string} code the SQLSTATE with which this statement fails */
+export const raise = (code) => `DO $$ BEGIN RAISE SQLSTATE '${code}'; END $$`;
+
+export const ignore = () => {};
+
+/** A promise, and the function that resolves it. */
+export function newEvent() {
+  const event = {};
+  event.happened = new Promise((resolve) => {
+    event.happen = resolve;
+  });
+  return event;
+}
+
+/**
+ * Runs a function between BEGIN and COMMIT, and rolls back if it throws.
+ * @param {import('pg').Pool} pool
+ * @param {(client: import('pg').PoolClient) => Promise<unknown>} work
+ */
+export async function inTransaction(pool, work) {
+  const client = await pool.connect();
+  try {
+    await client.query('BEGIN');
+    await work(client);
+    await client.query('COMMIT');
+  } catch (error) {
+    await client.query('ROLLBACK');
+    throw error;
+  } finally {
+    client.release();
+  }
+}
+
+/**
+ * The messages of the warnings that come during a test.
+ * @param {import('node:test').TestContext} t
+ */
+export function collectWarnings(t) {
+  const warnings = [];
+  t.mock.method(process, 'emitWarning', (message) => warnings.push(String(message)));
+  return warnings;
+}

@@ -1,0 +1,130 @@
+// Rules for steps: their names, their hooks, and the work around them. Run by tests/conformance/run.sh.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import express from 'express';
+import pg from 'pg';
+import { idempotency } from 'pg-idempotency';
+import { ignore, newEvent, newRows, raise } from './rows.mjs';
+import { newKey, principal, serve } from './support.mjs';
+
+const rows = newRows();
+const { write } = rows;
+const inSteps = 'inside';
+
+test('a name that comes twice fails the request, even if the handler catches that', async () => {
+  const handler = async ({ idempotency: { step } }, res, pool) => {
+    for (const item of ['a', 'b']) await step('reserve', () => write(pool, item)).catch(ignore);
+    await step('ship', () => write(pool, 'shipped')).catch(ignore);
+    res.status(201).json({});
+  };
+  const { status, json } = await (await serve(handler, { inSteps }))(newKey());
+  assert.match(json.error, /two steps with the name "reserve"/);
+  assert.deepEqual([status, await rows.take()], [500, ['a']]);
+});
+
+const refusals = {
+  'another request is in it': { options: '-c lock_timeout=50ms', status: 409 },
+  'its wait has timed out': { options: '-c statement_timeout=500ms', status: 500 },
+};
+for (const [reason, { options, status }] of Object.entries(refusals)) {
+  test(`no step runs after one was refused because ${reason}`, async () => {
+    const [secondBegun, charging, finished] = [newEvent(), newEvent(), newEvent()];
+    const first = async ({ idempotency: { step } }, res) => {
+      await step('charge', () => charging.happen() ?? finished.happened);
+      res.status(201).json({});
+    };
+    const second = async ({ idempotency: { step } }, res, pool) => {
+      secondBegun.happen();
+      await charging.happened;
+      await step('charge', ignore).catch(() =>
+        step('refund', () => write(pool, 'refund')).catch(ignore),
+      );
+      res.status(402).json({});
+    };
+    const sendFirst = await serve(first, { inSteps });
+    const sendSecond = await serve(second, { inSteps, poolOptions: { options } });
+    const key = newKey();
+    const refused = sendSecond(key);
+    await secondBegun.happened;
+    const charged = sendFirst(key);
+    await refused;
+    finished.happen();
+    const statuses = [(await charged).status, (await refused).status];
+    assert.deepEqual([statuses, await rows.take()], [[201, status], []]);
+  });
+}
+
+test('a step can follow one whose own function has thrown', async () => {
+  const handler = async ({ idempotency: { step } }, res, pool) => {
+    const reserve = () => write(pool, 'reserved').then(() => assert.fail('sold out'));
+    await step('reserve', reserve).catch(() => step('note', () => write(pool, 'noted')));
+    res.status(201).json({});
+  };
+  const { status } = await (await serve(handler, { inSteps }))(newKey());
+  assert.deepEqual([status, await rows.take()], [201, ['noted']]);
+});
+
+test('a final status after a timeout in a step is not stored', async () => {
+  let statement = raise('57014');
+  const handler = async ({ idempotency: { step } }, res, pool) => {
+    const status = await step('reserve', () => pool.query(statement)).then(
+      () => 201,
+      () => 409,
+    );
+    res.status(status).json({});
+  };
+  const send = await serve(handler, { inSteps });
+  const key = newKey();
+  assert.equal((await send(key)).status, 409);
+  statement = 'SELECT 1';
+  assert.equal((await send(key)).status, 201);
+});
+
+test('a hook of a step runs once, when that step commits', async () => {
+  const log = [];
+  let runs = 0;
+  const handler = async ({ idempotency: { step, onCommit } }, res, pool) => {
+    await step('reserve', async () => {
+      onCommit(() => log.push('reserved'));
+      if (++runs === 1) await pool.query(raise('40001'));
+    });
+    log.push('bank');
+    if (log.length === 2) throw new Error('the bank is down');
+    await step('optional', () => onCommit(() => log.push('never')) ?? assert.fail()).catch(ignore);
+    onCommit(() => log.push('done'));
+    res.status(201).json({});
+  };
+  const send = await serve(handler, { inSteps });
+  const key = newKey();
+  assert.deepEqual([(await send(key)).status, (await send(key)).status], [500, 201]);
+  assert.deepEqual(log, ['reserved', 'bank', 'bank', 'done']);
+});
+
+/** Sends a request to a handler in steps, after a middleware that runs this statement. */
+async function sendAfter(t, statement) {
+  const made = idempotency(new pg.Pool(), { principal: () => principal, onEvent() {} });
+  const middleware = (req, res, next) => made.pool.query(statement).then(() => next());
+  const handler = made.inSteps(async (req, res) => {
+    await req.idempotency.step('pay', () => write(made.pool, 'payment'));
+    res.status(201).end();
+  });
+  const app = express().use(made.idempotent(express.Router().post('/', middleware, handler)));
+  app.use((error, req, res, next) => res.status(500).send(error.message));
+  const listening = newEvent();
+  const server = app.listen(0, '127.0.0.1', listening.happen);
+  t.after(() => server.close() && made.pool.end());
+  await listening.happened;
+  const headers = { 'Idempotency-Key': newKey() };
+  return fetch(`http://127.0.0.1:${server.address().port}/`, { method: 'POST', headers });
+}
+
+test('a write before the steps fails the request', async (t) => {
+  const response = await sendAfter(t, rows.sql('audit'));
+  assert.match(await response.text(), /POST \/ has written before inSteps\(\).*Write in a step/);
+  assert.deepEqual([response.status, await rows.take()], [500, []]);
+});
+
+test('a middleware can read before the steps', async (t) => {
+  const response = await sendAfter(t, 'SELECT count(*) FROM effects');
+  assert.deepEqual([response.status, await rows.take()], [201, ['payment']]);
+});
