@@ -7,7 +7,7 @@
 namespace idempotency {
 namespace {
 
-/// The server repeats a foreign key for each partition of the table that it refers to. May raise a server error.
+/// The server has a copy of a foreign key for each partition of the table that it refers to. May raise a server error.
 bool is_for_a_partition(Oid constraint) {
     const HeapTuple row = SearchSysCache1(CONSTROID, ObjectIdGetDatum(constraint));
     if (!HeapTupleIsValid(row)) {

@@ -21,7 +21,7 @@ test_nothing sources_begin_with_a_comment "$(for file in "${sources[@]}"; do
   head -n 1 "$file" | grep -q '^//' || echo "$file"
 done)"
 # Files that people write. Tests do not expect or read them, and they are not migrations or released SQL, which never change.
-mapfile -t written < <(of '' | grep -vE '\.(out|expected|json|svg|png|dict|sha256)$|/corpus/|^tests/openapi/(rules|unusable)/|^migrations/.*\.sql$|^sql/pg_idempotency--1\.0\.sql$|/schema\.sql$')
+mapfile -t written < <(of '' | grep -vE '\.(out|expected|json|svg|png|dict|sha256)$|/corpus/|^tests/openapi/(rules|unusable)/|^migrations/.*\.sql$|^sql/pg_idempotency--|/schema\.sql$')
 # A response is not an answer, and a retry is not a repeat.
 test_nothing one_word_for_one_thing "$(grep -nwiE 'answer(s|ed|ing)?|(a|the|each|every) repeat|repeats|whoever|whatever|beneath|anew|shim' "${written[@]}" |
   grep -v '^tests/lint.sh:' || true)"
