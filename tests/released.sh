@@ -23,7 +23,9 @@ catalog() { # FOLDER DATABASE
   ! grep -vxFf "$work/catalog" "$1/catalog.out"
 }
 regress() { # FOLDER DATABASE TEST
-  PG_ABS_SRCDIR=$1/tests/regress PGDATABASE=$2 PGTZ=PST8PDT PGDATESTYLE='Postgres, MDY' PGOPTIONS='-c intervalstyle=postgres_verbose' \
+  local style=postgres_verbose # as pg_regress sets it
+  [ "$1" != "$released" ] || style=postgres
+  PG_ABS_SRCDIR=$1/tests/regress PGDATABASE=$2 PGTZ=PST8PDT PGDATESTYLE='Postgres, MDY' PGOPTIONS="-c intervalstyle=$style" \
     psql --no-psqlrc --echo-all --quiet <"$1/tests/regress/sql/$3.sql" >"$work/$3.out" 2>&1
   # Since 1.2, a key in quotes can have spaces, as RFC 9651 says.
   same_facts <(grep -vF '"a \" b"|' "$1/tests/regress/expected/$3.out") <(grep -vF '"a \" b"|' "$work/$3.out")
