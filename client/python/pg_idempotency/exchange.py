@@ -325,7 +325,7 @@ class Exchange:
         try:
             status, headers, body, self.stored_key, self.idle_limit = await self.run_statement(transaction.begin, statement, self.values, call=call)
         except DatabaseFailure as failure:
-            if failure.sqlstate in ('42883', 'IK005'):
+            if failure.sqlstate in ('42883', '42P01', 'IK005'):
                 raise Doomed('The functions or tables of pg_idempotency are missing in this database, or older than this package. '
                              'Run migrations/migrate up. On a managed server, run psql -f with the file schema.sql of this package.') from failure.__cause__
             raise
