@@ -29,6 +29,7 @@ def test_mixed_burst_with_a_response_model_does_not_stall(start):
         return service.execute("SELECT 1")
 
     async def burst():
+        await call(service, key=True)  # the first request of a user gives its connection back
         requests = [call(service, key=True) for _ in range(40)]
         requests += [call(service, method=method) for method in ["POST", "GET"] * 60]
         return [status for status, _, _ in await asyncio.gather(*requests)]
