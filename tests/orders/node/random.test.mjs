@@ -3,6 +3,7 @@
 // For a longer run, set RANDOM_HANDLERS and RANDOM_SEED.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { setImmediate as nextTurn } from 'node:timers/promises';
 import pg from 'pg';
 import { newRows } from './rows.mjs';
 import { newKey, serve } from './support.mjs';
@@ -94,4 +95,43 @@ test('random handlers commit what they commit on a plain pool, or fail and commi
   }
   t.diagnostic(`${refused} of ${count} handlers were refused`);
   assert.ok(refused < count / 7, `${refused} of ${count} handlers were refused`);
+});
+
+/**
+ * Runs each list of queries on a client of its own, all at the same time. A null is a pause.
+ * @param {pg.Pool} pool
+ * @param {(string | object | null)[][]} tasks
+ */
+function runInParallel(pool, tasks) {
+  const runTask = async (queries) => {
+    const client = await pool.connect();
+    for (const query of queries) {
+      await (query ? client.query(structuredClone(query)).catch(() => {}) : nextTurn());
+    }
+    client.release();
+  };
+  return Promise.all(tasks.map(runTask));
+}
+
+test('random tasks that run in parallel commit the same rows too, or none', async (t) => {
+  const plain = new pg.Pool();
+  t.after(() => plain.end());
+  const send = await serve(async (req, res, pool) => {
+    await runInParallel(pool, req.body.tasks);
+    res.status(201).json({});
+  });
+  const queries = () => several(3, () => oneOf(statement(), statement(), null));
+  const inTransaction = () => ['BEGIN', ...queries(), oneOf('COMMIT', 'ROLLBACK')];
+  let refused = 0;
+  for (let n = 0; n < count / 3; n++) {
+    const tasks = Array.from({ length: 3 }, () => oneOf(queries, inTransaction)());
+    await runInParallel(plain, tasks);
+    const expected = { tasks, status: 201, names: await rows.take() };
+    const { status } = await send(n % 2 ? newKey() : undefined, { tasks });
+    const actual = { tasks, status, names: await rows.take() };
+    if (status === 500 && actual.names.length === 0) refused++;
+    else assert.deepEqual(actual, expected);
+  }
+  t.diagnostic(`${refused} of ${count / 3} handlers were refused`);
+  assert.ok(refused < count / 6, `${refused} of ${count / 3} handlers were refused`);
 });
