@@ -28,10 +28,11 @@ api.get('/orders', route(async (req, res) => {
   res.json({ orders: await db.select(order).from(orders).where(eq(orders.principalId, req.user.id)).orderBy(asc(orders.createdAt), asc(orders.id)) });
 }));
 api.post('/orders', route(async (req, res) => {
+  const redirect = rules.demoRedirect(req);
+  if (redirect) return res.status(redirect).end();
   const [made] = await db.insert(orders).values({ ...rules.orderOf(req.body), principalId: req.user.id }).returning(order);
   const status = await rules.demoBehaviour(req, (statement) => db.execute(sql.raw(statement)));
-  if (status) res.status(status).end();
-  else res.status(201).json(made);
+  return status ? res.status(status).end() : res.status(201).json(made);
 }));
 api.put('/orders/:id', route(async (req, res) => {
   rules.requireVersion(req.headers['if-match']);

@@ -40,6 +40,8 @@ app.register(async (api) => {
   api.get('/orders', async ({ user }) => (
     { orders: await db.selectFrom('orders').select(order).where('principal_id', '=', user.id).orderBy('created_at').orderBy('id').execute() }));
   api.post('/orders', async (request, reply) => {
+    const redirect = rules.demoRedirect(request);
+    if (redirect) return reply.code(redirect).send();
     const values = { ...rules.orderOf(request.body), principal_id: request.user.id };
     const made = await db.insertInto('orders').values(values).returning(order).executeTakeFirst();
     const status = await rules.demoBehaviour(request, (statement) => db.executeQuery(CompiledQuery.raw(statement)));

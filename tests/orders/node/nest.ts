@@ -79,6 +79,11 @@ class Orders {
 
   @Post()
   async create(@Req() request: Authenticated, @Body() body: unknown, @Res({ passthrough: true }) response: Response) {
+    const redirect = rules.demoRedirect(request);
+    if (redirect) {
+      response.status(redirect);
+      return undefined;
+    }
     const made = await orders.save({ ...rules.orderOf(body), principalId: request.user.id });
     const status = await rules.demoBehaviour(request, (statement: string) => database.query(statement));
     if (status) response.status(status);

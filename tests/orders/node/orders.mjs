@@ -64,6 +64,12 @@ export function newSecret() {
   return { secret, secretSha256: createHash('sha256').update(secret).digest() };
 }
 
+/** The 3xx that the header Demo-Behaviour asks for. The operation responds with it before it writes, because it would be a 500 after a write. */
+export function demoRedirect({ headers }) {
+  const [, status] = /^status=(3\d\d)$/.exec(headers['demo-behaviour']) ?? [];
+  return status ? Number(status) : undefined;
+}
+
 /** Does what the header Demo-Behaviour asks for. Returns a status if the operation has to respond with it. */
 export async function demoBehaviour({ headers, idempotency }, execute) {
   const [name, value] = headers['demo-behaviour']?.split('=') ?? [];
