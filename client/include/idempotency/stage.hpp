@@ -152,7 +152,6 @@ struct StageOptions {
     /// level. They travel with the first statement.
     std::function<void(Transaction&, const Actor&)> at_begin = {};
     /// How long a request can take in the database: waits for a connection and for locks, statements, and new attempts. 0: no limit.
-    /// It begins after authenticate.
     /// A handler in steps has this time for each step.
     std::chrono::milliseconds deadline{0};
     /// Whether failures are logged with the messages of the server and of exceptions, which can contain values of the request.
