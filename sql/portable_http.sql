@@ -233,9 +233,10 @@ SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
   -- A write keeps its lock on the table until it is committed or rolled back. A lock on rows takes a weaker one.
+  -- Among the keys it is the other way round: the claim writes there, and a library locks the key of a step that has had an effect.
   PERFORM FROM pg_locks
-  WHERE pid = pg_backend_pid() AND locktype = 'relation' AND mode NOT IN ('AccessShareLock', 'RowShareLock')
-  AND coalesce(pg_partition_root(relation), relation) <> keys
+  WHERE pid = pg_backend_pid() AND locktype = 'relation' AND mode <> 'AccessShareLock'
+  AND (mode = 'RowShareLock') = (coalesce(pg_partition_root(relation), relation) = keys)
   AND NOT EXISTS (SELECT FROM pg_class WHERE oid = relation AND relkind IN ('i', 'I', 'S', 't'));
   IF FOUND OR NOT current_setting('track_counts')::boolean THEN
     RETURN true;
