@@ -1,7 +1,9 @@
 # The extension, built with PGXS for the server that PG_CONFIG names. Called by the top-level Makefile; works on its own too.
 EXTENSION = ../sql/pg_idempotency
 MODULE_big = pg_idempotency
+version := $(shell sed -n "s/^default_version = '\(.*\)'/\1/p" ../sql/pg_idempotency.control)
 DATA = $(wildcard ../sql/pg_idempotency--*.sql)
+DATA_built = pg_idempotency--$(version).sql
 core = canonical_json.o canonical_json_parser.o canonical_number.o fingerprint.o key.o uuid.o
 OBJS = module.o settings.o begin.o complete.o effect.o request.o http_response.o fingerprint.o cleanup.o key_table.o direct_write.o \
        principals.o started_keys.o pg/boundary.o pg/arguments.o pg/spi.o $(addprefix ../client/core/, $(core))
@@ -24,7 +26,9 @@ PGXS := $(shell $(PG_CONFIG) --pgxs)
 include $(PGXS)
 
 # After PGXS, whose first target is the one that make without a name builds.
-version := $(shell sed -n "s/^default_version = '\(.*\)'/\1/p" ../sql/pg_idempotency.control)
+$(DATA_built): ../sql/pg_idempotency.sql ../sql/shared.sql
+	cat $^ >$@
+
 settings.o: override CPPFLAGS += -DIDEMPOTENCY_VERSION='"$(version)"'
 settings.o: ../sql/pg_idempotency.control
 

@@ -1,6 +1,6 @@
 -- The functions of pg_idempotency in PL/pgSQL, for servers on which nobody can install an extension. They have the same names, arguments and results,
 -- and use the same table. `migrations/migrate portable` installs them, as the owner of the database. docs/operating.md lists the differences.
--- This file has the keys, the settings and the maintenance. portable_http.sql and portable_fingerprint.sql have the rest.
+-- This file has the keys, the settings and the maintenance. portable_http.sql, portable_fingerprint.sql and shared.sql have the rest.
 --
 -- The table must be in the schema public. If yours is in another one, replace "public." in these files.
 
@@ -335,13 +335,6 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
   FROM pg_class LEFT JOIN (SELECT expires_at FROM public.idempotency_keys WHERE expires_at <= now() ORDER BY expires_at LIMIT 10000) AS k ON true
   WHERE oid = 'public.idempotency_keys'::regclass GROUP BY oid, reltuples
 $$;
-
-CREATE VIEW public.idempotency_waiting WITH (security_invoker = true) AS
-SELECT waiting.pid, activity.usename AS role, activity.application_name, activity.client_addr, waiting.waitstart AS waiting_since,
-  pg_catalog.pg_blocking_pids(waiting.pid) AS blocked_by, activity.query
-FROM pg_catalog.pg_locks AS waiting JOIN pg_catalog.pg_stat_activity AS activity ON activity.pid = waiting.pid
-WHERE waiting.locktype = 'transactionid' AND NOT waiting.granted AND activity.datname = pg_catalog.current_database() AND activity.backend_xid IS NULL
-AND EXISTS (SELECT FROM pg_catalog.pg_locks AS used WHERE used.pid = waiting.pid AND used.relation = 'public.idempotency_keys'::pg_catalog.regclass);
 
 CREATE FUNCTION public.idempotency_schedule_cleanup() RETURNS bigint LANGUAGE plpgsql AS $$
 BEGIN

@@ -9,8 +9,10 @@ DROP FUNCTION IF EXISTS
   idempotency_delete_expired, idempotency_stats, idempotency_schedule_cleanup,
   -- portable_http.sql
   idempotency_key_of_header, idempotency_problem, idempotency_headers, idempotency_response, idempotency_begin_request,
-  idempotency_has_principal, idempotency_find_request, idempotency_given_headers, idempotency_may_have_written, idempotency_store_page,
+  idempotency_has_principal, idempotency_find_request, idempotency_given_headers, idempotency_store_page,
   idempotency_end, idempotency_end_request, idempotency_end_with_headers,
+  -- shared.sql
+  idempotency_may_have_written,
   -- portable_fingerprint.sql
   idempotency_canonical_number, idempotency_canonical_string, idempotency_canonical_value, idempotency_canonical_json,
   idempotency_fingerprint(text, text, bytea), idempotency_fingerprint(text, text, text);

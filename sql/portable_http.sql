@@ -225,28 +225,6 @@ BEGIN
 END
 $$;
 
--- False if this transaction has surely kept no write outside of the table of keys.
-CREATE FUNCTION public.idempotency_may_have_written(keys regclass)
-RETURNS boolean
-LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
-SET search_path = pg_catalog, pg_temp
-AS $$
-BEGIN
-  -- A write keeps its lock on the table until it is committed or rolled back. A lock on rows takes a weaker one.
-  -- Among the keys it is the other way round: the claim writes there, and a library locks the key of a step that has had an effect.
-  PERFORM FROM pg_locks
-  WHERE pid = pg_backend_pid() AND locktype = 'relation' AND mode <> 'AccessShareLock'
-  AND (mode = 'RowShareLock') = (coalesce(pg_partition_root(relation), relation) = keys)
-  AND NOT EXISTS (SELECT FROM pg_class WHERE oid = relation AND relkind IN ('i', 'I', 'S', 't'));
-  IF FOUND OR NOT current_setting('track_counts')::boolean THEN
-    RETURN true;
-  END IF;
-  -- A write to a system catalog may have released its lock. Their OIDs are below 16384.
-  RETURN EXISTS (SELECT FROM pg_class WHERE oid < 16384 AND relkind = 'r'
-    AND pg_stat_get_xact_tuples_inserted(oid) + pg_stat_get_xact_tuples_updated(oid) + pg_stat_get_xact_tuples_deleted(oid) > 0);
-END
-$$;
-
 -- Completes the key of a page or a redirect, but only if the operation may have had an effect. Else the next request with the key runs.
 CREATE FUNCTION public.idempotency_store_page(principal_id uuid, key uuid, response_status integer, response_body jsonb, resource_id uuid) RETURNS void
 LANGUAGE plpgsql AS $$
@@ -353,6 +331,6 @@ END
 $$;
 
 GRANT EXECUTE ON FUNCTION public.idempotency_key_of_header, public.idempotency_problem, public.idempotency_headers, public.idempotency_response,
-  public.idempotency_has_principal, public.idempotency_find_request, public.idempotency_given_headers, public.idempotency_may_have_written,
+  public.idempotency_has_principal, public.idempotency_find_request, public.idempotency_given_headers,
   public.idempotency_store_page, public.idempotency_end, public.idempotency_end_with_headers TO PUBLIC;
 REVOKE ALL ON FUNCTION public.idempotency_begin_request, public.idempotency_end_request FROM PUBLIC;

@@ -18,6 +18,7 @@ shows_a_form() { # of the service at $url
 forms_have_the_field() { [ "$(with_each_service "$1" shows_a_form | xargs)" = '1 1 1' ]; } # DATABASE
 
 start_server
+test_that 'a new installation runs one script' test -s "$cluster/root$("$pg_config" --sharedir)/extension/pg_idempotency--$version.sql"
 use_packages "$PWD/client"
 for edition in extension portable; do
   new_database "$edition"
