@@ -93,7 +93,7 @@ lint arch: ## check scripts and texts, or which part includes which
 format: ## format the C++ sources
 	@git ls-files '*.cpp' '*.hpp' ':!tests/released' | xargs clang-format -i
 
-generated = tests/orders/operations.hpp
+generated = client/examples/orders/operations.hpp
 write_operations = $(BUILD)/idempotency-openapi operations --cpp --namespace orders::operations client/examples/openapi.yaml
 codegen: deps build ## write what is generated: the example's operations, and what docs show of the product
 	@$(write_operations) >$(BUILD)/operations.hpp && mv $(BUILD)/operations.hpp $(generated)

@@ -117,7 +117,7 @@ install(FILES tools/idempotency-doctor.1 tools/idempotency-fingerprint.1 tools/i
 
 # --- the orders server ------------------------------------------------------------------------------------------------
 if(IDEMPOTENCY_ORDERS)
-  add_subdirectory(../tests/orders orders)
+  add_subdirectory(examples/orders orders)
   set_target_properties(orders_server PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${CMAKE_CURRENT_BINARY_DIR})
 endif()
 

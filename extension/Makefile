@@ -18,7 +18,7 @@ PG_CONFIG ?= pg_config
 PG_CPPFLAGS = -I$(srcdir) -I$(srcdir)/../client -isystem $(shell $(PG_CONFIG) --includedir-server)
 PG_CXXFLAGS = -std=c++20 -Wall -Wextra -Wshadow -MMD -MP $(if $(WERROR),-Werror) $(INSTRUMENT)
 SHLIB_LINK = -lcrypto -lstdc++ -Wl,--version-script=$(srcdir)/exports.map $(INSTRUMENT)
-# Options for compiler and linker. tests/sanitize.sh sets them.
+# Options for compiler and linker. tests/faults/sanitize.sh sets them.
 INSTRUMENT ?=
 override with_llvm := no
 

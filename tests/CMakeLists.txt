@@ -34,17 +34,17 @@ file(GLOB conformance_sources CONFIGURE_DEPENDS conformance/*.cpp)
 add_test_program(conformance_tests ${conformance_sources})
 
 # The service for tests/conformance/contract.py.
-add_executable(contract_server orders/contract_server.cpp)
+add_executable(contract_server conformance/apps/cpp/contract_server.cpp)
 target_include_directories(contract_server PRIVATE ${CMAKE_BINARY_DIR}/include)
 target_link_libraries(contract_server PRIVATE idempotency::idempotency PkgConfig::HTTPLIB nlohmann_json::nlohmann_json)
 
 # make check-crash
-file(GLOB crash_sources CONFIGURE_DEPENDS crash/*.cpp)
+file(GLOB crash_sources CONFIGURE_DEPENDS faults/crash/*.cpp)
 add_test_program(crash_tests EXCLUDE_FROM_ALL ${crash_sources})
 add_dependencies(crash_tests orders_server)
 
 # make check-anomalies
-add_test_program(extension_anomalies EXCLUDE_FROM_ALL anomalies/extension_scripts.cpp anomalies/extension_test.cpp)
+add_test_program(extension_anomalies EXCLUDE_FROM_ALL faults/anomalies/extension_scripts.cpp faults/anomalies/extension_test.cpp)
 target_link_libraries(extension_anomalies PRIVATE GTest::gtest_main)
 
 # make bench. The library comes first, since test_support has the same inline functions without optimisation.

@@ -10,59 +10,59 @@ cd "$(dirname "$0")/.."
 # many times what the suite needs: it ends a suite that hangs, also on a slow machine.
 suites="
 test  unit          300  ${BUILD:-build}/tests/unit_tests
-test  regress       300  tests/sql.sh regress
-test  isolation     300  tests/sql.sh isolation
+test  regress       300  tests/regress/run.sh regress
+test  isolation     300  tests/regress/run.sh isolation
 test  integration   600  tests/integration/run.sh
-check partitioned   300  tests/sql.sh partitioned
-check statements    300  tests/sql.sh statements
+check partitioned   300  tests/regress/run.sh partitioned
+check statements    300  tests/regress/run.sh statements
 check conformance   600  tests/conformance/run.sh cpp
-check portable      300  tests/sql.sh portable
+check portable      300  tests/regress/run.sh portable
 check portable_http 600  tests/conformance/run.sh portable
 check python        900  tests/conformance/run.sh python
 check node         1200  tests/conformance/run.sh node
 check histories     $((900 + 10 * ${HISTORIES_SECONDS:-0})) tests/histories/run.sh
 check rails         600  tests/conformance/run.sh rails
-check recipes       600  tests/recipes.py
-check migrations    600  tests/migrations.sh
+check recipes       600  tests/docs/recipes.py
+check migrations    600  tests/operations/migrations.sh
 check upgrade       600  tests/operations/upgrade/run.sh
-check cron          300  tests/cron.sh
-check doctor        1200 tests/doctor/run.sh
-check fingerprint   300  tests/fingerprint.sh
-check openapi       300  tests/openapi/run.sh
-check examples      900  tests/examples.sh
-check released      900  tests/released.sh
-check install       1800 tests/install.sh
+check cron          300  tests/operations/cron.sh
+check doctor        1200 tests/tools/doctor/run.sh
+check fingerprint   300  tests/tools/fingerprint.sh
+check openapi       300  tests/tools/openapi/run.sh
+check examples      900  tests/docs/examples.sh
+check released      900  tests/released/run.sh
+check install       1800 tests/packaging/install.sh
 check generated     300  make --no-print-directory codegen-check
-check arch           60  tests/arch.sh
-check docs          300  tests/docs.sh
-check lint          300  tests/lint.sh
-all   crash         600  tests/crash/run.sh
+check arch           60  tests/static/arch.sh
+check docs          300  tests/docs/pages.sh
+check lint          300  tests/static/lint.sh
+all   crash         600  tests/faults/crash/run.sh
 all   upgrade_from_source 1800 tests/operations/upgrade/from_source.sh
-all   anomalies    1800  tests/anomalies/run.sh
-all   sessions      300  tests/sessions.py
-all   portable_sessions 300 tests/sessions.py 60 portable
-all   languages     900  tests/languages.sh
-all   released_languages 900 tests/languages.sh tests/released/1.0
-all   released_languages_1_2 900 tests/languages.sh tests/released/1.2
+all   anomalies    1800  tests/faults/anomalies/run.sh
+all   sessions      300  tests/faults/sessions.py
+all   portable_sessions 300 tests/faults/sessions.py 60 portable
+all   languages     900  tests/docs/languages.sh
+all   released_languages 900 tests/docs/languages.sh tests/released/1.0
+all   released_languages_1_2 900 tests/docs/languages.sh tests/released/1.2
 all   payments      600  tests/conformance/run.sh payments
 all   next          900  tests/conformance/run.sh next
-all   prisma        600  tests/prisma.sh
-all   shop          300  tests/shop.sh
-all   forms         300  tests/forms.sh
-all   memory        600  tests/memory.sh
-all   transfer      900  tests/transfer/run.sh
-all   differential 3600  tests/fingerprint.sh long
-all   fuzz          900  tests/fuzz/run.sh
-all   assertions   3600  tests/assertions.sh
-all   sanitizers   3600  tests/sanitize.sh
-all   coverage     1800  tests/coverage.sh
-all   analyze      1800  tests/analyze.sh
-all   site          900  tests/site.py
-all   packages     3600  tests/packages.sh
-all   anywhere     1800 tests/anywhere.sh
-all   first_hour   7200  tests/first_hour.sh
-all   matrix       7200  tests/matrix.sh
-hand  citus        1800  tests/citus.sh
+all   prisma        600  tests/conformance/prisma.sh
+all   shop          300  tests/docs/shop.sh
+all   forms         300  tests/conformance/forms.sh
+all   memory        600  tests/faults/memory.sh
+all   transfer      900  tests/operations/transfer/run.sh
+all   differential 3600  tests/tools/fingerprint.sh long
+all   fuzz          900  tests/faults/fuzz/run.sh
+all   assertions   3600  tests/faults/assertions.sh
+all   sanitizers   3600  tests/faults/sanitize.sh
+all   coverage     1800  tests/coverage/run.sh
+all   analyze      1800  tests/static/analyze.sh
+all   site          900  tests/docs/site.py
+all   packages     3600  tests/packaging/packages.sh
+all   anywhere     1800 tests/packaging/anywhere.sh
+all   first_hour   7200  tests/packaging/first_hour.sh
+all   matrix       7200  tests/packaging/matrix.sh
+hand  citus        1800  tests/operations/citus.sh
 "
 chosen=
 for name in "$@"; do

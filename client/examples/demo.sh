@@ -26,7 +26,7 @@ chmod 755 "$work"
 conninfo=$(tests/support/cluster.sh start "$cluster")
 progress "applying the migrations and the example's tables"
 migrations/migrate up "$conninfo" >/dev/null
-psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname "$conninfo" --file tests/orders/schema.sql
+psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname "$conninfo" --file client/examples/orders/schema.sql
 progress "scheduling the cleanup with pg_cron"
 psql --no-psqlrc --quiet --dbname "$conninfo" --command 'CREATE EXTENSION pg_cron' --command 'SELECT idempotency_schedule_cleanup()' >/dev/null
 start_orders_server() { # OPTION...: sets $server_pid and $url
@@ -41,13 +41,13 @@ start_orders_server() { # OPTION...: sets $server_pid and $url
 progress "starting the orders server"
 start_orders_server --listen 127.0.0.1:0 --lock-timeout-ms 300
 
-tests/orders/story.sh "$url" "$conninfo"
+client/examples/orders/story.sh "$url" "$conninfo"
 [ -t 0 ] || exit 0
 
 kill "$server_pid" && wait "$server_pid"
 psql --no-psqlrc --quiet --dbname "$conninfo" --command 'SET client_min_messages = warning' --command 'TRUNCATE principals CASCADE' \
   --command "INSERT INTO principals VALUES ('00000000-0000-7000-8000-000000000001'), ('00000000-0000-7000-8000-000000000002')"
-start_orders_server --listen 127.0.0.1:0 --shop tests/orders/shop.html
+start_orders_server --listen 127.0.0.1:0 --shop client/examples/orders/shop.html
 cat <<TEXT
 
 Now pay twice: open $url in a browser. Ctrl+C ends it.

@@ -1,5 +1,5 @@
 -- The life of a key in psql: each response, and each way to end a request.
--- To run it, load tests/orders/schema.sql and insert the two principals. story.out has its output.
+-- To run it, load client/examples/orders/schema.sql and insert the two principals. story.out has its output.
 \pset footer off
 \pset null '(null)'
 \set me '\'01890a5d-ac96-7b7c-8f89-37c3d0a6c0aa\''

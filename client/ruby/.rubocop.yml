@@ -1,4 +1,4 @@
-# For all files in Ruby. Called by tests/lint.sh.
+# For all files in Ruby. Called by tests/static/lint.sh.
 AllCops:
   NewCops: disable # each version has others on trial
   SuggestExtensions: false

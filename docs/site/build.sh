@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds the site into a folder: Doxygen reads the headers, Sphinx makes one site of README, pages and reference. Warnings are errors.
-# Called by make docs and tests/site.py.
+# Called by make docs and tests/docs/site.py.
 #
 #   build FOLDER
 set -euo pipefail

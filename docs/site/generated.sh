@@ -46,5 +46,5 @@ while IFS= read -r file; do
     stale=1
   fi
 done < <(cd "$work" && find docs client -type f | sort)
-[ "$1" = check ] || tests/shop.sh docs/shop.png
+[ "$1" = check ] || tests/docs/shop.sh docs/shop.png
 exit "$stale"

@@ -99,7 +99,7 @@ else
   new_database orders migrations
 fi
 export PGDATABASE=orders PYTHONDONTWRITEBYTECODE=1
-psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --file tests/orders/schema.sql \
+psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --file client/examples/orders/schema.sql \
   --command 'CREATE TABLE effects (name text)' --command 'CREATE TABLE customers (id serial PRIMARY KEY, name text UNIQUE)' \
   --command "INSERT INTO principals SELECT id::uuid FROM regexp_split_to_table('$principals', ',') AS id"
 mkdir "$work/l"
@@ -118,11 +118,7 @@ case ${1:-} in
     ;;
   # The counters are the C++ library's, and so is the rule for queries.
   python)
-    export PYTHONPATH=client/python:tests/orders
-    new_database python migrations
-    PGDATABASE=python /usr/bin/python3 tests/conformance/python_test.py || failed=1
-    PGDATABASE=python /usr/bin/python3 tests/conformance/steps_test.py || failed=1
-    PGDATABASE=python /usr/bin/python3 tests/conformance/forms_test.py || failed=1
+    export PYTHONPATH=$python_apps
     serve="env PGHOST=$work/l gunicorn --bind 127.0.0.1:0"
     conforms -Http.MetricsCountReplays:Reuse.AQueryIsRefused $serve --threads 64 django_service:app
     conforms 'Retry.*:StoredFinal.*' env ATOMIC_REQUESTS=yes $serve --threads 64 django_service:app
@@ -134,62 +130,49 @@ case ${1:-} in
     ;;
   node)
     install_node_services
-    "$work/orders/node_modules/.bin/tsc" --project "$work/orders"
-    cp -r client/node "$work/orders/package"
-    # Both look for their files from the current folder on.
-    test_that 'the linter finds nothing' env --chdir="$work/orders" node_modules/.bin/eslint package ./*.mjs
-    test_that 'the types are right' env --chdir="$work/orders" node_modules/.bin/tsc --noEmit --allowJs --strict --noImplicitAny false \
-      --target es2022 --module nodenext --skipLibCheck --types node "$work"/orders/package/*.js
+    "$work/apps/node_modules/.bin/tsc" --project "$work/apps"
     for service in express.mjs fastify.mjs nest.js; do
-      conforms -Http.MetricsCountReplays:Reuse.AQueryIsRefused env PGHOST="$work/l" node "$work/orders/$service"
-      keeps_contract node "$work/orders/contract_$service"
+      conforms -Http.MetricsCountReplays:Reuse.AQueryIsRefused env PGHOST="$work/l" node "$work/apps/${service%.*}/$service"
+      keeps_contract node "$work/apps/${service%.*}/contract_$service"
     done
-    keeps_contract env EXPRESS=express-4 node "$work/orders/contract_express.mjs"
-    keeps_contract node "$work/orders/contract_hono.js"
-    new_database shop migrations
-    sql shop 'CREATE TABLE orders (sku text NOT NULL, quantity integer NOT NULL)'
-    PGHOST=$work/l node --test --test-reporter=tap "$work"/orders/*.test.mjs || failed=1
-    test_that 'payments in steps' node "$work/orders/payments.mjs" steps 50
+    keeps_contract env EXPRESS=express-4 node "$work/apps/express/contract_express.mjs"
+    keeps_contract node "$work/apps/web/contract_hono.js"
+    test_that 'payments in steps' node "$work/apps/express/payments.mjs" steps 50
     # Again with the tests that could tell the versions of Express, and a transaction pooler, apart.
     pooled=$(tests/support/pgbouncer.sh start "$work/p" "$database")
     conforms 'Http.*:Concurrent.*:Replay.*:Retry.*:StoredFinal.*-Http.MetricsCountReplays' \
-      env PGHOST="$work/p" PGPORT=6432 EXPRESS=express-4 node "$work/orders/express.mjs"
+      env PGHOST="$work/p" PGPORT=6432 EXPRESS=express-4 node "$work/apps/express/express.mjs"
     test_that 'nothing is prepared behind it' has_no_prepared_statement "$pooled dbname=orders"
     tests/support/pgbouncer.sh stop "$work/p"
     ;;
   rails)
     export RUBYLIB=client/ruby/lib DATABASE_URL="postgresql:///orders?pool=64"
     serve="env PGHOST=$work/l puma --bind tcp://127.0.0.1:0"
-    conforms -Http.MetricsCountReplays:Reuse.AQueryIsRefused $serve --threads 64 tests/orders/rails_service.ru
-    keeps_contract $serve --threads 16 tests/orders/contract_rails.ru
-    for database in shop other; do
-      new_database "$database" migrations
-      sql "$database" 'CREATE TABLE effects (name text)'
-    done
-    PGOPTIONS='-c lock_timeout=1s' DATABASE_URL=postgresql:///shop OTHER_URL=postgresql:///other ruby tests/conformance/rails_test.rb || failed=1
+    conforms -Http.MetricsCountReplays:Reuse.AQueryIsRefused $serve --threads 64 tests/conformance/apps/rails/rails_service.ru
+    keeps_contract $serve --threads 16 tests/conformance/apps/rails/contract_rails.ru
     ;;
   portable)
     # Each library with the functions of sql/portable.sql, the first one through a transaction pooler.
     pooled=$(tests/support/pgbouncer.sh start "$work/p" "$database")
     conforms '*' "$build/orders_server" --conninfo "$pooled dbname=orders" --listen 127.0.0.1:0 --http httplib --demo --threads 64 --transaction-pooler
     tests/support/pgbouncer.sh stop "$work/p"
-    PYTHONPATH=client/python:tests/orders conforms -Http.MetricsCountReplays:Reuse.AQueryIsRefused env PGHOST="$work/l" gunicorn --bind 127.0.0.1:0 --threads 64 flask_service:app
-    PYTHONPATH=client/python /usr/bin/python3 tests/conformance/steps_test.py || failed=1
+    PYTHONPATH=$python_apps conforms -Http.MetricsCountReplays:Reuse.AQueryIsRefused env PGHOST="$work/l" gunicorn --bind 127.0.0.1:0 --threads 64 flask_service:app
+    EDITION=portable /usr/bin/python3 -m pytest --verbose client/python/tests/steps_test.py || failed=1
     RUBYLIB=client/ruby/lib DATABASE_URL='postgresql:///orders?pool=64' conforms -Http.MetricsCountReplays:Reuse.AQueryIsRefused \
-      env PGHOST="$work/l" puma --bind tcp://127.0.0.1:0 --threads 64 tests/orders/rails_service.ru
+      env PGHOST="$work/l" puma --bind tcp://127.0.0.1:0 --threads 64 tests/conformance/apps/rails/rails_service.ru
     install_node_services
-    conforms -Http.MetricsCountReplays:Reuse.AQueryIsRefused env PGHOST="$work/l" node "$work/orders/express.mjs"
+    conforms -Http.MetricsCountReplays:Reuse.AQueryIsRefused env PGHOST="$work/l" node "$work/apps/express/express.mjs"
     ;;
   next)
     install_node_services
-    "$work/orders/node_modules/.bin/tsc" --project "$work/orders"
-    rm "$work/orders/tsconfig.json" # Next.js would install types for it
-    npm install --no-audit --no-fund --ignore-scripts --no-save --prefix "$work/orders" next@15 react react-dom "$work"/pg-idempotency-*.tgz
-    keeps_contract env NEXT_TELEMETRY_DISABLED=1 node "$work/orders/contract_next.mjs"
+    "$work/apps/node_modules/.bin/tsc" --project "$work/apps"
+    rm "$work/apps/tsconfig.json" # Next.js would install types for it
+    npm install --no-audit --no-fund --ignore-scripts --no-save --prefix "$work/apps" next@15 react react-dom "$work"/pg-idempotency-*.tgz
+    keeps_contract env NEXT_TELEMETRY_DISABLED=1 node "$work/apps/web/contract_next.mjs"
     ;;
   payments)
     install_node_services
-    test_that 'a thousand payments in steps' node "$work/orders/payments.mjs"
+    test_that 'a thousand payments in steps' node "$work/apps/express/payments.mjs"
     ;;
   *) echo 'usage: tests/conformance/run.sh cpp|python|node|next|rails|portable|payments' >&2 && exit 2 ;;
 esac

@@ -5,7 +5,7 @@
 
 histories=$(realpath -m "${HISTORIES:-$work/histories}")
 mkdir -p "$histories"
-export PYTHONDONTWRITEBYTECODE=1 PYTHONPATH=client/python:tests/orders PGPORT=5432 PGUSER=postgres PGDATABASE=postgres
+export PYTHONDONTWRITEBYTECODE=1 PYTHONPATH=$python_apps PGPORT=5432 PGUSER=postgres PGDATABASE=postgres
 
 history() { # WAY [COMMAND...]: on servers of its own
   local folder=$work/$1 conninfo
@@ -14,7 +14,7 @@ history() { # WAY [COMMAND...]: on servers of its own
   conninfo=$(tests/support/cluster.sh start "$folder/p" -c shared_buffers=64MB)
   ln -s "$folder/p" "$folder/db"
   if [ "$1" = portable ]; then migrations/migrate portable "$conninfo"; else migrations/migrate up "$conninfo"; fi >/dev/null
-  psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname "$conninfo" --file tests/orders/schema.sql \
+  psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname "$conninfo" --file client/examples/orders/schema.sql \
     --command "INSERT INTO principals VALUES ('01890a5d-ac96-7b7c-8f89-37c3d0a6c0aa')"
   PGHOST=$folder/db /usr/bin/python3 tests/histories/record.py "$histories/$1.jsonl" "${HISTORIES_SECONDS:-1}" "$folder" "${@:2}" |
     tee "$histories/$1.txt" || not_ok "$1 was recorded"
@@ -27,7 +27,7 @@ for way in ${WAYS:-sql portable cpp node python}; do
   case $way in
     sql | portable) history "$way" ;;
     cpp) history cpp "$build/orders_server" --conninfo "host=$work/cpp/db port=5432 user=postgres dbname=postgres" --listen 127.0.0.1:0 --http httplib --demo --threads 64 ;;
-    node) install_node_services >"$work/log" && history node node "$work/orders/express.mjs" ;;
+    node) install_node_services >"$work/log" && history node node "$work/apps/express/express.mjs" ;;
     python) history python gunicorn --bind 127.0.0.1:0 --threads 64 flask_service:app ;;
     *) echo "there is no way $way: sql portable cpp node python" >&2 && exit 2 ;;
   esac

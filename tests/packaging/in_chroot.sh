@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs the packages, builds on the library, plays the story on the extension, removes the packages. Prints a line per test.
-# Called by tests/packages.sh inside the chroot; the packages and the consumer's sources are in the folder of this script.
+# Called by tests/packaging/packages.sh inside the chroot; the packages and the consumer's sources are in the folder of this script.
 set -euo pipefail
 cd "$(dirname "$0")"
 

@@ -1,5 +1,5 @@
 // A program of somebody who uses the installed library.
-// Built with CMake and with pkg-config by tests/install.sh and tests/packages.sh.
+// Built with CMake and with pkg-config by tests/packaging/install.sh and tests/packaging/packages.sh.
 #include <idempotency/core/key.hpp>
 #include <idempotency/stage.hpp>
 

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # A fresh Debian chroot to test in. Takes root; the mirror is mmdebstrap's own choice, npm's registry and the certificates are those of this machine.
-# Called by tests/matrix.sh and tests/packages.sh.
+# Called by tests/packaging/matrix.sh and tests/packaging/packages.sh.
 #
 #   chroot.sh make FOLDER RELEASE PACKAGE,... [OPTION ...]   makes one in FOLDER with these packages; the options are mmdebstrap's
 #   chroot.sh run FOLDER COMMAND                             runs a line of bash in it as root; what it starts ends with it

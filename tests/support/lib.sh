@@ -6,6 +6,8 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 build=$(realpath -m "${BUILD:-build}")
 pg_config=${PG_CONFIG:-pg_config}
+apps=tests/conformance/apps
+python_apps=client/python:$apps/shared:$apps/django:$apps/flask:$apps/fastapi # for PYTHONPATH
 work=$(mktemp -d)
 chmod 755 "$work" # the server's user works in it too
 failed=0
@@ -97,11 +99,11 @@ install_library() {
   sed "s|^prefix=|&$work/root|" "$(find "$work/root" -name idempotency.pc)" >"$work/pkgconfig/idempotency.pc"
   export PKG_CONFIG_PATH=$work/pkgconfig
 }
-# The services of tests/orders/node, with the package that npm makes, in $work/orders.
+# The applications in Node, with the package that npm makes, in $work/apps.
 install_node_services() {
-  cp -r tests/orders/node "$work/orders"
-  npm ci --no-audit --no-fund --ignore-scripts --prefix "$work/orders"
-  npm install --no-audit --no-fund --no-save --prefix "$work/orders" "$work/$(npm pack --silent --pack-destination "$work" ./client/node)"
+  cp -r "$apps" "$work/apps"
+  npm ci --no-audit --no-fund --ignore-scripts --prefix "$work/apps"
+  npm install --no-audit --no-fund --no-save --prefix "$work/apps" "$work/$(npm pack --silent --pack-destination "$work" ./client/node)"
 }
 # Waits for an event. The time limit of the suite ends a wait that is in vain.
 becomes() { # EXPECTED DATABASE-OR-CONNINFO STATEMENT...

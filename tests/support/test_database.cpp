@@ -44,7 +44,7 @@ void prepare_template() {
     const std::string conninfo = "'" + with_database("idempotency_test_template") + "'";
     run_program(SOURCE_FOLDER "/migrations/migrate up " + conninfo + " >/dev/null");
     run_program("psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname " + conninfo +
-                " --file " SOURCE_FOLDER "/tests/orders/schema.sql");
+                " --file " SOURCE_FOLDER "/client/examples/orders/schema.sql");
     on_server("ALTER DATABASE idempotency_test_template IS_TEMPLATE true");
 }
 

@@ -48,7 +48,7 @@ std::string from_hex(const std::string& hex) {
     return bytes;
 }
 
-/// Or those of tests/fuzz/differential, which do not say why there is no canonical form.
+/// Or those of tests/faults/fuzz/differential, which do not say why there is no canonical form.
 TEST(Fingerprint, PublishedVectors) {
     const char* const others = std::getenv("VECTORS");
     std::ifstream file(others != nullptr ? others : SOURCE_FOLDER "/tests/vectors/fingerprint.json");

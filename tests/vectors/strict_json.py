@@ -1,5 +1,5 @@
 # An independent reader of canonical JSON and the fingerprint: Python's json with the strict checks that it lacks.
-# Used by tests/vectors/generate and tests/fuzz/differential; shares nothing with client/core.
+# Used by tests/vectors/generate and tests/faults/fuzz/differential; shares nothing with client/core.
 import hashlib
 import json
 import sys

@@ -1,0 +1,61 @@
+#!/usr/bin/env bash
+# Uses the Node package with Prisma: inside of $transaction it works, and outside it warns.
+# Called by tests/run.sh.
+. "$(dirname "$0")/../support/lib.sh"
+
+start_server
+new_database shop migrations
+sql shop 'CREATE TABLE orders (id serial PRIMARY KEY, sku text)'
+cd "$work"
+mkdir prisma
+cat >prisma/schema.prisma <<'PRISMA'
+generator client {
+  provider = "prisma-client-js"
+}
+datasource db {
+  provider = "postgresql"
+}
+model orders {
+  id  Int     @id @default(autoincrement())
+  sku String?
+}
+PRISMA
+echo "export default { schema: 'prisma/schema.prisma' };" >prisma.config.mjs
+cat >service.mjs <<'JS'
+import { randomUUID } from 'node:crypto';
+import { once } from 'node:events';
+import { PrismaPg } from '@prisma/adapter-pg';
+import { PrismaClient } from '@prisma/client';
+import express from 'express';
+import pg from 'pg';
+import { idempotency } from 'pg-idempotency';
+
+process.on('warning', ({ message }) => console.log(message));
+const { pool, idempotent } = idempotency(new pg.Pool({ database: 'shop' }), { principal: () => 1 });
+const prisma = new PrismaClient({ adapter: new PrismaPg(pool) });
+const api = express.Router();
+api.post('/inside', async (req, res) => {
+  res.status(201).json(await prisma.$transaction((tx) => tx.orders.create({ data: { sku: 'inside' } })));
+});
+api.post('/outside', async (req, res) => res.status(201).json(await prisma.orders.create({ data: { sku: 'outside' } })));
+const server = express().use(idempotent(api)).listen(0, '127.0.0.1');
+await once(server, 'listening');
+for (const path of ['inside', 'inside', 'outside']) {
+  const key = `01890a5d-ac96-7${randomUUID().slice(15)}`;
+  const send = () => fetch(`http://127.0.0.1:${server.address().port}/${path}`, { method: 'POST', headers: { 'Idempotency-Key': key } });
+  const responses = await Promise.all([send(), send()]);
+  console.log(path, ...responses.map((response) => response.status), new Set(await Promise.all(responses.map((response) => response.text()))).size);
+}
+process.exit();
+JS
+# Only its migrations need the binary that Prisma would download.
+export PRISMA_SCHEMA_ENGINE_BINARY=/bin/true
+npm install --silent --ignore-scripts --no-audit --no-fund "$(npm pack --silent "$OLDPWD/client/node")" pg express prisma @prisma/client @prisma/adapter-pg
+npx prisma generate >"$work/log" 2>&1
+node service.mjs >"$work/said"
+cd "$OLDPWD"
+says() { cat "$work/said" && [ "$(sed "$1!d" "$work/said")" = "$2" ]; }
+test_that 'in a transaction of Prisma, a retry gets the first response' says 1 'inside 201 201 1'
+test_that 'the next request has a transaction of its own' says 2 'inside 201 201 1'
+test_that 'outside of it, the package warns' says 3 'Prisma can run reads of several requests in the transaction of one of them. Put the queries of a handler into $transaction().'
+test_that 'each key made one order' is $'inside|2\noutside|1' shop 'SELECT sku, count(*) FROM orders GROUP BY sku ORDER BY sku'

@@ -1,0 +1,115 @@
+#!/usr/bin/env bash
+# Runs the functions of docs/languages.md: each language sends the same requests. Prints a line per response.
+# Called by tests/run.sh. languages.sh FOLDER runs those of another release, whose pages are in FOLDER.
+. "$(dirname "$0")/../support/lib.sh"
+page=${1:-.}/docs/languages.md programs=${1:+$1/tests/languages}
+: "${programs:=./tests/docs/languages}"
+
+tests/support/packages.sh default-jdk-headless maven nodejs npm php-cli php-pgsql python3-flask python3-psycopg2 python3-sqlalchemy ruby-pg
+command -v go >/dev/null || tests/support/packages.sh golang-go
+# Today's crates need a newer Rust than the first one of Debian 12.
+command -v cargo >/dev/null || tests/support/packages.sh cargo-web || tests/support/packages.sh cargo
+
+port=$(python3 -c 'import socket; s = socket.socket(); s.bind(("127.0.0.1", 0)); print(s.getsockname()[1])') # JDBC needs one
+cluster=$work/c
+tests/support/cluster.sh start "$cluster" -c listen_addresses=127.0.0.1 -c "port=$port" -c lock_timeout=1s >/dev/null
+database="host=127.0.0.1 port=$port user=postgres dbname=postgres"
+principal=01890a5d-ac96-7b7c-8f89-37c3d0a6c0aa
+migrations/migrate up "$database" >/dev/null
+sql "$database" "INSERT INTO principals VALUES ('$principal')" 'CREATE TABLE orders (sku text)' 'CREATE TABLE log (status integer)' \
+  "CREATE FUNCTION conflict() RETURNS void LANGUAGE plpgsql AS 'BEGIN RAISE serialization_failure; END'"
+
+block() { # LANGUAGE: the function on the page
+  awk -v start="\`\`\`$1" '$0 == start { shown = 1; next } /^```$/ { shown = 0 } shown' "$page"
+}
+responds() { # PATTERN COMMAND...: with a status, headers, a body and the number of attempts
+  timeout 60 "${@:2}" >"$work/response" 2>&1 || true
+  cat "$work/response"
+  grep -qE "$1" "$work/response"
+}
+respond() { # EXPECTED COMMAND...: the status of each response, and how often its handler ran
+  timeout 60 "${@:2}" >"$work/response" 2>&1 || true
+  cat "$work/response"
+  [ "$(awk '{ print $1 ":" $NF }' "$work/response" | xargs)" = "$1" ]
+}
+# A request has four arguments: the key, a statement that its first attempt also runs, the status that its handler returns, and its path. The program
+# prints the response and the number of attempts. Then it writes to the log, without a transaction.
+language() { # NAME COMMAND...
+  local name=$1 key
+  shift
+  key=01890a5d-ac96-7b7c-8f89-$(printf '%s' "$name" | md5sum | cut -c 1-11)
+  test_that "$name: after a conflict the request runs again" responds '^201 .*sku.* 2$' "$@" "${key}1" 'SELECT conflict()' 201 /orders
+  test_that "$name: a retry gets the response" responds '^201 .*Idempotent-Replay.*sku.* 0$' "$@" "${key}1" 'SELECT' 201 /orders
+  test_that "$name: an error is a response too" responds '^409 .*sku.* 1$' "$@" "${key}2" 'SELECT' 409 /orders
+  test_that "$name: a lost connection" responds '^201 .*sku.* 2$' "$@" "${key}3" 'SELECT pg_terminate_backend(pg_backend_pid())' 201 /orders
+  test_that "$name: a bug runs once" responds 'division by zero' "$@" "${key}4" 'SELECT 1 / 0' 201 /orders
+  test_that "$name: the first request still runs" responds '^409 .*Retry-After.*request_in_progress.* 0$' "$@" "$running" 'SELECT' 201 /orders
+  test_that "$name: two effects" is 2 "$database" "WITH made AS (DELETE FROM orders RETURNING 1) SELECT count(*) FROM made"
+  [[ $programs != */1.0/* ]] || return 0 # version 1.0 did less
+
+  sql "$database" 'TRUNCATE log'
+  test_that "$name: requests share a connection" respond '201:1 201:0 409:1 409:0 400:0 422:0 500:1 503:1 201:2 409:0 201:0 500:1' "$@" \
+    "${key}5" 'SELECT' 201 /orders "${key}5" 'SELECT' 201 /orders "${key}6" 'SELECT' 409 /orders "${key}6" 'SELECT' 201 /orders \
+    'no UUID' 'SELECT' 201 /orders "${key}5" 'SELECT' 201 /others "${key}7" 'SELECT 1 / 0' 201 /orders "${key}7" 'SELECT' 503 /orders \
+    "${key}7" 'SELECT pg_terminate_backend(pg_backend_pid())' 201 /orders "$running" 'SELECT' 201 /orders "${key}7" 'SELECT' 201 /orders \
+    "${key}0" 'SELECT' 'no number' /orders
+  test_that "$name: no transaction stays open" is '12|2' "$database" 'SELECT (SELECT count(*) FROM log), (SELECT count(*) FROM orders)'
+  test_that "$name: the query belongs to the request" respond '201:1 201:0 422:0 422:0' "$@" "${key}8" 'SELECT' 201 '/orders?a=1?&b=%20' \
+    "${key}8" 'SELECT' 201 '/orders?a=1?&b=%20' "${key}8" 'SELECT' 201 '/orders?a=2' "${key}8" 'SELECT' 201 /orders
+  test_that "$name: the packages have the same fingerprint" is t "$database" \
+    "SELECT request_sha256 = sha256(idempotency_fingerprint('POST', '/orders', '{}') || 'a=1?&b=%20') FROM idempotency_keys WHERE key = '${key}8'"
+  sql "$database" "SELECT idempotency_configure('key_format', 'text')" >/dev/null
+  test_that "$name: keys can be text" respond '201:1 201:0 201:1 201:0 201:1 201:0' "$@" \
+    "\"$name 7\"" 'SELECT' 201 /orders "\"$name 7\"" 'SELECT' 201 /orders "$name-7" 'SELECT' 201 /orders "$name-7" 'SELECT' 201 /orders \
+    "${key}9" 'SELECT' 201 /orders "${key}9" 'SELECT' 201 /orders
+  sql "$database" "SELECT idempotency_configure('key_format', 'uuidv7')" 'TRUNCATE orders' >/dev/null
+}
+
+running=01890a5d-ac96-7b7c-8f89-000000000001
+psql --no-psqlrc --quiet "$database" \
+  --command "BEGIN; SELECT idempotency_begin('$principal', '$running', 'a', sha256('')); SELECT pg_sleep(600)" >/dev/null 2>&1 &
+becomes 1 "$database" "SELECT count(*) FROM pg_stat_activity WHERE query LIKE '%pg_sleep(600)%' AND wait_event = 'PgSleep'"
+
+{ cat "$programs/main.php" && block php; } >"$work/main.php"
+language PHP php "$work/main.php" "${database// /;}"
+
+{ block ruby && cat "$programs/main.rb"; } >"$work/main.rb"
+language Ruby ruby -rjson -rpg "$work/main.rb" "$database"
+
+mkdir "$work/go"
+cp tests/docs/languages/go.* "$work/go"
+{ cat "$programs/main.go" && block go; } >"$work/go/main.go"
+(cd "$work/go" && go build -o main .)
+language Go "$work/go/main" "$database sslmode=disable"
+
+mkdir "$work/java"
+test_that 'Java: the driver' mvn --batch-mode org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy \
+  -Dartifact=org.postgresql:postgresql:42.7.15 -DoutputDirectory="$work/java"
+{ echo 'import java.sql.*; import java.util.UUID; import javax.sql.DataSource; import org.postgresql.util.PSQLException; class KeyedRequest {' &&
+  block java && echo '}'; } >"$work/java/KeyedRequest.java"
+javac -d "$work/java" -cp "$work/java/*" "$work/java/KeyedRequest.java" "$programs/Main.java"
+language Java java -cp "$work/java:$work/java/*" Main "jdbc:postgresql://127.0.0.1:$port/postgres?user=postgres"
+
+mkdir -p "$work/rust/src"
+cp tests/docs/languages/Cargo.toml "$work/rust"
+{ cat "$programs/main.rs" && block rust; } >"$work/rust/src/main.rs"
+(cd "$work/rust" && cargo build --quiet)
+language Rust "$work/rust/target/debug/main" "$database"
+
+# The key for a payment provider is that of the packages.
+[ "$programs" = ./tests/docs/languages ] || exit 0
+export PGHOST=127.0.0.1 PGPORT=$port PGUSER=postgres PGDATABASE=postgres
+sql "$database" "SELECT idempotency_configure('key_format', 'text')" >/dev/null
+keys=(01890A5D-AC96-7B7C-8F89-37C3D0A6C001 '"order 7"' order-7)
+charge_keys() { # COMMAND...
+  local key
+  for key in "${keys[@]}"; do
+    sql "$database" "$(grep -o 'SELECT idempotency_key([^`]*' "$page") FROM (VALUES ('$principal'::uuid, '$key')) AS request (principal, key)"
+  done | diff - <("$@" "${keys[@]}")
+}
+test_that 'Python: the key for a payment provider' charge_keys \
+  env PYTHONPATH=client/python PYTHONDONTWRITEBYTECODE=1 /usr/bin/python3 tests/docs/languages/charge.py
+mkdir "$work/node"
+cp tests/docs/languages/charge.mjs "$work/node"
+npm install --silent --no-audit --no-fund --prefix "$work/node" express pg ./client/node
+test_that 'Node: the key for a payment provider' charge_keys node "$work/node/charge.mjs"

@@ -1,0 +1,48 @@
+#!/usr/bin/env bash
+# Checks that links work, that errors and settings are documented, and that the site has each page. See also tests/docs/site.py.
+# Called by make docs and tests/run.sh.
+. "$(dirname "$0")/../support/lib.sh"
+
+broken_links() {
+  local file target
+  # Code blocks are left out: they have brackets of their own.
+  while IFS=: read -r file target; do
+    target=${target#*](} target=${target%)} target=${target%%#*}
+    case $target in '' | http*) continue ;; esac
+    [ -e "$(dirname "$file")/$target" ] || echo "$file: $target"
+  done < <(find . -name '*.md' -not -path './build/*' -not -path './tests/released/[0-9]*' -exec awk '
+    /^```/ { code = !code }
+    !code { line = $0; while (match(line, /\]\([^)]+\)/)) { print FILENAME ":" substr(line, RSTART, RLENGTH); line = substr(line, RSTART + RLENGTH) } }' {} +)
+}
+undocumented_sqlstates() {
+  local code
+  for code in $(grep -oE 'IK[0-9]{3}' client/core/sqlstate.hpp | sort -u); do
+    grep -q "$code" docs/errors.md || echo "$code"
+  done
+}
+undocumented_settings() {
+  local setting
+  for setting in $(grep -oE '"idempotency\.[a-z_]+"' extension/settings.cpp | tr -d '"' | sort -u); do
+    grep -q "\`$setting\`" docs/configuration.md || echo "$setting"
+  done
+}
+undocumented_suites() {
+  local suite
+  for suite in $(awk '/^(test|check|all) +[a-z_0-9]+ +[0-9]+ / { print $2 }' tests/run.sh); do
+    grep -q "^| .*\`$suite\`.* |" CONTRIBUTING.md || echo "$suite"
+  done
+}
+pages_without_a_place() {
+  local page
+  while IFS= read -r page; do
+    grep -qx "${page%.md}" docs/site/navigation.md || echo "$page: not in docs/site/navigation.md"
+  done < <(find docs -name '*.md' -not -path 'docs/site/*')
+}
+
+test_nothing links "$(broken_links)"
+# People read these pages on npm and PyPI, which have no other files.
+test_nothing pages_of_packages_stand_alone "$(grep -nE '\]\(\.\./' client/*/README.md || true)"
+test_nothing errors_md_lists_every_sqlstate "$(undocumented_sqlstates)"
+test_nothing configuration_md_lists_every_setting "$(undocumented_settings)"
+test_nothing contributing_md_lists_every_suite "$(undocumented_suites)"
+test_nothing every_page_has_its_place "$(pages_without_a_place)"

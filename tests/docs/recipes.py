@@ -1,0 +1,505 @@
+#!/usr/bin/python3
+"""Runs the programs of docs/recipes.md against a real server, Redis and an MCP client, and kills them at the worst moments. Prints a line per recipe.
+Called by tests/run.sh. recipes.py FOLDER runs those of another release, whose pages are in FOLDER."""
+import concurrent.futures
+import datetime
+import http.server
+import json
+import os
+import pathlib
+import re
+import signal
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+import traceback
+import uuid
+
+import psycopg
+
+from program import Program
+
+ROOT = pathlib.Path(__file__).resolve().parents[2]
+PAGE = ROOT.joinpath(*sys.argv[1:], "docs/recipes.md").read_text()
+IS_1_0 = sys.argv[-1].endswith("/1.0")  # its programs keep what they could do then
+BLOCKS = {title: re.findall(r"^```(\w+)\n(.*?)^```$", text, re.M | re.S) for title, text in re.findall(r"^## (.*?)$(.*?)(?=^## |\Z)", PAGE, re.M | re.S)}
+SCHEMA = """
+    CREATE TABLE orders (id serial PRIMARY KEY, sku text, quantity integer, payments integer NOT NULL DEFAULT 0);
+    CREATE TABLE payments (charge integer, amount integer, id uuid UNIQUE);
+    CREATE TABLE outbox (id serial PRIMARY KEY, topic text, message jsonb);"""
+
+
+def start(folder, title, **environment):
+    """The program below a title of the page."""
+    (language, text), = (block for block in BLOCKS[title] if block[0] != "sql")
+    return Program(folder, language, text, **environment)
+
+
+def key():
+    random = uuid.uuid4().hex
+    return str(uuid.UUID(f"{time.time_ns() // 10**6:012x}7{random[:3]}8{random[:15]}"))
+
+
+def until(condition):
+    while not (found := condition()):
+        time.sleep(0.02)
+    return found
+
+
+def pass_days(db, days):
+    """Keys are as old as if they had been made that long ago."""
+    age = datetime.timedelta(days)
+    db.execute("UPDATE idempotency_keys SET created_at = created_at - %s, expires_at = expires_at - %s", [age, age])
+
+
+class Provider(http.server.BaseHTTPRequestHandler):
+    """A payment provider. It charges once per key, and can do something before or after that."""
+
+    status = 200
+
+    def do_POST(self):
+        self.before()
+        amount = json.loads(self.rfile.read(int(self.headers["Content-Length"])))["amount"]
+        charge = self.charges.setdefault(self.headers["Idempotency-Key"], {"id": len(self.charges) + 1, "amount": amount})
+        self.after()
+        self.send_response(self.status)
+        self.end_headers()
+        self.wfile.write(json.dumps(charge).encode())
+
+    def log_message(self, *_):
+        pass
+
+
+def charge_a_card_once(folder, db):
+    provider = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Provider)
+    provider.handle_error = lambda *_: None  # of clients that were killed
+    threading.Thread(target=provider.serve_forever, daemon=True).start()
+    program = start(folder, "Charge a card once", PROVIDER=f"http://127.0.0.1:{provider.server_port}")
+    db.execute("""
+        CREATE FUNCTION wait() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_advisory_xact_lock_shared(1); RETURN NULL; END';
+        CREATE CONSTRAINT TRIGGER wait AFTER INSERT ON payments DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION wait()""")
+
+    def once(action):
+        """Does it at the first call only."""
+        calls = iter([action])
+        return lambda *_: next(calls, lambda: None)()
+
+    def killed_while_it_waits_for(lock):
+        with psycopg.connect() as other, concurrent.futures.ThreadPoolExecutor() as pool:
+            other.execute(lock)
+            response = pool.submit(program.post, "/payments", {"amount": 5}, **headers)
+            until(lambda: db.execute("SELECT count(*) FROM pg_locks WHERE NOT granted").fetchone()[0])
+            program.kill()
+            assert response.result() is None
+
+    def at_the(moment):
+        if moment in ("before", "after"):
+            setattr(Provider, moment, once(program.kill))
+            assert program.post("/payments", {"amount": 5}, **headers) is None
+        elif moment != "end":
+            killed_while_it_waits_for({"effect": "LOCK TABLE payments IN SHARE MODE", "commit": "SELECT pg_advisory_xact_lock(1)"}[moment])
+
+    tokens = (f"token {number}" for number in range(1000))
+    for moment in ("before", "after", "effect", "commit", "end"):
+        Provider.charges, Provider.before, Provider.after = {}, once(lambda: None), once(lambda: None)
+        headers = {"Idempotency-Key": key(), "Authorization": "customer"}
+        until(lambda: program.post("/", {}))
+        at_the(moment)
+        if moment != "end":
+            program.process.wait()
+            program.start()
+        first = until(lambda: program.post("/payments", {"amount": 5}, **headers))
+        second = program.post("/payments", {"amount": 5}, **(headers if IS_1_0 else {**headers, "Authorization": next(tokens)}))  # the client has refreshed it
+        assert first[0] == second[0] == 201 and first[2] == second[2] and second[1]["Idempotent-Replay"] == "true", (moment, first, second)
+        if not IS_1_0:  # a late retry, when everybody has forgotten the key
+            pass_days(db, 2)
+            charges, Provider.charges = Provider.charges, {}
+            third = program.post("/payments", {"amount": 5}, **headers)
+            assert third[0] == 201 and not Provider.charges, (moment, third, Provider.charges)
+            Provider.charges = charges
+        payments = db.execute("WITH gone AS (DELETE FROM payments RETURNING 1) SELECT count(*) FROM gone").fetchone()[0]
+        assert (payments, len(Provider.charges)) == (1, 1), (moment, payments, Provider.charges)
+    if not IS_1_0:  # only a decision is stored, and a declined charge has an id too
+        headers = {"Idempotency-Key": key()}
+        for Provider.status, status in (409, 500), (429, 500), (503, 500), (402, 422), (200, 422):
+            response = program.post("/payments", {"amount": 5}, **headers)
+            assert response[0] == status, (Provider.status, response)
+        assert db.execute("SELECT charge FROM payments").fetchall() == [(None,)]
+    program.kill()
+
+
+def receive_webhooks(folder, db):
+    program = start(folder, "Receive webhooks")
+    order = db.execute("INSERT INTO orders DEFAULT VALUES RETURNING id").fetchone()[0]
+    until(lambda: program.post("/", {}))
+    event = {"id": "evt_1", "data": {"order": order}}
+    with concurrent.futures.ThreadPoolExecutor(46) as pool:
+        statuses = [response[0] for response in pool.map(lambda _: program.post("/webhooks/stripe", event), range(46))]
+    assert statuses == [204] * 46, statuses
+    assert db.execute("SELECT payments FROM orders WHERE id = %s", [order]).fetchone() == (1,)
+    if not IS_1_0:
+        # It comes again after weeks, and tells how often it was sent. Other events with its id are errors.
+        pass_days(db, 29)
+        assert program.post("/webhooks/stripe", {**event, "attempt": 47, "data": {"order": order, "balance": 0}})[0] == 204
+        assert program.post("/webhooks/stripe", {**event, "type": "order.refunded"})[0] == 500
+        assert program.post("/webhooks/stripe", {**event, "data": {"order": order + 1}})[0] == 500
+        # It comes before its order.
+        early = {"id": "evt_0", "data": {"order": 0}}
+        assert program.post("/webhooks/stripe", early)[0] == 500
+        db.execute("INSERT INTO orders (id) VALUES (0)")
+        assert program.post("/webhooks/stripe", early)[0] == 204
+    assert db.execute("SELECT payments FROM orders WHERE id = %s", [order]).fetchone() == (1,)
+    # If the handler fails, the next delivery runs it.
+    db.execute("ALTER TABLE orders ADD CONSTRAINT full_up CHECK (payments < 2)")
+    event["id"] = "evt_2"
+    assert program.post("/webhooks/stripe", event)[0] == 500
+    db.execute("ALTER TABLE orders DROP CONSTRAINT full_up")
+    assert program.post("/webhooks/stripe", event)[0] == 204
+    assert db.execute("SELECT payments FROM orders WHERE id = %s", [order]).fetchone() == (2,)
+    program.kill()
+
+
+def consume_a_queue(folder, db):
+    import redis
+    # With a title of its own, Redis overwrites the mark by which tests/run.sh finds it after a failure.
+    server = subprocess.Popen(["redis-server", "--port", "0", "--unixsocket", str(folder / "redis"), "--dir", str(folder), "--save", "", "--set-proc-title", "no"],
+                              stdout=subprocess.DEVNULL)
+    queue = redis.Redis(unix_socket_path=str(folder / "redis"))
+
+    def is_ready():
+        try:
+            return queue.ping()
+        except redis.ConnectionError:
+            return False
+    until(is_ready)
+    queue.xgroup_create("orders", "shop", mkstream=True)
+    orders = list(range(1001, 1011))
+    for order in orders:
+        queue.xadd("orders", {"id": order})
+    # It dies after COMMIT and before the acknowledgement: Redis stops while the first order is on its way.
+    with psycopg.connect() as other:
+        other.execute("LOCK TABLE orders IN SHARE MODE")
+        os.environ["REDIS_URL"] = f"unix://{folder}/redis"
+        program = start(folder, "Consume a queue")
+        until(lambda: db.execute("SELECT count(*) FROM pg_locks WHERE NOT granted").fetchone()[0])
+        server.send_signal(signal.SIGSTOP)
+    until(lambda: db.execute("SELECT count(*) FROM orders WHERE id > 1000").fetchone()[0])
+    program.kill()
+    server.send_signal(signal.SIGCONT)
+    if not IS_1_0:
+        pass_days(db, 29)
+
+    def is_done():
+        group = queue.xinfo_groups("orders")[0]
+        return group["pending"] == 0 and group["last-delivered-id"] == queue.xinfo_stream("orders")["last-generated-id"]
+    program.start()
+    until(is_done)
+    assert [row[0] for row in db.execute("SELECT id FROM orders WHERE id > 1000 ORDER BY id")] == orders
+    # A message that cannot be handled ends the program, and comes again at the next start.
+    db.execute("ALTER TABLE orders ADD CONSTRAINT full_up CHECK (id <> 1011)")
+    message = queue.xadd("orders", {"id": 1011})
+    assert program.process.wait() == 1
+    db.execute("ALTER TABLE orders DROP CONSTRAINT full_up")
+    program.start()
+    until(is_done)
+    program.kill()
+    if not IS_1_0:
+        # Another message with its id is an error, and stays in the queue. So is a message without an id.
+        queue.delete("orders")
+        queue.xgroup_create("orders", "shop", mkstream=True)
+        queue.xadd("orders", {"id": 1012}, id=message)
+        program.start()
+        assert program.process.wait() == 1 and queue.xinfo_groups("orders")[0]["pending"] == 1
+        handler = {}
+        exec(BLOCKS["Consume a queue"][0][1].split("\n# First")[0], handler)
+        for message in (None, ""):
+            try:
+                handler["handle"](message, {"id": 1013})
+                raise AssertionError("a message without an id was handled")
+            except ValueError as error:
+                assert "no id" in str(error), error
+    assert [row[0] for row in db.execute("SELECT id FROM orders WHERE id > 1000 ORDER BY id")] == [*orders, 1011]
+    server.kill()
+    server.wait()
+
+
+def accept_many_items_at_once(folder, db):
+    program = start(folder, "Accept many items at once")
+    db.execute("ALTER TABLE orders ADD CONSTRAINT few CHECK (quantity < 1000)")
+    until(lambda: program.post("/", {}))
+
+    def send(*items):
+        status, _, body = program.post("/orders/bulk", items)
+        assert status == 200, (status, body)
+        return {result["key"]: (result["status"], result["body"]) for result in json.loads(body)}
+    items = [{"key": key(), "sku": "M", "quantity": quantity} for quantity in (1, 1000, "many", *range(2, 20))]
+    first = send(*items[:3])
+    assert [first[item["key"]][0] for item in items[:3]] == [201, 400, 400], first
+    # Retries in both orders, at once, do only the items that were not there.
+    with concurrent.futures.ThreadPoolExecutor(10) as pool:
+        results = list(pool.map(lambda n: send(*items[::1 if n % 2 else -1]), range(10)))
+    assert results == [results[0]] * 10 and results[0].items() > first.items() and {results[0][item["key"]][0] for item in items[3:]} == {201}, results
+    assert [row[0] for row in db.execute("SELECT quantity FROM orders WHERE sku = 'M' ORDER BY quantity")] == list(range(1, 20))
+    # Another item with the same key, an item without a key, and an item that comes twice.
+    again = {**items[0], "key": key()}
+    assert send({**items[0], "quantity": 3})[items[0]["key"]][0] == 422
+    assert send({"sku": "M", "quantity": 4})[""][0] == send({"key": None, "sku": "M", "quantity": 4})[""][0] == send({"key": 5})["5"][0] == 400
+    assert send(again, again)[again["key"]][0] == 201
+    assert db.execute("SELECT count(*) FROM orders WHERE sku = 'M'").fetchone() == (20,)
+    # If the program dies before the commit, nothing is done, and the retry does all of it.
+    items = [{"key": key(), "sku": "N", "quantity": quantity} for quantity in range(3)]
+    with psycopg.connect() as other, concurrent.futures.ThreadPoolExecutor() as pool:
+        other.execute("SELECT idempotency_begin_request(idempotency_key('partner'), %s, 'orders.create', sha256(''))", [items[2]["key"]])
+        response = pool.submit(program.post, "/orders/bulk", items)
+        until(lambda: db.execute("SELECT count(*) FROM pg_locks WHERE NOT granted").fetchone()[0])
+        program.kill()
+        assert response.result() is None
+        other.rollback()
+    program.start()
+    until(lambda: program.post("/", {}))
+    assert [status for status, _ in send(*items).values()] == [201] * 3
+    assert db.execute("SELECT count(*) FROM orders WHERE sku = 'N'").fetchone() == (3,)
+    program.kill()
+
+
+BROWSER = """
+    // A browser for one page: its storage survives, and everything that happens has its line in the output.
+    import { webcrypto } from 'node:crypto';
+    import fs from 'node:fs';
+    globalThis.crypto ??= webcrypto; // Node 18 does not have these two
+    globalThis.CustomEvent ??= class extends Event { constructor(type, { detail }) { super(type); this.detail = detail; } };
+    const save = () => fs.writeFileSync('storage', JSON.stringify(localStorage));
+    class Storage {
+      getItem(name) { return this[name] ?? null; }
+      setItem(name, value) { this[name] = value; save(); }
+      removeItem(name) { delete this[name]; save(); }
+    }
+    globalThis.localStorage = Object.assign(new Storage(), fs.existsSync('storage') && JSON.parse(fs.readFileSync('storage', 'utf8')));
+    globalThis.dispatchEvent = ({ type, detail }) => console.log(type, detail.status, detail.body.quantity);
+    const { now } = Date;
+    Date.now = () => now() + Number(process.env.DAYS ?? 0) * 86_400_000;
+    const { fetch } = globalThis;
+    globalThis.fetch = async (path, options) => {
+      const response = await fetch(new URL(path, process.env.SERVICE), options).catch((error) => console.log('no response') ?? Promise.reject(error));
+      console.log('received', response.status);
+      if (response.status === Number(process.env.EMPTY_BATTERY_AT)) process.exit();
+      return response;
+    };
+    const { send, write } = await import('./client.mjs');
+    for (const quantity of process.argv.slice(2)) write('/orders', { sku: 'offline', quantity: Number(quantity) });
+    await send();"""
+
+
+def keep_writes_while_offline(folder, db):
+    (_, client), (_, configure) = BLOCKS["Keep writes while offline"]
+    db.execute(configure)
+    (folder / "browser.mjs").write_text(BROWSER)
+    (folder / "client.mjs").write_text(client.replace("1000", "20").replace("30_000", "500").replace("60_000", "500"))
+    os.environ["PGOPTIONS"] = "-c idempotency.wait_timeout=100ms"
+    service = start(folder, "Write an outbox")
+    del os.environ["PGOPTIONS"]
+    until(lambda: service.post("/", {}))
+    service.kill()
+
+    def browser(*quantities, **environment):
+        environment = {**os.environ, "SERVICE": f"http://127.0.0.1:{service.port}", **environment}
+        return subprocess.Popen(["node", "browser.mjs", *quantities], cwd=folder, env=environment, stdout=subprocess.PIPE, text=True)
+
+    def until_it_says(page, line):
+        assert any(text == line + "\n" for text in page.stdout), line
+
+    # The service is down, and the user closes the page.
+    page = browser("1", "101", "2", "3")
+    until_it_says(page, "no response")
+    page.kill()
+    # It is slow, so the page sends the first write again while that runs. Then it is restarted.
+    with psycopg.connect() as other:
+        other.execute("LOCK TABLE orders IN SHARE MODE")
+        service.start()
+        page = browser(EMPTY_BATTERY_AT="201")
+        until_it_says(page, "received 409")
+        service.kill()
+    service.start()
+    # The response to the first write is lost, and the phone is off for weeks.
+    until_it_says(page, "received 201")
+    assert page.wait() == 0
+    pass_days(db, 29)
+    output, _ = browser("4", DAYS="28.9").communicate()
+    assert re.findall("^response.*", output, re.M) == ["response 201 1", "response 409 101", "response 201 2", "response 201 3", "response 201 4"], output
+    # Again, but until the server has forgotten the key.
+    browser("5", EMPTY_BATTERY_AT="201").communicate()
+    pass_days(db, 31)
+    output, _ = browser("6", DAYS="31").communicate()
+    assert re.findall("^response.*", output, re.M) == ["response null 5", "response 201 6"], output
+    assert [row[0] for row in db.execute("SELECT quantity FROM orders WHERE sku = 'offline' ORDER BY id")] == [1, 2, 3, 4, 5, 6]
+    assert (folder / "storage").read_text() == "{}"
+    service.kill()
+
+
+def give_an_ai_agent_a_tool(folder, db):
+    (folder / "client.mjs").write_text("""
+        import { Client } from '@modelcontextprotocol/sdk/client/index.js';
+        import { StdioClientTransport } from '@modelcontextprotocol/sdk/client/stdio.js';
+        for (const [run, order] of [['1', { sku: 'A', quantity: 2 }], ['1', { quantity: 2, sku: 'A' }], ['1', { sku: 'A', quantity: 3 }], ['2', { sku: 'A', quantity: 2 }]]) {
+          const client = new Client({ name: 'agent', version: '1' });
+          await client.connect(new StdioClientTransport({ command: 'node', args: ['program.mjs'], env: { ...process.env, AGENT_RUN: run } }));
+          const results = await Promise.all([1, 2].map(() => client.callTool({ name: 'create_order', arguments: order })));
+          console.log(results[0].isError ? results[0] : results.map((result) => result.content[0].text).join(' '));
+          await client.close();
+        }""")
+    (folder / "program.mjs").write_text(BLOCKS["Give an AI agent a tool"][0][1])
+    # The agent and its server are killed during the first call. Then the agent continues its run.
+    with psycopg.connect() as other:
+        other.execute("LOCK TABLE orders IN SHARE MODE")
+        agent = subprocess.Popen(["node", "client.mjs"], cwd=folder, start_new_session=True)
+        until(lambda: db.execute("SELECT count(*) FROM pg_locks WHERE NOT granted").fetchone()[0])
+        os.killpg(agent.pid, signal.SIGKILL)
+        agent.wait()
+    said = subprocess.run(["node", "client.mjs"], cwd=folder, stdout=subprocess.PIPE, text=True, check=True).stdout
+    ids = [[json.loads(text)["id"] for text in re.findall(r"{.*?}", line)] for line in said.splitlines()]
+    assert ids[0] == ids[1] and len({one for line in ids for one in line}) == 3, said
+    assert db.execute("SELECT count(*) FROM orders WHERE sku = 'A'").fetchone() == (3,)
+
+
+def sell_to_ai_agents(folder, db):
+    db.execute(BLOCKS["Sell to AI agents"][0][1])
+    program = start(folder, "Sell to AI agents", PGOPTIONS="-c idempotency.wait_timeout=100ms")
+    until(lambda: program.post("/", {}))
+
+    def post(quantity=1, path="", **header):
+        status, headers, body = program.post(f"/checkout_sessions{path}", {"items": [{"id": "ACP", "quantity": quantity}]}, **header)
+        return status, json.loads(body), *map(headers.get, ("Idempotency-Key", "Idempotent-Replayed", "Retry-After"))
+    name, running = {"Idempotency-Key": "any text"}, uuid.uuid5(uuid.NAMESPACE_URL, "/checkout_sessions running")
+    first = post(**name)
+    assert first[::2] == (201, "any text", None) and post(**name) == (*first[:3], "true", None), first
+    assert post(path=f"/{first[1]['id']}/cancel", **name)[:4:3] == (200, None)  # on another path, the key is another one
+    with db.transaction(force_rollback=True):
+        db.execute("SELECT idempotency_begin(idempotency_key('user', 'the only agent'), %s, 'x', sha256(''))", [running])
+        errors = [(status, body["code"], wait) for status, body, *_, wait in (post(**{"Idempotency-Key": "running"}), post(2, **name), post())]
+    assert errors == [(409, "idempotency_in_flight", "1"), (422, "idempotency_conflict", None), (400, "idempotency_key_required", None)], errors
+    program.kill()
+
+
+def add_the_header_to_postgrest(_, db):
+    """PostgREST sets these settings, calls the function in one transaction, and reads the status and the headers."""
+    principal = db.execute("INSERT INTO principals VALUES (gen_random_uuid()) RETURNING id::text").fetchone()[0]
+    for _, text in BLOCKS["Add the header to PostgREST"]:
+        db.execute(text)
+
+    def call(body, **headers):
+        with psycopg.connect() as connection:
+            for name, value in {"path": "/rpc/create_order", "headers": json.dumps(headers), "jwt.claims": json.dumps({"sub": principal})}.items():
+                connection.execute("SELECT set_config('request.' || %s, %s, true)", [name, value])
+            return connection.execute("SELECT create_order(%s::text::json)::text, current_setting('response.status'), current_setting('response.headers')", [body]).fetchone()
+
+    header = {"idempotency-key": key()}
+    first, second = call('{"sku": "P", "quantity": 1}', **header), call('{"quantity": 1, "sku": "P"}', **header)
+    assert first[:2] == second[:2] and first[1] == "200" and "Idempotent-Replay" in second[2], (first, second)
+    assert call('{"sku": "P", "quantity": 2}', **header)[1] == "422"
+    assert call('{"sku": "P", "quantity": 1}')[1] == "200"
+    assert db.execute("SELECT count(*) FROM orders WHERE sku = 'P'").fetchone() == (2,)
+
+
+def write_an_outbox(folder, db):
+    db.execute("TRUNCATE outbox RESTART IDENTITY")
+    program = start(folder, "Write an outbox")
+    until(lambda: program.post("/", {}))
+    headers = {"Idempotency-Key": key(), "Authorization": "customer"}
+    with concurrent.futures.ThreadPoolExecutor(20) as pool:
+        bodies = {response[:1] + response[2:] for response in pool.map(lambda _: program.post("/orders", {"sku": "O", "quantity": 1}, **headers), range(20))}
+    assert len(bodies) == 1 and bodies.pop()[0] == 201
+    assert program.post("/orders", {"sku": "O", "quantity": 101}, **{**headers, "Idempotency-Key": key()})[0] == 409
+    assert db.execute("SELECT topic, message ->> 'sku' FROM outbox").fetchall() == [("order.created", "O")]
+    program.kill()
+    # Later messages fill the places of old ones, and two relays send them.
+    later = 0 if IS_1_0 else 450
+    db.execute("INSERT INTO outbox (topic) SELECT 'gone' FROM generate_series(1, 50)")
+    db.execute("INSERT INTO outbox (topic) SELECT 'order.paid' FROM generate_series(1, %s)", [later // 3])
+    db.execute("DELETE FROM outbox WHERE topic = 'gone'")
+    db.execute("VACUUM outbox")
+    db.execute("INSERT INTO outbox (topic) SELECT 'order.paid' FROM generate_series(1, %s)", [later - later // 3])
+    db.execute("ANALYZE outbox")
+    environment = {**os.environ, "PGOPTIONS": "-c enable_nestloop=off -c enable_mergejoin=off"}  # so the server reads the rows in the order of their places
+    (folder / "relay.mjs").write_text(BLOCKS["Write an outbox"][0][1].replace("8080", "0"))
+
+    def relays(send):
+        """Two at once, in a process of their own. Each message has its line in the output."""
+        script = f"""
+            const {{ relay }} = await import('./relay.mjs');
+            const send = {send};
+            await Promise.all([relay(send), relay(send)]);
+            for (let batch = 2; batch < 5; batch++) await relay(send);
+            process.exit();"""
+        return subprocess.Popen(["node", "--input-type=module", "--eval", script], cwd=folder, env=environment, stdout=subprocess.PIPE, text=True)
+    if not IS_1_0:  # One is killed while it sends the first message, and three others wait for it.
+        killed = relays("({ id }) => new Promise(() => console.log(id))")
+        assert killed.stdout.readline() == "1\n"
+    relay = relays("({ id }) => console.log(id)")
+    if not IS_1_0:
+        until(lambda: db.execute("SELECT count(*) FROM pg_locks WHERE NOT granted").fetchone() == (3,))
+        killed.kill()
+        killed.wait()
+    ids = [int(line) for line in relay.communicate()[0].split()]
+    assert ids == sorted(ids) and len(ids) == 1 + later and ids[0] == 1, ids
+    assert db.execute("SELECT count(*) FROM outbox").fetchone() == (0,)
+
+
+def see_if_it_happened(_, db):
+    (_, function), = BLOCKS["See if it happened"]
+    db.execute(function)
+    user, = db.execute("INSERT INTO principals VALUES (idempotency_key('user', 'support')) RETURNING id").fetchone()
+
+    def request(status, body=None, **options):
+        """Its key, after it has ended with this response."""
+        name = key()
+        with psycopg.connect() as connection:
+            connection.execute("SELECT idempotency_begin_request(%s, %s, 'orders.create', sha256(''))", [user, name])
+            arguments = {"principal_id": user, "key": name, "status": status, "body": body, **options}
+            function = "idempotency_end_with_headers" if "headers" in options else "idempotency_end_request"
+            stored, = connection.execute(f"SELECT stored FROM {function}({', '.join(f'{name} => %({name})s' for name in arguments)})", arguments).fetchone()
+            if not stored:
+                connection.rollback()
+        return name
+
+    def said(name, user=user):
+        return db.execute("SELECT did_it_happen(%s, %s)", [user, name]).fetchone()[0]
+    text = {"headers": json.dumps({"Content-Type": "text/plain"})}
+    done = request(201, "{}"), request(204), request(200, "OK", **text), request(201, '{"password": "x"}', one_time_secret=True)
+    assert {said(name) for name in done} == {"done"}
+    refused = request(409, '{"code": "out_of_stock"}'), request(400, '{"pointer": "#/one_time_secret"}'), request(409, "Sold out", **text)
+    assert {said(name) for name in refused} == {"refused"}
+    # A request that failed, one that never came, a key with a typing error, and an unknown user.
+    assert {said(name) for name in (request(503), key(), "0189", "")} | {said(key(), uuid.uuid4())} == {"not known yet"}
+
+
+def main():
+    os.chdir(ROOT)
+    failed = False
+    with tempfile.TemporaryDirectory() as name:
+        folder = pathlib.Path(name)
+        folder.chmod(0o755)
+        subprocess.run(["tests/support/cluster.sh", "start", folder / "c"], stdout=subprocess.DEVNULL, check=True)
+        try:
+            os.environ.update(PGHOST=str(folder / "c"), PGPORT="5432", PGUSER="postgres", PGDATABASE="shop", PYTHONPATH=str(ROOT / "client/python"), PYTHONDONTWRITEBYTECODE="1")
+            subprocess.run(["psql", "--quiet", "--dbname", "postgres", "--command", "CREATE DATABASE shop"], check=True)
+            subprocess.run(["migrations/migrate", "up", "dbname=shop"], stdout=subprocess.DEVNULL, check=True)
+            package = subprocess.run(["npm", "pack", "--silent", "--pack-destination", name, "./client/node"], stdout=subprocess.PIPE, text=True, check=True).stdout.strip()
+            subprocess.run(["npm", "install", "--silent", "--no-audit", "--no-fund", "--prefix", name, folder / package, "pg", "express", "zod", "@modelcontextprotocol/sdk"], check=True)
+            with psycopg.connect(autocommit=True) as db:
+                db.execute(SCHEMA)
+                db.execute(re.search(r"^```sql\n(.*?)^```$", PAGE, re.M | re.S)[1])
+                for title, recipe in {title: globals()[title.lower().replace(" ", "_")] for title in BLOCKS}.items():
+                    try:
+                        recipe(folder, db)
+                        print(f"ok {title}", flush=True)
+                    except Exception:
+                        failed = True
+                        print(f"not ok {title}\n{traceback.format_exc()}", flush=True)
+        finally:
+            subprocess.run(["tests/support/cluster.sh", "stop", folder / "c"], check=True)
+    sys.exit(failed)
+
+
+main()

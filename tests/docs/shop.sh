@@ -1,0 +1,16 @@
+#!/usr/bin/env bash
+# Pays in the shop of make demo, in a real browser: twice, with a network that fails, and on a phone. Takes the picture of the README.
+# Called by tests/run.sh, and by make codegen: tests/docs/shop.sh [PICTURE]
+. "$(dirname "$0")/../support/lib.sh"
+
+start_server
+new_database shop migrations
+psql --no-psqlrc --quiet --dbname shop --file client/examples/orders/schema.sql \
+  --command "INSERT INTO principals VALUES ('00000000-0000-7000-8000-000000000001'), ('00000000-0000-7000-8000-000000000002')"
+"$build/orders_server" --conninfo "$conninfo dbname=shop" --listen 127.0.0.1:0 --demo --shop client/examples/orders/shop.html >"$work/server" &
+server=$!
+until url=$(grep --only-matching 'http://.*' "$work/server"); do kill -0 "$server" && sleep 0.05; done
+npm install --silent --no-audit --no-fund --prefix "$work" puppeteer-core
+cp tests/docs/shop.mjs tests/support/browser.mjs "$work"
+node "$work/shop.mjs" "$url" "$work/shop.png" || failed=1
+[ $# = 0 ] || cp "$work/shop.png" "$1"

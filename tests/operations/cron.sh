@@ -1,0 +1,81 @@
+#!/usr/bin/env bash
+# Tests of the scheduled cleanup on the real pg_cron.
+# Called by tests/run.sh.
+. "$(dirname "$0")/../support/lib.sh"
+
+if [ ! -e "$("$pg_config" --pkglibdir)/pg_cron.so" ]; then
+  ok 'without pg_cron there is nothing to test'
+  exit 0
+fi
+worker='dbname=postgres user=worker'
+
+start_server
+migrations/migrate up dbname=postgres >/dev/null
+new_database app migrations
+for database in postgres app; do
+  sql "$database" "
+    INSERT INTO principals (id) VALUES ('00000000-0000-7000-8000-000000000001');
+    INSERT INTO idempotency_keys (principal_id, key, action, request_sha256, expires_at)
+    SELECT '00000000-0000-7000-8000-000000000001', gen_random_uuid(), 'orders.create', sha256('x'), now() + n * interval '1 hour'
+    FROM generate_series(-10, 10) AS n WHERE n <> 0"
+done
+sql postgres 'CREATE ROLE worker LOGIN IN ROLE idempotency_worker'
+
+# pg_cron is loaded, and lives in the database postgres.
+test_that before_create_extension_the_hint_is_to_type_it refuses 'HINT:  CREATE EXTENSION pg_cron;' postgres 'SELECT idempotency_schedule_cleanup()'
+test_that it_is_an_undefined_object refuses 'ERROR:  42704' postgres 'SELECT idempotency_schedule_cleanup()'
+sql postgres 'CREATE EXTENSION pg_cron'
+elsewhere=$(sql app "SET idempotency.cleanup_interval = '1min'; SELECT idempotency_schedule_cleanup()" 2>&1 |
+  sed -n 's/^HINT:  Run this in the database postgres: //p') || true
+test_that in_another_database_the_hint_is_a_statement_for_that_one [ "$elsewhere" = \
+  "SELECT cron.schedule_in_database('idempotency_cleanup app', '*/1 * * * *', 'CALL public.idempotency_cleanup(NULL::integer)', 'app', username => 'postgres');" ]
+test_that the_statement_works sql postgres "$elsewhere"
+migrations/migrate portable dbname=app >/dev/null # so that one job runs the function in PL/pgSQL
+
+test_that without_usage_on_schema_cron_the_hint_is_the_grant refuses 'GRANT USAGE ON SCHEMA cron TO worker;' "$worker" 'SELECT idempotency_schedule_cleanup()'
+test_that it_is_a_missing_privilege refuses 'ERROR:  42501' "$worker" 'SELECT idempotency_schedule_cleanup()'
+sql postgres 'GRANT USAGE ON SCHEMA cron TO idempotency_worker'
+test_that a_role_that_cannot_log_in_is_refused refuses 'ERROR:  55000: role "idempotency_worker" cannot log in' postgres \
+  'SET ROLE idempotency_worker; SELECT idempotency_schedule_cleanup()'
+
+schedule_is() { # INTERVAL SCHEDULE
+  is "$2" "$worker" "DO \$\$ BEGIN SET LOCAL idempotency.cleanup_interval = '$1'; PERFORM idempotency_schedule_cleanup(); END \$\$" \
+    "SELECT schedule FROM cron.job WHERE jobname = 'idempotency_cleanup'"
+}
+test_that the_default_is_five_minutes schedule_is 5min '*/5 * * * *'
+test_that every_minute schedule_is 1min '*/1 * * * *'
+test_that half_an_hour schedule_is 30min '*/30 * * * *'
+test_that an_hour schedule_is 1h '0 */1 * * *'
+test_that minutes_that_are_an_hour schedule_is 60min '0 */1 * * *'
+test_that eight_hours schedule_is 8h '0 */8 * * *'
+test_that a_day schedule_is 1d '0 0 * * *'
+seconds=$(sql postgres "SELECT string_to_array(regexp_replace(extversion, '-.*', ''), '.')::integer[] >= '{1,5}' FROM pg_extension WHERE extname = 'pg_cron'")
+if [ "$seconds" = t ]; then
+  test_that half_a_minute schedule_is 30s '30 seconds'
+  refused_intervals=(61s 90s 7min 45min 5h 23h)
+else
+  refused_intervals=(1s 59s 61s 90s 7min 45min 5h 23h)
+fi
+for interval in "${refused_intervals[@]}"; do
+  test_that "${interval}_has_no_schedule" refuses 'ERROR:  22023: idempotency.cleanup_interval has no cron schedule' "$worker" \
+    "SET idempotency.cleanup_interval = '$interval'; SELECT idempotency_schedule_cleanup()"
+done
+
+test_that scheduling_again_replaces_the_job is 1 "$worker" 'DO $$ BEGIN PERFORM idempotency_schedule_cleanup(); END $$' 'SELECT count(*) FROM cron.job'
+sql postgres "UPDATE cron.job SET active = false, database = 'app' WHERE username = 'worker'"
+test_that scheduling_again_switches_it_on_here is 't|postgres' "$worker" 'DO $$ BEGIN PERFORM idempotency_schedule_cleanup(); END $$' \
+  "SELECT active, database FROM cron.job WHERE jobname = 'idempotency_cleanup'"
+# The owner of the schema may have a procedure of the same name.
+sql postgres "CREATE PROCEDURE idempotency_cleanup() LANGUAGE sql AS 'SELECT 1/0'"
+
+# The jobs really run: pg_cron starts them at the next minute.
+sql "$worker" "SET idempotency.cleanup_interval = '1min'; SELECT idempotency_schedule_cleanup()" >/dev/null
+test_that pg_cron_runs_the_cleanup becomes 10 postgres 'SELECT count(*) FROM idempotency_keys'
+test_that only_expired_keys_went is 0 postgres 'SELECT count(*) FROM idempotency_keys WHERE expires_at <= now()'
+test_that pg_cron_notes_that_it_succeeded becomes succeeded postgres \
+  "SELECT DISTINCT status FROM cron.job_run_details WHERE username = 'worker' AND command LIKE 'CALL public.idempotency_cleanup%'"
+test_that pg_cron_runs_the_cleanup_of_another_database becomes 0 app 'SELECT count(*) FROM idempotency_keys WHERE expires_at <= now()'
+
+migrations/migrate portable dbname=postgres >/dev/null
+test_that the_portable_functions_schedule_it_too is '*/5 * * * *|CALL public.idempotency_cleanup(NULL::integer)' "$worker" \
+  'DO $$ BEGIN PERFORM idempotency_schedule_cleanup(); END $$' "SELECT schedule, command FROM cron.job WHERE jobname = 'idempotency_cleanup'"

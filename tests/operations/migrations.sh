@@ -1,0 +1,179 @@
+#!/usr/bin/env bash
+# Tests of migrations/migrate: what it applies, and what it refuses.
+# Called by tests/run.sh.
+. "$(dirname "$0")/../support/lib.sh"
+
+migrate=migrations/migrate
+next=0
+next_database() { database=shop_$((++next)) && new_database "$database"; } # an empty one
+copy() { # makes $folder, a copy of the migrations to change
+  folder=$work/migrations
+  rm -rf "$folder" && mkdir "$folder" && cp migrations/*.sql migrations/migrations.sha256 "$folder"
+}
+
+start_server
+next_database
+test_that up_applies_every_migration [ "$($migrate up "dbname=$database" | grep -c '^applied')" = 3 ]
+test_that up_again_has_nothing_to_do [ "$($migrate up "dbname=$database")" = 'nothing to do' ]
+test_that up_records_versions_where_goose_does is 0,1,2,3 "$database" \
+  "SELECT string_agg(version_id::text, ',' ORDER BY id) FROM goose_db_version WHERE is_applied"
+test_that up_records_versions_as_goose_does \
+  is 'id integer not null, version_id bigint not null, is_applied boolean not null, tstamp timestamp without time zone not null' "$database" "
+  SELECT string_agg(concat_ws(' ', attname, format_type(atttypid, atttypmod), CASE WHEN attnotnull THEN 'not null' END), ', ' ORDER BY attnum)
+  FROM pg_attribute WHERE attrelid = 'goose_db_version'::regclass AND attnum > 0"
+test_that response_bodies_are_compressed_with_lz4 is l "$database" \
+  "SELECT attcompression FROM pg_attribute WHERE attrelid = 'idempotency_keys'::regclass AND attname = 'response_body'"
+# goose may record a version that it took back as a row of its own. The last row counts.
+sql "$database" 'DROP EXTENSION pg_idempotency' 'INSERT INTO goose_db_version (version_id, is_applied) VALUES (3, false)'
+test_that up_applies_again_what_was_taken_back [ "$($migrate up "dbname=$database")" = 'applied 00003_functions.sql' ]
+
+next_database
+copy
+printf -- '-- +goose Up\nCREATE TABLE half_done ();\nSELECT 1 / 0;\n-- +goose Down\nDROP TABLE half_done;\n' >"$folder/00004_broken.sql"
+$migrate lock "$folder" >/dev/null
+test_that a_failing_migration_stops ends_with 1 '00004_broken.sql failed' $migrate up "dbname=$database" "$folder"
+test_that it_leaves_nothing_and_those_before_it_stay is '|idempotency_keys|3' "$database" \
+  "SELECT to_regclass('half_done'), to_regclass('idempotency_keys'), max(version_id) FROM goose_db_version"
+
+next_database
+$migrate up "dbname=$database" >/dev/null
+test_that down_takes_back_the_last_migration [ "$($migrate down "dbname=$database")" = 'took back 00003_functions.sql' ]
+test_that status_shows_what_is_pending [ "$($migrate status "dbname=$database")" = $'applied 00001_principals.sql\napplied 00002_idempotency_keys.sql\npending 00003_functions.sql' ]
+$migrate down "dbname=$database" >/dev/null && $migrate down "dbname=$database" >/dev/null
+test_that down_undoes_up is '||0' "$database" "
+  SELECT to_regclass('idempotency_keys'), to_regclass('principals'), count(*) FROM pg_extension WHERE extname = 'pg_idempotency'"
+test_that down_stops_at_the_first ends_with 1 'no migration is applied' $migrate down "dbname=$database"
+test_that up_works_after_down $migrate up "dbname=$database"
+
+next_database
+$migrate up "dbname=$database" >/dev/null &
+test_that two_runners_at_once_take_turns $migrate up "dbname=$database"
+test_that both_succeed wait $!
+test_that they_apply_each_migration_once is 4 "$database" 'SELECT count(*) FROM goose_db_version'
+
+next_database
+copy
+echo '-- changed' >>"$folder/00001_principals.sql"
+for verb in "up dbname=$database" lock lint; do
+  # shellcheck disable=SC2086
+  test_that "${verb%% *}_refuses_a_changed_file" ends_with 1 'was changed after it was locked' $migrate $verb "$folder"
+done
+copy
+sed 's/principals/others/' "$folder/00001_principals.sql" >"$folder/00004_others.sql"
+test_that up_refuses_an_unlocked_file ends_with 1 'not in migrations.sha256' $migrate up "dbname=$database" "$folder"
+test_that it_applies_nothing_then is '' "$database" "SELECT to_regclass('principals')"
+test_that lint_refuses_an_unlocked_file ends_with 1 'not in migrations.sha256' $migrate lint "$folder"
+before=$(cat "$folder/migrations.sha256")
+$migrate lock "$folder" >/dev/null
+test_that lock_adds_a_line [ "$(sed '$d' "$folder/migrations.sha256")" = "$before" ]
+test_that lint_accepts_a_locked_file $migrate lint "$folder"
+
+lint_refuses() { # TEXT: in what is in the folder, once it is locked
+  : >"$folder/migrations.sha256"
+  $migrate lock "$folder" >/dev/null
+  test_that "lint_refuses: $1" ends_with 1 "$1" $migrate lint "$folder"
+}
+copy && mv "$folder/00002_idempotency_keys.sql" "$folder/00004_idempotency_keys.sql" && lint_refuses 'the number 2 is missing'
+copy && cp "$folder/00001_principals.sql" "$folder/00001_again.sql" && lint_refuses 'is used twice'
+copy && mv "$folder/00003_functions.sql" "$folder/3_Functions.sql" && lint_refuses 'five digits'
+copy && sed -i '/goose Down/d' "$folder/00001_principals.sql" && lint_refuses "exactly one line '-- +goose Down'"
+copy && sed -i '/^DROP/d' "$folder/00001_principals.sql" && lint_refuses 'Down has no statement'
+copy && sed -i '1i -- +goose NO TRANSACTION' "$folder/00001_principals.sql" && lint_refuses 'runs in a transaction'
+copy && rm "$folder/00003_functions.sql" && test_that lint_refuses_a_lost_file ends_with 1 'but not in the folder' $migrate lint "$folder"
+copy && mkdir "$folder/opt_in" && cp "$folder/00001_principals.sql" "$folder/opt_in/00002_again.sql" && lint_refuses 'is used twice'
+
+next_database
+test_that up_leaves_what_must_be_opted_in_to [ "$($migrate up "dbname=$database" | wc -l)" = 3 ]
+test_that up_applies_a_folder_that_is_named [ "$($migrate up "dbname=$database" migrations/partitioned)" = 'applied 00004_partitioned_keys.sql' ]
+test_that the_functions_in_plpgsql_refuse_partitions ends_with 1 'Only the extension maintains partitions' $migrate portable "dbname=$database"
+next_database
+$migrate portable "dbname=$database" >/dev/null
+test_that they_cannot_be_partitioned_later ends_with 1 'only the extension maintains partitions' $migrate up "dbname=$database" migrations/partitioned
+test_that lint_accepts_ours make migrations-lint
+for script in pg_idempotency--1.0.sql pg_idempotency--1.0--1.2.sql; do
+  rm -rf "$work/tree" && mkdir "$work/tree" && cp -r Makefile migrations sql "$work/tree" && echo '-- changed' >>"$work/tree/sql/$script"
+  test_that "lint_refuses_a_changed_script: $script" ends_with 2 "$script: FAILED" make -C "$work/tree" migrations-lint
+done
+
+next_database
+sql "$database" 'CREATE ROLE "Shop" LOGIN' "ALTER DATABASE $database OWNER TO \"Shop\""
+test_that a_role_without_the_extension_gets_a_hint ends_with 1 'run: migrate portable' $migrate up "dbname=$database user=Shop password=s3cret"
+test_nothing the_hint_has_no_password "$(grep s3cret "$work/said")"
+
+# New functions are not for PUBLIC in this database.
+sql "user=Shop dbname=$database" 'ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC'
+$migrate portable "dbname=$database user=Shop" >/dev/null
+sql "$database" "INSERT INTO principals VALUES ('00000000-0000-7000-8000-000000000001')" 'CREATE ROLE service' 'CREATE ROLE stranger'
+serves() { # ROLE: it calls each function that a library needs
+  local request="'00000000-0000-7000-8000-000000000001', '01890a5d-ac96-7b7c-8f89-37c3d0a6c001'"
+  is $'\n\nt\n400' "$database" "SET ROLE $1" BEGIN "SELECT status FROM idempotency_find_request($request)" \
+    "SELECT status FROM idempotency_begin_request($request, 'a', idempotency_fingerprint('POST', '/', '{\"a\": [1.5]}'))" \
+    "SELECT stored FROM idempotency_end_with_headers($request, 200, '<p>', headers => '{\"Content-Type\": \"text/html\"}')" \
+    "SELECT status FROM idempotency_begin_request(idempotency_key('user'), 'no key', 'a', sha256(''))" COMMIT
+}
+test_that the_application_needs_no_default_privileges serves idempotency_app
+
+# Owners, privileges and settings stay when the functions are replaced.
+sql "$database" 'GRANT ALL ON idempotency_keys TO service' 'GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA public TO service WITH GRANT OPTION' \
+  'GRANT SELECT ON idempotency_waiting TO service' 'ALTER DEFAULT PRIVILEGES GRANT EXECUTE ON FUNCTIONS TO stranger' \
+  "CREATE FUNCTION idempotency_of_the_application() RETURNS void LANGUAGE sql AS ''"
+privileges() {
+  sql "$database" "SELECT oid::regprocedure::text, proowner::regrole, unnest(proacl)::text FROM pg_proc WHERE proname LIKE 'idempotency%'
+    UNION SELECT relname, relowner::regrole, unnest(relacl)::text FROM pg_class WHERE relname LIKE 'idempotency%' ORDER BY 1, 3"
+}
+updates_and_keeps_privileges() {
+  privileges >"$work/before"
+  sql "$database" "COMMENT ON FUNCTION idempotency_version IS 'the hash of an older version'"
+  ends_with 0 'replaced the functions' $migrate up "dbname=$database" && diff "$work/before" <(privileges)
+}
+test_that an_update_by_a_superuser_keeps_owners_and_privileges updates_and_keeps_privileges
+sql "$database" 'ALTER FUNCTION idempotency_delete_expired OWNER TO postgres'
+test_that the_cleanup_says_what_to_do_about_another_owner refuses 'Run migrations/migrate up' "$database" 'CALL idempotency_cleanup()'
+test_that that_replaces_the_functions ends_with 0 'replaced the functions' $migrate up "dbname=$database"
+test_that and_the_cleanup_works_again sql "user=Shop dbname=$database" 'CALL idempotency_cleanup()'
+
+settings="SELECT idempotency_setting('key_ttl'), idempotency_setting('key_format'), idempotency_setting('error_url')"
+sql "user=Shop dbname=$database" "SELECT idempotency_configure('key_ttl', '30 days'), idempotency_configure('key_format', 'uuid'),
+  idempotency_configure('error_url', 'https://example.com/?it''s={code}')" 'REVOKE ALL ON FUNCTION idempotency_configure FROM PUBLIC' >/dev/null
+for edition in extension portable extension portable; do
+  $migrate "$edition" "dbname=$database" >/dev/null
+  test_that "settings_survive_the_change_to_$edition" is "30 days|uuid|https://example.com/?it's={code}" "$database" "$settings"
+  test_that "privileges_survive_the_change_to_$edition" serves service
+  test_that "a_revoked_privilege_stays_revoked_in_$edition" is f "$database" "SELECT has_function_privilege('public', 'idempotency_configure(text, text)', 'EXECUTE')"
+done
+sql "user=Shop dbname=$database" "SELECT idempotency_configure('key_ttl', '60 days')" >/dev/null
+test_that the_owner_can_change_them_afterwards is '60 days' "$database" "SELECT idempotency_setting('key_ttl')"
+
+# The functions are replaced while clients use keys: each of their transactions commits, after a retry at most.
+next_database
+$migrate up "dbname=$database" >/dev/null
+psql --no-psqlrc --quiet --dbname "$database" --file tests/regress/helpers.sql
+cat >"$work/request.sql" <<'SQL'
+\set n random(1, 1000000000)
+BEGIN;
+SELECT (start(:n) = 'started') AS started \gset
+\if :started
+SELECT finish(:n);
+\endif
+COMMIT;
+SQL
+"$(cat "$cluster/bindir")/pgbench" --no-vacuum --client 8 --max-tries 100 --time 600 --file "$work/request.sql" "$database" >"$work/pgbench" 2>&1 &
+clients=$!
+keys_grow() {
+  local enough=$(($(sql "$database" 'SELECT count(*) FROM idempotency_keys') + 100))
+  until is t "$database" "SELECT count(*) > $enough FROM idempotency_keys"; do kill -0 "$clients" || return 1; done
+}
+replace_functions() {
+  local edition
+  for edition in portable extension portable extension; do
+    keys_grow && $migrate "$edition" "dbname=$database" && keys_grow || return 1
+  done
+}
+test_that replaces_the_functions_while_keys_are_in_use replace_functions
+test_nothing every_client_is_still_there "$(grep -i -e error -e aborted "$work/pgbench")"
+kill -INT "$clients"
+test_that a_stored_response_survives_that is 'replay 204' "$database" "SELECT start(n) FROM (SELECT substr(key::text, 25)::integer AS n FROM idempotency_keys LIMIT 1) AS k"
+for arguments in '' down up portable; do
+  # shellcheck disable=SC2086
+  test_that "usage: migrate $arguments" ends_with 2 usage $migrate $arguments
+done

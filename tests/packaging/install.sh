@@ -1,0 +1,102 @@
+#!/usr/bin/env bash
+# Installs under two prefixes and builds a program on what is there, with CMake and with pkg-config. Prints a line per test.
+# Called by tests/run.sh.
+. "$(dirname "$0")/../support/lib.sh"
+
+make_install() { make --no-print-directory install BUILD="$work/build" DESTDIR="$work/root" PREFIX=/usr; }
+nothing_outside() {
+  local found
+  found=$(find "$("$pg_config" --pkglibdir)" "$("$pg_config" --sharedir)" /usr/bin /usr/include /usr/lib /usr/local /usr/share -name '*idempotency*' -cnewer "$work/begin" || true)
+  [ -z "$found" ] || { echo "$found"; return 1; }
+}
+# Without DESTDIR, as for a folder in somebody's home.
+own_prefix() { cmake -S client -B "$work/build" -DCMAKE_INSTALL_PREFIX="$work/own" && cmake --build "$work/build" && cmake --install "$work/build"; }
+
+with_cmake() { # PREFIX
+  rm -rf "$work/cmake"
+  cmake -S tests/packaging -B "$work/cmake" -DCMAKE_PREFIX_PATH="$1" && cmake --build "$work/cmake" && "$work/cmake/consumer" &&
+    grep -qF "idempotency_DIR:PATH=$1/" "$work/cmake/CMakeCache.txt"
+}
+with_pkg_config() { # PREFIX [SYSROOT]
+  local file
+  file=$(find "$1" -name idempotency.pc)
+  rm -f "$work/consumer"
+  PKG_CONFIG_PATH=$(dirname "$file") PKG_CONFIG_SYSROOT_DIR=${2:-} make --no-print-directory -C tests/packaging OUT="$work" && "$work/consumer"
+}
+# Nothing is left for the install, which runs as root.
+whole_extension() {
+  mkdir "$work/sources"
+  tar -c --exclude='*.o' --exclude='*.so' extension client/core sql | tar -x -C "$work/sources"
+  grep -q -- '-o pg_idempotency\.so' <<<"$(make --dry-run -C "$work/sources/extension" PG_CONFIG="$pg_config")"
+}
+extension_files() {
+  local file
+  for file in pg_idempotency.so pg_idempotency.control pg_idempotency--1.0.sql pg_idempotency--1.3.sql; do
+    [ -n "$(find "$work/root" -name "$file")" ] || { echo "$file is missing"; return 1; }
+  done
+}
+
+# Each adapter as it is installed: its own directory is all that it needs beside its HTTP or metrics library.
+adapter_headers() {
+  local header
+  for header in "$work"/root/usr/include/idempotency/adapters/*.hpp; do
+    # shellcheck disable=SC2046
+    g++ -std=c++20 -fsyntax-only -I"$work/root/usr/include" $(pkg-config --cflags cpp-httplib prometheus-cpp-core) "$header" || return 1
+  done
+}
+tools() {
+  local tool=$work/root/usr/bin name
+  for name in idempotency-doctor idempotency-fingerprint idempotency-openapi; do
+    "$tool/$name" --help && [ -e "$work/root/usr/share/man/man1/$name.1" ] || return 1
+  done
+}
+migrations() { diff -r migrations "$work/root/usr/share/idempotency/migrations" && diff -r -x 'pg_idempotency*' -x '*.sha256' sql "$work/root/usr/share/idempotency/sql" && "$work/root/usr/share/idempotency/migrations/migrate" lint; }
+
+# PGXN's specification 1.0.0: what it requires, in the forms that it requires.
+meta_json() {
+  python3 - <<'PYTHON'
+import json, os, re
+meta = json.load(open("META.json"))
+version = re.compile(r"(0|[1-9]\d*)\.(0|[1-9]\d*)\.(0|[1-9]\d*)")
+for name in ("name", "version", "abstract", "maintainer", "license", "provides", "meta-spec"):
+    assert meta.get(name), f"{name} is missing"
+assert re.fullmatch(r"[^\s/\\\x00-\x1f]{2,}", meta["name"]) and version.fullmatch(meta["version"])
+assert meta["license"] == "postgresql" and meta["meta-spec"]["version"] == "1.0.0"
+for name, extension in meta["provides"].items():
+    assert os.path.exists(f"sql/{name}.control") and version.fullmatch(extension["version"])
+    assert os.path.exists(extension["file"]) and os.path.exists(extension["docfile"])
+PYTHON
+}
+# The extension has two numbers, everything else a third.
+one_version() {
+  local control
+  control=$(sed -n "s/^default_version = '\(.*\)'/\1.0/p" sql/pg_idempotency.control)
+  diff <(printf '%s\n' "$control" "$control" "$control" "$control" "$control" "$control" "$control" "$control") <(
+    python3 -c 'import json; meta = json.load(open("META.json")); print(meta["version"], meta["provides"]["pg_idempotency"]["version"], sep="\n")'
+    sed -n 's/^ *"version": "\(.*\)",/\1/p' package.json client/node/package.json
+    sed -n "s/^__version__ = '\(.*\)'/\1/p" client/python/pg_idempotency/__init__.py
+    sed -n "s/^ *spec.version = '\(.*\)'/\1/p" client/ruby/pg_idempotency.gemspec
+    sed -n 's/^project(idempotency VERSION \([0-9.]*\).*/\1/p' client/CMakeLists.txt
+    sed -n '1s/.*(\(.*\)).*/\1/p' debian/changelog)
+}
+copyright_is_the_license() {
+  diff <(tr -s ' \n' ' ' <LICENSE | sed 's/.*authors Permission/Permission/') <(sed -n '/^License: PostgreSQL$/,$p' debian/copyright |
+    sed '/^License\|^Files/d; s/^ \.$//' | tr -s ' \n' ' ' | sed 's/.*Permission/Permission/')
+}
+
+touch "$work/begin"
+test_that make_builds_the_whole_extension whole_extension
+test_that make_install_honours_destdir make_install
+test_that nothing_lands_outside_destdir nothing_outside
+test_that cmake_finds_the_package with_cmake "$work/root/usr"
+test_that pkg_config_finds_the_library with_pkg_config "$work/root/usr" "$work/root"
+test_that every_adapter_compiles adapter_headers
+test_that tools_and_their_man_pages tools
+test_that migrations_and_their_script migrations
+test_that the_extension_is_where_the_server_looks extension_files
+test_that a_prefix_of_its_own own_prefix
+test_that cmake_finds_the_package_there with_cmake "$work/own"
+test_that pkg_config_finds_the_library_there with_pkg_config "$work/own"
+test_that meta_json_is_what_pgxn_requires meta_json
+test_that every_part_has_the_version_of_the_extension one_version
+test_that the_packages_copyright_is_the_license copyright_is_the_license

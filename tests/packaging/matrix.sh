@@ -1,0 +1,16 @@
+#!/usr/bin/env bash
+# Runs make check, crashes and anomalies on the Debian releases that bring newer servers, each in a fresh chroot: trixie (PostgreSQL 17), forky (18).
+# Called by tests/run.sh, as root: tests/packaging/matrix.sh [RELEASE ...]. Tests what is committed.
+. "$(dirname "$0")/../support/lib.sh"
+
+[ "$(id -u)" = 0 ] || { echo 'this suite makes chroots, which takes root; run: sudo make check-matrix' >&2; exit 2; }
+[ $# -gt 0 ] || set -- trixie forky
+for release in "$@"; do
+  folder=$work/$release
+  checked() {
+    tests/support/chroot.sh make "$folder" "$release" git,make,sudo && git clone --quiet . "$folder/src" &&
+      tests/support/chroot.sh run "$folder" 'cd /src && make check SUITES="crash anomalies"'
+  }
+  test_that "$release" checked
+  rm -rf --one-file-system "$folder"
+done

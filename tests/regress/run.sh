@@ -1,0 +1,50 @@
+#!/usr/bin/env bash
+# Runs the SQL tests with PostgreSQL's own programs: regress (one session), isolation (several that race), partitioned (those of regress that could
+# tell a partitioned table apart), statements (all on a table that the extension writes with SQL), and portable (all, with sql/portable.sql).
+# Called by tests/run.sh. SERVER_SETTING=NAME=VALUE holds for the sessions of all roles.
+. "$(dirname "$0")/../support/lib.sh"
+
+suite=${1:?usage: tests/regress/run.sh regress|isolation|partitioned|statements|portable [TEST...]}
+read -ra regress <<<"$(sed -n 's/^REGRESS = //p' extension/Makefile)"
+read -ra isolation <<<"$(sed -n 's/^ISOLATION = //p' extension/Makefile)"
+[ $# = 1 ] || regress=("${@:2}") isolation=("${@:2}")
+run_tests() { # regress/pg_regress|isolation/pg_isolation_regress OPTION|TEST...
+  "$(dirname "$("$pg_config" --pgxs)")/../test/$1" --inputdir="tests/${1%/*}" --outputdir="$work" --bindir="$(cat "$cluster/bindir")" \
+    --dbname="$suite" "${@:2}" || { cat "$work/regression.diffs" && failed=1; }
+}
+# Everything but what is about the extension's own ways.
+run_shared_tests() { # TEST...
+  local own='^(setup|extension|direct_write|table_owner|partitions)$'
+  mapfile -t regress < <(printf '%s\n' "${regress[@]}" | grep -vE "$own")
+  mapfile -t isolation < <(printf '%s\n' "${isolation[@]}" | grep -vE "$own")
+  add_helpers
+  run_tests regress/pg_regress --use-existing "${regress[@]}" "$@"
+  run_tests isolation/pg_isolation_regress --use-existing "${isolation[@]}"
+}
+add_helpers() { psql --no-psqlrc --quiet --dbname "$suite" --file tests/regress/helpers.sql; }
+
+start_server ${SERVER_SETTING:+-c "$SERVER_SETTING"}
+case $suite in
+  regress) run_tests regress/pg_regress "${regress[@]}" ;; # the first one makes the tables
+  isolation)
+    new_database isolation migrations
+    add_helpers
+    run_tests isolation/pg_isolation_regress --use-existing "${isolation[@]}"
+    ;;
+  partitioned)
+    new_database partitioned migrations migrations/partitioned
+    add_helpers
+    run_tests regress/pg_regress --use-existing claims request
+    ;;
+  statements)
+    new_database statements migrations
+    sql statements 'ALTER TABLE idempotency_keys ADD note text' # one reason of many, see direct_write.sql
+    run_shared_tests
+    ;;
+  portable)
+    # As on a managed server: who installs it is no superuser, and may not even create roles.
+    sql postgres 'CREATE ROLE shop_owner LOGIN' 'CREATE ROLE idempotency_app' 'CREATE ROLE idempotency_worker' 'CREATE DATABASE portable OWNER shop_owner'
+    migrations/migrate portable 'dbname=portable user=shop_owner'
+    run_shared_tests portable
+    ;;
+esac

@@ -1,0 +1,94 @@
+#!/usr/bin/env bash
+# Runs the programs of the released versions, as they were then, on this extension, library, packages and tools. Prints a line per program.
+# Called by tests/run.sh.
+. "$(dirname "$0")/../support/lib.sh"
+
+released=$PWD/tests/released/1.0
+# The programs on its pages have servers of their own, and run meanwhile.
+run_pages() {
+  local folder
+  for folder in "$PWD"/tests/released/[0-9]*; do
+    { tests/docs/examples.sh "$folder" || failed=1; tests/docs/recipes.py "$folder" || failed=1; } >"$work/of_a_version" 2>&1
+    sed -E "s/^(not )?ok /&${folder##*/}: /" "$work/of_a_version"
+  done
+  exit "$failed"
+}
+run_pages >"$work/pages" &
+pages=$!
+start_server -c fsync=on # the doctor says so if it is off
+
+# Both editions have these functions, columns and rights, and do the same as then.
+catalog() { # FOLDER DATABASE
+  sql "$2" "$(cat "$released/catalog.sql")" >"$work/catalog"
+  ! grep -vxFf "$work/catalog" "$1/catalog.out"
+}
+regress() { # FOLDER DATABASE TEST
+  local style=postgres_verbose # as pg_regress sets it
+  [ "$1" != "$released" ] || style=postgres
+  PG_ABS_SRCDIR=$1/tests/regress PGDATABASE=$2 PGTZ=PST8PDT PGDATESTYLE='Postgres, MDY' PGOPTIONS="-c intervalstyle=$style" \
+    psql --no-psqlrc --echo-all --quiet <"$1/tests/regress/sql/$3.sql" >"$work/$3.out" 2>&1
+  # Since 1.2, a key in quotes can have spaces, as RFC 9651 says.
+  same_facts <(grep -vF '"a \" b"|' "$1/tests/regress/expected/$3.out") <(grep -vF '"a \" b"|' "$work/$3.out")
+}
+for folder in "$PWD"/tests/released/[0-9]*; do
+  for edition in extension portable; do
+    # The tests after this loop use the databases of 1.0.
+    database=$edition
+    [ "$folder" = "$released" ] || database=${edition}_${folder##*.}
+    new_database "$database"
+    migrations/migrate "$edition" "dbname=$database" >/dev/null
+    test_that "${folder##*/}: catalog, $edition" catalog "$folder" "$database"
+    psql --no-psqlrc --quiet --dbname "$database" --file "$folder/tests/regress/helpers.sql"
+    for file in "$folder"/tests/regress/sql/*.sql; do
+      name=$(basename "$file" .sql)
+      test_that "${folder##*/}: $name, $edition" regress "$folder" "$database" "$name"
+    done
+  done
+done
+test_that 'IK005: the table is missing' refuses IK005 extension 'BEGIN; ALTER TABLE idempotency_keys RENAME TO others; SELECT start(1)'
+schedules() {
+  is '*/10 * * * *' postgres 'CREATE EXTENSION pg_cron' "SET idempotency.cleanup_interval = '10min'" 'DO $$ BEGIN PERFORM idempotency_schedule_cleanup(); END $$' \
+    'SELECT schedule FROM cron.job'
+}
+migrations/migrate up dbname=postgres >/dev/null
+test_that 'idempotency.cleanup_interval' schedules
+
+# The commands that people type.
+mkdir "$work/shell"
+cp -r migrations sql "$released/client/examples/openapi.yaml" "$work/shell"
+sql postgres 'CREATE DATABASE migrated'
+while IFS= read -r line; do
+  command=${line#* | * | }
+  pattern=${line#* | } pattern=${pattern%% | *}
+  test_that "$command" ends_with "${line%% | *}" "$pattern" env PATH="$build:$work/shell/migrations:$PATH" bash -euo pipefail -c "cd '$work/shell' && $command"
+done < <(grep '^[0-9] | ' "$released/commands")
+targets='all arch bench build check check-% check-all clean codegen codegen-check deb demo deps docs format help install installcheck lint migrations-lint migrations-lock test'
+unknown_targets() {
+  local target
+  make --dry-run --print-data-base help >"$work/rules"
+  for target in $targets; do grep -q "^$target:" "$work/rules" || echo "$target"; done
+}
+test_nothing 'make has the same targets' "$(unknown_targets)"
+
+# C++, Node and Python.
+install_library
+declarations() {
+  # shellcheck disable=SC2046
+  g++ -std=c++20 -O0 "$released/declarations.cpp" -o "$work/declarations" \
+    $(pkg-config --cflags --libs idempotency libpq cpp-httplib prometheus-cpp-core) -pthread && PGDATABASE=extension "$work/declarations"
+}
+test_that 'every declaration of the C++ library' declarations
+steps_and_tenants() {
+  # shellcheck disable=SC2046
+  g++ -std=c++20 -O0 "$released/../1.2/steps_and_tenants.cpp" -o "$work/steps" $(pkg-config --cflags --libs idempotency) -pthread &&
+    PGDATABASE=extension_2 "$work/steps"
+}
+test_that '1.2: steps, redirects, hooks and options of the C++ library' steps_and_tenants
+test_that 'every option of the Python package' env PGDATABASE=extension PYTHONPATH=client/python PYTHONDONTWRITEBYTECODE=1 /usr/bin/python3 "$released/options.py"
+mkdir "$work/node"
+cp "$released/options.mjs" "$work/node"
+npm install --silent --no-audit --no-fund --prefix "$work/node" express fastify pg ./client/node
+PGDATABASE=extension node --test --test-reporter=tap "$work/node/options.mjs" || failed=1
+
+wait "$pages" || failed=1
+cat "$work/pages"

@@ -1,0 +1,38 @@
+#!/usr/bin/env bash
+# The product's sources under clang-tidy (.clang-tidy says what it looks for) and cppcheck. Prints a line per source, then one for cppcheck.
+# Called by make check-analyze and tests/run.sh; with names of sources, clang-tidy looks at these alone.
+. "$(dirname "$0")/../support/lib.sh"
+
+tests/support/packages.sh clang-tidy cppcheck
+build=$build/analyze
+jobs=${JOBS:-$(nproc)}
+
+server=$("$pg_config" --includedir-server)
+cmake -S client -B "$build" -DCMAKE_EXPORT_COMPILE_COMMANDS=ON -DIDEMPOTENCY_TESTS=OFF >"$work/log" 2>&1 || { cat "$work/log"; exit 1; }
+# As PGXS compiles them; the server's headers count as the system's.
+extension=(-std=c++20 '-DIDEMPOTENCY_VERSION=""' -Iextension -Iclient -isystem "$server")
+export build server
+tidy() { # SOURCE
+  local log
+  case $1 in
+    extension/*) set -- "$1" -- "${@:2}" ;;
+    *) set -- "$1" -p "$build" ;;
+  esac
+  if log=$(clang-tidy --quiet "$@" 2>/dev/null); then ok "clang_tidy $1"; else not_ok "clang_tidy $1" && echo "$log" && return 1; fi
+}
+export -f tidy ok not_ok
+mapfile -t sources < <(if [ $# -gt 0 ]; then printf '%s\n' "$@"; else git ls-files 'client/*.cpp' 'extension/*.cpp' ':!client/examples'; fi)
+# The largest come first, so that none is waited for at the end.
+printf '%s\n' "${sources[@]}" | xargs stat --format='%s %n' | sort -rn | cut -d ' ' -f 2 |
+  xargs -P "$jobs" -I{} bash -c 'tidy "$@"' tidy {} "${extension[@]}" || failed=1
+[ $# = 0 ] || exit "$failed"
+
+# Left to taste: a loop may be clearer than an algorithm, and a local variable may be called like a function.
+# A parameter of a statement is made from a value without a word, that is what it is for.
+# The readers of settings share one type. In three files cppcheck misses the use of a member, such as in a catch clause.
+findings=$(cppcheck --quiet --inline-suppr --std=c++20 --enable=warning,style,performance,portability --template='{file}:{line}: {id}: {message}' \
+  --suppress=useStlAlgorithm --suppress=shadowFunction --suppress=constParameterCallback:extension/settings.cpp \
+  --suppress=unusedStructMember:{client/src/stage.cpp,extension/settings.cpp,extension/started_keys.cpp} \
+  --suppress=noExplicitConstructor:client/include/idempotency/transaction.hpp --suppress=noExplicitConstructor:extension/pg/spi.hpp \
+  -Iclient -Iclient/include -Iclient/src -Iclient/adapters -Iextension client extension 2>&1)
+test_nothing cppcheck "$findings"

@@ -1,0 +1,59 @@
+#!/usr/bin/env bash
+# Holds the architecture: which part may include what. Prints a line per rule.
+# Called by make arch and tests/run.sh.
+. "$(dirname "$0")/../support/lib.sh"
+
+# Lines "FILE: INCLUDE" of the sources below some folders.
+includes() { # ROOT FOLDER...
+  local root=$1
+  shift
+  (cd "$root" && find "$@" -name '*.cpp' -o -name '*.hpp' -o -name '*.h' -o -name '*.c' 2>/dev/null | sort |
+    xargs -r grep -HoE '^[[:space:]]*#[[:space:]]*include[[:space:]]*[<"][^>"]+[>"]' |
+    sed -E 's/^([^:]+):[[:space:]]*#[[:space:]]*include[[:space:]]*[<"]([^>"]+)[>"]/\1: \2/')
+}
+
+server_header='postgres\.h|(access|catalog|common|commands|executor|funcapi|fmgr|lib|mb|miscadmin|nodes|parser|port|storage|tcop|utils|varatt)[/.].*h'
+
+# Each rule: a name, then what breaks it in the tree at $1.
+core_includes_only_core() { includes "$1" client/core | grep -E ': .*(\.hpp|\.h)$' | grep -vE ': (core/|openssl/|[a-z_]+\.hpp$)' || true; }
+server_and_client_meet_in_core() {
+  includes "$1" extension | grep -E ': (idempotency/|.*client/|\.\./)' || true
+  includes "$1" client | grep -E ': .*extension/|: pg/' || true
+}
+# The examples are applications, and applications may have libpq connections of their own.
+libpq_only_in_client_src() { includes "$1" client extension | grep -E ': (libpq-fe\.h|postgresql/libpq)' | grep -vE '^client/(src|examples)/' || true; }
+json_library_not_in_core_or_headers() { includes "$1" client/core client/include extension | grep -E ': nlohmann/' || true; }
+server_headers_only_in_pg() { includes "$1" extension client | grep -E ": ($server_header)\$" | grep -v '^extension/pg/' || true; }
+public_headers_are_self_contained() { includes "$1" client/include | grep -E '\.(hpp|h)$' | grep -vE ': (idempotency/|core/|stddef\.h$|[a-z_]+$)' || true; }
+# Values travel as parameters. These files join SQL from text, but only with numbers, constants and quoted names.
+joins_sql='client/src/pool\.cpp|extension/cleanup\.cpp'
+sql_word='(SELECT|INSERT|UPDATE|DELETE|CREATE|ALTER|DROP|TRUNCATE|LOCK|CALL|DO|SET|FROM|WHERE|VALUES|RAISE)'
+sql_is_not_joined_from_values() {
+  (cd "$1" && find client extension -name '*.cpp' -o -name '*.hpp' | sort |
+    xargs -r grep -HnE "\"[^\"]*\\b$sql_word\\b[^\"]*\" *\+|\+ *\"[^\"]*\\b$sql_word\\b" | grep -vE "^($joins_sql):") || true
+}
+
+rules=(core_includes_only_core server_and_client_meet_in_core libpq_only_in_client_src json_library_not_in_core_or_headers
+  server_headers_only_in_pg public_headers_are_self_contained sql_is_not_joined_from_values)
+
+for rule in "${rules[@]}"; do test_nothing "$rule" "$("$rule" .)"; done
+
+# Each rule must also see what breaks it.
+bad=$work/bad
+breaks() { # RULE FILE INCLUDE
+  rm -rf "$bad"
+  mkdir -p "$bad"/{client/{core,src,include},extension/pg} "$bad/$(dirname "$2")"
+  echo "#include $3" >"$bad/$2"
+  test_that "$1 sees $3 in $2" [ -n "$("$1" "$bad")" ]
+}
+breaks core_includes_only_core client/core/a.cpp '"idempotency/http.hpp"'
+breaks core_includes_only_core client/core/a.cpp '<nlohmann/json.hpp>'
+breaks server_and_client_meet_in_core extension/a.cpp '"idempotency/http.hpp"'
+breaks server_and_client_meet_in_core client/src/a.cpp '"../../extension/begin.hpp"'
+breaks libpq_only_in_client_src client/include/a.hpp '<libpq-fe.h>'
+breaks json_library_not_in_core_or_headers client/include/a.hpp '<nlohmann/json.hpp>'
+breaks server_headers_only_in_pg extension/a.cpp '<postgres.h>'
+breaks server_headers_only_in_pg extension/a.cpp '<utils/builtins.h>'
+breaks public_headers_are_self_contained client/include/a.hpp '"attempts.hpp"'
+breaks sql_is_not_joined_from_values client/src/a.cpp '"SELECT " + name'
+breaks sql_is_not_joined_from_values extension/a.cpp 'sql + " WHERE key = "'

@@ -1,0 +1,17 @@
+#!/usr/bin/env bash
+# Tests of idempotency-doctor: each fault is made in a real database, the doctor must report it, and the commands that it prints must fix it.
+# Called by tests/run.sh. The server is this suite's own, since files of the extension are taken away from it.
+. "$(dirname "$0")/../../support/lib.sh"
+
+doctor=$build/idempotency-doctor
+. tests/tools/doctor/faults.sh
+start_server -c max_prepared_transactions=5 -c fsync=on
+# The command line outweighs what a test stores with ALTER SYSTEM.
+sed -i 's/"-c" "fsync=o[nf]*"//g' "$cluster/data/postmaster.opts"
+tests/support/cluster.sh restart "$cluster"
+version=$(sed -n "s/^default_version = '\(.*\)'/\1/p" sql/pg_idempotency.control)
+
+for part in installation configuration running; do
+  # shellcheck disable=SC1090
+  . tests/tools/doctor/$part.sh
+done

@@ -1,0 +1,13 @@
+#!/usr/bin/env bash
+# Compares canonical JSON and the fingerprint with the published vectors, and with an independent reader on random documents.
+# Called by tests/run.sh. "long" runs tens of thousands of documents in place of thousands.
+. "$(dirname "$0")/../support/lib.sh"
+
+differential=(tests/faults/fuzz/differential.py "$build/tests/unit_tests")
+if [ "${1:-}" = long ]; then
+  test_that 'tens of thousands of documents' "${differential[@]}" --documents 30000 --mutations 30000 --numbers 500000 --seed 2
+else
+  test_that 'the vectors are what generate.py writes' tests/vectors/generate.py --check
+  test_that 'the tool agrees with the vectors' tests/vectors/check_tool.py "$build/idempotency-fingerprint"
+  test_that 'thousands of documents' "${differential[@]}"
+fi
