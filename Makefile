@@ -6,6 +6,7 @@ BUILD ?= build
 WERROR ?=
 JOBS ?= $(shell nproc)
 export PG_CONFIG BUILD
+MAKEFLAGS += --no-print-directory
 
 .DEFAULT_GOAL := build
 .PHONY: all help deps build deb install demo test check check-all installcheck bench docs lint format codegen codegen-check arch migrations-lock migrations-lint clean
@@ -16,18 +17,22 @@ help: ## list the targets
 	@awk -F ':.*## ' '/^[a-zA-Z-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' Makefile
 
 deps: ## install the Debian packages that are missing (sudo when not root)
-	@tests/support/packages.sh $(PACKAGES)
+	@HEADERS=$(HEADERS) tests/support/packages.sh $(PACKAGES)
 
 TARGET ?= all
+# make demo and make test unpack the headers of the server here. Their package would install a gigabyte of LLVM too.
+server_headers = $(abspath $(BUILD))/server-headers
 build: ## build the extension for PG_CONFIG, the library and the tools
 	@command -v $(PG_CONFIG) >/dev/null || { echo "there is no $(PG_CONFIG); run: make deps" >&2; exit 1; }
 	@# Files that were built for another server do not work with this one.
 	@server=$$($(PG_CONFIG) --version); if [ "$$(cat extension/.server 2>/dev/null)" != "$$server" ]; then \
 	  $(MAKE) -s -C extension PG_CONFIG=$(PG_CONFIG) clean && echo "$$server" >extension/.server; fi
-	$(MAKE) -s -j $(JOBS) -C extension PG_CONFIG=$(PG_CONFIG) WERROR=$(WERROR)
+	@echo 'building the extension'
+	@CPLUS_INCLUDE_PATH=$(server_headers)$${CPLUS_INCLUDE_PATH:+:$$CPLUS_INCLUDE_PATH} $(MAKE) -s -j $(JOBS) -C extension PG_CONFIG=$(PG_CONFIG) WERROR=$(WERROR)
+	@echo 'building the C++ library'
 	@cmake -S client -B $(BUILD) -DIDEMPOTENCY_TESTS=$(or $(TESTS),OFF) -DIDEMPOTENCY_ORDERS=$(or $(ORDERS),$(TESTS),OFF) -DIDEMPOTENCY_WERROR=$(if $(WERROR),ON,OFF) \
-	  -DCMAKE_UNITY_BUILD=ON -DCMAKE_INSTALL_PREFIX=$(PREFIX) >$(BUILD).log 2>&1 || { cat $(BUILD).log; exit 1; }
-	cmake --build $(BUILD) --target $(TARGET) --parallel $(JOBS)
+	  -DCMAKE_UNITY_BUILD=ON -DCMAKE_TARGET_MESSAGES=OFF -DCMAKE_INSTALL_PREFIX=$(PREFIX) >$(BUILD).log 2>&1 || { cat $(BUILD).log; exit 1; }
+	@cmake --build $(BUILD) --target $(TARGET) --parallel $(JOBS)
 
 install: build ## install the extension, and the library under PREFIX; DESTDIR is honoured
 	$(MAKE) -s -C extension PG_CONFIG=$(PG_CONFIG) DESTDIR=$(DESTDIR) install
@@ -44,16 +49,17 @@ deb: deps ## build the Debian packages, for each server of this release, into bu
 # FastAPI reads forms with it. From Debian 13 on, python3-multipart is another library.
 multipart = $(if $(filter 12.%,$(file </etc/debian_version)),python3-multipart,python3-python-multipart)
 # The packages for the orders server, and for the tests.
-packages_for_orders = curl libboost-dev libcpp-httplib-dev postgresql-client prometheus-cpp-dev
-packages_for_tests = $(packages_for_orders) libgmock-dev libgtest-dev postgresql-VERSION-cron python3
+packages_for_orders = curl libcpp-httplib-dev postgresql-client prometheus-cpp-dev
+packages_for_tests = $(packages_for_orders) libboost-dev libgmock-dev libgtest-dev postgresql-VERSION-cron python3
 packages_for_check = $(packages_for_tests) clang-format codespell flake8 gnuplot-nox graphviz gunicorn mypy nodejs npm pgbouncer puma python3-asyncpg \
-  python3-django python3-fastapi python3-flask $(multipart) python3-pip python3-psycopg python3-psycopg2 python3-redis python3-requests python3-setuptools python3-sqlalchemy python3-uvicorn \
-  python3-wheel redis-server rubocop ruby-activerecord ruby-pg ruby-railties shellcheck
+  python3-django python3-fastapi python3-djangorestframework python3-flask $(multipart) python3-pip python3-psycopg python3-psycopg2 python3-pytest python3-redis \
+  python3-requests python3-setuptools python3-sqlalchemy python3-uvicorn python3-wheel redis-server rubocop ruby-activerecord ruby-minitest ruby-pg ruby-railties shellcheck
 packages_for_docs = $(packages_for_orders) chromium doxygen furo graphviz nodejs npm python3-breathe python3-myst-parser python3-sphinx
 packages_for_postgresql = bison build-essential flex
-test check check-all check-% bench lint arch: TESTS = ON
+test check check-all check-% bench: TESTS = ON
+demo test: HEADERS = $(server_headers)
 test: PACKAGES = $(packages_for_tests)
-check check-all check-% bench: PACKAGES = $(packages_for_check)
+check check-all check-% bench lint: PACKAGES = $(packages_for_check)
 demo docs codegen: ORDERS = ON
 demo: PACKAGES = $(packages_for_orders) postgresql-VERSION-cron
 docs codegen: PACKAGES = $(packages_for_docs)
@@ -65,7 +71,8 @@ demo: TARGET = orders_server
 demo: deps build ## play the whole story against a throw-away server, then open a shop for your browser
 	@client/examples/demo.sh
 
-test: deps build ## run the unit, SQL and integration tests (one minute after the build)
+test: TARGET = tests_of_make_test
+test: deps build ## test the extension and the C++ library
 	@tests/run.sh test
 
 check: deps build ## run everything that a change must pass (20 minutes with the build)
@@ -74,8 +81,12 @@ check: deps build ## run everything that a change must pass (20 minutes with the
 check-all: deps build ## run the slow suites too (hours; root for some)
 	@tests/run.sh all
 
-check-%: deps build ## run one suite; CONTRIBUTING.md lists them
-	@tests/run.sh $*
+check-%: known-% deps build ## run one suite; CONTRIBUTING.md lists them
+	@tests/run.sh $* $(SUITES)
+
+# Before the build, and also with --dry-run.
+known-%:
+	+@tests/run.sh --list $* >/dev/null
 
 installcheck: ## run the SQL tests against the installed extension on a running server
 	$(MAKE) -s -C extension PG_CONFIG=$(PG_CONFIG) installcheck
@@ -87,11 +98,12 @@ docs: TARGET = orders_server idempotency-openapi
 docs: deps build ## build the documentation as a site into build/docs/html, and check it
 	@tests/run.sh docs generated site
 
+lint: deps
 lint arch: ## check scripts and texts, or which part includes which
 	@tests/run.sh $@
 
 format: ## format the C++ sources
-	@git ls-files '*.cpp' '*.hpp' ':!tests/released' | xargs clang-format -i
+	@tests/support/files.sh | grep -E '\.(cpp|hpp)$$' | grep -v '^tests/released/' | xargs clang-format -i
 
 generated = client/examples/orders/operations.hpp
 write_operations = $(BUILD)/idempotency-openapi operations --cpp --namespace orders::operations client/examples/openapi.yaml

@@ -117,7 +117,9 @@ install(FILES tools/idempotency-doctor.1 tools/idempotency-fingerprint.1 tools/i
 
 # --- the orders server ------------------------------------------------------------------------------------------------
 if(IDEMPOTENCY_ORDERS)
+  set(ORDERS_BEAST ${IDEMPOTENCY_TESTS})
   add_subdirectory(examples/orders orders)
+  target_compile_options(orders_server PRIVATE -O0) # it waits for PostgreSQL, and builds in half the time
   set_target_properties(orders_server PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${CMAKE_CURRENT_BINARY_DIR})
 endif()
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the Debian packages from a copy of the tracked files, so that the tree stays as it is, and replaces FOLDER.
+# Builds the Debian packages from a copy of the project's files, so that the tree stays as it is, and replaces FOLDER.
 # Called by make deb.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -8,7 +8,7 @@ cd "$(dirname "$0")/.."
 rm -rf "$1"
 mkdir -p "$1/source"
 folder=$(cd "$1" && pwd)
-git ls-files -z | tar --create --null --files-from=- | tar --extract --directory="$folder/source"
+tests/support/files.sh | tar --create --files-from=- | tar --extract --directory="$folder/source"
 cd "$folder/source"
 # The package names hold the server versions, which this machine's release decides.
 pg_buildext updatecontrol

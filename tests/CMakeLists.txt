@@ -5,7 +5,6 @@ find_package(GTest REQUIRED)
 add_compile_options(-O0)
 # Several sources are compiled as one, and a fixture can be in a namespace without a name.
 add_compile_options(-Wno-subobject-linkage)
-target_compile_options(orders_server PRIVATE -O0)
 
 # Shared by all of them, with the headers that take longest to read.
 add_library(test_support STATIC support/orders_fixture.cpp support/proxy.cpp support/test_database.cpp)
@@ -32,6 +31,9 @@ add_dependencies(integration_tests orders_server)
 # A client's view, for any server that speaks the orders contract.
 file(GLOB conformance_sources CONFIGURE_DEPENDS conformance/*.cpp)
 add_test_program(conformance_tests ${conformance_sources})
+
+add_custom_target(tests_of_make_test)
+add_dependencies(tests_of_make_test unit_tests integration_tests conformance_tests idempotency-openapi)
 
 # The service for tests/conformance/contract.py.
 add_executable(contract_server conformance/apps/cpp/contract_server.cpp)

@@ -1,41 +1,50 @@
 #!/usr/bin/env bash
 # Runs test suites, each within its time limit, and counts. The last line is "N passed, N failed".
-# Called by make test, make check, make check-all and make check-NAME: tests/run.sh test|check|all|NAME...
+# Called by make test, make check, make check-all and make check-NAME: tests/run.sh [--list] test|check|rest|all|NAME...
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 [[ ${HISTORIES_SECONDS:-1} =~ ^[1-9][0-9]*$ ]] || { echo 'HISTORIES_SECONDS is a number of seconds, such as 720' >&2; exit 2; }
 
-# The group of the suite (check runs test too, and all runs check too), its name, its time limit in seconds, and the command. The limit is
-# many times what the suite needs: it ends a suite that hangs, also on a slow machine.
+# The group of the suite, its name, its time limit in seconds, and the command. check runs the group test too, rest does not, and all runs all three.
+# NAME runs the suites NAME.PART too. The limit is many times what the suite needs: it ends a suite that hangs, also on a slow machine.
+# In a group the long ones come first, so that none is waited for at the end.
 suites="
-test  unit          300  ${BUILD:-build}/tests/unit_tests
-test  regress       300  tests/regress/run.sh regress
-test  isolation     300  tests/regress/run.sh isolation
 test  integration   600  tests/integration/run.sh
-check partitioned   300  tests/regress/run.sh partitioned
-check statements    300  tests/regress/run.sh statements
-check conformance   600  tests/conformance/run.sh cpp
-check portable      300  tests/regress/run.sh portable
-check portable_http 600  tests/conformance/run.sh portable
-check python        900  tests/conformance/run.sh python
+test  regress       300  tests/regress/run.sh regress
+test  conformance   600  tests/conformance/run.sh cpp
+test  isolation     300  tests/regress/run.sh isolation
+test  openapi       300  tests/tools/openapi/run.sh
+test  unit          300  ${BUILD:-build}/tests/unit_tests
+test  specification  60  tests/conformance/specification.sh
+check released     1800  tests/released/run.sh
+check install      1800  tests/packaging/install.sh
 check node         1200  tests/conformance/run.sh node
+check node.package  900  npm test --prefix client/node
+check python        900  tests/conformance/run.sh python
+check python.package 900 /usr/bin/python3 -m pytest --verbose client/python/tests
+check doctor       1200  tests/tools/doctor/run.sh
+check examples      900  tests/docs/examples.sh
+check portable_http 600  tests/conformance/run.sh portable
 check histories     $((900 + 10 * ${HISTORIES_SECONDS:-0})) tests/histories/run.sh
-check rails         600  tests/conformance/run.sh rails
+check upgrade       600  tests/operations/upgrade/run.sh
 check recipes       600  tests/docs/recipes.py
 check migrations    600  tests/operations/migrations.sh
-check upgrade       600  tests/operations/upgrade/run.sh
+check rails         600  tests/conformance/run.sh rails
+check rails.package 600  ruby client/ruby/test/all.rb
+check lint          600  tests/static/lint.sh
+check lint.python   600  tests/static/python.sh
+check lint.javascript 600 tests/static/javascript.sh
+check portable      300  tests/regress/run.sh portable
+check statements    300  tests/regress/run.sh statements
+check partitioned   300  tests/regress/run.sh partitioned
+check conformance.adapters 600 tests/conformance/run.sh adapters
 check cron          300  tests/operations/cron.sh
-check doctor        1200 tests/tools/doctor/run.sh
 check fingerprint   300  tests/tools/fingerprint.sh
-check openapi       300  tests/tools/openapi/run.sh
-check examples      900  tests/docs/examples.sh
-check released      900  tests/released/run.sh
-check install       1800 tests/packaging/install.sh
 check generated     300  make --no-print-directory codegen-check
+check runner        300  tests/static/runner.sh
 check arch           60  tests/static/arch.sh
 check docs          300  tests/docs/pages.sh
-check lint          300  tests/static/lint.sh
 all   crash         600  tests/faults/crash/run.sh
 all   upgrade_from_source 1800 tests/operations/upgrade/from_source.sh
 all   anomalies    1800  tests/faults/anomalies/run.sh
@@ -43,7 +52,7 @@ all   sessions      300  tests/faults/sessions.py
 all   portable_sessions 300 tests/faults/sessions.py 60 portable
 all   languages     900  tests/docs/languages.sh
 all   released_languages 900 tests/docs/languages.sh tests/released/1.0
-all   released_languages_1_2 900 tests/docs/languages.sh tests/released/1.2
+all   released_languages.1_2 900 tests/docs/languages.sh tests/released/1.2
 all   payments      600  tests/conformance/run.sh payments
 all   next          900  tests/conformance/run.sh next
 all   prisma        600  tests/conformance/prisma.sh
@@ -64,17 +73,20 @@ all   first_hour   7200  tests/packaging/first_hour.sh
 all   matrix       7200  tests/packaging/matrix.sh
 hand  citus        1800  tests/operations/citus.sh
 "
-chosen=
+chosen= lists=
+[ "${1:-}" != --list ] || { lists=yes && shift; }
 for name in "$@"; do
   case $name in
     test) pattern='test' ;;
     check) pattern='(test|check)' ;;
+    rest) pattern='check' ;;
     all) pattern='(test|check|all)' ;;
-    *) pattern="[a-z]+ +$name" ;;
+    *) pattern="[a-z]+ +$name(\.[a-z0-9_]+)?" ;;
   esac
   chosen+=$(grep -E "^$pattern " <<<"$suites" | cut -c 7-)$'\n' || { echo "there is no suite $name; suites: $(awk '{ printf "%s ", $2 }' <<<"$suites")" >&2; exit 2; }
 done
-[ -n "$chosen" ] || { echo 'usage: tests/run.sh test|check|all|NAME...' >&2; exit 2; }
+[ -n "$chosen" ] || { echo 'usage: tests/run.sh test|check|rest|all|NAME...' >&2; exit 2; }
+[ -z "$lists" ] || { awk 'NF { print $1 }' <<<"$chosen" && exit; }
 
 work=$(mktemp -d)
 complete=
@@ -117,9 +129,9 @@ stop_marked() { # MARK
   done
 }
 
-# The results of all kinds of tests: ours, GoogleTest's, and those of PostgreSQL 15 and later.
-pass='^ok |^\[       OK \]|^test .* \.\.\. ok '
-fail='^not ok |^\[  FAILED  \] .* \([0-9]+ ms\)$|^test .* \.\.\. FAILED '
+# The results of all kinds of tests: ours, GoogleTest's, those of PostgreSQL 15 and later, and pytest's.
+pass='^ok |^\[       OK \]|^test .* \.\.\. ok |::.* PASSED'
+fail='^not ok |^\[  FAILED  \] .* \([0-9]+ ms\)$|^test .* \.\.\. FAILED |::.* (FAILED|ERROR|SKIPPED)'
 
 run_suite() { # NAME LIMIT COMMAND
   local name=$1 limit=$2 log=$work/$1.log begin=$SECONDS status=0 good bad
@@ -132,10 +144,11 @@ run_suite() { # NAME LIMIT COMMAND
   good=$(grep -cE "$pass" "$log" || true) bad=$(grep -cE "$fail" "$log" || true)
   # A suite that ran nothing has failed too.
   if [ "$bad" = 0 ] && { [ "$status" != 0 ] || [ "$good" = 0 ]; }; then bad=1; fi
-  printf '%-13s %5d passed %4d failed %5d s\n' "$name" "$good" "$bad" $((SECONDS - begin))
+  printf '%-20s %5d passed %4d failed %5d s\n' "$name" "$good" "$bad" $((SECONDS - begin))
   echo "$name $good $bad" >"$work/$name.result"
 }
 
+echo "running $(grep -c . <<<"$chosen") suites"
 # As many at a time as there are processors: each has servers of its own.
 while read -r name limit command; do
   [ -n "$name" ] || continue

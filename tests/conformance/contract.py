@@ -1,7 +1,8 @@
 #!/usr/bin/python3
 """The contract of every client library: handlers do what people do, and a retry gets the response of the first request.
 
-Called by run.sh: contract.py URL. The environment variables of libpq name the database. Prints a line per case. Every service has the same handlers:
+Called by run.sh: contract.py URL LIBRARY LOG. The environment variables of libpq name the database, and LOG is the file with the output of the service.
+Prints a line per case. Every service has the same handlers:
 
 POST /KIND          inserts the member "name" of the JSON body into effects, and responds in one of the ways of RESPONSES
 POST /found         inserts "name" into customers, which is unique. If it is there, reads its row. Responds with {"id": ...}
@@ -25,7 +26,10 @@ import hashlib
 import http.client
 import json
 import os
+import pathlib
+import re
 import sys
+import time
 import traceback
 import urllib.parse
 import uuid
@@ -35,6 +39,7 @@ import psycopg2
 
 DIGEST_BODY = '{ "b":1.0, "a" : [ ] }'
 DIGEST = 'sha-256=:' + base64.b64encode(hashlib.sha256(DIGEST_BODY.encode()).digest()).decode() + ':'
+REFUSE_STREAMS: tuple[str, ...] = ()
 # Status, headers and body of each way to respond. NAME stands for the name.
 RESPONSES: dict[str, tuple[int, dict[str, str], str | None]] = {
     'json': (201, {'content-type': 'application/json'}, '{"name": "NAME"}'),
@@ -65,7 +70,9 @@ class Response:
 class Client:
     """A client of the service, and a look at its database."""
 
-    def __init__(self, url: str) -> None:
+    def __init__(self, url: str, library: str, log: str) -> None:
+        self.library = library
+        self.log = pathlib.Path(log)
         self.address = urllib.parse.urlsplit(url).netloc
         self.database = psycopg2.connect('')
         self.database.autocommit = True
@@ -188,14 +195,14 @@ def runs_jobs(client: Client) -> None:
 
 
 def streams(client: Client) -> None:
-    """With a key, it is stored as a whole, or refused before the commit."""
+    """With a key, it is stored as a whole. Some libraries refuse it before the commit."""
     lines = ''.join(f'{n}\n' for n in range(100))
     name = str(uuid.uuid4())
     response = client.send('/stream', {'name': name})
     same((response.status, response.body, client.effects(name)), (200, lines, 1))
     key, name = new_key(), str(uuid.uuid4())
     first, retry = (client.send('/stream', {'name': name}, key=key) for _ in range(2))
-    if first.status == 200:
+    if client.library not in REFUSE_STREAMS:
         same((first.body, retry.body, retry.is_replay, client.effects(name)), (lines, lines, True, 1))
     else:
         same((first.status, client.effects(name)), (500, 0))
@@ -205,19 +212,28 @@ def has_a_query(client: Client) -> None:
     """It belongs to the request. The C++ library refuses it."""
     key, name = new_key(), str(uuid.uuid4())
     statuses = [client.send(f'/json?expand={expand}', {'name': name}, key=key).status for expand in 'aab']
-    assert (statuses, client.effects(name)) in (([201, 201, 422], 1), ([400, 400, 400], 0)), statuses
+    same((statuses, client.effects(name)), ([400, 400, 400], 0) if client.library == 'cpp' else ([201, 201, 422], 1))
+
+
+def warns_of_an_idle_handler(client: Client) -> None:
+    """It may have written on a connection that the key does not cover."""
+    same(client.send('/idle', key=new_key()).status, 200)
+    deadline = time.monotonic() + 60
+    while not re.search(r'idle.*ran no statement', client.log.read_text(errors='replace')):
+        assert time.monotonic() < deadline, 'the log has no warning'
+        time.sleep(0.02)
 
 
 def cases() -> Iterator[tuple[str, Callable[[Client], None]]]:
     for kind in RESPONSES:
         yield f'responds with {kind}', functools.partial(responds, kind=kind)
     for case in (catches_a_violation, ignores_an_error, rolls_back_a_refusal, has_transactions, gets_the_same_body_again, corrects_a_form, uploads, uploads_much,
-                 runs_jobs, streams, has_a_query):
+                 runs_jobs, streams, has_a_query, warns_of_an_idle_handler):
         yield case.__name__.replace('_', ' '), case
 
 
 def main() -> None:
-    client = Client(sys.argv[1])
+    client = Client(*sys.argv[1:])
     failed = False
     for name, case in cases():
         try:

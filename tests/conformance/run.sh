@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs the conformance suite, a client's view over HTTP, against an example server.
-# Called by tests/run.sh: tests/conformance/run.sh cpp|python|node|next|rails|portable|payments
+# Called by tests/run.sh: tests/conformance/run.sh cpp|adapters|python|node|next|rails|portable|payments
 . "$(dirname "$0")/../support/lib.sh"
 
 principals=01890a5d-ac96-7b7c-8f89-37c3d0a6c0aa,01890a5d-ac96-7b7c-8f89-37c3d0a6c0bb
@@ -17,9 +17,9 @@ conforms() { # FILTER COMMAND...: starts the server; these tests pass, and then 
   wait "$server" || true
 }
 
-keeps_contract() { # COMMAND...: the handlers of contract.py in this service
-  start_http_server "$@"
-  tests/conformance/contract.py "$url" || { failed=1 && tail -n 40 "$work/server"; }
+keeps_contract() { # LIBRARY COMMAND...: the handlers of contract.py in this service
+  start_http_server "${@:2}"
+  tests/conformance/contract.py "$url" "$1" "$work/server" || { failed=1 && tail -n 40 "$work/server"; }
   kill "$server"
   wait "$server" || true
 }
@@ -109,7 +109,9 @@ database="host=$work/l port=5432 user=postgres dbname=orders"
 case ${1:-} in
   cpp)
     conforms '*' "$build/orders_server" --conninfo "$database" --listen 127.0.0.1:0 --http httplib --demo --threads 64
-    keeps_contract "$build/tests/contract_server" "$database"
+    ;;
+  adapters)
+    keeps_contract cpp "$build/tests/contract_server" "$database"
     # Again with the tests that could tell the other HTTP library and a transaction pooler apart.
     pooled=$(tests/support/pgbouncer.sh start "$work/p" "$database")
     conforms 'Http.*:Concurrent.*:Retry.*' \
@@ -124,19 +126,19 @@ case ${1:-} in
     conforms 'Retry.*:StoredFinal.*' env ATOMIC_REQUESTS=yes $serve --threads 64 django_service:app
     conforms -Http.MetricsCountReplays:Reuse.AQueryIsRefused $serve --threads 64 flask_service:app
     conforms -Http.MetricsCountReplays:Reuse.AQueryIsRefused $serve --worker-class uvicorn.workers.UvicornWorker fastapi_service:app
-    keeps_contract $serve --threads 16 contract_django:app
-    keeps_contract $serve --threads 16 contract_flask:app
-    keeps_contract $serve --worker-class uvicorn.workers.UvicornWorker contract_fastapi:app
+    keeps_contract django $serve --threads 16 contract_django:app
+    keeps_contract flask $serve --threads 16 contract_flask:app
+    keeps_contract fastapi $serve --worker-class uvicorn.workers.UvicornWorker contract_fastapi:app
     ;;
   node)
     install_node_services
     "$work/apps/node_modules/.bin/tsc" --project "$work/apps"
     for service in express.mjs fastify.mjs nest.js; do
       conforms -Http.MetricsCountReplays:Reuse.AQueryIsRefused env PGHOST="$work/l" node "$work/apps/${service%.*}/$service"
-      keeps_contract node "$work/apps/${service%.*}/contract_$service"
+      keeps_contract "${service%.*}" node "$work/apps/${service%.*}/contract_$service"
     done
-    keeps_contract env EXPRESS=express-4 node "$work/apps/express/contract_express.mjs"
-    keeps_contract node "$work/apps/web/contract_hono.js"
+    keeps_contract express env EXPRESS=express-4 node "$work/apps/express/contract_express.mjs"
+    keeps_contract web node "$work/apps/web/contract_hono.js"
     test_that 'payments in steps' node "$work/apps/express/payments.mjs" steps 50
     # Again with the tests that could tell the versions of Express, and a transaction pooler, apart.
     pooled=$(tests/support/pgbouncer.sh start "$work/p" "$database")
@@ -149,7 +151,7 @@ case ${1:-} in
     export RUBYLIB=client/ruby/lib DATABASE_URL="postgresql:///orders?pool=64"
     serve="env PGHOST=$work/l puma --bind tcp://127.0.0.1:0"
     conforms -Http.MetricsCountReplays:Reuse.AQueryIsRefused $serve --threads 64 tests/conformance/apps/rails/rails_service.ru
-    keeps_contract $serve --threads 16 tests/conformance/apps/rails/contract_rails.ru
+    keeps_contract rails $serve --threads 16 tests/conformance/apps/rails/contract_rails.ru
     ;;
   portable)
     # Each library with the functions of sql/portable.sql, the first one through a transaction pooler.
@@ -168,11 +170,11 @@ case ${1:-} in
     "$work/apps/node_modules/.bin/tsc" --project "$work/apps"
     rm "$work/apps/tsconfig.json" # Next.js would install types for it
     npm install --no-audit --no-fund --ignore-scripts --no-save --prefix "$work/apps" next@15 react react-dom "$work"/pg-idempotency-*.tgz
-    keeps_contract env NEXT_TELEMETRY_DISABLED=1 node "$work/apps/web/contract_next.mjs"
+    keeps_contract web env NEXT_TELEMETRY_DISABLED=1 node "$work/apps/web/contract_next.mjs"
     ;;
   payments)
     install_node_services
     test_that 'a thousand payments in steps' node "$work/apps/express/payments.mjs"
     ;;
-  *) echo 'usage: tests/conformance/run.sh cpp|python|node|next|rails|portable|payments' >&2 && exit 2 ;;
+  *) echo 'usage: tests/conformance/run.sh cpp|adapters|python|node|next|rails|portable|payments' >&2 && exit 2 ;;
 esac

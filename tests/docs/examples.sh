@@ -208,8 +208,12 @@ done
 in_sentences() { awk '/^```/ { shown = !shown; next } !shown' "${pages[@]}" | grep -oE "\`($1)[^\`]*\`" | tr -d '`' | sort -u; }
 makes_sense() { # STATEMENT
   psql --no-psqlrc --quiet --set VERBOSITY=verbose --dbname postgres --command "$1" >"$work/said" 2>&1 || true
-  ! grep -E '^ERROR:  42' "$work/said" | grep -v '^ERROR:  42703'
+  ! grep -E '^(ERROR|psql):  ?' "$work/said" | grep -v '^ERROR:  42703'
 }
+for wrong in "SELECT idempotency_configure('key_ttl', 'soon')" 'SELECT idempotency_nonsense()'; do
+  test_that "a wrong statement is seen: $wrong" ends_with 1 ERROR makes_sense "$wrong"
+done
+test_that 'a wrong suite is seen' ends_with 2 'there is no suite' make --dry-run check-nonsense
 while IFS= read -r line; do
   test_that "in a sentence: $line" makes_sense "$line"
 done < <(in_sentences 'SELECT .*\(|CALL |ALTER [A-Z]+ [a-z]')

@@ -10,9 +10,9 @@ broken_links() {
     target=${target#*](} target=${target%)} target=${target%%#*}
     case $target in '' | http*) continue ;; esac
     [ -e "$(dirname "$file")/$target" ] || echo "$file: $target"
-  done < <(find . -name '*.md' -not -path './build/*' -not -path './tests/released/[0-9]*' -exec awk '
+  done < <(tests/support/files.sh | grep '\.md$' | grep -v '^tests/released/[0-9]' | xargs awk '
     /^```/ { code = !code }
-    !code { line = $0; while (match(line, /\]\([^)]+\)/)) { print FILENAME ":" substr(line, RSTART, RLENGTH); line = substr(line, RSTART + RLENGTH) } }' {} +)
+    !code { line = $0; while (match(line, /\]\([^)]+\)/)) { print FILENAME ":" substr(line, RSTART, RLENGTH); line = substr(line, RSTART + RLENGTH) } }')
 }
 undocumented_sqlstates() {
   local code
@@ -28,7 +28,7 @@ undocumented_settings() {
 }
 undocumented_suites() {
   local suite
-  for suite in $(awk '/^(test|check|all) +[a-z_0-9]+ +[0-9]+ / { print $2 }' tests/run.sh); do
+  for suite in $(tests/run.sh --list all | cut -d . -f 1 | sort -u); do
     grep -q "^| .*\`$suite\`.* |" CONTRIBUTING.md || echo "$suite"
   done
 }

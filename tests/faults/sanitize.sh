@@ -68,6 +68,7 @@ if want client; then
   test_that 'unit, client' "$build/asan/tests/unit_tests"
   test_that 'integration, client' "$build/asan/tests/integration_tests"
   test_that 'conformance, orders server' env BUILD="$build/asan" tests/conformance/run.sh cpp
+  test_that 'conformance, adapters' env BUILD="$build/asan" tests/conformance/run.sh adapters
   test_that 'openapi' env BUILD="$build/asan" tests/tools/openapi/run.sh
   test_that 'mutated descriptions' tests/faults/fuzz/openapi.py "$build/asan/idempotency-openapi" 60
 fi
@@ -79,6 +80,7 @@ if want threads; then
   export TSAN_OPTIONS=suppressions=$work/suppressions
   test_that 'pool, stage and concurrency, threads' "$build/tsan/tests/integration_tests" --gtest_filter='Pool*:OwnSource*:InProgress*'
   test_that 'conformance, threads' env BUILD="$build/tsan" GTEST_FILTER='Concurren*' tests/conformance/run.sh cpp
+  test_that 'adapters, threads' env BUILD="$build/tsan" GTEST_FILTER='Concurren*' tests/conformance/run.sh adapters
 fi
 if want server; then
   test_that 'no crash in the server log' tests/support/cluster.sh stop "$cluster"

@@ -4,8 +4,8 @@
 . "$(dirname "$0")/../support/lib.sh"
 
 if [ ! -e "$("$pg_config" --pkglibdir)/pg_cron.so" ]; then
-  ok 'without pg_cron there is nothing to test'
-  exit 0
+  not_ok 'this server has no pg_cron; run: make deps PACKAGES=postgresql-VERSION-cron'
+  exit
 fi
 worker='dbname=postgres user=worker'
 

@@ -21,7 +21,7 @@ tidy() { # SOURCE
   if log=$(clang-tidy --quiet "$@" 2>/dev/null); then ok "clang_tidy $1"; else not_ok "clang_tidy $1" && echo "$log" && return 1; fi
 }
 export -f tidy ok not_ok
-mapfile -t sources < <(if [ $# -gt 0 ]; then printf '%s\n' "$@"; else git ls-files 'client/*.cpp' 'extension/*.cpp' ':!client/examples'; fi)
+mapfile -t sources < <(if [ $# -gt 0 ]; then printf '%s\n' "$@"; else tests/support/files.sh | grep -E '^(client|extension)/.*\.cpp$' | grep -v '^client/examples/'; fi)
 # The largest come first, so that none is waited for at the end.
 printf '%s\n' "${sources[@]}" | xargs stat --format='%s %n' | sort -rn | cut -d ' ' -f 2 |
   xargs -P "$jobs" -I{} bash -c 'tidy "$@"' tidy {} "${extension[@]}" || failed=1
@@ -34,5 +34,5 @@ findings=$(cppcheck --quiet --inline-suppr --std=c++20 --enable=warning,style,pe
   --suppress=useStlAlgorithm --suppress=shadowFunction --suppress=constParameterCallback:extension/settings.cpp \
   --suppress=unusedStructMember:{client/src/stage.cpp,extension/settings.cpp,extension/started_keys.cpp} \
   --suppress=noExplicitConstructor:client/include/idempotency/transaction.hpp --suppress=noExplicitConstructor:extension/pg/spi.hpp \
-  -Iclient -Iclient/include -Iclient/src -Iclient/adapters -Iextension client extension 2>&1)
+  -Iclient -Iclient/include -Iclient/src -Iclient/adapters -Iextension -iclient/examples/orders client extension 2>&1)
 test_nothing cppcheck "$findings"

@@ -38,6 +38,13 @@ test_that() { # NAME COMMAND...
 test_nothing() { # NAME FINDINGS
   if [ -z "$2" ]; then ok "$1"; else not_ok "$1" && printf '%s\n' "$2"; fi
 }
+# The same for a command. It has to succeed too, so a check that crashes does not pass.
+finds_nothing() { # COMMAND...
+  local status=0
+  "$@" >"$work/findings" 2>&1 || status=$?
+  cat "$work/findings"
+  [ "$status" = 0 ] && [ ! -s "$work/findings" ]
+}
 ends_with() { # STATUS PATTERN COMMAND...: the exit status, and a line that matches
   local expected=$1 pattern=$2 actual=0
   "${@:3}" >"$work/said" 2>&1 || actual=$?

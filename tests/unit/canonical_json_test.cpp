@@ -18,7 +18,7 @@ std::string canonical(std::string_view document) {
     return error == idempotency::CanonicalJsonError::none ? output : "error: " + std::string(to_string(error));
 }
 
-TEST(CanonicalJson, RFC8785Vectors) {
+TEST(JCS, RFC8785Vectors) {
     // Section 3.2.2 and 3.2.3.
     EXPECT_EQ(canonical(R"({
       "numbers": [333333333.33333329, 1E30, 4.50, 2e-3, 0.000000000000000000000000001],
