@@ -39,10 +39,22 @@ pages_without_a_place() {
   done < <(find docs -name '*.md' -not -path 'docs/site/*')
 }
 
-test_nothing links "$(broken_links)"
 # People read these pages on npm and PyPI, which have no other files.
-test_nothing pages_of_packages_stand_alone "$(grep -nE '\]\(\.\./' client/*/README.md || true)"
-test_nothing errors_md_lists_every_sqlstate "$(undocumented_sqlstates)"
-test_nothing configuration_md_lists_every_setting "$(undocumented_settings)"
-test_nothing contributing_md_lists_every_suite "$(undocumented_suites)"
-test_nothing every_page_has_its_place "$(pages_without_a_place)"
+links_out_of_packages() { grep -nE '\]\(\.\./' client/*/README.md || [ $? = 1 ]; }
+
+# Each check runs here, and in a copy with a fault.
+mkdir "$work/copy"
+tests/support/files.sh | tar --create --files-from=- | tar --extract --directory="$work/copy"
+finds_in_copy() { # CHECK COMMAND: the command puts the word planted, or IK999, where it does not belong
+  (cd "$work/copy" && eval "$2" && "$1" >"$work/found" && grep -E 'planted|IK999' "$work/found")
+}
+holds() { # NAME CHECK COMMAND
+  test_that "$1" finds_nothing "$2"
+  test_that "$1 finds a fault" finds_in_copy "$2" "$3"
+}
+holds links broken_links 'echo "[a](planted.md)" >>docs/sql.md'
+holds pages_of_packages_stand_alone links_out_of_packages 'echo "[a](../planted.md)" >>client/node/README.md'
+holds errors_md_lists_every_sqlstate undocumented_sqlstates 'echo IK999 >>client/core/sqlstate.hpp'
+holds configuration_md_lists_every_setting undocumented_settings 'echo \"idempotency.planted\" >>extension/settings.cpp'
+holds contributing_md_lists_every_suite undocumented_suites 'sed -i "s/^check arch /check planted /" tests/run.sh'
+holds every_page_has_its_place pages_without_a_place 'touch docs/planted.md'

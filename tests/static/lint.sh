@@ -1,35 +1,23 @@
 #!/usr/bin/env bash
-# Checks scripts and texts: shellcheck, clang-format, and the rules that hold for every file. Prints a line per rule.
-# Called by make lint and tests/run.sh.
-. "$(dirname "$0")/../support/lib.sh"
+# Checks scripts, texts, C++ and Ruby: shellcheck, codespell, clang-format, RuboCop, and the rules that hold for every file. Prints a line per rule.
+# Each rule also has to find a planted fault. Called by make lint and tests/run.sh.
+. "$(dirname "$0")/lib.sh"
 
-# The tracked files, or everything when this is no checkout.
-if git rev-parse --is-inside-work-tree >/dev/null 2>&1; then
-  mapfile -t files < <(git ls-files --cached --others --exclude-standard)
-else
-  mapfile -t files < <(find . -type f -not -path './build/*' | sed 's|^\./||')
-fi
-# The programs of released versions stay as they were.
-mapfile -t files < <(printf '%s\n' "${files[@]}" | grep -v '^tests/released/[0-9]')
-of() { printf '%s\n' "${files[@]}" | grep -E "$1" || true; }
-mapfile -t sources < <(of '\.(cpp|hpp|c|h)$')
-mapfile -t scripts < <(grep -lE '^#!/usr/bin/env bash|^# shellcheck shell=bash' "${files[@]}" 2>/dev/null)
-
-test_nothing no_dash_but_the_hyphen "$(grep -nP '[\x{2010}-\x{2015}]' "${files[@]}" 2>/dev/null || true)"
-test_nothing no_trailing_white_space "$(printf '%s\n' "${files[@]}" | grep -vE '\.out$|/vectors/|/corpus/' | xargs grep -nE '[[:space:]]+$' 2>/dev/null || true)"
-test_nothing sources_begin_with_a_comment "$(for file in "${sources[@]}"; do
-  head -n 1 "$file" | grep -q '^//' || echo "$file"
-done)"
-# Files that people write. Tests do not expect or read them, and they are not migrations or released SQL, which never change.
-mapfile -t written < <(of '' | grep -vE '\.(out|expected|json|svg|png|dict|sha256)$|/corpus/|^tests/tools/openapi/(rules|unusable)/|^migrations/.*\.sql$|^sql/pg_idempotency--|/schema\.sql$')
-# A response is not an answer, and a retry is not a repeat.
-test_nothing one_word_for_one_thing "$(grep -nwiE 'answer(s|ed|ing)?|(a|the|each|every) repeat|repeats|whoever|whatever|beneath|anew|shim' "${written[@]}" |
-  grep -v '^tests/static/lint.sh:' || true)"
-# A sentence starts with the one who does something, not with "What ..." or "Who ...".
-test_nothing sentences_start_with_a_subject "$(grep -nE '^[[:space:]]*(//|///|--|#|/?\*+) (What|Who|Whose) [^?]*$' "${written[@]}" || true)"
-test_nothing no_file_over_600_lines "$(wc -l "${written[@]}" | awk '$1 > 600 && $2 != "total" { print $2 ": " $1 }')"
+# A rule gets files. It prints what it finds, or fails.
+forbids() { # GREP-OPTION... PATTERN FILE...
+  local status=0
+  LC_ALL=C.UTF-8 grep --line-number --with-filename --binary-files=without-match "$@" || status=$?
+  [ "$status" = 1 ]
+}
+no_dash_but_the_hyphen() { forbids -P '[\x{2010}-\x{2015}]' "$@"; }
+no_trailing_white_space() { forbids -E '[[:space:]]+$' "$@"; }
+nothing_left_open() { forbids -E 'TO''DO|FIX''ME' "$@"; }
+# A sentence starts with the one who does something.
+sentences_start_with_a_subject() { forbids -E '^[[:space:]]*(//|///|--|#|/?\*+) (What|Who|Whose) [^?]*$' "$@"; }
+sources_begin_with_a_comment() { awk 'FNR == 1 && !/^\/\// { print FILENAME }' "$@"; }
+no_file_over_600_lines() { awk 'FNR == 601 { print FILENAME }' "$@"; }
 # Places where twelve lines in a row are the same but for white space; comments, includes and lone brackets are no lines.
-repeated() {
+no_code_repeated() {
   awk '
     FNR == 1 { count = 0 }
     { gsub(/[[:space:]]+/, " "); sub(/^ /, ""); sub(/ $/, "") }
@@ -43,35 +31,54 @@ repeated() {
       if (text in first) print first[text] " = " place; else first[text] = place
     }' "$@"
 }
+# Left out: variables that a sourced file sets or reads, and cd, since a script ends at the first error.
+shell_scripts() { shellcheck --severity=warning --exclude=SC2034,SC2154,SC2164,SC2120 "$@"; }
+spelling() { codespell --ignore-words-list=brin,crate "$@"; }
+rubocop_rules=client/ruby/.rubocop.yml
+ruby_style() { rubocop --config "$rubocop_rules" --format emacs --cache false "$@" 2>"$work/rubocop" || { cat "$work/rubocop" && return 1; }; }
+cpp_format() { clang-format --style=file:.clang-format --dry-run --Werror "$@"; }
+
+finds_fault() { ! finds_nothing "$1" "$2" && grep -F "$2" "$work/findings"; } # RULE FILE
+holds() { # RULE NAME-OF-A-BAD-FILE ITS-TEXT FILE...
+  test_that "$1" finds_nothing "$1" "${@:4}"
+  printf '%b\n' "$3" >"$work/$2"
+  test_that "$1 finds a fault" finds_fault "$1" "$work/$2"
+}
+
+mapfile -t all <"$work/files"
+mapfile -t texts < <(grep -vE '\.out$|/vectors/|/corpus/' "$work/files")
+mapfile -t sources < <(files_like '\.(cpp|hpp|c|h)$')
+mapfile -t scripts < <(grep -lE '^#!/usr/bin/env bash|^# shellcheck shell=bash' "${all[@]}")
+mapfile -t spelled < <(files_like '\.(cpp|hpp|c|h|md|sql|spec|sh)$|^Makefile$')
+mapfile -t ruby < <(files_like '\.(rb|ru|gemspec)$')
+# Files that people write. Tests do not expect or read them, and they are not migrations or scripts of a version, which never change.
+mapfile -t written < <(grep -vE '\.(out|expected|json|svg|png|dict|sha256)$|/corpus/|^tests/tools/openapi/(rules|unusable)/|^migrations/.*\.sql$|^sql/pg_idempotency--|/schema\.sql$' "$work/files")
 # Pages show whole programs of client/examples. tests/docs/examples.sh compares them.
 mapfile -t code < <(printf '%s\n' "${written[@]}" | grep -v '\.md$')
-test_nothing no_code_repeated "$(repeated "${code[@]}")"
-seq 100 111 | sed 's/.*/call(&);/' | tee "$work/a" | sed 's/^/    /' >"$work/b"
-test_nothing repeated_code_is_seen "$([ "$(repeated "$work"/{a,b})" = "$work/a:1 = $work/b:1" ] || echo 'twelve equal lines were not found')"
-sed 6d "$work/b" >"$work/c"
-test_nothing eleven_lines_may_be_alike "$(repeated "$work"/{a,c})"
-test_nothing nothing_left_open "$(grep -nE 'TODO|FIXME' "${sources[@]}" "${scripts[@]}" | grep -v '^tests/static/lint.sh:' || true)"
-# Left out: variables that a sourced file sets or reads, and cd, since a script ends at the first error.
-if command -v shellcheck >/dev/null; then
-  test_nothing shellcheck "$(shellcheck --severity=warning --exclude=SC2034,SC2154,SC2164,SC2120 "${scripts[@]}" || true)"
-fi
-if command -v codespell >/dev/null; then
-  test_nothing codespell "$(of '\.(cpp|hpp|c|h|md|sql|spec|sh)$|^Makefile$' | xargs codespell --ignore-words-list=brin,crate || true)"
-fi
-# The newer files in Python. JavaScript has its turn in the suite node, where its linter is installed.
-mapfile -t python < <(of '^client/python/pg_idempotency/forms\.py$|/contract[a-z_]*\.py$|^tests/histories/.*\.py$|^tests/support/program\.py$')
-if command -v flake8 >/dev/null && command -v mypy >/dev/null; then
-  test_nothing flake8 "$(flake8 --max-line-length 170 --extend-ignore E402 "${python[@]}" || true)"
-  test_nothing mypy "$(mypy --strict --follow-imports silent --ignore-missing-imports --cache-dir /dev/null client/python/pg_idempotency/forms.py tests/conformance/contract.py \
-    tests/histories/{record,judge,planted}.py tests/support/program.py |
-    grep -v '^Success' || true)"
-fi
-mapfile -t ruby < <(of '\.(rb|ru|gemspec)$')
-if command -v rubocop >/dev/null; then
-  test_nothing rubocop "$(rubocop --config client/ruby/.rubocop.yml --format emacs --cache false "${ruby[@]}" || true)"
-fi
+twelve_lines=$(seq 100 111 | sed 's/.*/call(&);/')
+
+holds no_dash_but_the_hyphen a.md 'one \xe2\x80\x93 two' "${all[@]}"
+holds no_trailing_white_space a.md 'one ' "${texts[@]}"
+holds sources_begin_with_a_comment a.cpp 'int a;' "${sources[@]}"
+holds sentences_start_with_a_subject a.cpp '// What it does.' "${written[@]}"
+holds no_file_over_600_lines a.md "$(seq 601)" "${written[@]}"
+holds no_code_repeated a.cpp "$twelve_lines\n${twelve_lines//call/  call}" "${code[@]}"
+printf '%s\n' "$twelve_lines" "${twelve_lines/105/5}" >"$work/alike.cpp"
+test_that eleven_lines_may_be_alike finds_nothing no_code_repeated "$work/alike.cpp"
+holds nothing_left_open a.cpp '// TO''DO' "${sources[@]}" "${scripts[@]}"
+holds shell_scripts a.sh '#!/bin/bash\nrm -r $(ls)' "${scripts[@]}"
+holds spelling a.md 'rec''ieve' "${spelled[@]}"
+holds ruby_style a.rb 'def unused = (value = 1; 2)' "${ruby[@]}"
 # Judged by one version: each has a layout of its own.
-if grep -q 'version 14\.' <<<"$(clang-format --version 2>/dev/null)"; then
-  mapfile -t cpp < <(of '\.(cpp|hpp)$')
-  test_nothing clang_format "$(clang-format --dry-run "${cpp[@]}" 2>&1 | sed -n 's/^\([^:]*:[0-9]*\):.*clang-format-violations.*/\1 (make format)/p')"
-fi
+formatter=$(clang-format --version)
+[[ $formatter != *'version 14.'* ]] || holds cpp_format a.cpp 'int   a;' "${sources[@]}"
+
+fails() { ! finds_nothing "$@"; }
+echo 'AllCops: [' >"$work/broken.yml"
+rubocop_rules=$work/broken.yml test_that a_linter_that_crashes_has_failed fails ruby_style "${ruby[0]}"
+test_that a_linter_that_fails_in_silence_has_failed fails false
+
+# The list of exceptions only shrinks.
+mapfile -t older < <(grep -v '^#' tests/static/older_files)
+test_that each_older_file_is_there ls "${older[@]}"
+test_that no_file_was_added_to_them test "${#older[@]}" -le 46

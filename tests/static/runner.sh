@@ -1,0 +1,35 @@
+#!/usr/bin/env bash
+# Tests the scripts that the other suites rely on: the runner sees each kind of failure, an archive has the files of a checkout, and a system without apt
+# is told what it lacks. Called by tests/run.sh.
+. "$(dirname "$0")/../support/lib.sh"
+
+# A copy of the runner, whose only suite is this script.
+run_suite() { # LIMIT SCRIPT
+  mkdir -p "$work/tree/tests"
+  printf '%s\n' "$2" >"$work/tree/suite.sh"
+  sed "s|^suites=\"\$|&\nhand  planted $1 bash suite.sh|" tests/run.sh >"$work/tree/tests/run.sh"
+  bash "$work/tree/tests/run.sh" planted
+}
+test_that 'a suite passes' ends_with 0 '^2 passed, 0 failed$' run_suite 600 'echo "ok one"; echo "a.py::test_b PASSED"'
+for script in 'echo "not ok two"' 'exit 3' 'echo "a.py::test_b SKIPPED"' 'echo "[  FAILED  ] A.B (1 ms)"' 'echo "test a ... FAILED 1 ms"' 'sleep 600 &'; do
+  test_that "the runner sees: $script" ends_with 1 '^1 passed, 1 failed$' run_suite 600 "echo 'ok one'; $script"
+done
+test_that 'the runner sees a suite without tests' ends_with 1 '^0 passed, 1 failed$' run_suite 600 true
+test_that 'the runner sees a suite that hangs' ends_with 1 'reached its time limit' run_suite 1 'exec sleep 600'
+test_that 'the runner refuses an unknown suite' ends_with 2 'there is no suite' tests/run.sh nonsense
+test_that 'make test and the rest run each suite of make check once' diff <(tests/run.sh --list check) <(tests/run.sh --list test rest)
+
+# An archive that has been built in, and that has a new file.
+mkdir "$work/archive"
+tests/support/files.sh | tar --create --files-from=- | tar --extract --directory="$work/archive"
+(cd "$work/archive" && mkdir -p build client/node/test/node_modules && touch build/a.py client/node/test/node_modules/a.js extension/begin.o client/new.py)
+test_that 'an archive has the files of the checkout, and each new one' \
+  diff <({ tests/support/files.sh && echo client/new.py; } | sort) <("$work/archive/tests/support/files.sh" | sort)
+
+# These programs, and no apt-get.
+mkdir "$work/bin"
+for program in bash cat cmake c++ dirname make mktemp pkg-config rm tail ls; do ln -s "$(command -v "$program")" "$work/bin"; done
+without_apt() { env PATH="$work/bin" PG_CONFIG="$(command -v "$pg_config")" tests/support/packages.sh "$@"; }
+test_that 'without apt, a complete system goes on' finds_nothing without_apt libgtest-dev postgresql-VERSION-cron
+test_that 'without apt, a missing program is named' ends_with 1 '^missing: the program curl' without_apt curl
+test_that 'without apt, a missing library is named' ends_with 1 '^missing: the library nonsense' without_apt libnonsense-dev
