@@ -73,7 +73,7 @@ all   first_hour   7200  tests/packaging/first_hour.sh
 all   matrix       7200  tests/packaging/matrix.sh
 hand  citus        1800  tests/operations/citus.sh
 "
-chosen= lists=
+chosen='' lists=''
 [ "${1:-}" != --list ] || { lists=yes && shift; }
 for name in "$@"; do
   case $name in
