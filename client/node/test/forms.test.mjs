@@ -1,4 +1,4 @@
-// The hidden field with the key of a form, in each entry point. Run by tests/conformance/run.sh.
+// The hidden field with the key of a form, in each entry point.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import express from 'express';

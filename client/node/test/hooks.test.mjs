@@ -1,5 +1,4 @@
 // Hooks run once, after the real commit, and change nothing about the response.
-// Run by tests/conformance/run.sh.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { setImmediate as nextTurn } from 'node:timers/promises';

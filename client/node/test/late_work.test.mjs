@@ -1,5 +1,5 @@
 // Work that a handler does not wait for. If it is waiting when the response comes, it is finished
-// first. If it begins later, it waits for the commit. Run by tests/conformance/run.sh.
+// first. If it begins later, it waits for the commit.
 import assert from 'node:assert/strict';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { test } from 'node:test';

@@ -1,5 +1,4 @@
 // An advisory lock that a handler releases is held until the commit of its request.
-// Run by tests/conformance/run.sh.
 import assert from 'node:assert/strict';
 import { randomInt } from 'node:crypto';
 import { setImmediate as nextTurn } from 'node:timers/promises';

@@ -1,4 +1,4 @@
-// Warnings, the log, and errors in the setup. Run by tests/conformance/run.sh.
+// Warnings, the log, and errors in the setup.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';

@@ -1,4 +1,4 @@
-// Tests of the package beyond the orders API: keys, bodies, responses and warnings. Run by tests/conformance/run.sh.
+// Tests of the package beyond the orders API: keys, bodies, responses and warnings.
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { randomUUID } from 'node:crypto';

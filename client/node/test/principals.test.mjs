@@ -1,4 +1,4 @@
-// The values that principal() can return. Run by tests/conformance/run.sh.
+// The values that principal() can return.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { test } from 'node:test';

@@ -1,5 +1,5 @@
 // Random handlers run on a plain pool and behind the package. Both have to commit the same rows, or
-// the request has to fail and commit none. Run by tests/conformance/run.sh.
+// the request has to fail and commit none.
 // For a longer run, set RANDOM_HANDLERS and RANDOM_SEED.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,5 +1,5 @@
 // Responses that must not be stored as they are: redirects, secrets, and statuses made of temporary
-// errors. Run by tests/conformance/run.sh.
+// errors.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { test } from 'node:test';

@@ -1,5 +1,5 @@
 // A success has committed exactly what its handler would have committed without the package. If that
-// is impossible, the request fails and commits nothing. Run by tests/conformance/run.sh.
+// is impossible, the request fails and commits nothing.
 import assert from 'node:assert/strict';
 import { Readable } from 'node:stream';
 import { pipeline } from 'node:stream/promises';

@@ -1,4 +1,4 @@
-// Rules for steps: their names, their hooks, and the work around them. Run by tests/conformance/run.sh.
+// Rules for steps: their names, their hooks, and the work around them.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import express from 'express';

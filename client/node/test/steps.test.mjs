@@ -1,4 +1,4 @@
-// Tests of handlers in steps: a payment whose bank thinks for a while. Run by tests/conformance/run.sh.
+// Tests of handlers in steps: a payment whose bank thinks for a while.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { test } from 'node:test';

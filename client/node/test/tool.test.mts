@@ -1,4 +1,4 @@
-// Tests of idempotentTool(), with a server and a client of the Model Context Protocol. Run by tests/conformance/run.sh.
+// Tests of idempotentTool(), with a server and a client of the Model Context Protocol.
 import assert from 'node:assert/strict';
 import { readFile } from 'node:fs/promises';
 import { after as atEnd, test } from 'node:test';

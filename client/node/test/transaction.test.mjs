@@ -1,4 +1,4 @@
-// Tests of the package: the transaction of a request, and the ways in which handlers and ORMs use it. Run by tests/conformance/run.sh.
+// Tests of the package: the transaction of a request, and the ways in which handlers and ORMs use it.
 import assert from 'node:assert/strict';
 import { AsyncLocalStorage, AsyncResource } from 'node:async_hooks';
 import { randomUUID } from 'node:crypto';

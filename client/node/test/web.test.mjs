@@ -1,4 +1,4 @@
-// Tests of keyed(), for handlers that take a Request and return a Response. Run by tests/conformance/run.sh.
+// Tests of keyed(), for handlers that take a Request and return a Response.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { after, test } from 'node:test';

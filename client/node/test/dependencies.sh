@@ -1,0 +1,20 @@
+#!/usr/bin/env bash
+# Installs the packages of a lock file under the build folder, and prints the path of their
+# node_modules. Later calls reuse it until the lock file changes. A node_modules in client/node
+# would be visible to the other suites, which install and pack that folder at the same time.
+# Called by prepare.sh and tests/static/javascript.sh: dependencies.sh FOLDER BUILD-FOLDER
+set -euo pipefail
+
+manifests=("$1/package.json" "$1/package-lock.json")
+target=$2/npm/$(cat "${manifests[@]}" | sha256sum | cut -c 1-16)
+
+if [ ! -d "$target" ]; then
+  # The folder gets its name when it is complete, so a concurrent call never sees half of it.
+  partial=$target.$$
+  trap 'rm -rf "$partial"' EXIT
+  mkdir -p "$partial"
+  cp "${manifests[@]}" "$partial"
+  npm ci --prefix "$partial" --no-audit --no-fund --ignore-scripts --loglevel=error >&2
+  mv --no-target-directory "$partial" "$target" 2>/dev/null || [ -d "$target" ]
+fi
+echo "$target/node_modules"

@@ -1,0 +1,38 @@
+# The setup that the tests of the Node package need. Sourced by run.sh and tests/coverage/node.sh.
+# shellcheck shell=bash
+. "$(dirname "${BASH_SOURCE[0]}")/../../../tests/support/lib.sh"
+
+# The tests run in a copy, where they import the package as npm packs it.
+tests=$work/test
+package=$tests/node_modules/pg-idempotency
+
+install_tests() {
+  local modules archive
+  modules=$(client/node/test/dependencies.sh client/node/test "$build")
+  ln -s "$modules" "$work/node_modules"
+  mkdir -p "$package"
+  cp client/node/test/*.m[jt]s "$tests"
+  archive=$(npm pack --silent --pack-destination "$work" ./client/node)
+  tar --extract --file="$work/$archive" --directory="$package" --strip-components=1
+}
+
+# Makes NAME.mjs of each NAME.mts. A type error ends the run: these files test index.d.ts too.
+compile_tests() {
+  "$work/node_modules/.bin/tsc" --strict --noImplicitAny false --skipLibCheck --target es2022 \
+    --module nodenext --typeRoots "$work/node_modules/@types" --types node "$tests"/*.mts
+}
+
+# The programs in README.md use the database shop, and all other tests use orders.
+start_databases() {
+  start_server
+  new_database orders migrations
+  sql orders 'CREATE TABLE effects (name text)'
+  new_database shop migrations
+  sql shop 'CREATE TABLE orders (sku text NOT NULL, quantity integer NOT NULL)'
+
+  # A test can tell this proxy to lose the response to a COMMIT.
+  mkdir "$work/l"
+  tests/support/lossy_proxy.py "$work/l" "$PGHOST" &
+  until [ -e "$work/l/.s.PGSQL.5432" ]; do kill -0 $! || exit 1; sleep 0.05; done
+  export PGHOST=$work/l PGDATABASE=orders
+}
