@@ -65,6 +65,9 @@ all   fuzz          900  tests/faults/fuzz/run.sh
 all   assertions   3600  tests/faults/assertions.sh
 all   sanitizers   3600  tests/faults/sanitize.sh
 all   coverage     1800  tests/coverage/run.sh
+all   coverage.node 900  tests/coverage/node.sh
+all   coverage.python 900 tests/coverage/python.sh
+all   coverage.ruby 900  tests/coverage/ruby.sh
 all   analyze      1800  tests/static/analyze.sh
 all   site          900  tests/docs/site.py
 all   packages     3600  tests/packaging/packages.sh

@@ -7,7 +7,7 @@ principals=01890a5d-ac96-7b7c-8f89-37c3d0a6c0aa,01890a5d-ac96-7b7c-8f89-37c3d0a6
 
 conforms() { # FILTER COMMAND...: starts the server; these tests pass, and then it meets some accidents
   start_http_server "${@:2}"
-  CONFORMANCE_URL=$url CONFORMANCE_PRINCIPALS=$principals "$build/tests/conformance_tests" --gtest_filter="$1" || not_ok "$2"
+  CONFORMANCE_URL=$url CONFORMANCE_PRINCIPALS=$principals "$build/tests/conformance_tests" --gtest_filter="${GTEST_FILTER:-$1}" || not_ok "$2"
   test_that 'a killed session' survives_a_killed_session
   test_that 'a lost COMMIT' survives_a_lost_commit
   test_that 'a lost response to COMMIT' survives_a_lost_response

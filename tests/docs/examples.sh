@@ -221,6 +221,11 @@ while IFS= read -r line; do
   test_that "in a sentence: $line" make --dry-run "${line#make }"
 done < <(in_sentences 'make [a-z]')
 
+# The commands of CONTRIBUTING.md that run one test.
+while IFS= read -r line; do
+  test_that "one test: $line" ends_with 0 '^ok \|\.\.\. ok \|\[       OK \]\|1 passed' bash -c "${line/#build/$build}"
+done < <(sed -n '/^## Where a new test goes/,/^## [A-V]/s/^|.*| `\(.*\)` |$/\1/p' CONTRIBUTING.md)
+
 # The README has the most important lines of the packages, whose pages are tested.
 of_a_package() {
   ! awk '/^```(js|python)$/ { shown = 1; next } /^```$/ { shown = 0 } shown' README.md |

@@ -79,8 +79,8 @@ if want threads; then
   echo 'called_from_lib:libcpp-httplib.so' >"$work/suppressions"
   export TSAN_OPTIONS=suppressions=$work/suppressions
   test_that 'pool, stage and concurrency, threads' "$build/tsan/tests/integration_tests" --gtest_filter='Pool*:OwnSource*:InProgress*'
-  test_that 'conformance, threads' env BUILD="$build/tsan" GTEST_FILTER='Concurren*' tests/conformance/run.sh cpp
-  test_that 'adapters, threads' env BUILD="$build/tsan" GTEST_FILTER='Concurren*' tests/conformance/run.sh adapters
+  test_that 'conformance, threads' env BUILD="$build/tsan" tests/conformance/run.sh cpp
+  test_that 'adapters, threads' env BUILD="$build/tsan" tests/conformance/run.sh adapters
 fi
 if want server; then
   test_that 'no crash in the server log' tests/support/cluster.sh stop "$cluster"

@@ -16,13 +16,13 @@ echo 'dev ALL=(ALL) NOPASSWD: ALL' >"$machine/etc/sudoers.d/dev"
 git clone --quiet . "$home/pg_idempotency"
 [ ! -e /root/.npmrc ] || cp /root/.npmrc "$home/.npmrc"
 
-# The commands of a page in their order, but for make check, which tests this project. SQL goes through psql.
+# The commands of a page in their order, but for make test, which tests this project. SQL goes through psql.
 commands_of() { # PAGE
   awk '
     /^```(sh|console|sql)$/ { kind = substr($0, 4); next }
     /^```$/ { if (kind == "sql") print "psql --no-psqlrc --set ON_ERROR_STOP=1 shop <<SQL\n" text "SQL\0"; kind = text = ""; next }
     kind == "sh" { sub(/ +#.*/, "") } kind == "console" { if (!sub(/^\$ /, "")) next }
-    kind == "sql" { text = text $0 "\n" } kind ~ /sh|console/ && $0 != "make check" { print $0 "\0" }' "$1"
+    kind == "sql" { text = text $0 "\n" } kind ~ /sh|console/ && $0 != "make test" { print $0 "\0" }' "$1"
 }
 {
   commands_of README.md
