@@ -39,7 +39,6 @@ import psycopg2
 
 DIGEST_BODY = '{ "b":1.0, "a" : [ ] }'
 DIGEST = 'sha-256=:' + base64.b64encode(hashlib.sha256(DIGEST_BODY.encode()).digest()).decode() + ':'
-REFUSE_STREAMS: tuple[str, ...] = ()
 # Status, headers and body of each way to respond. NAME stands for the name.
 RESPONSES: dict[str, tuple[int, dict[str, str], str | None]] = {
     'json': (201, {'content-type': 'application/json'}, '{"name": "NAME"}'),
@@ -195,17 +194,14 @@ def runs_jobs(client: Client) -> None:
 
 
 def streams(client: Client) -> None:
-    """With a key, it is stored as a whole. Some libraries refuse it before the commit."""
+    """With a key, it is stored as a whole."""
     lines = ''.join(f'{n}\n' for n in range(100))
     name = str(uuid.uuid4())
     response = client.send('/stream', {'name': name})
     same((response.status, response.body, client.effects(name)), (200, lines, 1))
     key, name = new_key(), str(uuid.uuid4())
     first, retry = (client.send('/stream', {'name': name}, key=key) for _ in range(2))
-    if client.library not in REFUSE_STREAMS:
-        same((first.body, retry.body, retry.is_replay, client.effects(name)), (lines, lines, True, 1))
-    else:
-        same((first.status, client.effects(name)), (500, 0))
+    same((first.status, first.body, retry.body, retry.is_replay, client.effects(name)), (200, lines, lines, True, 1))
 
 
 def has_a_query(client: Client) -> None:

@@ -155,6 +155,7 @@ class Contract {
   }
 
   @Post('idle')
+  @HttpCode(200)
   idle() { return {}; }
 }
 
