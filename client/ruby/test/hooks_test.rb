@@ -92,4 +92,22 @@ class HooksTest < RequestTest
       assert_outcome 201, %w[a], response
     end
   end
+
+  def test_a_hook_sees_the_commit_and_runs_neither_twice_nor_for_a_refusal
+    seen = []
+    hook = -> { seen << items }
+    post { add('a', &hook) }
+    assert_equal [%w[a]], seen.slice!(0..)
+
+    keys = []
+    post do
+      keys << request.idempotency.key('charge')
+      add('b', &hook)
+      fail_with('serialization_failure') if first_attempt?
+    end
+    assert_equal [[%w[a b]], 2, 1], [seen.slice!(0..), keys.size, keys.uniq.size]
+
+    post { add('c', &hook) && head(:conflict) }
+    assert_equal [[], %w[a b]], [seen, items]
+  end
 end

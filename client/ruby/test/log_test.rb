@@ -43,4 +43,14 @@ class LogTest < RequestTest
     post { add('a') { raise "a\nb" } }
     assert_includes log, 'RuntimeError: a\nb'
   end
+
+  def test_an_empty_response_without_a_statement_gets_a_warning
+    post { head :ok }
+    assert_includes log, 'items#create ran no statement in its transaction.'
+  end
+
+  def test_a_key_without_a_user_gets_a_warning
+    post(user: nil) { add('a') }
+    assert_includes log, 'items#create got an Idempotency-Key, which has no effect'
+  end
 end

@@ -53,6 +53,26 @@ class PrincipalsTest < RequestTest
     Item.connection_pool.disconnect!
   end
 
+  def test_a_user_gets_a_principal_and_each_attempt_the_same_key_for_another_service
+    OBSERVER.exec('DELETE FROM principals')
+    key = new_key
+    runs = []
+    first, retried = [key, %("#{key.upcase}")].map do |header|
+      post(key: header) do
+        runs << request.idempotency.key('charge')
+        render json: { id: SecureRandom.uuid, name: add('a').name }, status: :created
+      end
+    end
+    assert_equal observe("SELECT idempotency_key(idempotency_key('user', '42')::text, '#{key}', 'charge')"), runs
+    assert_equal [first.body, 'true', %w[a]], [retried.body, retried['Idempotent-Replay'], items]
+    setting = post { render plain: sql("SELECT current_setting('app.principal')").getvalue(0, 0) }
+    assert_equal observe("SELECT idempotency_key('user', '42')"), [setting.body]
+  end
+
+  def test_without_create_principals_an_unknown_user_is_unauthorized
+    assert_outcome 401, [], post(user: 43, app: routes_with(create_principals: false)) { add('a') }
+  end
+
   private
 
   def principals = observe('SELECT principal_id FROM idempotency_keys')

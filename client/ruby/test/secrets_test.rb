@@ -28,6 +28,18 @@ class SecretsTest < RequestTest
     assert_empty stored_keys
   end
 
+  def test_a_secret_in_json_is_shown_once
+    key = new_key
+    first, retried = Array.new(2) do
+      post(key: key) do
+        request.idempotency.one_time_secret
+        render json: { id: SecureRandom.uuid, name: add('a').name, secret: SECRET }, status: :created
+      end
+    end
+    assert_includes first.body, SECRET
+    assert_equal 409, retried.status
+  end
+
   private
 
   def post_secret(status, key)

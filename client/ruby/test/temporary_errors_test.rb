@@ -82,6 +82,59 @@ class TemporaryErrorsTest < RequestTest
     end
   end
 
+  {
+    a_conflict: proc { fail_with('serialization_failure') },
+    a_deadlock: proc { Item.transaction { fail_with('deadlock_detected') } },
+    a_lost_session: proc { lose_connection },
+    a_conflict_that_rescue_from_hides: proc do
+      fail_with('serialization_failure')
+    rescue ActiveRecord::SerializationFailure
+      raise ItemsController::SoldOut
+    end
+  }.each do |name, accident|
+    define_method("test_the_handler_runs_again_after_#{name}") do
+      runs = 0
+      response = post do
+        runs += 1
+        add('a')
+        instance_exec(&accident) if first_attempt?
+      end
+      assert_outcome 201, %w[a], response
+      assert_equal 2, runs
+    end
+  end
+
+  def test_the_client_is_told_to_retry_after_four_attempts
+    runs = 0
+    response = post { add("run #{runs += 1}") && fail_with('lock_not_available') }
+    assert_outcome 503, [], response
+    assert_equal ['1', 'service_unavailable', 4], [response['Retry-After'], JSON.parse(response.body)['code'], runs]
+  end
+
+  def test_a_handler_that_waits_for_too_long_runs_once
+    Item.connection.execute("SET idle_in_transaction_session_timeout = '200ms'")
+    runs = 0
+    response = post do
+      add("run #{runs += 1}")
+      raw.socket_io.wait_readable # the server says that it ends the session
+      sql('SELECT 1')
+    end
+    assert_equal [500, 1, []], [response.status, runs, items]
+    assert_includes log, 'items#create lost its connection, because it waited'
+  ensure
+    Item.connection_pool.disconnect!
+  end
+
+  def test_a_changed_table_is_not_an_error
+    order = ->(name) { post { add(name) && Item.where(name: 'x').to_a } }
+    %w[a b].each(&order)
+    Item.connection.execute('ALTER TABLE items ADD COLUMN added integer')
+    assert_outcome 201, %w[a b c], order.call('c')
+  ensure
+    OBSERVER.exec('ALTER TABLE items DROP COLUMN IF EXISTS added')
+    Item.connection_pool.disconnect!
+  end
+
   private
 
   def with_stale_statement

@@ -51,6 +51,11 @@ class RequestTest < Minitest::Test
     PgIdempotency.new(handler, principal: ->(env) { env['test.user'] }, **options)
   end
 
+  # The middleware around the routes of the application, without the rest of Rails.
+  def routes_with(**options)
+    PgIdempotency.new(Shop.routes, principal: ->(env) { env['test.user'] }, **options)
+  end
+
   def assert_outcome(status, names, response)
     assert_equal [status, names], [response.status, items], log
   end

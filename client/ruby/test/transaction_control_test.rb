@@ -119,4 +119,15 @@ class TransactionControlTest < RequestTest
     end
     assert_outcome 500, [], response
   end
+
+  def test_a_request_can_be_inside_the_transaction_of_a_test
+    Item.connection.begin_transaction(joinable: false)
+    key = new_key
+    first, retried = Array.new(2) { post(key: key) { add('a') } }
+    assert_equal [201, 'true', 1], [first.status, retried['Idempotent-Replay'], Item.count]
+    Item.connection.rollback_transaction
+    assert_empty items
+  ensure
+    Item.connection_pool.disconnect!
+  end
 end

@@ -26,6 +26,10 @@ class Item < ActiveRecord::Base
 end
 
 class ItemsController < ActionController::Base
+  class SoldOut < StandardError; end
+
+  rescue_from(SoldOut) { head :conflict }
+
   def create
     handler = request.env['test.handler']
     instance_exec(&handler) if handler
@@ -49,4 +53,4 @@ class ItemsController < ActionController::Base
 end
 
 Shop.initialize!
-Shop.routes.draw { post 'items(/:id)', to: 'items#create' }
+Shop.routes.draw { match 'items(/:id)', to: 'items#create', via: %i[get post] }
