@@ -1,4 +1,4 @@
-"""A payment provider for steps_test.py. It gives one result per key, and can have accidents."""
+"""A payment provider for test_payments.py. It gives one result per key, and can have accidents."""
 from __future__ import annotations
 
 import http.server

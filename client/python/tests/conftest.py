@@ -1,7 +1,12 @@
 """Starts a server for the tests, and gives each test a service of its own.
 
-Build the extension first: make -C extension. Then: python3 -m pytest client/python/tests
+Build the extension first: make -C extension. Then, in the folder of the package:
+
+    pytest                                              runs all tests
+    pytest tests/test_log.py -k anonymous_key           runs the tests with that in their name
+    EDITION=portable pytest                             uses the SQL-only installation
 """
+import functools
 import os
 import pathlib
 import shutil
@@ -10,14 +15,31 @@ import tempfile
 
 import pytest
 from database import DATABASE, sql
+from django.db import connection
 from services import SERVICES
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 CLUSTER = ROOT / "tests/support/cluster.sh"
+EDITION = os.environ.get("EDITION", "extension")
+MIGRATE = {"extension": "up", "portable": "portable"}
+
+
+def pytest_configure():
+    if EDITION not in MIGRATE:
+        raise pytest.UsageError(f"EDITION is extension or portable, not {EDITION!r}")
 
 
 def run(*command):
     subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+
+
+@functools.lru_cache(maxsize=None)
+def create_database(name, effects):
+    sql(f"CREATE DATABASE {name}", database="postgres")
+    run(ROOT / "migrations/migrate", MIGRATE[EDITION], f"dbname={name}")
+    sql(f"CREATE TABLE effects ({effects})", database=name)
+    extensions = sql("SELECT extname FROM pg_extension", database=name)
+    assert ("pg_idempotency" in extensions) == (EDITION == "extension")
 
 
 @pytest.fixture(scope="session")
@@ -31,14 +53,25 @@ def server():
             environment = {"HOST": host, "PORT": "5432", "USER": "postgres", "DATABASE": DATABASE}
             for name, value in environment.items():
                 patch.setenv(f"PG{name}", value)
-            sql(f"CREATE DATABASE {DATABASE}", database="postgres")
-            run(ROOT / "migrations/migrate", "up", f"dbname={DATABASE}")
-            sql("CREATE TABLE effects (name text UNIQUE)")
+            create_database(DATABASE, effects="name text UNIQUE")
             yield
     finally:
         if os.path.exists(host):
             run(CLUSTER, "stop", host)
         shutil.rmtree(folder)
+
+
+@pytest.fixture(scope="module")
+def own_database(server, request):
+    """For a file that has its own applications, tables or settings. Its effects can be equal."""
+    name = request.module.__name__
+    create_database(name, effects="name text")
+    connection.close()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("PGDATABASE", name)
+        patch.setitem(connection.settings_dict, "NAME", name)
+        yield
+    connection.close()
 
 
 @pytest.fixture(autouse=True)
@@ -73,11 +106,3 @@ def service(start, kind):
 @pytest.fixture(params=[True, False], ids=["key", "no key"])
 def keyed(request):
     return request.param
-
-
-def pytest_terminal_summary(terminalreporter):
-    """tests/run.sh counts such lines."""
-    if "TEST_SUITE" in os.environ:
-        for outcome, verdict in ("passed", "ok"), ("failed", "not ok"), ("error", "not ok"):
-            for report in terminalreporter.stats.get(outcome, []):
-                terminalreporter.write_line(f"{verdict} {report.nodeid}")

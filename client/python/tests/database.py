@@ -1,6 +1,7 @@
 """A look at the database from outside of the service."""
 import contextlib
 import functools
+import os
 import uuid
 
 import psycopg2
@@ -19,15 +20,20 @@ def shared_connection(database):
     return connection
 
 
-def sql(statement, *values, database=DATABASE):
+def sql(statement, *values, database=None):
     """Returns the first column of the result."""
-    with shared_connection(database).cursor() as cursor:
+    with shared_connection(database or os.environ["PGDATABASE"]).cursor() as cursor:
         cursor.execute(statement, values or None)
         return [row[0] for row in cursor.fetchall()] if cursor.description else []
 
 
 def effects():
     return sql("SELECT name FROM effects ORDER BY name")
+
+
+def take_effects():
+    """Returns the effects, and removes them."""
+    return sql("WITH gone AS (DELETE FROM effects RETURNING name) SELECT name FROM gone ORDER BY 1")
 
 
 def stored_keys():

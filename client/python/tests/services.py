@@ -101,9 +101,14 @@ class Middleware(pg_idempotency.django.IdempotencyMiddleware):
         return principal(request)
 
 
+# A file that needs other settings has a fixture with override_settings.
 settings.configure(
     ALLOWED_HOSTS=["*"],
-    DATABASES={"default": {"ENGINE": "django.db.backends.postgresql", "NAME": DATABASE}},
+    DATABASES={
+        alias: {"ENGINE": "django.db.backends.postgresql", "NAME": DATABASE}
+        for alias in ("default", "other")
+    },
+    INSTALLED_APPS=["django.contrib.auth", "django.contrib.contenttypes"],
     LOGGING_CONFIG=None,
     MIDDLEWARE=[f"{__name__}.Middleware"],
     ROOT_URLCONF=__name__,
@@ -137,7 +142,7 @@ class Django(Service):
         return response.status_code, response.headers.items(), response.content
 
     def stop(self):
-        django.db.connection.close()
+        django.db.connections.close_all()
 
 
 class Alchemy(Service):

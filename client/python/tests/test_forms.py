@@ -80,8 +80,10 @@ def test_refused_form_can_be_corrected(service):
     assert ([response.status for response in responses], effects()) == ([422, 201], ["order"])
 
 
-@pytest.mark.parametrize("kind", ["fastapi"])
-def test_field_behind_a_large_file_gets_a_warning(service, caplog):
+@pytest.mark.parametrize("has_transaction", [True, False], ids=["transaction", "no transaction"])
+def test_field_behind_a_large_file_gets_a_warning(start, has_transaction, caplog):
+    service = start("fastapi", transaction_without_key=has_transaction)
+
     @service.app.post(service.path + "/a")
     def endpoint(file: UploadFile):
         return len(file.file.read())
@@ -92,10 +94,10 @@ def test_field_behind_a_large_file_gets_a_warning(service, caplog):
 
 
 @pytest.mark.parametrize("kind", ["django"])
-def test_field_of_an_upload_that_is_left_to_the_view_gets_a_warning(service, caplog):
+def test_field_of_an_upload_that_is_left_to_the_view_gets_a_warning(service, keyed, caplog):
     def handler(context):
         assert context.request.FILES["file"].size == len(LARGE)
 
     service.add_route(handler, csrf_exempt)
-    assert service.post(False, **multipart([(FIELD, new_key()), ("file", LARGE)])).status == 201
+    assert service.post(keyed, **multipart([(FIELD, new_key()), ("file", LARGE)])).status == 201
     assert f"{FIELD} has no effect" in caplog.text

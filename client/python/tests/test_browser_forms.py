@@ -1,38 +1,26 @@
-"""Forms whose key is in a hidden field, in Django and Flask. Prints a line per test.
-Called by tests/conformance/run.sh. The environment variables of libpq name a database with the migrations."""
+"""Forms whose key is in a hidden field, in Django and Flask."""
 from __future__ import annotations
 
 import io
 import json
-import os
 import pathlib
 import re
-import sys
-import traceback
 import types
 import unittest
 import uuid
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import NamedTuple
 from urllib.parse import urlencode
 
-import django
 import psycopg2
-from django.conf import settings
-
-settings.configure(
-    ALLOWED_HOSTS=['*'], ROOT_URLCONF=__name__, SECRET_KEY='tests', MIDDLEWARE=[f'{__name__}.log_in', 'pg_idempotency.django.IdempotencyMiddleware'],
-    TEMPLATES=[{'BACKEND': 'django.template.backends.django.DjangoTemplates',
-                'OPTIONS': {'context_processors': ['django.template.context_processors.request']}}],
-    DATABASES={'default': {'ENGINE': 'django.db.backends.postgresql', 'NAME': os.environ['PGDATABASE']}})
-django.setup()
-
+import pytest
+from database import sql
 from django.core.files.uploadhandler import MemoryFileUploadHandler
 from django.db import connection
 from django.http import Http404, HttpRequest, HttpResponse
 from django.shortcuts import redirect as django_redirect
 from django.template import engines
-from django.test import Client
+from django.test import Client, override_settings
 from django.urls import path
 from django.views.decorators.csrf import csrf_exempt
 from flask import Flask, abort, redirect, render_template_string, request
@@ -44,7 +32,7 @@ from pg_idempotency import forms
 from pg_idempotency.keys import principal_id
 
 PAGE = '<form method="post"><input name="sku">{{ FIELD }}{{ FIELD }}</form>'
-README = pathlib.Path('client/python/README.md')
+README = pathlib.Path(__file__).parents[1] / 'README.md'
 FIELD, MISSING = 'idempotency_key', 'missing'
 URLENCODED, MULTIPART = 'application/x-www-form-urlencoded', 'multipart/form-data'
 
@@ -56,16 +44,6 @@ class Response(NamedTuple):
 
 
 Send = Callable[..., Response]
-database = psycopg2.connect('')
-database.autocommit = True
-
-
-def sql(statement: str, *values: object) -> list[str]:
-    """The first column of the result."""
-    with database.cursor() as cursor:
-        cursor.execute(statement, values)
-        return [row[0] for row in cursor.fetchall()] if cursor.description else []
-
 
 flask_app = Flask(__name__)
 Session = pg_idempotency.flask.idempotency(flask_app, create_engine('postgresql+psycopg2://'), principal=lambda request: 42)
@@ -146,7 +124,20 @@ def records() -> list[str]:
     return sql('SELECT sku FROM records ORDER BY sku')
 
 
-# Tests. Each one gets a function that sends a request.
+@pytest.fixture(params=['django', 'flask'])
+def send(request: pytest.FixtureRequest) -> Send:
+    return {'django': send_to_django, 'flask': send_to_flask}[request.param]
+
+
+@pytest.fixture(autouse=True)
+def project(own_database: None) -> Iterator[None]:
+    sql('CREATE TABLE IF NOT EXISTS records (sku text); TRUNCATE records')
+    templates = {'BACKEND': 'django.template.backends.django.DjangoTemplates',
+                 'OPTIONS': {'context_processors': ['django.template.context_processors.request']}}
+    with override_settings(ROOT_URLCONF=__name__, MIDDLEWARE=[f'{__name__}.log_in', 'pg_idempotency.django.IdempotencyMiddleware'], TEMPLATES=[templates]):
+        yield
+
+
 def test_each_field_has_a_key_of_its_own(send: Send) -> None:
     keys = keys_in(send()) + keys_in(send())
     assert len(set(keys)) == 4 and keys[0][:8] == keys[3][:8]
@@ -164,13 +155,14 @@ def test_large_upload_makes_one_record(send: Send) -> None:
     assert [send(values, MULTIPART).status // 100 for _ in range(2)] == [3, 3] and records() == ['large']
 
 
+@pytest.mark.parametrize('send', ['flask'], indirect=True)
 def test_flask_warns_of_a_field_behind_a_large_file(send: Send) -> None:
     with unittest.TestCase().assertLogs('pg_idempotency') as log:
         send({'sku': 'large', 'file': 'x' * 3_000_000, FIELD: keys_in(send())[0]}, MULTIPART)
     assert 'before the files' in log.output[0]
 
 
-def test_a_view_of_flask_can_read_a_large_upload_itself(_: Send) -> None:
+def test_a_view_of_flask_can_read_a_large_upload_itself() -> None:
     body = b'--b\r\nContent-Disposition: form-data; name="file"; filename="a"\r\n\r\n' + b'x' * 3_000_000 + b'\r\n--b--\r\n'
     response = flask_app.test_client().post('/raw', data=body, content_type=f'{MULTIPART}; boundary=b')
     assert response.text == str(len(body))
@@ -227,13 +219,13 @@ def test_error_page_stays_a_page(send: Send) -> None:
     assert status == 404 and kind.startswith('text/html') and send({'sku': 'A-1', FIELD: key}).status // 100 == 3
 
 
-def test_django_view_has_upload_handlers_of_its_own(_: Send) -> None:
+def test_django_view_has_upload_handlers_of_its_own() -> None:
     for size in 10, 3_000_000:
         response = Client().post('/upload', **encoded({'sku': 'A-1', 'file': 'x' * size}, MULTIPART))
         assert (response.status_code, response.content) == (200, b'A-1')
 
 
-def test_django_click_that_another_one_has_ended(_: Send) -> None:
+def test_django_click_that_another_one_has_ended() -> None:
     class Ended(io.BytesIO):
         def read(self, size: int | None = -1) -> bytes:
             raise OSError('the client has gone')
@@ -241,21 +233,3 @@ def test_django_click_that_another_one_has_ended(_: Send) -> None:
     for size in 10, 3_000_000:
         options = {**encoded({'file': 'x' * size}, MULTIPART), 'wsgi.input': Ended()}
         assert Client().post('/ignore', **options).content == b'ignored'
-
-
-if __name__ == '__main__':
-    sql('CREATE TABLE records (sku text)')
-    failed = False
-    for name, test in [item for item in globals().items() if item[0].startswith('test_')]:
-        for framework, sender in ('django', send_to_django), ('flask', send_to_flask):
-            if any(other in name and other != framework for other in ('django', 'flask')):
-                continue
-            sql('TRUNCATE records, idempotency_keys')
-            try:
-                test(sender)
-                print('ok', name, 'in', framework, flush=True)
-            except Exception:
-                print('not ok', name, 'in', framework)
-                traceback.print_exc(file=sys.stdout)
-                failed = True
-    sys.exit(failed)

@@ -1,5 +1,4 @@
-"""Handlers in steps, which pay with a card. Each web framework has the same ones. Prints a line per test.
-Called by tests/conformance/run.sh. The environment variables of libpq name a database with the migrations."""
+"""Handlers in steps, which pay with a card. Each web framework has the same ones."""
 from __future__ import annotations
 
 import asyncio
@@ -9,26 +8,19 @@ import http.server
 import json
 import os
 import pathlib
-import sys
 import threading
-import traceback
 import uuid
 from collections.abc import Callable
 
-import django
-import psycopg2
-from django.conf import settings
-
-settings.configure(
-    ALLOWED_HOSTS=['*'], ROOT_URLCONF=__name__, SECRET_KEY='tests', MIDDLEWARE=[f'{__name__}.bank_errors', f'{__name__}.Keyed'], LOGGING_CONFIG=None,
-    DATABASES={'default': {'ENGINE': 'django.db.backends.postgresql', 'NAME': os.environ['PGDATABASE'], 'ATOMIC_REQUESTS': True}})
-django.setup()
-
 import django.db
+import psycopg2
+import pytest
 from asgiref.sync import sync_to_async
+from bank import DECLINED, Bank, BankError, Provider, bank
+from database import new_key, sql
 from django.http import Http404, HttpRequest, HttpResponse, JsonResponse
 from django.shortcuts import redirect as django_redirect
-from django.test import Client
+from django.test import Client, override_settings
 from django.urls import path
 from fastapi import Depends, FastAPI, HTTPException, Request
 from fastapi.responses import JSONResponse, RedirectResponse
@@ -40,7 +32,6 @@ from starlette.concurrency import run_in_threadpool
 
 import pg_idempotency.fastapi
 import pg_idempotency.flask
-from bank import DECLINED, Bank, BankError, Provider, bank
 from pg_idempotency import in_steps
 from pg_idempotency.django import IdempotencyMiddleware
 from pg_idempotency.keys import derived_key, principal_id
@@ -51,16 +42,7 @@ CONFIGURE = "SELECT idempotency_configure('reuse_status', %s), idempotency_confi
 NOTE = "INSERT INTO leftovers VALUES ('left open')"
 POOL = {'pool_size': 1, 'max_overflow': 0, 'pool_timeout': 20}
 FORWARDED, MISSING = 303, 404  # amounts
-
-database = psycopg2.connect('')
-database.autocommit = True
-
-
-def sql(statement: str, *values: object) -> list:
-    """The first column of the result."""
-    with database.cursor() as cursor:
-        cursor.execute(statement, values)
-        return [row[0] for row in cursor.fetchall()] if cursor.description else []
+README = pathlib.Path(__file__).parents[1] / 'README.md'
 
 
 def pay(exchange, amount: int, write: Callable[[str, dict], None]) -> tuple[int, object]:
@@ -254,10 +236,6 @@ def fastapi_app(engine, is_async: bool) -> FastAPI:
 
 
 # Clients.
-def new_key() -> str:
-    return str(uuid.uuid4())[:14] + '7' + str(uuid.uuid4())[15:]
-
-
 def headers_of(key: str | None, user: str | None) -> dict[str, str]:
     return {**({'Idempotency-Key': key} if key else {}), **({'User': user} if user else {})}
 
@@ -274,7 +252,7 @@ def send_to_django(route: str, amount: int, key: str | None, user: str | None = 
     return response.status_code, dict(response.headers), response.content
 
 
-def send_to_fastapi(app: FastAPI, route: str, amount: int, key: str | None, user: str | None = 'someone') -> tuple[int, dict, bytes]:
+def send_to_fastapi(loop, app: FastAPI, route: str, amount: int, key: str | None, user: str | None = 'someone') -> tuple[int, dict, bytes]:
     headers = [(name.lower().encode(), value.encode()) for name, value in headers_of(key, user).items()] + [(b'content-type', b'application/json')]
     scope = {'type': 'http', 'method': 'POST', 'path': route, 'raw_path': route.encode(), 'query_string': b'', 'headers': headers}
     sent = []
@@ -295,13 +273,44 @@ def send_to_fastapi(app: FastAPI, route: str, amount: int, key: str | None, user
     return sent[0]['status'], {name.decode().title(): value.decode() for name, value in sent[0]['headers']}, sent[1]['body']
 
 
-loop = asyncio.new_event_loop()
-threading.Thread(target=loop.run_forever, daemon=True).start()
-async_app = fastapi_app(create_async_engine('postgresql+asyncpg://', connect_args={'host': os.environ['PGHOST']}, **POOL), True)
-plain_app = fastapi_app(create_engine('postgresql+psycopg2://', **POOL), False)
-SENDERS = {'flask': send_to_flask, 'django': send_to_django, 'fastapi': functools.partial(send_to_fastapi, async_app),
-           'fastapi without coroutines': functools.partial(send_to_fastapi, plain_app)}
 threads = concurrent.futures.ThreadPoolExecutor(16)
+
+
+@pytest.fixture(scope='module')
+def tables(own_database):
+    sql('CREATE TABLE IF NOT EXISTS payments (id uuid PRIMARY KEY, amount integer, charge text); CREATE TABLE IF NOT EXISTS leftovers (text text)')
+    sql("INSERT INTO principals VALUES (%s) ON CONFLICT DO NOTHING", principal_id('someone'))
+    sql(CONFIGURE, '409', 'https://example.com/{code}')  # before the first connection of a pool
+
+
+@pytest.fixture(scope='module')
+def senders(tables):
+    loop = asyncio.new_event_loop()
+    threading.Thread(target=loop.run_forever, daemon=True).start()
+    async_engine = create_async_engine('postgresql+asyncpg://', connect_args={'host': os.environ['PGHOST']}, **POOL)
+    async_app, plain_app = fastapi_app(async_engine, True), fastapi_app(create_engine('postgresql+psycopg2://', **POOL), False)
+    yield {'flask': send_to_flask, 'django': send_to_django, 'fastapi': functools.partial(send_to_fastapi, loop, plain_app),
+           'fastapi-async': functools.partial(send_to_fastapi, loop, async_app)}
+    asyncio.run_coroutine_threadsafe(async_engine.dispose(), loop).result()
+    loop.call_soon_threadsafe(loop.stop)
+
+
+@pytest.fixture(params=['flask', 'django', 'fastapi', 'fastapi-async'])
+def send(senders, request):
+    return senders[request.param]
+
+
+@pytest.fixture(autouse=True)
+def project(tables, monkeypatch):
+    start_again()
+    monkeypatch.setitem(django.db.connection.settings_dict, 'ATOMIC_REQUESTS', True)
+    with override_settings(ROOT_URLCONF=__name__, MIDDLEWARE=[f'{__name__}.bank_errors', f'{__name__}.Keyed']):
+        yield
+
+
+def start_again() -> None:
+    vars(bank).update(vars(Bank()))
+    sql('TRUNCATE payments, leftovers, idempotency_keys')
 
 
 def payments() -> list[str]:
@@ -313,7 +322,6 @@ def is_paid(response: tuple[int, dict, bytes]) -> bool:
     return response[0] == 201 and [json.loads(response[2])['charge']] == payments() == list(bank.charges.values())
 
 
-# Tests. Each one gets a function that sends a request.
 def test_retry_gets_the_response(send) -> None:
     key = new_key()
     first, retry = send('/payments', 100, key), send('/payments', 100, key)
@@ -328,7 +336,7 @@ def test_no_connection_is_held_while_the_bank_thinks(send) -> None:
     assert is_paid(send('/payments', 100, new_key())) and served == [(200, 0)], served
 
 
-def test_django_gives_its_connection_back(send) -> None:
+def test_django_gives_its_connection_back() -> None:
     connections = []
     bank.thinks = lambda: connections.append(django.db.connection.connection)
     assert is_paid(send_to_django('/payments', 100, new_key())) and connections == [None]
@@ -343,7 +351,7 @@ def test_copies_get_one_response(send) -> None:
 
 def test_retry_goes_on_after_a_crash(send) -> None:
     for place, calls in ('first', 0), ('second', 0), ('bank', 1), ('third', 1), ('fourth', 1):
-        start()
+        start_again()
         key = new_key()
         bank.accidents = {place: ValueError('a crash')}
         assert send('/payments', 100, key)[0] == 500 and bank.calls == calls, place
@@ -390,9 +398,10 @@ def test_redirect_is_replayed(send) -> None:
     assert [headers.get('Idempotent-Replay') for _, headers, _ in responses] == [None, 'true']
 
 
+@pytest.mark.parametrize('send', ['flask'], indirect=True)
 def test_page_is_replayed_if_there_was_a_step_in_flask(send) -> None:
     for amount, calls in (0, 2), (1, 1):
-        start()
+        start_again()
         key = new_key()
         assert [send('/pages', amount, key)[::2] for _ in range(2)] == [(200, b'<p>A page</p>')] * 2 and bank.calls == calls
 
@@ -443,48 +452,21 @@ def test_step_that_runs_elsewhere(send) -> None:
     assert is_paid(send('/payments', 100, key))
 
 
-def test_django_async_view(send) -> None:
+def test_django_async_view() -> None:
     assert is_paid(send_to_django('/async', 100, new_key()))
 
 
-def test_readme_in_flask(send) -> None:
-    page = pathlib.Path('client/python/README.md').read_text()
+def test_readme_in_flask(monkeypatch) -> None:
+    page = README.read_text()
     program, = [block.partition('```')[0] for block in page.split('```python\n') if '@in_steps' in block]
     names = {'__name__': 'payments'}
     exec(program.replace('postgresql:///shop', 'postgresql://'), names)
     with http.server.ThreadingHTTPServer(('127.0.0.1', 0), Provider) as server:
         threads.submit(server.serve_forever)
-        os.environ['PROVIDER'] = f'http://127.0.0.1:{server.server_port}'
+        monkeypatch.setenv('PROVIDER', f'http://127.0.0.1:{server.server_port}')
         client, key = names['app'].test_client(), new_key()
         responses = [client.post('/payments', json={'amount': 100}, headers={'Idempotency-Key': key}) for _ in range(2)]
         declined = client.post('/payments', json={'amount': DECLINED}, headers={'Idempotency-Key': new_key()})
         server.shutdown()
     assert [response.status_code for response in (*responses, declined)] == [201, 201, 422] and bank.calls == 2
     assert responses[0].data == responses[1].data and responses[0].json['charge'] in payments()
-
-
-def start() -> None:
-    vars(bank).update(vars(Bank()))
-    sql('TRUNCATE payments, leftovers, idempotency_keys')
-
-
-if __name__ == '__main__':
-    sql('CREATE TABLE payments (id uuid PRIMARY KEY, amount integer, charge text); CREATE TABLE leftovers (text text)')
-    sql("INSERT INTO principals VALUES (%s) ON CONFLICT DO NOTHING", principal_id('someone'))
-    sql(CONFIGURE, '409', 'https://example.com/{code}')  # before the first connection of a pool
-    chosen = sys.argv[1] if len(sys.argv) > 1 else ''
-    failed = False
-    for name, test in [item for item in globals().items() if item[0].startswith('test_') and chosen in item[0]]:
-        for framework, sender in SENDERS.items():
-            if any(other in name and other != framework for other in SENDERS):
-                continue
-            start()
-            try:
-                test(sender)
-                print('ok', name, 'in', framework, flush=True)
-            except Exception:
-                print('not ok', name, 'in', framework)
-                traceback.print_exc(file=sys.stdout)
-                failed = True
-    sql(CONFIGURE, '422', 'about:blank')
-    sys.exit(failed)

@@ -1,0 +1,79 @@
+"""Warnings about work that a key does not protect.
+
+Others are with their subject, in test_forms, test_log, test_responses and test_sqlalchemy.
+"""
+import time
+import uuid
+
+import pytest
+import sqlalchemy
+from database import effects, insert, sql
+from django.db import connections
+from services import WITH_SQLALCHEMY
+
+
+def warnings_in(caplog):
+    records = [record for record in caplog.records if record.name == "pg_idempotency"]
+    return [record.getMessage() for record in records if record.levelname == "WARNING"]
+
+
+def test_ordinary_request_gets_no_warning(service, keyed, caplog):
+    service.handle(lambda context: context.write("order"))
+    assert (service.post(keyed).status, warnings_in(caplog)) == (201, [])
+
+
+@pytest.mark.parametrize("kind", ["django"])
+@pytest.mark.parametrize("statement, count", [(insert("elsewhere"), 1), ("SELECT 1", 0)])
+def test_only_a_write_to_another_database_gets_a_warning(service, caplog, statement, count):
+    @service.handle
+    def handler(context):
+        context.write("order")
+        with connections["other"].cursor() as cursor:
+            cursor.execute(statement)
+
+    assert service.post().status == 201
+    assert ["another database, other." in line for line in warnings_in(caplog)] == [True] * count
+
+
+@pytest.mark.parametrize("kind", WITH_SQLALCHEMY)
+def test_transaction_of_another_engine_gets_a_warning(service, caplog):
+    other = sqlalchemy.create_engine("postgresql+psycopg2://", poolclass=sqlalchemy.pool.NullPool)
+
+    @service.handle
+    def handler(context):
+        context.write("order")
+        with other.begin() as connection:
+            connection.exec_driver_sql(insert("elsewhere"))
+
+    assert service.post().status == 201
+    (line,) = warnings_in(caplog)
+    assert service.path in line and "began a transaction on another connection" in line
+
+
+@pytest.mark.parametrize("kind", ["flask", "fastapi"])
+def test_handler_that_waits_too_long_gets_a_warning(service, caplog, monkeypatch):
+    """The error of psycopg2 does not say why the server has ended the session."""
+    monkeypatch.setenv("PGOPTIONS", "-c idle_in_transaction_session_timeout=500ms")
+
+    @service.handle
+    def handler(context):
+        context.write("order")
+        pid = context.execute("SELECT pg_backend_pid()")
+        while sql("SELECT pid FROM pg_stat_activity WHERE pid = %s", pid):
+            time.sleep(0.05)
+        context.write("late")
+
+    assert (service.post().status, service.runs, effects()) == (500, 1, [])
+    (line,) = warnings_in(caplog)
+    assert service.path in line and "longer than idle_in_transaction_session_timeout" in line
+
+
+def test_role_that_cannot_add_a_principal_gets_a_warning(start, kind, caplog, monkeypatch):
+    role = f"role_{uuid.uuid4().hex}"
+    sql(f"CREATE ROLE {role} LOGIN IN ROLE idempotency_app")
+    monkeypatch.setenv("PGUSER", role)
+    service = start(kind, principal=lambda request: role)
+    service.handle(lambda context: None)
+    assert (service.post().status, service.runs) == (401, 0)
+    (line,) = warnings_in(caplog)
+    assert "cannot add a row to the table principals: 42501" in line
