@@ -60,7 +60,7 @@ $$;
 
 -- The functions of pg_idempotency in PL/pgSQL, for servers on which nobody can install an extension. They have the same names, arguments and results,
 -- and use the same table. `migrations/migrate portable` installs them, as the owner of the database. docs/operating.md lists the differences.
--- This file has the keys, the settings and the maintenance. portable_http.sql and portable_fingerprint.sql have the rest.
+-- This file has the keys, the settings and the maintenance. portable_http.sql, portable_fingerprint.sql and shared.sql have the rest.
 --
 -- The table must be in the schema public. If yours is in another one, replace "public." in these files.
 
@@ -396,13 +396,6 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
   WHERE oid = 'public.idempotency_keys'::regclass GROUP BY oid, reltuples
 $$;
 
-CREATE VIEW public.idempotency_waiting WITH (security_invoker = true) AS
-SELECT waiting.pid, activity.usename AS role, activity.application_name, activity.client_addr, waiting.waitstart AS waiting_since,
-  pg_catalog.pg_blocking_pids(waiting.pid) AS blocked_by, activity.query
-FROM pg_catalog.pg_locks AS waiting JOIN pg_catalog.pg_stat_activity AS activity ON activity.pid = waiting.pid
-WHERE waiting.locktype = 'transactionid' AND NOT waiting.granted AND activity.datname = pg_catalog.current_database() AND activity.backend_xid IS NULL
-AND EXISTS (SELECT FROM pg_catalog.pg_locks AS used WHERE used.pid = waiting.pid AND used.relation = 'public.idempotency_keys'::pg_catalog.regclass);
-
 CREATE FUNCTION public.idempotency_schedule_cleanup() RETURNS bigint LANGUAGE plpgsql AS $$
 BEGIN
   IF pg_catalog.to_regnamespace('cron') IS NULL THEN
@@ -646,27 +639,6 @@ BEGIN
 END
 $$;
 
--- False if this transaction has surely kept no write outside of the table of keys.
-CREATE FUNCTION public.idempotency_may_have_written(keys regclass)
-RETURNS boolean
-LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
-SET search_path = pg_catalog, pg_temp
-AS $$
-BEGIN
-  -- A write keeps its lock on the table until it is committed or rolled back. A lock on rows takes a weaker one.
-  PERFORM FROM pg_locks
-  WHERE pid = pg_backend_pid() AND locktype = 'relation' AND mode NOT IN ('AccessShareLock', 'RowShareLock')
-  AND coalesce(pg_partition_root(relation), relation) <> keys
-  AND NOT EXISTS (SELECT FROM pg_class WHERE oid = relation AND relkind IN ('i', 'I', 'S', 't'));
-  IF FOUND OR NOT current_setting('track_counts')::boolean THEN
-    RETURN true;
-  END IF;
-  -- A write to a system catalog may have released its lock. Their OIDs are below 16384.
-  RETURN EXISTS (SELECT FROM pg_class WHERE oid < 16384 AND relkind = 'r'
-    AND pg_stat_get_xact_tuples_inserted(oid) + pg_stat_get_xact_tuples_updated(oid) + pg_stat_get_xact_tuples_deleted(oid) > 0);
-END
-$$;
-
 -- Completes the key of a page or a redirect, but only if the operation may have had an effect. Else the next request with the key runs.
 CREATE FUNCTION public.idempotency_store_page(principal_id uuid, key uuid, response_status integer, response_body jsonb, resource_id uuid) RETURNS void
 LANGUAGE plpgsql AS $$
@@ -773,7 +745,7 @@ END
 $$;
 
 GRANT EXECUTE ON FUNCTION public.idempotency_key_of_header, public.idempotency_problem, public.idempotency_headers, public.idempotency_response,
-  public.idempotency_has_principal, public.idempotency_find_request, public.idempotency_given_headers, public.idempotency_may_have_written,
+  public.idempotency_has_principal, public.idempotency_find_request, public.idempotency_given_headers,
   public.idempotency_store_page, public.idempotency_end, public.idempotency_end_with_headers TO PUBLIC;
 REVOKE ALL ON FUNCTION public.idempotency_begin_request, public.idempotency_end_request FROM PUBLIC;
 -- The fingerprint in PL/pgSQL: canonical JSON (RFC 8785). It belongs to portable.sql, and `migrations/migrate portable` installs both.
@@ -894,7 +866,58 @@ LANGUAGE sql IMMUTABLE AS 'SELECT public.idempotency_fingerprint($1, $2, pg_cata
 GRANT EXECUTE ON FUNCTION public.idempotency_canonical_number, public.idempotency_canonical_string, public.idempotency_canonical_value,
   public.idempotency_canonical_json TO PUBLIC;
 REVOKE ALL ON FUNCTION public.idempotency_fingerprint(text, text, bytea), public.idempotency_fingerprint(text, text, text) FROM PUBLIC;
-COMMENT ON FUNCTION public.idempotency_version() IS 'a252890cad363ce551c6cc9253658989e926e92b2c4c0b46466377a856b852b4';
+-- The SQL that is the same in the extension and beside the functions in PL/pgSQL. The server, or migrations/migrate, fills in the schema.
+
+CREATE FUNCTION public.idempotency_may_have_written(keys regclass)
+RETURNS boolean
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  -- A write keeps its lock on the table until it is committed or rolled back. A lock on rows takes a weaker one.
+  -- Among the keys it is the other way round: the claim writes there, and a library locks the key of a step that has had an effect.
+  PERFORM FROM pg_locks
+  WHERE pid = pg_backend_pid() AND locktype = 'relation' AND mode <> 'AccessShareLock'
+  AND (mode = 'RowShareLock') = (coalesce(pg_partition_root(relation), relation) = keys)
+  AND NOT EXISTS (SELECT FROM pg_class WHERE oid = relation AND relkind IN ('i', 'I', 'S', 't'));
+  IF FOUND OR NOT current_setting('track_counts')::boolean THEN
+    RETURN true;
+  END IF;
+  -- A write to a system catalog may have released its lock. Their OIDs are below 16384.
+  RETURN EXISTS (SELECT FROM pg_class WHERE oid < 16384 AND relkind = 'r'
+    AND pg_stat_get_xact_tuples_inserted(oid) + pg_stat_get_xact_tuples_updated(oid) + pg_stat_get_xact_tuples_deleted(oid) > 0);
+END
+$$;
+
+COMMENT ON FUNCTION public.idempotency_may_have_written IS
+'False if this transaction has surely kept no write outside of the table of keys. idempotency_end_with_headers asks this before it stores a page.';
+
+GRANT EXECUTE ON FUNCTION public.idempotency_may_have_written TO PUBLIC;
+
+CREATE VIEW public.idempotency_waiting WITH (security_invoker = true) AS
+SELECT
+  waiting.pid,
+  activity.usename AS role,
+  activity.application_name,
+  activity.client_addr,
+  waiting.waitstart AS waiting_since,
+  pg_catalog.pg_blocking_pids(waiting.pid) AS blocked_by,
+  activity.query
+FROM pg_catalog.pg_locks AS waiting
+JOIN pg_catalog.pg_stat_activity AS activity ON activity.pid = waiting.pid
+WHERE waiting.locktype = 'transactionid'
+AND NOT waiting.granted
+AND activity.datname = pg_catalog.current_database()
+AND activity.backend_xid IS NULL -- begin waits before it writes
+AND EXISTS (
+  SELECT FROM pg_catalog.pg_locks AS used
+  JOIN pg_catalog.pg_class AS keys ON keys.oid = used.relation AND keys.relname = 'idempotency_keys'
+  WHERE used.pid = waiting.pid
+);
+
+COMMENT ON VIEW public.idempotency_waiting IS
+'Sessions of this database that wait in idempotency_begin, and the sessions that block them.';
+COMMENT ON FUNCTION public.idempotency_version() IS 'cc8ddbc86c6e098a427a5744623a0ed22ccd2b9d29e81109d9617b22307321d9';
 
 DO $$
 BEGIN

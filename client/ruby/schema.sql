@@ -60,7 +60,7 @@ $$;
 
 -- The functions of pg_idempotency in PL/pgSQL, for servers on which nobody can install an extension. They have the same names, arguments and results,
 -- and use the same table. `migrations/migrate portable` installs them, as the owner of the database. docs/operating.md lists the differences.
--- This file has the keys, the settings and the maintenance. portable_http.sql and portable_fingerprint.sql have the rest.
+-- This file has the keys, the settings and the maintenance. portable_http.sql, portable_fingerprint.sql and shared.sql have the rest.
 --
 -- The table must be in the schema public. If yours is in another one, replace "public." in these files.
 
@@ -86,7 +86,7 @@ $$;
 
 -- Settings.
 
-CREATE FUNCTION public.idempotency_version() RETURNS text LANGUAGE sql IMMUTABLE AS $$SELECT '1.2'$$;
+CREATE FUNCTION public.idempotency_version() RETURNS text LANGUAGE sql STABLE AS $$SELECT '1.3'$$;
 
 -- Only a superuser can store settings that PostgreSQL does not know with ALTER DATABASE.
 CREATE TABLE IF NOT EXISTS public.idempotency_settings (name text PRIMARY KEY, value text NOT NULL);
@@ -117,7 +117,9 @@ BEGIN
       WHEN 'error_url' THEN is_valid := value ~ '^\S+$';
       WHEN 'response_limit' THEN is_valid := pg_size_bytes(value) BETWEEN 1 AND 2147483647;
       ELSE
-        value := value || CASE WHEN value !~ '^[0-9.]+$' THEN '' WHEN name = 'wait_timeout' THEN ' ms' ELSE ' s' END;
+        IF value ~* '^[+]?[0-9.]+(e[-+]?[0-9]+)?$' THEN
+          value := value::numeric || CASE name WHEN 'wait_timeout' THEN ' ms' ELSE ' s' END;
+        END IF;
         is_valid := extract(epoch FROM value::interval) BETWEEN 1e-6 AND CASE name WHEN 'wait_timeout' THEN 2147483.647 WHEN 'cleanup_interval' THEN 86400 ELSE 2147483647 END;
     END CASE;
   EXCEPTION WHEN data_exception THEN
@@ -134,9 +136,21 @@ BEGIN
 END
 $$;
 
-CREATE FUNCTION public.idempotency_configure(name text, value text) RETURNS void LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
-  SELECT set_config('idempotency.' || name, value, false), public.idempotency_setting(name);
-  INSERT INTO public.idempotency_settings VALUES ($1, $2) ON CONFLICT (name) DO UPDATE SET value = excluded.value
+CREATE FUNCTION public.idempotency_configure(name text, value text) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+#variable_conflict use_variable
+BEGIN
+  PERFORM public.idempotency_require('name', name);
+  DELETE FROM public.idempotency_settings AS s WHERE s.name = name;
+  IF value IS NOT NULL THEN
+    INSERT INTO public.idempotency_settings VALUES (name, value) ON CONFLICT ON CONSTRAINT idempotency_settings_pkey DO UPDATE SET value = excluded.value;
+  END IF;
+  PERFORM set_config('idempotency.' || name, '', false), public.idempotency_setting(name);
+  -- New sessions would prefer a value from ALTER DATABASE to that of the table.
+  IF EXISTS (SELECT FROM pg_db_role_setting JOIN pg_database AS d ON d.oid = setdatabase, unnest(setconfig) AS setting
+    WHERE datname = current_database() AND setrole = 0 AND starts_with(setting, format('idempotency.%s=', name))) THEN
+    EXECUTE format('ALTER DATABASE %I RESET idempotency.%I', current_database(), name);
+  END IF;
+END
 $$;
 
 -- PL/pgSQL cannot have an argument and a result of the same name, but a row can have such a column.
@@ -349,9 +363,9 @@ DECLARE
 BEGIN
   IF batch_size < 1 THEN
     RAISE invalid_parameter_value USING MESSAGE = 'batch_size must be positive', HINT = 'Leave it out to use idempotency.cleanup_batch_size.';
-  ELSIF (SELECT relowner::regrole <> CURRENT_USER::regrole FROM pg_class WHERE oid = 'public.idempotency_keys'::regclass) THEN
+  ELSIF (SELECT pg_get_userbyid(relowner) <> CURRENT_USER FROM pg_class WHERE oid = 'public.idempotency_keys'::regclass) THEN
     RAISE insufficient_privilege USING MESSAGE = 'the functions of pg_idempotency do not belong to the owner of the table idempotency_keys',
-      HINT = 'Run migrations/migrate portable as the owner of the table.';
+      HINT = 'Run migrations/migrate up as a superuser, or as a member of both roles.';
   END IF;
   DELETE FROM public.idempotency_keys WHERE ctid = ANY (ARRAY(SELECT ctid FROM public.idempotency_keys WHERE expires_at <= moment
     ORDER BY expires_at LIMIT coalesce(batch_size, public.idempotency_setting('cleanup_batch_size')::integer) FOR UPDATE SKIP LOCKED));
@@ -382,13 +396,6 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
   WHERE oid = 'public.idempotency_keys'::regclass GROUP BY oid, reltuples
 $$;
 
-CREATE VIEW public.idempotency_waiting WITH (security_invoker = true) AS
-SELECT waiting.pid, activity.usename AS role, activity.application_name, activity.client_addr, waiting.waitstart AS waiting_since,
-  pg_catalog.pg_blocking_pids(waiting.pid) AS blocked_by, activity.query
-FROM pg_catalog.pg_locks AS waiting JOIN pg_catalog.pg_stat_activity AS activity ON activity.pid = waiting.pid
-WHERE waiting.locktype = 'transactionid' AND NOT waiting.granted AND activity.datname = pg_catalog.current_database() AND activity.backend_xid IS NULL
-AND EXISTS (SELECT FROM pg_catalog.pg_locks AS used WHERE used.pid = waiting.pid AND used.relation = 'public.idempotency_keys'::pg_catalog.regclass);
-
 CREATE FUNCTION public.idempotency_schedule_cleanup() RETURNS bigint LANGUAGE plpgsql AS $$
 BEGIN
   IF pg_catalog.to_regnamespace('cron') IS NULL THEN
@@ -399,6 +406,9 @@ BEGIN
 END
 $$;
 
+-- These need the privileges of their caller on the tables. The default privileges of a database may lack this grant.
+GRANT EXECUTE ON FUNCTION public.idempotency_require, public.idempotency_version, public.idempotency_setting, public.idempotency_configure,
+  public.idempotency_claim, public.idempotency_check_size, public.idempotency_store TO PUBLIC;
 REVOKE ALL ON FUNCTION public.idempotency_begin, public.idempotency_complete, public.idempotency_save_final, public.idempotency_key, public.idempotency_stats,
   public.idempotency_schedule_cleanup, public.idempotency_delete_expired FROM PUBLIC;
 REVOKE ALL ON PROCEDURE public.idempotency_cleanup FROM PUBLIC;
@@ -447,7 +457,7 @@ BEGIN
         CASE public.idempotency_setting('key_format') WHEN 'uuidv7' THEN 'one UUID of version 7' WHEN 'uuid' THEN 'one UUID' ELSE '1 to 255 visible characters' END);
       errors := json_build_array(row_to_json(e)) FROM (SELECT '#header/Idempotency-Key' AS pointer, CASE key WHEN '' THEN 'required' ELSE 'invalid_format' END AS code, detail) AS e;
       IF public.idempotency_key_of_header(key, 'text') IS NOT NULL THEN
-        hint := 'To accept such keys, run: SELECT idempotency_configure(''key_format'', ''text'');';
+        hint := 'To accept such keys, run: SELECT idempotency_configure(''key_format'', ''text''); Then let the service reconnect.';
       END IF;
     WHEN 'unknown_principal' THEN
       status := 401;
@@ -493,10 +503,18 @@ $$;
 CREATE FUNCTION public.idempotency_response(claim public.idempotency_begin_result, location text, correlation_id text, OUT status integer, OUT headers json, OUT body text)
 LANGUAGE plpgsql AS $$
 BEGIN
-  IF claim.outcome = 'replay' AND claim.response_status < 0 THEN
+  -- Somebody may have edited the row, so each of its values can be anything.
+  IF claim.outcome = 'replay' AND coalesce(abs(claim.response_status::integer), 0) NOT BETWEEN 200 AND 599 THEN
+    RAISE object_not_in_prerequisite_state USING MESSAGE = 'the stored response has no valid status',
+      DETAIL = 'Somebody has changed response_status in the row of this key.',
+      HINT = 'Correct the row in idempotency_keys. If you delete it, the request runs again.';
+  ELSIF claim.outcome = 'replay' AND claim.response_status < 0 THEN
     status := -claim.response_status;
-    headers := claim.response_body -> 'headers' || '{"Idempotent-Replay": "true"}';
-    body := claim.response_body ->> 'body';
+    -- Some headers describe the request that they came with. A retry gets its own.
+    SELECT coalesce(jsonb_object_agg(name, value), '{}') || '{"Idempotent-Replay": "true"}' INTO headers
+    FROM jsonb_each(CASE jsonb_typeof(claim.response_body -> 'headers') WHEN 'object' THEN claim.response_body -> 'headers' END) AS h (name, value)
+    WHERE jsonb_typeof(value) = 'string' AND name !~ '^(Retry-After$|Correlation-Id$|Ratelimit|X-Ratelimit)';
+    body := CASE jsonb_typeof(claim.response_body -> 'body') WHEN 'string' THEN nullif(claim.response_body ->> 'body', '') END;
   ELSIF claim.outcome = 'replay' AND NOT (claim.response_status < 300 AND claim.response_body IS NOT DISTINCT FROM '{"one_time_secret": true}') THEN
     status := claim.response_status;
     headers := public.idempotency_headers(status, claim.response_body, claim.resource_id, location, true);
@@ -532,11 +550,33 @@ BEGIN
 END
 $$;
 
--- The caller may have no rights on the table of principals. Without a foreign key, every principal is accepted.
-CREATE FUNCTION public.idempotency_has_principal(id uuid) RETURNS boolean LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+-- A function with the privileges of its owner cannot see who calls it. The check of its argument can.
+CREATE DOMAIN public.idempotency_id_from_reader AS uuid
+CONSTRAINT caller_may_read_idempotency_keys CHECK (pg_catalog.has_any_column_privilege('public.idempotency_keys'::text, 'SELECT'));
+
+-- Whether the foreign keys of the table accept a principal. The caller may have no privileges on the table of principals.
+CREATE FUNCTION public.idempotency_has_principal(id public.idempotency_id_from_reader) RETURNS boolean
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  query text;
+  is_there boolean;
 BEGIN
-  RETURN EXISTS (SELECT FROM public.principals AS p WHERE p.id = $1)
-    OR NOT EXISTS (SELECT FROM pg_constraint WHERE conrelid = 'public.idempotency_keys'::regclass AND contype = 'f');
+  FOR query IN
+    SELECT format('SELECT EXISTS (SELECT FROM %s %s WHERE %I = $1)', CASE WHEN relkind <> 'p' THEN 'ONLY' END, confrelid::regclass, theirs.attname)
+    FROM pg_constraint
+    JOIN pg_class AS principals ON principals.oid = confrelid
+    JOIN pg_attribute AS ours ON ours.attrelid = conrelid AND ARRAY[ours.attnum] = conkey
+    JOIN pg_attribute AS theirs ON theirs.attrelid = confrelid AND theirs.attnum = confkey[1]
+    WHERE conrelid = 'public.idempotency_keys'::regclass AND contype = 'f' AND conparentid = 0 AND ours.attname = 'principal_id'
+    -- If the owner cannot see all principals, the claim of the key decides.
+    AND has_column_privilege(confrelid, theirs.attnum, 'SELECT') AND NOT row_security_active(confrelid)
+  LOOP
+    EXECUTE query INTO is_there USING id::uuid;
+    IF NOT is_there THEN
+      RETURN false;
+    END IF;
+  END LOOP;
+  RETURN true;
 END
 $$;
 
@@ -561,8 +601,10 @@ BEGIN
     RAISE invalid_parameter_value USING MESSAGE = '"at" must be finite', HINT = 'Leave it out to use the server''s clock.';
   END IF;
   SELECT * INTO stored FROM public.idempotency_keys AS k WHERE k.principal_id = principal_id AND k.key = id;
-  IF NOT FOUND AND NOT public.idempotency_has_principal(principal_id) THEN
-    SELECT * INTO status, headers, body FROM public.idempotency_problem('unknown_principal', correlation_id);
+  IF NOT FOUND THEN
+    IF NOT public.idempotency_has_principal(principal_id) THEN
+      SELECT * INTO status, headers, body FROM public.idempotency_problem('unknown_principal', correlation_id);
+    END IF;
   ELSIF stored.state = 'completed' AND stored.expires_at > coalesce(at, clock_timestamp()) THEN
     claim := (CASE WHEN stored.request_sha256 <> request_sha256 THEN 'reuse' ELSE 'replay' END, stored.response_status, stored.response_body, stored.resource_id, NULL);
     SELECT * INTO status, headers, body FROM public.idempotency_response(claim, location, correlation_id);
@@ -597,17 +639,29 @@ BEGIN
 END
 $$;
 
--- Completes the key of a page or a redirect, but only if the operation has written something. Else the next request with the key runs.
+-- Completes the key of a page or a redirect, but only if the operation may have had an effect. Else the next request with the key runs.
 CREATE FUNCTION public.idempotency_store_page(principal_id uuid, key uuid, response_status integer, response_body jsonb, resource_id uuid) RETURNS void
 LANGUAGE plpgsql AS $$
 #variable_conflict use_variable
 DECLARE
-  -- The server numbers the commands that write. The first ones are the INSERT of the key, and the check of its foreign key.
+  -- The server numbers the commands that write or lock rows. The first ones are the INSERT of the key, and the check of its principal.
   first_command bigint := (SELECT k.cmin::text FROM public.idempotency_keys AS k WHERE k.principal_id = principal_id AND k.key = key);
-  own_commands bigint := 1 + (SELECT count(*) FROM pg_constraint WHERE conrelid = 'public.idempotency_keys'::regclass AND contype = 'f' AND NOT condeferred);
+  -- Only checks that have surely run count. One too many would hide a write.
+  checks bigint := (SELECT count(*) FROM pg_trigger JOIN pg_constraint AS c ON c.oid = tgconstraint
+    JOIN pg_attribute ON attrelid = conrelid AND ARRAY[attnum] = conkey
+    WHERE tgrelid = 'public.idempotency_keys'::regclass AND tgfoid = '"RI_FKey_check_ins"'::regproc AND attname = 'principal_id'
+    AND tgenabled = 'O' AND NOT tgdeferrable AND current_setting('session_replication_role') <> 'replica');
+  has_effect boolean;
 BEGIN
   PERFORM public.idempotency_store(principal_id, key, response_status, response_body, resource_id);
-  DELETE FROM public.idempotency_keys AS k WHERE k.principal_id = principal_id AND k.key = key AND k.cmin::text::bigint = first_command + own_commands;
+  SELECT k.cmin::text::bigint <> first_command + checks + 1 INTO has_effect FROM public.idempotency_keys AS k WHERE k.principal_id = principal_id AND k.key = key;
+  -- Most redirects follow a write, so they are not worth the closer look.
+  IF has_effect AND abs(response_status) < 300 THEN
+    has_effect := public.idempotency_may_have_written('public.idempotency_keys');
+  END IF;
+  IF NOT has_effect THEN
+    DELETE FROM public.idempotency_keys AS k WHERE k.principal_id = principal_id AND k.key = key;
+  END IF;
 END
 $$;
 
@@ -627,7 +681,7 @@ DECLARE
 BEGIN
   IF status IS NULL THEN
     PERFORM public.idempotency_require('status', NULL);
-  ELSIF is_keyed AND NOT is_success AND (is_page OR status NOT IN (400, 403, 404, 409, 410, 412, 413, 415, 422)) THEN
+  ELSIF is_keyed AND NOT is_success AND (is_page OR one_time_secret OR status NOT IN (400, 403, 404, 409, 410, 412, 413, 415, 422)) THEN
     RETURN result;
   ELSIF is_keyed THEN
     PERFORM public.idempotency_check_size(octet_length(body));
@@ -656,7 +710,7 @@ BEGIN
   result.stored := is_success OR is_keyed AND NOT (status = 409 AND document ->> 'code' IS NOT DISTINCT FROM 'request_in_progress');
   IF NOT is_keyed OR NOT result.stored THEN
     RETURN result;
-  ELSIF one_time_secret AND is_success THEN
+  ELSIF one_time_secret THEN
     PERFORM public.idempotency_store(principal_id, id, CASE WHEN is_redirect THEN 200 ELSE status END, '{"one_time_secret": true}', resource_id);
   ELSIF is_plain THEN
     PERFORM public.idempotency_store(principal_id, id, status, document, resource_id);
@@ -690,6 +744,9 @@ BEGIN
 END
 $$;
 
+GRANT EXECUTE ON FUNCTION public.idempotency_key_of_header, public.idempotency_problem, public.idempotency_headers, public.idempotency_response,
+  public.idempotency_has_principal, public.idempotency_find_request, public.idempotency_given_headers,
+  public.idempotency_store_page, public.idempotency_end, public.idempotency_end_with_headers TO PUBLIC;
 REVOKE ALL ON FUNCTION public.idempotency_begin_request, public.idempotency_end_request FROM PUBLIC;
 -- The fingerprint in PL/pgSQL: canonical JSON (RFC 8785). It belongs to portable.sql, and `migrations/migrate portable` installs both.
 
@@ -806,8 +863,61 @@ $$;
 CREATE FUNCTION public.idempotency_fingerprint(method text, path text, body text DEFAULT NULL) RETURNS bytea
 LANGUAGE sql IMMUTABLE AS 'SELECT public.idempotency_fingerprint($1, $2, pg_catalog.convert_to($3, ''UTF8''))';
 
+GRANT EXECUTE ON FUNCTION public.idempotency_canonical_number, public.idempotency_canonical_string, public.idempotency_canonical_value,
+  public.idempotency_canonical_json TO PUBLIC;
 REVOKE ALL ON FUNCTION public.idempotency_fingerprint(text, text, bytea), public.idempotency_fingerprint(text, text, text) FROM PUBLIC;
-COMMENT ON FUNCTION public.idempotency_version() IS '8a6869579c66c113b65e66af7f8fa0a37356b46a7fd7794992ee6868848d24e2';
+-- The SQL that is the same in the extension and beside the functions in PL/pgSQL. The server, or migrations/migrate, fills in the schema.
+
+CREATE FUNCTION public.idempotency_may_have_written(keys regclass)
+RETURNS boolean
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  -- A write keeps its lock on the table until it is committed or rolled back. A lock on rows takes a weaker one.
+  -- Among the keys it is the other way round: the claim writes there, and a library locks the key of a step that has had an effect.
+  PERFORM FROM pg_locks
+  WHERE pid = pg_backend_pid() AND locktype = 'relation' AND mode <> 'AccessShareLock'
+  AND (mode = 'RowShareLock') = (coalesce(pg_partition_root(relation), relation) = keys)
+  AND NOT EXISTS (SELECT FROM pg_class WHERE oid = relation AND relkind IN ('i', 'I', 'S', 't'));
+  IF FOUND OR NOT current_setting('track_counts')::boolean THEN
+    RETURN true;
+  END IF;
+  -- A write to a system catalog may have released its lock. Their OIDs are below 16384.
+  RETURN EXISTS (SELECT FROM pg_class WHERE oid < 16384 AND relkind = 'r'
+    AND pg_stat_get_xact_tuples_inserted(oid) + pg_stat_get_xact_tuples_updated(oid) + pg_stat_get_xact_tuples_deleted(oid) > 0);
+END
+$$;
+
+COMMENT ON FUNCTION public.idempotency_may_have_written IS
+'False if this transaction has surely kept no write outside of the table of keys. idempotency_end_with_headers asks this before it stores a page.';
+
+GRANT EXECUTE ON FUNCTION public.idempotency_may_have_written TO PUBLIC;
+
+CREATE VIEW public.idempotency_waiting WITH (security_invoker = true) AS
+SELECT
+  waiting.pid,
+  activity.usename AS role,
+  activity.application_name,
+  activity.client_addr,
+  waiting.waitstart AS waiting_since,
+  pg_catalog.pg_blocking_pids(waiting.pid) AS blocked_by,
+  activity.query
+FROM pg_catalog.pg_locks AS waiting
+JOIN pg_catalog.pg_stat_activity AS activity ON activity.pid = waiting.pid
+WHERE waiting.locktype = 'transactionid'
+AND NOT waiting.granted
+AND activity.datname = pg_catalog.current_database()
+AND activity.backend_xid IS NULL -- begin waits before it writes
+AND EXISTS (
+  SELECT FROM pg_catalog.pg_locks AS used
+  JOIN pg_catalog.pg_class AS keys ON keys.oid = used.relation AND keys.relname = 'idempotency_keys'
+  WHERE used.pid = waiting.pid
+);
+
+COMMENT ON VIEW public.idempotency_waiting IS
+'Sessions of this database that wait in idempotency_begin, and the sessions that block them.';
+COMMENT ON FUNCTION public.idempotency_version() IS 'cc8ddbc86c6e098a427a5744623a0ed22ccd2b9d29e81109d9617b22307321d9';
 
 DO $$
 BEGIN

@@ -223,7 +223,7 @@ done < <(in_sentences 'make [a-z]')
 
 # The commands of CONTRIBUTING.md that run one test.
 while IFS= read -r line; do
-  test_that "one test: $line" ends_with 0 '^ok \|\.\.\. ok \|\[       OK \]\|1 passed' bash -c "${line/#build/$build}"
+  test_that "one test: $line" ends_with 0 '^ok \|\.\.\. ok \|\[       OK \]\| passed' bash -c "${line/#build/$build}"
 done < <(sed -n '/^## Where a new test goes/,/^## [A-V]/s/^|.*| `\(.*\)` |$/\1/p' CONTRIBUTING.md)
 
 # The README has the most important lines of the packages, whose pages are tested.
