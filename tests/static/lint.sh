@@ -81,4 +81,4 @@ test_that a_linter_that_fails_in_silence_has_failed fails false
 # The list of exceptions only shrinks.
 mapfile -t older < <(grep -v '^#' tests/static/older_files)
 test_that each_older_file_is_there ls "${older[@]}"
-test_that no_file_was_added_to_them test "${#older[@]}" -le 46
+test_that no_file_was_added_to_them test "${#older[@]}" -le 45

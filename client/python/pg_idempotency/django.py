@@ -190,7 +190,7 @@ def user_of(request):
     instance = view.cls(**view.initkwargs)
     instance.action_map = getattr(view, 'actions', None) or {}
     try:
-        return instance.initialize_request(request).user
+        return instance.initialize_request(request).user or user  # the setting UNAUTHENTICATED_USER can be None
     except Exception as error:
         if not hasattr(error, 'status_code'):
             raise

@@ -70,6 +70,7 @@ urlpatterns = [
     path("class", OrderView.as_view(authentication_classes=AUTHENTICATION)),
     path("set", OrderSet.as_view({"post": "create"})),
     path("function", order_function),
+    path("guests", decorators.api_view(["POST"])(lambda request: Response(status=204))),
     path("token", OrderView.as_view(authentication_classes=[Token])),
 ]
 
@@ -129,3 +130,9 @@ def test_bug_in_the_authentication_is_not_taken_for_an_anonymous_request(caplog)
     with pytest.raises(LookupError):
         post("/function", new_key(), "bug")
     assert "anonymous" not in caplog.text
+
+
+def test_key_has_no_effect_if_the_anonymous_user_is_none(caplog):
+    with override_settings(REST_FRAMEWORK={"UNAUTHENTICATED_USER": None}):
+        assert post("/guests", new_key()).status_code == 204
+    assert "anonymous" in caplog.text
