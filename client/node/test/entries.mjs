@@ -11,7 +11,7 @@ import Fastify from 'fastify';
 import multer from 'multer';
 import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
-import { principal } from './support.mjs';
+import { closeServer, principal } from './support.mjs';
 
 /** @typedef {{ status?: number, headers?: Record<string, string>, body?: string }} Reply */
 /** @typedef {(idempotency: import('pg-idempotency').Idempotency) => Promise<Reply>} Run */
@@ -25,7 +25,7 @@ after(() => Promise.all(toClose.map((close) => close())));
  * @returns {Fetch}
  */
 function fetchFrom(server) {
-  toClose.push(() => server.close());
+  toClose.push(() => closeServer(server));
   return (init) => fetch(`http://127.0.0.1:${server.address().port}/`, init);
 }
 

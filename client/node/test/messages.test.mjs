@@ -9,14 +9,17 @@ import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
 import { serveIn } from './entries.mjs';
 import { collectWarnings } from './rows.mjs';
-import { newKey, principal, serve, sqlRow } from './support.mjs';
+import { closeServer, newKey, principal, serve, sqlRow } from './support.mjs';
 
 /** Serves a route of Express, and returns a function that sends a keyed request to a path. */
 async function serveRoute(t, route, handler, options) {
   const made = idempotency(new pg.Pool(), { principal: () => principal, ...options });
   const app = express().use(made.idempotent(express.Router().post(route, handler)));
   const server = app.listen(0, '127.0.0.1');
-  t.after(() => server.close() && made.pool.end());
+  t.after(() => {
+    closeServer(server);
+    return made.pool.end();
+  });
   await once(server, 'listening');
   return async (path) => {
     const init = { method: 'POST', headers: { 'Idempotency-Key': newKey() } };

@@ -5,7 +5,7 @@ import express from 'express';
 import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
 import { ignore, newEvent, newRows, raise } from './rows.mjs';
-import { newKey, principal, serve } from './support.mjs';
+import { closeServer, newKey, principal, serve } from './support.mjs';
 
 const rows = newRows();
 const { write } = rows;
@@ -112,7 +112,10 @@ async function sendAfter(t, statement) {
   app.use((error, req, res, next) => res.status(500).send(error.message));
   const listening = newEvent();
   const server = app.listen(0, '127.0.0.1', listening.happen);
-  t.after(() => server.close() && made.pool.end());
+  t.after(() => {
+    closeServer(server);
+    return made.pool.end();
+  });
   await listening.happened;
   const headers = { 'Idempotency-Key': newKey() };
   return fetch(`http://127.0.0.1:${server.address().port}/`, { method: 'POST', headers });

@@ -15,8 +15,22 @@ export const insert = (pool, name) => pool.query('INSERT INTO effects VALUES ($1
 export const errorUrl = '-c idempotency.error_url=https://example.com/{code}'; // for a connection
 export const newKey = () => `01890a5d-ac96-7${randomUUID().slice(15)}`;
 
+/** On Node 18, close() alone leaves idle connections open, and the test file waits for them. */
+export function closeServer(server) {
+  server.close();
+  server.closeIdleConnections();
+}
+
 const toClose = [() => database.end()];
 after(() => Promise.all(toClose.map((close) => close())));
+
+// On Node 18, Request.clone() opens message ports. They keep the process alive if a body is not read.
+if (process.versions.node.startsWith('18.')) {
+  after(() => {
+    const ports = process._getActiveHandles().filter((handle) => handle instanceof MessagePort);
+    for (const port of ports) port.unref();
+  });
+}
 
 /**
  * Serves POST / with this handler. Returns a function that sends a request: with this key, or without one.
@@ -33,7 +47,7 @@ export async function serve(handler, { options, before = [express.json()], onErr
   app.use(onError?.(original) ?? ((error, req, res, next) => res.status(error.status ?? 500).json({ error: error.message })));
   const server = app.listen(0, '127.0.0.1');
   await once(server, 'listening');
-  toClose.push(() => server.close(), () => original.end());
+  toClose.push(() => closeServer(server), () => original.end());
   return async (key, body = {}) => {
     const isForm = body instanceof FormData || body instanceof URLSearchParams;
     const headers = { ...(!isForm && { 'Content-Type': 'application/json' }), ...(key && { 'Idempotency-Key': key }) };
