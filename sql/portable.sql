@@ -346,9 +346,9 @@ BEGIN
 END
 $$;
 
--- These need the privileges of their caller on the tables. The default privileges of a database may lack this grant.
+-- These need the privileges of their caller on the tables, or are triggers. The default privileges of a database may lack this grant.
 GRANT EXECUTE ON FUNCTION public.idempotency_require, public.idempotency_version, public.idempotency_setting, public.idempotency_configure,
-  public.idempotency_claim, public.idempotency_check_size, public.idempotency_store TO PUBLIC;
+  public.idempotency_claim, public.idempotency_check_size, public.idempotency_store, public.idempotency_check_completed TO PUBLIC;
 REVOKE ALL ON FUNCTION public.idempotency_begin, public.idempotency_complete, public.idempotency_save_final, public.idempotency_key, public.idempotency_stats,
   public.idempotency_schedule_cleanup, public.idempotency_delete_expired FROM PUBLIC;
 REVOKE ALL ON PROCEDURE public.idempotency_cleanup FROM PUBLIC;

@@ -406,9 +406,9 @@ BEGIN
 END
 $$;
 
--- These need the privileges of their caller on the tables. The default privileges of a database may lack this grant.
+-- These need the privileges of their caller on the tables, or are triggers. The default privileges of a database may lack this grant.
 GRANT EXECUTE ON FUNCTION public.idempotency_require, public.idempotency_version, public.idempotency_setting, public.idempotency_configure,
-  public.idempotency_claim, public.idempotency_check_size, public.idempotency_store TO PUBLIC;
+  public.idempotency_claim, public.idempotency_check_size, public.idempotency_store, public.idempotency_check_completed TO PUBLIC;
 REVOKE ALL ON FUNCTION public.idempotency_begin, public.idempotency_complete, public.idempotency_save_final, public.idempotency_key, public.idempotency_stats,
   public.idempotency_schedule_cleanup, public.idempotency_delete_expired FROM PUBLIC;
 REVOKE ALL ON PROCEDURE public.idempotency_cleanup FROM PUBLIC;
@@ -917,7 +917,7 @@ AND EXISTS (
 
 COMMENT ON VIEW public.idempotency_waiting IS
 'Sessions of this database that wait in idempotency_begin, and the sessions that block them.';
-COMMENT ON FUNCTION public.idempotency_version() IS 'cc8ddbc86c6e098a427a5744623a0ed22ccd2b9d29e81109d9617b22307321d9';
+COMMENT ON FUNCTION public.idempotency_version() IS '1b1002ca702dd4fe26592ca55fe09c1602d301c2af3f42d4197dd4c678728bfd';
 
 DO $$
 BEGIN

@@ -210,6 +210,7 @@ makes_sense() { # STATEMENT
   psql --no-psqlrc --quiet --set VERBOSITY=verbose --dbname postgres --command "$1" >"$work/said" 2>&1 || true
   ! grep -E '^(ERROR|psql):  ?' "$work/said" | grep -v '^ERROR:  42703'
 }
+sql postgres 'SELECT idempotency_schedule_cleanup()' >/dev/null # one of them ends it
 for wrong in "SELECT idempotency_configure('key_ttl', 'soon')" 'SELECT idempotency_nonsense()'; do
   test_that "a wrong statement is seen: $wrong" ends_with 1 ERROR makes_sense "$wrong"
 done
