@@ -193,7 +193,7 @@ test('Fastify has steps too', async () => {
   const bank = makeBank();
   const original = new pg.Pool({ max: 2 });
   const { pool, fastify, inSteps } = idempotency(original, { principal: () => principal, onEvent() {} });
-  const app = Fastify();
+  const app = Fastify({ forceCloseConnections: true }); // on Node 18, close() would wait for those of fetch()
   await app.register(fastify);
   app.post('/', inSteps(async (request, reply) => {
     const { step, key } = request.idempotency;
