@@ -7,7 +7,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 build=$(realpath -m "${BUILD:-build}")
 pg_config=${PG_CONFIG:-pg_config}
 apps=tests/conformance/apps
-python_apps=client/python:$apps/shared:$apps/django:$apps/flask:$apps/fastapi # for PYTHONPATH
+python_apps=client/python:$apps/common:$apps/django:$apps/flask:$apps/fastapi # for PYTHONPATH
 work=$(mktemp -d)
 chmod 755 "$work" # the server's user works in it too
 failed=0

@@ -4,7 +4,7 @@ import { drizzle } from 'drizzle-orm/node-postgres';
 import { customType, integer, pgTable, text, timestamp, uuid } from 'drizzle-orm/pg-core';
 import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
-import * as rules from '../shared/orders.mjs';
+import * as rules from '../common/orders.mjs';
 
 const { default: express } = await import(process.env.EXPRESS ?? 'express');
 

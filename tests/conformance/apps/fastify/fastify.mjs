@@ -3,7 +3,7 @@ import Fastify from 'fastify';
 import { CompiledQuery, Kysely, PostgresDialect, sql } from 'kysely';
 import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
-import * as rules from '../shared/orders.mjs';
+import * as rules from '../common/orders.mjs';
 
 const { pool, fastify: keyed } = idempotency(new pg.Pool({ max: 32 }), { principal: (request) => request.user.id });
 const db = new Kysely({ dialect: new PostgresDialect({ pool }) });

@@ -10,7 +10,7 @@ import type { Request, Response } from 'express';
 import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
 import { Column, CreateDateColumn, DataSource, Entity, PrimaryColumn, PrimaryGeneratedColumn, VersionColumn } from 'typeorm';
-import * as rules from '../shared/orders.mjs';
+import * as rules from '../common/orders.mjs';
 
 @Entity('principals')
 class Principal {
