@@ -96,7 +96,9 @@ show_progress() {
   done
 }
 install() {
-  as_root env DEBIAN_FRONTEND=noninteractive apt-get -o DPkg::Lock::Timeout=600 -o APT::Status-Fd=1 install -q -y --no-install-recommends "${wanted[@]}" 2>&1 </dev/null |
+  # apt closes its descriptor for the status in the scripts of packages, so that cannot be their standard output. sudo passes no other one on.
+  as_root env DEBIAN_FRONTEND=noninteractive sh -c 'exec apt-get "$@" 3>&1' apt-get \
+    -o DPkg::Lock::Timeout=600 -o APT::Status-Fd=3 install -q -y --no-install-recommends "${wanted[@]}" 2>&1 </dev/null |
     tee "$log" | show_progress
 }
 # The lists may be missing or too old.
