@@ -75,7 +75,7 @@ test: TARGET = tests_of_make_test
 test: deps build ## test the extension and the C++ library
 	@tests/run.sh test
 
-check: deps build ## run everything that a change must pass (20 minutes with the build)
+check: deps build ## run everything that a change must pass
 	@tests/run.sh check $(SUITES)
 
 check-all: deps build ## run the slow suites too (hours; root for some)
