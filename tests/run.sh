@@ -152,10 +152,10 @@ run_suite() { # NAME LIMIT COMMAND
 }
 
 echo "running $(grep -c . <<<"$chosen") suites"
-# As many at a time as there are processors: each has servers of its own.
+# Each suite has servers of its own, and often waits for them. So one more runs at a time than there are processors.
 while read -r name limit command; do
   [ -n "$name" ] || continue
-  [ "$(jobs -pr | wc -l)" -lt "${JOBS:-$(nproc)}" ] || wait -n
+  [ "$(jobs -pr | wc -l)" -lt "${JOBS:-$(($(nproc) + 1))}" ] || wait -n
   run_suite "$name" "$limit" "$command" &
 done <<<"$chosen"
 wait

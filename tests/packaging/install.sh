@@ -3,6 +3,7 @@
 # Called by tests/run.sh.
 . "$(dirname "$0")/../support/lib.sh"
 
+export CMAKE_BUILD_TYPE=None # without optimisation it builds in half the time, and installs the same files
 make_install() { make --no-print-directory install BUILD="$work/build" DESTDIR="$work/root" PREFIX=/usr; }
 nothing_outside() {
   local found
