@@ -133,8 +133,8 @@ stop_marked() { # MARK
 }
 
 # The results of all kinds of tests: ours, GoogleTest's, those of PostgreSQL 15 and later, and pytest's.
-pass='^ok |^\[       OK \]|^test .* \.\.\. ok |::.* PASSED'
-fail='^not ok |^\[  FAILED  \] .* \([0-9]+ ms\)$|^test .* \.\.\. FAILED |::.* (FAILED|ERROR|SKIPPED)'
+pass='^ok |^\[       OK \]|^test .* \.\.\. ok |^[^ ]+\.py::.* PASSED'
+fail='^not ok |^\[  FAILED  \] .* \([0-9]+ ms\)$|^test .* \.\.\. FAILED |^[^ ]+\.py::.* (FAILED|ERROR|SKIPPED)'
 
 run_suite() { # NAME LIMIT COMMAND
   local name=$1 limit=$2 log=$work/$1.log begin=$SECONDS status=0 good bad
