@@ -1,12 +1,10 @@
 -- The functions of pg_idempotency in PL/pgSQL, for servers on which nobody can install an extension. They have the same names, arguments and results,
 -- and use the same table. `migrations/migrate portable` installs them, as the owner of the database. docs/operating.md lists the differences.
 -- This file has the keys, the settings and the maintenance. portable_http.sql, portable_fingerprint.sql and shared.sql have the rest.
---
--- The table must be in the schema public. If yours is in another one, replace "public." in these files.
 
 DO $$
 BEGIN
-  IF EXISTS (SELECT FROM pg_partitioned_table WHERE partrelid = 'public.idempotency_keys'::regclass) THEN
+  IF EXISTS (SELECT FROM pg_partitioned_table WHERE partrelid = '@extschema@.idempotency_keys'::regclass) THEN
     RAISE feature_not_supported USING MESSAGE = 'the table idempotency_keys is partitioned', DETAIL = 'Only the extension maintains partitions.',
       HINT = 'Run migrations/migrate down with the folder migrations/partitioned first.';
   END IF;
@@ -15,7 +13,7 @@ $$;
 
 -- Keys.
 
-CREATE FUNCTION public.idempotency_require(argument text, value text) RETURNS void LANGUAGE plpgsql IMMUTABLE AS $$
+CREATE FUNCTION @extschema@.idempotency_require(argument text, value text) RETURNS void LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
   IF value IS NULL THEN
     RAISE null_value_not_allowed USING MESSAGE = argument || ' must not be null', DETAIL = format('The function needs a value for the argument "%s".', argument),
@@ -26,14 +24,14 @@ $$;
 
 -- Settings.
 
-CREATE FUNCTION public.idempotency_version() RETURNS text LANGUAGE sql STABLE AS $$SELECT '1.3'$$;
+CREATE FUNCTION @extschema@.idempotency_version() RETURNS text LANGUAGE sql STABLE AS $$SELECT '1.3'$$;
 
 -- Only a superuser can store settings that PostgreSQL does not know with ALTER DATABASE.
-CREATE TABLE IF NOT EXISTS public.idempotency_settings (name text PRIMARY KEY, value text NOT NULL);
-GRANT SELECT ON public.idempotency_settings TO PUBLIC;
+CREATE TABLE IF NOT EXISTS @extschema@.idempotency_settings (name text PRIMARY KEY, value text NOT NULL);
+GRANT SELECT ON @extschema@.idempotency_settings TO PUBLIC;
 
 -- The value of a setting. The first call in a session takes it from the table, or from the defaults, and keeps it for the session.
-CREATE FUNCTION public.idempotency_setting(name text) RETURNS text LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+CREATE FUNCTION @extschema@.idempotency_setting(name text) RETURNS text LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
   setting text := 'idempotency.' || name;
   defaults jsonb := '{"key_ttl": "1d", "key_format": "uuidv7", "wait_timeout": "10s", "cleanup_interval": "5min", "cleanup_batch_size": "1000", "response_limit": "64MB",
@@ -44,7 +42,7 @@ BEGIN
   IF NOT defaults ? name THEN
     RAISE undefined_object USING MESSAGE = format('there is no setting %s', setting), HINT = 'Pass the name without its prefix, such as ''key_ttl''.';
   ELSIF value IS NULL THEN
-    value := set_config(setting, coalesce((SELECT s.value FROM public.idempotency_settings AS s WHERE s.name = idempotency_setting.name), defaults ->> name), false);
+    value := set_config(setting, coalesce((SELECT s.value FROM @extschema@.idempotency_settings AS s WHERE s.name = idempotency_setting.name), defaults ->> name), false);
   END IF;
   value := btrim(value, E' \t\r\n');
   BEGIN
@@ -76,15 +74,15 @@ BEGIN
 END
 $$;
 
-CREATE FUNCTION public.idempotency_configure(name text, value text) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+CREATE FUNCTION @extschema@.idempotency_configure(name text, value text) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 #variable_conflict use_variable
 BEGIN
-  PERFORM public.idempotency_require('name', name);
-  DELETE FROM public.idempotency_settings AS s WHERE s.name = name;
+  PERFORM @extschema@.idempotency_require('name', name);
+  DELETE FROM @extschema@.idempotency_settings AS s WHERE s.name = name;
   IF value IS NOT NULL THEN
-    INSERT INTO public.idempotency_settings VALUES (name, value) ON CONFLICT ON CONSTRAINT idempotency_settings_pkey DO UPDATE SET value = excluded.value;
+    INSERT INTO @extschema@.idempotency_settings VALUES (name, value) ON CONFLICT ON CONSTRAINT idempotency_settings_pkey DO UPDATE SET value = excluded.value;
   END IF;
-  PERFORM set_config('idempotency.' || name, '', false), public.idempotency_setting(name);
+  PERFORM set_config('idempotency.' || name, '', false), @extschema@.idempotency_setting(name);
   -- New sessions would prefer a value from ALTER DATABASE to that of the table.
   IF EXISTS (SELECT FROM pg_db_role_setting JOIN pg_database AS d ON d.oid = setdatabase, unnest(setconfig) AS setting
     WHERE datname = current_database() AND setrole = 0 AND starts_with(setting, format('idempotency.%s=', name))) THEN
@@ -94,20 +92,20 @@ END
 $$;
 
 -- PL/pgSQL cannot have an argument and a result of the same name, but a row can have such a column.
-CREATE TYPE public.idempotency_begin_result AS (outcome text, response_status smallint, response_body jsonb, resource_id uuid, expires_at timestamptz);
-CREATE TYPE public.idempotency_end_result AS (stored boolean, headers json, body text);
+CREATE TYPE @extschema@.idempotency_begin_result AS (outcome text, response_status smallint, response_body jsonb, resource_id uuid, expires_at timestamptz);
+CREATE TYPE @extschema@.idempotency_end_result AS (stored boolean, headers json, body text);
 
 -- Claims a key. The primary key of the table is the lock: if another transaction is using the key, the INSERT waits until that one ends.
 -- A row in progress has the status 0. Nobody can commit it, so a transaction that sees one has started that key itself.
-CREATE FUNCTION public.idempotency_claim(principal uuid, id uuid, action text, sha256 bytea, ttl interval, at timestamptz, is_http boolean, correlation_id text)
-RETURNS public.idempotency_begin_result LANGUAGE plpgsql AS $$
+CREATE FUNCTION @extschema@.idempotency_claim(principal uuid, id uuid, action text, sha256 bytea, ttl interval, at timestamptz, is_http boolean, correlation_id text)
+RETURNS @extschema@.idempotency_begin_result LANGUAGE plpgsql AS $$
 DECLARE
-  result public.idempotency_begin_result;
+  result @extschema@.idempotency_begin_result;
   called_at timestamptz;
   ends_at timestamptz;
   lock_timeout text := current_setting('lock_timeout');
   has_no_limit boolean := lock_timeout = '0';
-  wait_timeout text := CASE WHEN has_no_limit THEN ceil(extract(epoch FROM public.idempotency_setting('wait_timeout')::interval) * 1000)::text END;
+  wait_timeout text := CASE WHEN has_no_limit THEN ceil(extract(epoch FROM @extschema@.idempotency_setting('wait_timeout')::interval) * 1000)::text END;
   before timestamptz;
   stored record;
   error_message text;
@@ -115,8 +113,8 @@ DECLARE
   error_context text;
 BEGIN
   IF principal IS NULL OR id IS NULL OR action IS NULL OR sha256 IS NULL THEN
-    PERFORM public.idempotency_require('principal_id', principal::text), public.idempotency_require('key', id::text),
-      public.idempotency_require('action', action), public.idempotency_require('request_sha256', sha256::text);
+    PERFORM @extschema@.idempotency_require('principal_id', principal::text), @extschema@.idempotency_require('key', id::text),
+      @extschema@.idempotency_require('action', action), @extschema@.idempotency_require('request_sha256', sha256::text);
   ELSIF action = '' THEN
     RAISE invalid_parameter_value USING MESSAGE = 'action must not be empty', HINT = 'Pass the name of the operation, such as ''orders.create''.';
   ELSIF length(sha256) <> 32 THEN
@@ -125,17 +123,17 @@ BEGIN
   END IF;
 
   -- A row that is not visible yet belongs to a request that ran at the same time. It never counts as expired. So the clock is read after the row.
-  SELECT k.created_at INTO before FROM public.idempotency_keys AS k WHERE k.principal_id = principal AND k.key = id;
+  SELECT k.created_at INTO before FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = principal AND k.key = id;
   called_at := coalesce(at, clock_timestamp());
-  ends_at := called_at + coalesce(ttl, make_interval(secs => extract(epoch FROM public.idempotency_setting('key_ttl')::interval)));
+  ends_at := called_at + coalesce(ttl, make_interval(secs => extract(epoch FROM @extschema@.idempotency_setting('key_ttl')::interval)));
   IF NOT isfinite(called_at) THEN
     RAISE invalid_parameter_value USING MESSAGE = '"at" must be finite', HINT = 'Leave it out to use the server''s clock.';
   ELSIF ends_at <= called_at THEN
     RAISE invalid_parameter_value USING MESSAGE = 'ttl must be positive', HINT = 'Pass an interval such as ''24 hours'', or leave it out to use idempotency.key_ttl.';
   END IF;
 
-  LOCK TABLE public.idempotency_keys IN ROW EXCLUSIVE MODE; -- so that the INSERT waits for keys only
-  IF to_regprocedure('public.idempotency_check_completed()') IS NULL THEN
+  LOCK TABLE @extschema@.idempotency_keys IN ROW EXCLUSIVE MODE; -- so that the INSERT waits for keys only
+  IF to_regprocedure('@extschema@.idempotency_check_completed()') IS NULL THEN
     RAISE serialization_failure USING MESSAGE = 'the functions of pg_idempotency were replaced at the same moment', HINT = 'Run the transaction again.';
   END IF;
 
@@ -144,7 +142,7 @@ BEGIN
       IF has_no_limit THEN -- an assignment takes less time than PERFORM, and leaves FOUND as it is
         lock_timeout := set_config('lock_timeout', wait_timeout, true);
       END IF;
-      INSERT INTO public.idempotency_keys (principal_id, key, action, request_sha256, response_status, created_at, expires_at)
+      INSERT INTO @extschema@.idempotency_keys (principal_id, key, action, request_sha256, response_status, created_at, expires_at)
       VALUES (principal, id, action, sha256, 0, called_at, ends_at) ON CONFLICT (principal_id, key) DO NOTHING;
       IF has_no_limit THEN
         lock_timeout := set_config('lock_timeout', '0', true);
@@ -161,12 +159,12 @@ BEGIN
           DETAIL = 'A unique index on the table idempotency_keys is being built.', HINT = 'Run the transaction again.';
       ELSIF SQLSTATE = '55P03' THEN
         RAISE SQLSTATE 'IK001' USING MESSAGE = 'the first request with this key is still running',
-          DETAIL = CASE WHEN is_http THEN row_to_json(public.idempotency_problem('request_in_progress', correlation_id))::text
+          DETAIL = CASE WHEN is_http THEN row_to_json(@extschema@.idempotency_problem('request_in_progress', correlation_id))::text
             ELSE 'Another transaction is using the key, and the wait for it reached lock_timeout.' END,
           HINT = CASE WHEN is_http THEN 'Roll back, and send the response in the detail.' ELSE 'Roll back, and retry later with the same key.' END;
       END IF;
       RAISE foreign_key_violation USING MESSAGE = CASE WHEN is_http THEN 'the principal does not exist' ELSE error_message END,
-        DETAIL = CASE WHEN is_http THEN row_to_json(public.idempotency_problem('unknown_principal', correlation_id))::text ELSE error_detail END,
+        DETAIL = CASE WHEN is_http THEN row_to_json(@extschema@.idempotency_problem('unknown_principal', correlation_id))::text ELSE error_detail END,
         HINT = CASE WHEN is_http THEN 'Roll back, and send the response in the detail.' ELSE 'Insert the principal first, or pass the id of an existing one.' END;
     END;
     IF FOUND THEN
@@ -175,11 +173,11 @@ BEGIN
     END IF;
 
     SELECT k.*, k.state <> 'completed' AND k.response_status IS NOT DISTINCT FROM 0 AS is_ours INTO stored
-    FROM public.idempotency_keys AS k WHERE k.principal_id = principal AND k.key = id;
+    FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = principal AND k.key = id;
     IF NOT FOUND THEN
       CONTINUE; -- it was deleted in between
     ELSIF stored.expires_at <= called_at AND stored.created_at = before AND NOT stored.is_ours THEN
-      DELETE FROM public.idempotency_keys AS k WHERE k.principal_id = principal AND k.key = id AND k.expires_at <= called_at;
+      DELETE FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = principal AND k.key = id AND k.expires_at <= called_at;
       CONTINUE;
     END IF;
     result.outcome := CASE WHEN stored.state <> 'completed' THEN 'in_progress' WHEN stored.request_sha256 <> sha256 THEN 'reuse' ELSE 'replay' END;
@@ -193,16 +191,16 @@ BEGIN
 END
 $$;
 
-CREATE FUNCTION public.idempotency_begin(principal_id uuid, key uuid, action text, request_sha256 bytea, ttl interval DEFAULT NULL, at timestamptz DEFAULT NULL)
-RETURNS public.idempotency_begin_result LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+CREATE FUNCTION @extschema@.idempotency_begin(principal_id uuid, key uuid, action text, request_sha256 bytea, ttl interval DEFAULT NULL, at timestamptz DEFAULT NULL)
+RETURNS @extschema@.idempotency_begin_result LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-  RETURN public.idempotency_claim(principal_id, key, action, request_sha256, ttl, at, false, NULL);
+  RETURN @extschema@.idempotency_claim(principal_id, key, action, request_sha256, ttl, at, false, NULL);
 END
 $$;
 
-CREATE FUNCTION public.idempotency_check_size(bytes integer) RETURNS void LANGUAGE plpgsql AS $$
+CREATE FUNCTION @extschema@.idempotency_check_size(bytes integer) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-  largest bigint := pg_size_bytes(public.idempotency_setting('response_limit'));
+  largest bigint := pg_size_bytes(@extschema@.idempotency_setting('response_limit'));
 BEGIN
   IF bytes > largest THEN
     RAISE program_limit_exceeded USING MESSAGE = 'the response is too large to be stored',
@@ -213,12 +211,12 @@ END
 $$;
 
 -- A negative status says that response_body is a whole response: {"headers": {NAME: VALUE}, "body": TEXT}.
-CREATE FUNCTION public.idempotency_store(principal_id uuid, key uuid, response_status integer, response_body jsonb, resource_id uuid) RETURNS void
+CREATE FUNCTION @extschema@.idempotency_store(principal_id uuid, key uuid, response_status integer, response_body jsonb, resource_id uuid) RETURNS void
 LANGUAGE plpgsql AS $$
 #variable_conflict use_column
 BEGIN
   -- A request may outlive its ttl. The life of its key then starts now, so that a retry still finds the response.
-  UPDATE public.idempotency_keys AS k
+  UPDATE @extschema@.idempotency_keys AS k
   SET state = 'completed', response_status = $3, response_body = $4, resource_id = $5,
     expires_at = CASE WHEN k.expires_at <= clock_timestamp() THEN clock_timestamp() + (k.expires_at - k.created_at) ELSE k.expires_at END
   WHERE k.principal_id = $1 AND k.key = $2 AND k.state = 'in_progress' AND k.response_status = 0;
@@ -230,33 +228,33 @@ BEGIN
 END
 $$;
 
-CREATE FUNCTION public.idempotency_complete(principal_id uuid, key uuid, response_status integer, response_body jsonb DEFAULT NULL, resource_id uuid DEFAULT NULL)
+CREATE FUNCTION @extschema@.idempotency_complete(principal_id uuid, key uuid, response_status integer, response_body jsonb DEFAULT NULL, resource_id uuid DEFAULT NULL)
 RETURNS jsonb LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
   IF $3 IS NULL THEN
-    PERFORM public.idempotency_require('response_status', NULL);
+    PERFORM @extschema@.idempotency_require('response_status', NULL);
   ELSIF $3 NOT BETWEEN 200 AND 299 AND $3 NOT IN (400, 403, 404, 409, 410, 412, 413, 415, 422) THEN
     RAISE SQLSTATE 'IK004' USING MESSAGE = format('status %s is not final', $3), DETAIL = 'Final are 200 to 299, 400, 403, 404, 409, 410, 412, 413, 415 and 422.',
       HINT = 'ROLLBACK, so that a retry runs the operation again.';
   END IF;
-  PERFORM public.idempotency_check_size(pg_column_size($4)), public.idempotency_store($1, $2, $3, $4, $5);
+  PERFORM @extschema@.idempotency_check_size(pg_column_size($4)), @extschema@.idempotency_store($1, $2, $3, $4, $5);
   RETURN $4;
 END
 $$;
 
-CREATE FUNCTION public.idempotency_save_final(principal_id uuid, key uuid, action text, request_sha256 bytea, response_status integer, response_body jsonb DEFAULT NULL,
+CREATE FUNCTION @extschema@.idempotency_save_final(principal_id uuid, key uuid, action text, request_sha256 bytea, response_status integer, response_body jsonb DEFAULT NULL,
   resource_id uuid DEFAULT NULL, ttl interval DEFAULT NULL, at timestamptz DEFAULT NULL)
-RETURNS public.idempotency_begin_result LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+RETURNS @extschema@.idempotency_begin_result LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-  result public.idempotency_begin_result;
+  result @extschema@.idempotency_begin_result;
 BEGIN
   IF response_status BETWEEN 200 AND 299 THEN
     RAISE SQLSTATE 'IK004' USING MESSAGE = 'idempotency_save_final stores errors only', DETAIL = 'A success has to commit together with its effect.',
       HINT = 'Call idempotency_complete for it.';
   END IF;
-  result := public.idempotency_claim(principal_id, key, action, request_sha256, ttl, at, false, NULL);
+  result := @extschema@.idempotency_claim(principal_id, key, action, request_sha256, ttl, at, false, NULL);
   IF result.outcome = 'started' THEN
-    PERFORM public.idempotency_complete(principal_id, key, response_status, response_body, resource_id);
+    PERFORM @extschema@.idempotency_complete(principal_id, key, response_status, response_body, resource_id);
     result := ('replay', response_status, response_body, resource_id, result.expires_at);
   END IF;
   RETURN result;
@@ -264,9 +262,9 @@ END
 $$;
 
 -- The check before COMMIT. It runs with the rights of the owner, from whom no policy hides a row.
-CREATE FUNCTION public.idempotency_check_completed() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+CREATE FUNCTION @extschema@.idempotency_check_completed() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-  PERFORM FROM public.idempotency_keys AS k WHERE k.principal_id = NEW.principal_id AND k.key = NEW.key AND k.state = 'in_progress';
+  PERFORM FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = NEW.principal_id AND k.key = NEW.key AND k.state = 'in_progress';
   IF FOUND THEN
     RAISE SQLSTATE 'IK002' USING MESSAGE = 'an idempotency key is still in progress', DETAIL = 'This transaction started a key and did not complete it.',
       HINT = 'Call idempotency_complete or idempotency_end_request before COMMIT, or ROLLBACK.';
@@ -275,11 +273,11 @@ BEGIN
 END
 $$;
 
-CREATE CONSTRAINT TRIGGER idempotency_check_completed AFTER INSERT OR UPDATE ON public.idempotency_keys DEFERRABLE INITIALLY DEFERRED
-FOR EACH ROW WHEN (NEW.response_status = 0) EXECUTE FUNCTION public.idempotency_check_completed();
+CREATE CONSTRAINT TRIGGER idempotency_check_completed AFTER INSERT OR UPDATE ON @extschema@.idempotency_keys DEFERRABLE INITIALLY DEFERRED
+FOR EACH ROW WHEN (NEW.response_status = 0) EXECUTE FUNCTION @extschema@.idempotency_check_completed();
 
 -- A UUIDv8 with bits of the SHA-256 of the parts, each with its length.
-CREATE FUNCTION public.idempotency_key(VARIADIC parts text[]) RETURNS uuid LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
+CREATE FUNCTION @extschema@.idempotency_key(VARIADIC parts text[]) RETURNS uuid LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
   hash bytea;
 BEGIN
@@ -296,31 +294,31 @@ $$;
 -- Maintenance.
 
 -- Deletes one batch with the rights of the owner of the table. A retry may still wait for the request of a key that has just expired.
-CREATE FUNCTION public.idempotency_delete_expired(batch_size integer) RETURNS integer LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+CREATE FUNCTION @extschema@.idempotency_delete_expired(batch_size integer) RETURNS integer LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-  moment timestamptz := clock_timestamp() - public.idempotency_setting('wait_timeout')::interval;
+  moment timestamptz := clock_timestamp() - @extschema@.idempotency_setting('wait_timeout')::interval;
   deleted integer;
 BEGIN
   IF batch_size < 1 THEN
     RAISE invalid_parameter_value USING MESSAGE = 'batch_size must be positive', HINT = 'Leave it out to use idempotency.cleanup_batch_size.';
-  ELSIF (SELECT pg_get_userbyid(relowner) <> CURRENT_USER FROM pg_class WHERE oid = 'public.idempotency_keys'::regclass) THEN
+  ELSIF (SELECT pg_get_userbyid(relowner) <> CURRENT_USER FROM pg_class WHERE oid = '@extschema@.idempotency_keys'::regclass) THEN
     RAISE insufficient_privilege USING MESSAGE = 'the functions of pg_idempotency do not belong to the owner of the table idempotency_keys',
       HINT = 'Run migrations/migrate up as a superuser, or as a member of both roles.';
   END IF;
-  DELETE FROM public.idempotency_keys WHERE ctid = ANY (ARRAY(SELECT ctid FROM public.idempotency_keys WHERE expires_at <= moment
-    ORDER BY expires_at LIMIT coalesce(batch_size, public.idempotency_setting('cleanup_batch_size')::integer) FOR UPDATE SKIP LOCKED));
+  DELETE FROM @extschema@.idempotency_keys WHERE ctid = ANY (ARRAY(SELECT ctid FROM @extschema@.idempotency_keys WHERE expires_at <= moment
+    ORDER BY expires_at LIMIT coalesce(batch_size, @extschema@.idempotency_setting('cleanup_batch_size')::integer) FOR UPDATE SKIP LOCKED));
   GET DIAGNOSTICS deleted = ROW_COUNT;
   RETURN deleted;
 END
 $$;
 
-CREATE PROCEDURE public.idempotency_cleanup(batch_size integer DEFAULT NULL) LANGUAGE plpgsql AS $$
+CREATE PROCEDURE @extschema@.idempotency_cleanup(batch_size integer DEFAULT NULL) LANGUAGE plpgsql AS $$
 DECLARE
   deleted integer;
   total bigint := 0;
 BEGIN
   LOOP
-    deleted := public.idempotency_delete_expired(batch_size);
+    deleted := @extschema@.idempotency_delete_expired(batch_size);
     COMMIT;
     EXIT WHEN deleted OPERATOR(pg_catalog.=) 0;
     total := total OPERATOR(pg_catalog.+) deleted;
@@ -329,26 +327,26 @@ BEGIN
 END
 $$;
 
-CREATE FUNCTION public.idempotency_stats(OUT keys bigint, OUT expired bigint, OUT earliest_expiry timestamptz, OUT table_bytes bigint, OUT index_bytes bigint)
+CREATE FUNCTION @extschema@.idempotency_stats(OUT keys bigint, OUT expired bigint, OUT earliest_expiry timestamptz, OUT table_bytes bigint, OUT index_bytes bigint)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
   SELECT greatest(reltuples, 0), count(k.expires_at), min(k.expires_at), pg_table_size(oid), pg_indexes_size(oid)
-  FROM pg_class LEFT JOIN (SELECT expires_at FROM public.idempotency_keys WHERE expires_at <= now() ORDER BY expires_at LIMIT 10000) AS k ON true
-  WHERE oid = 'public.idempotency_keys'::regclass GROUP BY oid, reltuples
+  FROM pg_class LEFT JOIN (SELECT expires_at FROM @extschema@.idempotency_keys WHERE expires_at <= now() ORDER BY expires_at LIMIT 10000) AS k ON true
+  WHERE oid = '@extschema@.idempotency_keys'::regclass GROUP BY oid, reltuples
 $$;
 
-CREATE FUNCTION public.idempotency_schedule_cleanup() RETURNS bigint LANGUAGE plpgsql AS $$
+CREATE FUNCTION @extschema@.idempotency_schedule_cleanup() RETURNS bigint LANGUAGE plpgsql AS $$
 BEGIN
   IF pg_catalog.to_regnamespace('cron') IS NULL THEN
     RAISE undefined_object USING MESSAGE = 'extension pg_cron is not installed in this database',
       DETAIL = 'The scheduled cleanup is a job of pg_cron. CALL idempotency_cleanup() works without it.', HINT = 'CREATE EXTENSION pg_cron;';
   END IF;
-  RETURN cron.schedule('idempotency_cleanup', '*/5 * * * *', 'CALL public.idempotency_cleanup(NULL::integer)');
+  RETURN cron.schedule('idempotency_cleanup', '*/5 * * * *', 'CALL @extschema@.idempotency_cleanup(NULL::integer)');
 END
 $$;
 
 -- These need the privileges of their caller on the tables, or are triggers. The default privileges of a database may lack this grant.
-GRANT EXECUTE ON FUNCTION public.idempotency_require, public.idempotency_version, public.idempotency_setting, public.idempotency_configure,
-  public.idempotency_claim, public.idempotency_check_size, public.idempotency_store, public.idempotency_check_completed TO PUBLIC;
-REVOKE ALL ON FUNCTION public.idempotency_begin, public.idempotency_complete, public.idempotency_save_final, public.idempotency_key, public.idempotency_stats,
-  public.idempotency_schedule_cleanup, public.idempotency_delete_expired FROM PUBLIC;
-REVOKE ALL ON PROCEDURE public.idempotency_cleanup FROM PUBLIC;
+GRANT EXECUTE ON FUNCTION @extschema@.idempotency_require, @extschema@.idempotency_version, @extschema@.idempotency_setting, @extschema@.idempotency_configure,
+  @extschema@.idempotency_claim, @extschema@.idempotency_check_size, @extschema@.idempotency_store, @extschema@.idempotency_check_completed TO PUBLIC;
+REVOKE ALL ON FUNCTION @extschema@.idempotency_begin, @extschema@.idempotency_complete, @extschema@.idempotency_save_final, @extschema@.idempotency_key, @extschema@.idempotency_stats,
+  @extschema@.idempotency_schedule_cleanup, @extschema@.idempotency_delete_expired FROM PUBLIC;
+REVOKE ALL ON PROCEDURE @extschema@.idempotency_cleanup FROM PUBLIC;

@@ -2,7 +2,7 @@
 -- installs both.
 
 -- The value of a header Idempotency-Key, bare or as a quoted string (RFC 9651), whose parameters are ignored. NULL if it does not have the format.
-CREATE FUNCTION public.idempotency_key_of_header(value text, format text DEFAULT public.idempotency_setting('key_format')) RETURNS uuid LANGUAGE plpgsql STABLE AS $$
+CREATE FUNCTION @extschema@.idempotency_key_of_header(value text, format text DEFAULT @extschema@.idempotency_setting('key_format')) RETURNS uuid LANGUAGE plpgsql STABLE AS $$
 DECLARE
   bare text := btrim(value, E' \t');
   is_quoted boolean := bare LIKE '"%';
@@ -19,14 +19,14 @@ BEGIN
     AND bare <> '00000000-0000-0000-0000-000000000000' AND (format <> 'uuidv7' OR substr(bare, 15, 1) = '7' AND strpos('89abAB', substr(bare, 20, 1)) > 0) THEN
     RETURN bare::uuid;
   ELSIF length(bare) BETWEEN 1 AND 255 AND (format = 'text' OR is_quoted AND bare ~ '^\d{1,20}$') THEN -- some browsers send such a number with each form
-    RETURN public.idempotency_key(bare);
+    RETURN @extschema@.idempotency_key(bare);
   END IF;
   RETURN NULL;
 END
 $$;
 
 -- An error of ours (RFC 9457).
-CREATE FUNCTION public.idempotency_problem(code text, correlation_id text, key text DEFAULT NULL, OUT status integer, OUT headers json, OUT body text)
+CREATE FUNCTION @extschema@.idempotency_problem(code text, correlation_id text, key text DEFAULT NULL, OUT status integer, OUT headers json, OUT body text)
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
   title text;
@@ -40,9 +40,9 @@ BEGIN
       status := 400;
       title := 'Bad Request';
       detail := format('The header Idempotency-Key must be %s.',
-        CASE public.idempotency_setting('key_format') WHEN 'uuidv7' THEN 'one UUID of version 7' WHEN 'uuid' THEN 'one UUID' ELSE '1 to 255 visible characters' END);
+        CASE @extschema@.idempotency_setting('key_format') WHEN 'uuidv7' THEN 'one UUID of version 7' WHEN 'uuid' THEN 'one UUID' ELSE '1 to 255 visible characters' END);
       errors := json_build_array(row_to_json(e)) FROM (SELECT '#header/Idempotency-Key' AS pointer, CASE key WHEN '' THEN 'required' ELSE 'invalid_format' END AS code, detail) AS e;
-      IF public.idempotency_key_of_header(key, 'text') IS NOT NULL THEN
+      IF @extschema@.idempotency_key_of_header(key, 'text') IS NOT NULL THEN
         hint := 'To accept such keys, run: SELECT idempotency_configure(''key_format'', ''text''); Then let the service reconnect.';
       END IF;
     WHEN 'unknown_principal' THEN
@@ -60,20 +60,20 @@ BEGIN
       reason := 'one_time_secret';
       hint := 'create a new one';
     WHEN 'idempotency_key_reuse' THEN
-      status := public.idempotency_setting('reuse_status');
+      status := @extschema@.idempotency_setting('reuse_status');
       title := CASE status WHEN 409 THEN 'Conflict' ELSE 'Unprocessable Content' END;
       detail := 'This Idempotency-Key belongs to another request. Use a new key for a new request.';
   END CASE;
   headers := json_strip_nulls(row_to_json(h)) FROM (SELECT 'application/problem+json' AS "Content-Type",
     CASE code WHEN 'request_in_progress' THEN '1' END AS "Retry-After",
     CASE code WHEN 'conflict' THEN 'true' END AS "Idempotent-Replay", CASE code WHEN 'conflict' THEN 'no-store' END AS "Cache-Control") AS h;
-  body := json_strip_nulls(row_to_json(p)) FROM (SELECT replace(public.idempotency_setting('error_url'), '{code}', code) AS type, title, status, detail, code,
+  body := json_strip_nulls(row_to_json(p)) FROM (SELECT replace(@extschema@.idempotency_setting('error_url'), '{code}', code) AS type, title, status, detail, code,
     errors, reason, hint, nullif(correlation_id, '') AS correlation_id) AS p;
 END
 $$;
 
 -- The headers that the first response and its replays have in common. PostgreSQL would plan a function in SQL again in each request.
-CREATE FUNCTION public.idempotency_headers(status integer, body jsonb, resource_id uuid, location text, is_replay boolean) RETURNS json
+CREATE FUNCTION @extschema@.idempotency_headers(status integer, body jsonb, resource_id uuid, location text, is_replay boolean) RETURNS json
 LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
   RETURN json_strip_nulls(json_build_object(
@@ -86,7 +86,7 @@ END
 $$;
 
 -- The response to a request whose key is known. NULL if the operation has to run.
-CREATE FUNCTION public.idempotency_response(claim public.idempotency_begin_result, location text, correlation_id text, OUT status integer, OUT headers json, OUT body text)
+CREATE FUNCTION @extschema@.idempotency_response(claim @extschema@.idempotency_begin_result, location text, correlation_id text, OUT status integer, OUT headers json, OUT body text)
 LANGUAGE plpgsql AS $$
 BEGIN
   -- Somebody may have edited the row, so each of its values can be anything.
@@ -103,32 +103,32 @@ BEGIN
     body := CASE jsonb_typeof(claim.response_body -> 'body') WHEN 'string' THEN nullif(claim.response_body ->> 'body', '') END;
   ELSIF claim.outcome = 'replay' AND NOT (claim.response_status < 300 AND claim.response_body IS NOT DISTINCT FROM '{"one_time_secret": true}') THEN
     status := claim.response_status;
-    headers := public.idempotency_headers(status, claim.response_body, claim.resource_id, location, true);
+    headers := @extschema@.idempotency_headers(status, claim.response_body, claim.resource_id, location, true);
     body := claim.response_body;
   ELSIF claim.outcome <> 'started' THEN
-    SELECT * INTO status, headers, body FROM public.idempotency_problem(
+    SELECT * INTO status, headers, body FROM @extschema@.idempotency_problem(
       CASE claim.outcome WHEN 'replay' THEN 'conflict' WHEN 'reuse' THEN 'idempotency_key_reuse' ELSE 'request_in_progress' END, correlation_id);
   END IF;
 END
 $$;
 
-CREATE FUNCTION public.idempotency_begin_request(principal_id uuid, key text, action text, request_sha256 bytea, location text DEFAULT NULL, correlation_id text DEFAULT NULL,
+CREATE FUNCTION @extschema@.idempotency_begin_request(principal_id uuid, key text, action text, request_sha256 bytea, location text DEFAULT NULL, correlation_id text DEFAULT NULL,
   ttl interval DEFAULT NULL, at timestamptz DEFAULT NULL, OUT status integer, OUT headers json, OUT body text)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 #variable_conflict use_variable
 DECLARE
-  id uuid := public.idempotency_key_of_header(key);
-  claim public.idempotency_begin_result;
+  id uuid := @extschema@.idempotency_key_of_header(key);
+  claim @extschema@.idempotency_begin_result;
 BEGIN
   IF principal_id IS NULL OR key IS NULL THEN
     RETURN; -- the header has no effect
   ELSIF id IS NULL THEN
-    SELECT * INTO status, headers, body FROM public.idempotency_problem('validation_failed', correlation_id, key);
+    SELECT * INTO status, headers, body FROM @extschema@.idempotency_problem('validation_failed', correlation_id, key);
     RETURN;
   END IF;
-  claim := public.idempotency_claim(principal_id, id, action, request_sha256, ttl, at, true, correlation_id);
+  claim := @extschema@.idempotency_claim(principal_id, id, action, request_sha256, ttl, at, true, correlation_id);
   IF claim.outcome <> 'started' THEN
-    SELECT * INTO status, headers, body FROM public.idempotency_response(claim, location, correlation_id);
+    SELECT * INTO status, headers, body FROM @extschema@.idempotency_response(claim, location, correlation_id);
   ELSIF current_setting('client_connection_check_interval') = '0' AND current_setting('dynamic_shared_memory_type') <> 'windows' THEN
     -- If the application is killed, the key is free again within a second. PostgreSQL on Windows refuses this parameter.
     PERFORM set_config('client_connection_check_interval', '1s', true);
@@ -137,11 +137,11 @@ END
 $$;
 
 -- A function with the privileges of its owner cannot see who calls it. The check of its argument can.
-CREATE DOMAIN public.idempotency_id_from_reader AS uuid
-CONSTRAINT caller_may_read_idempotency_keys CHECK (pg_catalog.has_any_column_privilege('public.idempotency_keys'::text, 'SELECT'));
+CREATE DOMAIN @extschema@.idempotency_id_from_reader AS uuid
+CONSTRAINT caller_may_read_idempotency_keys CHECK (pg_catalog.has_any_column_privilege('@extschema@.idempotency_keys'::text, 'SELECT'));
 
 -- Whether the foreign keys of the table accept a principal. The caller may have no privileges on the table of principals.
-CREATE FUNCTION public.idempotency_has_principal(id public.idempotency_id_from_reader) RETURNS boolean
+CREATE FUNCTION @extschema@.idempotency_has_principal(id @extschema@.idempotency_id_from_reader) RETURNS boolean
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
   query text;
@@ -153,7 +153,7 @@ BEGIN
     JOIN pg_class AS principals ON principals.oid = confrelid
     JOIN pg_attribute AS ours ON ours.attrelid = conrelid AND ARRAY[ours.attnum] = conkey
     JOIN pg_attribute AS theirs ON theirs.attrelid = confrelid AND theirs.attnum = confkey[1]
-    WHERE conrelid = 'public.idempotency_keys'::regclass AND contype = 'f' AND conparentid = 0 AND ours.attname = 'principal_id'
+    WHERE conrelid = '@extschema@.idempotency_keys'::regclass AND contype = 'f' AND conparentid = 0 AND ours.attname = 'principal_id'
     -- If the owner cannot see all principals, the claim of the key decides.
     AND has_column_privilege(confrelid, theirs.attnum, 'SELECT') AND NOT row_security_active(confrelid)
   LOOP
@@ -166,19 +166,19 @@ BEGIN
 END
 $$;
 
-CREATE FUNCTION public.idempotency_find_request(principal_id uuid, key text, request_sha256 bytea DEFAULT NULL, location text DEFAULT NULL, correlation_id text DEFAULT NULL,
+CREATE FUNCTION @extschema@.idempotency_find_request(principal_id uuid, key text, request_sha256 bytea DEFAULT NULL, location text DEFAULT NULL, correlation_id text DEFAULT NULL,
   at timestamptz DEFAULT NULL, OUT status integer, OUT headers json, OUT body text)
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 #variable_conflict use_variable
 DECLARE
-  id uuid := public.idempotency_key_of_header(key);
+  id uuid := @extschema@.idempotency_key_of_header(key);
   stored record;
-  claim public.idempotency_begin_result;
+  claim @extschema@.idempotency_begin_result;
 BEGIN
   IF principal_id IS NULL OR key IS NULL THEN
     RETURN; -- the header has no effect
   ELSIF id IS NULL THEN
-    SELECT * INTO status, headers, body FROM public.idempotency_problem('validation_failed', correlation_id, key);
+    SELECT * INTO status, headers, body FROM @extschema@.idempotency_problem('validation_failed', correlation_id, key);
     RETURN;
   ELSIF length(request_sha256) <> 32 THEN
     RAISE invalid_parameter_value USING MESSAGE = 'request_sha256 must have 32 bytes', DETAIL = format('It has %s.', length(request_sha256)),
@@ -186,26 +186,26 @@ BEGIN
   ELSIF NOT isfinite(at) THEN
     RAISE invalid_parameter_value USING MESSAGE = '"at" must be finite', HINT = 'Leave it out to use the server''s clock.';
   END IF;
-  SELECT * INTO stored FROM public.idempotency_keys AS k WHERE k.principal_id = principal_id AND k.key = id;
+  SELECT * INTO stored FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = principal_id AND k.key = id;
   IF NOT FOUND THEN
-    IF NOT public.idempotency_has_principal(principal_id) THEN
-      SELECT * INTO status, headers, body FROM public.idempotency_problem('unknown_principal', correlation_id);
+    IF NOT @extschema@.idempotency_has_principal(principal_id) THEN
+      SELECT * INTO status, headers, body FROM @extschema@.idempotency_problem('unknown_principal', correlation_id);
     END IF;
   ELSIF stored.state = 'completed' AND stored.expires_at > coalesce(at, clock_timestamp()) THEN
     claim := (CASE WHEN stored.request_sha256 <> request_sha256 THEN 'reuse' ELSE 'replay' END, stored.response_status, stored.response_body, stored.resource_id, NULL);
-    SELECT * INTO status, headers, body FROM public.idempotency_response(claim, location, correlation_id);
+    SELECT * INTO status, headers, body FROM @extschema@.idempotency_response(claim, location, correlation_id);
   END IF;
 END
 $$;
 
 -- The headers of a handler, but for those of one connection, of one browser, or of this moment. Several of one name mean the same as one (RFC 9110).
-CREATE FUNCTION public.idempotency_given_headers(headers json) RETURNS jsonb LANGUAGE plpgsql IMMUTABLE AS $$
+CREATE FUNCTION @extschema@.idempotency_given_headers(headers json) RETURNS jsonb LANGUAGE plpgsql IMMUTABLE AS $$
 DECLARE
   given jsonb;
   wrong text;
 BEGIN
   IF headers IS NULL THEN
-    PERFORM public.idempotency_require('headers', NULL);
+    PERFORM @extschema@.idempotency_require('headers', NULL);
   ELSIF json_typeof(headers) <> 'object' THEN
     RAISE invalid_parameter_value USING MESSAGE = 'headers must be a JSON object', HINT = 'Pass the headers of the response, such as {"Content-Type": "text/html"}.';
   END IF;
@@ -226,37 +226,37 @@ END
 $$;
 
 -- Completes the key of a page or a redirect, but only if the operation may have had an effect. Else the next request with the key runs.
-CREATE FUNCTION public.idempotency_store_page(principal_id uuid, key uuid, response_status integer, response_body jsonb, resource_id uuid) RETURNS void
+CREATE FUNCTION @extschema@.idempotency_store_page(principal_id uuid, key uuid, response_status integer, response_body jsonb, resource_id uuid) RETURNS void
 LANGUAGE plpgsql AS $$
 #variable_conflict use_variable
 DECLARE
   -- The server numbers the commands that write or lock rows. The first ones are the INSERT of the key, and the check of its principal.
-  first_command bigint := (SELECT k.cmin::text FROM public.idempotency_keys AS k WHERE k.principal_id = principal_id AND k.key = key);
+  first_command bigint := (SELECT k.cmin::text FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = principal_id AND k.key = key);
   -- Only checks that have surely run count. One too many would hide a write.
   checks bigint := (SELECT count(*) FROM pg_trigger JOIN pg_constraint AS c ON c.oid = tgconstraint
     JOIN pg_attribute ON attrelid = conrelid AND ARRAY[attnum] = conkey
-    WHERE tgrelid = 'public.idempotency_keys'::regclass AND tgfoid = '"RI_FKey_check_ins"'::regproc AND attname = 'principal_id'
+    WHERE tgrelid = '@extschema@.idempotency_keys'::regclass AND tgfoid = '"RI_FKey_check_ins"'::regproc AND attname = 'principal_id'
     AND tgenabled = 'O' AND NOT tgdeferrable AND current_setting('session_replication_role') <> 'replica');
   has_effect boolean;
 BEGIN
-  PERFORM public.idempotency_store(principal_id, key, response_status, response_body, resource_id);
-  SELECT k.cmin::text::bigint <> first_command + checks + 1 INTO has_effect FROM public.idempotency_keys AS k WHERE k.principal_id = principal_id AND k.key = key;
+  PERFORM @extschema@.idempotency_store(principal_id, key, response_status, response_body, resource_id);
+  SELECT k.cmin::text::bigint <> first_command + checks + 1 INTO has_effect FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = principal_id AND k.key = key;
   -- Most redirects follow a write, so they are not worth the closer look.
   IF has_effect AND abs(response_status) < 300 THEN
-    has_effect := public.idempotency_may_have_written('public.idempotency_keys');
+    has_effect := @extschema@.idempotency_may_have_written('@extschema@.idempotency_keys');
   END IF;
   IF NOT has_effect THEN
-    DELETE FROM public.idempotency_keys AS k WHERE k.principal_id = principal_id AND k.key = key;
+    DELETE FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = principal_id AND k.key = key;
   END IF;
 END
 $$;
 
 -- given has the headers of the handler. Without them, the response is JSON.
-CREATE FUNCTION public.idempotency_end(principal_id uuid, id uuid, status integer, body text, one_time_secret boolean, resource_id uuid, location text, given jsonb)
-RETURNS public.idempotency_end_result LANGUAGE plpgsql AS $$
+CREATE FUNCTION @extschema@.idempotency_end(principal_id uuid, id uuid, status integer, body text, one_time_secret boolean, resource_id uuid, location text, given jsonb)
+RETURNS @extschema@.idempotency_end_result LANGUAGE plpgsql AS $$
 #variable_conflict use_variable
 DECLARE
-  result public.idempotency_end_result := (false, '{}', nullif(body, ''));
+  result @extschema@.idempotency_end_result := (false, '{}', nullif(body, ''));
   is_keyed boolean := principal_id IS NOT NULL AND id IS NOT NULL;
   type text := coalesce(given ->> 'Content-Type', '');
   is_page boolean := type ~ '^(text/html|application/xhtml)';
@@ -266,11 +266,11 @@ DECLARE
   document jsonb;
 BEGIN
   IF status IS NULL THEN
-    PERFORM public.idempotency_require('status', NULL);
+    PERFORM @extschema@.idempotency_require('status', NULL);
   ELSIF is_keyed AND NOT is_success AND (is_page OR one_time_secret OR status NOT IN (400, 403, 404, 409, 410, 412, 413, 415, 422)) THEN
     RETURN result;
   ELSIF is_keyed THEN
-    PERFORM public.idempotency_check_size(octet_length(body));
+    PERFORM @extschema@.idempotency_check_size(octet_length(body));
   END IF;
   IF type = '' OR type LIKE '%json%' THEN
     BEGIN
@@ -283,7 +283,7 @@ BEGIN
     END;
   END IF;
   resource_id := coalesce(resource_id, CASE WHEN document ->> 'id' ~* '^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$' THEN document ->> 'id' END::uuid);
-  result.headers := public.idempotency_headers(status, document, resource_id, location, false);
+  result.headers := @extschema@.idempotency_headers(status, document, resource_id, location, false);
   -- Plain JSON is stored as such, so that people can query it. A retry gets the same response from it.
   IF given IS NOT NULL AND document ->> 'one_time_secret' IS NULL AND (document IS NULL) = (result.body IS NULL) THEN
     is_plain := given - 'Content-Type' <@ result.headers::jsonb AND (type = '' OR
@@ -297,40 +297,40 @@ BEGIN
   IF NOT is_keyed OR NOT result.stored THEN
     RETURN result;
   ELSIF one_time_secret THEN
-    PERFORM public.idempotency_store(principal_id, id, CASE WHEN is_redirect THEN 200 ELSE status END, '{"one_time_secret": true}', resource_id);
+    PERFORM @extschema@.idempotency_store(principal_id, id, CASE WHEN is_redirect THEN 200 ELSE status END, '{"one_time_secret": true}', resource_id);
   ELSIF is_plain THEN
-    PERFORM public.idempotency_store(principal_id, id, status, document, resource_id);
+    PERFORM @extschema@.idempotency_store(principal_id, id, status, document, resource_id);
     result.body := document;
   ELSE
     document := jsonb_strip_nulls(jsonb_build_object('headers', result.headers, 'body', result.body));
     IF is_page OR is_redirect THEN
-      PERFORM public.idempotency_store_page(principal_id, id, -status, document, resource_id);
+      PERFORM @extschema@.idempotency_store_page(principal_id, id, -status, document, resource_id);
     ELSE
-      PERFORM public.idempotency_store(principal_id, id, -status, document, resource_id);
+      PERFORM @extschema@.idempotency_store(principal_id, id, -status, document, resource_id);
     END IF;
   END IF;
   RETURN result;
 END
 $$;
 
-CREATE FUNCTION public.idempotency_end_request(principal_id uuid, key text, status integer, body text DEFAULT NULL, one_time_secret boolean DEFAULT false,
+CREATE FUNCTION @extschema@.idempotency_end_request(principal_id uuid, key text, status integer, body text DEFAULT NULL, one_time_secret boolean DEFAULT false,
   resource_id uuid DEFAULT NULL, location text DEFAULT NULL)
-RETURNS public.idempotency_end_result LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+RETURNS @extschema@.idempotency_end_result LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-  RETURN public.idempotency_end(principal_id, public.idempotency_key_of_header(key), status, body, one_time_secret, resource_id, location, NULL);
+  RETURN @extschema@.idempotency_end(principal_id, @extschema@.idempotency_key_of_header(key), status, body, one_time_secret, resource_id, location, NULL);
 END
 $$;
 
-CREATE FUNCTION public.idempotency_end_with_headers(principal_id uuid, key text, status integer, body text DEFAULT NULL, one_time_secret boolean DEFAULT false,
+CREATE FUNCTION @extschema@.idempotency_end_with_headers(principal_id uuid, key text, status integer, body text DEFAULT NULL, one_time_secret boolean DEFAULT false,
   resource_id uuid DEFAULT NULL, location text DEFAULT NULL, headers json DEFAULT '{}')
-RETURNS public.idempotency_end_result LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+RETURNS @extschema@.idempotency_end_result LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-  RETURN public.idempotency_end(principal_id, public.idempotency_key_of_header(key), status, body, one_time_secret, resource_id, location,
-    public.idempotency_given_headers(headers));
+  RETURN @extschema@.idempotency_end(principal_id, @extschema@.idempotency_key_of_header(key), status, body, one_time_secret, resource_id, location,
+    @extschema@.idempotency_given_headers(headers));
 END
 $$;
 
-GRANT EXECUTE ON FUNCTION public.idempotency_key_of_header, public.idempotency_problem, public.idempotency_headers, public.idempotency_response,
-  public.idempotency_has_principal, public.idempotency_find_request, public.idempotency_given_headers,
-  public.idempotency_store_page, public.idempotency_end, public.idempotency_end_with_headers TO PUBLIC;
-REVOKE ALL ON FUNCTION public.idempotency_begin_request, public.idempotency_end_request FROM PUBLIC;
+GRANT EXECUTE ON FUNCTION @extschema@.idempotency_key_of_header, @extschema@.idempotency_problem, @extschema@.idempotency_headers, @extschema@.idempotency_response,
+  @extschema@.idempotency_has_principal, @extschema@.idempotency_find_request, @extschema@.idempotency_given_headers,
+  @extschema@.idempotency_store_page, @extschema@.idempotency_end, @extschema@.idempotency_end_with_headers TO PUBLIC;
+REVOKE ALL ON FUNCTION @extschema@.idempotency_begin_request, @extschema@.idempotency_end_request FROM PUBLIC;

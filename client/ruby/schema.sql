@@ -61,8 +61,6 @@ $$;
 -- The functions of pg_idempotency in PL/pgSQL, for servers on which nobody can install an extension. They have the same names, arguments and results,
 -- and use the same table. `migrations/migrate portable` installs them, as the owner of the database. docs/operating.md lists the differences.
 -- This file has the keys, the settings and the maintenance. portable_http.sql, portable_fingerprint.sql and shared.sql have the rest.
---
--- The table must be in the schema public. If yours is in another one, replace "public." in these files.
 
 DO $$
 BEGIN
@@ -917,7 +915,7 @@ AND EXISTS (
 
 COMMENT ON VIEW public.idempotency_waiting IS
 'Sessions of this database that wait in idempotency_begin, and the sessions that block them.';
-COMMENT ON FUNCTION public.idempotency_version() IS '1b1002ca702dd4fe26592ca55fe09c1602d301c2af3f42d4197dd4c678728bfd';
+COMMENT ON FUNCTION public.idempotency_version() IS '02ef51e07aa49ee72da598c39d3a57506fb3282ece2fac124cb306bc7a37090e';
 
 DO $$
 BEGIN
