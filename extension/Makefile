@@ -5,8 +5,8 @@ version := $(shell sed -n "s/^default_version = '\(.*\)'/\1/p" ../sql/pg_idempot
 DATA = $(wildcard ../sql/pg_idempotency--*.sql)
 DATA_built = pg_idempotency--$(version).sql
 core = canonical_json.o canonical_json_parser.o canonical_number.o fingerprint.o key.o uuid.o
-OBJS = module.o settings.o begin.o complete.o effect.o request.o http_response.o fingerprint.o cleanup.o key_table.o direct_write.o \
-       principals.o started_keys.o pg/boundary.o pg/arguments.o pg/spi.o $(addprefix ../client/core/, $(core))
+OBJS = module.o settings.o begin.o complete.o effect.o request.o open.o close.o protocol.o members.o refusals.o ending.o http_response.o \
+       fingerprint.o cleanup.o key_table.o direct_write.o principals.o started_keys.o pg/boundary.o pg/arguments.o pg/spi.o $(addprefix ../client/core/, $(core))
 
 REGRESS = setup claims request responses effects find settings fingerprint commit_guard arguments odd_input maintenance privileges search_path extension direct_write table_owner partitions
 REGRESS_OPTS = --inputdir=../tests/regress

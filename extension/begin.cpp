@@ -1,11 +1,14 @@
 // idempotency_begin: claims a key for this transaction, or says what happened to it. The primary key of the table is the lock.
 #include "begin.hpp"
 
+#include <algorithm>
 #include <string>
 #include <utility>
 
+#include "complete.hpp"
 #include "pg/local_settings.hpp"
 #include "settings.hpp"
+#include "sqlstates.hpp"
 #include "started_keys.hpp"
 
 namespace idempotency {
@@ -14,24 +17,49 @@ namespace {
 /// More tries than rows that others delete at the same time can explain.
 constexpr int tries_max = 1000;
 
-/// Called_at plus the argument ttl, by default idempotency.key_ttl.
-TimestampTz end_of_life(const pg::Arguments& arguments, int ttl_index, TimestampTz called_at) {
-    if (arguments.is_null(ttl_index)) {
-        const TimestampTz end = called_at + settings::key_ttl();
+/// A time plus the ttl, by default idempotency.key_ttl.
+TimestampTz end_of_life(TimestampTz begin, std::optional<Datum> ttl) {
+    if (!ttl) {
+        const TimestampTz end = begin + settings::key_ttl();
         if (!IS_VALID_TIMESTAMP(end)) {
             pg::fail(ERRCODE_DATETIME_VALUE_OUT_OF_RANGE, "expires_at is out of range",
                      "\"at\" plus idempotency.key_ttl is later than a timestamp can be.", "Pass an earlier time.");
         }
         return end;
     }
-    const TimestampTz end = DatumGetTimestampTz(pg::call([&] {
-        return DirectFunctionCall2(timestamptz_pl_interval, TimestampTzGetDatum(called_at), arguments.datum(ttl_index));
-    }));
-    if (end <= called_at) {
+    const TimestampTz end = DatumGetTimestampTz(
+        pg::call([&] { return DirectFunctionCall2(timestamptz_pl_interval, TimestampTzGetDatum(begin), *ttl); }));
+    if (end <= begin) {
         pg::fail(ERRCODE_INVALID_PARAMETER_VALUE, "ttl must be positive", {},
                  "Pass an interval such as '24 hours', or leave it out to use idempotency.key_ttl.");
     }
     return end;
+}
+
+/// When the client made a key, by its own clock.
+std::optional<TimestampTz> time_in(const Uuid& key) {
+    constexpr TimestampTz unix_epoch = (UNIX_EPOCH_JDATE - POSTGRES_EPOCH_JDATE) * USECS_PER_DAY;
+    return key.version() == 7 && key.is_rfc9562() ? std::optional(unix_epoch + key.unix_milliseconds() * 1000)
+                                                  : std::nullopt;
+}
+
+/// Starts a key whose row was just inserted, or takes the row back if the key is out of time.
+/// @param waited microseconds since the call. The cleanup may have deleted the key meanwhile.
+Claim start(const KeyTable& table, const Request& request, const StartedRow& row, bool has_steps, std::int64_t waited) {
+    if (!has_steps && (request.is_too_new || request.called_at + waited >= request.deadline)) {
+        table.remove_expired({request.principal_id, request.key, {}, {}, DT_NOEND});
+        return {request.is_too_new ? Outcome::too_new : Outcome::too_old, {}, std::nullopt};
+    }
+    started_keys::add(request.principal_id, request.key, row);
+    return {Outcome::started, {}, request.expires_at, request.called_at, has_steps};
+}
+
+Claim outcome_of(const StoredKey& row) {
+    if (!row.completed) {
+        return {Outcome::in_progress, {}, std::nullopt};
+    }
+    return row.same_request ? Claim{Outcome::replay, row.response, row.expires_at, row.created_at}
+                            : Claim{Outcome::reuse, {}, std::nullopt};
 }
 
 /// By Outcome.
@@ -49,29 +77,52 @@ Claim claim(const KeyTable& table, const Request& request) {
     if (LockTimeout == 0) {
         limit.emplace().set("lock_timeout", std::to_string(settings::wait_timeout()).c_str());
     }
+    const TimestampTz began = GetCurrentTimestamp();
+    bool has_steps = false;
     for (int tries = 0; tries < tries_max; ++tries) {
         if (const std::optional<StartedRow> row = table.insert(request)) {
-            started_keys::add(request.principal_id, request.key, *row);
-            return {Outcome::started, {}, request.expires_at};
+            return start(table, request, *row, has_steps, std::max<std::int64_t>(GetCurrentTimestamp() - began, 0));
         }
         const std::optional<StoredKey> row = table.find(request.principal_id, request.key, request.request_sha256);
         const bool is_ours =
             started_keys::in_progress(request.principal_id, request.key) != nullptr;  // however short the ttl
-        if (row && (is_ours || !table.has_expired(*row, request))) {
-            if (!row->completed) {
-                return {Outcome::in_progress, {}, std::nullopt};
-            }
-            return row->same_request ? Claim{Outcome::replay, row->response, row->expires_at}
-                                     : Claim{Outcome::reuse, {}, std::nullopt};
-        }
-        if (row) {
+        if (row && !is_ours && table.has_expired(*row, request)) {
             table.remove_expired(request);
+        } else if (row && row->is_in_steps() && row->same_request) {
+            table.remove_in_steps(request);  // a rollback brings it back
+            has_steps = true;
+        } else if (row) {
+            return outcome_of(*row);
         }
         pg::check_for_interrupts();
     }
     pg::fail(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, "table idempotency_keys does not keep the key",
              "Its row was neither inserted nor found, " + std::to_string(tries_max) + " times.",
              "Look for a trigger, a rule or a row-level security policy on the table that drops or hides rows.");
+}
+
+Claim bind_to_steps(const KeyTable& table, const Request& request) {
+    const std::optional<StoredKey> row = table.find(request.principal_id, request.key, request.request_sha256);
+    if (row && row->is_in_steps() && row->same_request && row->expires_at > request.called_at) {
+        return {Outcome::started, {}, row->expires_at};
+    }
+    const Claim result = claim(table, request);
+    if (result.outcome == Outcome::started) {
+        complete(table, request.principal_id, request.key, {status_in_steps, {}, {}});
+    }
+    return result;
+}
+
+Request new_request(Request request, std::optional<Datum> ttl) {
+    request.expires_at = end_of_life(request.called_at, ttl);
+    const std::optional<TimestampTz> made_at = settings::refuses_late_retries() ? time_in(request.key) : std::nullopt;
+    if (made_at) {
+        // The key lives at least until its deadline. So a wrong clock never leaves a time in which it is neither known nor refused.
+        request.is_too_new = *made_at > request.expires_at;
+        request.deadline = end_of_life(*made_at, ttl);
+        request.expires_at = std::max(request.expires_at, request.deadline);
+    }
+    return request;
 }
 
 Datum sha256_argument(const pg::Arguments& arguments, int index) {
@@ -99,10 +150,10 @@ Request request_arguments(const pg::Arguments& arguments, const Uuid& principal_
         pg::fail(ERRCODE_INVALID_PARAMETER_VALUE, "action must not be empty", {},
                  "Pass the name of the operation, such as 'orders.create'.");
     }
-    Request request{principal_id, key, arguments.datum(action_index), sha256_argument(arguments, 3), 0, 0};
-    request.called_at = time_argument(arguments, ttl_index + 1);
-    request.expires_at = end_of_life(arguments, ttl_index, request.called_at);
-    return request;
+    const Datum sha256 = sha256_argument(arguments, 3);
+    return new_request(
+        {principal_id, key, arguments.datum(action_index), sha256, time_argument(arguments, ttl_index + 1)},
+        arguments.is_null(ttl_index) ? std::nullopt : std::optional(arguments.datum(ttl_index)));
 }
 
 Datum row_of(const Claim& claim) {
@@ -111,6 +162,15 @@ Datum row_of(const Claim& claim) {
                                                 {"response_body", JSONBOID},
                                                 {"resource_id", UUIDOID},
                                                 {"expires_at", TIMESTAMPTZOID}});
+    if (claim.outcome == Outcome::too_old) {
+        pg::fail(sqlstates::key_out_of_time, "the key is too old",
+                 "It is unknown and older than its ttl, so its first request may have been forgotten.",
+                 "Check whether the first request took effect before you use a new key.");
+    }
+    if (claim.outcome == Outcome::too_new) {
+        pg::fail(sqlstates::key_out_of_time, "the time in the key is too far ahead",
+                 "It is more than one ttl after the time of the server.", "Correct the clock of the client.");
+    }
     const auto& [status, body, resource_id] = claim.response;
     return pg::row_datum(
         type, {pg::text_datum(outcomes[static_cast<int>(claim.outcome)]),

@@ -1,5 +1,5 @@
 // idempotency_begin, for the functions that are built on it.
-// Used by complete and request.
+// Used by complete, request, open and close.
 #pragma once
 
 #include "key_table.hpp"
@@ -12,6 +12,8 @@ enum class Outcome {
     replay,       ///< the response is stored
     reuse,        ///< the key belongs to another request
     in_progress,  ///< the key was started and not completed
+    too_old,      ///< the key is unknown, and may have been forgotten
+    too_new,      ///< the key is unknown, and its time is too far ahead
 };
 
 /// The result of idempotency_begin.
@@ -19,11 +21,22 @@ struct Claim {
     Outcome outcome;
     Response response;                      ///< only for replay
     std::optional<TimestampTz> expires_at;  ///< only for started and replay
+    TimestampTz created_at = 0;             ///< likewise
+    bool has_steps = false;                 ///< only for started: steps of the request have committed
 };
 
 /// Claims a key for this transaction, or finds out what happened to it. If another transaction is using the key, this waits for its end.
 /// @throws pg::ServerError IK001 if the wait reached its limit
 [[nodiscard]] Claim claim(const KeyTable& table, const Request& request);
+
+/// Binds a key to the fingerprint of its request, which has no response yet. Only the same request can claim it from then on.
+/// @return started if the key is bound now, or was before
+[[nodiscard]] Claim bind_to_steps(const KeyTable& table, const Request& request);
+
+/// Fills in the times of a request that follow from called_at, from the ttl and from its key.
+/// @param ttl interval; nothing for idempotency.key_ttl
+/// @throws pg::ServerError 22023 if the ttl is not positive
+[[nodiscard]] Request new_request(Request request, std::optional<Datum> ttl);
 
 /// @throws pg::ServerError 22004 for a NULL, 22023 if it does not have 32 bytes
 [[nodiscard]] Datum sha256_argument(const pg::Arguments& arguments, int index);
@@ -37,6 +50,7 @@ struct Claim {
                                         int ttl_index);
 
 /// The row that idempotency_begin returns.
+/// @throws pg::ServerError IK006 for too_old and too_new
 [[nodiscard]] Datum row_of(const Claim& claim);
 
 }  // namespace idempotency

@@ -1,5 +1,5 @@
 // Whether an operation has had an effect since its key was started.
-// Called by request.
+// Called by ending and close.
 #include "effect.hpp"
 
 namespace idempotency::effect {
@@ -47,6 +47,12 @@ bool was_attempted(const StartedRow& started) { return has_run_command(started) 
 
 bool may_remain(const StartedRow& started, const char* schema) {
     return has_notified() || (has_run_command(started) && may_have_written(schema));
+}
+
+bool is_in_savepoint(const StartedRow& started) {
+    const TransactionId current = GetCurrentTransactionIdIfAny();
+    return TransactionIdIsValid(current) && TransactionIdIsValid(started.xid) &&
+           TransactionIdFollows(current, started.xid);
 }
 
 }  // namespace idempotency::effect

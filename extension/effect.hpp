@@ -1,5 +1,5 @@
 // Whether an operation has had an effect since its key was started. A page or a redirect without one leaves the key free.
-// Used by request.
+// Used by ending and close.
 #pragma once
 
 #include "key_table.hpp"
@@ -12,5 +12,8 @@ namespace idempotency::effect {
 /// The same, but false if all of that was rolled back or only locked rows. In doubt it is true. This reads pg_locks, which takes longer.
 /// @param schema of the extension
 [[nodiscard]] bool may_remain(const StartedRow& started, const char* schema);
+
+/// Whether the current savepoint began after the key was started, and has written or locked rows since it was last rolled back to.
+[[nodiscard]] bool is_in_savepoint(const StartedRow& started);
 
 }  // namespace idempotency::effect

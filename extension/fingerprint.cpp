@@ -5,20 +5,13 @@
 #include <vector>
 
 #include "core/key.hpp"
-#include "pg/arguments.hpp"
+#include "pg/encoding.hpp"
 
 namespace idempotency {
 namespace {
 
 /// Long documents stop for a query cancel or a shutdown.
 bool cancel_pending() { return QueryCancelPending != 0 || ProcDiePending != 0; }
-
-/// Text in the encoding of the database as UTF-8.
-std::string_view utf8_of(std::string_view text) {
-    const char* const utf8 =
-        pg::call([&] { return pg_server_to_any(text.data(), static_cast<int>(text.size()), PG_UTF8); });
-    return utf8 == text.data() ? text : std::string_view(utf8);
-}
 
 Datum fingerprint_of(std::string_view method, std::string_view path, std::string_view body) {
     if (method.empty()) {
@@ -54,14 +47,14 @@ PG_ENTRY(idempotency_fingerprint, BYTEAOID, TEXTOID, TEXTOID, BYTEAOID) {
 PG_ENTRY(idempotency_fingerprint_of_text, BYTEAOID, TEXTOID, TEXTOID, TEXTOID) {
     const pg::Arguments arguments(fcinfo);
     return idempotency::fingerprint_of(arguments.bytes(0, "method"), arguments.bytes(1, "path"),
-                                       idempotency::utf8_of(arguments.bytes_or_empty(2)));
+                                       pg::utf8_of(arguments.bytes_or_empty(2)));
 }
 
 PG_ENTRY(idempotency_key, UUIDOID, TEXTARRAYOID) {
     const pg::Arguments arguments(fcinfo);
     std::vector<std::string_view> parts;
     for (const std::string_view part : arguments.texts(0, "parts")) {
-        parts.push_back(idempotency::utf8_of(part));
+        parts.push_back(pg::utf8_of(part));
     }
     const idempotency::Uuid key = idempotency::derived_key(parts);
     return pg::make([&] { return datumCopy(pg::uuid_datum(key), false, UUID_LEN); });

@@ -1,11 +1,12 @@
 // The headers and bodies of responses, and how they are stored.
-// Called by request.
+// Called by ending, refusals and the HTTP functions.
 #include "http_response.hpp"
 
 #include <algorithm>
 #include <cstdlib>
 
 #include "core/final_status.hpp"
+#include "members.hpp"
 #include "pg/arguments.hpp"
 #include "settings.hpp"
 
@@ -22,6 +23,10 @@ constexpr Problem secret_was_shown{409,
                                    R"("Idempotent-Replay":"true","Cache-Control":"no-store")"};
 
 std::string quoted(std::string_view text) {
+    const auto is_ordinary = [](char c) { return static_cast<unsigned char>(c) >= ' ' && c != '"' && c != '\\'; };
+    if (std::ranges::all_of(text, is_ordinary)) {
+        return std::string(1, '"').append(text).append(1, '"');
+    }
     const std::string terminated(text);
     const char* const json = pg::call([&] {
         StringInfoData buffer;
@@ -86,10 +91,6 @@ bool is_replayed(std::string_view name) {
     return !is_rate_limit && name != "Retry-After" && name != "Correlation-Id";
 }
 
-std::string_view string_of(const JsonbValue& value) {
-    return {value.val.string.val, static_cast<std::size_t>(value.val.string.len)};
-}
-
 /// The headers in the row of a whole response. Somebody may have edited it, so a value can have any type.
 JsonObject replayed_headers(const Response& stored) {
     JsonObject headers;
@@ -135,6 +136,47 @@ constexpr std::string_view type_of_json(int status) noexcept {
     return is_success(status) ? "application/json" : "application/problem+json";
 }
 
+/// Calls the SQL function encode or decode.
+Datum with_base64(PGFunction function, Datum value) {
+    const Datum format = pg::text_datum("base64");
+    return pg::make([&] { return DirectFunctionCall2(function, value, format); });
+}
+
+/// May raise a server error.
+void push_string(JsonbParseState** state, JsonbIteratorToken token, std::string_view text) {
+    JsonbValue value{};
+    value.type = jbvString;
+    value.val.string = {static_cast<int>(text.size()), const_cast<char*>(text.data())};
+    (void)pushJsonbValue(state, token, &value);
+}
+
+/// A stored response.
+/// @param mark more headers, as JSON without the braces
+/// @return nothing for a one-time secret
+std::optional<HttpResponse> restore(const Response& stored, std::string_view location, std::string_view mark) {
+    const int status = std::abs(stored.status);
+    if (status < 200 || status > 599) {
+        pg::fail(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, "the stored response has no valid status",
+                 "Somebody has changed response_status in the row of this key.",
+                 "Correct the row in idempotency_keys. If you delete it, the request runs again.");
+    }
+    if (stored.status < 0) {
+        HttpResponse whole{status, replayed_headers(stored).add(mark).text(), {}};
+        if (const std::string_view base64 = string_member(stored.body, "base64"); !base64.empty()) {
+            whole.body = with_base64(binary_decode, pg::text_datum(base64));
+            whole.is_binary = true;
+        } else if (const std::string_view text = string_member(stored.body, "body"); !text.empty()) {
+            whole.body = pg::text_datum(text);
+        }
+        return whole;
+    }
+    const std::optional<Datum> body = stored.body ? std::optional(text_of(*stored.body)) : std::nullopt;
+    if (is_success(status) && body && pg::bytes_of(*body) == spent_secret_text) {
+        return std::nullopt;
+    }
+    return HttpResponse{status, headers_of(stored, location).add(mark).text(), body};
+}
+
 }  // namespace
 
 JsonObject& JsonObject::add(std::string_view name, std::string_view text) {
@@ -163,9 +205,13 @@ Headers headers_argument(std::string_view json) {
         pg::fail(ERRCODE_INVALID_PARAMETER_VALUE, "headers must be a JSON object", {},
                  R"(Pass the headers of the response, such as {"Content-Type": "text/html"}.)");
     }
+    return headers_in(&object->root);
+}
+
+Headers headers_in(JsonbContainer* object) {
     Headers headers;
     std::string name;
-    JsonbIterator* iterator = pg::call([&] { return JsonbIteratorInit(&object->root); });
+    JsonbIterator* iterator = pg::call([&] { return JsonbIteratorInit(object); });
     JsonbValue value{};
     for (;;) {
         const JsonbIteratorToken token = pg::call([&] { return JsonbIteratorNext(&iterator, &value, false); });
@@ -272,13 +318,25 @@ bool is_plain(const Response& response, std::string_view body, const Headers& gi
     });
 }
 
-Response whole_response(const Response& response, const std::string& headers, const std::optional<Datum>& body) {
-    JsonObject whole;
-    whole.add("\"headers\":" + headers);
-    if (body) {
-        whole.add("body", pg::bytes_of(*body));
-    }
-    return {static_cast<std::int16_t>(-response.status), json_of(whole.text()), response.resource_id};
+Response whole_response(const Response& response, const std::string& headers, const std::optional<Datum>& body,
+                        bool is_binary) {
+    const Datum object = *json_of(headers);
+    const std::string_view text = !body ? "" : pg::bytes_of(is_binary ? with_base64(binary_encode, *body) : *body);
+    // The body goes in as it is. As a part of a JSON text it would be escaped, and then parsed.
+    const Datum whole = pg::make([&] {
+        JsonbParseState* state = nullptr;
+        JsonbValue members{};
+        JsonbToJsonbValue(DatumGetJsonbP(object), &members);
+        (void)pushJsonbValue(&state, WJB_BEGIN_OBJECT, nullptr);
+        push_string(&state, WJB_KEY, "headers");
+        (void)pushJsonbValue(&state, WJB_VALUE, &members);
+        if (body) {
+            push_string(&state, WJB_KEY, is_binary ? "base64" : "body");
+            push_string(&state, WJB_VALUE, text);
+        }
+        return JsonbPGetDatum(JsonbValueToJsonb(pushJsonbValue(&state, WJB_END_OBJECT, nullptr)));
+    });
+    return {static_cast<std::int16_t>(-response.status), whole, response.resource_id};
 }
 
 Response spent_secret(const Response& response) {
@@ -288,23 +346,15 @@ Response spent_secret(const Response& response) {
 }
 
 HttpResponse replay(const Response& stored, std::string_view location, std::string_view correlation_id) {
-    constexpr std::string_view mark = R"("Idempotent-Replay":"true")";
-    const int status = std::abs(stored.status);
-    if (status < 200 || status > 599) {
-        pg::fail(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, "the stored response has no valid status",
-                 "Somebody has changed response_status in the row of this key.",
-                 "Correct the row in idempotency_keys. If you delete it, the request runs again.");
-    }
-    if (stored.status < 0) {
-        const std::string_view text = string_member(stored.body, "body");
-        return {status, replayed_headers(stored).add(mark).text(),
-                text.empty() ? std::nullopt : std::optional(pg::text_datum(text))};
-    }
-    const std::optional<Datum> body = stored.body ? std::optional(text_of(*stored.body)) : std::nullopt;
-    if (is_success(stored.status) && body && pg::bytes_of(*body) == spent_secret_text) {
-        return response_of(secret_was_shown, correlation_id);
-    }
-    return {stored.status, headers_of(stored, location).add(mark).text(), body};
+    const std::optional<HttpResponse> response = restore(stored, location, R"("Idempotent-Replay":"true")");
+    return response ? *response : response_of(secret_was_shown, correlation_id);
+}
+
+HttpResponse first_response(const Response& stored, std::string_view location) {
+    const std::optional<HttpResponse> response = restore(stored, location, {});
+    return response
+               ? *response
+               : HttpResponse{stored.status, headers_of({stored.status, {}, stored.resource_id}, location).text(), {}};
 }
 
 }  // namespace idempotency

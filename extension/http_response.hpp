@@ -1,5 +1,5 @@
 // Responses over HTTP: their headers, our own errors as problem documents (RFC 9457), and how a whole response is stored.
-// Used by request.
+// Used by ending, refusals and the HTTP functions.
 #pragma once
 
 #include <functional>
@@ -32,6 +32,7 @@ struct HttpResponse {
     int status = 0;
     std::string headers;        ///< a JSON object
     std::optional<Datum> body;  ///< text, never copied: it can be large
+    bool is_binary = false;     ///< the body is bytea
 };
 
 /// An error of ours (RFC 9457).
@@ -54,6 +55,9 @@ using Headers = std::map<std::string, std::string, std::less<>>;
 /// @throws pg::ServerError 22023 if it is something else
 [[nodiscard]] Headers headers_argument(std::string_view json);
 
+/// The same for an object in jsonb.
+[[nodiscard]] Headers headers_in(JsonbContainer* object);
+
 /// The headers that the first response and its replays have in common: those of the handler, and ours that it did not set.
 [[nodiscard]] JsonObject headers_of(const Response& response, std::string_view location, const Headers& given = {});
 
@@ -73,13 +77,17 @@ using Headers = std::map<std::string, std::string, std::less<>>;
                             std::string_view ours);
 
 /// A response that is not plain, in the form that the table has for it: a negative status, and {"headers": {...}, "body": "..."}.
+/// A binary body is in the member "base64".
 [[nodiscard]] Response whole_response(const Response& response, const std::string& headers,
-                                      const std::optional<Datum>& body);
+                                      const std::optional<Datum>& body, bool is_binary);
 
 /// Stored in place of a response that carries a secret.
 [[nodiscard]] Response spent_secret(const Response& response);
 
 [[nodiscard]] HttpResponse replay(const Response& stored, std::string_view location, std::string_view correlation_id);
+
+/// A stored response as its first request sent it. Of a one-time secret, it has only our headers.
+[[nodiscard]] HttpResponse first_response(const Response& stored, std::string_view location);
 
 /// A string in the outermost object of a body, or an empty one.
 [[nodiscard]] std::string_view string_member(const std::optional<Datum>& body, std::string_view name);

@@ -171,7 +171,8 @@ std::optional<StartedRow> KeyTable::insert(const Request& request) const {
         CommandCounterIncrement();
         return GetCurrentCommandId(false);
     });
-    StartedRow started{InvalidOid, {}, request.called_at, request.expires_at, next_command};
+    StartedRow started{InvalidOid,         {},           request.called_at,
+                       request.expires_at, next_command, GetCurrentTransactionIdIfAny()};
     // A partition has another number, and so has a shard of Citus on its own server.
     if (OidIsValid(table) && DatumGetObjectId(*pg::column(1)) == table) {
         started.table = table;
@@ -218,6 +219,14 @@ void KeyTable::remove_expired(const Request& request) const {
         " WHERE principal_id OPERATOR(pg_catalog.=) $1 AND key OPERATOR(pg_catalog.=) $2"
         " AND expires_at OPERATOR(pg_catalog.<=) $3");
     run(statement, {request.principal_id, request.key, {TIMESTAMPTZOID, TimestampTzGetDatum(request.called_at)}});
+}
+
+void KeyTable::remove_in_steps(const Request& request) const {
+    static pg::Statement statement(
+        "DELETE FROM %s.idempotency_keys"
+        " WHERE principal_id OPERATOR(pg_catalog.=) $1 AND key OPERATOR(pg_catalog.=) $2"
+        " AND response_status::pg_catalog.int2 OPERATOR(pg_catalog.=) $3");
+    run(statement, {request.principal_id, request.key, {INT2OID, Int16GetDatum(status_in_steps)}});
 }
 
 bool KeyTable::complete(const StartedRow& started, const Uuid& principal_id, const Uuid& key,

@@ -25,8 +25,13 @@ struct Request {
     Datum action;           ///< text
     Datum request_sha256;   ///< bytea
     TimestampTz called_at;  ///< becomes created_at
-    TimestampTz expires_at;
+    TimestampTz expires_at = 0;
+    TimestampTz deadline = DT_NOEND;  ///< from then on its key may have been forgotten, so an unknown one is refused
+    bool is_too_new = false;          ///< the time in its key is too far ahead
 };
+
+/// The status in the row of a request that has steps, but no response yet. HTTP calls it Processing.
+inline constexpr std::int16_t status_in_steps = 102;
 
 /// The final response to a request.
 struct Response {
@@ -42,6 +47,8 @@ struct StoredKey {
     Response response;          ///< only when completed
     TimestampTz created_at = 0;
     TimestampTz expires_at = 0;
+
+    [[nodiscard]] bool is_in_steps() const noexcept { return completed && response.status == status_in_steps; }
 };
 
 /// The row of a key that this transaction started.
@@ -50,7 +57,8 @@ struct StartedRow {
     ItemPointerData position{};  ///< in that table
     TimestampTz called_at = 0;
     TimestampTz expires_at = 0;
-    CommandId next_command = 0;  ///< the number of the next command that writes
+    CommandId next_command = 0;                ///< the number of the next command that writes
+    TransactionId xid = InvalidTransactionId;  ///< of the (sub)transaction that inserted it
 
     /// A request may outlive its ttl. The life of its key then starts now, so that a retry still finds the response.
     /// @return nothing if the key has not expired
@@ -80,6 +88,10 @@ public:
 
     /// Deletes the row if it has expired when the request is called.
     void remove_expired(const Request& request) const;
+
+    /// Deletes the row if it has the status status_in_steps.
+    /// @throws pg::ServerError IK001 if the wait for another transaction reached its limit
+    void remove_in_steps(const Request& request) const;
 
     /// Completes a key in progress.
     /// @return whether there was one

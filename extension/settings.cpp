@@ -91,6 +91,26 @@ std::optional<std::int64_t> read_size(std::string& value) {
     return pg::call([&] { return DatumGetInt64(DirectFunctionCall1(pg_size_bytes, text)); });
 }
 
+std::optional<std::int64_t> read_size_or_off(std::string& value) {
+    if (pg_strcasecmp(value.c_str(), "off") != 0) {
+        return read_size(value);
+    }
+    value = "off";
+    return INT_MAX;
+}
+
+constexpr std::int64_t off = 1;
+constexpr std::int64_t on = 2;
+
+std::optional<std::int64_t> read_switch(std::string& value) {
+    bool is_on = false;
+    if (!parse_bool(value.c_str(), &is_on)) {
+        return std::nullopt;
+    }
+    value = is_on ? "on" : "off";
+    return is_on ? on : off;
+}
+
 constexpr std::int64_t seconds_max = INT_MAX * USECS_PER_SEC;
 constexpr std::int64_t milliseconds_max = INT_MAX * std::int64_t{1000};
 constexpr const char* a_duration = "a duration, such as 36 hours";
@@ -158,7 +178,21 @@ Setting url{"idempotency.error_url",
             "a URL, such as https://example.com/errors#{code}",
             "Link to your documentation, in the member type of errors about keys.",
             "A URL, such as https://example.com/errors#{code}. The code of the error replaces {code}."};
-Setting* const all[] = {&ttl, &format, &wait, &interval, &batch_size, &partition, &limit, &reuse, &url};
+Setting jsonb{"idempotency.jsonb_limit",
+              "off",
+              read_size_or_off,
+              INT_MAX,
+              "off, or a size below 2 GB, such as 8kB",
+              "Size of the largest JSON response that is stored as jsonb.",
+              "off, or a size such as 8kB. A longer one is stored as it was sent, which takes less time."};
+Setting late{"idempotency.refuse_late_retries",
+             "off",
+             read_switch,
+             on,
+             "on or off",
+             "Refuses an unknown UUIDv7 that is older than its ttl.",
+             "on or off. Such a key may have been forgotten, and its request would run again."};
+Setting* const all[] = {&ttl, &format, &wait, &interval, &batch_size, &partition, &limit, &reuse, &url, &jsonb, &late};
 
 /// @param value gets the form that SQL can cast
 std::optional<std::int64_t> read(const Setting& setting, std::string& value) {
@@ -251,6 +285,8 @@ void define() {
     define_one<limit>();
     define_one<reuse>();
     define_one<url>();
+    define_one<jsonb>();
+    define_one<late>();
     DefineCustomStringVariable("idempotency.version", "Version of the loaded library.", nullptr, &version,
                                IDEMPOTENCY_VERSION, PGC_INTERNAL, GUC_NOT_IN_SAMPLE | GUC_DISALLOW_IN_FILE, nullptr,
                                nullptr, nullptr);
@@ -263,6 +299,8 @@ KeyFormat key_format() { return static_cast<KeyFormat>(value_of(format) - 1); }
 int wait_timeout() { return static_cast<int>((value_of(wait) + 999) / 1000); }
 int cleanup_batch_size() { return static_cast<int>(value_of(batch_size)); }
 std::int64_t response_limit() { return value_of(limit); }
+std::int64_t jsonb_limit() { return value_of(jsonb); }
+bool refuses_late_retries() { return value_of(late) == on; }
 int reuse_status() { return static_cast<int>(value_of(reuse)); }
 std::string error_url() { return text_of(url); }
 

@@ -21,6 +21,8 @@ void define();
 [[nodiscard]] int wait_timeout();  ///< milliseconds: how long a retry waits for the first request if lock_timeout is 0
 [[nodiscard]] int cleanup_batch_size();       ///< keys that the cleanup deletes in one transaction
 [[nodiscard]] std::int64_t response_limit();  ///< bytes of a response that is stored
+[[nodiscard]] std::int64_t jsonb_limit();     ///< bytes of a JSON response that is stored as jsonb
+[[nodiscard]] bool refuses_late_retries();    ///< whether an unknown UUIDv7 has to be younger than its ttl
 [[nodiscard]] int reuse_status();             ///< of the response if a key belongs to another request
 [[nodiscard]] std::string error_url();        ///< the member type of an error, with {code} in the place of its code
 

@@ -16,5 +16,7 @@ inline constexpr int key_left_in_progress = encode(sqlstate::key_left_in_progres
 inline constexpr int key_not_in_progress = encode(sqlstate::key_not_in_progress);
 inline constexpr int status_not_final = encode(sqlstate::status_not_final);
 inline constexpr int table_not_expected = encode(sqlstate::table_not_expected);
+inline constexpr int key_out_of_time = encode(sqlstate::key_out_of_time);
+inline constexpr int effect_mismatch = encode(sqlstate::effect_mismatch);
 
 }  // namespace idempotency::sqlstates

@@ -55,3 +55,64 @@ COMMENT ON FUNCTION idempotency_may_have_written IS
 'False if this transaction has surely kept no write outside of the table of keys. idempotency_end_with_headers asks this before it stores a page.';
 
 GRANT EXECUTE ON FUNCTION idempotency_may_have_written TO PUBLIC;
+
+CREATE FUNCTION @extschema@.idempotency_add_principal(id uuid)
+RETURNS boolean
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  -- A table of another name, such as the users of the application, is not ours to fill.
+  principals regclass := (
+    SELECT confrelid FROM pg_constraint JOIN pg_class ON pg_class.oid = confrelid
+    WHERE conrelid = '@extschema@.idempotency_keys'::regclass AND contype = 'f' AND relname = 'principals'
+    LIMIT 1);
+BEGIN
+  IF principals IS NULL THEN
+    RETURN false;
+  END IF;
+  EXECUTE format('INSERT INTO %s (id) VALUES ($1) ON CONFLICT DO NOTHING', principals) USING id;
+  RETURN true;
+EXCEPTION WHEN insufficient_privilege OR integrity_constraint_violation THEN
+  RAISE WARNING 'could not add the principal of a request'
+    USING DETAIL = SQLERRM || '.',
+    HINT = format('Insert it before the request, or run: GRANT INSERT ON %s TO %I;', principals, CURRENT_USER);
+  RETURN false;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_add_principal IS
+'Part of idempotency_open: inserts a principal with the privileges of its caller. False if that is not possible.';
+
+GRANT EXECUTE ON FUNCTION @extschema@.idempotency_add_principal TO PUBLIC;
+
+CREATE FUNCTION idempotency_open(
+  request jsonb,
+  previous json DEFAULT NULL,
+  OUT next text,
+  OUT status integer,
+  OUT headers json,
+  OUT body bytea,
+  OUT claim json
+)
+LANGUAGE c AS 'MODULE_PATHNAME', 'idempotency_open';
+
+COMMENT ON FUNCTION idempotency_open IS
+'Begins an HTTP request or one of its steps. request has the user, the key, the action and the fingerprint. next says what to do: run, send, skip, committed or commit_and_again.';
+
+CREATE FUNCTION idempotency_close(
+  claim json,
+  response jsonb,
+  body bytea DEFAULT NULL,
+  OUT next text,
+  OUT status integer,
+  OUT headers json,
+  OUT body bytea,
+  OUT claim json
+)
+LANGUAGE c AS 'MODULE_PATHNAME', 'idempotency_close';
+
+COMMENT ON FUNCTION idempotency_close IS
+'Ends what idempotency_open has begun. response has the status and the headers of the handler. next says what to do: commit, undo, send or again.';
+
+GRANT EXECUTE ON FUNCTION idempotency_open, idempotency_close TO PUBLIC;

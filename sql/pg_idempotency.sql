@@ -65,7 +65,38 @@ LANGUAGE c IMMUTABLE PARALLEL SAFE AS 'MODULE_PATHNAME', 'idempotency_key';
 COMMENT ON FUNCTION idempotency_key IS
 'Makes a key from other values, such as idempotency_key(''stripe'', event_id). The same values always give the same key.';
 
--- Respond to an HTTP request.
+-- Respond to an HTTP request. docs/protocol.md describes these two.
+
+CREATE FUNCTION idempotency_open(
+  request jsonb,
+  previous json DEFAULT NULL,
+  OUT next text,
+  OUT status integer,
+  OUT headers json,
+  OUT body bytea,
+  OUT claim json
+)
+LANGUAGE c AS 'MODULE_PATHNAME', 'idempotency_open';
+
+COMMENT ON FUNCTION idempotency_open IS
+'Begins an HTTP request or one of its steps. request has the user, the key, the action and the fingerprint. next says what to do: run, send, skip, committed or commit_and_again.';
+
+CREATE FUNCTION idempotency_close(
+  claim json,
+  response jsonb,
+  body bytea DEFAULT NULL,
+  OUT next text,
+  OUT status integer,
+  OUT headers json,
+  OUT body bytea,
+  OUT claim json
+)
+LANGUAGE c AS 'MODULE_PATHNAME', 'idempotency_close';
+
+COMMENT ON FUNCTION idempotency_close IS
+'Ends what idempotency_open has begun. response has the status and the headers of the handler. next says what to do: commit, undo, send or again.';
+
+-- The older functions for HTTP.
 
 CREATE FUNCTION idempotency_begin_request(
   principal_id uuid,
@@ -376,7 +407,7 @@ $$;
 COMMENT ON FUNCTION idempotency_stats IS
 'How many keys there are (estimated by the last ANALYZE), how many of them have expired (counted up to 10,000) and since when, and their size.';
 
--- The build appends shared.sql, which has the view idempotency_waiting and the helper idempotency_may_have_written.
+-- The build appends shared.sql, which has the view idempotency_waiting and two inner functions.
 
 -- Privileges. migrations/00003_functions.sql grants the first two lists to idempotency_app and idempotency_worker.
 
@@ -386,5 +417,5 @@ REVOKE ALL ON FUNCTION idempotency_begin, idempotency_complete, idempotency_save
 REVOKE ALL ON PROCEDURE idempotency_cleanup FROM PUBLIC;
 
 -- These need the privileges of their caller on the table.
-GRANT EXECUTE ON FUNCTION idempotency_version, idempotency_setting, idempotency_configure, idempotency_end_with_headers,
-  idempotency_find_request, idempotency_key_of_header TO PUBLIC;
+GRANT EXECUTE ON FUNCTION idempotency_version, idempotency_setting, idempotency_configure, idempotency_open, idempotency_close,
+  idempotency_end_with_headers, idempotency_find_request, idempotency_key_of_header TO PUBLIC;

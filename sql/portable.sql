@@ -1,6 +1,6 @@
 -- The functions of pg_idempotency in PL/pgSQL, for servers on which nobody can install an extension. They have the same names, arguments and results,
 -- and use the same table. `migrations/migrate portable` installs them, as the owner of the database. docs/operating.md lists the differences.
--- This file has the keys, the settings and the maintenance. portable_http.sql, portable_fingerprint.sql and shared.sql have the rest.
+-- This file has the keys and the settings. The files portable_*.sql and shared.sql have the rest.
 
 DO $$
 BEGIN
@@ -291,62 +291,7 @@ BEGIN
 END
 $$;
 
--- Maintenance.
-
--- Deletes one batch with the rights of the owner of the table. A retry may still wait for the request of a key that has just expired.
-CREATE FUNCTION @extschema@.idempotency_delete_expired(batch_size integer) RETURNS integer LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-  moment timestamptz := clock_timestamp() - @extschema@.idempotency_setting('wait_timeout')::interval;
-  deleted integer;
-BEGIN
-  IF batch_size < 1 THEN
-    RAISE invalid_parameter_value USING MESSAGE = 'batch_size must be positive', HINT = 'Leave it out to use idempotency.cleanup_batch_size.';
-  ELSIF (SELECT pg_get_userbyid(relowner) <> CURRENT_USER FROM pg_class WHERE oid = '@extschema@.idempotency_keys'::regclass) THEN
-    RAISE insufficient_privilege USING MESSAGE = 'the functions of pg_idempotency do not belong to the owner of the table idempotency_keys',
-      HINT = 'Run migrations/migrate up as a superuser, or as a member of both roles.';
-  END IF;
-  DELETE FROM @extschema@.idempotency_keys WHERE ctid = ANY (ARRAY(SELECT ctid FROM @extschema@.idempotency_keys WHERE expires_at <= moment
-    ORDER BY expires_at LIMIT coalesce(batch_size, @extschema@.idempotency_setting('cleanup_batch_size')::integer) FOR UPDATE SKIP LOCKED));
-  GET DIAGNOSTICS deleted = ROW_COUNT;
-  RETURN deleted;
-END
-$$;
-
-CREATE PROCEDURE @extschema@.idempotency_cleanup(batch_size integer DEFAULT NULL) LANGUAGE plpgsql AS $$
-DECLARE
-  deleted integer;
-  total bigint := 0;
-BEGIN
-  LOOP
-    deleted := @extschema@.idempotency_delete_expired(batch_size);
-    COMMIT;
-    EXIT WHEN deleted OPERATOR(pg_catalog.=) 0;
-    total := total OPERATOR(pg_catalog.+) deleted;
-  END LOOP;
-  RAISE NOTICE 'expired idempotency keys deleted: %', total;
-END
-$$;
-
-CREATE FUNCTION @extschema@.idempotency_stats(OUT keys bigint, OUT expired bigint, OUT earliest_expiry timestamptz, OUT table_bytes bigint, OUT index_bytes bigint)
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-  SELECT greatest(reltuples, 0), count(k.expires_at), min(k.expires_at), pg_table_size(oid), pg_indexes_size(oid)
-  FROM pg_class LEFT JOIN (SELECT expires_at FROM @extschema@.idempotency_keys WHERE expires_at <= now() ORDER BY expires_at LIMIT 10000) AS k ON true
-  WHERE oid = '@extschema@.idempotency_keys'::regclass GROUP BY oid, reltuples
-$$;
-
-CREATE FUNCTION @extschema@.idempotency_schedule_cleanup() RETURNS bigint LANGUAGE plpgsql AS $$
-BEGIN
-  IF pg_catalog.to_regnamespace('cron') IS NULL THEN
-    RAISE undefined_object USING MESSAGE = 'extension pg_cron is not installed in this database',
-      DETAIL = 'The scheduled cleanup is a job of pg_cron. CALL idempotency_cleanup() works without it.', HINT = 'CREATE EXTENSION pg_cron;';
-  END IF;
-  RETURN cron.schedule('idempotency_cleanup', '*/5 * * * *', 'CALL @extschema@.idempotency_cleanup(NULL::integer)');
-END
-$$;
-
 -- These need the privileges of their caller on the tables, or are triggers. The default privileges of a database may lack this grant.
 GRANT EXECUTE ON FUNCTION @extschema@.idempotency_require, @extschema@.idempotency_version, @extschema@.idempotency_setting, @extschema@.idempotency_configure,
   @extschema@.idempotency_claim, @extschema@.idempotency_check_size, @extschema@.idempotency_store, @extschema@.idempotency_check_completed TO PUBLIC;
-REVOKE ALL ON FUNCTION @extschema@.idempotency_begin, @extschema@.idempotency_complete, @extschema@.idempotency_save_final, @extschema@.idempotency_key, @extschema@.idempotency_stats,
-  @extschema@.idempotency_schedule_cleanup, @extschema@.idempotency_delete_expired FROM PUBLIC;
-REVOKE ALL ON PROCEDURE @extschema@.idempotency_cleanup FROM PUBLIC;
+REVOKE ALL ON FUNCTION @extschema@.idempotency_begin, @extschema@.idempotency_complete, @extschema@.idempotency_save_final, @extschema@.idempotency_key FROM PUBLIC;

@@ -16,5 +16,9 @@ inline constexpr std::string_view key_not_in_progress = "IK003";
 inline constexpr std::string_view status_not_final = "IK004";
 /// The table idempotency_keys is missing, or is not the expected one.
 inline constexpr std::string_view table_not_expected = "IK005";
+/// The key is unknown, and so old that it may have been forgotten, or too far in the future. See idempotency.refuse_late_retries.
+inline constexpr std::string_view key_out_of_time = "IK006";
+/// A success whose effect was rolled back, or an error whose effect was not.
+inline constexpr std::string_view effect_mismatch = "IK007";
 
 }  // namespace idempotency::sqlstate

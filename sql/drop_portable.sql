@@ -12,7 +12,7 @@ DROP FUNCTION IF EXISTS
   idempotency_has_principal, idempotency_find_request, idempotency_given_headers, idempotency_store_page,
   idempotency_end, idempotency_end_request, idempotency_end_with_headers,
   -- shared.sql
-  idempotency_may_have_written,
+  idempotency_may_have_written, idempotency_add_principal,
   -- portable_fingerprint.sql
   idempotency_canonical_number, idempotency_canonical_string, idempotency_canonical_value, idempotency_canonical_json,
   idempotency_fingerprint(text, text, bytea), idempotency_fingerprint(text, text, text);

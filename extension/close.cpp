@@ -1,0 +1,210 @@
+// idempotency_close: takes the response of a handler or the result of a step, and tells the library what to do next.
+#include <algorithm>
+#include <string>
+#include <vector>
+
+#include "complete.hpp"
+#include "effect.hpp"
+#include "ending.hpp"
+#include "pg/encoding.hpp"
+#include "pg/subtransaction.hpp"
+#include "protocol.hpp"
+#include "refusals.hpp"
+#include "sqlstates.hpp"
+
+namespace idempotency::protocol {
+namespace {
+
+using enum Members::Kind;
+
+constexpr Members::Known response_members[] = {{"status", number},     {"headers", object}, {"sqlstates", strings},
+                                               {"undone", boolean},    {"secret", boolean}, {"resource_id", string},
+                                               {"has_effect", boolean}};
+
+/// A new attempt can succeed at once.
+bool is_conflict(std::string_view sqlstate) {
+    return sqlstate == "40001" || sqlstate == "40P01" || sqlstate == "55P03";
+}
+
+/// A later retry can succeed, so an error response that follows is not final.
+bool is_temporary(std::string_view sqlstate) {
+    return sqlstate.starts_with("08") || sqlstate.starts_with("53") || sqlstate.starts_with("57") ||
+           sqlstate == "25006" || sqlstate == sqlstate::request_in_progress;
+}
+
+int status_of(const Members& response) {
+    const std::optional<Datum> number = response.number("status");
+    if (!number) {
+        response.miss("status");
+    }
+    const std::string_view digits =
+        pg::call([&] { return DatumGetCString(DirectFunctionCall1(numeric_out, *number)); });
+    if (digits.size() != 3 || digits.find_first_not_of("0123456789") != std::string_view::npos) {
+        response.refuse("status", "an integer of three digits");
+    }
+    return std::stoi(std::string(digits));
+}
+
+void add_body(HandlerResponse& given, const pg::Arguments& arguments) {
+    const std::optional<Datum> bytes = arguments.detoasted(2);
+    if (!bytes || pg::bytes_of(*bytes).empty()) {
+        return;
+    }
+    const std::optional<Datum> text = pg::from_utf8(*bytes);
+    given.body = text ? text : bytes;
+    given.is_binary = !text;
+}
+
+HandlerResponse handler_response(const Members& claim, const Members& response, const pg::Arguments& arguments) {
+    HandlerResponse given;
+    given.status = status_of(response);
+    JsonbContainer* const headers = response.object("headers");
+    given.headers = headers != nullptr ? headers_in(headers) : Headers();
+    given.is_redirect = is_redirect(given.status, *given.headers);
+    given.is_secret = response.boolean("secret");
+    given.has_effect = response.boolean("has_effect") || claim.boolean("has_steps");
+    given.resource_id = response.uuid("resource_id");
+    if (!given.headers->contains("Location") || !given.is_secret) {
+        given.location = claim.string("location").value_or("");
+    }
+    if (given.is_secret) {
+        given.headers->clear();  // the library has the true ones
+    } else {
+        add_body(given, arguments);
+    }
+    return given;
+}
+
+/// A write that follows would commit although the response does not know of it. The end of the savepoint lifts this, so deferred triggers
+/// can still write. Without a savepoint they could not.
+void forbid_writes() {
+    if (IsSubTransaction()) {
+        pg::call([] {
+            (void)set_config_option("transaction_read_only", "on", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_LOCAL, true,
+                                    0, false);
+        });
+    }
+}
+
+/// One call of idempotency_close.
+class Closing {
+public:
+    Closing(Oid function, const Members& claim, const Members& response)
+        : function_(function),
+          claim_(claim),
+          response_(response),
+          principal_id_(claim.required_uuid("principal_id")),
+          key_(claim.uuid("step_key").value_or(claim.required_uuid("key"))),
+          started_(started_row(principal_id_, key_)),
+          is_undone_(response.boolean("undone")) {}
+
+    [[nodiscard]] Next after_handler(const HandlerResponse& given) const {
+        if (given.succeeds()) {
+            require_effect();
+            return store(given);
+        }
+        const std::vector<std::string_view> sqlstates = response_.strings("sqlstates");
+        if (std::ranges::any_of(sqlstates, is_conflict)) {
+            return {"again"};
+        }
+        if (given.status / 100 == 3) {
+            require_no_effect(given.status);
+        }
+        if (!given.may_be_final() || claim_.boolean("is_form") || std::ranges::any_of(sqlstates, is_temporary)) {
+            return {"send"};
+        }
+        if (!is_undone_) {
+            return {"undo"};
+        }
+        require_undone();
+        return store(given);
+    }
+
+    [[nodiscard]] Next after_step(const HandlerResponse& result) const {
+        require_effect();
+        const std::optional<HttpResponse> refusal = bind_request();
+        return refusal ? with_response("send", *refusal) : store(result);
+    }
+
+private:
+    [[nodiscard]] Next store(const HandlerResponse& given) const {
+        const End end = end_request(function_, principal_id_, key_, given);
+        if (!end.stored) {
+            return {"send"};
+        }
+        forbid_writes();
+        return with_response("commit", {given.status, end.headers, end.new_body});
+    }
+
+    /// Binds the key of the request to its fingerprint. That waits until now, since steps can run beside and inside of each other.
+    /// @return the response of the request, if this step must not commit
+    [[nodiscard]] std::optional<HttpResponse> bind_request() const {
+        const Request request = request_of(claim_, principal_id_, claim_.required_uuid("key"));
+        const std::string_view correlation_id = claim_.string("correlation_id").value_or("");
+        try {
+            const Claim bound = pg::in_subtransaction([&] { return bind_to_steps(KeyTable(function_), request); });
+            return response_to(bound, claim_.string("location").value_or(""), correlation_id);
+        } catch (const pg::ServerError& error) {
+            if (error.sqlstate() != sqlstates::request_in_progress) {
+                throw;
+            }
+            return request_in_progress(correlation_id);
+        }
+    }
+
+    void require_effect() const {
+        if (is_undone_) {
+            pg::fail(sqlstates::effect_mismatch, "the handler reports a success, but its effect was rolled back",
+                     "A statement of the handler has failed outside of a savepoint of its own.",
+                     "Respond with an error, or run that statement in a savepoint.");
+        }
+    }
+
+    /// Such a redirect is rolled back, but its client may end at a success.
+    void require_no_effect(int status) const {
+        if (is_undone_ ? effect::was_attempted(started_) : effect::may_remain(started_, schema_of(function_))) {
+            pg::fail(sqlstates::status_not_final, "status " + std::to_string(status) + " after a write is not final",
+                     "The write would be rolled back, although the client may follow the redirect to a success.",
+                     "Redirect with 303 and a Location.");
+        }
+    }
+
+    void require_undone() const {
+        if (effect::is_in_savepoint(started_)) {
+            pg::fail(sqlstates::effect_mismatch, "the effect of the handler was not rolled back",
+                     "The response is an error and has the member \"undone\", but its savepoint has written.",
+                     "Run ROLLBACK TO SAVEPOINT before you close with \"undone\".");
+        }
+    }
+
+    Oid function_;
+    const Members& claim_;
+    const Members& response_;
+    Uuid principal_id_;
+    Uuid key_;  ///< of the step, if it is one
+    StartedRow started_;
+    bool is_undone_;
+};
+
+Next close(FunctionCallInfo fcinfo) {
+    const pg::Arguments arguments(fcinfo);
+    const Members claim = claim_argument(arguments, 0, "claim");
+    const Members response("response", arguments.is_null(1) ? std::nullopt : std::optional(arguments.datum(1)),
+                           response_members);
+    if (!claim.string("step_key")) {
+        const HandlerResponse given = handler_response(claim, response, arguments);
+        return Closing(fcinfo->flinfo->fn_oid, claim, response).after_handler(given);
+    }
+    HandlerResponse result;
+    result.status = 200;
+    result.headers.emplace();
+    add_body(result, arguments);
+    return Closing(fcinfo->flinfo->fn_oid, claim, response).after_step(result);
+}
+
+}  // namespace
+}  // namespace idempotency::protocol
+
+PG_ENTRY(idempotency_close, RECORDOID, JSONOID, JSONBOID, BYTEAOID) {
+    return idempotency::protocol::row_of(idempotency::protocol::close(fcinfo));
+}

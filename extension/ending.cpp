@@ -1,0 +1,130 @@
+// Which responses of a handler are stored, and how: plain JSON, whole responses, pages, redirects and one-time secrets.
+// Called by request and close.
+#include "ending.hpp"
+
+#include "complete.hpp"
+#include "core/final_status.hpp"
+#include "effect.hpp"
+#include "json_outline.hpp"
+#include "settings.hpp"
+
+namespace idempotency {
+namespace {
+
+std::string_view type_of(const HandlerResponse& given) {
+    if (!given.headers) {
+        return {};
+    }
+    const auto found = given.headers->find("Content-Type");
+    return found != given.headers->end() ? std::string_view(found->second) : std::string_view();
+}
+
+bool is_page(const HandlerResponse& given) {
+    const std::string_view type = type_of(given);
+    return type.starts_with("text/html") || type.starts_with("application/xhtml");
+}
+
+bool may_be_json(const HandlerResponse& given) {
+    const std::string_view type = type_of(given);
+    return !given.is_binary && (type.empty() || type.find("json") != std::string_view::npos);
+}
+
+std::string_view body_of(const HandlerResponse& given) {
+    return given.body ? pg::bytes_of(*given.body) : std::string_view();
+}
+
+/// Making jsonb of a long body, and text again, takes longer than all the rest of a request.
+bool is_kept_as_sent(const HandlerResponse& given) {
+    return given.headers && static_cast<std::int64_t>(body_of(given).size()) > settings::jsonb_limit();
+}
+
+/// The status, the resource, and the body if it is JSON. Of a body that is kept as it was sent, it has only the outline.
+/// @param needs_json whether any other body is an error
+Response parse(const HandlerResponse& given, bool needs_json) {
+    Response response{static_cast<std::int16_t>(given.status), {}, given.resource_id};
+    if (needs_json) {
+        response.body = json_of(body_of(given));
+    } else if (may_be_json(given) && is_kept_as_sent(given)) {
+        response.body = json_or_nothing(outline_of(body_of(given)));
+    } else if (may_be_json(given)) {
+        response.body = json_or_nothing(body_of(given));
+    }
+    if (!response.resource_id) {
+        response.resource_id = Uuid::parse(string_member(response.body, "id"));
+    }
+    return response;
+}
+
+/// The headers to send, and whether a retry gets them from the stored JSON alone.
+struct Sent {
+    std::string headers;
+    bool is_plain;
+};
+
+Sent sent_with(const HandlerResponse& given, const Response& response) {
+    std::string ours = headers_of(response, given.location).text();
+    if (!given.headers || (!is_kept_as_sent(given) && is_plain(response, body_of(given), *given.headers, ours))) {
+        return {std::move(ours), true};
+    }
+    return {headers_of(response, given.location, *given.headers).text(), false};
+}
+
+/// An operation passes on the problem of another service, whose request is still running. This one has no final response yet either.
+bool passes_on_request_in_progress(const Response& response) {
+    return response.status == 409 && string_member(response.body, "code") == "request_in_progress";
+}
+
+/// A page or a redirect without an effect leaves the key free, so that a corrected form can use it.
+bool leaves_key_free(Oid function, const Uuid& principal_id, const Uuid& key, const HandlerResponse& given) {
+    if (given.has_effect || !(given.is_redirect || is_page(given))) {
+        return false;
+    }
+    const StartedRow& started = started_row(principal_id, key);
+    // Most redirects follow a write, so they are not worth the closer look.
+    return given.is_redirect ? !effect::was_attempted(started) : !effect::may_remain(started, schema_of(function));
+}
+
+}  // namespace
+
+bool HandlerResponse::succeeds() const { return is_success(status) || is_redirect; }
+
+// An error page leaves nothing behind, so the corrected form can use the key. Nor does an error with a secret.
+bool HandlerResponse::may_be_final() const {
+    return succeeds() || (is_final_error(status) && !is_page(*this) && !is_secret);
+}
+
+bool is_redirect(int status, const Headers& headers) {
+    return status >= 301 && status <= 303 && headers.contains("Location");
+}
+
+End end_without_key(const HandlerResponse& given) {
+    return {given.succeeds(), sent_with(given, parse(given, false)).headers, {}};
+}
+
+End end_request(Oid function, const Uuid& principal_id, const Uuid& key, const HandlerResponse& given) {
+    if (!given.may_be_final()) {
+        return {};
+    }
+    check_size(body_of(given).size());
+    const Response response = parse(given, !given.headers);
+    Sent sent = sent_with(given, response);
+    End end{!passes_on_request_in_progress(response), std::move(sent.headers), {}};
+    if (!end.stored) {
+        return end;
+    }
+
+    const KeyTable table(function);
+    if (given.is_secret) {
+        complete(table, principal_id, key, spent_secret(response));
+    } else if (leaves_key_free(function, principal_id, key, given)) {
+        give_back(table, principal_id, key);
+    } else if (!sent.is_plain) {
+        complete(table, principal_id, key, whole_response(response, end.headers, given.body, given.is_binary));
+    } else {
+        complete(table, principal_id, key, response);
+        end.new_body = response.body ? std::optional(text_of(*response.body)) : std::nullopt;
+    }
+    return end;
+}
+
+}  // namespace idempotency

@@ -1,0 +1,216 @@
+// idempotency_open: claims the key of an HTTP request or of one of its steps, and tells the library what to do next.
+#include <algorithm>
+#include <string>
+#include <vector>
+
+#include "core/key.hpp"
+#include "pg/encoding.hpp"
+#include "pg/subtransaction.hpp"
+#include "protocol.hpp"
+#include "refusals.hpp"
+#include "settings.hpp"
+#include "sqlstates.hpp"
+
+namespace idempotency::protocol {
+namespace {
+
+using enum Members::Kind;
+
+constexpr Members::Known request_members[] = {{"user", string},
+                                              {"key", string},
+                                              {"action", string},
+                                              {"fingerprint", string},
+                                              {"location", string},
+                                              {"correlation_id", string},
+                                              {"tenant", string},
+                                              {"ttl", string},
+                                              {"step", string},
+                                              {"form_keys", strings},
+                                              {"older_fingerprints", strings},
+                                              {"create_principal", boolean}};
+
+Uuid principal_of(const Members& request) {
+    const std::string_view user = pg::utf8_of(request.required_string("user"));
+    const std::optional<Uuid> uuid = Uuid::parse(user);
+    const std::optional<std::string_view> tenant = request.string("tenant");
+    if (!tenant) {
+        return uuid ? *uuid : Uuid::of("user", user);
+    }
+    const std::string id = uuid ? uuid->to_string() : std::string(user);
+    const std::string_view parts[] = {"user", pg::utf8_of(*tenant), id};
+    return derived_key(parts);
+}
+
+/// Policies of row-level security can use it.
+void announce(const Uuid& principal_id) {
+    const std::string text = principal_id.to_string();
+    pg::call([&] {
+        (void)set_config_option("app.principal", text.c_str(), PGC_USERSET, PGC_S_SESSION, GUC_ACTION_LOCAL, true, 0,
+                                false);
+    });
+}
+
+/// The key as the client sent it.
+struct GivenKey {
+    std::string value;
+    bool is_form = false;
+};
+
+/// The hidden field counts more than the header, which some browsers add by themselves.
+GivenKey given_key(const Members& request) {
+    std::vector<std::string_view> fields = request.strings("form_keys");
+    std::erase(fields, "");
+    if (fields.empty()) {
+        return {std::string(request.string("key").value_or(""))};
+    }
+    const auto other = std::ranges::find_if(fields, [&](std::string_view field) { return field != fields.front(); });
+    // Different values become a list, which is refused as two headers are.
+    return {std::string(fields.front()) + (other != fields.end() ? ", " + std::string(*other) : ""), true};
+}
+
+Uuid key_of_step(const Uuid& principal_id, const Uuid& key, std::string_view name) {
+    const std::string principal = principal_id.to_string();
+    const std::string request = key.to_string();
+    const std::string purpose = "step " + std::string(pg::utf8_of(name));
+    const std::string_view parts[] = {principal, request, purpose};
+    return derived_key(parts);
+}
+
+/// One call of idempotency_open with a valid key.
+class Opening {
+public:
+    Opening(Oid function, const Members& members, const Uuid& principal_id, const Uuid& key, bool is_form)
+        : function_(function),
+          members_(members),
+          key_(key),
+          is_form_(is_form),
+          step_(members.string("step")),
+          request_(request_of(members, principal_id, key)) {
+        for (const std::string_view digits : members.strings("older_fingerprints")) {
+            older_fingerprints_.push_back(fingerprint_of(members, "older_fingerprints", digits));
+        }
+        if (step_) {
+            request_.key = key_of_step(principal_id, key, *step_);
+            request_.action = pg::text_datum(std::string(pg::bytes_of(request_.action)) + ' ' + std::string(*step_));
+        }
+    }
+
+    [[nodiscard]] Next next(const std::optional<Members>& previous) const {
+        try {
+            return next_after(pg::in_subtransaction([&] { return claim_key(); }), previous);
+        } catch (const pg::ServerError& error) {
+            if (error.sqlstate() == sqlstates::request_in_progress) {
+                return with_response("send", request_in_progress(correlation_id()));
+            }
+            if (!is_about_principal(error)) {
+                throw;
+            }
+        }
+        if (members_.boolean("create_principal", true) && add_principal()) {
+            return {"commit_and_again"};
+        }
+        return with_response("send", unknown_principal(correlation_id()));
+    }
+
+private:
+    [[nodiscard]] Claim claim_key() const {
+        const KeyTable table(function_);
+        Claim result = claim(table, request_);
+        for (auto older = older_fingerprints_.begin();
+             result.outcome == Outcome::reuse && older != older_fingerprints_.end(); ++older) {
+            Request as_before = request_;
+            as_before.request_sha256 = *older;
+            result = claim(table, as_before);
+        }
+        return result;
+    }
+
+    [[nodiscard]] Next next_after(const Claim& claim, const std::optional<Members>& previous) const {
+        if (claim.outcome == Outcome::started) {
+            return {.name = "run", .claim = text_of(claim)};
+        }
+        if (claim.outcome == Outcome::replay && previous && has_committed(*previous, claim.created_at)) {
+            return with_response("committed", first_response(claim.response, location()));
+        }
+        const HttpResponse response = *response_to(claim, location(), correlation_id());
+        return with_response(step_ && response.status == 200 ? "skip" : "send", response);
+    }
+
+    /// Whether the stored response is that of an earlier attempt of the caller. After a failover, another transaction can have its number.
+    [[nodiscard]] static bool has_committed(const Members& previous, TimestampTz created_at) {
+        const pg::Spi spi;
+        return pg::execute(
+                   "SELECT WHERE CASE WHEN $1::pg_catalog.timestamptz OPERATOR(pg_catalog.=) $2"
+                   " THEN pg_catalog.pg_xact_status($3::pg_catalog.xid8) OPERATOR(pg_catalog.=) 'committed' END",
+                   {std::string(previous.required_string("created_at")),
+                    {TIMESTAMPTZOID, TimestampTzGetDatum(created_at)},
+                    std::string(previous.required_string("xid"))}) > 0;
+    }
+
+    [[nodiscard]] bool add_principal() const {
+        static pg::Statement statement("SELECT WHERE %s.idempotency_add_principal($1)");
+        const char* const schema = schema_of(function_);
+        const pg::Spi spi;
+        return statement.execute(schema, {request_.principal_id}, pg::Sees::now) > 0;
+    }
+
+    /// The members are those of claim_argument.
+    [[nodiscard]] std::string text_of(const Claim& claim) const {
+        const FullTransactionId xid = pg::call([] { return GetTopFullTransactionId(); });
+        const char* const created_at = pg::call([&] {
+            return JsonEncodeDateTime(nullptr, TimestampTzGetDatum(claim.created_at), TIMESTAMPTZOID, nullptr);
+        });
+        JsonObject text;
+        text.add("principal_id", request_.principal_id.to_string())
+            .add("key", key_.to_string())
+            .add("xid", std::to_string(U64FromFullTransactionId(xid)))
+            .add("created_at", created_at);
+        const auto pass_on = [&](std::string_view name) {
+            if (const std::optional<std::string_view> value = members_.string(name)) {
+                text.add(name, *value);
+            }
+        };
+        pass_on("location");
+        if (step_) {
+            text.add("step_key", request_.key.to_string());
+            for (const std::string_view name : {"action", "fingerprint", "ttl", "correlation_id"}) {
+                pass_on(name);
+            }
+        }
+        return text.add(is_form_ ? R"("is_form":true)" : "").add(claim.has_steps ? R"("has_steps":true)" : "").text();
+    }
+
+    [[nodiscard]] std::string_view location() const { return members_.string("location").value_or(""); }
+    [[nodiscard]] std::string_view correlation_id() const { return members_.string("correlation_id").value_or(""); }
+
+    Oid function_;
+    const Members& members_;
+    Uuid key_;  ///< of the HTTP request
+    bool is_form_;
+    std::optional<std::string_view> step_;
+    Request request_;  ///< for the key of the step, if it is one
+    std::vector<Datum> older_fingerprints_;
+};
+
+Next open(FunctionCallInfo fcinfo) {
+    const pg::Arguments arguments(fcinfo);
+    const Members request("request", arguments.is_null(0) ? std::nullopt : std::optional(arguments.datum(0)),
+                          request_members);
+    const std::optional<Members> previous =
+        arguments.is_null(1) ? std::nullopt : std::optional(claim_argument(arguments, 1, "previous"));
+    const Uuid principal_id = principal_of(request);
+    announce(principal_id);
+    const GivenKey given = given_key(request);
+    const std::optional<Uuid> key = parse_key(given.value, settings::key_format());
+    if (!key) {
+        return with_response("send", invalid_key(given.value, request.string("correlation_id").value_or("")));
+    }
+    return Opening(fcinfo->flinfo->fn_oid, request, principal_id, *key, given.is_form).next(previous);
+}
+
+}  // namespace
+}  // namespace idempotency::protocol
+
+PG_ENTRY(idempotency_open, RECORDOID, JSONBOID, JSONOID) {
+    return idempotency::protocol::row_of(idempotency::protocol::open(fcinfo));
+}

@@ -1,0 +1,42 @@
+// What idempotency_open and idempotency_close have in common: their result, and the claim that goes from one to the other.
+// docs/protocol.md describes both functions.
+#pragma once
+
+#include <optional>
+#include <string>
+#include <string_view>
+
+#include "begin.hpp"
+#include "http_response.hpp"
+#include "members.hpp"
+
+namespace idempotency::protocol {
+
+/// What the library does next.
+struct Next {
+    std::string_view name;
+    std::optional<int> status = {};
+    std::optional<std::string> headers = {};  ///< a JSON object
+    std::optional<Datum> body = {};           ///< bytea
+    std::optional<std::string> claim = {};    ///< a JSON object
+};
+
+[[nodiscard]] Datum row_of(const Next& next);
+
+/// @param name of the next step
+[[nodiscard]] Next with_response(std::string_view name, const HttpResponse& response);
+
+/// Reads the claim that idempotency_open has returned.
+/// @param argument its name in errors
+[[nodiscard]] Members claim_argument(const pg::Arguments& arguments, int index, const char* argument);
+
+/// The request for the key of an HTTP request, or of one of its steps.
+/// @param members with action, fingerprint and perhaps ttl
+/// @param key of the HTTP request
+[[nodiscard]] Request request_of(const Members& members, const Uuid& principal_id, const Uuid& key);
+
+/// @param name of the member, in errors
+/// @return bytea
+[[nodiscard]] Datum fingerprint_of(const Members& members, std::string_view name, std::string_view digits);
+
+}  // namespace idempotency::protocol

@@ -1,0 +1,101 @@
+// Our problem documents (RFC 9457) about keys, and which outcome of a claim gets which response.
+// Called by request, open and close.
+#include "refusals.hpp"
+
+#include <cstring>
+#include <string>
+
+#include "core/key.hpp"
+#include "settings.hpp"
+
+namespace idempotency {
+namespace {
+
+/// A 400 for the header.
+/// @param members more of them, as JSON without the braces
+HttpResponse bad_header(std::string_view code, const std::string& detail, std::string_view members,
+                        std::string_view correlation_id) {
+    JsonObject error;
+    error.add("pointer", "#header/Idempotency-Key").add("code", code).add("detail", detail);
+    const std::string all = "\"errors\":[" + error.text() + "]" + (members.empty() ? "" : ",") + std::string(members);
+    return response_of({400, "Bad Request", "validation_failed", detail, all}, correlation_id);
+}
+
+HttpResponse key_expired(std::string_view correlation_id) {
+    return response_of({410, "Gone", "idempotency_key_expired",
+                        "This Idempotency-Key is too old. Check whether its first request took effect before you "
+                        "send a new one."},
+                       correlation_id);
+}
+
+HttpResponse key_from_future(std::string_view correlation_id) {
+    return bad_header("clock_ahead", "The time in the header Idempotency-Key is too far ahead. Correct your clock.", {},
+                      correlation_id);
+}
+
+}  // namespace
+
+HttpResponse invalid_key(std::string_view value, std::string_view correlation_id) {
+    constexpr std::string_view formats[] = {"one UUID of version 7", "one UUID", "1 to 255 visible characters"};
+    constexpr std::string_view hint =
+        R"("hint":"To accept such keys, run: SELECT idempotency_configure('key_format', 'text');)"
+        R"( Then let the service reconnect.")";
+    const std::string detail =
+        "The header Idempotency-Key must be " + std::string(formats[static_cast<int>(settings::key_format())]) + ".";
+    return bad_header(value.empty() ? "required" : "invalid_format", detail,
+                      parse_key(value, KeyFormat::text) ? hint : "", correlation_id);
+}
+
+HttpResponse key_reuse(std::string_view correlation_id) {
+    const int status = settings::reuse_status();
+    return response_of({status, status == 409 ? "Conflict" : "Unprocessable Content", "idempotency_key_reuse",
+                        "This Idempotency-Key belongs to another request. Use a new key for a new request."},
+                       correlation_id);
+}
+
+HttpResponse request_in_progress(std::string_view correlation_id) {
+    return response_of({409,
+                        "Conflict",
+                        "request_in_progress",
+                        "The first request with this Idempotency-Key is still running. Retry later with the same key.",
+                        {},
+                        R"("Retry-After":"1")"},
+                       correlation_id);
+}
+
+HttpResponse unknown_principal(std::string_view correlation_id) {
+    return response_of({401, "Unauthorized", "unknown_principal", "The principal of this request does not exist."},
+                       correlation_id);
+}
+
+std::optional<HttpResponse> response_to(const Claim& claim, std::string_view location,
+                                        std::string_view correlation_id) {
+    switch (claim.outcome) {
+        case Outcome::started:
+            return std::nullopt;
+        case Outcome::replay:
+            return replay(claim.response, location, correlation_id);
+        case Outcome::reuse:
+            return key_reuse(correlation_id);
+        case Outcome::too_old:
+            return key_expired(correlation_id);
+        case Outcome::too_new:
+            return key_from_future(correlation_id);
+        case Outcome::in_progress:
+            break;
+    }
+    return request_in_progress(correlation_id);
+}
+
+// The foreign key can be that of a partition. If the row is on another server, the message has its only trace.
+bool is_about_principal(const pg::ServerError& error) {
+    if (error.sqlstate() != ERRCODE_FOREIGN_KEY_VIOLATION || error.data() == nullptr) {
+        return false;
+    }
+    constexpr const char* table = "idempotency_keys";
+    const char* const name = error.data()->table_name;
+    return name != nullptr ? std::string_view(name).starts_with(table)
+                           : std::strstr(error.data()->message, table) != nullptr;
+}
+
+}  // namespace idempotency

@@ -1,0 +1,26 @@
+// The response to an HTTP request whose operation does not run: a replay, or a problem with its key.
+// Used by request, open and close.
+#pragma once
+
+#include <optional>
+#include <string_view>
+
+#include "begin.hpp"
+#include "http_response.hpp"
+
+namespace idempotency {
+
+/// @param value of the header, empty if there is none
+[[nodiscard]] HttpResponse invalid_key(std::string_view value, std::string_view correlation_id);
+[[nodiscard]] HttpResponse key_reuse(std::string_view correlation_id);
+[[nodiscard]] HttpResponse request_in_progress(std::string_view correlation_id);
+[[nodiscard]] HttpResponse unknown_principal(std::string_view correlation_id);
+
+/// @return nothing to run the operation
+[[nodiscard]] std::optional<HttpResponse> response_to(const Claim& claim, std::string_view location,
+                                                      std::string_view correlation_id);
+
+/// Whether a claim has failed because its principal does not exist.
+[[nodiscard]] bool is_about_principal(const pg::ServerError& error);
+
+}  // namespace idempotency
