@@ -27,7 +27,8 @@ endif()
 find_package(OpenSSL REQUIRED)
 
 # --- core: shared by server and client --------------------------------------------------------------------------------
-add_library(idempotency_core OBJECT core/canonical_json.cpp core/canonical_json_parser.cpp core/canonical_number.cpp core/fingerprint.cpp core/key.cpp core/uuid.cpp)
+add_library(idempotency_core OBJECT core/canonical_json.cpp core/canonical_json_parser.cpp core/canonical_number.cpp core/fingerprint.cpp
+  core/form_parser.cpp core/http_fingerprint.cpp core/ignored_fields.cpp core/key.cpp core/uuid.cpp)
 set_target_properties(idempotency_core PROPERTIES POSITION_INDEPENDENT_CODE ON)
 target_include_directories(idempotency_core PUBLIC ${CMAKE_CURRENT_SOURCE_DIR})
 target_link_libraries(idempotency_core PUBLIC OpenSSL::Crypto)

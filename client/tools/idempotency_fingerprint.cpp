@@ -5,23 +5,27 @@
 #include <iostream>
 #include <iterator>
 #include <optional>
+#include <stdexcept>
 #include <string>
+#include <vector>
 
-#include "core/fingerprint.hpp"
+#include "core/http_fingerprint.hpp"
 
 namespace {
 
 using idempotency::CanonicalJson;
 using idempotency::CanonicalJsonError;
-using idempotency::Fingerprint;
+using idempotency::CoveredBody;
 
 constexpr int exit_refused = 1;  // no canonical form, or a file that cannot be read
 constexpr int exit_usage = 2;
 
 struct Arguments {
     std::string method;
-    std::string path;
+    std::string target;
     std::string file;
+    std::string content_type;
+    std::vector<std::string> ignored;
     bool canonical = false;
     bool explain = false;
 };
@@ -39,27 +43,30 @@ std::optional<std::string> read_all(const std::string& file) {
     }
 }
 
-std::string to_hex(const Fingerprint& value) {
-    constexpr std::string_view hex = "0123456789abcdef";
-    std::string text;
-    for (const std::uint8_t byte : value) {
-        text += hex[byte >> 4];
-        text += hex[byte & 0x0F];
-    }
-    return text;
+/// Where and why a body has no canonical JSON.
+std::string fault_of_json(const std::string& body) {
+    CanonicalJson canonical_json;
+    std::string canonical;
+    const CanonicalJsonError error = canonical_json.write(body, canonical);
+    return "byte " + std::to_string(canonical_json.error_offset()) + ": " + std::string(to_string(error));
 }
 
-std::string explanation(const std::string& body, CanonicalJsonError error, std::size_t offset,
-                        std::size_t canonical_size) {
+std::string explanation(const std::string& body, const CoveredBody& covered) {
     if (body.empty()) {
         return "body: none, so that nothing of it is covered";
     }
-    if (error == CanonicalJsonError::none) {
-        return "body: its canonical JSON (RFC 8785), " + std::to_string(canonical_size) + " bytes of " +
-               std::to_string(body.size());
+    const std::string sizes = std::to_string(covered.text.size()) + " bytes of " + std::to_string(body.size());
+    switch (covered.kind) {
+        case CoveredBody::Kind::json:
+            return "body: its canonical JSON (RFC 8785), " + sizes;
+        case CoveredBody::Kind::form:
+            return "body: the lines of its form, which --canonical prints";
+        case CoveredBody::Kind::without_boundary:
+            return "body: its bytes without the boundary, " + sizes + ", because it is not a well-formed upload";
+        case CoveredBody::Kind::bytes:
+            break;
     }
-    return "body: its " + std::to_string(body.size()) + " raw bytes, because of byte " + std::to_string(offset) + ": " +
-           std::string(to_string(error));
+    return "body: its " + std::to_string(body.size()) + " raw bytes, because of " + fault_of_json(body);
 }
 
 int run(const Arguments& arguments) {
@@ -71,32 +78,33 @@ int run(const Arguments& arguments) {
     if (!body) {
         return refuse("cannot read " + arguments.file);
     }
-    CanonicalJson canonical_json;
-    std::string canonical;
-    const CanonicalJsonError error = body->empty() ? CanonicalJsonError::none : canonical_json.write(*body, canonical);
+    const CoveredBody covered =
+        idempotency::cover_body(arguments.content_type, *body, idempotency::IgnoredFields(arguments.ignored));
     if (arguments.canonical) {
-        if (error != CanonicalJsonError::none) {
-            return refuse("no canonical form: byte " + std::to_string(canonical_json.error_offset()) + ": " +
-                          std::string(to_string(error)));
+        if (covered.kind == CoveredBody::Kind::bytes && !body->empty()) {
+            return refuse("no canonical form: " + fault_of_json(*body));
         }
-        std::cout << canonical << std::flush;
+        std::cout << covered.text << std::flush;
         return 0;
     }
-    idempotency::Fingerprinter fingerprinter;
-    const std::optional<Fingerprint> value = fingerprinter.compute(arguments.method, arguments.path, *body);
-    if (!value) {
-        return refuse("OpenSSL did not compute the hash");
-    }
-    std::cout << to_hex(*value) << "\n";
+    std::cout << idempotency::to_hex(idempotency::http_fingerprint(arguments.method, arguments.target, covered))
+              << "\n";
     if (arguments.explain) {
-        std::cout << explanation(*body, error, canonical_json.error_offset(), canonical.size()) << "\n";
+        std::cout << explanation(*body, covered) << "\n";
     }
     return 0;
 }
 
-std::string check_path(const std::string& path) {
-    const bool good = path.rfind('/', 0) == 0 && path.find_first_of("?#") == std::string::npos;
-    return good ? "" : "must be an absolute path without query, as /api/v1/orders";
+std::string check_target(const std::string& target) {
+    const bool good = target.starts_with('/') && target.find('#') == std::string::npos;
+    return good ? "" : "must be an absolute path, perhaps with a query, as /api/v1/orders?notify=true";
+}
+
+std::string check_pointer(const std::string& pointer) try {
+    const idempotency::IgnoredFields checked({pointer});
+    return "";
+} catch (const std::invalid_argument& error) {
+    return error.what();
 }
 
 }  // namespace
@@ -107,10 +115,15 @@ int main(int argc, char** argv) try {
     Arguments arguments;
     const auto not_empty = [](const std::string& text) { return text.empty() ? "must not be empty" : ""; };
     app.add_option("METHOD", arguments.method, "the method, in any case")->required()->check(not_empty);
-    app.add_option("PATH", arguments.path, "the escaped path as it is sent, without query")
+    app.add_option("PATH", arguments.target, "the escaped path as it is sent, with its query")
         ->required()
-        ->check(check_path);
+        ->check(check_target);
     app.add_option("FILE", arguments.file, "the body (default: standard input)");
+    app.add_option("--content-type", arguments.content_type,
+                   "the header Content-Type, which a form or an upload needs");
+    app.add_option("--ignore", arguments.ignored, "a field that does not count, such as /card/cipher; can be repeated")
+        ->allow_extra_args(false)
+        ->check(check_pointer);
     app.add_flag("--canonical", arguments.canonical, "print only the canonical body; exit with 1 if there is none");
     app.add_flag("--explain", arguments.explain, "print the rule that was used, and the reason");
     try {

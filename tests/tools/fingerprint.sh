@@ -4,10 +4,14 @@
 . "$(dirname "$0")/../support/lib.sh"
 
 differential=(tests/faults/fuzz/differential.py "$build/tests/unit_tests")
+requests=(tests/faults/fuzz/random_requests.py "$build/tests/unit_tests")
 if [ "${1:-}" = long ]; then
   test_that 'tens of thousands of documents' "${differential[@]}" --documents 30000 --mutations 30000 --numbers 500000 --seed 2
+  test_that 'a hundred thousand requests' "${requests[@]}" --requests 100000 --seed 2
 else
   test_that 'the vectors are what generate.py writes' tests/vectors/generate.py --check
+  test_that 'the vectors of requests are what generate_requests.py writes' tests/vectors/generate_requests.py --check
   test_that 'the tool agrees with the vectors' tests/vectors/check_tool.py "$build/idempotency-fingerprint"
   test_that 'thousands of documents' "${differential[@]}"
+  test_that 'thousands of requests' "${requests[@]}"
 fi

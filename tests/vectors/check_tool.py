@@ -31,6 +31,19 @@ for vector in vectors:
     else:
         expect(result.returncode == 0 and result.stdout.hex() == vector["canonical"], vector["name"] + ": canonical form")
 
+requests = json.loads(pathlib.Path(__file__).with_name("requests.json").read_text())
+for vector in requests:
+    options = [word for pointer in vector["ignore"] for word in ("--ignore", pointer)]
+    result = run(*options, "--content-type", vector["content_type"], vector["method"], vector["target"], body=bytes.fromhex(vector["body"]))
+    expect(result.returncode == 0 and result.stdout.decode() == vector["sha256"] + "\n", vector["name"] + ": fingerprint")
+
+form = ("POST", "/a", "--content-type", "application/x-www-form-urlencoded")
+expect(run(*form, "--canonical", body=b"a=1").stdout == b"field 4:a[0] 1:1\n", "the lines of a form are printed")
+expect(b"lines of its form" in run(*form, "--explain", body=b"a=1").stdout, "a form is told")
+broken = run("POST", "/a", "--content-type", "multipart/form-data; boundary=x", "--explain", body=b"--x")
+expect(b"not a well-formed upload" in broken.stdout, "a broken upload is told")
+expect(b"does not begin with a slash" in run("POST", "/a", "--ignore", "b").stderr, "the fault of a pointer is told")
+
 explained = run("POST", "/a", "--explain", body=b'{"a":1,"a":2}').stdout.decode()
 expect("raw bytes" in explained and "byte 7: duplicate member name" in explained, "the reason for raw bytes is told")
 explained = run("POST", "/a", "--explain", body=b'{"a" :1}').stdout.decode()
@@ -44,7 +57,8 @@ with tempfile.TemporaryDirectory() as folder:
     expect(run("POST", "/a", str(pathlib.Path(folder, "none"))).returncode == 1, "a file that is not there")
     expect(run("POST", "/a", folder).returncode == 1, "a folder is no file")
 
-for arguments in ([], ["POST"], ["POST", "orders"], ["POST", "/a?b=1"], ["", "/a"], ["POST", "/a", "f", "g"], ["POST", "/a", "--unknown"]):
+for arguments in ([], ["POST"], ["POST", "orders"], ["POST", "/a#b"], ["POST", "/a", "--ignore", "b"], ["", "/a"], ["POST", "/a", "f", "g"],
+                  ["POST", "/a", "--unknown"]):
     result = run(*arguments)
     expect(result.returncode == 2 and b"[OPTIONS]" in result.stderr and not result.stdout, f"usage error for {arguments}")
 result = run("--help")
@@ -52,5 +66,5 @@ expect(result.returncode == 0 and b"[OPTIONS]" in result.stdout, "help")
 
 for failure in failures:
     print("not ok", failure)
-print(len(vectors), "vectors,", len(failures), "failures")
+print(len(vectors) + len(requests), "vectors,", len(failures), "failures")
 sys.exit(bool(failures))

@@ -7,7 +7,7 @@ tests/support/packages.sh clang libclang-rt-dev
 seconds=${1:-60}
 folder=$build/fuzz
 mkdir -p "$folder"
-for target in canonical_json key; do
+for target in canonical_json http_fingerprint key; do
   "${CLANGXX:-clang++}" -std=c++20 -O1 -g -fsanitize=fuzzer,address,undefined -fno-sanitize-recover=all -Iclient \
     "tests/faults/fuzz/${target}_fuzzer.cpp" client/core/*.cpp -lcrypto -o "$folder/${target}_fuzzer"
   mkdir -p "$folder/$target"

@@ -1,0 +1,33 @@
+// Takes URL-encoded forms and uploads apart (docs/fingerprint.md).
+// Used by the fingerprint of HTTP requests.
+#pragma once
+
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+namespace idempotency {
+
+/// A field or a file of a form, as decoded bytes.
+struct FormPart {
+    std::string name;
+    std::optional<std::string> file_name;  ///< empty for a file input that was left empty, and nothing for a field
+    std::string content;
+};
+
+/// A header value such as `multipart/form-data; boundary=x`, in lower case and without its parameters.
+[[nodiscard]] std::string media_type_of(std::string_view header_value);
+
+/// The first parameter with that name in a value of Content-Type or Content-Disposition, without its quotes.
+/// @param name in lower case
+[[nodiscard]] std::optional<std::string> header_parameter(std::string_view header_value, std::string_view name);
+
+/// Reads `application/x-www-form-urlencoded`. Any bytes are such a form.
+[[nodiscard]] std::vector<FormPart> parse_urlencoded(std::string_view body);
+
+/// Reads `multipart/form-data`.
+/// @return nothing if the body is not well-formed
+[[nodiscard]] std::optional<std::vector<FormPart>> parse_multipart(std::string_view body, std::string_view boundary);
+
+}  // namespace idempotency

@@ -1,0 +1,168 @@
+// Chooses the covered body of a request, writes the lines of a form, and hashes them with the method and the target.
+#include "core/http_fingerprint.hpp"
+
+#include <openssl/evp.h>
+
+#include <algorithm>
+#include <initializer_list>
+#include <map>
+#include <memory>
+#include <new>
+
+namespace idempotency {
+namespace {
+
+Fingerprint sha256_of(std::initializer_list<std::string_view> pieces) {
+    // Looked up once, because that costs more than hashing a short body.
+    static const EVP_MD* const fetched = EVP_MD_fetch(nullptr, "SHA256", nullptr);
+    const std::unique_ptr<EVP_MD_CTX, decltype(&EVP_MD_CTX_free)> context(EVP_MD_CTX_new(), EVP_MD_CTX_free);
+    bool ok = context && EVP_DigestInit_ex2(context.get(), fetched != nullptr ? fetched : EVP_sha256(), nullptr) == 1;
+    for (const std::string_view piece : pieces) {
+        ok = ok && EVP_DigestUpdate(context.get(), piece.data(), piece.size()) == 1;
+    }
+    Fingerprint hash{};
+    if (!ok || EVP_DigestFinal_ex(context.get(), hash.data(), nullptr) != 1) {
+        throw std::bad_alloc();  // OpenSSL fails only for want of memory
+    }
+    return hash;
+}
+
+std::string with_each_replaced(std::string_view text, std::string_view old, std::string_view replacement) {
+    std::string result;
+    for (std::size_t found = 0; (found = text.find(old)) != std::string_view::npos;) {
+        result.append(text.substr(0, found)).append(replacement);
+        text.remove_prefix(found + old.size());
+    }
+    return result.append(text);
+}
+
+/// Browsers escape three characters in the names of an upload, and only some parsers undo that.
+std::string without_browser_escapes(std::string_view name) {
+    return with_each_replaced(with_each_replaced(with_each_replaced(name, "%22", "\""), "%0D", "\r"), "%0A", "\n");
+}
+
+bool ends_with_index(std::string_view name) {
+    if (!name.ends_with(']')) {
+        return false;
+    }
+    name.remove_suffix(1);
+    const std::size_t before_digits = name.find_last_not_of("0123456789");
+    return before_digits != std::string_view::npos && before_digits + 1 < name.size() && name[before_digits] == '[';
+}
+
+/// The lines of the fields of a form, or those of its files.
+class FormLines {
+public:
+    FormLines(std::string_view kind, const IgnoredFields& ignored) : kind_(kind), ignored_(ignored) {}
+
+    void add(std::string_view sent_name, std::initializer_list<std::string_view> items) {
+        static const IgnoredFields key_and_csrf_tokens(
+            {"/idempotency_key", "/_csrf", "/authenticity_token", "/csrf_token", "/csrfmiddlewaretoken"});
+        const std::string name = numbered(without_browser_escapes(sent_name));
+        if (key_and_csrf_tokens.matches_form_field(name) || ignored_.matches_form_field(name)) {
+            return;
+        }
+        std::string& lines = lines_by_name_[name];
+        lines.append(kind_).append(with_size(name));
+        for (const std::string_view item : items) {
+            lines += with_size(item);
+        }
+        lines += '\n';
+    }
+
+    [[nodiscard]] std::string sorted() const {
+        std::string text;
+        for (const auto& [name, lines] : lines_by_name_) {
+            text += lines;
+        }
+        return text;
+    }
+
+private:
+    static std::string with_size(std::string_view item) {
+        return std::string(" ").append(std::to_string(item.size())).append(":").append(item);
+    }
+
+    /// The number keeps the order that has a meaning, so the lines can be sorted.
+    std::string numbered(std::string name) {
+        if (name.find("[]") == std::string::npos) {
+            if (ends_with_index(name)) {
+                return name;
+            }
+            name += "[]";
+        }
+        const std::size_t brackets = name.find("[]");
+        const std::size_t earlier = counts_[name.substr(0, brackets)]++;
+        return name.insert(brackets + 1, std::to_string(earlier));
+    }
+
+    std::string_view kind_;
+    const IgnoredFields& ignored_;
+    std::map<std::string, std::size_t> counts_;
+    std::map<std::string, std::string> lines_by_name_;
+};
+
+}  // namespace
+
+CoveredBody cover_form(std::span<const FormPart> parts, const IgnoredFields& ignored) {
+    FormLines fields("field", ignored);
+    FormLines files("file", ignored);
+    for (const FormPart& part : parts) {
+        const bool is_empty_file_input = part.file_name == "" && part.content.empty();
+        if (part.file_name && !part.file_name->empty()) {
+            const std::string path = without_browser_escapes(*part.file_name);
+            files.add(part.name, {path.substr(path.find_last_of("/\\") + 1), to_hex(sha256_of({part.content}))});
+        } else if (!is_empty_file_input) {
+            fields.add(part.name, {part.content});
+        }
+    }
+    return {CoveredBody::Kind::form, fields.sorted() + files.sorted()};
+}
+
+CoveredBody cover_body(std::string_view content_type, std::string_view body, const IgnoredFields& ignored) {
+    if (body.empty()) {
+        return {};
+    }
+    // JSON comes first, because curl -d calls it a URL-encoded form.
+    thread_local CanonicalJson canonical_json;
+    if (std::string json; canonical_json.write(body, json) == CanonicalJsonError::none) {
+        return {CoveredBody::Kind::json, ignored.remove_from(std::move(json))};
+    }
+    const std::string type = media_type_of(content_type);
+    if (type == "application/x-www-form-urlencoded") {
+        return cover_form(parse_urlencoded(body), ignored);
+    }
+    const std::string boundary = header_parameter(content_type, "boundary").value_or("");
+    if (!type.starts_with("multipart/") || boundary.empty()) {
+        return {CoveredBody::Kind::bytes, std::string(body)};
+    }
+    if (const auto parts = type == "multipart/form-data" ? parse_multipart(body, boundary) : std::nullopt) {
+        return cover_form(*parts, ignored);
+    }
+    return {CoveredBody::Kind::without_boundary, with_each_replaced(body, "--" + boundary, "--")};
+}
+
+Fingerprint http_fingerprint(std::string_view method, std::string_view target, const CoveredBody& body) {
+    std::string upper_method(method);
+    for (char& c : upper_method) {
+        c = c >= 'a' && c <= 'z' ? static_cast<char>(c - 'a' + 'A') : c;
+    }
+    const std::string_view path = target.substr(0, target.find('?'));
+    const std::string_view query = target.substr(std::min(path.size() + 1, target.size()));
+    const Fingerprint hash = sha256_of({upper_method, "\n", path, "\n", body.text});
+    if (query.empty()) {
+        return hash;
+    }
+    return sha256_of({{reinterpret_cast<const char*>(hash.data()), hash.size()}, query});
+}
+
+std::string to_hex(const Fingerprint& fingerprint) {
+    constexpr std::string_view digits = "0123456789abcdef";
+    std::string text;
+    for (const std::uint8_t byte : fingerprint) {
+        text.append({digits[byte >> 4], digits[byte & 0x0F]});
+    }
+    return text;
+}
+
+}  // namespace idempotency

@@ -1,0 +1,51 @@
+// The fingerprint of a whole HTTP request: with its query, its form or upload, and ignored fields (docs/fingerprint.md).
+// Used by the client library and idempotency-fingerprint.
+#pragma once
+
+#include <cstdint>
+#include <span>
+#include <string>
+#include <string_view>
+
+#include "fingerprint.hpp"
+#include "form_parser.hpp"
+#include "ignored_fields.hpp"
+
+namespace idempotency {
+
+/// The text that stands for the body of a request in its fingerprint.
+struct CoveredBody {
+    enum class Kind : std::uint8_t {
+        json,              ///< canonical JSON
+        form,              ///< the lines of a form
+        without_boundary,  ///< the bytes of another multipart body, without its boundary
+        bytes,             ///< the body as it is, also an empty one
+    };
+    Kind kind = Kind::bytes;
+    std::string text;
+};
+
+/// @param content_type the value of the header, empty if there is none
+/// @param body         the whole body
+/// @throws std::bad_alloc
+[[nodiscard]] CoveredBody cover_body(std::string_view content_type, std::string_view body,
+                                     const IgnoredFields& ignored = {});
+
+/// The same for a server that hands over only the parts of a form.
+/// @param parts the values of each name in the order in which they were sent
+/// @throws std::bad_alloc
+[[nodiscard]] CoveredBody cover_form(std::span<const FormPart> parts, const IgnoredFields& ignored = {});
+
+/// Computes the fingerprint of a request:
+///
+///     http_fingerprint("POST", "/orders?notify=true", cover_body(content_type, body, ignored))
+///
+/// @param method in any case
+/// @param target the escaped path as it was sent, perhaps with a query
+/// @throws std::bad_alloc
+[[nodiscard]] Fingerprint http_fingerprint(std::string_view method, std::string_view target, const CoveredBody& body);
+
+/// The 64 hexadecimal digits that idempotency_open takes.
+[[nodiscard]] std::string to_hex(const Fingerprint& fingerprint);
+
+}  // namespace idempotency
