@@ -2,8 +2,10 @@
 EXTENSION = ../sql/pg_idempotency
 MODULE_big = pg_idempotency
 version := $(shell sed -n "s/^default_version = '\(.*\)'/\1/p" ../sql/pg_idempotency.control)
-DATA = $(wildcard ../sql/pg_idempotency--*.sql)
-DATA_built = pg_idempotency--$(version).sql
+# The build appends the files of both editions to the newest scripts. A release keeps the built update script.
+update = pg_idempotency--1.2--1.3.sql
+DATA = $(filter-out ../sql/$(update), $(wildcard ../sql/pg_idempotency--*.sql))
+DATA_built = pg_idempotency--$(version).sql $(update)
 core = canonical_json.o canonical_json_parser.o canonical_number.o fingerprint.o key.o uuid.o
 OBJS = module.o settings.o begin.o complete.o effect.o request.o open.o close.o protocol.o members.o refusals.o ending.o http_response.o \
        fingerprint.o cleanup.o key_table.o direct_write.o principals.o started_keys.o pg/boundary.o pg/arguments.o pg/spi.o $(addprefix ../client/core/, $(core))
@@ -26,8 +28,10 @@ PGXS := $(shell $(PG_CONFIG) --pgxs)
 include $(PGXS)
 
 # After PGXS, whose first target is the one that make without a name builds.
-$(DATA_built): ../sql/pg_idempotency.sql ../sql/shared.sql
+pg_idempotency--$(version).sql: ../sql/pg_idempotency.sql ../sql/shared.sql ../sql/install.sql
 	cat $^ >$@
+$(update): ../sql/$(update) ../sql/shared.sql ../sql/install.sql
+	sed 's/^CREATE VIEW /CREATE OR REPLACE VIEW /' $^ >$@
 
 settings.o: override CPPFLAGS += -DIDEMPOTENCY_VERSION='"$(version)"'
 settings.o: ../sql/pg_idempotency.control

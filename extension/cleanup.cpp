@@ -39,6 +39,17 @@ struct Table {
     char kind = '\0';
 };
 
+/// An application may have a table of the same name, with rows that expire too.
+void require_our_columns(const Table& table) {
+    for (const char* column : {"principal_id", "key", "request_sha256", "response_status", "expires_at"}) {
+        if (pg::call([&] { return get_attnum(table.oid, column); }) == InvalidAttrNumber) {
+            pg::fail(sqlstates::table_not_expected, "table idempotency_keys has an unexpected definition",
+                     table.name + " has no column " + column + ", so the cleanup deletes nothing.",
+                     "Run SELECT idempotency_install(); which says what to do.");
+        }
+    }
+}
+
 /// Finds the table, and locks it against a new owner until the end of the transaction.
 Table lock_table(Oid function) {
     const char* const schema = schema_of(function);
@@ -57,8 +68,9 @@ Table lock_table(Oid function) {
     if (!OidIsValid(table.oid)) {
         pg::fail(sqlstates::table_not_expected, "table idempotency_keys is missing",
                  "The extension looks for it in its own schema, as " + table.name + ".",
-                 "Run migrations/migrate up, or create the table as in 00002_idempotency_keys.sql.");
+                 "Run SELECT idempotency_install(); or migrations/migrate up.");
     }
+    require_our_columns(table);
     return table;
 }
 

@@ -97,7 +97,7 @@ bool shows_new_index(const pg::ServerError& error) {
                  error.sqlstate() == ERRCODE_UNDEFINED_TABLE ? "table idempotency_keys is missing"
                                                              : "table idempotency_keys has an unexpected definition",
                  "In the schema \"" + std::string(schema) + "\" of the extension: " + error.data()->message + ".",
-                 "Run migrations/migrate up, or create the table as in 00002_idempotency_keys.sql.");
+                 "Run SELECT idempotency_install(); or migrations/migrate up.");
     }
     if (source.is_trigger() && error.sqlstate() == ERRCODE_FOREIGN_KEY_VIOLATION && error.data() != nullptr &&
         error.data()->hint == nullptr) {

@@ -1,4 +1,5 @@
 -- From version 1.2 to 1.3. The released functions keep their names, arguments, results, owners, grants and C symbols.
+-- The build appends shared.sql and install.sql.
 \echo Use "ALTER EXTENSION pg_idempotency UPDATE" to load this file. \quit
 
 CREATE OR REPLACE FUNCTION idempotency_configure(name text, value text)
@@ -29,62 +30,6 @@ $$;
 
 COMMENT ON FUNCTION idempotency_configure IS
 'Stores a setting for this database, such as idempotency_configure(''key_ttl'', ''2 days''). Null takes it back. It holds in this session and in new ones, so let your services reconnect. Only the owner of the database can do that.';
-
-CREATE FUNCTION idempotency_may_have_written(keys regclass)
-RETURNS boolean
-LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
-SET search_path = pg_catalog, pg_temp
-AS $$
-BEGIN
-  -- A write keeps its lock on the table until it is committed or rolled back. A lock on rows takes a weaker one.
-  -- Among the keys it is the other way round: the claim writes there, and a library locks the key of a step that has had an effect.
-  PERFORM FROM pg_locks
-  WHERE pid = pg_backend_pid() AND locktype = 'relation' AND mode <> 'AccessShareLock'
-  AND (mode = 'RowShareLock') = (coalesce(pg_partition_root(relation), relation) = keys)
-  AND NOT EXISTS (SELECT FROM pg_class WHERE oid = relation AND relkind IN ('i', 'I', 'S', 't'));
-  IF FOUND OR NOT current_setting('track_counts')::boolean THEN
-    RETURN true;
-  END IF;
-  -- A write to a system catalog may have released its lock. Their OIDs are below 16384.
-  RETURN EXISTS (SELECT FROM pg_class WHERE oid < 16384 AND relkind = 'r'
-    AND pg_stat_get_xact_tuples_inserted(oid) + pg_stat_get_xact_tuples_updated(oid) + pg_stat_get_xact_tuples_deleted(oid) > 0);
-END
-$$;
-
-COMMENT ON FUNCTION idempotency_may_have_written IS
-'False if this transaction has surely kept no write outside of the table of keys. idempotency_end_with_headers asks this before it stores a page.';
-
-GRANT EXECUTE ON FUNCTION idempotency_may_have_written TO PUBLIC;
-
-CREATE FUNCTION @extschema@.idempotency_add_principal(id uuid)
-RETURNS boolean
-LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
-SET search_path = pg_catalog, pg_temp
-AS $$
-DECLARE
-  -- A table of another name, such as the users of the application, is not ours to fill.
-  principals regclass := (
-    SELECT confrelid FROM pg_constraint JOIN pg_class ON pg_class.oid = confrelid
-    WHERE conrelid = '@extschema@.idempotency_keys'::regclass AND contype = 'f' AND relname = 'principals'
-    LIMIT 1);
-BEGIN
-  IF principals IS NULL THEN
-    RETURN false;
-  END IF;
-  EXECUTE format('INSERT INTO %s (id) VALUES ($1) ON CONFLICT DO NOTHING', principals) USING id;
-  RETURN true;
-EXCEPTION WHEN insufficient_privilege OR integrity_constraint_violation THEN
-  RAISE WARNING 'could not add the principal of a request'
-    USING DETAIL = SQLERRM || '.',
-    HINT = format('Insert it before the request, or run: GRANT INSERT ON %s TO %I;', principals, CURRENT_USER);
-  RETURN false;
-END
-$$;
-
-COMMENT ON FUNCTION @extschema@.idempotency_add_principal IS
-'Part of idempotency_open: inserts a principal with the privileges of its caller. False if that is not possible.';
-
-GRANT EXECUTE ON FUNCTION @extschema@.idempotency_add_principal TO PUBLIC;
 
 CREATE FUNCTION idempotency_open(
   request jsonb,

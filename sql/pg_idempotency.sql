@@ -1,7 +1,7 @@
 -- The SQL interface of today, grouped by task. A new installation runs this file. An older one gets the same through the scripts
 -- pg_idempotency--OLD--NEW.sql, so make each change in the newest of them too. make check-upgrade compares both ways.
 --
--- The extension holds code only. The table idempotency_keys belongs to the migrations of the application, in the schema of the extension.
+-- The extension holds code only. idempotency_install() or the migrations create the table idempotency_keys, in the schema of the extension.
 \echo Use "CREATE EXTENSION pg_idempotency" to load this file. \quit
 
 -- Run an operation once.
@@ -407,9 +407,9 @@ $$;
 COMMENT ON FUNCTION idempotency_stats IS
 'How many keys there are (estimated by the last ANALYZE), how many of them have expired (counted up to 10,000) and since when, and their size.';
 
--- The build appends shared.sql, which has the view idempotency_waiting and two inner functions.
+-- The build appends shared.sql, which has the view idempotency_waiting and two inner functions, and install.sql, which has idempotency_install.
 
--- Privileges. migrations/00003_functions.sql grants the first two lists to idempotency_app and idempotency_worker.
+-- Privileges. idempotency_install grants the first two lists to idempotency_app and idempotency_worker.
 
 REVOKE ALL ON FUNCTION idempotency_begin, idempotency_complete, idempotency_save_final, idempotency_key, idempotency_begin_request,
   idempotency_end_request, idempotency_fingerprint(text, text, bytea), idempotency_fingerprint(text, text, text),

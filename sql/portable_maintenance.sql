@@ -8,6 +8,11 @@ DECLARE
 BEGIN
   IF batch_size < 1 THEN
     RAISE invalid_parameter_value USING MESSAGE = 'batch_size must be positive', HINT = 'Leave it out to use idempotency.cleanup_batch_size.';
+  ELSIF (SELECT count(*) < 5 FROM pg_attribute WHERE attrelid = '@extschema@.idempotency_keys'::regclass
+    AND attname IN ('principal_id', 'key', 'request_sha256', 'response_status', 'expires_at')) THEN
+    -- An application may have a table of the same name, with rows that expire too.
+    RAISE SQLSTATE 'IK005' USING MESSAGE = 'table idempotency_keys has an unexpected definition',
+      DETAIL = 'It lacks some of our columns, so the cleanup deletes nothing.', HINT = 'Run SELECT idempotency_install(); which says what to do.';
   ELSIF (SELECT pg_get_userbyid(relowner) <> CURRENT_USER FROM pg_class WHERE oid = '@extschema@.idempotency_keys'::regclass) THEN
     RAISE insufficient_privilege USING MESSAGE = 'the functions of pg_idempotency do not belong to the owner of the table idempotency_keys',
       HINT = 'Run migrations/migrate up as a superuser, or as a member of both roles.';
@@ -41,13 +46,24 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
   WHERE oid = '@extschema@.idempotency_keys'::regclass GROUP BY oid, reltuples
 $$;
 
-CREATE FUNCTION @extschema@.idempotency_schedule_cleanup() RETURNS bigint LANGUAGE plpgsql AS $$
+CREATE FUNCTION @extschema@.idempotency_schedule_cleanup() RETURNS bigint LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  schedule text := '*/5 * * * *';
+  command text := 'CALL @extschema@.idempotency_cleanup(NULL::integer)';
+  -- Null also if the caller may not read this setting, as on a managed server.
+  cron_database text := (SELECT setting FROM pg_settings WHERE name = 'cron.database_name');
+  from_there text := format('SELECT cron.schedule_in_database(%L, %L, %L, %L);', 'idempotency_cleanup ' || current_database(), schedule, command, current_database());
 BEGIN
-  IF pg_catalog.to_regnamespace('cron') IS NULL THEN
+  IF to_regnamespace('cron') IS NULL THEN
     RAISE undefined_object USING MESSAGE = 'extension pg_cron is not installed in this database',
-      DETAIL = 'The scheduled cleanup is a job of pg_cron. CALL idempotency_cleanup() works without it.', HINT = 'CREATE EXTENSION pg_cron;';
+      DETAIL = 'The scheduled cleanup is a job of pg_cron. CALL idempotency_cleanup() works without it.',
+      HINT = CASE
+        WHEN cron_database = current_database() THEN 'CREATE EXTENSION pg_cron;'
+        WHEN cron_database IS NOT NULL THEN format('Run this in the database %I: %s', cron_database, from_there)
+        ELSE 'Create the extension pg_cron in the database that cron.database_name names, usually postgres. Run this there: ' || from_there
+      END;
   END IF;
-  RETURN cron.schedule('idempotency_cleanup', '*/5 * * * *', 'CALL @extschema@.idempotency_cleanup(NULL::integer)');
+  RETURN cron.schedule('idempotency_cleanup', schedule, command);
 END
 $$;
 

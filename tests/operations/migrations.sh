@@ -15,16 +15,10 @@ start_server
 next_database
 test_that up_applies_every_migration [ "$($migrate up "dbname=$database" | grep -c '^applied')" = 3 ]
 test_that up_again_has_nothing_to_do [ "$($migrate up "dbname=$database")" = 'nothing to do' ]
-test_that up_records_versions_where_goose_does is 0,1,2,3 "$database" \
-  "SELECT string_agg(version_id::text, ',' ORDER BY id) FROM goose_db_version WHERE is_applied"
-test_that up_records_versions_as_goose_does \
-  is 'id integer not null, version_id bigint not null, is_applied boolean not null, tstamp timestamp without time zone not null' "$database" "
-  SELECT string_agg(concat_ws(' ', attname, format_type(atttypid, atttypmod), CASE WHEN attnotnull THEN 'not null' END), ', ' ORDER BY attnum)
-  FROM pg_attribute WHERE attrelid = 'goose_db_version'::regclass AND attnum > 0"
+test_that up_leaves_the_history_of_goose_to_the_application is '' "$database" "SELECT to_regclass('goose_db_version')"
 test_that response_bodies_are_compressed_with_lz4 is l "$database" \
   "SELECT attcompression FROM pg_attribute WHERE attrelid = 'idempotency_keys'::regclass AND attname = 'response_body'"
-# goose may record a version that it took back as a row of its own. The last row counts.
-sql "$database" 'DROP EXTENSION pg_idempotency' 'INSERT INTO goose_db_version (version_id, is_applied) VALUES (3, false)'
+sql "$database" 'DROP EXTENSION pg_idempotency'
 test_that up_applies_again_what_was_taken_back [ "$($migrate up "dbname=$database")" = 'applied 00003_functions.sql' ]
 
 next_database
@@ -34,6 +28,18 @@ $migrate lock "$folder" >/dev/null
 test_that a_failing_migration_stops ends_with 1 '00004_broken.sql failed' $migrate up "dbname=$database" "$folder"
 test_that it_leaves_nothing_and_those_before_it_stay is '|idempotency_keys|3' "$database" \
   "SELECT to_regclass('half_done'), to_regclass('idempotency_keys'), max(version_id) FROM goose_db_version"
+printf -- '-- +goose Up\nCREATE TABLE own ();\n-- +goose Down\nDROP TABLE own;\n' >"$folder/00004_broken.sql"
+sed -i '$d' "$folder/migrations.sha256" && $migrate lock "$folder" >/dev/null
+test_that up_applies_a_migration_of_the_application [ "$($migrate up "dbname=$database" "$folder")" = 'applied 00004_broken.sql' ]
+test_that up_records_such_a_folder_where_goose_does is 0,1,2,3,4 "$database" \
+  "SELECT string_agg(version_id::text, ',' ORDER BY id) FROM goose_db_version WHERE is_applied"
+test_that up_records_versions_as_goose_does \
+  is 'id integer not null, version_id bigint not null, is_applied boolean not null, tstamp timestamp without time zone not null' "$database" "
+  SELECT string_agg(concat_ws(' ', attname, format_type(atttypid, atttypmod), CASE WHEN attnotnull THEN 'not null' END), ', ' ORDER BY attnum)
+  FROM pg_attribute WHERE attrelid = 'goose_db_version'::regclass AND attnum > 0"
+# goose may record a version that it took back as a row of its own. The last row counts.
+$migrate down "dbname=$database" "$folder" >/dev/null
+test_that the_last_row_of_a_version_counts ends_with 0 '^pending 00004' $migrate status "dbname=$database" "$folder"
 
 next_database
 $migrate up "dbname=$database" >/dev/null
@@ -46,10 +52,11 @@ test_that down_stops_at_the_first ends_with 1 'no migration is applied' $migrate
 test_that up_works_after_down $migrate up "dbname=$database"
 
 next_database
-$migrate up "dbname=$database" >/dev/null &
-test_that two_runners_at_once_take_turns $migrate up "dbname=$database"
+$migrate up "dbname=$database" >"$work/first" &
+second_runner() { $migrate up "dbname=$database" >"$work/second"; }
+test_that two_runners_at_once_take_turns second_runner
 test_that both_succeed wait $!
-test_that they_apply_each_migration_once is 4 "$database" 'SELECT count(*) FROM goose_db_version'
+test_that they_apply_each_migration_once [ "$(cat "$work/first" "$work/second" | grep -c '^applied')" = 3 ]
 
 next_database
 copy
@@ -173,7 +180,7 @@ test_that replaces_the_functions_while_keys_are_in_use replace_functions
 test_nothing every_client_is_still_there "$(grep -i -e error -e aborted "$work/pgbench")"
 kill -INT "$clients"
 test_that a_stored_response_survives_that is 'replay 204' "$database" "SELECT start(n) FROM (SELECT substr(key::text, 25)::integer AS n FROM idempotency_keys LIMIT 1) AS k"
-for arguments in '' down up portable; do
+for arguments in '' down up portable 'up a --schema' 'up a --shema b' 'script a'; do
   # shellcheck disable=SC2086
   test_that "usage: migrate $arguments" ends_with 2 usage $migrate $arguments
 done

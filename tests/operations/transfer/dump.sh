@@ -45,7 +45,7 @@ test_that 'parallel: restores' "$bin/pg_restore" --exit-on-error --jobs=2 --dbna
 moved parallel "$conninfo"
 
 # The runner has noted its versions in the new database already.
-"$bin/pg_dump" --dbname "$from dbname=shop" --data-only --exclude-table=goose_db_version >"$work/data.sql"
+"$bin/pg_dump" --dbname "$from dbname=shop" --data-only >"$work/data.sql"
 new_database data
 make_tables "$conninfo"
 test_that 'data only: restores into migrated tables' psql_on "$conninfo" --file "$work/data.sql"

@@ -3,14 +3,15 @@
 # Called by tests/run.sh. It needs no old commit: the rows that version 1.2 stored are in tests/released.
 . "$(dirname "$0")/lib.sh"
 
+goose_table='CREATE TABLE goose_db_version (id serial PRIMARY KEY, version_id bigint, is_applied boolean, tstamp timestamp DEFAULT now())'
+
 # The migrations never change. Only the functions that the third one installs do.
 install_released() { # DATABASE VERSION extension|portable
   local functions="CREATE EXTENSION pg_idempotency VERSION '$2';"
   [ "$3" = extension ] || functions="\\\\i tests/released/$2/portable.sql"
   new_database "$1"
   sed -s "/+goose Down/,\$d; s|^CREATE EXTENSION .*|$functions|" migrations/0000[1-3]_*.sql | psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname "$1"
-  migrations/migrate status "dbname=$1" >/dev/null
-  sql "$1" 'INSERT INTO goose_db_version (version_id, is_applied) VALUES (1, true), (2, true), (3, true)'
+  sql "$1" "$goose_table" 'INSERT INTO goose_db_version (version_id, is_applied) SELECT generate_series(0, 3), true'
 }
 shows_a_form() { # of the service at $url
   curl --silent "$url/form" | grep -c 'name="idempotency_key"'

@@ -8,6 +8,7 @@ SET client_min_messages = warning;
 :migration
 \set migration `sed '/^-- +goose Down/,$d' :'source'/../../migrations/00003_functions.sql`
 :migration
+SELECT idempotency_install();
 \set ECHO none
 \i :source/helpers.sql
 \set ECHO all

@@ -1,0 +1,90 @@
+# The files of migrations: their names, sections and hashes. Sourced by migrate.
+# shellcheck shell=bash
+
+files() { # FOLDER: the names of the migrations in it, in their order
+  local file
+  for file in "$1"/*.sql; do echo "${file##*/}"; done
+}
+folders() { printf '%s\n' "$1" "$1"/*/ | sed 's|/$||'; }
+need_files() { # FOLDER
+  [ -d "$1" ] || fail "there is no folder $1"
+  [ -n "$(files "$1")" ] || fail "there is no migration in $1"
+}
+hash_of() { if command -v sha256sum >/dev/null; then sha256sum <"$1"; else shasum -a 256 <"$1"; fi | cut -d ' ' -f 1; }
+locked_hash() { # FOLDER FILE
+  local hash name
+  [ -e "$1/migrations.sha256" ] || return 0
+  while read -r hash name; do [ "$name" != "$2" ] || echo "$hash"; done <"$1/migrations.sha256"
+}
+number_of() { echo "$((10#${1%%_*}))"; } # FILE
+
+# Whether a file is one of our released migrations, or a copy of one. The locks cannot say that: an
+# application may have changed and locked a copy of this whole folder.
+is_ours() { # FOLDER FILE
+  case $2:$(hash_of "$1/$2") in
+    00001_principals.sql:df28428d378911d9*) ;;
+    00002_idempotency_keys.sql:8e7cc84cabf21447*) ;;
+    00003_functions.sql:1b17a6ecefdef2b6*) ;;
+    00004_partitioned_keys.sql:00173a9f0b466d5e*) ;;
+    00005_distributed_keys.sql:0433d6f0f3079e15*) ;;
+    *) return 1 ;;
+  esac
+}
+
+# The statements between two section marks, without the marks that only goose needs.
+section() { # FILE Up|Down
+  awk -v wanted="$2" '
+    /^-- \+goose (Up|Down)/ { inside = ($3 == wanted); next }
+    inside && !/^-- \+goose Statement/' "$1"
+}
+has_statement() { grep -qvE '^[[:space:]]*(--.*)?$'; }
+
+check_lock() { # FOLDER FILE
+  local expected
+  expected=$(locked_hash "$1" "$2")
+  [ -n "$expected" ] || fail "$2 is not in migrations.sha256; run: make migrations-lock"
+  [ "$expected" = "$(hash_of "$1/$2")" ] || fail "$2 was changed after it was locked; restore it and write a new migration"
+}
+
+lock() { # FOLDER
+  local folder file added=0
+  while read -r folder; do
+    touch "$folder/migrations.sha256"
+    for file in $(files "$folder"); do
+      if [ -n "$(locked_hash "$folder" "$file")" ]; then
+        check_lock "$folder" "$file"
+      else
+        printf '%s  %s\n' "$(hash_of "$folder/$file")" "$file" >>"$folder/migrations.sha256"
+        echo "locked $file"
+        added=$((added + 1))
+      fi
+    done
+  done < <(folders "$1")
+  [ "$added" -gt 0 ] || echo "every migration is locked already"
+}
+
+lint() { # FOLDER
+  local folder file number expected=1 name part
+  while read -r number folder file; do
+    [[ $file =~ ^[0-9]{5}_[a-z0-9_]+\.sql$ ]] || fail "$file: the name must be five digits, an underscore and a name in lower case"
+    number=$((10#$number))
+    [ "$number" -ge "$expected" ] || fail "$file: the number $number is used twice"
+    [ "$number" -eq "$expected" ] || fail "$file: the number $expected is missing before it"
+    expected=$((expected + 1))
+    for part in Up Down; do
+      [ "$(grep -cE "^-- \+goose ${part}[[:space:]]*$" "$folder/$file")" = 1 ] || fail "$file: needs exactly one line '-- +goose $part'"
+      has_statement < <(section "$folder/$file" "$part") || fail "$file: the section $part has no statement"
+    done
+    if grep -qE '^-- \+goose NO TRANSACTION' "$folder/$file"; then
+      fail "$file: every migration runs in a transaction; take out '-- +goose NO TRANSACTION'"
+    fi
+    check_lock "$folder" "$file"
+  done < <(folders "$1" | while read -r folder; do files "$folder" | sed -E "s|^([0-9]*)|\1 $folder \1|"; done | sort)
+  [ "$expected" -gt 1 ] || fail "no migration in $1"
+  while read -r folder; do
+    while read -r _ name; do
+      [ -e "$folder/$name" ] || fail "$name is in migrations.sha256 but not in the folder"
+    done < <(cat "$folder/migrations.sha256" 2>/dev/null)
+  done < <(folders "$1")
+  echo "$((expected - 1)) migrations: hashes, numbers and sections are right"
+}

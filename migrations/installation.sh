@@ -1,0 +1,53 @@
+# Puts together the SQL that installs, updates and removes the functions, from ../sql/migrate.
+# These functions only print, and what they print is plain SQL. Sourced by migrate.
+# shellcheck shell=bash
+
+steps() { # NAME...
+  local name
+  for name; do cat "$here/../sql/migrate/$name.sql"; done
+}
+parameter() { # NAME VALUE
+  local quote="'"
+  echo "SET LOCAL idempotency_migrate.$1 = '${2//$quote/$quote$quote}';"
+}
+
+# The SQL-only edition. Its trigger needs the table.
+portable() (
+  export LC_ALL=C # the order of the files is the same everywhere
+  cd "$here/../sql"
+  cat install.sql
+  echo "SELECT @extschema@.idempotency_install_tables('@extschema@');"
+  cat portable.sql portable?*.sql shared.sql
+)
+
+# The other SQL needs this first.
+finding() { # SCHEMA-OF-A-NEW-INSTALLATION
+  parameter new_schema "$1"
+  steps find
+}
+
+installing() { # extension|portable SWITCHES-THE-EDITION
+  parameter edition "$1"
+  parameter switch "$2"
+  parameter changes ''
+  parameter portable_hash "$(hash_of <(portable))"
+  echo 'SET LOCAL idempotency_migrate.portable = $portable$'
+  portable
+  echo '$portable$;'
+  steps released objects plan drop create_schema create_extension create_portable \
+    keep_privileges keep_settings complete
+}
+
+removing() {
+  parameter replace true
+  steps released objects drop
+}
+
+# Installs or updates the SQL-only edition in the transaction of the caller, whose search path stays.
+portable_script() { # SCHEMA-OF-A-NEW-INSTALLATION
+  finding "$1"
+  installing portable false
+  steps check
+  echo "DO \$\$ BEGIN PERFORM set_config('search_path',"
+  echo "  current_setting('idempotency_migrate.search_path'), true); END \$\$;"
+}

@@ -1,0 +1,29 @@
+-- The numbers of our migrations whose result is in the database, however it got there. A history
+-- could be that of the application, or tell of a table that somebody has dropped since.
+WITH installation AS (
+  SELECT to_regclass(home || '.principals') AS principals, (
+    SELECT attrelid
+    FROM pg_attribute
+    WHERE attrelid = to_regclass(home || '.idempotency_keys')
+    AND attname IN ('principal_id', 'key', 'request_sha256', 'response_status', 'expires_at')
+    GROUP BY attrelid
+    HAVING count(*) = 5) AS keys
+  FROM current_setting('idempotency_migrate.home') AS home
+)
+SELECT ARRAY(
+  SELECT number
+  FROM installation, LATERAL (VALUES
+    -- Without the keys, principals count only while they are ours to drop: the application has
+    -- neither made nor extended the table.
+    (1, keys IS NOT NULL
+      OR obj_description(principals, 'pg_class') LIKE 'Who sends requests; idempotency keys %'
+      AND NOT EXISTS (
+        SELECT FROM pg_attribute WHERE attrelid = principals AND attnum > 1 AND NOT attisdropped)),
+    (2, keys IS NOT NULL),
+    (3, current_setting('idempotency_migrate.installed') <> 'none'),
+    (4, EXISTS (SELECT FROM pg_partitioned_table WHERE partrelid = keys)),
+    -- Citus puts this trigger on each table that it distributes.
+    (5, EXISTS (SELECT FROM pg_trigger WHERE tgrelid = keys AND tgname LIKE 'truncate_trigger%'))
+  ) AS migration (number, is_applied)
+  WHERE is_applied
+)

@@ -1,0 +1,23 @@
+-- Adds the tables, roles and privileges that are missing, and notes all changes.
+DO $$
+DECLARE
+  home text := current_setting('idempotency_migrate.home');
+  replaced text;
+  added text;
+BEGIN
+  IF to_regprocedure(home || '.idempotency_install()') IS NULL THEN
+    RAISE object_not_in_prerequisite_state USING
+      MESSAGE = 'the files of pg_idempotency on the server are older than migrate',
+      HINT = 'Install the new files on the server first.';
+  END IF;
+  IF current_setting('idempotency_migrate.replace')::boolean THEN
+    replaced := format('replaced the functions by those of the %s edition',
+      current_setting('idempotency_migrate.edition'));
+  END IF;
+  EXECUTE format('SELECT string_agg(change, $1) FROM %s.idempotency_install() AS change', home)
+  INTO added
+  USING E'\n';
+  PERFORM set_config('idempotency_migrate.changes', concat_ws(E'\n',
+    replaced, nullif(current_setting('idempotency_migrate.changes', true), ''), added), true);
+END
+$$;

@@ -1,0 +1,39 @@
+-- Creates or updates the extension.
+--
+--   changes   a line for each change, for the operator
+DO $$
+DECLARE
+  home text := current_setting('idempotency_migrate.home');
+  version text;
+  newest text;
+BEGIN
+  IF current_setting('idempotency_migrate.edition') <> 'extension' THEN
+    RETURN;
+  END IF;
+  IF current_setting('idempotency_migrate.replace')::boolean THEN
+    BEGIN
+      EXECUTE format('CREATE EXTENSION pg_idempotency SCHEMA %s', home);
+    EXCEPTION WHEN undefined_file OR feature_not_supported OR insufficient_privilege THEN
+      RAISE USING ERRCODE = SQLSTATE, MESSAGE = SQLERRM,
+        HINT = 'If this server does not offer the extension, or you may not install it, '
+          'run: migrate portable CONNINFO';
+    END;
+    RETURN;
+  END IF;
+
+  SELECT installed_version, default_version INTO version, newest
+  FROM pg_available_extensions
+  WHERE name = 'pg_idempotency';
+  IF version <> newest THEN
+    BEGIN
+      ALTER EXTENSION pg_idempotency UPDATE;
+    EXCEPTION WHEN insufficient_privilege THEN
+      RAISE insufficient_privilege USING MESSAGE = SQLERRM,
+        DETAIL = format('The extension has version %s.', version),
+        HINT = 'As its owner, run: ALTER EXTENSION pg_idempotency UPDATE;';
+    END;
+    PERFORM set_config('idempotency_migrate.changes',
+      format('updated the extension from %s to %s', version, newest), true);
+  END IF;
+END
+$$;

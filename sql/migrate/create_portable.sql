@@ -1,0 +1,74 @@
+-- Creates the SQL-only edition, lists its objects, and gives them to the owner of the table.
+--
+--   portable        its SQL
+--   portable_hash   tells one version of that from another
+DO $$
+DECLARE
+  home text := current_setting('idempotency_migrate.home');
+  settings regclass := to_regclass(home || '.idempotency_settings');
+  new_objects text := format(
+    'SELECT * FROM (%s) AS catalog WHERE oid NOT IN (SELECT (json_array_elements($2) ->> %L)::oid)',
+    current_setting('idempotency_migrate.catalog'), 'oid');
+  before json := current_setting('idempotency_migrate.before');
+  messages text := current_setting('client_min_messages');
+  detail text;
+  hint text;
+  list text;
+  owner regrole;
+  made record;
+BEGIN
+  IF current_setting('idempotency_migrate.edition') <> 'portable'
+    OR NOT current_setting('idempotency_migrate.replace')::boolean
+  THEN
+    RETURN;
+  END IF;
+
+  -- Everybody may read our settings, so that must not be a table of the application.
+  IF settings IS NOT NULL AND '{name, value}' <> ARRAY(
+    SELECT attname FROM pg_attribute WHERE attrelid = settings AND attnum BETWEEN 1 AND 2
+    ORDER BY attnum)
+  THEN
+    RAISE duplicate_table USING MESSAGE = format('%s is not a table of pg_idempotency', settings),
+      HINT = 'Install in a schema of its own: migrations/migrate portable --schema idempotency';
+  END IF;
+
+  BEGIN
+    SET LOCAL client_min_messages = warning;
+    EXECUTE replace(current_setting('idempotency_migrate.portable'), '@' || 'extschema@', home);
+    PERFORM set_config('client_min_messages', messages, true);
+  EXCEPTION WHEN OTHERS THEN
+    -- The context of the first error would be all of that SQL.
+    GET STACKED DIAGNOSTICS detail = PG_EXCEPTION_DETAIL, hint = PG_EXCEPTION_HINT;
+    RAISE USING ERRCODE = SQLSTATE, MESSAGE = SQLERRM,
+      DETAIL = coalesce(nullif(detail, ''), format('The schema is %s.', home)),
+      HINT = coalesce(nullif(hint, ''), 'Use a schema that you own, and in which the application '
+        'has no such name: migrations/migrate portable --schema idempotency');
+  END;
+  EXECUTE format('COMMENT ON FUNCTION %s.idempotency_version() IS %L',
+    home, current_setting('idempotency_migrate.portable_hash'));
+
+  -- The list is a function, so that it is also in a dump without data or comments.
+  EXECUTE format('SELECT string_agg(signature, $3 ORDER BY signature) FROM (%s) AS o', new_objects)
+  INTO list
+  USING home, before, E'\n';
+  EXECUTE format('CREATE FUNCTION %s.idempotency_objects() RETURNS text '
+    'LANGUAGE sql IMMUTABLE PARALLEL SAFE AS %L',
+    home, format('SELECT %L', list || E'\nidempotency_objects()'));
+  EXECUTE format('COMMENT ON FUNCTION %s.idempotency_objects() IS %L',
+    home, 'The objects of the SQL-only edition. An update replaces these, and no others.');
+  EXECUTE format('GRANT EXECUTE ON FUNCTION %s.idempotency_objects() TO PUBLIC', home);
+
+  -- The cleanup has the privileges of its owner. Somebody else may be running this update.
+  SELECT relowner INTO owner FROM pg_class WHERE oid = to_regclass(home || '.idempotency_keys');
+  BEGIN
+    FOR made IN EXECUTE new_objects || ' AND owner <> $3' USING home, before, owner LOOP
+      EXECUTE format('ALTER %s %s OWNER TO %s', made.kind, made.object, owner);
+    END LOOP;
+    EXECUTE format('ALTER TABLE %s.idempotency_settings OWNER TO %s', home, owner);
+  EXCEPTION WHEN insufficient_privilege THEN
+    RAISE WARNING 'the functions do not belong to the owner of the table idempotency_keys'
+      USING DETAIL = SQLERRM || '.',
+      HINT = 'The cleanup needs that. Run migrations/migrate up as a superuser.';
+  END;
+END
+$$;

@@ -1,0 +1,50 @@
+-- Finds the installation, wherever it is. The other files of this folder run after it, in the same
+-- transaction. They are plain SQL, and migrations/installation.sh puts them together.
+--
+-- They pass values in settings of the transaction, whose names begin with idempotency_migrate:
+--   new_schema    where a new installation goes; empty for the first schema of the search path
+--   home          the schema of the installation, quoted
+--   installed     its edition: extension, portable or none
+--   search_path   that of the caller
+DO $$
+DECLARE
+  search_path text := pg_catalog.current_setting('search_path');
+  visible name[] := pg_catalog.current_schemas(false);
+  new_schema text := pg_catalog.current_setting('idempotency_migrate.new_schema');
+  home text;
+  installed text;
+BEGIN
+  -- A function of somebody else must not run with the privileges of the caller.
+  SET LOCAL search_path = pg_catalog, pg_temp;
+
+  SELECT quote_ident(nspname), edition INTO home, installed
+  FROM (
+    SELECT 1, 'extension', extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'
+    UNION ALL
+    SELECT 2, 'portable', pronamespace
+    FROM pg_proc
+    WHERE proname IN ('idempotency_check_completed', 'idempotency_objects')
+    AND prosrc ~ 'IK002|idempotency_begin'
+    UNION ALL
+    -- The keys have outlived their functions.
+    SELECT 3, 'none', relnamespace
+    FROM pg_class
+    WHERE relname = 'idempotency_keys'
+    AND obj_description(oid, 'pg_class') LIKE '% the functions of pg_idempotency.'
+    UNION ALL
+    -- Only the first migration is applied. That does not keep anybody from choosing another schema.
+    SELECT 4, 'none', relnamespace
+    FROM pg_class
+    WHERE relname = 'principals' AND new_schema = ''
+    AND obj_description(oid, 'pg_class') LIKE 'Who sends requests; idempotency keys %'
+  ) AS found (rank, edition, schema)
+  JOIN pg_namespace AS n ON n.oid = schema
+  ORDER BY rank, array_position(new_schema::name || visible, nspname), nspname
+  LIMIT 1;
+
+  home := coalesce(home, quote_ident(coalesce(nullif(new_schema, ''), visible[1], 'public')));
+  PERFORM set_config('idempotency_migrate.home', home, true),
+    set_config('idempotency_migrate.installed', coalesce(installed, 'none'), true),
+    set_config('idempotency_migrate.search_path', search_path, true);
+END
+$$;

@@ -1,0 +1,34 @@
+-- Moves the settings when the edition changes. The extension keeps those of a database where
+-- ALTER DATABASE does, and the SQL-only edition keeps them in a table.
+DO $$
+DECLARE
+  settings regclass := to_regclass(
+    current_setting('idempotency_migrate.home') || '.idempotency_settings');
+  installed text := current_setting('idempotency_migrate.installed');
+  edition text := current_setting('idempotency_migrate.edition');
+  of_database jsonb := (
+    SELECT coalesce(jsonb_object_agg(pair[1], pair[2]), '{}')
+    FROM pg_db_role_setting
+    JOIN pg_database AS d ON d.oid = setdatabase
+    CROSS JOIN unnest(setconfig) AS item
+    CROSS JOIN regexp_match(item, '^idempotency[.]([^=]+)=(.*)$') AS pair
+    WHERE datname = current_database() AND setrole = 0 AND pair IS NOT NULL);
+  name text;
+  value text;
+BEGIN
+  IF installed = 'portable' AND edition = 'extension' AND settings IS NOT NULL THEN
+    FOR name, value IN EXECUTE format('DELETE FROM %s RETURNING name, value', settings) LOOP
+      CONTINUE WHEN of_database ? name; -- a value from ALTER DATABASE came first, and still does
+      EXECUTE format('ALTER DATABASE %I SET idempotency.%I = %L', current_database(), name, value);
+      SET LOCAL idempotency_migrate.changes =
+        'the settings hold in new connections, so let your services reconnect';
+    END LOOP;
+  ELSIF installed = 'extension' AND edition = 'portable' THEN
+    EXECUTE format('DELETE FROM %s', settings);
+    FOR name, value IN SELECT * FROM jsonb_each_text(of_database) LOOP
+      EXECUTE format('INSERT INTO %s VALUES ($1, $2)', settings) USING name, value;
+      EXECUTE format('ALTER DATABASE %I RESET idempotency.%I', current_database(), name);
+    END LOOP;
+  END IF;
+END
+$$;

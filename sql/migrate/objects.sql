@@ -1,0 +1,61 @@
+-- Finds the functions, types, views and triggers that are ours, with their owners and privileges.
+-- An application may have others whose names begin with idempotency_ too.
+--
+--   catalog   a query for all such objects in the schema $1
+--   before    its rows as JSON, each with is_ours
+--   lost      whether an object of the SQL-only edition is missing
+SET LOCAL idempotency_migrate.catalog = $$
+  SELECT oid, kind, name, object, replace(object, $1 || '.', '') AS signature, owner, acl
+  FROM (
+    SELECT oid, 'ROUTINE', proname, oid::regprocedure::text, proowner,
+      coalesce(proacl, acldefault('f', proowner)), pronamespace
+    FROM pg_proc
+    UNION ALL
+    SELECT oid, 'VIEW', relname, oid::regclass::text, relowner,
+      coalesce(relacl, acldefault('r', relowner)), relnamespace
+    FROM pg_class
+    WHERE relkind = 'v'
+    UNION ALL
+    SELECT t.oid, 'TYPE', typname, t.oid::regtype::text, typowner, NULL, typnamespace
+    FROM pg_type AS t
+    LEFT JOIN pg_class AS c ON c.oid = typrelid
+    WHERE coalesce(relkind, 'c') = 'c'
+    UNION ALL
+    SELECT t.oid, 'TRIGGER', tgname, format('%I ON %s', tgname, tgrelid::regclass), NULL, NULL,
+      relnamespace
+    FROM pg_trigger AS t
+    JOIN pg_class AS c ON c.oid = tgrelid
+  ) AS objects (oid, kind, name, object, owner, acl, schema)
+  WHERE schema = to_regnamespace($1) AND name LIKE 'idempotency\_%'
+$$;
+
+DO $$
+DECLARE
+  home text := current_setting('idempotency_migrate.home');
+  is_portable boolean := current_setting('idempotency_migrate.installed') = 'portable';
+  -- Since 1.3, the SQL-only edition lists its objects. This reads the list, and runs no code of it.
+  listed text[] := (
+    SELECT string_to_array(split_part(prosrc, '''', 2), E'\n')
+    FROM pg_proc
+    WHERE oid = to_regprocedure(home || '.idempotency_objects()'));
+  released text[] := string_to_array(current_setting('idempotency_migrate.released'), E'\n');
+  before json;
+  lost boolean;
+BEGIN
+  EXECUTE format($query$
+    SELECT coalesce(json_agg(objects), '[]'), NOT coalesce(array_agg(signature) @> $2, false)
+    FROM (
+      SELECT *, signature = ANY ($2) OR oid IN (
+        SELECT objid
+        FROM pg_depend
+        JOIN pg_extension AS e ON e.oid = refobjid AND e.tableoid = refclassid
+        WHERE extname = 'pg_idempotency' AND deptype = 'e') AS is_ours
+      FROM (%s) AS catalog
+    ) AS objects$query$, current_setting('idempotency_migrate.catalog'))
+  INTO before, lost
+  USING home, CASE WHEN is_portable THEN coalesce(listed, released) ELSE '{}' END;
+
+  PERFORM set_config('idempotency_migrate.before', before::text, true),
+    set_config('idempotency_migrate.lost', lost::text, true);
+END
+$$;

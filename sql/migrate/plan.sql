@@ -1,0 +1,43 @@
+-- Decides whether the functions have to be replaced.
+--
+--   edition   that of a new installation; afterwards, the one that this database will have
+--   switch    whether an installation of the other edition changes to it
+--   replace   the decision
+DO $$
+DECLARE
+  home text := current_setting('idempotency_migrate.home');
+  installed text := current_setting('idempotency_migrate.installed');
+  edition text := current_setting('idempotency_migrate.edition');
+  is_current boolean;
+BEGIN
+  IF installed <> 'none' AND NOT current_setting('idempotency_migrate.switch')::boolean THEN
+    edition := installed;
+  END IF;
+
+  IF installed <> edition THEN
+    is_current := false;
+  ELSIF installed = 'extension' THEN
+    -- Commits before 1.0 had other functions, and no update script leads away from them.
+    is_current := to_regprocedure(home || '.idempotency_begin_request'
+      '(uuid, text, text, bytea, text, text, interval, timestamptz)') IS NOT NULL;
+    IF NOT is_current THEN
+      SET LOCAL idempotency_migrate.before = '[]'; -- their privileges had another meaning
+    END IF;
+  ELSE
+    is_current := NOT current_setting('idempotency_migrate.lost')::boolean
+      AND obj_description(to_regprocedure(home || '.idempotency_version()'), 'pg_proc')
+        IS NOT DISTINCT FROM current_setting('idempotency_migrate.portable_hash')
+      -- The cleanup has to belong to the owner of the table, if the caller can change that.
+      AND NOT EXISTS (
+        SELECT FROM pg_proc AS p, pg_class AS c
+        WHERE p.oid = to_regprocedure(home || '.idempotency_delete_expired(integer)')
+        AND c.oid = to_regclass(home || '.idempotency_keys')
+        AND proowner <> relowner
+        AND pg_has_role(proowner, 'USAGE')
+        AND pg_has_role(relowner, 'USAGE'));
+  END IF;
+
+  PERFORM set_config('idempotency_migrate.edition', edition, true),
+    set_config('idempotency_migrate.replace', (NOT is_current)::text, true);
+END
+$$;

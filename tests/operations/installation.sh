@@ -1,0 +1,236 @@
+#!/usr/bin/env bash
+# Tests of the installation beside an application: its tables, its history, its privileges, and a
+# schema of our own. Called by tests/run.sh.
+. "$(dirname "$0")/../support/lib.sh"
+
+next=0
+next_database() { # STATEMENT...: the application has run them
+  database=shop_$((++next))
+  sql postgres "CREATE DATABASE $database"
+  [ $# = 0 ] || sql "$database" "$@" >/dev/null
+}
+migrate() { "${MIGRATE:-migrations/migrate}" "$1" "dbname=$database" "${@:2}"; }
+given() { migrate "$@" >"$work/given" 2>&1 || cat "$work/given"; }
+prints() { diff <(echo "$1") <("${@:2}" 2>&1); }                    # TEXT COMMAND...
+uninstall() { while migrate down >/dev/null 2>&1; do :; done; }
+run_script() { psql --no-psqlrc --quiet --dbname "$database" --file "$work/schema.sql"; }
+
+principal="'00000000-0000-7000-8000-000000000001'"
+request="$principal, '01890a5d-ac96-7b7c-8f89-37c3d0a6c001', 'a', sha256('x')"
+# With the documented role alone, and nothing on the search path.
+stores() { # SCHEMA
+  is 'replay|422' "$database" 'SET ROLE idempotency_app' "SET search_path = ''" \
+    "INSERT INTO $1.principals VALUES ($principal) ON CONFLICT DO NOTHING" \
+    "SELECT outcome, response_status FROM $1.idempotency_save_final($request, 422)"
+}
+replays() { # SCHEMA
+  is 'replay|422' "$database" 'SET ROLE idempotency_app' \
+    "SELECT outcome, response_status FROM $1.idempotency_begin($request)"
+}
+may_add_principals() { # t|f
+  is "$1" "$database" "SELECT has_table_privilege('idempotency_app', 'principals', 'INSERT')"
+}
+restores_and_replays() { # SCHEMA
+  local dumped=$database
+  next_database
+  pg_dump "$dumped" | psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname "$database" &&
+    replays "$1" && prints 'nothing to do' migrate up
+}
+tables() { # DATABASE
+  pg_dump --schema-only --table principals --table idempotency_keys "$1" |
+    grep -v -e '^.\(un\)\?restrict ' -e '^$'
+}
+goose_table='CREATE TABLE goose_db_version (
+  id serial PRIMARY KEY, version_id bigint, is_applied boolean, tstamp timestamp DEFAULT now())'
+record='INSERT INTO goose_db_version (version_id, is_applied)'
+history_is() { # VERSIONS: those that were taken back are negative
+  is "$1" "$database" "SELECT string_agg(CASE WHEN is_applied THEN '' ELSE '-' END || version_id,
+    ' ' ORDER BY id) FROM goose_db_version"
+}
+
+start_server
+migrations/migrate script >"$work/schema.sql"
+
+# As goose installs, and as migrate did until 1.2.
+next_database "$goose_table" "$record VALUES (0, true)"
+for number in 1 2 3; do
+  sql "$database" "$(sed '/+goose Down/,$d' migrations/0000"$number"_*.sql); $record VALUES ($number, true)"
+done
+by_goose=$database
+test_that an_update_lets_the_application_add_principals \
+  prints 'granted INSERT ON TABLE public.principals TO idempotency_app' migrate up
+given up migrations/partitioned
+given down migrations/partitioned
+given down
+given up
+test_that an_installation_by_goose_stays_in_its_history history_is '0 1 2 3 4 -4 -3 3'
+uninstall
+test_that goose_can_begin_again_after_migrate_down history_is '0 1 2 3 4 -4 -3 3 -3 -2 -1'
+sql "$database" "$(sed -s '/+goose Down/,$d' migrations/*.sql)" \
+  'GRANT INSERT ON principals TO idempotency_app'
+
+# Without a checkout.
+next_database 'CREATE EXTENSION pg_idempotency'
+test_that without_tables_the_hint_names_the_function refuses 'SELECT idempotency_install();' \
+  "$database" "SELECT idempotency_begin($request)"
+test_that install_says_what_it_does ends_with 0 '^created the table public.idempotency_keys$' \
+  sql "$database" 'SELECT idempotency_install()'
+test_that install_makes_the_tables_of_the_migrations diff <(tables "$by_goose") <(tables "$database")
+test_that install_is_enough stores public
+test_that install_again_changes_nothing is '' "$database" 'SELECT idempotency_install()'
+test_that migrate_understands_install prints 'nothing to do' migrate up
+test_that a_dump_after_install_has_the_keys restores_and_replays public
+
+# A broken installation.
+sql "$database" 'REVOKE UPDATE ON idempotency_keys FROM idempotency_app'
+test_that up_grants_a_lost_privilege ends_with 0 '^granted UPDATE' migrate up
+sql "$database" "ALTER DATABASE $database SET idempotency.key_ttl = 'two days'"
+test_that up_fails_with_a_wrong_setting ends_with 1 'two days' migrate up
+sql "$database" "ALTER DATABASE $database RESET ALL" \
+  'ALTER TABLE idempotency_keys DROP CONSTRAINT idempotency_keys_pkey'
+test_that up_fails_without_the_primary_key ends_with 1 'does not work' migrate up
+test_nothing it_does_not_say_nothing_to_do "$(grep 'nothing to do' "$work/said")"
+sql "$database" 'DROP TABLE idempotency_keys'
+test_that up_creates_a_lost_table prints 'applied 00002_idempotency_keys.sql
+created the table public.idempotency_keys' eval 'migrate up | grep -v ^granted'
+given portable
+sql "$database" 'DROP FUNCTION idempotency_end_with_headers'
+test_that up_creates_a_lost_function ends_with 0 '^replaced the functions' migrate up
+sql "$database" 'DROP TABLE idempotency_keys'
+given up
+test_that up_creates_a_lost_table_with_its_trigger refuses IK002 "$database" \
+  "INSERT INTO principals VALUES ($principal) ON CONFLICT DO NOTHING" \
+  "SELECT idempotency_begin($request)"
+
+# The history of the application.
+for version in 3 7; do
+  next_database "$goose_table" "$record SELECT generate_series(0, $version), true"
+  given up
+  test_that "up_installs_beside_goose_at_version_$version" stores public
+  given down
+  test_that "goose_stays_at_version_$version" history_is "$(seq -s ' ' 0 "$version")"
+done
+
+# The principals of the application.
+next_database 'CREATE TABLE principals (id uuid PRIMARY KEY)' "INSERT INTO principals VALUES ($principal)"
+given up
+test_that principals_that_fit_are_adopted refuses 23503 "$database" \
+  "SELECT idempotency_begin(gen_random_uuid(), ${request#*, })"
+test_that nobody_gets_to_insert_into_them may_add_principals f
+uninstall
+test_that down_keeps_them is '1|' "$database" \
+  "SELECT count(*), to_regclass('idempotency_keys') FROM principals"
+
+next_database
+given up
+sql "$database" 'ALTER TABLE principals ADD name text' 'REVOKE ALL ON principals FROM idempotency_app'
+given up
+test_that principals_that_were_extended_get_no_grant may_add_principals f
+uninstall
+test_that down_keeps_principals_that_were_extended is 0 "$database" 'SELECT count(*) FROM principals'
+
+next_database 'CREATE TABLE principals (id serial PRIMARY KEY)'
+test_that principals_that_do_not_fit_get_a_warning ends_with 0 'has no foreign key' run_script
+test_that keys_work_beside_them is replay "$database" 'SET ROLE idempotency_app' \
+  "SELECT outcome FROM idempotency_save_final($request, 422)"
+
+# The keys of the application.
+own_keys="CREATE TABLE idempotency_keys AS SELECT 'theirs' AS key, now() - interval '1 day' AS expires_at"
+has_own_keys() { is theirs "$database" 'SELECT key FROM public.idempotency_keys'; }
+next_database "$own_keys"
+for edition in extension portable; do
+  test_that "$edition: other keys are refused, and the hint names a schema" \
+    ends_with 1 'up --schema idempotency' migrate "$edition"
+done
+test_that that_leaves_nothing is '' "$database" "SELECT to_regclass('principals')"
+test_that down_does_not_take_them_for_ours ends_with 1 'no migration is applied' migrate down
+given up --schema idempotency
+test_that a_schema_is_the_way_out stores idempotency
+uninstall
+test_that down_keeps_the_keys_of_the_application has_own_keys
+for edition in extension portable; do
+  next_database
+  given "$edition"
+  sql "$database" 'DROP TABLE idempotency_keys' "$own_keys"
+  test_that "$edition: the cleanup refuses other keys" refuses IK005 "$database" 'CALL idempotency_cleanup()'
+  test_that "$edition: they are still there" has_own_keys
+done
+
+next_database "$(sed -s '/+goose Down/,$d' migrations/0000[12]_*.sql)" 'COMMENT ON TABLE idempotency_keys IS NULL'
+test_that down_drops_no_keys_that_were_adopted ends_with 1 'has not created the table' migrate down
+
+next_database 'CREATE TABLE idempotency_settings (secret text)'
+test_that settings_of_the_application_are_refused ends_with 1 'is not a table of pg_idempotency' migrate portable
+
+# The functions of the application.
+next_database "CREATE FUNCTION idempotency_problem() RETURNS integer LANGUAGE sql AS 'SELECT 1'"
+given up
+given down
+test_that down_keeps_a_function_with_a_name_of_ours is 1 "$database" 'SELECT idempotency_problem()'
+sql "$database" 'ALTER FUNCTION idempotency_problem RENAME TO idempotency_before'
+given portable
+sql "$database" "CREATE FUNCTION idempotency_after() RETURNS integer LANGUAGE sql AS 'SELECT 1'"
+given down
+test_that down_removes_all_of_ours_and_nothing_else is 'idempotency_after idempotency_before' "$database" "
+  SELECT string_agg(name, ' ' ORDER BY name)
+  FROM (SELECT proname FROM pg_proc UNION ALL SELECT typname FROM pg_type) AS objects (name)
+  WHERE name LIKE 'idempotency%' AND name NOT IN ('idempotency_keys', 'idempotency_settings')"
+
+# Default privileges.
+next_database 'CREATE ROLE api' 'ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT ALL ON TABLES TO api'
+test_that default_privileges_get_a_warning \
+  ends_with 0 'default privileges give api access to .*idempotency_keys.*idempotency_settings' run_script
+sql "$database" "$(grep -o 'REVOKE .*' "$work/said")"
+test_that its_hint_ends_the_warning finds_nothing run_script
+
+# A schema of our own.
+for edition in extension portable; do
+  next_database
+  given "$edition" --schema 'Key store'
+  test_that "$edition: works in a schema" stores '"Key store"'
+  test_that "$edition: public stays empty" is 0 "$database" \
+    "SELECT count(*) FROM pg_depend WHERE refobjid = 'public'::regnamespace"
+  test_that "$edition: a dump of it has the keys" restores_and_replays '"Key store"'
+done
+test_that a_second_installation_is_refused ends_with 1 'is in the schema Key store' migrate up --schema other
+run_script
+test_that the_script_finds_the_schema is '' "$database" "SELECT to_regclass('idempotency_keys')"
+given extension
+given up migrations/partitioned
+test_that partitions_work_in_a_schema is t "$database" 'CALL "Key store".idempotency_cleanup()' \
+  "SELECT count(*) > 2 FROM pg_partition_tree('\"Key store\".idempotency_keys') WHERE isleaf"
+test_that the_keys_outlive_all_that replays '"Key store"'
+given down migrations/partitioned
+uninstall
+test_that down_empties_the_schema is 0 "$database" \
+  "SELECT count(*) FROM pg_class WHERE relnamespace = '\"Key store\"'::regnamespace AND relname !~ 'settings'"
+
+next_database 'CREATE SCHEMA extensions' 'CREATE EXTENSION pg_idempotency SCHEMA extensions'
+given up
+test_that the_tables_go_where_the_extension_is stores extensions
+
+next_database
+test_that a_schema_that_would_end_a_string_is_refused ends_with 1 'cannot use the schema' migrate portable --schema "it's"
+"${MIGRATE:-migrations/migrate}" portable "postgresql+psycopg:///$database?schema=of_url" >/dev/null || true
+test_that a_url_can_name_the_schema stores of_url
+
+# As a driver sends it: one string, in the transaction of a migration, by a role that owns the database.
+next_database 'CREATE ROLE owner LOGIN' "ALTER DATABASE shop_$((next + 1)) OWNER TO owner"
+migrations/migrate template >"$work/template.sql"
+test_that the_template_has_one_placeholder [ "$(grep -o @schema@ "$work/template.sql")" = @schema@ ]
+by_driver() {
+  /usr/bin/python3 - "dbname=$database user=owner" "$work/template.sql" <<'PYTHON'
+import sys
+import psycopg
+
+with psycopg.connect(sys.argv[1]) as connection, open(sys.argv[2]) as template:
+    connection.execute(template.read().replace("@schema@", "idempotency"))
+    print(connection.execute("SHOW search_path").fetchone()[0])
+PYTHON
+}
+test_that a_driver_runs_the_template_and_keeps_its_search_path prints '"$user", public' by_driver
+test_that the_template_installs stores idempotency
+sql "$database" "COMMENT ON FUNCTION idempotency.idempotency_version IS 'the hash of an older version'"
+by_driver >/dev/null
+test_that the_template_updates prints 'nothing to do' migrate up
+test_that the_keys_outlive_that_update replays idempotency
