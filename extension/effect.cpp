@@ -2,6 +2,9 @@
 // Called by ending and close.
 #include "effect.hpp"
 
+#include <algorithm>
+#include <span>
+
 namespace idempotency::effect {
 namespace {
 
@@ -49,10 +52,11 @@ bool may_remain(const StartedRow& started, const char* schema) {
     return has_notified() || (has_run_command(started) && may_have_written(schema));
 }
 
+// The server lists the subtransactions that have written, and takes one off when it is rolled back. The list ends after 64.
 bool is_in_savepoint(const StartedRow& started) {
-    const TransactionId current = GetCurrentTransactionIdIfAny();
-    return TransactionIdIsValid(current) && TransactionIdIsValid(started.xid) &&
-           TransactionIdFollows(current, started.xid);
+    const std::span<const TransactionId> written(MyProc->subxids.xids, MyProc->subxidStatus.count);
+    return TransactionIdIsValid(started.xid) &&
+           std::ranges::any_of(written, [&](TransactionId xid) { return TransactionIdFollows(xid, started.xid); });
 }
 
 }  // namespace idempotency::effect

@@ -13,7 +13,7 @@ namespace idempotency::effect {
 /// @param schema of the extension
 [[nodiscard]] bool may_remain(const StartedRow& started, const char* schema);
 
-/// Whether the current savepoint began after the key was started, and has written or locked rows since it was last rolled back to.
+/// Whether a savepoint has written or locked rows since the key was started, and was not rolled back. In doubt it is false.
 [[nodiscard]] bool is_in_savepoint(const StartedRow& started);
 
 }  // namespace idempotency::effect

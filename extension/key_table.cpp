@@ -225,8 +225,12 @@ void KeyTable::remove_in_steps(const Request& request) const {
     static pg::Statement statement(
         "DELETE FROM %s.idempotency_keys"
         " WHERE principal_id OPERATOR(pg_catalog.=) $1 AND key OPERATOR(pg_catalog.=) $2"
-        " AND response_status::pg_catalog.int2 OPERATOR(pg_catalog.=) $3");
-    run(statement, {request.principal_id, request.key, {INT2OID, Int16GetDatum(status_in_steps)}});
+        " AND response_status::pg_catalog.int2 OPERATOR(pg_catalog.=) $3"
+        " AND request_sha256::pg_catalog.bytea OPERATOR(pg_catalog.=) $4");
+    run(statement, {request.principal_id,
+                    request.key,
+                    {INT2OID, Int16GetDatum(status_in_steps)},
+                    {BYTEAOID, request.request_sha256}});
 }
 
 bool KeyTable::complete(const StartedRow& started, const Uuid& principal_id, const Uuid& key,

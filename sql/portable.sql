@@ -22,6 +22,11 @@ BEGIN
 END
 $$;
 
+-- Whether a text is a UUID in its usual form. A regular expression would take longer.
+CREATE FUNCTION @extschema@.idempotency_is_uuid(value text) RETURNS boolean LANGUAGE sql STABLE
+RETURN value LIKE '________-____-____-____-____________' AND value NOT LIKE '%-%-%-%-%-%'
+  AND pg_catalog.btrim(pg_catalog.convert_to(value, 'UTF8'), '0123456789abcdef-ABCDEF') = '';
+
 -- Settings.
 
 CREATE FUNCTION @extschema@.idempotency_version() RETURNS text LANGUAGE sql STABLE AS $$SELECT '1.3'$$;
@@ -31,18 +36,18 @@ CREATE TABLE IF NOT EXISTS @extschema@.idempotency_settings (name text PRIMARY K
 GRANT SELECT ON @extschema@.idempotency_settings TO PUBLIC;
 
 -- The value of a setting. The first call in a session takes it from the table, or from the defaults, and keeps it for the session.
-CREATE FUNCTION @extschema@.idempotency_setting(name text) RETURNS text LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+CREATE FUNCTION @extschema@.idempotency_read_setting(name text) RETURNS text LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
   setting text := 'idempotency.' || name;
   defaults jsonb := '{"key_ttl": "1d", "key_format": "uuidv7", "wait_timeout": "10s", "cleanup_interval": "5min", "cleanup_batch_size": "1000", "response_limit": "64MB",
-    "reuse_status": "422", "error_url": "about:blank"}';
+    "reuse_status": "422", "error_url": "about:blank", "jsonb_limit": "off", "refuse_late_retries": "off"}';
   value text := nullif(current_setting(setting, true), '');
   is_valid boolean;
 BEGIN
   IF NOT defaults ? name THEN
     RAISE undefined_object USING MESSAGE = format('there is no setting %s', setting), HINT = 'Pass the name without its prefix, such as ''key_ttl''.';
   ELSIF value IS NULL THEN
-    value := set_config(setting, coalesce((SELECT s.value FROM @extschema@.idempotency_settings AS s WHERE s.name = idempotency_setting.name), defaults ->> name), false);
+    value := set_config(setting, coalesce((SELECT s.value FROM @extschema@.idempotency_settings AS s WHERE s.name = idempotency_read_setting.name), defaults ->> name), false);
   END IF;
   value := btrim(value, E' \t\r\n');
   BEGIN
@@ -54,6 +59,12 @@ BEGIN
       WHEN 'reuse_status' THEN is_valid := value IN ('422', '409');
       WHEN 'error_url' THEN is_valid := value ~ '^\S+$';
       WHEN 'response_limit' THEN is_valid := pg_size_bytes(value) BETWEEN 1 AND 2147483647;
+      WHEN 'jsonb_limit' THEN
+        value := CASE lower(value) WHEN 'off' THEN 'off' ELSE value END;
+        is_valid := CASE value WHEN 'off' THEN true ELSE pg_size_bytes(value) BETWEEN 1 AND 2147483647 END;
+      WHEN 'refuse_late_retries' THEN
+        value := CASE WHEN value::boolean THEN 'on' ELSE 'off' END;
+        is_valid := true;
       ELSE
         IF value ~* '^[+]?[0-9.]+(e[-+]?[0-9]+)?$' THEN
           value := value::numeric || CASE name WHEN 'wait_timeout' THEN ' ms' ELSE ' s' END;
@@ -67,12 +78,21 @@ BEGIN
     RAISE invalid_parameter_value USING MESSAGE = format('invalid value for the setting %s: "%s"', setting, current_setting(setting)),
       DETAIL = format('It must be %s.', CASE name WHEN 'key_format' THEN 'uuidv7, uuid or text' WHEN 'cleanup_batch_size' THEN 'a positive number'
         WHEN 'reuse_status' THEN '422 or 409' WHEN 'error_url' THEN 'a URL, such as https://example.com/errors#{code}'
+        WHEN 'jsonb_limit' THEN 'off, or a size below 2 GB, such as 8kB' WHEN 'refuse_late_retries' THEN 'on or off'
         WHEN 'response_limit' THEN 'a size below 2 GB, such as 64MB' WHEN 'cleanup_interval' THEN 'a duration of at most one day' ELSE 'a duration, such as 36 hours' END),
       HINT = format('Set it to another value where you have set this one, for example: SELECT idempotency_configure(%L, %L);', name, defaults ->> name);
   END IF;
-  RETURN value;
+  RETURN set_config('idempotency_valid.' || name, value, false);
 END
 $$;
+
+-- A value that this session has found valid is not read again. The planner puts this expression in the place of each call.
+CREATE FUNCTION @extschema@.idempotency_setting(name text) RETURNS text LANGUAGE sql
+RETURN CASE
+  WHEN pg_catalog.current_setting('idempotency.' || name, true) = nullif(pg_catalog.current_setting('idempotency_valid.' || name, true), '')
+  THEN pg_catalog.current_setting('idempotency.' || name)
+  ELSE @extschema@.idempotency_read_setting(name)
+END;
 
 CREATE FUNCTION @extschema@.idempotency_configure(name text, value text) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 #variable_conflict use_variable
@@ -95,58 +115,94 @@ $$;
 CREATE TYPE @extschema@.idempotency_begin_result AS (outcome text, response_status smallint, response_body jsonb, resource_id uuid, expires_at timestamptz);
 CREATE TYPE @extschema@.idempotency_end_result AS (stored boolean, headers json, body text);
 
--- Claims a key. The primary key of the table is the lock: if another transaction is using the key, the INSERT waits until that one ends.
--- A row in progress has the status 0. Nobody can commit it, so a transaction that sees one has started that key itself.
-CREATE FUNCTION @extschema@.idempotency_claim(principal uuid, id uuid, action text, sha256 bytea, ttl interval, at timestamptz, is_http boolean, correlation_id text)
-RETURNS @extschema@.idempotency_begin_result LANGUAGE plpgsql AS $$
+-- The results of inner functions.
+CREATE TYPE @extschema@.idempotency_claim_result AS (outcome text, response_status smallint, response_body jsonb, resource_id uuid, expires_at timestamptz,
+  created_at timestamptz, has_steps boolean);
+CREATE TYPE @extschema@.idempotency_http_response AS (status integer, headers json, body text, binary_body bytea);
+CREATE TYPE @extschema@.idempotency_ending AS (stored boolean, headers json, new_body text, is_in_savepoint boolean);
+CREATE TYPE @extschema@.idempotency_next AS (next text, status integer, headers json, body bytea, claim json);
+
+-- When the client made a UUIDv7, by its own clock.
+CREATE FUNCTION @extschema@.idempotency_time_in(key uuid) RETURNS timestamptz LANGUAGE plpgsql STABLE AS $$
 DECLARE
-  result @extschema@.idempotency_begin_result;
+  milliseconds bigint := ('x' || left(replace(key::text, '-', ''), 12))::bit(48)::bigint;
+BEGIN
+  RETURN CASE WHEN key::text ~ '^.{14}7.{4}[89ab]' THEN to_timestamp(milliseconds / 1000) + milliseconds % 1000 * interval '1 ms' END;
+END
+$$;
+
+-- Claims a key. The primary key of the table is the lock: if another transaction is using the key, the INSERT waits until that one ends.
+-- A row in progress has the status 0. Nobody can commit it, so a transaction that sees one has started that key itself. A row with the status 102 belongs
+-- to a request that has steps, but no response yet.
+--
+-- Besides the outcomes of idempotency_begin there are too_old and too_new, by the time in dated_key. For HTTP there are waited and unknown_principal, in
+-- place of errors. PL/pgSQL prepares each expression again in each transaction, so a new key passes few of them.
+CREATE FUNCTION @extschema@.idempotency_claim(principal uuid, id uuid, action text, sha256 bytea, ttl interval, at timestamptz, is_http boolean, dated_key uuid)
+RETURNS @extschema@.idempotency_claim_result LANGUAGE plpgsql AS $$
+DECLARE
+  result @extschema@.idempotency_claim_result;
   called_at timestamptz;
   ends_at timestamptz;
-  lock_timeout text := current_setting('lock_timeout');
-  has_no_limit boolean := lock_timeout = '0';
-  wait_timeout text := CASE WHEN has_no_limit THEN ceil(extract(epoch FROM @extschema@.idempotency_setting('wait_timeout')::interval) * 1000)::text END;
+  made_at timestamptz;
+  deadline timestamptz;
+  is_too_new boolean;
+  has_steps boolean;
+  wait_timeout text := CASE current_setting('lock_timeout')
+    WHEN '0' THEN ceil(extract(epoch FROM @extschema@.idempotency_setting('wait_timeout')::interval) * 1000)::text END;
   before timestamptz;
+  place tid;
   stored record;
+  ignored text; -- an assignment takes less time than PERFORM
   error_message text;
   error_detail text;
   error_context text;
 BEGIN
-  IF principal IS NULL OR id IS NULL OR action IS NULL OR sha256 IS NULL THEN
+  IF (principal IS NOT NULL AND id IS NOT NULL AND action <> '' AND length(sha256) = 32) IS NOT TRUE THEN
     PERFORM @extschema@.idempotency_require('principal_id', principal::text), @extschema@.idempotency_require('key', id::text),
       @extschema@.idempotency_require('action', action), @extschema@.idempotency_require('request_sha256', sha256::text);
-  ELSIF action = '' THEN
-    RAISE invalid_parameter_value USING MESSAGE = 'action must not be empty', HINT = 'Pass the name of the operation, such as ''orders.create''.';
-  ELSIF length(sha256) <> 32 THEN
+    IF action = '' THEN
+      RAISE invalid_parameter_value USING MESSAGE = 'action must not be empty', HINT = 'Pass the name of the operation, such as ''orders.create''.';
+    END IF;
     RAISE invalid_parameter_value USING MESSAGE = 'request_sha256 must have 32 bytes', DETAIL = format('It has %s.', length(sha256)),
       HINT = 'Pass idempotency_fingerprint(method, path, body), or another SHA-256 value.';
   END IF;
 
   -- A row that is not visible yet belongs to a request that ran at the same time. It never counts as expired. So the clock is read after the row.
-  SELECT k.created_at INTO before FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = principal AND k.key = id;
+  -- SERIALIZABLE never sees such a row, and this read would make it conflict with the requests of other keys.
+  IF current_setting('transaction_isolation') <> 'serializable' THEN
+    SELECT k.created_at INTO before FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = principal AND k.key = id;
+  END IF;
   called_at := coalesce(at, clock_timestamp());
-  ends_at := called_at + coalesce(ttl, make_interval(secs => extract(epoch FROM @extschema@.idempotency_setting('key_ttl')::interval)));
-  IF NOT isfinite(called_at) THEN
-    RAISE invalid_parameter_value USING MESSAGE = '"at" must be finite', HINT = 'Leave it out to use the server''s clock.';
-  ELSIF ends_at <= called_at THEN
+  ttl := coalesce(ttl, make_interval(secs => extract(epoch FROM @extschema@.idempotency_setting('key_ttl')::interval)));
+  ends_at := called_at + ttl;
+  IF ends_at <= called_at THEN
+    IF NOT isfinite(called_at) THEN
+      RAISE invalid_parameter_value USING MESSAGE = '"at" must be finite', HINT = 'Leave it out to use the server''s clock.';
+    END IF;
     RAISE invalid_parameter_value USING MESSAGE = 'ttl must be positive', HINT = 'Pass an interval such as ''24 hours'', or leave it out to use idempotency.key_ttl.';
+  END IF;
+  IF @extschema@.idempotency_setting('refuse_late_retries') = 'on' THEN
+    -- The key lives at least until its deadline. So a wrong clock never leaves a time in which it is neither known nor refused.
+    made_at := @extschema@.idempotency_time_in(dated_key);
+    is_too_new := made_at > ends_at;
+    deadline := made_at + ttl;
+    ends_at := greatest(ends_at, deadline);
   END IF;
 
   LOCK TABLE @extschema@.idempotency_keys IN ROW EXCLUSIVE MODE; -- so that the INSERT waits for keys only
-  IF to_regprocedure('@extschema@.idempotency_check_completed()') IS NULL THEN
+  IF to_regproc('@extschema@.idempotency_check_completed') IS NULL THEN
     RAISE serialization_failure USING MESSAGE = 'the functions of pg_idempotency were replaced at the same moment', HINT = 'Run the transaction again.';
   END IF;
 
   FOR tries IN 1..1000 LOOP
     BEGIN
-      IF has_no_limit THEN -- an assignment takes less time than PERFORM, and leaves FOUND as it is
-        lock_timeout := set_config('lock_timeout', wait_timeout, true);
+      ignored := CASE WHEN wait_timeout IS NOT NULL THEN set_config('lock_timeout', wait_timeout, true) END;
+      IF has_steps THEN -- a rollback brings that row back
+        DELETE FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = principal AND k.key = id AND k.response_status = 102 AND k.request_sha256 = sha256;
       END IF;
       INSERT INTO @extschema@.idempotency_keys (principal_id, key, action, request_sha256, response_status, created_at, expires_at)
-      VALUES (principal, id, action, sha256, 0, called_at, ends_at) ON CONFLICT (principal_id, key) DO NOTHING;
-      IF has_no_limit THEN
-        lock_timeout := set_config('lock_timeout', '0', true);
-      END IF;
+      VALUES (principal, id, action, sha256, 0, called_at, ends_at) ON CONFLICT (principal_id, key) DO NOTHING RETURNING ctid INTO place;
+      ignored := CASE WHEN wait_timeout IS NOT NULL THEN set_config('lock_timeout', '0', true) END;
     EXCEPTION WHEN lock_not_available OR foreign_key_violation OR unique_violation THEN
       GET STACKED DIAGNOSTICS error_message = MESSAGE_TEXT, error_detail = PG_EXCEPTION_DETAIL, error_context = PG_EXCEPTION_CONTEXT;
       IF SQLSTATE = '55P03' AND error_context LIKE '%FOR KEY SHARE%' THEN
@@ -157,44 +213,70 @@ BEGIN
         END IF;
         RAISE serialization_failure USING MESSAGE = 'another request inserted this key at the same moment',
           DETAIL = 'A unique index on the table idempotency_keys is being built.', HINT = 'Run the transaction again.';
+      ELSIF is_http THEN
+        result.outcome := CASE SQLSTATE WHEN '55P03' THEN 'waited' ELSE 'unknown_principal' END;
+        RETURN result;
       ELSIF SQLSTATE = '55P03' THEN
         RAISE SQLSTATE 'IK001' USING MESSAGE = 'the first request with this key is still running',
-          DETAIL = CASE WHEN is_http THEN row_to_json(@extschema@.idempotency_problem('request_in_progress', correlation_id))::text
-            ELSE 'Another transaction is using the key, and the wait for it reached lock_timeout.' END,
-          HINT = CASE WHEN is_http THEN 'Roll back, and send the response in the detail.' ELSE 'Roll back, and retry later with the same key.' END;
+          DETAIL = 'Another transaction is using the key, and the wait for it reached lock_timeout.', HINT = 'Roll back, and retry later with the same key.';
       END IF;
-      RAISE foreign_key_violation USING MESSAGE = CASE WHEN is_http THEN 'the principal does not exist' ELSE error_message END,
-        DETAIL = CASE WHEN is_http THEN row_to_json(@extschema@.idempotency_problem('unknown_principal', correlation_id))::text ELSE error_detail END,
-        HINT = CASE WHEN is_http THEN 'Roll back, and send the response in the detail.' ELSE 'Insert the principal first, or pass the id of an existing one.' END;
+      RAISE foreign_key_violation USING MESSAGE = error_message, DETAIL = error_detail, HINT = 'Insert the principal first, or pass the id of an existing one.';
     END;
     IF FOUND THEN
-      result := ('started', NULL, NULL, NULL, ends_at);
-      RETURN result;
+      -- The clock is read again, since the cleanup may have deleted the key meanwhile.
+      IF has_steps IS NULL AND (is_too_new OR coalesce(at, clock_timestamp()) >= deadline) THEN
+        DELETE FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = principal AND k.key = id;
+        result.outcome := CASE WHEN is_too_new THEN 'too_new' ELSE 'too_old' END;
+        RETURN result;
+      END IF;
+      ignored := set_config('idempotency_claim.place', place::text, true);
+      RETURN ('started', NULL, NULL, NULL, ends_at, called_at, has_steps)::@extschema@.idempotency_claim_result;
     END IF;
 
     SELECT k.*, k.state <> 'completed' AND k.response_status IS NOT DISTINCT FROM 0 AS is_ours INTO stored
     FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = principal AND k.key = id;
     IF NOT FOUND THEN
       CONTINUE; -- it was deleted in between
-    ELSIF stored.expires_at <= called_at AND stored.created_at = before AND NOT stored.is_ours THEN
+    ELSIF stored.expires_at <= called_at AND NOT stored.is_ours
+      AND (stored.created_at = before OR current_setting('transaction_isolation') = 'serializable') THEN
       DELETE FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = principal AND k.key = id AND k.expires_at <= called_at;
       CONTINUE;
     END IF;
     result.outcome := CASE WHEN stored.state <> 'completed' THEN 'in_progress' WHEN stored.request_sha256 <> sha256 THEN 'reuse' ELSE 'replay' END;
-    IF result.outcome = 'replay' THEN
-      result := ('replay', stored.response_status, stored.response_body, stored.resource_id, stored.expires_at);
+    IF result.outcome <> 'replay' THEN
+      RETURN result;
+    ELSIF stored.response_status IS DISTINCT FROM 102 THEN
+      result := ('replay', stored.response_status, stored.response_body, stored.resource_id, stored.expires_at, stored.created_at, NULL);
+      RETURN result;
     END IF;
-    RETURN result;
+    has_steps := true;
   END LOOP;
   RAISE object_not_in_prerequisite_state USING MESSAGE = 'table idempotency_keys does not keep the key', DETAIL = 'Its row was neither inserted nor found, 1000 times.',
     HINT = 'Look for a trigger, a rule or a row-level security policy on the table that drops or hides rows.';
 END
 $$;
 
+CREATE FUNCTION @extschema@.idempotency_require_in_time(outcome text) RETURNS void LANGUAGE plpgsql IMMUTABLE AS $$
+BEGIN
+  IF outcome = 'too_old' THEN
+    RAISE SQLSTATE 'IK006' USING MESSAGE = 'the key is too old', DETAIL = 'It is unknown and older than its ttl, so its first request may have been forgotten.',
+      HINT = 'Check whether the first request took effect before you use a new key.';
+  ELSIF outcome = 'too_new' THEN
+    RAISE SQLSTATE 'IK006' USING MESSAGE = 'the time in the key is too far ahead', DETAIL = 'It is more than one ttl after the time of the server.',
+      HINT = 'Correct the clock of the client.';
+  END IF;
+END
+$$;
+
 CREATE FUNCTION @extschema@.idempotency_begin(principal_id uuid, key uuid, action text, request_sha256 bytea, ttl interval DEFAULT NULL, at timestamptz DEFAULT NULL)
 RETURNS @extschema@.idempotency_begin_result LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  claim @extschema@.idempotency_claim_result := @extschema@.idempotency_claim(principal_id, key, action, request_sha256, ttl, at, false, key);
 BEGIN
-  RETURN @extschema@.idempotency_claim(principal_id, key, action, request_sha256, ttl, at, false, NULL);
+  IF claim.outcome <> 'started' THEN
+    PERFORM @extschema@.idempotency_require_in_time(claim.outcome);
+  END IF;
+  RETURN (claim.outcome, claim.response_status, claim.response_body, claim.resource_id, claim.expires_at);
 END
 $$;
 
@@ -210,21 +292,48 @@ BEGIN
 END
 $$;
 
--- A negative status says that response_body is a whole response: {"headers": {NAME: VALUE}, "body": TEXT}.
-CREATE FUNCTION @extschema@.idempotency_store(principal_id uuid, key uuid, response_status integer, response_body jsonb, resource_id uuid) RETURNS void
-LANGUAGE plpgsql AS $$
-#variable_conflict use_column
+-- Where the row of a key is that this transaction started. Usually it is the one of the last claim. A search in the index would make SERIALIZABLE
+-- transactions conflict with the requests of other keys, and so would a scan of a small table.
+CREATE FUNCTION @extschema@.idempotency_place(principal uuid, id uuid) RETURNS tid LANGUAGE plpgsql SET enable_seqscan = off AS $$
+DECLARE
+  place tid := nullif(current_setting('idempotency_claim.place', true), '');
 BEGIN
-  -- A request may outlive its ttl. The life of its key then starts now, so that a retry still finds the response.
-  UPDATE @extschema@.idempotency_keys AS k
-  SET state = 'completed', response_status = $3, response_body = $4, resource_id = $5,
-    expires_at = CASE WHEN k.expires_at <= clock_timestamp() THEN clock_timestamp() + (k.expires_at - k.created_at) ELSE k.expires_at END
-  WHERE k.principal_id = $1 AND k.key = $2 AND k.state = 'in_progress' AND k.response_status = 0;
+  PERFORM FROM @extschema@.idempotency_keys AS k WHERE k.ctid = place AND (k.principal_id, k.key, k.state, k.response_status) = (principal, id, 'in_progress', 0);
   IF NOT FOUND THEN
+    SELECT k.ctid INTO place FROM @extschema@.idempotency_keys AS k WHERE (k.principal_id, k.key, k.state, k.response_status) = (principal, id, 'in_progress', 0);
+  END IF;
+  IF place IS NULL THEN
     RAISE SQLSTATE 'IK003' USING MESSAGE = 'this transaction has no such key in progress',
       DETAIL = 'Only the transaction that started a key can complete it, and only once.',
       HINT = 'Call idempotency_begin first, and complete the key if the outcome is started.';
   END IF;
+  RETURN place;
+END
+$$;
+
+-- Completes a key, and returns whether it did so inside of a savepoint.
+-- A negative status says that response_body is a whole response: {"headers": {NAME: VALUE}, "body": TEXT}, or "base64" in place of "body".
+CREATE FUNCTION @extschema@.idempotency_store(principal_id uuid, key uuid, response_status integer, response_body jsonb, resource_id uuid) RETURNS boolean
+LANGUAGE plpgsql SET enable_seqscan = off AS $$
+#variable_conflict use_column
+DECLARE
+  place tid := nullif(current_setting('idempotency_claim.place', true), '');
+  writer xid;
+BEGIN
+  FOR tries IN 1..2 LOOP
+    -- A request may outlive its ttl. The life of its key then starts now, so that a retry still finds the response.
+    UPDATE @extschema@.idempotency_keys AS k
+    SET state = 'completed', response_status = $3, response_body = $4, resource_id = $5,
+      expires_at = CASE WHEN k.expires_at <= clock_timestamp() THEN clock_timestamp() + (k.expires_at - k.created_at) ELSE k.expires_at END
+    WHERE k.ctid = place AND k.principal_id = $1 AND k.key = $2 AND k.response_status = 0
+    RETURNING k.xmin INTO writer;
+    IF FOUND THEN
+      RETURN writer <> xid(pg_current_xact_id());
+    END IF;
+    place := @extschema@.idempotency_place($1, $2);
+  END LOOP;
+  RAISE SQLSTATE 'IK003' USING MESSAGE = 'this transaction has no such key in progress', DETAIL = 'Its row is there, but could not be updated.',
+    HINT = 'Look for a trigger, a rule or a row-level security policy on the table that drops or hides rows.';
 END
 $$;
 
@@ -246,13 +355,16 @@ CREATE FUNCTION @extschema@.idempotency_save_final(principal_id uuid, key uuid, 
   resource_id uuid DEFAULT NULL, ttl interval DEFAULT NULL, at timestamptz DEFAULT NULL)
 RETURNS @extschema@.idempotency_begin_result LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
+  claim @extschema@.idempotency_claim_result;
   result @extschema@.idempotency_begin_result;
 BEGIN
   IF response_status BETWEEN 200 AND 299 THEN
     RAISE SQLSTATE 'IK004' USING MESSAGE = 'idempotency_save_final stores errors only', DETAIL = 'A success has to commit together with its effect.',
       HINT = 'Call idempotency_complete for it.';
   END IF;
-  result := @extschema@.idempotency_claim(principal_id, key, action, request_sha256, ttl, at, false, NULL);
+  claim := @extschema@.idempotency_claim(principal_id, key, action, request_sha256, ttl, at, false, key);
+  PERFORM @extschema@.idempotency_require_in_time(claim.outcome);
+  result := (claim.outcome, claim.response_status, claim.response_body, claim.resource_id, claim.expires_at);
   IF result.outcome = 'started' THEN
     PERFORM @extschema@.idempotency_complete(principal_id, key, response_status, response_body, resource_id);
     result := ('replay', response_status, response_body, resource_id, result.expires_at);
@@ -262,9 +374,12 @@ END
 $$;
 
 -- The check before COMMIT. It runs with the rights of the owner, from whom no policy hides a row.
-CREATE FUNCTION @extschema@.idempotency_check_completed() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+CREATE FUNCTION @extschema@.idempotency_check_completed() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER
+SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+DECLARE
+  place tid := currtid2('@extschema@.idempotency_keys', NEW.ctid); -- of the newest version of the row; see idempotency_place
 BEGIN
-  PERFORM FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = NEW.principal_id AND k.key = NEW.key AND k.state = 'in_progress';
+  PERFORM FROM @extschema@.idempotency_keys AS k WHERE k.ctid = place AND k.state = 'in_progress';
   IF FOUND THEN
     RAISE SQLSTATE 'IK002' USING MESSAGE = 'an idempotency key is still in progress', DETAIL = 'This transaction started a key and did not complete it.',
       HINT = 'Call idempotency_complete or idempotency_end_request before COMMIT, or ROLLBACK.';
@@ -293,5 +408,6 @@ $$;
 
 -- These need the privileges of their caller on the tables, or are triggers. The default privileges of a database may lack this grant.
 GRANT EXECUTE ON FUNCTION @extschema@.idempotency_require, @extschema@.idempotency_version, @extschema@.idempotency_setting, @extschema@.idempotency_configure,
+  @extschema@.idempotency_is_uuid, @extschema@.idempotency_read_setting, @extschema@.idempotency_time_in, @extschema@.idempotency_require_in_time, @extschema@.idempotency_place,
   @extschema@.idempotency_claim, @extschema@.idempotency_check_size, @extschema@.idempotency_store, @extschema@.idempotency_check_completed TO PUBLIC;
 REVOKE ALL ON FUNCTION @extschema@.idempotency_begin, @extschema@.idempotency_complete, @extschema@.idempotency_save_final, @extschema@.idempotency_key FROM PUBLIC;

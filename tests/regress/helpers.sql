@@ -48,3 +48,4 @@ EXCEPTION
     RETURN concat_ws(' | ', SQLSTATE, SQLERRM, nullif(detail, ''), nullif(hint, ''));
 END
 $$;
+\ir protocol_helpers.sql

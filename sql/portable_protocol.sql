@@ -1,0 +1,335 @@
+-- idempotency_open and idempotency_close in PL/pgSQL. It belongs to portable.sql, and docs/protocol.md describes both.
+
+-- Refuses an argument that is not an object of known members. kinds has the kind of each, as the error names it.
+CREATE FUNCTION @extschema@.idempotency_check_members(argument text, object jsonb, kinds jsonb) RETURNS void
+LANGUAGE plpgsql IMMUTABLE AS $$
+DECLARE
+  name text;
+  value jsonb;
+  kind text;
+BEGIN
+  IF jsonb_typeof(object) IS DISTINCT FROM 'object' THEN
+    RAISE invalid_parameter_value USING MESSAGE = argument || ' must be a JSON object',
+      HINT = 'docs/protocol.md lists the members.';
+  END IF;
+  FOR name, value IN SELECT * FROM jsonb_each(object) LOOP
+    kind := CASE jsonb_typeof(value)
+      WHEN 'string' THEN 'a string'
+      WHEN 'number' THEN 'a number'
+      WHEN 'boolean' THEN 'true or false'
+      WHEN 'object' THEN 'an object'
+      WHEN 'array' THEN CASE WHEN NOT value @? 'strict $[*] ? (@.type() != "string")' THEN 'an array of strings' END
+    END;
+    IF value = 'null' OR kind = kinds ->> name THEN
+      CONTINUE;
+    ELSIF kinds ? name THEN
+      PERFORM @extschema@.idempotency_refuse_member(argument, name, kinds ->> name);
+    END IF;
+    RAISE invalid_parameter_value USING MESSAGE = format('%s has the unknown member "%s"', argument, name),
+      DETAIL = 'The library may be newer than the functions in this database.',
+      HINT = 'Correct the name, or update pg_idempotency in this database.';
+  END LOOP;
+END
+$$;
+
+-- These two always raise an error. They return text, so that they can stand for a value.
+CREATE FUNCTION @extschema@.idempotency_refuse_member(argument text, name text, expected text) RETURNS text LANGUAGE plpgsql AS $$
+BEGIN
+  RAISE invalid_parameter_value USING MESSAGE = format('the member "%s" of %s must be %s', name, argument, expected),
+    HINT = 'docs/protocol.md lists the members.';
+END
+$$;
+
+CREATE FUNCTION @extschema@.idempotency_miss_member(argument text, name text) RETURNS text LANGUAGE plpgsql AS $$
+BEGIN
+  RAISE null_value_not_allowed USING MESSAGE = format('%s needs the member "%s"', argument, name),
+    HINT = 'docs/protocol.md lists the members.';
+END
+$$;
+
+CREATE FUNCTION @extschema@.idempotency_fingerprint_of(name text, digits text) RETURNS bytea LANGUAGE plpgsql AS $$
+BEGIN
+  IF length(digits) = 64 AND btrim(convert_to(digits, 'UTF8'), '0123456789abcdefABCDEF') = '' THEN
+    RETURN decode(digits, 'hex');
+  END IF;
+  RETURN @extschema@.idempotency_refuse_member('request', name, '64 hexadecimal digits');
+END
+$$;
+
+CREATE FUNCTION @extschema@.idempotency_with_response(step text, response @extschema@.idempotency_http_response)
+RETURNS @extschema@.idempotency_next LANGUAGE plpgsql AS $$
+BEGIN
+  RETURN (step, response.status, response.headers, coalesce(response.binary_body, convert_to(response.body, 'UTF8')), NULL::json);
+END
+$$;
+
+-- Open.
+
+-- The values of the hidden field as one key. Different ones become a list, which is refused as two headers are.
+CREATE FUNCTION @extschema@.idempotency_form_key(fields jsonb) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$
+BEGIN
+  RETURN (SELECT string_agg(DISTINCT field, ', ') FROM jsonb_array_elements_text(nullif(fields, 'null')) AS field WHERE field <> '');
+END
+$$;
+
+-- What follows if the key was not started.
+CREATE FUNCTION @extschema@.idempotency_next_after(claim @extschema@.idempotency_claim_result, request jsonb, previous json, principal uuid)
+RETURNS @extschema@.idempotency_next LANGUAGE plpgsql AS $$
+DECLARE
+  location text := request ->> 'location';
+  response @extschema@.idempotency_http_response;
+BEGIN
+  IF claim.outcome = 'unknown_principal' AND request -> 'create_principal' IS DISTINCT FROM 'false' THEN
+    IF @extschema@.idempotency_add_principal(principal) THEN
+      RETURN ('commit_and_again', NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
+    END IF;
+  END IF;
+  -- After a failover, another transaction can have the number of the caller's.
+  IF claim.outcome = 'replay' AND claim.created_at = (previous ->> 'created_at')::timestamptz THEN
+    IF pg_xact_status((previous ->> 'xid')::xid8) = 'committed' THEN
+      response := (claim.response_status, @extschema@.idempotency_headers(claim.response_status, NULL, claim.resource_id, location, false), NULL, NULL);
+      RETURN @extschema@.idempotency_with_response('committed', coalesce(@extschema@.idempotency_restore(claim, location, false), response));
+    END IF;
+  END IF;
+  response := @extschema@.idempotency_response(claim, location, request ->> 'correlation_id');
+  RETURN @extschema@.idempotency_with_response(CASE WHEN request ->> 'step' IS NOT NULL AND response.status = 200 THEN 'skip' ELSE 'send' END, response);
+END
+$$;
+
+CREATE FUNCTION @extschema@.idempotency_open(request jsonb, previous json DEFAULT NULL) RETURNS @extschema@.idempotency_next
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  user_id text := request ->> 'user';
+  principal uuid;
+  form_key text;
+  given_key text;
+  key uuid;
+  step_key uuid;
+  action text;
+  fingerprint bytea;
+  older bytea[];
+  claim @extschema@.idempotency_claim_result;
+  ignored text;
+BEGIN
+  -- The usual request has only strings, which one expression can check.
+  IF (CASE jsonb_typeof(request) WHEN 'object' THEN request - '{user,key,action,fingerprint,location,correlation_id,tenant,ttl,step}'::text[] = '{}'
+    AND NOT request @? 'strict $.* ? (@.type() != "string" && @ != null)' END) IS NOT TRUE
+  THEN
+    PERFORM @extschema@.idempotency_check_members('request', request, '{"user": "a string", "key": "a string", "action": "a string",
+      "fingerprint": "a string", "location": "a string", "correlation_id": "a string", "tenant": "a string", "ttl": "a string", "step": "a string",
+      "form_keys": "an array of strings", "older_fingerprints": "an array of strings", "create_principal": "true or false"}');
+    form_key := @extschema@.idempotency_form_key(request -> 'form_keys');
+  END IF;
+  IF @extschema@.idempotency_is_uuid(user_id) THEN
+    principal := user_id::uuid;
+  END IF;
+  IF principal IS NULL OR request ->> 'tenant' IS NOT NULL THEN
+    user_id := coalesce(principal::text, nullif(user_id, ''), @extschema@.idempotency_miss_member('request', 'user'));
+    principal := @extschema@.idempotency_key(VARIADIC array_remove(ARRAY['user', request ->> 'tenant', user_id], NULL));
+  END IF;
+  ignored := set_config('app.principal', principal::text, true) || @extschema@.idempotency_watch_client();
+
+  -- The hidden field counts more than the header, which some browsers add by themselves.
+  given_key := coalesce(form_key, request ->> 'key', '');
+  key := @extschema@.idempotency_key_of_header(given_key);
+  IF key IS NULL THEN
+    RETURN @extschema@.idempotency_with_response('send', @extschema@.idempotency_problem('validation_failed', request ->> 'correlation_id', given_key));
+  END IF;
+  action := coalesce(nullif(request ->> 'action', ''), @extschema@.idempotency_miss_member('request', 'action'));
+  fingerprint := @extschema@.idempotency_fingerprint_of('fingerprint',
+    coalesce(nullif(request ->> 'fingerprint', ''), @extschema@.idempotency_miss_member('request', 'fingerprint')));
+  IF request ?| '{older_fingerprints,step}' THEN
+    older := ARRAY(SELECT @extschema@.idempotency_fingerprint_of('older_fingerprints', digits)
+      FROM jsonb_array_elements_text(nullif(request -> 'older_fingerprints', 'null')) AS digits);
+    IF request ->> 'step' IS NOT NULL THEN
+      step_key := @extschema@.idempotency_key(principal::text, key::text, 'step ' || (request ->> 'step'));
+      action := action || ' ' || (request ->> 'step');
+    END IF;
+  END IF;
+
+  LOOP
+    claim := @extschema@.idempotency_claim(principal, coalesce(step_key, key), action, fingerprint, (request ->> 'ttl')::interval, NULL, true, key);
+    EXIT WHEN claim.outcome = 'started';
+    IF claim.outcome <> 'reuse' OR older[1] IS NULL THEN
+      RETURN @extschema@.idempotency_next_after(claim, request, previous, principal);
+    END IF;
+    fingerprint := older[1];
+    older := older[2:];
+  END LOOP;
+  -- xid and created_at tell this claim from every other one. The end of a step needs more, since it binds the key of the request.
+  RETURN ('run', NULL, NULL, NULL, jsonb_strip_nulls(
+    jsonb_build_object('principal_id', principal, 'key', key, 'xid', pg_current_xact_id(), 'created_at', claim.created_at,
+      'location', request -> 'location', 'is_form', nullif(form_key IS NOT NULL, false), 'has_steps', claim.has_steps)
+    || CASE WHEN step_key IS NULL THEN '{}' ELSE @extschema@.idempotency_step_members(request, step_key) END))::@extschema@.idempotency_next;
+END
+$$;
+
+CREATE FUNCTION @extschema@.idempotency_step_members(request jsonb, step_key uuid) RETURNS jsonb LANGUAGE plpgsql IMMUTABLE AS $$
+BEGIN
+  RETURN jsonb_build_object('step_key', step_key, 'action', request -> 'action', 'fingerprint', request -> 'fingerprint',
+    'ttl', request -> 'ttl', 'correlation_id', request -> 'correlation_id');
+END
+$$;
+
+-- Close.
+
+-- Binds the key of a request to its fingerprint. That waits until a step ends, since steps can run beside and inside of each other.
+-- Returns the response of the request if the step must not commit, or else NULL.
+CREATE FUNCTION @extschema@.idempotency_bind_request(principal uuid, id uuid, given jsonb) RETURNS @extschema@.idempotency_http_response
+LANGUAGE plpgsql AS $$
+DECLARE
+  fingerprint bytea := decode(given ->> 'fingerprint', 'hex');
+  claim @extschema@.idempotency_claim_result;
+BEGIN
+  PERFORM FROM @extschema@.idempotency_keys AS k
+  WHERE k.principal_id = principal AND k.key = id AND k.response_status = 102 AND k.request_sha256 = fingerprint AND k.expires_at > clock_timestamp();
+  IF FOUND THEN
+    RETURN NULL;
+  END IF;
+  claim := @extschema@.idempotency_claim(principal, id, given ->> 'action', fingerprint, (given ->> 'ttl')::interval, NULL, true, id);
+  IF claim.outcome <> 'started' THEN
+    RETURN @extschema@.idempotency_response(claim, given ->> 'location', given ->> 'correlation_id');
+  END IF;
+  PERFORM @extschema@.idempotency_store(principal, id, 102, NULL, NULL);
+  RETURN NULL;
+END
+$$;
+
+-- What follows a response that is not a success. NULL if it is stored now.
+CREATE FUNCTION @extschema@.idempotency_after_error(principal uuid, id uuid, status integer, given jsonb, response jsonb, is_form boolean) RETURNS text
+LANGUAGE plpgsql SET enable_seqscan = off AS $$
+DECLARE
+  place tid := @extschema@.idempotency_place(principal, id);
+  is_undone boolean := response @> '{"undone": true}';
+  sqlstates text[] := ARRAY(SELECT jsonb_array_elements_text(nullif(response -> 'sqlstates', 'null')));
+  claimed_by xid;
+BEGIN
+  IF sqlstates && '{40001,40P01,55P03}' THEN
+    RETURN 'again';
+  END IF;
+  -- Such a redirect is rolled back, but its client may end at a success.
+  IF status / 100 = 3 THEN
+    IF @extschema@.idempotency_has_run_command(principal, id) AND (is_undone OR @extschema@.idempotency_may_have_written('@extschema@.idempotency_keys')) THEN
+      RAISE SQLSTATE 'IK004' USING MESSAGE = format('status %s after a write is not final', status),
+        DETAIL = 'The write would be rolled back, although the client may follow the redirect to a success.',
+        HINT = 'Redirect with 303 and a Location.';
+    END IF;
+  END IF;
+  -- After a temporary error, a later retry can succeed.
+  IF is_form OR NOT @extschema@.idempotency_is_final_error(status, given, response @> '{"secret": true}')
+    OR EXISTS (SELECT FROM unnest(sqlstates) AS code WHERE left(code, 2) IN ('08', '53', '57') OR code IN ('25006', 'IK001'))
+  THEN
+    RETURN 'send';
+  ELSIF NOT is_undone THEN
+    RETURN 'undo';
+  END IF;
+  -- A savepoint that has written holds a lock on its number.
+  SELECT k.xmin INTO claimed_by FROM @extschema@.idempotency_keys AS k WHERE k.ctid = place;
+  PERFORM FROM pg_locks WHERE pid = pg_backend_pid() AND locktype = 'transactionid' AND age(transactionid) < age(claimed_by);
+  IF FOUND THEN
+    RAISE SQLSTATE 'IK007' USING MESSAGE = 'the effect of the handler was not rolled back',
+      DETAIL = 'The response is an error and has the member "undone", but its savepoint has written.',
+      HINT = 'Run ROLLBACK TO SAVEPOINT before you close with "undone".';
+  END IF;
+  RETURN NULL;
+END
+$$;
+
+CREATE FUNCTION @extschema@.idempotency_close(claim json, response jsonb, body bytea DEFAULT NULL) RETURNS @extschema@.idempotency_next
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  opened jsonb := claim::jsonb;
+  principal uuid := opened ->> 'principal_id';
+  id uuid := coalesce(opened ->> 'step_key', opened ->> 'key');
+  status integer;
+  given jsonb;
+  is_secret boolean;
+  resource_id uuid;
+  content text;
+  step text;
+  refusal @extschema@.idempotency_http_response;
+  ending @extschema@.idempotency_ending;
+  ignored text;
+BEGIN
+  -- The usual response has only these two members, which one expression can check.
+  IF (id IS NOT NULL AND principal IS NOT NULL AND jsonb_typeof(response -> 'status') = 'number'
+    AND coalesce(jsonb_typeof(response -> 'headers') = 'object', true) AND response - '{status,headers}'::text[] = '{}') IS NOT TRUE
+  THEN
+    PERFORM @extschema@.idempotency_check_close(opened, response);
+    is_secret := response @> '{"secret": true}' AND NOT opened ? 'step_key';
+    resource_id := CASE WHEN NOT opened ? 'step_key' THEN response ->> 'resource_id' END;
+  END IF;
+
+  IF opened ? 'step_key' THEN
+    status := 200;
+    given := '{}';
+  ELSE
+    status := CASE WHEN response ->> 'status' LIKE '___' AND btrim(response ->> 'status', '0123456789') = '' THEN response ->> 'status'
+      ELSE @extschema@.idempotency_refuse_member('response', 'status', 'an integer of three digits') END;
+    given := @extschema@.idempotency_given_headers(coalesce(nullif(response -> 'headers', 'null'), '{}'));
+  END IF;
+  IF is_secret THEN -- the library has the true headers
+    given := jsonb_strip_nulls(jsonb_build_object('Location', given -> 'Location'));
+    body := NULL;
+  END IF;
+
+  IF NOT @extschema@.idempotency_succeeds(status, given) THEN
+    step := @extschema@.idempotency_after_error(principal, id, status, given, response, opened ? 'is_form');
+    IF step IS NOT NULL THEN
+      RETURN (step, NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
+    END IF;
+  ELSIF response @> '{"undone": true}' THEN
+    PERFORM @extschema@.idempotency_place(principal, id);
+    RAISE SQLSTATE 'IK007' USING MESSAGE = 'the handler reports a success, but its effect was rolled back',
+      DETAIL = 'A statement of the handler has failed outside of a savepoint of its own.',
+      HINT = 'Respond with an error, or run that statement in a savepoint.';
+  ELSIF opened ? 'step_key' THEN
+    ignored := @extschema@.idempotency_place(principal, id);
+    refusal := @extschema@.idempotency_bind_request(principal, (opened ->> 'key')::uuid, opened);
+    IF refusal.status IS NOT NULL THEN
+      RETURN @extschema@.idempotency_with_response('send', refusal);
+    END IF;
+  END IF;
+
+  BEGIN
+    content := convert_from(body, 'UTF8');
+  EXCEPTION WHEN data_exception THEN
+    NULL; -- it is binary
+  END;
+  ending := @extschema@.idempotency_end(principal, id, status, nullif(content, ''), CASE WHEN content IS NULL THEN body END, given, is_secret,
+    opened ? 'has_steps' OR response @> '{"has_effect": true}', resource_id, opened ->> 'location');
+  IF NOT ending.stored THEN
+    RETURN ('send', NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
+  ELSIF is_secret AND given ? 'Location' THEN
+    ending.headers := ending.headers::jsonb - 'Location';
+  END IF;
+  -- A write that follows would commit although the response does not know of it. The end of the savepoint lifts this, so deferred triggers
+  -- can still write. Without a savepoint they could not.
+  ignored := CASE WHEN ending.is_in_savepoint THEN set_config('transaction_read_only', 'on', true) END;
+  RETURN ('commit', status, ending.headers, convert_to(ending.new_body, 'UTF8'), NULL)::@extschema@.idempotency_next;
+END
+$$;
+
+-- Refuses the arguments of idempotency_close that make no sense.
+CREATE FUNCTION @extschema@.idempotency_check_close(claim jsonb, response jsonb) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+  IF jsonb_typeof(claim) IS DISTINCT FROM 'object' THEN
+    PERFORM @extschema@.idempotency_check_members('claim', claim, '{}');
+  END IF;
+  PERFORM @extschema@.idempotency_check_members('response', response, '{"status": "a number", "headers": "an object",
+    "sqlstates": "an array of strings", "undone": "true or false", "secret": "true or false", "resource_id": "a string",
+    "has_effect": "true or false"}');
+  IF NOT claim ? 'step_key' AND response ->> 'status' IS NULL THEN
+    PERFORM @extschema@.idempotency_miss_member('response', 'status');
+  ELSIF NOT claim ? 'step_key' AND NOT @extschema@.idempotency_is_uuid(response ->> 'resource_id') THEN
+    PERFORM @extschema@.idempotency_refuse_member('response', 'resource_id', 'a UUID');
+  END IF;
+  PERFORM @extschema@.idempotency_miss_member('claim', name) FROM unnest(ARRAY['principal_id', 'key']) AS name WHERE claim ->> name IS NULL;
+END
+$$;
+
+-- They need the privileges of their caller on the table.
+GRANT EXECUTE ON FUNCTION @extschema@.idempotency_check_members, @extschema@.idempotency_refuse_member, @extschema@.idempotency_miss_member,
+  @extschema@.idempotency_fingerprint_of, @extschema@.idempotency_with_response, @extschema@.idempotency_form_key, @extschema@.idempotency_next_after,
+  @extschema@.idempotency_open, @extschema@.idempotency_step_members, @extschema@.idempotency_bind_request, @extschema@.idempotency_after_error,
+  @extschema@.idempotency_close, @extschema@.idempotency_check_close TO PUBLIC;
