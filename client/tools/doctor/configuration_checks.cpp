@@ -38,8 +38,37 @@ WITH {key_table}, granted (role, object, privilege) AS (VALUES
   WHERE r.oid IS NULL OR NOT CASE WHEN g.privilege = 'EXECUTE' THEN has_function_privilege(r.oid, substr(o.label, 9)::regprocedure, 'EXECUTE')
     ELSE has_table_privilege(r.oid, substr(o.label, 7)::regclass, g.privilege) END
   GROUP BY g.role, o.label, r.oid
+  UNION ALL
+  SELECT r.rolname, format('SCHEMA %I', n.nspname), 'USAGE', false FROM installed AS n, pg_roles AS r
+  WHERE r.rolname IN (SELECT role FROM granted) AND NOT has_schema_privilege(r.oid, n.oid, 'USAGE')
+), our_table AS (  -- sql/install.sql has the same rules for principals and for default privileges
+  SELECT c.oid, c.relname, c.relacl, c.relowner, c.relnamespace, c.relrowsecurity
+  FROM installed AS n JOIN pg_class AS c ON c.relnamespace = n.oid
+  WHERE c.relname IN ('idempotency_keys', 'idempotency_settings')
+  OR c.relname = 'principals' AND obj_description(c.oid, 'pg_class') LIKE 'Who sends requests; idempotency keys %'
+), stranger AS (
+  SELECT r.rolname, t.oid::regclass::text AS label, t.relname,
+    NOT t.relrowsecurity AND (t.relname <> 'idempotency_settings' OR held.privilege_type <> 'SELECT') AND EXISTS (
+      SELECT FROM pg_default_acl, aclexplode(defaclacl) AS given
+      WHERE defaclobjtype = 'r' AND defaclnamespace IN (0, t.relnamespace)
+      AND (given.grantee, given.privilege_type) = (held.grantee, held.privilege_type)) AS by_default
+  FROM our_table AS t, aclexplode(t.relacl) AS held JOIN pg_roles AS r ON r.oid = held.grantee
+  WHERE r.oid <> t.relowner
+  AND NOT EXISTS (SELECT FROM pg_roles AS ours WHERE ours.rolname IN (SELECT role FROM granted) AND pg_has_role(r.oid, ours.oid, 'MEMBER'))
 )
-SELECT 'ok', 'idempotency_app and idempotency_worker have what the migrations give, and PUBLIC has nothing', ''
+SELECT 'ok', concat('idempotency_app and idempotency_worker have what the migrations give, and PUBLIC has nothing',
+  '; other roles with privileges on the keys: ' || string_agg(DISTINCT quote_ident(rolname), ', ')), ''
+FROM stranger WHERE relname = 'idempotency_keys'
+UNION ALL
+SELECT 'warning', format('default privileges give %I access to %s', rolname, string_agg(DISTINCT label, ', ')),
+  format(E'-- If it is the role of your service: GRANT idempotency_app TO %1$I;\nREVOKE ALL ON %2$s FROM %1$I;', rolname, string_agg(DISTINCT label, ', '))
+FROM stranger WHERE by_default GROUP BY rolname
+UNION ALL
+SELECT 'warning', format('idempotency_app lacks INSERT on TABLE %s: a new principal gets a 401', t.oid::regclass),
+  format('GRANT INSERT ON %s TO idempotency_app;', t.oid::regclass)
+FROM our_table AS t
+WHERE t.relname = 'principals' AND NOT has_table_privilege(to_regrole('idempotency_app'), t.oid, 'INSERT')
+AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = t.oid AND attnum > 1 AND NOT attisdropped)
 UNION ALL
 SELECT CASE WHEN bool_or(no_role) OR role <> 'idempotency_app' THEN 'warning' ELSE 'critical' END,
   CASE WHEN bool_or(no_role) THEN format('the role %I is missing', role)

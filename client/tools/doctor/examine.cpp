@@ -23,8 +23,8 @@ constexpr std::string_view undefined_table = "42P01";
 
 /// Rights and remedies name the extension's schema and the role.
 constexpr std::string_view names_sql = R"(
-WITH {installed}
-SELECT quote_ident(n.nspname), quote_ident(CURRENT_USER), to_regclass(format('%I.idempotency_keys', n.nspname)) IS NOT NULL, current_database(),
+WITH {key_table}
+SELECT quote_ident(n.nspname), quote_ident(CURRENT_USER), EXISTS (SELECT FROM key_table), current_database(),
   current_setting('server_version_num')::integer / 10000
 FROM installed AS n
 WHERE has_schema_privilege(n.oid, 'USAGE'))";

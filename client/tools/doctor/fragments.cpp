@@ -12,10 +12,11 @@ namespace {
 constexpr std::string_view installed = R"(installed AS (
   SELECT n.oid, n.nspname, e.oid IS NULL AS portable
   FROM pg_namespace AS n LEFT JOIN pg_extension AS e ON e.extname = 'pg_idempotency'
-  WHERE n.oid = coalesce(e.extnamespace, (SELECT pronamespace FROM pg_proc WHERE oid = to_regproc('public.idempotency_check_completed')))
+  WHERE n.oid = coalesce(e.extnamespace, (
+    SELECT min(pronamespace) FROM pg_proc WHERE proname = 'idempotency_check_completed' AND prosrc LIKE '%IK002%'))
 ))";
 
-/// The table in that schema. hidden: a policy keeps rows of it from this role.
+/// The table in that schema, if it is ours. hidden: a policy keeps rows of it from this role.
 constexpr std::string_view key_table = R"({installed}, key_table AS (
   SELECT c.oid, n.nspname AS schema, format('%I.%I', n.nspname, c.relname) AS name, c.relkind = 'p' AS partitioned,
     c.relpersistence, c.relrowsecurity,
@@ -25,7 +26,13 @@ constexpr std::string_view key_table = R"({installed}, key_table AS (
       AND EXISTS (SELECT FROM unnest(polroles) AS r (role) WHERE role = 0 OR pg_has_role(role, 'USAGE'))) AS hidden
   FROM installed AS n
   JOIN pg_class AS c ON c.relnamespace = n.oid AND c.relname = 'idempotency_keys' AND c.relkind IN ('r', 'p')
+  WHERE {has_our_columns}
 ))";
+
+/// Whether the table c is ours, also if it has lost a column.
+constexpr std::string_view has_our_columns =
+    "(SELECT count(*) > 3 FROM pg_attribute WHERE attrelid = c.oid"
+    " AND attname IN ('principal_id', 'key', 'request_sha256', 'response_status', 'expires_at'))";
 
 /// For a check that reads rows.
 constexpr std::string_view or_hidden_rows = R"(
@@ -50,9 +57,8 @@ constexpr std::string_view held_key = R"(held AS (
   WHERE d.datname = current_database() AND l.mode = 'RowExclusiveLock' AND l.granted
 ))";
 
-/// The command that applies what is pending in the schema n.nspname. $1: migrate
-constexpr std::string_view migrate_up =
-    R"(format('$ %s%s up "$CONNINFO"', CASE WHEN n.nspname <> 'public' THEN format('PGOPTIONS=''-c search_path=%s'' ', replace(quote_ident(n.nspname), ' ', '\ ')) END, $1::text))";
+/// The command that applies what is pending. It finds the schema. $1: migrate
+constexpr std::string_view migrate_up = R"(format('$ %s up "$CONNINFO"', $1::text))";
 
 /// Ends the session a of pg_stat_activity, unless it has gone back to work.
 constexpr std::string_view end_if_idle = R"(CASE
@@ -76,9 +82,10 @@ constexpr std::string_view part = R"(part AS (
 ))";
 
 /// The parts by the names in braces.
-constexpr std::array<std::pair<std::string_view, std::string_view>, 10> fragments{{
+constexpr std::array<std::pair<std::string_view, std::string_view>, 11> fragments{{
     {"{key_table}", key_table},
-    {"{installed}", installed},  // which {key_table} contains
+    {"{installed}", installed},  // which {key_table} contains, like the next
+    {"{has_our_columns}", has_our_columns},
     {"{or_hidden_rows}", or_hidden_rows},
     {"{stored_setting}", stored_setting},
     {"{held_key}", held_key},

@@ -16,7 +16,7 @@ SELECT 'ok', format('PostgreSQL %s, database %I, role %I%s', current_setting('se
 constexpr std::string_view extension_sql = R"(
 WITH {installed}, kept AS (  -- a table that outlived its extension
   SELECT n.nspname FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = c.relnamespace
-  WHERE c.relname = 'idempotency_keys' AND c.relkind IN ('r', 'p') LIMIT 1
+  WHERE c.relname = 'idempotency_keys' AND c.relkind IN ('r', 'p') AND {has_our_columns} LIMIT 1
 )
 SELECT CASE WHEN usable THEN 'ok' ELSE 'unknown' END,
   format('%s is installed in the schema %I%s', CASE WHEN portable THEN 'portable.sql' ELSE 'pg_idempotency' END, nspname,
@@ -35,7 +35,7 @@ constexpr std::string_view version_sql = R"(
 WITH {installed}, version AS (
   SELECT n.nspname, n.portable, current_setting('idempotency.version', true) AS library, a.default_version AS available,
     -- portable.sql has a function for its version since 1.2.
-    coalesce(e.extversion, (SELECT substring(prosrc FROM '[0-9.]+') FROM pg_proc WHERE oid = to_regproc('public.idempotency_version')), '1.0') AS sql,
+    coalesce(e.extversion, (SELECT substring(prosrc FROM '[0-9.]+') FROM pg_proc WHERE pronamespace = n.oid AND proname = 'idempotency_version' AND pronargs = 0), '1.0') AS sql,
     substring($2::text FROM '^[0-9]+[.][0-9]+') AS tool, current_setting('server_version_num')::integer / 10000 AS major,
     EXISTS (SELECT FROM pg_settings WHERE name = 'shared_preload_libraries' AND setting LIKE '%pg_idempotency%') AS preloaded
   FROM installed AS n
@@ -117,11 +117,11 @@ WITH {key_table}, expected_column AS (
 )
 SELECT 'ok', name || CASE WHEN partitioned THEN ', partitioned,' ELSE '' END || ' is as the migrations make it', '' FROM key_table
 UNION ALL
-SELECT 'critical', format('the table %I.idempotency_keys is missing', n.nspname), concat_ws(E'\n',
-  CASE WHEN to_regclass(format('%I.goose_db_version', n.nspname)) IS NOT NULL  -- it says that the migration is applied
-    THEN format('INSERT INTO %I.goose_db_version (version_id, is_applied) VALUES (2, false);', n.nspname) END,
-  {migrate_up})
-FROM installed AS n
+SELECT 'critical',
+  format(CASE WHEN is_taken THEN '%I.idempotency_keys is not the table of pg_idempotency' ELSE 'the table %I.idempotency_keys is missing' END, n.nspname),
+  CASE WHEN NOT is_taken THEN {migrate_up}
+    ELSE format(E'$ %1$s down "$CONNINFO"\n$ %1$s %2$s "$CONNINFO" --schema idempotency', $1::text, CASE WHEN n.portable THEN 'portable' ELSE 'up' END) END
+FROM installed AS n, LATERAL (SELECT to_regclass(format('%I.idempotency_keys', n.nspname)) IS NOT NULL) AS name (is_taken)
 WHERE NOT EXISTS (SELECT FROM key_table)
 UNION ALL
 SELECT 'critical', format('%s is unlogged: a crash of the server empties it, and retries run again', name),

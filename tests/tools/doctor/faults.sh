@@ -5,10 +5,16 @@
 conninfo() { echo "host=$cluster port=5432 user=${role:-postgres} dbname=$database"; }
 migrate() { migrations/migrate up "$(conninfo)" "$@"; }
 diagnose() { "$doctor" --conninfo "$(conninfo)" "$@"; } # OPTION...
+mapfile -t checks < <(sed -n 's/.*[.]name = "\([a-z_]*\)".*/\1/p' client/tools/doctor/*_checks.cpp)
+diagnose_only() { # CHECK OPTION...
+  local check skips=()
+  for check in "${checks[@]}"; do [ "$check" = "$1" ] || skips+=(--skip "$check"); done
+  diagnose "${skips[@]}" "${@:2}"
+}
 
 # The exit status, and the remedies of a check, as JSON says them.
 of_check() { # CHECK OPTION...
-  diagnose --json "${@:2}" | python3 -c '
+  diagnose_only "$@" --json | /usr/bin/python3 -c '
 import json, sys
 findings = [f for f in json.load(sys.stdin)["findings"] if f["check"] == sys.argv[1]]
 assert findings, "the check was not made"
@@ -36,7 +42,7 @@ types() { # CHECK OPTION...
   psql_types
 }
 is_ok() { # CHECK OPTION...
-  diagnose "${@:2}" >"$work/said" || true
+  diagnose_only "$@" >"$work/said" || true
   cat "$work/said"
   grep -q "^ok  *$1 " "$work/said"
 }

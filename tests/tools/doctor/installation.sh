@@ -82,6 +82,20 @@ test_that the_extension_may_be_in_any_schema ends_with 0 'installed in the schem
 sql apart 'ALTER DATABASE apart RESET search_path'
 fault no_table_there critical table 'the table "Key store".idempotency_keys is missing' 'DROP TABLE "Key store".idempotency_keys' --skip cleanup_job
 fault no_index_there warning table 'no index' 'DROP INDEX "Key store".idempotency_keys_expires_at_idx' --skip cleanup_job
+fault the_application_may_not_use_the_schema critical grants 'idempotency_app lacks USAGE on SCHEMA "Key store"' \
+  'REVOKE USAGE ON SCHEMA "Key store" FROM idempotency_app' --skip cleanup_job
+migrations/migrate portable dbname=apart >/dev/null
+test_that the_functions_in_plpgsql_may_be_in_any_schema ends_with 0 'portable.sql is installed in the schema "Key store"' diagnose --skip cleanup_job
+fault no_table_there_in_plpgsql critical table 'the table "Key store".idempotency_keys is missing' 'DROP TABLE "Key store".idempotency_keys' --skip cleanup_job
+migrations/migrate extension dbname=apart >/dev/null
+
+# A table of the application with our name.
+sql postgres 'CREATE DATABASE theirs'
+database=theirs
+sql theirs 'CREATE TABLE idempotency_keys (key text, expires_at timestamptz)' 'CREATE EXTENSION pg_idempotency'
+test_that a_table_of_the_application_is_told ends_with 2 'critical table .*public.idempotency_keys is not the table of pg_idempotency' diagnose
+test_nothing nobody_is_told_to_change_it "$(grep -E '(ALTER TABLE|ON|ON TABLE) public.idempotency_keys' "$work/said")"
+test_that a_schema_of_our_own_mends_it mends table
 
 # The table, plain and then partitioned.
 database=shop

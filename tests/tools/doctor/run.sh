@@ -3,6 +3,7 @@
 # Called by tests/run.sh. The server is this suite's own, since files of the extension are taken away from it.
 . "$(dirname "$0")/../../support/lib.sh"
 
+PATH=$("$pg_config" --bindir):$PATH # psql starts three times as fast without the wrapper of Debian
 doctor=$build/idempotency-doctor
 . tests/tools/doctor/faults.sh
 start_server -c max_prepared_transactions=5 -c fsync=on
