@@ -74,7 +74,8 @@ statements() { # FOLDER FILE Up|Down
     00002_*:Down) steps release_tables ;;
   esac
   # Our migrations name no schema.
-  echo "SELECT FROM set_config('search_path', current_setting('idempotency_migrate.home'), true) \\gset"
+  echo "SELECT FROM set_config('search_path', current_setting('idempotency_migrate.home') || ', '"
+  echo "  || current_setting('idempotency_migrate.search_path'), true) \\gset"
   [[ $2:$3 == 00003_*:Down ]] || section "$1/$2" "$3"
 }
 

@@ -206,7 +206,9 @@ DECLARE
     SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency');
   home regnamespace := coalesce(extension_home, to_regnamespace('@extschema@'));
   missing_grants text := format('SELECT %s.idempotency_install_grants($1)', home);
+  hint text := 'Run the installation as the owner of that object, or as a superuser.';
   missing text;
+  is_refused boolean;
 BEGIN
   PERFORM pg_advisory_xact_lock(7236844159040310118); -- two installations take turns
 
@@ -220,16 +222,21 @@ BEGIN
   RETURN QUERY EXECUTE format('SELECT %s.idempotency_install_roles()', home);
 
   FOR missing IN EXECUTE missing_grants USING home LOOP
-    EXECUTE 'GRANT ' || missing;
-    RETURN NEXT 'granted ' || missing;
+    BEGIN
+      EXECUTE 'GRANT ' || missing;
+    EXCEPTION WHEN insufficient_privilege THEN
+      NULL; -- in other cases GRANT only warns, so the next statement looks at the result
+    END;
+    EXECUTE format('SELECT $2 IN (%s)', missing_grants) INTO is_refused USING home, missing;
+    IF NOT is_refused THEN
+      RETURN NEXT 'granted ' || missing;
+    ELSIF missing LIKE 'USAGE %' OR missing LIKE '%.principals TO %' THEN
+      -- Installations before 1.3 work without these two, and must get their update.
+      RAISE WARNING 'you may not grant %', missing USING HINT = hint;
+    ELSE
+      RAISE insufficient_privilege USING MESSAGE = 'you may not grant ' || missing, HINT = hint;
+    END IF;
   END LOOP;
-  -- For somebody who may not grant a privilege, GRANT only warns.
-  EXECUTE missing_grants INTO missing USING home;
-  IF missing IS NOT NULL THEN
-    RAISE insufficient_privilege USING
-      MESSAGE = 'you may not grant ' || missing,
-      HINT = 'Run the installation as the owner of that object, or as a superuser.';
-  END IF;
 
   EXECUTE format('SELECT %s.idempotency_install_warnings($1)', home) USING home;
 END

@@ -67,5 +67,5 @@ BEGIN
 END
 $$;
 
-REVOKE ALL ON FUNCTION @extschema@.idempotency_stats, @extschema@.idempotency_schedule_cleanup, @extschema@.idempotency_delete_expired FROM PUBLIC;
-REVOKE ALL ON PROCEDURE @extschema@.idempotency_cleanup FROM PUBLIC;
+REVOKE ALL ON FUNCTION @extschema@.idempotency_stats(), @extschema@.idempotency_schedule_cleanup(), @extschema@.idempotency_delete_expired(integer) FROM PUBLIC;
+REVOKE ALL ON PROCEDURE @extschema@.idempotency_cleanup(integer) FROM PUBLIC;

@@ -8,6 +8,12 @@ DECLARE
   home text := current_setting('idempotency_migrate.home');
   installed text := current_setting('idempotency_migrate.installed');
   edition text := current_setting('idempotency_migrate.edition');
+  installed_version text := (
+    SELECT substring(prosrc FROM '''([0-9]+[.][0-9]+)''')
+    FROM pg_proc
+    WHERE oid = to_regprocedure(home || '.idempotency_version()'));
+  our_version text := substring(current_setting('idempotency_migrate.portable')
+    FROM 'FUNCTION \S+[.]idempotency_version\(\)[^'']*''([0-9]+[.][0-9]+)''');
   is_current boolean;
 BEGIN
   IF installed <> 'none' AND NOT current_setting('idempotency_migrate.switch')::boolean THEN
@@ -23,6 +29,12 @@ BEGIN
     IF NOT is_current THEN
       SET LOCAL idempotency_migrate.before = '[]'; -- their privileges had another meaning
     END IF;
+  ELSIF string_to_array(installed_version, '.')::integer[]
+    > string_to_array(our_version, '.')::integer[]
+  THEN
+    -- Each service brings a copy of this SQL, and one that is updated later must not go back.
+    RAISE NOTICE 'the functions have version %, which is newer, so they stay', installed_version;
+    is_current := true;
   ELSE
     is_current := NOT current_setting('idempotency_migrate.lost')::boolean
       AND obj_description(to_regprocedure(home || '.idempotency_version()'), 'pg_proc')

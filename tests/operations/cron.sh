@@ -12,8 +12,12 @@ worker='dbname=postgres user=worker'
 start_server
 migrations/migrate up dbname=postgres >/dev/null
 new_database app migrations
-for database in postgres app; do
-  sql "$database" "
+# Each edition in a schema of its own. The owner of managed may not read where pg_cron is.
+sql postgres 'CREATE DATABASE apart' 'CREATE ROLE shop LOGIN' 'CREATE DATABASE managed OWNER shop'
+migrations/migrate up dbname=apart --schema idempotency >/dev/null
+migrations/migrate portable 'dbname=managed user=shop' --schema idempotency >/dev/null
+for database in postgres app apart managed; do
+  sql "$database" "SET search_path = public, idempotency;
     INSERT INTO principals (id) VALUES ('00000000-0000-7000-8000-000000000001');
     INSERT INTO idempotency_keys (principal_id, key, action, request_sha256, expires_at)
     SELECT '00000000-0000-7000-8000-000000000001', gen_random_uuid(), 'orders.create', sha256('x'), now() + n * interval '1 hour'
@@ -31,6 +35,14 @@ test_that in_another_database_the_hint_is_a_statement_for_that_one [ "$elsewhere
   "SELECT cron.schedule_in_database('idempotency_cleanup app', '*/1 * * * *', 'CALL public.idempotency_cleanup(NULL::integer)', 'app', username => 'postgres');" ]
 test_that the_statement_works sql postgres "$elsewhere"
 migrations/migrate portable dbname=app >/dev/null # so that one job runs the function in PL/pgSQL
+schedules_as_hinted() { # ROLE DATABASE: every minute
+  local statement
+  statement=$(sql "dbname=$2 user=$1" 'SELECT idempotency.idempotency_schedule_cleanup()' 2>&1 | grep -o 'SELECT cron[.].*')
+  sql "dbname=postgres user=$1" "${statement/\*\/5/*}"
+}
+sql postgres 'GRANT USAGE ON SCHEMA cron TO shop' 'GRANT EXECUTE ON FUNCTION cron.schedule_in_database TO shop'
+test_that the_hint_works_for_a_schema schedules_as_hinted postgres apart
+test_that the_hint_of_the_portable_functions_works schedules_as_hinted shop managed
 
 test_that without_usage_on_schema_cron_the_hint_is_the_grant refuses 'GRANT USAGE ON SCHEMA cron TO worker;' "$worker" 'SELECT idempotency_schedule_cleanup()'
 test_that it_is_a_missing_privilege refuses 'ERROR:  42501' "$worker" 'SELECT idempotency_schedule_cleanup()'
@@ -75,6 +87,9 @@ test_that only_expired_keys_went is 0 postgres 'SELECT count(*) FROM idempotency
 test_that pg_cron_notes_that_it_succeeded becomes succeeded postgres \
   "SELECT DISTINCT status FROM cron.job_run_details WHERE username = 'worker' AND command LIKE 'CALL public.idempotency_cleanup%'"
 test_that pg_cron_runs_the_cleanup_of_another_database becomes 0 app 'SELECT count(*) FROM idempotency_keys WHERE expires_at <= now()'
+for database in apart managed; do
+  test_that "pg_cron_runs_the_cleanup_in_a_schema: $database" becomes 10 "$database" 'SELECT count(*) FROM idempotency.idempotency_keys'
+done
 
 migrations/migrate portable dbname=postgres >/dev/null
 test_that the_portable_functions_schedule_it_too is '*/5 * * * *|CALL public.idempotency_cleanup(NULL::integer)' "$worker" \

@@ -3,13 +3,14 @@
 # schema of our own. Called by tests/run.sh.
 . "$(dirname "$0")/../support/lib.sh"
 
+PATH=$("$pg_config" --bindir):$PATH # psql starts three times as fast without the wrapper of Debian
 next=0
 next_database() { # STATEMENT...: the application has run them
   database=shop_$((++next))
   sql postgres "CREATE DATABASE $database"
   [ $# = 0 ] || sql "$database" "$@" >/dev/null
 }
-migrate() { "${MIGRATE:-migrations/migrate}" "$1" "dbname=$database" "${@:2}"; }
+migrate() { migrations/migrate "$1" "dbname=$database" "${@:2}"; }
 given() { migrate "$@" >"$work/given" 2>&1 || cat "$work/given"; }
 prints() { diff <(echo "$1") <("${@:2}" 2>&1); }                    # TEXT COMMAND...
 uninstall() { while migrate down >/dev/null 2>&1; do :; done; }
@@ -197,7 +198,8 @@ run_script
 test_that the_script_finds_the_schema is '' "$database" "SELECT to_regclass('idempotency_keys')"
 given extension
 given up migrations/partitioned
-test_that partitions_work_in_a_schema is t "$database" 'CALL "Key store".idempotency_cleanup()' \
+test_that partitions_work_in_a_schema is t "$database" \
+  "SET idempotency.partition_interval = '7d'" 'CALL "Key store".idempotency_cleanup()' \
   "SELECT count(*) > 2 FROM pg_partition_tree('\"Key store\".idempotency_keys') WHERE isleaf"
 test_that the_keys_outlive_all_that replays '"Key store"'
 given down migrations/partitioned
@@ -211,7 +213,7 @@ test_that the_tables_go_where_the_extension_is stores extensions
 
 next_database
 test_that a_schema_that_would_end_a_string_is_refused ends_with 1 'cannot use the schema' migrate portable --schema "it's"
-"${MIGRATE:-migrations/migrate}" portable "postgresql+psycopg:///$database?schema=of_url" >/dev/null || true
+migrations/migrate portable "postgresql+psycopg:///$database?schema=of_url" >/dev/null
 test_that a_url_can_name_the_schema stores of_url
 
 # As a driver sends it: one string, in the transaction of a migration, by a role that owns the database.
@@ -234,3 +236,13 @@ sql "$database" "COMMENT ON FUNCTION idempotency.idempotency_version IS 'the has
 by_driver >/dev/null
 test_that the_template_updates prints 'nothing to do' migrate up
 test_that the_keys_outlive_that_update replays idempotency
+
+sql "$database" "CREATE OR REPLACE FUNCTION idempotency.idempotency_version() RETURNS text
+  LANGUAGE sql AS \$\$SELECT '1.10'\$\$" "COMMENT ON FUNCTION idempotency.idempotency_version IS 'newer'"
+by_driver >/dev/null
+test_that an_older_template_keeps_newer_functions is 1.10 "$database" 'SELECT idempotency.idempotency_version()'
+
+# The services of this database connect as the owner of the tables, who does not own the schema.
+next_database 'REVOKE ALL ON SCHEMA public FROM PUBLIC' 'GRANT USAGE, CREATE ON SCHEMA public TO owner'
+test_that a_schema_of_somebody_else_gets_a_warning \
+  ends_with 0 'you may not grant USAGE ON SCHEMA public' migrations/migrate portable "dbname=$database user=owner"

@@ -3,6 +3,7 @@
 # Called by tests/run.sh.
 . "$(dirname "$0")/../support/lib.sh"
 
+PATH=$("$pg_config" --bindir):$PATH # psql starts three times as fast without the wrapper of Debian
 migrate=migrations/migrate
 next=0
 next_database() { database=shop_$((++next)) && new_database "$database"; } # an empty one

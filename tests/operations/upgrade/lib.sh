@@ -2,6 +2,7 @@
 # shellcheck shell=bash
 . "$(dirname "${BASH_SOURCE[0]}")/../../support/lib.sh"
 
+PATH=$("$pg_config" --bindir):$PATH # psql starts three times as fast without the wrapper of Debian
 version=$(sed -n "s/^default_version = '\(.*\)'/\1/p" sql/pg_idempotency.control)
 stored=$PWD/tests/released/1.2/stored
 principal="'01890a5d-ac96-7b7c-8f89-37c3d0a6c0aa'"
