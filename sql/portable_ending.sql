@@ -90,12 +90,12 @@ BEGIN
       RETURN false;
     END IF;
   END IF;
-  IF ours::jsonb @> jsonb_set(given, '{Content-Type}', '"application/json"', false)
-    AND coalesce(given ->> 'Content-Type' IN ('application/json', 'application/json; charset=utf-8'), true) THEN
+  IF given IN ('{}', '{"Content-Type": "application/json"}', '{"Content-Type": "application/json; charset=utf-8"}')
+    AND (given = '{}' OR ours::text LIKE '%"application/json"%') THEN
     RETURN true; -- the usual case, without a regular expression
   END IF;
   RETURN given - 'Content-Type' <@ ours::jsonb
-    AND regexp_replace(given ->> 'Content-Type', '[ ;]*charset=utf-8$', '', 'i') IS NOT DISTINCT FROM ours ->> 'Content-Type';
+    AND (NOT given ? 'Content-Type' OR regexp_replace(given ->> 'Content-Type', '[ ;]*charset=utf-8$', '', 'i') IS NOT DISTINCT FROM ours ->> 'Content-Type');
 END
 $$;
 

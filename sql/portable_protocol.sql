@@ -109,6 +109,7 @@ DECLARE
   fingerprint bytea;
   older bytea[];
   claim @extschema@.idempotency_claim_result;
+  opened text;
   ignored text;
 BEGIN
   -- The usual request has only strings, which one expression can check.
@@ -156,18 +157,26 @@ BEGIN
     fingerprint := older[1];
     older := older[2:];
   END LOOP;
-  -- xid and created_at tell this claim from every other one. The end of a step needs more, since it binds the key of the request.
-  RETURN ('run', NULL, NULL, NULL, jsonb_strip_nulls(
-    jsonb_build_object('principal_id', principal, 'key', key, 'xid', pg_current_xact_id(), 'created_at', claim.created_at,
-      'location', request -> 'location', 'is_form', nullif(form_key IS NOT NULL, false), 'has_steps', claim.has_steps)
-    || CASE WHEN step_key IS NULL THEN '{}' ELSE @extschema@.idempotency_step_members(request, step_key) END))::@extschema@.idempotency_next;
+  -- xid and created_at tell this claim from every other one.
+  opened := format('{"principal_id": "%s", "key": "%s", "xid": "%s", "created_at": %s}', principal, key, pg_current_xact_id(), to_json(claim.created_at));
+  IF request ?| '{location,step,form_keys}' OR claim.has_steps THEN
+    opened := opened::jsonb || @extschema@.idempotency_passed_on(request, step_key, form_key IS NOT NULL, claim.has_steps);
+  END IF;
+  RETURN ('run', NULL, NULL, NULL, opened::json)::@extschema@.idempotency_next;
 END
 $$;
 
-CREATE FUNCTION @extschema@.idempotency_step_members(request jsonb, step_key uuid) RETURNS jsonb LANGUAGE plpgsql IMMUTABLE AS $$
+-- The members that only some claims have. The end of a step needs most, since it binds the key of the request.
+CREATE FUNCTION @extschema@.idempotency_passed_on(request jsonb, step_key uuid, is_form boolean, has_steps boolean) RETURNS jsonb
+LANGUAGE plpgsql IMMUTABLE AS $$
+DECLARE
+  members jsonb := jsonb_build_object('location', request -> 'location', 'is_form', nullif(is_form, false), 'has_steps', has_steps);
 BEGIN
-  RETURN jsonb_build_object('step_key', step_key, 'action', request -> 'action', 'fingerprint', request -> 'fingerprint',
-    'ttl', request -> 'ttl', 'correlation_id', request -> 'correlation_id');
+  IF step_key IS NOT NULL THEN
+    members := members || jsonb_build_object('step_key', step_key, 'action', request -> 'action', 'fingerprint', request -> 'fingerprint',
+      'ttl', request -> 'ttl', 'correlation_id', request -> 'correlation_id');
+  END IF;
+  RETURN jsonb_strip_nulls(members);
 END
 $$;
 
@@ -331,5 +340,5 @@ $$;
 -- They need the privileges of their caller on the table.
 GRANT EXECUTE ON FUNCTION @extschema@.idempotency_check_members, @extschema@.idempotency_refuse_member, @extschema@.idempotency_miss_member,
   @extschema@.idempotency_fingerprint_of, @extschema@.idempotency_with_response, @extschema@.idempotency_form_key, @extschema@.idempotency_next_after,
-  @extschema@.idempotency_open, @extschema@.idempotency_step_members, @extschema@.idempotency_bind_request, @extschema@.idempotency_after_error,
+  @extschema@.idempotency_open, @extschema@.idempotency_passed_on, @extschema@.idempotency_bind_request, @extschema@.idempotency_after_error,
   @extschema@.idempotency_close, @extschema@.idempotency_check_close TO PUBLIC;

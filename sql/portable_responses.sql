@@ -65,6 +65,9 @@ $$;
 CREATE FUNCTION @extschema@.idempotency_headers(status integer, body jsonb, resource_id uuid, location text, is_replay boolean) RETURNS json
 LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
+  IF status / 100 = 2 AND NOT body ? 'version' AND location IS NULL AND NOT is_replay THEN
+    RETURN '{"Content-Type":"application/json","Cache-Control":"no-store"}'; -- the same in less time
+  END IF;
   RETURN json_strip_nulls(json_build_object(
     'Content-Type', CASE WHEN body IS NOT NULL THEN CASE WHEN status / 100 = 2 THEN 'application/json' ELSE 'application/problem+json' END END,
     'ETag', CASE WHEN status / 100 = 2 AND jsonb_typeof(body -> 'version') = 'number' AND body ->> 'version' ~ '^-?\d+$' THEN format('"%s"', body ->> 'version') END,

@@ -6,6 +6,7 @@
 #include <time.h>
 
 #include <algorithm>
+#include <array>
 #include <atomic>
 #include <chrono>
 #include <fstream>
@@ -15,6 +16,7 @@
 #include <memory>
 #include <numeric>
 #include <nlohmann/json.hpp>
+#include <span>
 #include <sstream>
 #include <stdexcept>
 #include <string>
@@ -66,41 +68,91 @@ Setting new_setting(const Database& database, const std::string& name, std::size
 /// One client with a connection of its own. Sends a request.
 using Client = std::function<void(const Setting&)>;
 
+/// A connection of libpq that sends prepared statements together.
+class Pipeline {
+public:
+    explicit Pipeline(const std::string& conninfo) : connection_(PQconnectdb(conninfo.c_str()), PQfinish) {
+        PQenterPipelineMode(connection_.get());
+    }
+
+    /// @param values those after the ones that the statement uses are left out
+    /// @param binary the number of the one that is not text
+    void send(const std::string& sql, std::span<const std::string_view> values = {}, std::size_t binary = 0) {
+        const auto [prepared, is_new] = names_.try_emplace(sql, std::to_string(names_.size()));
+        const char* const name = prepared->second.c_str();
+        if (is_new) {
+            PQsendPrepare(connection_.get(), name, sql.c_str(), 0, nullptr);
+        }
+        std::array<const char*, 3> data{};
+        std::array<int, 3> lengths{};
+        std::array<int, 3> formats{};
+        const auto count = static_cast<std::size_t>(std::ranges::count(sql, '$'));
+        for (std::size_t i = 0; i < count; ++i) {
+            data.at(i) = values[i].data();
+            lengths.at(i) = static_cast<int>(values[i].size());
+            formats.at(i) = i + 1 == binary ? 1 : 0;
+        }
+        PQsendQueryPrepared(connection_.get(), name, static_cast<int>(count), data.data(), lengths.data(),
+                            formats.data(), 1);
+    }
+
+    /// Ends a round trip.
+    /// @return the last column of its last row
+    std::string flush() {
+        std::string value;
+        PQpipelineSync(connection_.get());
+        for (ExecStatusType status = PGRES_EMPTY_QUERY; status != PGRES_PIPELINE_SYNC;) {
+            const std::unique_ptr<PGresult, decltype(&PQclear)> result(PQgetResult(connection_.get()), PQclear);
+            status = result ? PQresultStatus(result.get()) : PGRES_EMPTY_QUERY;
+            if (status == PGRES_FATAL_ERROR || PQstatus(connection_.get()) != CONNECTION_OK) {
+                throw std::runtime_error(PQerrorMessage(connection_.get()));
+            }
+            if (status == PGRES_TUPLES_OK) {
+                value = PQgetvalue(result.get(), 0, PQnfields(result.get()) - 1);
+            }
+        }
+        return value;
+    }
+
+private:
+    std::shared_ptr<PGconn> connection_;
+    std::map<std::string, std::string> names_;  ///< of the statements
+};
+
 /// Statements on libpq. Those of one flush share a round trip. $1 is the principal as 16 bytes, $2 the key, $3 the body of the response.
 Client by_hand(const std::string& conninfo, std::vector<std::vector<std::string>> flushes) {
-    const std::shared_ptr<PGconn> connection(PQconnectdb(conninfo.c_str()), PQfinish);
-    PQenterPipelineMode(connection.get());
-    const auto flush = [connection] {
-        PQpipelineSync(connection.get());
-        for (ExecStatusType status = PGRES_EMPTY_QUERY; status != PGRES_PIPELINE_SYNC;) {
-            const std::unique_ptr<PGresult, decltype(&PQclear)> result(PQgetResult(connection.get()), PQclear);
-            status = result ? PQresultStatus(result.get()) : PGRES_EMPTY_QUERY;
-            if (status == PGRES_FATAL_ERROR || PQstatus(connection.get()) != CONNECTION_OK) {
-                throw std::runtime_error(PQerrorMessage(connection.get()));
-            }
-        }
-    };
-    for (const auto& statements : flushes) {
-        for (const std::string& sql : statements) {
-            PQsendPrepare(connection.get(), sql.substr(0, 60).c_str(), sql.c_str(), 0, nullptr);
-        }
-    }
-    flush();
-    return [connection, flush, flushes = std::move(flushes), n = std::size_t{0}](const Setting& setting) mutable {
+    return [pipeline = Pipeline(conninfo), flushes = std::move(flushes),
+            n = std::size_t{0}](const Setting& setting) mutable {
         const std::string key = new_key();
         const auto principal = idempotency::Uuid::parse(setting.principals[++n % setting.principals.size()])->bytes;
-        const char* const parameters[] = {reinterpret_cast<const char*>(principal.data()), key.c_str(),
-                                          setting.body.c_str()};
-        constexpr int lengths[] = {16, 0, 0};
-        constexpr int formats[] = {1, 0, 0};
+        const std::string_view values[] = {
+            {reinterpret_cast<const char*>(principal.data()), principal.size()}, key, setting.body};
         for (const auto& statements : flushes) {
             for (const std::string& sql : statements) {
-                const int count = static_cast<int>(std::ranges::count(sql, '$'));
-                PQsendQueryPrepared(connection.get(), sql.substr(0, 60).c_str(), count, parameters, lengths, formats,
-                                    1);
+                pipeline.send(sql, values, 1);
             }
-            flush();
+            pipeline.flush();
         }
+    };
+}
+
+/// The statements of docs/protocol.md. As in SQL by hand, the fingerprint costs the client nothing.
+Client by_protocol(const std::string& conninfo) {
+    return [pipeline = Pipeline(conninfo), n = std::size_t{0}](const Setting& setting) mutable {
+        const std::string request = R"({"user":")" + setting.principals[++n % setting.principals.size()] +
+                                    R"(","key":")" + new_key() + R"(","action":"orders.create","fingerprint":")" +
+                                    std::string(64, 'a') + R"("})";
+        pipeline.send("BEGIN");
+        pipeline.send("SELECT (r).* FROM (SELECT idempotency_open($1) AS r OFFSET 0) AS opened", {{request}});
+        pipeline.send("SAVEPOINT operation");
+        const std::string claim = pipeline.flush();
+        pipeline.send(insert);
+        pipeline.flush();
+        const std::string_view values[] = {
+            claim, R"({"status":201,"headers":{"content-type":"application/json; charset=utf-8"}})", setting.body};
+        pipeline.send("SELECT (r).* FROM (SELECT idempotency_close($1, $2, $3) AS r OFFSET 0) AS closed", values, 3);
+        pipeline.send("COMMIT");
+        pipeline.flush();
     };
 }
 
@@ -174,10 +226,6 @@ struct Way {
 
 /// The two databases: one with the extension, and one with portable.sql.
 std::vector<Way> ways_to(const std::string& extension, const std::string& portable) {
-    const std::vector<std::vector<std::string>> functions{
-        {"BEGIN", "SELECT idempotency_begin_request($1, $2, 'orders.create', sha256('x'))"},
-        {"SAVEPOINT operation", insert},
-        {"SELECT idempotency_end_request($1, $2, 201, $3)", "COMMIT"}};
     const std::vector<std::vector<std::string>> sql{
         {"BEGIN",
          "INSERT INTO idempotency_keys (principal_id, key, action, request_sha256, expires_at)"
@@ -193,8 +241,8 @@ std::vector<Way> ways_to(const std::string& extension, const std::string& portab
     std::vector<Way> ways{{"no key"},
                           {"SQL by hand"},
                           {"SQL by hand, with expiry"},
-                          {"SQL functions"},
-                          {"SQL functions, portable.sql"},
+                          {"protocol"},
+                          {"protocol, SQL-only"},
                           {"C++ library"},
                           {"C++ library, one statement"},
                           {"C++ library, retries"}};
@@ -202,8 +250,8 @@ std::vector<Way> ways_to(const std::string& extension, const std::string& portab
         ways[0].clients.push_back(by_hand(extension, {{"BEGIN"}, {insert}, {"COMMIT"}}));
         ways[1].clients.push_back(by_hand(extension, sql));
         ways[2].clients.push_back(by_hand(extension, sql_with_expiry));
-        ways[3].clients.push_back(by_hand(extension, functions));
-        ways[4].clients.push_back(by_hand(portable, functions));
+        ways[3].clients.push_back(by_protocol(extension));
+        ways[4].clients.push_back(by_protocol(portable));
         ways[5].clients.push_back(by_library(extension, &Setting::handled));
         ways[6].clients.push_back(by_library(extension, &Setting::statement));
         ways[7].clients.push_back(by_library(extension, &Setting::handled, Keys::repeated));

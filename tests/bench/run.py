@@ -143,6 +143,7 @@ def main():
     version = run("pg_config", "--version").split()[1]
     text = f"PostgreSQL {version}, {os.cpu_count()} CPUs. The write without a key takes {first['no key']['cpu']:.0f} microseconds of CPU time.\n\n"
     replace_block("results", text + table(rows))
+    replace_block("instructions", run("tests/bench/instructions.sh") + "\n")
     ways = measure_express(4 * seconds)  # Node compiles for half a minute, and the first half does not count
     rows = [[one["way"], f"{one['throughput']:.2f}", f"{one['ofTransaction']:.2f}"] for one in ways]
     replace_block("express", table([["In Express", "next to no key", "next to a transaction"], ["---"] * 3, *rows]))

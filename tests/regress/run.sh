@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
 # Runs the SQL tests with PostgreSQL's own programs: regress (one session), isolation (several that race), partitioned (those of regress that could
 # tell a partitioned table apart), statements (all on a table that the extension writes with SQL), and portable (all, with sql/portable.sql).
+# random compares the editions and the versions on generated calls.
 # Called by tests/run.sh. SERVER_SETTING=NAME=VALUE holds for the sessions of all roles.
 . "$(dirname "$0")/../support/lib.sh"
 
-suite=${1:?usage: tests/regress/run.sh regress|isolation|partitioned|statements|portable [TEST...]}
+suite=${1:?usage: tests/regress/run.sh regress|isolation|partitioned|statements|portable [TEST...], or random [REQUESTS [SEED]]}
 read -ra regress <<<"$(sed -n 's/^REGRESS = //p' extension/Makefile)"
 read -ra isolation <<<"$(sed -n 's/^ISOLATION = //p' extension/Makefile)"
 [ $# = 1 ] || regress=("${@:2}") isolation=("${@:2}")
@@ -40,6 +41,14 @@ case $suite in
     new_database statements migrations
     sql statements 'ALTER TABLE idempotency_keys ADD note text' # one reason of many, see direct_write.sql
     run_shared_tests
+    ;;
+  random)
+    new_database extension migrations
+    new_database portable
+    migrations/migrate portable dbname=portable >/dev/null
+    new_database released
+    sed -s '/+goose Down/,$d' migrations/0000[12]_*.sql | cat - tests/released/1.2/portable.sql | psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname released
+    /usr/bin/python3 tests/regress/random_calls.py "${@:2}" || failed=1
     ;;
   portable)
     # As on a managed server: who installs it is no superuser, and may not even create roles.

@@ -1,0 +1,154 @@
+"""Sends requests to a server that runs under callgrind, and prints what each way costs there.
+
+Called by instructions.sh: instructions.py PREFIX-OF-COUNTS REQUESTS PATTERN-OF-WAYS
+"""
+
+import hashlib
+import json
+import pathlib
+import re
+import sys
+import time
+import uuid
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+
+import psycopg
+
+Connection = psycopg.Connection[tuple[Any, ...]]
+
+INSERT = "INSERT INTO effects (note) VALUES ('bench')"
+HEADERS = {"content-type": "application/json; charset=utf-8"}
+ROW_OF = "SELECT (r).* FROM (SELECT {} AS r OFFSET 0) AS called"
+WARM_UP = 10  # the server makes its final plans after five runs of a statement
+
+
+@dataclass
+class Request:
+    principal: uuid.UUID
+    key: uuid.UUID
+    body: bytes
+    response: bytes
+
+
+def round_trip(connection: Connection, *statements: str | tuple[str, list[Any]]) -> list[Any]:
+    """Sends prepared statements together, and returns the cursor of each."""
+    with connection.pipeline():
+        pairs = [(one, []) if isinstance(one, str) else one for one in statements]
+        return [connection.execute(sql, values, prepare=True) for sql, values in pairs]
+
+
+def without_key(connection: Connection, _: Request) -> None:
+    for statement in ("BEGIN", INSERT, "COMMIT"):
+        round_trip(connection, statement)
+
+
+def by_hand(connection: Connection, request: Request) -> None:
+    ids = [request.principal, request.key]
+    delete = "DELETE FROM idempotency_keys WHERE principal_id = %s AND key = %s"
+    insert = """INSERT INTO idempotency_keys (principal_id, key, action, request_sha256, expires_at)
+        VALUES (%s, %s, 'orders.create', %s, now() + interval '1 day') ON CONFLICT DO NOTHING"""
+    update = """UPDATE idempotency_keys SET state = 'completed', response_status = 201,
+        response_body = %s WHERE principal_id = %s AND key = %s"""
+    fingerprint = hashlib.sha256(request.body).digest()
+    round_trip(
+        connection, "BEGIN", (delete + " AND expires_at <= now()", ids), (insert, [*ids, fingerprint])
+    )
+    round_trip(connection, INSERT)
+    round_trip(connection, (update, [request.response.decode(), *ids]), "COMMIT")
+
+
+def by_protocol(connection: Connection, request: Request) -> None:
+    """The statements of docs/protocol.md. The library has computed the fingerprint."""
+    facts = {
+        "user": str(request.principal),
+        "key": str(request.key),
+        "action": "orders.create",
+        "fingerprint": hashlib.sha256(request.body).hexdigest(),
+    }
+    opening = (ROW_OF.format("idempotency_open(%s)"), [json.dumps(facts)])
+    _, opened, _ = round_trip(connection, "BEGIN", opening, "SAVEPOINT operation")
+    claim = json.dumps(opened.fetchone()[-1], separators=(",", ":"))
+    round_trip(connection, INSERT)
+    values = [claim, json.dumps({"status": 201, "headers": HEADERS}), request.response]
+    closing = (ROW_OF.format("idempotency_close(%s, %s, %b)"), values)
+    round_trip(connection, closing, "COMMIT")
+
+
+def by_older_functions(connection: Connection, request: Request) -> None:
+    """The statements of the Node package 1.2. The server computes the fingerprint."""
+    begin = """SELECT (r).status, (r).headers, (r).body, pg_backend_pid(), idempotency_key_of_header(%s)
+        FROM (SELECT set_config('app.principal', %s, true), idempotency_begin_request(%s, %s,
+        'orders.create', idempotency_fingerprint('POST', '/orders', %b)) AS r OFFSET 0) AS begun"""
+    end = """SELECT (r).stored, (r).headers, (r).body FROM (SELECT
+        idempotency_end_with_headers(%s, %s, 201, %s, false, NULL, NULL, %s) AS r OFFSET 0) AS ended"""
+    principal, key = request.principal, str(request.key)
+    values = [key, str(principal), principal, key, request.body]
+    round_trip(connection, "BEGIN", (begin, values), "SAVEPOINT operation")
+    round_trip(connection, INSERT)
+    values = [principal, key, request.response.decode(), json.dumps(HEADERS)]
+    round_trip(connection, (end, values), "COMMIT")
+
+
+@dataclass
+class Way:
+    name: str
+    send: Callable[[Connection, Request], None]
+    request_bytes: int = 1
+    response_bytes: int = 1
+    options: str = ""
+
+
+WAYS = [
+    Way("no key", without_key),
+    Way("SQL by hand, with expiry", by_hand),
+    Way("protocol", by_protocol),
+    Way("protocol, request of 2 KB", by_protocol, request_bytes=2_000),
+    Way("protocol, response of 60 KB", by_protocol, response_bytes=60_000),
+    Way("the same with `jsonb_limit = 8kB`", by_protocol, 1, 60_000, "-c idempotency.jsonb_limit=8kB"),
+    Way("older functions", by_older_functions),
+    Way("older functions, request of 2 KB", by_older_functions, request_bytes=2_000),
+]
+
+
+def new_key() -> uuid.UUID:
+    milliseconds = f"{time.time_ns() // 10**6:012x}"
+    return uuid.UUID(f"{milliseconds}7{uuid.uuid4().hex[13:]}")
+
+
+def orders(size: int) -> bytes:
+    """A list of at least one order, as JSON of about this size."""
+    lines = [
+        {"id": str(new_key()), "price": 1999, "quantity": 2, "sku": f"A-{n}", "state": "open"}
+        for n in range(max(size // 100, 1))
+    ]
+    return json.dumps(lines, separators=(",", ":")).encode()
+
+
+def count(way: Way, database: str, prefix: str, requests: int) -> int:
+    """Instructions per request."""
+    body = orders(way.request_bytes) if way.request_bytes > 1 else b'{"sku":"A-1","quantity":2}'
+    response = orders(way.response_bytes)
+    with psycopg.connect(dbname=database, options=way.options, autocommit=True) as connection:
+        for number in range(-WARM_UP, requests):
+            if number == 0:
+                connection.execute("SELECT pg_postmaster_start_time()")
+            way.send(connection, Request(uuid.UUID(int=number % 100 + 1), new_key(), body, response))
+        connection.execute("SELECT pg_conf_load_time()")
+        counts = pathlib.Path(f"{prefix}.{connection.info.backend_pid}.1").read_text()
+    return int(re.findall(r"^(?:totals|summary): (\d+)", counts, re.MULTILINE)[0]) // requests
+
+
+def main() -> None:
+    prefix, requests, pattern = sys.argv[1], int(sys.argv[2]), sys.argv[3]
+    print("| Thousand instructions in the server per request | extension | SQL-only |")
+    print("| --- | --- | --- |")
+    for way in WAYS:
+        if re.search(pattern, way.name):
+            counts = (count(way, database, prefix, requests) for database in ("extension", "portable"))
+            print(f"| {way.name} |", *(f"{round(one / 1000):,} |" for one in counts), flush=True)
+
+
+if __name__ == "__main__":
+    main()
