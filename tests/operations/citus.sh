@@ -16,7 +16,7 @@ principals=01890a5d-ac96-7b7c-8f89-37c3d0a6c0aa,01890a5d-ac96-7b7c-8f89-37c3d0a6
 sql --command "INSERT INTO principals SELECT id::uuid FROM regexp_split_to_table('$principals', ',') AS id"
 sql --file tests/regress/helpers.sql
 test_that 'the SQL tests pass' "$(dirname "$("$pg_config" --pgxs)")/../test/regress/pg_regress" --inputdir=tests/regress --outputdir="$work" --use-existing \
-  --host="$(sql --command '\echo :HOST')" --port="$(sql --command '\echo :PORT')" --user="$(value current_user)" --dbname="$(value 'current_database()')" claims request responses settings
+  --host="$(sql --command '\echo :HOST')" --port="$(sql --command '\echo :PORT')" --user="$(value current_user)" --dbname="$(value 'current_database()')" claims request responses settings protocol steps late_retries
 
 sql --command "INSERT INTO idempotency_keys (principal_id, key, action, request_sha256, state, expires_at)
   SELECT id, gen_random_uuid(), 'x', sha256('x'), 'completed', now() - interval '1 hour' FROM principals, generate_series(1, 100)"

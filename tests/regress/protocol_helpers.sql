@@ -33,6 +33,6 @@ CREATE FUNCTION open_step(name text, word text DEFAULT 'x') RETURNS text LANGUAG
   SELECT open(1, jsonb_build_object('step', name), word)
 $$;
 
-CREATE FUNCTION close(status integer) RETURNS text LANGUAGE sql AS $$
+CREATE FUNCTION close_with(status integer) RETURNS text LANGUAGE sql AS $$
   SELECT close(jsonb_build_object('status', status, 'undone', status >= 400), '"done"')
 $$;

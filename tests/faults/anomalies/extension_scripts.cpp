@@ -97,6 +97,42 @@ void add_requests(std::vector<Script>& scripts) {
                        .undone = key_is_free});
 }
 
+void add_protocol(std::vector<Script>& scripts) {
+    const std::string request =
+        "jsonb_build_object('user', '<principal>', 'key', '<key>', 'action', 'a', 'fingerprint', encode(sha256('x'), 'hex'))";
+    const auto keep_claim = [](const std::string& members) {
+        return "SELECT next, set_config('test.claim', claim::text, true) IS NULL FROM idempotency_open(" + members +
+               ")";
+    };
+    const auto close = [](const std::string& response, const std::string& bytes) {
+        return "SELECT next FROM idempotency_close(current_setting('test.claim')::json, '" + response + "', '" + bytes +
+               "')";
+    };
+    const std::string open = "SELECT next FROM idempotency_open(" + request + ")";
+    scripts.push_back({.name = "open_and_close",
+                       .statements = {"BEGIN", keep_claim(request), "SAVEPOINT operation", insert_effect,
+                                      close(R"({"status": 201})", body), "COMMIT"},
+                       .brings = "run|f|commit",
+                       .done = one_effect_and_replay,
+                       .undone = neither});
+    scripts.push_back(
+        {.name = "binary_response",
+         .statements = {"BEGIN", keep_claim(request), close(R"({"status": 200})", R"(\xff00)"), open, "COMMIT"},
+         .brings = "run|f|commit|send",
+         .done = "NOT (" + key_is_free + ")",
+         .undone = key_is_free});
+    scripts.push_back({.name = "step",
+                       .statements = {"BEGIN", keep_claim(request + R"( || '{"step": "charge"}')"), insert_effect,
+                                      close("{}", body), "COMMIT"},
+                       .brings = "run|f|commit",
+                       .done = "(SELECT response_status = 102 FROM idempotency_keys WHERE key = '<key>')",
+                       .undone = neither});
+    scripts.push_back({.name = "open_after_waiting",
+                       .statements = {"SET lock_timeout = 1", open},
+                       .brings = "send",
+                       .held_by_another = true});
+}
+
 void add_functions(std::vector<Script>& scripts) {
     scripts.push_back({.name = "fingerprint",
                        .statements = {"SELECT length(idempotency_fingerprint('post', '/orders', convert_to(" +
@@ -148,6 +184,7 @@ void add_maintenance(std::vector<Script>& scripts) {
 std::vector<Script> extension_scripts() {
     std::vector<Script> scripts;
     add_requests(scripts);
+    add_protocol(scripts);
     add_functions(scripts);
     add_maintenance(scripts);
     return scripts;

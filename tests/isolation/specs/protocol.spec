@@ -3,19 +3,19 @@ teardown { DELETE FROM idempotency_keys; }
 
 session first
 step first         { BEGIN; SELECT open(1); }
-step first_ends    { SELECT close(201); COMMIT; }
+step first_ends    { SELECT close_with(201); COMMIT; }
 step first_fails   { ROLLBACK; }
 step card          { BEGIN; SELECT open_step('card'); }
-step card_closes   { SELECT close(200); }
+step card_closes   { SELECT close_with(200); }
 step card_commits  { COMMIT; }
 
 session second
 step copy          { BEGIN; SELECT open(1); }
 step impatient     { BEGIN; SET LOCAL lock_timeout = '10ms'; SELECT open(1); }
 step goes_on       { SELECT 'the transaction has not failed' AS note; }
-step inner_step    { BEGIN; SELECT open_step('inner'), close(200); COMMIT; }
-step wallet        { BEGIN; SELECT open_step('wallet', 'y'), close(200); }
-step hasty_step    { BEGIN; SET LOCAL lock_timeout = '10ms'; SELECT open_step('hasty'), close(200); }
+step inner_step    { BEGIN; SELECT open_step('inner'), close_with(200); COMMIT; }
+step wallet        { BEGIN; SELECT open_step('wallet', 'y'), close_with(200); }
+step hasty_step    { BEGIN; SET LOCAL lock_timeout = '10ms'; SELECT open_step('hasty'), close_with(200); }
 step second_ends   { ROLLBACK; }
 
 # A copy waits, and then replays. The end of its wait is a response, not an error.

@@ -48,6 +48,11 @@ CREATE TABLE calls AS SELECT unnest(ARRAY[
   format('%s, idempotency_end_request(%L, key, status, body, secret, principal, path), %1$s', :'claim', :first::text),
   format('%s, idempotency_end_with_headers(%L, key, status, body, secret, principal, path, headers), %1$s', :'claim', :first::text),
   'idempotency_end_with_headers(NULL, NULL, status, body, secret, principal, path, headers)',
+  $$(idempotency_open(jsonb_build_object('user', principal, 'key', key, 'action', action, 'fingerprint', encode(sha256, 'hex'), 'location', path,
+    'correlation_id', method, 'ttl', ttl, 'form_keys', CASE WHEN secret THEN parts END))).next$$,
+  '(idempotency_open(CASE WHEN n % 2 = 0 THEN document ELSE request(n) END, CASE WHEN secret THEN headers END)).next',
+  $$idempotency_close((idempotency_open(request(n) || jsonb_build_object('location', path, 'step', CASE WHEN n % 5 = 0 THEN name END))).claim,
+    jsonb_build_object('status', status, 'headers', headers, 'secret', secret, 'undone', status > 399, 'sqlstates', CASE WHEN n % 7 = 0 THEN parts END), bytes)$$,
   'idempotency_fingerprint(method, path, body)',
   'idempotency_fingerprint(method, path, bytes)',
   'idempotency_key(VARIADIC parts)',
@@ -84,6 +89,7 @@ $$;
 SELECT DISTINCT left(statement, 70), regexp_replace(try(format(statement, principal_id, key)), ' \| .*', '') FROM idempotency_keys, unnest(ARRAY[
   $$SELECT can_be_sent(status, headers) FROM idempotency_begin_request(%L, %L, 'a', sha256('x'), '/{resource_id}')$$,
   $$SELECT can_be_sent(status, headers) FROM idempotency_find_request(%L, %L, location => '/{resource_id}')$$,
+  $$SELECT can_be_sent(status, headers) FROM idempotency_open(request(1) || jsonb_build_object('user', %L, 'key', %L))$$,
   $$SELECT idempotency_begin(%L, %L, 'a', sha256('x'))::text IS NOT NULL$$,
   $$SELECT idempotency_save_final(%L, %L, 'a', sha256('x'), 404)::text IS NOT NULL$$,
   $$SELECT idempotency_end_with_headers(%L, %L, 303, headers => '{"Location": "/"}')$$]) AS statement
