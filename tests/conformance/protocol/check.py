@@ -1,0 +1,121 @@
+#!/usr/bin/python3
+"""Tests a library for Idempotency-Key against docs/protocol.md. README.md describes the service.
+
+It prints a line per test. The exit status is 1 if a test fails, and 2 if the tests cannot run.
+"""
+import argparse
+import contextlib
+import http.client
+import importlib
+import math
+import sys
+import traceback
+import urllib.parse
+
+import psycopg
+from rules import FEATURES, RULES
+from trial import Connection, Failure, Target, Trial
+
+PARTS = ["opening", "requests", "closing", "transaction", "errors", "accidents", "steps"]
+
+
+def http_url(text: str) -> urllib.parse.SplitResult:
+    url = urllib.parse.urlsplit(text)
+    if url.scheme != "http" or not url.hostname or url.username or url.query or url.port == 0:
+        raise argparse.ArgumentTypeError(f"{text} is not a URL such as http://127.0.0.1:8080")
+    return url
+
+
+def features(text: str) -> list[str]:
+    names = text.split(",")
+    for name in names:
+        if name not in FEATURES:
+            raise argparse.ArgumentTypeError(f"{name} is not one of {', '.join(FEATURES)}")
+    return names
+
+
+def seconds(text: str) -> float:
+    if not 0 < float(text) < math.inf:
+        raise argparse.ArgumentTypeError(f"{text} is not a positive number")
+    return float(text)
+
+
+def make_parser() -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("url", type=http_url, help="the URL of the service")
+    parser.add_argument("conninfo", help="the connection string of its test database")
+    parser.add_argument("tests", nargs="*", default=[], help="the tests to run (default: all)")
+    parser.add_argument(
+        "--without",
+        type=features,
+        action="extend",
+        default=[],
+        metavar="FEATURE,...",
+        help=f"features that the library does not offer: {', '.join(FEATURES)}",
+    )
+    parser.add_argument(
+        "--timeout", type=seconds, default=30, help="seconds to wait for an event (default: 30)"
+    )
+    return parser
+
+
+def connect(conninfo: str) -> Connection:
+    """Returns a connection that finds the functions and the tables in any schema."""
+    connection = psycopg.connect(conninfo, autocommit=True)
+    prepared = connection.execute(
+        """SELECT set_config('search_path', pronamespace::regnamespace || ', public', false)
+           FROM pg_proc
+           WHERE proname = 'idempotency_open' AND to_regnamespace('conformance') IS NOT NULL"""
+    )
+    if not prepared.fetchall():
+        raise Failure("install pg_idempotency in this database, and run setup.sql")
+    return connection
+
+
+def passes(name: str, target: Target) -> bool:
+    try:
+        with contextlib.closing(Trial(target)) as trial:
+            RULES[name].test(trial)
+    except Exception as error:  # a wrong response can also make a test itself fail
+        frames = traceback.extract_tb(error.__traceback__)
+        place = [frame for frame in frames if "/rules/" in frame.filename][-1:] or frames
+        print(f"not ok {name}\n  {type(error).__name__}: {error}")
+        print(f"  at {place[-1].filename}:{place[-1].lineno}", flush=True)
+        return False
+    print(f"ok {name}", flush=True)
+    return True
+
+
+def main() -> int:
+    for part in PARTS:
+        importlib.import_module(f"rules.{part}")
+    parser = make_parser()
+    arguments = parser.parse_intermixed_args()
+    for name in arguments.tests:
+        if name not in RULES:
+            parser.error(f"there is no test {name}. A run without names prints all of them.")
+    try:
+        url, conninfo = arguments.url, arguments.conninfo
+        with contextlib.closing(http.client.HTTPConnection(url.netloc, timeout=30)) as service:
+            service.connect()
+        target = Target(url, connect(conninfo), connect(conninfo), arguments.timeout)
+    except (OSError, http.client.InvalidURL) as error:
+        parser.error(f"cannot connect to the service: {error}")
+    except (psycopg.Error, Failure) as error:
+        parser.error(f"cannot use the database: {error}")
+    target.rival.autocommit = False
+
+    results = []
+    names = arguments.tests or list(RULES)
+    for name in names:
+        if missing := RULES[name].needs.intersection(arguments.without):
+            print(f"# not offered: {name} (needs {', '.join(sorted(missing))})")
+        else:
+            results.append(passes(name, target))
+    not_offered = len(names) - len(results)
+    print(f"# {results.count(True)} ok, {results.count(False)} not ok, {not_offered} not offered")
+    return 0 if all(results) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())

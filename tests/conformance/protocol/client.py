@@ -1,0 +1,78 @@
+"""Sends requests to the service under test. It follows no redirect and uses no HTTP proxy."""
+import http.client
+import json
+import select
+import time
+import urllib.parse
+from dataclasses import dataclass
+from typing import Any
+
+from script import Headers
+
+
+@dataclass(frozen=True)
+class Request:
+    target: str
+    headers: Headers
+    body: bytes
+
+
+@dataclass(frozen=True)
+class Response:
+    status: int
+    headers: Headers
+    body: bytes
+
+    def header(self, name: str) -> str | None:
+        """Returns all values of a header, joined with commas."""
+        values = [value for other, value in self.headers if other.lower() == name.lower()]
+        return ", ".join(values) if values else None
+
+    def json(self) -> Any:
+        return json.loads(self.body)
+
+    @property
+    def is_replay(self) -> bool:
+        return self.header("Idempotent-Replay") == "true"
+
+    @property
+    def is_in_progress(self) -> bool:
+        return self.status == 409 and b"request_in_progress" in self.body
+
+
+class Call:
+    """A request that has been sent. Its response is read later, so a test needs no threads."""
+
+    def __init__(self, url: urllib.parse.SplitResult, request: Request, timeout: float) -> None:
+        self._request = request
+        self._timeout = timeout
+        self._connection = http.client.HTTPConnection(url.netloc, timeout=timeout)
+        self.send()
+
+    def send(self) -> None:
+        self._connection.putrequest("POST", self._request.target)
+        for name, value in self._request.headers:
+            self._connection.putheader(name, value)
+        self._connection.putheader("Content-Length", str(len(self._request.body)))
+        self._connection.endheaders(self._request.body)
+
+    def has_response(self) -> bool:
+        """Says whether the first byte of the response has arrived."""
+        return bool(select.select([self._connection.sock], [], [], 0)[0])
+
+    def response(self) -> Response:
+        try:
+            reply = self._connection.getresponse()
+            return Response(reply.status, reply.getheaders(), reply.read())
+        finally:
+            self.close()
+
+    def final_response(self) -> Response:
+        """Retries after request_in_progress, which any copy can get on a slow machine."""
+        deadline = time.monotonic() + self._timeout
+        while (response := self.response()).is_in_progress and time.monotonic() < deadline:
+            self.send()
+        return response
+
+    def close(self) -> None:
+        self._connection.close()

@@ -1,0 +1,188 @@
+"""The faults that faults.py plants in the reference library, each with the test that finds it."""
+from typing import NamedTuple
+
+
+class Fault(NamedTuple):
+    test: str
+    right: str  # text that the library has in exactly one place
+    wrong: str
+
+
+FAULTS = [
+    # Open
+    Fault(
+        "retry_gets_the_stored_response",
+        'connection.execute("COMMIT").statusmessage',
+        'connection.execute("ROLLBACK") and "COMMIT"',
+    ),
+    Fault("request_without_a_key_is_left_alone", "not (has_key or route.is_key_required)", "False"),
+    Fault(
+        "missing_key_gets_400_where_it_is_required", "(has_key or route.is_key_required)", "has_key"
+    ),
+    Fault("action_is_stored", '"action": route.action', '"action": "other"'),
+    Fault(
+        "uuid_of_a_user_is_the_principal", '"user": request.user', '"user": f"user {request.user}"'
+    ),
+    Fault("tenant_is_part_of_the_principal", '"tenant": request.tenant', '"tenant": None'),
+    Fault("route_has_its_own_ttl", "route.ttl", "None"),
+    Fault("key_with_an_older_fingerprint_is_replayed", "route.older_fingerprints", "None"),
+    Fault("location_is_made_from_the_id_in_the_body", "route.location", "None"),
+    Fault("problem_has_the_correlation_id", "request.correlation_id", "None"),
+    Fault("unknown_principal_gets_401_if_none_is_created", "route.create_principal", "None"),
+    Fault("two_header_lines_get_400", '",".join(request.key_lines)', "request.key_lines[0]"),
+    Fault("hidden_field_is_a_key", "form_keys(request),", "[],"),
+    Fault("different_hidden_fields_get_400", "form_keys(request),", "form_keys(request)[:1],"),
+    Fault("hidden_field_of_an_upload_is_a_key", 'media_type == "multipart/form-data"', "False"),
+    Fault(
+        "derived_key_comes_from_the_claim",
+        'claim["principal_id"], claim["key"]',
+        'claim["key"], claim["principal_id"]',
+    ),
+    Fault(
+        "new_user_does_not_wait_for_the_first_request",
+        "            commit(connection)\n        if opened",
+        "            opened = self._store.open(connection, self._request, None)\n        if opened",
+    ),
+    Fault("adding_a_principal_is_not_an_attempt", "attempts -= 1", "pass"),
+    Fault("adding_a_principal_again_is_an_attempt", "has_added_principal = True", "pass"),
+    Fault(
+        "lost_reply_to_commit_gets_the_first_response",
+        "self._request, self._previous",
+        "self._request, None",
+    ),
+    Fault(
+        "hook_runs_after_a_lost_reply_to_commit",
+        "return self._in_doubt",
+        "return Outcome(self._in_doubt.reply)",
+    ),
+    # The fingerprint
+    Fault("other_body_gets_422", "request.body, request.content_type", 'b"", request.content_type'),
+    Fault("other_query_gets_422", "request.target", 'request.target.partition("?")[0]'),
+    Fault("boundary_of_an_upload_does_not_count", "request.content_type, route", '"", route'),
+    Fault("ignored_field_does_not_count", "route.ignore", "()"),
+    # Close
+    Fault(
+        "first_response_has_the_bytes_of_the_replay",
+        "response.body if reply.body is None else reply.body",
+        "response.body",
+    ),
+    Fault("only_the_first_response_has_cookies", "kept | on_top", "on_top"),
+    Fault("location_is_made_from_the_id_in_the_body", "kept | on_top", "response.headers"),
+    Fault("headers_are_replayed", '{"headers": response.headers}', "{}"),
+    Fault(
+        "binary_body_is_replayed",
+        'reply.body or b""',
+        '(reply.body or b"").decode(errors="replace").encode()',
+    ),
+    Fault(
+        "final_error_is_stored_without_its_write",
+        'connection.execute(f"ROLLBACK TO {savepoint}")',
+        "pass",
+    ),
+    Fault(
+        "temporary_error_is_sent_and_not_stored",
+        "responses[-1] if reply.status is None",
+        "Response(responses[-1].status) if reply.status is None",
+    ),
+    Fault("conflict_behind_an_error_response_runs_again", "= attempt.sqlstates", "= []"),
+    Fault("again_counts_as_an_attempt", 'outcome.reply.next == "commit_and_again" and ', ""),
+    Fault("caught_error_can_become_a_final_error", "!= TransactionStatus.INERROR", "is not None"),
+    Fault("handler_can_name_the_resource", "response.resource_id", "None"),
+    Fault("secret_is_shown_once", '"secret": True', '"secret": False'),
+    # The eight rules
+    Fault(
+        "inner_transaction_commits_with_the_request",
+        'with attempt.connection.transaction(force_rollback=do == "rollback"):',
+        "with self._store.connection() as other:\n                    attempt = Attempt(other, {})",
+    ),
+    Fault(
+        "handler_cannot_hit_the_savepoint_of_the_library",
+        'f"idempotency_{secrets.token_hex(8)}"',
+        '"operation"',
+    ),
+    Fault(
+        "failed_commit_gets_500_without_the_headers_of_the_handler",
+        "except psycopg.OperationalError:",
+        "except psycopg.IntegrityError:\n            pass\n        except psycopg.OperationalError:",
+    ),
+    Fault(
+        "nothing_leaves_before_the_commit",
+        "library = self.server.library",
+        'library = self.server.library\n        self.wfile.write(b"HTTP/1.1 100 Continue\\r\\n\\r\\n")',
+    ),
+    Fault("commit_with_the_tag_rollback_has_failed", 'tag != "COMMIT"', "False"),
+    Fault("request_body_stays_out_of_the_database", "request.correlation_id", "request.body.hex()"),
+    Fault("secret_stays_out_of_the_database", "True}, None", "True}, response.body"),
+    Fault(
+        "secret_of_an_error_stays_out_of_the_database",
+        "not route.has_secret",
+        "not route.has_secret or response.status >= 400",
+    ),
+    Fault(
+        "secret_of_a_redirect_stays_out_of_the_database",
+        '{name: "" for',
+        "{name: response.headers[name] for",
+    ),
+    Fault(
+        "hook_runs_after_the_commit",
+        "attempt.hooks.append(lambda: self._execute_alone(text))",
+        "self._execute_alone(text)",
+    ),
+    Fault(
+        "hook_runs_once_after_a_conflict_and_a_retry", "in outcome.hooks", "in outcome.hooks * 2"
+    ),
+    Fault("hook_of_a_final_error_is_dropped", "attempt.hooks.clear()", "pass"),
+    Fault("error_of_a_hook_changes_nothing", 'logging.exception("a hook has failed")', "raise"),
+    Fault(
+        "hook_can_use_the_last_connection_of_the_pool",
+        "                hook()",
+        "                with self._store.connection():\n                    hook()",
+    ),
+    Fault(
+        "copies_leave_the_pool_to_others_until_they_get_409",
+        "self._turns.setdefault(name, Turn(threading.Lock()))",
+        "Turn(threading.Lock())",
+    ),
+    Fault(
+        "copies_leave_the_pool_to_others_until_they_get_409", "timeout=self.store.wait_timeout", ""
+    ),
+    Fault("users_do_not_share_keys", 'request["user"], key]', "key]"),
+    Fault("tenants_do_not_share_keys", '[request["tenant"], ', "["),
+    Fault(
+        "hidden_field_with_nul_gets_400",
+        'passable(part.content.decode("latin-1"))',
+        'part.content.decode("latin-1")',
+    ),
+    Fault("wrapped_conflict_runs_again", "error.__cause__", "None"),
+    Fault(
+        "message_of_an_error_does_not_count",
+        ".startswith(RUN_AGAIN)",
+        '.startswith(RUN_AGAIN) or "deadlock" in str(error)',
+    ),
+    # Errors
+    Fault("decision_serialization_failure", "MAX_ATTEMPTS = 4", "MAX_ATTEMPTS = 5"),
+    Fault("fourth_attempt_can_succeed", "MAX_ATTEMPTS = 4", "MAX_ATTEMPTS = 3"),
+    Fault("victim_of_a_deadlock_runs_again", '"40P01", ', ""),
+    Fault("killed_session_runs_again", '"57P01", ', ""),
+    Fault("decision_lost_connection", "return LOST", 'return ""'),
+    Fault("decision_idle_in_transaction_timeout", '"55P03", ', '"55P03", "25P03", '),
+    Fault("decision_disk_full", '"53", ', ""),
+    Fault("decision_statement_timeout", "status in (409, 503)", "status == 409"),
+    Fault("decision_unique_violation", '"53", ', '"53", "23", '),
+    Fault(
+        "search_path_of_the_handler_does_not_matter",
+        "{self._prefix}idempotency_close",
+        "idempotency_close",
+    ),
+    # Steps
+    Fault("response_after_steps_is_replayed", 'if opened.next == "send":', "if False:"),
+    Fault("retry_gets_the_result_of_a_step_that_is_done", "return {}, result", 'return {}, b"[]"'),
+    Fault("name_of_a_step_cannot_be_used_twice", "if name in self.names:", "if False:"),
+    Fault("no_step_runs_after_a_refused_one", "if self.refusal is not None:", "if False:"),
+    Fault("page_after_a_step_is_stored", "bool(steps.names)", "False"),
+    Fault(
+        "write_before_the_first_step_is_not_dropped_in_silence",
+        'raise RuntimeError(f"the action {do} is not possible here")',
+        "pass",
+    ),
+]

@@ -1,0 +1,112 @@
+"""Requests and responses, and the facts about them that the reference library reports."""
+import json
+import re
+from dataclasses import dataclass, field
+from http import HTTPStatus
+
+import covered_body
+from store import Headers, Members, Reply
+
+
+@dataclass(frozen=True)
+class Route:
+    action: str
+    is_key_required: bool = False
+    has_secret: bool = False
+    has_steps: bool = False
+    create_principal: bool = True
+    ttl: str | None = None
+    location: str | None = None
+    ignore: tuple[str, ...] = ()
+    older_fingerprints: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True)
+class Request:
+    method: str
+    target: str
+    content_type: str
+    body: bytes
+    key_lines: list[str]
+    user: str | None
+    tenant: str | None
+    correlation_id: str | None
+
+
+@dataclass(frozen=True)
+class Response:
+    status: int
+    headers: Headers = field(default_factory=dict)
+    body: bytes = b""
+    resource_id: str | None = None
+
+
+def problem(status: int, code: str) -> Response:
+    headers: Headers = {"Content-Type": "application/problem+json"}
+    if status in (409, 503):
+        headers["Retry-After"] = "1"
+    title = HTTPStatus(status).phrase
+    document = {"type": "about:blank", "title": title, "status": status, "code": code}
+    return Response(status, headers, json.dumps(document).encode())
+
+
+def response_of(reply: Reply) -> Response:
+    assert reply.status is not None
+    return Response(reply.status, reply.headers or {}, reply.body or b"")
+
+
+def committed_response(response: Response, reply: Reply) -> Response:
+    """Puts the headers and the body of the server on top of the handler's."""
+    on_top = reply.headers or {}
+    replaced = {name.lower() for name in on_top}
+    kept = {name: value for name, value in response.headers.items() if name.lower() not in replaced}
+    body = response.body if reply.body is None else reply.body
+    return Response(response.status, kept | on_top, body)
+
+
+def passable(key: str) -> str:
+    return re.sub("[^\x01-\x7f]", "\ufffd", key)
+
+
+def form_keys(request: Request) -> list[str]:
+    media_type = request.content_type.partition(";")[0].strip().lower()
+    parts = None
+    if media_type == "application/x-www-form-urlencoded":
+        parts = covered_body.urlencoded_parts(request.body)
+    elif media_type == "multipart/form-data":
+        boundary = covered_body.parameters_of(request.content_type.encode()).get(b"boundary", b"")
+        parts = covered_body.multipart_parts(request.body, boundary)
+    fields = [part for part in parts or [] if part.name == b"idempotency_key"]
+    return [passable(part.content.decode("latin-1")) for part in fields]
+
+
+def fingerprint(request: Request, route: Route) -> str:
+    covered = covered_body.Request(
+        request.body, request.content_type, route.ignore, request.target, request.method
+    )
+    return str(covered_body.vector_of("", covered)["sha256"])
+
+
+def request_members(request: Request, route: Route) -> Members:
+    return {
+        "user": request.user,
+        "action": route.action,
+        "fingerprint": fingerprint(request, route),
+        "key": passable(",".join(request.key_lines)) if request.key_lines else None,
+        "form_keys": form_keys(request),
+        "tenant": request.tenant,
+        "ttl": route.ttl,
+        "older_fingerprints": route.older_fingerprints,
+        "location": route.location,
+        "correlation_id": request.correlation_id,
+        "create_principal": route.create_principal,
+    }
+
+
+def response_members(response: Response, route: Route) -> tuple[Members, bytes | None]:
+    """Returns the arguments response and body of close."""
+    members: Members = {"status": response.status, "resource_id": response.resource_id}
+    if not route.has_secret:
+        return members | {"headers": response.headers}, response.body
+    location = {name: "" for name in response.headers if name.lower() == "location"}
+    return members | {"headers": location, "secret": True}, None

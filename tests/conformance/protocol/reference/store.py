@@ -1,0 +1,81 @@
+"""The connections of the reference library, and its calls of the protocol."""
+import contextlib
+import json
+import queue
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Any
+
+import psycopg
+
+Connection = psycopg.Connection[tuple[Any, ...]]
+Headers = dict[str, str | list[str]]
+Members = dict[str, Any]
+
+FIND_SCHEMA = """
+SELECT pronamespace::regnamespace AS schema
+FROM pg_catalog.pg_proc
+WHERE proname = 'idempotency_open' AND pg_catalog.has_schema_privilege(pronamespace, 'USAGE')
+ORDER BY pg_catalog.pg_function_is_visible(oid) DESC,
+  pronamespace::regnamespace::text = 'idempotency' DESC
+LIMIT 1"""
+
+
+@dataclass(frozen=True)
+class Reply:
+    """The row that open and close return."""
+
+    next: str
+    status: int | None
+    headers: Headers | None
+    body: bytes | None
+    claim: Members | None
+
+
+class Store:
+    def __init__(self, conninfo: str, pool_size: int) -> None:
+        self._conninfo = conninfo
+        self._pool: queue.LifoQueue[Connection | None] = queue.LifoQueue()
+        for _ in range(pool_size):
+            self._pool.put(None)
+        with self.connection() as connection:
+            found = connection.execute(FIND_SCHEMA).fetchone()
+            if found is None:
+                raise RuntimeError("install or update pg_idempotency: see docs/upgrading.md")
+            self._prefix = f"{found[0]}."
+            setting = f"{self._prefix}idempotency_setting('wait_timeout')::interval"
+            [(wait_timeout,)] = connection.execute(f"SELECT {setting}").fetchall()
+            self.wait_timeout: float = wait_timeout.total_seconds()
+
+    @contextlib.contextmanager
+    def connection(self) -> Iterator[Connection]:
+        """Lends a connection. At the end it rolls back a transaction that is still open."""
+        connection = self._pool.get()
+        try:
+            if connection is None or connection.closed:
+                connection = psycopg.connect(
+                    self._conninfo, autocommit=True, prepare_threshold=None
+                )
+            yield connection
+        finally:
+            if connection is not None:
+                with contextlib.suppress(psycopg.OperationalError):  # it is lost, and so closed
+                    connection.rollback()
+            self._pool.put(connection)
+
+    def open(self, connection: Connection, request: Members, previous: Members | None) -> Reply:
+        call = f"SELECT * FROM {self._prefix}idempotency_open(%s, %s)"
+        arguments = [json.dumps(request), previous and json.dumps(previous)]
+        return Reply(*connection.execute(call, arguments).fetchall()[0])
+
+    def close(
+        self, connection: Connection, claim: Members, response: Members, body: bytes | None
+    ) -> Reply:
+        call = f"SELECT * FROM {self._prefix}idempotency_close(%s, %s, %s)"
+        arguments = [json.dumps(claim), json.dumps(response), body]
+        return Reply(*connection.execute(call, arguments).fetchall()[0])
+
+    def derived_key(self, connection: Connection, claim: Members, purpose: str) -> str:
+        call = f"SELECT {self._prefix}idempotency_key(%s, %s, %s)::text"
+        arguments = [claim["principal_id"], claim["key"], purpose]
+        return str(connection.execute(call, arguments).fetchall()[0][0])

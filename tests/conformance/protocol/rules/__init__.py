@@ -1,0 +1,32 @@
+"""The list of all tests. Each module of this package adds those of one part of docs/protocol.md."""
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from trial import Trial
+
+Test = Callable[[Trial], None]
+
+# A library can lack these. README.md says what each one means.
+FEATURES = """catch causes command_tags correlation_id create_principal derived_keys form_keys hooks
+    ignored_fields location older_fingerprints optional_key proxy queries required_key resource_id
+    secrets steps tenant transactions ttl uploads""".split()
+
+
+@dataclass(frozen=True)
+class Rule:
+    test: Test
+    needs: frozenset[str]
+
+
+RULES: dict[str, Rule] = {}
+
+
+def rule(*needs: str, name: str | None = None) -> Callable[[Test], Test]:
+    """Adds a test that needs these features. By default it has the name of its function."""
+
+    def add(test: Test) -> Test:
+        assert set(needs) <= set(FEATURES) and (name or test.__name__) not in RULES
+        RULES[name or test.__name__] = Rule(test, frozenset(needs))
+        return test
+
+    return add

@@ -1,0 +1,171 @@
+"""Which requests are the same: JSON, queries, forms with their hidden key, and uploads."""
+import hashlib
+
+from client import Response
+from proxy import FORBIDDEN
+from rules import rule
+from script import HTML, ORDER, script, write
+from trial import Trial, expect, expect_fresh, expect_problem, expect_replay, new_key
+
+
+def post_form(t: Trial, fields: str, handler: str = ORDER, key: str | None = None) -> Response:
+    content_type = "application/x-www-form-urlencoded"
+    return t.post(handler, body=fields.encode(), content_type=content_type, key=key)
+
+
+def post_upload(
+    t: Trial, boundary: str, content: bytes, field: str = "title=a", key: str | None = None
+) -> Response:
+    name, value = field.split("=")
+    start = f"--{boundary}\r\nContent-Disposition: form-data; name="
+    head = f'{start}"{name}"\r\n\r\n{value}\r\n{start}"file"; filename="a.png"\r\n'
+    head += "Content-Type: image/png\r\n\r\n"
+    body = head.encode() + content + f"\r\n--{boundary}--\r\n".encode()
+    return t.post(body=body, content_type=f"multipart/form-data; boundary={boundary}", key=key)
+
+
+def expect_reuse(response: Response) -> None:
+    expect_problem(response, 422, "idempotency_key_reuse")
+
+
+def expect_fingerprint(t: Trial, route: str, covered_body: str, query: bytes = b"") -> None:
+    digest = hashlib.sha256(f"POST\n{t.path(route)}\n{covered_body}".encode()).digest()
+    if query:
+        digest = hashlib.sha256(digest + query).digest()
+    expect(t.stored("encode(request_sha256, 'hex')"), digest.hex(), "stored fingerprint")
+
+
+@rule()
+def json_has_the_documented_fingerprint(t: Trial) -> None:
+    t.post(body=b'{"sku": "A", "quantity": 1.0}')
+    expect_fingerprint(t, "/plain", '{"quantity":1,"sku":"A"}')
+
+
+@rule("queries")
+def query_has_the_documented_fingerprint(t: Trial) -> None:
+    t.post(ORDER, "/plain?b=%20&a=1")
+    expect_fingerprint(t, "/plain", "{}", b"b=%20&a=1")
+
+
+@rule("ignored_fields")
+def ignored_field_has_the_documented_fingerprint(t: Trial) -> None:
+    t.post(ORDER, "/ignore", body=b'{"sku": "A", "sent_at": 1}')
+    expect_fingerprint(t, "/ignore", '{"sku":"A"}')
+
+
+@rule()
+def form_has_the_documented_fingerprint(t: Trial) -> None:
+    post_form(t, "title=A+1&_csrf=x&sku=B")
+    expect_fingerprint(t, "/plain", "field 6:sku[0] 1:B\nfield 8:title[0] 3:A 1\n")
+
+
+@rule("uploads")
+def upload_has_the_documented_fingerprint(t: Trial) -> None:
+    post_upload(t, "first", b"\xff")
+    file = "file 7:file[0] 5:a.png 64:" + hashlib.sha256(b"\xff").hexdigest()
+    expect_fingerprint(t, "/plain", f"field 8:title[0] 1:a\n{file}\n")
+
+
+@rule()
+def other_body_gets_422(t: Trial) -> None:
+    t.post(body=b'{"sku": "A"}')
+    expect_reuse(t.post(body=b'{"sku": "B"}'))
+    t.expect_effects("order")
+
+
+@rule()
+def spelling_of_json_does_not_count(t: Trial) -> None:
+    first = t.post(body=b'{"sku": "A", "quantity": 1}')
+    expect_replay(t.post(body=b'{"quantity":1.0,"sku":"\\u0041"}'), first)
+
+
+@rule("queries")
+def other_query_gets_422(t: Trial) -> None:
+    first = t.post(ORDER, "/plain?notify=1")
+    expect_replay(t.post(ORDER, "/plain?notify=1"), first)
+    expect_reuse(t.post(ORDER, "/plain?notify=0"))
+
+
+@rule("ignored_fields")
+def ignored_field_does_not_count(t: Trial) -> None:
+    first = t.post(ORDER, "/ignore", body=b'{"sku": "A", "sent_at": 1}')
+    expect_replay(t.post(ORDER, "/ignore", body=b'{"sku": "A", "sent_at": 2}'), first)
+    expect_reuse(t.post(ORDER, "/ignore", body=b'{"sku": "B", "sent_at": 1}'))
+
+
+@rule("older_fingerprints")
+def key_with_an_older_fingerprint_is_replayed(t: Trial) -> None:
+    first = t.post(ORDER, "/older")
+    update = "UPDATE idempotency_keys SET request_sha256 = %s WHERE key = %s RETURNING key"
+    t.value(update, bytes(32), t.key)
+    expect_replay(t.post(ORDER, "/older"), first)
+
+
+@rule("proxy")
+def request_body_stays_out_of_the_database(t: Trial) -> None:
+    t.expect_proxy()
+    expect_fresh(t.post(body=b'{"card": "%s"}' % FORBIDDEN))
+
+
+@rule()
+def other_form_gets_422(t: Trial) -> None:
+    first = post_form(t, "sku=A")
+    expect_replay(post_form(t, "sku=A"), first)
+    expect_reuse(post_form(t, "sku=B"))
+
+
+@rule("uploads")
+def boundary_of_an_upload_does_not_count(t: Trial) -> None:
+    first = post_upload(t, "first", bytes(range(256)))
+    expect_replay(post_upload(t, "second", bytes(range(256))), first)
+
+
+@rule("uploads")
+def other_file_gets_422(t: Trial) -> None:
+    expect_fresh(post_upload(t, "first", b"\xff"))
+    expect_reuse(post_upload(t, "first", b"\xfe"))
+
+
+@rule("form_keys")
+def hidden_field_is_a_key(t: Trial) -> None:
+    first = post_form(t, f"idempotency_key={t.key}", key="")
+    expect_replay(post_form(t, f"idempotency_key={t.key}", key=""), first)
+
+
+@rule("form_keys", "uploads")
+def hidden_field_of_an_upload_is_a_key(t: Trial) -> None:
+    first = post_upload(t, "first", b"A", f"idempotency_key={t.key}", key="")
+    expect_replay(post_upload(t, "second", b"A", f"idempotency_key={t.key}", key=""), first)
+
+
+@rule("form_keys")
+def hidden_field_counts_more_than_the_header(t: Trial) -> None:
+    post_form(t, f"idempotency_key={t.key}", key=new_key())
+    expect(t.stored("true"), True, "the key of the field is stored")
+
+
+@rule("form_keys")
+def empty_hidden_field_leaves_the_header(t: Trial) -> None:
+    post_form(t, "idempotency_key=")
+    expect(t.stored("true"), True, "the key of the header is stored")
+
+
+@rule("form_keys")
+def different_hidden_fields_get_400(t: Trial) -> None:
+    response = post_form(t, f"idempotency_key={t.key}&idempotency_key={new_key()}", key="")
+    expect_problem(response, 400, "validation_failed")
+
+
+@rule("form_keys")
+def hidden_field_with_nul_gets_400(t: Trial) -> None:
+    response = post_form(t, f"idempotency_key={t.key}%00", key="")
+    expect_problem(response, 400, "validation_failed")
+
+
+@rule("form_keys")
+def refused_form_can_be_corrected(t: Trial) -> None:
+    refusal = script(write("draft"), status=422, headers=HTML, body=b"<p>Which one?")
+    response = post_form(t, f"idempotency_key={t.key}&sku=", refusal, key="")
+    expect((response.status, response.body), (422, b"<p>Which one?"), "refusal")
+    expect_fresh(post_form(t, f"idempotency_key={t.key}&sku=A", key=""))
+    t.expect_effects("order")

@@ -1,0 +1,58 @@
+#!/usr/bin/env bash
+# Runs check.py against the reference library, with both installations. Prints a line per test.
+# Called by tests/run.sh.
+#
+#   run.sh                              all tests with both, and the tests of check.py itself
+#   run.sh extension|portable [TEST...] these tests with one of them
+#   run.sh faults [TEST...]             plants faults in the library, which the tests have to find
+. "$(dirname "$0")/../../support/lib.sh"
+here=tests/conformance/protocol
+export PYTHONPATH=tests/vectors PYTHONDONTWRITEBYTECODE=1
+
+case ${1:-both} in
+  both | extension | portable | faults) ;;
+  *) sed -n '5,7s/^#   /usage: /p' "$0" >&2 && trap - EXIT && rmdir "$work" && exit 2 ;;
+esac
+
+start_server -c deadlock_timeout=50ms
+: >"$work/proxy"
+"$here/proxy.py" "$PGHOST" "$PGPORT" >"$work/proxy" &
+until port=$(grep -oE '[0-9]+$' "$work/proxy"); do kill -0 $! && sleep 0.05; done
+sql postgres 'CREATE ROLE service LOGIN'
+
+prepare() { # extension|portable: a database of that name. Sets $proxied for the service.
+  new_database "$1"
+  migrations/migrate "${1/extension/up}" "dbname=$1" >/dev/null
+  sql "$1" 'GRANT idempotency_app TO service' 'GRANT INSERT ON principals TO service'
+  psql --no-psqlrc --quiet --dbname "$1" --file "$here/setup.sql"
+  proxied="host=127.0.0.1 port=$port user=service dbname=$1"
+}
+conforms() { # extension|portable [TEST...]: leaves the service running
+  prepare "$1"
+  start_http_server "$here/reference/service.py" "$proxied"
+  "$here/check.py" "$url" "dbname=$1" "${@:2}" | sed -E "s/^(not )?ok /&$1: /" ||
+    { failed=1 && tail -n 40 "$work/server"; }
+}
+check() { "$here/check.py" "$url" dbname=portable "$@"; }
+
+case ${1:-both} in
+  faults)
+    prepare extension
+    "$here/faults.py" dbname=extension "$proxied" "${@:2}" || failed=1
+    ;;
+  both)
+    conforms extension
+    conforms portable
+    test_that 'a feature that is left out is listed' \
+      ends_with 0 '^# not offered: secret_is_shown_once (needs secrets)' check --without steps,secrets secret_is_shown_once
+    test_that 'an unknown feature is refused' ends_with 2 'magic is not one of' check --without magic
+    test_that 'an unknown test is refused' ends_with 2 'there is no test magic' check magic
+    test_that 'a wrong URL is refused' ends_with 2 'is not a URL' "$here/check.py" ftp://127.0.0.1 dbname=portable
+    test_that 'a database without setup.sql is refused' ends_with 2 'run setup.sql' "$here/check.py" "$url" dbname=postgres
+    test_that 'the library says what to do in an empty database' ends_with 1 'install or update' "$here/reference/service.py" dbname=postgres
+    start_http_server "$here/reference/service.py" dbname=portable
+    test_that 'a service without the proxy cannot pass its tests' \
+      ends_with 1 'does not connect through proxy.py' check secret_stays_out_of_the_database
+    ;;
+  *) conforms "$@" ;;
+esac

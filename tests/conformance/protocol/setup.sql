@@ -1,0 +1,56 @@
+-- Prepares a test database for check.py. Run it with psql, as the owner of the database, before you
+-- start the service. You can run it again.
+\set ON_ERROR_STOP on
+SET client_min_messages = warning;
+
+SELECT pronamespace::regnamespace AS schema FROM pg_proc WHERE proname = 'idempotency_open' \gset
+SET search_path = :schema, public;
+SELECT idempotency_configure('wait_timeout', '500ms'), idempotency_configure('refuse_late_retries', 'on') \gset
+
+DROP SCHEMA IF EXISTS conformance CASCADE;
+CREATE SCHEMA conformance;
+
+CREATE TABLE conformance.effects (name text NOT NULL);
+
+-- A rollback does not take back nextval, so this counts the attempts.
+CREATE SEQUENCE conformance.attempts;
+
+-- Counts an attempt, and runs the statement in the first ones.
+CREATE FUNCTION conformance.attempt(times integer, statement text) RETURNS void
+LANGUAGE plpgsql AS $$
+BEGIN
+  IF nextval('conformance.attempts') <= times THEN
+    EXECUTE statement;
+  END IF;
+END $$;
+
+-- Waits while check.py holds this lock.
+CREATE FUNCTION conformance.gate() RETURNS void
+LANGUAGE sql AS 'SELECT pg_advisory_xact_lock_shared(4711)';
+
+-- A statement that is inserted here runs during COMMIT.
+CREATE TABLE conformance.at_commit (statement text NOT NULL);
+CREATE FUNCTION conformance.run_statement() RETURNS trigger
+LANGUAGE plpgsql AS $$
+BEGIN
+  EXECUTE NEW.statement;
+  RETURN NULL;
+END $$;
+CREATE CONSTRAINT TRIGGER run_statement AFTER INSERT ON conformance.at_commit
+DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION conformance.run_statement();
+
+-- One principal is deleted whenever it is added, so open says commit_and_again each time.
+CREATE FUNCTION conformance.delete_principal() RETURNS trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path FROM CURRENT AS $$
+BEGIN
+  PERFORM nextval('conformance.attempts');
+  DELETE FROM principals WHERE id = NEW.id;
+  RETURN NULL;
+END $$;
+CREATE CONSTRAINT TRIGGER conformance_delete_principal AFTER INSERT ON principals
+DEFERRABLE INITIALLY DEFERRED FOR EACH ROW
+WHEN (NEW.id = '00000000-0000-4000-8000-00000000dead')
+EXECUTE FUNCTION conformance.delete_principal();
+
+GRANT USAGE ON SCHEMA conformance TO PUBLIC;
+GRANT ALL ON conformance.effects, conformance.at_commit, conformance.attempts TO PUBLIC;

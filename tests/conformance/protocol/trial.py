@@ -1,0 +1,185 @@
+"""The tools of a test: a user and a key of its own, requests, and a view of the database."""
+import contextlib
+import json
+import secrets
+import time
+import urllib.parse
+import uuid
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from typing import Any
+
+import psycopg
+from client import Call, Request, Response
+from proxy import FORBIDDEN
+from script import ORDER, Headers, hook, script, sql
+
+Connection = psycopg.Connection[tuple[Any, ...]]
+
+POOL_SIZE = 4
+GATE_LOCK = 4711  # as in setup.sql
+DAY = 86400
+
+
+class Failure(Exception):
+    """The service has broken a rule."""
+
+
+@dataclass(frozen=True)
+class Target:
+    url: urllib.parse.SplitResult
+    database: Connection
+    rival: Connection  # plays another process of the service
+    timeout: float
+
+
+def new_key(age: float = 0) -> str:
+    """Returns a UUIDv7 that was made so many seconds ago."""
+    milliseconds = int((time.time() - age) * 1000)
+    random = secrets.token_hex(9)
+    return str(uuid.UUID(f"{milliseconds:012x}7{random[:3]}8{random[3:]}"))
+
+
+def expect(actual: object, expected: object, subject: str) -> None:
+    if actual != expected:
+        raise Failure(f"{subject}: expected {expected!r}, got {actual!r}")
+
+
+def expect_fresh(response: Response, status: int = 201) -> None:
+    expect((response.status, response.is_replay), (status, False), f"status, replay of {response}")
+
+
+def expect_replay(response: Response, first: Response) -> None:
+    expect((response.status, response.is_replay), (first.status, True), f"replay in {response}")
+    expect(response.body, first.body, "body of the replay")
+
+
+def expect_problem(response: Response, status: int, code: str) -> None:
+    expect(response.status, status, f"status of {response}")
+    expect(response.json()["code"], code, "code of the problem")
+    media_type = (response.header("Content-Type") or "").split(";")[0]
+    expect(media_type, "application/problem+json", "Content-Type")
+
+
+class Trial:
+    """One run of one test."""
+
+    def __init__(self, target: Target) -> None:
+        self.user = str(uuid.uuid4())
+        self.key = new_key()
+        self.rival = target.rival
+        self._target = target
+        self._calls: list[Call] = []
+        self.value("INSERT INTO principals (id) VALUES (%s) RETURNING id", self.user)
+        self.value("SELECT setval('conformance.attempts', 1, false)")
+        target.database.execute("DELETE FROM conformance.effects")
+
+    def close(self) -> None:
+        self.rival.rollback()
+        for call in self._calls:
+            call.close()
+
+    def start(
+        self,
+        handler: str = ORDER,
+        route: str = "/plain",
+        *,
+        body: bytes = b"{}",
+        content_type: str = "application/json",
+        key: str | None = None,
+        user: str | None = None,
+        headers: Headers = (),
+    ) -> Call:
+        """Sends a request, by default with the test's key and user. An empty one is left out."""
+        usual = [
+            ("Idempotency-Key", self.key if key is None else key),
+            ("User", self.user if user is None else user),
+            ("Content-Type", content_type),
+            ("Script", handler),
+        ]
+        request = Request(self.path(route), [*(h for h in usual if h[1]), *headers], body)
+        self._calls.append(Call(self._target.url, request, self._target.timeout))
+        return self._calls[-1]
+
+    def post(self, handler: str = ORDER, route: str = "/plain", **request: Any) -> Response:
+        """Takes the arguments of start, and waits for the response."""
+        return self.start(handler, route, **request).response()
+
+    def open_in_another_process(self, route: str, step: str | None = None) -> str:
+        """Claims the test's key on the connection rival, and returns the claim."""
+        query = "SELECT encode(idempotency_fingerprint('POST', %s, '{}'), 'hex')"
+        request = {
+            "user": self.user,
+            "key": self.key,
+            "action": f"conformance.{route}",
+            "fingerprint": self.value(query, self.path(f"/{route}")),
+            "step": step,
+        }
+        query = "SELECT next, claim::text FROM idempotency_open(%s)"
+        [(next_step, claim)] = self.rival.execute(query, [json.dumps(request)]).fetchall()
+        expect(next_step, "run", "next in the other process")
+        return str(claim)
+
+    def path(self, route: str) -> str:
+        return self._target.url.path.rstrip("/") + route
+
+    def value(self, query: str, *parameters: object) -> Any:
+        row = self._target.database.execute(query, parameters).fetchone()
+        return None if row is None else row[0]
+
+    def stored(self, expression: str) -> Any:
+        """Evaluates SQL on the row of the test's key. Returns None if there is no row."""
+        query = f"SELECT {expression} FROM idempotency_keys WHERE key = %s"
+        return self.value(query, self.key)
+
+    def effects(self) -> list[str]:
+        return list(self.value("SELECT ARRAY(SELECT name FROM conformance.effects ORDER BY 1)"))
+
+    def expect_effects(self, *names: str) -> None:
+        expect(self.effects(), sorted(names), "committed effects")
+
+    def expect_effects_after_hooks(self, *names: str) -> None:
+        """Hooks can run after the response, so this waits for the hook of a later request."""
+        expect_fresh(self.post(script(hook("later")), key=new_key()))
+        expected = {"later", *names}
+        self.wait_until(lambda: expected <= set(self.effects()), f"the effects {expected}")
+        self.expect_effects("later", *names)
+
+    def expect_attempts(self, count: int) -> None:
+        query = "SELECT last_value - (NOT is_called)::integer FROM conformance.attempts"
+        expect(self.value(query), count, "attempts")
+
+    def expect_nothing_committed(self) -> None:
+        self.expect_effects()
+        expect(self.stored("response_status"), None, "stored status")
+
+    def expect_proxy(self) -> None:
+        """Without the proxy, a test that relies on the forbidden word would always pass."""
+        response = self.post(script(sql(f"SELECT '{FORBIDDEN.decode()}'")), key=new_key())
+        if response.status == 201:
+            raise Failure("the service does not connect through proxy.py")
+
+    def wait_until(self, has_happened: Callable[[], object], event: str) -> None:
+        deadline = time.monotonic() + self._target.timeout
+        while not has_happened():
+            if time.monotonic() > deadline:
+                raise Failure(f"waited in vain for {event}")
+            time.sleep(0.005)
+
+    @contextlib.contextmanager
+    def closed_gate(self) -> Iterator[None]:
+        """Handlers that reach the gate wait there until the block ends."""
+        self.value("SELECT pg_advisory_lock(%s)", GATE_LOCK)
+        try:
+            yield
+        finally:
+            self.value("SELECT pg_advisory_unlock(%s)", GATE_LOCK)
+
+    def wait_at_gate(self, handlers: int = 1) -> None:
+        self.wait_until(lambda: self.waiting("advisory") >= handlers, f"{handlers} at the gate")
+
+    def waiting(self, lock_type: str) -> int:
+        """Counts the sessions of this database that wait for a lock of this type."""
+        query = """SELECT count(*) FROM pg_locks JOIN pg_stat_activity USING (pid)
+                   WHERE locktype = %s AND NOT granted AND datname = current_database()"""
+        return int(self.value(query, lock_type))
