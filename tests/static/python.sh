@@ -5,7 +5,7 @@
 
 package='^client/python/pg_idempotency/.*\.py$'
 # The applications in tests/conformance/apps and the tests of the package are not typed, because their frameworks are not.
-typed="$package"'|^tests/histories/.*\.py$|^tests/(conformance|docs)/[^/]*\.py$'
+typed="$package"'|^tests/(histories|conformance/protocol)/.*\.py$|^tests/(conformance|docs)/[^/]*\.py$'
 older_files_like() { files_like "$1" | grep -xFf tests/static/older_files; } # PATTERN
 
 # A check chooses its files itself. It prints what it finds, or fails.

@@ -88,6 +88,7 @@ FAULTS = [
     Fault("again_counts_as_an_attempt", 'outcome.reply.next == "commit_and_again" and ', ""),
     Fault("caught_error_can_become_a_final_error", "!= TransactionStatus.INERROR", "is not None"),
     Fault("handler_can_name_the_resource", "response.resource_id", "None"),
+    Fault("page_after_an_outside_effect_is_replayed", "route.has_effect", "False"),
     Fault("secret_is_shown_once", '"secret": True', '"secret": False'),
     # The eight rules
     Fault(
@@ -102,13 +103,13 @@ FAULTS = [
     ),
     Fault(
         "failed_commit_gets_500_without_the_headers_of_the_handler",
-        "except psycopg.OperationalError:",
-        "except psycopg.IntegrityError:\n            pass\n        except psycopg.OperationalError:",
+        'raise RuntimeError("something wrote after idempotency_close") from None',
+        "raise\n    except psycopg.IntegrityError:\n        return",
     ),
     Fault(
         "nothing_leaves_before_the_commit",
         "library = self.server.library",
-        'library = self.server.library\n        self.wfile.write(b"HTTP/1.1 100 Continue\\r\\n\\r\\n")',
+        'library = self.server.library; self.wfile.write(b"HTTP/1.1 100 Continue\\r\\n\\r\\n")',
     ),
     Fault("commit_with_the_tag_rollback_has_failed", 'tag != "COMMIT"', "False"),
     Fault("request_body_stays_out_of_the_database", "request.correlation_id", "request.body.hex()"),
@@ -163,7 +164,8 @@ FAULTS = [
     Fault("decision_serialization_failure", "MAX_ATTEMPTS = 4", "MAX_ATTEMPTS = 5"),
     Fault("fourth_attempt_can_succeed", "MAX_ATTEMPTS = 4", "MAX_ATTEMPTS = 3"),
     Fault("victim_of_a_deadlock_runs_again", '"40P01", ', ""),
-    Fault("killed_session_runs_again", '"57P01", ', ""),
+    Fault("decision_session_terminated", '"57P01", ', ""),
+    Fault("killed_session_runs_again", " or connection.closed", ""),
     Fault("decision_lost_connection", "return LOST", 'return ""'),
     Fault("decision_idle_in_transaction_timeout", '"55P03", ', '"55P03", "25P03", '),
     Fault("decision_disk_full", '"53", ', ""),
@@ -179,7 +181,6 @@ FAULTS = [
     Fault("retry_gets_the_result_of_a_step_that_is_done", "return {}, result", 'return {}, b"[]"'),
     Fault("name_of_a_step_cannot_be_used_twice", "if name in self.names:", "if False:"),
     Fault("no_step_runs_after_a_refused_one", "if self.refusal is not None:", "if False:"),
-    Fault("page_after_a_step_is_stored", "bool(steps.names)", "False"),
     Fault(
         "write_before_the_first_step_is_not_dropped_in_silence",
         'raise RuntimeError(f"the action {do} is not possible here")',

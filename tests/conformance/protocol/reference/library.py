@@ -121,7 +121,7 @@ class Library:
         def work(attempt: Attempt) -> tuple[Members, bytes | None]:
             responses.append(handler(attempt))
             members, body = response_members(responses[-1], route)
-            return members | {"has_effect": has_effect}, body
+            return members | {"has_effect": has_effect or route.has_effect}, body
 
         reply = KeyedTransaction(self.store, request, work).run()
         if reply.next == "commit":

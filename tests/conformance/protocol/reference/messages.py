@@ -14,6 +14,7 @@ class Route:
     is_key_required: bool = False
     has_secret: bool = False
     has_steps: bool = False
+    has_effect: bool = False
     create_principal: bool = True
     ttl: str | None = None
     location: str | None = None

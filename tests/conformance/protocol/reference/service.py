@@ -21,6 +21,7 @@ ROUTES = {
     "/known": Route("conformance.known", create_principal=False),
     "/ignore": Route("conformance.ignore", ignore=("/sent_at",)),
     "/older": Route("conformance.older", older_fingerprints=("0" * 64,)),
+    "/outside": Route("conformance.outside", has_effect=True),
     "/steps": Route("conformance.steps", has_steps=True),
 }
 

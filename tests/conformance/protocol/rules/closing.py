@@ -70,6 +70,11 @@ def page_without_an_effect_leaves_the_key_free(t: Trial) -> None:
     expect_fresh(t.post(body=b'{"corrected": true}'))
 
 
+@rule("has_effect")
+def page_after_an_outside_effect_is_replayed(t: Trial) -> None:
+    post_twice(t, script(status=200, headers=HTML, body=b"<p>Sent"), 200, "/outside")
+
+
 @rule()
 def redirect_keeps_its_write(t: Trial) -> None:
     for response in post_twice(t, script(write(), status=303, headers=THANKS, body=b""), 303):
