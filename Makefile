@@ -20,6 +20,8 @@ deps: ## install the Debian packages that are missing (sudo when not root)
 	@HEADERS=$(HEADERS) tests/support/packages.sh $(PACKAGES)
 
 TARGET ?= all
+# Functions and lines are what a stack trace shows. All of -g takes a third more time.
+INSTRUMENT ?= -g1
 # make demo and make test unpack the headers of the server here. Their package would install a gigabyte of LLVM too.
 server_headers = $(abspath $(BUILD))/server-headers
 build: ## build the extension for PG_CONFIG, the library and the tools
@@ -28,7 +30,8 @@ build: ## build the extension for PG_CONFIG, the library and the tools
 	@server=$$($(PG_CONFIG) --version); if [ "$$(cat extension/.server 2>/dev/null)" != "$$server" ]; then \
 	  $(MAKE) -s -C extension PG_CONFIG=$(PG_CONFIG) clean && echo "$$server" >extension/.server; fi
 	@echo 'building the extension'
-	@CPLUS_INCLUDE_PATH=$(server_headers)$${CPLUS_INCLUDE_PATH:+:$$CPLUS_INCLUDE_PATH} $(MAKE) -s -j $(JOBS) -C extension PG_CONFIG=$(PG_CONFIG) WERROR=$(WERROR)
+	@CPLUS_INCLUDE_PATH=$(server_headers)$${CPLUS_INCLUDE_PATH:+:$$CPLUS_INCLUDE_PATH} $(MAKE) -s -j $(JOBS) -C extension PG_CONFIG=$(PG_CONFIG) WERROR=$(WERROR) \
+	  INSTRUMENT="$(INSTRUMENT)"
 	@echo 'building the C++ library'
 	@cmake -S client -B $(BUILD) -DIDEMPOTENCY_TESTS=$(or $(TESTS),OFF) -DIDEMPOTENCY_ORDERS=$(or $(ORDERS),$(TESTS),OFF) -DIDEMPOTENCY_WERROR=$(if $(WERROR),ON,OFF) \
 	  -DCMAKE_UNITY_BUILD=ON -DCMAKE_TARGET_MESSAGES=OFF -DCMAKE_INSTALL_PREFIX=$(PREFIX) >$(BUILD).log 2>&1 || { cat $(BUILD).log; exit 1; }
@@ -76,13 +79,13 @@ test: deps build ## test the extension and the C++ library
 	@tests/run.sh test
 
 check: deps build ## run everything that a change must pass
-	@tests/run.sh check $(SUITES)
+	@tests/run.sh $(SUITES) check
 
 check-all: deps build ## run the slow suites too (hours; root for some)
 	@tests/run.sh all
 
 check-%: known-% deps build ## run one suite; CONTRIBUTING.md lists them
-	@tests/run.sh $* $(SUITES)
+	@tests/run.sh $(SUITES) $*
 
 # Before the build, and also with --dry-run.
 known-%:

@@ -10,7 +10,9 @@ cd "$(dirname "$0")/.."
 # NAME runs the suites NAME.PART too. The limit is many times what the suite needs: it ends a suite that hangs, also on a slow machine.
 # In a group the long ones come first, so that none is waited for at the end.
 suites="
-test  integration   600  tests/integration/run.sh
+test  integration.1 600  env GTEST_TOTAL_SHARDS=3 GTEST_SHARD_INDEX=0 tests/integration/run.sh
+test  integration.2 600  env GTEST_TOTAL_SHARDS=3 GTEST_SHARD_INDEX=1 tests/integration/run.sh
+test  integration.3 600  env GTEST_TOTAL_SHARDS=3 GTEST_SHARD_INDEX=2 tests/integration/run.sh
 test  regress       300  tests/regress/run.sh regress
 test  conformance   600  tests/conformance/run.sh cpp
 test  isolation     300  tests/regress/run.sh isolation
@@ -18,19 +20,21 @@ test  openapi       300  tests/tools/openapi/run.sh
 test  unit          300  ${BUILD:-build}/tests/unit_tests
 test  specification  60  tests/conformance/specification.sh
 check released     1800  tests/released/run.sh
-check install      1800  tests/packaging/install.sh
 check node         1200  tests/conformance/run.sh node
+check histories     $((900 + 10 * ${HISTORIES_SECONDS:-0})) tests/histories/run.sh
+check cron          300  tests/operations/cron.sh
+check examples      900  tests/docs/examples.sh
 check node.package  900  npm test --prefix client/node
-check python        900  tests/conformance/run.sh python
 check python.package 900 /usr/bin/python3 -m pytest --verbose client/python/tests
 check doctor       1200  tests/tools/doctor/run.sh
-check examples      900  tests/docs/examples.sh
 check portable_http 600  tests/conformance/run.sh portable
-check histories     $((900 + 10 * ${HISTORIES_SECONDS:-0})) tests/histories/run.sh
+check python        900  tests/conformance/run.sh python
 check upgrade       600  tests/operations/upgrade/run.sh
 check recipes       600  tests/docs/recipes.py
 check migrations    600  tests/operations/migrations.sh
+check install      1800  tests/packaging/install.sh
 check rails         600  tests/conformance/run.sh rails
+check fingerprint   300  tests/tools/fingerprint.sh
 check rails.package 600  ruby client/ruby/test/all.rb
 check lint          600  tests/static/lint.sh
 check lint.python   600  tests/static/python.sh
@@ -39,8 +43,6 @@ check portable      300  tests/regress/run.sh portable
 check statements    300  tests/regress/run.sh statements
 check partitioned   300  tests/regress/run.sh partitioned
 check conformance.adapters 600 tests/conformance/run.sh adapters
-check cron          300  tests/operations/cron.sh
-check fingerprint   300  tests/tools/fingerprint.sh
 check generated     300  make --no-print-directory codegen-check
 check runner        300  tests/static/runner.sh
 check arch           60  tests/static/arch.sh
@@ -90,6 +92,9 @@ for name in "$@"; do
 done
 [ -n "$chosen" ] || { echo 'usage: tests/run.sh test|check|rest|all|NAME...' >&2; exit 2; }
 [ -z "$lists" ] || { awk 'NF { print $1 }' <<<"$chosen" && exit; }
+
+# Debian's psql is a Perl script that takes five times as long to start as the program behind it, and the suites start thousands.
+if server_programs=$("${PG_CONFIG:-pg_config}" --bindir 2>/dev/null); then PATH=$server_programs:$PATH; fi
 
 work=$(mktemp -d)
 complete=
@@ -152,10 +157,10 @@ run_suite() { # NAME LIMIT COMMAND
 }
 
 echo "running $(grep -c . <<<"$chosen") suites"
-# Each suite has servers of its own, and often waits for them. So one more runs at a time than there are processors.
+# Each suite has servers of its own, and often waits for them. So two more run at a time than there are processors.
 while read -r name limit command; do
   [ -n "$name" ] || continue
-  [ "$(jobs -pr | wc -l)" -lt "${JOBS:-$(($(nproc) + 1))}" ] || wait -n
+  [ "$(jobs -pr | wc -l)" -lt "${JOBS:-$(($(nproc) + 2))}" ] || wait -n
   run_suite "$name" "$limit" "$command" &
 done <<<"$chosen"
 wait

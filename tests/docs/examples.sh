@@ -44,12 +44,13 @@ sql_prints() { # SQL-FILE TEXT-FILE
   psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname shop --file "$1" 2>&1 | sed 's/[[:space:]]*$//' >"$work/printed"
   diff "$2" "$work/printed"
 }
-compiles() { # CPP-FILE
+compiles() { # CPP-FILE...: each in a scope of its own
+  local file
   {
     echo '#include <idempotency/adapters/httplib.hpp>'
-    echo 'void example(httplib::Server& server, const idempotency::Authenticate& authenticate, const idempotency::HttplibAdapter& adapter) {{'
-    cat "$1"
-    echo '}}'
+    echo 'void example(httplib::Server& server, const idempotency::Authenticate& authenticate, const idempotency::HttplibAdapter& adapter) {'
+    for file in "$@"; do echo '{' && cat "$file" && echo '}'; done
+    echo '}'
   } >"$work/example.cpp"
   # shellcheck disable=SC2046
   g++ -std=c++20 -Wall -Wextra -fsyntax-only $(pkg-config --cflags idempotency cpp-httplib) "$work/example.cpp"
@@ -70,12 +71,12 @@ prepare_operators_database() {
   psql --no-psqlrc --quiet --dbname postgres --command 'CREATE EXTENSION IF NOT EXISTS pg_cron' && migrations/migrate up dbname=postgres &&
     migrations/migrate up dbname=postgres migrations/partitioned
 }
+test_that 'SQL: the database for operators' prepare_operators_database
 for block in $(find "$blocks" -name '*.sql' | sort -V); do
   text=$blocks/$(($(basename "$block" .sql) + 1)).text
   if [ -e "$text" ]; then
     test_that "SQL: $(head -n 1 "$block")" sql_prints "$block" "$text"
   else
-    test_that "SQL: where $(head -n 1 "$block") runs" prepare_operators_database
     test_that "SQL: $(head -n 1 "$block")" sql_runs "$block"
   fi
 done
@@ -174,8 +175,12 @@ done
 for block in $(grep -l 'def check' "$blocks"/*.py | sort -V); do
   test_that "Python: $(head -n 1 "$block")" reads_the_vectors "$block"
 done
-for block in $(grep -L 'int main' "$blocks"/*.cpp | sort -V); do
-  test_that "C++: $(head -n 1 "$block")" compiles "$block"
+# The headers take the time, so the blocks are compiled one by one only to name the one that fails.
+mapfile -t fragments < <(grep -L 'int main' "$blocks"/*.cpp | sort -V)
+check=compiles
+if compiles "${fragments[@]}" >"$work/log" 2>&1; then check=true; fi
+for block in "${fragments[@]}"; do
+  test_that "C++: $(head -n 1 "$block")" "$check" "$block"
 done
 
 new_database story migrations

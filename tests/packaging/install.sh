@@ -3,7 +3,8 @@
 # Called by tests/run.sh.
 . "$(dirname "$0")/../support/lib.sh"
 
-export CMAKE_BUILD_TYPE=None # without optimisation it builds in half the time, and installs the same files
+# This build is configured, linked and installed anew. Its sources were compiled for the other suites already.
+export CMAKE_CXX_COMPILER_LAUNCHER="$PWD/tests/packaging/reuse_object.sh;$build"
 make_install() { make --no-print-directory install BUILD="$work/build" DESTDIR="$work/root" PREFIX=/usr; }
 nothing_outside() {
   local found

@@ -108,8 +108,10 @@ install_library() {
 }
 # The applications in Node, with the package that npm makes, in $work/apps.
 install_node_services() {
+  local modules
+  modules=$(client/node/test/dependencies.sh "$apps" "$build") || return 1
   cp -r "$apps" "$work/apps"
-  npm ci --no-audit --no-fund --ignore-scripts --prefix "$work/apps"
+  cp -a "$modules" "$work/apps"
   npm install --no-audit --no-fund --no-save --prefix "$work/apps" "$work/$(npm pack --silent --pack-destination "$work" ./client/node)"
 }
 # Waits for an event. The time limit of the suite ends a wait that is in vain.
