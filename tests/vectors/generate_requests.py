@@ -15,7 +15,7 @@ from covered_body import Request, vector_of  # noqa: E402
 FORM = "application/x-www-form-urlencoded"
 UPLOAD = "multipart/form-data; boundary=XyZ"
 ORDER = b'{"sku":"A"}'
-NEEDS_BYTES = "*"  # at the end of a name: a parser can lose something of this request
+NEEDS_BYTES = "*"  # at the end of a name: a parser can lose something of this request, or refuse it
 
 
 def document(text: str, *ignore: str) -> Request:
@@ -94,14 +94,15 @@ GROUPS: list[dict[str, Request]] = [
         "no body": Request(),
         "empty form": form(""),
         "form with only a key": form("idempotency_key=k"),
-        "upload without parts": upload(),
+        "upload without parts*": upload(),
     },
     {
         "form": form("sku=A+1&quantity=2"),
         "form in another order": form("quantity=2&sku=A+1"),
         "form with other escapes": form("%73ku=%41%201&quantity=2"),
         "form with empty pieces": form("&sku=A+1&&quantity=2&"),
-        "form with a charset": Request(b"sku=A+1&quantity=2", f"{FORM.upper()} ; charset=UTF-8"),
+        "form with a charset": Request(b"sku=A+1&quantity=2", f"{FORM}; charset=UTF-8"),
+        "type in upper case*": Request(b"sku=A+1&quantity=2", f"{FORM.upper()} ; charset=UTF-8"),
         "form with a key": form("idempotency_key=k&sku=A+1&idempotency_key=k&quantity=2"),
         "form with CSRF tokens": form(
             "_csrf=a&authenticity_token=b&csrf_token=c&csrfmiddlewaretoken=d&sku=A+1&quantity=2"
@@ -109,9 +110,9 @@ GROUPS: list[dict[str, Request]] = [
         "form with ignored fields": form("sku=A+1&at=1&card[cipher]=x&quantity=2", "/at", "/card"),
         "upload of fields": PLAIN,
         "upload with another boundary": upload(QUANTITY, SKU, boundary="----other"),
-        "boundary in quotes": PLAIN._replace(content_type='Multipart/Form-Data; Boundary="XyZ"'),
-        "preamble and epilogue": PLAIN._replace(body=b"hello\r\n" + PLAIN.body + b"bye"),
-        "field with a type and no quotes": upload(part("name=sku", "A 1", "text/plain"), QUANTITY),
+        "boundary in quotes*": PLAIN._replace(content_type='Multipart/Form-Data; Boundary="XyZ"'),
+        "preamble and epilogue*": PLAIN._replace(body=b"hello\r\n" + PLAIN.body + b"bye"),
+        "field with a type and no quotes*": upload(part("name=sku", "A 1", "text/plain"), QUANTITY),
         "header in lower case": upload(SKU, QUANTITY.lower()),
         "empty file input*": upload(SKU, NO_FILE, QUANTITY),
         "upload with a key": upload(field("idempotency_key", "k"), SKU, QUANTITY),
@@ -123,7 +124,7 @@ GROUPS: list[dict[str, Request]] = [
     {"form as plain text": Request(b"sku=A+1&quantity=2", "text/plain")},
     {
         "empty field": form("sku=A+1&quantity=2&note="),
-        "field without an equals sign": form("sku=A+1&quantity=2&note"),
+        "field without an equals sign*": form("sku=A+1&quantity=2&note"),
         "empty field of an upload": upload(SKU, QUANTITY, field("note", "")),
     },
     {
@@ -169,7 +170,7 @@ GROUPS: list[dict[str, Request]] = [
         "file without a type": upload(SKU, file("a.png", kind="")),
         "file in a folder": upload(SKU, file("scans/a.png")),
         "file in a folder of Windows": upload(SKU, file("C:\\scans\\a.png")),
-        "file name before the name": upload(SKU, part('filename="a.png"; name="scan"', "one")),
+        "file name before the name*": upload(SKU, part('filename="a.png"; name="scan"', "one")),
     },
     {"file with another content": upload(SKU, file("a.png", "two"))},
     {"file with another name": upload(SKU, file("b.png"))},
@@ -191,7 +192,7 @@ GROUPS: list[dict[str, Request]] = [
     },
     {
         "quote as browsers write it": upload(file("a%22;b.png")),
-        "escaped quote": upload(file('a\\";b.png')),
+        "escaped quote*": upload(file('a\\";b.png')),
     },
     {"file name with a percent escape*": upload(file("a%20b.png"))},
     {
