@@ -12,9 +12,10 @@ command -v cargo >/dev/null || tests/support/packages.sh cargo-web || tests/supp
 
 port=$(python3 -c 'import socket; s = socket.socket(); s.bind(("127.0.0.1", 0)); print(s.getsockname()[1])') # JDBC needs one
 cluster=$work/c
-tests/support/cluster.sh start "$cluster" -c listen_addresses=127.0.0.1 -c "port=$port" -c lock_timeout=1s >/dev/null
+tests/support/cluster.sh start "$cluster" -c listen_addresses=127.0.0.1 -c "port=$port" -c lock_timeout=1s -c log_statement=all >/dev/null
 database="host=127.0.0.1 port=$port user=postgres dbname=postgres"
 principal=01890a5d-ac96-7b7c-8f89-37c3d0a6c0aa
+export REQUEST_USER=$principal
 migrations/migrate up "$database" >/dev/null
 sql "$database" "INSERT INTO principals VALUES ('$principal')" 'CREATE TABLE orders (sku text)' 'CREATE TABLE log (status integer)' \
   "CREATE FUNCTION conflict() RETURNS void LANGUAGE plpgsql AS 'BEGIN RAISE serialization_failure; END'"
@@ -34,6 +35,8 @@ respond() { # EXPECTED COMMAND...: the status of each response, and how often it
 }
 # A request has four arguments: the key, a statement that its first attempt also runs, the status that its handler returns, and its path. The program
 # prints the response and the number of attempts. Then it writes to the log, without a transaction.
+# Today's programs can do more. Their user is REQUEST_USER, and their handler returns headers, and an image with the status 200.
+# If the statement fails and contains the word wrapped or caught, the handler does that with the error.
 language() { # NAME COMMAND...
   local name=$1 key
   shift
@@ -63,6 +66,33 @@ language() { # NAME COMMAND...
     "\"$name 7\"" 'SELECT' 201 /orders "\"$name 7\"" 'SELECT' 201 /orders "$name-7" 'SELECT' 201 /orders "$name-7" 'SELECT' 201 /orders \
     "${key}9" 'SELECT' 201 /orders "${key}9" 'SELECT' 201 /orders
   sql "$database" "SELECT idempotency_configure('key_format', 'uuidv7')" 'TRUNCATE orders' >/dev/null
+  [ "$programs" != ./tests/docs/languages ] || follows_the_protocol "$name" "$key" "$@"
+}
+follows_the_protocol() { # NAME START-OF-ITS-KEYS COMMAND...
+  local name=$1 key=$2 deadlock='DO $$ BEGIN RAISE deadlock_detected; END $$'
+  local take_orders='WITH made AS (DELETE FROM orders RETURNING 1) SELECT count(*) FROM made'
+  shift 2
+  test_that "$name: a redirect has its headers" responds '^303 .*/thanks.*a=1.* 1$|^303 .*a=1.*/thanks.* 1$' "$@" "${key}a" 'SELECT' 303 /orders
+  test_that "$name: a redirect is replayed" responds '^303 .*/thanks.* 0$' "$@" "${key}a" 'SELECT' 303 /orders
+  test_that "$name: a redirect keeps its write" is 1 "$database" "$take_orders"
+  test_that "$name: another 3xx after a write is an error" responds '^500 ' "$@" "${key}b" 'SELECT' 307 /orders
+  test_that "$name: a caught error can be a stored response" respond '409:1 409:0' "$@" \
+    "${key}b" 'SELECT 1 / 0 AS caught' 409 /orders "${key}b" 'SELECT' 201 /orders
+  test_that "$name: neither of them has an effect" is 0 "$database" "$take_orders"
+  test_that "$name: a wrapped deadlock runs again" respond 201:2 "$@" "${key}c" "$deadlock -- wrapped" 201 /orders
+  test_that "$name: a handler can return bytes" responds '^200 .*image/png.* 00ff 1$' "$@" "${key}d" 'SELECT' 200 /orders
+  test_that "$name: no header comes twice" test "$(grep -oi content-type "$work/response" | wc -l)" = 1
+  test_that "$name: bytes are replayed" responds '^200 .*image/png.* 00ff 0$' "$@" "${key}d" 'SELECT' 200 /orders
+  test_that "$name: a new user is added" respond '201:1 201:0' env REQUEST_USER="user of $name" "$@" \
+    "${key}e" 'SELECT' 201 /orders "${key}e" 'SELECT' 201 /orders
+  # Rust has no argument that is not UTF-8.
+  test_that "$name: a key that is not ASCII gets 400" respond 400:0 "$@" "${key}$([ "$name" = Rust ] || printf '\377')$(printf '\303\251')" 'SELECT' 201 /orders
+  test_that "$name: the statement that can wait does not have the body" opens_without_the_body "$key"
+  sql "$database" 'TRUNCATE orders'
+}
+# The server logs each statement with its parameters. The body of each request is {}, or 7b7d.
+opens_without_the_body() { # START-OF-KEYS
+  grep -ai "parameters: .*$1" "$cluster/log" >"$work/parameters" && ! grep -E "7b7d'|'\{\}'" "$work/parameters"
 }
 
 running=01890a5d-ac96-7b7c-8f89-000000000001
@@ -94,7 +124,7 @@ mkdir -p "$work/rust/src"
 cp tests/docs/languages/Cargo.toml "$work/rust"
 { cat "$programs/main.rs" && block rust; } >"$work/rust/src/main.rs"
 (cd "$work/rust" && cargo build --quiet)
-language Rust "$work/rust/target/debug/main" "$database"
+language Rust "${CARGO_TARGET_DIR:-$work/rust/target}/debug/main" "$database"
 
 # The key for a payment provider is that of the packages.
 [ "$programs" = ./tests/docs/languages ] || exit 0

@@ -2,7 +2,7 @@
 import java.lang.reflect.InvocationTargetException;
 import java.lang.reflect.Proxy;
 import java.sql.*;
-import java.util.UUID;
+import java.util.HexFormat;
 import org.postgresql.ds.PGSimpleDataSource;
 
 class Main extends KeyedRequest {
@@ -25,26 +25,43 @@ class Main extends KeyedRequest {
         }
     }
 
-    public static void main(String[] a) throws SQLException {
+    static void execute(Connection connection, String statement) throws SQLException {
+        try {
+            connection.createStatement().execute(statement);
+        } catch (SQLException error) {
+            if (statement.contains("wrapped")) {
+                throw new IllegalStateException(new RuntimeException(error));
+            }
+            if (!statement.contains("caught")) {
+                throw error;
+            }
+        }
+    }
+
+    public static void main(String[] a) throws SQLException, InterruptedException {
         SharedDataSource source = new SharedDataSource();
         source.setUrl(a[0]);
         for (int i = 1; i < a.length; i += 4) {
             String statement = a[i + 1], status = a[i + 2];
             int[] attempts = {0};
-            Request request = new Request(UUID.fromString("01890a5d-ac96-7b7c-8f89-37c3d0a6c0aa"), a[i], "orders.create", "POST", a[i + 3], "{}".getBytes());
+            Request request = new Request(System.getenv("REQUEST_USER"), a[i], "orders.create", "POST", a[i + 3], "{}".getBytes());
             Response response;
             try {
                 response = keyedRequest(source, request, connection -> {
                     connection.createStatement().execute("INSERT INTO orders VALUES ('java')");
                     if (++attempts[0] == 1) {
-                        connection.createStatement().execute(statement);
+                        execute(connection, statement);
                     }
-                    return new Response(Integer.parseInt(status), null, "{\"sku\":\"java\"}");
+                    boolean isImage = status.equals("200");
+                    String headers = "{\"content-type\": \"%s\", \"Location\": \"/thanks\", \"Set-Cookie\": \"a=1\"}";
+                    return new Response(Integer.parseInt(status), headers.formatted(isImage ? "image/png" : "application/json"),
+                        isImage ? new byte[] {0, -1} : "{\"sku\":\"java\"}".getBytes());
                 });
-            } catch (SQLException | NumberFormatException error) {
-                response = new Response(500, null, error.getMessage());
+            } catch (SQLException | RuntimeException error) {
+                response = new Response(500, null, error.getMessage().getBytes());
             }
-            System.out.println(response.status() + " " + response.headers() + " " + response.body() + " " + attempts[0]);
+            String body = response.status() == 200 ? HexFormat.of().formatHex(response.body()) : new String(response.body());
+            System.out.println(response.status() + " " + response.headers() + " " + body + " " + attempts[0]);
             source.getConnection().createStatement().execute("INSERT INTO log VALUES (" + response.status() + ")");
         }
     }

@@ -3,11 +3,14 @@ package main
 
 import (
 	"context"
-	"encoding/json"
+	"encoding/hex"
 	"errors"
 	"fmt"
+	"net/http"
 	"os"
 	"strconv"
+	"strings"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -18,9 +21,9 @@ func main() {
 	ctx := context.Background()
 	pool, _ := pgxpool.New(ctx, os.Args[1]+" pool_max_conns=1")
 	for a := os.Args[2:]; len(a) > 0; a = a[4:] {
-		request := Request{"01890a5d-ac96-7b7c-8f89-37c3d0a6c0aa", a[0], "orders.create", "POST", a[3], []byte("{}")}
+		request := Request{os.Getenv("REQUEST_USER"), a[0], "orders.create", "POST", a[3], []byte("{}")}
 		attempts := 0
-		response, err := KeyedRequest(ctx, pool, request, func(tx pgx.Tx) (int, string, error) {
+		response, err := KeyedRequest(ctx, pool, request, func(tx pgx.Tx) (Response, error) {
 			attempts++
 			status, err := strconv.Atoi(a[2])
 			if err == nil {
@@ -29,12 +32,23 @@ func main() {
 			if err == nil && attempts == 1 {
 				_, err = tx.Exec(ctx, a[1])
 			}
-			return status, `{"sku":"go"}`, err
+			if strings.Contains(a[1], "caught") {
+				err = nil
+			} else if err != nil && strings.Contains(a[1], "wrapped") {
+				err = fmt.Errorf("wrapped: %w", err)
+			}
+			mediaType, body := "application/json", `{"sku":"go"}`
+			if status == 200 {
+				mediaType, body = "image/png", "\x00\xff"
+			}
+			return Response{status, map[string]any{"content-type": mediaType, "Location": "/thanks", "Set-Cookie": "a=1"}, []byte(body)}, err
 		})
 		if err != nil {
-			response = Response{Status: 500, Body: err.Error()}
+			response = Response{Status: 500, Body: []byte(err.Error())}
+		} else if response.Status == 200 {
+			response.Body = []byte(hex.EncodeToString(response.Body))
 		}
-		fmt.Println(response.Status, response.Headers, response.Body, attempts)
+		fmt.Println(response.Status, response.Headers, string(response.Body), attempts)
 		if _, err = pool.Exec(ctx, "INSERT INTO log VALUES ($1)", response.Status); err != nil {
 			panic(err)
 		}
