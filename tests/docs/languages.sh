@@ -92,7 +92,7 @@ follows_the_protocol() { # NAME START-OF-ITS-KEYS COMMAND...
 }
 # The server logs each statement with its parameters. The body of each request is {}, or 7b7d.
 opens_without_the_body() { # START-OF-KEYS
-  grep -ai "parameters: .*$1" "$cluster/log" >"$work/parameters" && ! grep -E "7b7d'|'\{\}'" "$work/parameters"
+  grep -ai "parameters: .*$1" "$cluster/log" >"$work/parameters" && ! grep -E "[x\"']7b7d[\"']|'\{\}'" "$work/parameters"
 }
 
 running=01890a5d-ac96-7b7c-8f89-000000000001

@@ -133,6 +133,12 @@ def conflict_behind_an_error_response_runs_again(t: Trial) -> None:
 
 
 @rule("catch")
+def error_response_after_a_timeout_is_not_stored(t: Trial) -> None:
+    expect_fresh(t.post(script(write(), action("catch", failure("57014")), status=409)), 409)
+    t.expect_nothing_committed()
+
+
+@rule("catch")
 def again_counts_as_an_attempt(t: Trial) -> None:
     handler = script(action("catch", in_attempts(ALWAYS, failure("40001"))), status=409)
     expect_fresh(t.post(handler), 503)
