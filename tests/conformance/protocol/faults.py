@@ -10,7 +10,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from planted import FAULTS, Fault
+from fault_list import FAULTS, Fault
 
 HERE = Path(__file__).parent
 
