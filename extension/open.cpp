@@ -6,6 +6,7 @@
 #include "core/key.hpp"
 #include "pg/encoding.hpp"
 #include "pg/subtransaction.hpp"
+#include "principals.hpp"
 #include "protocol.hpp"
 #include "refusals.hpp"
 #include "settings.hpp"
@@ -106,7 +107,7 @@ public:
                 throw;
             }
         }
-        if (members_.boolean("create_principal", true) && add_principal()) {
+        if (members_.boolean("create_principal", true) && add_principal(schema_of(function_), request_.principal_id)) {
             return {"commit_and_again"};
         }
         return with_response("send", unknown_principal(correlation_id()));
@@ -145,13 +146,6 @@ private:
                    {std::string(previous.required_string("created_at")),
                     {TIMESTAMPTZOID, TimestampTzGetDatum(created_at)},
                     std::string(previous.required_string("xid"))}) > 0;
-    }
-
-    [[nodiscard]] bool add_principal() const {
-        static pg::Statement statement("SELECT WHERE %s.idempotency_add_principal($1)");
-        const char* const schema = schema_of(function_);
-        const pg::Spi spi;
-        return statement.execute(schema, {request_.principal_id}, pg::Sees::now) > 0;
     }
 
     /// The members are those of claim_argument.

@@ -1,5 +1,5 @@
-// Looks a principal up as the foreign key of idempotency_keys would, but without a lock on its row.
-// Called by request.
+// Looks a principal up as the foreign key of idempotency_keys would, but without a lock on its row, and adds new ones.
+// Called by request and open.
 #include "principals.hpp"
 
 #include "pg/spi.hpp"
@@ -66,7 +66,44 @@ bool finds(const Lookup& lookup, const Uuid& principal_id) {
     return found;
 }
 
+/// Locks the table principals, so that it keeps its owner and its columns. May raise a server error.
+/// @return InvalidOid if there is none
+Oid lock_owner_of_principals(const char* schema) {
+    RangeVar name{};
+    name.type = T_RangeVar;
+    name.schemaname = const_cast<char*>(schema);
+    name.relname = const_cast<char*>("principals");
+    Relation table = table_openrv_extended(&name, RowExclusiveLock, true);
+    if (table == nullptr) {
+        return InvalidOid;
+    }
+    const Oid owner = table->rd_rel->relowner;
+    table_close(table, NoLock);
+    return owner;
+}
+
 }  // namespace
+
+bool add_principal(const char* schema, const Uuid& principal_id) {
+    static pg::Statement adds_as_owner("SELECT WHERE %s.idempotency_adds_as_owner()");
+    static pg::Statement add("SELECT WHERE %s.idempotency_add_principal($1)");
+    const pg::Spi spi;
+    const Oid owner = pg::call([&] { return lock_owner_of_principals(schema); });
+    if (!OidIsValid(owner) || adds_as_owner.execute(schema, {}, pg::Sees::now) == 0) {
+        return add.execute(schema, {principal_id}, pg::Sees::now) > 0;
+    }
+    // As for VACUUM: code of the owner runs with no other privileges, and leaves nothing behind in this session. After an error, the server
+    // takes the privileges back.
+    Oid user = InvalidOid;
+    int context = 0;
+    GetUserIdAndSecContext(&user, &context);
+    const int settings = NewGUCNestLevel();
+    SetUserIdAndSecContext(owner, context | SECURITY_LOCAL_USERID_CHANGE | SECURITY_RESTRICTED_OPERATION);
+    const bool is_added = add.execute(schema, {principal_id}, pg::Sees::now) > 0;
+    AtEOXact_GUC(false, settings);
+    SetUserIdAndSecContext(user, context);
+    return is_added;
+}
 
 bool has_principal(const char* schema, const Uuid& principal_id) {
     const pg::Spi spi;

@@ -1,4 +1,4 @@
-// What idempotency_open and idempotency_close have in common: their result, and the claim that goes from one to the other.
+// The result of idempotency_open and idempotency_close, and the claim that goes from one to the other.
 // docs/protocol.md describes both functions.
 #pragma once
 
@@ -12,7 +12,7 @@
 
 namespace idempotency::protocol {
 
-/// What the library does next.
+/// The next step of the library.
 struct Next {
     std::string_view name;
     std::optional<int> status = {};

@@ -116,15 +116,8 @@ AS $$
     SELECT app, 'idempotency_keys', unnest('{SELECT, INSERT, UPDATE, DELETE}'::text[]) FROM role
     UNION ALL
     SELECT worker, unnest('{idempotency_keys, idempotency_waiting}'::text[]), 'SELECT' FROM role
-    UNION ALL
-    -- idempotency_open adds principals, but never to a table that the application has made or
-    -- extended: a row may be an account there.
-    SELECT app, 'principals', 'INSERT'
-    FROM role, to_regclass(home || '.principals') AS principals
-    WHERE obj_description(principals, 'pg_class') LIKE 'Who sends requests; idempotency keys %'
-    AND NOT EXISTS (
-      SELECT FROM pg_attribute WHERE attrelid = principals AND attnum > 1 AND NOT attisdropped)
   ), on_routine (grantee, signature) AS (
+    -- Only the SQL-only edition has the last one of each list.
     SELECT app, unnest(ARRAY[
       'begin(uuid, uuid, text, bytea, interval, timestamptz)',
       'complete(uuid, uuid, integer, jsonb, uuid)',
@@ -133,10 +126,10 @@ AS $$
       'begin_request(uuid, text, text, bytea, text, text, interval, timestamptz)',
       'end_request(uuid, text, integer, text, boolean, uuid, text)',
       'fingerprint(text, text, bytea)',
-      'fingerprint(text, text, text)'])
+      'fingerprint(text, text, text)',
+      'add_own_principal(uuid)'])
     FROM role
     UNION ALL
-    -- Only the SQL-only edition has the last one.
     SELECT worker, unnest(ARRAY[
       'stats()', 'schedule_cleanup()', 'cleanup(integer)', 'delete_expired(integer)'])
     FROM role
@@ -230,8 +223,8 @@ BEGIN
     EXECUTE format('SELECT $2 IN (%s)', missing_grants) INTO is_refused USING home, missing;
     IF NOT is_refused THEN
       RETURN NEXT 'granted ' || missing;
-    ELSIF missing LIKE 'USAGE %' OR missing LIKE '%.principals TO %' THEN
-      -- Installations before 1.3 work without these two, and must get their update.
+    ELSIF missing LIKE 'USAGE %' THEN
+      -- Installations before 1.3 work without it, and must get their update.
       RAISE WARNING 'you may not grant %', missing USING HINT = hint;
     ELSE
       RAISE insufficient_privilege USING MESSAGE = 'you may not grant ' || missing, HINT = hint;

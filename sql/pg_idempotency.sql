@@ -407,7 +407,7 @@ $$;
 COMMENT ON FUNCTION idempotency_stats IS
 'How many keys there are (estimated by the last ANALYZE), how many of them have expired (counted up to 10,000) and since when, and their size.';
 
--- The build appends shared.sql, which has the view idempotency_waiting and two inner functions, and install.sql, which has idempotency_install.
+-- The build appends shared.sql, which has the view idempotency_waiting and inner functions, and install.sql, which has idempotency_install.
 
 -- Privileges. idempotency_install grants the first two lists to idempotency_app and idempotency_worker.
 

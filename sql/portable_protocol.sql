@@ -72,15 +72,37 @@ BEGIN
 END
 $$;
 
--- What follows if the key was not started.
+-- Only idempotency_app may call it.
+CREATE FUNCTION @extschema@.idempotency_add_own_principal(id uuid) RETURNS boolean
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+  -- Triggers of the table run with the privileges of this function, so both need the same owner.
+  PERFORM FROM pg_class WHERE oid = @extschema@.idempotency_own_principals() AND pg_get_userbyid(relowner) = CURRENT_USER;
+  IF NOT FOUND THEN
+    RAISE WARNING 'could not add the principal of a request'
+      USING DETAIL = 'The table principals and the functions of pg_idempotency have different owners.',
+      HINT = 'Run migrations/migrate up as a superuser, or as a member of both roles.';
+    RETURN false;
+  END IF;
+  RETURN @extschema@.idempotency_add_principal(id);
+END
+$$;
+
+-- The next step if the key was not started.
 CREATE FUNCTION @extschema@.idempotency_next_after(claim @extschema@.idempotency_claim_result, request jsonb, previous json, principal uuid)
 RETURNS @extschema@.idempotency_next LANGUAGE plpgsql AS $$
 DECLARE
   location text := request ->> 'location';
   response @extschema@.idempotency_http_response;
+  is_added boolean;
 BEGIN
   IF claim.outcome = 'unknown_principal' AND request -> 'create_principal' IS DISTINCT FROM 'false' THEN
-    IF @extschema@.idempotency_add_principal(principal) THEN
+    IF @extschema@.idempotency_adds_as_owner() THEN
+      is_added := @extschema@.idempotency_add_own_principal(principal);
+    ELSE
+      is_added := @extschema@.idempotency_add_principal(principal);
+    END IF;
+    IF is_added THEN
       RETURN ('commit_and_again', NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
     END IF;
   END IF;
@@ -204,7 +226,7 @@ BEGIN
 END
 $$;
 
--- What follows a response that is not a success. NULL if it is stored now.
+-- The next step after a response that is not a success. NULL if it is stored now.
 CREATE FUNCTION @extschema@.idempotency_after_error(principal uuid, id uuid, status integer, given jsonb, response jsonb, is_form boolean) RETURNS text
 LANGUAGE plpgsql SET enable_seqscan = off AS $$
 DECLARE
@@ -342,3 +364,4 @@ GRANT EXECUTE ON FUNCTION @extschema@.idempotency_check_members, @extschema@.ide
   @extschema@.idempotency_fingerprint_of, @extschema@.idempotency_with_response, @extschema@.idempotency_form_key, @extschema@.idempotency_next_after,
   @extschema@.idempotency_open, @extschema@.idempotency_passed_on, @extschema@.idempotency_bind_request, @extschema@.idempotency_after_error,
   @extschema@.idempotency_close, @extschema@.idempotency_check_close TO PUBLIC;
+REVOKE ALL ON FUNCTION @extschema@.idempotency_add_own_principal FROM PUBLIC;

@@ -40,6 +40,9 @@ check lint          600  tests/static/lint.sh
 check lint.python   600  tests/static/python.sh
 check lint.javascript 600 tests/static/javascript.sh
 check portable      300  tests/regress/run.sh portable
+check random        300  tests/regress/run.sh random
+check schema        300  tests/regress/run.sh schema
+check installation  600  tests/operations/installation.sh
 check statements    300  tests/regress/run.sh statements
 check partitioned   300  tests/regress/run.sh partitioned
 check conformance.adapters 600 tests/conformance/run.sh adapters

@@ -28,8 +28,9 @@ replays() { # SCHEMA
   is 'replay|422' "$database" 'SET ROLE idempotency_app' \
     "SELECT outcome, response_status FROM $1.idempotency_begin($request)"
 }
-may_add_principals() { # t|f
-  is "$1" "$database" "SELECT has_table_privilege('idempotency_app', 'principals', 'INSERT')"
+opens_for_a_new_user() { # NEXT
+  is "$1" "$database" 'SET client_min_messages = error' 'SET ROLE idempotency_app' "SELECT next FROM idempotency_open(
+    jsonb_build_object('user', gen_random_uuid(), 'key', $principal, 'action', 'a', 'fingerprint', repeat('0', 64)))"
 }
 restores_and_replays() { # SCHEMA
   local dumped=$database
@@ -58,8 +59,8 @@ for number in 1 2 3; do
   sql "$database" "$(sed '/+goose Down/,$d' migrations/0000"$number"_*.sql); $record VALUES ($number, true)"
 done
 by_goose=$database
-test_that an_update_lets_the_application_add_principals \
-  prints 'granted INSERT ON TABLE public.principals TO idempotency_app' migrate up
+given up
+test_that after_an_update_the_application_adds_principals opens_for_a_new_user commit_and_again
 given up migrations/partitioned
 given down migrations/partitioned
 given down
@@ -67,8 +68,7 @@ given up
 test_that an_installation_by_goose_stays_in_its_history history_is '0 1 2 3 4 -4 -3 3'
 uninstall
 test_that goose_can_begin_again_after_migrate_down history_is '0 1 2 3 4 -4 -3 3 -3 -2 -1'
-sql "$database" "$(sed -s '/+goose Down/,$d' migrations/*.sql)" \
-  'GRANT INSERT ON principals TO idempotency_app'
+sql "$database" "$(sed -s '/+goose Down/,$d' migrations/*.sql)"
 
 # Without a checkout.
 next_database 'CREATE EXTENSION pg_idempotency'
@@ -117,16 +117,16 @@ next_database 'CREATE TABLE principals (id uuid PRIMARY KEY)' "INSERT INTO princ
 given up
 test_that principals_that_fit_are_adopted refuses 23503 "$database" \
   "SELECT idempotency_begin(gen_random_uuid(), ${request#*, })"
-test_that nobody_gets_to_insert_into_them may_add_principals f
+test_that nobody_gets_to_insert_into_them opens_for_a_new_user send
 uninstall
 test_that down_keeps_them is '1|' "$database" \
   "SELECT count(*), to_regclass('idempotency_keys') FROM principals"
 
 next_database
 given up
-sql "$database" 'ALTER TABLE principals ADD name text' 'REVOKE ALL ON principals FROM idempotency_app'
+sql "$database" 'ALTER TABLE principals ADD name text'
 given up
-test_that principals_that_were_extended_get_no_grant may_add_principals f
+test_that nor_into_principals_that_were_extended opens_for_a_new_user send
 uninstall
 test_that down_keeps_principals_that_were_extended is 0 "$database" 'SELECT count(*) FROM principals'
 

@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
 # Runs the SQL tests with PostgreSQL's own programs: regress (one session), isolation (several that race), partitioned (those of regress that could
 # tell a partitioned table apart), statements (all on a table that the extension writes with SQL), and portable (all, with sql/portable.sql).
-# random compares the editions and the versions on generated calls.
+# schema runs some in a schema of their own, and random compares the editions and the versions on generated calls.
 # Called by tests/run.sh. SERVER_SETTING=NAME=VALUE holds for the sessions of all roles.
 . "$(dirname "$0")/../support/lib.sh"
 
-suite=${1:?usage: tests/regress/run.sh regress|isolation|partitioned|statements|portable [TEST...], or random [REQUESTS [SEED]]}
+suite=${1:?usage: tests/regress/run.sh regress|isolation|partitioned|statements|portable|schema [TEST...], or random [REQUESTS [SEED]]}
 read -ra regress <<<"$(sed -n 's/^REGRESS = //p' extension/Makefile)"
 read -ra isolation <<<"$(sed -n 's/^ISOLATION = //p' extension/Makefile)"
 [ $# = 1 ] || regress=("${@:2}") isolation=("${@:2}")
@@ -35,12 +35,20 @@ case $suite in
   partitioned)
     new_database partitioned migrations migrations/partitioned
     add_helpers
-    run_tests regress/pg_regress --use-existing claims request
+    run_tests regress/pg_regress --use-existing claims request protocol steps
     ;;
   statements)
     new_database statements migrations
     sql statements 'ALTER TABLE idempotency_keys ADD note text' # one reason of many, see direct_write.sql
     run_shared_tests
+    ;;
+  schema)
+    for edition in extension portable; do
+      sql postgres 'DROP DATABASE IF EXISTS schema' 'CREATE DATABASE schema' 'ALTER DATABASE schema SET search_path = public, idempotency'
+      migrations/migrate "$edition" dbname=schema --schema idempotency
+      add_helpers
+      run_tests regress/pg_regress --use-existing request responses protocol steps effects
+    done
     ;;
   random)
     new_database extension migrations

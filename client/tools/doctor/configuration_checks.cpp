@@ -64,12 +64,6 @@ SELECT 'warning', format('default privileges give %I access to %s', rolname, str
   format(E'-- If it is the role of your service: GRANT idempotency_app TO %1$I;\nREVOKE ALL ON %2$s FROM %1$I;', rolname, string_agg(DISTINCT label, ', '))
 FROM stranger WHERE by_default GROUP BY rolname
 UNION ALL
-SELECT 'warning', format('idempotency_app lacks INSERT on TABLE %s: a new principal gets a 401', t.oid::regclass),
-  format('GRANT INSERT ON %s TO idempotency_app;', t.oid::regclass)
-FROM our_table AS t
-WHERE t.relname = 'principals' AND NOT has_table_privilege(to_regrole('idempotency_app'), t.oid, 'INSERT')
-AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = t.oid AND attnum > 1 AND NOT attisdropped)
-UNION ALL
 SELECT CASE WHEN bool_or(no_role) OR role <> 'idempotency_app' THEN 'warning' ELSE 'critical' END,
   CASE WHEN bool_or(no_role) THEN format('the role %I is missing', role)
     ELSE format('%I lacks %s', role, string_agg(privileges || ' on ' || label, ', ' ORDER BY label)) END,

@@ -9,6 +9,7 @@ INSERT INTO attempts (statement) VALUES
   ($$SELECT idempotency_open(request(1))$$),
   ($$SELECT idempotency_close(claim, '{"status": 204}') FROM idempotency_open(request(1))$$),
   ($$SELECT idempotency_add_principal(key(1)) IS NULL FROM set_config('client_min_messages', 'error', true)$$),
+  ($$SELECT idempotency_own_principals(), idempotency_adds_as_owner()$$),
   ($$SELECT idempotency_begin_request('00000000-0000-7000-8000-000000000001', key(1)::text, 'x', sha256('x'))$$),
   ($$SELECT idempotency_end_request('00000000-0000-7000-8000-000000000001', key(1)::text, 204)$$),
   ($$SELECT idempotency_end_with_headers(NULL, NULL, 204)$$),

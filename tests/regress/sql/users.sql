@@ -1,9 +1,8 @@
--- Who the principal of idempotency_open is, and how a new one is added.
+-- The principal of idempotency_open, and how a new one is added.
 \a \t
 \set SHOW_CONTEXT never
 CREATE ROLE regress_service IN ROLE idempotency_app;
 CREATE TABLE before AS SELECT id FROM principals;
-GRANT INSERT ON principals TO idempotency_app;
 SET ROLE regress_service;
 -- A new user gets a principal in a transaction of its own.
 SELECT open(1, '{"user": "4711", "create_principal": false}');
@@ -17,9 +16,26 @@ SELECT open(1, '{"user": "4711", "tenant": "a"}'), open(1, '{"user": "4711"}');
 SELECT open(1, '{"user": "0A000000-0000-7000-8000-000000000001", "tenant": "a"}'),
   current_setting('app.principal')::uuid = idempotency_key('user', 'a', '0a000000-0000-7000-8000-000000000001');
 RESET ROLE;
--- Without the privilege the client gets a 401, and the log has the remedy.
+-- The role itself cannot insert. A trigger of the table runs as its owner.
+SELECT left(try('INSERT INTO principals VALUES (key(1))', 'regress_service'), 5);
 BEGIN;
-REVOKE INSERT ON principals FROM idempotency_app;
+CREATE FUNCTION tell_role() RETURNS trigger LANGUAGE plpgsql AS $$
+BEGIN
+  RAISE NOTICE 'as the owner: %', CURRENT_USER = (SELECT pg_get_userbyid(relowner) FROM pg_class WHERE oid = TG_RELID);
+  RETURN NEW;
+END
+$$;
+CREATE TRIGGER tell_role BEFORE INSERT ON principals FOR EACH ROW EXECUTE FUNCTION tell_role();
+SET LOCAL ROLE regress_service;
+SELECT open(1, '{"user": "new"}'), CURRENT_USER;
+ROLLBACK;
+-- A table that the application has extended needs the privilege. Without it the client gets a 401, and the log has the remedy.
+BEGIN;
+ALTER TABLE principals ADD name text;
+SET LOCAL ROLE regress_service;
+SELECT open(1, '{"user": "new"}');
+RESET ROLE;
+GRANT INSERT ON principals TO regress_service;
 SET LOCAL ROLE regress_service;
 SELECT open(1, '{"user": "new"}');
 ROLLBACK;

@@ -12,7 +12,6 @@ fault the_worker_lacks_grants warning grants 'idempotency_worker lacks EXECUTE o
 fault everybody_reads_the_keys critical grants 'PUBLIC has SELECT on TABLE public.idempotency_keys' 'GRANT SELECT ON idempotency_keys TO PUBLIC'
 fault everybody_reads_a_column critical grants 'PUBLIC has SELECT on TABLE public.idempotency_keys' 'GRANT SELECT (response_body) ON idempotency_keys TO PUBLIC'
 fault everybody_calls_a_function warning grants 'PUBLIC has EXECUTE on ROUTINE public.idempotency_stats' 'GRANT EXECUTE ON FUNCTION idempotency_stats TO PUBLIC'
-fault the_application_cannot_add_principals warning grants 'idempotency_app lacks INSERT on TABLE public.principals' 'REVOKE INSERT ON principals FROM idempotency_app'
 sql postgres 'CREATE ROLE api' 'GRANT SELECT ON idempotency_keys TO api'
 test_that other_roles_with_privileges_are_listed ends_with 0 'ok  *grants .*other roles with privileges on the keys: api$' diagnose
 fault default_privileges_open_the_keys warning grants 'default privileges give api access to public.idempotency_keys' \
