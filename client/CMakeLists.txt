@@ -37,28 +37,45 @@ target_link_libraries(idempotency_core PUBLIC OpenSSL::Crypto)
 file(MAKE_DIRECTORY ${CMAKE_CURRENT_BINARY_DIR}/include/idempotency)
 file(CREATE_LINK ${CMAKE_CURRENT_SOURCE_DIR}/adapters ${CMAKE_CURRENT_BINARY_DIR}/include/idempotency/adapters SYMBOLIC)
 
-# --- libidempotency ---------------------------------------------------------------------------------------------------
-find_package(PostgreSQL REQUIRED)
+# --- the protocol without I/O, for any database driver ----------------------------------------------------------------
 find_package(nlohmann_json REQUIRED)
 find_package(Threads REQUIRED)
 
-add_library(idempotency
-  src/connection_state.cpp src/http.cpp src/installation.cpp src/keyed_request.cpp src/log_text.cpp src/pipeline.cpp src/pool.cpp
-  src/problem.cpp src/request_fingerprint.cpp src/request_ids.cpp src/request_transaction.cpp src/rollback_watch.cpp src/rows.cpp
-  src/savepoint.cpp src/sendable.cpp src/stage.cpp src/statement.cpp src/transaction.cpp
-  $<TARGET_OBJECTS:idempotency_core>)
+add_library(idempotency_protocol_objects OBJECT
+  src/blocking.cpp src/exchange.cpp src/exchange_failure.cpp src/http.cpp src/log_text.cpp src/problem.cpp src/protocol.cpp
+  src/request_fingerprint.cpp src/request_ids.cpp src/retry.cpp src/sendable.cpp src/service.cpp src/statement.cpp src/steps.cpp
+  src/store.cpp src/turns.cpp)
+set_target_properties(idempotency_protocol_objects PROPERTIES POSITION_INDEPENDENT_CODE ON)
+target_include_directories(idempotency_protocol_objects PRIVATE . include)
+target_link_libraries(idempotency_protocol_objects PRIVATE nlohmann_json::nlohmann_json)
+set(protocol_objects $<TARGET_OBJECTS:idempotency_protocol_objects> $<TARGET_OBJECTS:idempotency_core>)
+
+add_library(idempotency_protocol ${protocol_objects})
+add_library(idempotency::protocol ALIAS idempotency_protocol)
+set_target_properties(idempotency_protocol PROPERTIES EXPORT_NAME protocol)
+target_link_libraries(idempotency_protocol PRIVATE OpenSSL::Crypto Threads::Threads)
+
+# --- libidempotency: the same, and the stage with its driver for libpq ------------------------------------------------
+find_package(PostgreSQL REQUIRED)
+
+add_library(idempotency ${protocol_objects}
+  src/libpq/connection_state.cpp src/libpq/installation.cpp src/libpq/keyed_request.cpp src/libpq/pipeline.cpp src/libpq/pool.cpp
+  src/libpq/request_transaction.cpp src/libpq/rollback_watch.cpp src/libpq/rows.cpp src/libpq/savepoint.cpp src/libpq/stage.cpp
+  src/libpq/transaction.cpp)
 add_library(idempotency::idempotency ALIAS idempotency)
-# Programs that were built on 1.0 need libidempotency.so.1, whose classes were smaller. Both can be installed. Add one when a class in a public
+# Programs that were built on 1.0 need libidempotency.so.1, and those of 1.2 need .so.2. All can be installed. Add one when a class in a public
 # header changes its size or its virtual functions.
-set(soversion 2)
-set_target_properties(idempotency PROPERTIES
-  VERSION ${soversion}.${PROJECT_VERSION_MINOR}.${PROJECT_VERSION_PATCH} SOVERSION ${soversion})
-target_compile_features(idempotency PUBLIC cxx_std_20)
-target_include_directories(idempotency
-  PUBLIC $<BUILD_INTERFACE:${CMAKE_CURRENT_SOURCE_DIR}> $<BUILD_INTERFACE:${CMAKE_CURRENT_SOURCE_DIR}/include>
-         $<BUILD_INTERFACE:${CMAKE_CURRENT_BINARY_DIR}/include>
-         $<INSTALL_INTERFACE:include>
-  PRIVATE src)
+set(soversion 3)
+foreach(library idempotency idempotency_protocol)
+  set_target_properties(${library} PROPERTIES
+    VERSION ${soversion}.${PROJECT_VERSION_MINOR}.${PROJECT_VERSION_PATCH} SOVERSION ${soversion})
+  target_compile_features(${library} PUBLIC cxx_std_20)
+  target_include_directories(${library}
+    PUBLIC $<BUILD_INTERFACE:${CMAKE_CURRENT_SOURCE_DIR}> $<BUILD_INTERFACE:${CMAKE_CURRENT_SOURCE_DIR}/include>
+           $<BUILD_INTERFACE:${CMAKE_CURRENT_BINARY_DIR}/include>
+           $<INSTALL_INTERFACE:include>
+    PRIVATE src)
+endforeach()
 target_link_libraries(idempotency PRIVATE PostgreSQL::PostgreSQL OpenSSL::Crypto Threads::Threads
   $<BUILD_INTERFACE:nlohmann_json::nlohmann_json>)
 
@@ -66,7 +83,7 @@ target_link_libraries(idempotency PRIVATE PostgreSQL::PostgreSQL OpenSSL::Crypto
 include(GNUInstallDirs)
 include(CMakePackageConfigHelpers)
 
-install(TARGETS idempotency EXPORT idempotency)
+install(TARGETS idempotency idempotency_protocol EXPORT idempotency)
 install(DIRECTORY include/idempotency DESTINATION ${CMAKE_INSTALL_INCLUDEDIR})
 install(FILES core/canonical_json.hpp core/fingerprint.hpp core/key.hpp core/sqlstate.hpp core/uuid.hpp
   DESTINATION ${CMAKE_INSTALL_INCLUDEDIR}/idempotency/core)

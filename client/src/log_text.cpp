@@ -11,7 +11,6 @@
 #include <utility>
 
 #include "core/sqlstate.hpp"
-#include "installation.hpp"
 #include "program_error.hpp"
 
 namespace idempotency {
@@ -61,6 +60,8 @@ constexpr std::pair<std::string_view, std::string_view> condition_names[] = {
     {"IK003", "key_not_in_progress"},
     {"IK004", "status_not_final"},
     {"IK005", "table_not_expected"},
+    {"IK006", "key_out_of_time"},
+    {"IK007", "effect_mismatch"},
 };
 
 std::string name_of_type(const std::exception& error) {

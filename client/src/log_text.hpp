@@ -1,5 +1,5 @@
 // The reason of a failure as text for a log.
-// Called by the stage.
+// Called by the exchange.
 #pragma once
 
 #include <exception>

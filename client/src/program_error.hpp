@@ -3,6 +3,7 @@
 #pragma once
 
 #include <stdexcept>
+#include <string_view>
 
 namespace idempotency {
 
@@ -11,5 +12,9 @@ class ProgramError : public std::logic_error {
 public:
     using std::logic_error::logic_error;
 };
+
+/// The end of each message about functions that are missing or too old.
+inline constexpr std::string_view how_to_install =
+    "Run \"migrations/migrate up DATABASE\", or \"migrations/migrate portable DATABASE\" for the SQL-only installation.";
 
 }  // namespace idempotency

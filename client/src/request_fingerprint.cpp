@@ -2,10 +2,16 @@
 #include "request_fingerprint.hpp"
 
 #include <cstring>
-#include <new>
+#include <optional>
+#include <stdexcept>
+
+#include "core/http_fingerprint.hpp"
+#include "program_error.hpp"
 
 namespace idempotency {
+namespace {
 
+/// An upload as version 1.2 has hashed it.
 std::optional<std::string> without_boundary(const http::Request& request) {
     const std::string_view type = request.headers.get("Content-Type").value_or("");
     const std::size_t found = type.find("boundary=");
@@ -25,10 +31,37 @@ std::optional<std::string> without_boundary(const http::Request& request) {
     return body.append(request.body, from);
 }
 
-Fingerprint fingerprint_of(const http::Request& request, std::string_view body) {
-    thread_local Fingerprinter fingerprinter;
-    const auto fingerprint = fingerprinter.compute(request.method, request.path(), body);
-    return fingerprint ? *fingerprint : throw std::bad_alloc();  // OpenSSL fails for want of memory only
+IgnoredFields checked(const std::vector<std::string>& pointers) {
+    try {
+        return IgnoredFields(pointers);
+    } catch (const std::invalid_argument& error) {
+        throw ProgramError(std::string("Operation::ignored_fields: ") + error.what());
+    }
+}
+
+}  // namespace
+
+Fingerprints fingerprints_of(const http::Request& request, const std::vector<std::string>& ignored_fields) {
+    const auto hash = [&](const CoveredBody& body) {
+        return to_hex(http_fingerprint(request.method, request.target, body));
+    };
+    const std::string_view type = request.headers.get("Content-Type").value_or("");
+    const CoveredBody body = cover_body(type, request.body, checked(ignored_fields));
+    Fingerprints fingerprints{hash(body), {}};
+    const auto add_older = [&](std::string_view bytes) {
+        const std::string older = hash(cover_body("", bytes));
+        if (older != fingerprints.current) {
+            fingerprints.older.push_back(older);
+        }
+    };
+    if (const std::optional<std::string> upload = without_boundary(request)) {
+        add_older(*upload);
+    }
+    const bool is_as_before = body.kind == CoveredBody::Kind::json || body.kind == CoveredBody::Kind::bytes;
+    if (!is_as_before || !ignored_fields.empty()) {
+        add_older(request.body);
+    }
+    return fingerprints;
 }
 
 }  // namespace idempotency

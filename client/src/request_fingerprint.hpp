@@ -1,21 +1,22 @@
-// The fingerprint of an HTTP request.
-// Called by the stage.
+// The fingerprints of an HTTP request: that of today, and those that older versions of this library made.
+// Called by the store.
 #pragma once
 
-#include <optional>
 #include <string>
-#include <string_view>
+#include <vector>
 
-#include "core/fingerprint.hpp"
 #include "idempotency/http.hpp"
 
 namespace idempotency {
 
-/// The body of an upload without its boundary, which is another one in each request. Nothing for other bodies.
-[[nodiscard]] std::optional<std::string> without_boundary(const http::Request& request);
+/// Each as 64 hexadecimal digits.
+struct Fingerprints {
+    std::string current;
+    std::vector<std::string> older;  ///< none for JSON, unless it has ignored fields
+};
 
-/// @param body takes the place of the request's own
-/// @throws std::bad_alloc
-[[nodiscard]] Fingerprint fingerprint_of(const http::Request& request, std::string_view body);
+/// @throws ProgramError if an ignored field is not a JSON Pointer
+[[nodiscard]] Fingerprints fingerprints_of(const http::Request& request,
+                                           const std::vector<std::string>& ignored_fields);
 
 }  // namespace idempotency

@@ -8,8 +8,7 @@
 #include <stdexcept>
 
 #include "core/key.hpp"
-#include "idempotency/stage.hpp"
-#include "program_error.hpp"
+#include "idempotency/context.hpp"
 
 namespace idempotency {
 
@@ -39,7 +38,23 @@ std::optional<std::string> key_of(const http::Request& request) {
     return key;
 }
 
-Uuid Context::key(std::string_view purpose) const {
+std::string savepoint_name(std::size_t level) {
+    // The same for the whole process, so that the statements stay prepared.
+    static const std::string prefix = "\"idempotency " + random_uuid().to_string() + ' ';
+    return prefix + std::to_string(level) + '"';
+}
+
+Actor Actor::of(std::string_view user, std::optional<std::string_view> tenant) {
+    const std::optional<Uuid> uuid = Uuid::parse(user);
+    if (!tenant) {
+        return {uuid ? *uuid : Uuid::of("user", user)};
+    }
+    const std::string id = uuid ? uuid->to_string() : std::string(user);
+    const std::string_view parts[] = {"user", *tenant, id};
+    return {derived_key(parts)};
+}
+
+Uuid BasicContext::key(std::string_view purpose) const {
     // The same for every spelling of the header.
     const std::optional<Uuid> key = key_ ? parse_key(*key_, KeyFormat::text) : std::nullopt;
     const std::string request = key.value_or(request_id_).to_string();
@@ -48,20 +63,6 @@ Uuid Context::key(std::string_view purpose) const {
     return derived_key(parts);
 }
 
-Transaction& Context::transaction() const {
-    if (const auto* const transaction = std::get_if<0>(&work_)) {
-        return *transaction;
-    }
-    throw ProgramError("a handler in steps has a transaction only in its steps. Use context.step().");
-}
-
-std::string Context::step(std::string_view name, const Step& run) const {
-    if (const auto* const run_step = std::get_if<1>(&work_)) {
-        return (*run_step)(key("step " + std::string(name)), run);
-    }
-    throw ProgramError("context.step() needs an operation in steps: set Operation::in_steps.");
-}
-
-Uuid Context::new_request_id() { return random_uuid(); }
+Uuid BasicContext::new_request_id() { return random_uuid(); }
 
 }  // namespace idempotency

@@ -19,4 +19,8 @@ namespace idempotency {
 /// The header Idempotency-Key. Two lines become a list, which the extension refuses.
 [[nodiscard]] std::optional<std::string> key_of(const http::Request& request);
 
+/// A name that no handler can know, with its quotes.
+/// @param level 0 for the savepoint in front of the handler, and more for inner transactions
+[[nodiscard]] std::string savepoint_name(std::size_t level);
+
 }  // namespace idempotency

@@ -2,6 +2,8 @@
 #include "sendable.hpp"
 
 #include <algorithm>
+#include <nlohmann/json.hpp>
+#include <algorithm>
 #include <iterator>
 #include <string>
 #include <string_view>
@@ -50,6 +52,33 @@ void require_sendable(const http::Response& response) {
         if (name.size() + value.size() > header_size_max) {
             throw ProgramError("the response header " + name.substr(0, 100) + " is too long");
         }
+    }
+}
+
+void require_text(const http::Response& response) {
+    if (response.body.empty()) {
+        return;
+    }
+    if (!has_own_headers(response) && !nlohmann::json::accept(response.body)) {
+        throw ProgramError("the response body is not JSON. Set its Content-Type, or Operation::binary.");
+    }
+    if (!is_text(response.body)) {
+        throw ProgramError("the response body is not text in UTF-8. To store it, set Operation::binary.");
+    }
+}
+
+bool is_text(std::string_view bytes) {
+    if (bytes.find('\0') != std::string_view::npos) {
+        return false;
+    }
+    if (std::ranges::all_of(bytes, [](char c) { return static_cast<unsigned char>(c) < 0x80; })) {
+        return true;
+    }
+    try {
+        (void)nlohmann::json(bytes).dump();  // refuses what is not UTF-8
+        return true;
+    } catch (const nlohmann::json::type_error&) {
+        return false;
     }
 }
 

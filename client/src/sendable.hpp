@@ -1,5 +1,5 @@
 // Checks of responses before they are committed: afterwards an HTTP server can no longer refuse them.
-// Called by the stage.
+// Called by the exchange.
 #pragma once
 
 #include "idempotency/http.hpp"
@@ -14,6 +14,12 @@ namespace idempotency {
 
 /// @throws ProgramError if the status or a header cannot be sent
 void require_sendable(const http::Response& response);
+
+/// Whether PostgreSQL takes it as text: UTF-8 without a NUL.
+[[nodiscard]] bool is_text(std::string_view bytes);
+
+/// @throws ProgramError if the body is not text, or if it has to be JSON and is not
+void require_text(const http::Response& response);
 
 /// Removes the body of a 204, 205 or 304, which cannot have one.
 void drop_forbidden_body(http::Response& response) noexcept;

@@ -21,19 +21,19 @@ server_and_client_meet_in_core() {
   includes "$1" client | grep -E ': .*extension/|: pg/' || true
 }
 # The examples are applications, and applications may have libpq connections of their own.
-libpq_only_in_client_src() { includes "$1" client extension | grep -E ': (libpq-fe\.h|postgresql/libpq)' | grep -vE '^client/(src|examples)/' || true; }
+libpq_only_in_its_driver() { includes "$1" client extension | grep -E ': (libpq-fe\.h|postgresql/libpq)' | grep -vE '^client/(src/libpq|examples|adapters)/' || true; }
 json_library_not_in_core_or_headers() { includes "$1" client/core client/include extension | grep -E ': nlohmann/' || true; }
 server_headers_only_in_pg() { includes "$1" extension client | grep -E ": ($server_header)\$" | grep -v '^extension/pg/' || true; }
 public_headers_are_self_contained() { includes "$1" client/include | grep -E '\.(hpp|h)$' | grep -vE ': (idempotency/|core/|stddef\.h$|[a-z_]+$)' || true; }
 # Values travel as parameters. These files join SQL from text, but only with numbers, constants and quoted names.
-joins_sql='client/examples/orders/demo_behaviour\.cpp|client/src/pool\.cpp|extension/cleanup\.cpp'
+joins_sql='client/examples/orders/demo_behaviour\.cpp|client/src/store\.cpp|client/src/libpq/pool\.cpp|extension/cleanup\.cpp'
 sql_word='(SELECT|INSERT|UPDATE|DELETE|CREATE|ALTER|DROP|TRUNCATE|LOCK|CALL|DO|SET|FROM|WHERE|VALUES|RAISE)'
 sql_is_not_joined_from_values() {
   (cd "$1" && find client extension -name '*.cpp' -o -name '*.hpp' | sort |
     xargs -r grep -HnE "\"[^\"]*\\b$sql_word\\b[^\"]*\" *\+|\+ *\"[^\"]*\\b$sql_word\\b" | grep -vE "^($joins_sql):") || true
 }
 
-rules=(core_includes_only_core server_and_client_meet_in_core libpq_only_in_client_src json_library_not_in_core_or_headers
+rules=(core_includes_only_core server_and_client_meet_in_core libpq_only_in_its_driver json_library_not_in_core_or_headers
   server_headers_only_in_pg public_headers_are_self_contained sql_is_not_joined_from_values)
 
 for rule in "${rules[@]}"; do test_nothing "$rule" "$("$rule" .)"; done
@@ -50,7 +50,8 @@ breaks core_includes_only_core client/core/a.cpp '"idempotency/http.hpp"'
 breaks core_includes_only_core client/core/a.cpp '<nlohmann/json.hpp>'
 breaks server_and_client_meet_in_core extension/a.cpp '"idempotency/http.hpp"'
 breaks server_and_client_meet_in_core client/src/a.cpp '"../../extension/begin.hpp"'
-breaks libpq_only_in_client_src client/include/a.hpp '<libpq-fe.h>'
+breaks libpq_only_in_its_driver client/include/a.hpp '<libpq-fe.h>'
+breaks libpq_only_in_its_driver client/src/a.cpp '<libpq-fe.h>'
 breaks json_library_not_in_core_or_headers client/include/a.hpp '<nlohmann/json.hpp>'
 breaks server_headers_only_in_pg extension/a.cpp '<postgres.h>'
 breaks server_headers_only_in_pg extension/a.cpp '<utils/builtins.h>'

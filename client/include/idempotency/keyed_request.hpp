@@ -1,5 +1,5 @@
 // A request with an idempotency key, in any open transaction. The HTTP rules are functions of the extension, and these two call them.
-// Called by the stage. Use them directly if your application opens its own transactions.
+// Use them if your application opens its own transactions.
 #pragma once
 
 #include <optional>

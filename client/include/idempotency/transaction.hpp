@@ -126,6 +126,7 @@ public:
 
     [[nodiscard]] std::size_t size() const noexcept;
     [[nodiscard]] bool empty() const noexcept { return size() == 0; }
+    [[nodiscard]] std::size_t columns() const noexcept;
     /// @throws std::out_of_range
     [[nodiscard]] Row operator[](std::size_t row) const;
     /// How many rows the statement inserted, updated or deleted.

@@ -101,10 +101,6 @@ struct RequestScope {
     void note_statements_at(std::size_t level) noexcept;
 };
 
-/// A name that no handler can know, with its quotes.
-/// @param level 0 for the savepoint in front of the handler, and more for inner transactions
-[[nodiscard]] std::string savepoint_name(std::size_t level);
-
 /// 25P01, for a statement that would run outside of its transaction.
 [[nodiscard]] Error transaction_has_ended();
 

@@ -11,13 +11,13 @@
 #include <mutex>
 #include <new>
 #include <optional>
-#include <random>
 #include <stdexcept>
 #include <system_error>
 #include <thread>
 #include <utility>
 #include <vector>
 
+#include "retry.hpp"
 #include "connection_state.hpp"
 #include "pipeline.hpp"
 
@@ -248,13 +248,6 @@ void ConnectionSource::run(const std::function<void(Transaction&)>& work, int re
     }
 }
 
-void pause_before_retry(int attempt) {
-    constexpr double first = 5'000;
-    constexpr double longest = 200'000;
-    thread_local std::minstd_rand chance{std::random_device{}()};
-    const double pause = std::min(longest, first * static_cast<double>(1 << std::min(attempt - 1, 10)));
-    std::this_thread::sleep_for(
-        std::chrono::microseconds(static_cast<long>(pause * std::uniform_real_distribution<>(0.5, 1.0)(chance))));
-}
+void pause_before_retry(int attempt) { std::this_thread::sleep_for(retry::pause_after(attempt)); }
 
 }  // namespace idempotency

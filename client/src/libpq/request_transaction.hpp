@@ -7,6 +7,7 @@
 #include <string>
 
 #include "idempotency/pool.hpp"
+#include "idempotency/protocol.hpp"
 #include "idempotency/transaction.hpp"
 
 namespace idempotency {
@@ -29,25 +30,11 @@ public:
 
     [[nodiscard]] Transaction& get() noexcept { return transaction_; }
 
-    /// Call it once a key is claimed. If the handler ends the transaction after that, it cannot open another one.
-    void hold_key() noexcept;
-
-    /// Sets a savepoint in front of the handler.
-    void mark_handler();
-    /// Rolls back to that savepoint.
-    void undo_handler();
-
     /// Call it before the handler runs.
-    void enter_handler();
+    /// @param holds_key whether a key is claimed. If the handler then ends the transaction, it cannot open another one.
+    void enter_handler(bool holds_key);
     /// Call it after the handler has returned. An inner transaction that is still open dooms the request.
-    void leave_handler() noexcept;
-
-    /// Whether anybody used the connection since enter_handler().
-    [[nodiscard]] bool was_used() const noexcept { return activity() != activity_before_; }
-    /// Whether the handler committed an inner transaction.
-    [[nodiscard]] bool has_inner_commit() const noexcept;
-    /// The SQLSTATE of the last error since enter_handler(), even if the handler rolled back to a savepoint. Empty if there was none.
-    [[nodiscard]] const std::string& last_error() const noexcept;
+    void leave_handler(protocol::Seen& seen);
 
 private:
     [[nodiscard]] unsigned activity() const noexcept;

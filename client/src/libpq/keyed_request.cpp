@@ -1,19 +1,16 @@
 // idempotency_begin_request and idempotency_end_request as C++ functions.
 #include "idempotency/keyed_request.hpp"
 
-#include <arpa/inet.h>
-
-#include <array>
-#include <cstring>
-#include <map>
 #include <nlohmann/json.hpp>
 #include <utility>
 #include <vector>
 
 #include "core/final_status.hpp"
 #include "installation.hpp"
+#include "program_error.hpp"
 #include "sendable.hpp"
 #include "statement.hpp"
+#include "store.hpp"
 
 namespace idempotency {
 namespace {
@@ -27,30 +24,6 @@ constexpr std::string_view end_with_headers_sql =
     "SELECT idempotency_end_with_headers($1::uuid, $2, $3, $4, $5, $6, location => $7, headers => $8)";
 
 std::string_view bytes_of(const auto& array) { return {reinterpret_cast<const char*>(array.data()), array.size()}; }
-
-int integer_in(std::string_view bytes) {
-    std::uint32_t value = 0;
-    std::memcpy(&value, bytes.data(), sizeof value);
-    return static_cast<int>(ntohl(value));
-}
-
-/// The three columns of a row in binary form: their number, and for each one its type, its size and its value.
-std::array<std::optional<std::string_view>, 3> columns_of(std::string_view row) {
-    const auto next = [&row](std::size_t size) {
-        const std::string_view bytes = row.substr(0, size);
-        row.remove_prefix(size);
-        return bytes;
-    };
-    std::array<std::optional<std::string_view>, 3> columns;
-    next(4);
-    for (auto& column : columns) {
-        next(4);
-        if (const int size = integer_in(next(4)); size >= 0) {  // else it is NULL
-            column = next(static_cast<std::size_t>(size));
-        }
-    }
-    return columns;
-}
 
 /// @param text a JSON object. Most responses have the same one as the last.
 const json& headers_in(std::string_view text) {
@@ -87,19 +60,7 @@ std::optional<std::string> own_headers(const http::Response& response) {
     if (!has_own_headers(response)) {
         return std::nullopt;
     }
-    std::map<std::string, std::vector<std::string_view>> headers;
-    for (const auto& [name, value] : response.headers) {
-        headers[name].push_back(value);
-    }
-    return json(headers).dump(-1, ' ', false, json::error_handler_t::replace);
-}
-
-/// The id of a resource whose body does not go to the server.
-std::optional<Uuid> id_in(const std::string& body) {
-    const json document = json::parse(body, nullptr, false);
-    return document.is_object() && document.contains("id") && document["id"].is_string()
-               ? Uuid::parse(document["id"].get_ref<const std::string&>())
-               : std::nullopt;
+    return store::headers_of(response);
 }
 
 /// An initializer list would copy each value once more.
@@ -144,13 +105,13 @@ bool end_with_secret(Transaction& transaction, const KeyedRequest& request, http
     if (!is_success(response.status) && !is_redirect(response)) {
         return false;
     }
-    Ending ending{.status = response.status, .one_time_secret = true, .resource_id = id_in(response.body)};
+    Ending ending{.status = response.status, .one_time_secret = true, .resource_id = store::id_in(response.body)};
     if (is_redirect(response)) {
         require_stored_headers(transaction);
         ending.headers = R"({"Location": "/"})";  // without one, the server would not take it for a success
     }
     const Rows rows = call_end(transaction, request, std::move(ending), then);
-    const auto columns = columns_of(rows[0][0].text());
+    const auto columns = store::columns_of(rows[0][0].text());
     for (const auto& [name, value] : headers_in(columns[1].value_or("{}")).items()) {
         if (!response.headers.get(name)) {
             response.headers.set(name, value.get<std::string>());
@@ -164,11 +125,11 @@ bool end_with_secret(Transaction& transaction, const KeyedRequest& request, http
 std::optional<http::Response> begin_request(Transaction& transaction, const KeyedRequest& request) {
     try {
         const Rows rows = transaction.execute(begin_sql, begin_parameters(request), Format::binary);
-        const auto columns = columns_of(rows[0][0].text());
+        const auto columns = store::columns_of(rows[0][0].text());
         if (!columns[0]) {
             return std::nullopt;
         }
-        http::Response response{integer_in(*columns[0]), {}, std::string(columns[2].value_or(""))};
+        http::Response response{store::integer_in(*columns[0]), {}, std::string(columns[2].value_or(""))};
         set_headers(response, headers_in(*columns[1]));
         return response;
     } catch (const Error& error) {
@@ -193,7 +154,7 @@ bool end_request(Transaction& transaction, const KeyedRequest& request, http::Re
     }
     Parameter body = response.body.empty() ? Parameter(std::nullopt) : Parameter(std::move(response.body));
     const Rows rows = call_end(transaction, request, {response.status, std::move(body), std::move(headers)}, then);
-    const auto columns = columns_of(rows[0][0].text());
+    const auto columns = store::columns_of(rows[0][0].text());
     set_headers(response, headers_in(columns[1].value_or("{}")));
     response.body = columns[2].value_or("");
     return columns[0] == "\1";
@@ -212,8 +173,8 @@ std::optional<http::Response> run_statement(Transaction& transaction, const Keye
             parameters_of(text_or_null(input.body), Parameter::binary(bytes_of(request.principal_id.bytes)),
                           input.path(), request.key, text_or_null(request.location)),
             Format::binary);
-        const auto columns = columns_of(rows[0][1].text());
-        http::Response response{integer_in(rows[0][0].text()), {}, std::string(columns[2].value_or(""))};
+        const auto columns = store::columns_of(rows[0][1].text());
+        http::Response response{store::integer_in(rows[0][0].text()), {}, std::string(columns[2].value_or(""))};
         set_headers(response, headers_in(*columns[1]));
         return response;
     } catch (const Error& error) {

@@ -6,12 +6,6 @@
 
 namespace idempotency {
 
-std::string savepoint_name(std::size_t level) {
-    // The same for the whole process, so that the statements stay prepared.
-    static const std::string prefix = "\"idempotency " + random_uuid().to_string() + ' ';
-    return prefix + std::to_string(level) + '"';
-}
-
 void RequestScope::note_statements_at(std::size_t level) noexcept {
     for (std::size_t inner = level; inner < savepoints.size(); ++inner) {
         savepoints[inner].has_foreign_work = true;

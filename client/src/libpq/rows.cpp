@@ -38,6 +38,8 @@ Rows::Rows(pg_result* result) : result_(result, PQclear) {}
 
 std::size_t Rows::size() const noexcept { return static_cast<std::size_t>(PQntuples(result_.get())); }
 
+std::size_t Rows::columns() const noexcept { return static_cast<std::size_t>(PQnfields(result_.get())); }
+
 Row Rows::operator[](std::size_t row) const {
     if (row >= size()) {
         throw std::out_of_range("the result has " + std::to_string(size()) + " rows");

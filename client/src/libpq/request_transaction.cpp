@@ -44,37 +44,26 @@ void RequestTransaction::give_back() noexcept {
     loan_.reset();
 }
 
-void RequestTransaction::hold_key() noexcept { session_of(transaction_).request->holds_key = true; }
-
-void RequestTransaction::mark_handler() {
-    static const std::string sql = "SAVEPOINT " + savepoint_name(0);
-    transaction_.queue(sql);
-}
-
-void RequestTransaction::undo_handler() {
-    static const std::string sql = "ROLLBACK TO " + savepoint_name(0);
-    transaction_.queue(sql);
-}
-
-void RequestTransaction::enter_handler() {
+void RequestTransaction::enter_handler(bool holds_key) {
+    session_of(transaction_).request->holds_key |= holds_key;
     // A handler can reach the connection of its application's pool without us, so BEGIN and SAVEPOINT cannot wait for its first statement.
     if (dynamic_cast<const Pool*>(&source_) == nullptr) {
         TransactionAccess::state(transaction_)->flush_queue();
     }
     session_of(transaction_).last_error.clear();
+    session_of(transaction_).errors.clear();
     activity_before_ = activity();
 }
 
-void RequestTransaction::leave_handler() noexcept {
-    RequestScope& request = *session_of(transaction_).request;
+void RequestTransaction::leave_handler(protocol::Seen& seen) {
+    const ConnectionState& session = session_of(transaction_);
+    RequestScope& request = *session.request;
     request.is_doomed |= request.savepoints.size() > TransactionAccess::state(transaction_)->level;
+    seen.has_statement = activity() != activity_before_;
+    seen.failure = transaction_.failure();
+    seen.sqlstates.assign(session.errors.begin(), session.errors.end());
+    seen.has_inner_commit = request.has_inner_commit;
 }
-
-bool RequestTransaction::has_inner_commit() const noexcept {
-    return session_of(transaction_).request->has_inner_commit;
-}
-
-const std::string& RequestTransaction::last_error() const noexcept { return session_of(transaction_).last_error; }
 
 unsigned RequestTransaction::activity() const noexcept {
     return TransactionAccess::state(transaction_).uses + session_of(transaction_).results;

@@ -1,0 +1,31 @@
+// The loop of the protocol for a database driver that waits in its thread, such as libpq or libpqxx.
+#pragma once
+
+#include <variant>
+
+#include "idempotency/protocol.hpp"
+
+namespace idempotency::protocol {
+
+/// Does what an Exchange says. Each function but end() can throw, and Exchange::failed says which exceptions it expects.
+class BlockingDriver {
+public:
+    virtual ~BlockingDriver() = default;
+
+    /// Borrows a connection, and opens a transaction.
+    virtual void begin() = 0;
+    /// Rolls back what is open, and returns the connection. It can be called at any time.
+    virtual void end() noexcept = 0;
+    virtual void command(Command command) = 0;
+    [[nodiscard]] virtual Values query(Query query) = 0;
+    virtual void commit() = 0;
+    /// Runs the handler.
+    /// @return the result of Exchange::handled
+    [[nodiscard]] virtual Next handle(Handle handle) = 0;
+};
+
+/// Drives an exchange to its end, after which the driver holds no connection. Call Exchange::finish next.
+/// @param next the result of Exchange::start
+[[nodiscard]] Respond run(Exchange& exchange, Next next, BlockingDriver& driver);
+
+}  // namespace idempotency::protocol

@@ -1,0 +1,88 @@
+// What a handler can ask and tell this library, with any database driver.
+#pragma once
+
+#include <functional>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "core/uuid.hpp"
+#include "idempotency/http.hpp"
+#include "idempotency/operation.hpp"
+#include "idempotency/problem.hpp"
+
+namespace idempotency {
+
+namespace protocol {
+class Exchange;
+}
+
+/// The context of one run of a handler. Each driver adds its transaction to it.
+class BasicContext {
+public:
+    /// It keeps references to the first four.
+    BasicContext(const Operation& operation, const Actor& actor, const std::string& correlation_id,
+                 const std::optional<std::string>& key, int attempt, const Uuid& request_id = new_request_id())
+        : operation_(operation),
+          actor_(actor),
+          correlation_id_(correlation_id),
+          key_(key),
+          attempt_(attempt),
+          request_id_(request_id) {}
+
+    [[nodiscard]] const Operation& operation() const noexcept { return operation_; }
+    [[nodiscard]] const Actor& actor() const noexcept { return actor_; }
+    /// The header Correlation-Id of the request, or a new id.
+    [[nodiscard]] const std::string& correlation_id() const noexcept { return correlation_id_; }
+    /// 1, and one more each time that the database asks for a new attempt.
+    [[nodiscard]] int attempt() const noexcept { return attempt_; }
+
+    /// A key for a call to another service, such as key("charge") for a payment provider. It is the same in every attempt and every retry of
+    /// this request: in SQL, idempotency_key(principal_id::text, key::text, 'charge'). Without an Idempotency-Key, a retry by the client has
+    /// another one.
+    [[nodiscard]] Uuid key(std::string_view purpose) const;
+
+    /// An error response: return context.problem(404, "not_found", "There is no such order.");
+    [[nodiscard]] http::Response problem(int status, std::string code, std::string detail) const {
+        return Problem{status, std::move(code), std::move(detail)}.to_response(correlation_id_);
+    }
+
+    /// A 400 that says what is wrong with the request: return context.invalid("#/amount", "Must be above 0.");
+    /// @param pointer a member of the body as a JSON Pointer, or "#header/NAME"
+    [[nodiscard]] http::Response invalid(std::string pointer, std::string detail) const {
+        return Problem{400,
+                       "validation_failed",
+                       "The request is not valid.",
+                       {{std::move(pointer), "invalid_value", std::move(detail)}}}
+            .to_response(correlation_id_);
+    }
+
+    /// This response has a secret that is shown only once. Its body and headers do not reach the database. After a success, a retry gets a 409
+    /// that says so. After an error, the key stays free.
+    void mark_one_time_secret() noexcept { one_time_secret_ = true; }
+    [[nodiscard]] bool has_one_time_secret() const noexcept { return one_time_secret_; }
+
+    /// Calls a function after the commit, for jobs and mails. The connection is back in its pool by then. Inside of a step, it is the commit of
+    /// that step. The function is not called for work that was rolled back, and never twice. It can add another one. An exception is logged.
+    void on_commit(std::function<void()> call) { calls_.push_back(std::move(call)); }
+    [[nodiscard]] const std::vector<std::function<void()>>& calls() const noexcept { return calls_; }
+
+protected:
+    [[nodiscard]] static Uuid new_request_id();
+
+private:
+    friend class protocol::Exchange;  // runs and removes the hooks
+
+    const Operation& operation_;
+    const Actor& actor_;
+    const std::string& correlation_id_;
+    const std::optional<std::string>& key_;
+    int attempt_;
+    Uuid request_id_;  ///< takes the place of a missing key
+    bool one_time_secret_ = false;
+    std::vector<std::function<void()>> calls_;
+};
+
+}  // namespace idempotency

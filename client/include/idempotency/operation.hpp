@@ -1,0 +1,56 @@
+// What an application tells this library: its operations, and who sends a request.
+#pragma once
+
+#include <any>
+#include <chrono>
+#include <cstddef>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "core/uuid.hpp"
+
+namespace idempotency {
+
+/// An operation of your API.
+struct Operation {
+    std::string action;        ///< its name, stored with the key, e.g. "orders.create"
+    bool keyed = false;        ///< whether it acts on the header Idempotency-Key
+    bool key_required = true;  ///< whether a keyed operation refuses a request without the header
+    std::size_t body_limit = std::size_t{1024} * 1024;  ///< bytes; a larger body gets a 413
+    /// The header Location of its 201 responses, e.g. "/api/v1/orders/{resource_id}". Empty: none.
+    std::string location = {};
+    /// The operation as one SQL statement. No handler runs, and a new request needs one round trip to the database. See run_statement.
+    std::string statement = {};
+    /// Whether a redirect (301 to 303) is a success: the effect commits, and a retry is redirected too. Else it is rolled back.
+    bool redirects = false;
+    /// Whether the handler runs in steps, for slow calls to other services: see Context::step. Each request needs a key and a principal.
+    bool in_steps = false;
+    std::chrono::seconds ttl{0};  ///< the life of its keys. 0: the setting idempotency.key_ttl.
+    /// Members of a JSON body or fields of a form that can differ in a retry, as JSON Pointers: {"/sent_at", "/items/*/nonce"}
+    std::vector<std::string> ignored_fields = {};
+    bool allows_query = false;  ///< whether a request with a key can have a query, which then counts in its fingerprint
+    /// Whether a response can have any bytes. Else it has to be text, and JSON unless it has another Content-Type.
+    bool binary = false;
+};
+
+/// An operation and where it is found. idempotency-openapi writes these from the description of your API.
+struct Route {
+    std::string method;  ///< upper case
+    std::string path;    ///< e.g. "/api/v1/orders/{id}"
+    Operation operation;
+};
+
+/// The sender of a request: Actor{user.uuid}, or Actor{Uuid::of("user", 4711)} if your ids are not UUIDs.
+struct Actor {
+    /// The owner of the keys: an id in the table principals. Nothing for an anonymous request, on which the header has no effect.
+    std::optional<Uuid> principal_id;
+    std::any data = {};  ///< more about the user for your handlers, such as the session or the roles
+
+    /// The actor for any id of a user, with the principal that the libraries in other languages give it.
+    /// @param tenant separates the keys of one user
+    [[nodiscard]] static Actor of(std::string_view user, std::optional<std::string_view> tenant = std::nullopt);
+};
+
+}  // namespace idempotency

@@ -1,0 +1,161 @@
+// The protocol without I/O. An Exchange says what to do next for one request, and a database driver tells it what came of that.
+// It includes no database header. docs/protocol.md has the rules, and src/exchange.cpp follows them from top to bottom.
+//
+//     Exchange exchange(service, operation, request);
+//     Next next = exchange.start(actor);
+//     while (!std::holds_alternative<Respond>(next)) {
+//         next = ...;  // do what it says, then call done(), handled() or failed()
+//     }
+//
+// blocking.hpp has this loop for drivers that can wait in their thread.
+#pragma once
+
+#include <chrono>
+#include <cstddef>
+#include <exception>
+#include <functional>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <variant>
+#include <vector>
+
+#include "idempotency/context.hpp"
+#include "idempotency/error.hpp"
+#include "idempotency/http.hpp"
+#include "idempotency/observer.hpp"
+#include "idempotency/operation.hpp"
+#include "idempotency/problem.hpp"
+
+namespace idempotency::protocol {
+
+using Clock = std::chrono::steady_clock;
+
+/// The parameters of a statement, or the columns of a row. Nothing is NULL.
+using Values = std::vector<std::optional<std::string>>;
+
+/// A copy of this request runs in this process. Wait for Exchange::on_turn, without a connection, and at most until then.
+struct Wait {
+    Clock::time_point until;
+};
+
+/// End the transaction that is open, pause, and begin a new one.
+struct Begin {
+    std::chrono::microseconds pause{0};
+};
+
+/// Run a statement whose result does not matter. It can wait, and travel with the next one.
+struct Command {
+    std::string sql;
+    Values values = {};
+};
+
+/// Run a statement, and pass its first row to done(). That is empty if there is none.
+struct Query {
+    std::string sql;
+    Values values = {};
+    bool ends_with_bytes = false;  ///< send the last value in PostgreSQL's binary format. Only with Options::is_binary.
+    bool commits = false;          ///< commit too, in the same round trip if you can
+};
+
+struct Commit {};
+
+/// Run the handler, or the code of a step, and call handled().
+struct Handle {
+    bool in_transaction = true;  ///< false for a handler in steps: end the transaction first
+};
+
+/// End the transaction that is open, return its connection, call finish(), and send this.
+struct Respond {
+    http::Response response;
+};
+
+using Next = std::variant<Wait, Begin, Command, Query, Commit, Handle, Respond>;
+
+/// What the driver saw while the handler ran.
+struct Seen {
+    bool has_statement = true;                ///< the handler has used the transaction
+    std::vector<std::string> sqlstates = {};  ///< of its statements that failed, even if it caught the errors
+    std::string failure = {};                 ///< the one of them after which the transaction cannot go on
+    bool is_rolled_back = false;              ///< after that failure, the driver has ended the whole transaction
+    bool may_be_temporary = false;            ///< an error response must not be stored, because its cause is not known
+    bool has_inner_commit = false;            ///< the handler has committed a transaction of its own inside of ours
+};
+
+struct Options {
+    int tx_retry_max = 3;                   ///< new attempts after the database rolled the first one back
+    Observer* observer = nullptr;           ///< must outlive the service; by default failures go to standard error
+    std::chrono::milliseconds deadline{0};  ///< see Exchange::deadline. 0: no limit.
+    bool log_messages = false;              ///< whether the log gets messages, which can contain values of the request
+    bool create_principals = true;          ///< whether an unknown principal is added. Else its request gets a 401.
+    bool is_binary =
+        false;  ///< the driver asks for the rows of a Query in PostgreSQL's binary format, which is quicker
+};
+
+/// What the requests of one service share: the options, the schema of the functions, and which requests run now. Threads can share it,
+/// and so do its copies.
+class Service {
+public:
+    explicit Service(Options options = {});
+
+private:
+    friend class Exchange;
+    struct State;
+
+    std::shared_ptr<State> state_;
+};
+
+/// One request, or one step of it, from its key to its response. Use it from one thread at a time.
+/// An error inside of start(), done() or handled() has the same result as a call of failed().
+class Exchange {
+public:
+    /// @param operation, request must outlive it
+    Exchange(const Service& service, const Operation& operation, const http::Request& request);
+    Exchange(Exchange&&) noexcept;
+    ~Exchange();
+
+    /// @param sender the result of your authentication. For a step, pass actor().
+    [[nodiscard]] Next start(const std::variant<Actor, Problem>& sender);
+
+    /// After Wait, Begin, Command, Query and Commit.
+    [[nodiscard]] Next done(Values row = {});
+
+    /// After Handle. The result of a step is the body of a 200.
+    [[nodiscard]] Next handled(http::Response response, const BasicContext& context, Seen seen = {});
+
+    /// After any exception. Make an Error of each one that comes from the database: 08006 for a lost connection, and 08007 if COMMIT has no reply.
+    [[nodiscard]] Next failed(std::exception_ptr exception);
+
+    /// After Respond: runs the hooks of the last context if its work has committed, and drops them otherwise.
+    /// @param after_each is called after each hook, and must not throw
+    void finish(BasicContext& context, const std::function<void()>& after_each = {});
+
+    /// After Wait: calls a function once, from any thread, when the copies before this one have ended.
+    void on_turn(std::function<void()> wake);
+
+    /// The exchange for a step of this handler. Drive it like this one, then call its result().
+    /// @throws the reason why no further step may run
+    [[nodiscard]] Exchange step(std::string_view name, BasicContext& context);
+
+    /// The JSON of a step that has ended.
+    /// @throws the exception of the step. If it was refused, the request gets that refusal, even if the handler catches this.
+    [[nodiscard]] std::string result(Respond end);
+
+    /// A context for the next run of the handler.
+    [[nodiscard]] BasicContext context() const;
+    [[nodiscard]] const Actor& actor() const noexcept;
+    /// After start(): false if the request runs in a transaction without a key.
+    [[nodiscard]] bool is_keyed() const noexcept;
+    /// No statement should run after this time. No attempt begins then.
+    [[nodiscard]] Clock::time_point deadline() const noexcept;
+
+private:
+    class Machine;
+
+    explicit Exchange(std::unique_ptr<Machine> machine);
+
+    std::unique_ptr<Machine> machine_;
+};
+
+}  // namespace idempotency::protocol

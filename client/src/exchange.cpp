@@ -1,0 +1,337 @@
+// The way of a request, from top to bottom: wait for its copies, begin, open, run the handler, close, commit, and respond.
+// The server decides which responses are stored. exchange_failure.cpp takes over after an error.
+#include "exchange.hpp"
+
+#include <algorithm>
+#include <utility>
+
+#include "core/final_status.hpp"
+#include "program_error.hpp"
+#include "request_ids.hpp"
+#include "retry.hpp"
+#include "sendable.hpp"
+
+namespace idempotency::protocol {
+
+using enum Event::Kind;
+
+Next Exchange::Machine::then(Next next, Then function) {
+    then_ = function;
+    return next;
+}
+
+Next Exchange::Machine::done(Values row) {
+    if (then_ == nullptr || then_ == &Machine::decide) {
+        throw ProgramError("the driver called done(), but the exchange has asked for something else");
+    }
+    row_ = std::move(row);
+    return (this->*then_)();
+}
+
+// --- Before the transaction.
+
+Next Exchange::Machine::start(const std::variant<Actor, Problem>& sender) {
+    renew_deadline();
+    if (step) {
+        return take_turn();
+    }
+    if (const auto* const actor = std::get_if<Actor>(&sender)) {
+        request->actor = *actor;
+    }
+    const auto* const unknown = std::get_if<Problem>(&sender);
+    if (const std::optional<Problem> problem = unknown != nullptr ? *unknown : admit()) {
+        http::Response response = problem->to_response(request->correlation_id);
+        require_sendable(response);
+        return respond(std::move(response));
+    }
+    // Around steps, the key is held only for a moment.
+    return request->key && !is_around_steps() ? take_turn() : begin();
+}
+
+/// Finds out whether the request has a key that counts.
+std::optional<Problem> Exchange::Machine::admit() {
+    const Operation& operation = request->operation;
+    const std::optional<Uuid>& principal_id = request->actor.principal_id;
+    if (request->http.body.size() > operation.body_limit) {
+        return Problem{413, "content_too_large",
+                       "The body can have at most " + std::to_string(operation.body_limit) + " bytes."};
+    }
+    if (operation.in_steps && !principal_id) {
+        throw ProgramError("an operation in steps needs a principal. Refuse anonymous requests in authenticate.");
+    }
+    const std::optional<std::string> key = key_of(request->http);
+    const bool wants_key = operation.in_steps || (operation.keyed && (key || operation.key_required));
+    if (wants_key && !principal_id) {
+        request->warn(
+            "a keyed request has no principal, so its retries run again. If your users have ids that are not UUIDs,"
+            " authenticate them as Actor{Uuid::of(\"user\", id)}.");
+    }
+    if (!wants_key || !principal_id) {
+        return std::nullopt;
+    }
+    if (!operation.allows_query && request->http.target.find('?') != std::string::npos) {
+        return Problem{400, "validation_failed", "A request with an Idempotency-Key cannot have a query."};
+    }
+    request->key = key.value_or("");  // the server refuses an empty one
+    request->facts = store::facts_of(operation, request->http, *principal_id, *request->key, request->correlation_id,
+                                     request->service->options.create_principals);
+    return std::nullopt;
+}
+
+Next Exchange::Machine::take_turn() {
+    if (request->key->empty()) {
+        return begin();
+    }
+    const std::string of_step = step ? '\n' + step->name : "";
+    place.emplace(request->service->turns, request->actor.principal_id->to_string() + *request->key + of_step);
+    if (place->has_turn()) {
+        return begin();
+    }
+    installation_ = request->service->installation();
+    const auto limit = installation_ ? installation_->wait_limit : store::Installation().wait_limit;
+    return then(Wait{std::min(Clock::now() + limit, deadline)}, &Machine::waited);
+}
+
+Next Exchange::Machine::waited() {
+    then_ = nullptr;
+    if (place->has_turn()) {
+        return begin();
+    }
+    if (Clock::now() >= deadline) {
+        throw Error(std::string(Error::query_canceled), "the deadline was reached while a copy of the request ran");
+    }
+    return in_progress();
+}
+
+// --- The claim.
+
+Next Exchange::Machine::begin(std::chrono::microseconds pause) {
+    claim_.reset();
+    is_undone_ = false;
+    return then(Begin{pause}, &Machine::begun);
+}
+
+Next Exchange::Machine::begun() {
+    if (!request->key) {
+        return handle();
+    }
+    installation_ = request->service->installation();
+    return installation_ ? open() : then(store::find_schema(), &Machine::found_schema);
+}
+
+Next Exchange::Machine::found_schema() {
+    installation_ =
+        std::make_shared<store::Installation>(store::installation_in(row_, request->service->options.is_binary));
+    return then(store::read_settings(*installation_), &Machine::found_settings);
+}
+
+Next Exchange::Machine::found_settings() {
+    store::Installation complete = *installation_;
+    store::add_settings(complete, row_);
+    installation_ = std::make_shared<store::Installation>(std::move(complete));
+    request->service->remember(installation_);
+    return open();
+}
+
+Next Exchange::Machine::open() {
+    asked_at_ = Clock::now();
+    const bool is_one_statement = !request->operation.statement.empty() && !request->operation.in_steps;
+    if (is_one_statement && !std::exchange(has_tried_statement_, true)) {
+        return then(store::open_for_statement(*installation_, request->facts), &Machine::run_statement);
+    }
+    const std::string facts = step ? store::with_step(request->facts, step->name) : request->facts;
+    return then(store::open(*installation_, facts, previous_), &Machine::opened);
+}
+
+Next Exchange::Machine::opened() {
+    store::Result result = store::result_in(*installation_, std::move(row_));
+    if (result.next == "commit_and_again") {
+        return then(Commit{}, &Machine::added_principal);
+    }
+    if (result.next == "committed") {
+        store::apply(std::move(result), run_.value().response);
+        return committed();
+    }
+    if (result.next == "skip") {
+        is_in_doubt = false;
+        return respond(store::response_in(std::move(result)));
+    }
+    if (result.next != "run") {
+        return refuse(store::response_in(std::move(result)));
+    }
+    // The key is free, so no earlier attempt has committed.
+    is_in_doubt = false;
+    previous_.reset();
+    claim_ = std::move(result.claim);
+    if (!step && !(is_around_steps() && run_)) {
+        request->report(started, 0, {}, Clock::now() - asked_at_);
+    }
+    if (is_around_steps() && !run_) {
+        return then(Handle{.in_transaction = false}, nullptr);
+    }
+    return then(store::set_savepoint(), &Machine::handle);
+}
+
+Next Exchange::Machine::added_principal() {
+    if (std::exchange(has_added_principal_, true)) {
+        throw Error(std::string(Error::serialization_failure), "the principal that was just added is gone");
+    }
+    return begin();
+}
+
+// --- The handler.
+
+Next Exchange::Machine::handle() {
+    if (run_ && run_->is_kept) {
+        return decide();
+    }
+    if (step) {  // what an earlier attempt has added
+        step->hooks.resize(step->hooks_before);
+        request->steps.forget_after(step->steps_before);
+    }
+    return then(Handle{}, &Machine::decide);
+}
+
+Next Exchange::Machine::handled(http::Response response, bool is_secret, Seen seen) {
+    if (is_around_steps() && request->steps.refusal()) {  // and the handler has caught it
+        std::rethrow_exception(request->steps.refusal());
+    }
+    const bool is_kept = is_around_steps() || (!step && !seen.has_statement);
+    run_ = Run{std::move(response), is_secret && !step, std::move(seen), is_kept};
+    if (const std::string& failure = run_->seen.failure; !failure.empty()) {
+        const bool hides_temporary_error = is_final_error(run_->response.status) && retry::helps_later(failure);
+        if (succeeds() || retry::helps_now(failure) || (hides_temporary_error && request->key)) {
+            throw Error(failure, "the handler returned a response although its transaction had failed");
+        }
+    }
+    require_sendable(run_->response);
+    drop_forbidden_body(run_->response);
+    warn_of_surprises();
+    if (is_around_steps()) {  // the time between its transactions does not count
+        renew_deadline();
+        attempt = 1;
+        return begin();
+    }
+    return decide();
+}
+
+bool Exchange::Machine::succeeds() const {
+    // Steps are never rolled back, so a redirect after them is a success.
+    const bool may_redirect = request->operation.redirects || request->operation.in_steps;
+    return is_success(run_->response.status) || (may_redirect && is_redirect(run_->response));
+}
+
+Next Exchange::Machine::decide() {
+    if (!request->key) {
+        return succeeds() ? then(Commit{}, &Machine::committed) : respond(std::move(run_->response));
+    }
+    if (succeeds()) {
+        return close();
+    }
+    const int status = run_->response.status;
+    const Seen& seen = run_->seen;
+    // The specification rolls back every redirect. For an operation that allows them, the server has to know of any other one.
+    const bool is_other_redirect = status < 400 && request->operation.redirects;
+    const bool needs_server = is_final_error(status) || is_other_redirect || (status >= 400 && !seen.sqlstates.empty());
+    if (!needs_server || seen.may_be_temporary) {
+        return not_stored();
+    }
+    if (seen.is_rolled_back) {  // and the claim with it
+        run_->seen.is_rolled_back = false;
+        run_->is_kept = true;
+        return begin();
+    }
+    return is_other_redirect && seen.failure.empty() ? close() : undo();
+}
+
+// --- The end.
+
+Next Exchange::Machine::undo() {
+    is_undone_ = true;
+    return then(store::undo(), &Machine::close);
+}
+
+Next Exchange::Machine::close() {
+    const http::Response& response = run_->response;
+    if (!request->operation.binary && !run_->is_secret && (succeeds() || is_final_error(response.status))) {
+        require_text(response);
+    }
+    const bool has_steps = is_around_steps() && request->steps.count() > 0;
+    Query query =
+        store::close(*installation_, *claim_, response, {run_->seen.sqlstates, is_undone_, run_->is_secret, has_steps});
+    // Unless the server says commit, a COMMIT in the same round trip fails. So it goes along only if that answer is certain.
+    const bool is_plain_problem = is_final_error(response.status) && response.status != 409 && !run_->is_secret &&
+                                  run_->seen.sqlstates.empty() &&
+                                  response.headers.get("Content-Type") == "application/problem+json";
+    commits_with_close_ = query.commits = !step && (succeeds() || is_plain_problem);
+    return then(std::move(query), &Machine::closed);
+}
+
+Next Exchange::Machine::closed() {
+    store::Result result = store::result_in(*installation_, std::move(row_));
+    if (result.next == "commit") {
+        store::apply(std::move(result), run_->response);
+        return commits_with_close_ ? committed() : then(Commit{}, &Machine::committed);
+    }
+    if (result.next == "undo") {
+        return undo();
+    }
+    if (result.next == "again") {
+        run_->is_kept = false;
+        const auto conflict = std::ranges::find_if(run_->seen.sqlstates, retry::helps_now);
+        throw Error(*conflict, "the handler has made an error response of a conflict");
+    }
+    return result.status ? refuse(store::response_in(std::move(result))) : not_stored();
+}
+
+Next Exchange::Machine::committed() {
+    is_in_doubt = false;
+    has_committed = succeeds();
+    if (request->key && !step) {
+        request->report(stored, run_->response.status);
+    }
+    return respond(std::move(run_->response));
+}
+
+Next Exchange::Machine::not_stored() {
+    request->report(Event::Kind::not_stored, run_->response.status);
+    return respond(std::move(run_->response));
+}
+
+/// Sends a response of the server: a replay, or a problem with the key.
+Next Exchange::Machine::refuse(http::Response response) {
+    if (step) {
+        step->error = std::make_exception_ptr(StepRefused{response});
+        request->steps.stop(step->error);
+    } else {
+        const bool is_replay = response.headers.get("Idempotent-Replay").has_value();
+        request->report(is_replay ? replayed : refused, response.status, {}, Clock::now() - asked_at_);
+    }
+    return respond(std::move(response));
+}
+
+Next Exchange::Machine::respond(http::Response response) {
+    place.reset();
+    drop_forbidden_body(response);  // of a response that was stored with one
+    // A 401 has to name a way to authenticate (RFC 9110 section 11.6.1).
+    if (response.status == 401 && !response.headers.get("WWW-Authenticate")) {
+        response.headers.set("WWW-Authenticate", "Bearer");
+    }
+    response.headers.set("Correlation-Id", request->correlation_id);
+    return then(Respond{std::move(response)}, nullptr);
+}
+
+// --- An operation that is one statement. After any error, failed_with() lets it go the usual way.
+
+Next Exchange::Machine::run_statement() {
+    return then(
+        store::close_with_statement(*installation_, request->operation, request->http, *request->actor.principal_id),
+        &Machine::ran_statement);
+}
+
+Next Exchange::Machine::ran_statement() {
+    run_ = Run{store::response_in(store::result_in(*installation_, std::move(row_)))};
+    return committed();
+}
+
+}  // namespace idempotency::protocol

@@ -1,0 +1,123 @@
+// The state of an exchange. exchange.cpp has its way to a response, exchange_failure.cpp the way after an error, and protocol.cpp the
+// public functions.
+#pragma once
+
+#include <memory>
+#include <optional>
+#include <string>
+
+#include "idempotency/protocol.hpp"
+#include "service.hpp"
+#include "steps.hpp"
+#include "store.hpp"
+
+namespace idempotency::protocol {
+
+class Exchange::Machine {
+public:
+    /// What a request and its steps share.
+    struct Request {
+        std::shared_ptr<Service::State> service;
+        const Operation& operation;
+        const http::Request& http;
+        std::string correlation_id;
+        Uuid id;  ///< takes the place of a missing key
+        Actor actor = {};
+        std::optional<std::string> key = {};  ///< the header, if it counts
+        std::string facts = {};               ///< for idempotency_open
+        Steps steps = {};
+        bool has_step_in_doubt = false;
+
+        void report(Event::Kind kind, int status = 0, std::string_view detail = {},
+                    Clock::duration claim_duration = {}) const {
+            service->report({kind, operation.action, status, detail, claim_duration, correlation_id});
+        }
+        void warn(std::string_view text) const { service->warn(operation.action, text); }
+    };
+
+    /// What only a step has.
+    struct Step {
+        std::string name;
+        std::vector<std::function<void()>>& hooks;
+        std::size_t hooks_before;
+        std::size_t steps_before;
+        std::exception_ptr error = {};  ///< with which it has ended
+    };
+
+    explicit Machine(std::shared_ptr<Request> shared, std::optional<Step> of_step = std::nullopt)
+        : request(std::move(shared)), step(std::move(of_step)) {}
+
+    Next start(const std::variant<Actor, Problem>& sender);
+    Next done(Values row);
+    Next handled(http::Response response, bool is_secret, Seen seen);
+    Next failed(std::exception_ptr exception);
+
+    const std::shared_ptr<Request> request;
+    std::optional<Step> step;
+    std::optional<Turns::Place> place;
+    Clock::time_point deadline = Clock::time_point::max();
+    int attempt = 1;
+    bool has_committed = false;  ///< the work of the handler
+    bool is_in_doubt = false;    ///< a COMMIT had no reply, and nobody knows its result yet
+
+private:
+    /// Says which function takes the result of `next`.
+    using Then = Next (Machine::*)();
+    Next then(Next next, Then function);
+
+    // In the order in which a request passes them.
+    std::optional<Problem> admit();
+    Next take_turn();
+    Next waited();
+    Next begin(std::chrono::microseconds pause = {});
+    Next begun();
+    Next found_schema();
+    Next found_settings();
+    Next open();
+    Next opened();
+    Next added_principal();
+    Next handle();
+    Next decide();
+    Next undo();
+    Next close();
+    Next closed();
+    Next committed();
+    Next respond(http::Response response);
+
+    // An operation that is one statement tries these in place of open().
+    Next run_statement();
+    Next ran_statement();
+
+    Next failed_with(const Error& error, const std::exception_ptr& exception);
+    Next give_up(const std::exception_ptr& exception, bool is_temporary);
+    Next not_stored();
+    Next refuse(http::Response response);
+    Next in_progress();
+    void renew_deadline();
+    [[nodiscard]] bool succeeds() const;
+    void warn_of_surprises() const;
+    [[nodiscard]] bool is_around_steps() const { return request->operation.in_steps && !step; }
+
+    /// A run of the handler.
+    struct Run {
+        http::Response response;
+        bool is_secret = false;
+        Seen seen = {};
+        /// A new attempt takes this response, and does not run the handler again. Its work was not in our transaction.
+        bool is_kept = false;
+    };
+
+    Then then_ = nullptr;  ///< null outside of a transaction
+    Values row_;           ///< the result of the last Query
+    std::shared_ptr<const store::Installation> installation_;
+    Clock::time_point asked_at_;           ///< of the last idempotency_open
+    std::optional<std::string> claim_;     ///< of this attempt
+    std::optional<std::string> previous_;  ///< the claim of an attempt that is in doubt
+    std::optional<Run> run_;
+    bool is_undone_ = false;
+    bool commits_with_close_ = false;
+    bool has_tried_statement_ = false;
+    bool has_added_principal_ = false;
+};
+
+}  // namespace idempotency::protocol

@@ -1,0 +1,120 @@
+// An exchange after an error: a new attempt or a problem. And the warnings about a handler that may not do what its author expects.
+#include <utility>
+
+#include "core/final_status.hpp"
+#include "exchange.hpp"
+#include "log_text.hpp"
+#include "retry.hpp"
+#include "sendable.hpp"
+
+namespace idempotency::protocol {
+
+Next Exchange::Machine::failed(std::exception_ptr exception) {
+    if (is_around_steps() && request->steps.refusal()) {
+        exception = request->steps.refusal();  // whatever the handler has made of it
+    }
+    try {
+        std::rethrow_exception(exception);
+    } catch (const StepRefused& refused) {
+        asked_at_ = Clock::now();
+        return refuse(refused.response);
+    } catch (const Error& error) {
+        return failed_with(error, exception);
+    } catch (...) {
+        return give_up(exception, false);
+    }
+}
+
+Next Exchange::Machine::failed_with(const Error& error, const std::exception_ptr& exception) {
+    const std::string& sqlstate = error.sqlstate();
+    const bool is_ours =
+        then_ != nullptr;  // else it comes from the authentication, or from a step that has had its attempts
+    bool may_run_again = retry::helps_now(sqlstate);
+    if (error.in_doubt() && is_ours) {
+        // The next idempotency_open knows whether it has committed. Without a key nobody does, so the handler never runs again.
+        is_in_doubt = true;
+        previous_ = claim_ ? claim_ : previous_;
+        may_run_again = request->key.has_value();
+        request->report(Event::Kind::in_doubt);
+    }
+    const bool has_moved = sqlstate == "42883" || sqlstate == "3F000";
+    if (has_moved && then_ == &Machine::opened) {  // the next attempt looks for the functions again
+        request->service->remember(nullptr);
+        may_run_again = true;
+    }
+    if (!may_run_again && (then_ == &Machine::run_statement || then_ == &Machine::ran_statement)) {
+        const bool has_waited = Clock::now() - asked_at_ >= installation_->wait_limit;
+        return has_waited && sqlstate == store::key_is_not_new ? in_progress() : begin();
+    }
+    const bool has_attempts = attempt <= request->service->options.tx_retry_max && Clock::now() < deadline;
+    if (!is_ours || !may_run_again || !has_attempts) {
+        return give_up(exception, retry::helps_later(sqlstate));
+    }
+    request->report(Event::Kind::retried, 0, sqlstate);
+    return begin(retry::pause_after(attempt++));
+}
+
+Next Exchange::Machine::give_up(const std::exception_ptr& exception, bool is_temporary) {
+    if (step) {  // the handler gets the exception
+        step->error = exception;
+        request->has_step_in_doubt |= is_in_doubt;
+        if (is_temporary || is_in_doubt) {
+            request->steps.stop(exception);
+        }
+        return respond({500, {}, {}});
+    }
+    const Problem problem =
+        retry::problem_of({.is_temporary = is_temporary,
+                           .is_in_doubt = is_in_doubt || request->has_step_in_doubt,
+                           .is_keyed = request->key.has_value(),
+                           .may_have_effect = is_around_steps() || (run_ && !run_->seen.has_statement)});
+    request->report(Event::Kind::failed, problem.status, log_text(exception, request->service->options.log_messages));
+    return respond(problem.to_response(request->correlation_id));
+}
+
+/// The 409 that the server would send.
+Next Exchange::Machine::in_progress() {
+    Problem problem{409, "request_in_progress",
+                    "The first request with this Idempotency-Key is still running. Retry later with the same key."};
+    problem.headers.set("Retry-After", "1");
+    if (const auto installation = request->service->installation()) {
+        problem.type = installation->in_progress_url;
+    }
+    return refuse(problem.to_response(request->correlation_id));
+}
+
+void Exchange::Machine::renew_deadline() {
+    const std::chrono::milliseconds limit = request->service->options.deadline;
+    asked_at_ = Clock::now();
+    const auto longest = std::chrono::floor<std::chrono::milliseconds>(Clock::time_point::max() - asked_at_);
+    deadline = limit.count() > 0 && limit < longest ? asked_at_ + limit : Clock::time_point::max();
+}
+
+void Exchange::Machine::warn_of_surprises() const {
+    const http::Response& response = run_->response;
+    const bool has_statement = is_around_steps() ? request->steps.count() > 0 : run_->seen.has_statement;
+    const bool is_cached = response.status == 304 && !request->key;
+    if (step || is_cached) {
+        return;
+    }
+    if (succeeds()) {
+        if (request->key && !has_statement) {
+            request->warn(
+                "a keyed request succeeded, but its handler ran no statement on the connection of its transaction. A write on"
+                " another connection can happen twice. Use the transaction of its context, or a step.");
+        }
+    } else if (is_redirect(response)) {
+        request->warn("a redirect has rolled back what its handler did. If it is a success, set Operation::redirects.");
+    } else if (response.status < 400) {
+        request->warn(
+            "a " + std::to_string(response.status) +
+            " is not stored, and rolls back what its handler did outside of steps. For a success, use a 303 with a"
+            " Location, and Operation::redirects.");
+    } else if (run_->seen.has_inner_commit) {
+        request->warn(
+            "an error response has rolled back an inner transaction that its handler had committed. To keep such a"
+            " write, use another connection.");
+    }
+}
+
+}  // namespace idempotency::protocol

@@ -1,0 +1,192 @@
+// The stage: the protocol on our own driver for libpq. It has no rules, and does what an exchange says.
+#include "idempotency/stage.hpp"
+
+#include <utility>
+
+#include "idempotency/blocking.hpp"
+#include "idempotency/keyed_request.hpp"
+#include "program_error.hpp"
+#include "request_transaction.hpp"
+#include "statement.hpp"
+
+namespace idempotency {
+namespace {
+
+std::vector<Parameter> parameters_of(protocol::Values values, bool ends_with_bytes = false) {
+    std::vector<Parameter> parameters;
+    parameters.reserve(values.size());
+    for (std::optional<std::string>& value : values) {
+        if (!value) {
+            parameters.emplace_back(std::nullopt);
+        } else if (ends_with_bytes && &value == &values.back()) {
+            parameters.push_back(Parameter::binary(*value));
+        } else {
+            parameters.emplace_back(*std::move(value));
+        }
+    }
+    return parameters;
+}
+
+/// Runs the statement of an operation in place of a handler.
+http::Response run_statement_in(Context& context, const http::Request& request, protocol::Seen& seen) {
+    try {
+        bool secret = false;
+        http::Response response = run_statement(context.transaction(), context.actor().principal_id,
+                                                context.operation().statement, request, secret);
+        if (secret) {
+            context.mark_one_time_secret();
+        }
+        return response.status == 404 && response.body.empty()
+                   ? context.problem(404, "not_found", "There is no such resource.")
+                   : response;
+    } catch (const Error& error) {
+        if (!is_about(request, error)) {
+            throw;
+        }
+        // If the value came from a table after all, a retry works once somebody has corrected it.
+        seen.may_be_temporary = true;
+        return context.problem(400, "validation_failed", "The request is not valid.");
+    }
+}
+
+}  // namespace
+
+/// The transactions of one request, or of one step.
+class Stage::Driver final : public protocol::BlockingDriver {
+public:
+    /// @param context outlives the transaction, since its hooks can have a reference to it
+    Driver(const Stage& stage, protocol::Exchange& exchange, std::optional<Context>& context)
+        : stage_(stage), exchange_(exchange), context_(context), transaction_(stage.source_) {}
+
+    protocol::Respond run_request(protocol::Next next, const http::Request& request, const Handler& handler) {
+        return run(std::move(next), [&](protocol::Seen& seen) {
+            context_.emplace(new_context());
+            const bool is_statement = !context_->operation().statement.empty() && !context_->operation().in_steps;
+            return is_statement ? run_statement_in(*context_, request, seen) : handler(request, *context_);
+        });
+    }
+
+private:
+    using Code = std::function<http::Response(protocol::Seen&)>;
+
+    protocol::Respond run(protocol::Next next, Code code) {
+        code_ = std::move(code);
+        protocol::Respond respond = protocol::run(exchange_, std::move(next), *this);
+        if (context_) {
+            exchange_.finish(*context_, [this] { end(); });  // a hook that uses the transaction borrows a connection
+        }
+        return respond;
+    }
+
+    Context new_context() {
+        BasicContext basic = exchange_.context();
+        if (!basic.operation().in_steps) {
+            return {std::move(basic), transaction_.get()};
+        }
+        return {std::move(basic), Context::Work(std::in_place_index<1>), std::bind_front(&Driver::run_step, this)};
+    }
+
+    std::string run_step(std::string_view name, const Context::Step& code) {
+        protocol::Exchange step = exchange_.step(name, *context_);
+        Driver driver(stage_, step, context_);
+        return step.result(driver.run(step.start(step.actor()), [&](protocol::Seen&) {
+            return http::Response{200, {}, code(driver.transaction_.get())};
+        }));
+    }
+
+    void begin() override {
+        transaction_.begin(exchange_.deadline());
+        if (stage_.options_.at_begin) {
+            stage_.options_.at_begin(transaction_.get(), exchange_.actor());
+        }
+    }
+
+    void end() noexcept override { transaction_.give_back(); }
+
+    void command(protocol::Command command) override {
+        transaction_.get().queue(command.sql, parameters_of(std::move(command.values)));
+    }
+
+    protocol::Values query(protocol::Query query) override {
+        Transaction& transaction = transaction_.get();
+        std::vector<Parameter> parameters = parameters_of(std::move(query.values), query.ends_with_bytes);
+        const Rows rows = query.commits
+                              ? transaction.execute_and_commit(query.sql, std::move(parameters), Format::binary)
+                              : transaction.execute(query.sql, std::move(parameters), Format::binary);
+        protocol::Values row;
+        for (std::size_t column = 0; !rows.empty() && column < rows.columns(); ++column) {
+            row.push_back(rows[0][column].as<std::optional<std::string>>());
+        }
+        return row;
+    }
+
+    void commit() override { transaction_.get().commit(); }
+
+    protocol::Next handle(protocol::Handle handle) override {
+        protocol::Seen seen;
+        if (!handle.in_transaction) {
+            http::Response response = code_(seen);
+            return exchange_.handled(std::move(response), *context_);
+        }
+        transaction_.enter_handler(exchange_.is_keyed());
+        http::Response response = code_(seen);
+        transaction_.leave_handler(seen);
+        return exchange_.handled(std::move(response), *context_, std::move(seen));
+    }
+
+    const Stage& stage_;
+    protocol::Exchange& exchange_;
+    std::optional<Context>& context_;  ///< of the last run of the handler
+    RequestTransaction transaction_;
+    Code code_;
+};
+
+Transaction& Context::transaction() const {
+    if (const auto* const transaction = std::get_if<std::reference_wrapper<Transaction>>(&work_)) {
+        return *transaction;
+    }
+    throw ProgramError("a handler in steps has a transaction only in its steps. Use context.step().");
+}
+
+std::string Context::step(std::string_view name, const Step& run) const {
+    if (named_step_) {
+        return named_step_(name, run);
+    }
+    if (const auto* const run_step = std::get_if<1>(&work_)) {
+        return (*run_step)(key("step " + std::string(name)), run);
+    }
+    throw ProgramError("context.step() needs an operation in steps: set Operation::in_steps.");
+}
+
+Stage::Stage(ConnectionSource& source, StageOptions options)
+    : source_(source),
+      options_(std::move(options)),
+      service_({.tx_retry_max = options_.tx_retry_max,
+                .observer = options_.observer,
+                .deadline = options_.deadline,
+                .log_messages = options_.log_messages,
+                .create_principals = options_.create_principals,
+                .is_binary = true}) {}
+
+http::Response Stage::handle(const Operation& operation, const Authenticate& authenticate, const http::Request& request,
+                             const Handler& handler) const {
+    try {
+        protocol::Exchange exchange(service_, operation, request);
+        protocol::Next next;
+        try {
+            next = exchange.start(authenticate(request));
+        } catch (...) {
+            next = exchange.failed(std::current_exception());
+        }
+        std::optional<Context> context;
+        return Driver(*this, exchange, context).run_request(std::move(next), request, handler).response;
+    } catch (...) {
+        return {500, {}, {}};  // there is no memory for more
+    }
+}
+
+http::Response Stage::refuse(const http::Request& request, const Problem& problem) const {
+    return handle({}, [&](const http::Request&) { return problem; }, request, {});
+}
+
+}  // namespace idempotency

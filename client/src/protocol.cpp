@@ -1,0 +1,96 @@
+// The public functions of an exchange. They turn exceptions into failures, and look after hooks and steps.
+#include "idempotency/protocol.hpp"
+
+#include <utility>
+
+#include "exchange.hpp"
+#include "log_text.hpp"
+#include "request_ids.hpp"
+
+namespace idempotency::protocol {
+namespace {
+
+template <typename Transition>
+Next or_failed(Exchange& exchange, Transition transition) {
+    try {
+        return transition();
+    } catch (...) {
+        return exchange.failed(std::current_exception());
+    }
+}
+
+}  // namespace
+
+Exchange::Exchange(const Service& service, const Operation& operation, const http::Request& request)
+    : Exchange(std::make_unique<Machine>(std::make_shared<Machine::Request>(
+          Machine::Request{service.state_, operation, request, correlation_id_of(request), random_uuid()}))) {}
+
+Exchange::Exchange(std::unique_ptr<Machine> machine) : machine_(std::move(machine)) {}
+Exchange::Exchange(Exchange&&) noexcept = default;
+Exchange::~Exchange() = default;
+
+Next Exchange::start(const std::variant<Actor, Problem>& sender) {
+    return or_failed(*this, [&] { return machine_->start(sender); });
+}
+
+Next Exchange::done(Values row) {
+    return or_failed(*this, [&] { return machine_->done(std::move(row)); });
+}
+
+Next Exchange::handled(http::Response response, const BasicContext& context, Seen seen) {
+    return or_failed(
+        *this, [&] { return machine_->handled(std::move(response), context.has_one_time_secret(), std::move(seen)); });
+}
+
+Next Exchange::failed(std::exception_ptr exception) { return machine_->failed(std::move(exception)); }
+
+void Exchange::finish(BasicContext& context, const std::function<void()>& after_each) {
+    const Machine::Request& request = *machine_->request;
+    std::vector<std::function<void()>>& hooks = context.calls_;
+    const std::size_t first = machine_->step ? machine_->step->hooks_before : 0;
+    if (machine_->is_in_doubt && hooks.size() > first) {
+        request.report(Event::Kind::failed, 0, "on_commit: not called, because the reply to COMMIT was lost");
+    }
+    for (std::size_t next = first; machine_->has_committed && next < hooks.size(); ++next) {
+        try {
+            std::exchange(hooks[next], nullptr)();  // out of the vector first, since it can add a hook
+        } catch (...) {
+            request.report(Event::Kind::failed, 0,
+                           "on_commit: " + log_text(std::current_exception(), request.service->options.log_messages));
+        }
+        if (after_each) {
+            after_each();
+        }
+    }
+    hooks.resize(first);
+}
+
+void Exchange::on_turn(std::function<void()> wake) { machine_->place.value().on_turn(std::move(wake)); }
+
+Exchange Exchange::step(std::string_view name, BasicContext& context) {
+    Steps& steps = machine_->request->steps;
+    steps.admit(name);
+    return Exchange(std::make_unique<Machine>(
+        machine_->request, Machine::Step{std::string(name), context.calls_, context.calls_.size(), steps.count()}));
+}
+
+std::string Exchange::result(Respond end) {
+    const Machine::Step& own = machine_->step.value();
+    if (own.error) {
+        std::rethrow_exception(own.error);
+    }
+    machine_->request->steps.add_done(own.name);
+    return std::move(end.response.body);
+}
+
+BasicContext Exchange::context() const {
+    const Machine::Request& request = *machine_->request;
+    const int attempt = request.operation.in_steps ? 1 : machine_->attempt;  // its handler runs once
+    return {request.operation, request.actor, request.correlation_id, request.key, attempt, request.id};
+}
+
+const Actor& Exchange::actor() const noexcept { return machine_->request->actor; }
+bool Exchange::is_keyed() const noexcept { return machine_->request->key.has_value(); }
+Clock::time_point Exchange::deadline() const noexcept { return machine_->deadline; }
+
+}  // namespace idempotency::protocol

@@ -1,0 +1,57 @@
+// Which errors get a new attempt, and what the client is told after the last one.
+#include "retry.hpp"
+
+#include <algorithm>
+#include <random>
+#include <string>
+
+#include "core/sqlstate.hpp"
+
+namespace idempotency::retry {
+namespace {
+
+Problem busy(std::string detail) {
+    Problem problem{503, "service_unavailable", std::move(detail)};
+    problem.headers.set("Retry-After", "1");
+    return problem;
+}
+
+}  // namespace
+
+bool helps_now(std::string_view sqlstate) {
+    const bool is_conflict = sqlstate == "40001" || sqlstate == "40P01" || sqlstate == "55P03";
+    // Not 08001: the pool has waited for a connection already. Not 08007: that COMMIT may have succeeded.
+    const bool is_lost = sqlstate == "08006" || sqlstate.starts_with("57P");
+    return is_conflict || is_lost;
+}
+
+bool helps_later(std::string_view sqlstate) {
+    const bool is_timeout = sqlstate == "25P03" || sqlstate == "25P04" || sqlstate == sqlstate::request_in_progress;
+    return helps_now(sqlstate) || is_timeout || sqlstate == "25006" || sqlstate.starts_with("08") ||
+           sqlstate.starts_with("53") || sqlstate.starts_with("57");
+}
+
+std::chrono::microseconds pause_after(int attempt) {
+    constexpr double first = 5'000;
+    constexpr double longest = 200'000;
+    thread_local std::minstd_rand chance{std::random_device{}()};
+    const double pause = std::min(longest, first * static_cast<double>(1 << std::clamp(attempt - 1, 0, 10)));
+    return std::chrono::microseconds(static_cast<long>(pause * std::uniform_real_distribution<>(0.5, 1.0)(chance)));
+}
+
+Problem problem_of(const Failure& failure) {
+    const std::string lost = "The connection to the database was lost at the end. ";
+    if (failure.is_in_doubt && failure.is_keyed) {
+        return busy(lost + "Retry later with the same key.");
+    }
+    if (failure.is_in_doubt) {
+        return {500, "outcome_unknown", lost + "Check whether the request took effect before you send it again."};
+    }
+    if (failure.is_temporary) {
+        return busy(failure.may_have_effect ? "The server is busy. Retry later."
+                                            : "The server is busy. Nothing was changed. Retry later.");
+    }
+    return {500, "internal_error", "Something went wrong on the server."};
+}
+
+}  // namespace idempotency::retry

@@ -1,0 +1,48 @@
+// The state of a service, and its observer.
+#include "service.hpp"
+
+#include <cstdio>
+
+namespace idempotency::protocol {
+namespace {
+
+/// The effect may be committed already, so an exception of the observer must not change the response.
+template <typename Tell>
+void tell(Observer* observer, Tell what) noexcept {
+    static Observer standard_error;
+    try {
+        what(observer != nullptr ? *observer : standard_error);
+    } catch (...) {
+        std::fputs("idempotency: the observer threw an exception\n", stderr);
+    }
+}
+
+}  // namespace
+
+Service::Service(Options options) : state_(std::make_shared<State>(options)) {}
+
+std::shared_ptr<const store::Installation> Service::State::installation() {
+    const std::scoped_lock lock(mutex_);
+    return installation_;
+}
+
+void Service::State::remember(std::shared_ptr<const store::Installation> found) {
+    const std::scoped_lock lock(mutex_);
+    installation_ = std::move(found);
+}
+
+void Service::State::report(const Event& event) const noexcept {
+    tell(options.observer, [&](Observer& observer) { observer.observe(event); });
+}
+
+void Service::State::warn(const std::string& action, std::string_view text) {
+    {
+        const std::scoped_lock lock(mutex_);
+        if (!warnings_.emplace(action, text).second) {
+            return;
+        }
+    }
+    tell(options.observer, [&](Observer& observer) { observer.warn(action, text); });
+}
+
+}  // namespace idempotency::protocol

@@ -1,0 +1,38 @@
+// What the requests of one service share, and how a request tells the observer.
+// Used by the exchange.
+#pragma once
+
+#include <memory>
+#include <mutex>
+#include <set>
+#include <string>
+#include <string_view>
+#include <utility>
+
+#include "idempotency/protocol.hpp"
+#include "store.hpp"
+#include "turns.hpp"
+
+namespace idempotency::protocol {
+
+struct Service::State {
+    explicit State(const Options& given) : options(given) {}
+
+    /// Null until a request has found it.
+    [[nodiscard]] std::shared_ptr<const store::Installation> installation();
+    void remember(std::shared_ptr<const store::Installation> found);
+
+    void report(const Event& event) const noexcept;
+    /// Once for each operation and text.
+    void warn(const std::string& action, std::string_view text);
+
+    const Options options;
+    Turns turns;
+
+private:
+    std::mutex mutex_;
+    std::shared_ptr<const store::Installation> installation_;
+    std::set<std::pair<std::string, std::string>> warnings_;
+};
+
+}  // namespace idempotency::protocol

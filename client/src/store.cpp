@@ -1,0 +1,252 @@
+// The statements of the protocol. Their only variable parts are the quoted schema, and the statement of an operation.
+#include "store.hpp"
+
+#include <algorithm>
+#include <cstdint>
+#include <map>
+#include <nlohmann/json.hpp>
+#include <utility>
+
+#include "program_error.hpp"
+#include "request_fingerprint.hpp"
+#include "request_ids.hpp"
+#include "sendable.hpp"
+#include "statement.hpp"
+
+namespace idempotency::store {
+namespace {
+
+using nlohmann::json;
+using protocol::Command;
+using protocol::Query;
+
+std::string text_of(const json& value) { return value.dump(-1, ' ', false, json::error_handler_t::replace); }
+
+/// PostgreSQL has no text with NUL, or with bytes that are not UTF-8. The server refuses a key with any other sign that is not ASCII too.
+std::string printable(std::string_view key) {
+    std::string text;
+    for (const char c : key) {
+        const bool is_ascii = c != '\0' && static_cast<unsigned char>(c) < 0x80;
+        text += is_ascii ? std::string_view(&c, 1) : "\x7F";
+    }
+    return text;
+}
+
+constexpr std::string_view hex_digits = "0123456789abcdef";
+
+std::string hex_of(std::string_view bytes) {
+    std::string text = "\\x";
+    for (const char byte : bytes) {
+        text += hex_digits[static_cast<unsigned char>(byte) >> 4];
+        text += hex_digits[static_cast<unsigned char>(byte) & 15];
+    }
+    return text;
+}
+
+std::string bytes_of(std::string_view hex) {
+    std::string bytes;
+    for (std::size_t at = 0; at + 1 < hex.size(); at += 2) {
+        bytes += static_cast<char>(hex_digits.find(hex[at]) * 16 + hex_digits.find(hex[at + 1]));
+    }
+    return bytes;
+}
+
+/// In binary format the row comes as one value, which costs the server least.
+std::string select(const Installation& installation, std::string_view call) {
+    const std::string function = installation.schema + '.' + std::string(call);
+    return installation.is_binary
+               ? "SELECT " + function
+               : "SELECT next, status, headers, pg_catalog.encode(body, 'hex'), claim FROM " + function;
+}
+
+std::optional<std::string> copy_of(std::optional<std::string_view> text) {
+    return text ? std::optional<std::string>(*text) : std::nullopt;
+}
+
+std::string facts_of(const http::Response& response, const Ending& ending) {
+    std::string facts = "{\"status\":" + std::to_string(response.status);
+    if (ending.is_secret) {  // it can be in any header
+        facts += response.headers.get("Location") ? R"(,"secret":true,"headers":{"Location":""})" : R"(,"secret":true)";
+        const std::optional<Uuid> id = id_in(response.body);
+        facts += id ? R"(,"resource_id":")" + id->to_string() + '"' : "";
+    } else if (has_own_headers(response)) {
+        facts += ",\"headers\":" + headers_of(response);
+    }
+    facts += ending.sqlstates.empty() ? "" : ",\"sqlstates\":" + text_of(ending.sqlstates);
+    facts += ending.is_undone ? R"(,"undone":true)" : "";
+    facts += ending.has_effect ? R"(,"has_effect":true)" : "";
+    return facts + '}';
+}
+
+}  // namespace
+
+Query find_schema() {
+    return {
+        "SELECT pronamespace::pg_catalog.regnamespace::pg_catalog.text FROM pg_catalog.pg_proc"
+        " WHERE proname = 'idempotency_open' AND pg_catalog.has_schema_privilege(pronamespace, 'USAGE')"
+        " ORDER BY pg_catalog.pg_function_is_visible(oid) DESC,"
+        " pronamespace::pg_catalog.regnamespace::pg_catalog.text = 'idempotency' DESC LIMIT 1"};
+}
+
+Installation installation_in(const protocol::Values& row, bool is_binary) {
+    if (row.empty()) {
+        throw ProgramError("the database has no pg_idempotency, or a version before 1.3. " +
+                           std::string(how_to_install));
+    }
+    return {row.at(0).value(), is_binary};
+}
+
+Query read_settings(const Installation& installation) {
+    const std::string setting = installation.schema + ".idempotency_setting";
+    return {
+        "SELECT (1000 * extract(epoch FROM coalesce(nullif(pg_catalog.current_setting('lock_timeout')::interval, '0'), " +
+        setting + "('wait_timeout')::interval)))::bigint::pg_catalog.text, pg_catalog.replace(" + setting +
+        "('error_url'), '{code}', 'request_in_progress')"};
+}
+
+void add_settings(Installation& installation, const protocol::Values& row) {
+    installation.wait_limit = std::chrono::milliseconds(std::stoll(row.at(0).value()));
+    installation.in_progress_url = row.at(1).value();
+}
+
+std::string facts_of(const Operation& operation, const http::Request& request, const Uuid& principal_id,
+                     std::string_view key, const std::string& correlation_id, bool creates_principal) {
+    const Fingerprints fingerprints = fingerprints_of(request, operation.ignored_fields);
+    json facts{{"user", principal_id.to_string()},
+               {"key", printable(key)},
+               {"action", operation.action},
+               {"fingerprint", fingerprints.current},
+               {"correlation_id", correlation_id}};
+    if (!fingerprints.older.empty()) {
+        facts["older_fingerprints"] = fingerprints.older;
+    }
+    if (!operation.location.empty()) {
+        facts["location"] = operation.location;
+    }
+    if (operation.ttl.count() != 0) {
+        facts["ttl"] = std::to_string(operation.ttl.count()) + " seconds";
+    }
+    if (!creates_principal) {
+        facts["create_principal"] = false;
+    }
+    return text_of(facts);
+}
+
+std::string with_step(std::string facts, std::string_view name) {
+    return facts.insert(1, "\"step\":" + text_of(name) + ',');
+}
+
+Query open(const Installation& installation, const std::string& facts, const std::optional<std::string>& previous) {
+    return {select(installation, "idempotency_open($1, $2)"), {facts, previous}};
+}
+
+Command set_savepoint() { return {"SAVEPOINT " + savepoint_name(0)}; }
+Command undo() { return {"ROLLBACK TO " + savepoint_name(0)}; }
+
+Query close(const Installation& installation, const std::string& claim, const http::Response& response,
+            const Ending& ending) {
+    Query query{select(installation, "idempotency_close($1, $2, $3)"), {claim, facts_of(response, ending), {}}};
+    if (!ending.is_secret && !response.body.empty()) {
+        query.values.back() = installation.is_binary ? response.body : hex_of(response.body);
+        query.ends_with_bytes = installation.is_binary;
+    }
+    return query;
+}
+
+// A setting takes the claim to the next statement. Without its name, set_config raises an error.
+Command open_for_statement(const Installation& installation, const std::string& facts) {
+    return {
+        "SELECT pg_catalog.set_config(CASE (opened).next WHEN 'run' THEN 'idempotency_claim.statement' END,"
+        " (opened).claim::pg_catalog.text, true) FROM (SELECT " +
+            installation.schema + ".idempotency_open($1) AS opened OFFSET 0) AS called",
+        {facts}};
+}
+
+Query close_with_statement(const Installation& installation, const Operation& operation, const http::Request& request,
+                           const Uuid& principal_id) {
+    // A body that the server has kept as it was sent still has to be JSON.
+    const std::string body = "coalesce((closed).body, pg_catalog.convert_to(nullif(body, '')::json::text, 'UTF8'))";
+    const std::string close =
+        "SELECT (closed).next, (closed).status::text, (closed).headers::text, " +
+        (installation.is_binary ? body : "pg_catalog.encode(" + body + ", 'hex')") + ", NULL FROM (SELECT body, " +
+        installation.schema +
+        ".idempotency_close(pg_catalog.current_setting('idempotency_claim.statement')::json,"
+        " pg_catalog.jsonb_build_object('status', CASE WHEN status < 300 AND one_time_secret IS NOT TRUE THEN status ELSE 0 END),"
+        " pg_catalog.convert_to(body, 'UTF8')) AS closed FROM response OFFSET 0) AS called";
+    return {.sql = with_request(operation.statement, close),
+            .values = {request.body.empty() ? std::nullopt : std::optional(request.body), principal_id.to_string(),
+                       std::string(request.path())},
+            .commits = true};
+}
+
+Result result_in(const Installation& installation, protocol::Values row) {
+    if (row.size() == 1) {
+        const auto [next, status, headers, body, claim] = columns_of(row[0].value());
+        return {std::string(next.value()), status ? std::optional(integer_in(*status)) : std::nullopt, copy_of(headers),
+                copy_of(body), copy_of(claim)};
+    }
+    if (row.at(3) && !installation.is_binary) {
+        row[3] = bytes_of(*row[3]);
+    }
+    return {row[0].value(), row[1] ? std::optional(std::stoi(*row[1])) : std::nullopt, std::move(row[2]),
+            std::move(row[3]), std::move(row.at(4))};
+}
+
+void apply(Result result, http::Response& response) {
+    const json headers = json::parse(result.headers.value_or("{}"));
+    for (const auto& [name, value] : headers.items()) {
+        response.headers.set(name, value.get<std::string>());
+    }
+    if (result.body) {
+        response.body = *std::move(result.body);
+    }
+}
+
+http::Response response_in(Result result) {
+    http::Response response{result.status.value(), {}, {}};
+    apply(std::move(result), response);
+    return response;
+}
+
+// Their number, and for each one its type, its size and its value.
+std::array<std::optional<std::string_view>, 5> columns_of(std::string_view record) {
+    const auto take = [&record](std::size_t size) {
+        const std::string_view bytes = record.substr(0, size);
+        record.remove_prefix(bytes.size());
+        return bytes;
+    };
+    std::array<std::optional<std::string_view>, 5> columns;
+    const auto count = static_cast<std::size_t>(integer_in(take(4)));
+    for (std::size_t column = 0; column < count; ++column) {
+        take(4);
+        if (const int size = integer_in(take(4)); size >= 0) {  // else it is NULL
+            columns.at(column) = take(static_cast<std::size_t>(size));
+        }
+    }
+    return columns;
+}
+
+int integer_in(std::string_view bytes) {
+    std::uint32_t value = 0;
+    for (const char byte : bytes) {
+        value = value << 8 | static_cast<unsigned char>(byte);
+    }
+    return static_cast<int>(value);
+}
+
+std::string headers_of(const http::Response& response) {
+    std::map<std::string, std::vector<std::string_view>> headers;
+    for (const auto& [name, value] : response.headers) {
+        headers[name].push_back(value);
+    }
+    return text_of(headers);
+}
+
+std::optional<Uuid> id_in(const std::string& body) {
+    const json document = json::parse(body, nullptr, false);
+    return document.is_object() && document.contains("id") && document["id"].is_string()
+               ? Uuid::parse(document["id"].get_ref<const std::string&>())
+               : std::nullopt;
+}
+
+}  // namespace idempotency::store

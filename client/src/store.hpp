@@ -1,0 +1,87 @@
+// All SQL of the protocol: its statements with their arguments, and what their rows mean.
+// Used by the exchange.
+#pragma once
+
+#include <array>
+#include <chrono>
+#include <optional>
+#include <string>
+#include <string_view>
+
+#include "idempotency/protocol.hpp"
+
+namespace idempotency::store {
+
+/// The functions in one database.
+struct Installation {
+    std::string schema;                            ///< quoted
+    bool is_binary = false;                        ///< see protocol::Options
+    std::chrono::milliseconds wait_limit{10'000};  ///< how long a copy waits for the first request
+    std::string in_progress_url = "about:blank";   ///< the type of the 409 after that
+};
+
+/// The row of idempotency_open and idempotency_close.
+struct Result {
+    std::string next;
+    std::optional<int> status;
+    std::optional<std::string> headers;  ///< JSON
+    std::optional<std::string> body;
+    std::optional<std::string> claim;  ///< JSON
+};
+
+[[nodiscard]] protocol::Query find_schema();
+/// @throws ProgramError that says what to type if there is no row
+[[nodiscard]] Installation installation_in(const protocol::Values& row, bool is_binary);
+[[nodiscard]] protocol::Query read_settings(const Installation& installation);
+void add_settings(Installation& installation, const protocol::Values& row);
+
+/// The argument of idempotency_open for a keyed request, as JSON.
+[[nodiscard]] std::string facts_of(const Operation& operation, const http::Request& request, const Uuid& principal_id,
+                                   std::string_view key, const std::string& correlation_id, bool creates_principal);
+/// The same for one of its steps.
+[[nodiscard]] std::string with_step(std::string facts, std::string_view name);
+
+/// @param previous the claim of an attempt whose COMMIT had no reply
+[[nodiscard]] protocol::Query open(const Installation& installation, const std::string& facts,
+                                   const std::optional<std::string>& previous);
+[[nodiscard]] protocol::Command set_savepoint();
+[[nodiscard]] protocol::Command undo();
+
+/// What idempotency_close has to know besides the response.
+struct Ending {
+    const std::vector<std::string>& sqlstates;
+    bool is_undone;
+    bool is_secret;
+    bool has_effect;
+};
+
+[[nodiscard]] protocol::Query close(const Installation& installation, const std::string& claim,
+                                    const http::Response& response, const Ending& ending);
+
+/// An operation that is one statement needs one round trip with these two. They raise an error unless the key is new and the response is an
+/// ordinary success, so that nothing else can commit.
+[[nodiscard]] protocol::Command open_for_statement(const Installation& installation, const std::string& facts);
+[[nodiscard]] protocol::Query close_with_statement(const Installation& installation, const Operation& operation,
+                                                   const http::Request& request, const Uuid& principal_id);
+/// The SQLSTATE of the first one if the key is not new.
+inline constexpr std::string_view key_is_not_new = "22004";
+
+[[nodiscard]] Result result_in(const Installation& installation, protocol::Values row);
+
+/// Puts the headers and the body of a result on top of a response.
+void apply(Result result, http::Response& response);
+
+/// The response that a result has.
+[[nodiscard]] http::Response response_in(Result result);
+
+// The older functions in keyed_request.hpp need these too.
+
+/// The columns of a row that came as one value in binary format.
+[[nodiscard]] std::array<std::optional<std::string_view>, 5> columns_of(std::string_view record);
+[[nodiscard]] int integer_in(std::string_view bytes);
+/// As JSON.
+[[nodiscard]] std::string headers_of(const http::Response& response);
+/// The id of a resource whose body does not go to the server.
+[[nodiscard]] std::optional<Uuid> id_in(const std::string& body);
+
+}  // namespace idempotency::store

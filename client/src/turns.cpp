@@ -1,0 +1,50 @@
+// The lines of requests that wait for a copy of themselves.
+#include "turns.hpp"
+
+#include <utility>
+
+namespace idempotency {
+
+Turns::Place::Place(Turns& turns, std::string key) : turns_(turns) {
+    Line own(1);  // first, so that no line stays empty if there is no memory
+    place_ = own.begin();
+    const std::scoped_lock lock(turns_.mutex_);
+    line_ = turns_.lines_.try_emplace(std::move(key)).first;
+    line_->second.splice(line_->second.end(), own);
+}
+
+Turns::Place::~Place() {
+    std::function<void()> wake_next;
+    {
+        const std::scoped_lock lock(turns_.mutex_);
+        Line& line = line_->second;
+        const bool had_turn = place_ == line.begin();
+        line.erase(place_);
+        if (line.empty()) {
+            turns_.lines_.erase(line_);
+        } else if (had_turn) {
+            wake_next = std::exchange(line.front(), nullptr);
+        }
+    }
+    if (wake_next) {
+        wake_next();
+    }
+}
+
+bool Turns::Place::has_turn() const {
+    const std::scoped_lock lock(turns_.mutex_);
+    return place_ == line_->second.begin();
+}
+
+void Turns::Place::on_turn(std::function<void()> wake) {
+    {
+        const std::scoped_lock lock(turns_.mutex_);
+        if (place_ != line_->second.begin()) {
+            *place_ = std::move(wake);
+            return;
+        }
+    }
+    wake();
+}
+
+}  // namespace idempotency
