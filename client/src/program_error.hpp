@@ -2,16 +2,11 @@
 // Thrown by the stage and by problem documents.
 #pragma once
 
-#include <stdexcept>
 #include <string_view>
 
-namespace idempotency {
+#include "idempotency/error.hpp"
 
-/// Its text is made of constants and names in the code, never of a request, so it can go to any log.
-class ProgramError : public std::logic_error {
-public:
-    using std::logic_error::logic_error;
-};
+namespace idempotency {
 
 /// The end of each message about functions that are missing or too old.
 inline constexpr std::string_view how_to_install =
