@@ -259,11 +259,11 @@ Next Exchange::Machine::close() {
     const bool has_steps = is_around_steps() && request->steps.count() > 0;
     Query query =
         store::close(*installation_, *claim_, response, {run_->seen.sqlstates, is_undone_, run_->is_secret, has_steps});
-    // Unless the server says commit, a COMMIT in the same round trip fails. So it goes along only if that answer is certain.
+    // Unless the server says commit, a COMMIT in the same round trip fails. So it goes along only if that answer is as good as certain.
     const bool is_plain_problem = is_final_error(response.status) && response.status != 409 && !run_->is_secret &&
                                   run_->seen.sqlstates.empty() &&
                                   response.headers.get("Content-Type") == "application/problem+json";
-    commits_with_close_ = query.commits = !step && (succeeds() || is_plain_problem);
+    commits_with_close_ = query.commits = (succeeds() || is_plain_problem) && !must_hear_close_;
     return then(std::move(query), &Machine::closed);
 }
 

@@ -116,6 +116,7 @@ private:
     std::optional<Run> run_;
     bool is_undone_ = false;
     bool commits_with_close_ = false;
+    bool must_hear_close_ = false;  ///< it has said something else than commit, and that answer was lost
     bool has_tried_statement_ = false;
     bool has_added_principal_ = false;
 };

@@ -2,6 +2,7 @@
 #include <utility>
 
 #include "core/final_status.hpp"
+#include "core/sqlstate.hpp"
 #include "exchange.hpp"
 #include "log_text.hpp"
 #include "retry.hpp"
@@ -36,6 +37,10 @@ Next Exchange::Machine::failed_with(const Error& error, const std::exception_ptr
         previous_ = claim_ ? claim_ : previous_;
         may_run_again = request->key.has_value();
         request->report(Event::Kind::in_doubt);
+    }
+    const bool was_not_stored = sqlstate == sqlstate::key_left_in_progress && then_ == &Machine::closed;
+    if (step && was_not_stored && !std::exchange(must_hear_close_, true)) {  // another request has taken the key
+        return begin();
     }
     const bool has_moved = sqlstate == "42883" || sqlstate == "3F000";
     if (has_moved && then_ == &Machine::opened) {  // the next attempt looks for the functions again

@@ -24,6 +24,29 @@ bool is_header_name(std::string_view name) {
     return !name.empty() && name.find_first_not_of(letters) == std::string_view::npos;
 }
 
+bool has_escaped_nul(std::string_view json) {
+    for (std::size_t at = json.find('\\'); at != std::string_view::npos; at = json.find('\\', at + 2)) {
+        if (json.substr(at).starts_with("\\u0000")) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/// The type jsonb has no NUL. It has larger numbers than our parser, so the server judges a body with one.
+bool may_be_jsonb(const std::string& body) {
+    if (nlohmann::json::accept(body)) {
+        return !has_escaped_nul(body);
+    }
+    try {
+        return !nlohmann::json::parse(body).is_discarded();
+    } catch (const nlohmann::json::out_of_range&) {
+        return true;
+    } catch (const nlohmann::json::parse_error&) {
+        return false;
+    }
+}
+
 }  // namespace
 
 bool is_redirect(const http::Response& response) {
@@ -59,8 +82,9 @@ void require_text(const http::Response& response) {
     if (response.body.empty()) {
         return;
     }
-    if (!has_own_headers(response) && !nlohmann::json::accept(response.body)) {
-        throw ProgramError("the response body is not JSON. Set its Content-Type, or Operation::binary.");
+    if (!has_own_headers(response) && !may_be_jsonb(response.body)) {
+        throw ProgramError(
+            "22P02: the response body is not JSON that PostgreSQL can store. Set its Content-Type, or Operation::binary.");
     }
     if (!is_text(response.body)) {
         throw ProgramError("the response body is not text in UTF-8. To store it, set Operation::binary.");

@@ -69,7 +69,7 @@ std::string facts_of(const http::Response& response, const Ending& ending) {
         facts += response.headers.get("Location") ? R"(,"secret":true,"headers":{"Location":""})" : R"(,"secret":true)";
         const std::optional<Uuid> id = id_in(response.body);
         facts += id ? R"(,"resource_id":")" + id->to_string() + '"' : "";
-    } else if (has_own_headers(response)) {
+    } else if (response.headers.begin() != response.headers.end()) {
         facts += ",\"headers\":" + headers_of(response);
     }
     facts += ending.sqlstates.empty() ? "" : ",\"sqlstates\":" + text_of(ending.sqlstates);

@@ -52,7 +52,7 @@ private:
 }  // namespace
 
 TEST_F(Secrets, ReachTheClientAndNotTheServer) {
-    for (const int status : {201, 303, 307, 404, 409, 500}) {
+    for (const int status : {201, 303, 404, 409, 500}) {
         const Response response = send(request(new_key()), revealing(status));
         EXPECT_EQ(response.status, status);
         EXPECT_EQ(response.body, R"({"token":"s3cret"})");

@@ -59,7 +59,7 @@ TEST_F(PreparedStatements, AreMadeOnceUnlessTurnedOff) {
     for (int i = 0; i < 3; ++i) {
         EXPECT_EQ(send(request(new_key()), counting()).status, 201);
     }
-    EXPECT_EQ(count, 7);  // BEGIN, set_config, begin, the two of the handler, complete, COMMIT
+    EXPECT_EQ(count, 9);  // BEGIN, set_config, schema, settings, open, the two of the handler, close, COMMIT
     idempotency::Pool another(database.conninfo(), 1, {.transaction_pooler = true});
     use(another);
     EXPECT_EQ(send(request(new_key()), counting()).status, 201);
@@ -165,7 +165,7 @@ TEST_F(AtBegin, WorksForAHandlerInSteps) {
         redirect.headers.set("Location", json::parse(page)[0]);
         return redirect;
     };
-    send(request(new_key()), handler);  // the connection asks once whether the database stores redirects
+    send(request(new_key()), handler);  // the stage asks once for the schema
     proxy.round_trips();
     const std::string key = new_key();
     const Response first = send(request(key), handler);

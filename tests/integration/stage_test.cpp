@@ -288,7 +288,7 @@ TEST_F(StoredFinal, InvalidRequestSaysWhere) {
 TEST_F(Unstorable, SuccessBecomes500AndIsRolledBack) {
     for (const std::string& body :
          {std::string("not json"), std::string(R"({"a":"\u0000"})"), std::string(R"({"a":"\ud800"})"),
-          std::string(R"({"a":1e999999})"), std::string("\xff\xfe"), std::string("{\"a\":1} x")}) {
+          std::string("{\"a\":01}"), std::string("\xff\xfe"), std::string("{\"a\":1} x")}) {
         const std::string key = new_key();
         const Response response = send(request(key), [&](const Request&, Context& context) {
             context.transaction().execute("INSERT INTO effects VALUES ('lost')");
@@ -391,8 +391,18 @@ TEST_F(PerPrincipal, UnknownPrincipalIs401) {
     EXPECT_EQ(effects(), 0);
 }
 
-TEST_F(Log, NamesEachKindOfRedirectThatWasRolledBack) {
+TEST_F(Unstorable, AnotherRedirectAfterAWriteIsA500IfTheOperationAllowsRedirects) {
     operation.redirects = true;
+    const Response response = send(request(new_key()), [&](const Request&, Context& context) {
+        write(context.transaction(), "order");
+        return Response{307, {}, ""};
+    });
+    EXPECT_EQ(response.status, 500);
+    EXPECT_EQ(keys() + effects(), 0);
+    EXPECT_EQ(logged("use a 303"), 1);
+}
+
+TEST_F(Log, NamesEachKindOfRedirectThatWasRolledBack) {
     for (const int status : {300, 302, 307, 307, 308}) {  // the 302 has no Location
         const Response response = send(request(new_key()), [&](const Request&, Context& context) {
             write(context.transaction(), "order");

@@ -251,10 +251,24 @@ TEST_F(Steps, HaveKeysAndResultsThatOtherLanguagesFind) {
     send(request(key), handler);
     EXPECT_EQ(send(request(key), handler).status, 204) << "and it got the same result";
     EXPECT_EQ(database.value("SELECT count(*) FROM idempotency_keys AS step JOIN idempotency_keys AS request"
-                             " USING (principal_id, action, request_sha256) WHERE request.key = '" +
+                             " USING (principal_id, request_sha256) WHERE request.key = '" +
                              key + "' AND step.response_status = 200 AND step.key = idempotency_key('" +
                              actor.principal_id->to_string() + "', '" + key + "', 'step reserve')"),
               "1");
+}
+
+TEST_F(Steps, BindTheKeySoThatAnotherBodyCannotTakeIt) {
+    const std::string key = new_key();
+    int status = 503;
+    const Handler pay = [&](const Request& made, Context& context) {
+        context.step(made.body, [](Transaction& transaction) { return write(transaction, "reserved"), "1"; });
+        return Response{status, {}, ""};
+    };
+    EXPECT_EQ(send(request(key, R"("by card")"), pay).status, 503);
+    status = 204;
+    EXPECT_EQ(send(request(key, R"("by wallet")"), pay).status, 422);
+    EXPECT_EQ(send(request(key, R"("by card")"), pay).status, 204);
+    EXPECT_EQ(effects(), 1);
 }
 
 TEST_F(Steps, RunAgainAfterAConflictAndTheHandlerDoesNot) {

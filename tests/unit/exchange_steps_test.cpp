@@ -12,7 +12,6 @@ protected:
         step.claims();
         step.handles(200);
         step.says("commit", 200);
-        step.done();
         EXPECT_EQ(step.result(), "{}");
     }
 };
@@ -25,9 +24,8 @@ TEST_F(InSteps, EachStepAndTheResponseHaveATransaction) {
     EXPECT_EQ(step.argument(0)["step"], "reserve");
     step.says("run");
     ASSERT_EQ(step.done(), "handle");
-    ASSERT_EQ(step.handles(200), "close");
-    ASSERT_EQ(step.says("commit", 200, {}, "37"), "commit");
-    step.done();
+    ASSERT_EQ(step.handles(200), "close and commit");
+    step.says("commit", 200, {}, "37");
     EXPECT_EQ(step.result(), "7");
     ASSERT_EQ(around.handles(redirect(303)), "begin");
     ASSERT_EQ(around.claims(), "close and commit");
@@ -55,7 +53,6 @@ TEST_F(InSteps, TheHooksOfAStepRunWithItsLastAttempt) {
     around.context().on_commit([&] { calls.emplace_back("committed"); });
     step.handles(200);
     step.says("commit", 200);
-    step.done();
     step.exchange.finish(around.context());
     EXPECT_THAT(calls, ElementsAre("committed"));
     EXPECT_EQ(around.context().calls().size(), 1U);
@@ -76,6 +73,9 @@ TEST_F(InSteps, ARefusalIsTheResponseAndStopsFurtherSteps) {
     Driven& step = step_of(around, "reserve");
     step.claims();
     step.handles(200);
+    ASSERT_EQ(step.fails("IK002"), "begin");
+    step.claims();
+    ASSERT_EQ(step.handles(200), "close");
     step.says("send", 422);
     EXPECT_ANY_THROW(step.result());
     EXPECT_ANY_THROW(step_of(around, "refund"));

@@ -17,7 +17,7 @@ void note_result(PGconn* connection, const PGresult* result, ConnectionState& st
     if (PQresultStatus(result) == PGRES_FATAL_ERROR) {
         const char* const sqlstate = PQresultErrorField(result, PG_DIAG_SQLSTATE);
         if (sqlstate != nullptr && sqlstate != failed_before) {
-            state.note_error(sqlstate);
+            state.last_error = sqlstate;
         }
         return;
     }

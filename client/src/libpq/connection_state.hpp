@@ -7,7 +7,6 @@
 #include <functional>
 #include <map>
 #include <memory>
-#include <set>
 #include <string>
 
 #include "rollback_watch.hpp"
@@ -23,18 +22,12 @@ struct ConnectionState {
     bool can_notice_leaving = true;  ///< whether the server knows client_connection_check_interval
     std::string at_begin;            ///< a statement for the beginning of each transaction, or empty
     std::string last_error;          ///< the SQLSTATE of the last error that was not a consequence of another one
-    std::set<std::string> errors;    ///< all of those since the last handler began
     bool was_reset = false;          ///< PQreset has connected again, without the settings of the pool
     bool is_open = true;             ///< false after PQfinish
     bool stores_headers = false;     ///< the database is known to have idempotency_end_with_headers
     unsigned results = 0;            ///< how many came so far, also for the application's own statements
     RollbackWatch rollbacks;
     std::shared_ptr<RequestScope> request;  ///< null unless the stage has borrowed the connection
-
-    void note_error(const std::string& sqlstate) {
-        last_error = sqlstate;
-        errors.insert(sqlstate);
-    }
 
     void forget_prepared() {
         prepared.clear();

@@ -51,7 +51,6 @@ void RequestTransaction::enter_handler(bool holds_key) {
         TransactionAccess::state(transaction_)->flush_queue();
     }
     session_of(transaction_).last_error.clear();
-    session_of(transaction_).errors.clear();
     activity_before_ = activity();
 }
 
@@ -61,7 +60,9 @@ void RequestTransaction::leave_handler(protocol::Seen& seen) {
     request.is_doomed |= request.savepoints.size() > TransactionAccess::state(transaction_)->level;
     seen.has_statement = activity() != activity_before_;
     seen.failure = transaction_.failure();
-    seen.sqlstates.assign(session.errors.begin(), session.errors.end());
+    if (!session.last_error.empty()) {  // a savepoint has cured those before it
+        seen.sqlstates = {session.last_error};
+    }
     seen.has_inner_commit = request.has_inner_commit;
 }
 

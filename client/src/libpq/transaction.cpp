@@ -265,7 +265,7 @@ std::vector<Rows> Transaction::State::flush(bool commits) {
     const bool has_failed = reply.error || (commits && reply.last_command == "ROLLBACK");
     is_expected = PQtransactionStatus(connection) != PQTRANS_IDLE || (is_expected && (!commits || has_failed));
     if (reply.error && reply.error->sqlstate() != "25P02") {
-        session->note_error(reply.error->sqlstate());  // after a COPY, the server has another one
+        session->last_error = reply.error->sqlstate();  // after a COPY, the server has another one
     }
     if (reply.is_outdated) {
         throw Error("40001", "a prepared statement no longer fits its table", reply.error->what());
