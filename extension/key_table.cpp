@@ -171,8 +171,10 @@ std::optional<StartedRow> KeyTable::insert(const Request& request) const {
         CommandCounterIncrement();
         return GetCurrentCommandId(false);
     });
-    StartedRow started{InvalidOid,         {},           request.called_at,
-                       request.expires_at, next_command, GetCurrentTransactionIdIfAny()};
+    // With Citus, the row is on another server, and this one has given the subtransaction no number yet.
+    const TransactionId xid =
+        pg::call([] { return IsSubTransaction() ? GetCurrentTransactionId() : GetCurrentTransactionIdIfAny(); });
+    StartedRow started{InvalidOid, {}, request.called_at, request.expires_at, next_command, xid};
     // A partition has another number, and so has a shard of Citus on its own server.
     if (OidIsValid(table) && DatumGetObjectId(*pg::column(1)) == table) {
         started.table = table;

@@ -40,6 +40,7 @@ check lint          600  tests/static/lint.sh
 check lint.python   600  tests/static/python.sh
 check lint.javascript 600 tests/static/javascript.sh
 check portable      300  tests/regress/run.sh portable
+check protocol      600  tests/conformance/protocol/run.sh
 check random        300  tests/regress/run.sh random
 check schema        300  tests/regress/run.sh schema
 check installation  600  tests/operations/installation.sh
@@ -53,6 +54,7 @@ check docs          300  tests/docs/pages.sh
 all   crash         600  tests/faults/crash/run.sh
 all   upgrade_from_source 1800 tests/operations/upgrade/from_source.sh
 all   anomalies    1800  tests/faults/anomalies/run.sh
+all   protocol_faults 1800 tests/conformance/protocol/run.sh faults
 all   sessions      300  tests/faults/sessions.py
 all   portable_sessions 300 tests/faults/sessions.py 60 portable
 all   languages     900  tests/docs/languages.sh

@@ -1,6 +1,7 @@
 -- idempotency_open and idempotency_close: what each tells the library to do next.
 \a \t
 \set SHOW_CONTEXT never
+SET client_min_messages = warning;
 CREATE TABLE orders (sku text);
 -- A success commits with its effect. The first response and the replay have the same headers and bytes, and the JSON can be queried.
 BEGIN;
@@ -65,12 +66,12 @@ COMMIT;
 BEGIN;
 SELECT open(4);
 SAVEPOINT operation;
-INSERT INTO lines SELECT id FROM principals;
+INSERT INTO lines VALUES ('00000000-0000-7000-8000-000000000001');
 SELECT close('{"status": 204}');
 COMMIT;
 BEGIN;
 SELECT open(5);
-INSERT INTO lines SELECT id FROM principals;
+INSERT INTO lines VALUES ('00000000-0000-7000-8000-000000000001');
 SELECT close('{"status": 204}');
 COMMIT;
 SELECT (SELECT array_agg(sku) FROM orders), count(*), current_setting('transaction_read_only') FROM lines;
