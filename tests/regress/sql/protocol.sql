@@ -77,7 +77,7 @@ COMMIT;
 SELECT (SELECT array_agg(sku) FROM orders), count(*), current_setting('transaction_read_only') FROM lines;
 -- A binary body is replayed byte for byte. The older functions refuse it.
 BEGIN;
-SELECT open(6), close('{"status": 200, "headers": {"Content-Type": "image/png"}}', '\x89504e470d0a1a0aff');
+SELECT open(6), close('{"status": 200, "headers": {"Content-Type": "image/png"}}', '\x89504e47ff');
 SELECT open(7), close('{"status": 200}', '\x610062');
 COMMIT;
 SELECT open(6), open(7);
