@@ -30,6 +30,7 @@ check doctor       1200  tests/tools/doctor/run.sh
 check portable_http 600  tests/conformance/run.sh portable
 check python        900  tests/conformance/run.sh python
 check upgrade       600  tests/operations/upgrade/run.sh
+check libpqxx       900  tests/libpqxx/run.sh
 check recipes       600  tests/docs/recipes.py
 check migrations    600  tests/operations/migrations.sh
 check install      1800  tests/packaging/install.sh
@@ -71,6 +72,9 @@ all   differential 3600  tests/tools/fingerprint.sh long
 all   fuzz          900  tests/faults/fuzz/run.sh
 all   assertions   3600  tests/faults/assertions.sh
 all   sanitizers   3600  tests/faults/sanitize.sh
+all   more_libpqxx.portable 1800 tests/libpqxx/run.sh portable
+all   more_libpqxx.address 1800 tests/libpqxx/run.sh address,undefined
+all   more_libpqxx.thread 1800 tests/libpqxx/run.sh thread
 all   coverage     1800  tests/coverage/run.sh
 all   coverage.node 900  tests/coverage/node.sh
 all   coverage.python 900 tests/coverage/python.sh

@@ -1,0 +1,283 @@
+// The transaction of a keyed request on a borrowed connection: our statements, and what the handler does between them.
+#pragma once
+
+#include <algorithm>
+#include <exception>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "idempotency/protocol.hpp"
+#include "libpqxx_watch.hpp"
+
+namespace idempotency::libpqxx::detail {
+
+/// libpqxx 6 opens a lost connection again, and would commit the rest of a transaction statement by statement.
+inline void allow_reconnecting([[maybe_unused]] Connection& connection, [[maybe_unused]] bool is_allowed) {
+#if PQXX_VERSION_MAJOR < 7
+#include <pqxx/internal/ignore-deprecated-pre.hxx>
+    connection.inhibit_reactivation(!is_allowed);
+#include <pqxx/internal/ignore-deprecated-post.hxx>
+#endif
+}
+
+/// A pool for libpqxx 6 can rely on that, and lend a connection that is closed.
+inline Connection& opened(Connection& connection) {
+#if PQXX_VERSION_MAJOR < 7
+#include <pqxx/internal/ignore-deprecated-pre.hxx>
+    if (!connection.is_open()) {
+        connection.disconnect();
+        connection.activate();
+    }
+#include <pqxx/internal/ignore-deprecated-post.hxx>
+#endif
+    return connection;
+}
+
+/// Our statements go through libpq, so libpqxx knows of no transaction, and the handler can open its own.
+class Session {
+public:
+    explicit Session(std::shared_ptr<pqxx::connection> loan) : loan_(std::move(loan)) {
+        watch_.emplace(opened(*loan_), [this](const PGresult* result) { see(result); });
+        allow_reconnecting(*loan_, false);
+    }
+    ~Session() { allow_reconnecting(*loan_, true); }
+
+    [[nodiscard]] const std::shared_ptr<pqxx::connection>& loan() const noexcept { return loan_; }
+
+    // --- Our statements. They throw Error.
+
+    void begin() {
+        const PGTransactionStatusType status = PQtransactionStatus(watch_->raw());
+        if (status != PQTRANS_IDLE && !watch_->is_lost()) {
+            throw ProgramError("the pool has lent a connection that is in a transaction");
+        }
+        has_begun_ = true;
+        run("BEGIN");
+    }
+
+    protocol::Values run(const std::string& sql, const protocol::Values& values = {}) {
+        const Result result = execute(sql, values, "08006");
+        protocol::Values row;
+        for (int column = 0; PQntuples(result.get()) > 0 && column < PQnfields(result.get()); ++column) {
+            const bool is_null = PQgetisnull(result.get(), 0, column) != 0;
+            row.push_back(is_null ? std::nullopt : std::optional<std::string>(PQgetvalue(result.get(), 0, column)));
+        }
+        return row;
+    }
+
+    void commit() {
+        if (std::string_view(PQcmdStatus(execute("COMMIT", {}, "08007").get())) != "COMMIT") {
+            throw Error("25P02", "the server has answered COMMIT with a rollback");
+        }
+    }
+
+    /// Rolls back what is open. From then on the connection is an ordinary one.
+    void end() noexcept {
+        is_in_handler_ = false;
+        if (has_work_ || may_keep_lock_) {
+            watch_->cut();
+        }
+        if (has_begun_ && (is_refused() || PQtransactionStatus(watch_->raw()) != PQTRANS_IDLE)) {
+            PQclear(PQexec(watch_->raw(), "ROLLBACK"));  // after a cut, this shows the pool that it is closed
+        }
+        watch_.reset();
+    }
+
+    // --- The handler.
+
+    void enter_handler() noexcept { is_in_handler_ = true; }
+
+    /// @throws ProgramError if the request has to fail
+    [[nodiscard]] protocol::Seen leave_handler() {
+        is_in_handler_ = false;
+        if (has_work_) {
+            note_refusal("a libpqxx::Work was still open when its handler returned");
+        }
+        throw_refusal();
+        if (watch_->is_lost()) {
+            seen_.has_statement = true;
+            seen_.failure = "08006";
+        } else if (has_failed()) {
+            seen_.failure = seen_.sqlstates.empty() ? "25P02" : seen_.sqlstates.back();
+        }
+        return seen_;
+    }
+
+    /// Throws the exception that the protocol needs for one of the handler. libpqxx drops some SQLSTATEs.
+    [[noreturn]] void throw_for(const std::exception_ptr& exception) {
+        is_in_handler_ = false;
+        throw_refusal();
+        const std::optional<std::string> message = database_message_in(exception);
+        if (message && watch_->is_lost()) {
+            throw Error("08006", *message);
+        }
+        if (message && !seen_.sqlstates.empty()) {
+            throw Error(seen_.sqlstates.back(), *message);
+        }
+        std::rethrow_exception(exception);
+    }
+
+    /// The request fails, even if the handler catches this.
+    [[noreturn]] void refuse(const char* reason) {
+        note_refusal(reason);
+        throw ProgramError(reason);
+    }
+
+    // --- The transactions of the handler.
+
+    void require_no_work() {
+        if (has_work_) {
+            refuse(
+                "a keyed request has one connection, and a libpqxx::Work is open on it. Pass that transaction on, or end"
+                " it first.");
+        }
+    }
+
+    void begin_work() {
+        require_no_work();
+        if (has_set_constraints_) {
+            refuse("SET CONSTRAINTS lasts until a keyed request ends, so no other transaction can follow it");
+        }
+        has_work_ = seen_.has_statement = true;
+    }
+
+    void end_work(bool has_committed) noexcept {
+        has_work_ = false;
+        has_set_constraints_ &= has_committed;
+        has_bare_write_ &= !has_committed;
+        seen_.has_inner_commit |= has_committed;
+    }
+
+    /// After this, nothing of this attempt can commit.
+    void cut() const noexcept {
+        if (watch_) {
+            watch_->cut();
+        }
+    }
+
+    [[nodiscard]] bool has_failed() const noexcept {
+        return watch_ && PQtransactionStatus(watch_->raw()) == PQTRANS_INERROR;
+    }
+
+private:
+    using Result = std::unique_ptr<PGresult, decltype(&PQclear)>;
+
+    Result execute(const std::string& sql, const protocol::Values& values, const char* sqlstate_if_lost) {
+        std::vector<const char*> texts;
+        for (const std::optional<std::string>& value : values) {
+            texts.push_back(value ? value->c_str() : nullptr);
+        }
+        const int count = static_cast<int>(texts.size());
+        Result result(PQexecParams(watch_->raw(), sql.c_str(), count, nullptr, texts.data(), nullptr, nullptr, 0),
+                      PQclear);
+        const ExecStatusType status = PQresultStatus(result.get());
+        if (status == PGRES_COMMAND_OK || status == PGRES_TUPLES_OK) {
+            return result;
+        }
+        const std::string sqlstate = field(result.get(), PG_DIAG_SQLSTATE);
+        if (watch_->is_lost() || sqlstate.empty()) {
+            throw Error(sqlstate_if_lost, PQerrorMessage(watch_->raw()));
+        }
+        throw Error(sqlstate, field(result.get(), PG_DIAG_MESSAGE_PRIMARY), field(result.get(), PG_DIAG_MESSAGE_DETAIL),
+                    field(result.get(), PG_DIAG_MESSAGE_HINT));
+    }
+
+    static std::string field(const PGresult* result, int code) {
+        const char* const text = PQresultErrorField(result, code);
+        return text != nullptr ? text : "";
+    }
+
+    /// The message of an exception of the database, or of such a cause of it.
+    static std::optional<std::string> database_message_in(const std::exception_ptr& exception) {
+        try {
+            std::rethrow_exception(exception);
+        } catch (const pqxx::failure& failure) {
+            return failure.what();
+        } catch (const std::nested_exception& outer) {
+            return outer.nested_ptr() ? database_message_in(outer.nested_ptr()) : std::nullopt;
+        } catch (...) {
+            return std::nullopt;
+        }
+    }
+
+    void see(const PGresult* result) {
+        if (!is_in_handler_) {
+            return;
+        }
+        seen_.has_statement = true;
+        const std::string_view tag = PQcmdStatus(const_cast<PGresult*>(result));
+        const std::string sqlstate = field(result, PG_DIAG_SQLSTATE);
+        // ROLLBACK TO has the tag ROLLBACK too, and a COMMIT that the open key prevents has only an error.
+        const bool may_have_ended = tag == "ROLLBACK" || !sqlstate.empty();
+        const bool is_control =
+            tag == "BEGIN" || tag == "START TRANSACTION" || tag == "COMMIT" || tag == "PREPARE TRANSACTION";
+        if (is_control || (may_have_ended && watch_->await_status() == PQTRANS_IDLE)) {
+            note_refusal(
+                "a handler has begun or ended a transaction on the connection of its request. Use libpqxx::Work in place"
+                " of pqxx::work, and of BEGIN, COMMIT and ROLLBACK.");
+            watch_->cut();  // else its next statement would commit
+        } else if (!sqlstate.empty()) {
+            see_error(sqlstate);
+        } else if (tag == "SET CONSTRAINTS") {
+            has_set_constraints_ = true;
+        } else if (!has_work_) {
+            see_bare_statement(tag, PQnfields(result) > 0 ? PQfname(result, 0) : "");
+        }
+    }
+
+    void see_error(const std::string& sqlstate) {
+        if (sqlstate == "25001" || sqlstate == "3B001" || sqlstate == "IK002") {
+            note_refusal(
+                "a statement of the handler needs a transaction of its own, such as SET TRANSACTION or SET CONSTRAINTS"
+                " ALL IMMEDIATE, or its savepoint is gone");
+        }
+        if (sqlstate != "25P02") {
+            seen_.sqlstates.push_back(sqlstate);
+        } else if (!has_work_) {  // it would have run without us, and it may have been pg_advisory_unlock
+            may_keep_lock_ = true;
+            note_refusal(
+                "a handler went on after an error in a pqxx::nontransaction. Use a libpqxx::Work for that statement.");
+        }
+    }
+
+    /// A statement of a pqxx::nontransaction. It has no commit at which we could keep the advisory locks.
+    void see_bare_statement(std::string_view tag, std::string_view column) {
+        if (tag == "SAVEPOINT") {  // it would have failed without us
+            note_refusal("a handler has set a savepoint outside of a libpqxx::Work, or after the end of one");
+        }
+        const auto writes = [tag](std::string_view verb) { return tag.starts_with(verb); };
+        has_bare_write_ |=
+            writes("INSERT") || writes("UPDATE") || writes("DELETE") || writes("MERGE") || writes("COPY");
+        if (has_bare_write_ && column.starts_with("pg_advisory_unlock")) {
+            note_refusal(
+                "a handler has released an advisory lock after a write in a pqxx::nontransaction. Write in a libpqxx::Work.");
+        }
+    }
+
+    [[nodiscard]] bool is_refused() const noexcept { return refusal_ != nullptr; }
+
+    void note_refusal(const char* reason) noexcept { refusal_ = is_refused() ? refusal_ : reason; }
+
+    void throw_refusal() const {
+        if (is_refused()) {
+            throw ProgramError(refusal_);
+        }
+    }
+
+    std::shared_ptr<pqxx::connection> loan_;
+    std::optional<Watch> watch_;  ///< until end()
+    protocol::Seen seen_{.has_statement = false};
+    const char* refusal_ = nullptr;  ///< the first reason why the request has to fail
+    bool has_begun_ = false;
+    bool is_in_handler_ = false;
+    bool has_work_ = false;  ///< a transaction of the handler is open
+    bool has_set_constraints_ = false;
+    bool has_bare_write_ = false;
+    bool may_keep_lock_ = false;
+};
+
+}  // namespace idempotency::libpqxx::detail

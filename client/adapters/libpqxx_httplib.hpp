@@ -1,0 +1,147 @@
+// Protects the handlers that a service on cpp-httplib and libpqxx has: server.Post("/orders", routes.protect(operation, handler));
+#pragma once
+
+#include <httplib.h>
+
+#include <algorithm>
+#include <functional>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <variant>
+#include <vector>
+
+#include "libpqxx.hpp"
+
+namespace idempotency::libpqxx {
+
+/// Makes plain handlers for httplib::Server, so the order of your routes and the limits of your server stay.
+class HttplibRoutes {
+public:
+    /// Says who has sent a request, or refuses it. An exception goes to the server.
+    using Authenticate = std::function<std::variant<Actor, Problem>(const httplib::Request&)>;
+
+    /// @param database must outlive the server
+    HttplibRoutes(const Database& database, Authenticate authenticate)
+        : database_(&database), authenticate_(std::move(authenticate)) {}
+
+    /// The handler to register with the server. With a key, yours has to put its whole body into the response, and cannot stream it.
+    [[nodiscard]] httplib::Server::Handler protect(Operation operation, httplib::Server::Handler handler) const {
+        return [routes = *this, operation = std::move(operation), handler = std::move(handler)](
+                   const httplib::Request& request, httplib::Response& response) {
+            routes.handle(operation, handler, request, response);
+        };
+    }
+
+private:
+    void handle(const Operation& operation, const httplib::Server::Handler& handler, const httplib::Request& request,
+                httplib::Response& response) const {
+        bool is_untouched = false;
+        http::Response result = database_->handle(operation, authenticate_(request), from(request), [&] {
+            is_untouched = !Database::context().is_keyed();
+            if (is_untouched) {
+                handler(request, response);
+                return http::Response{status_of(response), {}, {}};
+            }
+            httplib::Response attempt;
+            handler(request, attempt);
+            return from(std::move(attempt));
+        });
+        if (!is_untouched) {
+            const_cast<httplib::Request&>(request).ranges.clear();  // else httplib would make a 416 after the effect
+            send(std::move(result), response);
+        }
+    }
+
+    static int status_of(const httplib::Response& response) { return response.status == -1 ? 200 : response.status; }
+
+    static http::Request from(const httplib::Request& request) {
+        http::Request translated{request.method, request.target, {}, request.body};
+        for (const auto& [name, value] : request.headers) {
+            translated.headers.add(name, value);
+        }
+        if (request.is_multipart_form_data() && request.has_header("Idempotency-Key")) {
+            join_upload(parts_of(request), translated);
+        }
+        return translated;
+    }
+
+    struct Part {
+        std::string_view name, content, filename = {}, content_type = {};
+    };
+
+    /// Newer versions of httplib keep fields and files apart.
+    static std::vector<Part> parts_of(const auto& request) {
+        std::vector<Part> parts;
+        const auto add_files = [&parts](const auto& files) {
+            for (const auto& [name, file] : files) {
+                parts.push_back({name, file.content, file.filename, file.content_type});
+            }
+        };
+        if constexpr (requires { request.form; }) {
+            for (const auto& [name, field] : request.form.fields) {
+                parts.push_back({name, field.content});
+            }
+            add_files(request.form.files);
+        } else {
+            add_files(request.files);
+        }
+        return parts;
+    }
+
+    /// httplib keeps only the parts of an upload, and the fingerprint needs a body.
+    static void join_upload(const std::vector<Part>& parts, http::Request& request) {
+        std::string boundary = "idempotency";
+        const auto has_boundary = [&](const Part& part) { return part.content.find(boundary) != std::string::npos; };
+        for (int number = 0; std::ranges::any_of(parts, has_boundary); ++number) {
+            boundary = "idempotency" + std::to_string(number);
+        }
+        request.headers.set("Content-Type", "multipart/form-data; boundary=" + boundary);
+        std::string& body = request.body;
+        for (const Part& part : parts) {
+            body.append("--" + boundary + "\r\nContent-Disposition: form-data; name=\"").append(part.name).append("\"");
+            if (!part.filename.empty()) {
+                body.append("; filename=\"").append(part.filename).append("\"");
+            }
+            if (!part.content_type.empty()) {
+                body.append("\r\nContent-Type: ").append(part.content_type);
+            }
+            body.append("\r\n\r\n").append(part.content).append("\r\n");
+        }
+        body += "--" + boundary + "--\r\n";
+    }
+
+    static bool is_streamed(const auto& response) {
+        if constexpr (requires { response.file_content_path_; }) {
+            return response.content_provider_ || !response.file_content_path_.empty();
+        } else {
+            return static_cast<bool>(response.content_provider_);
+        }
+    }
+
+    static http::Response from(httplib::Response response) {
+        if (is_streamed(response)) {
+            throw ProgramError("a streamed response cannot be stored. Use set_content.");
+        }
+        http::Response translated{status_of(response), {}, std::move(response.body)};
+        for (const auto& [name, value] : response.headers) {
+            translated.headers.add(name, value);
+        }
+        return translated;
+    }
+
+    /// Keeps headers that the application has set already, such as those of CORS.
+    static void send(http::Response from, httplib::Response& response) {
+        response.status = from.status;
+        for (const auto& [name, value] : from.headers) {
+            response.headers.erase(name);
+        }
+        response.headers.insert(from.headers.begin(), from.headers.end());
+        response.body = std::move(from.body);
+    }
+
+    const Database* database_;
+    Authenticate authenticate_;
+};
+
+}  // namespace idempotency::libpqxx

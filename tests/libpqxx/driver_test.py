@@ -1,0 +1,321 @@
+"""Tests the driver for libpqxx where the conformance program ends. run.sh sets the environment."""
+import os
+import subprocess
+import urllib.parse
+from collections.abc import Iterator
+from pathlib import Path
+
+import psycopg
+import pytest
+from client import Response
+from programs import Program
+from script import COUNT, GATE, KILL_SESSION, RANDOM, THROW, Action
+from script import action, failure, hook, in_attempts, insert, script, sql, step, write
+from trial import Target, Trial, expect_fresh, expect_replay, new_key
+from wire import Wire
+
+TABLES = ["public.items", "public.parts", "public.seats", "other.items"]
+ORPHAN = sql("INSERT INTO parts VALUES (1)")
+PARENT = sql("INSERT INTO items VALUES (1)")
+
+
+def block(verb: str, *actions: Action) -> Action:
+    return action(verb, "", *actions)
+
+
+@pytest.fixture(scope="module")
+def wire() -> Wire:
+    return Wire(f"{os.environ['PGHOST']}/.s.PGSQL.{os.environ['PGPORT']}")
+
+
+@pytest.fixture(scope="module")
+def log(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return tmp_path_factory.mktemp("service") / "log"
+
+
+@pytest.fixture(scope="module")
+def target(wire: Wire, log: Path) -> Iterator[Target]:
+    conninfo = f"host=127.0.0.1 port={wire.port} user=service dbname=test"
+    command = [os.environ["SERVICE"], conninfo + " sslmode=disable gssencmode=disable"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log.open("a")) as service:
+        assert service.stdout
+        url = urllib.parse.urlsplit(service.stdout.readline().split()[-1].decode())
+        database = psycopg.connect("dbname=test", autocommit=True)
+        yield Target(url, database, psycopg.connect("dbname=test"), timeout=120)
+        has_survived = service.poll() is None
+        service.terminate()
+    assert has_survived, log.read_text()
+
+
+@pytest.fixture
+def t(target: Target, log: Path) -> Iterator[Trial]:
+    trial = Trial(target)
+    take_rows(trial)
+    log.write_text("")
+    yield trial
+    assert trial.post(route="/lent").body == b"0"
+    trial.close()
+
+
+def take_rows(t: Trial) -> list[list[str]]:
+    """Returns the rows of each table, and deletes them."""
+    deletes = [f"t{i} AS (DELETE FROM {name} r RETURNING r::text)" for i, name in enumerate(TABLES)]
+    arrays = [f"ARRAY(SELECT r FROM t{i} ORDER BY 1)" for i in range(len(TABLES))]
+    return list(t.value(f"WITH {', '.join(deletes)} SELECT json_build_array({', '.join(arrays)})"))
+
+
+def expect_refusal(t: Trial, response: Response, log: Path, reason: str) -> None:
+    expect_fresh(response, 500)
+    t.expect_nothing_committed()
+    assert reason in log.read_text()
+
+
+def test_random_handlers_commit_the_same_or_nothing(t: Trial) -> None:
+    nothing, count, refusals, successes = take_rows(t), int(os.environ["PROGRAMS"]), 0, 0
+    for seed in range(count):
+        program = Program(seed)
+        handler, key = script(*program.actions), new_key()
+        bare = t.post(handler, "/bare")
+        expected = take_rows(t)
+        unkeyed = t.post(handler, key="")
+        assert (unkeyed.status, unkeyed.body, take_rows(t)) == (
+            bare.status,
+            bare.body,
+            expected,
+        ), seed
+        keyed = t.post(handler, key=key)
+        if keyed.status == 201:
+            expect_replay(t.post(handler, key=key), keyed)
+            assert (bare.status, keyed.json(), take_rows(t)) == (201, bare.json(), expected), seed
+            successes += 1
+        else:
+            assert (keyed.status, take_rows(t)) == (500, nothing), seed
+            assert bare.status == 500 or program.may_be_refused, seed
+            refusals += bare.status == 201
+    print(f"{count} handlers: {successes} successes, {refusals} refusals")
+    assert successes > count * 0.6 and 0 < refusals < count * 0.2
+
+
+CAUGHT = block("ignore", block("commit", write("lost"), sql(failure("23505"))))
+SWALLOWED = block(
+    "ignore", block("commit", block("ignore", write()), action("parameter", "SELECT $1"))
+)
+
+
+@pytest.mark.parametrize(
+    "route, handler, status, effects",
+    [
+        ("/plain", script(write(), CAUGHT, RANDOM), 201, ["order"]),
+        ("/plain", script(SWALLOWED), 201, ["order"]),
+        ("/plain", script(write(), RANDOM, status=409), 409, []),
+        (
+            "/steps",
+            script(step("one", write("one")), step("two", write("two"))),
+            201,
+            ["one", "two"],
+        ),
+    ],
+    ids=["success", "catch_all", "final_error", "steps"],
+)
+def test_cut_at_any_message_has_one_effect(
+    t: Trial, wire: Wire, route: str, handler: str, status: int, effects: list[str]
+) -> None:
+    t.post(handler, route)
+    for message in range(1000):
+        t.value("WITH deleted AS (DELETE FROM conformance.effects) SELECT 1")
+        key = new_key()
+        wire.watch(cut_at=message)
+        first = t.start(handler, route, key=key).final_response()
+        has_cut = wire.has_cut
+        wire.watch()
+        assert (first.status, t.effects()) == (status, effects), message
+        expect_replay(t.post(handler, route, key=key), first)
+        if not has_cut:
+            break
+    print(f"{message} cuts")
+    assert 30 < message < 999
+
+
+def test_round_trips(t: Trial, wire: Wire) -> None:
+    def count(route: str, key: str, status: int = 201) -> int:
+        wire.watch()
+        assert t.post(script(write(), status=status), route, key=key).status == status
+        return wire.round_trips
+
+    count("/plain", new_key())
+    assert (count("/bare", ""), count("/plain", "")) == (3, 3)
+    assert (count("/plain", t.key), count("/plain", t.key)) == (8, 3)
+    assert count("/plain", new_key(), 409) == 9
+
+
+def test_without_a_key_an_error_response_keeps_what_was_committed(t: Trial) -> None:
+    response = t.post(script(block("commit", write(), hook()), hook("late"), status=409), key="")
+    assert (response.status, response.header("Correlation-Id")) == (409, None)
+    t.expect_effects("order", "hook")
+
+
+def test_without_a_key_a_conflict_goes_to_the_server(t: Trial) -> None:
+    assert t.post(script(write(), sql(in_attempts(1, failure("40001")))), key="").status == 500
+    t.expect_attempts(1)
+    t.expect_effects("order")
+
+
+@pytest.mark.parametrize("key", [None, ""], ids=["keyed", "without a key"])
+@pytest.mark.parametrize("end", ["rollback", "forget"])
+def test_transaction_without_commit_drops_its_work_and_hooks(
+    t: Trial, end: str, key: str | None
+) -> None:
+    expect_fresh(t.post(script(block(end, write("lost"), hook("lost")), write(), hook()), key=key))
+    t.expect_effects("order", "hook")
+
+
+@pytest.mark.parametrize(
+    "statement",
+    ["SET LOCAL statement_timeout = 1; SELECT pg_sleep(60)", failure("53200")],
+    ids=["timeout", "memory"],
+)
+def test_409_made_of_a_temporary_error_is_not_stored(t: Trial, statement: str) -> None:
+    assert t.post(script(action("catch", statement), status=409)).status in (409, 503)
+    t.expect_nothing_committed()
+    expect_fresh(t.post())
+
+
+def test_409_made_of_a_deadlock_in_a_subtransaction_runs_again(t: Trial) -> None:
+    inner = block("ignore", block("commit", sql(in_attempts(1, failure("40P01")))))
+    expect_fresh(t.post(script(block("commit", inner), status=409)), 409)
+    t.expect_attempts(2)
+
+
+def test_409_made_of_a_lost_connection_runs_again(t: Trial) -> None:
+    expect_fresh(t.post(script(action("catch", in_attempts(1, KILL_SESSION)), status=409)), 409)
+    t.expect_attempts(2)
+
+
+def test_statements_after_a_lost_connection_do_not_commit(t: Trial) -> None:
+    late = block("ignore", action("parameter", "INSERT INTO conformance.effects VALUES ($1)"))
+    t.post(
+        script(block("ignore", block("commit", action("catch", KILL_SESSION), late, late, late)))
+    )
+    t.expect_nothing_committed()
+
+
+@pytest.mark.parametrize("control", ["COMMIT", "ROLLBACK", "END", "ABORT", "ROLLBACK; BEGIN"])
+def test_raw_transaction_control_commits_nothing(t: Trial, log: Path, control: str) -> None:
+    late = action("parameter", "INSERT INTO conformance.effects VALUES ($1)")
+    inner = block("commit", write(), action("catch", control), *[block("ignore", late)] * 3)
+    expect_refusal(t, t.post(script(COUNT, block("ignore", inner))), log, "Use libpqxx::Work")
+    t.expect_attempts(1)
+
+
+@pytest.mark.parametrize(
+    "mistake, reason",
+    [
+        (block("pqxx_work", write()), "in place of pqxx::work"),
+        (block("work_elsewhere", write()), "on another connection"),
+        (block("commit", block("second", write())), "one connection"),
+        (block("nontransaction", block("second", write())), "one connection"),
+        (block("nontransaction", sql("SAVEPOINT a")), "savepoint outside"),
+        (block("leave_open", write()), "still open"),
+        (sql("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE"), "transaction of its own"),
+        (block("ignore", sql("SET CONSTRAINTS ALL DEFERRED"), write()), "SET CONSTRAINTS"),
+    ],
+    ids=[
+        "pqxx::work",
+        "pool",
+        "two at once",
+        "in nontransaction",
+        "savepoint",
+        "left open",
+        "isolation",
+        "constraints",
+    ],
+)
+def test_refusal_holds_even_if_it_is_caught(
+    t: Trial, log: Path, mistake: Action, reason: str
+) -> None:
+    expect_refusal(t, t.post(script(write(), block("ignore", mistake))), log, reason)
+
+
+def test_streamed_response_is_refused(t: Trial, log: Path) -> None:
+    expect_refusal(t, t.post(route="/stream"), log, "streamed")
+
+
+def test_final_error_undoes_a_nontransaction(t: Trial) -> None:
+    handler = script(
+        block("nontransaction", write(), action("catch", failure("23505"))), status=409
+    )
+    first = t.post(handler)
+    expect_replay(t.post(), first)
+    t.expect_effects()
+
+
+def test_set_local_ends_with_its_transaction(t: Trial) -> None:
+    read = action(
+        "query", "SELECT concat(current_user, current_schema, current_setting('app.tenant'))"
+    )
+    settings = [
+        sql(f"SET LOCAL {text}") for text in ("ROLE clerk", "search_path = other", "app.tenant = a")
+    ]
+    assert t.post(script(block("commit", *settings, read), read)).json() == [
+        "clerkothera",
+        "servicepublic",
+    ]
+
+
+def test_setting_that_nobody_has_set_stays_null(t: Trial) -> None:
+    t.post(script(sql(KILL_SESSION)))  # the next connection is a new one
+    is_null = action("query", "SELECT current_setting('app.tenant', true) IS NULL")
+    assert t.post(script(write(), is_null)).json() == ["t"]
+
+
+def test_deferred_constraint_fails_the_commit_of_its_transaction(t: Trial) -> None:
+    [error] = t.post(script(block("note", block("commit", ORPHAN)), PARENT)).json()
+    assert "foreign_key_violation" in error
+    assert take_rows(t) == [["(1,)"], [], [], []]
+
+
+def test_constraint_is_deferred_again_in_the_next_transaction(t: Trial) -> None:
+    other = sql("INSERT INTO items VALUES (2)")
+    expect_fresh(t.post(script(other, block("commit", ORPHAN, PARENT))))
+
+
+@pytest.mark.parametrize("shared", ["", "_shared"])
+@pytest.mark.parametrize("lock", ["-5000000000", "-1, 2"])
+def test_released_advisory_lock_is_held_until_the_commit(t: Trial, lock: str, shared: str) -> None:
+    take, release = (
+        sql(f"SELECT pg_advisory_{verb}{shared}({lock})") for verb in ("lock", "unlock")
+    )
+    is_free = f"SELECT pg_try_advisory_xact_lock({lock})"
+    with t.closed_gate():
+        call = t.start(script(action("hold"), take, write(), block("rollback", release), GATE))
+        t.wait_at_gate()
+        assert not t.value(is_free)
+    expect_fresh(call.response())
+    assert t.value(is_free)
+
+
+def test_advisory_lock_around_a_nontransaction_is_refused(t: Trial, log: Path) -> None:
+    take, release = (sql(f"SELECT pg_advisory_{verb}(9)") for verb in ("lock", "unlock"))
+    response = t.post(script(block("nontransaction", take, write(), release)))
+    expect_refusal(t, response, log, "advisory lock")
+
+
+def test_lock_that_could_not_be_released_does_not_stay_in_the_pool(t: Trial) -> None:
+    take, release = (sql(f"SELECT pg_advisory_{verb}(9)") for verb in ("lock", "unlock"))
+    t.post(script(block("nontransaction", take, action("catch", failure("23505")), release)))
+    t.wait_until(lambda: t.value("SELECT pg_try_advisory_xact_lock(9)"), "the lock")
+
+
+def test_handler_on_another_connection_is_reported_and_runs_once(
+    t: Trial, wire: Wire, log: Path
+) -> None:
+    kill = """SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity
+              WHERE state = 'idle in transaction' AND usename = 'service'"""
+    expect_fresh(t.post(script(block("elsewhere", sql(insert("order")), sql(kill))), "/ttl"))
+    t.expect_effects("order")
+    assert "another connection" in log.read_text()
+
+
+def test_conflict_on_another_connection_does_not_run_the_handler_again(t: Trial) -> None:
+    expect_fresh(t.post(script(COUNT, block("elsewhere", sql(failure("40001"))), THROW)), 500)
+    t.expect_attempts(1)

@@ -1,0 +1,64 @@
+#!/usr/bin/env bash
+# Tests the driver for libpqxx with the installed version: the conformance program, driver_test.py, and the diff in docs/libpqxx.md.
+# Prints a line per test. Called by tests/run.sh. The suite matrix runs it with libpqxx 7.
+#
+#   run.sh                    with the extension
+#   run.sh portable           with the SQL-only installation, more random handlers, and more cut connections
+#   run.sh address,undefined  under these sanitizers
+#   run.sh thread
+. "$(dirname "$0")/../support/lib.sh"
+here=tests/libpqxx mode=${1:-extension} installation=up programs=100 chosen='' flags=(-O0)
+export PYTHONPATH=tests/vectors:tests/conformance/protocol PYTHONDONTWRITEBYTECODE=1
+lacks=form_keys,has_effect,older_fingerprints,resource_id
+
+case $mode in
+  extension) chosen='not (cut_at and not success)' ;;
+  portable) installation=portable programs=2000 ;;
+  address,undefined | thread)
+    build=$build/libpqxx-${mode%,*}
+    flags+=("-fsanitize=$mode" -fno-sanitize-recover=all -g1)
+    cmake -S client -B "$build" -DIDEMPOTENCY_SANITIZE="$mode" -DCMAKE_UNITY_BUILD=ON -DCMAKE_BUILD_TYPE=None >/dev/null
+    cmake --build "$build" --target idempotency_protocol >/dev/null
+    # The HTTP library is not instrumented, so it is not seen that its local constants are made before they are read.
+    echo 'called_from_lib:libcpp-httplib.so' >"$work/suppressions"
+    export TSAN_OPTIONS=halt_on_error=1:suppressions=$work/suppressions
+    ;;
+  *) sed -n '5,8s/^#   /usage: /p' "$0" >&2 && trap - EXIT && rmdir "$work" && exit 2 ;;
+esac
+
+compile() { # SOURCE PROGRAM
+  # shellcheck disable=SC2046
+  g++ -std=c++20 -Wall -Wextra -Wshadow -Werror "${flags[@]}" -Iclient -Iclient/include -I"$build/include" -I"$here" \
+    $(pkg-config --cflags libpqxx libpq cpp-httplib) -c "$1" -o "$2.o"
+  # shellcheck disable=SC2046
+  g++ "${flags[@]}" "$2.o" -o "$2" -L"$build" -Wl,-rpath,"$build" -lidempotency_protocol $(pkg-config --libs libpqxx libpq cpp-httplib libcrypto)
+}
+compile "$here/service.cpp" "$work/service"
+
+start_server -c deadlock_timeout=50ms
+sql postgres 'CREATE ROLE service LOGIN'
+new_database test
+migrations/migrate "$installation" dbname=test >/dev/null
+sql test 'GRANT idempotency_app TO service' 'GRANT INSERT ON principals TO service'
+psql --no-psqlrc --quiet --dbname test --file tests/conformance/protocol/setup.sql --file "$here/setup.sql"
+
+: >"$work/proxy"
+tests/conformance/protocol/proxy.py "$PGHOST" "$PGPORT" >"$work/proxy" &
+until port=$(grep -oE '[0-9]+$' "$work/proxy"); do kill -0 $! && sleep 0.05; done
+start_http_server "$work/service" "host=127.0.0.1 port=$port user=service dbname=test"
+tests/conformance/protocol/check.py "$url" dbname=test --without "$lacks" || { failed=1 && tail -n 40 "$work/server"; }
+test_that 'the service has survived' kill "$server"
+
+SERVICE=$work/service PROGRAMS=$programs /usr/bin/python3 -m pytest --verbose -p no:cacheprovider -k "$chosen" "$here/driver_test.py" || failed=1
+
+[ "$mode" = extension ] || exit 0
+cp "$here/shop.cpp" "$work/shop.cpp"
+awk '/^```/ { inside = $0 == "```diff"; next } inside' docs/libpqxx.md >"$work/shop.diff"
+test_that 'the diff of the page applies' "$here/apply.py" "$work/shop.diff" "$work/shop.cpp"
+compile "$work/shop.cpp" "$work/shop"
+start_http_server "$work/shop" 'user=service dbname=test'
+order() { curl --silent --show-error --header 'User: 7' --json '"tea"' "$@" "$url/orders"; }
+two_orders_get() { diff <(echo "$1") <(echo "$(order "${@:2}") $(order "${@:2}")") || ! cat "$work/server"; } # BODIES CURL-OPTION...
+key=$(/usr/bin/python3 -c 'import trial; print(trial.new_key())')
+test_that 'the shop replays an order' two_orders_get '{"id": 1} {"id": 1}' --header "Idempotency-Key: $key"
+test_that 'the shop takes orders without a key' two_orders_get '{"id": 2} {"id": 3}'

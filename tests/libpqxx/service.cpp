@@ -1,0 +1,238 @@
+// The service of tests/conformance/protocol/README.md on libpqxx and cpp-httplib, with more actions for driver_test.py.
+// /bare runs the same scripts on pqxx::work, without the library. Usage: service CONNINFO
+#include <idempotency/adapters/libpqxx_httplib.hpp>
+
+#include <cstdio>
+#include <nlohmann/json.hpp>
+
+#include "pool.hpp"
+
+namespace {
+
+namespace libpqxx = idempotency::libpqxx;
+using nlohmann::json;
+using Borrow = std::function<std::shared_ptr<pqxx::connection>()>;
+
+/// One run of a script. A statement outside of a transaction gets one of its own.
+template <typename Work>
+class Script {
+public:
+    Script(Borrow borrow, Pool& pool, const httplib::Request& request)
+        : borrow_(std::move(borrow)), pool_(pool), request_(request) {}
+
+    void respond(httplib::Response& response) {
+        const json script = json::parse(request_.get_header_value("Script"));
+        run(script["actions"], nullptr);
+        response.status = script["status"];
+        for (const json& header : script["headers"]) {
+            response.headers.emplace(header[0], header[1]);
+        }
+        response.body = script["body"].is_null() ? results_.dump() : bytes_of(script["body"]);
+    }
+
+private:
+    static std::string bytes_of(const std::string& hex) {
+        std::string bytes;
+        for (std::size_t at = 0; at < hex.size(); at += 2) {
+            bytes += static_cast<char>(std::stoi(hex.substr(at, 2), nullptr, 16));
+        }
+        return bytes;
+    }
+
+    void run(const json& actions, pqxx::transaction_base* transaction) {
+        for (const json& action : actions) {
+            const std::string verb = action["do"];
+            if (!run_statement(verb, action["text"], transaction) && !run_block(verb, action["actions"], transaction)) {
+                run_other(verb, action["text"], action["actions"]);
+            }
+        }
+    }
+
+    std::shared_ptr<pqxx::connection> connection() { return held_ ? held_ : borrow_(); }
+
+    pqxx::result execute(const std::string& sql, pqxx::transaction_base* transaction) {
+        if (transaction != nullptr) {
+            return transaction->exec(sql);
+        }
+        const auto loan = connection();
+        Work own(*loan);
+        const pqxx::result result = own.exec(sql);
+        own.commit();
+        return result;
+    }
+
+    bool run_statement(const std::string& verb, const std::string& sql, pqxx::transaction_base* transaction) {
+        if (verb == "sql") {
+            execute(sql, transaction);
+        } else if (verb == "query") {
+            results_.push_back(execute(sql, transaction)[0][0].c_str());
+        } else if (verb == "parameter") {  // libpqxx 6 has another path for these
+#if PQXX_VERSION_MAJOR >= 7
+            transaction->exec(sql, pqxx::params{1});
+#else
+            transaction->exec_params(sql, 1);
+#endif
+        } else if (verb == "catch") {
+            try {
+                execute(sql, transaction);
+            } catch (const pqxx::failure&) {}
+        } else if (verb == "wrap") {
+            try {
+                execute(sql, transaction);
+            } catch (const pqxx::failure&) {
+                std::throw_with_nested(std::runtime_error("wrapped"));
+            }
+        } else {
+            return false;
+        }
+        return true;
+    }
+
+    template <typename Transaction>
+    void run_in(auto& parent, const json& actions, const std::string& end) {
+        Transaction transaction(parent);
+        run(actions, &transaction);
+        if (end == "commit") {
+            transaction.commit();
+        } else if (end == "rollback") {
+            transaction.abort();
+        }
+    }
+
+    bool run_block(const std::string& verb, const json& actions, pqxx::transaction_base* transaction) {
+        const bool is_transaction = verb == "commit" || verb == "rollback" || verb == "forget";
+        if (is_transaction && transaction != nullptr) {
+            run_in<pqxx::subtransaction>(dynamic_cast<pqxx::dbtransaction&>(*transaction), actions, verb);
+        } else if (is_transaction || verb == "second") {
+            run_in<Work>(*connection(), actions, verb == "second" ? "commit" : verb);
+        } else if (verb == "nontransaction") {
+            run_in<pqxx::nontransaction>(*connection(), actions, "commit");
+        } else if (verb == "pqxx_work") {
+            run_in<pqxx::work>(*connection(), actions, "commit");
+        } else if (verb == "elsewhere") {
+            run_in<pqxx::work>(*pool_.borrow(), actions, "commit");
+        } else if (verb == "work_elsewhere") {
+            run_in<Work>(*pool_.borrow(), actions, "commit");
+        } else if (verb == "leave_open") {
+            held_ = connection();
+            run(actions, &open_.emplace(*held_));
+        } else if (verb == "ignore" || verb == "note") {
+            try {
+                run(actions, transaction);
+            } catch (const std::exception& error) {
+                if (verb == "note") {
+                    results_.push_back(typeid(error).name());
+                }
+            }
+        } else {
+            return false;
+        }
+        return true;
+    }
+
+    void run_other(const std::string& verb, const std::string& text, const json& actions) {
+        if (verb == "hold") {
+            held_ = borrow_();
+        } else if (verb == "take") {
+            results_.push_back(json::parse(request_.body)[text]);
+        } else if (verb == "key") {
+            results_.push_back(libpqxx::Database::context().key(text).to_string());
+        } else if (verb == "hook") {
+            libpqxx::Database::context().on_commit([borrow = borrow_, text] {
+                const auto loan = borrow();
+                Work work(*loan);
+                work.exec(text);
+                work.commit();
+            });
+        } else if (verb == "step") {
+            const json results = json::parse(libpqxx::Database::context().step(text, [&] {
+                Script inner(borrow_, pool_, request_);
+                inner.run(actions, nullptr);
+                return inner.results_.dump();
+            }));
+            results_.insert(results_.end(), results.begin(), results.end());
+        } else {
+            throw std::runtime_error(verb);
+        }
+    }
+
+    Borrow borrow_;
+    Pool& pool_;
+    const httplib::Request& request_;
+    json results_ = json::array();
+    std::shared_ptr<pqxx::connection> held_;
+
+public:
+    /// A transaction that can outlive its handler.
+    static inline thread_local std::optional<Work> open_;
+};
+
+std::variant<idempotency::Actor, idempotency::Problem> authenticate(const httplib::Request& request) {
+    if (!request.has_header("User")) {
+        return idempotency::Actor{};
+    }
+    const std::string tenant = request.get_header_value("Tenant");
+    return idempotency::Actor::of(request.get_header_value("User"),
+                                  tenant.empty() ? std::nullopt : std::optional<std::string_view>(tenant));
+}
+
+idempotency::Operation operation(const std::string& name) {
+    return {.action = "conformance." + name,
+            .keyed = true,
+            .key_required = name == "required",
+            .location = name == "location" ? "/orders/{resource_id}" : "",
+            .redirects = true,
+            .in_steps = name == "steps",
+            .ttl = std::chrono::days(name == "ttl" ? 30 : 0),
+            .ignored_fields = name == "ignore" ? std::vector<std::string>{"/sent_at"} : std::vector<std::string>{},
+            .allows_query = true,
+            .binary = true};
+}
+
+void add_route(httplib::Server& server, const std::string& name, const libpqxx::Database& database, Pool& pool) {
+    const auto handler = [&database, &pool, name](const httplib::Request& request, httplib::Response& response) {
+        if (name == "secret") {
+            database.context().mark_one_time_secret();
+        }
+        Script<libpqxx::Work>([&database] { return database.borrow(); }, pool, request).respond(response);
+        if (name == "stream") {
+            response.set_content_provider(1, "text/plain", [](auto, auto, auto& sink) { return sink.write("A", 1); });
+        }
+    };
+    const auto protect = libpqxx::HttplibRoutes(database, authenticate).protect(operation(name), handler);
+    server.Post("/" + name, [protect](const httplib::Request& request, httplib::Response& response) {
+        protect(request, response);
+        Script<libpqxx::Work>::open_.reset();
+    });
+}
+
+}  // namespace
+
+int main(int, char** arguments) {
+    Pool pool(arguments[1], 4);
+    const Borrow borrow = [&pool] { return pool.borrow(); };
+    libpqxx::Options options;
+    options.local_settings.emplace_back("app.tenant");
+    const libpqxx::Database database(borrow, options);
+    const libpqxx::Database known(borrow, {.protocol = {.create_principals = false}});
+
+    httplib::Server server;
+    for (const char* name : {"plain", "required", "secret", "location", "ttl", "ignore", "steps", "stream"}) {
+        add_route(server, name, database, pool);
+    }
+    add_route(server, "known", known, pool);
+    server.Post("/bare", [&](const httplib::Request& request, httplib::Response& response) {
+        Script<pqxx::work>(borrow, pool, request).respond(response);
+    });
+    server.Post("/lent", [&](const auto&, auto& response) { response.body = std::to_string(pool.lent()); });
+
+    int listening = -1;
+    server.set_socket_options([&listening](int socket) { listening = socket; });
+    server.set_tcp_nodelay(true);
+    server.new_task_queue = [] { return new httplib::ThreadPool(64); };
+    const int port = server.bind_to_any_port("127.0.0.1");
+    listen(listening, SOMAXCONN);  // httplib asks for a queue of five
+    std::printf("listening on http://127.0.0.1:%d\n", port);
+    std::fflush(stdout);
+    return server.listen_after_bind() ? 0 : 1;
+}

@@ -1,0 +1,14 @@
+-- The tables of driver_test.py and of shop.cpp.
+CREATE TABLE public.orders (id integer GENERATED ALWAYS AS IDENTITY, item text NOT NULL);
+CREATE TABLE public.items (n integer PRIMARY KEY, note text);
+CREATE TABLE public.parts (item integer REFERENCES public.items DEFERRABLE INITIALLY DEFERRED);
+CREATE TABLE public.seats (n integer UNIQUE DEFERRABLE INITIALLY IMMEDIATE);
+
+-- SET LOCAL search_path decides which of the two tables gets a row.
+CREATE SCHEMA other;
+CREATE TABLE other.items (LIKE public.items INCLUDING ALL);
+
+CREATE ROLE clerk;
+GRANT clerk TO service;
+GRANT USAGE ON SCHEMA other TO PUBLIC;
+GRANT ALL ON public.orders, public.items, public.parts, public.seats, other.items TO PUBLIC;
