@@ -1,0 +1,287 @@
+// Does what an exchange says, with callbacks. It has no rules of the protocol, and no thread waits in it.
+// It runs in Drogon's main loop. So a request can commit while a handler blocks the loop of its HTTP connection.
+#pragma once
+
+#include <drogon/HttpAppFramework.h>
+
+#include <algorithm>
+#include <atomic>
+#include <chrono>
+#include <exception>
+#include <functional>
+#include <memory>
+#include <mutex>
+#include <optional>
+#include <utility>
+#include <variant>
+
+#include "drogon_client.hpp"
+#include "drogon_messages.hpp"
+#include "idempotency/protocol.hpp"
+
+namespace idempotency::on_drogon {
+
+/// The attribute of a keyed request. It leads to the loan of the handler's latest run.
+class Attribute {
+public:
+    static constexpr const char* name = "idempotency";
+
+    /// Null for a request without a key.
+    [[nodiscard]] static std::shared_ptr<Attribute> of(const drogon::HttpRequest& request) {
+        return request.attributes()->get<std::shared_ptr<Attribute>>(name);
+    }
+
+    [[nodiscard]] std::shared_ptr<Loan> loan() const {
+        const std::scoped_lock lock(mutex_);
+        return loan_;
+    }
+
+    void lend(std::shared_ptr<Loan> loan) {
+        const std::scoped_lock lock(mutex_);
+        loan_.swap(loan);
+        has_passed_filters = false;
+    }
+
+    std::atomic<bool> has_passed_filters = false;
+
+private:
+    mutable std::mutex mutex_;
+    std::shared_ptr<Loan> loan_;
+};
+
+/// An exchange with the values that it refers to.
+struct Call {
+    Call(const protocol::Service& service, Operation its_operation, const drogon::HttpRequest& from)
+        : operation(std::move(its_operation)), request(request_of(from)), exchange(service, operation, request) {}
+
+    const Operation operation;
+    const http::Request request;
+    protocol::Exchange exchange;
+};
+
+class Driver : public std::enable_shared_from_this<Driver> {
+public:
+    /// Make it in the event loop of the request.
+    Driver(std::shared_ptr<protocol::Exchange> exchange, orm::DbClientPtr pool, drogon::HttpRequestPtr request,
+           drogon::AdviceCallback send)
+        : exchange_(std::move(exchange)), pool_(std::move(pool)), request_(std::move(request)), send_(std::move(send)) {
+        request_->attributes()->insert(Attribute::name, attribute_);
+    }
+
+    /// @param first the result of Exchange::start
+    void start(protocol::Next first) {
+        loop_.queueInLoop([self = shared_from_this(), next = std::move(first)]() mutable {
+            if (const auto deadline = self->exchange_->deadline(); deadline != protocol::Clock::time_point::max()) {
+                self->deadline_ = self->loop_.runAfter(seconds_until(deadline), [self] { self->reach_deadline(); });
+            }
+            self->go([&next] { return std::move(next); });
+        });
+    }
+
+private:
+    using Transition = std::function<protocol::Next()>;
+    using Resume = std::function<void(Transition)>;
+
+    static double seconds_until(protocol::Clock::time_point time) {
+        return std::max(0.0, std::chrono::duration<double>(time - protocol::Clock::now()).count());
+    }
+
+    void go(const Transition& transition) {
+        ++turn_;
+        try {
+            std::visit([this](auto next) { perform(std::move(next)); }, transition());
+        } catch (...) {
+            go([this, exception = std::current_exception()] { return exchange_->failed(exception); });
+        }
+    }
+
+    /// A function for any thread, which goes on in the main loop. It does nothing if something else has happened first.
+    Resume resumer() {
+        return [self = shared_from_this(), turn = turn_](Transition transition) {
+            self->loop_.queueInLoop([self, turn, next = std::move(transition)] {
+                if (self->turn_ == turn) {
+                    self->go(next);
+                }
+            });
+        };
+    }
+
+    void reach_deadline() {
+        go([this]() -> protocol::Next {
+            throw Error(is_committing_ ? "08007" : Link::timed_out, "the deadline was reached");
+        });
+    }
+
+    void perform(protocol::Wait wait) {
+        const auto wake = [this, resume = resumer()] { resume([this] { return exchange_->done(); }); };
+        pause_ = loop_.runAfter(seconds_until(wait.until), wake);
+        exchange_->on_turn(wake);
+    }
+
+    void perform(protocol::Begin begin) {
+        end_transaction();
+        if (begin.pause.count() == 0) {
+            return borrow();
+        }
+        pause_ = loop_.runAfter(begin.pause, [self = shared_from_this()] { self->borrow(); });
+    }
+
+    void borrow() {
+        pool_->newTransactionAsync([self = shared_from_this(), turn = turn_](const TransactionPtr& transaction) {
+            const auto link = transaction ? std::make_shared<Link>(transaction) : nullptr;
+            if (link) {
+                link->watch();
+            }
+            self->loop_.queueInLoop([self, turn, link] { self->borrowed(turn, link); });
+        });
+    }
+
+    void borrowed(int turn, const std::shared_ptr<Link>& link) {
+        if (turn != turn_) {
+            return end(link);
+        }
+        link_ = link;
+        go([this] { return link_ ? exchange_->done() : throw Error("08001", "the DbClient has no free connection"); });
+    }
+
+    void perform(protocol::Command command) {
+        perform(protocol::Query{std::move(command.sql), std::move(command.values)});
+    }
+
+    void perform(protocol::Query query) {
+        run(std::move(query.sql), query.values, [this, commits = query.commits](protocol::Values row) {
+            if (commits) {
+                row_ = std::move(row);
+                return protocol::Next(protocol::Commit{});
+            }
+            return exchange_->done(std::move(row));
+        });
+    }
+
+    // Drogon's own commit does not tell a lost reply from an error. The chain leaves it an empty transaction to end.
+    void perform(protocol::Commit) {
+        is_committing_ = true;
+        run("COMMIT AND CHAIN", {}, [this](const protocol::Values&) {
+            protocol::Values row = std::move(row_);
+            end_transaction();
+            return exchange_->done(std::move(row));
+        });
+    }
+
+    void run(std::string sql, const protocol::Values& values, std::function<protocol::Next(protocol::Values)> then) {
+        Statement statement{std::move(sql)};
+        for (const std::optional<std::string>& value : values) {
+            statement.values.push_back(value ? Statement::Value(*value) : Statement::Value(nullptr));
+        }
+        statement.on_rows = [resume = resumer(), then = std::move(then)](const orm::Result& rows) {
+            resume([then, row = first_row(rows)] { return then(row); });
+        };
+        statement.on_error = [resume = resumer(), link = link_, commits = is_committing_](const std::exception_ptr&) {
+            const Error& failure = link->failure().value();
+            const bool is_in_doubt = commits && failure.sqlstate() != Link::unknown_error;
+            resume(
+                [error = is_in_doubt ? Error("08007", failure.what()) : failure]() -> protocol::Next { throw error; });
+        };
+        link_->loop().queueInLoop([link = link_, own = std::move(statement)]() mutable { link->run(std::move(own)); });
+    }
+
+    static protocol::Values first_row(const orm::Result& rows) {
+        protocol::Values row;
+        for (orm::Row::SizeType column = 0; !rows.empty() && column < rows.columns(); ++column) {
+            const orm::Field field = rows[0][column];
+            row.push_back(field.isNull() ? std::nullopt : std::optional(std::string(field.c_str(), field.length())));
+        }
+        return row;
+    }
+
+    // An advice cannot hold back the response of its handler. So the request goes through the router again.
+    void perform(protocol::Handle) {
+        if (loan_) {
+            loan_->end(false);
+        }
+        original_.reset();
+        loan_ =
+            std::make_shared<Loan>(pool_, link_, exchange_, [this, resume = resumer()](const Loan::Outcome& outcome) {
+                resume([this, outcome] { return handled(outcome); });
+            });
+        request_loop_.queueInLoop([self = shared_from_this(), loan = loan_] {
+            self->restore_json();
+            self->attribute_->lend(loan);
+            drogon::app().forward(self->request_, [loan](const auto& response) { loan->respond(response); });
+        });
+    }
+
+    /// Drogon parses a body once, and the run before this one may have changed the result.
+    void restore_json() {
+        if (request_->contentType() != drogon::CT_APPLICATION_JSON || !request_->getJsonObject()) {
+            return;
+        }
+        if (json_) {
+            *request_->getJsonObject() = *json_;
+        } else {
+            json_ = *request_->getJsonObject();
+        }
+    }
+
+    protocol::Next handled(const Loan::Outcome& outcome) {
+        if (const auto* const refusal = std::get_if<ProgramError>(&outcome.seen)) {
+            throw *refusal;
+        }
+        protocol::Seen seen = std::get<protocol::Seen>(outcome.seen);
+        seen.may_be_temporary |= !attribute_->has_passed_filters;  // such as a rate limit
+        if (seen.failure == Link::unknown_error && outcome.response->statusCode() < drogon::k400BadRequest) {
+            throw ProgramError(
+                "the handler succeeded after a failed statement, but Drogon had rolled back. Use ON CONFLICT, or check first.");
+        }
+        original_ = outcome.response;
+        const BasicContext context = loan_->with_context([](const BasicContext& own) { return own; });
+        return exchange_->handled(response_of(*original_), context, std::move(seen));
+    }
+
+    void perform(protocol::Respond respond) {
+        end_transaction();
+        loop_.invalidateTimer(deadline_);
+        const int status = respond.response.status;
+        const bool is_replay = respond.response.headers.get("Idempotent-Replay").has_value();
+        const bool is_original = original_ && original_->statusCode() == status && !is_replay;
+        const auto response = response_for_drogon(std::move(respond.response), is_original ? original_.get() : nullptr);
+        if (loan_) {
+            BasicContext context = loan_->end(is_original && status < drogon::k400BadRequest);
+            exchange_->finish(context);
+        }
+        request_loop_.queueInLoop([send = std::move(send_), response] { send(response); });
+    }
+
+    void end_transaction() {
+        is_committing_ = false;
+        row_.clear();
+        loop_.invalidateTimer(std::exchange(pause_, trantor::InvalidTimerId));
+        end(std::exchange(link_, nullptr));
+    }
+
+    static void end(const std::shared_ptr<Link>& link) {
+        if (link) {
+            link->loop().queueInLoop([link] { link->end(); });
+        }
+    }
+
+    trantor::EventLoop& loop_ = *drogon::app().getLoop();
+    trantor::EventLoop& request_loop_ = *trantor::EventLoop::getEventLoopOfCurrentThread();
+    const std::shared_ptr<protocol::Exchange> exchange_;
+    const orm::DbClientPtr pool_;
+    const drogon::HttpRequestPtr request_;
+    const std::shared_ptr<Attribute> attribute_ = std::make_shared<Attribute>();
+    drogon::AdviceCallback send_;
+    std::optional<Json::Value> json_;  ///< only in the loop of the request
+
+    int turn_ = 0;  ///< counts the transitions
+    trantor::TimerId deadline_ = trantor::InvalidTimerId;
+    trantor::TimerId pause_ = trantor::InvalidTimerId;
+    std::shared_ptr<Link> link_;
+    bool is_committing_ = false;
+    protocol::Values row_;  ///< of a query that waits for its commit
+    std::shared_ptr<Loan> loan_;
+    drogon::HttpResponsePtr original_;  ///< the response of that loan's handler
+};
+
+}  // namespace idempotency::on_drogon

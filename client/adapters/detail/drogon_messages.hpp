@@ -1,0 +1,62 @@
+// Drogon's requests and responses as those of this library, and back.
+#pragma once
+
+#include <drogon/HttpRequest.h>
+#include <drogon/HttpResponse.h>
+
+#include <string>
+
+#include "idempotency/error.hpp"
+#include "idempotency/http.hpp"
+
+namespace idempotency::on_drogon {
+
+inline http::Request request_of(const drogon::HttpRequest& from) {
+    const std::string query = from.query().empty() ? "" : '?' + from.query();
+    http::Request request{from.methodString(), from.getOriginalPath() + query, {}, std::string(from.body())};
+    for (const auto& [name, value] : from.headers()) {
+        request.headers.add(name, value);
+    }
+    return request;
+}
+
+/// Leaves out the cookies, which are never stored.
+/// @throws ProgramError for a file or a stream
+inline http::Response response_of(const drogon::HttpResponse& from) {
+    if (!from.sendfileName().empty() || from.streamCallback()) {
+        throw ProgramError("a file or a stream cannot be stored as a response. Use setBody().");
+    }
+    http::Response response{from.statusCode(), {}, std::string(from.body())};
+    if (const std::string type = from.contentTypeString(); !type.empty() && !response.body.empty()) {
+        response.headers.set("Content-Type", type);
+    }
+    for (const auto& [name, value] : from.headers()) {
+        response.headers.set(name, value);
+    }
+    response.headers.remove("Content-Length");
+    return response;
+}
+
+/// @param original the handler's response if this one was made from it, or null
+inline drogon::HttpResponsePtr response_for_drogon(http::Response from, const drogon::HttpResponse* original) {
+    const drogon::HttpResponsePtr response = drogon::HttpResponse::newHttpResponse();
+    response->setStatusCode(static_cast<drogon::HttpStatusCode>(from.status));
+    response->setBody(std::move(from.body));
+    response->setContentTypeCode(drogon::CT_NONE);
+    if (const auto type = from.headers.get("Content-Type")) {
+        response->setContentTypeString(std::string(*type));
+    }
+    from.headers.remove("Content-Type");
+    for (const auto& [name, value] : from.headers) {
+        response->addHeader(name, value);
+    }
+    if (original != nullptr) {
+        response->setCloseConnection(original->ifCloseConnection());
+        for (const auto& [name, cookie] : original->cookies()) {
+            response->addCookie(cookie);
+        }
+    }
+    return response;
+}
+
+}  // namespace idempotency::on_drogon

@@ -1,0 +1,158 @@
+// The statements of one run of a handler, inside of the transaction of its request. The handler's own transactions are savepoints.
+// If the result could differ from that on a connection of its own, the request is refused.
+#pragma once
+
+#include <drogon/utils/Utilities.h>
+
+#include <algorithm>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <variant>
+#include <vector>
+
+#include "drogon_link.hpp"
+#include "idempotency/protocol.hpp"
+
+namespace idempotency::on_drogon {
+
+/// Removes the comment at the start of the text. Comments can be nested.
+inline void skip_block_comment(std::string_view& sql) {
+    int depth = 0;
+    do {
+        const int change = sql.starts_with("/*") ? 1 : sql.starts_with("*/") ? -1 : 0;
+        depth += change;
+        sql.remove_prefix(change == 0 ? 1 : 2);
+    } while (depth > 0 && !sql.empty());
+}
+
+/// @param sql in lower case
+inline std::string_view first_word(std::string_view sql) {
+    constexpr std::string_view letters = "abcdefghijklmnopqrstuvwxyz";
+    while (!sql.empty() && letters.find(sql.front()) == std::string_view::npos) {
+        if (sql.starts_with("/*")) {
+            skip_block_comment(sql);
+        } else {
+            sql.remove_prefix(sql.starts_with("--") ? std::min(sql.find_first_of("\r\n"), sql.size()) : 1);
+        }
+    }
+    return sql.substr(0, sql.find_first_not_of(letters));
+}
+
+/// Use it in the event loop of its link.
+class Work {
+public:
+    /// A transaction of the handler, or one statement outside of them.
+    struct Owner {
+        int number;
+        bool is_transaction;
+    };
+
+    explicit Work(std::shared_ptr<Link> link) : link_(std::move(link)) {}
+
+    void run(Owner owner, Statement statement) {
+        has_statement_ = true;
+        admit(owner, statement.sql);
+        if (refusal_) {
+            return statement.on_error(rolled_back());
+        }
+        if (owner.is_transaction && !has_run(owner)) {
+            link_->run({"SAVEPOINT " + savepoint_of(owner)});
+        }
+        owners_.push_back(owner.number);
+        link_->run(std::move(statement));
+    }
+
+    /// Call it when the statements of a transaction have ended.
+    /// @return false if the request has failed
+    [[nodiscard]] bool commit(Owner owner) {
+        const bool is_kept = !refusal_ && !link_->failure();
+        has_inner_commit_ |= is_kept && has_run(owner);
+        return is_kept;
+    }
+
+    /// @param end has the functions to call afterwards
+    void roll_back(Owner owner, Statement end) {
+        const auto first = std::ranges::find(owners_, owner.number);
+        if (link_->failure() || first == owners_.end()) {
+            return end.on_error(rolled_back());
+        }
+        if (std::count(first, owners_.end(), owner.number) != owners_.end() - first) {
+            refuse(
+                "a rollback would also undo a statement outside of its transaction. Run that one before or after it.");
+            return end.on_error(rolled_back());
+        }
+        owners_.erase(first, owners_.end());
+        if (owner_of_setting_ == owner.number) {
+            owner_of_setting_.reset();
+        }
+        end.sql = "ROLLBACK TO " + savepoint_of(owner);
+        link_->run(std::move(end));
+    }
+
+    /// What the exchange has to know after the handler, or the error that ends the attempt.
+    [[nodiscard]] std::variant<protocol::Seen, ProgramError> outcome() const {
+        if (refusal_) {
+            return *refusal_;
+        }
+        protocol::Seen seen{.has_statement = has_statement_, .has_inner_commit = has_inner_commit_};
+        if (const std::optional<Error>& failure = link_->failure()) {
+            seen.failure = failure->sqlstate();
+            seen.is_rolled_back = true;
+            seen.may_be_temporary = true;  // a duplicate and a deadlock look the same
+        }
+        return seen;
+    }
+
+private:
+    void admit(Owner owner, std::string sql) {
+        if (const std::optional<Error>& failure = link_->failure()) {
+            if (failure->sqlstate() == Link::unknown_error && !has_run(owner)) {
+                refuse(
+                    "the handler went on after a failed statement, but Drogon had rolled back. Use ON CONFLICT, or check first.");
+            }
+            return;
+        }
+        std::ranges::transform(sql, sql.begin(), [](char c) { return c >= 'A' && c <= 'Z' ? c - 'A' + 'a' : c; });
+        const std::string_view word = first_word(sql);
+        for (const std::string_view control : {"abort", "begin", "commit", "end", "prepare", "rollback", "start"}) {
+            if (word == control) {
+                refuse("the handler has sent a statement such as BEGIN or COMMIT. Use newTransaction().");
+            }
+        }
+        if (sql.find("advisory_lock") != std::string::npos) {
+            refuse("an advisory lock of the session would end before the commit. Use pg_advisory_xact_lock.");
+        }
+        if (owner_of_setting_ && owner_of_setting_ != owner.number) {
+            refuse("a setting would outlast the transaction that has made it. Run all statements in that transaction.");
+        }
+        if (word == "set" || sql.find("set_config") != std::string::npos) {
+            owner_of_setting_ = owner.number;
+        }
+    }
+
+    void refuse(const char* reason) {
+        if (!refusal_) {
+            refusal_.emplace(reason);
+        }
+    }
+
+    [[nodiscard]] bool has_run(Owner owner) const { return std::ranges::find(owners_, owner.number) != owners_.end(); }
+
+    /// The handler cannot guess it. All requests use the same names, because Drogon keeps each statement prepared.
+    [[nodiscard]] static std::string savepoint_of(Owner owner) {
+        static const std::string prefix = drogon::utils::getUuid();
+        return '"' + prefix + ' ' + std::to_string(owner.number) + '"';
+    }
+
+    std::shared_ptr<Link> link_;
+    std::vector<int> owners_;  ///< of the statements that no rollback has undone, in their order
+    std::optional<int> owner_of_setting_;
+    std::optional<ProgramError> refusal_;
+    bool has_statement_ = false;
+    bool has_inner_commit_ = false;
+};
+
+}  // namespace idempotency::on_drogon
