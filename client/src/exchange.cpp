@@ -192,12 +192,13 @@ Next Exchange::Machine::handle() {
     return then(Handle{}, &Machine::decide);
 }
 
-Next Exchange::Machine::handled(http::Response response, bool is_secret, Seen seen) {
+Next Exchange::Machine::handled(http::Response response, const BasicContext& context, Seen seen) {
     if (is_around_steps() && request->steps.refusal()) {  // and the handler has caught it
         std::rethrow_exception(request->steps.refusal());
     }
     const bool is_kept = is_around_steps() || (!step && !seen.has_statement);
-    run_ = Run{std::move(response), is_secret && !step, std::move(seen), is_kept};
+    run_ = Run{std::move(response), context.has_one_time_secret() && !step, std::move(seen), is_kept,
+               !context.calls().empty()};
     if (const std::string& failure = run_->seen.failure; !failure.empty()) {
         const bool hides_temporary_error = is_final_error(run_->response.status) && retry::helps_later(failure);
         if (succeeds() || retry::helps_now(failure) || (hides_temporary_error && request->key)) {
@@ -256,9 +257,10 @@ Next Exchange::Machine::close() {
     if (!request->operation.binary && !run_->is_secret && (succeeds() || is_final_error(response.status))) {
         require_text(response);
     }
-    const bool has_steps = is_around_steps() && request->steps.count() > 0;
-    Query query =
-        store::close(*installation_, *claim_, response, {run_->seen.sqlstates, is_undone_, run_->is_secret, has_steps});
+    // The server cannot see steps and hooks. Without an effect it leaves the key of a page free, and a retry would run them again.
+    const bool has_effect = (is_around_steps() && request->steps.count() > 0) || (run_->has_hooks && succeeds());
+    Query query = store::close(*installation_, *claim_, response,
+                               {run_->seen.sqlstates, is_undone_, run_->is_secret, has_effect});
     // Unless the server says commit, a COMMIT in the same round trip fails. So it goes along only if that answer is as good as certain.
     const bool is_plain_problem = is_final_error(response.status) && response.status != 409 && !run_->is_secret &&
                                   run_->seen.sqlstates.empty() &&

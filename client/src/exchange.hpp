@@ -49,7 +49,7 @@ public:
 
     Next start(const std::variant<Actor, Problem>& sender);
     Next done(Values row);
-    Next handled(http::Response response, bool is_secret, Seen seen);
+    Next handled(http::Response response, const BasicContext& context, Seen seen);
     Next failed(std::exception_ptr exception);
 
     const std::shared_ptr<Request> request;
@@ -105,6 +105,7 @@ private:
         Seen seen = {};
         /// A new attempt takes this response, and does not run the handler again. Its work was not in our transaction.
         bool is_kept = false;
+        bool has_hooks = false;
     };
 
     Then then_ = nullptr;  ///< null outside of a transaction

@@ -9,6 +9,22 @@
 #include "sendable.hpp"
 
 namespace idempotency::protocol {
+namespace {
+
+/// The temporary error that a handler has wrapped with std::throw_with_nested.
+std::optional<Error> temporary_cause_of(const std::exception_ptr& exception) {
+    try {
+        std::rethrow_exception(exception);
+    } catch (const Error& error) {
+        return retry::helps_later(error.sqlstate()) ? std::optional(error) : std::nullopt;
+    } catch (const std::nested_exception& wrapper) {
+        return wrapper.nested_ptr() ? temporary_cause_of(wrapper.nested_ptr()) : std::nullopt;
+    } catch (...) {
+        return std::nullopt;
+    }
+}
+
+}  // namespace
 
 Next Exchange::Machine::failed(std::exception_ptr exception) {
     if (is_around_steps() && request->steps.refusal()) {
@@ -22,7 +38,8 @@ Next Exchange::Machine::failed(std::exception_ptr exception) {
     } catch (const Error& error) {
         return failed_with(error, exception);
     } catch (...) {
-        return give_up(exception, false);
+        const std::optional<Error> cause = temporary_cause_of(exception);
+        return cause ? failed_with(*cause, exception) : give_up(exception, false);
     }
 }
 

@@ -38,8 +38,7 @@ Next Exchange::done(Values row) {
 }
 
 Next Exchange::handled(http::Response response, const BasicContext& context, Seen seen) {
-    return or_failed(
-        *this, [&] { return machine_->handled(std::move(response), context.has_one_time_secret(), std::move(seen)); });
+    return or_failed(*this, [&] { return machine_->handled(std::move(response), context, std::move(seen)); });
 }
 
 Next Exchange::failed(std::exception_ptr exception) { return machine_->failed(std::move(exception)); }
