@@ -60,8 +60,8 @@ find_package(PostgreSQL REQUIRED)
 
 add_library(idempotency ${protocol_objects}
   src/libpq/connection_state.cpp src/libpq/installation.cpp src/libpq/keyed_request.cpp src/libpq/pipeline.cpp src/libpq/pool.cpp
-  src/libpq/request_transaction.cpp src/libpq/rollback_watch.cpp src/libpq/rows.cpp src/libpq/savepoint.cpp src/libpq/stage.cpp
-  src/libpq/transaction.cpp)
+  src/libpq/request_guard.cpp src/libpq/request_transaction.cpp src/libpq/rollback_watch.cpp src/libpq/rows.cpp src/libpq/savepoint.cpp
+  src/libpq/sql_text.cpp src/libpq/stage.cpp src/libpq/transaction.cpp)
 add_library(idempotency::idempotency ALIAS idempotency)
 # Programs that were built on 1.0 need libidempotency.so.1, and those of 1.2 need .so.2. All can be installed. Add one when a class in a public
 # header changes its size or its virtual functions.

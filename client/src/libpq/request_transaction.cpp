@@ -12,6 +12,16 @@ ConnectionState& session_of(const Transaction& transaction) noexcept {
     return *TransactionAccess::state(transaction).session;
 }
 
+/// After an error, the statement that releases an advisory lock fails or is refused. The next request would wait for that lock forever.
+void release_locks_after_error(const TransactionAccess::State& state) noexcept {
+    const ConnectionState& session = *state.session;
+    const bool has_failed = state.is_expected || !session.last_error.empty();
+    if (session.request->has_advisory_lock && has_failed && session.is_open &&
+        PQpipelineStatus(state.connection) == PQ_PIPELINE_OFF) {
+        run_command(state.connection, "SELECT pg_catalog.pg_advisory_unlock_all()", state.deadline);
+    }
+}
+
 }  // namespace
 
 RequestTransaction::RequestTransaction(ConnectionSource& source)
@@ -36,6 +46,7 @@ void RequestTransaction::give_back() noexcept {
         state.roll_back();
     }
     if (state.session && state.session->request && state.session->request->outermost == &state) {
+        release_locks_after_error(state);
         state.session->request.reset();
     }
     TransactionAccess::State without_connection;
@@ -46,6 +57,9 @@ void RequestTransaction::give_back() noexcept {
 
 void RequestTransaction::enter_handler(bool holds_key) {
     session_of(transaction_).request->holds_key |= holds_key;
+    if (is_outermost()) {
+        session_of(transaction_).request->is_in_keyed_handler = holds_key;
+    }
     // A handler can reach the connection of its application's pool without us, so BEGIN and SAVEPOINT cannot wait for its first statement.
     if (dynamic_cast<const Pool*>(&source_) == nullptr) {
         TransactionAccess::state(transaction_)->flush_queue();
@@ -54,7 +68,7 @@ void RequestTransaction::enter_handler(bool holds_key) {
     activity_before_ = activity();
 }
 
-void RequestTransaction::leave_handler(protocol::Seen& seen) {
+void RequestTransaction::leave_handler(int status, protocol::Seen& seen) {
     const ConnectionState& session = session_of(transaction_);
     RequestScope& request = *session.request;
     request.is_doomed |= request.savepoints.size() > TransactionAccess::state(transaction_)->level;
@@ -64,6 +78,16 @@ void RequestTransaction::leave_handler(protocol::Seen& seen) {
         seen.sqlstates = {session.last_error};
     }
     seen.has_inner_commit = request.has_inner_commit;
+    if (is_outermost()) {
+        request.is_in_keyed_handler = false;
+        if (request.has_set_role && status < 400) {  // else the rollback ends it
+            TransactionAccess::state(transaction_)->end_role();
+        }
+    }
+}
+
+bool RequestTransaction::is_outermost() const noexcept {
+    return session_of(transaction_).request->outermost == &TransactionAccess::state(transaction_);
 }
 
 unsigned RequestTransaction::activity() const noexcept {

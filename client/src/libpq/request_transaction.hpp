@@ -34,9 +34,11 @@ public:
     /// @param holds_key whether a key is claimed. If the handler then ends the transaction, it cannot open another one.
     void enter_handler(bool holds_key);
     /// Call it after the handler has returned. An inner transaction that is still open dooms the request.
-    void leave_handler(protocol::Seen& seen);
+    void leave_handler(int status, protocol::Seen& seen);
 
 private:
+    /// False if a handler has called the stage, on the same connection.
+    [[nodiscard]] bool is_outermost() const noexcept;
     [[nodiscard]] unsigned activity() const noexcept;
     [[nodiscard]] pg_conn* borrow(std::chrono::steady_clock::time_point deadline);
 

@@ -6,6 +6,42 @@
 
 namespace idempotency {
 
+// Not SET CONSTRAINTS ALL: that cannot be taken back, and the SQL-only installation would find the open key.
+Statement run_deferred_checks() {
+    return {R"(
+        DO $$
+        DECLARE
+          checked text;
+          deferred_again text;
+        BEGIN
+          WITH written AS (
+            SELECT relation FROM pg_catalog.pg_locks
+            WHERE pid = pg_catalog.pg_backend_pid() AND mode = 'RowExclusiveLock'
+          ), names AS (
+            -- A name stands for all constraints of the schema that have it.
+            SELECT pg_catalog.format('%s.%I', connamespace::pg_catalog.regnamespace, conname) AS name,
+              pg_catalog.bool_and(condeferred) AS is_deferred
+            FROM pg_catalog.pg_constraint
+            WHERE (connamespace, conname) IN (
+                SELECT connamespace, conname FROM pg_catalog.pg_constraint
+                WHERE condeferrable AND (conrelid IN (TABLE written) OR confrelid IN (TABLE written)))
+              AND conname <> 'idempotency_check_completed'
+              AND pg_catalog.has_schema_privilege(connamespace, 'USAGE')
+            GROUP BY connamespace, conname
+          )
+          SELECT pg_catalog.string_agg(name, ','), pg_catalog.string_agg(name, ',') FILTER (WHERE is_deferred)
+          INTO checked, deferred_again
+          FROM names;
+          IF checked IS NOT NULL THEN
+            EXECUTE 'SET CONSTRAINTS ' || checked || ' IMMEDIATE';
+          END IF;
+          IF deferred_again IS NOT NULL THEN
+            EXECUTE 'SET CONSTRAINTS ' || deferred_again || ' DEFERRED';
+          END IF;
+        END $$)",
+            {}};
+}
+
 void RequestScope::note_statements_at(std::size_t level) noexcept {
     for (std::size_t inner = level; inner < savepoints.size(); ++inner) {
         savepoints[inner].has_foreign_work = true;
@@ -21,8 +57,10 @@ void Transaction::State::open_savepoint(const std::shared_ptr<RequestScope>& req
     is_expected = true;
     // At once, since the application can go on with libpq.
     add({"SAVEPOINT " + savepoint_name(level), {}});
-    flush(false);
-    request->savepoints.emplace_back();
+    add({"SELECT pg_catalog.current_setting('role'), pg_catalog.current_setting('search_path')", {}});
+    const Row before = flush(false).back()[0];
+    request->savepoints.push_back(
+        {.settings = {{"ROLE", before[0].as<std::string>()}, {"SEARCH_PATH", before[1].as<std::string>()}}});
     has_savepoint = true;
 }
 
@@ -31,14 +69,27 @@ void Transaction::State::release_savepoint() {
     if (request && request->savepoints.size() != level) {
         request->is_doomed = true;  // RELEASE would also commit the transaction inside of this one
     }
+    bool is_checking = false;
     try {
-        if (PQtransactionStatus(connection) == PQTRANS_INERROR && queue.empty()) {
+        flush_queue();
+        if (const std::optional<Error> error = obstacle()) {
+            stop_with(*error);
+        }
+        if (PQtransactionStatus(connection) == PQTRANS_INERROR) {
             throw Error(session->last_error.empty() ? "25P02" : session->last_error,
                         "the transaction had failed and was rolled back");
         }
+        is_checking = true;
+        queue.push_back(run_deferred_checks());
+        for (const auto& [name, value] : request->savepoints.back().settings) {
+            queue.push_back({"SELECT pg_catalog.set_config($1, $2, true)", {name, value}});
+        }
         queue.push_back({"RELEASE " + savepoint_name(level), {}});
-        flush(false);  // throws if the request has ended
+        flush(false);
     } catch (const Error&) {
+        if (is_checking && !stop) {
+            look_for_outer_violation(*request);
+        }
         roll_back_savepoint();  // as a COMMIT that fails does
         throw;
     }
@@ -46,6 +97,16 @@ void Transaction::State::release_savepoint() {
     request->has_inner_commit = true;
     has_savepoint = false;
     --level;
+}
+
+/// PostgreSQL checks the rows of all open transactions together. If the check also fails without our rows, then we cannot know whether this
+/// transaction could have committed.
+void Transaction::State::look_for_outer_violation(RequestScope& request) const {
+    const std::vector<Statement> check{{"ROLLBACK TO " + savepoint_name(level), {}}, run_deferred_checks()};
+    const Reply reply = run_pipeline(connection, check, deadline);
+    if (reply.end == Reply::End::complete && reply.results.size() == 1) {
+        request.violation = reply.error;
+    }
 }
 
 void Transaction::State::roll_back_savepoint() noexcept {

@@ -130,7 +130,7 @@ private:
         }
         transaction_.enter_handler(exchange_.is_keyed());
         http::Response response = code_(seen);
-        transaction_.leave_handler(seen);
+        transaction_.leave_handler(response.status, seen);
         return exchange_.handled(std::move(response), *context_, std::move(seen));
     }
 

@@ -4,10 +4,10 @@
 #include <libpq-fe.h>
 
 #include <algorithm>
-#include <cctype>
 #include <cstdio>
 #include <utility>
 
+#include "sql_text.hpp"
 #include "transaction_state.hpp"
 
 namespace idempotency {
@@ -17,53 +17,12 @@ namespace {
 constexpr std::string_view notice_leaving = "SET LOCAL client_connection_check_interval = 500";
 constexpr int first_version_that_notices = 140'000;
 
-/// Takes each advisory lock of the session once more, until the end of the transaction. If a handler released its lock before our commit, the
-/// next holder would not see its rows.
-constexpr std::string_view keep_advisory_locks = R"(
-    SELECT CASE
-        WHEN objsubid = 1 AND mode = 'ExclusiveLock' THEN pg_try_advisory_xact_lock(classid::bigint << 32 | objid::bigint)
-        WHEN objsubid = 1 THEN pg_try_advisory_xact_lock_shared(classid::bigint << 32 | objid::bigint)
-        WHEN mode = 'ExclusiveLock' THEN pg_try_advisory_xact_lock(classid::integer, objid::integer)
-        ELSE pg_try_advisory_xact_lock_shared(classid::integer, objid::integer)
-    END
-    FROM pg_locks
-    WHERE locktype = 'advisory' AND pid = pg_backend_pid())";
-
-/// Removes a keyword from the front of a statement.
-/// @return whether it was there
-bool take(std::string_view& sql, std::string_view keyword) {
-    sql.remove_prefix(std::min(sql.find_first_not_of(" \t\r\n"), sql.size()));
-    const auto is_letter = [](unsigned char c) { return std::isalpha(c) != 0; };
-    const std::string_view word = sql.substr(0, std::ranges::find_if_not(sql, is_letter) - sql.begin());
-    const bool is_there = std::ranges::equal(word, keyword, {}, [](unsigned char c) { return std::toupper(c); });
-    sql.remove_prefix(is_there ? word.size() : 0);
-    return is_there;
-}
-
-bool opens_transaction(std::string_view sql) { return take(sql, "BEGIN") || take(sql, "START"); }
-
-bool commits_transaction(std::string_view sql) { return take(sql, "COMMIT") || take(sql, "END"); }
-
-bool ends_transaction(std::string_view sql) {
-    if (take(sql, "ROLLBACK")) {
-        (void)(take(sql, "WORK") || take(sql, "TRANSACTION"));
-        return !take(sql, "TO");  // that is a savepoint
-    }
-    return commits_transaction(sql) || take(sql, "ABORT") || (take(sql, "PREPARE") && take(sql, "TRANSACTION"));
-}
-
 /// Whether a statement would run after the end of the transaction, and so be committed by itself.
 bool goes_on_after_the_end(const std::vector<Statement>& statements) {
     const auto leaves = [](const Statement& one, const Statement& next) {
         return ends_transaction(one.sql) && !opens_transaction(next.sql) && !ends_transaction(next.sql);
     };
     return std::ranges::adjacent_find(statements, leaves) != statements.end();
-}
-
-bool releases_advisory_lock(std::string_view sql) {
-    constexpr std::string_view name = "pg_advisory_unlock";
-    const auto lower = [](unsigned char c) { return std::tolower(c); };
-    return !std::ranges::search(sql, name, {}, lower).empty();
 }
 
 /// Whether the connection can take another statement.
@@ -149,15 +108,11 @@ void Transaction::State::add(Statement statement) {
     queue.push_back(std::move(statement));
 }
 
-/// Looks at a statement of a handler before it is queued.
-void Transaction::State::guard_request(RequestScope& request, const Statement& statement) {
-    if (request.holds_key && request.was_ended) {
-        stop_with(transaction_has_ended());
+void Transaction::State::add_commit() {
+    if (session->request) {
+        guard_commit(*session->request);
     }
-    request.was_ended |= ends_transaction(statement.sql);
-    if (releases_advisory_lock(statement.sql)) {
-        queue.push_back({std::string(keep_advisory_locks), {}});
-    }
+    queue.push_back({"COMMIT", {}});
 }
 
 std::optional<Error> Transaction::State::obstacle() const {
@@ -172,6 +127,9 @@ std::optional<Error> Transaction::State::obstacle() const {
     const RequestScope* const request = session->request.get();
     if (request != nullptr && request->is_doomed && !is_reachable(connection)) {
         return Error("08006", "connection lost: " + message_of(connection));
+    }
+    if (request != nullptr && request->violation) {
+        return request->violation;
     }
     if ((request != nullptr && request->is_doomed) || (is_own && session->rollbacks.losses() != losses_before)) {
         return work_was_lost();
@@ -359,7 +317,7 @@ void Transaction::commit() {
         state.opening = 0;
         return;
     }
-    state.queue.push_back({"COMMIT", {}});
+    state.add_commit();
     state.flush(true);
 }
 
@@ -379,11 +337,14 @@ Rows Transaction::execute_and_commit(std::string_view sql, std::vector<Parameter
         });
     if (needs_no_block) {
         queue.erase(queue.begin());
-    } else {
-        queue.push_back({"COMMIT", {}});
     }
+    const std::size_t size = queue.size();
+    if (!needs_no_block) {
+        state_->add_commit();
+    }
+    const std::size_t behind = queue.size() - size;
     const std::vector<Rows> results = state_->flush(true);
-    return results[results.size() - (needs_no_block ? 1 : 2)];
+    return results[results.size() - behind - 1];
 }
 
 PGconn* Transaction::native_handle() {

@@ -1,11 +1,12 @@
 // The inside of a Transaction.
-// Shared by transaction.cpp, savepoint.cpp and request_transaction.cpp.
+// Shared by transaction.cpp, savepoint.cpp, request_guard.cpp and request_transaction.cpp.
 #pragma once
 
 #include <libpq-fe.h>
 
 #include <cstddef>
 #include <functional>
+#include <map>
 #include <memory>
 #include <optional>
 #include <string>
@@ -53,6 +54,7 @@ struct Transaction::State {
     /// @throws Error 55006 before anything in the queue is lost
     void use_to_send();
     void add(Statement statement);
+    void add_commit();
     std::vector<Rows> flush(bool commits);
     /// Sends the queue unless it is empty.
     void flush_queue();
@@ -66,8 +68,15 @@ struct Transaction::State {
     void release_savepoint();
     void roll_back_savepoint() noexcept;
 
+    // In request_guard.cpp.
+    /// Queues the end of a role that the handler has set. That role may have no privileges on the keys.
+    void end_role();
+
 private:
+    /// Looks at a statement of a handler before it is queued.
     void guard_request(RequestScope& request, const Statement& statement);
+    void guard_commit(const RequestScope& request);
+    void look_for_outer_violation(RequestScope& request) const;
     Reply send(std::vector<Statement>& statements);
     void require_complete(const Reply& reply, bool commits);
     [[nodiscard]] bool cure(const Reply& reply, std::vector<Statement>& statements) const;
@@ -88,6 +97,8 @@ struct RequestScope {
     /// The savepoint of an inner transaction.
     struct Savepoint {
         bool has_foreign_work = false;  ///< an outer transaction ran a statement while it was open
+        /// The values that come back when it commits, since SET LOCAL ends there.
+        std::map<std::string, std::string> settings;
     };
 
     TransactionAccess::State* outermost = nullptr;
@@ -96,10 +107,18 @@ struct RequestScope {
     bool was_ended = false;             ///< a statement such as ROLLBACK was queued
     bool is_doomed = false;             ///< work was lost or could not be undone, so nothing may commit
     bool has_inner_commit = false;      ///< an inner transaction was committed
+    bool is_in_keyed_handler = false;   ///< the statements come from the handler, and the key is open
+    bool has_advisory_lock = false;     ///< the handler has asked for one of the session
+    bool has_set_role = false;
+    /// A deferred constraint of an outer transaction did not hold when an inner one wanted to commit. Nothing may commit then.
+    std::optional<Error> violation;
 
     /// A transaction of this level runs statements. The savepoints inside of it cannot be rolled back without them.
     void note_statements_at(std::size_t level) noexcept;
 };
+
+/// Checks the deferred constraints and runs the deferred triggers, as COMMIT does.
+[[nodiscard]] Statement run_deferred_checks();
 
 /// 25P01, for a statement that would run outside of its transaction.
 [[nodiscard]] Error transaction_has_ended();

@@ -1,0 +1,69 @@
+// The statements that go in front of those of a handler, since its transaction ends later than it thinks, and must not end earlier.
+#include "request_ids.hpp"
+#include "sql_text.hpp"
+#include "transaction_state.hpp"
+
+namespace idempotency {
+namespace {
+
+/// Takes each advisory lock of the session once more, until the end of the transaction. If a handler released its lock before our commit, the
+/// next holder would not see its rows.
+constexpr std::string_view keep_advisory_locks = R"(
+    SELECT CASE
+        WHEN objsubid = 1 AND mode = 'ExclusiveLock' THEN pg_try_advisory_xact_lock(classid::bigint << 32 | objid::bigint)
+        WHEN objsubid = 1 THEN pg_try_advisory_xact_lock_shared(classid::bigint << 32 | objid::bigint)
+        WHEN mode = 'ExclusiveLock' THEN pg_try_advisory_xact_lock(classid::integer, objid::integer)
+        ELSE pg_try_advisory_xact_lock_shared(classid::integer, objid::integer)
+    END
+    FROM pg_locks
+    WHERE locktype = 'advisory' AND pid = pg_backend_pid())";
+
+// The server keeps the role from before the first change, so a rollback to a savepoint forgets both together.
+constexpr std::string_view remember_role = R"(
+    SELECT pg_catalog.set_config('idempotency_claim.role', pg_catalog.current_setting('role'), true)
+    WHERE coalesce(pg_catalog.current_setting('idempotency_claim.role', true), '') = '')";
+constexpr std::string_view return_to_role = R"(
+    SELECT pg_catalog.set_config('role', remembered, true)
+    FROM pg_catalog.current_setting('idempotency_claim.role', true) AS remembered
+    WHERE remembered <> '')";
+
+}  // namespace
+
+void Transaction::State::guard_request(RequestScope& request, const Statement& statement) {
+    const std::string& sql = statement.sql;
+    if (request.holds_key && request.was_ended) {
+        stop_with(transaction_has_ended());
+    }
+    if (commits_transaction(sql)) {
+        guard_commit(request);
+    }
+    request.was_ended |= ends_transaction(sql);
+
+    // A rollback to a savepoint also releases the locks that were kept inside of it.
+    if (releases_advisory_lock(sql) || (request.has_advisory_lock && sets_savepoint(sql))) {
+        queue.push_back({std::string(keep_advisory_locks), {}});
+    }
+    request.has_advisory_lock |= takes_advisory_lock(sql);
+
+    if (request.is_in_keyed_handler && may_set_role(sql)) {
+        queue.push_back({std::string(remember_role), {}});
+        request.has_set_role = true;
+    }
+    for (RequestScope::Savepoint& savepoint : request.savepoints) {
+        std::erase_if(savepoint.settings, [&](const auto& setting) { return sets_for_session(sql, setting.first); });
+    }
+}
+
+void Transaction::State::guard_commit(const RequestScope& request) {
+    // The server refuses to commit an open key. But with libpq, the handler may have rolled back and begun again. Then this fails.
+    if (request.is_in_keyed_handler) {
+        queue.push_back({"RELEASE " + savepoint_name(0), {}});
+    }
+}
+
+void Transaction::State::end_role() {
+    queue.push_back(run_deferred_checks());  // their triggers run with the role of the handler
+    queue.push_back({std::string(return_to_role), {}});
+}
+
+}  // namespace idempotency
