@@ -53,3 +53,7 @@ target_link_libraries(extension_anomalies PRIVATE GTest::gtest_main)
 add_executable(keyed_write_bench EXCLUDE_FROM_ALL bench/keyed_write.cpp)
 target_compile_options(keyed_write_bench PRIVATE -O2)
 target_link_libraries(keyed_write_bench PRIVATE idempotency test_support)
+
+# The service for tests/conformance/stage/run.sh.
+add_executable(stage_service conformance/stage/service.cpp)
+target_link_libraries(stage_service PRIVATE idempotency PkgConfig::HTTPLIB nlohmann_json::nlohmann_json PostgreSQL::PostgreSQL)

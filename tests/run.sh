@@ -30,6 +30,7 @@ check doctor       1200  tests/tools/doctor/run.sh
 check portable_http 600  tests/conformance/run.sh portable
 check python        900  tests/conformance/run.sh python
 check upgrade       600  tests/operations/upgrade/run.sh
+check stage         600  tests/conformance/stage/run.sh
 check libpqxx       900  tests/libpqxx/run.sh
 check recipes       600  tests/docs/recipes.py
 check migrations    600  tests/operations/migrations.sh
@@ -72,6 +73,8 @@ all   differential 3600  tests/tools/fingerprint.sh long
 all   fuzz          900  tests/faults/fuzz/run.sh
 all   assertions   3600  tests/faults/assertions.sh
 all   sanitizers   3600  tests/faults/sanitize.sh
+all   more_stage.portable 900 env INSTALLATION=portable tests/conformance/stage/run.sh
+all   more_stage.sanitizers 1800 tests/conformance/stage/run.sh sanitizers
 all   more_libpqxx.portable 1800 tests/libpqxx/run.sh portable
 all   more_libpqxx.address 1800 tests/libpqxx/run.sh address,undefined
 all   more_libpqxx.thread 1800 tests/libpqxx/run.sh thread

@@ -1,0 +1,60 @@
+#!/usr/bin/env bash
+# Runs the conformance program and random handlers against the C++ stage. Prints a line per test.
+# Called by tests/run.sh.
+#
+#   run.sh                     all tests, and 150 random handlers
+#   run.sh protocol [TEST...]  tests of the conformance program
+#   run.sh random [FIRST LAST] the random handlers with these seeds
+#   run.sh sanitizers          builds the service with each sanitizer, and runs all tests and 1000 random handlers
+#
+# With INSTALLATION=portable, the database has the SQL-only installation.
+. "$(dirname "$0")/../../support/lib.sh"
+here=tests/conformance/stage
+protocol=tests/conformance/protocol
+export PYTHONPATH=tests/vectors:$protocol PYTHONDONTWRITEBYTECODE=1
+
+case ${1:-both} in
+  both | protocol | random | sanitizers) ;;
+  *) sed -n '5,8s/^#   /usage: /p' "$0" >&2 && trap - EXIT && rmdir "$work" && exit 2 ;;
+esac
+
+start_server -c deadlock_timeout=50ms
+: >"$work/proxy"
+"$protocol/proxy.py" "$PGHOST" "$PGPORT" >"$work/proxy" &
+until port=$(grep -oE '[0-9]+$' "$work/proxy"); do kill -0 $! && sleep 0.05; done
+new_database stage
+migrations/migrate "${INSTALLATION:-up}" dbname=stage >/dev/null
+sql stage 'CREATE ROLE service LOGIN IN ROLE idempotency_app' 'GRANT INSERT ON principals TO service'
+psql --no-psqlrc --quiet --dbname stage --file "$protocol/setup.sql" --file "$here/random_handlers.sql"
+
+with_service() { # PROGRAM CONNINFO COMMAND...
+  start_http_server "$1" "$2 user=service dbname=stage"
+  "${@:3}" || { failed=1 && tail -n 20 "$work/server"; }
+  kill "$server"
+  if wait "$server"; then ok "$1 ends without a fault after $3"; else not_ok "$1 has a fault" && tail -n 100 "$work/server"; fi
+}
+conformance() { # [TEST...]
+  "$protocol/check.py" "$url" dbname=stage --without form_keys,has_effect,older_fingerprints,resource_id "$@"
+}
+random_handlers() { "$here/random_handlers.py" "$url" 'user=service dbname=stage' "$@"; } # [FIRST LAST]
+proxied="host=127.0.0.1 port=$port"
+service=$build/tests/stage_service
+
+case ${1:-both} in
+  protocol) with_service "$service" "$proxied" conformance "${@:2}" ;;
+  random) with_service "$service" '' random_handlers "${@:2}" ;;
+  both)
+    with_service "$service" "$proxied" conformance
+    with_service "$service" '' random_handlers
+    ;;
+  sanitizers)
+    for sanitizers in address,undefined thread; do
+      folder=$build/stage-${sanitizers%,*}
+      cmake -S client -B "$folder" -DIDEMPOTENCY_TESTS=ON -DIDEMPOTENCY_SANITIZE=$sanitizers -DCMAKE_BUILD_TYPE=None -DCMAKE_CXX_FLAGS=-g1 \
+        -DCMAKE_UNITY_BUILD=ON >/dev/null
+      cmake --build "$folder" --target stage_service --parallel "${JOBS:-$(nproc)}" >/dev/null
+      with_service "$folder/tests/stage_service" "$proxied" conformance
+      with_service "$folder/tests/stage_service" '' random_handlers 1 1000
+    done
+    ;;
+esac

@@ -1,0 +1,175 @@
+// The service of ../protocol/README.md on the stage. random_handlers.py uses it too, with four more actions.
+// Usage: stage_service CONNINFO
+#include <libpq-fe.h>
+
+#include <csignal>
+#include <cstdio>
+#include <idempotency/adapters/httplib.hpp>
+#include <nlohmann/json.hpp>
+#include <thread>
+
+namespace {
+
+using namespace idempotency;
+using nlohmann::json;
+
+std::string bytes_of(const std::string& hex) {
+    std::string bytes;
+    for (std::size_t at = 0; at < hex.size(); at += 2) {
+        bytes += static_cast<char>(std::stoi(hex.substr(at, 2), nullptr, 16));
+    }
+    return bytes;
+}
+
+void run_with_libpq(PGconn* connection, const std::string& sql) {
+    const std::unique_ptr<PGresult, void (*)(PGresult*)> result(PQexec(connection, sql.c_str()), PQclear);
+    if (const char* const sqlstate = PQresultErrorField(result.get(), PG_DIAG_SQLSTATE)) {
+        throw Error(sqlstate, PQerrorMessage(connection));
+    }
+}
+
+/// Does the actions of the header Script.
+struct Script {
+    Pool& pool;
+    const http::Request& request;
+    Context& context;
+    json results = json::array();
+
+    /// @param inner the transaction of a step, or one of the handler. Null stands for that of the request.
+    void run_all(const json& actions, Transaction* inner) {
+        for (const json& action : actions) {
+            run(action["do"], action["text"], action["actions"], inner);
+        }
+    }
+
+    void run(const std::string& verb, const std::string& text, const json& actions, Transaction* inner) {
+        const auto transaction = [&]() -> Transaction& { return inner != nullptr ? *inner : context.transaction(); };
+        if (verb == "sql") {
+            transaction().execute(text);
+        } else if (verb == "query") {
+            results.push_back(transaction().execute(text)[0][0].as<std::string>());
+        } else if (verb == "take") {
+            results.push_back(json::parse(request.body).at(text));
+        } else if (verb == "catch") {  // only after an inner transaction can a handler go on
+            try {
+                Transaction::begin(transaction().native_handle()).execute_and_commit(text, {});
+            } catch (const Error&) {}
+        } else if (verb == "wrap") {
+            try {
+                transaction().execute(text);
+            } catch (const Error&) {
+                std::throw_with_nested(std::runtime_error("wrapped"));
+            }
+        } else if (verb == "commit" || verb == "rollback") {
+            Transaction own = Transaction::begin(transaction().native_handle());
+            run_all(actions, &own);
+            if (verb == "commit") {
+                own.commit();
+            }
+        } else if (verb == "hook") {
+            context.on_commit([&source = pool, text] { source.run([&](Transaction& own) { own.execute(text); }, 0); });
+        } else if (verb == "key") {
+            results.push_back(context.key(text).to_string());
+        } else if (verb == "step") {
+            run_step(text, actions);
+        } else if (verb == "ignore") {
+            try {
+                run_all(actions, inner);
+            } catch (...) {}
+        } else if (verb == "queue") {
+            transaction().queue(text);
+        } else if (verb == "libpq") {
+            run_with_libpq(transaction().native_handle(), text);
+        } else if (verb == "outer") {  // uses the transaction of the request, although another one is open
+            run_all(actions, nullptr);
+        } else if (verb == "try") {  // adds the SQLSTATE of an error to the results
+            try {
+                run_all(actions, inner);
+            } catch (const Error& error) {
+                results.push_back(error.sqlstate());
+            }
+        } else {
+            throw std::runtime_error(verb);
+        }
+    }
+
+    void run_step(const std::string& name, const json& actions) {
+        const std::string stored = context.step(name, [&](Transaction& transaction) {
+            Script step{pool, request, context};
+            step.run_all(actions, &transaction);
+            return step.results.dump();
+        });
+        for (const json& result : json::parse(stored)) {
+            results.push_back(result);
+        }
+    }
+};
+
+http::Response handle(Pool& pool, const http::Request& request, Context& context) {
+    if (request.path() == "/secret") {
+        context.mark_one_time_secret();
+    }
+    const json given = json::parse(request.headers.get("Script").value());
+    Script script{pool, request, context};
+    script.run_all(given["actions"], nullptr);
+    http::Response response{
+        given["status"], {}, given["body"].is_null() ? script.results.dump() : bytes_of(given["body"])};
+    for (const json& header : given["headers"]) {
+        response.headers.add(header[0], header[1]);
+    }
+    return response;
+}
+
+std::variant<Actor, Problem> authenticate(const http::Request& request) {
+    const std::optional<std::string_view> user = request.headers.get("User");
+    return user ? Actor::of(*user, request.headers.get("Tenant")) : Actor{};
+}
+
+Operation operation_of(const std::string& route) {
+    Operation operation{.action = "conformance." + route,
+                        .keyed = true,
+                        .key_required = route == "required",
+                        .redirects = true,
+                        .in_steps = route == "steps",
+                        .allows_query = true,
+                        .binary = true};
+    if (route == "location") {
+        operation.location = "/orders/{resource_id}";
+    } else if (route == "ttl") {
+        operation.ttl = std::chrono::days(30);
+    } else if (route == "ignore") {
+        operation.ignored_fields = {"/sent_at"};
+    }
+    return operation;
+}
+
+}  // namespace
+
+int main(int count, char** arguments) {
+    if (count != 2) {
+        std::fputs("usage: stage_service CONNINFO\n", stderr);
+        return 2;
+    }
+    // SIGTERM ends the program in the usual way, so the sanitizers can look for leaks.
+    sigset_t end;
+    sigemptyset(&end);
+    sigaddset(&end, SIGTERM);
+    pthread_sigmask(SIG_BLOCK, &end, nullptr);
+
+    Pool pool(arguments[1], 4, {.lock_timeout = std::chrono::seconds(2)});
+    const Stage for_anybody(pool, {.log_messages = true, .create_principals = true});
+    const Stage for_known(pool, {.log_messages = true});
+    httplib::Server server;
+    HttplibAdapter::configure(server, 64);
+    for (const std::string route : {"plain", "required", "secret", "location", "ttl", "known", "ignore", "steps"}) {
+        const HttplibAdapter adapter(route == "known" ? for_known : for_anybody, authenticate);
+        server.Post("/" + route, adapter.wrap(operation_of(route), std::bind_front(handle, std::ref(pool))));
+    }
+    std::printf("listening on http://127.0.0.1:%d\n", server.bind_to_any_port("127.0.0.1"));
+    std::fflush(stdout);
+    std::thread listening([&] { server.listen_after_bind(); });
+    int signal = 0;
+    sigwait(&end, &signal);
+    server.stop();
+    listening.join();
+}
