@@ -137,6 +137,13 @@ private:
             response.headers.erase(name);
         }
         response.headers.insert(from.headers.begin(), from.headers.end());
+        // The hash table of newer versions does not keep the order of the values of one name.
+        for (const auto& [name, first] : from.headers) {
+            auto line = response.headers.equal_range(name).first;
+            for (const std::string_view value : from.headers.all(name)) {
+                (line++)->second = value;
+            }
+        }
         response.body = std::move(from.body);
     }
 

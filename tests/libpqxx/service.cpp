@@ -25,12 +25,20 @@ public:
         run(script["actions"], nullptr);
         response.status = script["status"];
         for (const json& header : script["headers"]) {
-            response.headers.emplace(header[0], header[1]);
+            add_last(response.headers, header[0], header[1]);
         }
         response.body = script["body"].is_null() ? results_.dump() : bytes_of(script["body"]);
     }
 
 private:
+    /// httplib 0.18 would send a new header before those of the same name.
+    static void add_last(httplib::Headers& headers, const std::string& name, std::string value) {
+        auto line = headers.emplace(name, value);
+        for (auto next = std::next(line); next != headers.equal_range(name).second; ++next, ++line) {
+            std::swap(line->second, next->second);
+        }
+    }
+
     static std::string bytes_of(const std::string& hex) {
         std::string bytes;
         for (std::size_t at = 0; at < hex.size(); at += 2) {
