@@ -16,7 +16,7 @@
 namespace idempotency {
 namespace {
 
-constexpr const char* how_to_see_more = " (set StageOptions::log_messages to see the message)";
+constexpr const char* how_to_see_more = " (set the option log_messages to see the message)";
 
 /// The names in appendix A of PostgreSQL's manual, and ours. Others are logged by their number.
 constexpr std::pair<std::string_view, std::string_view> condition_names[] = {
@@ -87,7 +87,7 @@ std::string remedy_for(const Error& error) {
         return ". The database lacks the functions or the tables of pg_idempotency. " + std::string(how_to_install);
     }
     if (code == "25P01" || code == sqlstate::key_left_in_progress || code == sqlstate::key_not_in_progress) {
-        return ". A handler must not end the transaction of its request. Open an inner one with Transaction::begin,"
+        return ". A handler must not end the transaction of its request. Open an inner one as your driver does (Transaction::begin in the stage),"
                " and end it before you use the outer one again.";
     }
     return "";
