@@ -4,9 +4,10 @@
 
 #include <algorithm>
 #include <charconv>
+#include <cmath>
 #include <cstdint>
+#include <cstdlib>
 #include <cstring>
-#include <system_error>
 
 #include "core/json_bytes.hpp"
 
@@ -73,6 +74,18 @@ void read(std::string_view text, Decimal& decimal) noexcept {
     }
 }
 
+/// @param text digits and an exponent, with a NUL behind them. Without a decimal point, the locale does not matter.
+/// @return zero or infinity if it is out of range
+double nearest_double(std::string_view text) noexcept {
+#ifdef __cpp_lib_to_chars  // libc++ before version 20 reads only integers
+    double value = 0;
+    std::from_chars(text.data(), text.data() + text.size(), value);
+    return value;
+#else
+    return std::strtod(text.data(), nullptr);
+#endif
+}
+
 /// The shortest digits of the double nearest to `decimal`; no digits when that is zero.
 /// @return false when it is infinite
 bool to_shortest(const Decimal& decimal, Decimal& shortest) noexcept {
@@ -80,23 +93,20 @@ bool to_shortest(const Decimal& decimal, Decimal& shortest) noexcept {
     // Written again within bounds: readers differ on very long digits and exponents.
     char text[deciding_digits + 32];
     char* out = text;
-    *out++ = decimal.digits[0];
-    *out++ = '.';
-    std::memcpy(out, decimal.digits + 1, decimal.count - 1);
-    out += decimal.count - 1;
+    std::memcpy(out, decimal.digits, decimal.count);
+    out += decimal.count;
     if (decimal.cut) {
         std::memset(out, '0', deciding_digits - decimal.count);
         out += deciding_digits - decimal.count;
         *out++ = '1';
     }
+    const std::int64_t exponent = decimal.point - (out - text);
     *out++ = 'e';
-    out = std::to_chars(out, text + sizeof text, decimal.point - 1).ptr;
-    double value = 0;
-    if (std::from_chars(text, out, value).ec == std::errc::result_out_of_range) {
+    out = std::to_chars(out, text + sizeof text - 1, exponent).ptr;
+    *out = '\0';
+    const double value = nearest_double({text, static_cast<std::size_t>(out - text)});
+    if (value == 0 || std::isinf(value)) {
         return decimal.point <= 0;  // out of range below: zero
-    }
-    if (value == 0) {
-        return true;
     }
     const char* const end = std::to_chars(text, text + sizeof text, value, std::chars_format::scientific).ptr;
     read({text, static_cast<std::size_t>(end - text)}, shortest);

@@ -84,6 +84,10 @@ public:
                 if (const auto uuid = Uuid::parse(given)) {
                     return *uuid;
                 }
+            } else if constexpr (std::floating_point<Type>) {
+                if (Type number{}; read(given, number)) {
+                    return number;
+                }
             } else {
                 Type number{};
                 const auto [end, error] = std::from_chars(given.data(), given.data() + given.size(), number);
@@ -97,6 +101,10 @@ public:
 
 private:
     [[noreturn]] void fail() const;
+    // Not every standard library has std::from_chars for these.
+    [[nodiscard]] static bool read(std::string_view text, float& number);
+    [[nodiscard]] static bool read(std::string_view text, double& number);
+    [[nodiscard]] static bool read(std::string_view text, long double& number);
 
     std::string_view column_;
     std::optional<std::string_view> text_;
@@ -165,7 +173,7 @@ public:
     /// If a statement of yours ends the transaction, such as ROLLBACK, the next one throws Error 25P01, unless it is BEGIN.
     ///
     /// On the connection of a handler, it sets a savepoint at once. A rollback then undoes only the work of this object, and commit() leaves
-    /// that work to the transaction of the request.
+    /// that work to the transaction of the request. That commit() checks deferred constraints, and ends SET LOCAL of role and search_path.
     /// @throws Error if the savepoint cannot be set
     [[nodiscard]] static Transaction begin(pg_conn* connection);
 

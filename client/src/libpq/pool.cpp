@@ -40,7 +40,7 @@ constexpr unsigned names_max = 1024;
 std::string connect_timeout(const PoolOptions& options) {
     constexpr std::int64_t shortest = 2;  // libpq takes no less
     const auto half = std::chrono::ceil<std::chrono::seconds>(options.acquire_timeout / 2).count();
-    return std::getenv("PGCONNECT_TIMEOUT") != nullptr ? "" : std::to_string(std::max(shortest, half));
+    return std::getenv("PGCONNECT_TIMEOUT") != nullptr ? "" : std::to_string(std::max<std::int64_t>(shortest, half));
 }
 
 /// Settings that hold for the whole connection. Behind a transaction pooler nothing does, so each transaction sets them again.

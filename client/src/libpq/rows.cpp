@@ -1,13 +1,56 @@
 // Parameters of statements, and the rows of their results.
 #include <libpq-fe.h>
 
+#include <cerrno>
+#include <clocale>
+#include <cmath>
 #include <cstdlib>
+#include <new>
 #include <stdexcept>
 #include <utility>
+
+#ifdef __APPLE__
+#include <xlocale.h>
+#endif
 
 #include "idempotency/transaction.hpp"
 
 namespace idempotency {
+namespace {
+
+#ifdef __cpp_lib_to_chars
+template <typename Number>
+bool read_floating(std::string_view text, Number& number) {
+    const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), number);
+    return error == std::errc() && end == text.data() + text.size();
+}
+#else
+/// Takes the same texts as std::from_chars, in any locale.
+template <typename Number>
+bool read_floating(std::string_view text, Number& number) {
+    static const locale_t plain = newlocale(LC_ALL_MASK, "C", locale_t{});
+    if (plain == locale_t{}) {
+        throw std::bad_alloc();
+    }
+    if (text.empty() || text.front() == '+' || text.find_first_of(" \t\n\v\f\rxX") != std::string_view::npos) {
+        return false;
+    }
+    const std::string copy(text);
+    char* end = nullptr;
+    errno = 0;
+    if constexpr (std::same_as<Number, float>) {
+        number = strtof_l(copy.c_str(), &end, plain);
+    } else if constexpr (std::same_as<Number, double>) {
+        number = strtod_l(copy.c_str(), &end, plain);
+    } else {
+        number = strtold_l(copy.c_str(), &end, plain);
+    }
+    const bool is_out_of_range = errno == ERANGE && (number == 0 || std::isinf(number));
+    return !is_out_of_range && end == copy.c_str() + copy.size();
+}
+#endif
+
+}  // namespace
 
 Parameter Parameter::binary(std::string_view bytes) {
     Parameter parameter(std::nullopt);
@@ -33,6 +76,10 @@ void Value::fail() const {
     throw Error("22P02", "column " + std::string(column_) + " has another type",
                 "Its value is " + std::string(text()) + ".");
 }
+
+bool Value::read(std::string_view text, float& number) { return read_floating(text, number); }
+bool Value::read(std::string_view text, double& number) { return read_floating(text, number); }
+bool Value::read(std::string_view text, long double& number) { return read_floating(text, number); }
 
 Rows::Rows(pg_result* result) : result_(result, PQclear) {}
 
