@@ -2,10 +2,25 @@
 cmake_minimum_required(VERSION 3.25)
 project(idempotency VERSION 1.3.0 LANGUAGES CXX)
 
+option(IDEMPOTENCY_LIBPQ "build idempotency::idempotency, which needs libpq, and not only idempotency::protocol" ON)
+if(PROJECT_IS_TOP_LEVEL AND IDEMPOTENCY_LIBPQ) # FetchContent needs neither the tools nor their libraries
+  set(wants_tools ON)
+endif()
+option(IDEMPOTENCY_TOOLS "build the command line tools, which need CLI11, pkg-config and yaml-cpp" ${wants_tools})
 option(IDEMPOTENCY_TESTS "build the tests" OFF)
 option(IDEMPOTENCY_ORDERS "build the orders server, which the demo and the tests need" ${IDEMPOTENCY_TESTS})
 option(IDEMPOTENCY_WERROR "treat warnings as errors" OFF)
 set(IDEMPOTENCY_SANITIZE "" CACHE STRING "sanitizers, e.g. address,undefined or thread; the first fault ends the program")
+
+if(WIN32)
+  message(FATAL_ERROR "Windows is not supported. Build in WSL, or in a container with Linux.")
+endif()
+if(NOT IDEMPOTENCY_LIBPQ AND (IDEMPOTENCY_TOOLS OR IDEMPOTENCY_ORDERS OR IDEMPOTENCY_TESTS))
+  message(FATAL_ERROR "The tools, the orders server and the tests need libpq. Turn them off, or set IDEMPOTENCY_LIBPQ=ON.")
+endif()
+if(IDEMPOTENCY_TESTS AND NOT IDEMPOTENCY_TOOLS AND PROJECT_IS_TOP_LEVEL)
+  message(FATAL_ERROR "The tests need the tools. Set IDEMPOTENCY_TOOLS=ON.")
+endif()
 
 set(CMAKE_CXX_STANDARD 20)
 set(CMAKE_CXX_STANDARD_REQUIRED ON)
@@ -24,6 +39,8 @@ if(IDEMPOTENCY_SANITIZE)
   add_link_options(-fsanitize=${IDEMPOTENCY_SANITIZE})
 endif()
 
+include(GNUInstallDirs)
+include(homebrew.cmake)
 find_package(OpenSSL REQUIRED)
 
 # --- core: shared by server and client --------------------------------------------------------------------------------
@@ -56,51 +73,69 @@ set_target_properties(idempotency_protocol PROPERTIES EXPORT_NAME protocol)
 target_link_libraries(idempotency_protocol PRIVATE OpenSSL::Crypto Threads::Threads)
 
 # --- libidempotency: the same, and the stage with its driver for libpq ------------------------------------------------
-find_package(PostgreSQL REQUIRED)
+set(libraries idempotency_protocol)
+set(oldest_libpq 14) # it brought pipelines
+if(IDEMPOTENCY_LIBPQ)
+  find_package(PostgreSQL ${oldest_libpq} REQUIRED)
+  add_library(idempotency ${protocol_objects}
+    src/libpq/connection_state.cpp src/libpq/installation.cpp src/libpq/keyed_request.cpp src/libpq/pipeline.cpp src/libpq/pool.cpp
+    src/libpq/request_guard.cpp src/libpq/request_transaction.cpp src/libpq/rollback_watch.cpp src/libpq/rows.cpp src/libpq/savepoint.cpp
+    src/libpq/sql_text.cpp src/libpq/stage.cpp src/libpq/transaction.cpp)
+  add_library(idempotency::idempotency ALIAS idempotency)
+  target_link_libraries(idempotency PRIVATE PostgreSQL::PostgreSQL OpenSSL::Crypto Threads::Threads
+    $<BUILD_INTERFACE:nlohmann_json::nlohmann_json>)
+  list(APPEND libraries idempotency)
+endif()
 
-add_library(idempotency ${protocol_objects}
-  src/libpq/connection_state.cpp src/libpq/installation.cpp src/libpq/keyed_request.cpp src/libpq/pipeline.cpp src/libpq/pool.cpp
-  src/libpq/request_guard.cpp src/libpq/request_transaction.cpp src/libpq/rollback_watch.cpp src/libpq/rows.cpp src/libpq/savepoint.cpp
-  src/libpq/sql_text.cpp src/libpq/stage.cpp src/libpq/transaction.cpp)
-add_library(idempotency::idempotency ALIAS idempotency)
 # Programs that were built on 1.0 need libidempotency.so.1, and those of 1.2 need .so.2. All can be installed. Add one when a class in a public
 # header changes its size or its virtual functions.
 set(soversion 3)
-foreach(library idempotency idempotency_protocol)
-  set_target_properties(${library} PROPERTIES
+foreach(library ${libraries})
+  # A static library can become a part of a shared object.
+  set_target_properties(${library} PROPERTIES POSITION_INDEPENDENT_CODE ON
     VERSION ${soversion}.${PROJECT_VERSION_MINOR}.${PROJECT_VERSION_PATCH} SOVERSION ${soversion})
   target_compile_features(${library} PUBLIC cxx_std_20)
   target_include_directories(${library}
     PUBLIC $<BUILD_INTERFACE:${CMAKE_CURRENT_SOURCE_DIR}> $<BUILD_INTERFACE:${CMAKE_CURRENT_SOURCE_DIR}/include>
            $<BUILD_INTERFACE:${CMAKE_CURRENT_BINARY_DIR}/include>
-           $<INSTALL_INTERFACE:include>
+           $<INSTALL_INTERFACE:${CMAKE_INSTALL_INCLUDEDIR}>
     PRIVATE src)
 endforeach()
-target_link_libraries(idempotency PRIVATE PostgreSQL::PostgreSQL OpenSSL::Crypto Threads::Threads
-  $<BUILD_INTERFACE:nlohmann_json::nlohmann_json>)
 
-# --- installation: find_package(idempotency), pkg-config idempotency --------------------------------------------------
-include(GNUInstallDirs)
+# --- installation: find_package(idempotency), pkg-config idempotency and idempotency-protocol -------------------------
 include(CMakePackageConfigHelpers)
+set(package_folder ${CMAKE_INSTALL_LIBDIR}/cmake/idempotency)
 
-install(TARGETS idempotency idempotency_protocol EXPORT idempotency)
+# Each library has files of its own for CMake and pkg-config, so a user of one does not need the dependencies of the other.
+function(install_idempotency_library pc_library pc_requires pc_description)
+  string(REPLACE _ - pc_name ${pc_library})
+  install(TARGETS ${pc_library} EXPORT ${pc_name})
+  install(EXPORT ${pc_name} NAMESPACE idempotency:: DESTINATION ${package_folder} FILE ${pc_name}-targets.cmake)
+  # A static library needs what it was built on; a shared one brings it along.
+  if(BUILD_SHARED_LIBS)
+    set(pc_requires "")
+  endif()
+  # All paths are relative, so the prefix can move.
+  cmake_path(RELATIVE_PATH CMAKE_INSTALL_PREFIX BASE_DIRECTORY ${CMAKE_INSTALL_FULL_LIBDIR}/pkgconfig OUTPUT_VARIABLE pc_prefix)
+  cmake_path(RELATIVE_PATH CMAKE_INSTALL_FULL_INCLUDEDIR BASE_DIRECTORY ${CMAKE_INSTALL_PREFIX} OUTPUT_VARIABLE pc_includedir)
+  cmake_path(RELATIVE_PATH CMAKE_INSTALL_FULL_LIBDIR BASE_DIRECTORY ${CMAKE_INSTALL_PREFIX} OUTPUT_VARIABLE pc_libdir)
+  configure_file(idempotency.pc.in ${pc_name}.pc @ONLY)
+  install(FILES ${CMAKE_CURRENT_BINARY_DIR}/${pc_name}.pc DESTINATION ${CMAKE_INSTALL_LIBDIR}/pkgconfig)
+endfunction()
+install_idempotency_library(idempotency_protocol libcrypto "Idempotency-Key for C++ services with a PostgreSQL driver of their own")
+if(IDEMPOTENCY_LIBPQ)
+  install_idempotency_library(idempotency "libpq >= ${oldest_libpq}, libcrypto" "Idempotency-Key for C++ services on PostgreSQL")
+endif()
+
 install(DIRECTORY include/idempotency DESTINATION ${CMAKE_INSTALL_INCLUDEDIR})
 install(FILES core/canonical_json.hpp core/fingerprint.hpp core/key.hpp core/sqlstate.hpp core/uuid.hpp
   DESTINATION ${CMAKE_INSTALL_INCLUDEDIR}/idempotency/core)
 install(DIRECTORY adapters DESTINATION ${CMAKE_INSTALL_INCLUDEDIR}/idempotency)
-install(EXPORT idempotency NAMESPACE idempotency:: DESTINATION ${CMAKE_INSTALL_LIBDIR}/cmake/idempotency
-  FILE idempotency-targets.cmake)
-configure_package_config_file(idempotency-config.cmake.in idempotency-config.cmake
-  INSTALL_DESTINATION ${CMAKE_INSTALL_LIBDIR}/cmake/idempotency)
+configure_package_config_file(idempotency-config.cmake.in idempotency-config.cmake INSTALL_DESTINATION ${package_folder})
 write_basic_package_version_file(idempotency-config-version.cmake COMPATIBILITY SameMajorVersion)
-# A static library needs what it was built on; a shared one brings it along.
-if(NOT BUILD_SHARED_LIBS)
-  set(requires "libpq, libcrypto")
-endif()
-configure_file(idempotency.pc.in idempotency.pc @ONLY)
-install(FILES ${CMAKE_CURRENT_BINARY_DIR}/idempotency-config.cmake
-  ${CMAKE_CURRENT_BINARY_DIR}/idempotency-config-version.cmake DESTINATION ${CMAKE_INSTALL_LIBDIR}/cmake/idempotency)
-install(FILES ${CMAKE_CURRENT_BINARY_DIR}/idempotency.pc DESTINATION ${CMAKE_INSTALL_LIBDIR}/pkgconfig)
+install(FILES ${CMAKE_CURRENT_BINARY_DIR}/idempotency-config.cmake ${CMAKE_CURRENT_BINARY_DIR}/idempotency-config-version.cmake
+  homebrew.cmake DESTINATION ${package_folder})
+install(FILES ../LICENSE DESTINATION ${CMAKE_INSTALL_DATAROOTDIR}/doc/idempotency)
 
 # --- migrations, with the script that applies them ---------------------------------------------------------------------
 # Everybody can read them, also if nobody but the owner can read the sources.
@@ -109,29 +144,32 @@ install(PROGRAMS ../migrations/migrate DESTINATION ${CMAKE_INSTALL_DATADIR}/idem
 install(DIRECTORY ../sql/ DESTINATION ${CMAKE_INSTALL_DATADIR}/idempotency/sql FILES_MATCHING PATTERN *.sql PATTERN pg_idempotency* EXCLUDE)
 
 # --- tools ------------------------------------------------------------------------------------------------------------
-if(NOT PROJECT_IS_TOP_LEVEL) # FetchContent needs neither the tools nor their libraries
+if(IDEMPOTENCY_TOOLS)
+  find_package(CLI11 REQUIRED)
+
+  add_executable(idempotency-fingerprint tools/idempotency_fingerprint.cpp)
+  target_link_libraries(idempotency-fingerprint PRIVATE idempotency_core CLI11::CLI11)
+  install(TARGETS idempotency-fingerprint)
+
+  find_package(PkgConfig REQUIRED)
+  pkg_check_modules(YAML_CPP REQUIRED IMPORTED_TARGET yaml-cpp)
+  add_executable(idempotency-openapi tools/idempotency_openapi.cpp tools/openapi/description.cpp tools/openapi/operations.cpp
+    tools/openapi/output.cpp tools/openapi/rules.cpp)
+  target_link_libraries(idempotency-openapi PRIVATE CLI11::CLI11 PkgConfig::YAML_CPP nlohmann_json::nlohmann_json)
+  install(TARGETS idempotency-openapi)
+
+  add_executable(idempotency-doctor tools/idempotency_doctor.cpp tools/doctor/cleanup_checks.cpp tools/doctor/configuration_checks.cpp
+    tools/doctor/examine.cpp tools/doctor/fragments.cpp tools/doctor/installation_checks.cpp tools/doctor/report.cpp tools/doctor/running_checks.cpp)
+  target_compile_definitions(idempotency-doctor PRIVATE IDEMPOTENCY_VERSION="${PROJECT_VERSION}"
+    IDEMPOTENCY_MIGRATIONS="${CMAKE_INSTALL_FULL_DATADIR}/idempotency/migrations")
+  target_link_libraries(idempotency-doctor PRIVATE idempotency CLI11::CLI11 nlohmann_json::nlohmann_json)
+  install(TARGETS idempotency-doctor)
+  install(FILES tools/idempotency-doctor.1 tools/idempotency-fingerprint.1 tools/idempotency-openapi.1 DESTINATION ${CMAKE_INSTALL_MANDIR}/man1)
+endif()
+
+if(NOT PROJECT_IS_TOP_LEVEL)
   return()
 endif()
-find_package(CLI11 REQUIRED)
-
-add_executable(idempotency-fingerprint tools/idempotency_fingerprint.cpp)
-target_link_libraries(idempotency-fingerprint PRIVATE idempotency_core CLI11::CLI11)
-install(TARGETS idempotency-fingerprint)
-
-find_package(PkgConfig REQUIRED)
-pkg_check_modules(YAML_CPP REQUIRED IMPORTED_TARGET yaml-cpp)
-add_executable(idempotency-openapi tools/idempotency_openapi.cpp tools/openapi/description.cpp tools/openapi/operations.cpp
-  tools/openapi/output.cpp tools/openapi/rules.cpp)
-target_link_libraries(idempotency-openapi PRIVATE CLI11::CLI11 PkgConfig::YAML_CPP nlohmann_json::nlohmann_json)
-install(TARGETS idempotency-openapi)
-
-add_executable(idempotency-doctor tools/idempotency_doctor.cpp tools/doctor/cleanup_checks.cpp tools/doctor/configuration_checks.cpp
-  tools/doctor/examine.cpp tools/doctor/fragments.cpp tools/doctor/installation_checks.cpp tools/doctor/report.cpp tools/doctor/running_checks.cpp)
-target_compile_definitions(idempotency-doctor PRIVATE IDEMPOTENCY_VERSION="${PROJECT_VERSION}"
-  IDEMPOTENCY_MIGRATIONS="${CMAKE_INSTALL_FULL_DATADIR}/idempotency/migrations")
-target_link_libraries(idempotency-doctor PRIVATE idempotency CLI11::CLI11 nlohmann_json::nlohmann_json)
-install(TARGETS idempotency-doctor)
-install(FILES tools/idempotency-doctor.1 tools/idempotency-fingerprint.1 tools/idempotency-openapi.1 DESTINATION ${CMAKE_INSTALL_MANDIR}/man1)
 
 # --- the orders server ------------------------------------------------------------------------------------------------
 if(IDEMPOTENCY_ORDERS)

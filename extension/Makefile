@@ -19,7 +19,20 @@ PG_CONFIG ?= pg_config
 # The server's headers count as the system's: their warnings are not ours.
 PG_CPPFLAGS = -I$(srcdir) -I$(srcdir)/../client -isystem $(shell $(PG_CONFIG) --includedir-server)
 PG_CXXFLAGS = -std=c++20 -Wall -Wextra -Wshadow -MMD -MP $(if $(WERROR),-Werror) $(INSTRUMENT)
-SHLIB_LINK = -lcrypto -lstdc++ -Wl,--version-script=$(srcdir)/exports.map $(INSTRUMENT)
+SHLIB_LINK = -lcrypto $(CXX_LIBRARY) $(exports) $(INSTRUMENT)
+system := $(shell uname -s)
+ifeq ($(system),Darwin)
+# Apple's linker takes no version script, but the same names. Homebrew keeps OpenSSL in a folder of its own.
+exports = $(shell sed -n "/global:/,/local:/s/^ *\(.*\);/-Wl,-exported_symbol,'_\1'/p" $(srcdir)/exports.map)
+openssl := $(shell brew --prefix openssl@3 2>/dev/null)
+PG_CPPFLAGS += $(if $(openssl),-isystem $(openssl)/include)
+SHLIB_LINK += $(if $(openssl),-L$(openssl)/lib)
+CXX_LIBRARY ?= -lc++
+else
+exports = -Wl,--version-script=$(srcdir)/exports.map
+endif
+# PGXS links with the C compiler. For another library: make CXX='clang++ -stdlib=libc++' CXX_LIBRARY=-lc++
+CXX_LIBRARY ?= -lstdc++
 # Options for compiler and linker. tests/faults/sanitize.sh sets them.
 INSTRUMENT ?=
 override with_llvm := no

@@ -85,6 +85,7 @@ all   coverage.ruby 900  tests/coverage/ruby.sh
 all   analyze      1800  tests/static/analyze.sh
 all   site          900  tests/docs/site.py
 all   packages     3600  tests/packaging/packages.sh
+all   toolchains   1800 tests/packaging/toolchains.sh
 all   anywhere     1800 tests/packaging/anywhere.sh
 all   first_hour   7200  tests/packaging/first_hour.sh
 all   matrix       7200  tests/packaging/matrix.sh

@@ -19,11 +19,11 @@ with_cmake() { # PREFIX
   cmake -S tests/packaging -B "$work/cmake" -DCMAKE_PREFIX_PATH="$1" && cmake --build "$work/cmake" && "$work/cmake/consumer" &&
     grep -qF "idempotency_DIR:PATH=$1/" "$work/cmake/CMakeCache.txt"
 }
-with_pkg_config() { # PREFIX [SYSROOT]
+with_pkg_config() { # PREFIX
   local file
   file=$(find "$1" -name idempotency.pc)
   rm -f "$work/consumer"
-  PKG_CONFIG_PATH=$(dirname "$file") PKG_CONFIG_SYSROOT_DIR=${2:-} make --no-print-directory -C tests/packaging OUT="$work" && "$work/consumer"
+  PKG_CONFIG_PATH=$(dirname "$file") make --no-print-directory -C tests/packaging OUT="$work" && "$work/consumer"
 }
 # Nothing is left for the install, which runs as root.
 whole_extension() {
@@ -42,9 +42,15 @@ extension_files() {
 adapter_headers() {
   local header
   for header in "$work"/root/usr/include/idempotency/adapters/*.hpp; do
+    [ "${header##*/}" != drogon.hpp ] || continue # Debian 12 has no Drogon, and its own suite compiles it
     # shellcheck disable=SC2046
     g++ -std=c++20 -fsyntax-only -I"$work/root/usr/include" $(pkg-config --cflags cpp-httplib prometheus-cpp-core) "$header" || return 1
   done
+}
+# With -MG, the compiler lists a header that it cannot find, without a folder in front.
+missing_headers() {
+  find "$work/root/usr/include" -name '*.hpp' -exec g++ -std=c++20 -x c++ -MM -MG -I"$work/root/usr/include" {} + |
+    tr ' ' '\n' | { grep -E '^(idempotency/|core/|detail/|[a-z_]+\.hpp$)' || true; }
 }
 tools() {
   local tool=$work/root/usr/bin name
@@ -91,8 +97,10 @@ test_that make_builds_the_whole_extension whole_extension
 test_that make_install_honours_destdir make_install
 test_that nothing_lands_outside_destdir nothing_outside
 test_that cmake_finds_the_package with_cmake "$work/root/usr"
-test_that pkg_config_finds_the_library with_pkg_config "$work/root/usr" "$work/root"
+test_that pkg_config_finds_the_library with_pkg_config "$work/root/usr"
 test_that every_adapter_compiles adapter_headers
+test_that no_header_is_missing finds_nothing missing_headers
+test_that the_license cmp LICENSE "$work/root/usr/share/doc/idempotency/LICENSE"
 test_that tools_and_their_man_pages tools
 test_that migrations_and_their_script migrations
 test_that the_extension_is_where_the_server_looks extension_files

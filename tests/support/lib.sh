@@ -101,10 +101,9 @@ refuses() { # TEXT DATABASE-OR-CONNINFO STATEMENT...: one of them fails, and the
 }
 # The C++ library as users have it, but under its own prefix, which pkg-config then names.
 install_library() {
-  mkdir "$work/pkgconfig"
   DESTDIR=$work/root cmake --install "$build" >/dev/null
-  sed "s|^prefix=|&$work/root|" "$(find "$work/root" -name idempotency.pc)" >"$work/pkgconfig/idempotency.pc"
-  export PKG_CONFIG_PATH=$work/pkgconfig
+  PKG_CONFIG_PATH=$(find "$work/root" -name pkgconfig)
+  export PKG_CONFIG_PATH
 }
 # The applications in Node, with the package that npm makes, in $work/apps.
 install_node_services() {
