@@ -204,11 +204,27 @@ private:
             std::make_shared<Loan>(pool_, link_, exchange_, [this, resume = resumer()](const Loan::Outcome& outcome) {
                 resume([this, outcome] { return handled(outcome); });
             });
-        request_loop_.queueInLoop([self = shared_from_this(), loan = loan_] {
+        request_loop_.queueInLoop([self = shared_from_this(), loan = loan_, is_decided = give_way_if_blocked()] {
+            if (is_decided->exchange(true)) {
+                return;
+            }
             self->restore_json();
             self->attribute_->lend(loan);
             drogon::app().forward(self->request_, [loan](const auto& response) { loan->respond(response); });
         });
+    }
+
+    /// Another handler can block the loop of the request while it waits for our connection. Then this attempt gives it up.
+    /// @return a flag for the start of the handler. Only the first one to set it goes on.
+    std::shared_ptr<std::atomic<bool>> give_way_if_blocked() {
+        constexpr double seconds = 2;
+        const auto is_decided = std::make_shared<std::atomic<bool>>(false);
+        pause_ = loop_.runAfter(seconds, [is_decided, resume = resumer()] {
+            if (!is_decided->exchange(true)) {
+                resume([]() -> protocol::Next { throw Error("55P03", "the event loop of the request is blocked"); });
+            }
+        });
+        return is_decided;
     }
 
     /// Drogon parses a body once, and the run before this one may have changed the result.
