@@ -88,6 +88,7 @@ all   packages     3600  tests/packaging/packages.sh
 all   toolchains   1800 tests/packaging/toolchains.sh
 all   anywhere     1800 tests/packaging/anywhere.sh
 all   first_hour   7200  tests/packaging/first_hour.sh
+all   drogon       3600  tests/drogon/run.sh
 all   matrix       7200  tests/packaging/matrix.sh
 hand  citus        1800  tests/operations/citus.sh
 "

@@ -72,7 +72,7 @@ public:
     void start(protocol::Next first) {
         loop_.queueInLoop([self = shared_from_this(), next = std::move(first)]() mutable {
             if (const auto deadline = self->exchange_->deadline(); deadline != protocol::Clock::time_point::max()) {
-                self->deadline_ = self->loop_.runAfter(seconds_until(deadline), [self] { self->reach_deadline(); });
+                self->deadline_ = self->after(seconds_until(deadline), [own = self.get()] { own->reach_deadline(); });
             }
             self->go([&next] { return std::move(next); });
         });
@@ -106,6 +106,15 @@ private:
         };
     }
 
+    /// Trantor keeps a cancelled timer until it is due. So a timer must not own the request.
+    trantor::TimerId after(double seconds, std::function<void()> function) {
+        return loop_.runAfter(seconds, [weak = weak_from_this(), call = std::move(function)] {
+            if (const auto self = weak.lock()) {
+                call();
+            }
+        });
+    }
+
     void reach_deadline() {
         go([this]() -> protocol::Next {
             throw Error(is_committing_ ? "08007" : Link::timed_out, "the deadline was reached");
@@ -113,9 +122,9 @@ private:
     }
 
     void perform(protocol::Wait wait) {
-        const auto wake = [this, resume = resumer()] { resume([this] { return exchange_->done(); }); };
-        pause_ = loop_.runAfter(seconds_until(wait.until), wake);
-        exchange_->on_turn(wake);
+        const Transition done = [this] { return exchange_->done(); };
+        pause_ = after(seconds_until(wait.until), [this, done] { go(done); });
+        exchange_->on_turn([resume = resumer(), done] { resume(done); });
     }
 
     void perform(protocol::Begin begin) {
@@ -219,9 +228,9 @@ private:
     std::shared_ptr<std::atomic<bool>> give_way_if_blocked() {
         constexpr double seconds = 2;
         const auto is_decided = std::make_shared<std::atomic<bool>>(false);
-        pause_ = loop_.runAfter(seconds, [is_decided, resume = resumer()] {
+        pause_ = after(seconds, [this, is_decided] {
             if (!is_decided->exchange(true)) {
-                resume([]() -> protocol::Next { throw Error("55P03", "the event loop of the request is blocked"); });
+                go([]() -> protocol::Next { throw Error("55P03", "the event loop of the request is blocked"); });
             }
         });
         return is_decided;

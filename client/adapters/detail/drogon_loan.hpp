@@ -103,7 +103,11 @@ public:
         BasicContext context = std::move(context_);
         lock.unlock();
         for (const auto& function : late_work) {
-            function(has_succeeded);
+            try {
+                function(has_succeeded);
+            } catch (...) {  // must not change the response
+                LOG_ERROR << "idempotency: late work of a handler has thrown an exception";
+            }
         }
         return context;
     }

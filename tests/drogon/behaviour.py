@@ -1,0 +1,199 @@
+"""What is special about Drogon. The server's messages are German, so no test can pass by reading one."""
+from collections.abc import Callable
+
+from script import (
+    COUNT,
+    GATE,
+    Action,
+    action,
+    failure,
+    hook,
+    in_attempts,
+    insert,
+    script,
+    sql,
+    write,
+)
+from trial import POOL_SIZE, Trial, expect, expect_fresh, expect_replay, new_key
+
+TESTS: list[Callable[[Trial], None]] = []
+
+
+def test(function: Callable[[Trial], None]) -> Callable[[Trial], None]:
+    TESTS.append(function)
+    return function
+
+
+def expect_refusal(t: Trial, *actions: Action) -> None:
+    response = t.post(script(write(), *actions))
+    expect((response.status, response.json()["code"]), (500, "internal_error"), "response")
+    t.expect_nothing_committed()
+
+
+def wait_for_effects(t: Trial, *names: str) -> None:
+    t.wait_until(lambda: t.effects() == sorted(names), f"the effects {names}")
+
+
+@test
+def request_without_a_key_has_no_transaction(t: Trial) -> None:
+    expect_fresh(t.post(script(write(), hook(), status=404), key=""), 404)
+    wait_for_effects(t, "order", "hook")
+
+
+@test
+def event_loop_is_free_while_requests_wait(t: Trial) -> None:
+    with t.closed_gate():
+        calls = [t.start(script(GATE), key=new_key()) for _ in range(2 * POOL_SIZE)]
+        t.wait_at_gate(POOL_SIZE)
+        expect_fresh(t.post(route="/health", key=""), 200)
+    for call in calls:
+        expect_fresh(call.response())
+
+
+@test
+def error_response_after_a_failed_statement_leaves_the_key_free(t: Trial) -> None:
+    for sqlstate in ("23505", "40001", "40P01", "55P03", "57014"):
+        expect_fresh(t.post(script(write(), action("catch", failure(sqlstate)), status=409)), 409)
+        t.expect_nothing_committed()
+    expect_fresh(t.post())
+
+
+@test
+def victim_of_a_deadlock_can_retry(t: Trial) -> None:
+    left, right = (f"SELECT pg_advisory_xact_lock({number})" for number in (1, 2))
+    keys = [new_key(), new_key()]
+    with t.closed_gate():
+        calls = [
+            t.start(script(write(), sql(first), GATE, sql(second)), key=key)
+            for key, (first, second) in zip(keys, [(left, right), (right, left)])
+        ]
+        t.wait_at_gate(2)
+    expect(sorted(call.response().status for call in calls), [201, 500], "statuses")
+    expect([t.post(key=key).status for key in keys], [201, 201], "statuses of the retries")
+    t.expect_effects("order", "order")
+
+
+@test
+def success_after_a_failed_statement_is_refused(t: Trial) -> None:
+    expect_refusal(t, action("catch", failure("23505")))
+
+
+@test
+def statement_after_a_failed_one_is_refused(t: Trial) -> None:
+    handler = script(action("catch", failure("23505")), action("catch", "SELECT"), status=404)
+    expect_fresh(t.post(handler), 500)
+
+
+@test
+def rollback_that_would_take_other_work_along_is_refused(t: Trial) -> None:
+    expect_refusal(t, action("rollback", "", write(), action("outside", "", write())))
+
+
+@test
+def transaction_control_in_sql_is_refused(t: Trial) -> None:
+    for text in ("BEGIN", "; End", "/* a /* b */ c */ commit", "-- a\nROLLBACK AND CHAIN", "ABORT"):
+        expect_refusal(t, action("catch", text))
+
+
+@test
+def advisory_lock_of_the_session_is_refused(t: Trial) -> None:
+    expect_refusal(t, sql("SELECT pg_try_advisory_lock(1)"))
+
+
+@test
+def setting_cannot_outlast_its_transaction(t: Trial) -> None:
+    setting = action("commit", "", sql("SET LOCAL app.shop = 'north'"), write())
+    expect_refusal(t, setting, write())
+    expect_fresh(t.post(script(setting)))
+
+
+@test
+def stream_is_refused(t: Trial) -> None:
+    expect_fresh(t.post(route="/stream"), 500)
+    t.expect_nothing_committed()
+
+
+@test
+def steps_are_refused(t: Trial) -> None:
+    expect_fresh(t.post(route="/steps"), 500)
+    t.expect_attempts(0)
+
+
+@test
+def exception_of_describe_gets_500(t: Trial) -> None:
+    expect_fresh(t.post(headers=[("Throw", "yes")]), 500)
+    t.expect_attempts(0)
+
+
+@test
+def refusal_of_a_filter_is_not_stored(t: Trial) -> None:
+    expect_fresh(t.post(route="/filtered"), 422)
+    t.expect_nothing_committed()
+
+
+@test
+def first_of_two_header_lines_counts(t: Trial) -> None:
+    first = t.post(headers=[("Idempotency-Key", new_key())])
+    expect_replay(t.post(), first)
+
+
+@test
+def handler_can_respond_in_its_commit_callback(t: Trial) -> None:
+    first = t.post(route="/commit-callback")
+    expect_fresh(first)
+    expect_replay(t.post(route="/commit-callback"), first)
+    t.expect_effects("order")
+
+
+@test
+def statement_that_is_not_awaited_commits_with_the_request(t: Trial) -> None:
+    expect_fresh(
+        t.post(script(action("send", "SELECT pg_sleep(0.1)"), action("send", insert("order"))))
+    )
+    t.expect_effects("order")
+
+
+@test
+def rollback_after_the_response_counts(t: Trial) -> None:
+    expect_fresh(t.post(route="/rollback-after-response"))
+    t.expect_effects()
+
+
+@test
+def late_work_runs_after_a_success(t: Trial) -> None:
+    expect_fresh(t.post(route="/late?status=201"))
+    wait_for_effects(t, "statement", "transaction")
+
+
+@test
+def late_work_fails_after_an_error_response(t: Trial) -> None:
+    expect_fresh(t.post(route="/late?status=404"), 404)
+    wait_for_effects(t, "refused")
+
+
+@test
+def parameters_keep_their_values(t: Trial) -> None:
+    values = [t.post(route="/parameters", key=key).json() for key in ("", t.key)]
+    expect(values, 2 * [r'(-2,70000,1099511627776,1.5,t,"",,"\\x0061")'], "values")
+
+
+def deadline_ends_a_handler_that_never_responds(t: Trial) -> None:
+    expect_fresh(t.post(route="/silent"), 503)
+    t.expect_nothing_committed()
+
+
+def blocking_handler_gets_the_only_connection(t: Trial) -> None:
+    t.open_in_another_process("plain")
+    keyed = t.start(script(write()))
+    t.wait_until(lambda: t.waiting("transactionid") or keyed.has_response(), "the claim")
+    expect_fresh(t.post(route="/late?status=201", key=""))  # blocks after its response
+    t.rival.rollback()
+    expect_fresh(keyed.final_response())
+    wait_for_effects(t, "order", "statement", "transaction")
+
+
+def new_attempt_has_the_first_json_and_its_own_hooks(t: Trial) -> None:
+    kill = in_attempts(2, "SELECT pg_terminate_backend(pg_backend_pid())")
+    response = t.post(script(COUNT, action("take", "sku"), hook(), sql(kill)), body=b'{"sku": "A"}')
+    expect((response.status, response.json()), (201, ["A"]), "response")
+    t.expect_effects_after_hooks("hook")

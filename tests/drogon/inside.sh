@@ -1,0 +1,31 @@
+#!/usr/bin/env bash
+# Builds the services on Drogon, and runs their tests on a server whose messages are German. Prints a line per test.
+# Called by run.sh, or by you on a machine with its packages and the locale de_DE.UTF-8.
+#
+#   inside.sh service|service_address|service_thread ARGUMENT...   a target of CMakeLists.txt, and the arguments of suite.py
+. "$(dirname "$0")/../support/lib.sh"
+[ $# -ge 2 ] || { sed -n '5s/^#   /usage: /p' "$0" >&2 && trap - EXIT && rmdir "$work" && exit 2; }
+program=$1 folder=$build/drogon
+export PYTHONPATH=tests/conformance/protocol:tests/vectors PYTHONDONTWRITEBYTECODE=1
+
+targets=("$program")
+[[ " $* " != *' page '* ]] || targets+=(shop)
+{
+  cmake -S tests/drogon -B "$folder" -DCMAKE_BUILD_TYPE=None &&
+    cmake --build "$folder" --parallel "${JOBS:-2}" --target "${targets[@]}"
+} >"$work/built" 2>&1 || { cat "$work/built" && exit 1; }
+
+start_server -c deadlock_timeout=50ms -c lc_messages=de_DE.UTF-8
+# The server is a copy, and looks for its translations next to itself.
+ln -s /usr/share/locale "$cluster/root/usr/share/locale"
+tests/support/cluster.sh restart "$cluster"
+test_that "$program: the messages of the server are German" refuses 'Division durch Null' postgres 'SELECT 1 / 0'
+new_database shop
+migrations/migrate up dbname=shop >/dev/null
+psql --no-psqlrc --quiet --dbname shop --file tests/conformance/protocol/setup.sql
+: >"$work/proxy"
+tests/conformance/protocol/proxy.py "$PGHOST" "$PGPORT" >"$work/proxy" &
+until port=$(grep -oE '[0-9]+$' "$work/proxy"); do kill -0 $! && sleep 0.05; done
+
+tests/drogon/suite.py --service "$folder/$program" --shop "$folder/shop" --proxied "host=127.0.0.1 port=$port dbname=shop" "${@:2}" |
+  sed --unbuffered -E "s/^(not )?ok /&$program: /" || failed=1

@@ -1,0 +1,278 @@
+// The service of tests/conformance/protocol/README.md on Drogon, with more actions and routes for behaviour.py and law.py.
+// It listens on a free port of 127.0.0.1, with one thread for all requests.
+#include <drogon/drogon.h>
+
+#include <idempotency/adapters/drogon.hpp>
+#include <iostream>
+#include <sstream>
+
+namespace {
+
+using drogon::app;
+using drogon::HttpRequestPtr;
+using drogon::HttpResponse;
+using drogon::HttpResponsePtr;
+using drogon::Task;
+using drogon::orm::DbClientPtr;
+using drogon::orm::DrogonDbException;
+using drogon::orm::Result;
+using Reply = std::function<void(const HttpResponsePtr&)>;
+using TransactionPtr = std::shared_ptr<drogon::orm::Transaction>;
+
+DbClientPtr pool;
+std::size_t connections = 0;
+const std::string insert = "INSERT INTO conformance.effects VALUES ($1)";
+
+DbClientPtr db(const HttpRequestPtr& request) { return idempotency::db(request, pool); }
+
+/// Does not wait for the result.
+void send(const DbClientPtr& client, const std::string& sql) {
+    client->execSqlAsync(
+        sql, [](const Result&) {}, [](const DrogonDbException&) {});
+}
+
+/// Drops a transaction, and waits for its commit callback.
+struct Commit : drogon::CallbackAwaiter<bool> {
+    explicit Commit(TransactionPtr& ending) : transaction(ending) {}
+
+    void await_suspend(std::coroutine_handle<> handle) {
+        std::exchange(transaction, nullptr)->setCommitCallback([this, handle](bool has_committed) {
+            setValue(has_committed);
+            handle.resume();
+        });
+    }
+
+    TransactionPtr& transaction;
+};
+
+struct Handler {
+    HttpRequestPtr request;
+    Json::Value results{Json::arrayValue};
+
+    Task<> run(const Json::Value& actions, DbClientPtr client) {
+        for (const Json::Value& action : actions) {
+            co_await act(action, client);
+        }
+    }
+
+    Task<> act(const Json::Value& action, DbClientPtr client) {
+        const std::string verb = action["do"].asString();
+        const std::string text = action["text"].asString();
+        if (verb == "sql") {
+            co_await client->execSqlCoro(text);
+        } else if (verb == "query") {
+            const Result rows = co_await client->execSqlCoro(text);
+            results.append(rows[0][0].as<std::string>());
+        } else if (verb == "catch") {
+            try {
+                co_await client->execSqlCoro(text);
+            } catch (const DrogonDbException&) {
+                results.append("caught");
+            }
+        } else if (verb == "commit" || verb == "rollback") {
+            co_await in_transaction(action, client);
+        } else if (verb == "outside") {  // of the handler's own transaction
+            co_await run(action["actions"], db(request));
+        } else if (verb == "sleep") {
+            co_await drogon::sleepCoro(trantor::EventLoop::getEventLoopOfCurrentThread(), std::stod(text));
+        } else {
+            act_at_once(verb, text, client);
+        }
+    }
+
+    Task<> in_transaction(const Json::Value& action, DbClientPtr client) {
+        TransactionPtr transaction = co_await client->newTransactionCoro();
+        co_await run(action["actions"], transaction);
+        if (action["do"] == "rollback") {
+            transaction->rollback();
+        } else if (action["text"] == "wait") {
+            const bool has_committed = co_await Commit(transaction);
+            results.append(has_committed ? "committed" : "not committed");
+        }
+    }
+
+    void act_at_once(const std::string& verb, const std::string& text, const DbClientPtr& client) {
+        if (verb == "send") {
+            send(client, text);
+        } else if (verb == "take") {
+            results.append((*request->getJsonObject())[text]);
+            request->getJsonObject()->removeMember(text);
+        } else if (verb == "hook") {
+            idempotency::on_commit(request, [own = request, text] { send(db(own), text); });
+        } else if (verb == "key") {
+            results.append(idempotency::derived_key(request, text).to_string());
+        } else {
+            throw std::runtime_error(verb);
+        }
+    }
+};
+
+HttpResponsePtr response_of(const Json::Value& script, const Json::Value& results) {
+    const HttpResponsePtr response = HttpResponse::newHttpResponse();
+    response->setStatusCode(static_cast<drogon::HttpStatusCode>(script["status"].asInt()));
+    const std::string hex = script["body"].asString();
+    response->setBody(script["body"].isNull() ? results.toStyledString()
+                                              : drogon::utils::hexToBinaryString(hex.data(), hex.size()));
+    for (const Json::Value& header : script["headers"]) {
+        const std::string name = header[0].asString();
+        const std::string value = header[1].asString();
+        if (name == "Content-Type") {
+            response->setContentTypeString(value);
+        } else if (name == "Set-Cookie") {
+            response->addCookie(value.substr(0, value.find('=')), value.substr(value.find('=') + 1));
+        } else {
+            const std::string before = response->getHeader(name);
+            response->addHeader(name, before.empty() ? value : before + ", " + value);
+        }
+    }
+    return response;
+}
+
+Task<HttpResponsePtr> run_script(HttpRequestPtr request) {
+    Json::Value script;
+    std::istringstream(request->getHeader("Script")) >> script;
+    if (request->path() == "/secret") {
+        idempotency::mark_one_time_secret(request);
+    }
+    Handler handler{request};
+    co_await handler.run(script["actions"], db(request));
+    co_return response_of(script, handler.results);
+}
+
+/// Responds when the pool has all of its connections, so all earlier work has ended.
+Task<HttpResponsePtr> drain(HttpRequestPtr) {
+    // Drogon serves waiting transactions before waiting statements.
+    co_await pool->execSqlCoro("SELECT");
+    std::vector<TransactionPtr> all;
+    while (all.size() < connections) {
+        all.push_back(co_await pool->newTransactionCoro());
+    }
+    co_return HttpResponse::newHttpResponse();
+}
+
+HttpResponsePtr with_status(int status) {
+    const HttpResponsePtr response = HttpResponse::newHttpJsonResponse(Json::Value(Json::objectValue));
+    response->setStatusCode(static_cast<drogon::HttpStatusCode>(status));
+    return response;
+}
+
+/// Refuses a request that it has seen, as a rate limit can.
+class OnlyOnce : public drogon::HttpFilter<OnlyOnce, false> {
+public:
+    void doFilter(const HttpRequestPtr& request, drogon::FilterCallback&& refuse,
+                  drogon::FilterChainCallback&& pass) override {
+        if (request->attributes()->find("seen")) {
+            return refuse(with_status(422));
+        }
+        request->attributes()->insert("seen", true);
+        pass();
+    }
+};
+
+void add_route(const std::string& path, std::function<void(const HttpRequestPtr&, const Reply&)> handler,
+               const std::vector<drogon::internal::HttpConstraint>& constraints = {}) {
+    app().registerHandler(
+        path, [handler](const HttpRequestPtr& request, Reply&& reply) { handler(request, reply); }, constraints);
+}
+
+void add_routes_with_callbacks() {
+    add_route("/health", [](const auto&, const Reply& reply) { reply(with_status(200)); });
+    add_route("/silent", [](const auto& request, const Reply&) { *db(request) << insert << "order"; });
+    app().registerFilter(std::make_shared<OnlyOnce>());
+    add_route("/filtered", [](const auto&, const Reply& reply) { reply(with_status(201)); },
+              {OnlyOnce::classTypeName()});
+    add_route("/commit-callback", [](const auto& request, const Reply& reply) {
+        *db(request)->newTransaction([reply](bool ok) { reply(with_status(ok ? 201 : 500)); }) << insert << "order";
+    });
+    add_route("/rollback-after-response", [](const auto& request, const Reply& reply) {
+        const TransactionPtr transaction = db(request)->newTransaction();
+        transaction->execSqlSync(insert, "order");
+        reply(with_status(201));
+        transaction->rollback();
+    });
+    add_route("/late", [](const auto& request, const Reply& reply) {
+        const DbClientPtr client = db(request);
+        reply(with_status(std::stoi(request->getParameter("status"))));
+        try {
+            client->execSqlSync(insert, "statement");
+        } catch (const DrogonDbException&) {
+            pool->execSqlSync(insert, "refused");
+        }
+        *client->newTransaction() << insert << "transaction";
+    });
+    add_route("/stream", [](const auto& request, const Reply& reply) {
+        *db(request) << insert << "order";
+        reply(HttpResponse::newStreamResponse([](char*, std::size_t) { return std::size_t{0}; }));
+    });
+    add_route("/parameters", [](const auto& request, const Reply& reply) {
+        db(request)->execSqlAsync(
+            "SELECT ROW($1::int2, $2::int4, $3::int8, $4::float8, $5::bool, $6::text, $7::text, $8::bytea)::text",
+            [reply](const Result& rows) { reply(HttpResponse::newHttpJsonResponse(rows[0][0].as<std::string>())); },
+            [reply](const DrogonDbException&) { reply(with_status(500)); }, short{-2}, 70'000, std::int64_t{1} << 40,
+            1.5, true, "", nullptr, std::vector<char>{'\0', 'a'});
+    });
+}
+
+void describe(const HttpRequestPtr& request, idempotency::Operation& operation) {
+    const std::string route = request->path().substr(1);
+    if (!request->getHeader("Throw").empty()) {
+        throw std::runtime_error("no operation");
+    }
+    operation.action = "conformance." + route;
+    operation.key_required = route == "required";
+    operation.in_steps = route == "steps";
+    if (route == "location") {
+        operation.location = "/orders/{resource_id}";
+    } else if (route == "ttl") {
+        operation.ttl = std::chrono::days(30);
+    } else if (route == "ignore") {
+        operation.ignored_fields = {"/sent_at"};
+    }
+}
+
+idempotency::Actor sender(const HttpRequestPtr& request) {
+    const std::string& user = request->getHeader("User");
+    const std::string& tenant = request->getHeader("Tenant");
+    if (user.empty()) {
+        return {};
+    }
+    return tenant.empty() ? idempotency::Actor::of(user) : idempotency::Actor::of(user, tenant);
+}
+
+/// Only /known refuses an unknown principal.
+void protect(bool is_for_known, std::chrono::milliseconds deadline) {
+    const auto describe_own = [is_for_known](const HttpRequestPtr& request, idempotency::Operation& operation) {
+        describe(request, operation);
+        operation.keyed = (request->path() == "/known") == is_for_known;
+    };
+    idempotency::protect(sender, {.describe = describe_own,
+                                  .client = [] { return pool; },
+                                  .service = {.deadline = deadline, .create_principals = !is_for_known}});
+}
+
+}  // namespace
+
+int main(int argc, char** argv) {
+    if (argc != 4) {
+        std::cerr << "usage: service CONNINFO CONNECTIONS DEADLINE\n";
+        return 2;
+    }
+    connections = std::stoul(argv[2]);
+    pool = drogon::orm::DbClient::newPgClient(argv[1], connections);
+    for (const char* path : {"/plain", "/required", "/secret", "/location", "/ttl", "/known", "/ignore", "/steps"}) {
+        app().registerHandler(path, [](HttpRequestPtr request) { return run_script(std::move(request)); });
+    }
+    app().registerHandler("/drain", [](HttpRequestPtr request) { return drain(std::move(request)); });
+    add_routes_with_callbacks();
+    for (const bool is_for_known : {false, true}) {
+        protect(is_for_known, std::chrono::milliseconds(std::stoi(argv[3])));
+    }
+    app().registerBeginningAdvice([] {
+        app().getLoop()->queueInLoop(
+            [] { std::cout << "listening on http://" << app().getListeners().at(0).toIpPort() << std::endl; });
+    });
+    trantor::Logger::setOutputFunction([](const char* line, std::uint64_t size) { std::fwrite(line, 1, size, stderr); },
+                                       [] {});
+    app().setLogLevel(trantor::Logger::kWarn).setThreadNum(1).addListener("127.0.0.1", 0).run();
+    pool.reset();
+}

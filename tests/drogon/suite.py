@@ -1,0 +1,158 @@
+#!/usr/bin/python3
+"""Runs the tests of the driver for Drogon, and prints a line per test. inside.sh prepares the server."""
+import argparse
+import contextlib
+import functools
+import importlib
+import json
+import sys
+import traceback
+from collections.abc import Callable, Iterator
+
+import behaviour
+import law
+from bed import DATABASE, running
+from check import PARTS
+from client import Response
+from rules import RULES
+from trial import POOL_SIZE, Target, Trial, expect, expect_fresh, expect_replay
+
+Test = tuple[str, Callable[[], None]]
+
+WITHOUT = {"steps", "form_keys", "resource_id", "older_fingerprints", "has_effect", "command_tags"}
+# These rules need an SQLSTATE, or the second of two header lines. Drogon drops both.
+# behaviour.py tests what happens instead.
+IMPOSSIBLE = {
+    "adding_a_principal_is_not_an_attempt",
+    "again_counts_as_an_attempt",
+    "caught_error_can_become_a_final_error",
+    "conflict_behind_an_error_response_runs_again",
+    "conflict_during_commit_runs_again",
+    "fourth_attempt_can_succeed",
+    "hook_runs_once_after_a_conflict_and_a_retry",
+    "new_attempt_gets_the_request_as_it_was_sent",
+    "two_header_lines_get_400",
+    "victim_of_a_deadlock_runs_again",
+    "wrapped_conflict_runs_again",
+}
+# After these, Drogon 1.9.0 aborts at its next reconnect, even without this library. So each gets its own process.
+LOSE_A_CONNECTION = [
+    "killed_session_runs_again",
+    "session_killed_during_commit_runs_again",
+    "lost_reply_to_commit_gets_the_first_response",
+    "hook_runs_after_a_lost_reply_to_commit",
+    "secret_is_shown_after_a_lost_reply_to_commit",
+]
+
+
+class TrustingTrial(Trial):
+    def expect_proxy(self) -> None:
+        """The check would cause a reconnect. Other tests make it, with the same connection string."""
+
+
+def is_offered(name: str) -> bool:
+    return name not in IMPOSSIBLE | decisions_by_sqlstate() and not RULES[name].needs & WITHOUT
+
+
+@functools.cache
+def decisions_by_sqlstate() -> set[str]:
+    """Each error of a statement gets a 500, where the table can ask for a 503."""
+    with open("tests/vectors/decisions.json") as file:
+        rows = json.load(file)["decisions"]
+    names = [row["name"] for row in rows if row["sqlstate"] and row["status"] != 500]
+    return {"decision_" + name.replace(" ", "_").replace("-", "_") for name in names}
+
+
+def try_on(target: Target, test: Callable[[Trial], None]) -> None:
+    with contextlib.closing(Trial(target)) as trial:
+        test(trial)
+
+
+def try_alone(
+    test: Callable[[Trial], None], *command: object, loses_connections: bool = False
+) -> None:
+    with running(*command, loses_connections=loses_connections) as service:
+        with contextlib.closing(TrustingTrial(service.target)) as trial:
+            test(trial)
+
+
+def conformance(options: argparse.Namespace) -> Iterator[Test]:
+    for part in PARTS:
+        importlib.import_module(f"rules.{part}")
+    command = [options.service, options.proxied, POOL_SIZE, 30_000]
+    with running(*command, loses_connections=True) as service:
+        for name, rule in RULES.items():
+            if not is_offered(name):
+                print(f"# not offered: {name}")
+            elif name not in LOSE_A_CONNECTION:
+                yield name, functools.partial(try_on, service.target, rule.test)
+    kills = {name: RULES[name].test for name in LOSE_A_CONNECTION}
+    own = behaviour.new_attempt_has_the_first_json_and_its_own_hooks
+    for name, test in (kills | {own.__name__: own}).items():
+        yield name, functools.partial(try_alone, test, *command, loses_connections=True)
+
+
+def handlers(options: argparse.Namespace) -> Iterator[Test]:
+    with running(options.service, DATABASE, POOL_SIZE, 30_000) as service:
+        for test in behaviour.TESTS:
+            yield test.__name__, functools.partial(try_on, service.target, test)
+        generated = functools.partial(law.random_handlers_keep_the_law, count=options.handlers)
+        yield "random_handlers_keep_the_law", functools.partial(try_on, service.target, generated)
+    for test, deadline in (
+        (behaviour.deadline_ends_a_handler_that_never_responds, 500),
+        (behaviour.blocking_handler_gets_the_only_connection, 20_000),
+    ):
+        command = [options.service, DATABASE, 1, deadline]
+        yield test.__name__, functools.partial(try_alone, test, *command)
+
+
+def messages(options: argparse.Namespace) -> Iterator[Test]:
+    for test in (law.round_trips_are_those_of_the_page, law.cut_at_any_message_has_one_effect):
+        yield test.__name__, functools.partial(test, options.service)
+
+
+def diff_of_the_page_protects_the_shop(t: Trial) -> None:
+    def order() -> Response:
+        return t.start(route="/orders", body=b'{"name": "tea"}').final_response()
+
+    first = order()
+    expect_fresh(first)
+    expect_replay(order(), first)
+    expect(t.post(route="/orders", body=b'{"name": "jam"}', key="").status, 201, "without a key")
+    t.expect_effects("tea", "jam")
+
+
+def page(options: argparse.Namespace) -> Iterator[Test]:
+    test = diff_of_the_page_protects_the_shop
+    yield test.__name__, functools.partial(try_alone, test, options.shop)
+
+
+GROUPS = {group.__name__: group for group in (conformance, handlers, messages, page)}
+
+
+def passes(name: str, test: Callable[[], None]) -> bool:
+    try:
+        test()
+    except Exception:
+        print(f"not ok {name}\n{traceback.format_exc(limit=-2)}", flush=True)
+        return False
+    print(f"ok {name}", flush=True)
+    return True
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("groups", nargs="+", choices=GROUPS)
+    parser.add_argument("--service", required=True, help="the program of service.cpp")
+    parser.add_argument(
+        "--shop", required=True, help="the program of shop.cpp with the diff of the page"
+    )
+    parser.add_argument("--proxied", required=True, help="a connection string through proxy.py")
+    parser.add_argument("--handlers", type=int, default=500, help="the number of random handlers")
+    options = parser.parse_args()
+    results = [passes(*test) for group in options.groups for test in GROUPS[group](options)]
+    return 0 if all(results) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
