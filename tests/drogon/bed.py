@@ -6,9 +6,9 @@ import socket
 import subprocess
 import tempfile
 import threading
+import time
 import urllib.parse
 from collections.abc import Iterator
-from dataclasses import dataclass
 from typing import IO
 
 from check import connect
@@ -17,20 +17,22 @@ from trial import Target, expect
 DATABASE = "dbname=shop"
 
 
-@dataclass(frozen=True)
-class Service:
-    target: Target
-    output: IO[bytes]
+def text_of(log: IO[bytes]) -> str:
+    return os.pread(log.fileno(), 1 << 24, 0).decode(errors="replace")
 
-    def log(self) -> str:
-        return os.pread(self.output.fileno(), 1 << 24, 0).decode(errors="replace")
+
+def accepts(url: urllib.parse.SplitResult) -> bool:
+    """Drogon knows its port before it listens."""
+    with socket.socket() as client:
+        return client.connect_ex((url.hostname, url.port)) == 0
 
 
 @contextlib.contextmanager
-def running(*command: object, loses_connections: bool = False) -> Iterator[Service]:
+def running(*command: object, loses_connections: bool = False) -> Iterator[Target]:
     """The program has to end well, which includes the verdict of a sanitizer."""
     # Drogon never frees a transaction whose connection is lost.
     environment = os.environ | {"ASAN_OPTIONS": f"detect_leaks={int(not loses_connections)}"}
+    environment["TSAN_OPTIONS"] = "suppressions=tests/drogon/thread_sanitizer.supp"
     with tempfile.TemporaryFile() as log, connect(DATABASE) as database, connect(DATABASE) as rival:
         rival.autocommit = False
         with subprocess.Popen(
@@ -39,13 +41,16 @@ def running(*command: object, loses_connections: bool = False) -> Iterator[Servi
             try:
                 assert process.stdout is not None
                 url = next(line for line in process.stdout if b"listening on" in line).split()[-1]
-                service = Service(
-                    Target(urllib.parse.urlsplit(url.decode()), database, rival, 30), log
-                )
-                yield service
+                target = Target(urllib.parse.urlsplit(url.decode()), database, rival, 30)
+                while process.poll() is None and not accepts(target.url):
+                    time.sleep(0.01)
+                yield target
+            except Exception as error:
+                error.add_note(text_of(log))
+                raise
             finally:
                 process.terminate()
-        expect(process.returncode, 0, f"exit status after\n{service.log()[-8000:]}\n")
+        expect(process.returncode, 0, f"exit status after\n{text_of(log)}\n")
 
 
 class Cutter:
@@ -79,9 +84,8 @@ class Cutter:
                 message = source.recv(1) + read_sized(source)
                 if has_started and self._cuts():
                     return
-                if source is server and message.startswith(b"Z"):
-                    self.round_trips += has_started
-                    has_started = True
+                has_started |= source is server and message.startswith(b"Z")  # ReadyForQuery
+                self.round_trips += source is service and message.startswith(b"S")  # Sync
                 (server if source is service else service).sendall(message)
 
     def _cuts(self) -> bool:

@@ -93,7 +93,7 @@ def cut_at_any_message_has_one_effect(program: str) -> None:
         cutter.arm(message)
         with (
             running(program, cutter.conninfo, 2, 1000, loses_connections=True) as service,
-            contextlib.closing(Trial(service.target)) as t,
+            contextlib.closing(Trial(service)) as t,
         ):
             first = t.post(handler)
             if not cutter.has_cut and first.status == 201:
@@ -112,7 +112,7 @@ def round_trips_are_those_of_the_page(program: str) -> None:
     cutter = Cutter()
     with (
         running(program, cutter.conninfo, 1, 30_000) as service,
-        contextlib.closing(Trial(service.target)) as t,
+        contextlib.closing(Trial(service)) as t,
     ):
 
         def count(key: str) -> int:

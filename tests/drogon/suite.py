@@ -72,7 +72,7 @@ def try_alone(
     test: Callable[[Trial], None], *command: object, loses_connections: bool = False
 ) -> None:
     with running(*command, loses_connections=loses_connections) as service:
-        with contextlib.closing(TrustingTrial(service.target)) as trial:
+        with contextlib.closing(TrustingTrial(service)) as trial:
             test(trial)
 
 
@@ -85,7 +85,7 @@ def conformance(options: argparse.Namespace) -> Iterator[Test]:
             if not is_offered(name):
                 print(f"# not offered: {name}")
             elif name not in LOSE_A_CONNECTION:
-                yield name, functools.partial(try_on, service.target, rule.test)
+                yield name, functools.partial(try_on, service, rule.test)
     kills = {name: RULES[name].test for name in LOSE_A_CONNECTION}
     own = behaviour.new_attempt_has_the_first_json_and_its_own_hooks
     for name, test in (kills | {own.__name__: own}).items():
@@ -95,9 +95,9 @@ def conformance(options: argparse.Namespace) -> Iterator[Test]:
 def handlers(options: argparse.Namespace) -> Iterator[Test]:
     with running(options.service, DATABASE, POOL_SIZE, 30_000) as service:
         for test in behaviour.TESTS:
-            yield test.__name__, functools.partial(try_on, service.target, test)
+            yield test.__name__, functools.partial(try_on, service, test)
         generated = functools.partial(law.random_handlers_keep_the_law, count=options.handlers)
-        yield "random_handlers_keep_the_law", functools.partial(try_on, service.target, generated)
+        yield "random_handlers_keep_the_law", functools.partial(try_on, service, generated)
     for test, deadline in (
         (behaviour.deadline_ends_a_handler_that_never_responds, 500),
         (behaviour.blocking_handler_gets_the_only_connection, 20_000),
