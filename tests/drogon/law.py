@@ -5,7 +5,7 @@ import itertools
 import random
 
 from bed import Cutter, running
-from script import ORDER, RANDOM, Action, action, failure, insert, script, write
+from script import RANDOM, Action, action, failure, insert, script, write
 from trial import Trial, expect, expect_replay, new_key
 
 # Each name shows which rows its transaction had before, so the order of statements counts too.
@@ -121,5 +121,5 @@ def round_trips_are_those_of_the_page(program: str) -> None:
             t.post(script(write()), key="")  # waits for the connection
             return cutter.round_trips - 1
 
-        t.post(ORDER, key=new_key())
+        count(new_key())  # the first request also looks for the functions
         expect([count(""), count(t.key), count(t.key)], [1, 7, 3], "without a key, new, replay")
