@@ -11,6 +11,7 @@
 #include <variant>
 #include <vector>
 
+#include "detail/httplib_response.hpp"
 #include "libpqxx.hpp"
 
 namespace idempotency::libpqxx {
@@ -49,7 +50,7 @@ private:
         });
         if (!is_untouched) {
             const_cast<httplib::Request&>(request).ranges.clear();  // else httplib would make a 416 after the effect
-            send(std::move(result), response);
+            idempotency::detail::send_to_httplib(std::move(result), response);
         }
     }
 
@@ -128,23 +129,6 @@ private:
             translated.headers.add(name, value);
         }
         return translated;
-    }
-
-    /// Keeps headers that the application has set already, such as those of CORS.
-    static void send(http::Response from, httplib::Response& response) {
-        response.status = from.status;
-        for (const auto& [name, value] : from.headers) {
-            response.headers.erase(name);
-        }
-        response.headers.insert(from.headers.begin(), from.headers.end());
-        // The hash table of newer versions does not keep the order of the values of one name.
-        for (const auto& [name, first] : from.headers) {
-            auto line = response.headers.equal_range(name).first;
-            for (const std::string_view value : from.headers.all(name)) {
-                (line++)->second = value;
-            }
-        }
-        response.body = std::move(from.body);
     }
 
     const Database* database_;

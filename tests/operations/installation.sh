@@ -20,8 +20,9 @@ principal="'00000000-0000-7000-8000-000000000001'"
 request="$principal, '01890a5d-ac96-7b7c-8f89-37c3d0a6c001', 'a', sha256('x')"
 # With the documented role alone, and nothing on the search path.
 stores() { # SCHEMA
-  is 'replay|422' "$database" 'SET ROLE idempotency_app' "SET search_path = ''" \
-    "INSERT INTO $1.principals VALUES ($principal) ON CONFLICT DO NOTHING" \
+  is $'commit_and_again\nreplay|422' "$database" 'SET ROLE idempotency_app' "SET search_path = ''" \
+    "SELECT next FROM $1.idempotency_open(
+      jsonb_build_object('user', $principal, 'key', $principal, 'action', 'a', 'fingerprint', repeat('0', 64)))" \
     "SELECT outcome, response_status FROM $1.idempotency_save_final($request, 422)"
 }
 replays() { # SCHEMA
