@@ -15,6 +15,12 @@ from check import connect
 from trial import Target, expect
 
 DATABASE = "dbname=shop"
+# In Debian's Drogon the sanitizer sees calls such as free and memset, but not the atomics that order them.
+# And Drogon allocates in its handler for SIGTERM.
+THREAD_SANITIZER = (
+    "ignore_interceptors_accesses=1 report_signal_unsafe=0"
+    " suppressions=tests/drogon/thread_sanitizer.supp"
+)
 
 
 def text_of(log: IO[bytes]) -> str:
@@ -32,7 +38,7 @@ def running(*command: object, loses_connections: bool = False) -> Iterator[Targe
     """The program has to end well, which includes the verdict of a sanitizer."""
     # Drogon never frees a transaction whose connection is lost.
     environment = os.environ | {"ASAN_OPTIONS": f"detect_leaks={int(not loses_connections)}"}
-    environment["TSAN_OPTIONS"] = "suppressions=tests/drogon/thread_sanitizer.supp"
+    environment["TSAN_OPTIONS"] = THREAD_SANITIZER
     with tempfile.TemporaryFile() as log, connect(DATABASE) as database, connect(DATABASE) as rival:
         rival.autocommit = False
         with subprocess.Popen(

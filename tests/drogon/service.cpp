@@ -157,7 +157,7 @@ HttpResponsePtr with_status(int status) {
 }
 
 /// Refuses a request that it has seen, as a rate limit can.
-class OnlyOnce : public drogon::HttpFilter<OnlyOnce, false> {
+class RefuseSeen : public drogon::HttpFilter<RefuseSeen, false> {
 public:
     void doFilter(const HttpRequestPtr& request, drogon::FilterCallback&& refuse,
                   drogon::FilterChainCallback&& pass) override {
@@ -178,9 +178,9 @@ void add_route(const std::string& path, std::function<void(const HttpRequestPtr&
 void add_routes_with_callbacks() {
     add_route("/health", [](const auto&, const Reply& reply) { reply(with_status(200)); });
     add_route("/silent", [](const auto& request, const Reply&) { *db(request) << insert << "order"; });
-    app().registerFilter(std::make_shared<OnlyOnce>());
+    app().registerFilter(std::make_shared<RefuseSeen>());
     add_route("/filtered", [](const auto&, const Reply& reply) { reply(with_status(201)); },
-              {OnlyOnce::classTypeName()});
+              {RefuseSeen::classTypeName()});
     add_route("/commit-callback", [](const auto& request, const Reply& reply) {
         *db(request)->newTransaction([reply](bool ok) { reply(with_status(ok ? 201 : 500)); }) << insert << "order";
     });

@@ -92,7 +92,7 @@ public:
         link_->run(std::move(end));
     }
 
-    /// What the exchange has to know after the handler, or the error that ends the attempt.
+    /// The facts for Exchange::handled, or the error that ends the attempt.
     [[nodiscard]] std::variant<protocol::Seen, ProgramError> outcome() const {
         if (refusal_) {
             return *refusal_;
