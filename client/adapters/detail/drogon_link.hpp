@@ -115,6 +115,8 @@ private:
             std::rethrow_exception(error);
         } catch (const orm::TimeoutError&) {
             fail(timed_out, "the timeout of the DbClient was reached");
+        } catch (const orm::TransactionRollback&) {
+            fail(lost, "BEGIN has failed");  // after any other error, we send no statement
         } catch (...) {
             // Drogon refuses this statement as soon as its ROLLBACK has a reply. If none comes, watch() sees why.
             Statement{.sql = "SELECT", .on_error = callback(&Link::got_rollback)}.send_to(*transaction_);
