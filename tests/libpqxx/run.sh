@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tests the driver for libpqxx with the installed version: the conformance program, driver_test.py, and the diff in docs/libpqxx.md.
+# Tests the driver for libpqxx with the installed version: the conformance program, driver_test.py, and the first diff in docs/stage.md.
 # Prints a line per test. Called by tests/run.sh. The suite matrix runs it with libpqxx 7.
 #
 #   run.sh                    with the extension
@@ -53,7 +53,7 @@ SERVICE=$work/service PROGRAMS=$programs /usr/bin/python3 -m pytest --verbose -p
 
 [ "$mode" = extension ] || exit 0
 cp "$here/shop.cpp" "$work/shop.cpp"
-awk '/^```/ { inside = $0 == "```diff"; next } inside' docs/libpqxx.md >"$work/shop.diff"
+awk '/^```/ { inside = $0 == "```diff" && !seen++; next } inside' docs/stage.md >"$work/shop.diff"
 test_that 'the diff of the page applies' "$here/apply.py" "$work/shop.diff" "$work/shop.cpp"
 compile "$work/shop.cpp" "$work/shop"
 start_http_server "$work/shop" 'user=service dbname=test'
