@@ -15,7 +15,7 @@ namespace idempotency::protocol {
 
 class Exchange::Machine {
 public:
-    /// What a request and its steps share.
+    /// A request and its steps share this.
     struct Request {
         std::shared_ptr<Service::State> service;
         const Operation& operation;
@@ -35,7 +35,7 @@ public:
         void warn(std::string_view text) const { service->warn(operation.action, text); }
     };
 
-    /// What only a step has.
+    /// Only a step has this.
     struct Step {
         std::string name;
         std::vector<std::function<void()>>& hooks;

@@ -1,4 +1,4 @@
-// What follows an error of the database: a new attempt, a 503 or a 500. The server cannot decide that, since it may be gone.
+// An error of the database leads to a new attempt, a 503 or a 500. The server cannot decide that, since it may be gone.
 // Used by the exchange. tests/vectors/decisions.json has the same rules for all libraries.
 #pragma once
 

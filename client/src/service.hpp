@@ -1,4 +1,4 @@
-// What the requests of one service share, and how a request tells the observer.
+// The shared state of the requests of one service, and their way to the observer.
 // Used by the exchange.
 #pragma once
 

@@ -47,7 +47,7 @@ void add_settings(Installation& installation, const protocol::Values& row);
 [[nodiscard]] protocol::Command set_savepoint();
 [[nodiscard]] protocol::Command undo();
 
-/// What idempotency_close has to know besides the response.
+/// The facts for idempotency_close besides the response.
 struct Ending {
     const std::vector<std::string>& sqlstates;
     bool is_undone;

@@ -15,7 +15,7 @@ class Database;
 
 namespace detail {
 
-/// What has become of a transaction of the handler. Its hooks ask for that.
+/// The fate of a transaction of the handler. Its hooks ask for that.
 enum class Fate { open, committed, rolled_back };
 
 struct Scope {

@@ -1,4 +1,4 @@
-// What a handler can ask and tell this library, with any database driver.
+// The context of a handler, with any database driver.
 #pragma once
 
 #include <functional>

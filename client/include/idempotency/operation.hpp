@@ -1,4 +1,4 @@
-// What an application tells this library: its operations, and who sends a request.
+// The operations of an application, and the sender of a request.
 #pragma once
 
 #include <any>

@@ -73,7 +73,7 @@ struct Respond {
 
 using Next = std::variant<Wait, Begin, Command, Query, Commit, Handle, Respond>;
 
-/// What the driver saw while the handler ran.
+/// The driver has seen this while the handler ran.
 struct Seen {
     bool has_statement = true;                ///< the handler has used the transaction
     std::vector<std::string> sqlstates = {};  ///< of its statements that failed, even if it caught the errors
@@ -93,7 +93,7 @@ struct Options {
         false;  ///< the driver asks for the rows of a Query in PostgreSQL's binary format, which is quicker
 };
 
-/// What the requests of one service share: the options, the schema of the functions, and which requests run now. Threads can share it,
+/// The requests of one service share this: the options, the schema of the functions, and which requests run now. Threads can share it,
 /// and so do its copies.
 class Service {
 public:
