@@ -149,7 +149,8 @@ TEST_F(Closing, ASuccessClosesAndCommitsTogetherAndThenRunsItsHooks) {
     one.context().on_commit([] { throw std::runtime_error("no mail"); });
     one.context().on_commit([&] { one.context().on_commit([&] { calls.push_back(1); }); });
     ASSERT_EQ(one.handles(201), "close and commit");
-    EXPECT_EQ(one.argument(1), json::parse(R"({"status": 201, "headers": {"Content-Type": ["application/json"]}})"));
+    EXPECT_EQ(one.argument(1),
+              json::parse(R"({"status": 201, "has_effect": true, "headers": {"Content-Type": ["application/json"]}})"));
     EXPECT_EQ(one.query().values[2], "\\x7b7d");
     ASSERT_EQ(one.says("commit", 201, {{"ETag", "\"1\""}}, "5b5d"), "respond 201");
     EXPECT_EQ(one.response().body, "[]");
