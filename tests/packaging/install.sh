@@ -44,7 +44,7 @@ adapter_headers() {
   for header in "$work"/root/usr/include/idempotency/adapters/*.hpp; do
     [ "${header##*/}" != drogon.hpp ] || continue # Debian 12 has no Drogon, and its own suite compiles it
     # shellcheck disable=SC2046
-    g++ -std=c++20 -fsyntax-only -I"$work/root/usr/include" $(pkg-config --cflags cpp-httplib prometheus-cpp-core) "$header" || return 1
+    g++ -std=c++20 -fsyntax-only -I"$work/root/usr/include" $(pkg-config --cflags cpp-httplib libpq prometheus-cpp-core) "$header" || return 1
   done
 }
 # With -MG, the compiler lists a header that it cannot find, without a folder in front.

@@ -40,6 +40,8 @@ case $suite in
   statements)
     new_database statements migrations
     sql statements 'ALTER TABLE idempotency_keys ADD note text' # one reason of many, see direct_write.sql
+    # That UPDATE reads the index, so different keys can conflict under SERIALIZABLE (docs/DECISIONS.md).
+    mapfile -t isolation < <(printf '%s\n' "${isolation[@]}" | grep -vx serializable)
     run_shared_tests
     ;;
   schema)
