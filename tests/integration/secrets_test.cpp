@@ -51,6 +51,12 @@ private:
 
 }  // namespace
 
+TEST_F(Secrets, OfARedirectThatIsRefusedDoNotReachTheServer) {
+    EXPECT_EQ(send(request(new_key()), revealing(307)).status, 500);
+    EXPECT_THAT(traffic(), ::testing::HasSubstr("idempotency_close"));
+    EXPECT_EQ(traffic().find("s3cret"), std::string::npos);
+}
+
 TEST_F(Secrets, ReachTheClientAndNotTheServer) {
     for (const int status : {201, 303, 404, 409, 500}) {
         const Response response = send(request(new_key()), revealing(status));

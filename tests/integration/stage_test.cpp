@@ -391,6 +391,18 @@ TEST_F(PerPrincipal, UnknownPrincipalIs401) {
     EXPECT_EQ(effects(), 0);
 }
 
+TEST_F(Unstorable, ANumberThatIsTooLargeForJsonbIsReplayedAsItWasSent) {
+    const std::string key = new_key();
+    const Handler handler = [](const Request&, Context& context) {
+        write(context.transaction(), "order");
+        return Response::json(201, R"({"a":1e999999})");
+    };
+    const Response first = send(request(key), handler);
+    EXPECT_EQ(first.body, R"({"a":1e999999})");
+    expect_same_response(first, send(request(key), handler));
+    EXPECT_EQ(effects(), 1);
+}
+
 TEST_F(Unstorable, AnotherRedirectAfterAWriteIsA500IfTheOperationAllowsRedirects) {
     operation.redirects = true;
     const Response response = send(request(new_key()), [&](const Request&, Context& context) {
