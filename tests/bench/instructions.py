@@ -21,7 +21,7 @@ Connection = psycopg.Connection[tuple[Any, ...]]
 INSERT = "INSERT INTO effects (note) VALUES ('bench')"
 HEADERS = {"content-type": "application/json; charset=utf-8"}
 ROW_OF = "SELECT (r).* FROM (SELECT {} AS r OFFSET 0) AS called"
-WARM_UP = 10  # the server makes its final plans after five runs of a statement
+WARM_UP = 100  # each principal once, so that plans are made and pages are in memory
 
 
 @dataclass
@@ -126,8 +126,17 @@ def orders(size: int) -> bytes:
     return json.dumps(lines, separators=(",", ":")).encode()
 
 
-def count(way: Way, database: str, prefix: str, requests: int) -> int:
+def copy_of(edition: str) -> str:
+    """Each way begins with the same table. Else the first one would split its full pages for the others."""
+    name = f"{edition}_{uuid.uuid4().hex}"
+    with psycopg.connect(dbname="postgres", autocommit=True) as connection:
+        connection.execute(f"CREATE DATABASE {name} TEMPLATE {edition} STRATEGY file_copy".encode())
+    return name
+
+
+def count(way: Way, edition: str, prefix: str, requests: int) -> int:
     """Instructions per request."""
+    database = copy_of(edition)
     body = orders(way.request_bytes) if way.request_bytes > 1 else b'{"sku":"A-1","quantity":2}'
     response = orders(way.response_bytes)
     with psycopg.connect(dbname=database, options=way.options, autocommit=True) as connection:
@@ -146,8 +155,11 @@ def main() -> None:
     print("| --- | --- | --- |")
     for way in WAYS:
         if re.search(pattern, way.name):
-            counts = (count(way, database, prefix, requests) for database in ("extension", "portable"))
-            print(f"| {way.name} |", *(f"{round(one / 1000):,} |" for one in counts), flush=True)
+            extension = portable = count(way, "extension", prefix, requests)
+            # SQL by hand would pay for the trigger of the SQL-only edition.
+            if way.send in (by_protocol, by_older_functions):
+                portable = count(way, "portable", prefix, requests)
+            print(f"| {way.name} | {extension / 1000:,.0f} | {portable / 1000:,.0f} |", flush=True)
 
 
 if __name__ == "__main__":
