@@ -8,9 +8,10 @@ DATA = $(filter-out ../sql/$(update), $(wildcard ../sql/pg_idempotency--*.sql))
 DATA_built = pg_idempotency--$(version).sql $(update)
 core = canonical_json.o canonical_json_parser.o canonical_number.o fingerprint.o key.o uuid.o
 OBJS = module.o settings.o begin.o complete.o effect.o request.o open.o close.o protocol.o members.o refusals.o ending.o http_response.o \
-       fingerprint.o cleanup.o key_table.o direct_write.o principals.o started_keys.o pg/boundary.o pg/arguments.o pg/spi.o $(addprefix ../client/core/, $(core))
+       fingerprint.o cleanup.o key_table.o direct_write.o principals.o started_keys.o rest_of_message.o \
+       pg/boundary.o pg/arguments.o pg/spi.o $(addprefix ../client/core/, $(core))
 
-REGRESS = setup claims request responses protocol users steps late_retries effects find settings fingerprint commit_guard arguments odd_input maintenance privileges search_path extension direct_write table_owner partitions
+REGRESS = setup claims request responses protocol users steps late_retries effects find settings fingerprint commit_guard rest_of_message arguments odd_input maintenance privileges search_path extension direct_write table_owner partitions
 REGRESS_OPTS = --inputdir=../tests/regress
 ISOLATION = waits protocol serializable late_rows principal waiting cleanup maintenance partitions
 ISOLATION_OPTS = --inputdir=../tests/isolation --use-existing

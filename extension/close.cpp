@@ -10,6 +10,7 @@
 #include "pg/subtransaction.hpp"
 #include "protocol.hpp"
 #include "refusals.hpp"
+#include "rest_of_message.hpp"
 #include "sqlstates.hpp"
 
 namespace idempotency::protocol {
@@ -206,5 +207,6 @@ Next close(FunctionCallInfo fcinfo) {
 }  // namespace idempotency::protocol
 
 PG_ENTRY(idempotency_close, RECORDOID, JSONOID, JSONBOID, BYTEAOID) {
+    idempotency::rest_of_message::expect_handler(false);
     return idempotency::protocol::row_of(idempotency::protocol::close(fcinfo));
 }

@@ -9,6 +9,7 @@
 #include "principals.hpp"
 #include "protocol.hpp"
 #include "refusals.hpp"
+#include "rest_of_message.hpp"
 #include "settings.hpp"
 #include "sqlstates.hpp"
 
@@ -206,5 +207,7 @@ Next open(FunctionCallInfo fcinfo) {
 }  // namespace idempotency::protocol
 
 PG_ENTRY(idempotency_open, RECORDOID, JSONBOID, JSONOID) {
-    return idempotency::protocol::row_of(idempotency::protocol::open(fcinfo));
+    const idempotency::protocol::Next next = idempotency::protocol::open(fcinfo);
+    idempotency::rest_of_message::expect_handler(next.name == "run");
+    return idempotency::protocol::row_of(next);
 }

@@ -84,6 +84,26 @@ TEST_F(Hooks, DoNotRunForAnAttemptOrARequestThatWasRolledBack) {
     EXPECT_EQ(calls, 0);
 }
 
+TEST_F(Hooks, OfAnInnerTransactionRunOnlyIfItCommits) {
+    std::string order;
+    send(request(new_key()), ordering([&](Context& context) {
+             const auto begin = [&] { return Transaction::begin(context.transaction().native_handle()); };
+             const auto add = [&](char name) { context.on_commit([&order, name] { order += name; }); };
+             add('a');
+             {
+                 const Transaction dropped = begin();
+                 add('x');
+                 Transaction inside = begin();
+                 add('y');
+                 inside.commit();
+             }
+             Transaction kept = begin();
+             add('b');
+             kept.commit();
+         }));
+    EXPECT_EQ(order, "ab");
+}
+
 TEST_F(Hooks, ThatALostCommitLeavesOutAreLogged) {
     Proxy proxy(database.conninfo());
     idempotency::Pool cut_off(proxy.conninfo(), 1);

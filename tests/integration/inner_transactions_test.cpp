@@ -124,6 +124,23 @@ TEST_F(TransactionControl, OfAHelperWithLibpqThatCommitsWorksWithoutAKey) {
     EXPECT_EQ(outcome(new_key(), helper), "500 ");
 }
 
+TEST_F(TransactionControl, OfAHelperWithLibpqCannotWriteAfterItsRollback) {
+    const std::string insert = "INSERT INTO effects VALUES ('outside')";
+    for (const std::vector<std::string>& texts : {std::vector<std::string>{"ROLLBACK", insert},
+                                                  {"ROLLBACK; SELECT 1", insert},
+                                                  {"ROLLBACK; " + insert},
+                                                  {"BEGIN", "ROLLBACK", "BEGIN", insert, "COMMIT"},
+                                                  {"ROLLBACK AND CHAIN", insert, "COMMIT"}}) {
+        const auto helper = [&](Transaction& outer) {
+            PGconn* const connection = outer.native_handle();
+            for (const std::string& text : texts) {
+                PQclear(PQexec(connection, text.c_str()));
+            }
+        };
+        EXPECT_EQ(outcome(new_key(), helper), "500 ") << texts[0];
+    }
+}
+
 TEST_F(TransactionControl, CannotWriteOutsideOfTheKey) {
     for (const std::vector<std::string>& restart :
          {std::vector<std::string>{"ROLLBACK", "BEGIN"}, {"/* hidden */ ROLLBACK", "BEGIN"}, {"ROLLBACK AND CHAIN"}}) {

@@ -207,6 +207,13 @@ def test_raw_transaction_control_commits_nothing(t: Trial, log: Path, control: s
     t.expect_attempts(1)
 
 
+@pytest.mark.parametrize("rollback", ["ROLLBACK; {}", "ROLLBACK AND CHAIN; {}; COMMIT"])
+def test_the_extension_refuses_a_write_in_the_text_of_a_rollback(t: Trial, rollback: str) -> None:
+    text = rollback.format("INSERT INTO conformance.effects VALUES ('outside')")
+    assert t.post(script(block("ignore", block("commit", action("catch", text))))).status == 500
+    t.expect_nothing_committed()
+
+
 @pytest.mark.parametrize(
     "mistake, reason",
     [

@@ -13,7 +13,7 @@ lacks=form_keys,has_effect,older_fingerprints,resource_id
 
 case $mode in
   extension) chosen='not (cut_at and not success)' ;;
-  portable) installation=portable programs=2000 ;;
+  portable) installation=portable programs=2000 chosen='not the_extension' ;;
   address,undefined | thread)
     build=$build/libpqxx-${mode%,*}
     flags+=("-fsanitize=$mode" -fno-sanitize-recover=all -g1)

@@ -15,7 +15,7 @@ run_tests() { # regress/pg_regress|isolation/pg_isolation_regress OPTION|TEST...
 }
 # Everything but what is about the extension's own ways.
 run_shared_tests() { # TEST...
-  local own='^(setup|extension|direct_write|table_owner|partitions)$'
+  local own='^(setup|extension|direct_write|table_owner|partitions|rest_of_message)$'
   mapfile -t regress < <(printf '%s\n' "${regress[@]}" | grep -vE "$own")
   mapfile -t isolation < <(printf '%s\n' "${isolation[@]}" | grep -vE "$own")
   add_helpers

@@ -71,6 +71,7 @@ public:
 
 protected:
     [[nodiscard]] static Uuid new_request_id();
+    [[nodiscard]] std::vector<std::function<void()>>& hooks() noexcept { return calls_; }
 
 private:
     friend class protocol::Exchange;  // runs and removes the hooks

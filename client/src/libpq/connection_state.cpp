@@ -6,6 +6,8 @@
 #include <new>
 #include <string_view>
 
+#include "transaction_state.hpp"
+
 namespace idempotency {
 namespace {
 
@@ -14,6 +16,10 @@ constexpr std::string_view failed_before = "25P02";
 
 void note_result(PGconn* connection, const PGresult* result, ConnectionState& state) {
     ++state.results;
+    const std::string_view command = PQcmdStatus(const_cast<PGresult*>(result));
+    if (state.request && state.request->is_in_keyed_handler && PQpipelineStatus(connection) == PQ_PIPELINE_OFF) {
+        state.request->guard_libpq(connection, command);
+    }
     if (PQresultStatus(result) == PGRES_FATAL_ERROR) {
         const char* const sqlstate = PQresultErrorField(result, PG_DIAG_SQLSTATE);
         if (sqlstate != nullptr && sqlstate != failed_before) {
@@ -21,7 +27,6 @@ void note_result(PGconn* connection, const PGresult* result, ConnectionState& st
         }
         return;
     }
-    const std::string_view command = PQcmdStatus(const_cast<PGresult*>(result));
     state.rollbacks.see_command(command);
     // An application may clean its connections before it uses them again. In a pipeline of ours, the reply to the next statement tells.
     if (PQpipelineStatus(connection) == PQ_PIPELINE_OFF && (command == "DISCARD ALL" || command == "DEALLOCATE ALL")) {

@@ -1,4 +1,9 @@
 // The statements that go in front of those of a handler, since its transaction ends later than it thinks, and must not end earlier.
+#include <poll.h>
+#include <sys/socket.h>
+
+#include <cerrno>
+
 #include "request_ids.hpp"
 #include "sql_text.hpp"
 #include "transaction_state.hpp"
@@ -58,6 +63,21 @@ void Transaction::State::guard_commit(const RequestScope& request) {
     // The server refuses to commit an open key. But with libpq, the handler may have rolled back and begun again. Then this fails.
     if (request.is_in_keyed_handler) {
         queue.push_back({"RELEASE " + savepoint_name(0), {}});
+    }
+}
+
+void RequestScope::guard_libpq(PGconn* connection, std::string_view command) noexcept {
+    has_own_rollback |= command == "ROLLBACK";
+    if (!has_own_rollback) {
+        return;
+    }
+    // ROLLBACK TO has the same tag. The state of the transaction comes in the next message of the server.
+    pollfd input{PQsocket(connection), POLLIN, 0};
+    while (PQisBusy(connection) != 0 && (poll(&input, 1, -1) >= 0 || errno == EINTR) &&
+           PQconsumeInput(connection) != 0) {}
+    if (PQtransactionStatus(connection) == PQTRANS_IDLE) {
+        shutdown(PQsocket(connection), SHUT_RDWR);  // the next statement would commit by itself
+        was_cut = true;
     }
 }
 

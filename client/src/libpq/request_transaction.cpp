@@ -42,10 +42,17 @@ void RequestTransaction::begin(TimePoint deadline) {
 
 void RequestTransaction::give_back() noexcept {
     TransactionAccess::State& state = *TransactionAccess::state(transaction_);
+    const bool ends_request = state.session && state.session->request && state.session->request->outermost == &state;
+    if (ends_request) {
+        state.session->request->is_in_keyed_handler = false;
+    }
     if (state.connection != nullptr && state.session->is_open) {
+        if (ends_request && state.session->request->was_cut) {
+            PQconsumeInput(state.connection);  // libpq notices the loss, and so does a pool that asks it
+        }
         state.roll_back();
     }
-    if (state.session && state.session->request && state.session->request->outermost == &state) {
+    if (ends_request) {
         release_locks_after_error(state);
         state.session->request.reset();
     }
@@ -55,10 +62,11 @@ void RequestTransaction::give_back() noexcept {
     loan_.reset();
 }
 
-void RequestTransaction::enter_handler(bool holds_key) {
+void RequestTransaction::enter_handler(bool holds_key, std::vector<std::function<void()>>& hooks) {
     session_of(transaction_).request->holds_key |= holds_key;
     if (is_outermost()) {
         session_of(transaction_).request->is_in_keyed_handler = holds_key;
+        session_of(transaction_).request->hooks = &hooks;
     }
     // A handler can reach the connection of its application's pool without us, so BEGIN and SAVEPOINT cannot wait for its first statement.
     if (dynamic_cast<const Pool*>(&source_) == nullptr) {

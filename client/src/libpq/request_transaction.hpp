@@ -3,8 +3,10 @@
 #pragma once
 
 #include <chrono>
+#include <functional>
 #include <optional>
 #include <string>
+#include <vector>
 
 #include "idempotency/pool.hpp"
 #include "idempotency/protocol.hpp"
@@ -32,7 +34,8 @@ public:
 
     /// Call it before the handler runs.
     /// @param holds_key whether a key is claimed. If the handler then ends the transaction, it cannot open another one.
-    void enter_handler(bool holds_key);
+    /// @param hooks the rollback of an inner transaction removes those that were added in it
+    void enter_handler(bool holds_key, std::vector<std::function<void()>>& hooks);
     /// Call it after the handler has returned. An inner transaction that is still open dooms the request.
     void leave_handler(int status, protocol::Seen& seen);
 

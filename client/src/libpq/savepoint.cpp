@@ -60,7 +60,8 @@ void Transaction::State::open_savepoint(const std::shared_ptr<RequestScope>& req
     add({"SELECT pg_catalog.current_setting('role'), pg_catalog.current_setting('search_path')", {}});
     const Row before = flush(false).back()[0];
     request->savepoints.push_back(
-        {.settings = {{"ROLE", before[0].as<std::string>()}, {"SEARCH_PATH", before[1].as<std::string>()}}});
+        {.settings = {{"ROLE", before[0].as<std::string>()}, {"SEARCH_PATH", before[1].as<std::string>()}},
+         .hooks_before = request->hooks != nullptr ? request->hooks->size() : 0});
     has_savepoint = true;
 }
 
@@ -120,6 +121,9 @@ void Transaction::State::roll_back_savepoint() noexcept {
     if (!is_innermost || request->savepoints.back().has_foreign_work) {
         request->is_doomed = true;
         return;
+    }
+    if (request->hooks != nullptr) {
+        request->hooks->resize(request->savepoints.back().hooks_before);
     }
     request->savepoints.pop_back();
     try {

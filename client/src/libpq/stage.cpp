@@ -60,7 +60,6 @@ public:
 
     protocol::Respond run_request(protocol::Next next, const http::Request& request, const Handler& handler) {
         return run(std::move(next), [&](protocol::Seen& seen) {
-            context_.emplace(new_context());
             const bool is_statement = !context_->operation().statement.empty() && !context_->operation().in_steps;
             return is_statement ? run_statement_in(*context_, request, seen) : handler(request, *context_);
         });
@@ -89,6 +88,7 @@ private:
     std::string run_step(std::string_view name, const Context::Step& code) {
         protocol::Exchange step = exchange_.step(name, *context_);
         Driver driver(stage_, step, context_);
+        driver.is_step_ = true;
         return step.result(driver.run(step.start(step.actor()), [&](protocol::Seen&) {
             return http::Response{200, {}, code(driver.transaction_.get())};
         }));
@@ -123,12 +123,15 @@ private:
     void commit() override { transaction_.get().commit(); }
 
     protocol::Next handle(protocol::Handle handle) override {
+        if (!is_step_) {
+            context_.emplace(new_context());
+        }
         protocol::Seen seen;
         if (!handle.in_transaction) {
             http::Response response = code_(seen);
             return exchange_.handled(std::move(response), *context_);
         }
-        transaction_.enter_handler(exchange_.is_keyed());
+        transaction_.enter_handler(exchange_.is_keyed(), context_->hooks());
         http::Response response = code_(seen);
         transaction_.leave_handler(response.status, seen);
         return exchange_.handled(std::move(response), *context_, std::move(seen));
@@ -139,6 +142,7 @@ private:
     std::optional<Context>& context_;  ///< of the last run of the handler
     RequestTransaction transaction_;
     Code code_;
+    bool is_step_ = false;  ///< then the context is that of the handler around it
 };
 
 Transaction& Context::transaction() const {

@@ -125,6 +125,9 @@ std::optional<Error> Transaction::State::obstacle() const {
     const PGTransactionStatusType status = PQtransactionStatus(connection);
     session->rollbacks.see_status(status);
     const RequestScope* const request = session->request.get();
+    if (request != nullptr && request->was_cut) {
+        return transaction_has_ended();
+    }
     if (request != nullptr && request->is_doomed && !is_reachable(connection)) {
         return Error("08006", "connection lost: " + message_of(connection));
     }

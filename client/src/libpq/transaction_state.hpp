@@ -10,6 +10,7 @@
 #include <memory>
 #include <optional>
 #include <string>
+#include <string_view>
 #include <utility>
 #include <vector>
 
@@ -99,6 +100,7 @@ struct RequestScope {
         bool has_foreign_work = false;  ///< an outer transaction ran a statement while it was open
         /// The values that come back when it commits, since SET LOCAL ends there.
         std::map<std::string, std::string> settings;
+        std::size_t hooks_before = 0;  ///< its rollback drops the others
     };
 
     TransactionAccess::State* outermost = nullptr;
@@ -110,11 +112,16 @@ struct RequestScope {
     bool is_in_keyed_handler = false;   ///< the statements come from the handler, and the key is open
     bool has_advisory_lock = false;     ///< the handler has asked for one of the session
     bool has_set_role = false;
+    bool has_own_rollback = false;  ///< the handler has sent ROLLBACK or ROLLBACK TO with libpq
+    bool was_cut = false;           ///< that has ended the transaction, so we have cut the connection
     /// A deferred constraint of an outer transaction did not hold when an inner one wanted to commit. Nothing may commit then.
     std::optional<Error> violation;
+    std::vector<std::function<void()>>* hooks = nullptr;  ///< of the handler, while it runs
 
     /// A transaction of this level runs statements. The savepoints inside of it cannot be rolled back without them.
     void note_statements_at(std::size_t level) noexcept;
+    /// The handler of a keyed request gets a result from libpq itself. If its transaction is gone, this cuts the connection.
+    void guard_libpq(PGconn* connection, std::string_view command) noexcept;
 };
 
 /// Checks the deferred constraints and runs the deferred triggers, as COMMIT does.
