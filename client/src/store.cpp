@@ -192,10 +192,17 @@ Result result_in(const Installation& installation, protocol::Values row) {
             std::move(row[3]), std::move(row.at(4))};
 }
 
+const Headers& headers_in(std::string_view text) {
+    thread_local std::pair<std::string, Headers> last{"{}", {}};  // most responses have the same ones as the last
+    if (text != last.first) {
+        last = {std::string(text), json::parse(text).get<Headers>()};
+    }
+    return last.second;
+}
+
 void apply(Result result, http::Response& response) {
-    const json headers = json::parse(result.headers.value_or("{}"));
-    for (const auto& [name, value] : headers.items()) {
-        response.headers.set(name, value.get<std::string>());
+    for (const auto& [name, value] : headers_in(result.headers.value_or("{}"))) {
+        response.headers.set(name, value);
     }
     if (result.body) {
         response.body = *std::move(result.body);

@@ -4,6 +4,7 @@
 
 #include <array>
 #include <chrono>
+#include <map>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -83,5 +84,10 @@ void apply(Result result, http::Response& response);
 [[nodiscard]] std::string headers_of(const http::Response& response);
 /// The id of a resource whose body does not go to the server.
 [[nodiscard]] std::optional<Uuid> id_in(const std::string& body);
+
+using Headers = std::map<std::string, std::string>;
+/// @param text a JSON object of the server
+/// @return valid until the next call in this thread
+[[nodiscard]] const Headers& headers_in(std::string_view text);
 
 }  // namespace idempotency::store

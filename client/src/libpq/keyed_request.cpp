@@ -25,18 +25,9 @@ constexpr std::string_view end_with_headers_sql =
 
 std::string_view bytes_of(const auto& array) { return {reinterpret_cast<const char*>(array.data()), array.size()}; }
 
-/// @param text a JSON object. Most responses have the same one as the last.
-const json& headers_in(std::string_view text) {
-    thread_local std::pair<std::string, json> last;
-    if (text != last.first) {
-        last = {std::string(text), json::parse(text)};
-    }
-    return last.second;
-}
-
-void set_headers(http::Response& response, const json& headers) {
-    for (const auto& [name, value] : headers.items()) {
-        response.headers.set(name, value.get<std::string>());
+void set_headers(http::Response& response, const store::Headers& headers) {
+    for (const auto& [name, value] : headers) {
+        response.headers.set(name, value);
     }
 }
 
@@ -47,7 +38,7 @@ std::optional<http::Response> response_in(const Error& error) {
         return std::nullopt;
     }
     http::Response response{detail["status"].get<int>(), {}, detail.value("body", "")};
-    set_headers(response, detail["headers"]);
+    set_headers(response, detail["headers"].get<store::Headers>());
     return response;
 }
 
@@ -112,9 +103,9 @@ bool end_with_secret(Transaction& transaction, const KeyedRequest& request, http
     }
     const Rows rows = call_end(transaction, request, std::move(ending), then);
     const auto columns = store::columns_of(rows[0][0].text());
-    for (const auto& [name, value] : headers_in(columns[1].value_or("{}")).items()) {
+    for (const auto& [name, value] : store::headers_in(columns[1].value_or("{}"))) {
         if (!response.headers.get(name)) {
-            response.headers.set(name, value.get<std::string>());
+            response.headers.set(name, value);
         }
     }
     return columns[0] == "\1";
@@ -130,7 +121,7 @@ std::optional<http::Response> begin_request(Transaction& transaction, const Keye
             return std::nullopt;
         }
         http::Response response{store::integer_in(*columns[0]), {}, std::string(columns[2].value_or(""))};
-        set_headers(response, headers_in(*columns[1]));
+        set_headers(response, store::headers_in(*columns[1]));
         return response;
     } catch (const Error& error) {
         if (auto response = response_in(error)) {
@@ -155,7 +146,7 @@ bool end_request(Transaction& transaction, const KeyedRequest& request, http::Re
     Parameter body = response.body.empty() ? Parameter(std::nullopt) : Parameter(std::move(response.body));
     const Rows rows = call_end(transaction, request, {response.status, std::move(body), std::move(headers)}, then);
     const auto columns = store::columns_of(rows[0][0].text());
-    set_headers(response, headers_in(columns[1].value_or("{}")));
+    set_headers(response, store::headers_in(columns[1].value_or("{}")));
     response.body = columns[2].value_or("");
     return columns[0] == "\1";
 }
@@ -175,7 +166,7 @@ std::optional<http::Response> run_statement(Transaction& transaction, const Keye
             Format::binary);
         const auto columns = store::columns_of(rows[0][1].text());
         http::Response response{store::integer_in(rows[0][0].text()), {}, std::string(columns[2].value_or(""))};
-        set_headers(response, headers_in(*columns[1]));
+        set_headers(response, store::headers_in(*columns[1]));
         return response;
     } catch (const Error& error) {
         // If the key is not new, the statement may have failed because of the first request.
