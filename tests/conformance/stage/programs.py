@@ -140,7 +140,7 @@ class Program:
                 inner = action("try", "", action("commit", "", self._write()))
                 return [self._child(parent), inner, self._write(parent)]
             case 3 if depth == 0:
-                # The stage cannot stop a write with libpq after this, so none follows.
+                # The SQL-only installation cannot stop a write with libpq after each of these.
                 restart = self._random.choice([*CONTROL, "ROLLBACK; BEGIN"])
                 write = sql(f"INSERT INTO law.notes VALUES ('{self._name()}')")
                 return [action("try", "", action("libpq", restart)), write, sql("COMMIT")]

@@ -48,6 +48,9 @@ case ${1:-both} in
     with_service "$service" '' random_handlers
     ;;
   sanitizers)
+    # The HTTP library is not instrumented, so it is not seen how its stop() and its listener agree on the socket.
+    echo 'called_from_lib:libcpp-httplib.so' >"$work/suppressions"
+    export TSAN_OPTIONS=suppressions=$work/suppressions
     for sanitizers in address,undefined thread; do
       folder=$build/stage-${sanitizers%,*}
       cmake -S client -B "$folder" -DIDEMPOTENCY_TESTS=ON -DIDEMPOTENCY_SANITIZE=$sanitizers -DCMAKE_BUILD_TYPE=None -DCMAKE_CXX_FLAGS=-g1 \

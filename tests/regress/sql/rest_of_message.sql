@@ -14,6 +14,7 @@ SELECT count(*) FROM late;
 -- The next message can write. It may come from another client of a pooler.
 BEGIN; SELECT open(1); SAVEPOINT handler; ROLLBACK; INSERT INTO late VALUES ('next message');
 BEGIN; SELECT open(1); ROLLBACK AND CHAIN; COMMIT; INSERT INTO late VALUES ('after an empty chain');
+BEGIN; SELECT open(1); ROLLBACK AND CHAIN; SELECT 1 / 0; ROLLBACK; INSERT INTO late VALUES ('after a failed chain');
 -- A library can begin its next attempt in the same message.
 BEGIN; SELECT open(1); SAVEPOINT handler;
 ROLLBACK \; BEGIN \; SELECT open(1);
