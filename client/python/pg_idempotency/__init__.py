@@ -2,25 +2,39 @@
 
 Use one of the modules django, fastapi and flask.
 """
-import collections
-from typing import Any, Callable, TypeVar
+from __future__ import annotations
 
-__version__ = '1.3.0'
+from typing import Any, Callable, NamedTuple, TypeVar
 
-Event = collections.namedtuple('Event', 'kind action status detail')
-Event.__doc__ = """One thing that happened to a request, for metrics. It never contains a key or a body.
+from pg_idempotency.context import Idempotency
 
-kind: started, replayed, refused, stored, not_stored, retried, in_doubt or failed.
-"""
+__all__ = ["Event", "Handler", "Idempotency", "in_steps", "observers"]
+__version__ = "1.3.0"
 
-Handler = TypeVar('Handler', bound=Callable[..., Any])
+
+class Event(NamedTuple):
+    """One thing that happened to a request, for metrics. It never contains a key or a body.
+
+    kind: started, replayed, refused, stored, not_stored, retried, in_doubt or failed.
+    """
+
+    kind: str
+    action: str
+    status: int | None
+    detail: str | None
+
+
+Handler = TypeVar("Handler", bound=Callable[..., Any])
 
 
 def in_steps(handler: Handler) -> Handler:
-    """A decorator for a handler that calls other services. It runs without a transaction, and its steps have their own: request.idempotency.step."""
-    setattr(handler, 'in_steps', True)
+    """A decorator for a handler that calls other services.
+
+    It runs without a transaction, and its steps have their own: request.idempotency.step.
+    """
+    setattr(handler, "in_steps", True)
     return handler
 
 
 # Functions that get each Event. They run in the thread of the request, so they must be quick.
-observers = []
+observers: list[Callable[[Event], object]] = []

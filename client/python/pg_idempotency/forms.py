@@ -1,4 +1,4 @@
-"""Forms: the hidden field with their key, the pages that say why a form was refused, and the fingerprint of a form with files."""
+"""Forms: the hidden field with their key, and the pages that say why a form was refused."""
 from __future__ import annotations
 
 import hashlib
@@ -9,20 +9,30 @@ import uuid
 from collections.abc import Iterable
 from typing import Any, BinaryIO
 
-FIELD = 'idempotency_key'
-TYPES = ('application/x-www-form-urlencoded', 'multipart/form-data')
+FIELD = "idempotency_key"
+TYPES = ("application/x-www-form-urlencoded", "multipart/form-data")
 IN_MEMORY = 2**20  # bytes of a form
-LATE_FIELD = f'got a large form whose {FIELD} has no effect, because it comes after a file. Write the hidden field before the files.'
+LATE_FIELD = (
+    f"got a large form whose {FIELD} has no effect, because it comes after a file. "
+    "Write the hidden field before the files."
+)
 PAGE = """<!DOCTYPE html>
-<html lang="en"><meta charset="utf-8"><meta name="viewport" content="width=device-width"><title>{0}</title>
+<html lang="en"><meta charset="utf-8"><meta name="viewport" content="width=device-width">\
+<title>{0}</title>
 <h1>{0}</h1>
 <p>{1}</p>
 </html>"""
-# The page for the code of each error. An application can put its own here, as a text or as an object that becomes one, such as a lazy translation.
+# The page for the code of each error. An application can put its own here, as a text or as an
+# object that becomes one, such as a lazy translation.
 pages: dict[str, object] = {
-    'request_in_progress': PAGE.format('Your request is still running', 'Reload this page in a moment to see its result.'),
-    'idempotency_key_reuse': PAGE.format('You have already sent this form',
-                                         'What you sent first is saved. What you changed afterwards is not. Open the form again to send something else.'),
+    "request_in_progress": PAGE.format(
+        "Your request is still running", "Reload this page in a moment to see its result."
+    ),
+    "idempotency_key_reuse": PAGE.format(
+        "You have already sent this form",
+        "What you sent first is saved. What you changed afterwards is not. "
+        "Open the form again to send something else.",
+    ),
 }
 
 
@@ -36,9 +46,9 @@ class Rewound(io.RawIOBase):
         return True
 
     def readinto(self, buffer: Any) -> int:
-        piece = self.start[:len(buffer)] or self.rest.read(len(buffer))
-        self.start = self.start[len(buffer):]
-        buffer[:len(piece)] = piece
+        piece = self.start[: len(buffer)] or self.rest.read(len(buffer))
+        self.start = self.start[len(buffer) :]
+        buffer[: len(piece)] = piece
         return len(piece)
 
 
@@ -51,31 +61,29 @@ class Markup(str):
 
 def idempotency_field() -> Markup:
     """A hidden field with a key of its own at each use, a UUID of version 7."""
-    key = uuid.UUID(bytes=(time.time_ns() // 10**6).to_bytes(6, 'big') + uuid.uuid4().bytes[6:])
-    return Markup(f'<input type="hidden" name="{FIELD}" value="{str(key)[:14]}7{str(key)[15:]}">')
+    key = uuid.UUID(bytes=(time.time_ns() // 10**6).to_bytes(6, "big") + uuid.uuid4().bytes[6:])
+    value = f"{str(key)[:14]}7{str(key)[15:]}"
+    return Markup(f'<input type="hidden" name="{FIELD}" value="{value}">')
 
 
-def key_of(values: Iterable[str]) -> str:
-    """The key in the values of the hidden field, or an empty text. Different values become a list, which the server refuses, as it does two headers."""
-    return ', '.join(dict.fromkeys(values)).replace('\0', '\ufffd')  # PostgreSQL has no text with NUL
-
-
-def parts_of(texts: Iterable[tuple[str, str]], files: Iterable[tuple[str, str | None, str | None, BinaryIO]]) -> bytes:
-    """Stands for the body of a form in the fingerprint, because each request has a boundary of its own. It is empty if there are no parts.
+def parts_of(
+    texts: Iterable[tuple[str, str]], files: Iterable[tuple[str, str | None, str | None, BinaryIO]]
+) -> bytes:
+    """Stands for the body of a form in the fingerprint of version 1.2. Empty if it has no parts.
 
     A file has a field, a name, a type and a content, which is at its beginning afterwards.
     """
     parts: list[object] = [list(text) for text in texts]
     for field, name, media_type, content in files:
         parts.append([field, name, media_type, hash_of(content)])
-    return json.dumps(parts).encode() if parts else b''
+    return json.dumps(parts).encode() if parts else b""
 
 
 def hash_of(content: BinaryIO) -> str:
     """Reads a file in pieces, because it can be large."""
     digest = hashlib.sha256()
     content.seek(0)
-    for piece in iter(lambda: content.read(2**16), b''):
+    for piece in iter(lambda: content.read(2**16), b""):
         digest.update(piece)
     content.seek(0)
     return digest.hexdigest()

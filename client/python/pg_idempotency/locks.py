@@ -58,6 +58,10 @@ class AdvisoryLocks:
         self._kept: set[Lock] = set()
         self._to_keep: set[Lock] = set()
 
+    @property
+    def are_kept(self) -> bool:
+        return bool(self._kept)
+
     def before(self, sql: str) -> None:
         """Call this before each statement of the handler."""
         self._to_keep = set()

@@ -4,6 +4,8 @@ from __future__ import annotations
 import logging
 import threading
 
+import pg_idempotency
+
 WARNINGS_MAX = 1000
 
 logger = logging.getLogger("pg_idempotency")
@@ -31,3 +33,24 @@ def warn_once(action: str, text: str) -> None:
         if len(_warned) > WARNINGS_MAX:
             del _warned[next(iter(_warned))]
     logger.warning("%s %s", printable(action), printable(text))
+
+
+class RequestLog:
+    """The log lines and the events of one request, or of one of its steps."""
+
+    def __init__(self, action: str, correlation_id: str) -> None:
+        self.action = action
+        self.correlation_id = correlation_id
+
+    def warn(self, text: str) -> None:
+        warn_once(self.action, text)
+
+    def error(self, text: str, error: BaseException | None = None) -> None:
+        log_error(self.action, text, self.correlation_id, error)
+
+    def report(self, kind: str, status: int | None = None, detail: str | None = None) -> None:
+        for observe in pg_idempotency.observers:
+            try:
+                observe(pg_idempotency.Event(kind, self.action, status, detail))
+            except Exception as error:  # metrics must not change a response
+                self.error("an observer failed", error)

@@ -1,172 +1,237 @@
-"""The transactions of a handler's sessions, as savepoints on the one connection of the request.
+"""The transactions of a handler, as savepoints on the one connection of the request.
 
 Savepoints are a stack, but sessions can take turns and end in any order. So each savepoint knows
-its owner, and whether a rollback to it would undo the writes of another one.
+its owner, and whether a rollback to it would undo the writes of another one. A commit sends
+nothing: its savepoint is released together with the next one that we set.
 """
 from __future__ import annotations
 
 import dataclasses
-import secrets
-from typing import Callable
 
-from pg_idempotency.failure import DatabaseFailure, Doomed
-from pg_idempotency.locks import Run
-from pg_idempotency.statements import Text
-
-PREFIX = f"idempotency_{secrets.token_hex(4)}"  # no savepoint of a handler has such a name
-IN_FAILED_TRANSACTION = "25P02"
-ENDED = (
-    "The transaction of the request ended while the handler ran. "
-    "Do not call commit() or rollback() on the connection of the driver."
-)
+from pg_idempotency.driver import Driver
+from pg_idempotency.locks import has_written
+from pg_idempotency.statements import SavepointCommand, Text, either_writes
 
 
 @dataclasses.dataclass(eq=False)
 class Work:
-    """One transaction of the handler. A nested one has a parent."""
+    """One transaction of the handler."""
 
-    parent: Work | None = None
-    has_failed: bool = False  # and was rolled back, so that another session could go on
-
-    def is_part_of(self, other: Work | None) -> bool:
-        return self is other or (self.parent is not None and self.parent.is_part_of(other))
+    writes: bool | None = False  # as in Text
+    has_failed: bool = False  # so it can only roll back
+    must_commit: bool = False  # another one has released its savepoint
+    is_read_only: bool = False  # perhaps, after SET TRANSACTION
+    uses_driver: bool = False  # so we do not see all of its statements
 
 
 @dataclasses.dataclass(eq=False)
 class Savepoint:
     name: str
-    owner: Work | None  # None after the owner has committed
-    has_written: bool | None = False  # None if only the server knows
+    owner: Work | None  # None after the owner has ended
+    is_ours: bool = True  # or else the handler has set it
+    writes: bool | None = False  # of its owner
     has_writes_of_others: bool = False
 
-    def add(self, writes: bool | None) -> None:
-        if self.has_written is not True and writes is not False:
-            self.has_written = writes
+    def holds_work_of_others(self, work: Work) -> bool:
+        is_needed = self.writes is not False or (not self.is_ours and self.owner is not None)
+        return self.has_writes_of_others or (self.owner is not work and is_needed)
 
 
 class Savepoints:
-    """The stack of one request."""
+    """Mirrors the server's stack. The first savepoint encloses the whole handler."""
 
-    def __init__(self, run: Run, has_written: Callable[[int], bool]) -> None:
-        """has_written asks the server about the savepoint at a depth of this stack."""
-        self._run = run
-        self._has_written = has_written
+    def __init__(self, driver: Driver, prefix: str) -> None:
+        """No savepoint of the handler may have a name with this prefix."""
+        self._driver = driver
+        self._prefix = prefix
         self._stack: list[Savepoint] = []
-        self._current: Work | None = None  # ran the latest statement
-        self.has_lost_writes = False  # a rollback has undone the writes of another owner
-        self.doom: Doomed | None = None
+        self._unsent: list[str] = []
+        self._aborted_by: Work | None = None  # the server accepts nothing but a rollback
+        self.has_begun = False
+        self.has_lost_writes = False  # a rollback has undone the work of another owner
+        self._push(None)
 
-    def enter(self, work: Work) -> None:
-        """Prepares the connection for a statement of a transaction."""
-        if work is self._current:
+    @property
+    def is_aborted(self) -> bool:
+        return self._aborted_by is not None
+
+    def enter(self, work: Work | None) -> None:
+        """Prepares the connection for a statement. With None it gets no savepoint of its own."""
+        if work is not None and work is self._aborted_by:
             return
-        try:
-            self._switch_to(work)
-        except Exception as error:
-            failed = self._current
-            is_aborted = DatabaseFailure(error).sqlstate == IN_FAILED_TRANSACTION
-            if not is_aborted or failed is None or work.is_part_of(failed):
-                raise
-            # A statement of another session has failed, so that one can only roll back.
-            self.roll_back(failed)
-            failed.has_failed = True
-            self._switch_to(work)
-        self._current = work
+        self._make_room_for(work)
+        if work is not None and self._stack[-1].owner is not work:
+            self._push(work)
+        self._send()
 
-    def note(self, writes: bool | None) -> None:
-        """Notes whether a statement of the transaction that entered last writes."""
+    def note_writes(self, writes: bool | None) -> None:
         top = self._stack[-1]
-        if top.owner is self._current:
-            top.add(writes)
-        elif writes is not False:
-            top.has_writes_of_others = True
+        top.writes = either_writes(top.writes, writes)
 
-    def note_before(self, text: Text) -> None:
-        """Notes a statement before it runs. If it fails, it may have done a part of its work."""
-        self.note(False if text.writes is False else None)
-        if text.returns_to_savepoint and self._stack[-1].has_writes_of_others:
-            self.has_lost_writes = True
+    def note_success(self, work: Work, text: Text) -> None:
+        for command in text.savepoint_commands:
+            self.note_writes(text.writes)
+            self._follow(work, command)
+        self.note_writes(text.writes)
+        if text.starts_with_rollback_to:
+            work.has_failed, self._aborted_by = False, None
 
-    def has_writes_of(self, work: Work) -> bool:
-        return any(savepoint.has_written for savepoint in self._owned_by(work))
+    def note_failure(self, work: Work, text: Text | None) -> None:
+        """The server has aborted the transaction. A part of the text may have run."""
+        work.has_failed, self._aborted_by = True, work
+        commands = text.savepoint_commands if text else []
+        if any(command.verb != "SAVEPOINT" for command in commands):
+            self.has_lost_writes |= self._has_work_of_others(work, self._first_of(work))
+
+    def has(self, work: Work) -> bool:
+        return self._first_of(work) < len(self._stack)
+
+    def writes_of(self, work: Work) -> bool | None:
+        writes: bool | None = False
+        for savepoint in self._stack:
+            if savepoint.owner is work:
+                writes = either_writes(writes, savepoint.writes)
+        return writes
 
     def commit(self, work: Work) -> None:
-        """Raises the error of the server, and rolls back, if a statement had failed."""
-        own = self._owned_by(work)
-        for savepoint in own:
-            savepoint.owner = work.parent
-        try:
-            if not self._release_finished() and work is self._current:
-                self._run("SELECT 1")
-        except Exception:
-            for savepoint in own:
-                savepoint.owner = work
-            self.roll_back(work)
-            raise
-        if work is self._current:
-            self._current = None
+        for savepoint in self._stack:
+            if savepoint.owner is work:
+                savepoint.owner = None
 
     def roll_back(self, work: Work) -> None:
-        if not self._owned_by(work):
+        self.has_lost_writes |= work.must_commit
+        if not self.has(work):
             return
-        self.enter(work)
-        first = self._stack.index(self._owned_by(work)[0])
-        undone = self._stack[first:]
-        del self._stack[first:]
-        self._current = None
-        for savepoint in undone:
-            is_foreign = savepoint.owner is not work and savepoint.has_written is not False
-            if is_foreign or savepoint.has_writes_of_others:
-                self.has_lost_writes = True
-        self._control(f"ROLLBACK TO SAVEPOINT {undone[0].name}")
-        self._control(f"RELEASE SAVEPOINT {undone[0].name}")
-        self._release_finished()
+        if work is not self._aborted_by:
+            self._make_room_for(work)
+        first = self._first_to_undo(work)
+        if first < len(self._stack):
+            self.has_lost_writes |= self._has_work_of_others(work, first)
+            name = self._stack[first].name
+            self._unsent += [f"ROLLBACK TO SAVEPOINT {name}", f"RELEASE SAVEPOINT {name}"]
+            del self._stack[first:]
+        self._aborted_by = None
+        self.commit(work)
+        self._send()
 
-    def _owned_by(self, work: Work) -> list[Savepoint]:
-        return [savepoint for savepoint in self._stack if savepoint.owner is work]
+    def roll_back_all(self) -> None:
+        if self.has_begun:
+            self._unsent = [f"ROLLBACK TO SAVEPOINT {self._stack[0].name}"]
+            self._send()
+        del self._stack[1:]
+        self._aborted_by = None
 
-    def _switch_to(self, work: Work) -> None:
-        # A session that has only read needs no savepoint, and so its rollback undoes nothing.
-        while self._stack and not work.is_part_of(self._stack[-1].owner) and self._is_top_empty():
-            self._release_top()
-        if not self._owned_by(work):
-            name = f"{PREFIX}_{len(self._stack) + 1}"
-            self._run(f"SAVEPOINT {name}")
-            self._stack.append(Savepoint(name, work))
+    def release_all(self) -> None:
+        """Fails if the transaction is aborted or has ended, which a COMMIT would not tell."""
+        self._unsent.append(f"RELEASE SAVEPOINT {self._stack[0].name}")
+        self._send()
 
-    def _is_top_empty(self) -> bool:
-        top = self._stack[-1]
-        if top.has_written is None:
-            top.has_written = self._has_written(len(self._stack))
-        return not top.has_written and not top.has_writes_of_others
+    def has_written(self, index: int = 0) -> bool:
+        """Asks the server about a savepoint and those inside of it."""
+        self._send()
+        return self._driver.is_postgresql and has_written(self._driver.rows, index + 1)
 
-    def _release_finished(self) -> bool:
-        """Releases the savepoints that nobody can return to. Returns whether there was one."""
-        size = len(self._stack)
-        while self._stack:
+    def _push(self, work: Work | None) -> None:
+        name = f"{self._prefix}_{len(self._stack)}"
+        owners = (savepoint.owner for savepoint in self._stack)
+        is_exposed = any(owner and owner is not work and owner.uses_driver for owner in owners)
+        self._stack.append(Savepoint(name, work, has_writes_of_others=is_exposed))
+        self._unsent.append(f"SAVEPOINT {name}")
+
+    def _send(self) -> None:
+        statements, self._unsent = self._unsent, []
+        self.has_begun = True
+        self._driver.run(statements)
+
+    def _make_room_for(self, work: Work | None) -> None:
+        if self._aborted_by is not None:
+            self._recover()
+        while len(self._stack) > 1 and self._can_release_top(work):
             top = self._stack[-1]
-            below = self._stack[-2] if len(self._stack) > 1 else None
-            if below is not None and below.owner is top.owner:
-                self._release_top()
-                below.add(top.has_written)
-                below.has_writes_of_others |= top.has_writes_of_others
-            elif top.owner is None:
-                if below is not None and not self._is_top_empty():
-                    below.has_writes_of_others = True
-                self._release_top()
-            else:
-                break
-        return len(self._stack) < size
+            if top.is_ours:  # one of the handler ends with ours below it
+                self._unsent.append(f"RELEASE SAVEPOINT {top.name}")
+            self._merge_top()
 
-    def _release_top(self) -> None:
-        self._control(f"RELEASE SAVEPOINT {self._stack[-1].name}")
-        self._stack.pop()
+    def _recover(self) -> None:
+        """Lets others go on. The failed transaction could not have kept more than this leaves."""
+        top = self._stack[-1]
+        quoted = top.name.replace('"', '""')
+        self._unsent.append(f'ROLLBACK TO SAVEPOINT "{quoted}"')
+        self.has_lost_writes |= top.has_writes_of_others
+        top.writes = False if top.is_ours else None
+        self._aborted_by = None
 
-    def _control(self, sql: str) -> None:
-        """If the savepoint is gone, nobody knows which writes are left."""
-        try:
-            self._run(sql)
-        except Exception as error:
-            if DatabaseFailure(error).sqlstate != IN_FAILED_TRANSACTION:
-                self.doom = Doomed(ENDED)
-            raise
+    def _can_release_top(self, work: Work | None) -> bool:
+        top = self._stack[-1]
+        if top.owner is not None and (top.owner is work or not top.is_ours):
+            return False
+        is_beside_open_work = any(savepoint.owner for savepoint in self._stack)
+        if top.writes is None and is_beside_open_work:
+            top.writes = self.has_written(len(self._stack) - 1)
+        # A session that has only read needs no savepoint, and so its rollback undoes nothing.
+        return top.owner is None or not top.writes
+
+    def _merge_top(self) -> None:
+        top = self._stack.pop()
+        below = self._stack[-1]
+        below.has_writes_of_others |= top.has_writes_of_others
+        if below.owner is top.owner:
+            below.writes = either_writes(below.writes, top.writes)
+        elif top.writes is not False:
+            below.has_writes_of_others = True
+
+    def _first_of(self, work: Work) -> int:
+        """The index of its first savepoint, or the size of the stack."""
+        owned = (index for index, savepoint in enumerate(self._stack) if savepoint.owner is work)
+        return next(owned, len(self._stack))
+
+    def _first_to_undo(self, work: Work) -> int:
+        """Spares the work of others that came before the first write of this owner."""
+        start = self._first_of(work)
+        if not self._has_work_of_others(work, start):
+            return start
+        for index, savepoint in enumerate(self._stack):
+            if savepoint.owner is not work:
+                continue
+            start = index if savepoint.is_ours else start
+            is_aborted = work is self._aborted_by and savepoint is self._stack[-1]
+            if savepoint.writes is not False or is_aborted:
+                return start
+        return len(self._stack)
+
+    def _has_work_of_others(self, work: Work, start: int) -> bool:
+        return any(savepoint.holds_work_of_others(work) for savepoint in self._stack[start:])
+
+    def _follow(self, work: Work, command: SavepointCommand) -> None:
+        """Does to the stack what a statement of the handler has done in the server."""
+        if command.verb == "SAVEPOINT":
+            self._stack.append(Savepoint(command.name, work, is_ours=False))
+            return
+        named = [
+            index
+            for index, savepoint in enumerate(self._stack)
+            if not savepoint.is_ours and savepoint.name == command.name
+        ]
+        if not named:  # it was set by a text that failed later
+            self.has_lost_writes |= self._has_work_of_others(work, self._first_of(work))
+            return
+        index = named[-1]
+        self.has_lost_writes |= self._stack[index].owner is not work
+        if command.verb == "RELEASE":
+            self._follow_release(work, index)
+        else:
+            self.has_lost_writes |= self._has_work_of_others(work, index)
+            del self._stack[index + 1 :]
+            self._stack[index].writes = None
+
+    def _follow_release(self, work: Work, index: int) -> None:
+        """It takes later savepoints along, so their owners can still commit, and nothing else."""
+        ended, self._stack = self._stack[index:], self._stack[:index]
+        top = self._stack[-1]
+        for savepoint in ended:
+            top.has_writes_of_others |= savepoint.holds_work_of_others(work)
+            if savepoint.owner is work:
+                top.writes = either_writes(top.writes, savepoint.writes)
+            elif savepoint.owner is not None:
+                self.has_lost_writes |= not savepoint.is_ours
+                savepoint.owner.must_commit |= savepoint.writes is not False

@@ -3,6 +3,7 @@ from __future__ import annotations
 
 import functools
 import re
+from typing import NamedTuple
 
 QUOTES_AND_COMMENTS = re.compile(
     r"""
@@ -10,7 +11,7 @@ QUOTES_AND_COMMENTS = re.compile(
     | /\*.*?\*/
     | (?<![\w$])[eE]'(?:[^'\\]|\\.|'')*'
     | '[^']*'
-    | "[^"]*"
+    | (?:"[^"]*")+
     | (?<![\w$])(\$(?:[^\W\d]\w*)?\$).*?\1
     """,
     re.VERBOSE | re.DOTALL,
@@ -18,25 +19,44 @@ QUOTES_AND_COMMENTS = re.compile(
 FUNCTION_BODY = re.compile(r"\bBEGIN\s+ATOMIC\b.*?;\s*END\b", re.DOTALL)
 ROLLBACK_TO = re.compile(r"ROLLBACK(\s+(WORK|TRANSACTION))?\s+TO\b")
 TRANSACTION_END = re.compile(r"(COMMIT|END|ROLLBACK|ABORT|PREPARE\s+TRANSACTION)\b")
-QUERY = re.compile(r"[(\s]*(SELECT|WITH|VALUES|TABLE|SHOW|SET|RESET|EXPLAIN|BEGIN)\b")
-CHANGE = re.compile(r"\b(INSERT|DELETE|MERGE|INTO)\b|\bUPDATE\b.*\bSET\b", re.DOTALL)
+TRANSACTION_START = re.compile(r"(BEGIN|START\s+TRANSACTION)\b")
+SAVEPOINT_COMMAND = re.compile(r"(SAVEPOINT|RELEASE|ROLLBACK)\b.*?(\S+)\Z", re.DOTALL)
+QUOTED_NAME = "QUOTED_NAME_"
+SETTING = re.compile(r"(?:RE)?SET\s+(LOCAL\s+|SESSION\s+)?(TIME\s+ZONE|[\w$]+(?:\s*\.\s*[\w$]+)*)")
+SETTING_ALIASES = {"schema": "search_path", "names": "client_encoding"}
+SET_CONFIG = re.compile(r"set_config\s*\(\s*(?:'([\w.]+)')?([^;]*?,\s*false\s*\))?", re.IGNORECASE)
+QUERY = re.compile(
+    r"[(\s]*(SELECT|WITH|VALUES|TABLE|SHOW|SET|RESET|EXPLAIN|BEGIN|DECLARE|FETCH|CLOSE)\b"
+)
+CHANGE = re.compile(r"\b(INSERT|DELETE|MERGE|INTO|PG_NOTIFY)\b|\bUPDATE\b.*\bSET\b", re.DOTALL)
 # These words often come before a parenthesis, and none of them is a function that writes.
 HARMLESS = "AND|ANY|AS|CAST|COALESCE|COUNT|EXISTS|FROM|IN|JOIN|MAX|MIN|NOT|ON|OR|SELECT|SUM|WHERE"
 FUNCTION_CALL = re.compile(rf"\b(?!(?:{HARMLESS})\b)\w+\s*\(")
+ROW_LOCK = re.compile(r"\bFOR\s+(UPDATE|SHARE|NO|KEY)\b")
 
-ENDS_TRANSACTION = (
-    "The handler sent COMMIT or ROLLBACK as SQL, which would end the transaction of the request. "
-    "Use transaction.atomic() in Django, or commit() and rollback() in SQLAlchemy."
-)
+
+class SavepointCommand(NamedTuple):
+    verb: str  # SAVEPOINT, RELEASE or ROLLBACK
+    name: str  # as the server compares it
+
+
+class Setting(NamedTuple):
+    name: str
+    is_local: bool
 
 
 class Text:
     """The SQL of one call of the driver. It can have several statements."""
 
     def __init__(self, sql: str) -> None:
+        self.sql = sql
         code = QUOTES_AND_COMMENTS.sub(_placeholder, sql).upper()
         parts = FUNCTION_BODY.sub(" ", code).split(";")
         self._statements = [part.strip() for part in parts if part.strip()]
+
+    @property
+    def begins_transaction(self) -> bool:
+        return any(TRANSACTION_START.match(statement) for statement in self._statements)
 
     @property
     def ends_transaction(self) -> bool:
@@ -46,25 +66,65 @@ class Text:
         )
 
     @property
-    def returns_to_savepoint(self) -> bool:
-        return any(ROLLBACK_TO.match(statement) for statement in self._statements)
+    def locks_rows(self) -> bool:
+        return any(ROW_LOCK.search(statement) for statement in self._statements)
 
     @property
-    def controls_savepoints(self) -> bool:
-        return self.returns_to_savepoint or any(
-            statement.startswith(("SAVEPOINT", "RELEASE")) for statement in self._statements
-        )
+    def starts_with_rollback_to(self) -> bool:
+        """Only such a text can run in a transaction that has failed."""
+        return any(ROLLBACK_TO.match(statement) for statement in self._statements[:1])
+
+    @functools.cached_property
+    def savepoint_commands(self) -> list[SavepointCommand]:
+        matches = (SAVEPOINT_COMMAND.match(statement) for statement in self._statements)
+        return [SavepointCommand(match[1], _name_of(match[2])) for match in matches if match]
+
+    @functools.cached_property
+    def settings(self) -> list[Setting]:
+        """The settings that it changes. SET CONSTRAINTS and SET TRANSACTION count by that word."""
+        matches = (SETTING.match(statement) for statement in self._statements)
+        found = [_setting_of(match) for match in matches if match]
+        if any("SET_CONFIG" in statement for statement in self._statements):
+            for name, is_for_session in SET_CONFIG.findall(self.sql):
+                # If the name is a parameter, assume one of those that decide where a write goes.
+                names = [name.lower()] if name else ["role", "search_path"]
+                found += [Setting(name, not is_for_session) for name in names]
+        return found
 
     @functools.cached_property
     def writes(self) -> bool | None:
-        """None means that only the server knows, because a query calls a function."""
-        if any(not QUERY.match(part) or CHANGE.search(part) for part in self._statements):
+        """None means that only the server knows, or that a rollback has something else to undo."""
+        parts = [part for part in self._statements if not SAVEPOINT_COMMAND.match(part)]
+        if any(not QUERY.match(part) or CHANGE.search(part) for part in parts):
             return True
-        if any(FUNCTION_CALL.search(part) for part in self._statements):
+        if self.settings or any(FUNCTION_CALL.search(part) for part in parts):
             return None
         return False
 
 
+def either_writes(first: bool | None, second: bool | None) -> bool | None:
+    """Combines two values of Text.writes."""
+    if first or second:
+        return True
+    return None if None in (first, second) else False
+
+
 def _placeholder(match: re.Match[str]) -> str:
-    """A comment becomes a space. A quoted text or name becomes a word that means nothing."""
-    return " " if match.group().startswith(("--", "/*")) else " _ "
+    """A comment becomes a space, a string a word that means nothing, and a quoted name a word."""
+    text = match.group()
+    if text.startswith('"'):
+        name = text[1:-1].replace('""', '"')
+        return f" {QUOTED_NAME}{name.encode(errors='replace').hex()} "
+    return " " if text.startswith(("--", "/*")) else " _ "
+
+
+def _name_of(word: str) -> str:
+    if word.startswith(QUOTED_NAME):
+        return bytes.fromhex(word[len(QUOTED_NAME) :]).decode()[:63]
+    return word.lower()[:63]
+
+
+def _setting_of(match: re.Match[str]) -> Setting:
+    name = ".".join(_name_of("".join(part.split())) for part in match[2].split("."))
+    is_local = (match[1] or "").startswith("LOCAL")
+    return Setting(SETTING_ALIASES.get(name, name), is_local)

@@ -16,6 +16,7 @@ import tempfile
 import pytest
 from database import DATABASE, sql
 from django.db import connection
+from random_handlers.judge import tally
 from services import SERVICES
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
@@ -27,6 +28,15 @@ MIGRATE = {"extension": "up", "portable": "portable"}
 def pytest_configure():
     if EDITION not in MIGRATE:
         raise pytest.UsageError(f"EDITION is extension or portable, not {EDITION!r}")
+
+
+def pytest_terminal_summary(terminalreporter):
+    if not tally:
+        return
+    silent = sum(count for verdict, count in tally.items() if verdict.startswith("silent"))
+    verdicts = [f"{count} {verdict}" for verdict, count in tally.most_common()]
+    lines = [f"{sum(tally.values())} programs, {silent} silent differences", *verdicts]
+    terminalreporter.write_line("random handlers: " + "\n  ".join(lines))
 
 
 def run(*command):
@@ -106,3 +116,13 @@ def service(start, kind):
 @pytest.fixture(params=[True, False], ids=["key", "no key"])
 def keyed(request):
     return request.param
+
+
+@pytest.fixture
+def server_log():
+    """Returns a function that reads the statements of new connections, with their parameters."""
+    log = pathlib.Path(os.environ["PGHOST"], "log")
+    start = log.stat().st_size
+    sql(f"ALTER DATABASE {DATABASE} SET log_statement = 'all'")
+    yield lambda: log.read_bytes()[start:].decode()
+    sql(f"ALTER DATABASE {DATABASE} RESET log_statement")

@@ -8,6 +8,7 @@ import itertools
 import os
 import threading
 import types
+from collections.abc import Iterator
 from urllib.parse import unquote
 
 import django
@@ -16,6 +17,7 @@ import django.http
 import django.test
 import django.urls
 import fastapi
+import fastapi.responses
 import flask
 import sqlalchemy
 from database import DATABASE, insert, new_key
@@ -27,6 +29,7 @@ import pg_idempotency.django
 import pg_idempotency.fastapi
 import pg_idempotency.flask
 
+URL = f"postgresql+{os.environ.get('DRIVER', 'psycopg2')}://"
 JSON = "application/json"
 PATIENCE = 120  # seconds, after which a test that hangs fails
 numbers = itertools.count()
@@ -36,7 +39,7 @@ numbers = itertools.count()
 class Response:
     status: int
     headers: dict = dataclasses.field(default_factory=dict)
-    text: str = "{}"
+    text: object = "{}"  # a handler can also give bytes, or a list of parts for a stream
 
     @property
     def is_replay(self):
@@ -60,9 +63,9 @@ class Context:
 class Service:
     """Each one has its own route, because warnings come once per route."""
 
-    def __init__(self, principal=lambda request: "someone"):
+    def __init__(self, principal=lambda request: "someone", path=None):
         self.principal = principal
-        self.path = f"/orders{next(numbers)}"
+        self.path = f"/orders{next(numbers)}" if path is None else path
         self.runs = 0
 
     def handle(self, handler):
@@ -75,7 +78,8 @@ class Service:
         """Returns the arguments for a response of the framework."""
         self.runs += 1
         response = handler(Context(self, request)) or Response(201)
-        return response.text, response.status, {"Content-Type": JSON, **response.headers}
+        content = iter(response.text) if isinstance(response.text, list) else response.text
+        return content, response.status, {"Content-Type": JSON, **response.headers}
 
     def step(self, idempotency, name, function):
         return idempotency.step(name, function)
@@ -86,7 +90,8 @@ class Service:
         if key:
             headers["Idempotency-Key"] = new_key() if key is True else key
         status, headers, content = self.send(method, f"{self.path}/{name}", headers, body)
-        return Response(status, {name.title(): value for name, value in headers}, content.decode())
+        text = content.decode(errors="surrogateescape")
+        return Response(status, {name.title(): value for name, value in headers}, text)
 
 
 urlpatterns = []
@@ -108,7 +113,11 @@ settings.configure(
         alias: {"ENGINE": "django.db.backends.postgresql", "NAME": DATABASE}
         for alias in ("default", "other")
     },
-    INSTALLED_APPS=["django.contrib.auth", "django.contrib.contenttypes"],
+    INSTALLED_APPS=[
+        "django.contrib.auth",
+        "django.contrib.contenttypes",
+        "django.contrib.sessions",
+    ],
     LOGGING_CONFIG=None,
     MIDDLEWARE=[f"{__name__}.Middleware"],
     ROOT_URLCONF=__name__,
@@ -121,10 +130,12 @@ class Django(Service):
     def add_route(self, handler, decorate):
         def view(request, name):
             text, status, headers = self.run(handler, request)
-            return django.http.HttpResponse(text, status=status, headers=headers)
+            is_stream = isinstance(text, Iterator)
+            kind = django.http.StreamingHttpResponse if is_stream else django.http.HttpResponse
+            return kind(text, status=status, headers=headers)
 
         view.service = self
-        urlpatterns.append(django.urls.path(f"{self.path[1:]}/<name>", decorate(view)))
+        urlpatterns.insert(0, django.urls.path(f"{self.path}/<name>"[1:], decorate(view)))
         django.urls.clear_url_caches()
 
     def execute(self, statement):
@@ -139,15 +150,17 @@ class Django(Service):
         response = client.generic(method, path, body, media_type, **meta)
         if threading.current_thread() is not threading.main_thread():
             self.stop()
-        return response.status_code, response.headers.items(), response.content
+        return response.status_code, response.headers.items(), response.getvalue()
 
     def stop(self):
         django.db.connections.close_all()
 
 
 class Alchemy(Service):
-    def __init__(self, principal=lambda request: "someone", engine_options=None, **options):
-        super().__init__(principal)
+    def __init__(
+        self, principal=lambda request: "someone", engine_options=None, path=None, **options
+    ):
+        super().__init__(principal, path)
         self.install(engine_options or {}, options)
 
     def execute(self, statement):
@@ -165,7 +178,7 @@ class Alchemy(Service):
 class Flask(Alchemy):
     def install(self, engine_options, options):
         self.app = flask.Flask(__name__)
-        url = engine_options.pop("url", "postgresql+psycopg2://")
+        url = engine_options.pop("url", URL)
         self.engine = sqlalchemy.create_engine(url, **engine_options)
         pg_idempotency.flask.idempotency(self.app, self.engine, self.principal, **options)
 
@@ -176,6 +189,12 @@ class Flask(Alchemy):
     def send(self, method, path, headers, body):
         response = self.app.test_client().open(path, method=method, headers=headers, data=body)
         return response.status_code, response.headers.items(), response.data
+
+
+def fastapi_response(content, status, headers):
+    is_stream = isinstance(content, Iterator)
+    kind = fastapi.responses.StreamingResponse if is_stream else fastapi.Response
+    return kind(content, status, headers)
 
 
 class FastAPI(Alchemy):
@@ -191,7 +210,7 @@ class FastAPI(Alchemy):
         )
 
     def create_engine(self, options):
-        self.engine = sqlalchemy.create_engine("postgresql+psycopg2://", **options)
+        self.engine = sqlalchemy.create_engine(URL, **options)
         return self.engine
 
     def add_route(self, handler, decorate):
@@ -200,7 +219,7 @@ class FastAPI(Alchemy):
 
     def endpoint_of(self, handler):
         def endpoint(request: fastapi.Request):
-            return fastapi.Response(*self.run(handler, request))
+            return fastapi_response(*self.run(handler, request))
 
         return endpoint
 
@@ -261,7 +280,7 @@ class AsyncFastAPI(FastAPI):
 
     def endpoint_of(self, handler):
         async def endpoint(request: fastapi.Request):
-            return fastapi.Response(*await greenlet_spawn(self.run, handler, request))
+            return fastapi_response(*await greenlet_spawn(self.run, handler, request))
 
         return endpoint
 

@@ -113,10 +113,11 @@ def test_savepoint_of_the_view_can_have_any_name(service):
     @service.handle
     def handler(context):
         context.write("kept")
-        context.execute("SAVEPOINT statement")
-        context.write("undone")
-        context.write("undone too")
-        context.execute("ROLLBACK TO SAVEPOINT statement")
+        with transaction.atomic():
+            context.execute("SAVEPOINT statement")
+            context.write("undone")
+            context.write("undone too")
+            context.execute("ROLLBACK TO SAVEPOINT statement")
 
     assert (service.post().status, effects()) == (201, ["kept"])
 
@@ -130,10 +131,21 @@ def copy_a_duplicate():
                 copy.write("first\n")
 
 
+def test_view_can_go_on_after_a_failed_copy(service):
+    @service.handle
+    def handler(context):
+        context.write("first")
+        with contextlib.suppress(Exception):
+            copy_a_duplicate()
+        context.write("later")
+
+    assert (service.post().status, effects()) == (201, ["first", "later"])
+
+
 @pytest.mark.parametrize(
     "accident",
-    [copy_a_duplicate, lambda: connection.connection.rollback(), lambda: connection.connect()],
-    ids=["failed COPY", "rollback of the driver", "new connection"],
+    [lambda: connection.connection.rollback(), lambda: connection.connect()],
+    ids=["rollback of the driver", "new connection"],
 )
 def test_view_that_breaks_the_transaction_commits_nothing(service, accident):
     @service.handle

@@ -51,8 +51,6 @@ def view(request, kind):
         return StreamingHttpResponse(['{}'])
     if kind == 'endless':
         return StreamingHttpResponse(itertools.repeat(b'x' * 2**20))
-    if kind == 'binary':
-        return HttpResponse(b'\xff')
     if kind == 'idle':
         time.sleep(0.2)
         sql('SELECT 1')
@@ -150,20 +148,20 @@ def test_django_error_page_becomes_a_problem():
 
 
 def test_django_bug_runs_once_and_goes_on():
-    for kind, error in [('bug', ValueError), ('endless', TypeError), ('binary', TypeError)]:
+    for kind, error in [('bug', ValueError), ('endless', TypeError)]:
         assert raises(error, post, kind, new_key()) and len(handled) == 1 and not effects()
 
 
 def test_django_view_that_waits_too_long_runs_once():
     sql("SET idle_in_transaction_session_timeout = '50ms'")
-    assert raises(DatabaseError, post, 'idle', new_key()) and len(handled) == 1 and not effects()
+    assert post('idle', new_key()).status_code == 503 and len(handled) == 1 and not effects()
 
 
 def test_django_view_goes_on_after_an_error():
     assert post('batch', new_key()).status_code == 201 and effects() == ['after', 'batch']
     assert post('model', new_key()).status_code == 201 and effects() == ['after', 'model']
     assert post('many', new_key()).status_code == 201 and len(effects()) == 61
-    assert raises(DatabaseError, post, 'many?fail', new_key()) and not effects()
+    assert raises(RuntimeError, post, 'many?fail', new_key()) and not effects()
 
 
 def test_django_policies_know_the_principal():
@@ -181,7 +179,7 @@ def test_django_refused_jobs_do_not_run():
 
 
 def test_older_functions_are_an_error_that_says_what_to_do():
-    sql('ALTER FUNCTION idempotency_key_of_header RENAME TO renamed')
+    sql('ALTER FUNCTION idempotency_open RENAME TO renamed')
     try:
         post('order', new_key())
     except RuntimeError as error:
@@ -189,7 +187,7 @@ def test_older_functions_are_an_error_that_says_what_to_do():
     else:
         raise AssertionError('no error')
     finally:
-        sql('ALTER FUNCTION renamed RENAME TO idempotency_key_of_header')
+        sql('ALTER FUNCTION renamed RENAME TO idempotency_open')
 
 
 def test_django_hidden_database_error_is_not_final():

@@ -102,7 +102,7 @@ def test_fastapi_with_asyncpg():
     asyncio.run(check())
 
 
-def test_a_task_that_outlives_its_handler_keeps_its_write():
+def test_a_task_that_outlives_its_handler_keeps_its_write(monkeypatch):
     engine = create_async_engine('postgresql+asyncpg://', connect_args={'host': os.environ['PGHOST']})
     app, tasks = FastAPI(), []
     Session, app.router.route_class = pg_idempotency.fastapi.idempotency(engine, principal=lambda request: 'someone')
@@ -126,6 +126,7 @@ def test_a_task_that_outlives_its_handler_keeps_its_write():
             status, _ = await send(app, name, key)
             await tasks.pop()
             assert (seen := (status, take_effects(), engine.pool.checkedout())) == (200, [name], 0), (name, key, seen)
+        monkeypatch.setattr('pg_idempotency.turns.PATIENCE_AT_END', 0.1)
         error, = await asyncio.gather(send(app, 'stuck', new_key()), return_exceptions=True)
         assert 'on_commit' in str(error) and not take_effects() and not engine.pool.checkedout(), error
         await engine.dispose()

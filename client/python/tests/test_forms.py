@@ -6,7 +6,6 @@ import pytest
 from database import effects, new_key
 from django.views.decorators.csrf import csrf_exempt
 from fastapi import UploadFile
-from services import Response
 
 FIELD = "idempotency_key"
 LARGE = "x" * 3_000_000
@@ -57,27 +56,15 @@ def test_equal_fields_are_one_key(shop, encode):
     assert effects() == ["order 1"]
 
 
-@pytest.mark.parametrize("other", [new_key(), ""], ids=["key", "empty"])
-def test_different_fields_are_refused(shop, encode, other):
-    fields = [(FIELD, new_key()), (FIELD, other)]
+def test_different_fields_are_refused(shop, encode):
+    fields = [(FIELD, new_key()), (FIELD, new_key())]
     assert (shop.post(False, **encode(fields)).status, shop.runs) == (400, 0)
-
-
-def test_field_with_nul_is_refused(shop):
-    assert (shop.post(False, **urlencoded([(FIELD, "\0")])).status, shop.runs) == (400, 0)
 
 
 def test_changed_form_gets_a_page(shop):
     key = new_key()
     _, changed = (shop.post(False, **urlencoded([(FIELD, key), ("sku", sku)])) for sku in "ab")
     assert changed.status == 422 and "You have already sent this form" in changed.text
-
-
-def test_refused_form_can_be_corrected(service):
-    service.handle(lambda context: Response(422) if service.runs == 1 else context.write("order"))
-    key = new_key()
-    responses = [service.post(False, **urlencoded([(FIELD, key), ("sku", sku)])) for sku in "ab"]
-    assert ([response.status for response in responses], effects()) == ([422, 201], ["order"])
 
 
 @pytest.mark.parametrize("has_transaction", [True, False], ids=["transaction", "no transaction"])

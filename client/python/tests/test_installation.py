@@ -25,7 +25,7 @@ def test_empty_database_gets_the_command(start, kind, empty_database, monkeypatc
 
 
 @pytest.mark.parametrize(
-    "thing, name", [("FUNCTION", "idempotency_key_of_header"), ("TABLE", "idempotency_keys")]
+    "thing, name", [("FUNCTION", "idempotency_open"), ("TABLE", "idempotency_keys")]
 )
 def test_incomplete_database_gets_the_command(service, caplog, thing, name):
     service.handle(lambda context: None)

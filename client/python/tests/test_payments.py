@@ -343,10 +343,9 @@ def test_django_gives_its_connection_back() -> None:
 
 
 def test_copies_get_one_response(send) -> None:
-    key, arrived = new_key(), threading.Barrier(4)
-    bank.thinks = functools.partial(arrived.wait, 60)
+    key = new_key()
     responses = [response.result() for response in [threads.submit(send, '/payments', 100, key) for _ in range(4)]]
-    assert all(is_paid(response) for response in responses) and len({response[2] for response in responses}) == 1 and bank.calls == 4
+    assert all(is_paid(response) for response in responses) and len({response[2] for response in responses}) == 1 and bank.calls == 1
 
 
 def test_retry_goes_on_after_a_crash(send) -> None:
@@ -360,7 +359,9 @@ def test_retry_goes_on_after_a_crash(send) -> None:
 
 def test_another_body_is_refused_before_the_bank(send) -> None:
     key, statuses = new_key(), []
-    bank.thinks = lambda: statuses.append(threads.submit(send, '/payments', 200, key).result())
+    bank.accidents = {'second': ValueError('a crash')}
+    send('/payments', 100, key)
+    statuses.append(send('/payments', 200, key))
     assert is_paid(send('/payments', 100, key))
     statuses.append(send('/payments', 200, key))
     assert [(status, json.loads(body)['type']) for status, _, body in statuses] == [(409, 'https://example.com/idempotency_key_reuse')] * 2 and bank.calls == 1

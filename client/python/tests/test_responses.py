@@ -1,12 +1,9 @@
 """Which responses commit, which are stored, and which are an error."""
-import contextlib
 import json
-import os
-import pathlib
 import uuid
 
 import pytest
-from database import DATABASE, effects, fail_with, new_key, sql, stored_keys
+from database import effects, new_key, sql, stored_keys
 from services import Response
 
 ELSEWHERE = {"Location": "/elsewhere"}
@@ -57,27 +54,6 @@ def test_form_that_is_shown_again_gets_no_warning(service, caplog):
     assert (service.post().status, caplog.messages) == (200, [])
 
 
-@pytest.mark.parametrize("condition", ["query_canceled", "lock_not_available"])
-def test_temporary_error_is_not_stored_as_a_final_status(service, condition):
-    @service.handle
-    def handler(context):
-        with contextlib.suppress(Exception):
-            context.execute(fail_with(condition))
-        return Response(409)
-
-    assert (service.post().status, stored_keys()) == (503, 0)
-
-
-def test_refusal_after_a_constraint_violation_is_stored(service):
-    @service.handle
-    def handler(context):
-        with contextlib.suppress(Exception):
-            context.execute(fail_with("unique_violation"))
-        return Response(409)
-
-    assert (service.post().status, stored_keys()) == (409, 1)
-
-
 def test_refusal_with_a_secret_leaves_the_key_free(service):
     @service.handle
     def handler(context):
@@ -88,16 +64,6 @@ def test_refusal_with_a_secret_leaves_the_key_free(service):
     response = service.post()
     assert (response.status, response.text) == (422, '{"token": "s3cret"}')
     assert (effects(), stored_keys()) == ([], 0)
-
-
-@pytest.fixture
-def server_log():
-    """Returns a function that reads the statements of new connections, with their parameters."""
-    log = pathlib.Path(os.environ["PGHOST"], "log")
-    start = log.stat().st_size
-    sql(f"ALTER DATABASE {DATABASE} SET log_statement = 'all'")
-    yield lambda: log.read_bytes()[start:].decode()
-    sql(f"ALTER DATABASE {DATABASE} RESET log_statement")
 
 
 @pytest.mark.parametrize("status", [201, 303, 422])

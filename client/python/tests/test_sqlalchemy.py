@@ -1,7 +1,6 @@
 """Sessions and connections of SQLAlchemy that share the connection of a request."""
 import contextlib
 import io
-import random
 
 import pytest
 import sqlalchemy
@@ -110,15 +109,16 @@ def test_another_session_can_write_after_a_failed_statement(service):
     assert (service.post().status, effects()) == (201, ["error report"])
 
 
-def test_commit_after_a_failed_statement_is_an_error(service, keyed):
+def test_commit_after_a_failed_statement_rolls_back_as_in_postgresql(service, keyed):
     @service.handle
     def handler(context):
         with service.engine.begin() as connection:
             write(connection, "order")
             with contextlib.suppress(sqlalchemy.exc.IntegrityError):
                 write(connection, "order")
+        context.write("later")
 
-    assert (service.post(keyed).status, effects()) == (500, [])
+    assert (service.post(keyed).status, effects()) == (201, ["later"])
 
 
 def test_savepoint_of_the_handler_can_have_any_name(service):
@@ -177,12 +177,12 @@ def test_failed_copy_keeps_the_other_writes(service, keyed):
 
 
 @pytest.mark.parametrize("kind", ["flask"])
-def test_rollback_of_the_driver_commits_nothing(service, keyed):
+def test_rollback_behind_the_back_of_the_package_commits_nothing(service, keyed):
     @service.handle
     def handler(context):
         context.write("first")
         with contextlib.suppress(Exception), service.engine.begin() as connection:
-            connection.connection.rollback()
+            connection.connection.cursor().connection.rollback()
         with contextlib.suppress(Exception):
             context.write("later")
 
@@ -203,44 +203,15 @@ def test_engine_of_another_application_keeps_its_own_database(service):
     other.dispose()
 
 
-def run_random_program(service, seed):
-    """Three sessions take turns. Their rows differ, so that they never wait for each other."""
-    choice = random.Random(seed).choice
-    with contextlib.ExitStack() as stack:
-        sessions = [stack.enter_context(service.session()) for _ in range(3)]
-        for number in range(12):
-            session = choice(sessions)
-            innermost = session.get_nested_transaction() or session
-            action = choice(["write", "call", "read", "fail", "nest", "commit", "commit", "undo"])
-            if action == "write":
-                write(session, number)
-            elif action == "call":
-                session.execute(text(f"SELECT add_effect('{number}')"))
-            elif action == "read":
-                session.execute(text("SELECT lower('A')"))
-            elif action == "fail":
-                with contextlib.suppress(sqlalchemy.exc.DataError):
-                    session.execute(text("SELECT 1 / 0"))
-                innermost.rollback()
-            elif action == "nest":
-                session.begin_nested()
-            elif action == "commit":
-                innermost.commit()
-            else:
-                innermost.rollback()
-        for session in sessions:
-            while session.in_transaction() and choice([True, True, True, False]):
-                session.commit()
+def test_nested_transaction_that_is_left_open_is_rolled_back(service):
+    left_open = []
 
+    @service.handle
+    def handler(context):
+        context.write("kept")
+        left_open.append(service.session())
+        left_open[0].begin_nested()
+        write(left_open[0], "undone")
 
-@pytest.mark.parametrize("kind", ["flask"])
-def test_random_sessions_commit_what_they_would_commit_alone(service):
-    service.handle(lambda context: run_random_program(service, context.request.json))
-    take_effects = "WITH gone AS (DELETE FROM effects RETURNING *) SELECT * FROM gone ORDER BY 1"
-    statuses = []
-    for seed in range(60):
-        run_random_program(service, seed)
-        expected = sql(take_effects)
-        statuses.append(service.post(key=seed % 2 == 0, body=str(seed).encode()).status)
-        assert (statuses[-1], sql(take_effects)) in [(201, expected), (500, [])], seed
-    assert statuses.count(201) > 35
+    assert (service.post().status, effects()) == (201, ["kept"])
+    assert not left_open[0].in_transaction()

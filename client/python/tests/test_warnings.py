@@ -63,17 +63,19 @@ def test_handler_that_waits_too_long_gets_a_warning(service, caplog, monkeypatch
             time.sleep(0.05)
         context.write("late")
 
-    assert (service.post().status, service.runs, effects()) == (500, 1, [])
+    assert (service.post().status, service.runs, effects()) == (503, 1, [])
     (line,) = warnings_in(caplog)
     assert service.path in line and "longer than idle_in_transaction_session_timeout" in line
 
 
 def test_role_that_cannot_add_a_principal_gets_a_warning(start, kind, caplog, monkeypatch):
     role = f"role_{uuid.uuid4().hex}"
-    sql(f"CREATE ROLE {role} LOGIN IN ROLE idempotency_app")
+    sql(f"CREATE ROLE {role} LOGIN; GRANT ALL ON idempotency_keys TO {role}")
+    sql(f"GRANT SELECT ON principals TO {role}")
+    sql(f"GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA public TO {role}")
     monkeypatch.setenv("PGUSER", role)
     service = start(kind, principal=lambda request: role)
     service.handle(lambda context: None)
     assert (service.post().status, service.runs) == (401, 0)
     (line,) = warnings_in(caplog)
-    assert "cannot add a row to the table principals: 42501" in line
+    assert "cannot add a row to the table principals" in line

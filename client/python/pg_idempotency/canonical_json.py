@@ -1,0 +1,176 @@
+"""Canonical JSON (RFC 8785). It needs no recursion, since a body can have 1,000 nested levels."""
+from __future__ import annotations
+
+import json
+import math
+import re
+from typing import Any, NoReturn, Sequence
+
+MAX_DEPTH = 1000
+SPACE = re.compile(r"[ \t\n\r]*")
+CLOSERS = {"[": "]", "{": "}"}
+LITERALS = {None: "null", True: "true", False: "false"}
+
+
+def canonical(document: bytes, ignored: Sequence[Sequence[str]] = ()) -> bytes | None:
+    """Returns None if there is no canonical form. ignored has the steps of JSON Pointers."""
+    try:
+        value = _read(document.decode())
+        text = _write(value)  # an ignored member has to be valid too
+    except ValueError:
+        return None
+    for steps in ignored:
+        _remove(value, steps)
+    return _write(value) if ignored else text
+
+
+def _object_of(members: list[tuple[str, Any]]) -> dict[str, Any]:
+    value = dict(members)
+    if len(value) != len(members):
+        raise ValueError("duplicate member")
+    return value
+
+
+def _refuse_constant(name: str) -> NoReturn:
+    raise ValueError(f"{name} is not JSON")
+
+
+DECODER = json.JSONDecoder(
+    object_pairs_hook=_object_of, parse_int=float, parse_constant=_refuse_constant
+)
+ENCODER = json.JSONEncoder(ensure_ascii=False)
+
+
+def _read(text: str) -> Any:
+    try:
+        return DECODER.decode(text)
+    except RecursionError:
+        return _DeepReader(text).read()
+
+
+class _DeepReader:
+    """Reads arrays and objects with a stack of its own, and leaves other values to DECODER."""
+
+    def __init__(self, text: str) -> None:
+        self._text = text
+        self._position = 0
+
+    def read(self) -> Any:
+        outermost: list[Any] = []
+        stack: list[Any] = [outermost]
+        while True:
+            value = self._read_into(stack[-1])
+            if isinstance(value, (list, dict)):
+                stack.append(value)
+                if len(stack) > MAX_DEPTH + 1:
+                    raise ValueError("too deep")
+                if self._peek() not in ("]", "}"):
+                    continue
+            while len(stack) > 1 and self._take("]" if isinstance(stack[-1], list) else "}"):
+                stack.pop()
+            if len(stack) == 1 and self._peek() == "":
+                return outermost[0]
+            if len(stack) == 1 or not self._take(","):
+                raise ValueError("unexpected text")
+
+    def _read_into(self, container: Any) -> Any:
+        if isinstance(container, list):
+            container.append(self._read_start())
+            return container[-1]
+        name = self._read_start()
+        if not isinstance(name, str) or name in container or not self._take(":"):
+            raise ValueError("wrong member")
+        container[name] = self._read_start()
+        return container[name]
+
+    def _read_start(self) -> Any:
+        """An array or an object is still empty."""
+        if self._take("["):
+            return []
+        if self._take("{"):
+            return {}
+        value, self._position = DECODER.raw_decode(self._text, self._position)
+        return value
+
+    def _peek(self) -> str:
+        space = SPACE.match(self._text, self._position)
+        self._position = space.end() if space else self._position
+        return self._text[self._position : self._position + 1]
+
+    def _take(self, character: str) -> bool:
+        is_there = self._peek() == character
+        self._position += is_there
+        return is_there
+
+
+def _write(document: Any) -> bytes:
+    pieces: list[str] = []
+    # The text that comes before a value, the value, and the number of levels around it. After
+    # the last value of a level, an entry without a depth has its bracket.
+    stack: list[tuple[str, Any, int | None]] = [("", document, 0)]
+    while stack:
+        before, value, depth = stack.pop()
+        pieces.append(before)
+        if depth is None:
+            continue
+        if not isinstance(value, (list, dict)):
+            pieces.append(_scalar(value))
+            continue
+        if depth == MAX_DEPTH:
+            raise ValueError("too deep")
+        opener = "[" if isinstance(value, list) else "{"
+        pieces.append(opener)
+        stack.append((CLOSERS[opener], None, None))
+        stack += [(label, child, depth + 1) for label, child in reversed(_children_of(value))]
+    return "".join(pieces).encode()  # a lone surrogate raises a ValueError
+
+
+def _children_of(value: list[Any] | dict[str, Any]) -> list[tuple[str, Any]]:
+    if isinstance(value, list):
+        children = [("", element) for element in value]
+    else:
+        names = sorted(value, key=lambda name: name.encode("utf-16-be"))
+        children = [(f"{ENCODER.encode(name)}:", value[name]) for name in names]
+    return children[:1] + [(f",{label}", child) for label, child in children[1:]]
+
+
+def _scalar(value: str | float | bool | None) -> str:
+    if isinstance(value, str):
+        return ENCODER.encode(value)
+    return _number(value) if isinstance(value, float) else LITERALS[value]
+
+
+def _number(value: float) -> str:
+    """ECMAScript has the same shortest digits as repr, and other limits for an exponent."""
+    if math.isinf(value):
+        raise ValueError("beyond a double")
+    if value == 0:
+        return "0"
+    if "e" not in repr(value):
+        return repr(value)[:-2] if value.is_integer() else repr(value)
+    sign = "-" if value < 0 else ""
+    mantissa, _, power = repr(abs(value)).partition("e")
+    digits, exponent = mantissa.replace(".", ""), int(power)
+    if 0 < exponent < 21:
+        return sign + digits.ljust(exponent + 1, "0")
+    if -7 < exponent < 0:
+        return f"{sign}0.{'0' * (-exponent - 1)}{digits}"
+    return f"{sign}{mantissa}e{exponent:+}"
+
+
+def _remove(document: Any, steps: Sequence[str]) -> None:
+    """A pointer removes members of objects, never elements of arrays."""
+    parents = [document]
+    for step in steps[:-1]:
+        parents = [child for parent in parents for child in _matches(parent, step)]
+    for parent in parents:
+        if isinstance(parent, dict):
+            parent.pop(steps[-1], None)
+
+
+def _matches(parent: Any, step: str) -> list[Any]:
+    if isinstance(parent, list):
+        return [child for index, child in enumerate(parent) if step in ("*", str(index))]
+    if isinstance(parent, dict):
+        return [child for name, child in parent.items() if step in ("*", name)]
+    return []

@@ -1,0 +1,132 @@
+"""The effects of a COMMIT that the release of a savepoint lacks.
+
+It checks deferred constraints, and it ends SET LOCAL.
+"""
+from __future__ import annotations
+
+from pg_idempotency.driver import Driver, literal
+from pg_idempotency.savepoints import Work
+from pg_idempotency.statements import Text
+
+# The SQL-only installation has one of its own, which would find the open key.
+IS_DEFERRABLE = "condeferrable AND conname <> 'idempotency_check_completed'"
+HAS_DEFERRABLE_CONSTRAINTS = f"EXISTS (SELECT FROM pg_catalog.pg_constraint WHERE {IS_DEFERRABLE})"
+# The counters of this session are much cheaper than pg_locks. They can include earlier writes.
+IS_WRITTEN = """(
+  pg_catalog.current_setting('track_counts') = 'off'
+  OR pg_catalog.pg_stat_get_xact_tuples_inserted(conrelid) > 0
+  OR pg_catalog.pg_stat_get_xact_tuples_updated(conrelid) > 0
+  OR pg_catalog.pg_stat_get_xact_tuples_deleted(conrelid) > 0
+  OR pg_catalog.pg_stat_get_xact_tuples_updated(confrelid) > 0
+  OR pg_catalog.pg_stat_get_xact_tuples_deleted(confrelid) > 0)"""
+# A name stands for all constraints of the schema that have it.
+CONSTRAINTS = """
+SELECT pg_catalog.concat(CAST(connamespace AS pg_catalog.regnamespace), '.',
+    pg_catalog.quote_ident(conname)),
+  NOT EXISTS (SELECT FROM pg_catalog.pg_constraint AS same
+    WHERE same.conname = c.conname AND same.connamespace = c.connamespace AND NOT same.condeferred
+    OFFSET 0)
+FROM pg_catalog.pg_constraint AS c
+WHERE {is_deferrable} AND {is_chosen}
+  AND NOT pg_catalog.pg_is_other_temp_schema(connamespace)
+  AND pg_catalog.has_schema_privilege(connamespace, 'USAGE')"""
+NOT_SETTINGS = ("constraints", "transaction", "characteristics", "authorization", "session", "all")
+
+
+class DeferredConstraints:
+    def __init__(self, driver: Driver) -> None:
+        self._driver = driver
+        self.exist: bool | None = None if driver.is_postgresql else False  # None: not known yet
+        self._with_own_modes: set[Work] = set()
+
+    def note(self, work: Work, text: Text) -> None:
+        if any(setting.name == "constraints" for setting in text.settings):
+            self._with_own_modes.add(work)
+
+    def concern(self, work: Work) -> bool:
+        return self.exist is not False and work.writes is not False
+
+    def check(self, work: Work) -> None:
+        """Raises the error of a violation. Afterwards each constraint has its initial mode.
+
+        SET CONSTRAINTS ALL would be simpler, but nothing takes that back.
+        """
+        if self.exist is None:
+            ((self.exist,),) = self._driver.rows(f"SELECT {HAS_DEFERRABLE_CONSTRAINTS}")
+            if not self.exist:
+                return
+        is_chosen = "true" if work in self._with_own_modes else IS_WRITTEN
+        rows = self._driver.rows(
+            CONSTRAINTS.format(is_deferrable=IS_DEFERRABLE, is_chosen=is_chosen)
+        )
+        modes = {
+            "IMMEDIATE": sorted({name for name, _ in rows}),
+            "DEFERRED": sorted({name for name, is_deferred in rows if is_deferred}),
+        }
+        self._driver.run(
+            [f"SET CONSTRAINTS {', '.join(names)} {mode}" for mode, names in modes.items() if names]
+        )
+
+
+class LocalSettings:
+    """Gives each transaction of the handler its own SET LOCAL. Without one it sends nothing."""
+
+    def __init__(self, driver: Driver) -> None:
+        self._driver = driver
+        self._usual: dict[str, str | None] = {}  # the values outside of these transactions
+        self._paused: dict[Work, dict[str, str | None]] = {}
+        self._active: Work | None = None
+
+    def before(self, work: Work, text: Text | None) -> None:
+        """Call this before each statement of the handler."""
+        if work is not self._active:
+            self._switch_to(work)
+        for name, is_local in text.settings if text and self._driver.is_postgresql else ():
+            if not is_local:
+                self._usual.pop(name, None)
+            elif name not in self._usual and name not in NOT_SETTINGS:
+                self._usual.update(self._read([name]))
+
+    def after_commit(self, work: Work) -> None:
+        self._paused.pop(work, None)
+        if work is self._active:
+            self._active = None
+            self._write({})
+
+    def after_rollback(self, work: Work) -> None:
+        """The savepoint has brought back the values of its time, which can be another owner's."""
+        self._paused.pop(work, None)
+        self._active = None
+        self._write({})
+
+    def pause_others(self, work: Work) -> None:
+        if self._active is not None and self._active is not work:
+            self._paused[self._active] = self._read(list(self._usual))
+            self._active = None
+
+    def differ_for(self, work: Work) -> bool:
+        """Whether another transaction has settings in force that a rollback would disturb."""
+        return bool(self._usual) and self._active not in (None, work)
+
+    def _switch_to(self, work: Work) -> None:
+        is_usual = self._active is None and work not in self._paused
+        self.pause_others(work)
+        self._active = work
+        if not is_usual:
+            self._write(self._paused.pop(work, {}))
+
+    def _read(self, names: list[str]) -> dict[str, str | None]:
+        if not names:
+            return {}
+        calls = (f"pg_catalog.current_setting({literal(name)}, true)" for name in names)
+        return dict(zip(names, self._driver.rows(f"SELECT {', '.join(calls)}")[0]))
+
+    def _write(self, own: dict[str, str | None]) -> None:
+        # The usual role comes first and an own one last, because a role may lack a privilege.
+        names = sorted(self._usual, key=lambda name: name == "role")
+        values = [(name, own.get(name, self._usual[name])) for name in names]
+        if "role" in self._usual:
+            values.insert(0, ("role", self._usual["role"]))
+        calls = [f"pg_catalog.set_config({literal(n)}, {literal(v)}, true)" for n, v in values]
+        if calls:
+            self._driver.rows(f"SELECT {', '.join(calls)}")

@@ -1,0 +1,52 @@
+"""The object that a handler finds as request.idempotency."""
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Callable
+
+if TYPE_CHECKING:
+    from pg_idempotency.exchange import Exchange
+
+
+class Idempotency:
+    """The part of a request that its handler can use."""
+
+    def __init__(self, exchange: Exchange) -> None:
+        self._exchange = exchange
+
+    @property
+    def attempt(self) -> int:
+        """1 in the first run of the handler, and 2 if it runs again after a conflict."""
+        return self._exchange.attempt.number
+
+    @property
+    def correlation_id(self) -> str:
+        """The header Correlation-Id, or a new UUID. The log and the problem documents have it."""
+        return self._exchange.log.correlation_id
+
+    def key(self, purpose: str) -> str:
+        """A key for a call to another service, such as key('charge') for a payment provider.
+
+        It is the same in every attempt and every retry of this request. Without an
+        Idempotency-Key it is a new one each time.
+        """
+        return self._exchange.derived_key(purpose)
+
+    def step(self, name: str, function: Callable[[], Any]) -> Any:
+        """Runs a function in a transaction of its own, and returns its result, which must be JSON.
+
+        A retry gets the stored result. The handler needs the decorator in_steps. In a coroutine of
+        FastAPI, await the step. Its function can be a coroutine too.
+        """
+        return self._exchange.step(name, function)
+
+    def one_time_secret(self) -> None:
+        """The response has a secret that is shown only once. A retry gets a 409 that says so."""
+        self._exchange.attempt.has_secret = True
+
+    def on_commit(self, function: Callable[[], object]) -> None:
+        """Calls a function after the commit, for jobs and mails.
+
+        It never runs for an error, and never twice. After a crash it may not run at all. In a
+        step, it runs when that step commits.
+        """
+        self._exchange.innermost_attempt().hooks.append(function)

@@ -1,0 +1,41 @@
+"""Copies of a request that runs in this process take turns, and wait without a connection."""
+from __future__ import annotations
+
+import threading
+import time
+from concurrent.futures import Future
+from typing import Hashable
+
+from pg_idempotency.runner import Runner
+
+
+class Copies:
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._running: dict[Hashable, Future[None]] = {}
+
+    def try_turn(self, identity: Hashable) -> bool:
+        """If it returns True, call end_turn."""
+        return self._take_or_find(identity) is None
+
+    async def wait_for_turn(self, identity: Hashable, runner: Runner, seconds: float) -> bool:
+        """If it returns True, call end_turn."""
+        deadline = time.monotonic() + seconds
+        while (running := self._take_or_find(identity)) is not None:
+            remaining = deadline - time.monotonic()
+            if remaining <= 0:
+                return False
+            await runner.wait_for(running, remaining)
+        return True
+
+    def end_turn(self, identity: Hashable) -> None:
+        with self._lock:
+            turn = self._running.pop(identity)
+        turn.set_result(None)
+
+    def _take_or_find(self, identity: Hashable) -> Future[None] | None:
+        with self._lock:
+            running = self._running.get(identity)
+            if running is None:
+                self._running[identity] = Future()
+            return running

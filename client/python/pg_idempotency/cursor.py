@@ -1,0 +1,87 @@
+"""The cursor that a handler gets. It announces each statement before the driver runs it."""
+from __future__ import annotations
+
+import contextlib
+import functools
+from typing import Any, Callable, ContextManager, Iterator
+
+from pg_idempotency.statements import Text
+
+# The first argument of these methods is SQL.
+WITH_SQL = ("execute", "executemany", "copy_expert")
+# These run a statement like this one.
+WITHOUT_SQL = {"callproc": "SELECT f()", "copy_from": "COPY t FROM STDIN", "copy_to": "TABLE t"}
+
+
+class LentCursor:
+    _cursor: Any
+    _statement: Callable[[Text], ContextManager[object]]
+    _mutex: ContextManager[object]
+
+    def __init__(
+        self,
+        cursor: Any,
+        statement: Callable[[Text], ContextManager[object]],
+        mutex: ContextManager[object] = contextlib.nullcontext(),
+    ) -> None:
+        """statement encloses each statement, and mutex each fetch from the server."""
+        vars(self).update(_cursor=cursor, _statement=statement, _mutex=mutex)
+
+    def __getattr__(self, name: str) -> Any:
+        member = getattr(self._cursor, name)
+        if name in WITH_SQL or name in WITHOUT_SQL:
+            return functools.partial(self._run, name)
+        if name == "copy":
+            return self._copy
+        if name == "stream":
+            return self._stream
+        if name.startswith("fetch") and getattr(self._cursor, "server_side", False):
+            return functools.partial(self._fetch, member)
+        return member
+
+    def __setattr__(self, name: str, value: object) -> None:
+        setattr(self._cursor, name, value)
+
+    def __iter__(self) -> Iterator[Any]:
+        return iter(self._cursor)
+
+    def __next__(self) -> Any:
+        return next(self._cursor)
+
+    def __enter__(self) -> LentCursor:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._cursor.close()
+
+    def _run(self, method: str, *arguments: Any, **options: Any) -> Any:
+        sql = WITHOUT_SQL.get(method) or _sql_in(arguments, options)
+        with self._statement(self._text_of(sql)):
+            result = getattr(self._cursor, method)(*arguments, **options)
+        return self if result is self._cursor else result
+
+    @contextlib.contextmanager
+    def _copy(self, *arguments: Any, **options: Any) -> Iterator[Any]:
+        with self._statement(self._text_of(_sql_in(arguments, options))):
+            with self._cursor.copy(*arguments, **options) as copy:
+                yield copy
+
+    def _stream(self, *arguments: Any, **options: Any) -> Iterator[Any]:
+        with self._statement(self._text_of(_sql_in(arguments, options))):
+            yield from self._cursor.stream(*arguments, **options)
+
+    def _fetch(self, method: Callable[..., Any], *arguments: Any, **options: Any) -> Any:
+        with self._mutex:
+            return method(*arguments, **options)
+
+    def _text_of(self, sql: Any) -> Text:
+        """The drivers also take bytes, and statements that are composed of parts."""
+        if hasattr(sql, "as_string"):
+            return Text(sql.as_string(self._cursor))
+        return Text(sql.decode(errors="replace") if isinstance(sql, bytes) else str(sql))
+
+
+def _sql_in(arguments: tuple[Any, ...], options: dict[str, Any]) -> Any:
+    if arguments:
+        return arguments[0]
+    return next((options[name] for name in ("query", "sql", "statement") if name in options), "")

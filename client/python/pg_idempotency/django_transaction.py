@@ -1,0 +1,195 @@
+"""The transaction of a request on a connection of Django.
+
+The view sees that connection in autocommit mode, as it would without a key. Its statements and its
+outermost atomic() blocks become savepoints.
+"""
+from __future__ import annotations
+
+import contextlib
+import re
+import secrets
+from typing import Any, Callable, ContextManager, Iterator, Mapping, Sequence
+
+from django.db import connections
+
+from pg_idempotency import private
+from pg_idempotency.cursor import LentCursor
+from pg_idempotency.driver import Driver
+from pg_idempotency.log import RequestLog
+from pg_idempotency.savepoints import Work
+from pg_idempotency.sharing import SharedConnection
+from pg_idempotency.statements import Text
+from pg_idempotency.transaction import Database, Hook, State, Transaction
+
+CONNECTED_AGAIN = (
+    "The view connected to the database again, or closed its connection inside of atomic(). It "
+    "would leave the transaction of the request. Do not call connect()."
+)
+
+
+class DjangoDatabase(Database):
+    has_connection_per_thread = True
+
+    def __init__(self, using: str) -> None:
+        super().__init__()
+        self.using = using
+
+    @property
+    def vendor(self) -> str:
+        return str(connections[self.using].vendor)
+
+    def transaction(self, log: RequestLog) -> Transaction:
+        return DjangoTransaction(self, log)
+
+    def release_connection(self) -> None:
+        connection = connections[self.using]
+        if not connection.in_atomic_block and not private.django_is_lent(connection):
+            connection.close()
+
+
+class DjangoTransaction(Transaction):
+    """Inside of another transaction, such as that of a TestCase, it is a savepoint itself."""
+
+    def __init__(self, database: DjangoDatabase, log: RequestLog) -> None:
+        # A step can run inside of another one, so each has names of its own.
+        super().__init__(database.store, log, f"idempotency_{secrets.token_hex(4)}")
+        self._connection = connections[database.using]
+        self._driver: Driver | None = None
+        self._is_nested = False
+        self._work: Work | None = None  # None in autocommit mode
+        self._is_autocommit = True
+        self._has_written = False
+
+    def _connect(self) -> Driver:
+        self._connection.cursor().close()  # Django connects, and checks the health of an old one
+        native = self._connection.connection
+        self._driver = Driver(native, native, is_postgresql=True)
+        self._is_nested = not native.autocommit
+        with self._connection.wrap_database_errors:
+            if self._is_nested:
+                self._driver.run([f"SAVEPOINT {self._prefix}"])
+            else:
+                native.autocommit = False
+        return self._driver
+
+    def _query(self, sql: str, values: Mapping[str, object]) -> Sequence[Sequence[Any]]:
+        sql = sql.replace("%", "%%")
+        for name in values:
+            sql = re.sub(rf"\(:{name}\b", f"(%({name})s", sql)
+        with self._connection.wrap_database_errors, self._shared.driver.dbapi.cursor() as cursor:
+            cursor.execute(sql, values)
+            return list(cursor.fetchall())
+
+    @contextlib.contextmanager
+    def _lending(self) -> Iterator[None]:
+        with self._own_statements():
+            self._shared.savepoints.enter(None)  # the view can reach the driver at any time
+        with contextlib.ExitStack() as stack:
+            stack.enter_context(private.django_lent(self._connection, self))
+            for alias in connections:
+                if alias != self._connection.alias:
+                    stack.enter_context(connections[alias].execute_wrapper(self._execute_elsewhere))
+            yield
+
+    def _take_back(self, is_error: bool) -> None:
+        self.state = State.CLOSING
+        self.roll_back_work()
+
+    def _commit(self) -> None:
+        driver = self._shared.driver
+        with self._connection.wrap_database_errors:
+            if self._is_nested:
+                driver.run([f"RELEASE SAVEPOINT {self._prefix}"])
+            else:
+                driver.dbapi.commit()
+        if self._is_nested:
+            self._driver = None  # the connection is not ours to restore
+            while self.hooks:
+                self._connection.on_commit(self.hooks.pop(0))
+
+    def _disconnect(self) -> None:
+        if self._driver is None:
+            return
+        try:
+            self._release_locks()
+            if self._is_nested:
+                commands = ("ROLLBACK TO", "RELEASE")
+                self._driver.run([f"{command} SAVEPOINT {self._prefix}" for command in commands])
+            else:
+                self._driver.dbapi.rollback()
+                self._driver.dbapi.autocommit = True
+        except Exception:  # the end of the connection rolls back and releases the locks
+            self._driver.dbapi.close()
+            if not private.django_is_lent(self._connection):
+                self._connection.close()
+
+    # Django calls the following methods in place of those of the driver.
+
+    def lend_cursor(self, cursor: Any) -> LentCursor:
+        return LentCursor(cursor, self._statement)
+
+    def set_autocommit(self, autocommit: bool) -> None:
+        self._is_autocommit = autocommit
+        if not autocommit:
+            with self._connection.wrap_database_errors:
+                self._shared.expect_unseen_statements(self._current_work())
+
+    def commit_work(self) -> None:
+        work, self._work = self._work, None
+        if work is not None:
+            with self._connection.wrap_database_errors:
+                self._shared.commit(work)
+
+    def roll_back_work(self) -> None:
+        work, self._work = self._work, None
+        if work is not None:
+            self._shared.roll_back(work)
+
+    def close_lent(self) -> None:
+        if not self._is_autocommit:
+            self._shared.refuse(CONNECTED_AGAIN)
+
+    def connect_again(self) -> None:
+        self._shared.refuse(CONNECTED_AGAIN)
+
+    def add_hook(self, hook: Hook) -> None:
+        self.hooks.append(hook)
+
+    @property
+    def _shared(self) -> SharedConnection:
+        assert self.shared is not None
+        return self.shared
+
+    def _current_work(self) -> Work:
+        self._work = self._work or self._shared.begin()
+        self._work.writes = self._work.writes or None  # the view may use the driver too
+        return self._work
+
+    def _statement(self, text: Text) -> ContextManager[object]:
+        if self.state is not State.LENT:  # the cursor has outlived the view
+            return contextlib.nullcontext()
+        self.is_used = True
+        self._has_written |= bool(text.writes)
+        if self._is_autocommit:
+            return self._shared.single_statement(text)
+        return self._shared.statement(self._current_work(), text)
+
+    def _execute_elsewhere(
+        self, execute: Callable[..., Any], sql: Any, parameters: Any, many: bool, context: Any
+    ) -> Any:
+        other = context["connection"]
+        if Text(str(sql)).writes:
+            self.log.warn(
+                f"wrote to another database, {other.alias}. "
+                "That is outside the transaction of the request."
+            )
+        elif self._has_written and self._is_replica(other) and "FROM" in str(sql).upper():
+            self.log.warn(
+                f"read from {other.alias} after a write, which is not visible there before the "
+                "request commits. Put pg_idempotency.django.PrimaryRouter first in "
+                "DATABASE_ROUTERS."
+            )
+        return execute(sql, parameters, many, context)
+
+    def _is_replica(self, other: Any) -> bool:
+        return bool(other.settings_dict["NAME"] == self._connection.settings_dict["NAME"])

@@ -1,0 +1,151 @@
+"""The fingerprint, which tells a retry from a new request. docs/fingerprint.md defines it."""
+from __future__ import annotations
+
+import collections
+import dataclasses
+import hashlib
+import re
+from typing import BinaryIO, Sequence
+
+from pg_idempotency import forms
+from pg_idempotency.canonical_json import canonical
+from pg_idempotency.form_parts import Field, File, Form, boundary_of, read_form
+
+IGNORED_IN_FORMS = (
+    "/idempotency_key",
+    "/_csrf",
+    "/authenticity_token",
+    "/csrf_token",
+    "/csrfmiddlewaretoken",
+)
+ESCAPES_OF_BROWSERS = {b"%22": b'"', b"%0D": b"\r", b"%0A": b"\n"}
+ENDS_WITH_INDEX = re.compile(rb"\[[0-9]+\]\Z")
+
+
+@dataclasses.dataclass(frozen=True)
+class ParsedForm:
+    """A form as a framework has read it. A file has a field, a name, a type and a content."""
+
+    texts: Sequence[tuple[str, str]]
+    files: Sequence[tuple[str, str | None, str | None, BinaryIO]]
+
+    def parts(self) -> Form:
+        fields = [Field(_bytes_of(name), _bytes_of(value)) for name, value in self.texts]
+        files = [
+            File(_bytes_of(name), _bytes_of(file_name), forms.hash_of(content))
+            for name, file_name, _, content in self.files
+            if file_name
+        ]
+        for name, file_name, _, content in self.files:
+            if not file_name and (value := content.read()):
+                fields.append(Field(_bytes_of(name), value))
+                content.seek(0)
+        return Form(fields, files)
+
+
+@dataclasses.dataclass(frozen=True)
+class Request:
+    method: str
+    path: str  # as the client sent it
+    query: bytes = b""
+    content_type: str = ""
+    body: bytes | None = b""  # None if only the parsed form is left
+    form: ParsedForm | None = None  # for each upload, and in place of a body
+    older_path: str | None = None  # if older versions saw another one
+
+
+def fingerprint(request: Request, ignored_fields: Sequence[str] = ()) -> str:
+    """Returns 64 hexadecimal digits. Raises ValueError if an ignored field is no JSON Pointer."""
+    return _digest(request, request.path, covered_body(request, ignored_fields))
+
+
+def covered_body(request: Request, ignored_fields: Sequence[str] = ()) -> bytes:
+    ignored = [_steps_of(pointer) for pointer in ignored_fields]
+    if request.body is None:
+        return _lines_of(request.form.parts(), ignored) if request.form else b""
+    document = canonical(request.body, ignored)
+    if document is not None:
+        return document
+    form = read_form(request.content_type, request.body)
+    if form is not None:
+        return _lines_of(form, ignored)
+    boundary = boundary_of(request.content_type)
+    return request.body.replace(b"--" + boundary, b"--") if boundary else request.body
+
+
+def older_fingerprints(request: Request) -> list[str]:
+    """Those that versions 1.2 and 1.0 made, if they can differ from today's.
+
+    Both took the bytes of a form. Version 1.2 took a JSON array of the parts for an upload.
+    """
+    path = request.older_path or request.path
+    has_parts = "form" in request.content_type.lower() or boundary_of(request.content_type)
+    if not has_parts and path == request.path:
+        return []
+    bodies = [forms.parts_of(request.form.texts, request.form.files)] if request.form else []
+    if request.body is not None:
+        bodies.append(request.body)
+    return [_digest(request, path, canonical(body) or body) for body in bodies]
+
+
+def _digest(request: Request, path: str, covered: bytes) -> str:
+    digest = hashlib.sha256(_bytes_of(f"{request.method.upper()}\n{path}\n"))
+    digest.update(covered)
+    if request.query:
+        digest = hashlib.sha256(digest.digest() + request.query)
+    return digest.hexdigest()
+
+
+def _bytes_of(text: str) -> bytes:
+    return text.encode(errors="surrogateescape")
+
+
+def _steps_of(pointer: str) -> list[str]:
+    if not pointer.startswith("/") or pointer.endswith("/*") or re.search("~(?![01])", pointer):
+        raise ValueError(f"{pointer!r} is not a JSON Pointer to a member, such as /card/cipher")
+    return [step.replace("~1", "/").replace("~0", "~") for step in pointer[1:].split("/")]
+
+
+def _lines_of(form: Form, ignored: list[list[str]]) -> bytes:
+    ignored = ignored + [_steps_of(pointer) for pointer in IGNORED_IN_FORMS]
+    fields = [(field.name, [field.value]) for field in form.fields]
+    files = [(file.name, [_base_name(file.file_name), file.sha256.encode()]) for file in form.files]
+    lines = []
+    for kind, parts in (b"field", fields), (b"file", files):
+        names = _numbered([_unescaped(name) for name, _ in parts])
+        rows = [[name, *items] for name, (_, items) in zip(names, parts)]
+        for row in sorted(rows, key=lambda row: row[0]):
+            if not _is_ignored(row[0], ignored):
+                lines.append(b" ".join([kind, *(b"%d:%b" % (len(item), item) for item in row)]))
+    return b"".join(line + b"\n" for line in lines)
+
+
+def _unescaped(name: bytes) -> bytes:
+    for escape, character in ESCAPES_OF_BROWSERS.items():
+        name = name.replace(escape, character)
+    return name
+
+
+def _base_name(file_name: bytes) -> bytes:
+    return _unescaped(file_name).replace(b"\\", b"/").rpartition(b"/")[2]
+
+
+def _numbered(names: list[bytes]) -> list[bytes]:
+    """Makes tags, tags[] and tags[0] the same name."""
+    earlier: collections.Counter[bytes] = collections.Counter()
+    numbered = []
+    for name in names:
+        stem, brackets, rest = name.partition(b"[]")
+        if brackets or not ENDS_WITH_INDEX.search(name):
+            name = b"%b[%d]%b" % (stem, earlier[stem], rest)
+            earlier[stem] += 1
+        numbered.append(name)
+    return numbered
+
+
+def _is_ignored(name: bytes, ignored: list[list[str]]) -> bool:
+    path = name.replace(b"]", b"").decode(errors="surrogateescape").split("[")
+    return any(
+        len(steps) <= len(path) and all(step in ("*", part) for step, part in zip(steps, path))
+        for steps in ignored
+    )

@@ -1,0 +1,59 @@
+"""The runner for an event loop. Blocking code runs in a greenlet of SQLAlchemy, or in a thread."""
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures
+import inspect
+from typing import Any, Awaitable, Callable, Coroutine, TypeVar, cast
+
+from sqlalchemy.util import greenlet_spawn
+from starlette.concurrency import run_in_threadpool
+
+from pg_idempotency import threads
+from pg_idempotency.runner import Runner
+from pg_idempotency.turns import running_task
+
+T = TypeVar("T")
+
+
+class LoopRunner(Runner):
+    def __init__(self, has_async_engine: bool, admit: Callable[[], Awaitable[None]]) -> None:
+        self._begin: Any = greenlet_spawn if has_async_engine else threads.run_to_begin
+        self._query: Any = greenlet_spawn if has_async_engine else threads.run_at_once
+        self._admit = admit
+
+    def start(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
+        return coroutine
+
+    def for_caller(self) -> Runner:
+        """A plain endpoint runs in a thread, where nothing can be awaited."""
+        return Runner() if running_task() is None else self
+
+    async def admit(self) -> None:
+        await self._admit()
+
+    async def begin(self, function: Callable[[], T]) -> T:
+        return cast(T, await self._begin(function))
+
+    async def query(self, function: Callable[[], T]) -> T:
+        return cast(T, await self._query(function))
+
+    async def clean_up(self, function: Callable[[], None]) -> None:
+        await asyncio.shield(asyncio.ensure_future(self.query(function)))
+
+    async def call_step(self, function: Callable[[], Any]) -> Any:
+        return await _call(function, threads.run_at_once)  # it has a connection, so it cannot wait
+
+    async def call_hook(self, function: Callable[[], Any]) -> Any:
+        return await _call(function, run_in_threadpool)
+
+    async def pause(self, seconds: float) -> None:
+        await asyncio.sleep(seconds)
+
+    async def wait_for(self, future: concurrent.futures.Future[None], seconds: float) -> None:
+        await asyncio.wait([asyncio.wrap_future(future)], timeout=seconds)
+
+
+async def _call(function: Callable[[], Any], in_thread: Callable[..., Awaitable[Any]]) -> Any:
+    result = function() if inspect.iscoroutinefunction(function) else await in_thread(function)
+    return await result if inspect.isawaitable(result) else result

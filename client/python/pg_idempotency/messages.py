@@ -1,0 +1,167 @@
+"""Routes, requests and responses as the core sees them, without any web framework."""
+from __future__ import annotations
+
+import dataclasses
+import http.client
+import json
+import time
+from typing import Any, Callable, Iterable, Mapping, Sequence
+
+from pg_idempotency.fingerprint import Request, fingerprint, older_fingerprints
+
+SAFE_METHODS = ("GET", "HEAD", "OPTIONS", "TRACE")
+PROBLEM = "application/problem+json"
+STREAM_SIZE = 64 * 1024 * 1024
+STREAM_SECONDS = 30
+
+
+@dataclasses.dataclass(frozen=True)
+class Route:
+    """The rules that all requests to one handler share."""
+
+    action: str
+    in_steps: bool = False
+
+    @classmethod
+    def of(cls, action: str, handler: object) -> Route:
+        """Reads the marks on a handler. The action is the default, from the method and the path."""
+        return cls(
+            action=getattr(handler, "idempotency_action", action),
+            in_steps=getattr(handler, "in_steps", False),
+        )
+
+    def wants_key(self, header: str | None, form_keys: Sequence[str]) -> bool:
+        """Whether a request follows the protocol, if it has a user."""
+        return header is not None or any(form_keys) or self.in_steps
+
+
+@dataclasses.dataclass(frozen=True)
+class KeyedRequest:
+    user: str
+    header: str | None
+    form_keys: Sequence[str]
+    location: str | None
+    fingerprint: str
+    older_fingerprints: Sequence[str]
+
+    @classmethod
+    def of(
+        cls,
+        request: Request,
+        *,
+        user: str,
+        header: str | None,
+        form_keys: Sequence[str],
+        location: str | None,
+    ) -> KeyedRequest:
+        return cls(
+            user, header, form_keys, location, fingerprint(request), older_fingerprints(request)
+        )
+
+    @property
+    def is_form(self) -> bool:
+        """Whether the key is from a hidden field, so that a person reads the response."""
+        return any(self.form_keys)
+
+    @property
+    def identity(self) -> tuple[str, str | None]:
+        """Copies of a request have the same one."""
+        return self.user, next((key for key in self.form_keys if key), self.header)
+
+
+@dataclasses.dataclass(frozen=True)
+class HandlerResponse:
+    """The response of a handler. Without a key, nobody reads its headers and its body."""
+
+    original: Any  # the object of the framework
+    status: int
+    headers: Sequence[tuple[str, str]] = ()
+    body: bytes = b""
+    error: Exception | None = None  # became this response, and is not an HTTP exception
+    error_page: str | None = None  # the detail, if the framework made this page of an exception
+    has_effect: bool = False  # one that the server cannot see
+
+    @property
+    def is_page(self) -> bool:
+        types = (value for name, value in self.headers if name.lower() == "content-type")
+        return "html" in next(types, "")
+
+    def unchanged(self) -> Response:
+        return Response(self.status, original=self.original)
+
+
+@dataclasses.dataclass(frozen=True)
+class Response:
+    """The response for the client: a new one, or changes to that of the handler."""
+
+    status: int
+    headers: Mapping[str, str] = dataclasses.field(default_factory=dict)
+    body: bytes | None = None  # None keeps that of the original
+    original: Any = None
+
+    def render(self, create: Callable[[int], Any], body_attribute: str) -> Any:
+        """Returns the object for the framework. create makes an empty one with a status."""
+        response = create(self.status) if self.original is None else self.original
+        if self.body is not None:
+            setattr(response, body_attribute, self.body)
+        if self.body:
+            response.headers["Content-Length"] = str(len(self.body))
+        elif self.body is not None and "Content-Type" in response.headers:
+            del response.headers["Content-Type"]
+        for name, value in self.headers.items():
+            response.headers[name] = value
+        return response
+
+
+def phrase_of(status: int) -> str:
+    """The phrase of a status (RFC 9110 section 15). Python has older ones for two of them."""
+    newer = {413: "Content Too Large", 422: "Unprocessable Content"}
+    phrases: dict[int, str] = {**http.client.responses, **newer}
+    return phrases.get(status, "Error")
+
+
+def problem(status: int, code: str, detail: str, correlation_id: str) -> Response:
+    """A problem document (RFC 9457)."""
+    document = {
+        "type": "about:blank",
+        "title": phrase_of(status),
+        "status": status,
+        "detail": detail,
+        "code": code,
+        "correlation_id": correlation_id,
+    }
+    headers = {"Content-Type": PROBLEM}
+    if code in ("request_in_progress", "service_unavailable"):
+        headers["Retry-After"] = "1"
+    return Response(status, headers, json.dumps(document).encode())
+
+
+def as_problem(page: HandlerResponse, correlation_id: str) -> HandlerResponse:
+    """Turns an error page of the framework into a problem document, which the server can store."""
+    phrase = phrase_of(page.status)
+    code = phrase.lower().replace(" ", "_")
+    document = problem(page.status, code, page.error_page or f"{phrase}.", correlation_id)
+    headers = [(name, value) for name, value in page.headers if name.lower() != "content-type"]
+    headers.append(("Content-Type", PROBLEM))
+    return dataclasses.replace(page, headers=headers, body=document.body or b"")
+
+
+class WholeBody:
+    """Collects a streamed response, which has to end."""
+
+    def __init__(self, action: str) -> None:
+        self._action = action
+        self._deadline = time.monotonic() + STREAM_SECONDS
+        self._content = bytearray()
+
+    def add(self, parts: Iterable[bytes]) -> None:
+        for part in parts:
+            self._content += part
+            if len(self._content) > STREAM_SIZE or time.monotonic() > self._deadline:
+                raise TypeError(
+                    f"{self._action}: the response is a stream that does not end, so a retry could "
+                    "not get it. Send it in a GET, or ignore the key of this route."
+                )
+
+    def __bytes__(self) -> bytes:
+        return bytes(self._content)

@@ -1,0 +1,164 @@
+"""All uses of names that Django, Flask, SQLAlchemy, Starlette and FastAPI do not document.
+
+tests/versions.sh runs them with the oldest and the newest versions. This file imports none of these
+packages, because an application has only some of them.
+"""
+from __future__ import annotations
+
+import contextlib
+from typing import Any, Callable, Iterator, Mapping, Protocol
+
+# Django
+
+
+class DjangoLender(Protocol):
+    """Takes the calls that would reach the connection of the driver."""
+
+    def lend_cursor(self, cursor: Any) -> Any:
+        ...
+
+    def set_autocommit(self, autocommit: bool) -> None:
+        ...
+
+    def commit_work(self) -> None:
+        ...
+
+    def roll_back_work(self) -> None:
+        ...
+
+    def close_lent(self) -> None:
+        ...
+
+    def connect_again(self) -> None:
+        ...
+
+    def add_hook(self, hook: Callable[[], object]) -> None:
+        ...
+
+
+@contextlib.contextmanager
+def django_lent(connection: Any, lender: DjangoLender) -> Iterator[None]:
+    """Makes a connection of Django believe that it is in autocommit mode, outside of atomic()."""
+    kind = type(connection)
+
+    def on_commit(func: Callable[[], object], *arguments: Any, **options: Any) -> None:
+        if connection.in_atomic_block or not connection.autocommit or not callable(func):
+            kind.on_commit(connection, func, *arguments, **options)
+        else:
+            lender.add_hook(func)
+
+    def hand_over_hooks() -> None:
+        entries, connection.run_on_commit = connection.run_on_commit, []
+        for entry in entries:
+            lender.add_hook(entry[1])
+
+    replaced = {
+        "autocommit": True,
+        "in_atomic_block": False,
+        "atomic_blocks": [],
+        "savepoint_ids": [],
+        "commit_on_exit": True,
+        "needs_rollback": False,
+        "run_on_commit": [],
+        "run_commit_hooks_on_set_autocommit_on": False,
+        "create_cursor": lambda name=None: lender.lend_cursor(kind.create_cursor(connection, name)),
+        "_set_autocommit": lender.set_autocommit,
+        "_commit": lender.commit_work,
+        "_rollback": lender.roll_back_work,
+        "close": lender.close_lent,
+        "connect": lender.connect_again,
+        "on_commit": on_commit,
+        "run_and_clear_commit_hooks": hand_over_hooks,
+    }
+    attributes = vars(connection)
+    before = {name: attributes[name] for name in replaced if name in attributes}
+    attributes.update(replaced)
+    try:
+        yield
+    finally:
+        for name in replaced:
+            del attributes[name]
+        attributes.update(before)
+
+
+def django_is_lent(connection: Any) -> bool:
+    return "_commit" in vars(connection)
+
+
+def django_read_form(request: Any) -> Any:
+    """The fields of the form if somebody has read them, or else None."""
+    return vars(request).get("_post")
+
+
+def django_set_form(request: Any, fields: Any, files: Any) -> None:
+    request._post, request._files = fields, files
+
+
+def django_move_closers(source: Any, target: Any) -> None:
+    """response.close() would close the connection too, so the new response closes the files."""
+    target._resource_closers = source._resource_closers
+
+
+# Flask
+
+
+def flask_attributes(request: Any) -> dict[str, Any]:
+    """The attributes of the request behind the proxy. They include all that was parsed."""
+    attributes: dict[str, Any] = vars(request._get_current_object())
+    return attributes
+
+
+def flask_without_json(attributes: Mapping[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in attributes.items() if name != "_cached_json"}
+
+
+# SQLAlchemy
+
+
+def sqlalchemy_connection(engine: Any, pooled: Any) -> Any:
+    """A Connection on this one. After an error it must not take another one from the engine."""
+    return engine._connection_cls(engine, connection=pooled, _allow_revalidate=False)
+
+
+class SQLAlchemyAdapter:
+    """After an error, the dialect for asyncpg asks _connection whether it is closed."""
+
+    @property
+    def native(self) -> Any:
+        raise NotImplementedError
+
+    @property
+    def _connection(self) -> Any:
+        return self.native
+
+
+# Starlette and FastAPI
+
+# FastAPI ends dependencies that yield with these stacks, which differ between its versions.
+FASTAPI_STACKS = ("fastapi_inner_astack", "fastapi_astack", "fastapi_function_astack")
+
+
+def fastapi_set_stack(request: Any, stack: contextlib.AsyncExitStack) -> None:
+    request.scope.update(dict.fromkeys(FASTAPI_STACKS, stack))
+
+
+def fastapi_stack(request: Any) -> contextlib.AsyncExitStack | None:
+    """The stack that ends after the response."""
+    return next((request.scope[name] for name in FASTAPI_STACKS if name in request.scope), None)
+
+
+def starlette_read_body(request: Any) -> bytes | None:
+    """The body if somebody has read it, or else None. It is empty if they have not kept it."""
+    return getattr(request, "_body", b"") if request._stream_consumed else None
+
+
+def starlette_read_form(request: Any) -> Any:
+    return getattr(request, "_form", None)
+
+
+def starlette_set_receive(request: Any, receive: Any) -> None:
+    request._receive = receive
+
+
+def starlette_send(request: Any) -> Any:
+    return request._send

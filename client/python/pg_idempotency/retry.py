@@ -1,0 +1,37 @@
+"""Decides what follows an error of the database: another attempt, a 503 or a 500."""
+from __future__ import annotations
+
+import enum
+import random
+
+from pg_idempotency.failure import DatabaseFailure
+
+ATTEMPTS = 4
+CONFLICTS = ("40001", "40P01", "55P03")
+LOST_CONNECTION = ("08006", "57P01", "57P02", "57P03", "57P04", "57P05")
+# A later retry may succeed. One at once would wait too long again, or only add load.
+UNAVAILABLE = ("25P03", "25P04", "25006", "IK001", "08", "53", "57")
+
+
+class Decision(enum.Enum):
+    RUN_AGAIN = enum.auto()  # and a 503 after the last attempt
+    UNAVAILABLE = enum.auto()
+    ERROR = enum.auto()
+
+
+def decide(failure: DatabaseFailure) -> Decision:
+    sqlstate = failure.sqlstate or ""
+    if sqlstate in CONFLICTS or sqlstate in LOST_CONNECTION or failure.has_stale_plan:
+        return Decision.RUN_AGAIN
+    if failure.is_lost and (not sqlstate or sqlstate.startswith("08")):
+        return Decision.RUN_AGAIN
+    if sqlstate == "25006" and failure.during_commit:
+        return Decision.ERROR  # something wrote after the response was stored
+    if failure.is_lost or sqlstate.startswith(UNAVAILABLE):
+        return Decision.UNAVAILABLE
+    return Decision.ERROR
+
+
+def pause_after(attempt: int) -> float:
+    """Seconds. They are random, so that two requests do not collide again."""
+    return random.uniform(0, 0.02) * attempt

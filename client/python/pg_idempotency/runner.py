@@ -1,0 +1,58 @@
+"""How the core waits. It is written as coroutines, and a runner does all of its waiting.
+
+This runner blocks, so none of these coroutines ever suspends. FastAPI has one for an event loop.
+"""
+from __future__ import annotations
+
+import concurrent.futures
+import time
+from typing import Any, Callable, Coroutine, TypeVar, cast
+
+T = TypeVar("T")
+
+
+class Runner:
+    def start(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
+        """Returns the result of a coroutine, or an awaitable if the caller can await."""
+        return run_blocking(coroutine)
+
+    def for_caller(self) -> Runner:
+        """Returns the runner that suits the current thread."""
+        return self
+
+    async def admit(self) -> None:
+        """Waits until the server has room for a keyed request."""
+
+    async def begin(self, function: Callable[[], T]) -> T:
+        """Runs a function that waits for a connection."""
+        return function()
+
+    async def query(self, function: Callable[[], T]) -> T:
+        """Runs a function that waits for the database."""
+        return function()
+
+    async def clean_up(self, function: Callable[[], None]) -> None:
+        """Runs a function to its end, even if the request is cancelled."""
+        function()
+
+    async def call_step(self, function: Callable[[], Any]) -> Any:
+        return function()
+
+    async def call_hook(self, function: Callable[[], Any]) -> Any:
+        return function()
+
+    async def pause(self, seconds: float) -> None:
+        time.sleep(seconds)
+
+    async def wait_for(self, future: concurrent.futures.Future[None], seconds: float) -> None:
+        """Returns when the future is done or the time is over."""
+        concurrent.futures.wait([future], seconds)
+
+
+def run_blocking(coroutine: Coroutine[Any, Any, T]) -> T:
+    try:
+        coroutine.send(None)
+    except StopIteration as end:
+        return cast(T, end.value)
+    coroutine.close()
+    raise RuntimeError("a coroutine has suspended in code that is not asynchronous")

@@ -1,0 +1,265 @@
+"""One connection that serves all transactions of a handler, as if each had its own.
+
+Where that is impossible, it dooms the request.
+"""
+from __future__ import annotations
+
+import contextlib
+from typing import Iterator, NoReturn
+
+from pg_idempotency.commits import DeferredConstraints, LocalSettings
+from pg_idempotency.driver import Driver
+from pg_idempotency.failure import DatabaseFailure, Doomed, sqlstate_of
+from pg_idempotency.locks import AdvisoryLocks
+from pg_idempotency.retry import CONFLICTS
+from pg_idempotency.savepoints import Savepoints, Work
+from pg_idempotency.statements import Text
+
+# After 64 savepoints that have written, other sessions of the server slow down.
+PROTECTED_WRITES = 50
+IN_FAILED_TRANSACTION = "25P02"
+NOT_IN_A_TRANSACTION = ("25001", "2D000")
+
+CONTROL_AS_SQL = (
+    "The handler sent BEGIN, COMMIT or ROLLBACK as SQL, which would end the transaction of the "
+    "request. Use transaction.atomic() in Django, or commit() and rollback() in SQLAlchemy."
+)
+BROKEN = (
+    "The transaction of the request ended or failed behind the back of the package. Do not call "
+    "commit() or rollback() on the connection of the driver, and roll back after its errors."
+)
+NEEDS_OWN_TRANSACTION = (
+    "A statement of the handler cannot run inside of the transaction of the request. Examples are "
+    "VACUUM, another isolation level, and a procedure that commits. Use another connection for it."
+)
+UNPROTECTED_FAILURE = (
+    f"A statement failed outside of a transaction, after {PROTECTED_WRITES} others that wrote. "
+    "Put it into a transaction, such as transaction.atomic() in Django."
+)
+LOST_WRITES = (
+    "A session rolled back or ended a savepoint, and another one had written in the meantime. That "
+    "work is lost, because all sessions of a request share a transaction. Close the first session "
+    "before you open the second one."
+)
+SHARED_VIOLATION = (
+    "A deferred constraint failed at a commit while another session had uncommitted writes, which "
+    "may be the cause. Close the first session before you open the second one."
+)
+
+
+class SharedConnection:
+    """The caller ensures that only one method runs at a time."""
+
+    def __init__(self, driver: Driver, prefix: str) -> None:
+        self.driver = driver
+        self.savepoints = Savepoints(driver, prefix)
+        self.locks = AdvisoryLocks(driver.rows)
+        self.constraints = DeferredConstraints(driver)
+        self._settings = LocalSettings(driver)
+        self.open_works: list[Work] = []
+        self.failures: list[DatabaseFailure] = []  # of the handler's statements, caught or not
+        self.doom: Doomed | None = None
+        self._committed_writes: list[bool | None] = []
+        self._single_writes = 0
+
+    def begin(self) -> Work:
+        self.open_works.append(Work())
+        return self.open_works[-1]
+
+    def expect_unseen_statements(self, work: Work) -> None:
+        """The handler can reach the driver, so its savepoint has to be there now."""
+        with self.noting_failures():
+            self._enter(work, None)
+
+    @contextlib.contextmanager
+    def statement(self, work: Work, text: Text) -> Iterator[None]:
+        """Encloses a statement of a transaction."""
+        if text.ends_transaction:
+            self.refuse(CONTROL_AS_SQL)
+        with self.noting_failures():
+            self._enter(work, text)
+            try:
+                self.savepoints.note_writes(False if text.writes is False else None)
+                self.locks.before(text.sql)
+                yield
+            except BaseException as error:
+                self._check_cause(work, error)
+                is_interrupted = not isinstance(error, Exception)
+                if is_interrupted or self.driver.has_failed():
+                    self.savepoints.note_failure(work, text)
+                raise
+            self.savepoints.note_success(work, text)
+            self.locks.after()
+            if any(setting.name == "transaction" for setting in text.settings):
+                work.is_read_only = True
+
+    @contextlib.contextmanager
+    def single_statement(self, text: Text) -> Iterator[None]:
+        """Encloses a statement in autocommit mode, which is a transaction of its own."""
+        if text.begins_transaction or text.ends_transaction:
+            self.refuse(CONTROL_AS_SQL)
+        self._single_writes += bool(text.writes)
+        is_protected = not text.writes or self._single_writes <= PROTECTED_WRITES
+        work = self.begin()
+        work.writes = text.writes
+        try:
+            with self.statement(work, text) if is_protected else self._unprotected(work, text):
+                if text.savepoint_commands:
+                    self.driver.raise_error("25P01", "savepoints need a transaction block")
+                yield
+        except BaseException:
+            self.roll_back(work)
+            raise
+        self.commit(work)
+
+    def commit(self, work: Work) -> None:
+        """Like COMMIT, it rolls back a transaction that has failed."""
+        self._notice_failure_in_driver()
+        if work.has_failed:
+            self.roll_back(work)
+            return
+        try:
+            with self.noting_failures(during_commit=True):
+                self._check_constraints(work)
+        except BaseException as error:
+            self.roll_back(work)
+            if isinstance(error, Exception):
+                self._look_for_violation_of_others()
+            raise
+        self.open_works.remove(work)
+        self._committed_writes.append(self.savepoints.writes_of(work))
+        self.savepoints.commit(work)
+        with self.noting_failures(), self._controlling():
+            if work.is_read_only:  # that lasts as long as its savepoint
+                self.savepoints.enter(None)
+            self._settings.after_commit(work)
+
+    def roll_back(self, work: Work) -> None:
+        """Raises no error of the database. The request learns of one when it ends."""
+        self.open_works.remove(work)
+        if self.driver.is_closed:
+            return
+        with contextlib.suppress(Exception), self.noting_failures(), self._controlling():
+            if self._settings.differ_for(work):
+                self.savepoints.enter(work)
+                self._settings.pause_others(work)
+            self.savepoints.roll_back(work)
+            self._settings.after_rollback(work)
+
+    def has_committed_writes(self) -> bool:
+        if True in self._committed_writes:
+            return True
+        is_intact = not self.open_works and not self.driver.has_failed()
+        return None in self._committed_writes and is_intact and self.savepoints.has_written()
+
+    def has_conflict(self) -> bool:
+        """Whether a statement failed that can succeed in another attempt."""
+        return any(failure.sqlstate in CONFLICTS for failure in self.failures)
+
+    def refuse(self, reason: str) -> NoReturn:
+        self.doom = self.doom or Doomed(reason)
+        raise self.doom
+
+    def _enter(self, work: Work, text: Text | None) -> None:
+        self._check_state()
+        self._notice_failure_in_driver()
+        with self._controlling():
+            self.savepoints.enter(work)
+        if work.uses_driver:
+            self.savepoints.note_writes(True)
+        if not work.has_failed:
+            self._settings.before(work, text)
+        elif not self.savepoints.is_aborted:  # we have recovered it, so that others could go on
+            self._settings.before(work, None)
+            with contextlib.suppress(Exception):
+                self.driver.raise_error(IN_FAILED_TRANSACTION, "the transaction had failed")
+            self.savepoints.note_failure(work, None)
+        if text is not None:
+            self.constraints.note(work, text)
+
+    def _notice_failure_in_driver(self) -> None:
+        """With several open transactions we could not know whose failure it is."""
+        if len(self.open_works) == 1 and not self.savepoints.is_aborted:
+            (work,) = self.open_works
+            if work.uses_driver and self.savepoints.has(work) and self.driver.has_failed():
+                self.savepoints.note_failure(work, None)
+
+    def _check_cause(self, work: Work, error: BaseException) -> None:
+        if sqlstate_of(error) == IN_FAILED_TRANSACTION and not work.has_failed:
+            self.doom = self.doom or Doomed(BROKEN)
+
+    def _check_state(self) -> None:
+        if self.savepoints.has_begun and not self.driver.is_closed:
+            if self.driver.has_left_transaction:
+                self.refuse(BROKEN)
+
+    @contextlib.contextmanager
+    def _unprotected(self, work: Work, text: Text) -> Iterator[None]:
+        with self.noting_failures():
+            self._check_state()
+            with self._controlling():
+                self.savepoints.enter(None)
+            self._settings.before(work, text)
+            self.locks.before(text.sql)
+            try:
+                yield
+            except Exception:
+                if self.driver.has_failed():
+                    self.doom = self.doom or Doomed(UNPROTECTED_FAILURE)
+                raise
+            self.locks.after()
+
+    def _check_constraints(self, work: Work) -> None:
+        if not self.constraints.concern(work):
+            return
+        is_unprotected = self._single_writes > PROTECTED_WRITES and not self.savepoints.has(work)
+        if not is_unprotected:
+            self._enter(work, None)
+        try:
+            self.constraints.check(work)
+        except Exception as error:
+            self._check_cause(work, error)
+            if is_unprotected:
+                self.doom = self.doom or Doomed(UNPROTECTED_FAILURE)
+            else:
+                self.savepoints.note_failure(work, None)
+            raise
+
+    def _look_for_violation_of_others(self) -> None:
+        """The server checks the rows of all open transactions together.
+
+        If that also fails without the rows of one, nobody knows whether it could have committed.
+        """
+        if all(work.writes is False for work in self.open_works):
+            return
+        trial = self.begin()
+        trial.writes = None
+        try:
+            self._check_constraints(trial)
+        except Exception:
+            self.doom = self.doom or Doomed(SHARED_VIOLATION)
+        finally:
+            self.roll_back(trial)
+
+    @contextlib.contextmanager
+    def _controlling(self) -> Iterator[None]:
+        """If a statement for our savepoints fails, nobody knows which writes are left."""
+        try:
+            yield
+        except BaseException:
+            reason = LOST_WRITES if self.savepoints.has_lost_writes else BROKEN
+            self.doom = self.doom or Doomed(reason)
+            raise
+
+    @contextlib.contextmanager
+    def noting_failures(self, during_commit: bool = False) -> Iterator[None]:
+        try:
+            yield
+        except Exception as error:
+            sqlstate, is_lost = sqlstate_of(error), self.driver.is_closed
+            if sqlstate in NOT_IN_A_TRANSACTION:
+                self.doom = self.doom or Doomed(NEEDS_OWN_TRANSACTION)
+            if sqlstate or is_lost:
+                self.failures.append(DatabaseFailure(error, is_lost))
+                self.failures[-1].during_commit = during_commit and is_lost
+            raise

@@ -1,0 +1,183 @@
+"""The calls of idempotency_open and idempotency_close. docs/protocol.md describes both."""
+from __future__ import annotations
+
+import dataclasses
+import json
+import re
+from typing import Any, Callable, Dict, Mapping, Sequence
+
+from pg_idempotency.commits import HAS_DEFERRABLE_CONSTRAINTS
+from pg_idempotency.failure import Doomed, sqlstate_of
+from pg_idempotency.keys import UUID
+from pg_idempotency.messages import HandlerResponse, KeyedRequest, Response, Route
+
+Members = Dict[str, Any]
+# Runs a statement with parameters such as :name, and returns its rows.
+Query = Callable[[str, Mapping[str, object]], Sequence[Sequence[Any]]]
+
+FIND_SCHEMA = """
+SELECT CAST(CAST(pronamespace AS pg_catalog.regnamespace) AS text) AS schema
+FROM pg_catalog.pg_proc
+WHERE proname = 'idempotency_open' AND pg_catalog.has_schema_privilege(pronamespace, 'USAGE')
+ORDER BY pg_catalog.pg_function_is_visible(oid) DESC,
+  CAST(CAST(pronamespace AS pg_catalog.regnamespace) AS text) = 'idempotency' DESC
+LIMIT 1"""
+WAIT_TIMEOUT = """
+SELECT extract(epoch FROM CAST({schema}.idempotency_setting('wait_timeout') AS interval))"""
+OPEN = """
+SELECT next, status, CAST(headers AS text), body, CAST(claim AS text), {has_deferrable_constraints},
+  extract(epoch FROM CAST(current_setting('idle_in_transaction_session_timeout') AS interval))
+FROM {schema}.idempotency_open(
+  CAST(CAST(:request AS text) AS jsonb), CAST(CAST(:previous AS text) AS json))"""
+CLOSE = """
+SELECT next, status, CAST(headers AS text), body
+FROM {schema}.idempotency_close(
+  CAST(CAST(:claim AS text) AS json), CAST(CAST(:response AS text) AS jsonb),
+  CAST(:body AS bytea))"""
+
+MISSING_OBJECT = ("42883", "42P01", "3F000", "IK005")
+NOT_INSTALLED = (
+    "The functions or tables of pg_idempotency are missing in this database, or older than this "
+    "package. Run migrations/migrate up. On a managed server, run psql -f with the file schema.sql "
+    "of this package."
+)
+REDIRECT_AFTER_WRITE = (
+    "The handler wrote to the database and responded with a redirect that cannot be committed with "
+    "a key. Redirect with 303 and a Location."
+)
+
+
+@dataclasses.dataclass(frozen=True)
+class Reply:
+    """The row that both functions return."""
+
+    next: str
+    status: int | None
+    headers: Mapping[str, str]
+    body: bytes | None
+    claim: str | None = None
+    has_deferrable_constraints: bool = False
+    idle_timeout: float = 0  # seconds, or 0 for no limit
+
+    def response(self) -> Response:
+        assert self.status is not None
+        return Response(self.status, self.headers, self.body or b"")
+
+
+@dataclasses.dataclass(frozen=True)
+class Facts:
+    """The arguments response and body of idempotency_close."""
+
+    members: Members
+    body: bytes | None
+
+    @property
+    def is_error(self) -> bool:
+        return bool(self.members.get("status", 200) >= 400)
+
+    def adding(self, **members: object) -> Facts:
+        """The server's defaults are false and empty, so such values are left out."""
+        given = {name: value for name, value in members.items() if value}
+        return Facts({**self.members, **given}, self.body)
+
+
+class Store:
+    """The functions in one database. The first request finds their schema."""
+
+    def __init__(self) -> None:
+        self._schema: str | None = None
+        self.wait_timeout = 10.0  # seconds
+
+    def open(self, query: Query, request: Members, previous: str | None) -> Reply:
+        try:
+            statement = OPEN.format(
+                schema=self._schema_of(query), has_deferrable_constraints=HAS_DEFERRABLE_CONSTRAINTS
+            )
+            rows = query(statement, {"request": json.dumps(request), "previous": previous})
+        except Exception as error:
+            if sqlstate_of(error) not in MISSING_OBJECT:
+                raise
+            self._schema = None  # they may come back in another one
+            raise Doomed(NOT_INSTALLED) from error
+        return _reply_of(*rows[0])
+
+    def close(self, query: Query, claim: str, facts: Facts) -> Reply:
+        statement = CLOSE.format(schema=self._schema_of(query))
+        values = {"claim": claim, "response": json.dumps(facts.members), "body": facts.body}
+        try:
+            return _reply_of(*query(statement, values)[0])
+        except Exception as error:
+            if sqlstate_of(error) == "IK004":
+                raise Doomed(REDIRECT_AFTER_WRITE) from error
+            raise
+
+    def _schema_of(self, query: Query) -> str:
+        schema = self._schema
+        if schema is None:
+            found = query(FIND_SCHEMA, {})
+            if not found:
+                raise Doomed(NOT_INSTALLED)
+            ((schema,),) = found
+            ((wait_timeout,),) = query(WAIT_TIMEOUT.format(schema=schema), {})
+            self.wait_timeout = float(wait_timeout)
+            self._schema = schema
+        return str(schema)
+
+
+def request_members(route: Route, request: KeyedRequest, correlation_id: str) -> Members:
+    members = {
+        "user": request.user,
+        "action": route.action,
+        "fingerprint": request.fingerprint,
+        "older_fingerprints": list(request.older_fingerprints),
+        "key": _passable(request.header or ""),
+        "form_keys": [_passable(key) for key in request.form_keys],
+        "location": request.location,
+        "correlation_id": correlation_id.replace("\0", "\ufffd"),
+    }
+    return {name: value for name, value in members.items() if value}
+
+
+def response_facts(response: HandlerResponse, has_secret: bool) -> Facts:
+    headers: dict[str, list[str]] = {}
+    for name, value in response.headers:
+        headers.setdefault(name.title(), []).append(value)
+    headers.pop("Set-Cookie", None)  # it is never replayed, and can have a credential
+    if not response.body:
+        headers.pop("Content-Type", None)  # frameworks have a default
+    facts = Facts({"status": response.status}, None if has_secret else response.body or None)
+    if has_secret:
+        location = {"Location": ""} if "Location" in headers else {}
+        return facts.adding(secret=True, headers=location, resource_id=_id_in(response.body))
+    return facts.adding(headers={name: ", ".join(values) for name, values in headers.items()})
+
+
+def _reply_of(
+    next_step: str,
+    status: int | None,
+    headers: str | None,
+    body: bytes | memoryview | None,
+    claim: str | None = None,
+    has_deferrable_constraints: bool = False,
+    idle_timeout: float = 0,
+) -> Reply:
+    content = None if body is None else bytes(body)
+    parsed = json.loads(headers or "{}")
+    return Reply(
+        next_step, status, parsed, content, claim, has_deferrable_constraints, float(idle_timeout)
+    )
+
+
+def _passable(key: str) -> str:
+    """JSON in PostgreSQL has no NUL. The server refuses the result as it would the original."""
+    return re.sub("[^\x01-\x7f]", "\ufffd", key)
+
+
+def _id_in(body: bytes) -> str | None:
+    """The id of a resource whose response does not go to the database."""
+    try:
+        document = json.loads(body)
+    except ValueError:
+        return None
+    resource_id = document.get("id") if isinstance(document, dict) else None
+    return resource_id if isinstance(resource_id, str) and UUID.fullmatch(resource_id) else None

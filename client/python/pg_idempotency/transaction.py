@@ -1,0 +1,239 @@
+"""The transaction of one attempt, from BEGIN until its connection is back.
+
+Its methods block. A subclass for each ORM gets the connection, and lends it to the handler.
+"""
+from __future__ import annotations
+
+import abc
+import contextlib
+import enum
+import math
+import time
+from typing import Any, Callable, ContextManager, Iterator, Mapping, Sequence
+
+from pg_idempotency import retry
+from pg_idempotency.copies import Copies
+from pg_idempotency.driver import Driver
+from pg_idempotency.failure import DatabaseFailure, Doomed, looks_lost
+from pg_idempotency.log import RequestLog
+from pg_idempotency.sharing import LOST_WRITES, SharedConnection
+from pg_idempotency.store import Facts, Members, Reply, Store
+
+Hook = Callable[[], object]
+
+UNDONE_COMMIT = (
+    "responded with an error, which rolled back writes that the handler had committed. To keep "
+    "such a row, such as a failed login, write it on another connection: a second engine in "
+    "SQLAlchemy, or a second alias in Django."
+)
+WAITED_TOO_LONG = (
+    "lost its connection, because it waited for something else for longer than "
+    "idle_in_transaction_session_timeout."
+)
+
+
+class State(enum.Enum):
+    """A transaction passes these states in this order, and can skip to the last one."""
+
+    NEW = enum.auto()
+    LENT = enum.auto()  # the handler runs
+    DRAINING = enum.auto()  # it has responded, and work that has begun can finish
+    CLOSING = enum.auto()  # only we use the connection
+    COMMITTING = enum.auto()
+    ENDED = enum.auto()
+
+
+class Database(abc.ABC):
+    """An engine of SQLAlchemy, or an alias of Django."""
+
+    # Then a thread keeps its connection between steps, and a step inside of a step is a savepoint.
+    has_connection_per_thread = False
+
+    def __init__(self) -> None:
+        self.store = Store()
+        self.copies = Copies()
+
+    @property
+    @abc.abstractmethod
+    def vendor(self) -> str:
+        """Such as postgresql."""
+
+    @abc.abstractmethod
+    def transaction(self, log: RequestLog) -> Transaction:
+        """Returns a new one, which has no connection yet."""
+
+    @abc.abstractmethod
+    def release_connection(self) -> None:
+        """Gives back the connection that the request has used so far, as for its authentication."""
+
+    def discard_open_work(self) -> None:
+        """Rolls back the work that a handler in steps has not committed."""
+
+
+class Transaction(abc.ABC):
+    def __init__(self, store: Store, log: RequestLog, prefix: str) -> None:
+        self.state = State.NEW
+        self.log = log
+        self.shared: SharedConnection | None = None
+        self.hooks: list[Hook] = []  # of the ORM
+        self.is_used = False  # by the handler
+        self.is_undone = False  # an error response has rolled back the handler's work
+        self.is_step = False
+        self._store = store
+        self._prefix = prefix
+        self._idle_deadline = math.inf  # after it, the server may have ended an idle session
+
+    @abc.abstractmethod
+    def _connect(self) -> Driver:
+        """Gets a connection, and begins a transaction."""
+
+    @abc.abstractmethod
+    def _query(self, sql: str, values: Mapping[str, object]) -> Sequence[Sequence[Any]]:
+        """Runs a statement with parameters such as :name."""
+
+    @abc.abstractmethod
+    def _lending(self) -> ContextManager[object]:
+        """Makes the ORM use our connection."""
+
+    @abc.abstractmethod
+    def _take_back(self, is_error: bool) -> None:
+        """Ends the transactions that the handler has left open. The state is CLOSING afterwards."""
+
+    @abc.abstractmethod
+    def _commit(self) -> None:
+        """Sends COMMIT."""
+
+    @abc.abstractmethod
+    def _disconnect(self) -> None:
+        """Rolls back unless there was a commit, and gives the connection back. It never fails."""
+
+    def open(self, request: Members, previous: str | None) -> Reply:
+        self.is_step = "step" in request
+        with self._own_statements():
+            driver = self._connect()
+            self.shared = SharedConnection(driver, self._prefix)
+            reply = self._store.open(self._query, request, previous)
+        self.shared.constraints.exist = reply.has_deferrable_constraints
+        self._idle_deadline = time.monotonic() + (reply.idle_timeout or math.inf)
+        return reply
+
+    @contextlib.contextmanager
+    def lend(self) -> Iterator[None]:
+        self.state = State.LENT
+        try:
+            with self._lending():
+                yield
+        finally:
+            self.state = State.DRAINING
+
+    def close(self, claim: str, facts: Facts) -> Reply:
+        """Reports the response of the handler. The reply is never undo."""
+        with self._own_statements():
+            self._settle(facts.is_error)
+            facts = facts.adding(sqlstates=self._sqlstates())
+            if not facts.is_error:
+                has_effect = bool(self.hooks) and not self.is_step
+                reply = self._store.close(self._query, claim, facts.adding(has_effect=has_effect))
+                if reply.next != "undo":
+                    return reply
+            self._undo()
+            return self._store.close(self._query, claim, facts.adding(undone=True))
+
+    def close_without_key(self, is_error: bool) -> None:
+        with self._own_statements():
+            self._settle(is_error)
+            if is_error:
+                self._undo()
+            elif self.shared is not None and self.shared.savepoints.has_begun:
+                self.shared.savepoints.release_all()
+
+    def commit(self) -> None:
+        if self.shared is None:
+            return
+        with self._own_statements():
+            self.shared.locks.hand_over()
+            self.state = State.COMMITTING
+            self._commit()
+
+    def end(self) -> None:
+        """Call this in any case."""
+        try:
+            if self.state is State.DRAINING:
+                self._take_back(is_error=True)
+        finally:
+            self._disconnect()
+            self.state = State.ENDED
+
+    @property
+    def doom(self) -> Doomed | None:
+        return self.shared.doom if self.shared else None
+
+    def failure_behind(self, error: BaseException | None) -> DatabaseFailure | None:
+        """The temporary failure of the database that has led to an exception of the handler."""
+        if self.shared is None:
+            return None
+        if self.shared.driver.is_closed:
+            return self._loss()
+        for failure in self.shared.failures:
+            if failure.caused(error) and retry.decide(failure) is not retry.Decision.ERROR:
+                return failure
+        return None
+
+    def _settle(self, is_error: bool) -> None:
+        """Raises the error that has ended the transaction, even if the handler caught it."""
+        self._take_back(is_error)
+        if self.shared is None:
+            return
+        if self.shared.driver.is_closed:
+            raise self._loss()
+        if self.shared.doom is not None and not (is_error and self.shared.has_conflict()):
+            raise self.shared.doom
+        if self.shared.savepoints.has_lost_writes and not is_error:
+            raise Doomed(LOST_WRITES)
+
+    def _undo(self) -> None:
+        self.is_undone = True
+        self.hooks.clear()
+        if self.shared is None:
+            return
+        if self.shared.has_committed_writes() and not self.shared.has_conflict():
+            self.log.warn(UNDONE_COMMIT)
+        self.shared.savepoints.roll_back_all()
+
+    def _release_locks(self) -> None:
+        """Before a rollback. If this raises an error, close the connection."""
+        if self.shared is not None and self.shared.locks.are_kept:
+            self.shared.savepoints.roll_back_all()
+            self.shared.locks.hand_over()
+
+    def _sqlstates(self) -> list[str]:
+        failures = self.shared.failures if self.shared else []
+        # The server cannot tell a stale plan by its SQLSTATE. It needs a new attempt as well.
+        sqlstates = {"40001" if one.has_stale_plan else one.sqlstate for one in failures}
+        return sorted(filter(None, sqlstates))
+
+    def _loss(self) -> DatabaseFailure:
+        failures = self.shared.failures if self.shared else []
+        losses = (failure for failure in failures if failure.is_lost)
+        unseen = DatabaseFailure(ConnectionError("the connection is closed"), is_lost=True)
+        return self._explained(next(losses, unseen))
+
+    def _explained(self, failure: DatabaseFailure) -> DatabaseFailure:
+        """Some drivers do not say that the server has ended a session that was idle."""
+        is_unexplained = failure.is_lost and failure.sqlstate in (None, "08003", "25P03")
+        if is_unexplained and not failure.during_commit and time.monotonic() > self._idle_deadline:
+            self.log.warn(WAITED_TOO_LONG)
+            failure.sqlstate = "25P03"
+        return failure
+
+    @contextlib.contextmanager
+    def _own_statements(self) -> Iterator[None]:
+        try:
+            yield
+        except (Doomed, DatabaseFailure):
+            raise
+        except Exception as error:
+            is_lost = self.shared.driver.is_closed if self.shared else looks_lost(error)
+            failure = DatabaseFailure(error, is_lost)
+            failure.during_commit = self.state is State.COMMITTING
+            raise self._explained(failure) from error

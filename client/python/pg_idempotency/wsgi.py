@@ -1,0 +1,9 @@
+"""The part of WSGI that Django and Flask share."""
+from __future__ import annotations
+
+from typing import Any, Mapping
+
+
+def path_of(environ: Mapping[str, Any], path: str) -> str:
+    """The path as the client sent it, if the server tells. Else the one that the framework made."""
+    return str(environ.get("RAW_URI") or environ.get("REQUEST_URI") or path).partition("?")[0]

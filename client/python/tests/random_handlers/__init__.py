@@ -1,0 +1,1 @@
+"""Generated handlers, which run without the package and behind it."""

@@ -1,0 +1,94 @@
+"""Sessions, replicas and ASGI in a project of Django."""
+
+import django.test
+import pytest
+from asgiref.sync import async_to_sync
+from database import effects, fail_with, new_key, sql
+from django.contrib.auth.models import User
+from django.contrib.sessions.models import Session
+from django.db import connection, connections, router
+from services import Response
+
+CART = Response(303, {"Location": "/cart"})
+
+
+class Replicas:
+    def db_for_read(self, model, **hints):
+        return "other"
+
+
+@pytest.fixture
+def kind():
+    return "django"
+
+
+@pytest.fixture
+def client():
+    """It keeps its cookies, and its session is in the database."""
+    with connection.schema_editor() as editor:
+        editor.create_model(Session)
+    middleware = {"prepend": "django.contrib.sessions.middleware.SessionMiddleware"}
+    with django.test.modify_settings(MIDDLEWARE=middleware):
+        client = django.test.Client()
+        client.session.save()
+        yield client
+    sql("DROP TABLE django_session")
+
+
+def add_to_cart(context):
+    context.request.session["items"] = context.request.session.get("items", 0) + 1
+
+
+def test_double_click_changes_the_session_once(service, client):
+    service.handle(lambda context: add_to_cart(context) or CART)
+    form = {"idempotency_key": new_key()}
+    assert [client.post(f"{service.path}/a", form).status_code for _ in range(2)] == [303, 303]
+    assert client.session["items"] == 1
+
+
+def test_new_attempt_gets_the_session_as_it_was(service, client):
+    @service.handle
+    def handler(context):
+        add_to_cart(context)
+        if context.idempotency.attempt == 1:
+            context.execute(fail_with("serialization_failure"))
+
+    assert client.post(f"{service.path}/a", {"idempotency_key": new_key()}).status_code == 201
+    assert client.session["items"] == 1
+
+
+def test_read_from_a_replica_after_a_write_gets_a_warning(service, caplog):
+    @service.handle
+    def handler(context):
+        context.write("order")
+        connections["other"].cursor().execute("SELECT name FROM effects")
+
+    assert service.post().status == 201
+    assert "PrimaryRouter" in caplog.text
+
+
+@pytest.mark.parametrize("keyed, alias", [(True, "default"), (False, "other")])
+def test_router_sends_the_reads_of_a_keyed_request_to_the_primary(service, keyed, alias):
+    service.handle(lambda context: context.write(router.db_for_read(User)))
+    routers = ["pg_idempotency.django.PrimaryRouter", Replicas()]
+    with django.test.override_settings(DATABASE_ROUTERS=routers):
+        assert (service.post(keyed).status, effects()) == (201, [alias])
+
+
+def test_fingerprint_on_asgi_has_the_path_as_it_was_sent(service):
+    service.handle(lambda context: context.write("order"))
+    path = f"{service.path}/a%40b"
+    scope = {
+        "type": "http",
+        "method": "POST",
+        "path": f"{service.path}/a@b",
+        "raw_path": path.encode(),
+        "headers": [(b"idempotency-key", new_key().encode())],
+    }
+
+    async def post():
+        await django.test.client.AsyncClientHandler(enforce_csrf_checks=False)(scope)
+
+    async_to_sync(post)()
+    same = "SELECT request_sha256 = idempotency_fingerprint('POST', %s, '') FROM idempotency_keys"
+    assert sql(same, path) == [True]

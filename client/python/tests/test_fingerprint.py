@@ -1,0 +1,93 @@
+"""The fingerprint of the package, against the vectors and against the C++ code."""
+import json
+import os
+import pathlib
+import random
+import struct
+import subprocess
+import sys
+
+import pytest
+
+from pg_idempotency.canonical_json import canonical
+from pg_idempotency.fingerprint import Request, covered_body, fingerprint
+
+ROOT = pathlib.Path(__file__).resolve().parents[3]
+TOOL = ROOT / os.environ.get("BUILD", "build") / "idempotency-fingerprint"
+RANDOM_REQUESTS = int(os.environ.get("RANDOM_REQUESTS", 300))
+SEED = int(os.environ.get("RANDOM_SEED", 1))
+
+
+def vectors(name):
+    return json.loads((ROOT / "tests/vectors" / name).read_text())
+
+
+def request_of(method, target, content_type, body):
+    path, _, query = target.partition("?")
+    return Request(method, path, query.encode(), content_type, body)
+
+
+def of_the_tool(method, target, content_type, body, ignore=()):
+    options = [word for pointer in ignore for word in ("--ignore", pointer)]
+    command = [TOOL, method, target, "-", "--content-type", content_type, *options]
+    return subprocess.run(command, input=body, capture_output=True, check=True).stdout.decode()[:64]
+
+
+def test_vectors_of_json():
+    for vector in vectors("fingerprint.json"):
+        body = bytes.fromhex(vector["body"])
+        request = Request(vector["method"], vector["path"], body=body)
+        assert fingerprint(request) == vector["sha256"], vector["name"]
+
+
+def test_vectors_of_queries_forms_uploads_and_ignored_fields():
+    for vector in vectors("requests.json"):
+        body = bytes.fromhex(vector["body"])
+        request = request_of(vector["method"], vector["target"], vector["content_type"], body)
+        assert covered_body(request, vector["ignore"]).hex() == vector["covered"], vector["name"]
+        assert fingerprint(request, vector["ignore"]) == vector["sha256"], vector["name"]
+
+
+@pytest.mark.parametrize("pointer", ["sent_at", "/items/*", "/a~2"])
+def test_ignored_field_has_to_point_to_a_member(pointer):
+    with pytest.raises(ValueError, match="JSON Pointer"):
+        fingerprint(Request("POST", "/"), [pointer])
+
+
+@pytest.mark.parametrize(
+    "inner",
+    ["1", "[ ]", '{"b": 1, "a": [2, {}]}', "[1,]", "[}", '{"a": 1, "a": 2}', "{1: 2}", "1 2"],
+)
+@pytest.mark.parametrize("depth", [997, 1000])
+def test_deep_documents_agree_with_the_cpp_code(inner, depth):
+    body = ("[ " * depth + inner + " ]" * depth).encode()
+    assert fingerprint(Request("POST", "/", body=body)) == of_the_tool("POST", "/", "a/b", body)
+
+
+def test_random_numbers_agree_with_the_cpp_code():
+    generator = random.Random(SEED)
+    bits = (struct.pack("Q", generator.getrandbits(64)) for _ in range(3000))
+    numbers = [struct.unpack("d", one)[0] for one in bits]
+    numbers += [generator.random() * 10 ** generator.randint(-9, 23) for _ in range(3000)]
+    body = json.dumps([number for number in numbers if abs(number) < float("inf")]).encode()
+    assert canonical(body) is not None
+    assert fingerprint(Request("POST", "/", body=body)) == of_the_tool("POST", "/", "a/b", body)
+
+
+@pytest.fixture
+def random_request(monkeypatch):
+    """The generator that the C++ code is tested with. It is a script, so its main is left out."""
+    script = ROOT / "tests/faults/fuzz/random_requests.py"
+    monkeypatch.setattr(sys, "path", list(sys.path))
+    recursion_limit, names = sys.getrecursionlimit(), {"__file__": str(script)}
+    exec(script.read_text().partition("\ndef main(")[0], names)
+    sys.setrecursionlimit(recursion_limit)  # its imports raise it
+    return names["request"]
+
+
+def test_random_requests_agree_with_the_cpp_code(random_request):
+    random.seed(SEED)
+    for _ in range(RANDOM_REQUESTS):
+        drawn = random_request()
+        facts = (drawn.method, drawn.target, drawn.content_type, drawn.body)
+        assert fingerprint(request_of(*facts), drawn.ignore) == of_the_tool(*facts, drawn.ignore)

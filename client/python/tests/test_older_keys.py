@@ -1,0 +1,59 @@
+"""Keys that version 1.2 stored with Flask. Each framework replays them, and finishes their steps."""
+import pathlib
+import re
+
+import pytest
+from database import effects, sql
+
+from pg_idempotency.forms import FIELD
+from pg_idempotency.keys import principal_id
+
+ROWS = pathlib.Path(__file__).resolve().parents[3] / "tests/released/1.2/stored/rows.sql"
+FORM = "application/x-www-form-urlencoded"
+
+
+def key(number):
+    return f"01890a5d-ac96-7b7c-8f89-37c3d0a6c00{number}"
+
+
+@pytest.fixture
+def service(start, kind):
+    """It has the paths of the old service."""
+    principal = principal_id("flask")
+    sql("INSERT INTO principals VALUES (%s) ON CONFLICT DO NOTHING", principal)
+    for row in re.findall(f"^{principal}\t.*", ROWS.read_text(), re.MULTILINE):
+        values = [
+            None if value == r"\N" else value.replace("\\\\", "\\") for value in row.split("\t")
+        ]
+        marks = ", ".join(["%s"] * 8)
+        sql(f"INSERT INTO idempotency_keys VALUES ({marks}, now(), 'infinity')", *values[:8])
+    return start(kind, principal=lambda request: "flask", path="")
+
+
+def test_form_is_replayed(service):
+    service.handle(lambda context: None)
+    body = f"{FIELD}={key(3)}&name=Zo%C3%AB+B&tags[]=a&tags[]=b".encode()
+    response = service.post(False, body, FORM, name="form")
+    assert (response.status, response.is_replay, response.text) == (200, True, "<p>10</p>")
+
+
+@pytest.mark.parametrize("content, status", [("two words", 201), ("other words", 422)])
+def test_upload_is_replayed_if_it_is_the_same(service, content, status):
+    service.handle(lambda context: None)
+    start = "--new\r\nContent-Disposition: form-data; name="
+    body = f'{start}"title"\r\n\r\nreceipt\r\n{start}"file"; filename="a.txt"\r\n'
+    body += f"Content-Type: text/plain\r\n\r\n{content}\r\n--new--\r\n"
+    media_type = "multipart/form-data; boundary=new"
+    assert service.post(key(4), body.encode(), media_type, name="upload").status == status
+    assert service.runs == 0
+
+
+def test_request_in_steps_goes_on_with_the_same_derived_key(service):
+    @service.handle_in_steps
+    def handler(context):
+        reserved = context.step("reserve", lambda: context.write("reserved again"))
+        assert reserved == context.idempotency.key("charge")
+        context.step("finish", lambda: context.write("finished"))
+
+    response = service.post(key(7), b'{"amount": 5}', name="steps")
+    assert (response.status, effects()) == (201, ["finished"])

@@ -1,0 +1,34 @@
+#!/usr/bin/env bash
+# Runs the tests of the package with the oldest and the newest versions that pyproject.toml allows, from PyPI. Prints a line for each.
+# Called by tests/run.sh.
+#
+#   versions.sh [oldest|newest [PYTEST-ARGUMENT...]]
+. "$(dirname "$0")/../../../tests/support/lib.sh"
+export PYTHONDONTWRITEBYTECODE=1 BUILD=$build
+
+# The oldest frameworks need the libraries of their time.
+oldest=('django==3.2.*' 'djangorestframework==3.14.*' flask==2.2.0 'werkzeug==2.2.*' fastapi==0.92.0 'anyio<4' 'sqlalchemy[asyncio]==1.4.40'
+  'psycopg2-binary==2.9.*' 'asyncpg==0.27.*' python-multipart==0.0.5)
+newest=(django djangorestframework flask fastapi 'sqlalchemy[asyncio]' psycopg2-binary 'psycopg[binary]' asyncpg python-multipart)
+
+# Debian's Python, and those of pyenv from 3.8 on, the oldest one first.
+pythons() {
+  local python
+  for python in /usr/bin/python3 "${PYENV_ROOT:-$HOME/.pyenv}"/versions/3.*/bin/python; do
+    "$python" -c 'import sys; sys.version_info < (3, 8) or print(sys.version_info.minor, sys.executable)' 2>/dev/null || true
+  done | sort --numeric-sort | cut --delimiter=' ' --fields=2-
+}
+
+passes_with() { # NAME PYTHON DRIVER PACKAGE...
+  tests/support/packages.sh python3-venv
+  "$2" -m venv "$work/$1"
+  "$work/$1/bin/pip" install --quiet --disable-pip-version-check pytest hypothesis requests "${@:4}"
+  "$work/$1/bin/python" --version
+  "$work/$1/bin/pip" freeze | grep -iE '^(django|flask|fastapi|sqlalchemy|psycopg2?|asyncpg)(-binary)?=='
+  test_that "the $1 versions" env DRIVER="$3" "$work/$1/bin/python" -m pytest --quiet --tb=short --show-capture=no "${arguments[@]}"
+}
+
+arguments=("${@:2}")
+[ $# -gt 1 ] || arguments=(client/python/tests)
+[ "${1:-oldest}" != oldest ] || passes_with oldest "$(pythons | sed -n 1p)" psycopg2 "${oldest[@]}"
+[ "${1:-newest}" != newest ] || passes_with newest "$(pythons | tail -n 1)" psycopg "${newest[@]}"
