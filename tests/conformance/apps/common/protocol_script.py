@@ -1,0 +1,119 @@
+"""The handler of tests/conformance/protocol/README.md, for the services in Python."""
+import contextlib
+import json
+
+import pg_idempotency
+
+ROUTES = ("plain", "secret", "location", "steps")
+
+
+def location(path):
+    return "/orders/{resource_id}" if path == "/location" else None
+
+
+def for_route(name, view):
+    """Gives a view the rules of its route. Each route needs a view of its own."""
+    view.idempotency_action = f"conformance.{name}"
+    return pg_idempotency.in_steps(view) if name == "steps" else view
+
+
+class Script:
+    """Does what the header Script says. A subclass has the ways of its framework."""
+
+    def __init__(self, idempotency, route, header):
+        self.idempotency = idempotency
+        self._route = route
+        self._script = json.loads(header)
+
+    def execute(self, statement):
+        """Returns the first value of the result, if there is one."""
+        raise NotImplementedError
+
+    def transaction(self):
+        """A context manager that rolls back after an exception."""
+        raise NotImplementedError
+
+    def take(self, member):
+        raise NotImplementedError
+
+    def step(self, name, function):
+        return self.idempotency.step(name, function)
+
+    def add_hook(self, statement):
+        self.idempotency.on_commit(lambda: self.execute(statement))
+
+    def respond(self):
+        """Returns the body, the status and the headers."""
+        if self._route == "secret":
+            self.idempotency.one_time_secret()
+        results = self._run_all(self._script["actions"], is_between_steps=self._route == "steps")
+        body = self._script["body"]
+        content = json.dumps(results).encode() if body is None else bytes.fromhex(body)
+        return content, self._script["status"], [tuple(pair) for pair in self._script["headers"]]
+
+    def _run_all(self, actions, is_between_steps=False):
+        return [result for action in actions for result in self._run(is_between_steps, **action)]
+
+    def _run(self, is_between_steps, do, text, actions):
+        if do == "sql" and is_between_steps:
+            # As in the reference service. The package would let it commit by itself, as 1.2 did.
+            raise RuntimeError("this handler has statements only in its steps")
+        if do == "query":
+            return [str(self.execute(text))]
+        if do == "take":
+            return [self.take(text)]
+        if do == "key":
+            return [self.idempotency.key(text)]
+        if do == "step":
+            return self.step(text, lambda: self._run_all(actions))
+        self._run_without_result(do, text, actions)
+        return []
+
+    def _run_without_result(self, do, text, actions):
+        if do == "sql":
+            self.execute(text)
+        elif do == "catch":
+            with contextlib.suppress(Exception):
+                self.execute(text)
+        elif do == "wrap":
+            try:
+                self.execute(text)
+            except Exception as error:
+                raise RuntimeError("wrapped") from error
+        elif do in ("commit", "rollback"):
+            with contextlib.suppress(InterruptedError), self.transaction():
+                self._run_all(actions)
+                if do == "rollback":
+                    raise InterruptedError
+        elif do == "hook":
+            self.add_hook(text)
+        elif do == "ignore":
+            with contextlib.suppress(Exception):
+                self._run_all(actions)
+        else:
+            raise RuntimeError(f"planned, or an unknown action: {do}")
+
+
+class EngineScript(Script):
+    """On an engine of SQLAlchemy. A statement outside of a transaction has one of its own."""
+
+    def __init__(self, engine, *arguments):
+        super().__init__(*arguments)
+        self._engine = engine
+        self._connection = None
+
+    @contextlib.contextmanager
+    def transaction(self):
+        outer = self._connection
+        with outer.begin_nested() if outer else self._engine.begin() as begun:
+            self._connection = outer or begun
+            try:
+                yield
+            finally:
+                self._connection = outer
+
+    def execute(self, statement):
+        with contextlib.nullcontext() if self._connection else self.transaction():
+            options = {"no_parameters": True}
+            result = self._connection.exec_driver_sql(statement, execution_options=options)
+            return result.scalar() if result.returns_rows else None

@@ -1,0 +1,75 @@
+"""The service of tests/conformance/protocol/README.md on Django.
+
+gunicorn --threads 64 protocol_django:app
+"""
+import contextlib
+import json
+import os
+
+import django
+from django.conf import settings
+
+settings.configure(
+    ALLOWED_HOSTS=["*"],
+    DATABASES={
+        "default": {"ENGINE": "django.db.backends.postgresql", "NAME": os.environ["PGDATABASE"]}
+    },
+    MIDDLEWARE=[f"{__name__}.Keyed"],
+    ROOT_URLCONF=__name__,
+    SECRET_KEY="tests",
+)
+django.setup()
+
+from django.core.wsgi import get_wsgi_application
+from django.db import connection, transaction
+from django.http import HttpResponse
+from django.urls import path
+from protocol_script import ROUTES, Script, for_route, location
+
+from pg_idempotency.django import IdempotencyMiddleware
+
+
+class Keyed(IdempotencyMiddleware):
+    def principal(self, request):
+        return request.headers.get("User")
+
+    def location(self, request):
+        return location(request.path)
+
+
+class DjangoScript(Script):
+    def __init__(self, request, route):
+        super().__init__(request.idempotency, route, request.headers["Script"])
+        self._request = request
+
+    def execute(self, statement):
+        needs_block = statement.startswith("SAVEPOINT")  # as it does without a key
+        block = transaction.atomic() if needs_block else contextlib.nullcontext()
+        with block, connection.cursor() as cursor:
+            cursor.execute(statement)
+            return cursor.fetchone()[0] if cursor.description else None
+
+    def transaction(self):
+        return transaction.atomic()
+
+    def take(self, member):
+        return json.loads(self._request.body)[member]
+
+
+def view_of(route):
+    def view(request):
+        body, status, headers = DjangoScript(request, route).respond()
+        response = HttpResponse(body, status=status)
+        del response["Content-Type"]
+        for name, value in headers:
+            if name.lower() == "set-cookie":
+                response.cookies.load(value)
+            else:
+                response[name] = f"{response[name]}, {value}" if name in response else value
+        return response
+
+    return for_route(route, view)
+
+
+urlpatterns = [path(route, view_of(route)) for route in ROUTES]
+app = get_wsgi_application()

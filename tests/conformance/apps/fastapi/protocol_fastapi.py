@@ -1,0 +1,64 @@
+"""The service of tests/conformance/protocol/README.md on FastAPI with asyncpg.
+
+gunicorn --worker-class uvicorn.workers.UvicornWorker protocol_fastapi:app
+"""
+import os
+
+from fastapi import FastAPI, Request, Response
+from protocol_script import ROUTES, EngineScript, for_route, location
+from sqlalchemy.ext.asyncio import create_async_engine
+from sqlalchemy.util import await_only, greenlet_spawn
+
+from pg_idempotency.fastapi import idempotency
+
+app = FastAPI()
+engine = create_async_engine(
+    "postgresql+asyncpg://",
+    pool_size=4,
+    max_overflow=0,
+    connect_args={"host": os.environ["PGHOST"]},
+)
+_, app.router.route_class = idempotency(
+    engine,
+    principal=lambda request: request.headers.get("User"),
+    location=lambda request: location(request.url.path),
+    transaction_without_key=False,
+)
+
+
+class FastAPIScript(EngineScript):
+    """It waits in a greenlet, as an AsyncSession does."""
+
+    def __init__(self, request, route):
+        super().__init__(engine.sync_engine, request.idempotency, route, request.headers["Script"])
+        self._request = request
+
+    def take(self, member):
+        return await_only(self._request.json()).pop(member)
+
+    def step(self, name, function):
+        async def run():
+            return await greenlet_spawn(function)
+
+        return await_only(self.idempotency.step(name, run))
+
+    def add_hook(self, statement):
+        async def run():
+            await greenlet_spawn(self.execute, statement)
+
+        self.idempotency.on_commit(run)
+
+
+def endpoint_of(route):
+    async def endpoint(request: Request):
+        body, status, headers = await greenlet_spawn(FastAPIScript(request, route).respond)
+        response = Response(body, status)
+        for name, value in headers:
+            response.headers.append(name, value)
+        return response
+
+    return for_route(route, endpoint)
+
+
+for name in ROUTES:
+    app.add_api_route(f"/{name}", endpoint_of(name), methods=["POST"])
