@@ -7,13 +7,21 @@ tests=$work/test
 package=$tests/node_modules/pg-idempotency
 
 install_tests() {
-  local modules archive
+  local modules archive packages
   modules=$(client/node/test/dependencies.sh client/node/test "$build")
   ln -s "$modules" "$work/node_modules"
+  # These versions are found before those of the lock file.
+  if [ -n "${NODE_PACKAGES:-}" ]; then
+    read -ra packages <<<"$NODE_PACKAGES"
+    npm install --silent --no-audit --no-fund --ignore-scripts --legacy-peer-deps \
+      --prefix "$tests" "${packages[@]}"
+  fi
   mkdir -p "$package"
-  cp client/node/test/*.m[jt]s "$tests"
+  cp -r client/node/test/*.m[jt]s client/node/test/random "$tests"
   archive=$(npm pack --silent --pack-destination "$work" ./client/node)
   tar --extract --file="$work/$archive" --directory="$package" --strip-components=1
+  # A new test can show in this way that it fails with an older version.
+  if [ -n "${OTHER_PACKAGE:-}" ]; then rm "$package"/*.js && cp "$OTHER_PACKAGE"/*.js "$package"; fi
 }
 
 # Makes NAME.mjs of each NAME.mts. A type error ends the run: these files test index.d.ts too.
@@ -26,6 +34,7 @@ compile_tests() {
 start_databases() {
   start_server
   new_database orders migrations
+  sql postgres 'CREATE DATABASE template_with_keys TEMPLATE orders'
   sql orders 'CREATE TABLE effects (name text)'
   new_database shop migrations
   sql shop 'CREATE TABLE orders (sku text NOT NULL, quantity integer NOT NULL)'
@@ -34,5 +43,5 @@ start_databases() {
   mkdir "$work/l"
   tests/support/lossy_proxy.py "$work/l" "$PGHOST" &
   until [ -e "$work/l/.s.PGSQL.5432" ]; do kill -0 $! || exit 1; sleep 0.05; done
-  export PGHOST=$work/l PGDATABASE=orders
+  export PGHOST=$work/l PGDATABASE=orders FINGERPRINT_TOOL=$build/idempotency-fingerprint
 }
