@@ -1,62 +1,80 @@
-// @ts-check
 'use strict';
-// The path and the body of a request for the fingerprint. The body is as it was sent, or made again from the values of a parser.
-const { createHash } = require('node:crypto');
-const { createReadStream } = require('node:fs');
+// Finds the body of a request for its fingerprint: as it was sent, or else as a parser has left it.
+const { coveredBody, coveredForm, fingerprintOf } = require('./fingerprint.js');
+const { olderFingerprintsOf } = require('./older.js');
+const { parsedForm, unsupportedBody } = require('./parsed.js');
 
-/**
- * @param {string} message
- * @returns {Error} that Express and Fastify turn into a 415
- */
-const refusal = (message) => Object.assign(new Error(`pg-idempotency: ${message}`), { status: 415, statusCode: 415 });
+const UNREAD_UPLOAD =
+  'the body of this upload was not read. Put multer() before idempotent(), or ' +
+  'attachFieldsToBody into the options of @fastify/multipart.';
+const UNREAD_BODY =
+  'the body of this request was not read. Put express.json() before idempotent(), and send JSON.';
 
-/** @param {string} url a path, and perhaps a query */
-const pathOf = (url) => (url.includes('?') ? url.slice(0, url.indexOf('?')) : url);
+/** @param {any} request */
+const isMultipart = ({ headers }) => /^multipart\//i.test(headers['content-type']);
 
-async function hashOf(file) {
-  const hash = createHash('sha256');
-  if (file.buffer) return hash.update(file.buffer).digest('hex');
-  if (file.toBuffer) return hash.update(await file.toBuffer()).digest('hex');
-  if (!file.path) throw refusal('the files of this upload are kept somewhere else, so nobody can tell them apart. Store them in the handler, or upload them without a key.');
-  for await (const chunk of createReadStream(file.path)) hash.update(chunk);
-  return hash.digest('hex');
-}
-
-/** A part of a form: a text, or a file as multer and @fastify/multipart describe them. */
-async function partOf(value) {
-  if (Array.isArray(value)) return Promise.all(value.map(partOf));
-  if (Buffer.isBuffer(value)) return { sha256: await hashOf({ buffer: value }) };
-  if (value?.toBuffer || value?.fieldname && (value.buffer || value.path || value.size !== undefined)) {
-    return { name: value.originalname ?? value.filename, type: value.mimetype, sha256: await hashOf(value) };
-  }
-  return value?.fieldname && 'value' in value ? value.value : value;
-}
-
-/** Each upload has a boundary of its own, so the parts of the form count. */
-async function bodyOfForm({ body, file, files }) {
-  const parts = {};
-  for (const [name, value] of Object.entries(body ?? {})) parts[name] = await partOf(value);
-  const all = [file, ...(Array.isArray(files) ? files : Object.values(files ?? {}).flat())].filter(Boolean);
-  return Buffer.from(JSON.stringify([parts, ...await Promise.all(all.map(async (one) => [one.fieldname, await partOf(one)]))]));
+/** @param {any} request */
+function hasParts(request) {
+  return (
+    isMultipart(request) ||
+    /^application\/x-www-form-urlencoded/i.test(request.headers['content-type'])
+  );
 }
 
 /**
- * The bodies that a first request with the key may have had: as this version takes it, and as version 1.0 did.
  * @param {any} request
- * @returns {(Buffer | null)[] | Promise<Buffer[]>} a promise for an upload
+ * @returns {unknown} its bytes, its text, or the value of a parser
  */
-function bodiesOf(request) {
+function sentBodyOf(request) {
   const { rawBody, body, headers } = request;
   const sent = rawBody ?? body;
-  if (Buffer.isBuffer(sent)) return [sent];
-  if (!headers['transfer-encoding'] && !Number(headers['content-length'])) return [null];
-  const isForm = /^multipart\//i.test(headers['content-type']);
-  if (sent === undefined || !(request.raw ?? request).readableEnded) {
-    throw refusal(isForm ? 'the body of this upload was not read. Put multer() before idempotent(), or attachFieldsToBody into the options of @fastify/multipart.'
-      : 'the body of this request was not read. Put express.json() before idempotent(), and send JSON.');
-  }
-  if (isForm) return bodyOfForm(request).then((form) => (request.raw ? [form] : [form, Buffer.from(JSON.stringify(body))]));
-  return [Buffer.from(typeof sent === 'string' ? sent : JSON.stringify(sent))];
+  if (Buffer.isBuffer(sent)) return sent;
+  const isEmpty = !headers['transfer-encoding'] && !Number(headers['content-length']);
+  if (isEmpty) return Buffer.alloc(0);
+  if (sent !== undefined && (request.raw ?? request).readableEnded) return sent;
+  throw unsupportedBody(isMultipart(request) ? UNREAD_UPLOAD : UNREAD_BODY);
 }
 
-module.exports = { bodiesOf, pathOf };
+/**
+ * @param {any} request
+ * @param {unknown} sent
+ * @param {string[]} ignoredFields
+ */
+async function coveredOf(request, sent, ignoredFields) {
+  if (typeof sent === 'string' || Buffer.isBuffer(sent)) {
+    const body = typeof sent === 'string' ? Buffer.from(sent) : sent;
+    return coveredBody({ body, contentType: request.headers['content-type'], ignoredFields });
+  }
+  if (hasParts(request))
+    return coveredForm(await parsedForm(request, isMultipart(request)), ignoredFields);
+  return coveredBody({ body: Buffer.from(JSON.stringify(sent)), ignoredFields });
+}
+
+/**
+ * The members of the argument "request" of idempotency_open that say which request this is.
+ * @param {any} request
+ * @param {string[]} ignoredFields
+ * @returns {Promise<{ fingerprint: string, older_fingerprints?: string[] }>}
+ */
+async function fingerprintsOf(request, ignoredFields) {
+  const { method, originalUrl: target } = request;
+  const sent = sentBodyOf(request);
+  const covered = await coveredOf(request, sent, ignoredFields);
+  const fingerprint = fingerprintOf({ method, target, covered });
+  const mayHaveChanged = hasParts(request) || target.endsWith('?') || ignoredFields.length > 0;
+  if (!mayHaveChanged) return { fingerprint };
+  const older = await olderFingerprintsOf(request, sent);
+  return { fingerprint, older_fingerprints: older.filter((one) => one !== fingerprint) };
+}
+
+/**
+ * The parsed body as JSON, so that each attempt can get it as it was.
+ * @param {any} request
+ */
+function snapshotOf(request) {
+  const { body, rawBody } = request;
+  const isParsed = typeof body === 'object' && body !== null && !Buffer.isBuffer(body);
+  return isParsed && !rawBody && !isMultipart(request) ? JSON.stringify(body) : undefined;
+}
+
+module.exports = { fingerprintsOf, snapshotOf };

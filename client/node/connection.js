@@ -1,68 +1,47 @@
-// @ts-check
 'use strict';
 // The connection of a request, and the facts that the server reports about its transaction.
-const { Batch, prepared, queryAfter } = require('./statements.js');
+const { Driver, canFollow, isDriverTimeout } = require('./driver.js');
+const { LOST, isSqlstate } = require('./retry.js');
 
-/** @typedef {import('./statements.js').Statement} Statement */
+/** @typedef {import('./driver.js').Statement} Statement */
+/** @typedef {import('./driver.js').Query} Query */
+/** @typedef {{ client: any, release: (discards: any) => void }} Loan */
 
-// The server is starting or shutting down, or has too many connections.
-const NO_SESSION_YET = ['57P01', '57P02', '57P03', '53300'];
-const CONFLICTS = ['40001', '40P01', '55P03'];
-// Lost connections, conflicts, a lack of resources, timeouts, and a server that is read-only.
-const TEMPORARY = /^(08|40001|40P01|53|55P03|57|58|25006|25P03)/;
-// Several statements, or a COPY. Such a text cannot share its round trip.
-const NEEDS_SIMPLE_PROTOCOL = /;\s*\S|\bfrom\s+stdin\b/i;
+// After these errors the server ends the session.
+const ENDS_SESSION = /^(08006|57P|25P03|25P04)/;
+const CONFLICT = '40001';
+const TIMEOUT = '57014';
 
-/**
- * For each client of the pool, the request that has it.
- * @type {WeakMap<object, Connection | undefined>}
- */
-const borrowers = new WeakMap();
-
-/**
- * The listeners stay, because most connections live for many requests.
- * @param {any} client
- */
-function watch(client) {
-  const { connection } = client;
-  client.on('error', (error) => borrowers.get(client)?.lose(error));
-  connection.on('errorMessage', (error) => borrowers.get(client)?.onError(error));
-  connection.on('commandComplete', ({ text }) => borrowers.get(client)?.onCommand(text));
-  connection.prependListener('readyForQuery', ({ status }) =>
-    borrowers.get(client)?.onReady(status),
-  );
-}
+/** @param {string[]} commands */
+const asStatements = (commands) => commands.map((text) => ({ text }));
 
 class Connection {
   #take;
   #start;
-  /** @type {((discards: boolean) => void) | undefined} */
-  #giveBack;
-  #hasPipeline = false;
+  /** @type {{ driver: Driver, release: Loan['release'] } | undefined} */
+  #loan;
   #status = 'T';
   #commands = 0;
   /**
-   * After an error: the commands that were to go before the query, and the count before them.
-   * @type {{ before: string[], commands: number } | undefined}
+   * After an error: the count of commands that the server should have reached before the query.
+   * @type {number | undefined}
    */
   #unsettled;
+  #hasSentCommit = false;
 
-  /** @type {any} */
-  client;
+  /** The tag of the last statement that succeeded, such as INSERT 0 1. */
   lastCommand = '';
-  isLost = false;
+  /** @type {any} The last error of the server, until a statement succeeds. */
+  error;
+  /** @type {any} The error with which the session has ended. */
+  loss;
   /** Whether the pool has to close it. */
   isSpoiled = false;
-  /** Whether there was an error that a retry of the client might not get. */
-  hadTemporaryError = false;
-  /**
-   * The last error, until a statement succeeds. It comes from the connection, because ORMs hide it.
-   * @type {any}
-   */
-  error;
+  /** @type {Set<string>} Those of all statements that have failed. */
+  sqlstates = new Set();
 
   /**
-   * @param {() => Promise<{ client: any, release: (discards: boolean) => void }>} take
+   * @param {() => Promise<Loan>} take
    * @param {Statement[]} start the statements that begin the transaction
    */
   constructor(take, start) {
@@ -71,7 +50,16 @@ class Connection {
   }
 
   get isTaken() {
-    return Boolean(this.#giveBack);
+    return this.#loan !== undefined;
+  }
+
+  get isLost() {
+    return this.loss !== undefined;
+  }
+
+  /** Whether it was lost during COMMIT. */
+  get isInDoubt() {
+    return this.#hasSentCommit && this.isLost;
   }
 
   /** Whether the server refuses statements until a rollback. Call settle() first. */
@@ -84,23 +72,28 @@ class Connection {
     return this.#status === 'I';
   }
 
-  /** Whether a new attempt can help. */
-  get isRetryable() {
-    if (this.error?.code === '25P03') return false; // the handler waits too long for something else
-    return Boolean(this.isLost || this.error?.isStale || CONFLICTS.includes(this.error?.code));
+  /** The SQLSTATE of the loss or of the last error. */
+  get sqlstate() {
+    if (this.isLost) return ENDS_SESSION.test(this.loss.code) ? String(this.loss.code) : LOST;
+    return this.error?.isStale ? CONFLICT : /** @type {string | undefined} */ (this.error?.code);
+  }
+
+  get driver() {
+    if (!this.#loan) throw new Error('pg-idempotency: this request has no connection');
+    return this.#loan.driver;
   }
 
   /** @param {unknown} error */
-  lose(error) {
-    this.isLost = true;
-    this.error ??= error;
+  onLoss(error) {
+    this.loss ??= error;
   }
 
   /** @param {any} error */
   onError(error) {
-    if (error.code !== '25P02') this.error = error; // that one only says that there was another one
-    if (/^(08|57P|25P03)/.test(error.code)) this.isLost = true;
-    if (TEMPORARY.test(error.code)) this.hadTemporaryError = true;
+    if (error.code === '25P02') return; // it only says that there was another one
+    this.error = error;
+    this.sqlstates.add(error.code);
+    if (ENDS_SESSION.test(error.code)) this.onLoss(error);
   }
 
   /** @param {string} tag */
@@ -116,53 +109,50 @@ class Connection {
   }
 
   /**
-   * Lets the server keep our statements that have a name, unless a pooler is in between.
-   * @param {string} pid of the process of the server that has run one
-   */
-  prepare(pid) {
-    const { connection, processID } = this.client;
-    if (Number(pid) === processID && !prepared.has(connection)) prepared.set(connection, new Set());
-  }
-
-  /**
-   * Runs statements of ours in one round trip. Resolves with the first row of each, as text.
+   * Runs statements of ours in one round trip. The first call begins the transaction.
    * @param {Statement[]} statements
-   * @returns {Promise<any[]>}
    */
   async run(statements) {
-    const before = this.isTaken ? [] : this.#start;
+    const start = this.isTaken ? [] : this.#start;
     try {
       if (!this.isTaken) this.#use(await this.#take());
-      const { query_timeout: timeout } = this.client.connectionParameters;
-      const rows = await this.#submit(new Batch([...before, ...statements], timeout));
-      return rows.slice(before.length);
+      const rows = await this.driver.run([...start, ...statements]);
+      return rows.slice(start.length);
     } catch (/** @type {any} */ error) {
-      const isFromServer = Boolean(error.severity);
-      if (!isFromServer && !(error instanceof TypeError)) this.lose(error);
-      if (!this.isTaken && NO_SESSION_YET.includes(error.code)) this.lose(error);
+      const isFromNetwork = !isSqlstate(error.code) && !(error instanceof TypeError);
+      if (isFromNetwork) this.onLoss(error);
       if (this.isTaken) this.unsettle();
       throw error;
+    }
+  }
+
+  /** @param {Statement[]} statements that go before COMMIT, in the same round trip */
+  async commit(statements) {
+    if (this.isLost) throw this.loss;
+    this.#hasSentCommit = true;
+    await this.run([...statements, { text: 'COMMIT' }]);
+    if (this.lastCommand === 'ROLLBACK') {
+      throw new Error(
+        'pg-idempotency: a statement has failed, and PostgreSQL has rolled the transaction back',
+      );
     }
   }
 
   /**
    * Runs a query of the handler, and commands that go before it.
    * @param {string[]} before
-   * @param {any[]} query the arguments of client.query()
+   * @param {Query} query
+   * @returns {Promise<any>}
    */
   async send(before, query) {
-    if (NEEDS_SIMPLE_PROTOCOL.test(query[0].text ?? query[0]) && before.length > 0) {
-      await this.sendCommands(before);
-      return this.send([], query);
-    }
-    const commands = this.#commands;
+    const expected = this.#commands + before.length;
     try {
-      if (before.length === 0) return await this.client.query(...query);
-      const following = queryAfter(this.client, before, query);
-      following.query_timeout = query[0].query_timeout;
-      return await this.#submit(following);
+      if (before.length > 0 && canFollow(query))
+        return await this.driver.runFollowing(before, query);
+      await this.sendCommands(before);
+      return await this.driver.client.query(...query);
     } catch (error) {
-      this.#unsettled = { before, commands };
+      this.#unsettled = expected;
       this.#examine(error);
       throw error;
     }
@@ -173,87 +163,72 @@ class Connection {
    * @param {string[]} before
    */
   async sendCommands(before) {
-    const commands = this.#commands;
+    if (before.length === 0) return;
+    const expected = this.#commands + before.length;
     try {
-      await this.run(before.map((text) => [text]));
+      await this.run(asStatements(before));
     } catch (error) {
-      this.#unsettled = { before, commands };
+      this.#unsettled = expected;
       throw error;
     }
   }
 
   /** Notes that a statement has failed. Its error arrives before the state of the transaction. */
   unsettle() {
-    this.#unsettled = { before: [], commands: this.#commands };
+    this.#unsettled = this.#commands;
   }
 
   /**
-   * After an error, asks the server for the state of the transaction. If the driver has refused the
-   * query, the commands before it were not sent either, so this sends them.
-   * @returns {Promise<boolean>} false if one of these commands has failed
+   * After an error, asks the server for the state of the transaction.
+   * @returns {Promise<boolean>} false if a command before the query has not run
    */
   async settle() {
-    if (!this.#unsettled || this.isLost) return true;
-    const { before, commands } = this.#unsettled;
+    const expected = this.#unsettled;
+    if (expected === undefined || this.isLost) return true;
     this.#unsettled = undefined;
     try {
       await this.run([]);
-      const missing = before.slice(this.#commands - commands);
-      if (missing.length === 0) return true;
-      if (this.hasFailed) return false;
-      await this.run(missing.map((text) => [text]));
-      return true;
+      return this.#commands >= expected;
     } catch {
       return false;
     }
   }
 
-  /** Ends the request's use of the client. Returns the function that gives it back to the pool. */
-  detach() {
-    const giveBack = this.#giveBack;
-    this.#giveBack = undefined;
-    this.client.pipeline = this.#hasPipeline;
-    borrowers.set(this.client, undefined);
-    return (discards = false) => giveBack?.(discards || this.isLost || this.isSpoiled);
-  }
-
-  /** @param {{ client: any, release: (discards: boolean) => void }} loan */
-  #use({ client, release }) {
-    if (!client.connection) {
-      release(false);
-      throw new TypeError(
-        'pg-idempotency: pg.native does not work here. Use new pg.Pool() of the same package.',
-      );
-    }
-    this.client = client;
-    this.isLost = false; // an earlier statement may have got no connection
-    this.#giveBack = release;
-    this.#hasPipeline = client.pipeline;
-    client.pipeline = false; // it would refuse a Batch
-    if (!borrowers.has(client)) watch(client);
-    borrowers.set(client, this);
-  }
-
   /**
-   * @param {object} query
-   * @returns {Promise<any>}
+   * Ends the request's use of the client.
+   * @returns {Loan}
    */
-  #submit(query) {
-    return new Promise((resolve, reject) => {
-      this.client.query(query, (error, result) => (error ? reject(error) : resolve(result)));
-    });
+  detach() {
+    const { driver } = this;
+    const release = this.#loan?.release;
+    this.#loan = undefined;
+    driver.detach();
+    const isUseless = this.isLost || this.isSpoiled;
+    return { client: driver.client, release: (discards) => release?.(discards || isUseless) };
+  }
+
+  /** @param {Loan} loan */
+  #use({ client, release }) {
+    try {
+      this.#loan = { driver: Driver.of(client), release };
+    } catch (error) {
+      release(false);
+      throw error;
+    }
+    this.loss = undefined; // an earlier statement may have got no connection
+    this.driver.attach(this);
   }
 
   /** @param {any} error of a query of the handler */
   #examine(error) {
-    if (error.message === 'Query read timeout') this.hadTemporaryError = true;
+    if (isDriverTimeout(error)) this.sqlstates.add(TIMEOUT);
     // A table has changed under a prepared statement, which would fail on this connection for ever.
     if (error.code === '0A000' && error.routine === 'RevalidateCachedQuery') {
       error.isStale = true;
-      this.hadTemporaryError = true;
+      this.sqlstates.add(CONFLICT);
       this.isSpoiled = true;
     }
   }
 }
 
-module.exports = { Connection };
+module.exports = { Connection, asStatements };

@@ -1,4 +1,3 @@
-// @ts-check
 'use strict';
 // Finds BEGIN, COMMIT, SAVEPOINT and other transaction control in the SQL text of a handler.
 
@@ -78,6 +77,7 @@ function* tokensOf(text) {
  * @returns {{ text: string, tokens: string[] }[]}
  */
 function split(text) {
+  /** @type {{ text: string, tokens: string[] }[]} */
   const statements = [];
   /** @type {string[]} */
   let tokens = [];

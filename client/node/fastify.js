@@ -1,11 +1,28 @@
 'use strict';
-// Fastify: the handler of each route that writes runs in a transaction, and the hook onSend holds back its response.
+// Fastify: the handler of each route that writes runs in a transaction, and the hook onSend holds
+// back its response.
 const { Exchange, isWrite } = require('./exchange.js');
-const { BODY_MAX, HeldResponse, addedHeaders, afterEnd, STREAMED } = require('./held.js');
+const { BODY_MAX, HeldResponse, STREAMED, addedHeaders, afterEnd } = require('./held.js');
 const { warn } = require('./log.js');
 const { isInside, isStale } = require('./transaction.js');
 
-/** A stream that ends can be stored. */
+/** @typedef {import('./exchange.js').Shared} Shared */
+/** @typedef {import('./responses.js').Response} Response */
+/** @typedef {(error: null, payload: unknown) => void} Send the callback of onSend */
+/** @typedef {(request: any, reply: any, done: () => void) => void} Hook */
+/** @typedef {(this: unknown, request: any, reply: any) => unknown} RouteHandler */
+
+const OLDER_ROUTE =
+  'got an Idempotency-Key, which has no effect, because the route is older than the plugin. ' +
+  'Write "await app.register(...)" before your routes.';
+
+/** @type {WeakMap<object, HeldReply>} */
+const heldReplies = new WeakMap();
+
+/**
+ * A stream that ends can be stored.
+ * @param {AsyncIterable<Buffer | string>} stream
+ */
 async function collected(stream) {
   const chunks = [];
   let size = 0;
@@ -21,12 +38,16 @@ class HeldReply {
   #reply;
   #isKeyed;
   #before;
-  #settle;
-  #send;
   #raw;
-  #isRaw = false; // the handler responds without Fastify
-  isGiven = false;
+  /** @type {import('./held.js').Settlers | undefined} */
+  #settle;
+  /** @type {Send | 'raw' | undefined} How it is sent. A raw one has not passed through Fastify. */
+  #way;
 
+  /**
+   * @param {any} reply
+   * @param {boolean} isKeyed
+   */
   constructor(reply, isKeyed) {
     this.#reply = reply;
     this.#isKeyed = isKeyed;
@@ -34,109 +55,165 @@ class HeldReply {
     this.#raw = new HeldResponse(reply.raw, isKeyed);
   }
 
+  get isGiven() {
+    return this.#way !== undefined;
+  }
+
+  /** @type {import('./handler.js').Held['next']} */
   next(start) {
     if (this.isGiven) this.reset();
     return new Promise((resolve, reject) => {
       this.#settle = { resolve, reject };
-      this.#raw.next(() => {}).then((given) => {
-        this.#isRaw = this.isGiven = true;
-        resolve(given);
-      }, reject);
+      const onRaw = (/** @type {Response | undefined} */ response) => {
+        this.#way = 'raw';
+        resolve(response);
+      };
+      this.#raw.next(() => {}).then(onRaw, reject);
       start(resolve, reject);
     });
   }
 
   reset() {
-    this.isGiven = this.#isRaw = false;
-    for (const name of Object.keys(this.#reply.getHeaders())) this.#reply.removeHeader(name);
-    this.#reply.headers(this.#before.headers).code(this.#before.statusCode);
+    const reply = this.#reply;
+    this.#way = undefined;
+    for (const name of Object.keys(reply.getHeaders())) reply.removeHeader(name);
+    reply.headers(this.#before.headers).code(this.#before.statusCode);
   }
 
-  /** Takes the payload of a response. send(error, payload) sends it. */
+  /**
+   * Takes the payload of a response.
+   * @param {any} payload
+   * @param {Send} send
+   */
   give(payload, send) {
-    if (isStale()) return;
+    if (isStale() || !this.#settle) return;
     const { resolve, reject } = this.#settle;
-    const given = { status: this.#reply.statusCode, headers: addedHeaders(this.#reply.getHeaders(), this.#before.headers) };
-    this.isGiven = true;
-    this.#send = send;
-    if (this.#raw.hasBegun) reject(new Error(STREAMED));
-    else if (!payload || typeof payload === 'string' || Buffer.isBuffer(payload)) resolve({ ...given, body: payload ? Buffer.from(payload) : undefined });
-    else if (!this.#isKeyed) resolve({ ...given, body: payload, isStream: true });
-    else if (/event-stream/.test(given.headers['content-type'])) payload.destroy?.(reject(new Error(STREAMED)));
-    else collected(payload.body ?? payload).then((body) => resolve({ ...given, body }), reject);
+    this.#way = send;
+    this.#responseWith(payload).then(resolve, reject);
   }
 
+  /**
+   * @param {any} payload
+   * @returns {Promise<Response>}
+   */
+  async #responseWith(payload) {
+    const status = this.#reply.statusCode;
+    const headers = addedHeaders(this.#reply.getHeaders(), this.#before.headers);
+    const isWhole = !payload || typeof payload === 'string' || Buffer.isBuffer(payload);
+    if (this.#raw.hasBegun) throw new Error(STREAMED);
+    if (isWhole) return { status, headers, body: payload || undefined };
+    if (!this.#isKeyed) return { status, headers, body: payload, isStream: true };
+    if (/event-stream/.test(String(headers['content-type']))) {
+      payload.destroy?.();
+      throw new Error(STREAMED);
+    }
+    return { status, headers, body: await collected(payload.body ?? payload) };
+  }
+
+  /** @param {Response} final */
   send(final) {
-    const { status, headers = {}, body } = final;
-    if (this.#isRaw) {
+    if (this.#way === 'raw') {
       this.#raw.send(final);
       return;
     }
     this.#raw.release();
-    this.#reply.code(status).headers(headers);
-    if (!final.isStream) this.#reply.removeHeader('content-length'); // the server may have written the body in another way
-    this.#send(null, body ?? null);
+    this.#reply.code(final.status).headers(final.headers);
+    // The server may have written the body in another way.
+    if (!final.isStream) this.#reply.removeHeader('content-length');
+    this.#way?.(null, final.body ?? null);
   }
 }
 
-const fastify = (context) => {
-  const replies = new WeakMap();
-  const plugin = async (instance) => {
-    const routes = new Set(); // those that are younger than this plugin
-    instance.decorateRequest('idempotency', null);
-    instance.addHook('preHandler', (request, reply, done) => {
+/**
+ * Starts the error handler.
+ * @param {any} reply
+ * @param {any} error
+ */
+function fail(reply, error) {
+  if (!reply.sent) {
+    reply.send(error instanceof Error ? error : Object.assign(new Error(String(error)), error));
+    return;
+  }
+  reply.log.error(error); // after reply.hijack(), Fastify does not respond
+  reply.raw.writeHead(500).end();
+}
+
+/**
+ * @param {Shared} shared
+ * @param {any} reply
+ * @param {() => any} handler
+ */
+async function handle(shared, reply, handler) {
+  const callHandler = async () => {
+    const result = handler();
+    const payload = await result;
+    // A handler that returns no promise replies in a callback.
+    const isPromise = typeof result?.then === 'function';
+    const hasReplied = heldReplies.get(reply)?.isGiven || reply.sent;
+    if (payload !== undefined || (isPromise && !hasReplied)) reply.send(payload);
+  };
+  const exchange = await Exchange.begin(shared, reply.request);
+  if (!exchange.needsTransaction) {
+    afterEnd(reply.raw, (status) => exchange.endWithoutTransaction(status));
+    await callHandler();
+    return;
+  }
+  const held = new HeldReply(reply, exchange.isKeyed);
+  heldReplies.set(reply, held);
+  const final = await exchange.respond({
+    held,
+    run: (resolve, reject) => void callHandler().catch(reject),
+    fail: (error) => fail(reply, error),
+    skip: ({ status, headers, body }) => reply.code(status).headers(headers).send(body),
+  });
+  heldReplies.delete(reply);
+  if (final) held.send(final);
+}
+
+/**
+ * @param {Shared} shared
+ * @param {RouteHandler} handler
+ * @returns {RouteHandler}
+ */
+function wrap(shared, handler) {
+  return function keyed(request, reply) {
+    const call = () => handler.call(this, request, reply);
+    if (isInside() || !isWrite(request)) return call();
+    handle(shared, reply, call).catch((error) => reply.send(error));
+    return undefined; // the response comes from reply.send()
+  };
+}
+
+/** @type {(request: any, reply: any, payload: unknown, send: Send) => void} */
+function onSend(request, reply, payload, send) {
+  const held = heldReplies.get(reply);
+  if (held) held.give(payload, send);
+  else send(null, payload);
+}
+
+/** @param {Shared} shared */
+function fastifyPlugin(shared) {
+  const plugin = async (/** @type {any} */ instance) => {
+    const wrapped = new Set();
+    /** @type {Hook} */
+    const warnOfOlderRoute = (request, reply, done) => {
       const { method, url } = request.routeOptions;
-      if (request.headers['idempotency-key'] && isWrite(request) && !routes.has(url)) {
-        warn(`${method} ${url}`, 'got an Idempotency-Key, which has no effect, because the route is older than the plugin. Write "await app.register(...)" before your routes.');
-      }
+      const hasKey = request.headers['idempotency-key'] && isWrite(request);
+      if (hasKey && !wrapped.has(url)) warn(`${method} ${url}`, OLDER_ROUTE);
       done();
-    });
-    instance.addHook('onSend', (request, reply, payload, done) => {
-      const held = replies.get(reply);
-      if (held) held.give(payload, done);
-      else done(null, payload);
-    });
-    instance.addHook('onRoute', (route) => {
-      const { handler } = route;
-      routes.add(route.url);
-      const respond = async (own, request, reply) => {
-        let held;
-        const callHandler = async () => {
-          const result = handler.call(own, request, reply);
-          const payload = await result;
-          // A handler that returns no promise replies in a callback.
-          if (payload !== undefined || (typeof result?.then === 'function' && !held?.isGiven && !reply.sent)) reply.send(payload);
-        };
-        const exchange = new Exchange(context, request, {
-          run: (resolve, reject) => { callHandler().catch(reject); },
-          fail: (error) => {
-            if (reply.sent) {
-              request.log.error(error); // after reply.hijack(), Fastify does not respond
-              reply.raw.writeHead(500).end();
-            } else reply.send(error instanceof Error ? error : Object.assign(new Error(String(error)), error));
-          },
-          skip: ({ status, headers, body }) => reply.code(status).headers(headers).send(body ?? undefined),
-        });
-        const isKeyed = await exchange.prepare();
-        if (!isKeyed && !context.options.transactionWithoutKey) {
-          afterEnd(reply.raw, (status) => exchange.endWithoutTransaction(status));
-          await callHandler();
-          return;
-        }
-        held = new HeldReply(reply, isKeyed);
-        replies.set(reply, held);
-        const final = await exchange.respond(held);
-        replies.delete(reply);
-        held.send(final);
-      };
-      route.handler = function keyed(request, reply) {
-        if (isInside() || !isWrite(request)) return handler.call(this, request, reply);
-        respond(this, request, reply).catch((error) => reply.send(error));
-        return undefined; // the response comes from reply.send()
-      };
+    };
+    instance.decorateRequest('idempotency', null);
+    instance.addHook('preHandler', warnOfOlderRoute);
+    instance.addHook('onSend', onSend);
+    instance.addHook('onRoute', (/** @type {any} */ route) => {
+      wrapped.add(route.url);
+      route.handler = wrap(shared, route.handler);
     });
   };
-  return Object.assign(plugin, { [Symbol.for('skip-override')]: true, [Symbol.for('fastify.display-name')]: 'pg-idempotency' });
-};
+  return Object.assign(plugin, {
+    [Symbol.for('skip-override')]: true,
+    [Symbol.for('fastify.display-name')]: 'pg-idempotency',
+  });
+}
 
-module.exports = { fastify };
+module.exports = { fastifyPlugin };

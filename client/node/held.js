@@ -1,29 +1,20 @@
-// @ts-check
 'use strict';
-// Holds back the response of a handler until its transaction has committed. Express, NestJS and raw replies of Fastify respond by calling the methods of
-// Node's ServerResponse.
+// Holds back the response of a handler until its transaction has committed. Express, NestJS and raw
+// replies of Fastify respond by calling the methods of Node's ServerResponse.
 const { isStale } = require('./transaction.js');
 
-/**
- * A response that a handler gave. A stream has begun, and the rest of it follows.
- * @typedef {{ status: number, headers: Record<string, string | string[]>, body?: Buffer | string, isStream?: boolean }} Given
- * @typedef {{ status: number, headers?: Record<string, string | string[]>, body?: string | Buffer | null, isStream?: boolean }} Final
- */
+/** @typedef {import('./responses.js').Response} Response */
+/** @typedef {import('./responses.js').Headers} Headers */
+/** @typedef {{ resolve: (response?: Response) => void, reject: (error: unknown) => void }} Settlers */
 
-const HELD = Symbol('pg-idempotency');
 const BODY_MAX = 64 * 1024 * 1024;
-const STREAMED = 'pg-idempotency: this response is a stream, and retries could not get it. Keep this route out of idempotency.';
-
-/** They replace the methods of a response while it is held back. They are shared by all responses, because Node runs the same functions faster. */
-const methods = {
-  write(chunk, ...rest) { return this[HELD].write(chunk, ...rest); },
-  end(...args) { return this[HELD].end(...args); },
-  writeHead(status, ...more) { return this[HELD].writeHead(status, more.at(-1)); },
-  flushHeaders() { this[HELD].flush(); },
-};
+const STREAMED =
+  'pg-idempotency: this response is a stream, and retries could not get it. ' +
+  'Keep this route out of idempotency.';
 
 /**
- * Whether an ETag is the weak one that Express makes of each body: its length and its SHA-1. The server may write the body in another way.
+ * Whether an ETag is the weak one that Express makes of each body: its length and its SHA-1. The
+ * server may write the body in another way.
  * @param {unknown} etag
  * @param {Buffer | string} [body]
  */
@@ -32,28 +23,25 @@ function isETagOfExpress(etag, body = '') {
   return parseInt(length, 16) === Buffer.byteLength(body);
 }
 
-/** Object.assign() takes several times as long. */
-function setMethods(response, { write, end, writeHead, flushHeaders }) {
-  response.write = write;
-  response.end = end;
-  response.writeHead = writeHead;
-  response.flushHeaders = flushHeaders;
-}
-
-/** The headers that a handler has added to those that were there. The length is that of the final body. */
+/**
+ * The headers that a handler has added to those that were there, except the length.
+ * @param {Record<string, unknown>} headers
+ * @param {Record<string, unknown>} before
+ */
 function addedHeaders(headers, before) {
-  /** @type {Record<string, string | string[]>} */
+  /** @type {Headers} */
   const added = {};
-  for (const name in headers) {
-    const value = headers[name];
-    if (name === 'content-length' || (name in before && String(value) === String(before[name]))) continue;
+  for (const [name, value] of Object.entries(headers)) {
+    const wasThere = name in before && String(value) === String(before[name]);
+    if (name === 'content-length' || wasThere) continue;
     added[name] = Array.isArray(value) ? value.map(String) : String(value);
   }
   return added;
 }
 
 /**
- * Calls a function when the handler has ended a response that is not held back. The event "finish" does not come if the client has gone.
+ * Calls a function when the handler has ended a response that is not held back. The event "finish"
+ * does not come if the client has gone.
  * @param {any} response
  * @param {(status: number) => void} call
  */
@@ -68,14 +56,16 @@ function afterEnd(response, call) {
 
 class HeldResponse {
   #response;
-  #methods;
+  #original;
   #before;
   #isKeyed;
+  /** @type {Settlers | undefined} */
   #settle;
-  /** @type {(Buffer | string)[]} */ #chunks = [];
+  /** @type {(Buffer | string)[]} */
+  #chunks = [];
   #size = 0;
-  #isGiven = false;
-  #isRefused = false;
+  #hasEnded = false;
+  /** Whether the handler wanted to send a part before the end. */
   #isStream = false;
   #isReleased = false;
 
@@ -87,22 +77,19 @@ class HeldResponse {
     const { end, write, writeHead, flushHeaders } = response;
     this.#response = response;
     this.#isKeyed = isKeyed;
-    this.#methods = { end, write, writeHead, flushHeaders };
+    this.#original = { end, write, writeHead, flushHeaders };
     this.#before = { statusCode: response.statusCode, headers: response.getHeaders() };
-    response[HELD] = this;
-    setMethods(response, methods);
+    this.#hold();
   }
 
   /** Whether the handler has written something, but not all of it. */
-  get hasBegun() { return this.#chunks.length > 0 && !this.#isGiven; }
+  get hasBegun() {
+    return this.#chunks.length > 0 && !this.#hasEnded;
+  }
 
-  /**
-   * Starts a handler, and resolves with the response that follows, or with nothing if the handler leaves it to others.
-   * @param {(resolve: (given?: Given) => void, reject: (error: unknown) => void) => void} start
-   * @returns {Promise<Given | undefined>}
-   */
+  /** @type {import('./handler.js').Held['next']} */
   next(start) {
-    if (this.#isGiven || this.#chunks.length) this.reset();
+    if (this.#hasEnded || this.#chunks.length > 0) this.reset();
     return new Promise((resolve, reject) => {
       this.#settle = { resolve, reject };
       start(resolve, reject);
@@ -110,11 +97,11 @@ class HeldResponse {
   }
 
   reset() {
-    this.#isGiven = false;
+    const response = this.#response;
+    this.#hasEnded = false;
     this.#chunks = [];
     this.#size = 0;
-    const response = this.#response;
-    setMethods(response, methods); // middleware of the first response, such as a session, ends a response only once
+    this.#hold(); // middleware of the first response, such as a session, ends a response only once
     for (const name of response.getHeaderNames()) response.removeHeader(name);
     this.#setHeaders(this.#before.headers);
     response.statusCode = this.#before.statusCode;
@@ -123,97 +110,140 @@ class HeldResponse {
   /** Lets others respond. */
   release() {
     this.#isReleased = true;
-    setMethods(this.#response, this.#methods);
+    Object.assign(this.#response, this.#original);
   }
 
   /**
    * Sends the response. If the handler has begun a stream, that goes on.
-   * @param {Final} final
+   * @param {Response} final
    */
-  send({ status, headers = {}, body, isStream }) {
+  send({ status, headers, body, isStream }) {
     const response = this.#response;
     this.release();
     response.statusCode = status;
     this.#setHeaders(headers);
     if (isStream) {
       for (const chunk of this.#chunks) response.write(chunk);
-      if (this.#isGiven) response.end();
-      else if (!this.#chunks.length) response.flushHeaders();
+      if (this.#hasEnded) response.end();
+      else if (this.#chunks.length === 0) response.flushHeaders();
       return;
     }
     if (body?.length) response.setHeader('Content-Length', Buffer.byteLength(body));
     else response.removeHeader('Content-Length');
     response.end(body?.length ? body : undefined);
-    if (this.#isRefused) response.write = () => true; // the handler may still write
+    if (this.#isStream) response.write = () => true; // it was refused, and the handler may go on
   }
 
-  /** After send(): what else somebody does to the response has no effect, and is no error. */
+  /** After send(): anything else that is done to the response has no effect, and is no error. */
   mute() {
     const response = this.#response;
-    const ignore = () => response;
-    Object.assign(response, { setHeader: ignore, removeHeader: ignore, writeHead: ignore, flushHeaders: ignore, end: ignore, write: () => true });
+    for (const name of ['setHeader', 'removeHeader', 'writeHead', 'flushHeaders', 'end']) {
+      response[name] = () => response;
+    }
+    response.write = () => true;
   }
 
-  writeHead(status, headers) {
+  #hold() {
     const response = this.#response;
+    response.write = this.#write.bind(this);
+    response.end = this.#end.bind(this);
+    response.writeHead = this.#writeHead.bind(this);
+    response.flushHeaders = this.#flush.bind(this);
+  }
+
+  /**
+   * @param {number} status
+   * @param {any[]} rest a reason, the headers, or both
+   */
+  #writeHead(status, ...rest) {
+    const response = this.#response;
+    const headers = rest.at(-1);
     response.statusCode = status;
-    if (Array.isArray(headers)) headers.forEach((name, i) => i % 2 || response.setHeader(name, headers[i + 1]));
-    else if (headers instanceof Object) this.#setHeaders(headers);
+    if (Array.isArray(headers)) {
+      for (let index = 0; index < headers.length; index += 2)
+        response.setHeader(headers[index], headers[index + 1]);
+    } else if (typeof headers === 'object' && headers !== null) {
+      this.#setHeaders(headers);
+    }
     return response;
   }
 
-  write(chunk, encoding, callback) {
-    if (this.#isReleased) return this.#methods.write.call(this.#response, chunk, encoding, callback); // by middleware that has kept this method
+  /**
+   * @param {Buffer | string} chunk
+   * @param {any[]} rest an encoding, a callback, or both
+   */
+  #write(chunk, ...rest) {
+    const response = this.#response;
+    // Middleware may have kept this method.
+    if (this.#isReleased) return this.#original.write.call(response, chunk, ...rest);
     if (this.#isStale) return true;
-    this.#add(chunk, encoding);
-    const done = typeof encoding === 'function' ? encoding : callback;
-    if (done) process.nextTick(done);
-    // Middleware such as a session may write the body in parts.
-    if (!this.#isKeyed || this.#size > BODY_MAX || /event-stream/.test(this.#response.getHeader('Content-Type'))) this.flush();
+    this.#add(chunk, rest[0]);
+    const callback = rest.find((argument) => typeof argument === 'function');
+    if (callback) process.nextTick(callback);
+    // With a key, parts are collected. Middleware such as a session may write the body in that way.
+    const isEndless =
+      this.#size > BODY_MAX || /event-stream/.test(response.getHeader('Content-Type'));
+    if (!this.#isKeyed || isEndless) this.#flush();
     return true;
   }
 
   /** The client should get what there is. */
-  flush() {
-    if (this.#isReleased) this.#methods.flushHeaders.call(this.#response);
+  #flush() {
+    if (this.#isReleased) this.#original.flushHeaders.call(this.#response);
     if (this.#isReleased || this.#isStale) return;
-    if (this.#isKeyed) {
-      this.#isRefused = true;
-      this.#settle.reject(new Error(STREAMED));
-    } else if (!this.#isStream) {
-      this.#isStream = true;
-      this.#settle.resolve({ status: this.#response.statusCode, headers: {}, isStream: true });
-    }
+    this.#isStream = true;
+    if (this.#isKeyed) this.#settle?.reject(new Error(STREAMED));
+    else this.#settle?.resolve({ status: this.#response.statusCode, headers: {}, isStream: true });
   }
 
-  end(...args) {
+  /** @param {any[]} args a chunk, an encoding and a callback, each of which can be missing */
+  #end(...args) {
     const response = this.#response;
-    if (this.#isReleased && !this.#isGiven) return this.#methods.end.apply(response, args);
-    if (this.#isStale || this.#isGiven) return response;
-    const callback = args.find((arg) => typeof arg === 'function');
-    const [chunk, encoding] = callback ? args.filter((arg) => arg !== callback) : args;
+    if (this.#isReleased && !this.#hasEnded) return this.#original.end.apply(response, args);
+    if (this.#isStale || this.#hasEnded) return response;
+    const callback = args.find((argument) => typeof argument === 'function');
+    const [chunk, encoding] = args.filter((argument) => typeof argument !== 'function');
     if (callback) response.once('finish', callback);
     if (chunk !== undefined && chunk !== null) this.#add(chunk, encoding);
     response.writeHead(response.statusCode); // some middleware adds its headers here
-    this.#isGiven = true;
-    const body = this.#chunks.length > 1 ? Buffer.concat(this.#chunks.map((part) => Buffer.from(part))) : this.#chunks[0];
-    if (!this.#isStream && isETagOfExpress(response.getHeader('etag'), body)) response.removeHeader('etag');
-    this.#settle.resolve({ status: response.statusCode, headers: addedHeaders(response.getHeaders(), this.#before.headers), body });
+    this.#hasEnded = true;
+    const body = this.#body;
+    if (!this.#isFlowing && isETagOfExpress(response.getHeader('etag'), body))
+      response.removeHeader('etag');
+    const headers = addedHeaders(response.getHeaders(), this.#before.headers);
+    this.#settle?.resolve({ status: response.statusCode, headers, body });
     return response;
   }
 
-  /** Whether somebody responds for an attempt that was given up. A stream goes on while its transaction commits. */
-  get #isStale() { return !this.#isStream && isStale(); }
+  get #body() {
+    const chunks = this.#chunks;
+    return chunks.length > 1 ? Buffer.concat(chunks.map((chunk) => Buffer.from(chunk))) : chunks[0];
+  }
 
+  /** Whether it is a stream that goes on while its transaction commits. */
+  get #isFlowing() {
+    return this.#isStream && !this.#isKeyed;
+  }
+
+  /** Whether somebody responds for an attempt that was given up. */
+  get #isStale() {
+    return !this.#isFlowing && isStale();
+  }
+
+  /**
+   * @param {Buffer | string} chunk
+   * @param {any} encoding
+   */
   #add(chunk, encoding) {
-    const isOther = typeof chunk === 'string' && typeof encoding === 'string' && !/^utf-?8$/i.test(encoding);
-    this.#chunks.push(isOther ? Buffer.from(chunk, /** @type {BufferEncoding} */ (encoding)) : chunk);
+    const hasEncoding = typeof chunk === 'string' && Buffer.isEncoding(encoding);
+    this.#chunks.push(hasEncoding ? Buffer.from(chunk, encoding) : chunk);
     this.#size += chunk.length;
   }
 
+  /** @param {Record<string, unknown>} headers */
   #setHeaders(headers) {
-    for (const name of Object.keys(headers)) this.#response.setHeader(name, headers[name]);
+    for (const [name, value] of Object.entries(headers)) this.#response.setHeader(name, value);
   }
 }
 
-module.exports = { BODY_MAX, HeldResponse, addedHeaders, afterEnd, STREAMED };
+module.exports = { BODY_MAX, HeldResponse, STREAMED, addedHeaders, afterEnd };

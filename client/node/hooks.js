@@ -1,4 +1,3 @@
-// @ts-check
 'use strict';
 // The functions that a handler wants to have called after the commit.
 
@@ -11,6 +10,10 @@ class Hooks {
   /** @param {(error: unknown) => void} report gets the error of a hook */
   constructor(report) {
     this.#report = report;
+  }
+
+  get isEmpty() {
+    return this.#calls.length === 0;
   }
 
   /**

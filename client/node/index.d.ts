@@ -1,21 +1,31 @@
-// The header Idempotency-Key for Express, Fastify, NestJS, Next.js, Hono and others, and tools for AI agents.
+// The header Idempotency-Key for Express, Fastify, NestJS, Next.js, Hono and others, and tools for
+// AI agents.
 
 /** Runs your handlers in one transaction with their Idempotency-Key. The pool is a pg.Pool. */
-export function idempotency<Pool extends object>(pool: Pool, options: Options): {
+export function idempotency<Pool extends object>(
+  pool: Pool,
+  options: Options,
+): {
   /** Use this pool in your handlers and your ORM. */
   pool: Pool;
   /** Wraps a handler or a router of Express: app.use('/api/v1', idempotent(api)). */
-  idempotent(handler: (request: any, response: any, next: (error?: any) => void) => unknown): (request: any, response: any, next: (error?: any) => void) => void;
+  idempotent(
+    handler: (request: any, response: any, next: (error?: any) => void) => unknown,
+  ): (request: any, response: any, next: (error?: any) => void) => void;
   /**
-   * Wraps a handler that gets a Request and returns a Response: export const POST = keyed(async (request) => ...). The first argument can also have the
-   * Request, as in Hono, SvelteKit and Remix.
+   * Wraps a handler that gets a Request and returns a Response: export const POST = keyed(...).
+   * The first argument can also have the Request, as in Hono, SvelteKit and Remix.
    */
   keyed<Handler extends (...args: any[]) => unknown>(handler: Handler): Handler;
   /**
-   * Returns registerTool() for an MCP server. In one run of an agent, a tool has one effect for the same arguments, and each call gets the first result.
+   * Returns registerTool() for an MCP server. In one run of an agent, a tool has one effect for the
+   * same arguments, and each call gets the first result.
    */
   idempotentTool<Register>(server: { registerTool: Register }): Register;
-  /** Wraps a handler that calls other services. It runs in steps, see request.idempotency.step(), and holds no connection between them. */
+  /**
+   * Wraps a handler that calls other services. It runs in steps, see request.idempotency.step(),
+   * and holds no connection between them.
+   */
   inSteps<Handler extends (...args: any[]) => unknown>(handler: Handler): Handler;
   /** A plugin for Fastify. It works for the routes that you add after it. */
   fastify(instance: any): Promise<void>;
@@ -25,50 +35,75 @@ export function idempotency<Pool extends object>(pool: Pool, options: Options): 
 
 export interface Options {
   /**
-   * The id of the user who sends the request. Without one, the Idempotency-Key has no effect. For handlers of keyed(), the second argument is their first one,
-   * such as the context of Hono. For a tool, request is the last argument of the callback.
+   * The id of the user who sends the request. Without one, the Idempotency-Key has no effect.
+   * For handlers of keyed(), the second argument is their first one, such as the context of Hono.
+   * For a tool, request is the last argument of the callback.
    */
   principal(request: any, context?: any): Id | Promise<Id>;
-  /** The name of the operation, for the table and for onEvent. The default is the method and the path. */
+  /** The name of the operation in the table and in events. The default is the method and path. */
   action?(request: any): string;
-  /** The header Location of 201 responses, such as '/api/v1/orders/{resource_id}'. The id comes from the member "id" of the body. */
+  /**
+   * The header Location of 201 responses, such as '/api/v1/orders/{resource_id}'. The id comes from
+   * the member "id" of the body.
+   */
   location?(request: any): string | undefined;
-  /** An id for your logs, which error responses contain. The default is the header Correlation-Id. */
+  /** An id for your logs, which problems contain. The default is the header Correlation-Id. */
   correlationId?(request: any): string | undefined;
   /** Whether a write request without an Idempotency-Key gets a 400. The default is false. */
   keyRequired?: boolean;
-  /** Whether a new user gets a row in the table principals. The default is true. With false, unknown users get a 401. */
+  /**
+   * Whether a new user gets a row in the table principals. The default is true. With false, unknown
+   * users get a 401.
+   */
   createPrincipals?: boolean;
   /**
-   * Whether a write request without an Idempotency-Key runs in a transaction too, which begins with its first statement and rolls back if the response
-   * is an error. The default is true.
+   * Whether a write request without an Idempotency-Key runs in a transaction too, which begins with
+   * its first statement and rolls back if the response is an error. The default is true.
    */
   transactionWithoutKey?: boolean;
-  /** For tools: the id of the run that a call belongs to. It gets the last argument of the callback. The default is _meta.run, or the id of the session. */
+  /**
+   * For tools: the id of the run that a call belongs to. It gets the last argument of the callback.
+   * The default is _meta.run, or the id of the session.
+   */
   run?(extra: any): string | number | undefined;
   /** The isolation level of all transactions. The default is that of the database. */
   isolationLevel?: 'read committed' | 'repeatable read' | 'serializable';
-  /** Called for each event, for your metrics. By default, events with the name "failed" go to console.error. */
+  /** Called for each event, for your metrics. By default, "failed" goes to console.error. */
   onEvent?(event: Event): void;
 }
 
-/** A hidden field for an HTML form, with a key of its own at each use. A double click then has one effect. Do not escape it. */
+/**
+ * A hidden field for an HTML form, with a key of its own at each use. A double click then has one
+ * effect. Do not escape it.
+ */
 export function idempotencyField(): string;
 
-/** The pages that a browser gets if such a form is refused, by the code of the error. Put your own here. */
+/** The pages that a browser gets if such a form is refused, by the code of the error. */
 export const formPages: Record<'idempotency_key_reuse' | 'request_in_progress', string>;
 
 /**
- * A UUID is used as it is. Other ids become one, as idempotency_key('user', id) makes it in SQL. An object needs a text of its own, as an ObjectId has.
- * With false, null and undefined there is no user.
+ * A UUID is used as it is. Other ids become one, as idempotency_key('user', id) makes it in SQL.
+ * An object needs a text of its own, as an ObjectId has. With false, null and undefined there is no
+ * user.
  */
 export type Id = string | number | bigint | IdObject | false | null | undefined;
 
-/** Every object has toString(), so TypeScript would accept a whole user. Return String(id) for other classes. */
+/**
+ * Every object has toString(), so TypeScript would accept a whole user. Return String(id) for other
+ * classes.
+ */
 export type IdObject = { toHexString(): string };
 
 export interface Event {
-  event: 'started' | 'replayed' | 'refused' | 'stored' | 'not_stored' | 'retried' | 'in_doubt' | 'failed';
+  event:
+    | 'started'
+    | 'replayed'
+    | 'refused'
+    | 'stored'
+    | 'not_stored'
+    | 'retried'
+    | 'in_doubt'
+    | 'failed';
   action: string;
   status?: number;
   error?: Error;
@@ -76,16 +111,23 @@ export interface Event {
 
 /** The type of request.idempotency in handlers. */
 export interface Idempotency {
-  /** A key for a call to another service, such as key('charge'). It is the same in every retry of this request. */
+  /** A key for a call to another service, such as key('charge'). It is the same in every retry. */
   key(purpose: string): string;
   /**
-   * In a handler of inSteps(): runs a function in a short transaction of its own. Its result is stored as JSON, and every retry of the request gets it,
-   * instead of running the function again. Each step of a request needs a name of its own.
+   * In a handler of inSteps(): runs a function in a short transaction of its own. Its result is
+   * stored as JSON, and every retry of the request gets it, instead of running the function again.
+   * Each step of a request needs a name of its own.
    */
   step<Result>(name: string, operation: () => Result | Promise<Result>): Promise<Result>;
-  /** This response has a secret that is shown only once. It is not stored. A retry of a success gets a 409, and a retry of an error runs again. */
+  /**
+   * This response has a secret that is shown only once. It is not stored. A retry of a success gets
+   * a 409, and a retry of an error runs again.
+   */
   oneTimeSecret(): void;
-  /** Calls a function after the commit, for jobs and mails. It is not called if the request is refused, and never twice. In a step, it follows that step's commit. */
+  /**
+   * Calls a function after the commit, for jobs and mails. It is not called if the request is
+   * refused, and never twice. In a step, it follows that step's commit.
+   */
   onCommit(call: () => unknown): void;
   /** 1, and one more each time that the database asks for a new attempt. */
   readonly attempt: number;
@@ -93,12 +135,18 @@ export interface Idempotency {
 
 declare global {
   namespace Express {
-    interface Request { idempotency: Idempotency }
+    interface Request {
+      idempotency: Idempotency;
+    }
   }
   /** Handlers of keyed() get a Request that has it. */
-  interface Request { idempotency?: Idempotency }
+  interface Request {
+    idempotency?: Idempotency;
+  }
 }
 // @ts-ignore: you may not have installed it
 declare module 'fastify' {
-  interface FastifyRequest { idempotency: Idempotency }
+  interface FastifyRequest {
+    idempotency: Idempotency;
+  }
 }

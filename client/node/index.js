@@ -1,42 +1,61 @@
 'use strict';
 // The functions of this package. See README.md and index.d.ts.
-const { pathOf } = require('./body.js');
-const { express, nest } = require('./express.js');
-const { fastify } = require('./fastify.js');
+const { expressWrapper } = require('./express.js');
+const { fastifyPlugin } = require('./fastify.js');
+const { pathOf } = require('./fingerprint.js');
 const { formPages, idempotencyField } = require('./form.js');
 const { printable } = require('./log.js');
-const { ambient, checkPool, lender } = require('./pool.js');
-const { inSteps } = require('./steps.js');
-const { tool } = require('./tool.js');
-const { web } = require('./web.js');
+const { nestInterceptor } = require('./nest.js');
+const { ambient, checkPool, databaseOf } = require('./pool.js');
+const { stepsWrapper } = require('./steps.js');
+const { Store } = require('./store.js');
+const { toolWrapper } = require('./tool.js');
+const { webWrapper } = require('./web.js');
 
+/** @type {Omit<import('./exchange.js').Options, 'principal'>} */
 const defaults = {
-  action: ({ method, originalUrl, url, routeOptions }) => `${method} ${routeOptions?.url ?? pathOf(originalUrl ?? new URL(url).pathname)}`,
-  correlationId: ({ headers }) => (typeof headers.get === 'function' ? headers.get('correlation-id') : headers['correlation-id']),
+  action({ method, originalUrl, url, routeOptions }) {
+    return `${method} ${routeOptions?.url ?? pathOf(originalUrl ?? new URL(url).pathname)}`;
+  },
+  correlationId({ headers }) {
+    return typeof headers.get === 'function'
+      ? headers.get('correlation-id')
+      : headers['correlation-id'];
+  },
   createPrincipals: true,
-  isolationLevel: undefined,
   keyRequired: false,
   location: () => undefined,
-  onEvent: ({ event, action, error }) => {
+  onEvent({ event, action, error }) {
     if (event === 'failed') console.error('%s:', printable(action), error);
   },
   run: ({ _meta, sessionId }) => _meta?.run ?? sessionId,
   transactionWithoutKey: true,
 };
 
-function idempotency(pool, options) {
+/**
+ * @param {import('pg').Pool} pool
+ * @param {import('./index.js').Options} given
+ */
+function idempotency(pool, given) {
   checkPool(pool);
-  const context = { pool, take: lender(pool), running: new Map(), options: { ...defaults, ...options } };
-  const idempotent = express(context);
-  const stepsNeedKey = web({ ...context, options: { ...context.options, keyRequired: true } });
+  const options = { ...defaults, ...given };
+  /** @type {import('./exchange.js').Shared} */
+  const shared = {
+    options,
+    database: databaseOf(pool, options.isolationLevel),
+    store: new Store(),
+    running: new Map(),
+  };
+  const idempotent = expressWrapper(shared);
+  const keyedForSteps = webWrapper({ ...shared, options: { ...options, keyRequired: true } });
   return {
     pool: ambient(pool),
     idempotent,
-    keyed: web(context),
-    inSteps: inSteps(idempotent, stepsNeedKey),
-    idempotentTool: tool(context),
-    fastify: fastify(context),
-    interceptor: nest(context),
+    keyed: webWrapper(shared),
+    inSteps: stepsWrapper(idempotent, keyedForSteps),
+    idempotentTool: toolWrapper(shared),
+    fastify: fastifyPlugin(shared),
+    interceptor: nestInterceptor(shared),
   };
 }
 

@@ -1,12 +1,21 @@
 'use strict';
-// Keys that are made from other values, as idempotency_key does it in SQL.
+// The user and the key of a request, and keys that are made from other values.
 const { isUtf8 } = require('node:buffer');
-const { createHash, randomUUID } = require('node:crypto');
+const { createHash } = require('node:crypto');
 
 const NIL = '00000000-0000-0000-0000-000000000000';
 
-const isUuid = (value) => /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/i.test(value);
+/**
+ * @param {unknown} value
+ * @returns {value is string}
+ */
+const isUuid = (value) =>
+  typeof value === 'string' && /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/i.test(value);
 
+/**
+ * The same as idempotency_key in SQL.
+ * @param {string[]} parts
+ */
 function derivedKey(...parts) {
   const joined = parts.map((part) => `${Buffer.byteLength(part)}:${part}`).join('');
   const hash = createHash('sha256').update(joined).digest().subarray(0, 16);
@@ -15,60 +24,46 @@ function derivedKey(...parts) {
   return hash.toString('hex').replace(/(.{8})(.{4})(.{4})(.{4})/, '$1-$2-$3-$4-');
 }
 
-const principals = new Map(); // those that were derived of late
-
-/** Whether the text of an id tells its user from others. */
+/**
+ * Whether the text of an id tells its user from others.
+ * @param {unknown} id
+ */
 function hasOwnText(id) {
   if (typeof id === 'string' || typeof id === 'bigint') return true;
   if (typeof id === 'number') return Number.isFinite(id);
-  if (typeof id !== 'object' || typeof id.toString !== 'function') return false;
+  if (typeof id !== 'object' || typeof id?.toString !== 'function') return false;
   if (Buffer.isBuffer(id)) return isUtf8(id); // all other bytes become the same character
   return !/\[object \w+\]/.test(String(id));
 }
 
-/** The principal of a user with any kind of id. */
-function principalOf(id) {
+/**
+ * The id of a user as a text that the server takes, or nothing if there is no user.
+ * @param {unknown} id from the option principal
+ */
+function userOf(id) {
   if (id === undefined || id === null || id === false) return undefined;
   if (!hasOwnText(id)) {
-    throw new TypeError('pg-idempotency: principal() returned a value whose text is the same for different users. Return the id of the user, such as req.user.id.');
+    throw new TypeError(
+      'pg-idempotency: principal() returned a value whose text is the same for different users. ' +
+        'Return the id of the user, such as req.user.id.',
+    );
   }
   const text = String(id);
-  if (isUuid(text)) return text.toLowerCase();
-  let principal = principals.get(text);
-  if (!principal) {
-    if (principals.size === 1000) principals.clear();
-    principals.set(text, (principal = derivedKey('user', text)));
-  }
-  return principal;
+  const isRefusedByServer = text === '' || text.includes('\0') || /\p{Surrogate}/u.test(text);
+  return isRefusedByServer ? principalOf(text) : text;
 }
 
-/** Becomes request.idempotency in a handler. */
-class Idempotency {
-  attempt = 0;
-  hasSecret = false;
-  #principal;
-  #key;
+/**
+ * The principal as the server makes it. We need it only for requests that never reach the server.
+ * @param {string} user
+ */
+const principalOf = (user) => (isUuid(user) ? user.toLowerCase() : derivedKey('user', user));
 
-  constructor(principal, onCommit) {
-    this.#principal = principal ?? NIL;
-    this.onCommit = onCommit;
-  }
+/**
+ * JSON in PostgreSQL has no NUL. The server refuses a key with the replacement character.
+ * @param {unknown} key
+ */
+const passable = (key) =>
+  typeof key === 'string' ? key.replace(/\0|\P{ASCII}/gu, '\ufffd') : '\ufffd';
 
-  /** The key that the server makes of the header. It is the same for every spelling. Without one, it is a new one each time. */
-  useKey(key) { this.#key = key; }
-
-  start() {
-    this.attempt++;
-    this.hasSecret = false;
-  }
-
-  /** The exchange replaces both if it runs the handler in a transaction. */
-  beginSteps() { throw Object.assign(new Error('This operation needs the header Idempotency-Key.'), { status: 400, statusCode: 400, expose: true }); }
-  step = () => { throw new Error('pg-idempotency: this handler has steps, so wrap it in inSteps()'); };
-
-  // Handlers may take them out of their object.
-  key = (purpose) => derivedKey(this.#principal, (this.#key ??= randomUUID()), purpose);
-  oneTimeSecret = () => { this.hasSecret = true; };
-}
-
-module.exports = { Idempotency, isUuid, principalOf };
+module.exports = { NIL, derivedKey, isUuid, passable, principalOf, userOf };

@@ -1,19 +1,23 @@
-// @ts-check
 'use strict';
 // A client as the handler sees it. Until the response, its queries run in the transaction of the
 // request. Later ones wait for the commit, and get a connection of their own.
 const { callbackify } = require('node:util');
-const { isCursor, refuseCursor } = require('./cursor.js');
+const { refuseCursor } = require('./cursor.js');
+const { isCursor, textOf } = require('./driver.js');
 const { locksAfter } = require('./locks.js');
 
-/** @typedef {{ client: any, release: (discards: any) => void }} Loan */
+/** @typedef {import('./connection.js').Loan} Loan */
 
 const OVER = 'pg-idempotency: the transaction of this request has ended';
 
-/** @param {any[]} query the arguments of client.query() */
-function textOf([first]) {
-  const text = first?.text ?? first?.cursor?.text ?? first;
-  return typeof text === 'string' ? text : '';
+/**
+ * Reads a member of the object behind a proxy.
+ * @param {any} target
+ * @param {string | symbol} name
+ */
+function member(target, name) {
+  const value = target[name];
+  return typeof value === 'function' ? value.bind(target) : value;
 }
 
 /**
@@ -40,7 +44,10 @@ class Link {
   /** @type {Promise<Loan> | undefined} */
   #own;
   #locks = 0;
-  #isReleased = false;
+  /** The pool closes a client that is released with an error. */
+  #isDiscarded = false;
+
+  isReleased = false;
 
   /**
    * @param {import('./transaction.js').Transaction} transaction
@@ -64,16 +71,28 @@ class Link {
     this.#own = Promise.resolve(loan);
   }
 
+  /**
+   * The client of the request, with the query() and the release() of this link.
+   * @param {any} client
+   */
+  asClient(client) {
+    /** @type {ProxyHandler<any>['get']} */
+    const get = (target, name) =>
+      name === 'query' || name === 'release' ? this[name] : member(target, name);
+    return new Proxy(client, { get });
+  }
+
   query = queryFunction(async (query) => {
     const transaction = this.#transaction;
     const text = textOf(query);
-    if (!transaction.left) {
+    if (this.#isDiscarded) throw new Error('pg-idempotency: this client was closed by release()');
+    if (!transaction.isLeft) {
       const result = transaction.query(this, query);
-      if (transaction.open) this.#locks = locksAfter(this.#locks, text);
+      if (transaction.queries === 'run') this.#locks = locksAfter(this.#locks, text);
       return result;
     }
     // The rest of a transaction that was rolled back must not be committed.
-    if (this.#isReleased || transaction.isInTransaction(this)) throw new Error(OVER);
+    if (this.isReleased || transaction.isInTransaction(this)) throw new Error(OVER);
     await transaction.outcome();
     const { client } = await (this.#own ??= this.#connect());
     this.#locks = locksAfter(this.#locks, text);
@@ -81,10 +100,11 @@ class Link {
   });
 
   release = (/** @type {unknown} */ error) => {
-    if (this.#isReleased) return;
-    this.#isReleased = true;
+    if (this.isReleased) return;
+    this.isReleased = true;
+    this.#isDiscarded = Boolean(error);
     const transaction = this.#transaction;
-    if (transaction.open) {
+    if (transaction.queries === 'run') {
       this.#locks = 0; // they stay in the session, as they do in a pool
       transaction.rollBack(this);
       return;
@@ -104,4 +124,4 @@ class Link {
   }
 }
 
-module.exports = { Link, OVER, queryFunction, textOf };
+module.exports = { Link, OVER, member, queryFunction };

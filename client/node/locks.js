@@ -1,4 +1,3 @@
-// @ts-check
 'use strict';
 // Advisory locks of a session. A handler releases one after its COMMIT, which is only a savepoint.
 // The next holder would not see the rows, so the transaction of the request takes the lock too.

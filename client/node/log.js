@@ -1,4 +1,3 @@
-// @ts-check
 'use strict';
 // Warnings, and text from clients in the log.
 

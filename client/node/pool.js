@@ -1,38 +1,59 @@
-// @ts-check
 'use strict';
 // The pool for handlers and ORMs, and the connections for transactions of requests.
-const { queryFunction } = require('./link.js');
-const { current, member } = require('./transaction.js');
+const { DeferredConstraints } = require('./deferred.js');
+const { member, queryFunction } = require('./link.js');
+const { Queue } = require('./queue.js');
+const { current, isInside } = require('./transaction.js');
 
 /** @typedef {import('pg').Pool} Pool */
+/** @typedef {import('./transaction.js').Transaction} Transaction */
+/**
+ * What each transaction needs.
+ * @typedef {object} Database
+ * @property {() => Promise<import('./connection.js').Loan>} take
+ * @property {string} begin
+ * @property {DeferredConstraints} deferred
+ */
+
+const TOO_MANY_CONNECTIONS = '53300';
+// A stack trace takes time, so only the first queries are examined.
+const PRISMA_CHECKS = 100;
 
 /**
- * Lends connections, but leaves one of the pool to others, such as an error handler that writes a log. Otherwise they could wait for a connection that
- * their own request holds.
+ * Lends connections, but leaves one of the pool to others, such as an error handler that writes a
+ * log. Otherwise they could wait for a connection that their own request holds.
  * @param {Pool} pool
+ * @returns {Database['take']}
  */
-function lender(pool) {
-  let free = Math.max(1, pool.options.max - 1);
-  /** @type {(() => void)[]} */
-  const waiting = [];
-  const giveBack = () => {
-    if (waiting.length) waiting.shift()?.();
-    else free++;
-  };
+function lenderOf(pool) {
+  const queue = new Queue(Math.max(1, (pool.options.max ?? 10) - 1));
   return async () => {
-    if (free) free--;
-    else await new Promise((resolve) => { waiting.push(() => resolve(undefined)); });
+    if (!(await queue.enter(pool.options.connectionTimeoutMillis || Infinity))) {
+      const error = new Error(
+        'pg-idempotency: no connection became free within connectionTimeoutMillis',
+      );
+      throw Object.assign(error, { code: TOO_MANY_CONNECTIONS });
+    }
     const client = await pool.connect().catch((error) => {
-      giveBack();
+      queue.leave();
       throw error;
     });
-    /** @param {boolean} discards */
-    const release = (discards) => {
+    const release = (/** @type {boolean} */ discards) => {
       client.release(discards);
-      giveBack();
+      queue.leave();
     };
     return { client, release };
   };
+}
+
+/**
+ * @param {Pool} pool
+ * @param {string | undefined} isolationLevel
+ * @returns {Database}
+ */
+function databaseOf(pool, isolationLevel) {
+  const begin = isolationLevel ? `BEGIN ISOLATION LEVEL ${isolationLevel}` : 'BEGIN';
+  return { take: lenderOf(pool), begin, deferred: new DeferredConstraints() };
 }
 
 /**
@@ -42,12 +63,70 @@ function lender(pool) {
 function checkPool(pool) {
   if (typeof pool?.connect === 'function' && typeof pool.on === 'function' && pool.options) return;
   const isPostgresJs = typeof pool === 'function' && typeof pool.unsafe === 'function';
-  const given = isPostgresJs ? 'postgres.js' : pool?.constructor?.name ?? pool;
-  throw new TypeError(`pg-idempotency: idempotency() needs a pool of the package pg, but got ${given}. Pass new pg.Pool(), and write through the pool that it returns.`);
+  const given = isPostgresJs ? 'postgres.js' : (pool?.constructor?.name ?? pool);
+  throw new TypeError(
+    `pg-idempotency: idempotency() needs a pool of the package pg, but got ${given}. ` +
+      'Pass new pg.Pool(), and write through the pool that it returns.',
+  );
+}
+
+/** @param {Pool} pool */
+function warnOfDirectUse(pool) {
+  const warn = () => {
+    if (!isInside()) return;
+    pool.off('acquire', warn);
+    process.emitWarning(
+      'A handler uses the original pool, so that work is outside of the transaction of its ' +
+        'request. Use the pool that idempotency() returns.',
+    );
+  };
+  pool.on('acquire', warn);
+}
+
+/** Returns a function that warns if Prisma calls it. */
+function prismaDetector() {
+  let checksLeft = PRISMA_CHECKS;
+  return () => {
+    if (checksLeft === 0) return;
+    checksLeft--;
+    if (!new Error().stack?.includes('@prisma/adapter-pg')) return;
+    checksLeft = 0;
+    process.emitWarning(
+      'Prisma can run reads of several requests in the transaction of one of them. ' +
+        'Put the queries of a handler into $transaction().',
+    );
+  };
 }
 
 /**
- * The pool for handlers and ORMs. Under idempotent() it has one connection: that of the request.
+ * @param {Pool} pool
+ * @param {Transaction} transaction
+ */
+function queryIn(pool, transaction) {
+  return queryFunction(async (query) => {
+    if (!transaction.isLeft) return transaction.query(pool, query);
+    await transaction.outcome();
+    return member(pool, 'query')(...query);
+  });
+}
+
+/**
+ * @param {Pool} pool
+ * @param {Transaction} transaction
+ */
+function connectIn(pool, transaction) {
+  const connect = async () => {
+    if (!transaction.isLeft) return transaction.connect(pool);
+    await transaction.outcome();
+    return pool.connect();
+  };
+  /** @param {(error: unknown, client?: unknown, release?: unknown) => void} [done] */
+  return (done) =>
+    done ? connect().then((client) => done(undefined, client, client.release), done) : connect();
+}
+
+/**
+ * The pool for handlers and ORMs. In a request it has one connection: that of the request.
  * @param {Pool} pool
  * @returns {Pool}
  */
@@ -55,37 +134,18 @@ function ambient(pool) {
   // A lost connection is an event. Without a listener it ends the process.
   const ignore = () => {};
   pool.on('error', ignore).on('connect', (client) => client.on('error', ignore));
-  const warn = () => {
-    if (!current.getStore()?.open) return;
-    pool.off('acquire', warn);
-    process.emitWarning('A handler uses the original pool, so that work is outside of the transaction of its request. Use the pool that idempotency() returns.');
-  };
-  pool.on('acquire', warn);
-  let checks = 100; // a stack trace takes time
-  const warnOfPrisma = () => {
-    if (!checks || !checks-- || !new Error().stack?.includes('@prisma/adapter-pg')) return;
-    checks = 0;
-    process.emitWarning('Prisma can run reads of several requests in the transaction of one of them. Put the queries of a handler into $transaction().');
-  };
+  warnOfDirectUse(pool);
+  const warnOfPrisma = prismaDetector();
   return new Proxy(pool, {
-    get: (target, name) => {
+    get(target, name) {
       const transaction = current.getStore();
-      if (!transaction || transaction.isResumed || (name !== 'connect' && name !== 'query')) return member(target, name);
-      if (name === 'query') {
-        if (transaction.open) warnOfPrisma();
-        return queryFunction(async (query) => {
-          if (!transaction.left) return transaction.query(target, query);
-          await transaction.outcome();
-          return member(target, name)(...query);
-        });
-      }
-      /** @param {Function} [done] */
-      return (done) => {
-        const connection = transaction.left ? transaction.outcome().then(() => target.connect()) : transaction.connection(target);
-        return done ? connection.then((/** @type {any} */ one) => done(undefined, one, one.release), done) : connection;
-      };
+      if (!transaction || transaction.queries === 'pool') return member(target, name);
+      if (name === 'connect') return connectIn(target, transaction);
+      if (name !== 'query') return member(target, name);
+      if (transaction.queries === 'run') warnOfPrisma();
+      return queryIn(target, transaction);
     },
   });
 }
 
-module.exports = { ambient, checkPool, lender };
+module.exports = { ambient, checkPool, databaseOf };

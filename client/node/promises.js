@@ -1,13 +1,12 @@
-// @ts-check
 'use strict';
 // Promises for callbacks and for time limits.
 
-/** @typedef {{ promise: Promise<any>, resolve: (value?: any) => void, reject: (error: unknown) => void }} Resolvers */
+/** @typedef {{ promise: Promise<boolean>, resolve: (value: boolean) => void }} Resolvers */
 
 /** Promise.withResolvers(), which Node has from version 22 on. */
 function withResolvers() {
   const resolvers = /** @type {Resolvers} */ ({});
-  resolvers.promise = new Promise((resolve, reject) => { Object.assign(resolvers, { resolve, reject }); });
+  resolvers.promise = new Promise((resolve) => (resolvers.resolve = resolve));
   return resolvers;
 }
 
@@ -19,7 +18,8 @@ function withResolvers() {
 function within(milliseconds, event) {
   /** @type {NodeJS.Timeout} */
   let timer;
-  return Promise.race([event, new Promise((resolve) => { timer = setTimeout(resolve, milliseconds, false); })]).finally(() => clearTimeout(timer));
+  const end = new Promise((resolve) => (timer = setTimeout(resolve, milliseconds, false)));
+  return Promise.race([event, end]).finally(() => clearTimeout(timer));
 }
 
 module.exports = { withResolvers, within };

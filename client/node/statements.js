@@ -1,170 +1,218 @@
-// @ts-check
 'use strict';
-// Statements that share a round trip, on a client of node-postgres.
+// Runs the statements of a handler so that they have the effect that they would have on connections
+// of their own. If the effect would differ, the request fails.
+const { statementsWithControl } = require('./control.js');
+const { CHECK_DEFERRED } = require('./deferred.js');
+const { isCursor, textOf } = require('./driver.js');
+const { HOLD_LOCKS, releasesLock, takesLock } = require('./locks.js');
+const { outsideOfTransaction } = require('./savepoints.js');
+const { reasons } = require('./session.js');
+const { LocalSettings, changesIn } = require('./settings.js');
 
-/** @typedef {[text: string, values?: unknown[], name?: string]} Statement */
+/** @typedef {import('./control.js').Control} Control */
+/** @typedef {import('./driver.js').Query} Query */
+/** @typedef {{ text: string, query: Query, control?: Control }} Statement one of the handler */
+/** @typedef {(link: object, before: string[], query: Query) => Promise<any>} Send */
 
-/**
- * Names of the statements that the server has prepared for a connection. A connection through PgBouncer is not in here: it reaches another process
- * of the server in each transaction.
- * @type {WeakMap<object, Set<string>>}
- */
-const prepared = new WeakMap();
+// A notification is an effect, but it needs no transaction id before the commit.
+const NOTIFIES = /(^|;)\s*notify\b|\bpg_notify\b/i;
+const HAS_CHANGED_ROWS = /^(INSERT|UPDATE|DELETE|MERGE).* [1-9]/;
 
-/**
- * For each connection, one of its class that only collects messages.
- * @type {WeakMap<object, any>}
- */
-const collectors = new WeakMap();
-
-/**
- * The messages that a function sends, in one piece. A socket takes several pieces more slowly.
- * @param {any} connection
- * @param {(collector: any) => void} send
- */
-function messagesOf(connection, send) {
-  /** @type {Buffer[]} */
-  const pieces = [];
-  let collector = collectors.get(connection);
-  if (!collector) collectors.set(connection, (collector = Object.create(Object.getPrototypeOf(connection))));
-  collector.stream = { writable: true, write: (/** @type {Buffer} */ piece) => pieces.push(piece) };
-  collector.parsedStatements = connection.parsedStatements; // a Query looks into them
-  collector.submittedNamedStatements = connection.submittedNamedStatements;
-  send(collector);
-  collector.stream = undefined;
-  return Buffer.concat(pieces);
+/** @param {Query} query */
+function valuesOf([first, values = first?.values]) {
+  return Array.isArray(values) ? values : [];
 }
 
 /**
- * @param {any} connection
- * @param {string | undefined} statement its name
- * @param {unknown[]} values
+ * A query as one statement. A text with several is split if one of them is transaction control.
+ * @param {Query} query
+ * @returns {Statement[]}
  */
-function execute(connection, statement, values) {
-  connection.bind({ statement, values: values.map((value) => (value == null || Buffer.isBuffer(value) ? value : String(value))) });
-  connection.execute();
+function statementsOf(query) {
+  const [first] = query;
+  const text = textOf(query);
+  const parts = statementsWithControl(text);
+  if (parts.length === 0) return [{ text, query }];
+  if (isCursor(first)) return [{ text, query, control: { command: 'unknown' } }];
+  const isPrepared = Boolean(first.name) || valuesOf(query).length > 0;
+  if (parts.length > 1 && isPrepared) return [{ text, query }]; // the server refuses that
+  const config = typeof first === 'object' ? first : {};
+  return parts.map((part) => ({ ...part, query: [{ ...config, text: part.text }] }));
 }
 
-/** @type {Map<string, Buffer>} */
-const constants = new Map();
-
-/**
- * The messages that run a prepared statement without values, such as COMMIT. They are the same each time.
- * @param {any} connection
- * @param {string} statement its name
- */
-function constant(connection, statement) {
-  if (!constants.has(statement)) constants.set(statement, messagesOf(connection, (collector) => execute(collector, statement, [])));
-  return constants.get(statement);
-}
-
-/** Statements of ours. client.query() takes it, as it takes a cursor, and calls back with the first row of each, as text. */
-class Batch {
-  /** @type {Statement[]} */ #statements;
-  /** @type {any[]} */ #rows = [];
-  #row;
-  #prepared;
-
-  query_timeout;
-  /** The client sets it. @type {any} */
-  callback;
+class Statements {
+  #session;
+  #savepoints;
+  #deferred;
+  #send;
 
   /**
-   * @param {Statement[]} statements
-   * @param {number | false} [timeout] that an application has for its own queries. One of ours may wait for a slow one of them, so it has none.
+   * @param {object} parts
+   * @param {import('./session.js').Session} parts.session
+   * @param {import('./savepoints.js').Savepoints} parts.savepoints
+   * @param {import('./deferred.js').DeferredConstraints} parts.deferred
+   * @param {Send} parts.send runs a query after some commands of ours
    */
-  constructor(statements, timeout) {
-    this.#statements = statements;
-    this.query_timeout = timeout && 2 ** 31 - 1; // the client starts a timer for each limit
+  constructor({ session, savepoints, deferred, send }) {
+    this.#session = session;
+    this.#savepoints = savepoints;
+    this.#deferred = deferred;
+    this.#send = send;
   }
 
-  submit(connection) {
-    this.#prepared = prepared.get(connection);
-    connection._send(messagesOf(connection, (collector) => this.#send(collector)));
+  /**
+   * Runs the statements of one query, in its turn.
+   * @param {object} link stands for the connection that the query would have without this package
+   * @param {Statement[]} statements
+   */
+  run(link, statements) {
+    return statements.length > 1
+      ? this.#runText(link, statements)
+      : this.#runOne(link, statements[0]);
   }
 
-  #send(connection) {
-    for (const [text, values = [], name] of this.#statements) {
-      const statement = this.#prepared && name;
-      if (!this.#prepared?.has(statement)) {
-        if (statement) connection.close({ type: 'S', name }); // after an error, the server may have it already
-        connection.parse({ name: statement, text });
+  /**
+   * As in PostgreSQL, the statements outside of BEGIN and COMMIT share an implicit transaction, and
+   * the first error ends the text.
+   * @param {object} link
+   * @param {Statement[]} statements
+   */
+  async #runText(link, statements) {
+    const results = [];
+    let isImplicit = false;
+    /** @param {Control['command']} command */
+    const control = (command) =>
+      this.#runOne(link, { text: command, query: [], control: { command } });
+    try {
+      for (const statement of statements) {
+        if (statement.control?.name && isImplicit)
+          throw outsideOfTransaction(statement.control.command);
+        if (statement.control) {
+          isImplicit = false;
+        } else if (!this.#savepoints.isInTransaction(link)) {
+          await control('BEGIN');
+          isImplicit = true;
+        }
+        results.push(await this.#runOne(link, statement));
       }
-      if (statement && !values.length) connection._send(constant(connection, statement));
-      else execute(connection, statement, values);
+      if (isImplicit) await control('COMMIT');
+      return results;
+    } catch (/** @type {any} */ error) {
+      if (isImplicit) await control('ROLLBACK');
+      // PostgreSQL would have found a syntax error before it ran any of the statements.
+      if (error.code === '42601' && results.length > 0) this.#session.doom(error);
+      throw error;
     }
-    connection.sync();
   }
 
-  handleRowDescription() {}
-  handleDataRow({ fields }) { this.#row ??= fields; }
-  handleCommandComplete() {
-    if (this.#name) this.#prepared?.add(this.#name);
-    this.#rows.push(this.#row);
-    this.#row = undefined;
+  /**
+   * @param {object} link
+   * @param {Statement} statement
+   */
+  async #runOne(link, statement) {
+    const session = this.#session;
+    const savepoints = this.#savepoints;
+    await savepoints.check();
+    if (session.failure) return savepoints.refuse(link, statement.control);
+    const { owner } = savepoints;
+    if (savepoints.isInTransaction(link) && owner?.link !== link)
+      throw session.doom(reasons.overlap);
+    if (!session.connection.isTaken) await session.connection.run([]);
+    if (statement.control) return savepoints.control(link, statement.control);
+    session.usesLocks ||= takesLock(statement.text);
+    session.hasNotified ||= NOTIFIES.test(statement.text);
+    if (!owner) return this.#runAlone(link, statement);
+    if (owner.link === link) return this.#runInside(owner, statement);
+    return savepoints.setAsideFor(() => this.#runAlone(link, statement));
   }
-  handleError(error) {
-    // The handler has deallocated it, or another version of the function returns other columns.
-    if (this.#prepared?.has(this.#name) && ['26000', '0A000'].includes(error.code)) {
-      this.#prepared.clear();
-      error.isStale = true;
-    }
-    this.callback(error);
-  }
-  handleReadyForQuery() { this.callback(undefined, this.#rows); }
 
-  /** Of the statement that is running. */
-  get #name() { return this.#statements[this.#rows.length]?.[2]; }
+  /**
+   * A statement in a transaction of its link.
+   * @param {import('./savepoints.js').Owner} owner
+   * @param {Statement} statement
+   */
+  async #runInside(owner, { text, query }) {
+    const session = this.#session;
+    const { isAborted } = session;
+    const changes = isAborted ? [] : changesIn(text, valuesOf(query));
+    this.#savepoints.markUsed();
+    if (NOTIFIES.test(text)) this.#savepoints.protectWorkOf(owner.link);
+    await session.command(owner.settings.prepareFor(changes));
+    const holdLocks = releasesLock(text) && !isAborted ? [HOLD_LOCKS] : [];
+    try {
+      const result = await this.#send(owner.link, [...session.guard.leave(), ...holdLocks], query);
+      owner.settings.keepLasting(changes);
+      owner.hasWritten ||= HAS_CHANGED_ROWS.test(session.connection.lastCommand);
+      return result;
+    } catch (/** @type {any} */ error) {
+      if (error.code === '25001') session.doom(error); // a savepoint cannot have an isolation level
+      throw error;
+    }
+  }
+
+  /**
+   * A single statement. Without this package it would be a transaction of its own.
+   * @param {object} link
+   * @param {Statement} statement
+   */
+  async #runAlone(link, statement) {
+    const session = this.#session;
+    const changes = changesIn(statement.text, valuesOf(statement.query));
+    const others = this.#savepoints.changedSettings;
+    if (changes.length === 0 && others.length === 0) return this.#runGuarded(link, statement);
+
+    const settings = new LocalSettings();
+    await session.hideSettings(others, settings);
+    await session.command(settings.prepareFor(changes));
+    try {
+      const result = await this.#runGuarded(link, statement);
+      settings.keepLasting(changes);
+      return result;
+    } finally {
+      await this.#savepoints.check();
+      if (!session.failure) await session.command(settings.restore());
+    }
+  }
+
+  /**
+   * The handler can go on after the error of a single statement, as it can without this package.
+   * @param {object} link
+   * @param {Statement} statement
+   */
+  async #runGuarded(link, { text, query }) {
+    const session = this.#session;
+    const isBeside = this.#savepoints.owner !== undefined;
+    const commands = releasesLock(text) ? [HOLD_LOCKS] : [];
+    try {
+      const result = await this.#send(
+        link,
+        session.guard.enter({ commands, isRequired: isBeside }),
+        query,
+      );
+      const tag = session.connection.lastCommand;
+      if (!tag.startsWith('SELECT')) session.guard.countWrite();
+      const hasChangedRows = HAS_CHANGED_ROWS.test(tag);
+      if (isBeside) await this.#endBeside(link, hasChangedRows || NOTIFIES.test(text));
+      else if (this.#deferred.exist) await session.connection.send([], [CHECK_DEFERRED]);
+      session.hasCommittedWrite ||= hasChangedRows;
+      return result;
+    } catch (/** @type {any} */ error) {
+      if (error.code === '25006' && isBeside) throw session.doom(reasons.readOnlyBeside);
+      if (error.code === '2D000') session.doom(error); // a procedure has tried to commit
+      throw error;
+    }
+  }
+
+  /**
+   * Ends a single statement that could not wait for the open transaction of another link.
+   * @param {object} link
+   * @param {boolean} hasKnownEffect a SELECT can have one too, which only the server knows
+   */
+  async #endBeside(link, hasKnownEffect) {
+    const session = this.#session;
+    const hasEffect = hasKnownEffect || (await session.endAndAsk(session.guard.leave()));
+    if (hasEffect) await this.#savepoints.keepBeside(link);
+  }
 }
 
-/** @type {WeakMap<Function, new (before: string[], ...query: any[]) => any>} */
-const classes = new WeakMap();
-
-/**
- * A query of the handler, which is one statement, and commands that go before it in the same round trip.
- * @param {any} client
- * @param {string[]} before
- * @param {any[]} query the arguments of client.query()
- */
-function queryAfter(client, before, query) {
-  const { Query } = client.constructor;
-  let Following = classes.get(Query);
-  if (!Following) {
-    Following = class extends Query {
-      #before;
-      #left = 0; // of the commands before it
-
-      constructor(commands, ...rest) {
-        super(...rest);
-        this.#before = commands;
-        const { name } = this;
-        // The client takes the first statement that is parsed for the one that has the name.
-        if (name) Object.defineProperty(this, 'name', { get: () => (this.#left ? undefined : name) });
-      }
-
-      /** In one text with the query, a wrong query would keep the server from running the commands. */
-      requiresPreparation() { return true; }
-
-      prepare(connection) {
-        connection._send(messagesOf(connection, (collector) => {
-          for (const text of this.#before) {
-            collector.parse({ text });
-            collector.bind();
-            collector.execute();
-          }
-          super.prepare(collector);
-        }));
-        this.#left = this.#before.length;
-      }
-
-      handleCommandComplete(message, connection) {
-        if (this.#left) this.#left--;
-        else super.handleCommandComplete(message, connection);
-      }
-    };
-    classes.set(Query, Following);
-  }
-  return new Following(before, ...query);
-}
-
-module.exports = { Batch, prepared, queryAfter };
+module.exports = { Statements, statementsOf };

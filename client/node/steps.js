@@ -1,38 +1,164 @@
 'use strict';
-// Handlers in steps. Each step is a short transaction with a key of its own, and between them the handler holds no connection. exchange.js runs the steps.
-const { requestOf } = require('./web.js');
+// Handlers in steps. Each step is a short transaction with a stored result, and between them the
+// handler holds no connection.
+const { Attempts } = require('./attempts.js');
+const { Context } = require('./context.js');
+const { printable } = require('./log.js');
+const { requestOf } = require('./request.js');
+const { responseOfServer, unavailable } = require('./responses.js');
+const { Unavailable } = require('./retry.js');
+
+/** @typedef {import('./responses.js').Response} Response */
+/** @typedef {import('./transaction.js').Transaction} Transaction */
+/** @typedef {(...args: any[]) => any} AnyHandler */
 
 /**
- * An error of another service is not the final response: a 409 of a bank can mean that its key is in use. So the request has to go on.
- * An error with the member expose is one that the handler has made for its client.
+ * The error that ends a handler whose request gets this response in place of its own.
+ * @param {Response} response
  */
-function unfinished(error) {
-  if (!((error?.status ?? error?.statusCode) < 500) || error.expose) return error;
-  const headers = { 'Retry-After': '1' };
-  return Object.assign(new Error('The request is not finished. Retry later with the same key.', { cause: error }), { status: 503, statusCode: 503, headers });
+function refusalError({ status }) {
+  const error = new Error(`pg-idempotency: the request ends with the status ${status}`);
+  return Object.assign(error, { status, statusCode: status, expose: true });
+}
+
+/** The steps of one run of a handler. */
+class Steps {
+  #parts;
+  #opening;
+  /** @type {Set<string>} */
+  #names = new Set();
+
+  /** @type {Response | undefined} The response of the request, even if the handler goes on. */
+  refusal;
+  /** @type {unknown} It fails the request, even if the handler catches it. */
+  failure;
+  /** @type {string[]} Those of the steps that have failed. */
+  sqlstates = [];
+
+  /**
+   * @param {import('./exchange.js').Parts} parts
+   * @param {import('./store.js').Opening} opening that of the request
+   */
+  constructor(parts, opening) {
+    this.#parts = parts;
+    this.#opening = opening;
+  }
+
+  get hasBegun() {
+    return this.#names.size > 0;
+  }
+
+  /**
+   * Runs a step, unless an earlier request with this key has done that. All get the same result.
+   * @param {string} name
+   * @param {() => unknown} operation
+   */
+  async run(name, operation) {
+    const { shared, route, context } = this.#parts;
+    this.#register(name);
+    /** @type {Transaction | undefined} that of the last attempt in which the operation began */
+    let used;
+    /** @type {Buffer | undefined} */
+    let result;
+    /** @type {import('./attempts.js').Work} */
+    const work = async (transaction) => {
+      this.#checkNotEnded(); // another step may have been refused meanwhile
+      used = transaction;
+      const hooks = context.newHooks(transaction);
+      const value = await transaction.lend(operation);
+      await transaction.finish();
+      result = Buffer.from(JSON.stringify(value) ?? 'null');
+      return { response: {}, body: result, hooks };
+    };
+    const attempts = new Attempts(shared, route, { ...this.#opening, step: name });
+    const reply = await attempts.run(work).catch((error) => this.#rethrow(error, used));
+    if (reply.next === 'send') this.#refuse(responseOfServer(route, reply));
+    return JSON.parse(String(reply.body ?? result));
+  }
+
+  /** @param {string} name */
+  #register(name) {
+    if (this.#names.has(name)) {
+      this.failure ??= this.#parts.route.error(
+        `has two steps with the name "${printable(name)}". Give each step a name of its own.`,
+      );
+    }
+    this.#names.add(name);
+    this.#checkNotEnded();
+  }
+
+  /**
+   * No step runs after one was refused. The handler could take the refusal for a failure, and undo
+   * what another request is still doing.
+   */
+  #checkNotEnded() {
+    if (this.refusal) throw refusalError(this.refusal);
+    if (this.failure) throw this.failure;
+  }
+
+  /**
+   * A handler can go on only after an error of the step's own function.
+   * @param {unknown} error
+   * @param {Transaction | undefined} used
+   * @returns {never}
+   */
+  #rethrow(error, used) {
+    this.#checkNotEnded();
+    if (error instanceof Unavailable && (error.isExhausted || !used)) {
+      this.#refuse(unavailable(this.#parts.route, error));
+    }
+    this.sqlstates.push(...(used?.connection.sqlstates ?? []));
+    const isOurs = !used || used.session.isDoomed || error === used.session.failure;
+    if (isOurs) this.failure = used?.session.failure ?? error;
+    throw error instanceof Unavailable ? error.cause : error;
+  }
+
+  /**
+   * @param {Response} response
+   * @returns {never}
+   */
+  #refuse(response) {
+    this.refusal ??= response;
+    throw refusalError(response);
+  }
 }
 
 /**
- * @param idempotent wraps a handler that no transaction is around yet
- * @param keyed does that if the handler gets a Request
+ * An error of another service is not the final response: a 409 of a bank can mean that its key is
+ * in use. An error with the member expose is one that the handler has made for its client.
+ * @param {any} error
  */
-const inSteps = (idempotent, keyed) => (handler) => {
-  const run = async (...args) => {
-    const next = args[2];
+function unfinished(error) {
+  const wouldBeFinal = (error?.status ?? error?.statusCode) < 500 && !error.expose;
+  if (!wouldBeFinal) return error;
+  const message = 'The request is not finished. Retry later with the same key.';
+  const members = { status: 503, statusCode: 503, headers: { 'Retry-After': '1' } };
+  return Object.assign(new Error(message, { cause: error }), members);
+}
+
+/**
+ * Returns inSteps(). Its arguments wrap a handler that no transaction is around yet.
+ * @param {(handler: AnyHandler) => AnyHandler} idempotent for Express
+ * @param {(handler: AnyHandler) => AnyHandler} keyed for a handler that gets a Request
+ */
+const stepsWrapper = (idempotent, keyed) => (/** @type {AnyHandler} */ handler) => {
+  const run = async (/** @type {any[]} */ ...args) => {
+    const [first, , next] = args;
     try {
-      await (requestOf(args[0]) ?? args[0]).idempotency.beginSteps();
+      await Context.behind((requestOf(first) ?? first).idempotency).beginSteps();
       return await handler(...args);
     } catch (error) {
       if (!next) throw unfinished(error);
       return next(unfinished(error)); // Express 4 does not wait for handlers
     }
   };
-  const [onNode, onWeb] = [idempotent(run), keyed(run)];
-  return (...args) => {
+  const onExpress = idempotent(run);
+  const onWeb = keyed(run);
+  return (/** @type {any[]} */ ...args) => {
     const request = requestOf(args[0]);
     if ((request ?? args[0]).idempotency) return run(...args);
-    return (request ? onWeb : onNode)(...args);
+    return (request ? onWeb : onExpress)(...args);
   };
 };
 
-module.exports = { inSteps };
+module.exports = { Steps, refusalError, stepsWrapper };

@@ -1,44 +1,128 @@
-// @ts-check
 'use strict';
-// Tools of MCP servers. A call is a request whose key comes from the run of the agent, the name of the tool and its arguments.
-const { Idempotency } = require('./key.js');
-const { web } = require('./web.js');
+// Tools of MCP servers. A call is a request whose key comes from the run of the agent, the name of
+// the tool and its arguments.
+const { NIL, derivedKey } = require('./key.js');
+const { argumentsSentWith, fitsOutputSchema, recordArguments } = require('./mcp.js');
+const { webWrapper } = require('./web.js');
 
-/** The same text for the same values: a model can write the members of an object in any order. */
-const canonical = (value) => JSON.stringify(value, (name, member) => (
-  typeof member === 'object' && member && !Array.isArray(member) ? Object.fromEntries(Object.keys(member).sort().map((one) => [one, member[one]])) : member));
+/** @typedef {import('./exchange.js').Shared} Shared */
+/** @typedef {{ name: string, run: string, extra: any }} Call */
 
-/** The key of a call. Every format of keys allows a UUID of version 7. */
-function keyOf(run, name, input) {
-  const key = new Idempotency();
-  key.useKey(String(run));
-  return key.key(canonical([name, input])).replace(/^(.{14})./, '$17');
+const REPLAY_NOTE =
+  'This is the result of an earlier call with the same arguments. The tool has not run again, ' +
+  'and the state may have changed since then.';
+const NOT_STORED = 500;
+
+/**
+ * The same text for the same values: a model can write the members of an object in any order.
+ * Stored keys come from this text, so it must not change.
+ * @param {unknown} value
+ */
+function sortedJson(value) {
+  return JSON.stringify(value, (name, member) => {
+    const isObject = typeof member === 'object' && member !== null && !Array.isArray(member);
+    if (!isObject) return member;
+    const names = Object.keys(member).sort();
+    return Object.fromEntries(names.map((one) => [one, member[one]]));
+  });
 }
 
-/** Returns the registerTool() of a server, whose tools run once for the same arguments in a run. */
-const tool = (context) => {
-  const { principal, run: runOf } = context.options;
+/**
+ * @param {Call} call
+ * @param {unknown} input
+ */
+function requestFor({ name, run, extra }, input) {
+  // Every format of keys allows a UUID of version 7.
+  const key = derivedKey(NIL, run, sortedJson([name, input])).replace(/^(.{14})./, '$17');
+  const headers = { 'Content-Type': 'application/json', 'Idempotency-Key': key };
+  const init = { method: 'POST', headers, body: sortedJson(input), signal: extra.signal };
+  return Object.assign(new Request('http://tool', init), { name, extra });
+}
+
+/**
+ * Version 1.2 made the key of what the schema had made of the arguments.
+ * @param {unknown} sent
+ * @param {unknown} parsed
+ */
+function hadOtherKey(sent, parsed) {
+  try {
+    return sortedJson(sent) !== sortedJson(parsed);
+  } catch {
+    return false; // such a call has always failed
+  }
+}
+
+/** @param {Response} response */
+const isReplay = (response) => response.headers.has('idempotent-replay');
+
+/** @param {Response} response */
+async function resultOf(response) {
+  /** @type {any} */
+  const result = await response.json();
+  if (response.headers.get('content-type') === 'application/problem+json') {
+    if (!response.headers.has('retry-after')) throw new Error(result.detail);
+    throw new Error(
+      'The first call is still running. Call the tool again with the same arguments.',
+    );
+  }
+  if (!isReplay(response)) return result;
+  // The model cannot see a header.
+  return { ...result, content: [...(result.content ?? []), { type: 'text', text: REPLAY_NOTE }] };
+}
+
+/**
+ * Returns the function that runs a call once.
+ * @param {Shared} shared
+ * @returns {(call: Call, parsed: unknown, handler: (request: Request) => Promise<Response>) => Promise<Response>}
+ */
+function runnerOf(shared) {
   const nothing = () => undefined;
-  const options = { ...context.options, action: ({ name }) => name, correlationId: nothing, location: nothing, principal: ({ extra }) => principal(extra) };
-  const keyed = web({ ...context, options });
+  /** @type {Shared['options']} */
+  const options = {
+    ...shared.options,
+    action: ({ name }) => name,
+    correlationId: nothing,
+    location: nothing,
+    principal: ({ extra }) => shared.options.principal(extra),
+  };
+  const keyed = webWrapper({ ...shared, options });
+  const keyedInSilence = webWrapper({ ...shared, options: { ...options, onEvent: nothing } });
+  const lookUp = keyedInSilence(() => new Response(null, { status: NOT_STORED }));
+  return async (call, parsed, handler) => {
+    const sent = argumentsSentWith(call.extra) ?? parsed;
+    const older = hadOtherKey(sent, parsed) && (await lookUp(requestFor(call, parsed)));
+    return older && isReplay(older) ? older : keyed(handler)(requestFor(call, sent));
+  };
+}
 
-  return (server) => (name, config, callback) => server.registerTool(name, config, async (...args) => {
-    const extra = args.at(-1);
-    const run = runOf(extra);
-    if (!String(run ?? '')) throw new Error(`pg-idempotency: ${name} was called without the id of a run. Send _meta.run, or set the option run.`);
-    const input = args.length > 1 ? args[0] : {};
-    const headers = { 'Content-Type': 'application/json', 'Idempotency-Key': keyOf(run, name, input) };
-    const request = new Request('http://tool', { method: 'POST', headers, body: canonical(input), signal: extra.signal });
-    const response = await keyed(async ({ idempotency }) => {
-      extra.idempotency = idempotency;
-      const result = await callback(...args);
-      return Response.json(result, { status: result.isError ? 500 : 200 }); // an error is not stored
-    })(Object.assign(request, { name, extra }));
-    const result = await response.json();
-    if (response.headers.get('content-type') !== 'application/problem+json') return result;
-    const isRunning = response.headers.has('retry-after');
-    throw new Error(isRunning ? 'The first call is still running. Call the tool again with the same arguments.' : result.detail);
-  });
-};
+/**
+ * Returns idempotentTool().
+ * @param {Shared} shared
+ * @returns {(server: any) => (name: string, config: unknown, callback: (...args: any[]) => any) => unknown}
+ */
+function toolWrapper(shared) {
+  const runOnce = runnerOf(shared);
+  return (server) => (name, config, callback) => {
+    const tool = server.registerTool(name, config, async (/** @type {any[]} */ ...args) => {
+      const extra = args.at(-1);
+      const run = String(shared.options.run(extra) ?? '');
+      if (!run) {
+        throw new Error(
+          `pg-idempotency: ${name} was called without the id of a run. ` +
+            'Send _meta.run, or set the option run.',
+        );
+      }
+      const handler = async (/** @type {Request} */ { idempotency }) => {
+        extra.idempotency = idempotency;
+        const result = await callback(...args);
+        const isSuccess = !result.isError && (await fitsOutputSchema(tool ?? {}, result));
+        return Response.json(result, { status: isSuccess ? 200 : NOT_STORED });
+      };
+      return resultOf(await runOnce({ name, run, extra }, args.length > 1 ? args[0] : {}, handler));
+    });
+    recordArguments(server);
+    return tool;
+  };
+}
 
-module.exports = { tool };
+module.exports = { toolWrapper };

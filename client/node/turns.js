@@ -1,4 +1,3 @@
-// @ts-check
 'use strict';
 // The order in which the statements of a request get its one connection.
 
@@ -21,7 +20,8 @@ const TRANSACTION_PATIENCE = 1000;
 /**
  * Other work waits while a transaction of the handler is open. But if that transaction stops sending
  * statements, it may be waiting for this work, which then has to run inside of it. The timers only
- * decide when that happens. savepoints.js makes sure that a rollback loses none of it in silence.
+ * decide when that happens, never what is committed: savepoints.js fails the request if a rollback
+ * would take that work along.
  */
 class Turns {
   #rules;
@@ -66,10 +66,11 @@ class Turns {
 
   /**
    * Rejects the statements of the handler that wait.
-   * @param {() => Error} makeError
+   * @param {() => unknown} makeError
    */
   refuseWaiting(makeError) {
     const refused = this.#waiting.filter(({ link }) => link);
+    if (refused.length === 0) return;
     this.#waiting = this.#waiting.filter(({ link }) => !link);
     for (const { reject } of refused) reject(makeError());
   }

@@ -39,7 +39,7 @@ const onExpress = (run) => async (req, res) => {
 const services = {
   async Express({ idempotent }, run) {
     const app = express().set('env', 'test'); // it logs no errors then
-    app.use(express.urlencoded(), multer().none(), idempotent(onExpress(run)));
+    app.use(express.urlencoded(), multer().any(), idempotent(onExpress(run)));
     const server = app.listen(0, '127.0.0.1');
     await once(server, 'listening');
     return fetchFrom(server);
@@ -73,7 +73,7 @@ const services = {
     Controller()(Orders);
     Module({ controllers: [Orders] })(Shop);
     const app = await NestFactory.create(Shop, { logger: false });
-    app.use(multer().none()).useGlobalInterceptors(interceptor);
+    app.use(multer().any()).useGlobalInterceptors(interceptor);
     return fetchFrom(await app.listen(0, '127.0.0.1'));
   },
 

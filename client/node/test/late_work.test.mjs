@@ -5,7 +5,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 import { test } from 'node:test';
 import copyStreams from 'pg-copy-streams';
 import Cursor from 'pg-cursor';
-import { ignore, inTransaction, newEvent, newRows } from './rows.mjs';
+import { hurry, ignore, inTransaction, newEvent, newRows } from './rows.mjs';
 import { newKey, serve, sqlRow } from './support.mjs';
 
 const rows = newRows();
@@ -127,15 +127,29 @@ test('the rest of a transaction that an error has rolled back does not run', asy
 test('a cursor that was left open does not pretend that its rows have ended', async () => {
   let cursor;
   const send = await serve(async (req, res, pool) => {
-    cursor = (await pool.connect()).query(new Cursor('SELECT generate_series(1, 9)'));
+    const client = await pool.connect();
+    cursor = client.query(new Cursor('SELECT generate_series(1, 9)'));
     await cursor.read(1);
+    client.release();
     res.status(201).json({});
   });
   assert.equal((await send(newKey())).status, 201);
   await assert.rejects(cursor.read(1), /closed at the end of its request/);
 });
 
-test('a COPY that the handler never ends fails the request', async () => {
+test('a cursor that the handler may still read is never cut short by a commit', async (t) => {
+  hurry(t);
+  const send = await serve(async (req, res, pool) => {
+    await write(pool, 'order');
+    await (await pool.connect()).query(new Cursor('SELECT generate_series(1, 9)')).read(1);
+    res.status(201).json({});
+  });
+  assert.match((await send(newKey())).json.error, /did not end a cursor or a COPY/);
+  assert.deepEqual(await rows.take(), []);
+});
+
+test('a COPY that the handler never ends fails the request', async (t) => {
+  hurry(t);
   const send = await serve(async (req, res, pool) => {
     const copy = (await pool.connect()).query(copyStreams.from('COPY effects FROM STDIN'));
     copy.on('error', ignore).write(`${rows.prefix}line\n`);

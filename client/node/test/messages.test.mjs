@@ -78,6 +78,35 @@ test('a path in the log is no format string, and cannot begin a line', async (t)
   assert.match(warnings[0], /%0Aforged ran no statement/);
 });
 
+test('the header X-Idempotency-Key causes a warning', async (t) => {
+  const warnings = collectWarnings(t);
+  const { keyed } = idempotency(new pg.Pool(), { principal: () => principal });
+  const init = { method: 'POST', headers: { 'X-Idempotency-Key': newKey() } };
+  await keyed(async () => new Response())(new Request('http://shop.test/orders', init));
+  assert.match(warnings.join(), /POST \/orders got the header X-Idempotency-Key.*Send Idem/);
+});
+
+const failedLogins = {
+  'a single write': [["INSERT INTO effects VALUES ('failed login')"], 1],
+  'a transaction': [['BEGIN', "INSERT INTO effects VALUES ('failed login')", 'COMMIT'], 1],
+  'a rollback': [['BEGIN', "INSERT INTO effects VALUES ('failed login')", 'ROLLBACK'], 0],
+  'a read': [['SELECT 1'], 0],
+};
+for (const [kind, [statements, count]] of Object.entries(failedLogins)) {
+  test(`an error response after ${kind} causes ${count ? 'one' : 'no'} warning`, async (t) => {
+    const warnings = collectWarnings(t);
+    const handler = async ({ pool }) => {
+      for (const statement of statements) await pool.query(statement);
+      return { status: 401 };
+    };
+    const action = ({ headers }) => `${kind} ${'idempotency-key' in headers}`;
+    const { send } = await serveIn('Express', handler, { action });
+    for (const key of [newKey(), newKey(), undefined, undefined]) await send(key);
+    const found = warnings.filter((text) => /rolls that write back.*another pool/.test(text));
+    assert.equal(found.length, 2 * count);
+  });
+}
+
 test('a pool of another driver is refused by name', () => {
   const postgresJs = Object.assign(() => {}, { unsafe() {}, options: {} });
   const options = { principal: () => principal };
@@ -88,6 +117,7 @@ test('a pool of another driver is refused by name', () => {
 const databases = {
   'an empty database': [],
   'a database with version 1.0': ["CREATE EXTENSION pg_idempotency VERSION '1.0'"],
+  'a database with version 1.2': ["CREATE EXTENSION pg_idempotency VERSION '1.2'"],
   'a database without the tables': ['CREATE EXTENSION pg_idempotency'],
 };
 for (const [kind, statements] of Object.entries(databases)) {

@@ -100,12 +100,10 @@ test('a response that comes in parts is stored if it ends', async () => {
   }
 });
 
-test('events, endless streams and binary data are refused with a clear error', async () => {
+test('events and endless streams are refused with a clear error', async () => {
   const cases = [
     [(res) => res.type('text/event-stream').write('data: 1\n\n'), /is a stream/],
     [(res) => res.flushHeaders(), /is a stream/],
-    [(res) => res.type('png').send(Buffer.from([0x89, 0x50, 0])), /POST \/ responds with binary data/],
-    [(res) => res.set('Content-Encoding', 'gzip').send(Buffer.from([0x1f, 0x8b])), /Put compression\(\) before/],
   ];
   for (const [respond, message] of cases) {
     const response = await (await serve(async (req, res) => { respond(res); }))(newKey());
@@ -214,7 +212,7 @@ test('middleware inside can send a response in parts, and end it once', async ()
   }));
   const key = newKey();
   assert.deepEqual([(await send()).text, (await send(key)).text, (await send(key)).text], Array(3).fill('{"a": "long"}'));
-  assert.match((await send(newKey(), { isBinary: true })).json.error, /binary data/);
+  assert.equal((await send(newKey(), { isBinary: true })).text, '\0'.repeat(9));
 });
 
 test('warnings name the route and the remedy', async () => {
@@ -230,9 +228,10 @@ test('warnings name the route and the remedy', async () => {
   }
 });
 
-test('older functions in the database are an error that says what to type', async () => {
+test('the functions are found without the search path', async () => {
   const send = await serve(async (req, res) => res.json({}), { poolOptions: { options: '-c search_path=pg_catalog' } });
-  assert.match((await send(newKey())).json.error, /older than this package. Run: migrations\/migrate up/);
+  const key = newKey();
+  assert.deepEqual([(await send(key)).status, (await send(key)).headers.get('idempotent-replay')], [200, 'true']);
 });
 
 test('a body that nothing has read is refused', async () => {

@@ -84,8 +84,6 @@ for (const { status, hasBody, retry, names } of secrets) {
 
 const temporaryErrors = {
   'a statement timeout': raise('57014'),
-  'a lock timeout': raise('55P03'),
-  'a deadlock': raise('40P01'),
   'a timeout of the driver': { text: 'SELECT pg_sleep(0.3)', query_timeout: 1 },
 };
 for (const [kind, failing] of Object.entries(temporaryErrors)) {

@@ -28,6 +28,16 @@ export const raise = (code) => `DO $$ BEGIN RAISE SQLSTATE '${code}'; END $$`;
 
 export const ignore = () => {};
 
+/**
+ * Lets each second of the package's patience pass in 50 ms, in a test that must fail in any case.
+ * @param {import('node:test').TestContext} t
+ */
+export function hurry(t) {
+  const { setTimeout: start } = globalThis;
+  const shorter = (call, time, ...rest) => start(call, time === 1000 ? 50 : time, ...rest);
+  t.mock.method(globalThis, 'setTimeout', shorter);
+}
+
 /** A promise, and the function that resolves it. */
 export function newEvent() {
   const event = {};

@@ -167,6 +167,13 @@ test('a refusal commits no write that was waiting when the handler threw', async
   assert.deepEqual([status, await rows.take()], [409, []]);
 });
 
+test('a client that was released with an error runs nothing more', () =>
+  commits([], async (pool, client) => {
+    await attempt(client, 'BEGIN', sql('debit'));
+    client.release(true);
+    await attempt(client, sql('credit'), 'COMMIT');
+  }));
+
 const circular = {};
 circular.self = circular;
 const brokenQueries = {

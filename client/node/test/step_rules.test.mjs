@@ -24,7 +24,7 @@ test('a name that comes twice fails the request, even if the handler catches tha
 
 const refusals = {
   'another request is in it': { options: '-c lock_timeout=50ms', status: 409 },
-  'its wait has timed out': { options: '-c statement_timeout=500ms', status: 500 },
+  'its wait has timed out': { options: '-c statement_timeout=500ms', status: 503 },
 };
 for (const [reason, { options, status }] of Object.entries(refusals)) {
   test(`no step runs after one was refused because ${reason}`, async () => {
@@ -78,6 +78,20 @@ test('a final status after a timeout in a step is not stored', async () => {
   assert.equal((await send(key)).status, 409);
   statement = 'SELECT 1';
   assert.equal((await send(key)).status, 201);
+});
+
+test('the result of a step can have any text', async () => {
+  const notes = ['ok\ud83d', 'a\0b'];
+  const seen = [];
+  const handler = async ({ idempotency: { step } }, res) => {
+    seen.push(await step('note', () => (seen.length === 0 ? notes : 'it ran again')));
+    res.status(503).json({});
+  };
+  const send = await serve(handler, { inSteps });
+  const key = newKey();
+  await send(key);
+  await send(key);
+  assert.deepEqual(seen, [notes, notes]);
 });
 
 test('a hook of a step runs once, when that step commits', async () => {

@@ -85,6 +85,57 @@ test('a tool without arguments has keys for other services, and jobs after the c
   assert.deepEqual([second, paid], [first, [first]]);
 });
 
+/** Serves the tool "own", and returns a function that resolves with the whole result of a call. */
+async function serveTool(config: any, callback: (pool: pg.Pool, input: any) => Promise<unknown>) {
+  const { pool, idempotentTool } = idempotency(original, { principal: () => principal });
+  const server = new McpServer({ name: 'shop', version: '1' });
+  idempotentTool(server)('own', config, (input: any): any => callback(pool, input));
+  const client = new Client({ name: 'agent', version: '1' });
+  const [forClient, forServer] = InMemoryTransport.createLinkedPair();
+  await Promise.all([server.connect(forServer), client.connect(forClient)]);
+  return (input: Record<string, unknown>, run: string): Promise<any> => client.callTool({ name: 'own', arguments: input, _meta: { run } });
+}
+
+test('a replayed result says that it is an old one', async () => {
+  const call = await serveTool({ inputSchema: {} }, (pool) => order(pool, newKey()));
+  const run = newKey();
+  const [first, second] = [await call({}, run), await call({}, run)];
+  assert.deepEqual([first.content.length, second.content[0]], [1, first.content[0]]);
+  assert.match(second.content[1].text, /result of an earlier call/);
+});
+
+test('a default of the schema does not change the key', async () => {
+  const name = newKey();
+  const call = await serveTool({ inputSchema: { at: z.string().default(newKey) } }, (pool) => order(pool, name));
+  await call({}, name);
+  await call({}, name);
+  assert.equal(await effects(name), 1);
+});
+
+test('a transform of the schema does not make different calls one', async () => {
+  const name = newKey();
+  const inputSchema = { tags: z.array(z.string()).transform((tags) => new Set(tags)), id: z.string().transform(BigInt) };
+  const call = await serveTool({ inputSchema }, (pool) => order(pool, name));
+  for (const tag of ['a', 'b']) await call({ tags: [tag], id: '7' }, name);
+  assert.equal(await effects(name), 2);
+});
+
+test('a key that was made of the arguments after the schema still replays', async () => {
+  const name = newKey();
+  const call = await serveTool({ inputSchema: { count: z.number().default(1) } }, (pool) => order(pool, name));
+  await call({ count: 1 }, name); // version 1.2 made this key of the next call too
+  await call({}, name);
+  assert.equal(await effects(name), 1);
+});
+
+test('a result that does not fit outputSchema rolls back', async () => {
+  const name = newKey();
+  const call = await serveTool({ inputSchema: { id: z.any() }, outputSchema: { id: z.number() } }, async (pool, { id }) => ({
+    ...(await order(pool, name)), structuredContent: { id } }));
+  assert.deepEqual([(await call({ id: '7' }, name)).isError, await effects(name)], [true, 0]);
+  assert.deepEqual([(await call({ id: 7 }, name)).structuredContent, await effects(name)], [{ id: 7 }, 1]);
+});
+
 test('the tool in README.md runs once', async () => {
   const [program] = /(?<=```js\n)const registerTool[^`]*/.exec(await readFile('client/node/README.md', 'utf8')) ?? [];
   const call = await connect({ program: program?.replace('INTO orders', 'INTO ordered') });

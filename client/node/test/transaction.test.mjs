@@ -64,7 +64,9 @@ test('the first statement of a handler can be BEGIN', async () => {
 test('a query that waits for a cursor that was left open runs before the commit', async () => {
   let outcome;
   const send = await serve(async (req, res, pool, original) => {
-    await (await pool.connect()).query(new Cursor('SELECT generate_series(1, 9)')).read(1);
+    const client = await pool.connect();
+    await client.query(new Cursor('SELECT generate_series(1, 9)')).read(1);
+    client.release();
     const late = pool.query('SELECT 1').then(({ rowCount }) => rowCount);
     outcome = async () => [await late, original.totalCount - original.idleCount];
     res.status(201).json({});
@@ -110,9 +112,9 @@ test('the server parses the statements of the package once a connection', async 
     res.status(201).json({});
   }, { poolOptions: { max: 1 } });
   for (const forget of [false, false, false, true]) assert.equal((await send(newKey(), { forget })).status, 201);
-  assert.deepEqual([prepared, await effects(name)], [['idempotency_begin', 'idempotency_savepoint', 'idempotency_transaction'], 4]);
+  assert.deepEqual([prepared, await effects(name)], [['idempotency_open'], 4]);
   await send(newKey());
-  assert.deepEqual(prepared, ['idempotency_begin', 'idempotency_commit', 'idempotency_end', 'idempotency_savepoint', 'idempotency_transaction']);
+  assert.deepEqual(prepared, ['idempotency_close', 'idempotency_open']);
   assert.equal((await send(undefined, { forget: true })).status, 201); // without a key, nothing can run again
   assert.equal((await send(newKey())).status, 201);
   assert.equal(await effects(name), 7);

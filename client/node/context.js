@@ -1,0 +1,108 @@
+'use strict';
+// request.idempotency, and the state behind it.
+const { randomUUID } = require('node:crypto');
+const { Hooks } = require('./hooks.js');
+const { NIL, derivedKey, principalOf } = require('./key.js');
+const { current } = require('./transaction.js');
+
+/** @typedef {import('./transaction.js').Transaction} Transaction */
+/** @typedef {import('./index.js').Idempotency} Idempotency */
+/** @typedef {import('./steps.js').Steps} Steps */
+
+const CONTEXT = Symbol('pg-idempotency');
+
+class Context {
+  #route;
+  #user;
+  /** @type {string | undefined} */
+  #claim;
+  /** @type {string | undefined} takes the place of the key if there is none */
+  #randomKey;
+  /** @type {Map<Transaction | undefined, Hooks>} Each attempt and each step has its own. */
+  #hooksOf = new Map();
+
+  hasSecret = false;
+  /** @type {Steps | undefined} */
+  steps;
+  /** @type {() => Promise<void>} The exchange replaces it if the request has a transaction. */
+  beginSteps = async () => {
+    const error = new Error('This operation needs the header Idempotency-Key.');
+    throw Object.assign(error, { status: 400, statusCode: 400, expose: true });
+  };
+
+  /**
+   * @param {any} idempotency that of a request
+   * @returns {Context}
+   */
+  static behind(idempotency) {
+    return idempotency[CONTEXT];
+  }
+
+  /**
+   * @param {import('./route.js').Route} route
+   * @param {string | undefined} user
+   */
+  constructor(route, user) {
+    this.#route = route;
+    this.#user = user ?? NIL;
+    /** Those of the latest attempt. */
+    this.hooks = this.newHooks();
+    // Handlers may take these functions out of their object.
+    /** @satisfies {Idempotency & { [CONTEXT]: Context }} */
+    const idempotency = {
+      attempt: 0,
+      key: (/** @type {string} */ purpose) => this.#key(`${purpose}`),
+      onCommit: (/** @type {() => unknown} */ call) => this.#currentHooks.add(call),
+      oneTimeSecret: () => void (this.hasSecret = true),
+      /** @type {Idempotency['step']} */
+      step: (name, operation) => this.#currentSteps.run(`${name}`, operation),
+      [CONTEXT]: this,
+    };
+    this.idempotency = idempotency;
+  }
+
+  /**
+   * Before each run of the handler.
+   * @param {Transaction} transaction
+   * @param {string} [claim] from idempotency_open
+   */
+  beginAttempt(transaction, claim) {
+    this.idempotency.attempt++;
+    this.#claim = claim;
+    this.hasSecret = false;
+    this.steps = undefined;
+    this.hooks = this.newHooks(transaction);
+  }
+
+  /**
+   * Makes the list for the hooks that code in this transaction adds.
+   * @param {Transaction} [transaction]
+   */
+  newHooks(transaction) {
+    const hooks = new Hooks((error) => this.#route.report('failed', { error }));
+    if (transaction) this.#hooksOf.set(transaction, hooks);
+    return hooks;
+  }
+
+  get #currentHooks() {
+    return this.#hooksOf.get(current.getStore()) ?? this.hooks;
+  }
+
+  get #currentSteps() {
+    if (this.steps) return this.steps;
+    throw new Error('pg-idempotency: this handler has steps, so wrap it in inSteps()');
+  }
+
+  /**
+   * The same as idempotency_key(principal_id, key, purpose) in SQL.
+   * @param {string} purpose
+   */
+  #key(purpose) {
+    if (!this.#claim)
+      return derivedKey(principalOf(this.#user), (this.#randomKey ??= randomUUID()), purpose);
+    const { principal_id: principal, key } = JSON.parse(this.#claim);
+    return derivedKey(principal, key, purpose);
+  }
+}
+
+module.exports = { Context };

@@ -1,0 +1,95 @@
+'use strict';
+// An interceptor for NestJS on Express.
+const { AsyncResource } = require('node:async_hooks');
+const { Exchange, isWrite } = require('./exchange.js');
+const { HeldResponse, afterEnd } = require('./held.js');
+const { isInside } = require('./transaction.js');
+
+/** @typedef {import('./exchange.js').Shared} Shared */
+
+/**
+ * Lets the subscriber of a result run where the handler was called. NestJS before version 10 does not.
+ * @param {any} result
+ */
+function bound(result) {
+  if (typeof result?.subscribe === 'function') {
+    result.subscribe = AsyncResource.bind(result.subscribe, 'pg-idempotency', result);
+  }
+  return result;
+}
+
+/** The result of intercept(), which Nest waits for. */
+class Interception {
+  isPending = true;
+
+  /**
+   * @param {(result: unknown) => void} resolve
+   * @param {(error: unknown) => void} reject
+   * @param {(error: unknown) => void} next takes the errors that come later
+   */
+  constructor(resolve, reject, next) {
+    this.resolve = (/** @type {unknown} */ result) => {
+      this.isPending = false;
+      resolve(result);
+    };
+    this.fail = (/** @type {unknown} */ error) => {
+      const report = this.isPending ? reject : next;
+      this.isPending = false;
+      report(error);
+    };
+  }
+}
+
+/**
+ * @param {Shared} shared
+ * @param {{ args: any[], handler: any, interception: Interception }} call
+ */
+async function handle(shared, { args: [request, response, next], handler, interception }) {
+  const exchange = await Exchange.begin(shared, request);
+  if (!exchange.needsTransaction) {
+    afterEnd(response, (status) => exchange.endWithoutTransaction(status));
+    interception.resolve(handler.handle());
+    return;
+  }
+  const held = new HeldResponse(response, exchange.isKeyed);
+  const final = await exchange.respond({
+    held,
+    run() {
+      // Nest has made a response for an earlier attempt, so the whole route runs again.
+      if (!interception.isPending) request.route.dispatch(request, response, next);
+      else interception.resolve(bound(handler.handle()));
+    },
+    fail: interception.fail,
+    skip: (ours, done) => done(),
+  });
+  if (final) held.send(final);
+  if (!interception.isPending) return;
+  // Nest goes on as if the handler had returned nothing, so other interceptors can end their work.
+  held.mute();
+  interception.resolve([undefined]);
+}
+
+/** @param {Shared} shared */
+const nestInterceptor = (shared) => ({
+  /**
+   * @param {any} execution
+   * @param {any} handler
+   */
+  intercept(execution, handler) {
+    const args = execution.getArgs();
+    const [request, response, next] = args;
+    if (execution.getType() !== 'http' || isInside() || !isWrite(request)) return handler.handle();
+    if (typeof response.on !== 'function') {
+      throw new TypeError(
+        'pg-idempotency: this interceptor is for NestJS on Express. On Fastify, call ' +
+          'app.register(fastify) with the plugin that idempotency() returns.',
+      );
+    }
+    return new Promise((resolve, reject) => {
+      const interception = new Interception(resolve, reject, next);
+      handle(shared, { args, handler, interception }).catch(interception.fail);
+    });
+  },
+});
+
+module.exports = { nestInterceptor };

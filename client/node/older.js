@@ -1,0 +1,92 @@
+'use strict';
+// The fingerprints that versions 1.0 and 1.2 made, so that the keys that they stored still replay.
+// They differ for forms, for uploads, and for a question mark without a query.
+const { createHash } = require('node:crypto');
+const { coveredBody, hashOf } = require('./fingerprint.js');
+const { filesOfMulter, hashOfFile, isFieldOfFastify, isFileOfFastify } = require('./parsed.js');
+const { splitOnce } = require('./parts.js');
+
+/** @param {any} file */
+async function describeFile(file) {
+  const name = file.originalname ?? file.filename;
+  return { name, type: file.mimetype, sha256: await hashOfFile(file) };
+}
+
+/**
+ * @param {any} value of a parsed upload
+ * @returns {Promise<unknown>}
+ */
+async function describe(value) {
+  if (Array.isArray(value)) return Promise.all(value.map(describe));
+  if (Buffer.isBuffer(value)) return { sha256: await hashOfFile(value) };
+  if (isFileOfFastify(value)) return describeFile(value);
+  return isFieldOfFastify(value) ? value.value : value;
+}
+
+/** @param {any} request of Express or Fastify */
+async function parsedUploads(request) {
+  /** @type {Record<string, unknown>} */
+  const fields = {};
+  for (const [name, value] of Object.entries(request.body ?? {}))
+    fields[name] = await describe(value);
+  const files = [];
+  for (const file of filesOfMulter(request)) {
+    // The function file() of @fastify/multipart was written as two nulls.
+    files.push(
+      typeof file === 'function' ? [null, null] : [file.fieldname, await describeFile(file)],
+    );
+  }
+  const ofVersion12 = JSON.stringify([fields, ...files]);
+  // Version 1.0 did not look at the files of multer.
+  return request.raw ? [ofVersion12] : [ofVersion12, JSON.stringify(request.body) ?? ''];
+}
+
+/**
+ * @param {Buffer} bytes that keyed() has read
+ * @param {string} contentType
+ */
+async function webUploads(bytes, contentType) {
+  const response = new Response(bytes, { headers: { 'Content-Type': contentType } });
+  const form = await response.formData().catch(() => undefined);
+  if (!form) return []; // version 1.2 has refused it
+  const parts = [];
+  for (const [name, value] of form) {
+    if (typeof value === 'string') {
+      parts.push([name, value]);
+    } else {
+      const hash = createHash('sha256').update(Buffer.from(await value.arrayBuffer()));
+      parts.push([name, value.name, value.type, hash.digest('hex')]);
+    }
+  }
+  return [JSON.stringify(parts)];
+}
+
+/**
+ * @param {any} request
+ * @param {unknown} sent its bytes, its text, or the value of a parser
+ * @returns {Promise<(string | Buffer)[]>}
+ */
+async function olderBodiesOf(request, sent) {
+  const contentType = request.headers['content-type'] ?? '';
+  const isMultipart = /^multipart\//i.test(contentType);
+  if (Buffer.isBuffer(sent))
+    return isMultipart && request.isWeb ? webUploads(sent, contentType) : [sent];
+  if (isMultipart) return parsedUploads(request);
+  return [typeof sent === 'string' ? sent : JSON.stringify(sent)];
+}
+
+/**
+ * @param {any} request
+ * @param {unknown} sent its bytes, its text, or the value of a parser
+ */
+async function olderFingerprintsOf(request, sent) {
+  const { method, originalUrl } = request;
+  const [path, rest] = splitOnce(originalUrl, '?');
+  const query = path === originalUrl ? undefined : rest;
+  const bodies = await olderBodiesOf(request, sent);
+  return bodies.map((body) =>
+    hashOf({ method, path, query, covered: coveredBody({ body: Buffer.from(body) }) }),
+  );
+}
+
+module.exports = { olderFingerprintsOf };

@@ -1,0 +1,139 @@
+'use strict';
+// Forms and uploads as the parsers of Express and Fastify leave them, without their bytes.
+const { createHash } = require('node:crypto');
+const { createReadStream } = require('node:fs');
+const { bytesOf } = require('./parts.js');
+
+/** @typedef {import('./parts.js').Form} Form */
+
+/** @type {WeakMap<object, Promise<string>>} The older fingerprint needs each hash again. */
+const hashes = new WeakMap();
+
+/**
+ * An error that Express and Fastify turn into a 415.
+ * @param {string} message
+ */
+function unsupportedBody(message) {
+  return Object.assign(new Error(`pg-idempotency: ${message}`), { status: 415, statusCode: 415 });
+}
+
+/** @param {any} file a Buffer, or a file of multer or of @fastify/multipart */
+async function computeHash(file) {
+  const hash = createHash('sha256');
+  const content = Buffer.isBuffer(file) ? file : (file.buffer ?? (await file.toBuffer?.()));
+  if (content) return hash.update(content).digest('hex');
+  if (!file.path) {
+    throw unsupportedBody(
+      'the files of this upload are kept somewhere else, so nobody can tell them apart. ' +
+        'Store them in the handler, or upload them without a key.',
+    );
+  }
+  for await (const chunk of createReadStream(file.path)) hash.update(chunk);
+  return hash.digest('hex');
+}
+
+/** @param {object} file */
+function hashOfFile(file) {
+  const hash = hashes.get(file) ?? computeHash(file);
+  hashes.set(file, hash);
+  return hash;
+}
+
+/**
+ * @param {any} request
+ * @returns {any[]}
+ */
+function filesOfMulter({ file, files }) {
+  return [file, ...Object.values(files ?? {}).flat()].filter(Boolean);
+}
+
+/**
+ * A client can send fields that look like these descriptions, but none with a function or a cycle.
+ * @param {any} value
+ */
+const isFileOfFastify = (value) => typeof value?.toBuffer === 'function';
+/** @param {any} value */
+function isFieldOfFastify(value) {
+  const siblings = [value?.fields?.[value.fieldname]].flat();
+  return Boolean(value?.fields) && siblings.includes(value) && !isFileOfFastify(value);
+}
+
+/**
+ * Whether it is one part of a form, and not a group of them.
+ * @param {unknown} value
+ */
+function isPart(value) {
+  const isGroup = typeof value === 'object' && value !== null && !Buffer.isBuffer(value);
+  return !isGroup || isFileOfFastify(value) || isFieldOfFastify(value);
+}
+
+/**
+ * Writes nested values back as names with brackets.
+ * @param {string} name
+ * @param {any} value
+ * @returns {{ name: string, value: any }[]}
+ */
+function flatten(name, value) {
+  if (isPart(value)) return [{ name, value }];
+  return Object.entries(value).flatMap(([key, inner]) => flatten(`${name}[${key}]`, inner));
+}
+
+/** @param {object} body */
+function partsIn(body) {
+  return Object.entries(body).flatMap(([name, value]) => {
+    // A parser that knows no brackets has left them in the name, so the name itself is repeated.
+    const isRepeated = Array.isArray(value) && value.every(isPart);
+    return isRepeated ? value.map((one) => ({ name, value: one })) : flatten(name, value);
+  });
+}
+
+/**
+ * multer reads the bytes of a name as Latin-1, unless the client has named a charset.
+ * @param {string} name
+ */
+const bytesInMulter = (name) => (/[\u0100-\uffff]/.test(name) ? bytesOf(name) : name);
+
+/**
+ * @param {any} request whose body a parser has read
+ * @param {boolean} isMultipart
+ * @returns {Promise<Form>}
+ */
+async function parsedForm(request, isMultipart) {
+  const bytesOfName = isMultipart && !request.raw ? bytesInMulter : bytesOf;
+  /** @type {Form} */
+  const form = { fields: [], files: [] };
+  for (const part of partsIn(request.body ?? {})) {
+    const name = bytesOfName(part.name);
+    const value = isFieldOfFastify(part.value) ? part.value.value : part.value;
+    if (Buffer.isBuffer(value)) {
+      form.files.push({ name, fileName: '', sha256: await hashOfFile(value) });
+    } else if (!isFileOfFastify(value)) {
+      form.fields.push({
+        name,
+        value: bytesOf(typeof value === 'string' ? value : (JSON.stringify(value) ?? '')),
+      });
+    } else if (value.filename) {
+      form.files.push({ name, fileName: bytesOf(value.filename), sha256: await hashOfFile(value) });
+    } else {
+      const content = await value.toBuffer();
+      if (content.length > 0) form.fields.push({ name, value: content.toString('latin1') });
+    }
+  }
+  // @fastify/multipart has functions of the same names.
+  for (const file of filesOfMulter(request).filter((one) => typeof one === 'object')) {
+    const [name, fileName] = [file.fieldname, file.originalname ?? file.name].map((text) =>
+      bytesInMulter(text ?? ''),
+    );
+    form.files.push({ name, fileName, sha256: await hashOfFile(file) });
+  }
+  return form;
+}
+
+module.exports = {
+  filesOfMulter,
+  hashOfFile,
+  isFieldOfFastify,
+  isFileOfFastify,
+  parsedForm,
+  unsupportedBody,
+};

@@ -1,0 +1,150 @@
+'use strict';
+// Responses: the facts about that of a handler, and those that the server or this package makes.
+const { STATUS_CODES } = require('node:http');
+const { isUuid } = require('./key.js');
+
+/** @typedef {import('./route.js').Route} Route */
+/** @typedef {import('./store.js').Reply} Reply */
+/** @typedef {Record<string, string | string[]>} Headers */
+/**
+ * @typedef {object} Response
+ * @property {number} status
+ * @property {Headers} headers those of a handler have names in lower case
+ * @property {Buffer | string} [body]
+ * @property {boolean} [isStream] it has begun, and the rest follows. Only without a key.
+ * @property {boolean} [isOurs] it takes the place of the handler's, with none of its headers
+ * @property {boolean} [followsException] the error handler of the application has made it
+ */
+
+const JSON_MAX = 1e6;
+
+const PROBLEMS = {
+  validation_failed: { status: 400, detail: 'This operation needs the header Idempotency-Key.' },
+  request_in_progress: {
+    status: 409,
+    detail:
+      'The first request with this Idempotency-Key is still running. Retry later with the same key.',
+  },
+  outcome_unknown: {
+    status: 500,
+    detail:
+      'The connection to the database was lost at the end. ' +
+      'Check whether the request took effect before you send it again.',
+  },
+  service_unavailable: { status: 503, detail: 'The server is busy. Retry later.' },
+};
+
+/**
+ * A problem document (RFC 9457) for the cases in which we cannot ask the server.
+ * @param {Route} route
+ * @param {keyof typeof PROBLEMS} code
+ * @param {{ error?: unknown, errorUrl?: string | null }} [details]
+ * @returns {Response}
+ */
+function problem(route, code, { error, errorUrl } = {}) {
+  const { status, detail } = PROBLEMS[code];
+  route.report(error ? 'failed' : 'refused', { status, error });
+  const type = errorUrl?.replaceAll('{code}', code) || 'about:blank';
+  const title = STATUS_CODES[status];
+  const document = { type, title, status, detail, code, correlation_id: route.correlationId };
+  /** @type {Headers} */
+  const headers = { 'Content-Type': 'application/problem+json' };
+  if (status === 409 || status === 503) headers['Retry-After'] = '1';
+  return { status, headers, body: JSON.stringify(document), isOurs: true };
+}
+
+/**
+ * @param {Route} route
+ * @param {import('./retry.js').Unavailable} error
+ */
+function unavailable(route, error) {
+  return problem(route, 'service_unavailable', { error: error.cause ?? error });
+}
+
+/**
+ * A replay, or a problem that the server has found.
+ * @param {Route} route
+ * @param {Reply} reply
+ * @returns {Response}
+ */
+function responseOfServer(route, { status = 500, headers, body }) {
+  route.report(headers['Idempotent-Replay'] ? 'replayed' : 'refused', { status });
+  return { status, headers, body, isOurs: true };
+}
+
+/** @param {Response} response */
+function documentOf({ body = '' }) {
+  try {
+    return JSON.parse(String(body));
+  } catch {
+    return undefined;
+  }
+}
+
+/**
+ * The arguments of idempotency_close. The server may log them, so a secret stays here.
+ * @param {Response} response
+ * @param {boolean} hasSecret
+ * @returns {{ response: import('./store.js').Closing, body?: Buffer }}
+ */
+function factsOf(response, hasSecret) {
+  const { status, headers, body } = response;
+  if (!hasSecret) {
+    return { response: { status, headers }, body: body?.length ? Buffer.from(body) : undefined };
+  }
+  const id = documentOf(response)?.id;
+  /** @type {Headers} */
+  const shown = headers.location ? { location: '' } : {};
+  return {
+    response: { status, headers: shown, secret: true, resource_id: isUuid(id) ? id : undefined },
+  };
+}
+
+/**
+ * The response of the handler as the server has stored it.
+ * @param {Response} response
+ * @param {Reply} reply
+ * @param {boolean} hasSecret then the server has not seen the headers, and cannot replace them
+ * @returns {Response}
+ */
+function storedResponse({ status, headers, body }, reply, hasSecret) {
+  if (!hasSecret) return { status, headers: reply.headers, body: reply.body ?? body };
+  const added = Object.entries(reply.headers).filter(([name]) => !(name.toLowerCase() in headers));
+  return { status, headers: Object.fromEntries(added), body };
+}
+
+/**
+ * The headers that the server would add if the request had a key.
+ * @param {Route} route
+ * @param {Response} response
+ */
+function headersWithoutKey(route, response) {
+  const { status, headers, body = '' } = response;
+  /** @type {Headers} */
+  const added = headers['cache-control'] ? {} : { 'Cache-Control': 'no-store' };
+  const isSmallJson = /json/.test(String(headers['content-type'])) && body.length <= JSON_MAX;
+  if (!isSmallJson) return added;
+  const { id, version } = documentOf(response) ?? {};
+  if (Number.isInteger(version) && !headers.etag) added.ETag = `"${version}"`;
+  const location = status === 201 && isUuid(id) && !headers.location && route.location;
+  if (location) added.Location = location.replaceAll('{resource_id}', id.toLowerCase());
+  return added;
+}
+
+/**
+ * Such a page may be a form that is shown again, with a mistake to correct.
+ * @param {Response} response
+ */
+function isPageWithForm({ headers, body }) {
+  return /^text\/html/.test(String(headers['content-type'])) && /<form\b/i.test(String(body));
+}
+
+module.exports = {
+  factsOf,
+  headersWithoutKey,
+  isPageWithForm,
+  problem,
+  responseOfServer,
+  storedResponse,
+  unavailable,
+};

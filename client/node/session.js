@@ -1,0 +1,138 @@
+'use strict';
+// The connection of a request while the handler uses it, and whether its work can still commit.
+const { asStatements } = require('./connection.js');
+const { GUARDED_WRITES_MAX, Guard } = require('./guard.js');
+
+/** @typedef {import('./driver.js').Statement} Statement */
+/** @typedef {import('./settings.js').LocalSettings} LocalSettings */
+
+// A savepoint that has written holds a lock on its own transaction id, until it ends.
+const COUNT_WRITERS = `SELECT count(*) FROM pg_catalog.pg_locks
+  WHERE locktype = 'transactionid' AND pid = pg_catalog.pg_backend_pid()`;
+
+/** Why a request cannot have the effect that it would have without this package. */
+const reasons = {
+  lostWork:
+    'a transaction of the handler has failed, and its rollback would undo a write from outside of ' +
+    'it. Write before or after that transaction, or on its client.',
+  overlap: 'two transactions of one request overlap. Run one after the other.',
+  tooManyWrites:
+    `a statement has failed after ${GUARDED_WRITES_MAX} writes, so this request cannot go on. ` +
+    'Put the writes into a transaction.',
+  unknownControl:
+    'the handler controls its transaction in a way that cannot become a savepoint. ' +
+    'Send plain BEGIN, COMMIT and ROLLBACK, or keep this route out of idempotency.',
+  deferredBeside:
+    'a deferred constraint has failed beside an open transaction of the handler, and either can ' +
+    'be the cause. Write before or after that transaction, or on its client.',
+  readOnlyBeside:
+    'a write from outside of a read-only transaction of the handler had to run inside of it. ' +
+    'Write before or after that transaction.',
+  noSavepoint: 'a savepoint has failed, so this request cannot go on. Retry it.',
+  openCursor:
+    'a cursor is open on the connection of this request. ' +
+    'Close it first, or read it from the original pool.',
+  unendedCursor:
+    'the handler has responded, but did not end a cursor or a COPY. Wait for its end first.',
+};
+
+class Session {
+  /** @type {unknown} Why the work of the handler must not commit. No further statement runs. */
+  failure;
+  /** Whether the handler has met the failure. Then even its error response may be wrong. */
+  isDoomed = false;
+  /** Whether it has sent a notification, which is an effect that idempotency_close cannot see. */
+  hasNotified = false;
+  /** Whether it has taken an advisory lock of the session. */
+  usesLocks = false;
+  /** Whether it has written something that would be committed by now without this package. */
+  hasCommittedWrite = false;
+
+  /** @param {import('./connection.js').Connection} connection */
+  constructor(connection) {
+    this.connection = connection;
+    this.guard = new Guard(connection);
+  }
+
+  /** Whether a transaction of the handler has failed, and not only a single statement. */
+  get isAborted() {
+    return this.connection.hasFailed && !this.guard.isSet;
+  }
+
+  /**
+   * From now on, only an error response is possible.
+   * @param {unknown} reason a message or an error
+   */
+  fail(reason) {
+    this.failure ??= typeof reason === 'string' ? new Error(`pg-idempotency: ${reason}`) : reason;
+  }
+
+  /**
+   * Fails the request, even if the handler catches the error that this returns.
+   * @param {unknown} reason a message or an error
+   */
+  doom(reason) {
+    this.fail(reason);
+    this.isDoomed = true;
+    return this.failure;
+  }
+
+  /**
+   * Asks the server whether the last statement has left the transaction as it should be.
+   * @param {boolean} hasTransaction whether the handler has one, whose rollback would repair it
+   */
+  async check(hasTransaction) {
+    const { connection } = this;
+    if (!connection.isTaken || this.failure) return;
+    if (!(await connection.settle())) this.doom(reasons.noSavepoint);
+    else if (connection.isLost) return;
+    else if (connection.hasEnded) this.doom(reasons.unknownControl);
+    else if (this.isAborted && !hasTransaction) this.fail(reasons.tooManyWrites);
+  }
+
+  /** The statements that undo the last single statement if it has failed. */
+  recovery() {
+    return this.connection.hasFailed && !this.failure ? asStatements(this.guard.leave()) : [];
+  }
+
+  /**
+   * Runs commands of ours. If one fails, nobody knows which savepoints exist.
+   * @param {(string | Statement)[]} commands
+   */
+  async command(commands) {
+    if (commands.length === 0) return [];
+    const all = [...this.guard.leave(), ...commands];
+    try {
+      return await this.connection.run(
+        all.map((one) => (typeof one === 'string' ? { text: one } : one)),
+      );
+    } catch (error) {
+      this.doom(error);
+      throw error;
+    }
+  }
+
+  /**
+   * Runs commands that end a savepoint. Resolves with whether anything was written in there.
+   * @param {string[]} commands
+   */
+  async endAndAsk(commands) {
+    const rows = await this.command([COUNT_WRITERS, ...commands, COUNT_WRITERS]);
+    const before = rows[rows.length - commands.length - 2];
+    const after = rows[rows.length - 1];
+    return Number(after[0]) < Number(before[0]);
+  }
+
+  /**
+   * Work on another connection would not see the settings of open transactions, so this hides them.
+   * @param {LocalSettings[]} others from the innermost transaction to the outermost one
+   * @param {LocalSettings} settings of the new work. Restoring them brings the others back.
+   */
+  async hideSettings(others, settings) {
+    for (const other of others) {
+      await this.command([...settings.note(other.names), ...other.restore()]);
+    }
+  }
+}
+
+module.exports = { Session, reasons };

@@ -1,0 +1,132 @@
+// Deferred constraints are checked, and SET LOCAL ends, where the handler would have committed.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { ignore, inTransaction, newRows } from './rows.mjs';
+import { newKey, serve, sqlRow } from './support.mjs';
+
+await sqlRow('CREATE DATABASE commits TEMPLATE template_with_keys');
+const poolOptions = { database: 'commits', max: 2 };
+
+/** Runs a handler with and without a key, and expects this result of it. */
+async function check(expected, work, options) {
+  const send = await serve(async (req, res, pool) => res.json({ result: await work(pool) }), {
+    poolOptions: options,
+  });
+  for (const key of [newKey(), undefined]) assert.deepEqual((await send(key)).json, expected);
+}
+
+const codeOf = (promise) =>
+  promise.then(
+    () => 'ok',
+    ({ code }) => code,
+  );
+const valueOf = async (client, name) =>
+  (await client.query('SELECT current_setting($1, true) AS value', [name])).rows[0].value || '';
+
+const localSettings = {
+  role: ['SET LOCAL ROLE pg_monitor'],
+  search_path: ["SET LOCAL SCHEMA 'pg_catalog'"],
+  timezone: ["SET LOCAL TIME ZONE 'Asia/Tokyo'"],
+  'app.admin': ["SET LOCAL app.admin = 'yes'"],
+  'app.tenant': ['SELECT set_config($1, $2, $3)', ['app.tenant', '7', true]],
+};
+for (const [name, query] of Object.entries(localSettings)) {
+  test(`a local value of ${name} counts only in its transaction`, () =>
+    check({ result: [false, true, false, true, true] }, async (pool) => {
+      const before = await valueOf(pool, name);
+      const seen = [];
+      await inTransaction(pool, async (client) => {
+        await client.query(...query);
+        for (const one of [client, pool, client]) seen.push(await valueOf(one, name));
+      });
+      seen.push(await valueOf(pool, name));
+      await pool.query(...query);
+      seen.push(await valueOf(pool, name));
+      return seen.map((value) => value === before);
+    }));
+}
+
+test('a role that a function has set ends with its transaction', () =>
+  check({ result: 'none' }, async (pool) => {
+    await inTransaction(pool, (client) =>
+      client.query("DO $$ BEGIN EXECUTE 'SET ' || 'LOCAL ROLE pg_monitor'; END $$"),
+    );
+    return valueOf(pool, 'role');
+  }));
+
+test('SET without LOCAL outlives its transaction', () =>
+  check({ result: 'pg_catalog' }, async (pool) => {
+    await inTransaction(pool, (client) => client.query('SET search_path = pg_catalog'));
+    return valueOf(pool, 'search_path');
+  }));
+
+const CHILD = 'INSERT INTO tree VALUES (NULL, -1)';
+const PARENT = 'INSERT INTO tree VALUES (-1, NULL)';
+const sendDdl = await serve(
+  async (req, res, pool) => {
+    await pool.query(
+      'CREATE TABLE tree (id integer UNIQUE, parent integer REFERENCES tree (id) INITIALLY DEFERRED)',
+    );
+    res.end();
+  },
+  { poolOptions },
+);
+await sendDdl();
+
+test('a deferred constraint fails the COMMIT of the handler, which can go on', () =>
+  check(
+    { result: ['23503', 'ok'] },
+    async (pool) => [
+      await codeOf(inTransaction(pool, (client) => client.query(CHILD))),
+      await codeOf(pool.query('SELECT 1')),
+    ],
+    poolOptions,
+  ));
+
+test('a deferred constraint fails a single statement', () =>
+  check({ result: '23503' }, (pool) => codeOf(pool.query(CHILD)), poolOptions));
+
+test('a constraint stays deferred in the next transaction', () =>
+  check(
+    { result: 'ok' },
+    async (pool) => {
+      await inTransaction(pool, (client) => client.query('DELETE FROM tree'));
+      return codeOf(
+        inTransaction(pool, async (client) => {
+          await client.query(CHILD);
+          await client.query(PARENT);
+        }),
+      );
+    },
+    poolOptions,
+  ));
+
+test('a violation that nobody can be blamed for fails the request', async () => {
+  const send = await serve(
+    async (req, res, pool) => {
+      await inTransaction(pool, async (client) => {
+        await client.query('INSERT INTO tree VALUES (NULL, -2)');
+        await pool.query('INSERT INTO tree VALUES (NULL, NULL)');
+      }).catch(ignore);
+      res.json({});
+    },
+    { poolOptions },
+  );
+  assert.match((await send(newKey())).json.error, /deferred constraint has failed beside/);
+});
+
+test('a transaction can record the failure of another one that is still open', async () => {
+  const rows = newRows();
+  await check({ result: '25P02' }, async (pool) => {
+    let code;
+    await inTransaction(pool, async (client) => {
+      await rows.write(client, 'lost');
+      await client
+        .query('SELECT 1 / 0')
+        .catch(() => inTransaction(pool, (other) => rows.write(other, 'log')));
+      code = await codeOf(client.query('SELECT 1'));
+    });
+    return code;
+  });
+  assert.deepEqual(await rows.take(), ['log', 'log']);
+});

@@ -1,0 +1,185 @@
+// The fingerprint: the published vectors, the C++ tool on random requests, and the parsers.
+import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
+import { once } from 'node:events';
+import { readFile } from 'node:fs/promises';
+import { request } from 'node:http';
+import { parse } from 'node:querystring';
+import { test } from 'node:test';
+import multipart from '@fastify/multipart';
+import express from 'express';
+import fc from 'fast-check';
+import Fastify from 'fastify';
+import multer from 'multer';
+import { fingerprintsOf } from 'pg-idempotency/body.js';
+import { coveredBody, fingerprintOf } from 'pg-idempotency/fingerprint.js';
+
+const vectorsIn = async (name) => JSON.parse(await readFile(`tests/vectors/${name}.json`, 'utf8'));
+const documents = await vectorsIn('fingerprint');
+const requests = await vectorsIn('requests');
+const bytes = (digits) => Buffer.from(digits, 'hex');
+
+test('each vector of JSON has its fingerprint', () => {
+  for (const { name, method, path, body, sha256 } of documents) {
+    const covered = coveredBody({ body: bytes(body) });
+    assert.equal(fingerprintOf({ method, target: path, covered }), sha256, name);
+  }
+});
+
+test('each vector of a request has its covered body and its fingerprint', () => {
+  for (const vector of requests) {
+    const covered = coveredBody({
+      body: bytes(vector.body),
+      contentType: vector.content_type,
+      ignoredFields: vector.ignore,
+    });
+    assert.deepEqual(
+      [covered.toString('hex'), fingerprintOf({ ...vector, covered })],
+      [vector.covered, vector.sha256],
+      vector.name,
+    );
+  }
+});
+
+test('a wrong pointer is an error', () => {
+  for (const pointer of ['', 'a', '/a/*', '/a~2']) {
+    assert.throws(
+      () => coveredBody({ body: bytes(''), ignoredFields: [pointer] }),
+      /does not point to a field/,
+    );
+  }
+});
+
+const pieces = (...words) =>
+  fc.array(fc.constantFrom(...words), { maxLength: 5 }).map((some) => some.join(''));
+const names = pieces('a', 'b', '[]', '[0]', '[a]', '%22', '%', '+', 'é', '_csrf', '\\"', '/');
+const jsonTexts = fc.oneof(
+  fc.json({ stringUnit: 'binary', maxDepth: 3 }),
+  fc
+    .array(
+      fc.tuple(
+        fc.constantFrom('a', 'b', '\\u0061', '__proto__', '\\ud83d', '😀', '\uffff'),
+        fc.constantFrom('1.0', '-0', '1e999', '1e21', '[{"a":1}]', '{"a":":","b":2}'),
+      ),
+      { maxLength: 3 },
+    )
+    .map((members) => `{${members.map(([name, value]) => `"${name}": ${value}`)}}`),
+);
+const forms = fc
+  .array(fc.tuple(names, names), { maxLength: 5 })
+  .map((pairs) => pairs.map((pair) => pair.join('=')).join('&'));
+const fileNames = fc.oneof(
+  fc.constant(''),
+  names.map((name) => `; filename="${name}"`),
+  names.map((name) => `; filename*=UTF-8''${name}`),
+);
+const uploads = fc.array(fc.tuple(names, fileNames, names), { maxLength: 4 }).map((parts) => {
+  const written = parts.map(
+    ([name, file, content]) =>
+      `--x\r\nContent-Disposition: form-data; name="${name}"${file}\r\n\r\n${content}\r\n`,
+  );
+  return `${written.join('')}--x--\r\n`;
+});
+const randomRequests = fc.record({
+  content: fc.oneof(
+    fc.tuple(fc.constant('application/json'), jsonTexts),
+    fc.tuple(fc.constant('application/x-www-form-urlencoded'), forms),
+    fc.tuple(
+      fc.constantFrom(
+        'multipart/form-data; boundary=x',
+        'Multipart/Form-Data;boundary="x"',
+        'multipart/mixed; boundary=x',
+      ),
+      uploads,
+    ),
+  ),
+  damage: fc.option(fc.tuple(fc.nat(), fc.nat(255)), { freq: 2 }),
+  target: fc.constantFrom('/a', '/a?', '/a%2F?b=%20&a', '/a??'),
+  ignoredFields: fc.subarray(['/a', '/b/a', '/*/0/a']),
+});
+
+test('random requests have the fingerprint that the C++ tool prints', () => {
+  const { RANDOM_REQUESTS = 200, RANDOM_SEED = 1, FINGERPRINT_TOOL } = process.env;
+  const property = fc.property(
+    randomRequests,
+    ({ content: [contentType, text], damage, target, ignoredFields }) => {
+      const body = Buffer.from(text);
+      if (damage && body.length > 0) body[damage[0] % body.length] = damage[1];
+      const options = [
+        '--content-type',
+        contentType,
+        ...ignoredFields.map((pointer) => `--ignore=${pointer}`),
+      ];
+      const expected = execFileSync(FINGERPRINT_TOOL, ['POST', target, ...options], {
+        input: body,
+        encoding: 'utf8',
+      });
+      const covered = coveredBody({ body, contentType, ignoredFields });
+      assert.equal(fingerprintOf({ method: 'POST', target, covered }), expected.trim());
+    },
+  );
+  fc.assert(property, { numRuns: Number(RANDOM_REQUESTS), seed: Number(RANDOM_SEED) });
+});
+
+/** Each resolves with a server that responds with the fingerprint of what its parsers have left. */
+const servers = {
+  async Express(respond, extended = true) {
+    const parsers = [
+      express.json({ strict: false }),
+      express.urlencoded({ extended }),
+      multer().any(),
+      express.raw({ type: '*/*' }),
+    ];
+    const server = express()
+      .use(...parsers, async (req, res) => res.send(await respond(req)))
+      .listen(0, '127.0.0.1');
+    await once(server, 'listening');
+    return server;
+  },
+  'Express without nested forms': (respond) => servers.Express(respond, false),
+  async Fastify(respond) {
+    const app = Fastify();
+    app.addContentTypeParser(
+      'application/x-www-form-urlencoded',
+      { parseAs: 'string' },
+      async (req, text) => parse(text),
+    );
+    app.addContentTypeParser('*', { parseAs: 'buffer' }, async (req, body) => body);
+    await app.register(multipart, { attachFieldsToBody: true });
+    await app.all('/*', respond).listen({ host: '127.0.0.1', port: 0 });
+    return app.server;
+  },
+};
+
+for (const [name, serve] of Object.entries(servers)) {
+  test(`${name}: a parsed body has the fingerprint of its bytes`, async (t) => {
+    let vector;
+    const server = await serve(
+      async (req) => (await fingerprintsOf(req, vector.ignore)).fingerprint,
+    );
+    t.after(() => server.close());
+    const wrong = [];
+    for (vector of requests.filter((one) => !one.needs_bytes)) {
+      const { method, target: path, content_type: type } = vector;
+      const body = bytes(vector.body);
+      const headers = {
+        'Content-Length': body.length,
+        ...(type && body.length > 0 && { 'Content-Type': type }),
+      };
+      const [response] = await once(
+        request({
+          ...server.address(),
+          host: '127.0.0.1',
+          agent: false,
+          method,
+          path,
+          headers,
+        }).end(body),
+        'response',
+      );
+      if (String(Buffer.concat(await response.toArray())) !== vector.sha256)
+        wrong.push(vector.name);
+    }
+    assert.deepEqual(wrong, []);
+  });
+}

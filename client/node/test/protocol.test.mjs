@@ -1,0 +1,124 @@
+// The parts of the protocol that a client cannot see: decisions, round trips, and the pool.
+import assert from 'node:assert/strict';
+import { readFile } from 'node:fs/promises';
+import { test } from 'node:test';
+import pg from 'pg';
+import { idempotency } from 'pg-idempotency';
+import retry from 'pg-idempotency/retry.js';
+import { newEvent, newRows } from './rows.mjs';
+import { newKey, principal, serve } from './support.mjs';
+
+const rows = newRows();
+const { decisions } = JSON.parse(await readFile('tests/vectors/decisions.json', 'utf8'));
+const outcomes = {
+  again: { attempts: retry.ATTEMPTS, status: 503 },
+  unavailable: { attempts: 1, status: 503 },
+  fail: { attempts: 1, status: 500 },
+};
+
+for (const { name, sqlstate, attempts, status } of decisions) {
+  test(`the decision after the error "${name}" is that of all libraries`, () => {
+    assert.deepEqual(outcomes[retry.decide(sqlstate ?? retry.LOST)], { attempts, status });
+  });
+}
+
+test('the SQLSTATE is found in the errors of ORMs, and not in those of Node', () => {
+  const conflict = { code: '40001' };
+  const ofPrisma = {
+    code: 'P2010',
+    meta: { driverAdapterError: { cause: { originalCode: '40001' } } },
+  };
+  const errors = [
+    { cause: { cause: conflict } },
+    { original: conflict },
+    ofPrisma,
+    { code: 'EPIPE' },
+    null,
+  ];
+  assert.deepEqual(errors.map(retry.sqlstateOf), ['40001', '40001', '40001', undefined, undefined]);
+});
+
+/** Sends a request twice, each with a new key or none. Resolves with the round trips of the second. */
+async function roundTrips(t, { keyOf, options, queries }) {
+  const original = new pg.Pool({ max: 1 });
+  t.after(() => original.end());
+  let count;
+  original.on('connect', (client) => client.connection.on('readyForQuery', () => count++));
+  const { pool, keyed } = idempotency(original, { principal: () => principal, ...options });
+  const POST = keyed(async () => {
+    for (const query of queries) await pool.query(...query);
+    return Response.json({});
+  });
+  for (const key of [keyOf(), keyOf()]) {
+    count = 0;
+    await POST(
+      new Request('http://shop.test/', {
+        method: 'POST',
+        headers: key ? { 'Idempotency-Key': key } : {},
+      }),
+    );
+  }
+  return count;
+}
+
+const queries = [[rows.sql('order')], ['SELECT $1::text', ['a']]];
+
+test('a key adds two round trips to those of the handler', async (t) => {
+  assert.equal(await roundTrips(t, { keyOf: newKey, queries }), queries.length + 2);
+});
+
+test('with the transaction off, a request without a key runs no statement of ours', async (t) => {
+  const options = { transactionWithoutKey: false };
+  assert.equal(await roundTrips(t, { keyOf: () => undefined, options, queries }), queries.length);
+});
+
+test('connectionTimeoutMillis limits the wait for a connection', async () => {
+  const [begun, finished] = [newEvent(), newEvent()];
+  const handler = async (req, res, pool, original) => {
+    original.options.connectionTimeoutMillis = 20; // the first connection may need longer
+    begun.happen();
+    await finished.happened;
+    await pool.query('SELECT 1');
+    res.json({});
+  };
+  const send = await serve(handler, { poolOptions: { max: 2 } });
+  const first = send(newKey());
+  await begun.happened;
+  const second = await send(newKey());
+  finished.happen();
+  assert.deepEqual(
+    [second.status, second.json.code, (await first).status],
+    [503, 'service_unavailable', 200],
+  );
+});
+
+test('a handler sees only the documented members of request.idempotency', async () => {
+  const send = await serve((req, res) => res.json({ names: Object.keys(req.idempotency).sort() }));
+  assert.deepEqual((await send()).json.names, [
+    'attempt',
+    'key',
+    'onCommit',
+    'oneTimeSecret',
+    'step',
+  ]);
+});
+
+test('a page that an error handler makes of an exception commits nothing', async () => {
+  const ownRows = newRows();
+  const handler = async (req, res, pool) => {
+    await ownRows.write(pool, 'order');
+    throw new Error('sold out');
+  };
+  const onError = () => (error, req, res, next) => res.send('<p>Sorry');
+  const response = await (await serve(handler, { onError }))(newKey());
+  assert.deepEqual([response.status, response.text, await ownRows.take()], [200, '<p>Sorry', []]);
+});
+
+test('an id that JSON in PostgreSQL cannot carry is a user too', async () => {
+  for (const id of ['', 'a\0', '\ud83d']) {
+    const send = await serve((req, res) => res.json({}), { options: { principal: () => id } });
+    const key = newKey();
+    await send(key);
+    assert.equal((await send(key)).headers.get('idempotent-replay'), 'true');
+  }
+});

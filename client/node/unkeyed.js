@@ -1,0 +1,79 @@
+'use strict';
+// A request without a key, if the option transactionWithoutKey gives it a transaction. Its handler
+// never runs twice.
+const { principalOf } = require('./key.js');
+const { headersWithoutKey, problem } = require('./responses.js');
+const { refusalError } = require('./steps.js');
+const { setPrincipal } = require('./store.js');
+const { Transaction, current } = require('./transaction.js');
+const { responseIfDoomed, warnOfUndoneCommit } = require('./verdicts.js');
+
+/** @typedef {import('./exchange.js').Parts} Parts */
+/** @typedef {import('./responses.js').Response} Response */
+
+/**
+ * Runs the handler. A handler in steps needs a key, so it is refused when it reaches them.
+ * @param {Parts} parts
+ * @param {Transaction} transaction
+ * @param {string | undefined} user
+ */
+async function run({ route, context, handler }, transaction, user) {
+  /** @type {Response | undefined} */
+  let refusal;
+  context.beginAttempt(transaction);
+  context.beginSteps = async () => {
+    if (user === undefined)
+      throw route.error('runs in steps, so principal() has to return the user.');
+    refusal = problem(route, 'validation_failed');
+    throw refusalError(refusal);
+  };
+  try {
+    const response = await handler.respondIn(transaction);
+    return refusal ?? response;
+  } catch (error) {
+    if (!refusal) throw error;
+    return refusal;
+  }
+}
+
+/**
+ * Commits, unless the response is an error.
+ * @param {Parts} parts
+ * @param {string | undefined} user
+ * @returns {Promise<Response | undefined>}
+ */
+async function respondWithoutKey(parts, user) {
+  const { shared, route, context } = parts;
+  const first = user === undefined ? [] : [setPrincipal(principalOf(user))];
+  const transaction = new Transaction(shared.database, first);
+  const { connection, session } = transaction;
+  let response;
+  try {
+    response = await run(parts, transaction, user);
+    if (session.isDoomed) response = responseIfDoomed(route, session.failure, response);
+    if (response && response.status < 400) await transaction.commit();
+  } catch (error) {
+    await transaction.end();
+    transaction.fail();
+    if (error === session.failure) route.logged(error);
+    if (!connection.isInDoubt) {
+      warnOfUndoneCommit(route, session);
+      throw error;
+    }
+    // With a key the server knows whether it was committed. Without one, nobody does.
+    route.report('in_doubt', { error });
+    return problem(route, 'outcome_unknown', { error });
+  }
+  await transaction.end();
+  transaction.resume();
+  if (!response || response.status >= 400) {
+    warnOfUndoneCommit(route, session);
+    return response;
+  }
+  current.run(transaction, () => context.hooks.run());
+  return response.isStream
+    ? response
+    : { ...response, headers: headersWithoutKey(route, response) };
+}
+
+module.exports = { respondWithoutKey };
