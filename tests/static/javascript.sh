@@ -1,11 +1,10 @@
 #!/usr/bin/env bash
-# Checks all JavaScript and TypeScript with ESLint, and the types of the Node package with tsc.
+# Checks all JavaScript and TypeScript with ESLint, and the Node package with tsc and Prettier.
 # Each check also has to find planted faults. Called by make lint and tests/run.sh.
 . "$(dirname "$0")/lib.sh"
 
 modules=$(client/node/test/dependencies.sh tests/static "$build")
 tools=$modules/.bin
-known=tests/static/older_type_errors
 
 # The checks run in a copy. There they find their modules, and there the faults are planted.
 ln -s "$modules" "$work/node_modules"
@@ -23,42 +22,30 @@ lint() {
 }
 
 check_types() {
-  local files status=0
+  local files
   mapfile -t files < <(sources | grep '^client/node/' | grep -v '^client/node/test/')
-  env --chdir="$tree" "$tools/tsc" --noEmit --allowJs --checkJs --strict --noImplicitAny false \
+  env --chdir="$tree" "$tools/tsc" --noEmit --allowJs --checkJs --strict \
     --target es2022 --lib es2022 --module nodenext --types node --skipDefaultLibCheck \
-    --incremental --tsBuildInfoFile "$work/tsc.cache" "${files[@]}" >"$work/tsc" 2>&1 || status=$?
-  compare_with_known_errors "$work/tsc"
-  # tsc ends with 1 or 2 when it reports errors, and the known errors count too.
-  [ "$status" = 0 ] || { [ "$status" -le 2 ] && [ -s "$work/tsc" ]; }
+    --incremental --tsBuildInfoFile "$work/tsc.cache" "${files[@]}"
 }
 
-# Prints each error that is not in the list, and each entry of the list that tsc no longer reports.
-compare_with_known_errors() { # OUTPUT-OF-TSC
-  awk -v list="$known" '
-    FILENAME == list { if (!/^#/) remaining[$0]++; next }
-    /^ / { next } # the details of an error
-    {
-      entry = $0
-      sub(/\([0-9]+,[0-9]+\): error/, "", entry)
-      entry = substr(entry, 1, 120)
-      sub(/ +$/, "", entry)
-      if (remaining[entry] > 0) remaining[entry]--; else print
-    }
-    END { for (entry in remaining) if (remaining[entry] > 0) print "remove from " list ": " entry }
-  ' "$known" "$1"
+# The modules of the package, and the tests that were written with the formatter.
+check_format() {
+  local files
+  mapfile -t files < <(sources | grep -E '^client/node/([^/]+$|test/random/)|/protocol_[a-z]+\.mjs$')
+  env --chdir="$tree" "$tools/prettier" --print-width 100 --single-quote --list-different \
+    --cache --cache-location "$work/prettier.cache" "${files[@]}"
 }
 
 test_that 'the linter finds nothing' finds_nothing lint
 test_that 'the types are right' finds_nothing check_types
-test_nothing 'only older files have known type errors' \
-  "$(awk '!/^#/ { print $1 }' "$known" | grep -vxFf tests/static/older_files)"
-test_that 'no known type error was added' test "$(grep -vc '^#' "$known")" -le 21
+test_that 'the files are formatted' finds_nothing check_format
 
 # All faults are planted at once, because each run of a tool takes seconds.
 plant() { mkdir -p "$(dirname "$tree/$1")" && echo "$2" >>"$tree/$1"; } # FILE LINE
 plant client/node/planted.js 'unknownInPackage(); Math.abs("1");'
 plant client/node/planted/deeper.js 'new Map([[1, "a"]]).get(1).trim();'
+plant client/node/untyped.js 'module.exports = (untyped) => untyped;'
 plant client/node/unchecked.js '// @ts-nocheck'
 plant client/node/transaction.js 'unknownInOlderFile(); Math.abs("1");'
 plant client/node/index.d.ts 'export function planted(): UnknownType;'
@@ -82,15 +69,19 @@ test_that 'the type checker fails on planted faults' fails check_types
 test_that 'the type checker checks a new file' was_found '^client/node/planted.js.*TS2345'
 test_that 'the type checker is strict in a new folder' was_found '^client/node/planted/.*TS2532'
 test_that 'the type checker checks an older file' was_found '^client/node/transaction.js.*TS2345'
+test_that 'the type checker wants a type for each parameter' was_found '^client/node/untyped.js.*TS7006'
 test_that 'the type checker checks the declarations' was_found '^client/node/index.d.ts.*UnknownType'
+
+test_that 'the formatter fails on planted faults' fails check_format
+test_that 'the formatter checks a new file' was_found '^client/node/planted.js'
 
 # From here on, the only file is one without faults.
 echo client/node/promises.js >"$work/files"
-known=/dev/null
 plant tests/static/eslint.config.mjs 'broken ['
 test_that 'a linter with a broken configuration has failed' ends_with 2 SyntaxError lint
 tools=$work/tools
 test_that 'a missing linter has failed' fails lint
 test_that 'a missing type checker has failed' fails check_types
+test_that 'a missing formatter has failed' fails check_format
 mkdir "$tools" && ln -s /bin/false "$tools/tsc"
 test_that 'a type checker that fails in silence has failed' fails check_types

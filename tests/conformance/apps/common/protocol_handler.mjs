@@ -1,0 +1,116 @@
+// The handler of the conformance services in Node. tests/conformance/protocol/README.md describes it.
+import pg from 'pg';
+import { idempotency } from 'pg-idempotency';
+
+// The package leaves one connection of its pool to others, so requests get four.
+const original = new pg.Pool({ max: 5 });
+
+const OPTIONS = {
+  plain: {},
+  required: { keyRequired: true },
+  secret: {},
+  location: { location: () => '/orders/{resource_id}' },
+  known: { createPrincipals: false },
+  steps: {},
+};
+
+/**
+ * Returns the routes, each with its name and the functions of idempotency().
+ * @param {(request: any) => string | null | undefined} principal
+ */
+export function routesWith(principal) {
+  original.setMaxListeners(0);
+  return Object.entries(OPTIONS).map(([name, options]) => ({
+    name,
+    path: `/${name}`,
+    ...idempotency(original, { principal, action: () => `conformance.${name}`, ...options }),
+  }));
+}
+
+async function inTransaction(pool, end, work) {
+  const client = await pool.connect();
+  try {
+    await client.query('BEGIN');
+    const results = await work(client);
+    await client.query(end);
+    return results;
+  } finally {
+    client.release();
+  }
+}
+
+const ignore = () => [];
+
+/** Each gets the text of the action, and resolves with its results or with nothing. */
+const ACTIONS = {
+  async sql(text, { pool, database }) {
+    // PostgreSQL takes a savepoint only in a transaction, and so does the package.
+    if (text.startsWith('SAVEPOINT')) await inTransaction(pool, 'COMMIT', (one) => one.query(text));
+    else await database.query(text);
+  },
+  query: async (text, { database }) =>
+    (await database.query({ text, rowMode: 'array' })).rows[0].map(String),
+  throw: () => Promise.reject(new Error('planned')),
+  async take(text, { json }) {
+    const body = await json();
+    const value = body[text];
+    delete body[text];
+    return [value];
+  },
+  catch: (text, { database }) => database.query(text).then(ignore, ignore),
+  wrap: (text, { database }) =>
+    database.query(text).then(ignore, (cause) => Promise.reject(new Error('wrapped', { cause }))),
+  commit: (text, { pool }, inner) => inTransaction(pool, 'COMMIT', inner),
+  rollback: (text, { pool }, inner) => inTransaction(pool, 'ROLLBACK', inner),
+  hook: (text, { pool, own }) => own.onCommit(() => pool.query(text)),
+  key: (text, { own }) => [own.key(text)],
+  step: (text, { own }, inner) => own.step(text, inner),
+  ignore: (text, place, inner) => inner().catch(ignore),
+};
+
+async function runAll(actions, place) {
+  const results = [];
+  for (const action of actions) {
+    const inner = (database = place.database) => runAll(action.actions, { ...place, database });
+    results.push(...((await ACTIONS[action.do](action.text, place, inner)) ?? []));
+  }
+  return results;
+}
+
+/**
+ * Does what the header Script says. Resolves with the status, the pairs of headers, and the body.
+ * @param {ReturnType<typeof routesWith>[number]} route
+ * @param {{ script: string, own: object, json: () => unknown }} request
+ */
+export async function runScript({ name, pool }, { script, own, json }) {
+  const { actions, status, headers, body } = JSON.parse(script);
+  if (name === 'secret') own.oneTimeSecret();
+  const rest = name === 'steps' ? actions.slice(leadingStatements(actions).length) : actions;
+  const results = await runAll(rest, { pool, database: pool, own, json });
+  return {
+    status,
+    headers,
+    body: body === null ? Buffer.from(JSON.stringify(results)) : Buffer.from(body, 'hex'),
+  };
+}
+
+function leadingStatements(actions) {
+  const index = actions.findIndex((action) => action.do !== 'sql');
+  return index < 0 ? actions : actions.slice(0, index);
+}
+
+/**
+ * Runs the statements before the first step, as a middleware in front of inSteps() would. Inside of
+ * inSteps() they would commit at once.
+ */
+export async function runBeforeSteps({ pool }, script) {
+  await runAll(leadingStatements(JSON.parse(script).actions), { database: pool });
+}
+
+/** @param {[string, string][]} pairs */
+export function groupHeaders(pairs) {
+  const headers = {};
+  for (const [name, value] of pairs)
+    headers[name] = name in headers ? [headers[name], value].flat() : value;
+  return headers;
+}

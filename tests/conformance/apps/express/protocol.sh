@@ -1,0 +1,50 @@
+#!/usr/bin/env bash
+# Runs the conformance program against the Node package. Prints a line per test.
+# Called by tests/run.sh and client/node/test/versions.sh.
+#
+#   protocol.sh                                  Express, Fastify and Hono, with the extension
+#   protocol.sh express|fastify|hono [TEST...]   one of them
+#
+# EDITION=portable uses the SQL-only installation. NODE_PACKAGES names other versions to install.
+. "$(dirname "$0")/../../../support/lib.sh"
+here=tests/conformance/protocol
+export PYTHONPATH=tests/vectors PYTHONDONTWRITEBYTECODE=1
+
+# The package has no options for these.
+without=ttl,tenant,ignored_fields,older_fingerprints,has_effect,resource_id
+declare -A services=(
+  [express]=express/protocol_express.mjs
+  [fastify]=fastify/protocol_fastify.mjs
+  [hono]=web/protocol_hono.mjs
+)
+
+conforms() { # FRAMEWORK [TEST...]
+  start_http_server env PGHOST=127.0.0.1 PGPORT="$port" PGUSER=service PGDATABASE=test \
+    node "$work/apps/${services[$1]}"
+  "$here/check.py" "$url" dbname=test --without "$without" "${@:2}" | sed -E "s/^(not )?ok /&$1: /" ||
+    { failed=1 && tail -n 40 "$work/server"; }
+  kill "$server"
+  wait "$server" || true
+}
+
+install_node_services >/dev/null
+if [ -n "${NODE_PACKAGES:-}" ]; then
+  read -ra packages <<<"$NODE_PACKAGES"
+  npm install --silent --no-audit --no-fund --ignore-scripts --no-save --legacy-peer-deps \
+    --prefix "$work/apps" "${packages[@]}" "$work"/pg-idempotency-*.tgz
+fi
+
+start_server -c deadlock_timeout=50ms
+: >"$work/proxy"
+"$here/proxy.py" "$PGHOST" "$PGPORT" >"$work/proxy" &
+until port=$(grep -oE '[0-9]+$' "$work/proxy"); do kill -0 $! && sleep 0.05; done
+new_database test
+migrations/migrate "${EDITION:-up}" dbname=test >/dev/null
+sql test 'CREATE ROLE service LOGIN IN ROLE idempotency_app' 'GRANT INSERT ON principals TO service'
+psql --no-psqlrc --quiet --dbname test --file "$here/setup.sql"
+
+if [ $# != 0 ]; then
+  conforms "$@"
+else
+  for framework in express fastify hono; do conforms "$framework"; done
+fi

@@ -1,0 +1,44 @@
+// The conformance service on Fastify. ../express/protocol.sh starts it.
+import { parse } from 'node:querystring';
+import multipart from '@fastify/multipart';
+import Fastify from 'fastify';
+import {
+  groupHeaders,
+  routesWith,
+  runBeforeSteps,
+  runScript,
+} from '../common/protocol_handler.mjs';
+
+const FORM = 'application/x-www-form-urlencoded';
+
+const app = Fastify();
+app.addContentTypeParser(FORM, { parseAs: 'string' }, async (request, text) => parse(text));
+app.addContentTypeParser('*', { parseAs: 'buffer' }, async (request, bytes) => bytes);
+await app.register(multipart, { attachFieldsToBody: true });
+
+for (const route of routesWith((request) => request.headers.user)) {
+  const respond = async (request, reply) => {
+    const given = {
+      script: request.headers.script,
+      own: request.idempotency,
+      json: () => request.body,
+    };
+    const { status, headers, body } = await runScript(route, given);
+    return reply
+      .code(status)
+      .headers(groupHeaders(headers))
+      .send(body.length > 0 ? body : undefined);
+  };
+  const inSteps = route.inSteps(respond);
+  const respondInSteps = async (request, reply) => {
+    await runBeforeSteps(route, request.headers.script);
+    return inSteps(request, reply);
+  };
+  // Each route has other options, so it gets a scope of its own.
+  await app.register(async (scope) => {
+    await scope.register(route.fastify);
+    scope.post(route.path, route.name === 'steps' ? respondInSteps : respond);
+  });
+}
+
+console.log(`listening on ${await app.listen({ host: '127.0.0.1', port: 0 })}`);

@@ -1,0 +1,28 @@
+// The conformance service on keyed() and Hono. ../express/protocol.sh starts it.
+import { serve } from '@hono/node-server';
+import { Hono } from 'hono';
+import { routesWith, runBeforeSteps, runScript } from '../common/protocol_handler.mjs';
+
+const app = new Hono().onError((error, c) => c.text(error.message, 500));
+
+for (const route of routesWith((request) => request.headers.get('user'))) {
+  const respond = async (c) => {
+    const request = {
+      script: c.req.header('script'),
+      own: c.req.raw.idempotency,
+      json: () => c.req.json(),
+    };
+    const { status, headers, body } = await runScript(route, request);
+    return new Response(body.length > 0 ? body : null, { status, headers });
+  };
+  const inSteps = route.inSteps(respond);
+  const respondInSteps = async (c) => {
+    await runBeforeSteps(route, c.req.header('script'));
+    return inSteps(c);
+  };
+  app.post(route.path, route.keyed(route.name === 'steps' ? respondInSteps : respond));
+}
+
+serve({ fetch: app.fetch, hostname: '127.0.0.1', port: 0 }, ({ port }) => {
+  console.log(`listening on http://127.0.0.1:${port}`);
+});
