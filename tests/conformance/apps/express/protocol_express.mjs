@@ -13,7 +13,7 @@ app.use(
   express.json({ strict: false }),
   express.urlencoded({ extended: true }),
   multer().any(),
-  express.raw({ type: () => true }),
+  express.raw({ type: (req) => !req.is('multipart/form-data') }),
 );
 
 for (const route of routesWith((req) => req.headers.user)) {
