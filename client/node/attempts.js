@@ -7,7 +7,7 @@ const { Transaction, current } = require('./transaction.js');
 
 /** @typedef {import('./store.js').Reply} Reply */
 /**
- * What the work of an attempt wants to have stored, and what follows its commit.
+ * The response of an attempt, and the hooks that follow its commit.
  * @typedef {object} Ending
  * @property {import('./store.js').Closing} response
  * @property {Buffer} [body]

@@ -13,7 +13,7 @@ const { respondWithoutKey } = require('./unkeyed.js');
 /** @typedef {import('./responses.js').Response} Response */
 /** @typedef {Required<Omit<import('./index.js').Options, 'isolationLevel'>>} Options */
 /**
- * What all requests of one idempotency() share.
+ * All requests of one idempotency() share this.
  * @typedef {object} Shared
  * @property {Options} options
  * @property {import('./pool.js').Database} database

@@ -1,5 +1,5 @@
 'use strict';
-// What the package needs from the SDK of the Model Context Protocol beyond registerTool(). No other
+// The parts of the SDK of the Model Context Protocol that we need beyond registerTool(). No other
 // file uses its private names.
 
 /** @type {WeakMap<object, unknown>} For the last argument of a callback, the arguments as sent. */

@@ -8,7 +8,7 @@ const { current, isInside } = require('./transaction.js');
 /** @typedef {import('pg').Pool} Pool */
 /** @typedef {import('./transaction.js').Transaction} Transaction */
 /**
- * What each transaction needs.
+ * Each transaction needs this.
  * @typedef {object} Database
  * @property {() => Promise<import('./connection.js').Loan>} take
  * @property {string} begin

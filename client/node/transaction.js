@@ -76,7 +76,7 @@ class Transaction {
     });
   }
 
-  /** What happens to a new query of the handler. */
+  /** The fate of a new query of the handler. */
   get queries() {
     return QUERIES[this.#state];
   }

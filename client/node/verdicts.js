@@ -1,5 +1,5 @@
 'use strict';
-// What the application has to hear about a handler that has run, with or without a key.
+// Errors and warnings about a handler that has run, with or without a key.
 const { isPageWithForm } = require('./responses.js');
 
 /** @typedef {import('./responses.js').Response} Response */
