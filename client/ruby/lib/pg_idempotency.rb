@@ -1,43 +1,41 @@
 # The header Idempotency-Key for Rails, in the same PostgreSQL transaction as the operation.
+require 'logger' # Active Support before 7.1 uses it, but does not load it
 require 'active_record'
 require 'pg'
 require 'rack'
 require 'pg_idempotency/exchange'
-require 'pg_idempotency/form'
+require 'pg_idempotency/rails'
 
 # A middleware for config/application.rb:
 #
 #   config.middleware.use PgIdempotency, principal: ->(env) { env['warden'].user&.id }
 #
-# It runs a request with a key in one transaction, which also holds the key and the response. Other requests run as they would without it.
+# It runs a request with a key in one transaction, which also holds the key and the response. Other
+# requests run as they would without it.
 class PgIdempotency
   SAFE_METHODS = %w[GET HEAD OPTIONS TRACE].freeze
 
-  # principal returns the id of the user that the key belongs to. If it is nil, the key has no effect.
-  # connection_class is the name of the class whose database has the keys, if there are several databases.
-  # create_principals: false leaves the table principals alone, and users without a row there get a 401.
-  def initialize(app, principal:, connection_class: 'ActiveRecord::Base', create_principals: true)
+  # The rules for a request.
+  Options = Struct.new(:principal, :connection_class, :create_principals, :action, :on_event,
+                       keyword_init: true) do
+    def pool = Object.const_get(connection_class.to_s).connection_pool
+  end
+
+  # principal gets the Rack environment, and returns the id of the user that the key belongs to.
+  # connection_class is the name of the class whose database has the keys.
+  # With create_principals: false, users without a row in the table principals get a 401.
+  # action gets the Rack environment, and returns the name of the operation.
+  # on_event gets each Event.
+  def initialize(app, principal:, connection_class: 'ActiveRecord::Base', create_principals: true,
+                 action: nil, on_event: nil)
     @app = app
-    @principal = principal
-    @connection_class = connection_class
-    @create_principals = create_principals
+    @options = Options.new(principal: principal, connection_class: connection_class,
+                           create_principals: create_principals, action: action, on_event: on_event)
   end
 
   def call(env)
     return @app.call(env) if SAFE_METHODS.include?(env['REQUEST_METHOD'])
 
-    form = Form.new(env)
-    exchange = env['idempotency'] = Exchange.new(env, Object.const_get(@connection_class.to_s), @create_principals)
-    key = form.key || env['HTTP_IDEMPOTENCY_KEY'] # some browsers add the header to each form
-    user_id = key && @principal.call(env)
-    return exchange.respond(key, user_id, form) { @app.call(env) } if user_id
-
-    response = exchange.respond_without_key { @app.call(env) }
-    exchange.warn('got an Idempotency-Key, which has no effect, because principal returned nil.') if key
-    response
+    Exchange.new(@app, env, @options).respond.to_a
   end
 end
-
-# Handlers find the exchange as request.idempotency.
-ActiveSupport.on_load(:action_dispatch_request) { define_method(:idempotency) { get_header('idempotency') } }
-ActiveSupport.on_load(:action_view) { include PgIdempotency::Field }

@@ -6,12 +6,10 @@ class DatabasesTest < RequestTest
     self.abstract_class = true
   end
 
-  # Stands for a model, its pool and its connection, because the tests have no other driver.
+  # Disguises a connection, because the tests have no other driver.
   module Sqlite
-    def self.connection_pool = self
-    def self.with_connection = yield(self)
-    def self.adapter_name = 'SQLite'
-    def self.raw_connection = Object.new
+    def adapter_name = 'SQLite'
+    def raw_connection = Object.new
   end
 
   def test_an_empty_database_says_what_to_type
@@ -26,7 +24,22 @@ class DatabasesTest < RequestTest
   end
 
   def test_another_driver_is_refused_by_name
-    assert_match(/needs PostgreSQL.*SQLite.*connection_class/, error_of(Sqlite))
+    OtherRecord.establish_connection('postgresql:///shop')
+    OtherRecord.connection.extend(Sqlite)
+    assert_match(/needs PostgreSQL.*SQLite.*connection_class/, error_of(OtherRecord))
+  end
+
+  def test_the_functions_in_a_schema_of_their_own_are_found
+    connect_to_new_database('apart')
+    Server.run('migrations/migrate', '--schema', 'idempotency', 'portable', 'dbname=apart')
+    app = rack_app(connection_class: OtherRecord.name)
+    key = new_key
+    assert_equal([nil, 'true'], Array.new(2) { post(app: app, key: key)['Idempotent-Replay'] })
+  end
+
+  def test_a_database_that_is_away_is_unavailable
+    OtherRecord.establish_connection(adapter: 'postgresql', host: __dir__, database: 'away')
+    assert_equal 503, post(app: rack_app(connection_class: OtherRecord.name)).status
   end
 
   private

@@ -15,11 +15,6 @@ class FailuresTest < RequestTest
     assert_outcome 201, %w[b], post('/items/b', key: key) { add('b') }
   end
 
-  def test_binary_data_is_an_error_before_the_commit
-    assert_outcome(500, [], post { add('a') && send_data("\xff\0") })
-    assert_includes log, 'items#create: the response is binary data'
-  end
-
   def test_an_endless_stream_is_an_error_before_the_commit
     response = post do
       add('a')

@@ -28,9 +28,18 @@ class FormsTest < RequestTest
   end
 
   def test_a_second_field_without_a_value_does_not_hide_the_key
-    form = urlencoded([new_key])
+    key = new_key
+    form = urlencoded([key])
     form[:input] += '&idempotency_key'
-    assert_outcome 400, [], post(key: nil, env: form) { add('a') }
+    assert_outcome 201, %w[a], post(key: nil, env: form) { add('a') }
+    assert_equal [key], stored_keys
+  end
+
+  def test_the_name_of_the_field_can_have_escapes
+    key = new_key
+    form = urlencoded([]).merge(input: "not_idempotency_key=1&idempotency%5Fkey=#{key}")
+    post(key: nil, env: form) { add('a') }
+    assert_equal [key], stored_keys
   end
 
   def test_the_handler_gets_the_file_of_a_form_with_the_field

@@ -30,11 +30,11 @@ class GemTest < Minitest::Test
   def test_the_gem_has_the_schema_as_a_file
     schema = File.join(installed, 'schema.sql')
     refute File.symlink?(schema)
-    assert_includes File.read(schema), 'idempotency_end_with_headers'
+    assert_includes File.read(schema), 'idempotency_open'
   end
 
   def test_the_gem_has_no_tests
-    assert_equal %w[LICENSE README.md lib schema.sql], Dir.children(installed).sort
+    assert_equal %w[LICENSE README.md lib schema.sql sig], Dir.children(installed).sort
   end
 
   private

@@ -72,15 +72,52 @@ class HooksTest < RequestTest
     assert_outcome(201, %w[a b c], post { add('a') { add('b') { add('c') } } })
   end
 
-  def test_an_error_that_before_commit_hides_fails_the_request
+  def test_before_commit_runs_where_the_handler_commits
+    seen = nil
     response = post do
-      add('a').define_singleton_method(:before_committed!) do
-        Item.connection.execute('SELECT 1 / 0')
-      rescue ActiveRecord::StatementInvalid
-        nil
+      Item.transaction do
+        add('a').define_singleton_method(:before_committed!) { Item.create!(name: 'b') }
       end
+      seen = Item.order(:name).pluck(:name)
     end
-    assert_outcome 500, [], response
+    assert_outcome 201, %w[a b], response
+    assert_equal %w[a b], seen
+  end
+
+  def test_on_commit_waits_for_the_commit
+    seen = []
+    hook = -> { seen << items }
+    post { request.idempotency.on_commit(&hook) || add('a') }
+    assert_equal [%w[a]], seen
+  end
+
+  def test_on_commit_is_dropped_with_its_transaction
+    seen = []
+    post do
+      Item.transaction do
+        request.idempotency.on_commit { seen << :dropped }
+        raise ActiveRecord::Rollback
+      end
+      request.idempotency.on_commit { seen << :kept }
+    end
+    assert_equal [:kept], seen
+  end
+
+  def test_on_commit_runs_at_once_without_a_key
+    seen = []
+    post(key: nil) { request.idempotency.on_commit { seen << :hook } || (seen << :handler) }
+    assert_equal %i[hook handler], seen
+  end
+
+  def test_a_page_with_a_hook_is_stored
+    post { request.idempotency.on_commit { nil } || render(html: 'Sent') }
+    assert_equal 1, stored_keys.size
+  end
+
+  def test_a_record_is_new_again_after_an_error_response
+    item = nil
+    post { (item = add('a')) && head(:conflict) }
+    assert_predicate item, :new_record?
   end
 
   if ActiveRecord.respond_to?(:after_all_transactions_commit) # Rails 7.2

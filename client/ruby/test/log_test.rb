@@ -30,7 +30,7 @@ class LogTest < RequestTest
   def test_warnings_take_bounded_memory
     app = rack_app
     ('aaa'..'czz').each { |name| post("/#{name}", app: app, user: nil) }
-    assert_operator PgIdempotency::Exchange::WARNED.size, :<=, 1000
+    assert_operator PgIdempotency::Log::WARNED.size, :<=, 1000
   end
 
   def test_a_path_cannot_begin_a_line
@@ -47,6 +47,19 @@ class LogTest < RequestTest
   def test_an_empty_response_without_a_statement_gets_a_warning
     post { head :ok }
     assert_includes log, 'items#create ran no statement in its transaction.'
+  end
+
+  def test_an_error_response_that_undoes_a_commit_gets_a_warning
+    post { add('a') && head(:unauthorized) }
+    assert_match(/items#create .* rolled back a write .* another connection/, log)
+  end
+
+  def test_an_error_response_that_undoes_no_commit_gets_no_warning
+    post do
+      Item.transaction { add('a') && raise(ActiveRecord::Rollback) }
+      Item.count && head(:conflict)
+    end
+    assert_empty log
   end
 
   def test_a_key_without_a_user_gets_a_warning

@@ -22,6 +22,32 @@ class PoolTest < RequestTest
     assert_outcome 409, %w[other], response
   end
 
+  def test_a_copy_waits_without_the_connection_that_principal_took
+    may_respond = Queue.new
+    handler = ->(_env) { may_respond.pop && [201, {}, ['{}']] }
+    app = PgIdempotency.new(handler, principal: ->(_env) { Item.count + 42 })
+    key = new_key
+    first = Thread.new { post(app: app, key: key) }
+    Thread.pass until may_respond.num_waiting == 1
+    copy = Thread.new { post(app: app, key: key) }
+    Thread.pass until copy.backtrace.join.include?('wait_for')
+    busy = Item.connection_pool.stat[:busy]
+    may_respond.push(true)
+    assert_equal [1, 201, 'true'], [busy, first.value.status, copy.value['Idempotent-Replay']]
+  end
+
+  def test_a_connection_that_an_earlier_middleware_took_stays_with_the_request
+    connection = Item.connection
+    post(app: rack_app)
+    assert_same connection, Item.connection_pool.active_connection?
+  end
+
+  def test_a_request_without_a_key_runs_no_statement
+    Item.connection_pool.disconnect!
+    post(key: nil, app: rack_app)
+    assert_empty Item.connection_pool.connections
+  end
+
   private
 
   def assert_burst_succeeds

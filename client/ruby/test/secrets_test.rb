@@ -10,8 +10,9 @@ class SecretsTest < RequestTest
       server_log = logging_statements { response = post_secret(status, new_key) }
       assert_equal [status, SECRET, "/#{SECRET}", SECRET],
                    [response.status, response.body, response.location, response['X-Token']]
-      assert_includes server_log, 'idempotency_begin_request'
+      assert_includes server_log, 'idempotency_close'
       refute_includes server_log, SECRET
+      refute_includes server_log, SECRET.unpack1('H*')
     end
   end
 
@@ -38,6 +39,7 @@ class SecretsTest < RequestTest
     end
     assert_includes first.body, SECRET
     assert_equal 409, retried.status
+    assert_equal [JSON.parse(first.body)['id']], observe('SELECT resource_id FROM idempotency_keys')
   end
 
   private
@@ -53,11 +55,11 @@ class SecretsTest < RequestTest
 
   # Returns the lines that the server logs for the block, with all statements and parameters.
   def logging_statements
-    file = File.join(ENV.fetch('PGHOST'), 'log')
-    start = File.size(file)
+    file = "current_setting('data_directory') || '/../log'"
+    start = observe("SELECT size FROM pg_stat_file(#{file})").first
     Item.connection.execute("SET log_statement = 'all'")
     yield
-    File.binread(file, nil, start)
+    observe("SELECT encode(pg_read_binary_file(#{file}, #{start}, 1000000), 'escape')").first
   ensure
     Item.connection_pool.disconnect!
   end

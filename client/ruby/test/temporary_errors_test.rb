@@ -104,11 +104,18 @@ class TemporaryErrorsTest < RequestTest
     end
   end
 
-  def test_the_client_is_told_to_retry_after_four_attempts
-    runs = 0
-    response = post { add("run #{runs += 1}") && fail_with('lock_not_available') }
-    assert_outcome 503, [], response
-    assert_equal ['1', 'service_unavailable', 4], [response['Retry-After'], JSON.parse(response.body)['code'], runs]
+  decisions = JSON.parse(File.read(File.join(Server::ROOT, 'tests/vectors/decisions.json')))
+  decisions['decisions'].each do |decision|
+    define_method("test_the_decision_after_#{decision['name'].tr(' -', '_')}") do
+      runs = 0
+      sqlstate = decision['sqlstate']
+      response = post do
+        add("run #{runs += 1}")
+        sqlstate ? fail_with("SQLSTATE '#{sqlstate}'") : lose_connection
+      end
+      assert_outcome decision['status'], [], response
+      assert_equal decision['attempts'], runs
+    end
   end
 
   def test_a_handler_that_waits_for_too_long_runs_once
@@ -119,7 +126,7 @@ class TemporaryErrorsTest < RequestTest
       raw.socket_io.wait_readable # the server says that it ends the session
       sql('SELECT 1')
     end
-    assert_equal [500, 1, []], [response.status, runs, items]
+    assert_equal [503, 1, []], [response.status, runs, items]
     assert_includes log, 'items#create lost its connection, because it waited'
   ensure
     Item.connection_pool.disconnect!

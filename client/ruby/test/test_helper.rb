@@ -22,7 +22,7 @@ class RequestTest < Minitest::Test
   def setup
     OBSERVER.exec('DELETE FROM items; DELETE FROM idempotency_keys')
     Shop::LOG.string = +''
-    PgIdempotency::Exchange::WARNED.clear
+    PgIdempotency::Log::WARNED.clear
   end
 
   def teardown

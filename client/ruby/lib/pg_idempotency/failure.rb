@@ -1,37 +1,55 @@
 # Errors of the database, as the driver reports them.
 class PgIdempotency
-  # An exception that comes from the database.
+  # An exception that comes from the database, also if another one has it as its cause.
   class Failure
-    attr_reader :exception, :sqlstate, :detail
+    LOST = %w[08006 57P01 57P02 57P03 57P04 57P05].freeze
+    TIMED_OUT = %w[25P03 25P04].freeze
+    # Such as VACUUM, or a procedure that commits.
+    NEEDS_NO_TRANSACTION = %w[25001 2D000].freeze
+    BROKEN_RULES = %w[IK004 IK007].freeze
 
-    # Returns nil if it does not.
+    # Returns nil for any other exception.
     def self.of(exception)
       error = exception
       error = error.cause until error.nil? || error.is_a?(PG::Error)
-      error && new(exception, error)
+      error && new(error)
     end
 
-    def initialize(exception, error)
-      @exception = exception
-      @sqlstate = error.result&.error_field(PG::PG_DIAG_SQLSTATE)
-      @detail = error.result&.error_field(PG::PG_DIAG_MESSAGE_DETAIL)
-      @stale_plan = @sqlstate == '0A000' && error.result.error_field(PG::PG_DIAG_SOURCE_FUNCTION) == 'RevalidateCachedQuery'
-      @lost = @sqlstate ? @sqlstate.start_with?('08', '57P', '25P03') : [PG::ConnectionBad, PG::UnableToSend].any? { |kind| error.is_a?(kind) }
+    def initialize(error)
+      @error = error
     end
 
-    def lost? = @lost
+    def sqlstate = field(PG::PG_DIAG_SQLSTATE)
+
+    def lost?
+      return LOST.include?(sqlstate) if sqlstate
+
+      @error.is_a?(PG::ConnectionBad) || @error.is_a?(PG::UnableToSend) || closed?
+    end
+
+    def ends_session? = lost? || TIMED_OUT.include?(sqlstate)
+    def needs_no_transaction? = NEEDS_NO_TRANSACTION.include?(sqlstate)
 
     # A migration has changed a table since the statement was prepared.
-    def stale_plan? = @stale_plan
-
-    # The cause is not in the request, so a response that comes from it is not final. The server may also be overloaded, too slow or read-only.
-    def transient? = temporary? || lost? || sqlstate.to_s.start_with?('53', '57', '25006')
-
-    # The transaction was rolled back, and running it again may succeed. After 25P03, the handler would wait too long again.
-    def temporary?
-      return true if stale_plan?
-
-      sqlstate != '25P03' && (lost? || %w[40001 40P01 55P03].include?(sqlstate))
+    def stale_plan?
+      sqlstate == '0A000' && field(PG::PG_DIAG_SOURCE_FUNCTION) == 'RevalidateCachedQuery'
     end
+
+    # The words of the server, if it has refused the response of the handler.
+    def advice
+      return unless BROKEN_RULES.include?(sqlstate)
+
+      "#{field(PG::PG_DIAG_MESSAGE_PRIMARY)}. #{field(PG::PG_DIAG_MESSAGE_HINT)}"
+    end
+
+    private
+
+    # If a write to the socket fails, the driver raises a plain PG::Error.
+    def closed?
+      connection = @error.connection or return false
+      connection.finished? || connection.status == PG::CONNECTION_BAD
+    end
+
+    def field(code) = @error.result&.error_field(code)
   end
 end

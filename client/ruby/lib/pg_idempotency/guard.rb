@@ -1,192 +1,255 @@
-# Watches the statements of a handler.
+# Watches the statements of a handler, so that they behave as on a connection of its own.
 require 'English'
 require 'pg_idempotency/advisory_locks'
+require 'pg_idempotency/errors'
 require 'pg_idempotency/failure'
+require 'pg_idempotency/limits'
+require 'pg_idempotency/local_state'
 require 'pg_idempotency/sql_text'
 
 class PgIdempotency
-  # Each statement outside of the handler's own transactions gets a savepoint, so a failure undoes
-  # only that statement. If the handler cannot go on in our transaction, the request is doomed: no
-  # further statement is sent, and nothing commits, even if the handler rescues the error.
+  # Each transaction of the handler is a savepoint, and so is each statement outside of them. If the
+  # handler cannot go on, the request is doomed: no further statement is sent, and nothing commits,
+  # even if the handler rescues the error. The handler is at one of these places:
+  #
+  #   :between      outside of its transactions
+  #   :statement    in the savepoint of a statement that runs or has failed
+  #   :succeeded    in the savepoint of a statement that has succeeded
+  #   :pipeline     after statements in a pipeline, which has no room for savepoints
+  #   :transaction  in a transaction
   class Guard
-    # Leaves the handler. It is not a StandardError, or "rescue => e; retry" would never end.
-    class Doomed < Exception; end # rubocop:disable Lint/InheritException
-
     SAVEPOINT = "SAVEPOINT #{SqlText::SAVEPOINT_PREFIX}statement".freeze
-    CONTROL = 'controls a transaction with SQL, but a keyed request is one transaction. ' \
-              'Use the method transaction of Active Record.'.freeze
-    ENDED = 'ended the transaction or the connection of its request, so nothing was committed. ' \
-            'Leave both open.'.freeze
-    LEFT_OPEN = 'left a transaction open, so nothing was committed. ' \
-                'Use the method transaction with a block.'.freeze
-    FAILED = 'went on after an error that ended its transaction, so nothing was committed. ' \
-             'Put the call that can fail into a transaction block, and rescue outside it.'.freeze
+    ISOLATION_LEVELS = %w[read_uncommitted read_committed repeatable_read serializable].freeze
+    WRITE_TAG = /\A(?:INSERT \d+|UPDATE|DELETE|MERGE|COPY) [1-9]/
+    HIDDEN_ERROR = 'rescued an error of the database inside of a transaction block, so that ' \
+                   'block is rolled back. Rescue outside of it, or use requires_new: true.'.freeze
 
-    # The last transient Failure that the handler got.
-    attr_reader :failure
+    # The exception that ends the request, if it is doomed.
+    attr_reader :verdict
 
-    def initialize(connection, raw, log)
-      @connection = connection
-      @raw = raw
+    # Those of all statements that have failed.
+    attr_reader :sqlstates
+
+    # The most seconds that have passed between two statements.
+    attr_reader :longest_pause
+
+    def initialize(adapter, driver, session, log)
+      @adapter = adapter
+      @driver = driver
+      @isolation = session.isolation.tr(' ', '_')
       @log = log
       @locks = AdvisoryLocks.new
-      @used = false
-      @failure = nil
-      @doom = nil # the exception that ends the request
-      @thread = nil # of the handler, while it runs
-      @depth = nil # the number of open transactions that are not the handler's
-      # The savepoint before the last statement: :none, :succeeded if we saw that the statement
-      # did, or else :unsettled.
-      @savepoint = :none
+      @local = LocalState.new(driver, defers: session.defers == 'true')
+      @thread = Thread.current
+      @place = :between
+      @work = :none # then :read, and :write when the handler has committed one
+      @verdict = nil
+      @sqlstates = []
+      @longest_pause = 0
+      @last_reply = now
     end
 
-    # Whether the handler ran a statement.
-    def used? = @used
+    def used? = @work != :none
+    def committed_a_write? = @work == :write
+    def in_transaction? = @place == :transaction
+    def handler_thread? = @thread == Thread.current
+    def changed_session? = @locks.used? || @local.changed_session?
 
     # A doomed handler cannot run the statements that release its locks.
-    def left_locks? = !@doom.nil? && @locks.used?
-
-    def handler_thread? = @thread == Thread.current
-    def between_transactions? = !@thread.nil? && @connection.open_transactions <= @depth
-
-    # Runs the handler and returns its result. Raises an error if the request is doomed.
-    def watch
-      @depth = @connection.open_transactions
-      @thread = Thread.current
-      outer = @raw.idempotency
-      @raw.idempotency = self
-      begin
-        result = yield
-        finish
-      rescue Doomed
-        # The reason is raised below, so that Doomed does not become its cause.
-      ensure
-        @thread = nil
-        @raw.idempotency = outer
-      end
-      raise @doom if @doom
-
-      result
-    end
+    def left_locks? = !@verdict.nil? && @locks.used?
 
     # The block sends a statement of the handler.
-    def statement(text)
-      doom(CONTROL) if SqlText.control?(text)
-      @used = true
+    def statement(text, &block)
+      doom(:control) if SqlText.control?(text)
+      @work = :read unless used?
       @locks.see(text)
-      checked { protect }
-      yield.tap { @savepoint = :succeeded if @savepoint == :unsettled && healthy? }
-    rescue PG::Error => e
-      note(text, e)
-      raise
+      unwatched { prepare_for(text) }
+      result(&block)
     ensure
       @locks.see(text)
     end
 
-    # The block begins or ends a savepoint of Active Record.
-    def savepoint_command
-      return yield unless @thread
+    def prepared_statement(name, &block)
+      text = unwatched do
+        next if @driver.pipeline?
 
-      checked do
-        recover
-        release
-        yield
+        in_transaction? ? @driver.discard_results : recover
+        @driver.prepared_text(name)
       end
+      statement(text.to_s, &block)
     end
 
-    # Takes note of a statement that has run, and of its exception, if it had one.
-    def note(text, exception)
-      return unless @thread
+    # The block returns the result of a statement of the handler.
+    def result(&block)
+      value = noting_errors(&block)
+      @local.wrote if write?(value)
+      unwatched { end_statement } if @place == :statement && @driver.healthy?
+      value
+    end
 
-      @locks.see(text)
-      failure = Failure.of(exception)
-      return unless failure&.transient?
+    # The block begins the outermost transaction of the handler.
+    def begin_transaction(isolation)
+      doom(:isolation) if isolation && stricter?(isolation)
+      pause
+      yield.tap { @place = :transaction }
+    end
 
-      @failure = failure
-      # Without our transaction, Active Record would prepare a stale statement again by itself.
-      @doom ||= exception if failure.lost? || failure.stale_plan?
+    # The block releases the savepoint of that transaction.
+    def commit(savepoint)
+      unwatched do
+        @driver.discard_results
+        @driver.failed? ? undo_hidden_error(savepoint) : end_unit
+        yield
+      end
+      @place = :between
+    end
+
+    # The block rolls back to it.
+    def rollback
+      yield
+      @local.forget
+      @place = :between
+    end
+
+    # Makes the work so far safe from the rollbacks of whatever comes next.
+    def pause
+      unwatched { settle } unless in_transaction?
+    end
+
+    # The handler is done.
+    def finish
+      doom(:left_open) if in_transaction?
+      unwatched { end_last_statement }
+    end
+
+    # Runs statements of our own, unless the request is doomed.
+    def unwatched(&block)
+      watcher = @driver.guard
+      doom(:ended) if @verdict || noting_errors { @driver.idle? }
+      @driver.guard = nil
+      noting_errors(&block)
+    ensure
+      @driver.guard = watcher
     end
 
     # Active Record or the handler is about to close the connection.
     def connection_ends
       return unless handler_thread?
 
-      @doom ||= $ERROR_INFO if $ERROR_INFO.is_a?(StandardError)
-      doom(ENDED)
+      @verdict ||= $ERROR_INFO if $ERROR_INFO.is_a?(StandardError)
+      doom(:ended)
     end
 
-    # PostgreSQL takes the COMMIT of a failed transaction for a ROLLBACK, and reports no error.
-    def check_commit
-      raise "#{@log.route} #{FAILED}" if failed?
+    # The first reason counts.
+    def doom(limit)
+      @verdict ||= Limits.error(limit, @log)
+      raise Halt, @verdict.message, cause: nil
     end
 
     private
 
-    def healthy? = @raw.transaction_status == PG::PQTRANS_INTRANS
-    def failed? = @raw.transaction_status == PG::PQTRANS_INERROR
-    def pipeline? = @raw.respond_to?(:pipeline_status) && @raw.pipeline_status.nonzero?
+    def now = Process.clock_gettime(Process::CLOCK_MONOTONIC)
 
-    # The first reason counts.
-    def doom(reason)
-      @doom ||= RuntimeError.new("#{@log.route} #{reason}")
-      raise Doomed, @doom.message, cause: nil
+    def stricter?(isolation)
+      level = ISOLATION_LEVELS.index(isolation.to_s)
+      level.nil? || level > ISOLATION_LEVELS.index(@isolation)
     end
 
-    # Runs statements of our own, unless the request is doomed.
-    def checked
-      doom(ENDED) if @doom || @raw.transaction_status == PG::PQTRANS_IDLE
-      @raw.idempotency = nil
+    def write?(value)
+      value.is_a?(PG::Result) && !value.cleared? && WRITE_TAG.match?(value.cmd_status)
+    end
+
+    def noting_errors
+      @longest_pause = [@longest_pause, now - @last_reply].max
       yield
+    rescue StandardError => e
+      note(e)
+      raise
     ensure
-      @raw.idempotency = self if @thread
+      @last_reply = now
     end
 
-    def protect
-      doom(ENDED) if @connection.open_transactions < @depth
-      if pipeline? # it has no room for our statements
-        @savepoint = :succeeded unless @savepoint == :none
-      elsif between_transactions?
-        recover
-        renew if healthy?
-      elsif @locks.changed? && healthy?
-        @raw.exec(AdvisoryLocks::KEEP) # and again later, because this transaction can roll back
+    def note(error)
+      failure = Failure.of(error) or return
+      @sqlstates |= [failure.sqlstate].compact
+      @verdict ||= Limits.error(:no_transaction, @log) if failure.needs_no_transaction?
+      # Without our transaction, Active Record would prepare a stale statement again by itself.
+      @verdict ||= error if failure.ends_session? || failure.stale_plan?
+    end
+
+    def prepare_for(text)
+      if @driver.pipeline?
+        @place = :pipeline unless in_transaction?
+      elsif !in_transaction?
+        settle(SAVEPOINT)
+        @place = :statement
+        @local.see(text)
+      else
+        prepare_in_transaction(text)
       end
+    end
+
+    def prepare_in_transaction(text)
+      @driver.discard_results
+      return unless @driver.healthy?
+
+      @driver.run(AdvisoryLocks::KEEP) if @locks.changed? # and again, because this can roll back
+      @local.see(text)
+    end
+
+    # Leaves the savepoint of the last statement, and sends the following ones in the same text.
+    def settle(*following)
+      end_last_statement
+      statements = []
+      statements << "RELEASE #{SAVEPOINT}" if @place == :succeeded
+      statements << AdvisoryLocks::KEEP if @locks.changed?
+      statements.concat(following)
+      @driver.run(*statements) unless statements.empty?
+      @locks.kept
+      @place = :between
+    end
+
+    # If we have not seen its result, the handler cannot learn that its commit fails.
+    def end_last_statement
+      recover
+      return unless %i[statement pipeline].include?(@place)
+
+      begin
+        noting_errors { end_unit }
+      rescue PG::Error
+        doom(:late_violation)
+      end
+      @place = @place == :statement ? :succeeded : :between
     end
 
     # Undoes the last statement if it has failed.
     def recover
-      @raw.discard_results if @raw.transaction_status == PG::PQTRANS_ACTIVE
-      return if @savepoint == :none || !failed?
+      @driver.discard_results
+      return unless @driver.failed?
 
-      doom(FAILED) if @savepoint == :succeeded # a rollback would take that statement along
-      @raw.exec("ROLLBACK TO #{SAVEPOINT}")
+      doom(:failed) unless @place == :statement # a rollback would take other work along
+      @driver.run("ROLLBACK TO #{SAVEPOINT}")
+      @local.forget
+      @place = :succeeded
     end
 
-    def renew
-      release(SAVEPOINT)
-      @savepoint = :unsettled
+    def end_statement
+      end_unit
+      @place = :succeeded
     end
 
-    # Makes the last statement, and the locks of the handler, safe from later rollbacks.
-    def release(*following)
-      statements = []
-      statements << "RELEASE #{SAVEPOINT}" unless @savepoint == :none
-      if @locks.changed? && between_transactions? && healthy?
-        statements << AdvisoryLocks::KEEP
-        @locks.kept
-      end
-      statements.concat(following)
-      @savepoint = :none
-      @raw.exec(statements.join('; ')) unless statements.empty?
+    # Here the handler would have committed.
+    def end_unit
+      has_written = @local.wrote?
+      @local.commit
+      @work = :write if has_written
     end
 
-    def finish
-      checked do
-        doom(LEFT_OPEN) if @connection.open_transactions > @depth
-        doom(ENDED) if @connection.open_transactions < @depth
-        recover
-        doom(FAILED) if failed?
-      end
+    # PostgreSQL does the same with the COMMIT of a failed transaction.
+    def undo_hidden_error(savepoint)
+      @log.warn(HIDDEN_ERROR)
+      @adapter.rollback_to_savepoint(savepoint)
+      @local.forget
     end
   end
 end

@@ -1,55 +1,55 @@
-# The callbacks after_commit of a request. It uses internals of the transactions of Active Record.
-require 'delegate'
+# The callbacks after_commit and after_rollback, and the blocks of on_commit.
+require 'pg_idempotency/compat'
 
 class PgIdempotency
-  # Active Record runs the callbacks inside of its commit. There an error looks like a failed
-  # COMMIT, and ends the callbacks of all other records. So they are held back, and run later.
+  # Those of one attempt. They run when its outcome is known and its connection is back in the pool.
   class Hooks
-    # A record, or from Rails 7.2 on a block, whose errors go to the log.
-    class Logged < SimpleDelegator
-      def initialize(hook, log)
-        super(hook)
-        @log = log
-      end
+    # Without a transaction there is nothing to wait for.
+    def self.add(pool, block)
+      adapter = Compat.active_connection_of(pool)
+      return block.call unless adapter&.current_transaction&.joinable?
 
-      def class = __getobj__.class
-      def committed!(**options) = logged { __getobj__.committed!(**options) }
-      def after_commit = logged { __getobj__.after_commit }
-
-      private
-
-      def logged
-        yield
-      rescue StandardError, ScriptError => e
-        @log.error("after_commit failed, but the request is committed. #{e.class}: #{e.message} " \
-                   "(#{e.backtrace&.first})")
-      end
+      Compat::Block.add(adapter, block)
     end
 
-    # Holds back the callbacks of a transaction of Active Record that is about to commit.
-    def initialize(transaction, log)
-      @transaction = transaction
+    def initialize(placeholder, lease, log)
+      @placeholder = placeholder
+      @lease = lease
       @log = log
-      @commit_records = transaction.method(:commit_records)
-      transaction.define_singleton_method(:commit_records) { nil }
+      @dropped = false
     end
 
-    # A connection that a callback takes from the pool goes back afterwards.
-    def run(pool)
-      had_connection = pool.active_connection?
-      log_errors_of(@transaction.records)
-      log_errors_of(@transaction.instance_variable_get(:@callbacks))
-      @commit_records.call
+    def any? = !@dropped && @placeholder.hooks?
+
+    # The work of the handler is rolled back, whatever becomes of the transaction.
+    def drop
+      @dropped = true
+    end
+
+    # Active Record no longer sees our transaction.
+    def detach = @placeholder.pop
+
+    def after_commit(events)
+      return after_rollback(events) if @dropped
+
+      @placeholder.announce_commit do |error|
+        report(events, error, 'after_commit failed, but the request is committed.')
+      end
     ensure
-      pool.release_connection unless had_connection
+      @lease.release # a hook can take a connection
+    end
+
+    def after_rollback(events)
+      @placeholder.announce_rollback { |error| report(events, error, 'after_rollback failed.') }
+    ensure
+      @lease.release
     end
 
     private
 
-    # A record is in the list once for each save. Active Record finds these by their identity.
-    def log_errors_of(hooks)
-      wrappers = {}.compare_by_identity
-      hooks&.map! { |hook| wrappers[hook] ||= Logged.new(hook, @log) }
+    def report(events, error, text)
+      @log.error("#{text} #{error.class}: #{error.message} (#{error.backtrace&.first})")
+      events.report(:failed, error: error)
     end
   end
 end

@@ -11,19 +11,22 @@ class PgIdempotency
 
     # The same as idempotency_key(...) in SQL.
     def derived(*parts)
-      digest = Digest::SHA256.digest(parts.map { |part| "#{part.bytesize}:#{part}".b }.join).bytes.first(16)
+      text = parts.map { |part| "#{part.bytesize}:#{part}".b }.join
+      digest = Digest::SHA256.digest(text).bytes.first(16)
       digest[6] = (digest[6] & 0x0F) | 0x80 # version 8 (RFC 9562 section 5.8)
       digest[8] = (digest[8] & 0x3F) | 0x80
       digest.pack('C*').unpack('H8H4H4H4H12').join('-')
     end
 
-    # The principal of a user. An id that is not a UUID becomes one.
-    def principal(user_id)
-      text = user_id.to_s
-      UUID.match?(text) ? text.downcase : derived('user', text)
+    # The id of a user for idempotency_open. If JSON cannot have it, we derive its principal here.
+    def user(user_id)
+      text = user_id.to_s.dup.force_encoding(Encoding::UTF_8)
+      is_passable = text.valid_encoding? && !text.empty? && !text.include?("\0")
+      is_passable ? text : derived('user', text)
     end
 
-    # Whether the text of a value is the same for one user, and differs between users. That of a record is its address in memory.
+    # Whether the text of a value is the same for one user, and differs between users. That of a
+    # record is its address in memory.
     def identifies?(user_id)
       user_id.is_a?(String) || (user_id != true && !MEMORY_ADDRESS.match?(user_id.to_s.b))
     end

@@ -1,6 +1,7 @@
 # The lines that the gem writes to the log.
 require 'concurrent'
 require 'logger'
+require 'pg_idempotency/compat'
 
 class PgIdempotency
   # Each line starts with the route of the request. Text of a client cannot begin a new line.
@@ -21,8 +22,7 @@ class PgIdempotency
 
     # Rails knows the controller after it has called it. Until then, the path stands for it.
     def route
-      names = @env['action_dispatch.request.path_parameters']&.values_at(:controller, :action)
-      name = names&.compact.presence&.join('#')
+      name = Compat.controller_action(@env)
       name ||= "#{@env['REQUEST_METHOD']} #{@env['PATH_INFO']}".b.gsub(ID_IN_PATH, ':id')
       Log.printable(name)[0, ROUTE_LENGTH_MAX]
     end

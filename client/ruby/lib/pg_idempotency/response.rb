@@ -1,65 +1,149 @@
 # The response of a handler, or one in its place.
+require 'json'
+require 'stringio'
+require 'pg_idempotency/compat'
+require 'pg_idempotency/keys'
+require 'pg_idempotency/request'
+
 class PgIdempotency
-  # A response of Rack whose body is one text.
+  # A response of Rack whose body is complete.
   class Response
-    SIZE_MAX = 64 * 1024 * 1024
-    SECONDS_MAX = 30
-    Headers = defined?(Rack::Headers) ? Rack::Headers : Rack::Utils::HeaderHash
+    Problem = Struct.new(:status, :detail, :headers)
 
-    attr_reader :status, :headers, :text
+    # Those that the server cannot send, because it is away or has not been asked.
+    PROBLEMS = {
+      request_in_progress: Problem.new(
+        409, 'A request with this Idempotency-Key is still running. Retry later.',
+        { 'Retry-After' => '1' }
+      ),
+      outcome_unknown: Problem.new(
+        500, 'The connection to the database was lost. Check whether the request took effect ' \
+             'before you send it again.', {}
+      ),
+      service_unavailable: Problem.new(
+        503, 'The server is busy. Retry later.', { 'Retry-After' => '1' }
+      )
+    }.freeze
+    PROBLEM_TYPE = 'application/problem+json'.freeze
+    BODY_HEADERS = %w[Content-Type Content-Length].freeze
 
-    # Reads a stream to its end.
-    def initialize(status, headers, body)
-      @status = status.to_i
-      @headers = Headers[headers.to_h]
-      @text = read(body).force_encoding(Encoding::UTF_8)
-      %w[Content-Type Content-Length].each { |name| @headers.delete(name) } if @text.empty?
+    # Collects a body. It is also the stream for a body of Rack 3 that has only the method call.
+    class Buffer < StringIO
+      SIZE_MAX = 64 * 1024 * 1024
+      SECONDS_MAX = 30
+
+      def initialize(log)
+        super(''.b)
+        @log = log
+        @deadline = now + SECONDS_MAX
+      end
+
+      def write(*parts)
+        count = super(*parts.map { |part| part.to_s.b })
+        return count if size <= SIZE_MAX && now <= @deadline
+
+        raise TypeError, "#{@log.route}: the response is a stream that does not end, so a retry " \
+                         'could not get it. Send it in a GET, or ignore the key of this route.'
+      end
+
+      private
+
+      def now = Process.clock_gettime(Process::CLOCK_MONOTONIC)
+    end
+
+    def self.read(status, headers, body, log:)
+      buffer = Buffer.new(log)
+      body.respond_to?(:each) ? body.each { |part| buffer.write(part) } : body.call(buffer)
+      response = new(status.to_i, headers.to_h, buffer.string)
+      # Rails gives "head :ok" the type of a page.
+      BODY_HEADERS.each { |name| response.headers.delete(name) } if buffer.string.empty?
+      response
     ensure
       body.close if body.respond_to?(:close)
     end
 
-    # Whether the response undoes the work of the handler. A browser takes a redirect for a success.
-    def refusal?
-      status >= 300 && !redirect?
+    def self.of(reply) = new(reply.status, {}, ''.b).amend(reply)
+
+    def self.problem(code, correlation_id)
+      problem = PROBLEMS.fetch(code)
+      document = { type: 'about:blank', title: Rack::Utils::HTTP_STATUS_CODES[problem.status],
+                   status: problem.status, detail: problem.detail, code: code,
+                   correlation_id: correlation_id }
+      new(problem.status, problem.headers, ''.b).replace(JSON.generate(document), PROBLEM_TYPE)
     end
 
-    def redirect? = [301, 302, 303].include?(status) && !headers['Location'].nil?
+    attr_reader :status, :headers
 
-    # A client can follow a 307 or the like to a success, although it is a refusal.
-    def other_3xx? = status.between?(300, 399) && !redirect?
+    # Whether it has a one-time secret, and whether its handler had steps.
+    attr_writer :secret, :effect
 
-    # The reason why a retry could not get the response.
-    def flaw
-      return 'a stream that does not end' if @endless
-
-      'binary data' if !text.valid_encoding? || text.include?("\0")
+    def initialize(status, headers, body)
+      @status = status
+      @headers = Compat::Headers[headers]
+      @body = body
+      @secret = false
+      @effect = false
     end
 
-    # As idempotency_end_with_headers takes them. Rack has several headers of one name as lines or as an array.
-    def headers_as_json
-      JSON.generate(headers.transform_values { |value| Array(value).flat_map { |text| text.to_s.split("\n") } })
+    def error? = status >= 400
+
+    # No route has matched, so another application may get the request.
+    def unrouted? = headers['X-Cascade'] == 'pass'
+
+    # The argument response of idempotency_close.
+    def facts
+      facts = @secret ? facts_without_secret : { headers: header_lists }
+      facts.merge(status: status, has_effect: @effect || nil).compact
     end
 
-    # Replaces the body and some headers. The others stay.
-    def amend(more, text)
-      @text = text.to_s
-      headers.merge!(more)
-      headers['Content-Length'] = @text.bytesize.to_s unless @text.empty?
+    # The argument body.
+    def content = @secret ? nil : @body
+
+    # Puts the headers and the body of the server on top of ours.
+    def amend(reply)
+      reply.headers.each do |name, value|
+        headers[name] = Compat::RACK_3 ? value : Array(value).join("\n")
+      end
+      reply.body ? replace(reply.body) : self
+    end
+
+    def replace(body, type = nil)
+      @body = body
+      headers['Content-Type'] = type if type
+      headers['Content-Length'] = body.bytesize.to_s unless body.empty?
       self
     end
 
-    def to_a = [status, headers, [text]]
+    def show(page) = replace(page, 'text/html; charset=utf-8')
+
+    # Returns nothing for a response of the handler.
+    def problem_code
+      member('code') if headers['Content-Type'] == PROBLEM_TYPE && !headers['Idempotent-Replay']
+    end
+
+    def to_a = [status, headers, [@body.dup.force_encoding(Encoding::UTF_8)]]
 
     private
 
-    def read(body)
-      text = ''.b
-      end_time = Process.clock_gettime(Process::CLOCK_MONOTONIC) + SECONDS_MAX
-      body.each do |part|
-        text << part.b
-        break if (@endless = text.bytesize > SIZE_MAX || Process.clock_gettime(Process::CLOCK_MONOTONIC) > end_time)
+    # Rack has several headers of one name as lines or as an array.
+    def header_lists
+      headers.transform_values do |value|
+        Array(value).flat_map { |text| Request.text(text).split("\n") }
       end
-      text
+    end
+
+    def facts_without_secret
+      id = member('id')
+      { secret: true,
+        headers: headers['Location'] ? { 'Location' => '' } : {},
+        resource_id: (id if !error? && id.is_a?(String) && Keys::UUID.match?(id.b)) }
+    end
+
+    def member(name)
+      document = JSON.parse(@body.dup)
+      document[name] if document.is_a?(Hash)
+    rescue JSON::ParserError, EncodingError
+      nil
     end
   end
 end

@@ -1,4 +1,5 @@
-# Finds the statements in a text of SQL that would end or damage the transaction of a request.
+# Finds the statements in a text of SQL that would end the transaction of a request, or outlast one
+# of its handler.
 class PgIdempotency
   module SqlText
     # The names of our savepoints start with it.
@@ -21,6 +22,22 @@ class PgIdempotency
     /ix
     SAVEPOINT_COMMAND = /(?:\A|;)\s*(?:SAVEPOINT|RELEASE|ROLLBACK)\b/i
     KEYWORD = /\b(?:BEGIN|START|COMMIT|END|ABORT|PREPARE|ROLLBACK|SAVEPOINT|RELEASE)\b/i
+    SETTING_KEYWORD = %r{(?:\A|[;/\n])\s*(?:RE)?SET\b|set_config}i
+    SET = /
+      (?:\A|;)\s*(?:RESET|SET(?:\s+(?<local>LOCAL)|\s+SESSION(?!\s+AUTHORIZATION))?)
+      \s+(?<name>TIME\s+ZONE|SESSION\s+AUTHORIZATION|[\w.$]+)
+    /ix
+    SET_CONFIG = /\bset_config\s*\(\s*(?:'(?<name>[\w.$]+)')?/i
+    FOR_SESSION = /,\s*(?:false|'f(?:alse)?')\s*\)/i
+    # These follow SET, but are not settings.
+    NO_SETTINGS = %w[constraints transaction].freeze
+    OTHER_NAMES = { 'time zone' => 'timezone', 'schema' => 'search_path',
+                    'session authorization' => 'session_authorization' }.freeze
+    # If the name is a parameter, we look after these two.
+    USUAL_SETTINGS = %w[role search_path].freeze
+    PLAIN_NAME = /\A"[\w.$]+"\z/
+
+    Setting = Struct.new(:name, :local)
 
     module_function
 
@@ -33,6 +50,32 @@ class PgIdempotency
       return true if CONTROL.match?(code)
 
       SAVEPOINT_COMMAND.match?(code) && bytes.downcase.include?(SAVEPOINT_PREFIX)
+    end
+
+    def declares_cursor?(text) = /\bDECLARE\b/i.match?(text.b)
+
+    # The Settings that the text changes.
+    def settings(text)
+      bytes = text.b
+      return [] unless SETTING_KEYWORD.match?(bytes)
+
+      code = bytes.gsub(QUOTED) { |quoted| PLAIN_NAME.match?(quoted) ? quoted[1..-2] : ' ' }
+      settings_of_commands(code) + (SET_CONFIG.match?(code) ? settings_of_calls(bytes) : [])
+    end
+
+    def settings_of_commands(code)
+      code.scan(SET).filter_map do |local, words|
+        name = words.downcase.split.join(' ')
+        Setting.new(OTHER_NAMES.fetch(name, name), !local.nil?) unless NO_SETTINGS.include?(name)
+      end
+    end
+
+    def settings_of_calls(text)
+      text.split(/(?=\bset_config\b)/i).flat_map do |call|
+        match = SET_CONFIG.match(call) or next []
+        names = match[:name] ? [match[:name].downcase] : USUAL_SETTINGS
+        names.map { |name| Setting.new(name, !FOR_SESSION.match?(call)) }
+      end
     end
   end
 end

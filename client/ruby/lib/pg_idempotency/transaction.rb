@@ -1,129 +1,225 @@
 # The transaction of one attempt, on the connection that the models of the handler use.
-require 'active_support/core_ext/module/delegation'
-require 'pg_idempotency/extensions'
+require 'pg_idempotency/compat'
 require 'pg_idempotency/guard'
 require 'pg_idempotency/hooks'
+require 'pg_idempotency/outside_writes'
+require 'pg_idempotency/store'
 
 class PgIdempotency
-  # Handlers see the database as they would without it: their transactions are savepoints, and a statement that fails undoes only itself.
+  # Its state is one of these:
+  #
+  #   :open         we send the statements
+  #   :lent         the handler runs, and the Guard sees its statements
+  #   :undone       the work of the handler is rolled back, and the key is still ours
+  #   :committed    the work of the handler is in the database
+  #   :rolled_back  it is not, although its error response may be
+  #   :in_doubt     COMMIT had no reply
+  #   :left         it was rolled back when the first step began
   class Transaction
-    # The threads that a handler starts belong to its group.
-    class Threads < ThreadGroup
-      attr_accessor :log
-    end
-
-    READS = /\A\s*(SELECT|BEGIN|COMMIT|ROLLBACK|SAVEPOINT|RELEASE|SHOW|SET)\b/i
+    UNFINISHED = %i[open lent undone].freeze
+    SESSION = <<~SQL.freeze
+      SELECT pg_catalog.current_setting('role') AS role,
+        pg_catalog.current_setting('transaction_isolation') AS isolation,
+        pg_catalog.current_setting('idle_in_transaction_session_timeout') AS idle_limit,
+        EXISTS (SELECT FROM pg_catalog.pg_constraint
+          WHERE condeferrable AND conname <> 'idempotency_check_completed')::text AS defers
+    SQL
+    RESTORE_ROLE = "SELECT pg_catalog.set_config('role', $1, true)".freeze
+    LATE_WRITE = 'committed nothing: something wrote after its response was stored.'.freeze
+    SECONDS = { 'ms' => 0.001, 's' => 1, 'min' => 60, 'h' => 3600, 'd' => 86_400 }.freeze
     # A savepoint gets an id when it writes, and has a lock on it until it ends.
-    WRITERS = "SELECT transactionid::text FROM pg_locks WHERE locktype = 'transactionid' AND pid = pg_backend_pid()".freeze
+    WRITERS = <<~SQL.freeze
+      SELECT transactionid::text FROM pg_catalog.pg_locks
+      WHERE locktype = 'transactionid' AND pid = pg_catalog.pg_backend_pid()
+    SQL
 
-    # Sees each statement of this process.
-    ActiveSupport::Notifications.subscribe('sql.active_record') do |*, event|
-      guard = event[:connection].idempotency if event[:connection].is_a?(AdapterExtension)
-      threads = Thread.current.group
-      if guard
-        guard.note(event[:sql], event[:exception_object])
-      elsif threads.is_a?(Threads) && !READS.match?(event[:sql])
-        threads.log&.warn('wrote to another database or in another thread, which is outside the transaction of the request. ' \
-                          'Write there in after_commit, or name the database in connection_class.')
-      end
-    end
+    # The facts about the session when the request began.
+    Session = Struct.new(:role, :isolation, :idle_limit, :defers, keyword_init: true)
 
-    # Whether the handler ran a statement, and its last transient failure.
-    delegate :used?, :failure, to: :@guard
-    # The callbacks after_commit, if it has committed.
-    attr_reader :hooks
+    attr_reader :state, :hooks
 
-    # Rolls back at the end, unless the block has committed. The hooks run when the connection is back in the pool.
-    def self.open(connection_class, log)
-      transaction = nil
-      pool = connection_class.connection_pool
-      pool.with_connection do |connection|
-        transaction = new(connection, log)
-        yield transaction
-      ensure
-        transaction&.close
-      end
-    ensure
-      transaction&.hooks&.run(pool)
-    end
+    # The number of transactions around this one. In the tests of an application there is one.
+    attr_reader :depth
 
-    def initialize(connection, log)
-      @raw = connection.raw_connection
-      unless @raw.is_a?(PG::Connection)
-        raise "#{log.route}: pg_idempotency needs PostgreSQL and the gem pg, but the adapter is #{connection.adapter_name}. " \
-              'Name a class that connects to PostgreSQL in connection_class.'
-      end
-
+    def initialize(lease, log)
+      @lease = lease
       @log = log
-      @outside = connection.open_transactions # in tests, there is one around the request
-      @connection = connection.extend(AdapterExtension)
-      connection.pool.extend(PoolExtension)
-      @guard = Guard.new(connection, @raw.extend(DriverExtension), log)
-      @outer_guard = connection.idempotency # a handler can send a request through the middleware
-      connection.idempotency ||= @guard
+      @driver = lease.driver(log)
+      @adapter = Compat::Adapter.of(lease.connection)
+      @outer_guard = @driver.guard # a handler can send a request through the middleware
+      @outer_guard&.pause
+      @depth = @adapter.open_transactions
+      @hooks = Hooks.new(Compat::Placeholder.push(@adapter), lease, log)
+      @session = nil
+      @guard = nil
+      @state = :open
+      watch(nil)
     end
 
-    def forget_prepared_statements = @connection.clear_cache!
+    def forget_prepared_statements = @adapter.clear_cache!
 
-    def begin(statement, values)
-      begin_level
-      row(statement, values)
+    def used? = @state == :left || @guard.used?
+    def sqlstates = @guard ? @guard.sqlstates : []
+    def undid_a_commit? = @state == :rolled_back && @guard&.committed_a_write?
+
+    # Whether idle_in_transaction_session_timeout can have ended the session.
+    def idled?
+      number, unit = @session&.idle_limit&.match(/\A(\d+)(\D+)\z/)&.captures
+      !unit.nil? && !@guard.nil? && @guard.longest_pause > number.to_i * SECONDS.fetch(unit)
     end
 
-    # Runs the handler.
+    # Begins with this call of idempotency_open, and returns its reply.
+    def open(statement)
+      start = outermost? ? 'BEGIN' : "SAVEPOINT #{savepoint(:request)}"
+      rows = []
+      @driver.batch(start, statement, SESSION, "SAVEPOINT #{savepoint(:handler)}") do |result|
+        rows.concat(result.to_a)
+      end
+      reply, session = rows
+      @session = Session.new(**session.to_h { |name, value| [name.to_sym, Driver.text(value)] })
+      Store::Reply.of(reply)
+    end
+
+    # Runs the handler, and returns its result. Raises an error if it must not commit.
     def lend(&handler)
-      begin_level
-      group = Thread.current.group
-      threads = Threads.new.add(Thread.current)
-      threads.log = @log
-      @connection.idempotency = @guard
-      @guard.watch(&handler)
-    ensure
-      @connection.idempotency = @outer_guard || @guard
-      threads&.log = nil
-      group&.add(Thread.current)
+      @guard = Guard.new(@adapter, @driver, @session, @log)
+      result = while_lent(&handler)
+      raise @guard.verdict if @guard.verdict
+
+      result
     end
 
-    # Undoes the work of the handler, and returns whether it had written anything.
-    def undo_writes
-      writers = @raw.exec(WRITERS).values
-      @connection.rollback_transaction
-      (writers - @raw.exec(WRITERS).values).any?
+    # Ends the transaction for the first step, or stops the handler if that would lose its work.
+    def leave
+      @guard.doom(:step_in_transaction) if @guard.in_transaction?
+      @guard.finish
+      @guard.doom(:work_before_steps) if hooks.any? || @guard.changed_session? || undo_writes
+      finish
+      @state = :left
     end
 
-    # Stores the response, and undoes the work of the handler if it is a refusal.
-    def end(undo, statement, values)
-      undo ? @connection.rollback_transaction : @connection.commit_transaction
-      row(statement, values)
+    # Calls idempotency_close, commits if that says so, and returns its reply.
+    def close(statement)
+      role = Driver::Statement.new(RESTORE_ROLE, [@session.role])
+      outermost? ? close_with_commit(role, statement) : close_then_commit(role, statement)
+    end
+
+    def undo_and_close(statement)
+      @state = :undone
+      hooks.drop
+      close_then_commit("ROLLBACK TO #{savepoint(:handler)}", statement)
     end
 
     def commit
-      hooks = Hooks.new(@connection.current_transaction, @log)
-      @connection.commit_transaction
-      @hooks = hooks
+      check_commit(@driver.run(outermost? ? 'COMMIT' : "RELEASE #{savepoint(:request)}"))
+      @state = @state == :undone ? :rolled_back : :committed
+    rescue PG::Error => e
+      raise_commit_error(e, is_closed: true)
     end
 
-    def close
-      @connection.rollback_transaction while @connection.open_transactions > @outside
-      @raw.exec('SELECT pg_advisory_unlock_all()') if @guard.left_locks?
-      @connection.throw_away! if @outside.zero? && @raw.transaction_status != PG::PQTRANS_IDLE
-    rescue ActiveRecord::ActiveRecordError, PG::Error # the connection is lost
-      @connection.throw_away!
-    ensure
-      @connection.idempotency = @outer_guard
+    # Rolls back what is not committed, and gives the connection back.
+    def finish
+      return if @state == :left
+
+      watch(nil)
+      hooks.detach
+      is_reusable = clean_up
+      @state = :rolled_back if UNFINISHED.include?(@state)
+      watch(@outer_guard)
+      is_reusable ? @adapter.clear_query_cache : Compat.discard(@adapter)
+      @lease.release
     end
 
     private
 
-    # From Rails 7.1 on, an inner transaction shares the savepoint of an outer one that seems unused. raw_connection counts as a use.
-    def begin_level
-      @connection.begin_transaction
-      @connection.raw_connection
+    def outermost? = @depth.zero?
+    def savepoint(purpose) = "#{SqlText::SAVEPOINT_PREFIX}#{purpose}_#{@depth}"
+
+    def watch(guard)
+      @adapter.idempotency = guard
+      @driver.guard = guard
     end
 
-    def row(statement, values)
-      values = values.map { |value| value.is_a?(String) ? value.dup.force_encoding(Encoding::UTF_8).scrub.tr("\0", "\uFFFD") : value }
-      @raw.exec_params(statement, values).values.first
+    def while_lent(&handler)
+      @state = :lent
+      watch(@guard)
+      result = OutsideWrites.watch(-> { @log if @state == :lent }, &handler)
+      @guard.finish if @state == :lent
+      result
+    rescue Halt, StandardError
+      raise unless @guard.verdict # it is raised later, so that this does not become its cause
+    ensure
+      take_back if @state == :lent
+    end
+
+    def take_back
+      watch(nil)
+      @state = :open
+    end
+
+    # Returns whether there were any.
+    def undo_writes
+      return false unless @guard.used?
+
+      @guard.unwatched do
+        writers = @driver.column(WRITERS)
+        @driver.run("ROLLBACK TO #{savepoint(:handler)}")
+        (writers - @driver.column(WRITERS)).any?
+      end
+    end
+
+    # In one round trip. The server refuses a COMMIT that it has not asked for.
+    def close_with_commit(*statements)
+      reply = nil
+      @driver.batch(*statements, 'COMMIT') do |result|
+        reply = Store::Reply.of(result.first) if result.fields.include?('next')
+        check_commit(result)
+      end
+      @state = reply.next == 'commit' ? :committed : :rolled_back
+      reply
+    rescue PG::Error => e
+      return reply if reply && reply.next != 'commit'
+
+      raise_commit_error(e, is_closed: !reply.nil?)
+    end
+
+    def close_then_commit(*statements)
+      last = nil
+      @driver.batch(*statements) { |result| last = result }
+      Store::Reply.of(last.first).tap { |reply| commit if reply.next == 'commit' }
+    end
+
+    # After idempotency_close, 25006 does not mean that the server is read-only.
+    def raise_commit_error(error, is_closed:)
+      @state = :in_doubt if Failure.of(error).lost?
+      raise error unless is_closed && error.is_a?(PG::ReadOnlySqlTransaction)
+
+      raise Refused, "#{@log.route} #{LATE_WRITE}", cause: nil
+    end
+
+    # PostgreSQL takes the COMMIT of a failed transaction for a ROLLBACK, and reports no error.
+    def check_commit(result)
+      return unless result.cmd_status == 'ROLLBACK'
+
+      raise Refused, "#{@log.route} committed nothing: the server has rolled back the transaction."
+    end
+
+    # Returns whether the connection can serve another request.
+    def clean_up
+      return false if @state == :in_doubt || @driver.busy? || @driver.pipeline?
+
+      roll_back if UNFINISHED.include?(@state)
+      @driver.run('SELECT pg_catalog.pg_advisory_unlock_all()') if @guard&.left_locks?
+      outermost? ? @driver.idle? : @driver.healthy?
+    rescue PG::Error
+      false
+    end
+
+    def roll_back
+      return if @driver.idle?
+      return @driver.run('ROLLBACK') if outermost?
+
+      @driver.run("ROLLBACK TO #{savepoint(:request)}", "RELEASE #{savepoint(:request)}")
     end
   end
 end

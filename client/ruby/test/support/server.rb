@@ -8,8 +8,12 @@ module Server
 
   module_function
 
-  # The environment variables of libpq name the server until the tests end.
+  # The environment variables of libpq name the server until the tests end. THROW_AWAY_SERVER is
+  # the folder of the socket of one that runs already.
   def start
+    given = ENV.fetch('THROW_AWAY_SERVER', nil)
+    return ENV.update('PGHOST' => given, 'PGUSER' => 'postgres') if given
+
     folder = Dir.mktmpdir
     run('tests/support/cluster.sh', 'start', folder)
     ENV.update('PGHOST' => folder, 'PGPORT' => '5432', 'PGUSER' => 'postgres')
@@ -20,9 +24,11 @@ module Server
     at_exit { stop.call if $ERROR_INFO }
   end
 
+  # EDITION=portable installs the functions in PL/pgSQL.
   def create_database(name, migrate: true)
     run('psql', '--no-psqlrc', '--dbname', 'postgres', '--command', "CREATE DATABASE #{name}")
-    run('migrations/migrate', 'up', "dbname=#{name}") if migrate
+    command = ENV['EDITION'] == 'portable' ? 'portable' : 'up'
+    run('migrations/migrate', command, "dbname=#{name}") if migrate
   end
 
   # Returns the output of the command, and raises an error if it fails.

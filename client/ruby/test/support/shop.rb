@@ -52,5 +52,17 @@ class ItemsController < ActionController::Base
   end
 end
 
+class PaymentsController < ItemsController
+  in_steps only: :create
+
+  private
+
+  def step(name, &block) = request.idempotency.step(name, &block)
+end
+
 Shop.initialize!
-Shop.routes.draw { match 'items(/:id)', to: 'items#create', via: %i[get post] }
+Shop.routes.draw do
+  match 'items(/:id)', to: 'items#create', via: %i[get post]
+  post 'payments', to: 'payments#create'
+  post ':stored', to: 'items#create', constraints: { stored: /redirect|form|upload/ }
+end

@@ -1,0 +1,229 @@
+# All private names of Active Record, Action Dispatch and Rack that the gem uses. Check this file
+# for each new version of Rails.
+require 'active_record/connection_adapters/abstract/transaction'
+require 'active_support/core_ext/object/deep_dup'
+require 'delegate'
+require 'pg_idempotency/sql_text'
+
+class PgIdempotency
+  module Compat
+    RACK_3 = Rack.release.to_i >= 3
+    Headers = RACK_3 ? Rack::Headers : Rack::Utils::HeaderHash
+    COOKIE_LISTS = %i[@cookies @set_cookies @delete_cookies].freeze
+    PARSED_REQUEST = %w[rack.request.form action_dispatch.request.].freeze
+
+    module_function
+
+    def connection_of(pool)
+      pool.respond_to?(:lease_connection) ? pool.lease_connection : pool.connection
+    end
+
+    # Returns nil if the thread has none.
+    def active_connection_of(pool) = pool.active_connection? || nil
+
+    # Also begins the transactions that are open. Later ones stay lazy, as they are without us.
+    def raw_connection_of(adapter)
+      is_lazy = adapter.transaction_manager.lazy_transactions_enabled?
+      adapter.raw_connection.tap { adapter.enable_lazy_transactions! if is_lazy }
+    end
+
+    def discard(adapter) = adapter.throw_away!
+
+    # The fields of a form that an earlier middleware has read.
+    def parsed_form(env) = env['rack.request.form_hash']
+
+    def forget_parsed_request(env) = env.delete_if { |name, _| name.start_with?(*PARSED_REQUEST) }
+
+    # Returns a lambda that takes back the later changes of the cookie jar.
+    def save_cookies(env)
+      jar = env['action_dispatch.cookies']
+      lists = jar ? COOKIE_LISTS.map { |name| jar.instance_variable_get(name) } : []
+      copies = lists.map(&:dup)
+      -> { lists.zip(copies) { |list, copy| list.replace(copy) } }
+    end
+
+    # Such as "orders#create". Rails knows it after it has called the controller.
+    def controller_action(env)
+      names = env['action_dispatch.request.path_parameters']&.values_at(:controller, :action)
+      names&.compact.presence&.join('#')
+    end
+
+    def request_id(env) = env['action_dispatch.request_id']
+
+    # Our transaction on the stack of Active Record. It sends no statement. It only collects the
+    # records and callbacks of the transactions that the handler commits.
+    class Placeholder < ActiveRecord::ConnectionAdapters::Transaction
+      def self.push(adapter)
+        new(adapter, run_commit_callbacks: !adapter.current_transaction.joinable?).tap(&:push)
+      end
+
+      def push
+        @stack = connection.transaction_manager.instance_variable_get(:@stack)
+        @depth = @stack.size
+        @stack.push(self)
+      end
+
+      # Also removes the transactions that the handler has left open.
+      def pop = @stack.slice!(@depth..)
+
+      def hooks? = records.to_a.any?(&:trigger_transactional_callbacks?) || callbacks.any?
+
+      # These two run the callbacks, and yield each error.
+      def announce_commit(&on_error)
+        state.full_commit!
+        catch_errors(on_error)
+        commit_records
+      end
+
+      def announce_rollback(&on_error)
+        state.full_rollback!
+        catch_errors(on_error)
+        rollback_records
+      end
+
+      # Active Record must neither begin it, nor share it, nor restore it on a new connection.
+      def materialized? = true
+      def dirty? = true
+      def incomplete! = nil
+
+      # Only a handler calls these.
+      def before_commit_records = nil
+      def commit = connection.idempotency.doom(:ended)
+      def rollback = connection.idempotency.doom(:ended)
+
+      private
+
+      # They exist from Rails 7.2 on.
+      def callbacks = @callbacks ||= []
+
+      # A record is in the list once for each save. Active Record finds these by their identity.
+      def catch_errors(on_error)
+        wrappers = {}.compare_by_identity
+        [records, callbacks].compact.each do |hooks|
+          hooks.map! { |hook| wrappers[hook] ||= Caught.new(hook, on_error) }
+        end
+      end
+    end
+
+    # A record or a callback whose error does not stop the others.
+    class Caught < SimpleDelegator
+      def initialize(hook, on_error)
+        super(hook)
+        @on_error = on_error
+      end
+
+      def class = __getobj__.class
+
+      %i[committed! rolledback! after_commit after_rollback].each do |name|
+        define_method(name) do |**options|
+          __getobj__.public_send(name, **options)
+        rescue StandardError, ScriptError => e
+          @on_error.call(e)
+        end
+      end
+    end
+
+    # A block that a transaction takes for a record.
+    class Block
+      def self.add(adapter, block) = adapter.add_transaction_record(new(block))
+
+      def initialize(block)
+        @block = block
+      end
+
+      def trigger_transactional_callbacks? = true
+      def before_committed! = nil
+      def rolledback!(**) = nil
+
+      def committed!(should_run_callbacks: true)
+        @block.call if should_run_callbacks
+      end
+    end
+
+    # Extends the outermost transaction of a handler, which is a savepoint.
+    module Outermost
+      # Among these callbacks are the writes of "touch: true".
+      def before_commit_records
+        @run_commit_callbacks = true
+        super
+      ensure
+        @run_commit_callbacks = false
+      end
+
+      def commit
+        connection.idempotency.commit(savepoint_name) { super }
+      rescue PG::Error => e
+        raise connection.send(:translate_exception_class, e, 'COMMIT', [])
+      end
+
+      def rollback = connection.idempotency.rollback { super }
+    end
+
+    # Extends the transaction manager of a connection.
+    module Manager
+      def begin_transaction(isolation: nil, **options)
+        guard = @connection.idempotency
+        return super if guard.nil? || guard.in_transaction?
+
+        guard.begin_transaction(isolation) { super(**options).extend(Outermost) }
+      rescue PG::Error => e
+        raise @connection.send(:translate_exception_class, e, 'BEGIN', [])
+      end
+    end
+
+    # Extends a connection of Active Record.
+    module Adapter
+      AUTOMATIC_NAME = /\Aactive_record_\d+\z/
+
+      def self.of(connection)
+        connection.transaction_manager.extend(Manager)
+        connection.extend(self)
+      end
+
+      # The Guard, while a handler runs.
+      attr_accessor :idempotency
+
+      # The outermost transaction of a handler must not join ours.
+      def transaction(requires_new: nil, **options, &block)
+        requires_new = true if idempotency && !idempotency.in_transaction?
+        super(requires_new: requires_new, **options, &block)
+      end
+
+      # Active Record numbers its savepoints, so the SQL of a handler could hit their names.
+      %i[create_savepoint release_savepoint exec_rollback_to_savepoint].each do |command|
+        define_method(command) do |name = current_savepoint_name|
+          return super(name) unless idempotency && AUTOMATIC_NAME.match?(name)
+
+          idempotency.unwatched { super("#{SqlText::SAVEPOINT_PREFIX}#{name}") }
+        end
+      end
+
+      # After these, the handler would go on in a new session, outside of its key. Active Record
+      # calls throw_away! if it cannot roll back, and version 6.1 also after each deadlock.
+      %i[throw_away! disconnect! reconnect! reset!].each do |command|
+        define_method(command) do |**options|
+          idempotency&.connection_ends
+          super(**options)
+        end
+      end
+    end
+
+    # Extends a pool. If a handler gave its connection back, another request would get it with our
+    # transaction still open.
+    module Pool
+      attr_accessor :idempotency_store
+
+      def release_connection(*owner)
+        super unless owner.empty? && guard_of(active_connection?)
+      end
+
+      def checkin(connection)
+        super unless guard_of(connection)&.handler_thread?
+      end
+
+      private
+
+      def guard_of(connection) = (connection.idempotency if connection.is_a?(Adapter))
+    end
+  end
+end

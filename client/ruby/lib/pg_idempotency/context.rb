@@ -1,0 +1,64 @@
+# The object that handlers find as request.idempotency.
+require 'pg_idempotency/hooks'
+require 'pg_idempotency/keys'
+
+class PgIdempotency
+  # Each run of a handler gets a new one. sig/pg_idempotency.rbs has the types.
+  class Context
+    # Thrown by a handler that cannot run without a key.
+    NEEDS_KEY = Object.new
+
+    # 1, and one more each time that the handler runs again. It is 0 without a key.
+    attr_reader :attempt
+
+    def initialize(options, claim: nil, attempt: 0, steps: nil, on_secret: nil)
+      @options = options
+      @claim = claim
+      @attempt = attempt
+      @steps = steps
+      @on_secret = on_secret
+      @in_steps = false
+    end
+
+    # A key for a call to another service, such as key('charge') for a payment provider. It is the
+    # same in every attempt and every retry. Without an Idempotency-Key it is a new one each time.
+    def key(purpose)
+      return SecureRandom.uuid unless @claim
+
+      Keys.derived(@claim.principal_id, @claim.key, purpose.to_s)
+    end
+
+    # The response has a secret that is shown only once. It is not stored, and a retry gets a 409.
+    def one_time_secret
+      @on_secret&.call
+      true
+    end
+
+    # Calls the block after the commit of the request, or of the step that it is in.
+    def on_commit(&block)
+      raise ArgumentError, 'on_commit needs a block' unless block
+
+      Hooks.add(@options.pool, block)
+      nil
+    end
+
+    # Allows steps. A request without a key ends here, with a 400.
+    def in_steps
+      throw NEEDS_KEY unless @claim
+      @in_steps = true
+      nil
+    end
+
+    # Runs the block in a short transaction of its own, and returns its result as JSON.parse does.
+    # A retry gets the stored result, and does not run the block.
+    def step(name, &block)
+      raise 'step needs in_steps in its controller' unless @in_steps
+      raise ArgumentError, 'step needs a block' unless block
+
+      @steps.run(name.to_s, &block)
+    end
+
+    # Errors show it, and the environment has secrets.
+    def inspect = "#<#{self.class} attempt #{attempt}>"
+  end
+end

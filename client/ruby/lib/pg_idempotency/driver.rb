@@ -1,0 +1,137 @@
+# The connection of the gem pg: sends our statements, and shows those of a handler to its Guard.
+class PgIdempotency
+  class Driver
+    Statement = Struct.new(:text, :parameters)
+
+    STRINGS = PG::TypeMapAllStrings.new
+    BINARY = 1
+    PREPARED_TEXTS_MAX = 2000
+    FIND_PREPARED = 'SELECT statement FROM pg_catalog.pg_prepared_statements WHERE name = $1'.freeze
+
+    # Extends a PG::Connection. All statements pass it, also those on raw_connection.
+    module Watched
+      WITH_TEXT = %i[exec query async_exec async_query sync_exec send_query
+                     exec_params async_exec_params sync_exec_params send_query_params].freeze
+      PREPARING = %i[prepare async_prepare sync_prepare send_prepare].freeze
+      WITH_NAME = %i[exec_prepared async_exec_prepared sync_exec_prepared
+                     send_query_prepared].freeze
+
+      def self.wrap(names, &wrapper)
+        names.select { |name| PG::Connection.method_defined?(name) }.each do |name|
+          define_method(name) do |*arguments, &block|
+            instance_exec(arguments, -> { super(*arguments, &block) }, &wrapper)
+          end
+        end
+      end
+
+      # The Guard, while a handler runs.
+      attr_accessor :idempotency
+
+      # The texts of prepared statements, by their names.
+      def idempotency_texts = @idempotency_texts ||= {}
+
+      wrap(WITH_TEXT) do |(text), original|
+        idempotency ? idempotency.statement(text.to_s, &original) : original.call
+      end
+
+      wrap(PREPARING) do |(name, text), original|
+        idempotency_texts.delete(name)
+        idempotency ? idempotency.statement(text.to_s, &original) : original.call
+      end
+
+      wrap(WITH_NAME) do |(name), original|
+        idempotency ? idempotency.prepared_statement(name, &original) : original.call
+      end
+
+      wrap(%i[get_last_result]) do |_arguments, original|
+        idempotency ? idempotency.result(&original) : original.call
+      end
+    end
+
+    def self.text(bytes) = bytes&.dup&.force_encoding(Encoding::UTF_8)
+
+    def initialize(raw)
+      @raw = raw.extend(Watched)
+    end
+
+    def guard = @raw.idempotency
+
+    def guard=(guard)
+      @raw.idempotency = guard
+    end
+
+    def idle? = @raw.transaction_status == PG::PQTRANS_IDLE
+    def healthy? = @raw.transaction_status == PG::PQTRANS_INTRANS
+    def failed? = @raw.transaction_status == PG::PQTRANS_INERROR
+    def busy? = @raw.transaction_status == PG::PQTRANS_ACTIVE
+    def pipeline? = pipelines? && @raw.pipeline_status != PG::PQ_PIPELINE_OFF
+
+    # Waits for a statement whose result nobody has read.
+    def discard_results = busy? && @raw.discard_results
+
+    def quote_name(name) = @raw.quote_ident(name)
+
+    # Sends statements without parameters as one text.
+    def run(*texts) = @raw.exec(texts.join('; '))
+
+    # Returns the first column, which has to be text.
+    def column(text, *values)
+      query(Statement.new(text, values)).column_values(0).map { |bytes| Driver.text(bytes) }
+    end
+
+    def value(text, *values) = column(text, *values).first
+
+    def prepared_text(name)
+      texts = @raw.idempotency_texts
+      texts.clear if texts.size > PREPARED_TEXTS_MAX
+      texts[name] ||= (value(FIND_PREPARED, name) if healthy?)
+    end
+
+    # Sends texts and Statements in one round trip, and yields each result. Raises the first error.
+    def batch(*statements, &block)
+      statements = statements.map { |one| one.is_a?(String) ? Statement.new(one, []) : one }
+      return statements.each { |statement| yield query(statement) } unless pipelines?
+
+      @raw.enter_pipeline_mode
+      statements.each { |one| @raw.send_query_params(one.text, one.parameters, BINARY, STRINGS) }
+      @raw.pipeline_sync
+      read_pipeline(statements.size, &block)
+    end
+
+    private
+
+    # They need pg 1.3 and libpq 14.
+    def pipelines? = @raw.respond_to?(:enter_pipeline_mode)
+
+    def query(statement)
+      @raw.exec_params(statement.text, statement.parameters, BINARY, STRINGS).map_types!(STRINGS)
+    end
+
+    def read_pipeline(count)
+      count.times do
+        result = @raw.get_result or raise PG::ConnectionBad, 'the connection was lost'
+        yield result.check.map_types!(STRINGS)
+        @raw.get_result # nil ends the results of a statement
+      end
+      leave_pipeline
+    rescue PG::Error => e
+      leave_pipeline_after_error
+      raise e
+    end
+
+    def leave_pipeline
+      check_connection until @raw.get_result&.result_status == PG::PGRES_PIPELINE_SYNC
+      @raw.exit_pipeline_mode
+    end
+
+    def check_connection
+      raise PG::ConnectionBad, 'the connection was lost' if @raw.status != PG::CONNECTION_OK
+    end
+
+    def leave_pipeline_after_error
+      leave_pipeline
+    rescue PG::Error
+      nil # the first error says more
+    end
+  end
+end

@@ -1,0 +1,11 @@
+# The exceptions of the gem.
+class PgIdempotency
+  # The gem cannot commit exactly what the handler did. The message has the route and the remedy.
+  class Refused < RuntimeError; end
+
+  # No attempt is left.
+  class Exhausted < RuntimeError; end
+
+  # Leaves the handler. It is not a StandardError, or "rescue => e; retry" would never end.
+  class Halt < Exception; end # rubocop:disable Lint/InheritException
+end

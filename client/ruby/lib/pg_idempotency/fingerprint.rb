@@ -1,0 +1,14 @@
+# The fingerprint of a request, as docs/fingerprint.md defines it.
+require 'digest'
+require 'pg_idempotency/fingerprint/body'
+
+class PgIdempotency
+  module Fingerprint
+    # target is the path with its query, and covered comes from Body. Returns hexadecimal digits.
+    def self.of(method, target, covered)
+      path, _, query = target.b.partition('?')
+      digest = Digest::SHA256.new << method.upcase << "\n" << path << "\n" << covered
+      query.empty? ? digest.hexdigest : Digest::SHA256.hexdigest(digest.digest + query)
+    end
+  end
+end

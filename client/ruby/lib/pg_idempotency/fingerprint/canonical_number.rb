@@ -1,0 +1,63 @@
+# A number of JSON as ECMAScript writes the nearest double.
+class PgIdempotency
+  module CanonicalNumber
+    SMALL_INTEGER = /\A-?[1-9][0-9]{0,14}\z/
+    PARTS = /\A-?(?<whole>[0-9]+)(?:\.(?<fraction>[0-9]+))?(?:e(?<exponent>.+))?\z/i
+    # No number between two doubles needs more digits to decide which one is nearer.
+    DIGITS_MAX = 800
+    POINTS = (-330..310)
+    LEAST_EXPONENT = -1074
+
+    # The value is 0.digits times 10 to the power of point.
+    Decimal = Struct.new(:digits, :point)
+
+    module_function
+
+    # Returns nil if the number is beyond the range of a double.
+    def of(text)
+      return text if SMALL_INTEGER.match?(text)
+
+      double = nearest_double(decimal_of(text))
+      return if double.infinite?
+      return '0' if double.zero?
+
+      "#{'-' if text.start_with?('-')}#{layout(decimal_of(double.to_s))}"
+    end
+
+    def decimal_of(text)
+      parts = PARTS.match(text)
+      all = "#{parts[:whole]}#{parts[:fraction]}"
+      first = all.index(/[1-9]/) or return Decimal.new('', 0)
+      point = parts[:whole].size - first + parts[:exponent].to_i
+      Decimal.new(all[first..all.rindex(/[1-9]/)], point)
+    end
+
+    # String#to_f ignores the digits of a long number that can decide its rounding.
+    def nearest_double(decimal)
+      return 0.0 if decimal.digits.empty? || decimal.point < POINTS.begin
+      return Float::INFINITY if decimal.point > POINTS.end
+
+      digits = decimal.digits
+      digits = "#{digits[0, DIGITS_MAX]}1" if digits.size > DIGITS_MAX
+      round(digits.to_i * (10r**(decimal.point - digits.size)))
+    end
+
+    def round(exact)
+      exponent = exact.numerator.bit_length - exact.denominator.bit_length - Float::MANT_DIG
+      exponent += 1 if exact >= 2r**(exponent + Float::MANT_DIG)
+      exponent = [exponent, LEAST_EXPONENT].max
+      Math.ldexp((exact / (2r**exponent)).round(half: :even), exponent)
+    end
+
+    def layout(decimal)
+      digits = decimal.digits
+      point = decimal.point
+      return digits.ljust(point, '0') if point.between?(digits.size, 21)
+      return "#{digits[0, point]}.#{digits[point..]}" if point.between?(1, 21)
+      return "0.#{'0' * -point}#{digits}" if point.between?(-5, 0)
+
+      mantissa = digits.size == 1 ? digits : "#{digits[0]}.#{digits[1..]}"
+      format('%<mantissa>se%<exponent>+d', mantissa: mantissa, exponent: point - 1)
+    end
+  end
+end

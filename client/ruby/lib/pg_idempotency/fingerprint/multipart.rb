@@ -1,0 +1,122 @@
+# Reads an upload as a stream. Rack's parser loses repeated names and escapes in file names.
+require 'digest'
+
+class PgIdempotency
+  class Multipart
+    CHUNK_SIZE = 64 * 1024
+    EMPTY_LINE = "\r\n\r\n".freeze
+    PARAMETER = /
+      ;(?<name>[^=;]*+)=[ \t]*+
+      (?:"(?<quoted>(?:\\["\\]|[^"])*+)(?<closed>"?)[^;]*+|(?<plain>[^;]*+))
+    /mnx
+
+    # A field has no file name. The content of a file is its SHA-256 in hexadecimal.
+    Part = Struct.new(:name, :file_name, :content, keyword_init: true)
+
+    def self.trim(text) = text[/[^ \t](?:.*[^ \t])?/mn] || ''
+    def self.unescape(text) = text.gsub(/%\h\h/n) { |escape| escape[1, 2].hex.chr }
+
+    # Those of a header such as Content-Type, by their names in lower case.
+    def self.parameters(header)
+      found = {}
+      header.scan(PARAMETER) do |name, quoted, closed, plain|
+        break if closed == ''
+
+        found[trim(name).downcase] ||= plain ? trim(plain) : quoted.gsub(/\\(["\\])/n, '\1')
+      end
+      found
+    end
+
+    def initialize(stream, boundary)
+      @stream = stream
+      @delimiter = "\r\n--".b + boundary
+      @buffer = "\r\n".b
+    end
+
+    # Returns nil if the upload is not well-formed.
+    def parts
+      return unless read_to_delimiter { |_preamble| nil }
+
+      parts = []
+      until closing_delimiter?
+        part = read_part or return
+        parts << part unless empty_file_input?(part)
+      end
+      parts.each { |found| finish(found) }
+    end
+
+    private
+
+    def fill
+      chunk = @stream.read(CHUNK_SIZE)
+      chunk && (@buffer << chunk.b)
+    end
+
+    def closing_delimiter?
+      nil while @buffer.size < 2 && fill
+      @buffer.start_with?('--')
+    end
+
+    # Yields the bytes before the next delimiter in pieces, and returns whether there is one.
+    def read_to_delimiter
+      until (position = @buffer.index(@delimiter))
+        yield take(@buffer.size - @delimiter.size) if @buffer.size > @delimiter.size
+        return false unless fill
+      end
+      yield take(position)
+      take(@delimiter.size)
+      true
+    end
+
+    def take(count)
+      taken = @buffer.byteslice(0, count)
+      @buffer = @buffer.byteslice(count..)
+      taken
+    end
+
+    def read_part
+      head = ''.b
+      part = nil
+      is_complete = read_to_delimiter do |piece|
+        next part.content << piece if part
+
+        searched = [head.size - EMPTY_LINE.size, 0].max
+        position = (head << piece).index(EMPTY_LINE, searched) or next
+        part = part_of(head[0, position]) or break false
+        part.content << head[(position + EMPTY_LINE.size)..]
+      end
+      part if is_complete
+    end
+
+    def part_of(head)
+      padding, *lines = head.split("\r\n")
+      parameters = Multipart.parameters(disposition_in(lines))
+      return unless Multipart.trim(padding.to_s).empty? && parameters.key?('name')
+
+      file_name = file_name_in(parameters)
+      content = file_name.to_s.empty? ? ''.b : Digest::SHA256.new
+      Part.new(name: parameters['name'], file_name: file_name, content: content)
+    end
+
+    def disposition_in(lines)
+      lines.each do |line|
+        name, _, value = line.partition(':')
+        return value if Multipart.trim(name).downcase == 'content-disposition'
+      end
+      ''
+    end
+
+    def file_name_in(parameters)
+      extended = parameters['filename*'] or return parameters['filename']
+      _charset, _language, name = extended.split("'", 3)
+      Multipart.unescape(name || extended)
+    end
+
+    def empty_file_input?(part) = part.file_name == '' && part.content.empty?
+
+    def finish(part)
+      part.file_name = nil if part.file_name == ''
+      part.content = part.content.hexdigest if part.file_name
+    end
+  end
+end

@@ -1,0 +1,32 @@
+# The connection of a request's thread, which the models of its handler use too.
+require 'pg_idempotency/compat'
+require 'pg_idempotency/driver'
+
+class PgIdempotency
+  class Lease
+    attr_reader :pool
+
+    def initialize(pool)
+      @pool = pool.extend(Compat::Pool)
+      # An earlier middleware may have prepared that connection, for example for a tenant.
+      @is_ours = !pool.active_connection?
+    end
+
+    def connection = Compat.connection_of(pool)
+
+    def driver(log)
+      adapter = connection
+      raw = Compat.raw_connection_of(adapter)
+      return Driver.new(raw) if raw.is_a?(PG::Connection)
+
+      raise "#{log.route}: pg_idempotency needs PostgreSQL and the gem pg, but the adapter is " \
+            "#{adapter.adapter_name}. Name a class that connects to PostgreSQL in connection_class."
+    end
+
+    def open_transactions = Compat.active_connection_of(pool)&.open_transactions || 0
+
+    def release
+      pool.release_connection if @is_ours
+    end
+  end
+end

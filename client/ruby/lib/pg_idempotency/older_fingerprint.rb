@@ -1,0 +1,37 @@
+# The fingerprint that version 1.2 of the gem stored. It differs for forms and uploads.
+require 'json'
+require 'tempfile'
+require 'pg_idempotency/fingerprint'
+
+class PgIdempotency
+  module OlderFingerprint
+    UPLOAD = %r{\Amultipart/form-data}i
+
+    module_function
+
+    def of(env, body)
+      uri = env['REQUEST_URI'] || "#{env['SCRIPT_NAME']}#{env['PATH_INFO']}"
+      path = uri.b.partition('?').first.force_encoding(Encoding::UTF_8).scrub
+      covered = upload(env) || body.json_or_bytes
+      Fingerprint.of(env['REQUEST_METHOD'], "#{path.b}?#{env['QUERY_STRING'].to_s.b}", covered)
+    end
+
+    def upload(env)
+      return unless UPLOAD.match?(env['CONTENT_TYPE'].to_s.b)
+
+      env['rack.input']&.rewind
+      fields = Rack::Request.new(env).POST
+      JSON.generate(hashes_of(fields)) if fields.any?
+    rescue StandardError
+      nil # Rails says what is wrong with it
+    end
+
+    def hashes_of(value)
+      case value
+      when Hash, Array then value.map { |part| hashes_of(part) }
+      when Tempfile then Digest::SHA256.file(value.path).hexdigest
+      else Digest::SHA256.hexdigest(value.to_s)
+      end
+    end
+  end
+end

@@ -1,0 +1,74 @@
+# The calls of the SQL functions, and their replies.
+require 'json'
+require 'pg_idempotency/driver'
+require 'pg_idempotency/turns'
+
+class PgIdempotency
+  # The installation in the database of one pool.
+  class Store
+    SCHEMA_FILE = File.expand_path('../../schema.sql', __dir__)
+    MISSING = 'The functions in this database are missing, or older than the gem pg_idempotency. ' \
+              'Run migrations/migrate up. On a server without the extension, run ' \
+              "psql -f #{SCHEMA_FILE}".freeze
+    FIND_SCHEMA = <<~SQL.freeze
+      SELECT pronamespace::regnamespace::text
+      FROM pg_catalog.pg_proc
+      WHERE proname = 'idempotency_open' AND pg_catalog.has_schema_privilege(pronamespace, 'USAGE')
+      ORDER BY pg_catalog.pg_function_is_visible(oid) DESC,
+        pronamespace::regnamespace::text = 'idempotency' DESC
+      LIMIT 1
+    SQL
+    REPLY = 'SELECT next, status::text, headers::text, body, claim::text'.freeze
+    FIRST_USE = Mutex.new
+
+    Claim = Struct.new(:json, :principal_id, :key, keyword_init: true) do
+      def self.parse(json)
+        members = JSON.parse(json)
+        new(json: json, principal_id: members['principal_id'], key: members['key'])
+      end
+    end
+
+    # The row that idempotency_open and idempotency_close return.
+    Reply = Struct.new(:next, :status, :headers, :body, :claim, keyword_init: true) do
+      def self.of(row)
+        new(next: Driver.text(row['next']),
+            status: row['status']&.to_i,
+            headers: row['headers'] ? JSON.parse(Driver.text(row['headers'])) : {},
+            body: row['body'],
+            claim: row['claim'] && Claim.parse(Driver.text(row['claim'])))
+      end
+
+      def replay? = self.next == 'skip' || headers.key?('Idempotent-Replay')
+    end
+
+    # Looks for the functions once per pool. Raises an error that says what to do if there are none.
+    def self.of(lease, log)
+      pool = lease.pool
+      return pool.idempotency_store if pool.idempotency_store
+
+      store = new(lease.driver(log))
+      FIRST_USE.synchronize { pool.idempotency_store ||= store }
+    ensure
+      lease.release
+    end
+
+    # The turns of the requests that this process runs in this database.
+    attr_reader :turns
+
+    def initialize(driver)
+      @schema = driver.value(FIND_SCHEMA) or raise MISSING
+      setting = "#{@schema}.idempotency_setting('wait_timeout')::interval"
+      @turns = Turns.new(driver.value("SELECT extract(epoch FROM #{setting})::text").to_f)
+    end
+
+    def open(request, previous)
+      Driver::Statement.new("#{REPLY} FROM #{@schema}.idempotency_open($1, $2)",
+                            [JSON.generate(request), previous&.json])
+    end
+
+    def close(claim, response, body)
+      Driver::Statement.new("#{REPLY} FROM #{@schema}.idempotency_close($1, $2, $3)",
+                            [claim.json, JSON.generate(response), { value: body, format: 1 }])
+    end
+  end
+end

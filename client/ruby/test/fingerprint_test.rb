@@ -1,0 +1,76 @@
+# The fingerprint agrees with the vectors, and on random requests with the tool in C++.
+$LOAD_PATH.unshift(File.expand_path('../lib', __dir__))
+require 'json'
+require 'minitest/autorun'
+require 'pg_idempotency/fingerprint'
+require 'stringio'
+require_relative 'support/random_requests'
+require_relative 'support/reporter'
+require_relative 'support/server'
+
+class FingerprintTest < Minitest::Test
+  TOOL = File.expand_path("#{ENV.fetch('BUILD', 'build')}/idempotency-fingerprint", Server::ROOT)
+
+  # Gives one byte at a time, so each delimiter lies between two chunks.
+  class Trickle < StringIO
+    def read(length = nil) = super(length && 1)
+  end
+
+  def test_the_vectors_of_json
+    vectors('fingerprint.json').each do |vector|
+      covered = covered('application/json', bytes(vector['body']))
+      assert_equal bytes(vector['canonical'] || vector['body']), covered, vector['name']
+      assert_equal vector['sha256'], fingerprint(vector['method'], vector['path'], covered)
+    end
+  end
+
+  [StringIO, Trickle].each do |stream|
+    define_method("test_the_vectors_of_requests_from_a_#{stream.name[/\w+\z/].downcase}") do
+      vectors('requests.json').each do |vector|
+        covered = covered(vector['content_type'], bytes(vector['body']), vector['ignore'], stream)
+        assert_equal bytes(vector['covered']), covered, vector['name']
+        assert_equal vector['sha256'], fingerprint(vector['method'], vector['target'], covered)
+      end
+    end
+  end
+
+  def test_a_pointer_that_is_not_valid_is_an_error
+    ['', 'a', '/a/*', '/a~2'].each do |pointer|
+      assert_raises(ArgumentError) { covered('application/json', '{}', [pointer]) }
+    end
+  end
+
+  def test_the_deepest_document_fits_into_a_thread
+    document = "#{'{"a": ' * 1000}1#{'}' * 1000}"
+    assert_equal document.delete(' '), Thread.new { covered('application/json', document) }.value
+  end
+
+  def test_random_requests_agree_with_the_tool
+    requests = RandomRequests.new(Integer(ENV.fetch('RANDOM_SEED', 1)))
+    Integer(ENV.fetch('RANDOM_REQUESTS', 300)).times do
+      request = requests.next
+      covered = covered(request.content_type, request.body, request.ignore)
+      assert_equal ask_tool(request), fingerprint('POST', request.target, covered), request.inspect
+    end
+  end
+
+  private
+
+  def vectors(name) = JSON.parse(File.read(File.join(Server::ROOT, 'tests/vectors', name)))
+  def bytes(digits) = [digits].pack('H*')
+  def fingerprint(...) = PgIdempotency::Fingerprint.of(...)
+
+  def covered(type, body, ignore = [], stream = StringIO)
+    PgIdempotency::Body.new(type, -> { stream.new(body) }, ignored_fields: ignore).covered
+  end
+
+  def ask_tool(request)
+    command = [TOOL, 'POST', request.target, "--content-type=#{request.content_type}",
+               *request.ignore.map { |pointer| "--ignore=#{pointer}" }]
+    IO.popen(command, 'r+b') do |tool|
+      tool.write(request.body)
+      tool.close_write
+      tool.read[/\h{64}/]
+    end
+  end
+end

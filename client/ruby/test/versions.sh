@@ -1,0 +1,29 @@
+#!/usr/bin/env bash
+# Runs the tests of the gem with the Rails of newer Debian releases, each in a fresh chroot. Prints
+# a line per test. Called by tests/run.sh, as root. The server runs outside of the chroots.
+#
+#   versions.sh [RELEASE:EDITION...]   the default is trixie:extension forky:portable
+. "$(dirname "$0")/../../../tests/support/lib.sh"
+
+[ "$(id -u)" = 0 ] || { echo 'this suite makes chroots, which takes root' >&2; exit 2; }
+packages=postgresql-client,ruby-actionpack,ruby-activerecord,ruby-minitest,ruby-pg,ruby-railties
+
+passes_in() { # RELEASE EDITION
+  local folder=$work/$1
+  tests/support/chroot.sh make "$folder" "$1" "$packages" >"$work/made" 2>&1 ||
+    { cat "$work/made" && exit 1; }
+  mkdir "$folder/src"
+  cp -rL --parents client/ruby migrations sql tests/vectors tests/released/1.2/stored "$folder/src"
+  install --directory --mode 1777 "$folder/socket"
+  start_server -c "unix_socket_directories=$work/c,$folder/socket"
+
+  tests/support/chroot.sh run "$folder" "gem list --exact activerecord rack pg | sed 's/^/# /'"
+  # The tool in C++ is not there.
+  tests/support/chroot.sh run "$folder" "cd /src && EDITION=$2 THROW_AWAY_SERVER=/socket \
+    ruby client/ruby/test/all.rb --exclude /agree_with_the_tool/" |
+    sed -E "s/^(not )?ok /&$1: /" || failed=1
+  tests/support/cluster.sh stop "$cluster"
+}
+
+[ $# -gt 0 ] || set -- trixie:extension forky:portable
+for pair in "$@"; do passes_in "${pair%:*}" "${pair#*:}"; done
