@@ -1,0 +1,26 @@
+#!/usr/bin/env bash
+# Runs the conformance program of the protocol against the gem. Prints a line per test.
+# Called by tests/run.sh.
+#
+#   protocol.sh [extension|portable] [TEST...]
+. "$(dirname "$0")/../../../support/lib.sh"
+protocol=tests/conformance/protocol
+edition=${1:-extension}
+missing=required_key,location,ttl,tenant,ignored_fields,older_fingerprints,has_effect,resource_id
+export PYTHONDONTWRITEBYTECODE=1
+
+start_server -c deadlock_timeout=50ms
+: >"$work/proxy"
+"$protocol/proxy.py" "$PGHOST" "$PGPORT" >"$work/proxy" &
+until port=$(grep -oE '[0-9]+$' "$work/proxy"); do kill -0 $! && sleep 0.05; done
+
+new_database test
+migrations/migrate "${edition/extension/up}" dbname=test >/dev/null
+sql test 'CREATE ROLE service LOGIN IN ROLE idempotency_app' 'GRANT INSERT ON principals TO service'
+psql --no-psqlrc --quiet --dbname test --file "$protocol/setup.sql"
+
+export RUBYLIB=client/ruby/lib
+export DATABASE_URL="postgresql://service@127.0.0.1:$port/test?pool=4&checkout_timeout=60"
+start_http_server puma --bind tcp://127.0.0.1:0 --threads 64 "$apps/rails/protocol_rails.ru"
+"$protocol/check.py" "$url" dbname=test --without "$missing" "${@:2}" ||
+  { failed=1 && tail -n 40 "$work/server"; }

@@ -1,0 +1,106 @@
+# The service of tests/conformance/protocol/README.md on Rails. protocol.sh starts it:
+#
+#   RUBYLIB=client/ruby/lib DATABASE_URL='postgresql:///test?pool=4' \
+#     puma --threads 64 tests/conformance/apps/rails/protocol_rails.ru
+require 'logger'
+require 'rails'
+require 'active_record/railtie'
+require 'action_controller/railtie'
+require 'pg_idempotency'
+
+# Some options belong to the middleware, so their routes have one of their own.
+class Routes
+  OPTIONS = {
+    principal: ->(env) { env['HTTP_USER'] },
+    action: ->(env) { "conformance.#{env['PATH_INFO'].delete_prefix('/')}" }
+  }.freeze
+
+  def initialize(app)
+    @usual = PgIdempotency.new(app, **OPTIONS)
+    @known = PgIdempotency.new(app, **OPTIONS, create_principals: false)
+  end
+
+  def call(env) = (env['PATH_INFO'] == '/known' ? @known : @usual).call(env)
+end
+
+class Conformance < Rails::Application
+  config.load_defaults Rails::VERSION::STRING.to_f
+  config.api_only = true
+  config.cache_classes = true
+  config.eager_load = true
+  config.secret_key_base = 'tests'
+  config.logger = Logger.new($stdout)
+  config.log_level = :warn
+  config.middleware.delete Rack::ETag
+  config.middleware.use Routes
+end
+
+# Does what the header Script says.
+class Script
+  def initialize(request)
+    @request = request
+    @idempotency = request.idempotency
+  end
+
+  # Returns the results.
+  def run(actions) = actions.flat_map { |action| send("do_#{action['do']}", action) || [] }
+
+  private
+
+  def execute(text) = ActiveRecord::Base.connection.execute(text)
+
+  def do_sql(action) = execute(action['text']) && nil
+  def do_query(action) = execute(action['text']).getvalue(0, 0).to_s
+  def do_throw(_action) = raise('planned')
+  def do_take(action) = @request.request_parameters.delete(action['text'])
+  def do_commit(action) = ActiveRecord::Base.transaction { run(action['actions']) }
+  def do_hook(action) = @idempotency.on_commit { execute(action['text']) }
+  def do_key(action) = @idempotency.key(action['text'])
+  def do_step(action) = @idempotency.step(action['text']) { run(action['actions']) }
+
+  def do_catch(action)
+    do_sql(action)
+  rescue ActiveRecord::ActiveRecordError
+    nil
+  end
+
+  def do_wrap(action)
+    do_sql(action)
+  rescue ActiveRecord::ActiveRecordError
+    raise 'wrapped'
+  end
+
+  def do_rollback(action)
+    ActiveRecord::Base.transaction(requires_new: true) do
+      run(action['actions'])
+      raise ActiveRecord::Rollback
+    end
+  end
+
+  def do_ignore(action)
+    run(action['actions'])
+  rescue Exception # rubocop:disable Lint/RescueException
+    nil
+  end
+end
+
+# An endpoint of Rack, since a controller would refuse a body that Rails cannot parse.
+ENDPOINT = lambda do |env|
+  request = ActionDispatch::Request.new(env)
+  request.idempotency.one_time_secret if request.path == '/secret'
+  request.idempotency.in_steps if request.path == '/steps'
+  script = JSON.parse(request.headers['Script'])
+  results = Script.new(request).run(script['actions'])
+  headers = script['headers'].group_by(&:first).transform_values do |pairs|
+    pairs.map(&:last).join("\n")
+  end
+  body = script['body'] ? [script['body']].pack('H*') : JSON.generate(results)
+  [script['status'], headers, [body]]
+end
+
+Conformance.initialize!
+Conformance.routes.draw do
+  %w[plain secret known steps].each { |route| post route, to: ENDPOINT }
+end
+
+run Conformance
