@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Records a history of each way into the product, and judges it. Prints counts, then a line per history. docs/histories.md describes the files.
-# Called by tests/run.sh: HISTORIES_SECONDS=N is how long each takes at least, HISTORIES=FOLDER keeps the files, WAYS="sql portable cpp node python" chooses.
+# Called by tests/run.sh: HISTORIES_SECONDS=N is how long each takes at least, HISTORIES=FOLDER keeps the files, WAYS="sql portable cpp node python rails" chooses.
 . "$(dirname "$0")/../support/lib.sh"
 
 histories=$(realpath -m "${HISTORIES:-$work/histories}")
@@ -23,13 +23,17 @@ history() { # WAY [COMMAND...]: on servers of its own
   for cluster in "$folder"/*/bindir; do [ ! -e "$cluster" ] || tests/support/cluster.sh stop "${cluster%/bindir}" || not_ok 'no crash in the server log'; done
 }
 
-for way in ${WAYS:-sql portable cpp node python}; do
+for way in ${WAYS:-sql portable cpp node python rails}; do
   case $way in
     sql | portable) history "$way" ;;
     cpp) history cpp "$build/orders_server" --conninfo "host=$work/cpp/db port=5432 user=postgres dbname=postgres" --listen 127.0.0.1:0 --http httplib --demo --threads 64 ;;
     node) install_node_services >"$work/log" && history node node "$work/apps/express/express.mjs" ;;
     python) history python gunicorn --bind 127.0.0.1:0 --threads 64 flask_service:app ;;
-    *) echo "there is no way $way: sql portable cpp node python" >&2 && exit 2 ;;
+    rails)
+      history rails env RUBYLIB=client/ruby/lib DATABASE_URL='postgresql:///postgres?pool=64' \
+        puma --bind tcp://127.0.0.1:0 --threads 64 "$apps/rails/rails_service.ru"
+      ;;
+    *) echo "there is no way $way: sql portable cpp node python rails" >&2 && exit 2 ;;
   esac
 done
 one=$(find "$histories" -name '*.jsonl' | sort | sed -n 1p)
