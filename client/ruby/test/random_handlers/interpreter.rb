@@ -163,6 +163,7 @@ module RandomHandlers
 
       run(action)
       raw.discard_results
+      Thing.connection_pool.release_connection # as a step of the gem does
       @after_step.call(self)
     end
   end
