@@ -6,38 +6,23 @@ class PgIdempotency
   class LocalState
     # Not SET CONSTRAINTS ALL: that cannot be taken back, and the SQL-only installation would find
     # the open key. A name stands for all constraints of the schema that have it.
-    RUN_DEFERRED_CHECKS = <<~SQL.freeze
-      DO $$
-      DECLARE
-        checked text;
-        deferred_again text;
-      BEGIN
-        WITH written AS (
-          SELECT relation FROM pg_catalog.pg_locks
-          WHERE pid = pg_catalog.pg_backend_pid() AND mode = 'RowExclusiveLock'
-        ), names AS (
-          SELECT pg_catalog.format('%s.%I', connamespace::pg_catalog.regnamespace, conname) AS name,
-            pg_catalog.bool_and(condeferred) AS is_deferred
-          FROM pg_catalog.pg_constraint
-          WHERE (connamespace, conname) IN (
-              SELECT connamespace, conname FROM pg_catalog.pg_constraint
-              WHERE condeferrable
-                AND (conrelid IN (TABLE written) OR confrelid IN (TABLE written)))
-            AND conname <> 'idempotency_check_completed'
-            AND pg_catalog.has_schema_privilege(connamespace, 'USAGE')
-          GROUP BY connamespace, conname
-        )
-        SELECT pg_catalog.string_agg(name, ','),
-          pg_catalog.string_agg(name, ',') FILTER (WHERE is_deferred)
-        INTO checked, deferred_again
-        FROM names;
-        IF checked IS NOT NULL THEN
-          EXECUTE 'SET CONSTRAINTS ' || checked || ' IMMEDIATE';
-        END IF;
-        IF deferred_again IS NOT NULL THEN
-          EXECUTE 'SET CONSTRAINTS ' || deferred_again || ' DEFERRED';
-        END IF;
-      END $$
+    CHECK_COMMANDS = <<~SQL.freeze
+      WITH changed AS (
+        SELECT relation FROM pg_catalog.pg_locks
+        WHERE mode = 'RowExclusiveLock' AND pid = pg_catalog.pg_backend_pid()
+      )
+      SELECT pg_catalog.format(
+        CASE WHEN pg_catalog.bool_and(condeferred)
+          THEN 'SET CONSTRAINTS %1$s.%2$I IMMEDIATE; SET CONSTRAINTS %1$s.%2$I DEFERRED'
+          ELSE 'SET CONSTRAINTS %1$s.%2$I IMMEDIATE'
+        END, connamespace::pg_catalog.regnamespace, conname)
+      FROM pg_catalog.pg_constraint
+      WHERE conname <> 'idempotency_check_completed'
+        AND pg_catalog.has_schema_privilege(connamespace, 'USAGE')
+        AND (connamespace, conname) IN (
+          SELECT connamespace, conname FROM pg_catalog.pg_constraint
+          WHERE condeferrable AND (conrelid IN (TABLE changed) OR confrelid IN (TABLE changed)))
+      GROUP BY connamespace, conname
     SQL
     READ_SETTING = 'SELECT pg_catalog.current_setting($1, true)'.freeze
     RESTORE_SETTING = <<~SQL.freeze
@@ -71,7 +56,7 @@ class PgIdempotency
 
     # Raises the error that COMMIT would raise.
     def commit
-      @driver.run(RUN_DEFERRED_CHECKS) if @defers
+      run_deferred_checks if @defers
       close_cursors if @has_cursor
       @settings.reverse_each { |name, value| @driver.value(RESTORE_SETTING, name, value) }
       forget
@@ -85,6 +70,11 @@ class PgIdempotency
     end
 
     private
+
+    def run_deferred_checks
+      commands = @driver.column(CHECK_COMMANDS)
+      @driver.run(*commands) if commands.any?
+    end
 
     def remember(name)
       @settings[name] = @driver.value(READ_SETTING, name) unless @settings.key?(name)

@@ -28,7 +28,7 @@ class PgIdempotency
       \s+(?<name>TIME\s+ZONE|SESSION\s+AUTHORIZATION|[\w.$]+)
     /ix
     SET_CONFIG = /\bset_config\s*\(\s*(?:'(?<name>[\w.$]+)')?/i
-    FOR_SESSION = /,\s*(?:false|'f(?:alse)?')\s*\)/i
+    FOR_SESSION = /,\s*(?:false|'f'|'false')\s*\)/i
     # These follow SET, but are not settings.
     NO_SETTINGS = %w[constraints transaction].freeze
     OTHER_NAMES = { 'time zone' => 'timezone', 'schema' => 'search_path',
