@@ -32,6 +32,11 @@ check python        900  tests/conformance/run.sh python
 check upgrade       600  tests/operations/upgrade/run.sh
 check stage         600  tests/conformance/stage/run.sh
 check libpqxx       900  tests/libpqxx/run.sh
+check across        600  tests/conformance/across/run.sh
+check node.random   600  client/node/test/random/run.sh
+check node.protocol 900  tests/conformance/apps/express/protocol.sh express
+check python.protocol 600 tests/conformance/apps/flask/protocol.sh fastapi
+check rails.protocol 600 tests/conformance/apps/rails/protocol.sh
 check recipes       600  tests/docs/recipes.py
 check migrations    600  tests/operations/migrations.sh
 check install      1800  tests/packaging/install.sh
@@ -78,6 +83,13 @@ all   more_stage.sanitizers 1800 tests/conformance/stage/run.sh sanitizers
 all   more_libpqxx.portable 1800 tests/libpqxx/run.sh portable
 all   more_libpqxx.address 1800 tests/libpqxx/run.sh address,undefined
 all   more_libpqxx.thread 1800 tests/libpqxx/run.sh thread
+all   more_node.protocol 1800 env EDITION=portable tests/conformance/apps/express/protocol.sh
+all   more_node.orms 1800 env RANDOM_HANDLERS=3000 client/node/test/random/run.sh all
+all   more_python  1800  env EDITION=portable tests/conformance/apps/flask/protocol.sh
+all   more_rails    600  tests/conformance/apps/rails/protocol.sh portable
+all   versions.node 2400 client/node/test/versions.sh
+all   versions.python 1800 client/python/tests/versions.sh
+all   versions.rails 1800 client/ruby/test/versions.sh
 all   coverage     1800  tests/coverage/run.sh
 all   coverage.node 900  tests/coverage/node.sh
 all   coverage.python 900 tests/coverage/python.sh
