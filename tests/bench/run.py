@@ -83,8 +83,8 @@ def compare(results):
     return ratios
 
 
-def measure_express(seconds):
-    """The same for Express. express-idempotency keeps its keys in Redis."""
+def measure_packages(seconds):
+    """The same for Express, and for Django and FastAPI. express-idempotency keeps its keys in Redis."""
     with tempfile.TemporaryDirectory() as work:
         os.chmod(work, 0o755)
         run("npm", "install", "--no-audit", "--no-fund", "--prefix", work, "express", "express-idempotency", "express-idempotency-redis-adapter", "pg", ROOT / "client/node")
@@ -95,7 +95,10 @@ def measure_express(seconds):
             run("migrations/migrate", "up", conninfo)
             run("psql", conninfo, "--command", "CREATE TABLE effects (id uuid DEFAULT gen_random_uuid(), note text)")
             environment = {**os.environ, "PGHOST": f"{work}/c", "PGUSER": "postgres", "PGDATABASE": "postgres"}
-            return [json.loads(line) for line in run("node", f"{work}/express.mjs", f"{work}/redis", redis.pid, seconds, env=environment).splitlines()]
+            # Node compiles for half a minute, and the first half does not count.
+            express = run("node", f"{work}/express.mjs", f"{work}/redis", redis.pid, 4 * seconds, env=environment)
+            python = run("tests/bench/python_packages.py", seconds, env={**environment, "PYTHONDONTWRITEBYTECODE": "1"})
+            return [json.loads(line) for line in (express + "\n" + python).splitlines()]
         finally:
             redis.kill()
             redis.wait()
@@ -144,9 +147,8 @@ def main():
     text = f"PostgreSQL {version}, {os.cpu_count()} CPUs. The write without a key takes {first['no key']['cpu']:.0f} microseconds of CPU time.\n\n"
     replace_block("results", text + table(rows))
     replace_block("instructions", run("tests/bench/instructions.sh") + "\n")
-    ways = measure_express(4 * seconds)  # Node compiles for half a minute, and the first half does not count
-    rows = [[one["way"], f"{one['throughput']:.2f}", f"{one['ofTransaction']:.2f}"] for one in ways]
-    replace_block("express", table([["In Express", "next to no key", "next to a transaction"], ["---"] * 3, *rows]))
+    rows = [[one.get("framework", "Express"), one["way"], f"{one['throughput']:.2f}", f"{one['ofTransaction']:.2f}"] for one in measure_packages(seconds)]
+    replace_block("packages", table([["", "", "next to no key", "next to a transaction"], ["---"] * 4, *rows]))
     plot(ratios["8 connections"], FOLDER / "throughput.svg", "Requests for the same CPU time, write without a key = 1 (higher is better)")
     plot(ratios["latency at 0.5 ms"], FOLDER / "latency.svg", "Latency with a network delay of 0.5 ms, write without a key = 1 (lower is better)")
 
