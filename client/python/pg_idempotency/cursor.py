@@ -3,6 +3,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import sys
 from typing import Any, Callable, ContextManager, Iterator
 
 from pg_idempotency.statements import Text
@@ -22,9 +23,8 @@ class LentCursor:
         self,
         cursor: Any,
         statement: Callable[[Text], ContextManager[object]],
-        mutex: ContextManager[object] = contextlib.nullcontext(),
+        mutex: ContextManager[object],
     ) -> None:
-        """statement encloses each statement, and mutex each fetch from the server."""
         vars(self).update(_cursor=cursor, _statement=statement, _mutex=mutex)
 
     def __getattr__(self, name: str) -> Any:
@@ -79,6 +79,33 @@ class LentCursor:
         if hasattr(sql, "as_string"):
             return Text(sql.as_string(self._cursor))
         return Text(sql.decode(errors="replace") if isinstance(sql, bytes) else str(sql))
+
+
+def lend(
+    cursor: Any,
+    statement: Callable[[Text], ContextManager[object]],
+    mutex: ContextManager[object] = contextlib.nullcontext(),
+) -> LentCursor:
+    """statement encloses each statement, and mutex each fetch from the server."""
+    psycopg2 = sys.modules.get("psycopg2.extensions")
+    if psycopg2 is None or not isinstance(cursor, psycopg2.cursor):
+        return LentCursor(cursor, statement, mutex)
+    lent = _also_of_type(psycopg2.cursor)(cursor, statement, mutex)
+    psycopg2.cursor.__init__(lent, cursor.connection)
+    return lent
+
+
+@functools.lru_cache(maxsize=None)
+def _also_of_type(native: type) -> type[LentCursor]:
+    """The functions of psycopg 2 in C, such as quote_ident, check the type of a cursor."""
+    hidden = {name for name in vars(native) if not name.startswith("__")}
+
+    def get(self: LentCursor, name: str) -> Any:
+        if name in hidden:
+            return self.__getattr__(name)
+        return object.__getattribute__(self, name)
+
+    return type("LentCursor", (LentCursor, native), {"__getattribute__": get})
 
 
 def _sql_in(arguments: tuple[Any, ...], options: dict[str, Any]) -> Any:

@@ -13,7 +13,7 @@ from typing import Any, Callable, ContextManager, Iterator, Mapping, Sequence
 from django.db import connections
 
 from pg_idempotency import private
-from pg_idempotency.cursor import LentCursor
+from pg_idempotency.cursor import LentCursor, lend
 from pg_idempotency.driver import Driver
 from pg_idempotency.log import RequestLog
 from pg_idempotency.savepoints import Work
@@ -126,7 +126,7 @@ class DjangoTransaction(Transaction):
     # Django calls the following methods in place of those of the driver.
 
     def lend_cursor(self, cursor: Any) -> LentCursor:
-        return LentCursor(cursor, self._statement)
+        return lend(cursor, self._statement)
 
     def set_autocommit(self, autocommit: bool) -> None:
         self._is_autocommit = autocommit

@@ -8,7 +8,7 @@ import contextlib
 from typing import TYPE_CHECKING, Any, Callable, Iterator, Mapping
 
 from pg_idempotency import private
-from pg_idempotency.cursor import LentCursor
+from pg_idempotency.cursor import lend
 from pg_idempotency.failure import Doomed
 from pg_idempotency.savepoints import Work
 from pg_idempotency.sharing import SharedConnection
@@ -64,7 +64,7 @@ class LentConnection(private.SQLAlchemyAdapter):
             return self._own.cursor(*arguments, **options)
         with self._shared.noting_failures():
             cursor = self._shared.driver.dbapi.cursor(*arguments, **options)
-        return LentCursor(cursor, self._statement, self._turns.mutex)
+        return lend(cursor, self._statement, self._turns.mutex)
 
     def execute(self, *arguments: Any, **options: Any) -> Any:
         """The shortcut of psycopg 3."""
