@@ -3,7 +3,7 @@ import express from 'express';
 import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
 
-const { pool, idempotent } = idempotency(new pg.Pool({ database: 'shop' }), { principal: (req) => req.user.id });
+const { pool, idempotent } = idempotency(new pg.Pool({ database: 'shop' }), { principal: (req) => req.user.id, transactionWithoutKey: false });
 
 const api = express.Router();
 api.post('/orders', async (req, res) => {

@@ -4,7 +4,7 @@ from pg_idempotency.flask import idempotency
 from sqlalchemy import create_engine, text
 
 app = Flask(__name__)
-Session = idempotency(app, create_engine('postgresql:///shop'), principal=lambda request: 'the only user')
+Session = idempotency(app, create_engine('postgresql:///shop'), principal=lambda request: 'the only user', transaction_without_key=False)
 
 
 @app.before_request
