@@ -6,6 +6,7 @@ packages, because an application has only some of them.
 from __future__ import annotations
 
 import contextlib
+import functools
 from typing import Any, Callable, Iterator, Mapping, Protocol
 
 # Django
@@ -73,12 +74,30 @@ def django_lent(connection: Any, lender: DjangoLender) -> Iterator[None]:
     attributes = vars(connection)
     before = {name: attributes[name] for name in replaced if name in attributes}
     attributes.update(replaced)
+    compiler = connection.ops.compiler
+    connection.ops.compiler = lambda name: _allowing_row_locks(compiler(name))
     try:
         yield
     finally:
+        connection.ops.compiler = compiler
         for name in replaced:
             del attributes[name]
         attributes.update(before)
+
+
+@functools.lru_cache(maxsize=None)
+def _allowing_row_locks(compiler: Any) -> Any:
+    """Django refuses select_for_update() outside of atomic(). We hold its lock until the commit."""
+
+    def as_sql(self: Any, *arguments: Any, **options: Any) -> Any:
+        before, self.connection.autocommit = self.connection.autocommit, False
+        try:
+            return compiler.as_sql(self, *arguments, **options)
+        finally:
+            self.connection.autocommit = before
+
+    is_select = compiler.__name__ == "SQLCompiler"
+    return type(compiler.__name__, (compiler,), {"as_sql": as_sql}) if is_select else compiler
 
 
 def django_is_lent(connection: Any) -> bool:

@@ -92,3 +92,21 @@ def test_fingerprint_on_asgi_has_the_path_as_it_was_sent(service):
     async_to_sync(post)()
     same = "SELECT request_sha256 = idempotency_fingerprint('POST', %s, '') FROM idempotency_keys"
     assert sql(same, path) == [True]
+
+
+def lock_sessions():
+    return len(Session.objects.select_for_update())
+
+
+def test_view_with_a_key_can_lock_rows_without_atomic(service, client):
+    locked = []
+    service.handle(lambda context: locked.append(lock_sessions()))
+    assert (service.post(new_key()).status, locked) == (201, [1])
+
+
+def test_step_can_lock_rows_without_atomic(service, client):
+    locked = []
+    service.handle_in_steps(
+        lambda context: locked.append(context.request.idempotency.step("lock", lock_sessions))
+    )
+    assert (service.post(new_key()).status, locked) == (201, [1])
