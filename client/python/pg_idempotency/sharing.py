@@ -189,6 +189,9 @@ class SharedConnection:
             self.doom = self.doom or Doomed(BROKEN)
 
     def _check_state(self) -> None:
+        # An error response undoes all writes anyway, but it must not rest on what a loss has left.
+        if self.savepoints.has_lost_writes:
+            self.doom = self.doom or Doomed(LOST_WRITES)
         if self.savepoints.has_begun and not self.driver.is_closed:
             if self.driver.has_left_transaction:
                 self.refuse(BROKEN)

@@ -4,8 +4,8 @@ import io
 
 import pytest
 import sqlalchemy
-from database import effects, insert, sql
-from services import WITH_SQLALCHEMY
+from database import effects, insert, new_key, sql
+from services import WITH_SQLALCHEMY, Response
 from sqlalchemy import text
 
 import pg_idempotency.flask
@@ -215,3 +215,17 @@ def test_nested_transaction_that_is_left_open_is_rolled_back(service):
 
     assert (service.post().status, effects()) == (201, ["kept"])
     assert not left_open[0].in_transaction()
+
+
+@pytest.mark.parametrize("reads_on, status", [(False, 409), (True, 500)])
+def test_error_response_cannot_rest_on_a_lost_write(service, reads_on, status):
+    @service.handle
+    def handler(context):
+        with service.session() as outer:
+            write(outer, "undone")
+            context.write("lost")
+        if reads_on:
+            context.execute("SELECT name FROM effects")
+        return Response(409)
+
+    assert (service.post(new_key()).status, effects()) == (status, [])

@@ -115,9 +115,7 @@ class Judge:
         if status == 307:
             expect("a 307 has dropped rows", rows, expected_rows)
         expect("other rows", rows, [] if is_undone and is_atomic else expected_rows)
-        # An error response undoes everything, so a rollback may take another session along.
-        if status < 400 or program.shape not in (INTERLEAVED, PARALLEL):
-            expect("other errors", sorted(run.errors), sorted(plain.errors))
+        expect("other errors", sorted(run.errors), sorted(plain.errors))
         hooks = [] if is_undone and is_atomic else sorted(plain.hooks)
         expect("other hooks", sorted(hook for run in self._runs for hook in run.hooks), hooks)
         return "same"
