@@ -8,8 +8,8 @@ import re
 import types
 import unittest
 import uuid
-from collections.abc import Callable, Iterator
-from typing import NamedTuple
+from collections.abc import Iterator
+from typing import Callable, NamedTuple
 from urllib.parse import urlencode
 
 import psycopg2
