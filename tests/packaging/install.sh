@@ -82,7 +82,7 @@ one_version() {
   diff <(printf '%s\n' "$control" "$control" "$control" "$control" "$control" "$control" "$control" "$control") <(
     python3 -c 'import json; meta = json.load(open("META.json")); print(meta["version"], meta["provides"]["pg_idempotency"]["version"], sep="\n")'
     sed -n 's/^ *"version": "\(.*\)",/\1/p' package.json client/node/package.json
-    sed -n "s/^__version__ = '\(.*\)'/\1/p" client/python/pg_idempotency/__init__.py
+    sed -n 's/^__version__ = "\(.*\)"/\1/p' client/python/pg_idempotency/__init__.py
     sed -n "s/^ *spec.version = '\(.*\)'/\1/p" client/ruby/pg_idempotency.gemspec
     sed -n 's/^project(idempotency VERSION \([0-9.]*\).*/\1/p' client/CMakeLists.txt
     sed -n '1s/.*(\(.*\)).*/\1/p' debian/changelog)
