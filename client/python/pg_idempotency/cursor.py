@@ -12,20 +12,22 @@ from pg_idempotency.statements import Text
 WITH_SQL = ("execute", "executemany", "copy_expert")
 # These run a statement like this one.
 WITHOUT_SQL = {"callproc": "SELECT f()", "copy_from": "COPY t FROM STDIN", "copy_to": "TABLE t"}
+FETCHES = ("fetchone", "fetchmany", "fetchall", "scroll")
+ROWS_PER_FETCH = 100
+
+
+def is_server_side(cursor: Any) -> bool:
+    """A cursor of psycopg has a name then, and SQLAlchemy marks those for asyncpg."""
+    return bool(getattr(cursor, "name", None) or getattr(cursor, "server_side", False))
 
 
 class LentCursor:
     _cursor: Any
     _statement: Callable[[Text], ContextManager[object]]
-    _mutex: ContextManager[object]
+    _text: Text  # of the last statement
 
-    def __init__(
-        self,
-        cursor: Any,
-        statement: Callable[[Text], ContextManager[object]],
-        mutex: ContextManager[object],
-    ) -> None:
-        vars(self).update(_cursor=cursor, _statement=statement, _mutex=mutex)
+    def __init__(self, cursor: Any, statement: Callable[[Text], ContextManager[object]]) -> None:
+        vars(self).update(_cursor=cursor, _statement=statement, _text=Text(""))
 
     def __getattr__(self, name: str) -> Any:
         member = getattr(self._cursor, name)
@@ -35,7 +37,7 @@ class LentCursor:
             return self._copy
         if name == "stream":
             return self._stream
-        if name.startswith("fetch") and getattr(self._cursor, "server_side", False):
+        if name in FETCHES and is_server_side(self._cursor):
             return functools.partial(self._fetch, member)
         return member
 
@@ -43,7 +45,7 @@ class LentCursor:
         setattr(self._cursor, name, value)
 
     def __iter__(self) -> Iterator[Any]:
-        return iter(self._cursor)
+        return self._fetched_rows() if is_server_side(self._cursor) else iter(self._cursor)
 
     def __next__(self) -> Any:
         return next(self._cursor)
@@ -56,7 +58,8 @@ class LentCursor:
 
     def _run(self, method: str, *arguments: Any, **options: Any) -> Any:
         sql = WITHOUT_SQL.get(method) or _sql_in(arguments, options)
-        with self._statement(self._text_of(sql)):
+        vars(self).update(_text=self._text_of(sql))
+        with self._statement(self._text):
             result = getattr(self._cursor, method)(*arguments, **options)
         return self if result is self._cursor else result
 
@@ -71,8 +74,13 @@ class LentCursor:
             yield from self._cursor.stream(*arguments, **options)
 
     def _fetch(self, method: Callable[..., Any], *arguments: Any, **options: Any) -> Any:
-        with self._mutex:
+        """The server runs the next part of the query only now."""
+        with self._statement(self._text):
             return method(*arguments, **options)
+
+    def _fetched_rows(self) -> Iterator[Any]:
+        while rows := self.fetchmany(getattr(self._cursor, "itersize", ROWS_PER_FETCH)):
+            yield from rows
 
     def _text_of(self, sql: Any) -> Text:
         """The drivers also take bytes, and statements that are composed of parts."""
@@ -81,16 +89,12 @@ class LentCursor:
         return Text(sql.decode(errors="replace") if isinstance(sql, bytes) else str(sql))
 
 
-def lend(
-    cursor: Any,
-    statement: Callable[[Text], ContextManager[object]],
-    mutex: ContextManager[object] = contextlib.nullcontext(),
-) -> LentCursor:
-    """statement encloses each statement, and mutex each fetch from the server."""
+def lend(cursor: Any, statement: Callable[[Text], ContextManager[object]]) -> LentCursor:
+    """statement encloses each statement, and each fetch from the server."""
     psycopg2 = sys.modules.get("psycopg2.extensions")
     if psycopg2 is None or not isinstance(cursor, psycopg2.cursor):
-        return LentCursor(cursor, statement, mutex)
-    lent = _also_of_type(psycopg2.cursor)(cursor, statement, mutex)
+        return LentCursor(cursor, statement)
+    lent = _also_of_type(psycopg2.cursor)(cursor, statement)
     psycopg2.cursor.__init__(lent, cursor.connection)
     return lent
 

@@ -189,6 +189,9 @@ class Call:
         if self._exchange.request is not None:
             body = WholeBody(self._exchange.route.action)
             return await asgi.read_stream(response, self._request.scope, body)
+        transaction = self._exchange.attempt.transaction
+        if transaction is not None:  # the status leaves before the commit
+            transaction.check(is_error=response.status_code >= 400)
         await self._admission.aclose()  # a long stream must not keep other requests out
         return await asgi.send_stream(response, self._request)
 

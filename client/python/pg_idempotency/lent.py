@@ -5,10 +5,11 @@ SQLAlchemy puts an ordinary Connection on top, so sessions and inspectors behave
 from __future__ import annotations
 
 import contextlib
+import functools
 from typing import TYPE_CHECKING, Any, Callable, Iterator, Mapping
 
 from pg_idempotency import private
-from pg_idempotency.cursor import lend
+from pg_idempotency.cursor import is_server_side, lend
 from pg_idempotency.failure import Doomed
 from pg_idempotency.savepoints import Work
 from pg_idempotency.sharing import SharedConnection
@@ -64,7 +65,7 @@ class LentConnection(private.SQLAlchemyAdapter):
             return self._own.cursor(*arguments, **options)
         with self._shared.noting_failures():
             cursor = self._shared.driver.dbapi.cursor(*arguments, **options)
-        return lend(cursor, self._statement, self._turns.mutex)
+        return lend(cursor, functools.partial(self._statement, has_cursor=is_server_side(cursor)))
 
     def execute(self, *arguments: Any, **options: Any) -> Any:
         """The shortcut of psycopg 3."""
@@ -156,10 +157,11 @@ class LentConnection(private.SQLAlchemyAdapter):
             self._shared.expect_unseen_statements(work)
 
     @contextlib.contextmanager
-    def _statement(self, text: Text) -> Iterator[None]:
+    def _statement(self, text: Text, has_cursor: bool) -> Iterator[None]:
         if not self._transaction.is_lent():
             raise Doomed(TOO_LATE)
-        needs_turn = None if text.locks_rows else False
+        # The rollback of another task would end a row lock or a server-side cursor.
+        needs_turn = None if text.locks_rows or has_cursor else False
         work = self._begin_statement(either_writes(text.writes, needs_turn))
         if not self.autocommit:
             with self._turns.mutex, self._shared.statement(work, text):

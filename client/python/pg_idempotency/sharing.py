@@ -18,6 +18,7 @@ from pg_idempotency.statements import Text
 # After 64 savepoints that have written, other sessions of the server slow down.
 PROTECTED_WRITES = 50
 IN_FAILED_TRANSACTION = "25P02"
+NO_SUCH_CURSOR = "34000"
 NOT_IN_A_TRANSACTION = ("25001", "2D000")
 
 CONTROL_AS_SQL = (
@@ -41,6 +42,10 @@ LOST_WRITES = (
     "work is lost, because all sessions of a request share a transaction. Close the first session "
     "before you open the second one."
 )
+LOST_CURSOR = (
+    "A rollback has closed a server-side cursor that another session was still reading, because all "
+    "sessions of a request share a transaction. Read its rows before the other session ends."
+)
 SHARED_VIOLATION = (
     "A deferred constraint failed at a commit while another session had uncommitted writes, which "
     "may be the cause. Close the first session before you open the second one."
@@ -61,8 +66,10 @@ class SharedConnection:
         self.doom: Doomed | None = None
         self._committed_writes: list[bool | None] = []
         self._single_writes = 0
+        self._has_shared = False  # whether two transactions have been open at the same time
 
     def begin(self) -> Work:
+        self._has_shared |= bool(self.open_works)
         self.open_works.append(Work())
         return self.open_works[-1]
 
@@ -187,6 +194,8 @@ class SharedConnection:
     def _check_cause(self, work: Work, error: BaseException) -> None:
         if sqlstate_of(error) == IN_FAILED_TRANSACTION and not work.has_failed:
             self.doom = self.doom or Doomed(BROKEN)
+        if sqlstate_of(error) == NO_SUCH_CURSOR and self._has_shared:
+            self.doom = self.doom or Doomed(LOST_CURSOR)
 
     def _check_state(self) -> None:
         # An error response undoes all writes anyway, but it must not rest on what a loss has left.

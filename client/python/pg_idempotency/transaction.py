@@ -168,6 +168,17 @@ class Transaction(abc.ABC):
     def doom(self) -> Doomed | None:
         return self.shared.doom if self.shared else None
 
+    def check(self, is_error: bool) -> None:
+        """Raises the error that has ended the transaction, even if the handler caught it."""
+        if self.shared is None:
+            return
+        if self.shared.driver.is_closed:
+            raise self._loss()
+        if self.shared.doom is not None and not (is_error and self.shared.has_conflict()):
+            raise self.shared.doom
+        if self.shared.savepoints.has_lost_writes and not is_error:
+            raise Doomed(LOST_WRITES)
+
     def failure_behind(self, error: BaseException | None) -> DatabaseFailure | None:
         """The temporary failure of the database that has led to an exception of the handler."""
         if self.shared is None:
@@ -180,16 +191,8 @@ class Transaction(abc.ABC):
         return None
 
     def _settle(self, is_error: bool) -> None:
-        """Raises the error that has ended the transaction, even if the handler caught it."""
         self._take_back(is_error)
-        if self.shared is None:
-            return
-        if self.shared.driver.is_closed:
-            raise self._loss()
-        if self.shared.doom is not None and not (is_error and self.shared.has_conflict()):
-            raise self.shared.doom
-        if self.shared.savepoints.has_lost_writes and not is_error:
-            raise Doomed(LOST_WRITES)
+        self.check(is_error)
 
     def _undo(self) -> None:
         self.is_undone = True

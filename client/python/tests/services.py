@@ -256,7 +256,8 @@ class FastAPI(Alchemy):
         try:
             await self.app(scope, receive, keep)
         except Exception:  # Starlette raises the error again after its 500
-            assert sent[0]["status"] == 500
+            if sent[0]["status"] != 500:
+                raise
         headers = [(name.decode(), value.decode()) for name, value in sent[0]["headers"]]
         return sent[0]["status"], headers, b"".join(part["body"] for part in sent[1:])
 

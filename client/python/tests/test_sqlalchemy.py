@@ -229,3 +229,15 @@ def test_error_response_cannot_rest_on_a_lost_write(service, reads_on, status):
         return Response(409)
 
     assert (service.post(new_key()).status, effects()) == (status, [])
+
+
+@pytest.mark.parametrize("kind", WITH_SQLALCHEMY)
+def test_stream_does_not_begin_after_a_lost_write(service):
+    @service.handle
+    def handler(context):
+        with service.session() as outer:
+            write(outer, "undone")
+            context.write("lost")
+        return Response(200, {"Content-Type": "text/csv"}, ["a\n", "b\n"])
+
+    assert (service.post(key=False).status, effects()) == (500, [])

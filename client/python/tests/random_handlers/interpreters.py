@@ -2,6 +2,7 @@
 import asyncio
 import contextlib
 import io
+import itertools
 
 import django.db
 from sqlalchemy import orm, text
@@ -43,6 +44,7 @@ STATEMENTS = {
 }
 NAMES = ["operation", '"Statement"', "sa_savepoint_1"]
 COPY = "COPY public.written (number) FROM STDIN"
+UNIQUE = itertools.count()
 
 
 class Session:
@@ -137,7 +139,8 @@ class AlchemySession(Session):
         self.session.execute(text(statement), values)
 
     def fail_in_driver(self, number):
-        self.execute("SELECT CAST(:value AS integer)", {"value": object()})
+        # In a failed transaction, the error of asyncpg depends on whether it has seen the text.
+        self.execute(f"SELECT CAST(:value AS integer), {next(UNIQUE)}", {"value": object()})
 
     def copy_rows(self, numbers):
         pooled = self.session.connection().connection

@@ -22,9 +22,14 @@ LIMITS = {
     "others that wrote": "after 50 writes",
     "another one had written": "after another session wrote",
     "deferred constraint failed": "violates a deferred constraint while another session",
+    "closed a server-side cursor": "while another one reads a server-side cursor",
     "behind the back": "catches an error that the package cannot see",
 }
-NEED_OPEN_SESSIONS = ("another one had written", "deferred constraint failed")
+NEED_OPEN_SESSIONS = (
+    "another one had written",
+    "deferred constraint failed",
+    "closed a server-side cursor",
+)
 RESPONSES = {
     "json": Response(201),
     "page": Response(200, {"Content-Type": "text/html"}, "<p>Thanks"),
