@@ -163,11 +163,16 @@ private:
 
     /// Such a redirect is rolled back, but its client may end at a success.
     void require_no_effect(int status) const {
-        if (is_undone_ ? effect::was_attempted(started_) : effect::may_remain(started_, schema_of(function_))) {
+        const bool has_hook = response_.boolean("has_effect") && !claim_.boolean("has_steps");  // steps stay
+        if (has_hook || has_written()) {
             pg::fail(sqlstates::status_not_final, "status " + std::to_string(status) + " after a write is not final",
-                     "The write would be rolled back, although the client may follow the redirect to a success.",
+                     "The write or hook would be dropped, although the client may follow the redirect to a success.",
                      "Redirect with 303 and a Location.");
         }
+    }
+
+    [[nodiscard]] bool has_written() const {
+        return is_undone_ ? effect::was_attempted(started_) : effect::may_remain(started_, schema_of(function_));
     }
 
     void require_undone() const {

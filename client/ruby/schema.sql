@@ -57,7 +57,7 @@ $$;
 SET LOCAL idempotency_migrate.edition = 'portable';
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
-SET LOCAL idempotency_migrate.portable_hash = 'a9665f63cd451ccac4de9f33d0297c8e277cd3d70837aee0c3acb2a4625610b3';
+SET LOCAL idempotency_migrate.portable_hash = '1ab4b56b6beb0abdcf087fcf8027e3a5b468a64ab235cdc8b17d10698b3eef58';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both editions
 -- have these functions. The tables are no members of the extension, so dumps have their rows.
@@ -1488,12 +1488,13 @@ END
 $$;
 
 -- The next step after a response that is not a success. NULL if it is stored now.
-CREATE FUNCTION @extschema@.idempotency_after_error(principal uuid, id uuid, status integer, given jsonb, response jsonb, is_form boolean) RETURNS text
+CREATE FUNCTION @extschema@.idempotency_after_error(principal uuid, id uuid, status integer, given jsonb, response jsonb, claim jsonb) RETURNS text
 LANGUAGE plpgsql SET enable_seqscan = off AS $$
 DECLARE
   place tid := @extschema@.idempotency_place(principal, id);
   is_undone boolean := response @> '{"undone": true}';
   sqlstates text[] := ARRAY(SELECT jsonb_array_elements_text(nullif(response -> 'sqlstates', 'null')));
+  has_hook boolean := response @> '{"has_effect": true}' AND NOT claim ? 'has_steps'; -- steps stay
   claimed_by xid;
 BEGIN
   IF sqlstates && '{40001,40P01,55P03}' THEN
@@ -1501,14 +1502,16 @@ BEGIN
   END IF;
   -- Such a redirect is rolled back, but its client may end at a success.
   IF status / 100 = 3 THEN
-    IF @extschema@.idempotency_has_run_command(principal, id) AND (is_undone OR @extschema@.idempotency_may_have_written('@extschema@.idempotency_keys')) THEN
+    IF has_hook
+      OR @extschema@.idempotency_has_run_command(principal, id) AND (is_undone OR @extschema@.idempotency_may_have_written('@extschema@.idempotency_keys'))
+    THEN
       RAISE SQLSTATE 'IK004' USING MESSAGE = format('status %s after a write is not final', status),
-        DETAIL = 'The write would be rolled back, although the client may follow the redirect to a success.',
+        DETAIL = 'The write or hook would be dropped, although the client may follow the redirect to a success.',
         HINT = 'Redirect with 303 and a Location.';
     END IF;
   END IF;
   -- After a temporary error, a later retry can succeed.
-  IF is_form OR NOT @extschema@.idempotency_is_final_error(status, given, response @> '{"secret": true}')
+  IF claim ? 'is_form' OR NOT @extschema@.idempotency_is_final_error(status, given, response @> '{"secret": true}')
     OR EXISTS (SELECT FROM unnest(sqlstates) AS code WHERE left(code, 2) IN ('08', '53', '57') OR code IN ('25006', 'IK001'))
   THEN
     RETURN 'send';
@@ -1566,7 +1569,7 @@ BEGIN
   END IF;
 
   IF NOT @extschema@.idempotency_succeeds(status, given) THEN
-    step := @extschema@.idempotency_after_error(principal, id, status, given, response, opened ? 'is_form');
+    step := @extschema@.idempotency_after_error(principal, id, status, given, response, opened);
     IF step IS NOT NULL THEN
       RETURN (step, NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
     END IF;

@@ -258,7 +258,8 @@ Next Exchange::Machine::close() {
         require_text(response);
     }
     // The server cannot see steps and hooks. Without an effect it leaves the key of a page free, and a retry would run them again.
-    const bool has_effect = (is_around_steps() && request->steps.count() > 0) || (run_->has_hooks && succeeds());
+    const bool has_steps = is_around_steps() && request->steps.count() > 0;
+    const bool has_effect = has_steps || (run_->has_hooks && response.status < 400);
     Query query = store::close(*installation_, *claim_, response,
                                {run_->seen.sqlstates, is_undone_, run_->is_secret, has_effect});
     // Unless the server says commit, a COMMIT in the same round trip fails. So it goes along only if that answer is as good as certain.

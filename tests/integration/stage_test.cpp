@@ -414,6 +414,17 @@ TEST_F(Unstorable, AnotherRedirectAfterAWriteIsA500IfTheOperationAllowsRedirects
     EXPECT_EQ(logged("use a 303"), 1);
 }
 
+TEST_F(Unstorable, AnotherRedirectDoesNotDropAHookInSilence) {
+    operation.redirects = true;
+    bool has_run = false;
+    const Response response = send(request(new_key()), [&](const Request&, Context& context) {
+        context.on_commit([&] { has_run = true; });
+        return Response{307, {}, ""};
+    });
+    EXPECT_EQ(response.status, 500);
+    EXPECT_FALSE(has_run);
+}
+
 TEST_F(Log, NamesEachKindOfRedirectThatWasRolledBack) {
     for (const int status : {300, 302, 307, 307, 308}) {  // the 302 has no Location
         const Response response = send(request(new_key()), [&](const Request&, Context& context) {

@@ -25,6 +25,18 @@ for (const entry of entries) {
     }
   });
 
+  test(`${entry}: a keyed 307 does not drop a notification or a hook in silence`, async () => {
+    const effects = [
+      ({ pool }) => pool.query('NOTIFY orders'),
+      ({ onCommit }) => onCommit(() => {}),
+    ];
+    const { send } = await serveIn(entry, async (handler) => {
+      await effects[0](handler);
+      return { status: 307, headers: elsewhere };
+    });
+    for (; effects.length > 0; effects.shift()) assert.equal((await send(newKey())).status, 500);
+  });
+
   test(`${entry}: a 307 is sent after a read, and commits without a key`, async () => {
     let statement = 'SELECT count(*) FROM effects';
     const { send } = await serveIn(entry, async ({ pool }) => {

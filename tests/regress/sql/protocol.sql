@@ -38,11 +38,12 @@ SELECT response, close(response::jsonb, '{}') FROM (VALUES ('{"status": 500}'), 
 SELECT close('{"status": 409, "undone": true}', '{"code": "request_in_progress"}');
 -- A COMMIT that was sent together with such a call fails.
 COMMIT;
--- A 307 is sent as it is, but never after a write.
+-- A 307 is sent as it is, but never after a write or a hook.
 BEGIN;
 SELECT open(3);
 SAVEPOINT operation;
 SELECT try($$SELECT close('{"status": 307, "headers": {"Location": "/"}}')$$);
+SELECT left(try($$SELECT close('{"status": 307, "has_effect": true}')$$), 5);
 INSERT INTO orders VALUES ('redirected');
 SELECT try($$SELECT close('{"status": 307, "headers": {"Location": "/"}}')$$);
 SELECT left(try($$SELECT close('{"status": 303}')$$), 5);

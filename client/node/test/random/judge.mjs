@@ -94,8 +94,11 @@ function judgeFailure(program, plain, behind) {
   const isRefused =
     behind.status !== plain.status || (behind.error && !(behind.error instanceof Planned));
   if (isRefused) return judgeRefusal(program, behind.error);
-  const hasLostRows = behind.status === 307 && plain.rows.some((row) => !row.startsWith('late'));
-  return hasLostRows ? different('a redirect has lost rows') : { kind: 'same' };
+  if (behind.status !== 307) return { kind: 'same' };
+  if (plain.rows.some((row) => !row.startsWith('late')))
+    return different('a redirect has lost rows');
+  const hasLostHooks = behind.run.hooks.length < plain.run.hooks.length;
+  return hasLostHooks ? different('a redirect has lost hooks') : { kind: 'same' };
 }
 
 function judgeSuccess(plain, behind) {

@@ -119,6 +119,7 @@ class Judge:
         is_undone = status >= 400 or (status == 307 and program.has_key)
         if status == 307:
             expect("a 307 has dropped rows", rows, expected_rows)
+            expect("a 307 has dropped hooks", sorted(run.hooks), sorted(plain.hooks))
         expect("other rows", rows, [] if is_undone and is_atomic else expected_rows)
         expect("other errors", sorted(run.errors), sorted(plain.errors))
         hooks = [] if is_undone and is_atomic else sorted(plain.hooks)
