@@ -23,9 +23,7 @@ test_that "$program: the messages of the server are German" refuses 'Division du
 new_database shop
 migrations/migrate up dbname=shop >/dev/null
 psql --no-psqlrc --quiet --dbname shop --file tests/conformance/protocol/setup.sql
-: >"$work/proxy"
-tests/conformance/protocol/proxy.py "$PGHOST" "$PGPORT" >"$work/proxy" &
-until port=$(grep -oE '[0-9]+$' "$work/proxy"); do kill -0 $! && sleep 0.05; done
+start_protocol_proxy
 
 tests/drogon/suite.py --service "$folder/$program" --shop "$folder/shop" --proxied "host=127.0.0.1 port=$port dbname=shop" "${@:2}" |
   sed --unbuffered -E "s/^(not )?ok /&$program: /" || failed=1

@@ -42,9 +42,7 @@ migrations/migrate "$installation" dbname=test >/dev/null
 sql test 'GRANT idempotency_app TO service' 'GRANT INSERT ON principals TO service'
 psql --no-psqlrc --quiet --dbname test --file tests/conformance/protocol/setup.sql --file "$here/setup.sql"
 
-: >"$work/proxy"
-tests/conformance/protocol/proxy.py "$PGHOST" "$PGPORT" >"$work/proxy" &
-until port=$(grep -oE '[0-9]+$' "$work/proxy"); do kill -0 $! && sleep 0.05; done
+start_protocol_proxy
 start_http_server "$work/service" "host=127.0.0.1 port=$port user=service dbname=test"
 tests/conformance/protocol/check.py "$url" dbname=test --without "$lacks" || { failed=1 && tail -n 40 "$work/server"; }
 test_that 'the service has survived' kill "$server"

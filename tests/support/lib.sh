@@ -99,6 +99,21 @@ refuses() { # TEXT DATABASE-OR-CONNINFO STATEMENT...: one of them fails, and the
   cat "$work/said"
   grep -qF -e "$1" "$work/said"
 }
+# The proxy of the conformance program, in front of the server. Sets $port.
+start_protocol_proxy() {
+  : >"$work/proxy"
+  tests/conformance/protocol/proxy.py "$PGHOST" "$PGPORT" >"$work/proxy" &
+  until port=$(grep -oE '[0-9]+$' "$work/proxy"); do kill -0 $! && sleep 0.05; done
+}
+# A server with that proxy, and a database for the conformance program, which the role "service" can use.
+start_protocol_server() { # DATABASE extension|portable
+  start_server -c deadlock_timeout=50ms
+  start_protocol_proxy
+  new_database "$1"
+  migrations/migrate "${2/extension/up}" "dbname=$1" >/dev/null
+  sql "$1" 'CREATE ROLE service LOGIN IN ROLE idempotency_app' 'GRANT INSERT ON principals TO service'
+  psql --no-psqlrc --quiet --dbname "$1" --file tests/conformance/protocol/setup.sql
+}
 # The C++ library as users have it, but under its own prefix, which pkg-config then names.
 install_library() {
   DESTDIR=$work/root cmake --install "$build" >/dev/null

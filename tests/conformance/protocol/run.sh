@@ -15,9 +15,7 @@ case ${1:-both} in
 esac
 
 start_server -c deadlock_timeout=50ms
-: >"$work/proxy"
-"$here/proxy.py" "$PGHOST" "$PGPORT" >"$work/proxy" &
-until port=$(grep -oE '[0-9]+$' "$work/proxy"); do kill -0 $! && sleep 0.05; done
+start_protocol_proxy
 sql postgres 'CREATE ROLE service LOGIN'
 
 prepare() { # extension|portable: a database of that name. Sets $proxied for the service.

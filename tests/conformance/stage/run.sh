@@ -18,14 +18,8 @@ case ${1:-both} in
   *) sed -n '5,8s/^#   /usage: /p' "$0" >&2 && trap - EXIT && rmdir "$work" && exit 2 ;;
 esac
 
-start_server -c deadlock_timeout=50ms
-: >"$work/proxy"
-"$protocol/proxy.py" "$PGHOST" "$PGPORT" >"$work/proxy" &
-until port=$(grep -oE '[0-9]+$' "$work/proxy"); do kill -0 $! && sleep 0.05; done
-new_database stage
-migrations/migrate "${INSTALLATION:-up}" dbname=stage >/dev/null
-sql stage 'CREATE ROLE service LOGIN IN ROLE idempotency_app' 'GRANT INSERT ON principals TO service'
-psql --no-psqlrc --quiet --dbname stage --file "$protocol/setup.sql" --file "$here/random_handlers.sql"
+start_protocol_server stage "${INSTALLATION:-extension}"
+psql --no-psqlrc --quiet --dbname stage --file "$here/random_handlers.sql"
 
 with_service() { # PROGRAM CONNINFO COMMAND...
   start_http_server "$1" "$2 user=service dbname=stage"

@@ -34,14 +34,7 @@ if [ -n "${NODE_PACKAGES:-}" ]; then
     --prefix "$work/apps" "${packages[@]}" "$work"/pg-idempotency-*.tgz
 fi
 
-start_server -c deadlock_timeout=50ms
-: >"$work/proxy"
-"$here/proxy.py" "$PGHOST" "$PGPORT" >"$work/proxy" &
-until port=$(grep -oE '[0-9]+$' "$work/proxy"); do kill -0 $! && sleep 0.05; done
-new_database test
-migrations/migrate "${EDITION:-up}" dbname=test >/dev/null
-sql test 'CREATE ROLE service LOGIN IN ROLE idempotency_app' 'GRANT INSERT ON principals TO service'
-psql --no-psqlrc --quiet --dbname test --file "$here/setup.sql"
+start_protocol_server test "${EDITION:-extension}"
 
 if [ $# != 0 ]; then
   conforms "$@"

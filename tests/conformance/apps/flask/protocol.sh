@@ -11,15 +11,7 @@ export PYTHONPATH=$python_apps PYTHONDONTWRITEBYTECODE=1
 # The package has no option for these yet. The commit() of its drivers does not return the command tag.
 without=required_key,ttl,create_principal,ignored_fields,older_fingerprints,has_effect,tenant,resource_id,command_tags
 
-start_server -c deadlock_timeout=50ms
-: >"$work/proxy"
-"$program/proxy.py" "$PGHOST" "$PGPORT" >"$work/proxy" &
-until port=$(grep -oE '[0-9]+$' "$work/proxy"); do kill -0 $! && sleep 0.05; done
-new_database protocol
-edition=${EDITION:-extension}
-migrations/migrate "${edition/extension/up}" dbname=protocol >/dev/null
-sql protocol 'CREATE ROLE service LOGIN IN ROLE idempotency_app' 'GRANT INSERT ON principals TO service'
-psql --no-psqlrc --quiet --dbname protocol --file "$program/setup.sql"
+start_protocol_server protocol "${EDITION:-extension}"
 
 conforms() { # FRAMEWORK [TEST...]
   local worker=(--threads 64)

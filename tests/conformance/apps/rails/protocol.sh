@@ -9,15 +9,7 @@ edition=${1:-extension}
 missing=required_key,location,ttl,tenant,ignored_fields,older_fingerprints,has_effect,resource_id
 export PYTHONDONTWRITEBYTECODE=1
 
-start_server -c deadlock_timeout=50ms
-: >"$work/proxy"
-"$protocol/proxy.py" "$PGHOST" "$PGPORT" >"$work/proxy" &
-until port=$(grep -oE '[0-9]+$' "$work/proxy"); do kill -0 $! && sleep 0.05; done
-
-new_database test
-migrations/migrate "${edition/extension/up}" dbname=test >/dev/null
-sql test 'CREATE ROLE service LOGIN IN ROLE idempotency_app' 'GRANT INSERT ON principals TO service'
-psql --no-psqlrc --quiet --dbname test --file "$protocol/setup.sql"
+start_protocol_server test "$edition"
 
 export RUBYLIB=client/ruby/lib
 export DATABASE_URL="postgresql://service@127.0.0.1:$port/test?pool=4&checkout_timeout=60"
