@@ -1,8 +1,8 @@
 'use strict';
 // Deferred constraints. They are checked where the handler would have committed.
 
-// Constraint triggers are left to the real commit. One of them is ours, and guards the key.
-const DEFERRABLE = `condeferrable AND contype <> 't'
+// The SQL-only installation has one of its own, which would find the open key.
+const DEFERRABLE = `condeferrable AND conname <> 'idempotency_check_completed'
   AND NOT pg_catalog.pg_is_other_temp_schema(connamespace)`;
 const EXIST = `SELECT EXISTS (SELECT FROM pg_catalog.pg_constraint WHERE ${DEFERRABLE})`;
 const FRESH_FOR = 1000;

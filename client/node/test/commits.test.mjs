@@ -67,6 +67,10 @@ const sendDdl = await serve(
     await pool.query(
       'CREATE TABLE tree (id integer UNIQUE, parent integer REFERENCES tree (id) INITIALLY DEFERRED)',
     );
+    await pool.query(`
+      CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE ''unlucky''; END';
+      CREATE CONSTRAINT TRIGGER unlucky AFTER INSERT ON tree INITIALLY DEFERRED
+      FOR EACH ROW WHEN (NEW.id = 13) EXECUTE FUNCTION refuse()`);
     res.end();
   },
   { poolOptions },
@@ -85,6 +89,13 @@ test('a deferred constraint fails the COMMIT of the handler, which can go on', (
 
 test('a deferred constraint fails a single statement', () =>
   check({ result: '23503' }, (pool) => codeOf(pool.query(CHILD)), poolOptions));
+
+test('a deferred constraint trigger fails the COMMIT of the handler', () =>
+  check(
+    { result: 'P0001' },
+    (pool) => codeOf(inTransaction(pool, (client) => client.query('INSERT INTO tree VALUES (13)'))),
+    poolOptions,
+  ));
 
 test('a constraint stays deferred in the next transaction', () =>
   check(

@@ -11,13 +11,12 @@ import { newKey, serve, sqlRow } from './support.mjs';
 const rows = newRows();
 const { write } = rows;
 
-// A row in this table makes COMMIT run its statement.
-await sqlRow('CREATE TABLE at_commit (statement text)');
-await sqlRow(`CREATE FUNCTION at_commit() RETURNS trigger LANGUAGE plpgsql
-  AS 'BEGIN EXECUTE NEW.statement; RETURN NULL; END'`);
-await sqlRow(`CREATE CONSTRAINT TRIGGER at_commit AFTER INSERT ON at_commit
-  INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION at_commit()`);
-const atCommit = (pool, statement) => pool.query('INSERT INTO at_commit VALUES ($1)', [statement]);
+await sqlRow(`CREATE FUNCTION run(statement text) RETURNS void LANGUAGE plpgsql
+  AS 'BEGIN EXECUTE statement; END'`);
+let cursors = 0;
+/** Only the real COMMIT fills such a cursor. A deferred trigger would run at that of the handler. */
+const atCommit = (pool, statement) =>
+  pool.query(`DECLARE at_commit_${++cursors} CURSOR WITH HOLD FOR SELECT run($1)`, [statement]);
 
 const inUse = (pool) => pool.totalCount - pool.idleCount;
 
