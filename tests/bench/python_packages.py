@@ -108,6 +108,19 @@ def measure(framework: str, seconds: float) -> None:
         print(json.dumps({"framework": framework, **result}), flush=True)
 
 
+@contextlib.contextmanager
+def deferred_foreign_key() -> Iterator[None]:
+    """Each foreign key of Django is deferred, and the package checks those after each write."""
+    with psycopg.connect(autocommit=True) as database:
+        database.execute("CREATE TABLE owners (id integer PRIMARY KEY)")
+        database.execute(
+            "ALTER TABLE effects ADD owner integer REFERENCES owners INITIALLY DEFERRED"
+        )
+        yield
+        database.execute("ALTER TABLE effects DROP owner; DROP TABLE owners")
+
+
 if __name__ == "__main__":
-    for name in SERVERS:
-        measure(name, float(sys.argv[1]))
+    with deferred_foreign_key():
+        measure("Django", float(sys.argv[1]))
+    measure("FastAPI", float(sys.argv[1]))
