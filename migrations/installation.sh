@@ -26,15 +26,14 @@ finding() { # SCHEMA-OF-A-NEW-INSTALLATION
   steps find
 }
 
-installing() { # extension|portable SWITCHES-THE-EDITION
-  parameter edition "$1"
-  parameter switch "$2"
+installing() { # SWITCHES-THE-EDITION: the parameter edition comes before it
+  parameter switch "$1"
   parameter changes ''
   parameter portable_hash "$(hash_of <(portable))"
   echo 'SET LOCAL idempotency_migrate.portable = $portable$'
   portable
   echo '$portable$;'
-  steps released objects plan drop create_schema create_extension create_portable \
+  steps released objects create_schema plan drop create_extension create_portable \
     keep_privileges keep_settings complete
 }
 
@@ -43,10 +42,13 @@ removing() {
   steps released objects drop
 }
 
-# Installs or updates the SQL-only edition in the transaction of the caller, whose search path stays.
-portable_script() { # SCHEMA-OF-A-NEW-INSTALLATION
-  finding "$1"
-  installing portable false
+# Installs or updates in the transaction of the caller, whose search path stays.
+whole_script() { # SCHEMA-OF-A-NEW-INSTALLATION portable|any
+  parameter new_schema "$1"
+  parameter edition "$2"
+  echo '-- The packages run the text between this line and COMMIT, after they have set these two values.'
+  steps find
+  installing false
   steps check
   echo "DO \$\$ BEGIN PERFORM set_config('search_path',"
   echo "  current_setting('idempotency_migrate.search_path'), true); END \$\$;"

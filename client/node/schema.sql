@@ -4,6 +4,8 @@
 \set ON_ERROR_STOP on
 BEGIN;
 SET LOCAL idempotency_migrate.new_schema = 'public';
+SET LOCAL idempotency_migrate.edition = 'portable';
+-- The packages run the text between this line and COMMIT, after they have set these two values.
 -- Finds the installation, wherever it is. The other files of this folder run after it, in the same
 -- transaction. They are plain SQL, and migrations/installation.sh puts them together.
 --
@@ -54,7 +56,6 @@ BEGIN
     set_config('idempotency_migrate.search_path', search_path, true);
 END
 $$;
-SET LOCAL idempotency_migrate.edition = 'portable';
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.portable_hash = '1ab4b56b6beb0abdcf087fcf8027e3a5b468a64ab235cdc8b17d10698b3eef58';
@@ -1989,9 +1990,26 @@ BEGIN
     set_config('idempotency_migrate.lost', lost::text, true);
 END
 $$;
+-- Creates the schema of a new installation.
+DO $$
+DECLARE
+  home text := current_setting('idempotency_migrate.home');
+BEGIN
+  -- Such a name would end a string in the functions. The server has this rule for extensions.
+  IF (parse_ident(home))[1] ~ '["$''\\]' THEN
+    RAISE invalid_name USING MESSAGE = format('pg_idempotency cannot use the schema %s', home),
+      HINT = 'Choose a name without quotes, dollar signs and backslashes.';
+  END IF;
+  -- IF NOT EXISTS would need the privilege to create it in any case.
+  IF to_regnamespace(home) IS NULL THEN
+    EXECUTE format('CREATE SCHEMA %s', home);
+  END IF;
+END
+$$;
 -- Decides whether the functions have to be replaced.
 --
---   edition   that of a new installation; afterwards, the one that this database will have
+--   edition   that of a new installation, or "any" for the extension if the caller can have it;
+--             afterwards, the one that this database will have
 --   switch    whether an installation of the other edition changes to it
 --   replace   the decision
 DO $$
@@ -2009,6 +2027,23 @@ DECLARE
 BEGIN
   IF installed <> 'none' AND NOT current_setting('idempotency_migrate.switch')::boolean THEN
     edition := installed;
+  ELSIF edition = 'any' THEN
+    edition := 'portable';
+    -- Only a trial tells whether a managed server lets this role create it.
+    IF EXISTS (
+      SELECT FROM pg_available_extensions
+      WHERE name = 'pg_idempotency'
+      AND string_to_array(default_version, '.')::integer[]
+        >= string_to_array(our_version, '.')::integer[])
+    THEN
+      BEGIN
+        EXECUTE format('CREATE EXTENSION pg_idempotency SCHEMA %s', home);
+        edition := 'extension';
+        RAISE SQLSTATE 'IK000'; -- rolls the trial back
+      EXCEPTION WHEN SQLSTATE 'IK000' OR insufficient_privilege OR undefined_file THEN
+        NULL;
+      END;
+    END IF;
   END IF;
 
   IF installed <> edition THEN
@@ -2076,22 +2111,6 @@ BEGIN
   LOOP
     EXECUTE statement;
   END LOOP;
-END
-$$;
--- Creates the schema of a new installation.
-DO $$
-DECLARE
-  home text := current_setting('idempotency_migrate.home');
-BEGIN
-  -- Such a name would end a string in the functions. The server has this rule for extensions.
-  IF (parse_ident(home))[1] ~ '["$''\\]' THEN
-    RAISE invalid_name USING MESSAGE = format('pg_idempotency cannot use the schema %s', home),
-      HINT = 'Choose a name without quotes, dollar signs and backslashes.';
-  END IF;
-  -- IF NOT EXISTS would need the privilege to create it in any case.
-  IF to_regnamespace(home) IS NULL THEN
-    EXECUTE format('CREATE SCHEMA %s', home);
-  END IF;
 END
 $$;
 -- Creates or updates the extension.

@@ -1,6 +1,7 @@
 -- Decides whether the functions have to be replaced.
 --
---   edition   that of a new installation; afterwards, the one that this database will have
+--   edition   that of a new installation, or "any" for the extension if the caller can have it;
+--             afterwards, the one that this database will have
 --   switch    whether an installation of the other edition changes to it
 --   replace   the decision
 DO $$
@@ -18,6 +19,23 @@ DECLARE
 BEGIN
   IF installed <> 'none' AND NOT current_setting('idempotency_migrate.switch')::boolean THEN
     edition := installed;
+  ELSIF edition = 'any' THEN
+    edition := 'portable';
+    -- Only a trial tells whether a managed server lets this role create it.
+    IF EXISTS (
+      SELECT FROM pg_available_extensions
+      WHERE name = 'pg_idempotency'
+      AND string_to_array(default_version, '.')::integer[]
+        >= string_to_array(our_version, '.')::integer[])
+    THEN
+      BEGIN
+        EXECUTE format('CREATE EXTENSION pg_idempotency SCHEMA %s', home);
+        edition := 'extension';
+        RAISE SQLSTATE 'IK000'; -- rolls the trial back
+      EXCEPTION WHEN SQLSTATE 'IK000' OR insufficient_privilege OR undefined_file THEN
+        NULL;
+      END;
+    END IF;
   END IF;
 
   IF installed <> edition THEN

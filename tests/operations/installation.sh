@@ -221,8 +221,8 @@ test_that a_url_can_name_the_schema stores of_url
 next_database 'CREATE ROLE owner LOGIN' "ALTER DATABASE shop_$((next + 1)) OWNER TO owner"
 migrations/migrate template >"$work/template.sql"
 test_that the_template_has_one_placeholder [ "$(grep -o @schema@ "$work/template.sql")" = @schema@ ]
-by_driver() {
-  /usr/bin/python3 - "dbname=$database user=owner" "$work/template.sql" <<'PYTHON'
+by_driver() { # [ROLE]
+  /usr/bin/python3 - "dbname=$database user=${1:-owner}" "$work/template.sql" <<'PYTHON'
 import sys
 import psycopg
 
@@ -233,6 +233,8 @@ PYTHON
 }
 test_that a_driver_runs_the_template_and_keeps_its_search_path prints '"$user", public' by_driver
 test_that the_template_installs stores idempotency
+has_extension="SELECT count(*) FROM pg_extension WHERE extname = 'pg_idempotency'"
+test_that the_template_needs_no_privilege_for_the_extension is 0 "$database" "$has_extension"
 sql "$database" "COMMENT ON FUNCTION idempotency.idempotency_version IS 'the hash of an older version'"
 by_driver >/dev/null
 test_that the_template_updates prints 'nothing to do' migrate up
@@ -242,6 +244,13 @@ sql "$database" "CREATE OR REPLACE FUNCTION idempotency.idempotency_version() RE
   LANGUAGE sql AS \$\$SELECT '1.10'\$\$" "COMMENT ON FUNCTION idempotency.idempotency_version IS 'newer'"
 by_driver >/dev/null
 test_that an_older_template_keeps_newer_functions is 1.10 "$database" 'SELECT idempotency.idempotency_version()'
+by_driver postgres >/dev/null
+test_that the_template_keeps_the_edition_that_it_finds is 0 "$database" "$has_extension"
+
+next_database
+by_driver postgres >/dev/null
+test_that the_template_takes_the_extension_if_it_can is 1 "$database" "$has_extension"
+test_that the_template_installs_the_extension_whole stores idempotency
 
 # The services of this database connect as the owner of the tables, who does not own the schema.
 next_database 'REVOKE ALL ON SCHEMA public FROM PUBLIC' 'GRANT USAGE, CREATE ON SCHEMA public TO owner'
