@@ -25,6 +25,9 @@ class Attempts {
   #request;
   #count = 0;
   #hasAddedPrincipal = false;
+  #runsLeft = Infinity;
+  /** @type {unknown} Why the last attempt has failed. */
+  #lastError;
   /** @type {Closed | undefined} The last attempt that has tried to commit, until we know more. */
   #closed;
 
@@ -43,8 +46,10 @@ class Attempts {
    * Resolves with the last reply of the server, after the hooks have been called.
    * Throws Unavailable if the client should retry later, or else the error of the last attempt.
    * @param {Work} work
+   * @param {{ singleAttempt?: boolean }} [rules] if the work is code of the application
    */
-  async run(work) {
+  async run(work, { singleAttempt } = {}) {
+    if (singleAttempt) this.#runsLeft = 1;
     try {
       for (;;) {
         const reply = await this.#attempt(work);
@@ -96,6 +101,8 @@ class Attempts {
 
     this.#closed?.transaction.abandon(); // the key is free, so its COMMIT has failed
     this.#closed = undefined;
+    if (this.#runsLeft-- === 0)
+      throw new Unavailable({ cause: this.#lastError, isExhausted: true });
     const ending = await work(transaction, claim);
     if (!ending) return ROLLED_BACK;
     this.#closed = { transaction, claim, ending };
@@ -140,6 +147,7 @@ class Attempts {
    */
   async #prepareNext(error) {
     if (++this.#count >= ATTEMPTS) throw new Unavailable({ cause: error, isExhausted: true });
+    this.#lastError = error;
     this.#route.report('retried', { error });
     await pauseAfter(this.#count);
     return undefined;

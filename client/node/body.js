@@ -63,8 +63,12 @@ async function fingerprintsOf(request, ignoredFields) {
   const fingerprint = fingerprintOf({ method, target, covered });
   const mayHaveChanged = hasParts(request) || target.endsWith('?') || ignoredFields.length > 0;
   if (!mayHaveChanged) return { fingerprint };
-  const older = await olderFingerprintsOf(request, sent);
-  return { fingerprint, older_fingerprints: older.filter((one) => one !== fingerprint) };
+  const older = new Set(await olderFingerprintsOf(request, sent));
+  // The key may be older than the rule.
+  if (ignoredFields.length > 0)
+    older.add(fingerprintOf({ method, target, covered: await coveredOf(request, sent, []) }));
+  older.delete(fingerprint);
+  return { fingerprint, older_fingerprints: [...older] };
 }
 
 /**

@@ -2,7 +2,7 @@
 // request.idempotency, and the state behind it.
 const { randomUUID } = require('node:crypto');
 const { Hooks } = require('./hooks.js');
-const { NIL, derivedKey, principalOf } = require('./key.js');
+const { NIL, derivedKey } = require('./key.js');
 const { current } = require('./transaction.js');
 
 /** @typedef {import('./transaction.js').Transaction} Transaction */
@@ -13,7 +13,7 @@ const CONTEXT = Symbol('pg-idempotency');
 
 class Context {
   #route;
-  #user;
+  #principal;
   /** @type {string | undefined} */
   #claim;
   /** @type {string | undefined} takes the place of the key if there is none */
@@ -26,6 +26,10 @@ class Context {
   steps;
   /** @type {() => Promise<void>} The exchange replaces it if the request has a transaction. */
   beginSteps = async () => {
+    if (this.#route.rules.exclude)
+      throw this.#route.logged(
+        this.#route.error('runs in steps, but the option routes excludes it.'),
+      );
     const error = new Error('This operation needs the header Idempotency-Key.');
     throw Object.assign(error, { status: 400, statusCode: 400, expose: true });
   };
@@ -40,11 +44,11 @@ class Context {
 
   /**
    * @param {import('./route.js').Route} route
-   * @param {string | undefined} user
+   * @param {string | undefined} principal
    */
-  constructor(route, user) {
+  constructor(route, principal) {
     this.#route = route;
-    this.#user = user ?? NIL;
+    this.#principal = principal ?? NIL;
     /** Those of the latest attempt. */
     this.hooks = this.newHooks();
     // Handlers may take these functions out of their object.
@@ -69,7 +73,7 @@ class Context {
   beginAttempt(transaction, claim) {
     this.idempotency.attempt++;
     this.#claim = claim;
-    this.hasSecret = false;
+    this.hasSecret = this.#route.rules.oneTimeSecret ?? false;
     this.steps = undefined;
     this.hooks = this.newHooks(transaction);
   }
@@ -99,7 +103,7 @@ class Context {
    */
   #key(purpose) {
     if (!this.#claim)
-      return derivedKey(principalOf(this.#user), (this.#randomKey ??= randomUUID()), purpose);
+      return derivedKey(this.#principal, (this.#randomKey ??= randomUUID()), purpose);
     const { principal_id: principal, key } = JSON.parse(this.#claim);
     return derivedKey(principal, key, purpose);
   }

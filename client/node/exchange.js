@@ -3,7 +3,7 @@
 const { Context } = require('./context.js');
 const { keysInForm, readable } = require('./form.js');
 const { Handler } = require('./handler.js');
-const { passable, userOf } = require('./key.js');
+const { passable, principalOf, textOfId } = require('./key.js');
 const { KeyedRequest } = require('./keyed.js');
 const { Queue } = require('./queue.js');
 const { problem } = require('./responses.js');
@@ -11,24 +11,26 @@ const { Route } = require('./route.js');
 const { respondWithoutKey } = require('./unkeyed.js');
 
 /** @typedef {import('./responses.js').Response} Response */
-/** @typedef {Required<Omit<import('./index.js').Options, 'isolationLevel'>>} Options */
+/** @typedef {Required<Omit<import('./index.js').Options, 'isolationLevel' | 'routes'>>} Options */
 /**
  * All requests of one idempotency() share this.
  * @typedef {object} Shared
- * @property {Options} options
+ * @property {Options} options with the name of the header in lower case
+ * @property {import('./rules.js').RuleFinder} rulesFor
  * @property {import('./pool.js').Database} database
  * @property {import('./store.js').Store} store
  * @property {Map<string, Queue>} running the copies of each keyed request that runs
  */
-/** @typedef {{ user: string, key?: string, form_keys?: string[] }} Identity */
+/** @typedef {{ user?: string, tenant?: string }} Sender */
+/** @typedef {{ user: string, tenant?: string, key?: string, form_keys?: string[] }} Identity */
 /** @typedef {{ shared: Shared, route: Route, context: Context, handler: Handler }} Parts */
 
 const NO_USER =
   'got an Idempotency-Key, which has no effect, because principal() returned nothing. ' +
   'Put your authentication before idempotent().';
 const OTHER_HEADER =
-  'got the header X-Idempotency-Key, which has no effect. Send Idempotency-Key, or copy the ' +
-  'header in a middleware.';
+  'got the header X-Idempotency-Key, which has no effect. Send Idempotency-Key, or set the ' +
+  'option header.';
 const LATE_FORM =
   'got a form whose key has no effect, because it was parsed too late. ' +
   'Put express.urlencoded() or multer() before idempotent().';
@@ -37,7 +39,7 @@ class Exchange {
   #shared;
   #request;
   #route;
-  #user;
+  #principal;
   #formKeys;
   #context;
   /** @type {Identity | undefined} */
@@ -49,28 +51,33 @@ class Exchange {
    * @param {any} request of Express or Fastify, or one that looks like it
    */
   static async begin(shared, request) {
-    const route = new Route(shared.options, request);
-    const id = await shared.options.principal(request);
-    try {
-      return new Exchange(shared, request, { route, user: userOf(id) });
-    } catch (error) {
-      throw route.logged(error);
-    }
+    const route = new Route(shared, request);
+    const ask = async (/** @type {'principal' | 'tenant'} */ option) => {
+      const id = await shared.options[option](request);
+      try {
+        return textOfId(id, option);
+      } catch (error) {
+        throw route.logged(error);
+      }
+    };
+    const user = route.rules.exclude ? undefined : await ask('principal');
+    const tenant = user === undefined ? undefined : await ask('tenant');
+    return new Exchange(shared, request, { route, user, tenant });
   }
 
   /**
    * @param {Shared} shared
    * @param {any} request
-   * @param {{ route: Route, user: string | undefined }} facts
+   * @param {Sender & { route: Route }} facts
    */
-  constructor(shared, request, { route, user }) {
+  constructor(shared, request, { route, user, tenant }) {
     this.#shared = shared;
     this.#request = request;
     this.#route = route;
-    this.#user = user;
+    this.#principal = user === undefined ? undefined : principalOf(user, tenant);
     this.#formKeys = keysInForm(request).map(passable);
-    this.#context = new Context(route, user);
-    this.#identity = this.#findIdentity();
+    this.#context = new Context(route, this.#principal);
+    this.#identity = this.#findIdentity({ user, tenant });
     request.idempotency = this.#context.idempotency;
   }
 
@@ -81,6 +88,7 @@ class Exchange {
 
   /** If not, the adapter calls the handler itself, and then endWithoutTransaction(). */
   get needsTransaction() {
+    if (this.#route.rules.exclude) return false;
     return this.isKeyed || this.#shared.options.transactionWithoutKey;
   }
 
@@ -105,7 +113,7 @@ class Exchange {
     try {
       response = await (identity
         ? this.#respondInTurn(parts, identity)
-        : respondWithoutKey(parts, this.#user));
+        : respondWithoutKey(parts, this.#principal));
     } catch (error) {
       response = await handler.respondToError(error);
     }
@@ -123,7 +131,7 @@ class Exchange {
    */
   async #respondInTurn(parts, identity) {
     const { running, store } = this.#shared;
-    const name = JSON.stringify([identity.user, identity.form_keys?.[0] ?? identity.key]);
+    const name = JSON.stringify([this.#principal, identity.form_keys?.[0] ?? identity.key]);
     const copies = running.get(name) ?? new Queue(1);
     running.set(name, copies);
     if (!(await copies.enter(store.waitTimeout))) {
@@ -137,20 +145,22 @@ class Exchange {
     }
   }
 
-  #findIdentity() {
+  /** @param {Sender} sender */
+  #findIdentity({ user, tenant }) {
     const { headers } = this.#request;
-    const user = this.#user;
-    const header = headers['idempotency-key'];
+    const { options } = this.#shared;
+    const header = headers[options.header];
     const hasField = this.#formKeys.length > 0;
-    if (header === undefined && !hasField && headers['x-idempotency-key'])
+    const hasKey = header !== undefined || hasField;
+    if (!hasKey && headers[`x-${options.header}`] && options.header === 'idempotency-key')
       this.#route.warn(OTHER_HEADER);
     if (user === undefined) {
       if (header || hasField) this.#route.warn(NO_USER);
       return undefined;
     }
-    if (header === undefined && !hasField && !this.#shared.options.keyRequired) return undefined;
+    if (!hasKey && !(this.#route.rules.keyRequired ?? options.keyRequired)) return undefined;
     const key = header === undefined ? undefined : passable(String(header));
-    return { user, key, form_keys: hasField ? this.#formKeys : undefined };
+    return { user, tenant, key, form_keys: hasField ? this.#formKeys : undefined };
   }
 
   #warnOfLateForm() {

@@ -198,8 +198,9 @@ function fastifyPlugin(shared) {
     /** @type {Hook} */
     const warnOfOlderRoute = (request, reply, done) => {
       const { method, url } = request.routeOptions;
-      const hasKey = request.headers['idempotency-key'] && isWrite(request);
-      if (hasKey && !wrapped.has(url)) warn(`${method} ${url}`, OLDER_ROUTE);
+      const hasKey = request.headers[shared.options.header] && isWrite(request);
+      if (hasKey && !wrapped.has(url) && !shared.rulesFor(request).exclude)
+        warn(`${method} ${url}`, OLDER_ROUTE);
       done();
     };
     instance.decorateRequest('idempotency', null);

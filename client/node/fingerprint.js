@@ -19,11 +19,18 @@ const ALWAYS_IGNORED = [
 /** @param {string} target a path, and perhaps a query */
 const pathOf = (target) => splitOnce(target, '?')[0];
 
+/** @param {unknown} text */
+const isPointer = (text) =>
+  typeof text === 'string' &&
+  text.startsWith('/') &&
+  !text.endsWith('/*') &&
+  !/~(?![01])/.test(text);
+
 /**
  * @param {string} pointer a JSON Pointer, in which * stands for each element and each member
  */
 function stepsOf(pointer) {
-  if (!pointer.startsWith('/') || pointer.endsWith('/*') || /~(?![01])/.test(pointer)) {
+  if (!isPointer(pointer)) {
     throw new TypeError(
       `pg-idempotency: "${pointer}" does not point to a field. Write it as in /card/cipher.`,
     );
@@ -134,4 +141,4 @@ function fingerprintOf({ method, target, covered }) {
   return hashOf({ method, path, query: query || undefined, covered });
 }
 
-module.exports = { coveredBody, coveredForm, fingerprintOf, hashOf, pathOf };
+module.exports = { coveredBody, coveredForm, fingerprintOf, hashOf, isPointer, pathOf };

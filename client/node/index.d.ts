@@ -40,6 +40,18 @@ export interface Options {
    * For a tool, request is the last argument of the callback.
    */
   principal(request: any, context?: any): Id | Promise<Id>;
+  /**
+   * The id of the user's tenant, if one user id can occur in several. It gets the same arguments as
+   * principal(), and is called only if there is a user.
+   */
+  tenant?(request: any, context?: any): Id | Promise<Id>;
+  /** Another name for the header. Then Idempotency-Key is not read. */
+  header?: string;
+  /**
+   * Rules by pattern, such as { 'POST /orders/:id': { keyRequired: true } }. All matching patterns
+   * apply in their order. A wrong pattern or rule throws at once.
+   */
+  routes?: Record<string, Rules>;
   /** The name of the operation in the table and in events. The default is the method and path. */
   action?(request: any): string;
   /**
@@ -70,6 +82,21 @@ export interface Options {
   isolationLevel?: 'read committed' | 'repeatable read' | 'serializable';
   /** Called for each event, for your metrics. By default, "failed" goes to console.error. */
   onEvent?(event: Event): void;
+}
+
+export interface Rules {
+  /** The package leaves the request alone: no key, no transaction, and no call of principal(). */
+  exclude?: boolean;
+  /** Whether a request of a user without a key gets a 400. It overrides the option. */
+  keyRequired?: boolean;
+  /** The life of a key as an interval of PostgreSQL, such as '30 days'. */
+  ttl?: string;
+  /** As if the handler had called request.idempotency.oneTimeSecret(). */
+  oneTimeSecret?: boolean;
+  /** JSON Pointers to the fields that can differ in a retry, such as '/card/cipher'. */
+  ignoredFields?: readonly string[];
+  /** The handler, or each step, runs at most once per request. A conflict is then a 503. */
+  singleAttempt?: boolean;
 }
 
 /**

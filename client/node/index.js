@@ -7,12 +7,13 @@ const { formPages, idempotencyField } = require('./form.js');
 const { printable } = require('./log.js');
 const { nestInterceptor } = require('./nest.js');
 const { ambient, checkPool, databaseOf } = require('./pool.js');
+const { ruleFinder } = require('./rules.js');
 const { stepsWrapper } = require('./steps.js');
 const { Store } = require('./store.js');
 const { toolWrapper } = require('./tool.js');
 const { webWrapper } = require('./web.js');
 
-/** @type {Omit<import('./exchange.js').Options, 'principal'>} */
+/** @type {Omit<import('./exchange.js').Options, 'principal' | 'header' | 'tenant'>} */
 const defaults = {
   action({ method, originalUrl, url, routeOptions }) {
     return `${method} ${routeOptions?.url ?? pathOf(originalUrl ?? new URL(url).pathname)}`;
@@ -33,21 +34,40 @@ const defaults = {
 };
 
 /**
+ * @param {import('./index.js').Options} given
+ * @returns {import('./exchange.js').Options}
+ */
+function optionsOf(given) {
+  const { header = 'Idempotency-Key', tenant = () => undefined } = given ?? {};
+  if (typeof header !== 'string' || !/^[\w!#$%&'*+.^`|~-]+$/.test(header))
+    throw new TypeError(
+      "pg-idempotency: the option header has to be a name, such as 'Request-Id'.",
+    );
+  if (typeof tenant !== 'function')
+    throw new TypeError('pg-idempotency: the option tenant has to be a function of the request.');
+  return { ...defaults, ...given, header: header.toLowerCase(), tenant };
+}
+
+/**
  * @param {import('pg').Pool} pool
  * @param {import('./index.js').Options} given
  */
 function idempotency(pool, given) {
   checkPool(pool);
-  const options = { ...defaults, ...given };
+  const rulesFor = ruleFinder(given?.routes ?? {});
   /** @type {import('./exchange.js').Shared} */
   const shared = {
-    options,
-    database: databaseOf(pool, options.isolationLevel),
+    options: optionsOf(given),
+    rulesFor,
+    database: databaseOf(pool, given?.isolationLevel),
     store: new Store(),
     running: new Map(),
   };
   const idempotent = expressWrapper(shared);
-  const keyedForSteps = webWrapper({ ...shared, options: { ...options, keyRequired: true } });
+  const keyedForSteps = webWrapper({
+    ...shared,
+    rulesFor: (request) => ({ ...rulesFor(request), keyRequired: true }),
+  });
   return {
     pool: ambient(pool),
     idempotent,

@@ -37,15 +37,17 @@ function hasOwnText(id) {
 }
 
 /**
- * The id of a user as a text that the server takes, or nothing if there is no user.
- * @param {unknown} id from the option principal
+ * The id of a user or a tenant as a text that the server takes, or nothing if there is none.
+ * @param {unknown} id
+ * @param {'principal' | 'tenant'} option that has returned it
  */
-function userOf(id) {
+function textOfId(id, option) {
   if (id === undefined || id === null || id === false) return undefined;
   if (!hasOwnText(id)) {
+    const owner = option === 'tenant' ? 'tenant' : 'user';
     throw new TypeError(
-      'pg-idempotency: principal() returned a value whose text is the same for different users. ' +
-        'Return the id of the user, such as req.user.id.',
+      `pg-idempotency: ${option}() returned a value whose text is the same for different ${owner}s. ` +
+        `Return the id of the ${owner}, such as req.${owner}.id.`,
     );
   }
   const text = String(id);
@@ -56,8 +58,13 @@ function userOf(id) {
 /**
  * The principal as the server makes it. We need it only for requests that never reach the server.
  * @param {string} user
+ * @param {string} [tenant]
  */
-const principalOf = (user) => (isUuid(user) ? user.toLowerCase() : derivedKey('user', user));
+function principalOf(user, tenant) {
+  const id = isUuid(user) ? user.toLowerCase() : user;
+  if (tenant !== undefined) return derivedKey('user', tenant, id);
+  return isUuid(user) ? id : derivedKey('user', id);
+}
 
 /**
  * JSON in PostgreSQL has no NUL. The server refuses a key with the replacement character.
@@ -66,4 +73,4 @@ const principalOf = (user) => (isUuid(user) ? user.toLowerCase() : derivedKey('u
 const passable = (key) =>
   typeof key === 'string' ? key.replace(/\0|\P{ASCII}/gu, '\ufffd') : '\ufffd';
 
-module.exports = { NIL, derivedKey, isUuid, passable, principalOf, userOf };
+module.exports = { NIL, derivedKey, isUuid, passable, principalOf, textOfId };

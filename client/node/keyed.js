@@ -38,7 +38,9 @@ class KeyedRequest {
    */
   async respond(identity) {
     const { route } = this.#parts;
-    const fingerprints = await fingerprintsOf(this.#request, route.ignoredFields);
+    const fingerprints = await fingerprintsOf(this.#request, [
+      ...(route.rules.ignoredFields ?? []),
+    ]);
     this.#snapshot = snapshotOf(this.#request);
     try {
       return this.#responseTo(
@@ -57,8 +59,9 @@ class KeyedRequest {
   /** @param {Opening} opening */
   async #lastReply(opening) {
     const { shared, route, context } = this.#parts;
-    const reply = await new Attempts(shared, route, opening).run((transaction, claim) =>
-      this.#attempt(transaction, { opening, claim }),
+    const reply = await new Attempts(shared, route, opening).run(
+      (transaction, claim) => this.#attempt(transaction, { opening, claim }),
+      route.rules,
     );
     const { steps } = context;
     const hasResponseOfSteps = steps && reply.status === undefined && this.#canBeStored;

@@ -4,7 +4,6 @@ const { pathOf } = require('./fingerprint.js');
 const { printable, warn } = require('./log.js');
 
 /** @typedef {import('./index.js').Event} Event */
-/** @typedef {import('./exchange.js').Options} Options */
 
 class Route {
   #options;
@@ -12,17 +11,20 @@ class Route {
   /** @type {unknown} */
   #lastLogged;
 
-  /** @type {string[]} JSON Pointers to the fields that the fingerprint leaves out. */
-  ignoredFields = [];
-
   /**
-   * @param {Options} options
+   * @param {import('./exchange.js').Shared} shared
    * @param {any} request
    */
-  constructor(options, request) {
+  constructor({ options, rulesFor }, request) {
     this.#options = options;
     this.#request = request;
-    this.action = options.action(request);
+    this.rules = rulesFor(request);
+    // The option may need a user, which an excluded request does not have.
+    this.action = this.rules.exclude ? this.#methodAndPath : options.action(request);
+  }
+
+  get #methodAndPath() {
+    return `${this.#request.method} ${pathOf(this.#request.originalUrl)}`;
   }
 
   get location() {
@@ -40,14 +42,15 @@ class Route {
       action: String(this.action),
       location: textOf(this.location),
       correlation_id: textOf(this.correlationId),
+      ttl: this.rules.ttl,
       create_principal: this.#options.createPrincipals ? undefined : false,
     };
   }
 
   /** The name in messages. The default action has the path, and Express may know the route. */
   get name() {
-    const { method, originalUrl, baseUrl = '', route } = this.#request;
-    const isDefault = this.action === `${method} ${pathOf(originalUrl)}`;
+    const { method, baseUrl = '', route } = this.#request;
+    const isDefault = this.action === this.#methodAndPath;
     const hasParameters = typeof route?.path === 'string' && route.path.includes(':');
     return printable(
       isDefault && hasParameters ? `${method} ${baseUrl}${route.path}` : this.action,
@@ -59,7 +62,7 @@ class Route {
    * @param {string} text follows the name
    */
   warn(text) {
-    warn(this.name, text);
+    if (!this.rules.exclude) warn(this.name, text);
   }
 
   /**

@@ -9,6 +9,8 @@
  * The argument "request" of idempotency_open.
  * @typedef {object} Opening
  * @property {string} user
+ * @property {string} [tenant]
+ * @property {string} [ttl]
  * @property {string} action
  * @property {string} fingerprint
  * @property {string[]} [older_fingerprints]

@@ -82,11 +82,14 @@ function runnerOf(shared) {
     ...shared.options,
     action: ({ name }) => name,
     correlationId: nothing,
+    header: 'idempotency-key',
     location: nothing,
     principal: ({ extra }) => shared.options.principal(extra),
+    tenant: ({ extra }) => shared.options.tenant(extra),
   };
-  const keyed = webWrapper({ ...shared, options });
-  const keyedInSilence = webWrapper({ ...shared, options: { ...options, onEvent: nothing } });
+  const withoutRules = { ...shared, rulesFor: () => ({}) }; // a tool has no path
+  const keyed = webWrapper({ ...withoutRules, options });
+  const keyedInSilence = webWrapper({ ...withoutRules, options: { ...options, onEvent: nothing } });
   const lookUp = keyedInSilence(() => new Response(null, { status: NOT_STORED }));
   return async (call, parsed, handler) => {
     const sent = argumentsSentWith(call.extra) ?? parsed;

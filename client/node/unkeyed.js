@@ -1,7 +1,6 @@
 'use strict';
 // A request without a key, if the option transactionWithoutKey gives it a transaction. Its handler
 // never runs twice.
-const { principalOf } = require('./key.js');
 const { headersWithoutKey, problem } = require('./responses.js');
 const { refusalError } = require('./steps.js');
 const { setPrincipal } = require('./store.js');
@@ -15,14 +14,14 @@ const { responseIfDoomed, warnOfUndoneCommit } = require('./verdicts.js');
  * Runs the handler. A handler in steps needs a key, so it is refused when it reaches them.
  * @param {Parts} parts
  * @param {Transaction} transaction
- * @param {string | undefined} user
+ * @param {string | undefined} principal
  */
-async function run({ route, context, handler }, transaction, user) {
+async function run({ route, context, handler }, transaction, principal) {
   /** @type {Response | undefined} */
   let refusal;
   context.beginAttempt(transaction);
   context.beginSteps = async () => {
-    if (user === undefined)
+    if (principal === undefined)
       throw route.error('runs in steps, so principal() has to return the user.');
     refusal = problem(route, 'validation_failed');
     throw refusalError(refusal);
@@ -39,17 +38,17 @@ async function run({ route, context, handler }, transaction, user) {
 /**
  * Commits, unless the response is an error.
  * @param {Parts} parts
- * @param {string | undefined} user
+ * @param {string | undefined} principal
  * @returns {Promise<Response | undefined>}
  */
-async function respondWithoutKey(parts, user) {
+async function respondWithoutKey(parts, principal) {
   const { shared, route, context } = parts;
-  const first = user === undefined ? [] : [setPrincipal(principalOf(user))];
+  const first = principal === undefined ? [] : [setPrincipal(principal)];
   const transaction = new Transaction(shared.database, first);
   const { connection, session } = transaction;
   let response;
   try {
-    response = await run(parts, transaction, user);
+    response = await run(parts, transaction, principal);
     if (session.isDoomed) response = responseIfDoomed(route, session.failure, response);
     if (response && response.status < 400) await transaction.commit();
   } catch (error) {

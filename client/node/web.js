@@ -10,6 +10,13 @@ const { isInside } = require('./transaction.js');
 /** @typedef {import('./responses.js').Response} Given */
 /** @typedef {import('./steps.js').AnyHandler} AnyHandler */
 
+const CALLBACKS = /** @type {const} */ ([
+  'action',
+  'correlationId',
+  'location',
+  'principal',
+  'tenant',
+]);
 const PATIENCE = 10_000;
 const FORM_WAS_READ =
   'got a form that was read before keyed(), so a key in its hidden field has no effect. ' +
@@ -176,8 +183,9 @@ async function handle(shared, { request, first, call }) {
   const seen = { ...likeExpress(request), asked: [request, first] };
   const action = () => printable(shared.options.action(seen));
   const body = new RequestBody(request, first.req);
-  if (body.isForm && body.isGone) warn(action(), FORM_WAS_READ);
-  else if (body.isForm) seen.body = await body.fields();
+  const mayHaveField = body.isForm && !shared.rulesFor(seen).exclude;
+  if (mayHaveField && body.isGone) warn(action(), FORM_WAS_READ);
+  else if (mayHaveField) seen.body = await body.fields();
 
   const exchange = await Exchange.begin(shared, seen);
   request.idempotency = seen.idempotency;
@@ -199,7 +207,7 @@ async function handle(shared, { request, first, call }) {
 function webWrapper(shared) {
   // The functions of the application get its own Request, and the first argument of its handler.
   const options = { ...shared.options };
-  for (const name of /** @type {const} */ (['action', 'correlationId', 'location', 'principal'])) {
+  for (const name of CALLBACKS) {
     /** @type {AnyHandler} */
     const ask = ({ asked }) => Reflect.apply(shared.options[name], shared.options, asked);
     options[name] = ask;

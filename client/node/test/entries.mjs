@@ -15,7 +15,7 @@ import { closeServer, principal } from './support.mjs';
 
 /** @typedef {{ status?: number, headers?: Record<string, string>, body?: string }} Reply */
 /** @typedef {(idempotency: import('pg-idempotency').Idempotency) => Promise<Reply>} Run */
-/** @typedef {(init: RequestInit) => Promise<Response>} Fetch */
+/** @typedef {(init: RequestInit, target: string) => Promise<Response>} Fetch */
 
 const toClose = [];
 after(() => Promise.all(toClose.map((close) => close())));
@@ -26,7 +26,7 @@ after(() => Promise.all(toClose.map((close) => close())));
  */
 function fetchFrom(server) {
   toClose.push(() => closeServer(server));
-  return (init) => fetch(`http://127.0.0.1:${server.address().port}/`, init);
+  return (init, target) => fetch(`http://127.0.0.1:${server.address().port}${target}`, init);
 }
 
 /** @param {Run} run */
@@ -51,7 +51,7 @@ const services = {
     app.addContentTypeParser(form, { parseAs: 'string' }, async (request, text) => parse(text));
     await app.register(multipart, { attachFieldsToBody: true });
     await app.register(fastify);
-    app.post('/', async (request, reply) => {
+    app.post('/*', async (request, reply) => {
       const { status, headers, body } = await run(request.idempotency);
       return reply.code(status).headers(headers).send(body);
     });
@@ -69,7 +69,7 @@ const services = {
     const { prototype } = Orders;
     Req()(prototype, 'create', 0);
     Res()(prototype, 'create', 1);
-    Post()(prototype, 'create', Object.getOwnPropertyDescriptor(prototype, 'create'));
+    Post(['/', '/:first', '/:first/:second'])(prototype, 'create', Object.getOwnPropertyDescriptor(prototype, 'create'));
     Controller()(Orders);
     Module({ controllers: [Orders] })(Shop);
     const app = await NestFactory.create(Shop, { logger: false });
@@ -83,14 +83,14 @@ const services = {
       return new Response(body, { status, headers });
     });
     const failed = () => new Response(null, { status: 500 });
-    return (init) => POST(new Request('http://shop.test/', init)).catch(failed);
+    return (init, target) => POST(new Request(`http://shop.test${target}`, init)).catch(failed);
   },
 };
 
 export const entries = Object.keys(services);
 
 /**
- * Serves POST /. Returns send(key, form), the errors that were reported, and the original pool.
+ * Serves POST. Returns send(key, form, { target, headers }), the errors that were reported, and the original pool.
  * @param {string} entry
  * @param {(context: { pool: pg.Pool } & import('pg-idempotency').Idempotency) => Promise<Reply | void>} handler
  * @param {Partial<import('pg-idempotency').Options>} [options]
@@ -107,9 +107,9 @@ export async function serveIn(entry, handler, options) {
     ...(await handler({ ...own, pool: made.pool })),
   });
   const request = await services[entry](made, run);
-  const send = async (key, body) => {
-    const headers = key ? { 'Idempotency-Key': key } : {};
-    const response = await request({ method: 'POST', headers, body, redirect: 'manual' });
+  const send = async (key, body, { target = '/', headers: others } = {}) => {
+    const headers = { ...(key && { 'Idempotency-Key': key }), ...others };
+    const response = await request({ method: 'POST', headers, body, redirect: 'manual' }, target);
     return { status: response.status, headers: response.headers, text: await response.text() };
   };
   return { send, errors, original };

@@ -259,7 +259,7 @@ test('the programs in README.md run, and a retry gets the first response', async
     express().use(express.json(), idempotent(api)).listen(8080, '127.0.0.1');`;
   const served = (route) => `${route} (await import('@hono/node-server')).serve({ fetch: POST, hostname: '127.0.0.1', port: 8080 });`;
   const complete = (one) => (one.includes('export const POST') ? served(one) : one.includes('import ') ? one : wholeOf(one));
-  for (const program of programs.filter((one) => !/idempotentTool|idempotencyField/.test(one)).map(complete)) { // tool.test.mts and tests/conformance/forms.sh have the others
+  for (const program of programs.filter((one) => !/idempotentTool|idempotencyField|^const routes/.test(one)).map(complete)) { // tool.test.mts, routes.test.mjs and tests/conformance/forms.sh have the others
     const free = createServer().listen(0, '127.0.0.1');
     await once(free, 'listening');
     const { port } = free.address();

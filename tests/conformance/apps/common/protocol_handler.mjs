@@ -7,10 +7,12 @@ const original = new pg.Pool({ max: 5 });
 
 const OPTIONS = {
   plain: {},
-  required: { keyRequired: true },
+  required: { routes: { 'POST /required': { keyRequired: true } } },
   secret: {},
   location: { location: () => '/orders/{resource_id}' },
   known: { createPrincipals: false },
+  ttl: { routes: { '/ttl': { ttl: '30 days' } } },
+  ignore: { routes: { '/ignore': { ignoredFields: ['/sent_at'] } } },
   steps: {},
 };
 
@@ -19,11 +21,17 @@ const OPTIONS = {
  * @param {(request: any) => string | null | undefined} principal
  */
 export function routesWith(principal) {
+  const tenant = ({ headers }) => headers.get?.('tenant') ?? headers.tenant;
   original.setMaxListeners(0);
   return Object.entries(OPTIONS).map(([name, options]) => ({
     name,
     path: `/${name}`,
-    ...idempotency(original, { principal, action: () => `conformance.${name}`, ...options }),
+    ...idempotency(original, {
+      principal,
+      tenant,
+      action: () => `conformance.${name}`,
+      ...options,
+    }),
   }));
 }
 

@@ -11,7 +11,7 @@ here=tests/conformance/protocol
 export PYTHONPATH=tests/vectors PYTHONDONTWRITEBYTECODE=1
 
 # The package has no options for these.
-without=ttl,tenant,ignored_fields,older_fingerprints,has_effect,resource_id
+without=older_fingerprints,has_effect,resource_id
 declare -A services=(
   [express]=express/protocol_express.mjs
   [fastify]=fastify/protocol_fastify.mjs
