@@ -27,6 +27,11 @@ def again(request: Request, body: bytes) -> Request:
     return Request(request.scope, receive)
 
 
+def path_of(request: Request) -> bytes:
+    """The path as the client sent it. Some servers leave the query on it."""
+    return bytes(request.scope.get("raw_path") or request.url.path.encode())
+
+
 async def form_keys_of(request: Request) -> list[str]:
     """Returns the values of the hidden field."""
     content_type = request.headers.get("Content-Type", "")
@@ -46,7 +51,6 @@ async def described(request: Request) -> AsyncIterator[fingerprint.Request]:
     """Yields the request for the fingerprint. The files of an upload are open meanwhile."""
     body = await request.body()
     content_type = request.headers.get("Content-Type", "")
-    raw_path = request.scope.get("raw_path") or request.url.path.encode()
     form = None
     if media_type_of(content_type) == MULTIPART:
         with contextlib.suppress(Exception):  # the endpoint gets that error, if it reads the form
@@ -54,7 +58,7 @@ async def described(request: Request) -> AsyncIterator[fingerprint.Request]:
     try:
         yield fingerprint.Request(
             method=request.method,
-            path=raw_path.decode(errors="surrogateescape").partition("?")[0],
+            path=path_of(request).decode(errors="surrogateescape").partition("?")[0],
             query=request.scope["query_string"],
             content_type=content_type,
             body=body,

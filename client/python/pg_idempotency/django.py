@@ -5,6 +5,7 @@ import copy
 from typing import Any, Callable, cast
 
 from asgiref.sync import async_to_sync
+from django.conf import settings
 from django.core.exceptions import BadRequest, PermissionDenied, RequestDataTooBig
 from django.core.exceptions import SuspiciousOperation
 from django.db import DEFAULT_DB_ALIAS, DatabaseError, InterfaceError
@@ -12,13 +13,14 @@ from django.db import connections, router, transaction
 from django.http import Http404, HttpResponse
 from django.urls import Resolver404, resolve
 
-from pg_idempotency import django_request, private
+from pg_idempotency import django_request, private, wsgi
 from pg_idempotency.django_transaction import DjangoDatabase
 from pg_idempotency.exchange import Exchange
 from pg_idempotency.failure import DatabaseFailure, looks_lost
 from pg_idempotency.forms import FIELD, idempotency_field
 from pg_idempotency.messages import SAFE_METHODS, HandlerResponse, KeyedRequest, Response, Route
 from pg_idempotency.messages import WholeBody, problem
+from pg_idempotency.routes import HEADER, RouteOptions, Routes, checked_header
 from pg_idempotency.runner import Runner, run_blocking
 
 HTTP_EXCEPTIONS = (Http404, PermissionDenied, BadRequest, SuspiciousOperation)
@@ -42,16 +44,26 @@ class IdempotencyMiddleware:
     """
 
     using: str = DEFAULT_DB_ALIAS
+    routes: RouteOptions | None = None  # the default is the setting IDEMPOTENCY_ROUTES
+    header: str = HEADER
 
     def __init__(self, get_response: Callable[[Any], Any]) -> None:
         self.get_response = get_response
+        default = getattr(settings, "IDEMPOTENCY_ROUTES", None)
+        self._routes = Routes(default if self.routes is None else self.routes)
+        checked_header(self.header)
 
     def principal(self, request: Any) -> object:
         """Returns the id of the user that the key belongs to. With None, the key has no effect."""
         user_id = getattr(user_of(request), "pk", None)
-        if user_id is None:
-            request.idempotency_view.exchange.log.warn(ANONYMOUS)
+        view = request.idempotency_view
+        if user_id is None and (self.header in request.headers or any(view.form_keys)):
+            view.exchange.log.warn(ANONYMOUS)
         return user_id
+
+    def tenant(self, request: Any) -> object:
+        """Returns an id that separates the keys of equal users, or None."""
+        return None
 
     def location(self, request: Any) -> str | None:
         """Returns the header Location for a 201, such as '/orders/{resource_id}', or None."""
@@ -68,7 +80,9 @@ class IdempotencyMiddleware:
         request.resolver_match = match
         if self.using not in _databases:
             _databases.setdefault(self.using, DjangoDatabase(self.using))
-        route = Route.of(f"{request.method} /{match.route}", match.func)
+        path = wsgi.bytes_of(django_request.path_of(request))
+        rules = self._routes.rules_for(request.method, path)
+        route = Route.of(f"{request.method} /{match.route}", match.func, rules)
         correlation_id = request.headers.get("Correlation-Id")
         exchange = Exchange(_databases[self.using], Runner(), route, correlation_id)
         view = request.idempotency_view = View(request, exchange, self.get_response)
@@ -77,7 +91,9 @@ class IdempotencyMiddleware:
 
     def _respond(self, request: Any, view: View) -> Response:
         exchange = view.exchange
-        header = request.headers.get("Idempotency-Key")
+        if exchange.route.rules.exclude:
+            return run_blocking(exchange.respond_without_transaction(view.run_once))
+        header = request.headers.get(self.header)
         form_keys = view.form_keys = django_request.form_keys_of(request)
         wants_key = exchange.route.wants_key(header, form_keys)
         user = exchange.user_of(self.principal(request)) if wants_key else None
@@ -87,7 +103,9 @@ class IdempotencyMiddleware:
         try:
             keyed = KeyedRequest.of(
                 django_request.described(request),
+                exchange.route.rules,
                 user=user,
+                tenant=exchange.tenant_of(self.tenant(request)),
                 header=header,
                 form_keys=form_keys,
                 location=self.location(request),

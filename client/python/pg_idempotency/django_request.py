@@ -40,17 +40,25 @@ def described(request: Any) -> Request:
         if not is_upload:
             raise
         body = None
-    older_path = wsgi.path_of(request.META, request.get_full_path())
-    raw_path = getattr(request, "scope", {}).get("raw_path")  # on ASGI
     return Request(
         method=request.method,
-        path=raw_path.decode("latin-1").partition("?")[0] if raw_path else older_path,
+        path=path_of(request),
         query=request.META.get("QUERY_STRING", "").encode(),
         content_type=request.META.get("CONTENT_TYPE", ""),
         body=body,
         form=_upload_of(request, body) if is_upload else None,
-        older_path=older_path,
+        older_path=_wsgi_path_of(request),
     )
+
+
+def path_of(request: Any) -> str:
+    """The path as the client sent it."""
+    raw_path = getattr(request, "scope", {}).get("raw_path")  # on ASGI
+    return str(raw_path, "latin-1").partition("?")[0] if raw_path else _wsgi_path_of(request)
+
+
+def _wsgi_path_of(request: Any) -> str:
+    return wsgi.path_of(request.META, request.get_full_path())
 
 
 def _may_have_field(request: Any) -> bool:

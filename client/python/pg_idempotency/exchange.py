@@ -42,27 +42,26 @@ class Exchange:
     ) -> None:
         self.route = route
         self.log = RequestLog(route.action, correlation_id or str(uuid.uuid4()))
+        self.log.has_warnings = not route.rules.exclude
         self.attempt = Attempt()  # the latest one of the handler
         self.request: KeyedRequest | None = None  # without a key or a user there is none
         self._database = database
         self._runner = runner
         self._steps: Steps | None = None
+        if route.in_steps and route.rules.exclude:
+            raise self._doom("A handler in steps needs a key, and its route has the rule exclude.")
 
     def context(self) -> Idempotency:
         return Idempotency(self)
 
     def user_of(self, principal: object) -> str | None:
         """Checks the result of principal(). Returns None if there is no user."""
-        if principal is None or principal is False:
-            return None
-        if not identifies(principal):
-            error = Doomed(
-                f"principal() returned an object of the type {type(principal).__name__}, whose "
-                "text does not identify a user. Return the id of the user, or None."
-            )
-            self.log.error(str(error))
-            raise error
-        return str(principal) or derived_key("user", "")  # the server takes no empty id
+        user = self._id_of(principal, "principal", "user")
+        return derived_key("user", "") if user == "" else user  # the server takes no empty id
+
+    def tenant_of(self, tenant: object) -> str | None:
+        """Checks the result of tenant(). Returns None if there is no tenant."""
+        return self._id_of(tenant, "tenant", "tenant") or None
 
     def derived_key(self, purpose: str) -> str:
         if self.attempt.claim is not None:
@@ -159,6 +158,20 @@ class Exchange:
     def _is_form(self) -> bool:
         return self.request is not None and self.request.is_form
 
+    def _id_of(self, value: object, function: str, noun: str) -> str | None:
+        if value is None or value is False:
+            return None
+        if not identifies(value):
+            raise self._doom(
+                f"{function}() returned an object of the type {type(value).__name__}, whose "
+                f"text does not identify a {noun}. Return the id of the {noun}, or None."
+            )
+        return str(value)
+
+    def _doom(self, reason: str) -> Doomed:
+        self.log.error(reason)
+        return Doomed(reason)
+
     async def _wait_for_turn(self, request: KeyedRequest) -> bool:
         await self._runner.query(self._database.release_connection)
         seconds = self._database.store.wait_timeout
@@ -183,7 +196,8 @@ class Exchange:
             self._warn_if_idle(response)
             return self._facts_of(attempt, response)
 
-        return self._response_to(await self._transaction(members).run(operation))
+        transaction = self._transaction(members, runs_once=self.route.rules.single_attempt)
+        return self._response_to(await transaction.run(operation))
 
     async def _respond_in_steps(self, members: Members, handler: Handler) -> tuple[Response, bool]:
         opened = await self._transaction(members).run(None)
@@ -192,7 +206,8 @@ class Exchange:
         if self._database.has_connection_per_thread:
             self._database.release_connection()
         outside = self.attempt = Attempt(claim=opened.attempt.claim)
-        steps = self._steps = Steps(self._database, self.log, members)
+        runs_once = self.route.rules.single_attempt
+        steps = self._steps = Steps(self._database, self.log, members, runs_once)
         try:
             response = await handler()
         except Exception as error:
@@ -213,15 +228,16 @@ class Exchange:
         await self._runner.query(self._database.discard_open_work)
         return self._response_to(await self._transaction(members).run(operation))
 
-    def _transaction(self, members: Members) -> KeyedTransaction:
-        return KeyedTransaction(self._database, self._runner, self.log, members)
+    def _transaction(self, members: Members, runs_once: bool = False) -> KeyedTransaction:
+        return KeyedTransaction(self._database, self._runner, self.log, members, runs_once)
 
     def _facts_of(self, attempt: Attempt, response: HandlerResponse) -> Facts:
         if response.error_page is not None and response.is_page and not self._is_form:
             response = as_problem(response, self._correlation_id)
         attempt.result = response
         has_effect = response.has_effect or bool(attempt.hooks)
-        return response_facts(response, attempt.has_secret).adding(has_effect=has_effect)
+        has_secret = attempt.has_secret or self.route.rules.one_time_secret
+        return response_facts(response, has_secret).adding(has_effect=has_effect)
 
     def _warn_if_idle(self, response: HandlerResponse) -> None:
         transaction = self.attempt.transaction

@@ -20,6 +20,7 @@ from pg_idempotency.exchange import NO_USER, Exchange
 from pg_idempotency.forms import LATE_FIELD
 from pg_idempotency.loop_runner import LoopRunner
 from pg_idempotency.messages import SAFE_METHODS, HandlerResponse, KeyedRequest, WholeBody
+from pg_idempotency.routes import HEADER, RouteOptions, Routes, Rules, checked_header
 from pg_idempotency.sqlalchemy import EngineDatabase, share
 
 Endpoint = Callable[[Request], Awaitable[Response]]
@@ -32,6 +33,9 @@ class Options:
     principal: Callable[[Any], object]
     location: Callable[[Any], str | None]
     transaction_without_key: bool
+    routes: Routes
+    tenant: Callable[[Any], object]
+    header: str
 
 
 def idempotency(
@@ -39,6 +43,10 @@ def idempotency(
     principal: Callable[[Any], object],
     location: Callable[[Any], str | None] = lambda request: None,
     transaction_without_key: bool = True,
+    *,
+    routes: RouteOptions | None = None,
+    tenant: Callable[[Any], object] = lambda request: None,
+    header: str = HEADER,
 ) -> tuple[Any, type[APIRoute]]:
     """Returns a session maker and a route class.
 
@@ -48,10 +56,22 @@ def idempotency(
     no effect. It can be asynchronous. location(request) returns the header Location for a 201, such
     as '/orders/{resource_id}', or None. transaction_without_key=False leaves requests without a key
     alone.
+
+    routes has rules by pattern, such as {'/webhooks/**': {'exclude': True}}. tenant(request)
+    returns an id that separates the keys of equal users, or None. header replaces the name
+    Idempotency-Key. An invalid pattern, rule or name raises ValueError.
     """
     is_async = isinstance(engine, AsyncEngine)
     database = share(engine.sync_engine if is_async else engine, is_async)
-    options = Options(database, principal, location, transaction_without_key)
+    options = Options(
+        database,
+        principal,
+        location,
+        transaction_without_key,
+        Routes(routes),
+        tenant,
+        checked_header(header),
+    )
 
     class Route(APIRoute):
         def get_route_handler(self) -> Callable[[Request], Coroutine[Any, Any, Response]]:
@@ -86,10 +106,14 @@ class Call:
         self._has_body = route.body_field is not None
         self._admission = contextlib.AsyncExitStack()
         self._form_keys: list[str] = []
+        is_safe = request.method in SAFE_METHODS
+        rules = (
+            Rules() if is_safe else options.routes.rules_for(request.method, asgi.path_of(request))
+        )
         self._exchange = Exchange(
             options.database,
             LoopRunner(options.database.is_async, self._admit),
-            messages.Route.of(f"{request.method} {route.path_format}", route.endpoint),
+            messages.Route.of(f"{request.method} {route.path_format}", route.endpoint, rules),
             request.headers.get("Correlation-Id"),
         )
 
@@ -103,11 +127,12 @@ class Call:
         if self._request.method in SAFE_METHODS:
             await self._admit()
             return await self._endpoint(self._request)
-        keyed = await self._keyed_request()
+        is_excluded = self._exchange.route.rules.exclude
+        keyed = None if is_excluded else await self._keyed_request()
         if keyed is not None:
             return _rendered(await self._exchange.respond(keyed, self._run_again))
         await self._admit()
-        if self._options.transaction_without_key:
+        if self._options.transaction_without_key and not is_excluded:
             run = functools.partial(self._run, self._request)
             return _rendered(await self._exchange.respond_in_transaction(run))
         return await self._run_without_transaction()
@@ -118,28 +143,34 @@ class Call:
 
     async def _keyed_request(self) -> KeyedRequest | None:
         request, exchange = self._request, self._exchange
-        lines = request.headers.getlist("Idempotency-Key")
+        lines = request.headers.getlist(self._options.header)
         header = ", ".join(lines) if lines else None
         self._form_keys = await asgi.form_keys_of(request)
         if not exchange.route.wants_key(header, self._form_keys):
             return None
-        principal = self._options.principal(request)
-        user = exchange.user_of(await principal if inspect.isawaitable(principal) else principal)
+        user = exchange.user_of(await self._ask(self._options.principal))
         if user is None:
             if header or any(self._form_keys):
                 exchange.log.warn(NO_USER)
             return None
+        tenant = exchange.tenant_of(await self._ask(self._options.tenant))
         async with asgi.described(request) as described:
             build = functools.partial(
                 KeyedRequest.of,
                 described,
+                exchange.route.rules,
                 user=user,
+                tenant=tenant,
                 header=header,
                 form_keys=self._form_keys,
                 location=self._options.location(request),
             )
             is_large = len(described.body or b"") > LARGE_BODY
             return await run_in_threadpool(build) if is_large else build()
+
+    async def _ask(self, function: Callable[[Any], object]) -> object:
+        result = function(self._request)
+        return await result if inspect.isawaitable(result) else result
 
     async def _run_without_transaction(self) -> Response:
         """A dependency that yields may commit after the response. The hooks wait for that."""

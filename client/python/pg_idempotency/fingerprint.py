@@ -60,7 +60,7 @@ def fingerprint(request: Request, ignored_fields: Sequence[str] = ()) -> str:
 
 
 def covered_body(request: Request, ignored_fields: Sequence[str] = ()) -> bytes:
-    ignored = [_steps_of(pointer) for pointer in ignored_fields]
+    ignored = [steps_of(pointer) for pointer in ignored_fields]
     if request.body is None:
         return _lines_of(request.form.parts(), ignored) if request.form else b""
     document = canonical(request.body, ignored)
@@ -100,14 +100,14 @@ def _bytes_of(text: str) -> bytes:
     return text.encode(errors="surrogateescape")
 
 
-def _steps_of(pointer: str) -> list[str]:
+def steps_of(pointer: str) -> list[str]:
     if not pointer.startswith("/") or pointer.endswith("/*") or re.search("~(?![01])", pointer):
         raise ValueError(f"{pointer!r} is not a JSON Pointer to a member, such as /card/cipher")
     return [step.replace("~1", "/").replace("~0", "~") for step in pointer[1:].split("/")]
 
 
 def _lines_of(form: Form, ignored: list[list[str]]) -> bytes:
-    ignored = ignored + [_steps_of(pointer) for pointer in IGNORED_IN_FORMS]
+    ignored = ignored + [steps_of(pointer) for pointer in IGNORED_IN_FORMS]
     fields = [(field.name, [field.value]) for field in form.fields]
     files = [(file.name, [_base_name(file.file_name), file.sha256.encode()]) for file in form.files]
     lines = []

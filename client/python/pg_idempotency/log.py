@@ -41,9 +41,11 @@ class RequestLog:
     def __init__(self, action: str, correlation_id: str) -> None:
         self.action = action
         self.correlation_id = correlation_id
+        self.has_warnings = True
 
     def warn(self, text: str) -> None:
-        warn_once(self.action, text)
+        if self.has_warnings:
+            warn_once(self.action, text)
 
     def error(self, text: str, error: BaseException | None = None) -> None:
         log_error(self.action, text, self.correlation_id, error)

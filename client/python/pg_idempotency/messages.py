@@ -8,6 +8,7 @@ import time
 from typing import Any, Callable, Iterable, Mapping, Sequence
 
 from pg_idempotency.fingerprint import Request, fingerprint, older_fingerprints
+from pg_idempotency.routes import Rules
 
 SAFE_METHODS = ("GET", "HEAD", "OPTIONS", "TRACE")
 PROBLEM = "application/problem+json"
@@ -17,27 +18,30 @@ STREAM_SECONDS = 30
 
 @dataclasses.dataclass(frozen=True)
 class Route:
-    """The rules that all requests to one handler share."""
+    """The handler of a request, and the rules for its path."""
 
     action: str
     in_steps: bool = False
+    rules: Rules = Rules()
 
     @classmethod
-    def of(cls, action: str, handler: object) -> Route:
+    def of(cls, action: str, handler: object, rules: Rules) -> Route:
         """Reads the marks on a handler. The action is the default, from the method and the path."""
         return cls(
             action=getattr(handler, "idempotency_action", action),
             in_steps=getattr(handler, "in_steps", False),
+            rules=rules,
         )
 
     def wants_key(self, header: str | None, form_keys: Sequence[str]) -> bool:
         """Whether a request follows the protocol, if it has a user."""
-        return header is not None or any(form_keys) or self.in_steps
+        return header is not None or any(form_keys) or self.in_steps or self.rules.key_required
 
 
 @dataclasses.dataclass(frozen=True)
 class KeyedRequest:
     user: str
+    tenant: str | None
     header: str | None
     form_keys: Sequence[str]
     location: str | None
@@ -48,15 +52,19 @@ class KeyedRequest:
     def of(
         cls,
         request: Request,
+        rules: Rules,
         *,
         user: str,
+        tenant: str | None,
         header: str | None,
         form_keys: Sequence[str],
         location: str | None,
     ) -> KeyedRequest:
-        return cls(
-            user, header, form_keys, location, fingerprint(request), older_fingerprints(request)
-        )
+        older = older_fingerprints(request)
+        if rules.ignored_fields:
+            older.append(fingerprint(request))  # for keys from before that rule
+        current = fingerprint(request, rules.ignored_fields)
+        return cls(user, tenant, header, form_keys, location, current, older)
 
     @property
     def is_form(self) -> bool:
@@ -64,9 +72,9 @@ class KeyedRequest:
         return any(self.form_keys)
 
     @property
-    def identity(self) -> tuple[str, str | None]:
+    def identity(self) -> tuple[str | None, str, str | None]:
         """Copies of a request have the same one."""
-        return self.user, next((key for key in self.form_keys if key), self.header)
+        return self.tenant, self.user, next((key for key in self.form_keys if key), self.header)
 
 
 @dataclasses.dataclass(frozen=True)
@@ -160,7 +168,7 @@ class WholeBody:
             if len(self._content) > STREAM_SIZE or time.monotonic() > self._deadline:
                 raise TypeError(
                     f"{self._action}: the response is a stream that does not end, so a retry could "
-                    "not get it. Send it in a GET, or ignore the key of this route."
+                    "not get it. Send it in a GET, or give this route the rule exclude."
                 )
 
     def __bytes__(self) -> bytes:

@@ -23,10 +23,13 @@ class Stopped(Exception):
 
 
 class Steps:
-    def __init__(self, database: Database, log: RequestLog, request: Members) -> None:
+    def __init__(
+        self, database: Database, log: RequestLog, request: Members, runs_once: bool
+    ) -> None:
         self._database = database
         self._log = log
         self._request = request
+        self._runs_once = runs_once
         self._names: set[str] = set()
         self.has_effect = False  # a step has committed, now or for an earlier retry
         self.refusal: Response | None = None
@@ -52,7 +55,8 @@ class Steps:
                 _running.reset(token)
             return Facts({}, attempt.result)
 
-        transaction = KeyedTransaction(self._database, runner, log, {**self._request, "step": name})
+        members = {**self._request, "step": name}
+        transaction = KeyedTransaction(self._database, runner, log, members, self._runs_once)
         try:
             outcome = await transaction.run(operation)
             return await self._result_of(outcome, runner, log)

@@ -127,7 +127,9 @@ class Store:
 def request_members(route: Route, request: KeyedRequest, correlation_id: str) -> Members:
     members = {
         "user": request.user,
+        "tenant": request.tenant,
         "action": route.action,
+        "ttl": route.rules.ttl,
         "fingerprint": request.fingerprint,
         "older_fingerprints": list(request.older_fingerprints),
         "key": _passable(request.header or ""),

@@ -3,12 +3,14 @@
 A handler gets a Context. It returns a Response, or None for a 201.
 """
 import asyncio
+import contextlib
 import dataclasses
 import itertools
 import os
 import threading
 import types
 from collections.abc import Iterator
+from unittest import mock
 from urllib.parse import unquote
 
 import django
@@ -127,6 +129,13 @@ django.setup()
 
 
 class Django(Service):
+    def __init__(self, principal=lambda request: "someone", path=None, tenant=None, **options):
+        """The options are attributes of its middleware."""
+        super().__init__(principal, path)
+        if tenant:
+            options["tenant"] = staticmethod(tenant)
+        self.attributes = options
+
     def add_route(self, handler, decorate):
         def view(request, name):
             text, status, headers = self.run(handler, request)
@@ -147,10 +156,16 @@ class Django(Service):
         media_type = headers.pop("Content-Type")
         meta = {"HTTP_" + name.upper().replace("-", "_"): value for name, value in headers.items()}
         client = django.test.Client(raise_request_exception=False)
-        response = client.generic(method, path, body, media_type, **meta)
+        with self.options():
+            response = client.generic(method, path, body, media_type, **meta)
         if threading.current_thread() is not threading.main_thread():
             self.stop()
         return response.status_code, response.headers.items(), response.getvalue()
+
+    def options(self):
+        if not self.attributes:
+            return contextlib.nullcontext()
+        return mock.patch.multiple(Middleware, create=True, **self.attributes)
 
     def stop(self):
         django.db.connections.close_all()

@@ -4,7 +4,12 @@ import json
 
 import pg_idempotency
 
-ROUTES = ("plain", "secret", "location", "steps")
+ROUTES = ("plain", "secret", "location", "steps", "required", "ttl", "ignore")
+RULES = {
+    "/required": {"key_required": True},
+    "/ttl": {"ttl": "30 days"},
+    "/ignore": {"ignored_fields": ["/sent_at"]},
+}
 
 
 def location(path):

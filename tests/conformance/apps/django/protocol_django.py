@@ -24,14 +24,19 @@ from django.core.wsgi import get_wsgi_application
 from django.db import connection, transaction
 from django.http import HttpResponse
 from django.urls import path
-from protocol_script import ROUTES, Script, for_route, location
+from protocol_script import ROUTES, RULES, Script, for_route, location
 
 from pg_idempotency.django import IdempotencyMiddleware
 
 
 class Keyed(IdempotencyMiddleware):
+    routes = RULES
+
     def principal(self, request):
         return request.headers.get("User")
+
+    def tenant(self, request):
+        return request.headers.get("Tenant")
 
     def location(self, request):
         return location(request.path)

@@ -5,7 +5,7 @@ gunicorn --worker-class uvicorn.workers.UvicornWorker protocol_fastapi:app
 import os
 
 from fastapi import FastAPI, Request, Response
-from protocol_script import ROUTES, EngineScript, for_route, location
+from protocol_script import ROUTES, RULES, EngineScript, for_route, location
 from sqlalchemy.ext.asyncio import create_async_engine
 from sqlalchemy.util import await_only, greenlet_spawn
 
@@ -23,6 +23,8 @@ _, app.router.route_class = idempotency(
     principal=lambda request: request.headers.get("User"),
     location=lambda request: location(request.url.path),
     transaction_without_key=False,
+    routes=RULES,
+    tenant=lambda request: request.headers.get("Tenant"),
 )
 
 

@@ -9,7 +9,7 @@
 program=tests/conformance/protocol
 export PYTHONPATH=$python_apps PYTHONDONTWRITEBYTECODE=1
 # The package has no option for these yet. The commit() of its drivers does not return the command tag.
-without=required_key,ttl,create_principal,ignored_fields,older_fingerprints,has_effect,tenant,resource_id,command_tags
+without=create_principal,older_fingerprints,has_effect,resource_id,command_tags
 
 start_protocol_server protocol "${EDITION:-extension}"
 

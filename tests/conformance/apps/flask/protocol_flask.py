@@ -3,7 +3,7 @@
 gunicorn --threads 64 protocol_flask:app
 """
 from flask import Flask, Response, request
-from protocol_script import ROUTES, EngineScript, for_route, location
+from protocol_script import ROUTES, RULES, EngineScript, for_route, location
 from sqlalchemy import create_engine
 
 from pg_idempotency.flask import idempotency
@@ -16,6 +16,8 @@ idempotency(
     principal=lambda request: request.headers.get("User"),
     location=lambda request: location(request.path),
     transaction_without_key=False,
+    routes=RULES,
+    tenant=lambda request: request.headers.get("Tenant"),
 )
 
 

@@ -1,0 +1,129 @@
+"""The options routes and header. docs/routes.md describes the patterns and the rules."""
+from __future__ import annotations
+
+import dataclasses
+import datetime
+import re
+from typing import Any, Mapping, Sequence
+from urllib.parse import unquote_to_bytes
+
+from pg_idempotency.fingerprint import steps_of
+
+HEADER = "Idempotency-Key"
+TOKEN = re.compile(r"[-!#$%&'*+.^_`|~0-9A-Za-z]+")
+PATTERN = re.compile(r"(?:(?P<method>[A-Za-z]+) +)?(?P<path>/[^\s?#]*)")
+PLACEHOLDER = re.compile(r"\*|:.+|\{.+\}|<.+>")
+ORIGIN = re.compile(rb"\A[A-Za-z]+://[^/]*")  # a client can send a whole URL
+
+RouteOptions = Mapping[str, Mapping[str, Any]]
+
+
+@dataclasses.dataclass(frozen=True)
+class Rules:
+    exclude: bool = False
+    key_required: bool = False
+    ttl: str | None = None
+    one_time_secret: bool = False
+    ignored_fields: Sequence[str] = ()
+    single_attempt: bool = False
+
+
+RULES = [field.name for field in dataclasses.fields(Rules)]
+
+
+class Routes:
+    """Raises ValueError if a pattern or a rule is invalid."""
+
+    def __init__(self, routes: RouteOptions | None) -> None:
+        if routes is not None and not isinstance(routes, Mapping):
+            raise ValueError("routes must be a dictionary from patterns to rules.")
+        self._entries = [_entry_of(pattern, rules) for pattern, rules in (routes or {}).items()]
+
+    def rules_for(self, method: str, target: bytes) -> Rules:
+        """The target is the path as the client sent it. It can have a query."""
+        path = ORIGIN.sub(b"", target.partition(b"?")[0])
+        segments = [_decoded(segment) for segment in path.split(b"/") if segment]
+        found: dict[str, Any] = {}
+        for pattern, rules in self._entries:
+            if pattern.matches(method, segments):
+                found.update(rules)
+        return Rules(**found)
+
+
+def checked_header(name: object) -> str:
+    if not isinstance(name, str) or not TOKEN.fullmatch(name):
+        raise ValueError(f"header must be the name of an HTTP header, not {name!r}.")
+    return name
+
+
+class Pattern:
+    def __init__(self, text: object) -> None:
+        match = PATTERN.fullmatch(text) if isinstance(text, str) else None
+        if match is None:
+            raise ValueError("A pattern is a path with an optional method, such as POST /orders/*")
+        segments = [segment for segment in match["path"].split("/") if segment]
+        self._method = (match["method"] or "").upper()
+        self._has_rest = segments[-1:] == ["**"]
+        if self._has_rest:
+            segments.pop()
+        self._segments = [_expected(segment) for segment in segments]
+
+    def matches(self, method: str, segments: list[str]) -> bool:
+        if self._method not in ("", method.upper()):
+            return False
+        if self._has_rest:
+            segments = segments[: len(self._segments)]
+        if len(segments) != len(self._segments):
+            return False
+        return all(ours in (None, theirs) for ours, theirs in zip(self._segments, segments))
+
+
+def _expected(segment: str) -> str | None:
+    """None stands for any segment."""
+    if PLACEHOLDER.fullmatch(segment):
+        return None
+    if "*" in segment:
+        raise ValueError("A * must be a whole segment, and ** must be the last one")
+    return _decoded(segment.encode())
+
+
+def _decoded(segment: bytes) -> str:
+    return unquote_to_bytes(segment).decode(errors="surrogateescape").lower()
+
+
+def _entry_of(pattern: object, rules: object) -> tuple[Pattern, dict[str, object]]:
+    try:
+        if not isinstance(rules, Mapping):
+            raise ValueError("Its rules must be a dictionary")
+        return Pattern(pattern), {name: _checked(name, value) for name, value in rules.items()}
+    except ValueError as error:
+        known = ", ".join(RULES)
+        raise ValueError(f"Invalid route {pattern!r}: {error}. The rules are {known}.") from None
+
+
+def _checked(name: str, value: object) -> object:
+    if name not in RULES:
+        raise ValueError(f"{name!r} is not a rule")
+    if name == "ttl":
+        return _interval_of(value)
+    if name == "ignored_fields":
+        return _pointers_of(value)
+    if not isinstance(value, bool):
+        raise ValueError(f"{name} must be True or False")
+    return value
+
+
+def _interval_of(value: object) -> str:
+    if isinstance(value, datetime.timedelta) and value.total_seconds() > 0:
+        return f"{value.total_seconds():f} seconds"
+    if isinstance(value, str) and value.strip():
+        return value
+    raise ValueError("ttl must be a positive timedelta, or an interval such as '30 days'")
+
+
+def _pointers_of(value: object) -> tuple[str, ...]:
+    if not isinstance(value, (list, tuple)) or not all(isinstance(one, str) for one in value):
+        raise ValueError("ignored_fields must be a list of JSON Pointers")
+    for pointer in value:
+        steps_of(pointer)
+    return tuple(value)
