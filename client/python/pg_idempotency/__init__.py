@@ -7,8 +7,9 @@ from __future__ import annotations
 from typing import Any, Callable, NamedTuple, TypeVar
 
 from pg_idempotency.context import Idempotency
+from pg_idempotency.installation import install
 
-__all__ = ["Event", "Handler", "Idempotency", "in_steps", "observers"]
+__all__ = ["Event", "Handler", "Idempotency", "in_steps", "install", "observers"]
 __version__ = "1.3.0"
 
 

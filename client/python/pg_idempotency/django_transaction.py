@@ -21,6 +21,7 @@ from pg_idempotency.sharing import SharedConnection
 from pg_idempotency.statements import Text
 from pg_idempotency.transaction import Database, Hook, State, Transaction
 
+HOW_TO_INSTALL = "Add 'pg_idempotency' to INSTALLED_APPS, and run manage.py migrate."
 CONNECTED_AGAIN = (
     "The view connected to the database again, or closed its connection inside of atomic(). It "
     "would leave the transaction of the request. Do not call connect()."
@@ -31,7 +32,7 @@ class DjangoDatabase(Database):
     has_connection_per_thread = True
 
     def __init__(self, using: str) -> None:
-        super().__init__()
+        super().__init__(HOW_TO_INSTALL)
         self.using = using
 
     @property

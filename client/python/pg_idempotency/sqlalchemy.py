@@ -29,6 +29,10 @@ from pg_idempotency.turns import TaskTurns, Turns, running_task
 # The same in each request, because asyncpg prepares each statement.
 PREFIX = f"idempotency_{secrets.token_hex(4)}"
 
+HOW_TO_INSTALL = (
+    "Call pg_idempotency.install(op.get_bind()) in a new revision of Alembic, or pass a Connection "
+    "of SQLAlchemy to that function."
+)
 OPEN_TASK = (
     "The handler has responded, but a task that it started did not end its transaction. "
     "Start the task with request.idempotency.on_commit()."
@@ -66,7 +70,7 @@ def share(engine: Any, is_async: bool = False) -> EngineDatabase:
 
 class EngineDatabase(Database):
     def __init__(self, engine: Any, is_async: bool) -> None:
-        super().__init__()
+        super().__init__(HOW_TO_INSTALL)
         self.engine = engine
         self.is_async = is_async
         self.connect_alone = engine.connect

@@ -38,8 +38,7 @@ FROM {schema}.idempotency_close(
 MISSING_OBJECT = ("42883", "42P01", "3F000", "IK005")
 NOT_INSTALLED = (
     "The functions or tables of pg_idempotency are missing in this database, or older than this "
-    "package. Run migrations/migrate up. On a managed server, run psql -f with the file schema.sql "
-    "of this package."
+    "package."
 )
 REDIRECT_AFTER_WRITE = (
     "The handler wrote to the database and responded with a redirect that cannot be committed with "
@@ -84,7 +83,8 @@ class Facts:
 class Store:
     """The functions in one database. The first request finds their schema."""
 
-    def __init__(self) -> None:
+    def __init__(self, how_to_install: str) -> None:
+        self._not_installed = f"{NOT_INSTALLED} {how_to_install}"
         self._schema: str | None = None
         self.wait_timeout = 10.0  # seconds
 
@@ -98,7 +98,7 @@ class Store:
             if sqlstate_of(error) not in MISSING_OBJECT:
                 raise
             self._schema = None  # they may come back in another one
-            raise Doomed(NOT_INSTALLED) from error
+            raise Doomed(self._not_installed) from error
         return _reply_of(*rows[0])
 
     def close(self, query: Query, claim: str, facts: Facts) -> Reply:
@@ -116,7 +116,7 @@ class Store:
         if schema is None:
             found = query(FIND_SCHEMA, {})
             if not found:
-                raise Doomed(NOT_INSTALLED)
+                raise Doomed(self._not_installed)
             ((schema,),) = found
             ((wait_timeout,),) = query(WAIT_TIMEOUT.format(schema=schema), {})
             self.wait_timeout = float(wait_timeout)

@@ -49,8 +49,8 @@ class Database(abc.ABC):
     # Then a thread keeps its connection between steps, and a step inside of a step is a savepoint.
     has_connection_per_thread = False
 
-    def __init__(self) -> None:
-        self.store = Store()
+    def __init__(self, how_to_install: str) -> None:
+        self.store = Store(how_to_install)
         self.copies = Copies()
 
     @property

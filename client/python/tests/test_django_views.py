@@ -183,7 +183,7 @@ def test_older_functions_are_an_error_that_says_what_to_do():
     try:
         post('order', new_key())
     except RuntimeError as error:
-        assert 'migrations/migrate up' in str(error) and not handled
+        assert 'manage.py migrate' in str(error) and not handled
     else:
         raise AssertionError('no error')
     finally:

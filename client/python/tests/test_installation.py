@@ -15,26 +15,30 @@ def empty_database(server):
     return "empty"
 
 
+def command_of(kind):
+    return "manage.py migrate" if kind == "django" else "pg_idempotency.install("
+
+
 def test_empty_database_gets_the_command(start, kind, empty_database, monkeypatch, caplog):
     monkeypatch.setenv("PGDATABASE", empty_database)
     monkeypatch.setitem(connection.settings_dict, "NAME", empty_database)
     service = start(kind)
     service.handle(lambda context: None)
     assert (service.post().status, service.runs) == (500, 0)
-    assert any("missing" in line and "migrations/migrate up" in line for line in caplog.messages)
+    assert any("missing" in line and command_of(kind) in line for line in caplog.messages)
 
 
 @pytest.mark.parametrize(
     "thing, name", [("FUNCTION", "idempotency_open"), ("TABLE", "idempotency_keys")]
 )
-def test_incomplete_database_gets_the_command(service, caplog, thing, name):
+def test_incomplete_database_gets_the_command(service, kind, caplog, thing, name):
     service.handle(lambda context: None)
     sql(f"ALTER {thing} {name} RENAME TO renamed")
     try:
         assert (service.post().status, service.runs) == (500, 0)
     finally:
         sql(f"ALTER {thing} renamed RENAME TO {name}")
-    assert any("migrations/migrate up" in line for line in caplog.messages)
+    assert any(command_of(kind) in line for line in caplog.messages)
 
 
 @pytest.mark.parametrize(

@@ -22,7 +22,7 @@ pythons() {
 passes_with() { # NAME PYTHON DRIVER PACKAGE...
   tests/support/packages.sh python3-venv
   "$2" -m venv "$work/$1"
-  "$work/$1/bin/pip" install --quiet --disable-pip-version-check pytest hypothesis requests "${@:4}"
+  "$work/$1/bin/pip" install --quiet --disable-pip-version-check pytest hypothesis requests alembic "${@:4}"
   "$work/$1/bin/python" --version
   "$work/$1/bin/pip" freeze | grep -iE '^(django|flask|fastapi|sqlalchemy|psycopg2?|asyncpg)(-binary)?=='
   test_that "the $1 versions" env DRIVER="$3" "$work/$1/bin/python" -m pytest --quiet --tb=short --show-capture=no "${arguments[@]}"

@@ -1,0 +1,29 @@
+"""The app for INSTALLED_APPS of Django. With it, manage.py migrate installs or updates us.
+
+A migration would run only once, and would have to change with each release. This runs before the
+migrations of other apps, so they can use the functions.
+"""
+from __future__ import annotations
+
+from typing import Any
+
+from django.apps import AppConfig
+from django.conf import settings
+from django.db import connections, router
+from django.db.models.signals import pre_migrate
+
+from pg_idempotency.installation import SCHEMA, script
+
+
+class IdempotencyConfig(AppConfig):  # type: ignore[misc]
+    name = "pg_idempotency"
+
+    def ready(self) -> None:
+        pre_migrate.connect(_install, sender=self)
+
+
+def _install(app_config: Any, using: str, **_: object) -> None:
+    connection = connections[using]
+    if connection.vendor == "postgresql" and router.allow_migrate(using, app_config.label):
+        with connection.cursor() as cursor:
+            cursor.execute(script(getattr(settings, "IDEMPOTENCY_SCHEMA", SCHEMA)))

@@ -1,0 +1,1 @@
+"""Django sends the signal pre_migrate only to apps that have this module."""

@@ -1,0 +1,173 @@
+"""The schema comes with the migrations of Alembic and Django."""
+import asyncio
+import itertools
+import os
+import pathlib
+import shutil
+import subprocess
+import sys
+import zipfile
+
+import django.test
+import pytest
+import sqlalchemy
+from alembic.autogenerate import compare_metadata
+from alembic.migration import MigrationContext
+from alembic.operations import Operations
+from database import new_key, sql
+from django.core.management import call_command
+from django.db import connections
+from services import URL
+from sqlalchemy.ext.asyncio import create_async_engine
+from sqlalchemy.pool import NullPool
+
+import pg_idempotency
+
+PACKAGE = pathlib.Path(__file__).resolve().parents[1]
+HOMES = "SELECT pronamespace::regnamespace::text FROM pg_proc WHERE proname = 'idempotency_open'"
+numbers = itertools.count()
+
+
+@pytest.fixture
+def database():
+    name = f"migrations_{next(numbers)}"
+    sql(f"CREATE DATABASE {name}")
+    yield name
+    sql(f"DROP DATABASE {name} (FORCE)")  # or the server has to flush it when it stops
+
+
+def engine_of(database, **options):
+    return sqlalchemy.create_engine(f"{URL}/{database}", poolclass=NullPool, **options)
+
+
+def upgrade(connection):
+    """Runs the revision that the README shows."""
+    blocks = (PACKAGE / "README.md").read_text().split("```python\n")
+    (block,) = [block.partition("```")[0] for block in blocks if "def upgrade" in block]
+    revision = {}
+    exec(block, revision)
+    context = MigrationContext.configure(connection)
+    with Operations.context(context), context.begin_transaction():
+        revision["upgrade"]()
+
+
+def test_revision_installs_functions_that_serve_a_key(database, start):
+    with engine_of(database).connect() as connection:
+        upgrade(connection)
+    service, key = start("flask", engine_options={"url": f"{URL}/{database}"}), new_key()
+    service.handle(lambda context: None)
+    assert [service.post(key).is_replay for _ in range(2)] == [False, True]
+
+
+def test_autogenerate_leaves_the_installation_alone(database):
+    with engine_of(database).connect() as connection:
+        upgrade(connection)
+        assert compare_metadata(MigrationContext.configure(connection), sqlalchemy.MetaData()) == []
+
+
+def test_revision_works_with_asyncpg_in_the_transaction_of_the_caller(database):
+    async def migrate(commits):
+        arguments = {"host": os.environ["PGHOST"]}
+        engine = create_async_engine(f"postgresql+asyncpg:///{database}", connect_args=arguments)
+        async with engine.connect() as connection:
+            transaction = await connection.begin()
+            await connection.run_sync(upgrade)
+            await (transaction.commit() if commits else transaction.rollback())
+        await engine.dispose()
+        return sql(HOMES, database=database)
+
+    assert [asyncio.run(migrate(commits)) for commits in (False, True)] == [[], ["idempotency"]]
+
+
+def test_rollback_of_the_caller_undoes_the_installation(database):
+    with engine_of(database).connect() as connection, connection.begin() as transaction:
+        pg_idempotency.install(connection)
+        transaction.rollback()
+    assert sql(HOMES, database=database) == []
+
+
+@pytest.mark.parametrize("level", ["READ COMMITTED", "AUTOCOMMIT"])
+def test_installation_in_another_schema_commits_by_itself(database, level):
+    with engine_of(database, isolation_level=level).connect() as connection:
+        pg_idempotency.install(connection, schema="Our 100%")
+    assert sql(HOMES, database=database) == ['"Our 100%"']
+
+
+def test_owner_who_cannot_install_extensions_gets_the_functions(database):
+    sql(f"CREATE ROLE {database} LOGIN CREATEROLE; ALTER DATABASE {database} OWNER TO {database}")
+    with engine_of(database, connect_args={"user": database}).connect() as connection:
+        upgrade(connection)
+    assert sql(HOMES, database=database) == ["idempotency"]
+
+
+def test_another_database_system_is_refused_by_name():
+    with sqlalchemy.create_engine("sqlite://").connect() as connection:
+        with pytest.raises(RuntimeError, match="needs PostgreSQL, and this database is sqlite"):
+            upgrade(connection)
+
+
+def test_offline_mode_of_alembic_is_refused():
+    context = MigrationContext.configure(dialect_name="postgresql", opts={"as_sql": True})
+    with pytest.raises(TypeError, match="--sql"):
+        pg_idempotency.install(Operations(context).get_bind())
+
+
+@pytest.fixture
+def migrate(database, monkeypatch):
+    """manage.py migrate for the alias other, which is the new database."""
+    connections["other"].close()
+    monkeypatch.setitem(connections["other"].settings_dict, "NAME", database)
+    with django.test.override_settings(INSTALLED_APPS=["pg_idempotency"]):
+        yield lambda: call_command("migrate", database="other", verbosity=0)
+    connections["other"].close()
+
+
+def test_django_installs_in_the_database_of_the_alias(database, migrate):
+    migrate()
+    assert sql(HOMES, database=database) == ["idempotency"]
+
+
+def test_django_updates_an_older_installation(database, migrate):
+    released = PACKAGE / "../../tests/released/1.2/portable.sql"
+    subprocess.run(["psql", "-Xq", "-d", database, "-f", released], check=True, capture_output=True)
+    assert sql(HOMES, database=database) == []
+    migrate()
+    migrate()
+    assert sql(HOMES, database=database) == ["public"]
+
+
+def test_django_asks_the_routers(database, migrate):
+    class Router:
+        def allow_migrate(self, alias, app_label, **hints):
+            return alias == "default"
+
+    with django.test.override_settings(DATABASE_ROUTERS=[Router()]):
+        migrate()
+    assert sql(HOMES, database=database) == []
+
+
+PROJECT = """
+import django, django.conf, django.db, django.test.utils
+django.conf.settings.configure(
+    INSTALLED_APPS=["pg_idempotency"],
+    IDEMPOTENCY_SCHEMA="keys",
+    DATABASES={
+        "default": {"ENGINE": "django.db.backends.postgresql", "NAME": "wheel"},
+        "small": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"},
+    },
+)
+django.setup()
+django.test.utils.setup_databases(verbosity=0, interactive=False)
+"""
+
+
+def test_app_in_the_wheel_serves_test_databases_and_skips_sqlite(tmp_path):
+    source, site = tmp_path / "source", tmp_path / "site"
+    shutil.copytree(PACKAGE, source, ignore=shutil.ignore_patterns("tests", "build", ".*"))
+    build = "import setuptools.build_meta as backend; backend.build_wheel('.')"
+    subprocess.run(["/usr/bin/python3", "-c", build], cwd=source, check=True, capture_output=True)
+    with zipfile.ZipFile(next(source.glob("*.whl"))) as wheel:
+        wheel.extractall(site)
+    subprocess.run([sys.executable, "-c", PROJECT], cwd=site, check=True)
+    assert sql(HOMES, database="test_wheel") == ["keys"]
+    sql("DROP DATABASE test_wheel (FORCE)")
