@@ -4,6 +4,7 @@ require 'active_record'
 require 'pg'
 require 'rack'
 require 'pg_idempotency/exchange'
+require 'pg_idempotency/options'
 require 'pg_idempotency/rails'
 
 # A middleware for config/application.rb:
@@ -15,22 +16,11 @@ require 'pg_idempotency/rails'
 class PgIdempotency
   SAFE_METHODS = %w[GET HEAD OPTIONS TRACE].freeze
 
-  # The rules for a request.
-  Options = Struct.new(:principal, :connection_class, :create_principals, :action, :on_event,
-                       keyword_init: true) do
-    def pool = Object.const_get(connection_class.to_s).connection_pool
-  end
-
   # principal gets the Rack environment, and returns the id of the user that the key belongs to.
-  # connection_class is the name of the class whose database has the keys.
-  # With create_principals: false, users without a row in the table principals get a 401.
-  # action gets the Rack environment, and returns the name of the operation.
-  # on_event gets each Event.
-  def initialize(app, principal:, connection_class: 'ActiveRecord::Base', create_principals: true,
-                 action: nil, on_event: nil)
+  # The README has the other options, and sig/pg_idempotency.rbs their types.
+  def initialize(app, principal:, **options)
     @app = app
-    @options = Options.new(principal: principal, connection_class: connection_class,
-                           create_principals: create_principals, action: action, on_event: on_event)
+    @options = Options.of(principal: principal, **options)
   end
 
   def call(env)

@@ -12,14 +12,14 @@ class PgIdempotency
   class Exchange
     NO_STATEMENT = 'ran no statement in its transaction. If it wrote to the database, it used ' \
                    'another connection, and a retry can write again.'.freeze
-    NO_USER = 'got an Idempotency-Key, which has no effect, because principal returned nil.'.freeze
 
     def initialize(app, env, options)
       @app = app
       @env = env
       @options = options
       @log = Log.new(env)
-      @request = Request.new(env)
+      @request = Request.new(env, options.header)
+      @rules = options.routes.rules_for(env['REQUEST_METHOD'], @request.path)
       @lease = nil
       @events = nil
       @steps = nil # of the last run of the handler
@@ -28,7 +28,9 @@ class PgIdempotency
 
     # Returns a Response, or that of the application as it is.
     def respond
-      user = identify if @request.key?
+      return excluded if @rules.exclude
+
+      user = identify if @rules.key_required || @request.key?
       return with_key(user) if user
 
       catch(Context::NEEDS_KEY) { return without_key }
@@ -42,18 +44,27 @@ class PgIdempotency
 
     def route = @log.route
 
+    def excluded
+      catch(Context::NEEDS_KEY) { return @app.call(@env) }
+      raise Refused, "#{route} runs in steps, so it cannot have the rule exclude."
+    end
+
     def identify
       @lease ||= Lease.new(@options.pool) # before principal can take a connection
-      user = @options.principal.call(@env)
-      return user if !user || Keys.identifies?(user)
+      id_from(:principal, 'user')
+    end
 
-      raise TypeError, "#{route}: principal returned a #{user.class}, whose text does not " \
-                       'identify a user. Return the id of the user.'
+    def id_from(option, owner)
+      id = @options[option]&.call(@env) or return
+      return id if Keys.identifies?(id)
+
+      raise TypeError, "#{route}: #{option} returned a #{id.class}, whose text does not " \
+                       "identify a #{owner}. Return the id of the #{owner}."
     end
 
     def without_key
       response = @app.call(@env)
-      @log.warn(NO_USER) if @request.key?
+      @log.warn("got an #{@options.header}, which has no effect, because principal returned nil.") if @request.key?
       response
     rescue StandardError => e
       raise unless Failure.of(e)&.lost?
@@ -66,8 +77,8 @@ class PgIdempotency
       @events = Events.new(action.to_s, @options.on_event, @log)
       store = Retry.new.run { Store.of(@lease, @log) }
       members = members_for(user)
-      response = store.turns.take(members.values_at(:user, :key, :form_keys)) do
-        in_turn(KeyedTransaction.new(store, @lease, members, @events, @log))
+      response = store.turns.take(members.values_at(:tenant, :user, :key, :form_keys)) do
+        in_turn(KeyedTransaction.new(store, @lease, members, @events, @log, single_attempt: @rules.single_attempt))
       end
       response || in_progress
     rescue Steps::Refusal => e
@@ -82,8 +93,10 @@ class PgIdempotency
     end
 
     def members_for(user)
-      @request.members.merge(
+      @request.members(@rules.ignored_fields).merge(
         user: Keys.user(user),
+        tenant: id_from(:tenant, 'tenant')&.then { |tenant| Keys.user(tenant) },
+        ttl: @rules.ttl,
         action: Request.text(@events.action),
         create_principal: (false unless @options.create_principals)
       ).compact
@@ -113,7 +126,7 @@ class PgIdempotency
     def handle(keyed, attempt)
       @request.reset
       transaction = attempt.transaction
-      has_secret = false
+      has_secret = @rules.one_time_secret
       @steps = Steps.new(keyed, transaction, @lease, @log)
       on_secret = -> { has_secret = true }
       @env['idempotency'] = Context.new(@options, claim: attempt.claim, attempt: attempt.number,

@@ -10,6 +10,7 @@ class PgIdempotency
              'such a write, make it on another connection.'.freeze
     IDLED = 'lost its connection, because it waited for something else for longer than ' \
             'idle_in_transaction_session_timeout.'.freeze
+    SINGLE = 'The route has a single attempt, which has failed.'.freeze
 
     Attempt = Struct.new(:transaction, :claim, :number, keyword_init: true)
 
@@ -28,23 +29,28 @@ class PgIdempotency
     Doubt = Struct.new(:claim, :result, :hooks, keyword_init: true)
 
     # request has the members for idempotency_open.
-    def initialize(store, lease, request, events, log)
+    def initialize(store, lease, request, events, log, single_attempt:)
       @store = store
       @lease = lease
       @request = request
       @events = events
       @log = log
+      @single_attempt = single_attempt
+      @may_run = true
       @retry = Retry.new
       @doubt = nil
     end
 
     def for_step(name)
-      KeyedTransaction.new(@store, @lease, @request.merge(step: name), @events.of_step(name), @log)
+      KeyedTransaction.new(@store, @lease, @request.merge(step: name), @events.of_step(name), @log, single_attempt: @single_attempt)
     end
 
     # The block gets an Attempt, and returns a Response or a Steps::Result. Returns an Outcome.
     def run
       attempts do |attempt|
+        raise Exhausted, SINGLE unless @may_run
+
+        @may_run = !@single_attempt
         @events.report(:started)
         yield attempt
       end
@@ -53,6 +59,7 @@ class PgIdempotency
     # Opens the request again, with attempts of its own, and closes it with this response.
     def store_after_steps(response)
       response.effect = true
+      @may_run = true
       @retry = Retry.new
       attempts { response }
     end
@@ -150,7 +157,10 @@ class PgIdempotency
       nil
     end
 
+    # After a COMMIT without a reply, the next attempt only asks for its outcome.
     def again(error)
+      raise Exhausted, SINGLE unless @may_run || @doubt
+
       @retry.pause
       @events.report(:retried, error: error)
     end

@@ -14,8 +14,9 @@ class PgIdempotency
     # JSON in PostgreSQL is UTF-8 without NUL.
     def self.text(value) = value.to_s.dup.force_encoding(Encoding::UTF_8).scrub.tr("\0", "\uFFFD")
 
-    def initialize(env)
+    def initialize(env, header)
       @env = env
+      @header = "HTTP_#{header.upcase.tr('-', '_')}"
       @original = nil
       @session = nil
       @restore_cookies = nil
@@ -25,17 +26,24 @@ class PgIdempotency
     def form_key? = !form_keys.empty?
     def default_action = "#{@env['REQUEST_METHOD']} #{@env['PATH_INFO']}"
 
+    # As the client sent it, if the server tells.
+    def path
+      target = @env['REQUEST_URI'] || "#{@env['SCRIPT_NAME']}#{@env['PATH_INFO']}"
+      target.b.partition('?').first.sub(ORIGIN, '')
+    end
+
     def correlation_id
       @correlation_id ||=
         Request.text(@env['HTTP_CORRELATION_ID'] || Compat.request_id(@env) || SecureRandom.uuid)
     end
 
     # The members for idempotency_open that the client has sent.
-    def members
+    def members(ignored_fields)
       raise CONSUMED if consumed?
 
-      fingerprint = Fingerprint.of(@env['REQUEST_METHOD'], target, body.covered)
-      older = [OlderFingerprint.of(@env, body)] - [fingerprint]
+      whole = fingerprint_of(body)
+      fingerprint = ignored_fields.blank? ? whole : fingerprint_of(body_without(ignored_fields))
+      older = [whole, OlderFingerprint.of(@env, body)].uniq - [fingerprint]
       @env['rack.input']&.rewind
       { key: header_key && passable(header_key),
         form_keys: form_keys.map { |key| passable(key) }.presence,
@@ -61,9 +69,11 @@ class PgIdempotency
 
     private
 
-    def header_key = @env['HTTP_IDEMPOTENCY_KEY']
+    def header_key = @env[@header]
     def passable(key) = key.b.gsub(/[^\x01-\x7f]/n, "\uFFFD".b).force_encoding(Encoding::UTF_8)
-    def body = @body ||= Body.new(@env['CONTENT_TYPE'].to_s, -> { input })
+    def body = @body ||= body_without([])
+    def body_without(fields) = Body.new(@env['CONTENT_TYPE'].to_s, -> { input }, ignored_fields: fields)
+    def fingerprint_of(body) = Fingerprint.of(@env['REQUEST_METHOD'], "#{path}?#{@env['QUERY_STRING'].to_s.b}", body.covered)
 
     def form_keys
       @form_keys ||= begin
@@ -76,12 +86,6 @@ class PgIdempotency
       return [Compat.parsed_form(@env)[Form::FIELD]] if consumed?
 
       body.values_of(Form::FIELD).tap { @env['rack.input']&.rewind }
-    end
-
-    # As the client sent it, if the server tells.
-    def target
-      path = @env['REQUEST_URI'] || "#{@env['SCRIPT_NAME']}#{@env['PATH_INFO']}"
-      "#{path.b.partition('?').first.sub(ORIGIN, '')}?#{@env['QUERY_STRING'].to_s.b}"
     end
 
     def consumed?

@@ -6,7 +6,7 @@
 . "$(dirname "$0")/../../../support/lib.sh"
 protocol=tests/conformance/protocol
 edition=${1:-extension}
-missing=required_key,location,ttl,tenant,ignored_fields,older_fingerprints,has_effect,resource_id
+missing=location,older_fingerprints,has_effect,resource_id
 export PYTHONDONTWRITEBYTECODE=1
 
 start_protocol_server test "$edition"

@@ -12,7 +12,9 @@ require 'pg_idempotency'
 class Routes
   OPTIONS = {
     principal: ->(env) { env['HTTP_USER'] },
-    action: ->(env) { "conformance.#{env['PATH_INFO'].delete_prefix('/')}" }
+    tenant: ->(env) { env['HTTP_TENANT'] },
+    action: ->(env) { "conformance.#{env['PATH_INFO'].delete_prefix('/')}" },
+    routes: { '/required' => { key_required: true }, '/ttl' => { ttl: '30 days' }, '/ignore' => { ignored_fields: ['/sent_at'] } }
   }.freeze
 
   def initialize(app)
@@ -100,7 +102,7 @@ end
 
 Conformance.initialize!
 Conformance.routes.draw do
-  %w[plain secret known steps].each { |route| post route, to: ENDPOINT }
+  %w[plain required secret ttl known ignore steps].each { |route| post route, to: ENDPOINT }
 end
 
 run Conformance

@@ -10,13 +10,20 @@ class PgIdempotency
     UPLOAD = 'multipart/form-data'.freeze
     POINTER = %r{\A(?:/(?:[^/~]|~[01])*)+\z}
 
+    def self.steps_of(pointer)
+      is_valid = POINTER.match?(pointer) && !pointer.end_with?('/*')
+      raise ArgumentError, "#{pointer.inspect} is not a JSON Pointer to a field" unless is_valid
+
+      pointer.split('/', -1).drop(1).map { |step| step.gsub('~1', '/').gsub('~0', '~') }
+    end
+
     # rewound returns a stream that is at the start of the body.
     # ignored_fields are JSON Pointers. One that is not valid raises an ArgumentError.
     def initialize(content_type, rewound, ignored_fields: [])
       @media_type = Multipart.trim(content_type.b.partition(';').first).downcase
       @boundary = Multipart.parameters(content_type.b)['boundary'].to_s
       @rewound = rewound
-      @pointers = ignored_fields.map { |pointer| steps_of(pointer) }
+      @pointers = ignored_fields.map { |pointer| Body.steps_of(pointer) }
     end
 
     def form? = @media_type == URLENCODED || upload?
@@ -80,13 +87,6 @@ class PgIdempotency
         tail = window[-text.size..] || window
       end
       false
-    end
-
-    def steps_of(pointer)
-      is_valid = POINTER.match?(pointer) && !pointer.end_with?('/*')
-      raise ArgumentError, "#{pointer.inspect} is not a JSON Pointer to a field" unless is_valid
-
-      pointer.split('/', -1).drop(1).map { |step| step.gsub('~1', '/').gsub('~0', '~') }
     end
   end
 end

@@ -1,0 +1,68 @@
+# The option routes: checks it, and finds the rules for a request.
+require 'active_support/duration'
+require 'pg_idempotency/fingerprint/body'
+require 'pg_idempotency/pattern'
+
+class PgIdempotency
+  class Routes
+    Rules = Struct.new(:exclude, :key_required, :ttl, :one_time_secret, :ignored_fields,
+                       :single_attempt, keyword_init: true)
+    FORMAT = /(?<=.)\.[^.]+\z/
+
+    # Raises an ArgumentError that names the pattern.
+    def initialize(routes)
+      raise ArgumentError, 'routes has to be a hash from patterns to rules' unless routes.is_a?(Hash)
+
+      @routes = routes.map do |pattern, rules|
+        [Pattern.new(pattern), checked(rules)]
+      rescue ArgumentError => e
+        raise ArgumentError, "routes has an error at #{pattern.inspect}: #{e.message}. " \
+                             "The known rules are #{Rules.members.join(', ')}.", cause: nil
+      end
+    end
+
+    # Rails sends /orders.json to the action of /orders, so it gets those rules too.
+    def rules_for(method, path)
+      segments = Pattern.segments(path)
+      without_format = segments[..-2] + segments.last(1).map { |last| last.sub(FORMAT, '') }
+      matching = @routes.filter_map do |pattern, rules|
+        rules if pattern.match?(method, segments) || pattern.match?(method, without_format)
+      end
+      Rules.new(**{}.merge(*matching))
+    end
+
+    private
+
+    def checked(rules)
+      raise ArgumentError, 'its rules have to be a hash' unless rules.is_a?(Hash)
+
+      rules.transform_keys { |name| name.to_s.to_sym }.to_h { |name, value| [name, value_of(name, value)] }
+    end
+
+    def value_of(name, value)
+      case name
+      when :ttl then interval(value)
+      when :ignored_fields then pointers(value)
+      when *Rules.members then boolean(name, value)
+      else raise ArgumentError, "#{name} is not a rule"
+      end
+    end
+
+    def boolean(name, value)
+      [true, false].include?(value) ? value : raise(ArgumentError, "#{name} has to be true or false")
+    end
+
+    def interval(value)
+      return "#{value.to_f} seconds" if value.is_a?(ActiveSupport::Duration) && value.positive?
+      return value if value.is_a?(String) && !value.strip.empty?
+
+      raise ArgumentError, 'ttl has to be a positive duration, or a text such as "30 days"'
+    end
+
+    def pointers(value)
+      raise ArgumentError, 'ignored_fields has to be an array of strings' unless value.is_a?(Array) && value.all?(String)
+
+      value.each { |pointer| Body.steps_of(pointer) }
+    end
+  end
+end

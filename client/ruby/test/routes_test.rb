@@ -1,0 +1,135 @@
+# The options routes, tenant and header.
+require_relative 'test_helper'
+
+class RoutesTest < RequestTest
+  VECTORS = JSON.parse(File.read(File.join(Server::ROOT, 'tests/vectors/routes.json')))
+
+  def test_patterns_match_as_the_vectors_say
+    VECTORS['matches'].each do |vector|
+      assert_equal vector['matches'], excludes?(*vector.values_at('pattern', 'method', 'target')), vector.inspect
+    end
+  end
+
+  def test_a_pattern_also_matches_with_a_format
+    assert_equal([true, true, false], %w[/items.json /items.json/ /items.json/1].map { |path| excludes?('/items', 'POST', path) })
+  end
+
+  def test_a_pattern_has_the_whole_path_of_a_mounted_application
+    app = routes_with(routes: { '/shop/items' => { key_required: true } })
+    assert_equal 400, post(app: app, key: nil, env: { script_name: '/shop' }).status
+  end
+
+  def test_an_invalid_pattern_is_an_error_at_the_start
+    (VECTORS['invalid'] + [:items, /items/]).each { |pattern| assert_invalid(pattern, exclude: true) }
+  end
+
+  def test_an_invalid_rule_is_an_error_at_the_start
+    [{ excluded: true }, { exclude: 'yes' }, { ttl: 30 }, { ttl: '' }, { ttl: -1.day }, { ignored_fields: '/a' },
+     { ignored_fields: ['a'] }, { ignored_fields: [1] }, true].each { |rules| assert_invalid('/items', rules) }
+  end
+
+  def test_a_later_pattern_overrides_rule_by_rule
+    app = routes_with(routes: { '/**' => { exclude: true, key_required: true }, '/items' => { exclude: false } })
+    assert_equal 400, post(app: app, key: nil).status
+  end
+
+  def test_an_excluded_route_ignores_the_key_and_the_principal
+    app = routes_with(routes: { '/items' => { exclude: true } }, principal: ->(_env) { flunk })
+    response = post(app: app) { render plain: [request.idempotency.attempt, Item.connection.open_transactions].join(' ') }
+    assert_equal ['0 0', [], ''], [response.body, stored_keys, log]
+  end
+
+  def test_an_excluded_route_cannot_have_steps
+    error = assert_raises(PgIdempotency::Refused) { post('/payments', app: with_rules(exclude: true)) }
+    assert_match(/steps.*exclude/, error.message)
+  end
+
+  def test_a_required_key_is_not_required_without_a_principal
+    app = with_rules(key_required: true)
+    assert_outcome 400, [], post(app: app, key: nil) { add('a') }
+    assert_outcome 201, %w[a], post(app: app, key: nil, user: nil) { add('a') }
+  end
+
+  def test_a_ttl_can_be_a_duration
+    post(app: with_rules(ttl: 30.days))
+    assert_equal %w[30], observe('SELECT round(extract(epoch FROM expires_at - created_at) / 86400) FROM idempotency_keys')
+  end
+
+  def test_a_one_time_secret_is_not_stored
+    key = new_key
+    app = with_rules(one_time_secret: true)
+    assert_equal([201, 409], Array.new(2) { post(app: app, key: key).status })
+  end
+
+  def test_a_key_from_before_ignored_fields_is_replayed
+    request = { key: new_key, env: { input: '{"a": 1, "sent_at": 2}', 'CONTENT_TYPE' => 'application/json' } }
+    post(**request)
+    assert_equal 'true', post(app: with_rules(ignored_fields: ['/sent_at']), **request)['Idempotent-Replay']
+  end
+
+  {
+    a_conflict: proc { fail_with('serialization_failure') },
+    a_lost_connection: proc { lose_connection },
+    a_rescued_conflict: proc { ignoring { fail_with('lock_not_available') } || head(:internal_server_error) }
+  }.each do |name, accident|
+    define_method("test_a_single_attempt_ends_with_#{name}") do
+      runs = 0
+      response = post(app: with_rules(single_attempt: true), user: name) { (runs += 1) && instance_exec(&accident) }
+      assert_equal [503, 1], [response.status, runs]
+    end
+  end
+
+  def test_a_single_attempt_asks_for_the_outcome_of_a_lost_commit
+    OBSERVER.exec(<<~SQL)
+      CREATE FUNCTION quit() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_terminate_backend(pg_backend_pid()); RETURN NULL; END';
+      CREATE CONSTRAINT TRIGGER quit AFTER INSERT ON idempotency_keys INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION quit()
+    SQL
+    kinds = []
+    post(app: routes_with(routes: { '/**' => { single_attempt: true } }, on_event: ->(event) { kinds << event.kind }))
+    assert_equal %i[started in_doubt retried failed], kinds
+  ensure
+    OBSERVER.exec('DROP FUNCTION quit CASCADE')
+  end
+
+  def test_a_single_attempt_runs_each_step_once
+    runs = []
+    response = post('/payments', app: with_rules(single_attempt: true)) do
+      step('a') { runs << 'a' }
+      step('b') { (runs << 'b') && fail_with('serialization_failure') }
+    end
+    assert_equal [503, %w[a b]], [response.status, runs]
+  end
+
+  def test_a_tenant_that_is_a_record_is_an_error
+    error = assert_raises(TypeError) { post(app: routes_with(tenant: ->(_env) { Item.new })) }
+    assert_match(/tenant returned a Item/, error.message)
+  end
+
+  def test_another_header_takes_the_place_of_the_usual_one
+    key = new_key
+    post(app: routes_with(header: 'X-Request-Key'), env: { 'HTTP_X_REQUEST_KEY' => key })
+    post(app: routes_with(header: 'X-Request-Key'))
+    assert_equal [key], stored_keys
+  end
+
+  def test_an_invalid_header_is_an_error_at_the_start
+    assert_raises(ArgumentError) { rack_app(header: 'Request Key:') }
+  end
+
+  private
+
+  def with_rules(rules) = routes_with(routes: { '/**' => rules })
+
+  def excludes?(pattern, method, target)
+    is_excluded = true
+    app = rack_app(routes: { pattern => { exclude: true } }, principal: ->(_env) { is_excluded = false })
+    app.call(Rack::MockRequest.env_for('/', method: method, 'REQUEST_URI' => target, 'HTTP_IDEMPOTENCY_KEY' => new_key))
+    is_excluded
+  end
+
+  def assert_invalid(pattern, rules)
+    message = assert_raises(ArgumentError) { rack_app(routes: { pattern => rules }) }.message
+    assert_includes message, pattern.inspect
+    assert_includes message, 'key_required'
+  end
+end
