@@ -5,7 +5,7 @@ Gem::Specification.new do |spec|
   spec.summary = 'The HTTP header Idempotency-Key for Rails, in the same PostgreSQL transaction as your own writes'
   spec.authors = ['the pg_idempotency authors']
   spec.license = 'PostgreSQL'
-  spec.files = Dir['lib/**/*.rb', 'sig/*.rbs', 'README.md', 'LICENSE', 'schema.sql']
+  spec.files = Dir['lib/**/*.{rb,tt}', 'sig/*.rbs', 'README.md', 'LICENSE', 'schema.sql']
   spec.metadata = { 'rubygems_mfa_required' => 'true' }
   spec.required_ruby_version = '>= 3.0'
   spec.add_dependency 'activerecord', '>= 6.1'

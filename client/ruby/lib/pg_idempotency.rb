@@ -3,7 +3,9 @@ require 'logger' # Active Support before 7.1 uses it, but does not load it
 require 'active_record'
 require 'pg'
 require 'rack'
+require 'pg_idempotency/compat/schema_dumper'
 require 'pg_idempotency/exchange'
+require 'pg_idempotency/installation'
 require 'pg_idempotency/options'
 require 'pg_idempotency/rails'
 
@@ -15,6 +17,15 @@ require 'pg_idempotency/rails'
 # requests run as they would without it.
 class PgIdempotency
   SAFE_METHODS = %w[GET HEAD OPTIONS TRACE].freeze
+
+  # Installs or updates the functions and tables, in the transaction of the caller if there is one.
+  # An installation that exists stays in its schema. Call it in a migration:
+  #
+  #   def up = PgIdempotency.install(connection)
+  def self.install(connection, schema: Installation::SCHEMA)
+    Installation.run(connection, schema)
+    nil
+  end
 
   # principal gets the Rack environment, and returns the id of the user that the key belongs to.
   # The README has the other options, and sig/pg_idempotency.rbs their types.

@@ -33,6 +33,10 @@ class GemTest < Minitest::Test
     assert_includes File.read(schema), 'idempotency_open'
   end
 
+  def test_the_gem_has_the_generator_and_its_template
+    assert_equal %w[install_generator.rb migration.rb.tt], Dir.children(File.join(installed, 'lib/generators/pg_idempotency')).sort
+  end
+
   def test_the_gem_has_no_tests
     assert_equal %w[LICENSE README.md lib schema.sql sig], Dir.children(installed).sort
   end

@@ -1,5 +1,5 @@
-# All private names of Active Record, Action Dispatch and Rack that the gem uses. Check this file
-# for each new version of Rails.
+# The private names of Active Record, Action Dispatch and Rack that the gem uses. Check this file
+# and the folder compat for each new version of Rails.
 require 'active_record/connection_adapters/abstract/transaction'
 require 'active_support/core_ext/object/deep_dup'
 require 'delegate'

@@ -6,10 +6,9 @@ require 'pg_idempotency/turns'
 class PgIdempotency
   # The installation in the database of one pool.
   class Store
-    SCHEMA_FILE = File.expand_path('../../schema.sql', __dir__)
     MISSING = 'The functions in this database are missing, or older than the gem pg_idempotency. ' \
-              'Run migrations/migrate up. On a server without the extension, run ' \
-              "psql -f #{SCHEMA_FILE}".freeze
+              'Run "rails generate pg_idempotency:install" and "rails db:migrate", or call ' \
+              'PgIdempotency.install(connection) in a migration.'.freeze
     FIND_SCHEMA = <<~SQL.freeze
       SELECT pronamespace::regnamespace::text
       FROM pg_catalog.pg_proc

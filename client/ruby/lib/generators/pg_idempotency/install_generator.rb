@@ -1,0 +1,20 @@
+# The command rails generate pg_idempotency:install.
+require 'rails/generators'
+require 'rails/generators/active_record'
+require 'pg_idempotency'
+
+class PgIdempotency
+  class InstallGenerator < Rails::Generators::Base
+    include ActiveRecord::Generators::Migration
+
+    desc 'Writes a migration that installs or updates the functions and tables of pg_idempotency.'
+    source_root __dir__
+    class_option :schema, type: :string, default: Installation::SCHEMA, desc: 'The schema of a new installation'
+    class_option :database, type: :string, aliases: '--db', desc: 'The database with the keys, if you have several'
+
+    # Rails refuses a second migration with the same name, and a newer gem needs one.
+    def write_migration
+      migration_template 'migration.rb.tt', File.join(db_migrate_path, "install_pg_idempotency_#{Installation.digest}.rb")
+    end
+  end
+end

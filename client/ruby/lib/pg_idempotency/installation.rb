@@ -1,0 +1,66 @@
+# Installs the functions and tables from schema.sql, and finds them in a database.
+require 'digest'
+
+class PgIdempotency
+  class Installation
+    SCHEMA = 'idempotency'.freeze
+    FILE = File.expand_path('../../schema.sql', __dir__)
+    PLAIN_SQL = /^-- The packages run the text between this line and COMMIT[^\n]*\n(.*)^COMMIT;/m
+    FIND = <<~SQL.freeze
+      SELECT nspname, nspname = ANY (pg_catalog.current_schemas(false)) AS is_visible
+      FROM pg_catalog.pg_proc
+      JOIN pg_catalog.pg_namespace AS n ON n.oid = pronamespace
+      WHERE proname = 'idempotency_open'
+      ORDER BY is_visible DESC, nspname = 'idempotency' DESC
+      LIMIT 1
+    SQL
+    # A table principals is that of the application if it has made it, or has added a column.
+    TABLES = <<~SQL.freeze
+      SELECT relname
+      FROM pg_catalog.pg_class AS c
+      JOIN pg_catalog.pg_namespace AS n ON n.oid = relnamespace
+      WHERE nspname = $1 AND relkind IN ('r', 'p') AND pg_catalog.pg_table_is_visible(c.oid) AND (
+        relname IN ('idempotency_keys', 'idempotency_settings')
+        OR pg_catalog.pg_partition_root(c.oid) IN (
+          SELECT oid FROM pg_catalog.pg_class WHERE relname = 'idempotency_keys' AND relnamespace = n.oid)
+        OR relname = 'principals'
+          AND pg_catalog.obj_description(c.oid, 'pg_class') LIKE '% requests; idempotency keys %'
+          AND NOT EXISTS (SELECT FROM pg_catalog.pg_attribute WHERE attrelid = c.oid AND attnum > 1 AND NOT attisdropped))
+    SQL
+
+    def self.run(connection, schema)
+      unless connection.respond_to?(:raw_connection) && connection.raw_connection.is_a?(PG::Connection)
+        raise ArgumentError, "pg_idempotency needs PostgreSQL and the gem pg, but the adapter is #{connection.adapter_name}."
+      end
+
+      connection.transaction do
+        connection.execute("SET LOCAL idempotency_migrate.new_schema = #{connection.quote(schema.to_s)}")
+        connection.execute("SET LOCAL idempotency_migrate.edition = 'any'")
+        connection.execute(text)
+      end
+    end
+
+    def self.text = File.read(FILE, encoding: Encoding::UTF_8)[PLAIN_SQL, 1]
+
+    # It changes when the gem has something new to install.
+    def self.digest = Digest::SHA256.hexdigest(text)[0, 8]
+
+    # Returns nil if the database has none.
+    def self.find(connection)
+      schema, is_visible = connection.select_rows(FIND, 'SCHEMA').first
+      schema && new(schema, is_visible, connection.select_values(TABLES.sub('$1') { connection.quote(schema) }, 'SCHEMA'))
+    end
+
+    # tables has the names of those that the installation has made, if the search path finds them.
+    attr_reader :schema, :tables
+
+    def initialize(schema, is_visible, tables)
+      @schema = schema
+      @is_visible = is_visible
+      @tables = tables
+    end
+
+    # Whether its schema is in the search path.
+    def visible? = @is_visible
+  end
+end

@@ -1,0 +1,99 @@
+# PgIdempotency.install, and the databases that Rails builds from db/schema.rb.
+require_relative 'test_helper'
+
+class InstallTest < RequestTest
+  class OtherRecord < ActiveRecord::Base
+    self.abstract_class = true
+  end
+
+  PLACE = "SELECT pronamespace::regnamespace::text FROM pg_proc WHERE proname = 'idempotency_open'".freeze
+
+  def teardown
+    OtherRecord.remove_connection
+    super
+  end
+
+  def test_a_second_installation_keeps_the_keys
+    key = new_key
+    PgIdempotency.install(new_database)
+    send_request(key)
+    PgIdempotency.install(connection)
+    assert_equal [%w[idempotency], 'true'], [connection.select_values(PLACE), send_request(key)['Idempotent-Replay']]
+  end
+
+  def test_it_is_part_of_the_transaction_of_the_caller
+    new_database.transaction do
+      PgIdempotency.install(connection)
+      raise ActiveRecord::Rollback
+    end
+    assert_empty connection.select_values(PLACE)
+  end
+
+  def test_an_owner_who_cannot_create_the_extension_gets_the_functions
+    new_database.execute("CREATE ROLE owner CREATEROLE; GRANT CREATE ON DATABASE #{connection.current_database} TO owner; SET ROLE owner")
+    PgIdempotency.install(connection, schema: 'Our keys')
+    assert_equal [[%("Our keys")], 201], [connection.select_values(PLACE), send_request.status]
+    assert_includes dump, %(PgIdempotency.install(connection, schema: "Our keys"))
+  end
+
+  def test_another_database_is_refused_by_name
+    error = assert_raises(ArgumentError) { PgIdempotency.install(Struct.new(:adapter_name).new('SQLite')) }
+    assert_match(/needs PostgreSQL.*SQLite/, error.message)
+  end
+
+  def test_schema_rb_has_one_line_for_the_installation
+    PgIdempotency.install(new_database)
+    assert_equal [%(  PgIdempotency.install(connection, schema: "idempotency")\n)], dump.lines.grep(/idempotency|principals/i)
+  end
+
+  def test_schema_rb_of_a_database_without_an_installation_has_no_such_line
+    new_database
+    refute_match(/idempotency/i, dump)
+  end
+
+  def test_a_table_in_schema_rb_can_refer_to_our_principals
+    PgIdempotency.install(new_database, schema: 'public')
+    connection.execute('CREATE TABLE orders (buyer uuid REFERENCES principals)')
+    assert_equal %w[orders], dump.scan(/create_table "(\w+)"/).flatten
+    assert_same_after_loading
+  end
+
+  def test_schema_rb_keeps_the_principals_of_the_application
+    new_database.execute('CREATE TABLE principals (id uuid PRIMARY KEY, name text)')
+    PgIdempotency.install(connection, schema: 'public')
+    assert_same_after_loading
+    assert_equal [%w[principals], %w[id name]], [connection.foreign_keys('idempotency_keys').map(&:to_table), connection.columns('principals').map(&:name)]
+  end
+
+  def test_the_generated_migration_reaches_the_test_database
+    Dir.mktmpdir do |root|
+      Server.run({ 'DATABASE_URL' => nil, 'RAILS_ENV' => 'development' }, RbConfig.ruby, File.join(__dir__, 'support/new_application.rb'), chdir: root)
+      assert_equal 1, Dir[File.join(root, 'db/migrate/*')].size
+    end
+    OtherRecord.establish_connection('postgresql:///new_test')
+    assert_equal [%w[idempotency], 201], [connection.select_values(PLACE), send_request.status]
+  end
+
+  private
+
+  def connection = OtherRecord.connection
+  def send_request(key = new_key) = post(app: rack_app(connection_class: OtherRecord.name), key: key)
+  def dump = StringIO.new.tap { |stream| connection.create_schema_dumper({}).dump(stream) }.string
+
+  def new_database
+    name = "install_#{SecureRandom.hex(4)}"
+    OBSERVER.exec("CREATE DATABASE #{name}")
+    OtherRecord.establish_connection("postgresql:///#{name}")
+    connection
+  end
+
+  # Schema.define would use the database of the other tests, so this runs its block.
+  def assert_same_after_loading
+    text = dump
+    target = new_database
+    schema = ActiveRecord::Schema.new
+    schema.define_singleton_method(:connection) { target }
+    schema.suppress_messages { schema.instance_eval(text[/ do\n(.*)^end/m, 1]) }
+    assert_equal [text, 201], [dump, send_request.status]
+  end
+end
