@@ -116,6 +116,13 @@ class RoutesTest < RequestTest
     assert_raises(ArgumentError) { rack_app(header: 'Request Key:') }
   end
 
+  def test_the_rules_of_the_readme
+    config = Struct.new(:middleware).new(ActionDispatch::MiddlewareStack.new)
+    Struct.new(:config).new(config).instance_eval(readme_block('routes: {'))
+    warden = Struct.new(:user).new(Item.new(id: 7))
+    assert_equal 400, post('/orders/1/payments.json', app: config.middleware.build(Shop.routes), key: nil, env: { 'warden' => warden }).status
+  end
+
   private
 
   def with_rules(rules) = routes_with(routes: { '/**' => rules })

@@ -10,6 +10,7 @@ class PgIdempotency
     RACK_3 = Rack.release.to_i >= 3
     Headers = RACK_3 ? Rack::Headers : Rack::Utils::HeaderHash
     COOKIE_LISTS = %i[@cookies @set_cookies @delete_cookies].freeze
+    PATH_PARAMETERS = 'action_dispatch.request.path_parameters'.freeze
     PARSED_REQUEST = %w[rack.request.form action_dispatch.request.].freeze
 
     module_function
@@ -44,8 +45,16 @@ class PgIdempotency
 
     # Such as "orders#create". Rails knows it after it has called the controller.
     def controller_action(env)
-      names = env['action_dispatch.request.path_parameters']&.values_at(:controller, :action)
+      names = env[PATH_PARAMETERS]&.values_at(:controller, :action)
       names&.compact.presence&.join('#')
+    end
+
+    # The controller can then render again.
+    def replace_response(controller, headers)
+      response = controller.response.class.new(200, Headers[headers])
+      response.request = controller.request
+      controller.set_response!(response)
+      controller.instance_variable_set(:@_response_body, nil)
     end
 
     def request_id(env) = env['action_dispatch.request_id']

@@ -1,9 +1,45 @@
 # The methods that requests, controllers and views of Rails get.
+require 'pg_idempotency/controller_exchange'
 require 'pg_idempotency/form'
+require 'pg_idempotency/options'
 
 class PgIdempotency
+  # The callbacks of a controller with the line idempotent.
+  module Callbacks
+    # The transaction has shown its error to rescue_from already.
+    def rescue_with_handler(error)
+      super unless error.equal?(@_idempotency&.offered_error)
+    end
+
+    private
+
+    def claim_idempotency_key(&rest)
+      @_idempotency = ControllerExchange.new(self, idempotency_options, &rest)
+      @_idempotency.run
+    end
+
+    # Rails halts after a before_action if there is a response.
+    def idempotency_response = nil
+
+    # Without it, a second yield could begin after a conditional around_action, and not halt.
+    def after_idempotency_response = yield
+  end
+
   # Extends the classes of controllers.
   module Controller
+    # Claims the key here, so put it after the callbacks that authenticate. It takes the options of
+    # the middleware, and principal, tenant and action run in the controller:
+    #
+    #   idempotent principal: -> { current_user&.id }
+    def idempotent(principal:, **options)
+      checked = Options.of(principal: principal, **options)
+      include Callbacks
+      private define_method(:idempotency_options) { checked }
+      around_action :claim_idempotency_key
+      before_action :idempotency_response
+      around_action :after_idempotency_response
+    end
+
     # These actions run in steps, and need a key. It takes the options of before_action:
     #
     #   in_steps only: :create

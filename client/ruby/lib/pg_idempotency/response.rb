@@ -54,7 +54,7 @@ class PgIdempotency
     def self.read(status, headers, body, log:)
       buffer = Buffer.new(log)
       body.respond_to?(:each) ? body.each { |part| buffer.write(part) } : body.call(buffer)
-      response = new(status.to_i, headers.to_h, buffer.string)
+      response = new(status.to_i, headers.to_h, buffer.string, from_handler: true)
       # Rails gives "head :ok" the type of a page.
       BODY_HEADERS.each { |name| response.headers.delete(name) } if buffer.string.empty?
       response
@@ -77,7 +77,8 @@ class PgIdempotency
     # Whether it has a one-time secret, and whether its handler had steps.
     attr_writer :secret, :effect
 
-    def initialize(status, headers, body)
+    def initialize(status, headers, body, from_handler: false)
+      @from_handler = from_handler
       @status = status
       @headers = Compat::Headers[headers]
       @body = body
@@ -85,6 +86,7 @@ class PgIdempotency
       @effect = false
     end
 
+    def from_handler? = @from_handler
     def error? = status >= 400
 
     # No route has matched, so another application may get the request.
