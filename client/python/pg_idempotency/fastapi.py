@@ -5,9 +5,9 @@ import contextlib
 import dataclasses
 import functools
 import inspect
-from typing import Any, Awaitable, Callable, Coroutine
+from typing import Any, Callable, Coroutine, Union
 
-from fastapi import Request, Response
+from fastapi import Request, Response, params
 from fastapi.exceptions import RequestValidationError
 from fastapi.routing import APIRoute
 from sqlalchemy.ext.asyncio import AsyncEngine, AsyncSession
@@ -15,37 +15,46 @@ from sqlalchemy.orm import sessionmaker
 from starlette.concurrency import run_in_threadpool
 from starlette.exceptions import HTTPException
 
-from pg_idempotency import asgi, messages, private, sessions
+from pg_idempotency import asgi, messages, private, sessions, threads
 from pg_idempotency.exchange import NO_USER, Exchange
+from pg_idempotency.failure import Doomed
+from pg_idempotency.fastapi_dependency import Dependency
+from pg_idempotency.fastapi_routing import Endpoint, WrapRoutes
 from pg_idempotency.forms import LATE_FIELD
+from pg_idempotency.log import warn_once
 from pg_idempotency.loop_runner import LoopRunner
 from pg_idempotency.messages import SAFE_METHODS, HandlerResponse, KeyedRequest, WholeBody
+from pg_idempotency.messages import is_refusal
 from pg_idempotency.routes import HEADER, RouteOptions, Routes, Rules, checked_header
 from pg_idempotency.sqlalchemy import EngineDatabase, share
 
-Endpoint = Callable[[Request], Awaitable[Response]]
+Source = Union[Callable[[Any], object], params.Depends]  # of a principal or a tenant
+OTHER_ROUTE = (
+    "got an Idempotency-Key, which has no effect, because this is not a plain route of FastAPI. "
+    "Make it one, or give it the rule exclude."
+)
 LARGE_BODY = 2**14  # bytes, whose fingerprint would stall the event loop
 
 
 @dataclasses.dataclass(frozen=True)
 class Options:
     database: EngineDatabase
-    principal: Callable[[Any], object]
+    principal: Callable[[Any], object] | Dependency
     location: Callable[[Any], str | None]
     transaction_without_key: bool
     routes: Routes
-    tenant: Callable[[Any], object]
+    tenant: Callable[[Any], object] | Dependency
     header: str
 
 
 def idempotency(
     engine: Any,
-    principal: Callable[[Any], object],
+    principal: Source,
     location: Callable[[Any], str | None] = lambda request: None,
     transaction_without_key: bool = True,
     *,
     routes: RouteOptions | None = None,
-    tenant: Callable[[Any], object] = lambda request: None,
+    tenant: Source = lambda request: None,
     header: str = HEADER,
 ) -> tuple[Any, type[APIRoute]]:
     """Returns a session maker and a route class.
@@ -61,31 +70,86 @@ def idempotency(
     returns an id that separates the keys of equal users, or None. header replaces the name
     Idempotency-Key. An invalid pattern, rule or name raises ValueError.
     """
-    is_async = isinstance(engine, AsyncEngine)
-    database = share(engine.sync_engine if is_async else engine, is_async)
-    options = Options(
-        database,
-        principal,
-        location,
-        transaction_without_key,
-        Routes(routes),
-        tenant,
-        checked_header(header),
-    )
+    options = _options(engine, principal, location, transaction_without_key, routes, tenant, header)
 
     class Route(APIRoute):
+        has_idempotency = True
+
         def get_route_handler(self) -> Callable[[Request], Coroutine[Any, Any, Response]]:
-            endpoint = super().get_route_handler()
-            needs_threads = not is_async and not _is_coroutine_function(self.endpoint)
+            return _wrapped(options, self, super().get_route_handler())
 
-            async def respond(request: Request) -> Response:
-                return await Call(options, self, endpoint, request, needs_threads).respond()
+    return _session_maker(engine), Route
 
-            return respond
 
-    if is_async:
-        return sessionmaker(engine, class_=AsyncSession, expire_on_commit=False), Route
-    return sessionmaker(engine), Route
+def protect(
+    app: Any,
+    engine: Any,
+    principal: Source,
+    *,
+    location: Callable[[Any], str | None] = lambda request: None,
+    transaction_without_key: bool = False,
+    routes: RouteOptions | None = None,
+    tenant: Source = lambda request: None,
+    header: str = HEADER,
+) -> Any:
+    """Makes all routes of an application follow the header, also those of included routers.
+
+    Returns a session maker. Other sessions of the engine work too. Call it before the application
+    starts. The options are those of idempotency().
+
+    principal and tenant are functions of the request, or Depends(function). A dependency returns an
+    id, or an object with the attribute id. If that of the principal refuses the request with a 4xx,
+    the key has no effect.
+    """
+    options = _options(engine, principal, location, transaction_without_key, routes, tenant, header)
+    wrap, on_miss = functools.partial(_wrapped, options), functools.partial(_warn_of_miss, options)
+    app.add_middleware(WrapRoutes, wrap=wrap, on_miss=on_miss)
+    return _session_maker(engine)
+
+
+def _options(
+    engine: Any,
+    principal: Source,
+    location: Callable[[Any], str | None],
+    transaction_without_key: bool,
+    routes: RouteOptions | None,
+    tenant: Source,
+    header: str,
+) -> Options:
+    is_async = isinstance(engine, AsyncEngine)
+    return Options(
+        database=share(engine.sync_engine if is_async else engine, is_async),
+        principal=Dependency(principal) if isinstance(principal, params.Depends) else principal,
+        location=location,
+        transaction_without_key=transaction_without_key,
+        routes=Routes(routes),
+        tenant=Dependency(tenant) if isinstance(tenant, params.Depends) else tenant,
+        header=checked_header(header),
+    )
+
+
+def _session_maker(engine: Any) -> Any:
+    if isinstance(engine, AsyncEngine):
+        return sessionmaker(engine, class_=AsyncSession, expire_on_commit=False)
+    return sessionmaker(engine)
+
+
+def _wrapped(
+    options: Options, route: APIRoute, endpoint: Endpoint
+) -> Callable[[Request], Coroutine[Any, Any, Response]]:
+    needs_threads = not options.database.is_async and not _is_coroutine_function(route.endpoint)
+
+    async def respond(request: Request) -> Response:
+        return await Call(options, route, endpoint, request, needs_threads).respond()
+
+    return respond
+
+
+def _warn_of_miss(options: Options, request: Request) -> None:
+    if request.method in SAFE_METHODS or options.header not in request.headers:
+        return
+    if not options.routes.rules_for(request.method, asgi.path_of(request)).exclude:
+        warn_once(f"{request.method} {request.scope['path']}", OTHER_ROUTE)
 
 
 class Call:
@@ -103,6 +167,7 @@ class Call:
         self._endpoint = endpoint
         self._request = request
         self._needs_threads = needs_threads
+        self._path = route.path_format
         self._has_body = route.body_field is not None
         self._admission = contextlib.AsyncExitStack()
         self._form_keys: list[str] = []
@@ -148,7 +213,7 @@ class Call:
         self._form_keys = await asgi.form_keys_of(request)
         if not exchange.route.wants_key(header, self._form_keys):
             return None
-        user = exchange.user_of(await self._ask(self._options.principal))
+        user = exchange.user_of(await self._principal())
         if user is None:
             if header or any(self._form_keys):
                 exchange.log.warn(NO_USER)
@@ -168,9 +233,32 @@ class Call:
             is_large = len(described.body or b"") > LARGE_BODY
             return await run_in_threadpool(build) if is_large else build()
 
-    async def _ask(self, function: Callable[[Any], object]) -> object:
-        result = function(self._request)
-        return await result if inspect.isawaitable(result) else result
+    async def _principal(self) -> object:
+        """If a dependency refuses the request, the route decides, because it may be public."""
+        principal = self._options.principal
+        if not isinstance(principal, Dependency):
+            return await self._ask(principal)
+        await self._request.body()  # a body that is too large is no refusal
+        try:
+            return await self._ask(principal)
+        except Exception as error:
+            if not is_refusal((await _handle(self._request, error)).status_code):
+                raise
+            return None
+
+    async def _ask(self, source: Callable[[Any], object] | Dependency) -> object:
+        if not isinstance(source, Dependency):
+            result = source(self._request)
+            return await result if inspect.isawaitable(result) else result
+        await self._request.body()  # a slow client must keep nobody out
+        try:
+            if self._options.database.is_async:
+                return await source.solve(self._request, self._path)
+            async with threads.admitted():
+                return await source.solve(self._request, self._path)
+        except Doomed as error:
+            self._exchange.log.error(str(error))
+            raise
 
     async def _run_without_transaction(self) -> Response:
         """A dependency that yields may commit after the response. The hooks wait for that."""

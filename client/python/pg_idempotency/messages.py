@@ -121,6 +121,11 @@ class Response:
         return response
 
 
+def is_refusal(status: int) -> bool:
+    """Whether an authentication has found no user. After a failure, it may find one next time."""
+    return status < 500 and status not in (408, 429)
+
+
 def phrase_of(status: int) -> str:
     """The phrase of a status (RFC 9110 section 15). Python has older ones for two of them."""
     newer = {413: "Content Too Large", 422: "Unprocessable Content"}

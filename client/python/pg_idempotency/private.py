@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import sys
 from typing import Any, Callable, Iterator, Mapping, Protocol
 
 # Django
@@ -181,3 +182,27 @@ def starlette_set_receive(request: Any, receive: Any) -> None:
 
 def starlette_send(request: Any) -> Any:
     return request._send
+
+
+def fastapi_as_included(route: Any, scope: Mapping[str, Any]) -> Any:
+    """The route with the prefix and the dependencies of its routers. Old versions make a copy."""
+    context = scope.get("fastapi", {}).get("effective_route_context")
+    return context if context is not None and context.original_route is route else route
+
+
+def fastapi_has_own_app(included: Any) -> bool:
+    """Whether the ASGI application of a route is still the one that FastAPI has made."""
+    is_framework = included.app.__module__.startswith(("fastapi.", "starlette."))
+    return bool(is_framework) and not hasattr(included.app, "__wrapped__")
+
+
+def fastapi_app(route: Any, included: Any, wrap: Callable[[Any], Any]) -> Any:
+    """Makes that application again, with a wrapper around its handler."""
+    routing = sys.modules["fastapi.routing"]
+    with contextlib.ExitStack() as stack:
+        if included is not route:
+            variable = routing._effective_route_context_var
+            stack.callback(variable.reset, variable.set(included))
+        app = routing.request_response(wrap(route.get_route_handler()))
+    limit = getattr(included, "max_body_size", None)
+    return app if limit is None else routing.wrap_app_with_body_limit(app, limit)

@@ -1,0 +1,54 @@
+"""A principal or a tenant that comes from Depends(). It is solved before the key is claimed."""
+from __future__ import annotations
+
+import contextlib
+import uuid
+from typing import Any
+
+from fastapi import Request, Response
+from fastapi.routing import APIRoute
+
+from pg_idempotency import asgi, private
+from pg_idempotency.failure import Doomed
+from pg_idempotency.fastapi_routing import Endpoint
+
+RESULT = "pg_idempotency.result"  # in the scope
+
+
+class Dependency:
+    """FastAPI solves it as it would for an endpoint, with overrides and parameters of the path."""
+
+    def __init__(self, depends: Any) -> None:
+        self._depends = depends
+        self._handlers: dict[tuple[Any, str], Endpoint] = {}  # by application and path
+
+    async def solve(self, request: Request, path: str) -> object:
+        """Returns the id. Dependencies that yield have ended by then."""
+        key = request.app, path
+        if key not in self._handlers:
+            self._handlers[key] = self._handler_for(*key)
+        again = asgi.again(request, await request.body())
+        copy = Request(dict(request.scope), again.receive)
+        async with contextlib.AsyncExitStack() as stack:
+            private.fastapi_set_stack(copy, stack)
+            await self._handlers[key](copy)
+        return _checked(copy.scope[RESULT])
+
+    def _handler_for(self, app: Any, path: str) -> Endpoint:
+        async def endpoint(request: Request, idempotency_result: Any = self._depends) -> Response:
+            request.scope[RESULT] = getattr(idempotency_result, "id", idempotency_result)
+            return Response()
+
+        route = APIRoute(path, endpoint, methods=["POST"], dependency_overrides_provider=app)
+        handler: Endpoint = route.get_route_handler()
+        return handler
+
+
+def _checked(result: object) -> object:
+    """The text of a model or of the claims of a token can change between two retries."""
+    if result is None or isinstance(result, (str, int, uuid.UUID)):
+        return result
+    raise Doomed(
+        f"The dependency for the principal or the tenant returned a {type(result).__name__}. "
+        "Return an id, an object with the attribute id, or None."
+    )
