@@ -165,6 +165,21 @@ if(IDEMPOTENCY_TOOLS)
   target_link_libraries(idempotency-doctor PRIVATE idempotency CLI11::CLI11 nlohmann_json::nlohmann_json)
   install(TARGETS idempotency-doctor)
   install(FILES tools/idempotency-doctor.1 tools/idempotency-fingerprint.1 tools/idempotency-openapi.1 DESTINATION ${CMAKE_INSTALL_MANDIR}/man1)
+
+  # make demo goes without Boost, which takes long to install.
+  find_path(BEAST_HEADERS boost/beast.hpp)
+  if(BEAST_HEADERS)
+    add_executable(idempotency-verify tools/idempotency_verify.cpp tools/verify/application.cpp tools/verify/proxy.cpp tools/verify/report.cpp
+      tools/verify/trials.cpp tools/verify/verdict.cpp tools/verify/watch.cpp)
+    target_compile_definitions(idempotency-verify PRIVATE IDEMPOTENCY_VERSION="${PROJECT_VERSION}")
+    target_compile_options(idempotency-verify PRIVATE -O0) # it waits for the application, and builds in half the time
+    target_include_directories(idempotency-verify SYSTEM PRIVATE ${BEAST_HEADERS})
+    target_link_libraries(idempotency-verify PRIVATE idempotency CLI11::CLI11 nlohmann_json::nlohmann_json)
+    install(TARGETS idempotency-verify)
+    install(FILES tools/idempotency-verify.1 DESTINATION ${CMAKE_INSTALL_MANDIR}/man1)
+  else()
+    message(STATUS "idempotency-verify is left out, because it needs the headers of Boost")
+  endif()
 endif()
 
 if(NOT PROJECT_IS_TOP_LEVEL)

@@ -41,6 +41,7 @@ check recipes       600  tests/docs/recipes.py
 check migrations    600  tests/operations/migrations.sh
 check install      1800  tests/packaging/install.sh
 check rails         600  tests/conformance/run.sh rails
+check verify        600  tests/tools/verify/run.sh
 check fingerprint   300  tests/tools/fingerprint.sh
 check rails.package 600  ruby client/ruby/test/all.rb
 check lint          600  tests/static/lint.sh

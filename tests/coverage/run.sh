@@ -15,7 +15,7 @@ mkdir -p "$build"
 find "$build" -name '*.gcda' -delete
 { cmake -S client -B "$build" -DIDEMPOTENCY_TESTS=ON -DCMAKE_UNITY_BUILD=ON -DCMAKE_BUILD_TYPE=None -DCMAKE_CXX_FLAGS="-O0 $flags" -DCMAKE_C_FLAGS="-O0 $flags" &&
   cmake --build "$build" --parallel "$jobs" --target unit_tests idempotency-doctor idempotency-fingerprint idempotency-openapi \
-    orders_server integration_tests; } >"$work/log" 2>&1 || { tail -n 100 "$work/log"; exit 1; }
+    idempotency-verify orders_server integration_tests; } >"$work/log" 2>&1 || { tail -n 100 "$work/log"; exit 1; }
 
 # The extension is built in a copy of the sources. Its counts are written by the server's user, so to a folder that is open to him.
 copy=$(realpath "$build")/server
@@ -36,6 +36,7 @@ IDEMPOTENCY_TEST_CONNINFO=$conninfo test_that 'integration' "$build/tests/integr
 test_that 'fingerprint' tests/tools/fingerprint.sh
 test_that 'openapi' tests/tools/openapi/run.sh
 test_that 'doctor' tests/tools/doctor/run.sh
+test_that 'verify' tests/tools/verify/run.sh
 # A backend writes its counts when its session ends.
 tests/support/cluster.sh restart "$cluster"
 cp -r "$work/counts$copy/." "$copy/"

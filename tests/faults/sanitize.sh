@@ -63,17 +63,18 @@ if want server; then
 fi
 if want client; then
   compile "$build/asan" address,undefined unit_tests idempotency-fingerprint idempotency-openapi orders_server contract_server integration_tests \
-    conformance_tests
+    conformance_tests idempotency-verify
   export UBSAN_OPTIONS=print_stacktrace=1
   test_that 'unit, client' "$build/asan/tests/unit_tests"
   test_that 'integration, client' "$build/asan/tests/integration_tests"
   test_that 'conformance, orders server' env BUILD="$build/asan" tests/conformance/run.sh cpp
   test_that 'conformance, adapters' env BUILD="$build/asan" tests/conformance/run.sh adapters
   test_that 'openapi' env BUILD="$build/asan" tests/tools/openapi/run.sh
+  test_that 'verify' env BUILD="$build/asan" tests/tools/verify/run.sh
   test_that 'mutated descriptions' tests/faults/fuzz/openapi.py "$build/asan/idempotency-openapi" 60
 fi
 if want threads; then
-  compile "$build/tsan" thread orders_server contract_server integration_tests conformance_tests
+  compile "$build/tsan" thread orders_server contract_server integration_tests conformance_tests idempotency-verify
   # The HTTP library is not instrumented, so it is not seen that its local constants are made before they are read. What it calls of
   # ours is judged all the same.
   echo 'called_from_lib:libcpp-httplib.so' >"$work/suppressions"
@@ -81,6 +82,7 @@ if want threads; then
   test_that 'pool, stage and concurrency, threads' "$build/tsan/tests/integration_tests" --gtest_filter='Pool*:OwnSource*:InProgress*'
   test_that 'conformance, threads' env BUILD="$build/tsan" tests/conformance/run.sh cpp
   test_that 'adapters, threads' env BUILD="$build/tsan" tests/conformance/run.sh adapters
+  test_that 'verify, threads' env BUILD="$build/tsan" tests/tools/verify/run.sh
 fi
 if want server; then
   test_that 'no crash in the server log' tests/support/cluster.sh stop "$cluster"

@@ -54,7 +54,7 @@ missing_headers() {
 }
 tools() {
   local tool=$work/root/usr/bin name
-  for name in idempotency-doctor idempotency-fingerprint idempotency-openapi; do
+  for name in idempotency-doctor idempotency-fingerprint idempotency-openapi idempotency-verify; do
     "$tool/$name" --help && [ -e "$work/root/usr/share/man/man1/$name.1" ] || return 1
   done
 }

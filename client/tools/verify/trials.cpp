@@ -1,0 +1,65 @@
+// Gives each write a key, sends it again, and notes the verdict.
+#include "trials.hpp"
+
+#include <chrono>
+#include <future>
+#include <random>
+
+#include "core/uuid.hpp"
+
+namespace verify {
+namespace {
+
+/// A UUID of version 7, which each key_format accepts (RFC 9562 section 5.7).
+std::string new_key() {
+    using namespace std::chrono;
+    const auto now = duration_cast<milliseconds>(system_clock::now().time_since_epoch()).count();
+    std::random_device random;
+    idempotency::Uuid key;
+    for (std::size_t index = 0; index < key.bytes.size(); ++index) {
+        key.bytes[index] =
+            index < 6 ? static_cast<std::uint8_t>(now >> (40 - 8 * index)) : static_cast<std::uint8_t>(random());
+    }
+    key.bytes[6] = static_cast<std::uint8_t>(0x70 | (key.bytes[6] & 0x0F));
+    key.bytes[8] = static_cast<std::uint8_t>(0x80 | (key.bytes[8] & 0x3F));
+    return key.to_string();
+}
+
+}  // namespace
+
+Trials::Trials(const Application& application, Watch& watch, Report& report, TrialOptions options)
+    : application_(application), watch_(watch), report_(report), options_(std::move(options)) {}
+
+Response Trials::run(Request request) {
+    if (request.count(options_.header) == 0) {
+        request.set(options_.header, new_key());
+    }
+    request.erase(http::field::accept_encoding);  // the same body can have different compressed bytes
+    const std::lock_guard lock(turn_);
+    try {
+        const Observation observation = observe(request);
+        report_.add(route_of(request), judge(observation, options_.ignored_headers));
+        return observation.original();
+    } catch (const std::exception& error) {
+        report_.add(route_of(request), {Verdict::not_checked, {error.what()}});
+        throw;
+    }
+}
+
+Observation Trials::observe(const Request& request) {
+    watch_.reset();
+    std::vector<std::future<Response>> copies;
+    for (int number = 0; number < options_.copies; ++number) {
+        copies.push_back(std::async(std::launch::async, [&] { return application_.send(request); }));
+    }
+    Observation observation;
+    for (std::future<Response>& copy : copies) {
+        observation.responses.push_back(copy.get());
+    }
+    observation.before_retry = watch_.take();
+    observation.responses.push_back(application_.send(request));
+    observation.during_retry = watch_.take();
+    return observation;
+}
+
+}  // namespace verify

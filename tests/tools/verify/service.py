@@ -1,0 +1,105 @@
+"""An application with a route for each verdict of idempotency-verify."""
+import hashlib
+import threading
+import uuid
+
+import flask
+import sqlalchemy
+from pg_idempotency import in_steps
+from pg_idempotency.flask import idempotency
+
+TABLES = """
+CREATE TABLE orders (note text);
+CREATE TABLE audit (note text);
+CREATE TABLE job_queue (note text);
+CREATE TABLE users (name text PRIMARY KEY, data json);
+GRANT ALL ON orders, audit, job_queue, users TO service"""
+
+
+def principal(request):
+    return None if request.path.startswith("/guest") else "someone"
+
+
+def write(engine, table="orders"):
+    with engine.begin() as connection:
+        connection.execute(sqlalchemy.text(f"INSERT INTO {table} VALUES ('written')"))
+    return {"id": str(uuid.uuid4())}, 201
+
+
+def create_app(url):
+    app = flask.Flask(__name__)
+    engine, other = (sqlalchemy.create_engine(url, poolclass=sqlalchemy.pool.NullPool) for _ in range(2))
+    idempotency(app, engine, principal, transaction_without_key=False)
+    app.seen = []  # the headers of each request
+    app.ended = threading.Event()
+    responses, both_copies = {}, threading.Barrier(2)
+
+    def route(path, view, method="POST"):
+        app.add_url_rule(path, path, view, methods=[method])
+
+    def execute(sql):
+        with engine.begin() as connection:
+            return connection.execute(sqlalchemy.text(sql)).rowcount
+
+    @app.before_request
+    def authenticate():
+        app.seen.append(flask.request.headers)
+        if flask.request.path == "/logout" and len(app.seen) > 1:
+            flask.abort(401)
+
+    @app.after_request
+    def change(response):
+        if flask.request.path == "/new-header":
+            response.headers["X-Trace"] = uuid.uuid4().hex
+        if flask.request.path == "/new-body":
+            response.data = uuid.uuid4().hex
+        return response
+
+    def with_secret():
+        flask.request.idempotency.one_time_secret()
+        return write(engine)
+
+    @in_steps
+    def steps():
+        flask.request.idempotency.step("first", lambda: write(engine)[0])
+        return flask.request.idempotency.step("second", lambda: write(engine, "audit")[0])
+
+    def sign_up():
+        is_new = execute("INSERT INTO users VALUES ('taken') ON CONFLICT DO NOTHING")
+        return {}, 201 if is_new else 422
+
+    def by_hand():
+        """Looks for the key, and stores it later. Two copies at once both find nothing."""
+        key = flask.request.headers["Idempotency-Key"]
+        if key in responses:
+            return responses[key], 201, {"Idempotent-Replay": "true"}
+        both_copies.wait()
+        responses[key] = write(engine)[0]
+        return responses[key], 201
+
+    def upload():
+        write(engine)
+        return {"sha256": hashlib.sha256(flask.request.get_data()).hexdigest()}
+
+    def events():
+        yield "data: first\n\n"
+        app.ended.wait()
+
+    for path in "/orders", "/orders/<id>/lines", "/new-header", "/new-body", "/logout", "/guest/orders":
+        route(path, lambda **_: write(engine))
+    route("/tables/<name>", lambda name: write(engine, name))
+    route("/audited", lambda: write(other, "audit") and write(engine))
+    route("/with-job", lambda: write(other, "job_queue") and write(engine))
+    route("/emptied", lambda: {"rows": execute("TRUNCATE orders")})
+    route("/touched", lambda: {"rows": execute("UPDATE users SET name = name")})
+    route("/redirect", lambda: write(engine) and flask.redirect("/elsewhere", 307))
+    route("/search", lambda: {"found": 0})
+    route("/invalid", lambda: ({"code": "out_of_stock"}, 422))
+    route("/hanging", lambda: {"ended": app.ended.wait()})
+    route("/tokens", with_secret)
+    route("/steps", steps)
+    route("/guest/sign-up", sign_up)
+    route("/guest/by-hand", by_hand)
+    route("/upload", upload, "PUT")
+    route("/events", lambda: flask.Response(events(), mimetype="text/event-stream"), "GET")
+    return app

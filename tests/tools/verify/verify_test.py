@@ -1,0 +1,263 @@
+"""idempotency-verify, between a client and the service of service.py."""
+import contextlib
+import hashlib
+import json
+import os
+import pathlib
+import re
+import shlex
+import signal
+import socket
+import subprocess
+import threading
+
+import psycopg2
+import pytest
+import requests
+import service
+import werkzeug.serving
+
+TOOL = os.environ["VERIFY"]
+FLAG = "--database-is-for-tests"
+MANUAL = (pathlib.Path(__file__).parents[3] / "docs/verify.md").read_text()
+OUR_OBJECTS = """SELECT (SELECT count(*) FROM pg_namespace WHERE nspname = 'idempotency_verify')
+  + (SELECT count(*) FROM pg_trigger WHERE tgname LIKE 'idempotency\\_verify%')"""
+
+
+def sql(statement):
+    with contextlib.closing(psycopg2.connect("")) as connection, connection, connection.cursor() as cursor:
+        cursor.execute(statement)
+        return cursor.fetchone()[0] if cursor.description else None
+
+
+@pytest.fixture
+def edition():
+    return "extension"
+
+
+@pytest.fixture
+def app(edition, monkeypatch):
+    monkeypatch.setenv("PGDATABASE", edition)
+    sql("DROP TABLE IF EXISTS orders, audit, job_queue, users, later")
+    sql(service.TABLES)
+    app = service.create_app(f"postgresql+psycopg2://service@/{edition}")
+    server = werkzeug.serving.make_server("127.0.0.1", 0, app, threaded=True)
+    threading.Thread(target=server.serve_forever, args=[0.01]).start()
+    app.url = f"http://127.0.0.1:{server.port}"
+    yield app
+    app.ended.set()
+    server.shutdown()
+
+
+class Proxy:
+    def __init__(self, arguments):
+        self.process = subprocess.Popen([TOOL, *arguments], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+        line = self.process.stderr.readline()
+        assert "listening on http://127.0.0.1:" in line
+        self.url = line.split()[-1]
+
+    def post(self, path, **options):
+        return requests.post(self.url + path, allow_redirects=False, **options)
+
+    def stop(self, number=signal.SIGINT):
+        """Returns the exit status and all further output."""
+        self.process.send_signal(number)
+        out, errors = self.process.communicate()
+        assert "Sanitizer" not in errors and "runtime error" not in errors
+        return self.process.returncode, out + errors
+
+    def verdicts(self):
+        status, out = self.stop()
+        report = json.loads(out)
+        assert status == (0 if report["passed"] else 1)
+        return [(line["route"], line["verdict"], line["details"]) for line in report["routes"]]
+
+
+@pytest.fixture
+def start(app):
+    proxies = []
+
+    def start(*options, url=app.url):
+        proxies.append(Proxy([FLAG, *options, url]))
+        return proxies[-1]
+
+    yield start
+    for proxy in proxies:
+        if proxy.process.poll() is None:
+            proxy.stop()
+
+
+def run(*arguments):
+    return subprocess.run([TOOL, *arguments], capture_output=True, text=True)
+
+
+VERDICTS = {
+    "/orders": ("protected", []),
+    "/steps": ("protected", []),
+    "/tokens": ("protected", []),
+    "/emptied": ("protected", []),
+    "/guest/orders": ("ran twice", ["public.orders"]),
+    "/guest/sign-up": ("ran twice", ["public.users"]),
+    "/audited": ("wrote outside", ["public.audit"]),
+    "/new-header": ("replay differs", ["header X-Trace"]),
+    "/new-body": ("replay differs", ["body"]),
+    "/redirect": ("refused", ["status 500"]),
+    "/search": ("wrote nothing", []),
+    "/invalid": ("wrote nothing", []),
+    "/touched": ("wrote nothing", []),
+}
+
+
+@pytest.mark.parametrize("edition, copies", [("extension", "1"), ("portable", "1"), ("extension", "4")])
+def test_each_route_gets_its_verdict(start, copies):
+    proxy = start("--json", "--copies", copies)
+    for path in VERDICTS:
+        proxy.post(path)
+    assert sorted(proxy.verdicts()) == sorted((f"POST {path}", *verdict) for path, verdict in VERDICTS.items())
+
+
+def test_retry_that_is_refused_before_its_key_is_read_differs(start):
+    proxy = start("--json")
+    proxy.post("/logout")
+    assert proxy.verdicts() == [("POST /logout", "replay differs", ["status 401 after 201"])]
+
+
+def test_copies_at_the_same_time_find_a_race(start):
+    proxy = start("--json", "--copies", "2")
+    proxy.post("/guest/by-hand")
+    assert proxy.verdicts() == [("POST /guest/by-hand", "ran twice", ["public.orders"])]
+
+
+def test_client_gets_the_first_response(start):
+    response = start("--copies", "3").post("/guest/sign-up")
+    assert (response.status_code, "Idempotent-Replay" in response.headers) == (201, False)
+
+
+def test_client_keeps_its_own_key(start):
+    proxy, headers = start(), {"Idempotency-Key": "01890a5d-ac96-7b7c-8f89-37c3d0a6c001"}
+    first, second = (proxy.post("/orders", headers=headers) for _ in range(2))
+    assert (second.json(), second.headers["Idempotent-Replay"]) == (first.json(), "true")
+
+
+def test_key_can_have_another_header(start, app):
+    start("--header", "X-Key").post("/orders")
+    assert app.seen[0]["X-Key"] == app.seen[1]["X-Key"] and "Idempotency-Key" not in app.seen[0]
+
+
+@pytest.mark.parametrize("name", ["job_queue", "public.job_queue", "job*"])
+def test_table_of_jobs_can_be_ignored(start, name):
+    proxy = start("--json", "--ignore-table", name)
+    proxy.post("/with-job")
+    assert proxy.verdicts() == [("POST /with-job", "protected", [])]
+
+
+def test_header_can_be_ignored(start):
+    proxy = start("--ignore-header", "x-trace")
+    proxy.post("/new-header")
+    assert proxy.stop()[0] == 0
+
+
+def test_table_that_the_tests_create_is_watched(start):
+    proxy = start("--json")
+    sql("CREATE TABLE later (note text); GRANT ALL ON later TO service")
+    proxy.post("/tables/later")
+    assert proxy.verdicts() == [("POST /tables/later", "protected", [])]
+
+
+def test_table_without_the_privilege_for_a_trigger_is_named(start):
+    sql("GRANT CREATE ON DATABASE extension TO service; REVOKE TRIGGER ON audit FROM service")
+    _, out = start("--conninfo", "user=service").stop()
+    assert "may not create a trigger: public.audit\n" in out
+    assert sql(OUR_OBJECTS) == 0
+
+
+@pytest.mark.parametrize("is_chunked", [False, True])
+def test_upload_arrives_unchanged(start, is_chunked):
+    body = b'--b\r\nContent-Disposition: form-data; name="f"; filename="f"\r\n\r\n' + bytes(range(256)) * 8000 + b"\r\n--b--\r\n"
+    headers = {"Content-Type": "multipart/form-data; boundary=b", "Expect": "100-continue"}
+    response = requests.put(start().url + "/upload", iter([body]) if is_chunked else body, headers=headers)
+    assert response.json() == {"sha256": hashlib.sha256(body).hexdigest()}
+
+
+def test_open_stream_holds_up_neither_a_write_nor_the_end(start, app):
+    proxy = start()
+    with requests.get(proxy.url + "/events", stream=True) as stream:
+        assert stream.raw.read(11) == b"data: first"
+        assert proxy.post("/orders").status_code == 201
+        assert proxy.stop()[0] == 0
+    assert len(app.seen) == 3
+
+
+def test_report_has_no_body_and_no_credential(start):
+    proxy = start("--conninfo", "password=hunter2")
+    for id in "hunter2@example.com", "4711", "Zx81hunter2Q":
+        proxy.post(f"/orders/{id}/lines?token=hunter2", json={"card": "hunter2"}, headers={"Authorization": "hunter2"})
+    _, out = proxy.stop()
+    assert "3 POST /orders/*/lines\n" in out and "hunter2" not in out
+
+
+def test_run_without_a_write_does_not_pass(start):
+    proxy = start()
+    proxy.post("/search")
+    status, out = proxy.stop()
+    assert status == 1 and "No request changed a table" in out
+
+
+def test_application_that_hangs_is_not_checked(start):
+    proxy = start("--json", "--timeout", "1")
+    assert proxy.post("/hanging").status_code == 502
+    assert [line[:2] for line in proxy.verdicts()] == [("POST /hanging", "not checked")]
+
+
+def test_application_that_is_down_gives_a_502(start):
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        proxy = start(url=f"127.0.0.1:{closed.getsockname()[1]}")
+        assert [requests.request(method, proxy.url).json()["status"] for method in ("GET", "POST")] == [502, 502]
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
+def test_signal_removes_the_triggers(start, number):
+    proxy = start()
+    assert sql(OUR_OBJECTS) > 0
+    proxy.stop(number)
+    assert sql(OUR_OBJECTS) == 0
+
+
+def test_next_start_removes_the_triggers_of_a_killed_run(start):
+    start().stop(signal.SIGKILL)
+    while sql("SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'"):
+        pass  # the server ends that session
+    proxy = start("--ignore-table", "*")
+    assert sql(OUR_OBJECTS) == 1
+    proxy.stop()
+    assert sql(OUR_OBJECTS) == 0
+
+
+def test_second_run_leaves_the_first_one_alone(start, app):
+    proxy = start()
+    second = run(FLAG, app.url)
+    assert (second.returncode, "another idempotency-verify" in second.stderr) == (3, True)
+    proxy.post("/orders")
+    assert proxy.stop()[0] == 0
+
+
+def test_schema_of_the_application_stays(app):
+    sql("CREATE SCHEMA idempotency_verify")
+    assert run(FLAG, app.url).returncode == 3
+    sql("DROP SCHEMA idempotency_verify")
+
+
+@pytest.mark.parametrize("arguments", [["http://127.0.0.1:1"], [FLAG], [FLAG, "https://127.0.0.1"], [FLAG, "--copies", "0", "127.0.0.1:1"]])
+def test_wrong_arguments_get_the_usage(arguments):
+    result = run(*arguments)
+    assert (result.returncode, "Usage:" in result.stderr) == (2, True)
+
+
+def test_manual_shows_a_real_report(app):
+    command, report = re.search(r"```console\n\$ idempotency-verify (.*?)\n.*?\^C\n(.*?)```", MANUAL, re.DOTALL).groups()
+    ours = {"dbname=shop_test": "", "8001": "0", "http://127.0.0.1:8000": app.url}
+    proxy = Proxy([ours.get(word, word) for word in shlex.split(command)])
+    for path in "/guest/sign-up", "/audited", "/orders", "/orders", "/orders/7/lines", "/search":
+        proxy.post(path)
+    assert proxy.stop() == (1, report)
