@@ -40,7 +40,8 @@ BEGIN
 
   CREATE FUNCTION idempotency_verify.key_tables() RETURNS SETOF regclass LANGUAGE sql STABLE AS $function$
     SELECT oid FROM pg_class
-    WHERE relname = 'idempotency_keys' AND relnamespace IN (SELECT pronamespace FROM pg_proc WHERE proname = 'idempotency_begin')
+    WHERE relname = 'idempotency_keys' AND relkind IN ('r', 'p')
+    AND relnamespace IN (SELECT pronamespace FROM pg_proc WHERE proname = 'idempotency_begin')
   $function$;
 
   CREATE FUNCTION idempotency_verify.note() RETURNS trigger
