@@ -29,12 +29,32 @@ constexpr Members::Known request_members[] = {{"user", string},
                                               {"step", string},
                                               {"form_keys", strings},
                                               {"older_fingerprints", strings},
-                                              {"create_principal", boolean}};
+                                              {"create_principal", boolean},
+                                              {"guest", boolean}};
+
+/// Visitors come and go, so they share one principal, and leave nothing behind but keys that expire.
+Uuid principal_of_guests(std::optional<std::string_view> tenant) {
+    std::vector<std::string_view> parts{"guests"};
+    if (tenant) {
+        parts.push_back(pg::utf8_of(*tenant));
+    }
+    return derived_key(parts);
+}
+
+/// The key of one guest. It keeps the time, the version and the variant of the given one, for partitions and late retries.
+Uuid key_of_guest(std::string_view guest, const Uuid& given) {
+    const std::string text = given.to_string();
+    const std::string_view parts[] = {"guest", pg::utf8_of(guest), text};
+    return *Uuid::parse(derived_key(parts).to_string().replace(0, 15, text, 0, 15).replace(19, 1, text, 19, 1));
+}
 
 Uuid principal_of(const Members& request) {
     const std::string_view user = pg::utf8_of(request.required_string("user"));
     const std::optional<Uuid> uuid = Uuid::parse(user);
     const std::optional<std::string_view> tenant = request.string("tenant");
+    if (request.boolean("guest")) {
+        return principal_of_guests(tenant);
+    }
     if (!tenant) {
         return uuid ? *uuid : Uuid::of("user", user);
     }
@@ -200,7 +220,8 @@ Next open(FunctionCallInfo fcinfo) {
     if (!key) {
         return with_response("send", invalid_key(given.value, request.string("correlation_id").value_or("")));
     }
-    return Opening(fcinfo->flinfo->fn_oid, request, principal_id, *key, given.is_form).next(previous);
+    const Uuid own_key = request.boolean("guest") ? key_of_guest(request.required_string("user"), *key) : *key;
+    return Opening(fcinfo->flinfo->fn_oid, request, principal_id, own_key, given.is_form).next(previous);
 }
 
 }  // namespace

@@ -58,7 +58,7 @@ END
 $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
-SET LOCAL idempotency_migrate.portable_hash = '1ab4b56b6beb0abdcf087fcf8027e3a5b468a64ab235cdc8b17d10698b3eef58';
+SET LOCAL idempotency_migrate.portable_hash = '39e52a0255d288c37b92a39596073af7d093244134ce4b893464b4546e202eb4';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both editions
 -- have these functions. The tables are no members of the extension, so dumps have their rows.
@@ -1384,6 +1384,7 @@ CREATE FUNCTION @extschema@.idempotency_open(request jsonb, previous json DEFAUL
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
   user_id text := request ->> 'user';
+  guest text;
   principal uuid;
   form_key text;
   given_key text;
@@ -1402,13 +1403,19 @@ BEGIN
   THEN
     PERFORM @extschema@.idempotency_check_members('request', request, '{"user": "a string", "key": "a string", "action": "a string",
       "fingerprint": "a string", "location": "a string", "correlation_id": "a string", "tenant": "a string", "ttl": "a string", "step": "a string",
-      "form_keys": "an array of strings", "older_fingerprints": "an array of strings", "create_principal": "true or false"}');
+      "form_keys": "an array of strings", "older_fingerprints": "an array of strings", "create_principal": "true or false",
+      "guest": "true or false"}');
     form_key := @extschema@.idempotency_form_key(request -> 'form_keys');
+    IF request -> 'guest' = 'true' THEN
+      guest := coalesce(nullif(user_id, ''), @extschema@.idempotency_miss_member('request', 'user'));
+    END IF;
   END IF;
   IF @extschema@.idempotency_is_uuid(user_id) THEN
     principal := user_id::uuid;
   END IF;
-  IF principal IS NULL OR request ->> 'tenant' IS NOT NULL THEN
+  IF guest IS NOT NULL THEN -- visitors come and go, so they share one principal
+    principal := @extschema@.idempotency_key(VARIADIC array_remove(ARRAY['guests', request ->> 'tenant'], NULL));
+  ELSIF principal IS NULL OR request ->> 'tenant' IS NOT NULL THEN
     user_id := coalesce(principal::text, nullif(user_id, ''), @extschema@.idempotency_miss_member('request', 'user'));
     principal := @extschema@.idempotency_key(VARIADIC array_remove(ARRAY['user', request ->> 'tenant', user_id], NULL));
   END IF;
@@ -1419,6 +1426,9 @@ BEGIN
   key := @extschema@.idempotency_key_of_header(given_key);
   IF key IS NULL THEN
     RETURN @extschema@.idempotency_with_response('send', @extschema@.idempotency_problem('validation_failed', request ->> 'correlation_id', given_key));
+  ELSIF guest IS NOT NULL THEN -- it keeps its time, its version and its variant, for partitions and late retries
+    key := overlay(overlay(@extschema@.idempotency_key('guest', guest, key::text)::text
+      PLACING left(key::text, 15) FROM 1) PLACING substr(key::text, 20, 1) FROM 20);
   END IF;
   action := coalesce(nullif(request ->> 'action', ''), @extschema@.idempotency_miss_member('request', 'action'));
   fingerprint := @extschema@.idempotency_fingerprint_of('fingerprint',

@@ -222,7 +222,7 @@ done
 test_that 'a wrong suite is seen' ends_with 2 'there is no suite' make --dry-run check-nonsense
 while IFS= read -r line; do
   test_that "in a sentence: $line" makes_sense "$line"
-done < <(in_sentences 'SELECT .*\(|CALL |ALTER [A-Z]+ [a-z]')
+done < <(in_sentences 'SELECT .*\(|CALL |ALTER [A-Z]+ [a-z]' | sed 's/idempotency\.idempotency_/idempotency_/') # this installation is in public
 while IFS= read -r line; do
   test_that "in a sentence: $line" make --dry-run "${line#make }"
 done < <(in_sentences 'make [a-z]')

@@ -15,6 +15,16 @@ SELECT open(1, '{"user": "4711", "tenant": "a"}'), close('{"status": 200}', '"of
 SELECT open(1, '{"user": "4711", "tenant": "a"}'), open(1, '{"user": "4711"}');
 SELECT open(1, '{"user": "0A000000-0000-7000-8000-000000000001", "tenant": "a"}'),
   current_setting('app.principal')::uuid = idempotency_key('user', 'a', '0a000000-0000-7000-8000-000000000001');
+-- All guests share one principal, and each has keys of its own. They keep their time and their version.
+SELECT open(2, '{"user": "first", "guest": true}'), current_setting('app.principal')::uuid = idempotency_key('guests');
+SELECT open(2, '{"user": "first", "guest": true}'), close('{"status": 200}', '1');
+SELECT open(2, '{"user": "second", "guest": true}'), close('{"status": 200}', '2');
+SELECT open(2, '{"user": "first", "guest": true}');
+SELECT count(*), bool_and(left(key::text, 15) = left(key(2)::text, 15)) FROM idempotency_keys WHERE principal_id = idempotency_key('guests');
+SELECT key FROM idempotency_keys WHERE principal_id = idempotency_key('guests') AND response_body = '1';
+-- A guest cannot pose as a user, and each tenant has guests of its own.
+SELECT open(1, '{"user": "4711", "guest": true}'), close('{"status": 200}', '3');
+SELECT open(2, '{"user": "first", "guest": true, "tenant": "a"}'), current_setting('app.principal')::uuid = idempotency_key('guests', 'a');
 RESET ROLE;
 -- The role itself cannot insert. A trigger of the table runs as its owner.
 SELECT left(try('INSERT INTO principals VALUES (key(1))', 'regress_service'), 5);

@@ -49,9 +49,14 @@ class PgIdempotency
       raise Refused, "#{route} runs in steps, so it cannot have the rule exclude."
     end
 
+    # Returns the members for idempotency_open that say who sends the request, or nil.
     def identify
       @lease ||= Lease.new(@options.pool) # before principal can take a connection
-      id_from(:principal, 'user')
+      user = id_from(:principal, 'user')
+      return { user: Keys.user(user) } if user
+
+      guest = id_from(:guest, 'visitor').to_s
+      { user: Digest::SHA256.hexdigest(guest), guest: true } unless guest.empty?
     end
 
     def id_from(option, owner)
@@ -77,7 +82,7 @@ class PgIdempotency
       @events = Events.new(action.to_s, @options.on_event, @log)
       store = Retry.new.run { Store.of(@lease, @log) }
       members = members_for(user)
-      response = store.turns.take(members.values_at(:tenant, :user, :key, :form_keys)) do
+      response = store.turns.take(members.values_at(:tenant, :guest, :user, :key, :form_keys)) do
         in_turn(KeyedTransaction.new(store, @lease, members, @events, @log, single_attempt: @rules.single_attempt))
       end
       response || in_progress
@@ -94,7 +99,7 @@ class PgIdempotency
 
     def members_for(user)
       @request.members(@rules.ignored_fields).merge(
-        user: Keys.user(user),
+        **user,
         tenant: id_from(:tenant, 'tenant')&.then { |tenant| Keys.user(tenant) },
         ttl: @rules.ttl,
         action: Request.text(@events.action),

@@ -2,14 +2,14 @@
 require 'pg_idempotency/routes'
 
 class PgIdempotency
-  Options = Struct.new(:principal, :tenant, :connection_class, :create_principals, :action,
+  Options = Struct.new(:principal, :guest, :tenant, :connection_class, :create_principals, :action,
                        :on_event, :routes, :header, keyword_init: true) do
     # Raises an ArgumentError if one is missing, unknown or invalid.
-    def self.of(principal:, tenant: nil, connection_class: 'ActiveRecord::Base', create_principals: true,
+    def self.of(principal:, guest: nil, tenant: nil, connection_class: 'ActiveRecord::Base', create_principals: true,
                 action: nil, on_event: nil, routes: {}, header: 'Idempotency-Key')
       raise ArgumentError, "header: #{header.inspect} is not the name of a header" unless header.is_a?(String) && header.match?(/\A[\w-]+\z/)
 
-      new(principal: principal, tenant: tenant, connection_class: connection_class, create_principals: create_principals,
+      new(principal: principal, guest: guest, tenant: tenant, connection_class: connection_class, create_principals: create_principals,
           action: action, on_event: on_event, routes: Routes.new(routes), header: header)
     end
 
