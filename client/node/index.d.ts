@@ -33,6 +33,19 @@ export function idempotency<Pool extends object>(
   interceptor: { intercept(context: any, next: any): Promise<any> };
 };
 
+/**
+ * Installs or updates the functions and tables: the extension if the server has it and the role may
+ * install it, or else the same functions in PL/pgSQL. It can run any number of times. On a client
+ * with an open transaction it belongs to that, and otherwise it has one of its own.
+ */
+export function install(
+  poolOrClient: { query(text: string): Promise<unknown> },
+  options?: {
+    /** The schema of a new installation. The default is 'idempotency'. */
+    schema?: string;
+  },
+): Promise<void>;
+
 export interface Options {
   /**
    * The id of the user who sends the request. Without one, the Idempotency-Key has no effect.

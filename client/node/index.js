@@ -4,6 +4,7 @@ const { expressWrapper } = require('./express.js');
 const { fastifyPlugin } = require('./fastify.js');
 const { pathOf } = require('./fingerprint.js');
 const { formPages, idempotencyField } = require('./form.js');
+const { install } = require('./install.js');
 const { printable } = require('./log.js');
 const { nestInterceptor } = require('./nest.js');
 const { ambient, checkPool, databaseOf } = require('./pool.js');
@@ -79,4 +80,4 @@ function idempotency(pool, given) {
   };
 }
 
-module.exports = { formPages, idempotency, idempotencyField };
+module.exports = { formPages, idempotency, idempotencyField, install };

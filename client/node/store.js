@@ -48,9 +48,7 @@ const FIND_SCHEMA = `SELECT pronamespace::regnamespace
   LIMIT 1`;
 const REPLY = "next, status, headers, pg_catalog.encode(body, 'base64'), claim";
 
-const REMEDY =
-  'Run: migrations/migrate up. On a managed server, run: ' +
-  'psql -f node_modules/pg-idempotency/schema.sql';
+const REMEDY = 'Run: npx pg-idempotency install, or call install() in a migration.';
 const NO_FUNCTIONS = 'the functions in this database are missing, or older than this package';
 // The function, or its schema, does not exist.
 const IS_GONE = ['42883', '3F000'];

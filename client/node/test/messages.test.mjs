@@ -129,6 +129,6 @@ for (const [kind, statements] of Object.entries(databases)) {
     for (const statement of statements) await client.query(statement);
     await client.end();
     const send = await serve(() => assert.fail('the handler ran'), { poolOptions: { database } });
-    assert.match((await send(newKey())).json.error, /Run: migrations\/migrate up/);
+    assert.match((await send(newKey())).json.error, /Run: npx pg-idempotency install/);
   });
 }

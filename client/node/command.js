@@ -1,0 +1,59 @@
+#!/usr/bin/env node
+'use strict';
+// The command npx pg-idempotency.
+const { parseArgs } = require('node:util');
+const { install, isSchemaName } = require('./install.js');
+
+const USAGE = `Usage: npx pg-idempotency install [--schema NAME]
+
+Installs or updates the functions and tables of pg_idempotency. A new installation goes into the
+schema NAME, by default idempotency. Run it as the owner of the database.
+
+It connects to DATABASE_URL, or else as PGHOST, PGPORT, PGDATABASE, PGUSER and PGPASSWORD say.`;
+
+/** Returns nothing if they are wrong. */
+function readArguments() {
+  try {
+    const { values, positionals } = parseArgs({
+      options: { schema: { type: 'string' }, help: { type: 'boolean', short: 'h' } },
+      allowPositionals: true,
+    });
+    const hasBadSchema = values.schema !== undefined && !isSchemaName(values.schema);
+    return values.help || (positionals.join() === 'install' && !hasBadSchema) ? values : undefined;
+  } catch {
+    return undefined;
+  }
+}
+
+/** @param {any} report an error or a warning. A refused connection may have only a code. */
+function print({ message, code, detail, hint }) {
+  console.error([`pg-idempotency: ${message || code}`, detail, hint].filter(Boolean).join('\n'));
+}
+
+/** @param {string | undefined} schema */
+async function connectAndInstall(schema) {
+  const { Client } = require('pg');
+  const client = new Client({ connectionString: process.env.DATABASE_URL || undefined });
+  client.on('error', () => {}); // the query gets it too
+  client.on('notice', (notice) => notice.severity === 'WARNING' && print(notice));
+  try {
+    await client.connect();
+    await install(client, { schema });
+    console.log(`pg_idempotency is up to date in the database ${client.database}.`);
+  } finally {
+    client.end();
+  }
+}
+
+const given = readArguments();
+if (!given) {
+  console.error(USAGE);
+  process.exitCode = 2;
+} else if (given.help) {
+  console.log(USAGE);
+} else {
+  connectAndInstall(given.schema).catch((error) => {
+    print(error);
+    process.exitCode = 1;
+  });
+}

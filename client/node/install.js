@@ -1,0 +1,33 @@
+'use strict';
+// Installs or updates the functions and tables, from schema.sql.
+const { readFile } = require('node:fs/promises');
+const { join } = require('node:path');
+
+const BODY = /^-- The packages run the text between this line and COMMIT.*?\n(.*)^COMMIT;/ms;
+const NAME_MAX = 63;
+
+/** @param {unknown} name */
+const isSchemaName = (name) =>
+  typeof name === 'string' && /^[^\0]+$/.test(name) && Buffer.byteLength(name) <= NAME_MAX;
+
+/**
+ * SET takes no parameters.
+ * @param {string} text
+ */
+const literal = (text) => `E'${text.replace(/['\\]/g, '$&$&')}'`;
+
+/** @type {typeof import('./index.js').install} */
+async function install(database, { schema = 'idempotency' } = {}) {
+  if (typeof database?.query !== 'function')
+    throw new TypeError('pg-idempotency: install() needs a pool or a client of the package pg.');
+  if (!isSchemaName(schema))
+    throw new TypeError(`pg-idempotency: the name of a schema has 1 to ${NAME_MAX} bytes.`);
+  const body = BODY.exec(await readFile(join(__dirname, 'schema.sql'), 'utf8'))?.[1];
+  if (!body) throw new Error('pg-idempotency: schema.sql is damaged. Install the package again.');
+  // The server runs one text in the open transaction, or else in one of its own.
+  await database.query(`SET LOCAL idempotency_migrate.new_schema = ${literal(schema)};
+    SET LOCAL idempotency_migrate.edition = 'any';
+    ${body}`);
+}
+
+module.exports = { install, isSchemaName };
