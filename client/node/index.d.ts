@@ -46,6 +46,21 @@ export function install(
   },
 ): Promise<void>;
 
+/**
+ * Lets Knex use the pool that idempotency() has returned, and returns Knex. Its searchPath and
+ * pool.afterCreate then apply to all connections of that pool.
+ */
+export function connectKnex<Knex extends { client: unknown }>(knex: Knex, pool: object): Knex;
+
+/**
+ * Lets Sequelize 6 use the pool that idempotency() has returned, and returns Sequelize. Its timezone
+ * and its hook afterConnect then apply to all connections of that pool.
+ */
+export function connectSequelize<Sequelize extends { connectionManager: unknown }>(
+  sequelize: Sequelize,
+  pool: object,
+): Sequelize;
+
 export interface Options {
   /**
    * The id of the user who sends the request. Without one, the Idempotency-Key has no effect.

@@ -7,6 +7,7 @@ const { formPages, idempotencyField } = require('./form.js');
 const { install } = require('./install.js');
 const { printable } = require('./log.js');
 const { nestInterceptor } = require('./nest.js');
+const { connectKnex, connectSequelize } = require('./orms.js');
 const { ambient, checkPool, databaseOf } = require('./pool.js');
 const { ruleFinder } = require('./rules.js');
 const { stepsWrapper } = require('./steps.js');
@@ -80,4 +81,11 @@ function idempotency(pool, given) {
   };
 }
 
-module.exports = { formPages, idempotency, idempotencyField, install };
+module.exports = {
+  connectKnex,
+  connectSequelize,
+  formPages,
+  idempotency,
+  idempotencyField,
+  install,
+};

@@ -19,6 +19,9 @@ const TOO_MANY_CONNECTIONS = '53300';
 // A stack trace takes time, so only the first queries are examined.
 const PRISMA_CHECKS = 100;
 
+/** @type {WeakMap<Pool, Pool>} */
+const originals = new WeakMap();
+
 /**
  * Lends connections, but leaves one of the pool to others, such as an error handler that writes a
  * log. Otherwise they could wait for a connection that their own request holds.
@@ -136,7 +139,7 @@ function ambient(pool) {
   pool.on('error', ignore).on('connect', (client) => client.on('error', ignore));
   warnOfDirectUse(pool);
   const warnOfPrisma = prismaDetector();
-  return new Proxy(pool, {
+  const proxy = new Proxy(pool, {
     get(target, name) {
       const transaction = current.getStore();
       if (!transaction || transaction.queries === 'pool') return member(target, name);
@@ -146,6 +149,18 @@ function ambient(pool) {
       return queryIn(target, transaction);
     },
   });
+  originals.set(proxy, pool);
+  return proxy;
 }
 
-module.exports = { ambient, checkPool, databaseOf };
+/**
+ * The pool behind one that ambient() has made. Throws for any other.
+ * @param {Pool} pool
+ */
+function originalOf(pool) {
+  const original = originals.get(pool);
+  if (original) return original;
+  throw new TypeError('pg-idempotency: give your ORM the pool that idempotency() returns.');
+}
+
+module.exports = { ambient, checkPool, databaseOf, originalOf };

@@ -45,7 +45,7 @@ async function worldOf(database, driver) {
   return {
     ...database,
     plain: await connect(database.plainPool),
-    behind: await connect(database.made.pool),
+    behind: await connect(database.made.pool, { isBehind: true }),
   };
 }
 

@@ -1,6 +1,7 @@
 // The sessions of interpreter.mjs on each ORM, which gets its pool as the README says.
 // An ORM is loaded when it is used, because make check installs only some of them.
 import { createRequire } from 'node:module';
+import { connectKnex, connectSequelize } from 'pg-idempotency';
 
 export async function drizzle(pool) {
   const { drizzle: connect } = await import('drizzle-orm/node-postgres');
@@ -37,15 +38,16 @@ export async function kysely(pool) {
   };
 }
 
-function lendToKnex(client, pool) {
+/** For the runs without the package. */
+function lendToKnex({ client }, pool) {
   client.acquireConnection = () => pool.connect();
   client.releaseConnection = async (connection) => connection.release();
 }
 
-export async function knex(pool) {
+export async function knex(pool, { isBehind } = {}) {
   const { default: connect } = await import('knex');
   const db = connect({ client: 'pg' });
-  lendToKnex(db.client, pool);
+  (isBehind ? connectKnex : lendToKnex)(db, pool);
   const sessionOf = (target) => ({
     query: async (text) => (await target.raw(text)).rows,
     // If BEGIN or SAVEPOINT has failed, Knex rejects at once and still calls its function.
@@ -70,13 +72,18 @@ export async function typeorm(pool) {
   return sessionOf(source.manager);
 }
 
-export async function sequelize(pool) {
-  const { Sequelize } = await import('sequelize');
-  const db = new Sequelize({ dialect: 'postgres', logging: false });
+/** For the runs without the package. */
+function lendToSequelize(db, pool) {
   db.connectionManager.getConnection = () => pool.connect();
   db.connectionManager.releaseConnection = (connection) => connection.release();
   // After a failed COMMIT or ROLLBACK, Sequelize wants to close the connection.
   db.connectionManager.destroyConnection = (connection) => connection.release(true);
+}
+
+export async function sequelize(pool, { isBehind } = {}) {
+  const { Sequelize } = await import('sequelize');
+  const db = new Sequelize({ dialect: 'postgres', logging: false });
+  (isBehind ? connectSequelize : lendToSequelize)(db, pool);
   const sessionOf = (transaction) => ({
     query: async (text) => (await db.query(text, { transaction }))[0],
     transaction: (work) => db.transaction({ transaction }, (inner) => work(sessionOf(inner))),
@@ -84,13 +91,13 @@ export async function sequelize(pool) {
   return sessionOf(undefined);
 }
 
-export async function mikroorm(pool) {
+export async function mikroorm(pool, { isBehind } = {}) {
   const { MikroORM } = await import('@mikro-orm/postgresql');
   const discovery = { warnWhenNoEntities: false };
   const orm = await MikroORM.init({ dbName: 'unused', connect: false, discovery });
   const connection = orm.em.getConnection();
   connection.ensureConnection = async () => {};
-  lendToKnex(connection.getKnex().client, pool);
+  (isBehind ? connectKnex : lendToKnex)(connection.getKnex(), pool);
   const sessionOf = (ctx) => ({
     query: (text) => connection.execute(text, [], 'all', ctx),
     transaction: (work) => connection.transactional((inner) => work(sessionOf(inner)), { ctx }),

@@ -1,0 +1,114 @@
+'use strict';
+// ORMs that take no pool. These functions give them ours, and keep their own setup of connections.
+const { promisify } = require('node:util');
+const { member } = require('./link.js');
+const { originalOf } = require('./pool.js');
+
+/** @typedef {import('pg').Pool} Pool */
+/** @typedef {import('pg').PoolClient} Client */
+
+/**
+ * Prepares each connection before its next use. In a request, a rollback would undo that.
+ * @param {Pool} pool that idempotency() has returned
+ * @param {(client: Client) => Promise<void>} prepare
+ */
+function prepareConnections(pool, prepare) {
+  const original = originalOf(pool);
+  /** @type {() => Promise<Client>} */
+  const take = original.connect.bind(original);
+  const prepared = new WeakSet();
+  const takePrepared = async () => {
+    const client = await take();
+    if (prepared.has(client)) return client;
+    await prepare(client).catch((error) => {
+      client.release(true);
+      throw error;
+    });
+    prepared.add(client);
+    return client;
+  };
+  /** @param {(error: unknown, client?: unknown, release?: unknown) => void} [done] */
+  const connect = (done) =>
+    done
+      ? void takePrepared().then((client) => done(undefined, client, client.release), done)
+      : takePrepared();
+  Object.assign(original, { connect });
+}
+
+/**
+ * @param {any} db
+ * @param {Pool} pool
+ */
+function connectKnex(db, pool) {
+  const client = db?.client;
+  if (client?.driverName !== 'pg')
+    throw new TypeError('pg-idempotency: connectKnex() needs Knex with the client pg.');
+  const afterCreate = client.config.pool?.afterCreate;
+  prepareConnections(pool, async (connection) => {
+    client.version ??= await client.checkVersion(connection);
+    await client.setSchemaSearchPath(connection);
+    if (afterCreate) await promisify(afterCreate)(connection);
+  });
+  client.acquireConnection = () => pool.connect();
+  // Knex marks a connection whose query has timed out.
+  client.releaseConnection = async (/** @type {any} */ connection) =>
+    connection.release(Boolean(connection.__knex__disposed));
+  return db;
+}
+
+/**
+ * A client whose queries parse their results with these types. Other users of the pool keep theirs.
+ * @param {Client} client
+ * @param {import('pg').CustomTypesConfig} types
+ */
+function withTypes(client, types) {
+  /** @type {(first: any, ...rest: unknown[]) => unknown} */
+  const query = (first, ...rest) =>
+    member(client, 'query')(typeof first === 'string' ? { text: first, types } : first, ...rest);
+  return new Proxy(client, {
+    get: (target, name) => (name === 'query' ? query : member(target, name)),
+  });
+}
+
+/**
+ * Does for a connection of the pool what Sequelize does for one of its own.
+ * @param {any} db
+ * @param {Client} client
+ */
+async function prepareForSequelize(db, client) {
+  const { options, config, connectionManager: manager } = db;
+  await client.query('SET standard_conforming_strings = on'); // its escaping depends on that
+  if (!config.keepDefaultTimezone) {
+    const zone = client.escapeLiteral(options.timezone);
+    // As a name, +02:00 would be west of Greenwich.
+    const isOffset = /^[+-]?\d/.test(options.timezone);
+    await client.query(`SET TIME ZONE ${isOffset ? `INTERVAL ${zone} HOUR TO MINUTE` : zone}`);
+  }
+  if (!options.databaseVersion) {
+    const { rows } = await client.query('SHOW server_version');
+    options.databaseVersion = `${parseInt(rows[0].server_version)}.0.0`;
+  }
+  if (Object.keys(manager.nameOidMap).length === 0) await manager._refreshDynamicOIDs(client);
+  await db.runHooks('afterConnect', client, config);
+}
+
+/**
+ * @param {any} db
+ * @param {Pool} pool
+ */
+function connectSequelize(db, pool) {
+  const manager = db?.connectionManager;
+  if (typeof manager?._refreshDynamicOIDs !== 'function')
+    throw new TypeError(
+      'pg-idempotency: connectSequelize() needs Sequelize 6 with the dialect postgres.',
+    );
+  prepareConnections(pool, (client) => prepareForSequelize(db, client));
+  const types = { getTypeParser: manager.getTypeParser.bind(manager) };
+  manager.getConnection = async () => withTypes(await pool.connect(), types);
+  manager.releaseConnection = (/** @type {Client} */ client) => client.release();
+  // After a failed COMMIT or ROLLBACK, Sequelize closes the connection.
+  manager.destroyConnection = async (/** @type {Client} */ client) => client.release(true);
+  return db;
+}
+
+module.exports = { connectKnex, connectSequelize };
