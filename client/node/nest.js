@@ -3,9 +3,15 @@
 const { AsyncResource } = require('node:async_hooks');
 const { Exchange, isWrite } = require('./exchange.js');
 const { HeldResponse, afterEnd } = require('./held.js');
+const { warn } = require('./log.js');
 const { isInside } = require('./transaction.js');
 
 /** @typedef {import('./exchange.js').Shared} Shared */
+
+const MUTATION =
+  'mutations are not protected, because the interceptor serves only controllers. Write ' +
+  "app.use('/graphql', (req, res, next) => idempotent(() => next())(req, res, next)), as the " +
+  'README shows, or give that route the rule exclude.';
 
 /**
  * Lets the subscriber of a result run where the handler was called. NestJS before version 10 does not.
@@ -69,6 +75,19 @@ async function handle(shared, { args: [request, response, next], handler, interc
   interception.resolve([undefined]);
 }
 
+/**
+ * A resolver has no response of its own, so only a middleware can protect it.
+ * @param {Shared} shared
+ * @param {any[]} args of the resolver
+ */
+function warnOfMutation(shared, [, , context, info]) {
+  if (info?.operation?.operation !== 'mutation' || isInside()) return;
+  const request = context?.req;
+  const isServed =
+    request?.idempotency || (request?.originalUrl && shared.rulesFor(request).exclude);
+  if (!isServed) warn('GraphQL', MUTATION);
+}
+
 /** @param {Shared} shared */
 const nestInterceptor = (shared) => ({
   /**
@@ -78,6 +97,7 @@ const nestInterceptor = (shared) => ({
   intercept(execution, handler) {
     const args = execution.getArgs();
     const [request, response, next] = args;
+    if (execution.getType() === 'graphql') warnOfMutation(shared, args);
     if (execution.getType() !== 'http' || isInside() || !isWrite(request)) return handler.handle();
     if (typeof response.on !== 'function') {
       throw new TypeError(
