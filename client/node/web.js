@@ -91,8 +91,12 @@ async function collected({ body, headers }) {
  * @returns {Promise<Given>}
  */
 async function givenBy(response, { isKeyed, action }) {
-  if (!isResponse(response))
-    throw new TypeError(`pg-idempotency: ${action()} returned no Response`);
+  if (!isResponse(response)) {
+    throw new TypeError(
+      `pg-idempotency: ${action()} returned no Response. For form actions, put keyed() into ` +
+        'the hook handle of SvelteKit or a middleware of React Router, as the README shows.',
+    );
+  }
   const { status } = response;
   const headers = Object.fromEntries(response.headers);
   delete headers['set-cookie']; // there can be several, and they are not stored

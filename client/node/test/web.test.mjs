@@ -140,7 +140,7 @@ test('without a key, the options count', async () => {
 
 test('a handler that reads, or returns something else, or gets no Request', async () => {
   assert.equal(await keyed(() => 'anything')(new Request('http://shop.test/')), 'anything');
-  await assert.rejects(keyed(async () => ({ id: 1 }))(request(newKey())), /POST \/orders returned no Response/);
+  await assert.rejects(keyed(async () => ({ id: 1 }))(request(newKey())), /POST \/orders returned no Response\. For form actions/);
   await assert.rejects(keyed(async () => {})({ url: '/' }), /In Express, use idempotent\(\)/);
 });
 
