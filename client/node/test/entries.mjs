@@ -51,10 +51,11 @@ const services = {
     app.addContentTypeParser(form, { parseAs: 'string' }, async (request, text) => parse(text));
     await app.register(multipart, { attachFieldsToBody: true });
     await app.register(fastify);
-    app.post('/*', async (request, reply) => {
+    const respond = async (request, reply) => {
       const { status, headers, body } = await run(request.idempotency);
       return reply.code(status).headers(headers).send(body);
-    });
+    };
+    app.post('/', respond).post('/*', respond);
     await app.listen({ host: '127.0.0.1', port: 0 });
     return fetchFrom(app.server);
   },
