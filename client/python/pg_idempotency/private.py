@@ -1,4 +1,4 @@
-"""All uses of names that Django, Flask, SQLAlchemy, Starlette and FastAPI do not document.
+"""All uses of names that the frameworks and SQLAlchemy do not document.
 
 tests/versions.sh runs them with the oldest and the newest versions. This file imports none of these
 packages, because an application has only some of them.
@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import inspect
 import sys
 from typing import Any, Callable, Iterator, Mapping, Protocol
 
@@ -117,6 +118,33 @@ def django_set_form(request: Any, fields: Any, files: Any) -> None:
 def django_move_closers(source: Any, target: Any) -> None:
     """response.close() would close the connection too, so the new response closes the files."""
     target._resource_closers = source._resource_closers
+
+
+def django_model_labels(instance: Any) -> list[str]:
+    """Such as auth.user. A proxy has that of its concrete model too. Other objects have none."""
+    meta = getattr(instance, "_meta", None)
+    return [] if meta is None else [meta.concrete_model._meta.label_lower, meta.label_lower]
+
+
+# django-ninja
+
+
+def ninja_operation(view: Any, method: str) -> Any:
+    """The operation for a method, or None. The view is a method of a PathView, or a closure."""
+    view = inspect.unwrap(view)
+    if not str(getattr(view, "__module__", "")).startswith("ninja"):
+        return None
+    cells = getattr(view, "__closure__", None) or ()
+    owners = [getattr(view, "__self__", None), *(cell.cell_contents for cell in cells)]
+    operations = (one for owner in owners for one in getattr(owner, "operations", ()))
+    return next((operation for operation in operations if method in operation.methods), None)
+
+
+def ninja_authentication(operation: Any, request: Any) -> Any:
+    """A function of the request. It sets request.auth, or returns the response for an error."""
+    if getattr(operation, "csrf_exempt", False):
+        request._ninja_csrf_exempt = True
+    return operation._run_authentication
 
 
 # Flask

@@ -8,8 +8,8 @@ export PYTHONDONTWRITEBYTECODE=1 BUILD=$build
 
 # The oldest frameworks need the libraries of their time.
 oldest=('django==3.2.*' 'djangorestframework==3.14.*' flask==2.2.0 'werkzeug==2.2.*' fastapi==0.92.0 'anyio<4' 'sqlalchemy[asyncio]==1.4.40'
-  'psycopg2-binary==2.9.*' 'asyncpg==0.27.*' python-multipart==0.0.5)
-newest=(django djangorestframework flask fastapi 'sqlalchemy[asyncio]' psycopg2-binary 'psycopg[binary]' asyncpg python-multipart)
+  'psycopg2-binary==2.9.*' 'asyncpg==0.27.*' python-multipart==0.0.5 'django-ninja==0.22.*')
+newest=(django djangorestframework flask fastapi 'sqlalchemy[asyncio]' psycopg2-binary 'psycopg[binary]' asyncpg python-multipart django-ninja)
 
 # Debian's Python, and those of pyenv from 3.8 on, the oldest one first.
 pythons() {
@@ -29,6 +29,6 @@ passes_with() { # NAME PYTHON DRIVER PACKAGE...
 }
 
 arguments=("${@:2}")
-[ $# -gt 1 ] || arguments=(client/python/tests)
+[ $# -gt 1 ] || arguments=(client/python/tests --override-ini 'python_files=test_*.py ninja_auth.py')
 [ "${1:-oldest}" != oldest ] || passes_with oldest "$(pythons | sed -n 1p)" psycopg2 "${oldest[@]}"
 [ "${1:-newest}" != newest ] || passes_with newest "$(pythons | tail -n 1)" psycopg "${newest[@]}"

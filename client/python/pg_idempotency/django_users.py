@@ -1,0 +1,78 @@
+"""Finds the user of a request. Frameworks for APIs authenticate in the view, which is too late."""
+from __future__ import annotations
+
+import inspect
+import uuid
+from typing import Any, cast
+
+from asgiref.sync import async_to_sync
+from django.conf import settings
+
+from pg_idempotency import private
+from pg_idempotency.django_view import Refused
+from pg_idempotency.keys import derived_key
+from pg_idempotency.messages import is_refusal
+
+
+def user_id_of(request: Any) -> object:
+    """Returns None for an anonymous request."""
+    operation = private.ninja_operation(request.resolver_match.func, request.method)
+    if operation is None:
+        return getattr(user_of(request), "pk", None)
+    if not operation.auth_callbacks:
+        return getattr(getattr(request, "user", None), "pk", None)
+    return _ninja_user_id(request, operation)
+
+
+def user_of(request: Any) -> Any:
+    """The user of the session, or else that of Django REST framework."""
+    view, user = request.resolver_match.func, getattr(request, "user", None)
+    is_rest_framework = hasattr(getattr(view, "cls", None), "initialize_request")
+    if not is_rest_framework:
+        return request.user
+    if user is not None and user.is_authenticated:
+        return user
+    instance = view.cls(**view.initkwargs)
+    instance.action_map = getattr(view, "actions", None) or {}
+    try:
+        return instance.initialize_request(request).user or user  # UNAUTHENTICATED_USER can be None
+    except Exception as error:
+        if not hasattr(error, "status_code"):
+            raise
+        return user  # the view sends the error
+    finally:
+        request.user = user  # the view authenticates again, and a token is not a session
+
+
+def _ninja_user_id(request: Any, operation: Any) -> object:
+    session_user = getattr(request, "user", None)
+    try:
+        authenticate = private.ninja_authentication(operation, request)
+        if inspect.iscoroutinefunction(authenticate):
+            authenticate = cast(Any, async_to_sync)(authenticate)
+        error = authenticate(request)
+        user = getattr(request, "user", None)
+    finally:
+        vars(request).pop("user", None)  # the view authenticates again
+        if session_user is not None:
+            request.user = session_user
+    if error is not None:
+        if not is_refusal(error.status_code):
+            raise Refused(error)
+        return None  # the view sends the error
+    result, user_id = vars(request).pop("auth"), getattr(user, "pk", None)
+    if user is not session_user and user_id is not None:
+        return user_id
+    result_id = _id_of(result)
+    return user_id if result_id is None else result_id
+
+
+def _id_of(result: Any) -> object:
+    """The id in request.auth of django-ninja, which can be anything."""
+    if getattr(result, "pk", None) is not None:
+        labels = private.django_model_labels(result)
+        is_user = not labels or settings.AUTH_USER_MODEL.lower() in labels
+        return result.pk if is_user else derived_key("model", labels[0], str(result.pk))
+    if isinstance(result, (str, int, uuid.UUID)) and result is not True:
+        return derived_key("auth", str(result))  # it is often the token itself
+    return None

@@ -1,0 +1,164 @@
+"""Runs a view of Django, once for each attempt, and describes its response."""
+from __future__ import annotations
+
+import copy
+from typing import Any, Callable, cast
+
+from asgiref.sync import async_to_sync
+from django.core.exceptions import BadRequest, PermissionDenied, SuspiciousOperation
+from django.db import DatabaseError, InterfaceError
+from django.http import Http404, HttpResponse
+
+from pg_idempotency import django_request, private
+from pg_idempotency.exchange import Exchange
+from pg_idempotency.failure import DatabaseFailure, looks_lost
+from pg_idempotency.forms import FIELD
+from pg_idempotency.messages import HandlerResponse, KeyedRequest, Response, WholeBody
+from pg_idempotency.runner import run_blocking
+
+HTTP_EXCEPTIONS = (Http404, PermissionDenied, BadRequest, SuspiciousOperation)
+UNREAD_FIELD = (
+    f"got a large form whose {FIELD} has no effect, because the view reads the upload itself. "
+    "Remove csrf_exempt, or send the header Idempotency-Key."
+)
+
+
+class Refused(Exception):
+    """The request ended before its view, for example in the middleware for CSRF."""
+
+    def __init__(self, response: Any) -> None:
+        self.response = Response(response.status_code, original=response)
+
+
+class View:
+    """Runs the view of one request, and collects what the middleware's hooks learn about it."""
+
+    def __init__(self, request: Any, exchange: Exchange, get_response: Callable[[Any], Any]):
+        self.exchange = exchange
+        self.form_keys: list[str] = []
+        self.is_reached = False
+        self._request = request
+        self._get_response = get_response
+        self._exception: Exception | None = None
+        self._has_run_statement = False
+
+    def respond(self, keyed: KeyedRequest) -> Response:
+        snapshot = Snapshot(self._request)
+
+        async def attempt() -> HandlerResponse:
+            if self.exchange.attempt.number > 1:
+                snapshot.restore()
+            return self._run_keyed()
+
+        try:
+            response = run_blocking(self.exchange.respond(keyed, attempt))
+        except Refused as refused:  # that is not stored
+            return refused.response
+        if response.original is None:
+            snapshot.restore_session()  # its changes belong to a run that does not count
+        return response
+
+    async def run_once(self) -> HandlerResponse:
+        response = self._run()
+        return HandlerResponse(response, response.status_code)
+
+    def note_statement(self, execute: Callable[..., Any], *arguments: Any) -> Any:
+        self._has_run_statement = True
+        return execute(*arguments)
+
+    def note_exception(self, exception: Exception) -> Any:
+        """Returns a response if Django must not report the exception as a bug."""
+        self._exception = exception
+        if self.exchange.request is not None:
+            return HttpResponse(status=503) if self.exchange.takes_care_of(exception) else None
+        is_database_error = isinstance(exception, (DatabaseError, InterfaceError))
+        if self._has_run_statement and is_database_error and looks_lost(exception):
+            failure = DatabaseFailure(exception, is_lost=True)
+            return rendered(self.exchange.outcome_unknown(failure))
+        return None
+
+    def _run(self) -> Any:
+        self.is_reached, self._exception = False, None
+        response = self._get_response(self._request)
+        if not any(self.form_keys) and django_request.has_unread_field(self._request):
+            self.exchange.log.warn(UNREAD_FIELD)
+        return response
+
+    def _run_keyed(self) -> HandlerResponse:
+        response = self._run()
+        if not self.is_reached:
+            raise Refused(response)
+        if response.streaming:
+            response = _whole(response, WholeBody(self.exchange.route.action))
+        return HandlerResponse(
+            response,
+            response.status_code,
+            list(response.headers.items()),
+            response.content,
+            error=None if isinstance(self._exception, HTTP_EXCEPTIONS) else self._exception,
+            error_page=None if self._exception is None else "",
+            has_effect=response.status_code < 400 and _save_session(self._request),
+        )
+
+
+class Snapshot:
+    """The request as it was before its view ran."""
+
+    def __init__(self, request: Any) -> None:
+        self._request = request
+        self._attributes = dict(vars(request))
+        self._session = getattr(request, "session", None)
+        self._session_attributes = _copied(getattr(self._session, "__dict__", {}))
+
+    def restore(self) -> None:
+        vars(self._request).update(self._attributes)  # the view may have replaced request.POST
+        for _, files in self._request.FILES.lists():
+            for file in files:
+                file.seek(0)
+        self.restore_session()
+
+    def restore_session(self) -> None:
+        if self._session_attributes:
+            vars(self._session).clear()
+            vars(self._session).update(_copied(self._session_attributes))
+
+
+def _copied(attributes: dict[str, Any]) -> dict[str, Any]:
+    return {
+        name: copy.deepcopy(value) if isinstance(value, dict) else value
+        for name, value in attributes.items()
+    }
+
+
+def _save_session(request: Any) -> bool:
+    """Returns whether the view has changed a session that is stored on the server.
+
+    Django saves it after our commit. One in the database is saved now too, with the key.
+    """
+    session = getattr(request, "session", None)
+    if session is None or not getattr(session, "modified", False) or session.is_empty():
+        return False
+    if hasattr(session, "get_model_class"):
+        session.save()
+    return not type(session).__module__.endswith(".signed_cookies")
+
+
+def _whole(response: Any, body: WholeBody) -> Any:
+    """Reads a streamed response to its end."""
+
+    async def read() -> None:
+        async for part in response.streaming_content:
+            body.add([part])
+
+    if getattr(response, "is_async", False):
+        cast(Any, async_to_sync)(read)()
+    else:
+        body.add(response)
+    whole = HttpResponse(bytes(body), status=response.status_code, headers=response.headers)
+    whole.cookies = response.cookies
+    private.django_move_closers(response, whole)
+    return whole
+
+
+def rendered(response: Response) -> Any:
+    return response.render(lambda status: HttpResponse(status=status), "content")
