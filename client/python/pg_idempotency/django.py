@@ -1,28 +1,44 @@
 """The header Idempotency-Key for Django. Put IdempotencyMiddleware last in MIDDLEWARE."""
 from __future__ import annotations
 
-from typing import Any, Callable
+import dataclasses
+import functools
+import inspect
+from typing import Any, Callable, cast
 
+from asgiref.sync import async_to_sync, sync_to_async
 from django.conf import settings
 from django.core.exceptions import RequestDataTooBig
 from django.db import DEFAULT_DB_ALIAS, connections, router, transaction
 from django.urls import Resolver404, resolve
 
-from pg_idempotency import django_request, private, wsgi
+from pg_idempotency import Handler, django_request, private, wsgi
 from pg_idempotency.django_transaction import DjangoDatabase
 from pg_idempotency.django_users import user_id_of
 from pg_idempotency.django_users import user_of as user_of  # noqa: F401 (subclasses can call it)
 from pg_idempotency.django_view import Refused, View, rendered
-from pg_idempotency.exchange import Exchange
+from pg_idempotency.exchange import NO_USER, Exchange
 from pg_idempotency.forms import idempotency_field
+from pg_idempotency.log import warn_once
 from pg_idempotency.messages import SAFE_METHODS, KeyedRequest, Response, Route, problem
 from pg_idempotency.routes import HEADER, RouteOptions, Routes, checked_header
 from pg_idempotency.runner import Runner, run_blocking
 
 ANONYMOUS = (
     "got an Idempotency-Key in an anonymous request, where it has no effect. If your views "
-    "authenticate users, override IdempotencyMiddleware.principal."
+    "authenticate users, use the decorator idempotent, or override IdempotencyMiddleware.principal."
 )
+SECOND_VIEW = (
+    "called a second view with the decorator idempotent. The key covers only the first one, so a "
+    "retry runs this one again. Put the decorator on the view that calls both."
+)
+NO_MIDDLEWARE = (
+    "got an Idempotency-Key, which has no effect, because the decorator idempotent needs "
+    "IdempotencyMiddleware in MIDDLEWARE."
+)
+
+Principal = Callable[[Any], object]
+Run = Callable[[], Any]  # a view with its arguments
 
 _databases: dict[str, DjangoDatabase] = {}  # by alias
 
@@ -40,16 +56,20 @@ class IdempotencyMiddleware:
 
     def __init__(self, get_response: Callable[[Any], Any]) -> None:
         self.get_response = get_response
-        default = getattr(settings, "IDEMPOTENCY_ROUTES", None)
-        self._routes = Routes(default if self.routes is None else self.routes)
+        self._routes  # an invalid option fails at start-up
         checked_header(self.header)
+
+    @functools.cached_property
+    def _routes(self) -> Routes:
+        """A subclass need not call our __init__."""
+        default = getattr(settings, "IDEMPOTENCY_ROUTES", None)
+        return Routes(default if self.routes is None else self.routes)
 
     def principal(self, request: Any) -> object:
         """Returns the id of the user that the key belongs to. With None, the key has no effect."""
         user_id = user_id_of(request)
-        view = request.idempotency_view
-        if user_id is None and (self.header in request.headers or any(view.form_keys)):
-            view.exchange.log.warn(ANONYMOUS)
+        if user_id is None:
+            request.idempotency_view.reason_to_ignore = ANONYMOUS
         return user_id
 
     def tenant(self, request: Any) -> object:
@@ -78,35 +98,87 @@ class IdempotencyMiddleware:
         exchange = Exchange(_databases[self.using], Runner(), route, correlation_id)
         view = request.idempotency_view = View(request, exchange, self.get_response)
         request.idempotency = exchange.context()
-        return rendered(self._respond(request, view))
+        if rules.exclude:
+            return rendered(run_blocking(exchange.respond_without_transaction(view.run_once)))
+        view.form_keys = django_request.form_keys_of(request)
+        view.claim_later = functools.partial(self._claim_later, request)
+        is_decorated = hasattr(match.func, "idempotency_claims_later")
+        principal = (lambda request: None) if is_decorated else self.principal
+        return rendered(self._respond(request, view, principal))
 
-    def _respond(self, request: Any, view: View) -> Response:
-        exchange = view.exchange
-        if exchange.route.rules.exclude:
-            return run_blocking(exchange.respond_without_transaction(view.run_once))
-        header = request.headers.get(self.header)
-        form_keys = view.form_keys = django_request.form_keys_of(request)
-        wants_key = exchange.route.wants_key(header, form_keys)
+    def _claim_later(self, request: Any, principal: Principal, function: Any, run: Run) -> Any:
+        """For the decorator. It has an exchange of its own, inside of the one without a key."""
+        outer: View = request.idempotency_view
+        route = outer.exchange.route
+        if hasattr(function, "in_steps"):
+            route = dataclasses.replace(route, in_steps=True)
+        is_savepoint = connections[self.using].in_atomic_block and not route.in_steps
+        runner = LaterHooks(outer.exchange) if is_savepoint else Runner()
+        exchange = Exchange(
+            _databases[self.using], runner, route, outer.exchange.log.correlation_id
+        )
+
+        def get_response(request: Any) -> Any:
+            view.is_reached = True
+            response = run()
+            return response.render() if hasattr(response, "render") else response
+
+        view = View(request, exchange, get_response)
+        view.form_keys, view.reason_to_ignore = outer.form_keys, NO_USER
+        outer.reason_to_ignore = None
         try:
-            user = exchange.user_of(self.principal(request)) if wants_key else None
+            keyed = self._keyed_request(request, view, principal)
+        except Refused as refused:
+            return rendered(refused.response)
+        if keyed is None:
+            self._warn_of_ignored_key(request, view)
+            return run()
+        outer.claim_later = None  # views that this one calls are part of its transaction
+        context, request.idempotency = request.idempotency, exchange.context()
+        try:
+            return rendered(view.respond(keyed))
+        finally:
+            request.idempotency = context
+            outer.claim_later = lambda _, __, run: _run_second_view(exchange, run)
+
+    def _respond(self, request: Any, view: View, principal: Principal) -> Response:
+        exchange = view.exchange
+        try:
+            keyed = self._keyed_request(request, view, principal)
         except Refused as refused:
             return refused.response
+        if keyed is not None:
+            view.claim_later = None
+            return view.respond(keyed)
+        with connections[self.using].execute_wrapper(view.note_statement):
+            response = run_blocking(exchange.respond_without_transaction(view.run_once))
+        self._warn_of_ignored_key(request, view)
+        return response
+
+    def _keyed_request(self, request: Any, view: View, principal: Principal) -> KeyedRequest | None:
+        exchange, header = view.exchange, request.headers.get(self.header)
+        wants_key = exchange.route.wants_key(header, view.form_keys)
+        user = exchange.user_of(principal(request)) if wants_key else None
         if user is None:
-            with connections[self.using].execute_wrapper(view.note_statement):
-                return run_blocking(exchange.respond_without_transaction(view.run_once))
+            return None
         try:
-            keyed = KeyedRequest.of(
-                django_request.described(request),
-                exchange.route.rules,
-                user=user,
-                tenant=exchange.tenant_of(self.tenant(request)),
-                header=header,
-                form_keys=form_keys,
-                location=self.location(request),
-            )
+            described = django_request.described(request)
         except RequestDataTooBig as error:
-            return problem(413, "content_too_large", str(error), exchange.log.correlation_id)
-        return view.respond(keyed)
+            refusal = problem(413, "content_too_large", str(error), exchange.log.correlation_id)
+            raise Refused(rendered(refusal)) from error
+        return KeyedRequest.of(
+            described,
+            exchange.route.rules,
+            user=user,
+            tenant=exchange.tenant_of(self.tenant(request)),
+            header=header,
+            form_keys=view.form_keys,
+            location=self.location(request),
+        )
+
+    def _warn_of_ignored_key(self, request: Any, view: View) -> None:
+        if view.reason_to_ignore and (self.header in request.headers or any(view.form_keys)):
+            view.exchange.log.warn(view.reason_to_ignore)
 
     def process_view(self, request: Any, function: Any, *arguments: Any) -> None:
         view: View | None = getattr(request, "idempotency_view", None)
@@ -118,6 +190,53 @@ class IdempotencyMiddleware:
     def process_exception(self, request: Any, exception: Exception) -> Any:
         view: View | None = getattr(request, "idempotency_view", None)
         return None if view is None else view.note_exception(exception)
+
+
+def idempotent(principal: Principal) -> Callable[[Handler], Handler]:
+    """A decorator that claims the key. Put it below the decorator that authenticates.
+
+    principal(request) returns the id that the key belongs to. With None, the key has no effect.
+    It needs IdempotencyMiddleware, whose other options apply.
+    """
+
+    def decorate(function: Handler) -> Handler:
+        is_async = inspect.iscoroutinefunction(function)
+        blocking = cast(Any, async_to_sync)(function) if is_async else function
+
+        def view(request: Any, *arguments: Any, **options: Any) -> Any:
+            run = functools.partial(blocking, request, *arguments, **options)
+            outer: View | None = getattr(request, "idempotency_view", None)
+            if outer is not None and outer.claim_later is not None:
+                return outer.claim_later(principal, function, run)
+            if outer is None and request.method not in SAFE_METHODS and HEADER in request.headers:
+                warn_once(f"{request.method} {request.path}", NO_MIDDLEWARE)
+            return run()
+
+        async def async_view(request: Any, *arguments: Any, **options: Any) -> Any:
+            if request.method in SAFE_METHODS:
+                return await function(request, *arguments, **options)
+            return await cast(Any, sync_to_async)(view)(request, *arguments, **options)
+
+        decorated = functools.update_wrapper(async_view if is_async else view, function)
+        setattr(decorated, "idempotency_claims_later", True)
+        return cast(Handler, decorated)
+
+    return decorate
+
+
+def _run_second_view(exchange: Exchange, run: Run) -> Any:
+    exchange.log.warn(SECOND_VIEW)
+    return run()
+
+
+class LaterHooks(Runner):
+    """With ATOMIC_REQUESTS, Django commits after the decorator. The middleware runs the hooks."""
+
+    def __init__(self, outer: Exchange) -> None:
+        self._outer = outer
+
+    async def call_hook(self, function: Callable[[], Any]) -> None:
+        self._outer.attempt.hooks.append(function)
 
 
 class PrimaryRouter:

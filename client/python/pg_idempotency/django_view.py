@@ -37,6 +37,8 @@ class View:
         self.exchange = exchange
         self.form_keys: list[str] = []
         self.is_reached = False
+        self.reason_to_ignore: str | None = None  # a warning, if the request has a key
+        self.claim_later: Callable[..., Any] | None = None  # as long as a decorator may do that
         self._request = request
         self._get_response = get_response
         self._exception: Exception | None = None
