@@ -23,9 +23,8 @@ class Token(HttpBearer):
         return result(request) if callable(result) else result
 
 
-class AsyncToken(HttpBearer):
-    async def authenticate(self, request, token):
-        return results.get(token)
+async def async_token(request):
+    return results.get(request.headers["Authorization"].split()[1])
 
 
 api = NinjaAPI(auth=Token())
@@ -43,7 +42,7 @@ def order(request):
     return {"id": new_key()}
 
 
-@api.post("/async", auth=AsyncToken())
+@api.post("/async", auth=async_token)
 async def order_in_coroutine(request):
     return {"id": new_key()}
 

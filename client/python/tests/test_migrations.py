@@ -3,6 +3,7 @@ import asyncio
 import itertools
 import os
 import pathlib
+import re
 import shutil
 import subprocess
 import sys
@@ -57,6 +58,13 @@ def test_revision_installs_functions_that_serve_a_key(database, start):
     service, key = start("flask", engine_options={"url": f"{URL}/{database}"}), new_key()
     service.handle(lambda context: None)
     assert [service.post(key).is_replay for _ in range(2)] == [False, True]
+
+
+def test_cleanup_of_the_readme_runs(database):
+    with engine_of(database).connect() as connection:
+        upgrade(connection)
+    (call,) = re.findall("`(CALL .*?)`", (PACKAGE / "README.md").read_text())
+    assert sql(call, database=database) == []
 
 
 def test_autogenerate_leaves_the_installation_alone(database):
