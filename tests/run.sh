@@ -86,6 +86,7 @@ all   more_libpqxx.address 1800 tests/libpqxx/run.sh address,undefined
 all   more_libpqxx.thread 1800 tests/libpqxx/run.sh thread
 all   more_node.protocol 1800 env EDITION=portable tests/conformance/apps/express/protocol.sh
 all   more_node.orms 1800 env RANDOM_HANDLERS=3000 client/node/test/random/run.sh all
+all   more_node.apps 900 client/node/test/apps/run.sh
 all   more_python  1800  env EDITION=portable tests/conformance/apps/flask/protocol.sh
 all   more_rails    600  tests/conformance/apps/rails/protocol.sh portable
 all   versions.node 2400 client/node/test/versions.sh

@@ -3,7 +3,7 @@
 const { Context } = require('./context.js');
 const { keysInForm, readable } = require('./form.js');
 const { Handler } = require('./handler.js');
-const { passable, principalOf, textOfId } = require('./key.js');
+const { guestOf, passable, principalOf, principalOfGuests, textOfId } = require('./key.js');
 const { KeyedRequest } = require('./keyed.js');
 const { Queue } = require('./queue.js');
 const { problem } = require('./responses.js');
@@ -21,8 +21,8 @@ const { respondWithoutKey } = require('./unkeyed.js');
  * @property {import('./store.js').Store} store
  * @property {Map<string, Queue>} running the copies of each keyed request that runs
  */
-/** @typedef {{ user?: string, tenant?: string }} Sender */
-/** @typedef {{ user: string, tenant?: string, key?: string, form_keys?: string[] }} Identity */
+/** @typedef {{ user?: string, tenant?: string, guest?: true }} Sender */
+/** @typedef {Sender & { user: string, key?: string, form_keys?: string[] }} Identity */
 /** @typedef {{ shared: Shared, route: Route, context: Context, handler: Handler }} Parts */
 
 const NO_USER =
@@ -35,10 +35,32 @@ const LATE_FORM =
   'got a form whose key has no effect, because it was parsed too late. ' +
   'Put express.urlencoded() or multer() before idempotent().';
 
+/**
+ * @param {Options} options
+ * @param {any} request
+ * @param {Route} route
+ * @returns {Promise<Sender>}
+ */
+async function senderOf(options, request, route) {
+  const ask = async (/** @type {'principal' | 'guest' | 'tenant'} */ option) => {
+    const id = await options[option](request);
+    try {
+      return option === 'guest' ? guestOf(id) : textOfId(id, option);
+    } catch (error) {
+      throw route.logged(error);
+    }
+  };
+  const user = await ask('principal');
+  if (user !== undefined) return { user, tenant: await ask('tenant') };
+  const guest = await ask('guest');
+  return guest === undefined ? {} : { user: guest, tenant: await ask('tenant'), guest: true };
+}
+
 class Exchange {
   #shared;
   #request;
   #route;
+  /** @type {string | undefined} */
   #principal;
   #formKeys;
   #context;
@@ -52,32 +74,25 @@ class Exchange {
    */
   static async begin(shared, request) {
     const route = new Route(shared, request);
-    const ask = async (/** @type {'principal' | 'tenant'} */ option) => {
-      const id = await shared.options[option](request);
-      try {
-        return textOfId(id, option);
-      } catch (error) {
-        throw route.logged(error);
-      }
-    };
-    const user = route.rules.exclude ? undefined : await ask('principal');
-    const tenant = user === undefined ? undefined : await ask('tenant');
-    return new Exchange(shared, request, { route, user, tenant });
+    const sender = route.rules.exclude ? {} : await senderOf(shared.options, request, route);
+    return new Exchange(shared, request, { route, sender });
   }
 
   /**
    * @param {Shared} shared
    * @param {any} request
-   * @param {Sender & { route: Route }} facts
+   * @param {{ route: Route, sender: Sender }} facts
    */
-  constructor(shared, request, { route, user, tenant }) {
+  constructor(shared, request, { route, sender }) {
+    const { user, tenant, guest } = sender;
     this.#shared = shared;
     this.#request = request;
     this.#route = route;
-    this.#principal = user === undefined ? undefined : principalOf(user, tenant);
+    if (user !== undefined)
+      this.#principal = guest ? principalOfGuests(tenant) : principalOf(user, tenant);
     this.#formKeys = keysInForm(request).map(passable);
     this.#context = new Context(route, this.#principal);
-    this.#identity = this.#findIdentity({ user, tenant });
+    this.#identity = this.#findIdentity(sender);
     request.idempotency = this.#context.idempotency;
   }
 
@@ -131,7 +146,8 @@ class Exchange {
    */
   async #respondInTurn(parts, identity) {
     const { running, store } = this.#shared;
-    const name = JSON.stringify([this.#principal, identity.form_keys?.[0] ?? identity.key]);
+    const key = identity.form_keys?.[0] ?? identity.key;
+    const name = JSON.stringify([this.#principal, identity.guest && identity.user, key]);
     const copies = running.get(name) ?? new Queue(1);
     running.set(name, copies);
     if (!(await copies.enter(store.waitTimeout))) {
@@ -146,7 +162,7 @@ class Exchange {
   }
 
   /** @param {Sender} sender */
-  #findIdentity({ user, tenant }) {
+  #findIdentity({ user, tenant, guest }) {
     const { headers } = this.#request;
     const { options } = this.#shared;
     const header = headers[options.header];
@@ -160,7 +176,7 @@ class Exchange {
     }
     if (!hasKey && !(this.#route.rules.keyRequired ?? options.keyRequired)) return undefined;
     const key = header === undefined ? undefined : passable(String(header));
-    return { user, tenant, key, form_keys: hasField ? this.#formKeys : undefined };
+    return { user, tenant, guest, key, form_keys: hasField ? this.#formKeys : undefined };
   }
 
   #warnOfLateForm() {

@@ -70,9 +70,14 @@ export interface Options {
   principal(request: any, context?: any): Id | Promise<Id>;
   /**
    * The id of the user's tenant, if one user id can occur in several. It gets the same arguments as
-   * principal(), and is called only if there is a user.
+   * principal(), and is called only if there is a user or a guest.
    */
   tenant?(request: any, context?: any): Id | Promise<Id>;
+  /**
+   * The secret id of a visitor, such as a session cookie or the token of a cart. It gets the same
+   * arguments as principal(), and is called only if there is no user.
+   */
+  guest?(request: any, context?: any): Id | Promise<Id>;
   /** Another name for the header. Then Idempotency-Key is not read. */
   header?: string;
   /**

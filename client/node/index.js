@@ -15,7 +15,7 @@ const { Store } = require('./store.js');
 const { toolWrapper } = require('./tool.js');
 const { webWrapper } = require('./web.js');
 
-/** @type {Omit<import('./exchange.js').Options, 'principal' | 'header' | 'tenant'>} */
+/** @type {Omit<import('./exchange.js').Options, 'principal' | 'header' | 'guest' | 'tenant'>} */
 const defaults = {
   action({ method, originalUrl, url, routeOptions }) {
     return `${method} ${routeOptions?.url ?? pathOf(originalUrl ?? new URL(url).pathname)}`;
@@ -40,14 +40,22 @@ const defaults = {
  * @returns {import('./exchange.js').Options}
  */
 function optionsOf(given) {
-  const { header = 'Idempotency-Key', tenant = () => undefined } = given ?? {};
+  const {
+    header = 'Idempotency-Key',
+    guest = () => undefined,
+    tenant = () => undefined,
+  } = given ?? {};
   if (typeof header !== 'string' || !/^[\w!#$%&'*+.^`|~-]+$/.test(header))
     throw new TypeError(
       "pg-idempotency: the option header has to be a name, such as 'Request-Id'.",
     );
-  if (typeof tenant !== 'function')
-    throw new TypeError('pg-idempotency: the option tenant has to be a function of the request.');
-  return { ...defaults, ...given, header: header.toLowerCase(), tenant };
+  for (const [name, value] of Object.entries({ guest, tenant })) {
+    if (typeof value !== 'function')
+      throw new TypeError(
+        `pg-idempotency: the option ${name} has to be a function of the request.`,
+      );
+  }
+  return { ...defaults, ...given, header: header.toLowerCase(), guest, tenant };
 }
 
 /**

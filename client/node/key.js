@@ -39,12 +39,12 @@ function hasOwnText(id) {
 /**
  * The id of a user or a tenant as a text that the server takes, or nothing if there is none.
  * @param {unknown} id
- * @param {'principal' | 'tenant'} option that has returned it
+ * @param {'principal' | 'guest' | 'tenant'} option that has returned it
  */
 function textOfId(id, option) {
   if (id === undefined || id === null || id === false) return undefined;
   if (!hasOwnText(id)) {
-    const owner = option === 'tenant' ? 'tenant' : 'user';
+    const owner = option === 'principal' ? 'user' : option;
     throw new TypeError(
       `pg-idempotency: ${option}() returned a value whose text is the same for different ${owner}s. ` +
         `Return the id of the ${owner}, such as req.${owner}.id.`,
@@ -53,6 +53,20 @@ function textOfId(id, option) {
   const text = String(id);
   const isRefusedByServer = text === '' || text.includes('\0') || /\p{Surrogate}/u.test(text);
   return isRefusedByServer ? principalOf(text) : text;
+}
+
+/**
+ * The id of a visitor can be a credential, so the server gets its hash. An empty one is nobody's.
+ * @param {unknown} id
+ */
+function guestOf(id) {
+  const text = id === '' ? undefined : textOfId(id, 'guest');
+  return text && createHash('sha256').update(text).digest('hex');
+}
+
+/** @param {string} [tenant] */
+function principalOfGuests(tenant) {
+  return tenant === undefined ? derivedKey('guests') : derivedKey('guests', tenant);
 }
 
 /**
@@ -73,4 +87,13 @@ function principalOf(user, tenant) {
 const passable = (key) =>
   typeof key === 'string' ? key.replace(/\0|\P{ASCII}/gu, '\ufffd') : '\ufffd';
 
-module.exports = { NIL, derivedKey, isUuid, passable, principalOf, textOfId };
+module.exports = {
+  NIL,
+  derivedKey,
+  guestOf,
+  isUuid,
+  passable,
+  principalOf,
+  principalOfGuests,
+  textOfId,
+};

@@ -10,6 +10,7 @@
  * @typedef {object} Opening
  * @property {string} user
  * @property {string} [tenant]
+ * @property {boolean} [guest]
  * @property {string} [ttl]
  * @property {string} action
  * @property {string} fingerprint

@@ -82,6 +82,7 @@ function runnerOf(shared) {
     ...shared.options,
     action: ({ name }) => name,
     correlationId: nothing,
+    guest: nothing,
     header: 'idempotency-key',
     location: nothing,
     principal: ({ extra }) => shared.options.principal(extra),

@@ -13,6 +13,7 @@ const { isInside } = require('./transaction.js');
 const CALLBACKS = /** @type {const} */ ([
   'action',
   'correlationId',
+  'guest',
   'location',
   'principal',
   'tenant',

@@ -1,4 +1,4 @@
-// The options routes, tenant and header.
+// The options routes, guest, tenant and header.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { readFile } from 'node:fs/promises';
@@ -45,7 +45,7 @@ test('a wrong rule is an error that names the pattern and the known rules', () =
 });
 
 test('an option of the wrong type is an error that names it', () => {
-  for (const options of [{ routes: ['/a'] }, { routes: 'a' }, { header: 'A key' }, { header: 1 }, { tenant: 'north' }])
+  for (const options of [{ routes: ['/a'] }, { routes: 'a' }, { header: 'A key' }, { header: 1 }, { tenant: 'north' }, { guest: 'cart' }])
     assert.throws(() => make(options), new RegExp(`option ${Object.keys(options)[0]}`));
 });
 
@@ -94,6 +94,16 @@ for (const entry of entries) {
     const replays = [];
     for (tenant of [1, 2, null, '1']) replays.push(isReplay(await send(key)));
     assert.deepEqual(replays, [false, false, false, true]);
+  });
+
+  test(`${entry}: a guest gets its own replays, and nobody else's`, async () => {
+    let sender;
+    const { send } = await serveIn(entry, write, { principal: () => sender.user, guest: async () => sender.cart });
+    const key = newKey();
+    const senders = [{ cart: 7 }, { cart: 8 }, { user: 7, cart: 7 }, { cart: '' }, { cart: '' }, {}, { cart: '7' }, { user: 7 }];
+    const replays = [];
+    for (sender of senders) replays.push(isReplay(await send(key)));
+    assert.deepEqual(replays, [false, false, false, false, false, false, true, true]);
   });
 
   test(`${entry}: the option header takes the place of Idempotency-Key`, async (t) => {

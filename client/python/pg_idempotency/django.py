@@ -72,6 +72,10 @@ class IdempotencyMiddleware:
             request.idempotency_view.reason_to_ignore = ANONYMOUS
         return user_id
 
+    def guest(self, request: Any) -> object:
+        """Is called if there is no user. Returns the secret id of the visitor, or None."""
+        return None
+
     def tenant(self, request: Any) -> object:
         """Returns an id that separates the keys of equal users, or None."""
         return None
@@ -103,7 +107,7 @@ class IdempotencyMiddleware:
         view.form_keys = django_request.form_keys_of(request)
         view.claim_later = functools.partial(self._claim_later, request)
         is_decorated = hasattr(match.func, "idempotency_claims_later")
-        principal = (lambda request: None) if is_decorated else self.principal
+        principal = None if is_decorated else self.principal
         return rendered(self._respond(request, view, principal))
 
     def _claim_later(self, request: Any, principal: Principal, function: Any, run: Run) -> Any:
@@ -141,10 +145,10 @@ class IdempotencyMiddleware:
             request.idempotency = context
             outer.claim_later = lambda _, __, run: _run_second_view(exchange, run)
 
-    def _respond(self, request: Any, view: View, principal: Principal) -> Response:
+    def _respond(self, request: Any, view: View, principal: Principal | None) -> Response:
         exchange = view.exchange
         try:
-            keyed = self._keyed_request(request, view, principal)
+            keyed = None if principal is None else self._keyed_request(request, view, principal)
         except Refused as refused:
             return refused.response
         if keyed is not None:
@@ -157,8 +161,9 @@ class IdempotencyMiddleware:
 
     def _keyed_request(self, request: Any, view: View, principal: Principal) -> KeyedRequest | None:
         exchange, header = view.exchange, request.headers.get(self.header)
-        wants_key = exchange.route.wants_key(header, view.form_keys)
-        user = exchange.user_of(principal(request)) if wants_key else None
+        if not exchange.route.wants_key(header, view.form_keys):
+            return None
+        user = exchange.user_of(principal(request)) or exchange.guest_of(self.guest(request))
         if user is None:
             return None
         try:

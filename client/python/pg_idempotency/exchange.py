@@ -5,6 +5,7 @@ It reports facts, and the server says what to do next. docs/protocol.md has the 
 from __future__ import annotations
 
 import dataclasses
+import hashlib
 import json
 import uuid
 from typing import Any, Awaitable, Callable
@@ -16,7 +17,7 @@ from pg_idempotency.context import Idempotency
 from pg_idempotency.failure import DatabaseFailure, Doomed
 from pg_idempotency.keys import derived_key, identifies
 from pg_idempotency.log import RequestLog
-from pg_idempotency.messages import HandlerResponse, KeyedRequest, Response, Route
+from pg_idempotency.messages import Guest, HandlerResponse, KeyedRequest, Response, Route
 from pg_idempotency.messages import as_problem, problem
 from pg_idempotency.runner import Runner
 from pg_idempotency.steps import Steps, Stopped
@@ -59,9 +60,17 @@ class Exchange:
         user = self._id_of(principal, "principal", "user")
         return derived_key("user", "") if user == "" else user  # the server takes no empty id
 
+    def guest_of(self, guest: object) -> Guest | None:
+        """Checks the result of guest(). Returns None if the visitor has no id."""
+        text = self._id_of(guest, "guest", "visitor")
+        if not text:
+            return None
+        return Guest(hashlib.sha256(text.encode(errors="surrogatepass")).hexdigest())
+
     def tenant_of(self, tenant: object) -> str | None:
         """Checks the result of tenant(). Returns None if there is no tenant."""
-        return self._id_of(tenant, "tenant", "tenant") or None
+        text = self._id_of(tenant, "tenant", "tenant")
+        return derived_key("user", "") if text == "" else text
 
     def derived_key(self, purpose: str) -> str:
         if self.attempt.claim is not None:

@@ -43,6 +43,7 @@ class Options:
     location: Callable[[Any], str | None]
     transaction_without_key: bool
     routes: Routes
+    guest: Callable[[Any], object] | Dependency
     tenant: Callable[[Any], object] | Dependency
     header: str
 
@@ -54,6 +55,7 @@ def idempotency(
     transaction_without_key: bool = True,
     *,
     routes: RouteOptions | None = None,
+    guest: Source = lambda request: None,
     tenant: Source = lambda request: None,
     header: str = HEADER,
 ) -> tuple[Any, type[APIRoute]]:
@@ -68,9 +70,12 @@ def idempotency(
 
     routes has rules by pattern, such as {'/webhooks/**': {'exclude': True}}. tenant(request)
     returns an id that separates the keys of equal users, or None. header replaces the name
-    Idempotency-Key. An invalid pattern, rule or name raises ValueError.
+    Idempotency-Key. An invalid pattern, rule or name raises ValueError. guest(request) is called if
+    there is no user, and returns the secret id of the visitor, or None.
     """
-    options = _options(engine, principal, location, transaction_without_key, routes, tenant, header)
+    options = _options(
+        engine, principal, location, transaction_without_key, routes, guest, tenant, header
+    )
 
     class Route(APIRoute):
         has_idempotency = True
@@ -89,6 +94,7 @@ def protect(
     location: Callable[[Any], str | None] = lambda request: None,
     transaction_without_key: bool = False,
     routes: RouteOptions | None = None,
+    guest: Source = lambda request: None,
     tenant: Source = lambda request: None,
     header: str = HEADER,
 ) -> Any:
@@ -101,7 +107,9 @@ def protect(
     id, or an object with the attribute id. If that of the principal refuses the request with a 4xx,
     the key has no effect.
     """
-    options = _options(engine, principal, location, transaction_without_key, routes, tenant, header)
+    options = _options(
+        engine, principal, location, transaction_without_key, routes, guest, tenant, header
+    )
     wrap, on_miss = functools.partial(_wrapped, options), functools.partial(_warn_of_miss, options)
     app.add_middleware(WrapRoutes, wrap=wrap, on_miss=on_miss)
     return _session_maker(engine)
@@ -113,6 +121,7 @@ def _options(
     location: Callable[[Any], str | None],
     transaction_without_key: bool,
     routes: RouteOptions | None,
+    guest: Source,
     tenant: Source,
     header: str,
 ) -> Options:
@@ -123,6 +132,7 @@ def _options(
         location=location,
         transaction_without_key=transaction_without_key,
         routes=Routes(routes),
+        guest=Dependency(guest) if isinstance(guest, params.Depends) else guest,
         tenant=Dependency(tenant) if isinstance(tenant, params.Depends) else tenant,
         header=checked_header(header),
     )
@@ -214,6 +224,7 @@ class Call:
         if not exchange.route.wants_key(header, self._form_keys):
             return None
         user = exchange.user_of(await self._principal())
+        user = user or exchange.guest_of(await self._ask(self._options.guest))
         if user is None:
             if header or any(self._form_keys):
                 exchange.log.warn(NO_USER)

@@ -38,6 +38,10 @@ class Route:
         return header is not None or any(form_keys) or self.in_steps or self.rules.key_required
 
 
+class Guest(str):
+    """Takes the place of a user. It is the hash of a visitor's id, which can be a credential."""
+
+
 @dataclasses.dataclass(frozen=True)
 class KeyedRequest:
     user: str

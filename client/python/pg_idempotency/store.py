@@ -9,7 +9,7 @@ from typing import Any, Callable, Dict, Mapping, Sequence
 from pg_idempotency.commits import HAS_DEFERRABLE_CONSTRAINTS
 from pg_idempotency.failure import Doomed, sqlstate_of
 from pg_idempotency.keys import UUID
-from pg_idempotency.messages import HandlerResponse, KeyedRequest, Response, Route
+from pg_idempotency.messages import Guest, HandlerResponse, KeyedRequest, Response, Route
 
 Members = Dict[str, Any]
 # Runs a statement with parameters such as :name, and returns its rows.
@@ -127,6 +127,7 @@ class Store:
 def request_members(route: Route, request: KeyedRequest, correlation_id: str) -> Members:
     members = {
         "user": request.user,
+        "guest": isinstance(request.user, Guest),
         "tenant": request.tenant,
         "action": route.action,
         "ttl": route.rules.ttl,

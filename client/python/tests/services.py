@@ -129,11 +129,11 @@ django.setup()
 
 
 class Django(Service):
-    def __init__(self, principal=lambda request: "someone", path=None, tenant=None, **options):
+    def __init__(self, principal=lambda request: "someone", path=None, **options):
         """The options are attributes of its middleware."""
         super().__init__(principal, path)
-        if tenant:
-            options["tenant"] = staticmethod(tenant)
+        for name in {"guest", "tenant"} & options.keys():
+            options[name] = staticmethod(options[name])
         self.attributes = options
 
     def add_route(self, handler, decorate):

@@ -1,4 +1,4 @@
-"""The options routes, tenant and header, in each framework."""
+"""The options routes, guest, tenant and header, in each framework."""
 import datetime
 import json
 import pathlib
@@ -201,6 +201,19 @@ def test_tenants_do_not_share_keys(start, kind):
     service.handle(write)
     responses = [service.post(key, headers={"Tenant": name}) for name in ("a", "b", "a")]
     assert [response.is_replay for response in responses] == [False, False, True]
+
+
+def test_guest_gets_its_own_replays_and_nobody_elses(start, kind):
+    service = start(
+        kind,
+        principal=lambda request: request.headers.get("User"),
+        guest=lambda request: request.headers.get("Cart"),
+    )
+    service.handle(write)
+    key, without_id = new_key(), [{"Cart": ""}, {"Cart": ""}, {}]
+    new = [{"Cart": "7"}, {"Cart": "8"}, {"User": "7", "Cart": "7"}, *without_id]
+    replays = [service.post(key, headers=one).is_replay for one in [*new, {"Cart": "7"}, {"User": "7"}]]
+    assert replays == [False] * len(new) + [True, True]
 
 
 def test_tenant_without_a_text_of_its_own_is_an_error(start, kind, caplog):
