@@ -57,14 +57,14 @@ survives_a_killed_session() {
 outcome_is_unknown() { order LOST | tee "$work/response" && grep -q 'outcome_unknown.* 500$' "$work/response"; }
 is_made() { order LOST dd | tee "$work/response" && grep -q ' 201$' "$work/response" && effects 1 LOST; }
 
-# The session ends before it has committed.
+# The session ends before it has committed. Only the real COMMIT fills a held cursor. A library runs a deferred trigger earlier.
 survives_a_lost_commit() {
   sql orders 'CREATE SEQUENCE commits' "CREATE FUNCTION lose() RETURNS trigger LANGUAGE plpgsql AS \$\$ BEGIN
       IF nextval('commits') = 1 THEN
-        PERFORM pg_terminate_backend(pg_backend_pid());
+        EXECUTE 'DECLARE lose CURSOR WITH HOLD FOR SELECT pg_terminate_backend(pg_backend_pid()), pg_sleep(60)';
       END IF;
       RETURN NULL;
-    END \$\$" 'CREATE CONSTRAINT TRIGGER lose AFTER INSERT ON orders DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION lose()'
+    END \$\$" 'CREATE TRIGGER lose AFTER INSERT ON orders FOR EACH ROW EXECUTE FUNCTION lose()'
   outcome_is_unknown && effects 0 LOST && sql orders 'ALTER SEQUENCE commits RESTART' && is_made
   local status=$?
   sql orders 'DROP FUNCTION lose CASCADE' 'DROP SEQUENCE commits'
