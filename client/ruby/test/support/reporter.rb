@@ -1,4 +1,12 @@
 # Prints "ok" or "not ok" for each test, which tests/run.sh counts.
+$stdout.sync = true
+
+# tests/run.sh sends this at the time limit. Rails would rescue the usual exception, and go on.
+Signal.trap('TERM') do
+  Thread.list.map(&:backtrace).uniq.each { |lines| puts 'A thread was here:', lines }
+  exit!(false)
+end
+
 module Minitest
   class LineReporter < Reporter
     def record(result)

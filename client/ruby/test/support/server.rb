@@ -1,6 +1,5 @@
 # A throw-away PostgreSQL server with the extension of this checkout.
 require 'English'
-require 'open3'
 require 'tmpdir'
 
 module Server
@@ -33,8 +32,9 @@ module Server
 
   # Returns the output of the command, and raises an error if it fails.
   def run(*command, chdir: ROOT)
-    output, status = Open3.capture2e(*command, chdir: chdir)
-    raise "#{command.join(' ')} failed:\n#{output}" unless status.success?
+    environment = command.first.is_a?(Hash) ? command.shift : {}
+    output = IO.popen(environment, command, chdir: chdir, in: File::NULL, err: %i[child out], &:read)
+    raise "#{command.join(' ')} failed:\n#{output}" unless $CHILD_STATUS.success?
 
     output
   end
