@@ -3,12 +3,11 @@
 const { coveredBody, coveredForm, fingerprintOf } = require('./fingerprint.js');
 const { olderFingerprintsOf } = require('./older.js');
 const { parsedForm, unsupportedBody } = require('./parsed.js');
+const { isUnread, peek } = require('./unread.js');
 
-const UNREAD_UPLOAD =
-  'the body of this upload was not read. Put multer() before idempotent(), or ' +
-  'attachFieldsToBody into the options of @fastify/multipart.';
-const UNREAD_BODY =
-  'the body of this request was not read. Put express.json() before idempotent(), and send JSON.';
+const BODY_IS_GONE =
+  'the body of this request is not available. Parse it before idempotent(), or keep its bytes in ' +
+  'req.rawBody.';
 
 /** @param {any} request */
 const isMultipart = ({ headers }) => /^multipart\//i.test(headers['content-type']);
@@ -21,18 +20,28 @@ function hasParts(request) {
   );
 }
 
+/** @param {any} request */
+const isEmpty = ({ headers }) =>
+  !headers['transfer-encoding'] && !Number(headers['content-length']);
+
+/**
+ * Whether the handler gets the body as a stream, which it can read only once.
+ * @param {any} request
+ */
+const hasStream = (request) => !isEmpty(request) && isUnread(request.raw ?? request);
+
 /**
  * @param {any} request
- * @returns {unknown} its bytes, its text, or the value of a parser
+ * @returns {Promise<unknown>} its bytes, its text, or the value of a parser
  */
-function sentBodyOf(request) {
-  const { rawBody, body, headers } = request;
-  const sent = rawBody ?? body;
+async function sentBodyOf(request) {
+  const sent = request.rawBody ?? request.body;
+  const stream = request.raw ?? request;
   if (Buffer.isBuffer(sent)) return sent;
-  const isEmpty = !headers['transfer-encoding'] && !Number(headers['content-length']);
-  if (isEmpty) return Buffer.alloc(0);
-  if (sent !== undefined && (request.raw ?? request).readableEnded) return sent;
-  throw unsupportedBody(isMultipart(request) ? UNREAD_UPLOAD : UNREAD_BODY);
+  if (isEmpty(request)) return Buffer.alloc(0);
+  if (sent !== undefined && stream.readableEnded) return sent;
+  if (isUnread(stream)) return peek(stream);
+  throw unsupportedBody(BODY_IS_GONE);
 }
 
 /**
@@ -58,7 +67,7 @@ async function coveredOf(request, sent, ignoredFields) {
  */
 async function fingerprintsOf(request, ignoredFields) {
   const { method, originalUrl: target } = request;
-  const sent = sentBodyOf(request);
+  const sent = await sentBodyOf(request);
   const covered = await coveredOf(request, sent, ignoredFields);
   const fingerprint = fingerprintOf({ method, target, covered });
   const mayHaveChanged = hasParts(request) || target.endsWith('?') || ignoredFields.length > 0;
@@ -81,4 +90,4 @@ function snapshotOf(request) {
   return isParsed && !rawBody && !isMultipart(request) ? JSON.stringify(body) : undefined;
 }
 
-module.exports = { fingerprintsOf, snapshotOf };
+module.exports = { fingerprintsOf, hasStream, snapshotOf };

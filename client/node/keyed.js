@@ -1,7 +1,7 @@
 'use strict';
 // A request with a key: claims the key, runs the handler, and stores its response.
 const { Attempts } = require('./attempts.js');
-const { fingerprintsOf, snapshotOf } = require('./body.js');
+const { fingerprintsOf, hasStream, snapshotOf } = require('./body.js');
 const { factsOf, responseOfServer, storedResponse, unavailable } = require('./responses.js');
 const { Unavailable, decideAfter } = require('./retry.js');
 const { Steps } = require('./steps.js');
@@ -21,6 +21,7 @@ class KeyedRequest {
   #snapshot;
   /** @type {Response | undefined} That of the last run of the handler. */
   #response;
+  #hasStream = false;
 
   /**
    * @param {import('./exchange.js').Parts} parts
@@ -38,6 +39,7 @@ class KeyedRequest {
    */
   async respond(identity) {
     const { route } = this.#parts;
+    this.#hasStream = hasStream(this.#request);
     const fingerprints = await fingerprintsOf(this.#request, [
       ...(route.rules.ignoredFields ?? []),
     ]);
@@ -90,6 +92,7 @@ class KeyedRequest {
   async #attempt(transaction, { opening, claim }) {
     const { route, context, handler } = this.#parts;
     if (!handler.canRunAgain) throw new Unavailable({});
+    if (this.#hasStream) handler.canRunAgain = false;
     route.report('started');
     context.beginAttempt(transaction, claim);
     context.beginSteps = () => this.#beginSteps(transaction, opening);

@@ -234,13 +234,6 @@ test('the functions are found without the search path', async () => {
   assert.deepEqual([(await send(key)).status, (await send(key)).headers.get('idempotent-replay')], [200, 'true']);
 });
 
-test('a body that nothing has read is refused', async () => {
-  const send = await serve(async (req, res) => res.json({}), { before: [(req, res, next) => next()] });
-  const response = await send(newKey());
-  assert.equal(response.status, 415);
-  assert.match(response.json.error, /express\.json/);
-});
-
 test('the programs in README.md run, and a retry gets the first response', async () => {
   const readme = await readFile('client/node/README.md', 'utf8');
   const programs = Array.from(readme.matchAll(/```js\n(.*?)```/gs), ([, program]) => program);
