@@ -61,6 +61,12 @@ export function connectSequelize<Sequelize extends { connectionManager: unknown 
   pool: object,
 ): Sequelize;
 
+/** Add these to the options of a DataSource, so that TypeORM uses the pool of idempotency(). */
+export function typeOrmOptions(pool: object): { driver: object };
+
+/** Add these to the options of MikroORM 7.1 or later, so that it uses the pool of idempotency(). */
+export function mikroOrmOptions(pool: object): { driverOptions: object };
+
 export interface Options {
   /**
    * The id of the user who sends the request. Without one, the Idempotency-Key has no effect.

@@ -7,7 +7,7 @@ const { formPages, idempotencyField } = require('./form.js');
 const { install } = require('./install.js');
 const { printable } = require('./log.js');
 const { nestInterceptor } = require('./nest.js');
-const { connectKnex, connectSequelize } = require('./orms.js');
+const { connectKnex, connectSequelize, mikroOrmOptions, typeOrmOptions } = require('./orms.js');
 const { ambient, checkPool, databaseOf } = require('./pool.js');
 const { ruleFinder } = require('./rules.js');
 const { stepsWrapper } = require('./steps.js');
@@ -96,4 +96,6 @@ module.exports = {
   idempotency,
   idempotencyField,
   install,
+  mikroOrmOptions,
+  typeOrmOptions,
 };

@@ -6,6 +6,7 @@ const { originalOf } = require('./pool.js');
 
 /** @typedef {import('pg').Pool} Pool */
 /** @typedef {import('pg').PoolClient} Client */
+/** @typedef {import('pg').CustomTypesConfig} Types */
 
 /**
  * Prepares each connection before its next use. In a request, a rollback would undo that.
@@ -36,6 +37,33 @@ function prepareConnections(pool, prepare) {
 }
 
 /**
+ * @param {any} query a text, an object with a text, or a cursor
+ * @param {Types} types
+ */
+function queryWithTypes(query, types) {
+  if (typeof query === 'string') return { text: query, types };
+  if (typeof query?.submit !== 'function') return { types, ...query };
+  // A client of pg gives its own types to a cursor in the same way.
+  const result = query.cursor?._result ?? query._result;
+  if (result) result._types ??= types;
+  return query;
+}
+
+/**
+ * A client whose queries parse their results with these types. Other users of the pool keep theirs.
+ * @param {Client} client
+ * @param {Types | undefined} types
+ */
+function withTypes(client, types) {
+  if (!types) return client;
+  /** @type {(first: unknown, ...rest: unknown[]) => unknown} */
+  const query = (first, ...rest) => member(client, 'query')(queryWithTypes(first, types), ...rest);
+  return new Proxy(client, {
+    get: (target, name) => (name === 'query' ? query : member(target, name)),
+  });
+}
+
+/**
  * @param {any} db
  * @param {Pool} pool
  */
@@ -49,25 +77,12 @@ function connectKnex(db, pool) {
     await client.setSchemaSearchPath(connection);
     if (afterCreate) await promisify(afterCreate)(connection);
   });
-  client.acquireConnection = () => pool.connect();
+  client.acquireConnection = async () =>
+    withTypes(await pool.connect(), client.connectionSettings?.types);
   // Knex marks a connection whose query has timed out.
   client.releaseConnection = async (/** @type {any} */ connection) =>
     connection.release(Boolean(connection.__knex__disposed));
   return db;
-}
-
-/**
- * A client whose queries parse their results with these types. Other users of the pool keep theirs.
- * @param {Client} client
- * @param {import('pg').CustomTypesConfig} types
- */
-function withTypes(client, types) {
-  /** @type {(first: any, ...rest: unknown[]) => unknown} */
-  const query = (first, ...rest) =>
-    member(client, 'query')(typeof first === 'string' ? { text: first, types } : first, ...rest);
-  return new Proxy(client, {
-    get: (target, name) => (name === 'query' ? query : member(target, name)),
-  });
 }
 
 /**
@@ -111,4 +126,34 @@ function connectSequelize(db, pool) {
   return db;
 }
 
-module.exports = { connectKnex, connectSequelize };
+/**
+ * TypeORM takes a replacement for the module pg.
+ * @param {Pool} pool
+ */
+function typeOrmOptions(pool) {
+  originalOf(pool);
+  // The pool belongs to the application, and may serve another DataSource after this one.
+  const end = (/** @type {() => void} */ done) => done();
+  const lent = new Proxy(pool, {
+    get: (target, name) => (name === 'end' ? end : Reflect.get(target, name)),
+  });
+  function Pool() {
+    return lent;
+  }
+  return { driver: { Pool, defaults: require('pg').defaults } };
+}
+
+/**
+ * MikroORM makes a pool of its own, which knows its types. That one then lends our connections.
+ * @param {Pool} pool
+ */
+function mikroOrmOptions(pool) {
+  originalOf(pool);
+  const onPoolCreated = (/** @type {Pool} */ own) => {
+    const connect = async () => withTypes(await pool.connect(), own.options.types);
+    Object.assign(own, { connect });
+  };
+  return { driverOptions: { onPoolCreated } };
+}
+
+module.exports = { connectKnex, connectSequelize, mikroOrmOptions, typeOrmOptions };

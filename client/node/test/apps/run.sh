@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
-# Tests the lines of the README for Sequelize, SvelteKit, React Router and GraphQL in NestJS.
+# Tests the lines of the README for ORMs, SvelteKit, React Router and GraphQL in NestJS.
 # It installs them, which make check does not. Called by tests/run.sh: run.sh [TEST-FILE...]
 #
 # NODE_PACKAGES names other versions to install.
 . "$(dirname "$0")/../prepare.sh"
 
-NODE_PACKAGES=${NODE_PACKAGES:-"sequelize@6 react-router@7 react@19
+NODE_PACKAGES=${NODE_PACKAGES:-"sequelize@6 typeorm@1 react-router@7 react@19
+  @mikro-orm/postgresql@7 @mikro-orm/core@7
   @sveltejs/kit@2 @sveltejs/vite-plugin-svelte@5 svelte@5 vite@6
   @nestjs/graphql@13 @nestjs/apollo@13 @apollo/server@5 @as-integrations/express5@1 graphql@16"}
 NODE_PACKAGES=${NODE_PACKAGES//$'\n'/ }
@@ -16,3 +17,12 @@ files=("$tests"/apps/*.test.mjs)
 
 start_databases
 node --test --test-reporter=tap "${files[@]}" || failed=1
+
+[ $# = 0 ] || [[ $* == *options* ]] || exit "$failed"
+npm install --silent --no-audit --no-fund --ignore-scripts --legacy-peer-deps --prefix "$work/older" \
+  typeorm@0.3 @mikro-orm/postgresql@6 @mikro-orm/core@6
+mkdir "$work/older/apps"
+cp -r "$package" "$work/older/node_modules"
+cp "$tests/support.mjs" "$work/older"
+cp "$tests/apps/options.test.mjs" "$work/older/apps"
+node --test --test-reporter=tap "$work/older/apps/options.test.mjs" || failed=1

@@ -1,7 +1,7 @@
 // The sessions of interpreter.mjs on each ORM, which gets its pool as the README says.
 // An ORM is loaded when it is used, because make check installs only some of them.
 import { createRequire } from 'node:module';
-import { connectKnex, connectSequelize } from 'pg-idempotency';
+import { connectKnex, connectSequelize, typeOrmOptions } from 'pg-idempotency';
 
 export async function drizzle(pool) {
   const { drizzle: connect } = await import('drizzle-orm/node-postgres');
@@ -57,14 +57,15 @@ export async function knex(pool, { isBehind } = {}) {
   return sessionOf(db);
 }
 
-export async function typeorm(pool) {
+export async function typeorm(pool, { isBehind } = {}) {
   const { DataSource } = await import('typeorm');
   const driver = {
     Pool: function () {
       return pool;
     },
   };
-  const source = await new DataSource({ type: 'postgres', driver }).initialize();
+  const options = isBehind ? typeOrmOptions(pool) : { driver };
+  const source = await new DataSource({ type: 'postgres', ...options }).initialize();
   const sessionOf = (manager) => ({
     query: (text) => manager.query(text),
     transaction: (work) => manager.transaction((inner) => work(sessionOf(inner))),

@@ -7,7 +7,7 @@ import { NestFactory } from '@nestjs/core';
 import { FileInterceptor } from '@nestjs/platform-express';
 import type { Request, Response } from 'express';
 import pg from 'pg';
-import { idempotency } from 'pg-idempotency';
+import { idempotency, typeOrmOptions } from 'pg-idempotency';
 import { Column, DataSource, Entity, PrimaryColumn, PrimaryGeneratedColumn } from 'typeorm';
 
 @Entity('effects')
@@ -23,7 +23,7 @@ class Customer {
 
 const { pool, interceptor } = idempotency(new pg.Pool({ max: 10 }), { principal: () => 9 });
 const worker = new pg.Pool({ max: 1 });
-const database = new DataSource({ type: 'postgres', entities: [Effect, Customer], driver: { Pool: function () { return pool; } } });
+const database = new DataSource({ type: 'postgres', entities: [Effect, Customer], ...typeOrmOptions(pool) });
 const insert = (name: string) => database.getRepository(Effect).insert({ name });
 
 @Controller()

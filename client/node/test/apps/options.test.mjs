@@ -1,0 +1,103 @@
+// typeOrmOptions() and mikroOrmOptions(), and the line of the README for MikroORM 6.
+import assert from 'node:assert/strict';
+import { randomUUID } from 'node:crypto';
+import { after, test } from 'node:test';
+import { MikroORM, Utils } from '@mikro-orm/postgresql';
+import pg from 'pg';
+import { connectKnex, idempotency, mikroOrmOptions, typeOrmOptions } from 'pg-idempotency';
+import { DataSource } from 'typeorm';
+import { effects, newKey, principal } from '../support.mjs';
+
+const toClose = [];
+after(async () => {
+  for (const close of toClose) await close();
+});
+
+const { PGHOST: host, PGDATABASE: dbName } = process.env;
+const mikroVersion = parseInt(Utils.getORMVersion());
+const mikroOptions = { host, dbName, user: 'postgres', discovery: { warnWhenNoEntities: false } };
+
+function sessionOfMikroOrm(orm) {
+  const connection = orm.em.getConnection();
+  return {
+    query: (text) => connection.execute(text),
+    inTransaction: (text) => connection.transactional((context) => connection.execute(text, [], 'all', context)),
+    close: () => orm.close(),
+  };
+}
+
+// Without a pool, each ORM makes its own connections.
+const orms = {
+  async TypeORM(pool, options) {
+    const source = new DataSource({ type: 'postgres', host, database: dbName, ...options, ...(pool && typeOrmOptions(pool)) });
+    await source.initialize();
+    return {
+      query: (text) => source.query(text),
+      inTransaction: (text) => source.transaction((manager) => manager.query(text)),
+      close: () => source.isInitialized && source.destroy(),
+    };
+  },
+  async [`MikroORM ${mikroVersion}`](pool) {
+    const hasKnex = mikroVersion === 6;
+    const orm = await MikroORM.init({ ...mikroOptions, ...(pool && !hasKnex && mikroOrmOptions(pool)) });
+    if (pool && hasKnex) connectKnex(orm.em.getConnection().getKnex(), pool);
+    return sessionOfMikroOrm(orm);
+  },
+};
+
+async function make(connect, options) {
+  const original = new pg.Pool({ max: 2 });
+  const { pool, keyed } = idempotency(original, { principal: () => principal, onEvent() {} });
+  const db = await connect(pool, options);
+  toClose.push(db.close, () => original.end());
+  const send = (handler) => keyed(handler)(new Request('http://shop.test/', { method: 'POST', headers: { 'Idempotency-Key': newKey() } }));
+  return { db, pool, send };
+}
+
+const VALUES = "SELECT date '2000-01-02' AS day, ARRAY[timestamp '2000-01-02 03:04'] AS times, interval '1 day' AS span";
+
+for (const [name, connect] of Object.entries(orms)) {
+  test(`${name} writes in the transaction of the request`, async () => {
+    const { db, send } = await make(connect);
+    for (const [status, count] of [[201, 2], [422, 0]]) {
+      const effect = randomUUID();
+      await send(async () => {
+        await db.query(`INSERT INTO effects VALUES ('${effect}')`);
+        await db.inTransaction(`INSERT INTO effects VALUES ('${effect}')`);
+        return new Response(null, { status });
+      });
+      assert.equal(await effects(effect), count);
+    }
+  });
+
+  test(`${name} reads the same values as without the package`, async () => {
+    const plain = await connect();
+    toClose.push(plain.close);
+    const expected = await plain.query(VALUES);
+    const { db, pool, send } = await make(connect);
+    let inside;
+    await send(async () => {
+      inside = await db.query(VALUES);
+      return new Response();
+    });
+    assert.deepEqual([inside, await db.query(VALUES)], [expected, expected]);
+    assert.ok((await pool.query(VALUES)).rows[0].day instanceof Date);
+  });
+
+  test(`${name} leaves the pool open when it closes`, async () => {
+    const { db, pool } = await make(connect);
+    await db.query('SELECT 1');
+    await db.close();
+    assert.equal((await pool.query('SELECT 1')).rowCount, 1);
+  });
+}
+
+test('the option parseInt8 of TypeORM applies', async (t) => {
+  t.after(() => (pg.defaults.parseInt8 = false));
+  const { db } = await make(orms.TypeORM, { parseInt8: true });
+  assert.deepEqual(await db.query('SELECT 7::bigint AS count'), [{ count: 7 }]);
+});
+
+test('both functions refuse the original pool', () => {
+  for (const optionsFor of [typeOrmOptions, mikroOrmOptions]) assert.throws(() => optionsFor(new pg.Pool()), /the pool that idempotency\(\) returns/);
+});
