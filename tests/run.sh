@@ -71,6 +71,7 @@ all   released_languages.1_2 900 tests/docs/languages.sh tests/released/1.2
 all   payments      600  tests/conformance/run.sh payments
 all   next          900  tests/conformance/run.sh next
 all   prisma        600  tests/conformance/prisma.sh
+all   schema_tools  600  tests/conformance/schema_tools.sh
 all   shop          300  tests/docs/shop.sh
 all   forms         300  tests/conformance/forms.sh
 all   memory        600  tests/faults/memory.sh
