@@ -25,7 +25,8 @@ class Attempts {
   #request;
   #count = 0;
   #hasAddedPrincipal = false;
-  #runsLeft = Infinity;
+  /** @type {(() => boolean) | undefined} It exists once code of the application has run. */
+  #mayRunAgain;
   /** @type {unknown} Why the last attempt has failed. */
   #lastError;
   /** @type {Closed | undefined} The last attempt that has tried to commit, until we know more. */
@@ -46,10 +47,8 @@ class Attempts {
    * Resolves with the last reply of the server, after the hooks have been called.
    * Throws Unavailable if the client should retry later, or else the error of the last attempt.
    * @param {Work} work
-   * @param {{ singleAttempt?: boolean }} [rules] if the work is code of the application
    */
-  async run(work, { singleAttempt } = {}) {
-    if (singleAttempt) this.#runsLeft = 1;
+  async run(work) {
     try {
       for (;;) {
         const reply = await this.#attempt(work);
@@ -58,6 +57,19 @@ class Attempts {
     } finally {
       this.#closed?.transaction.abandon();
     }
+  }
+
+  /**
+   * The same for code of the application, which cannot always run again.
+   * @param {Work} work
+   */
+  runHandler(work) {
+    return this.run((transaction, claim) => {
+      if (this.#mayRunAgain?.() === false)
+        throw new Unavailable({ cause: this.#lastError, isExhausted: true });
+      this.#mayRunAgain ??= this.#route.beforeFirstRun();
+      return work(transaction, claim);
+    });
   }
 
   /**
@@ -101,8 +113,6 @@ class Attempts {
 
     this.#closed?.transaction.abandon(); // the key is free, so its COMMIT has failed
     this.#closed = undefined;
-    if (this.#runsLeft-- === 0)
-      throw new Unavailable({ cause: this.#lastError, isExhausted: true });
     const ending = await work(transaction, claim);
     if (!ending) return ROLLED_BACK;
     this.#closed = { transaction, claim, ending };

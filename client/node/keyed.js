@@ -61,9 +61,8 @@ class KeyedRequest {
   /** @param {Opening} opening */
   async #lastReply(opening) {
     const { shared, route, context } = this.#parts;
-    const reply = await new Attempts(shared, route, opening).run(
-      (transaction, claim) => this.#attempt(transaction, { opening, claim }),
-      route.rules,
+    const reply = await new Attempts(shared, route, opening).runHandler((transaction, claim) =>
+      this.#attempt(transaction, { opening, claim }),
     );
     const { steps } = context;
     const hasResponseOfSteps = steps && reply.status === undefined && this.#canBeStored;

@@ -2,6 +2,7 @@
 // The rules for one request, and its name in events and in the log.
 const { pathOf } = require('./fingerprint.js');
 const { printable, warn } = require('./log.js');
+const { watchState } = require('./state.js');
 
 /** @typedef {import('./index.js').Event} Event */
 
@@ -55,6 +56,11 @@ class Route {
     return printable(
       isDefault && hasParameters ? `${method} ${baseUrl}${route.path}` : this.action,
     );
+  }
+
+  /** Returns a function that says whether the handler, or a step, may run again. */
+  beforeFirstRun() {
+    return this.rules.singleAttempt ? () => false : watchState(this.#request);
   }
 
   /**

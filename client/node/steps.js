@@ -71,9 +71,7 @@ class Steps {
       return { response: {}, body: result, hooks };
     };
     const attempts = new Attempts(shared, route, { ...this.#opening, step: name });
-    const reply = await attempts
-      .run(work, route.rules)
-      .catch((error) => this.#rethrow(error, used));
+    const reply = await attempts.runHandler(work).catch((error) => this.#rethrow(error, used));
     if (reply.next === 'send') this.#refuse(responseOfServer(route, reply));
     return JSON.parse(String(reply.body ?? result));
   }
