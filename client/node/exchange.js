@@ -27,7 +27,7 @@ const { respondWithoutKey } = require('./unkeyed.js');
 
 const NO_USER =
   'got an Idempotency-Key, which has no effect, because principal() returned nothing. ' +
-  'Put your authentication before idempotent().';
+  'Authenticate before idempotent(), or set the option guest.';
 const OTHER_HEADER =
   'got the header X-Idempotency-Key, which has no effect. Send Idempotency-Key, or set the ' +
   'option header.';

@@ -49,4 +49,38 @@ const expressWrapper = (shared) => (handler) => (request, response, next) => {
   return handle(shared, handler, [request, response, next]).catch(next);
 };
 
-module.exports = { expressWrapper };
+/**
+ * The layers that respond: the last one of each method. One without a method, as in
+ * route.all(authenticate).post(create), responds only if nothing follows it.
+ * @param {{ method?: string, handle: Middleware }[]} stack of a route
+ */
+function respondersOf(stack) {
+  const handlers = stack.filter(({ handle }) => handle.length < 4); // the others handle errors
+  const lastByMethod = new Map(handlers.map((layer) => [layer.method, layer]));
+  return [...lastByMethod.values()].filter((layer) => layer.method || layer === handlers.at(-1));
+}
+
+/**
+ * Returns idempotentRoutes(). The middleware of a route then runs before principal() and a replay.
+ * @param {(handler: Middleware) => Middleware} idempotent
+ */
+function routesWrapper(idempotent) {
+  const wrapped = new WeakSet();
+  /** @param {any} router */
+  return function idempotentRoutes(router) {
+    // The router of an application is "_router" in Express 4, and "router" in 5.
+    const stack = router?.stack ?? (router?._router ?? router?.router)?.stack;
+    if (!Array.isArray(stack))
+      throw new TypeError('pg-idempotency: idempotentRoutes() needs an application or a router.');
+    for (const { route, handle } of stack) {
+      if (handle.stack) idempotentRoutes(handle);
+      for (const layer of respondersOf(route?.stack ?? [])) {
+        if (!wrapped.has(layer)) layer.handle = idempotent(layer.handle);
+        wrapped.add(layer);
+      }
+    }
+    return router;
+  };
+}
+
+module.exports = { expressWrapper, routesWrapper };

@@ -13,6 +13,11 @@ export function idempotency<Pool extends object>(
     handler: (request: any, response: any, next: (error?: any) => void) => unknown,
   ): (request: any, response: any, next: (error?: any) => void) => void;
   /**
+   * Wraps the last handler of each route that an application or a router of Express has now. Use it
+   * if your routes have their own middleware for authentication.
+   */
+  idempotentRoutes<Router>(router: Router): Router;
+  /**
    * Wraps a handler that gets a Request and returns a Response: export const POST = keyed(...).
    * The first argument can also have the Request, as in Hono, SvelteKit and Remix.
    */
@@ -64,8 +69,20 @@ export function connectSequelize<Sequelize extends { connectionManager: unknown 
 /** Add these to the options of a DataSource, so that TypeORM uses the pool of idempotency(). */
 export function typeOrmOptions(pool: object): { driver: object };
 
-/** Add these to the options of MikroORM 7.1 or later, so that it uses the pool of idempotency(). */
-export function mikroOrmOptions(pool: object): { driverOptions: object };
+/**
+ * Returns your options for MikroORM 7.1 or later, with more: it uses the pool of idempotency(), and
+ * its schema tools ignore the schema idempotency.
+ */
+export function mikroOrmOptions<Own extends object = {}>(
+  pool: object,
+  options?: Own,
+): Own & { driverOptions: object; schemaGenerator: { ignoreSchema: string[] } };
+
+/**
+ * Keeps Prisma from joining the reads of several requests, and returns it. Its adapter has to use
+ * the pool that idempotency() has returned.
+ */
+export function connectPrisma<Prisma extends object>(prisma: Prisma, pool: object): Prisma;
 
 export interface Options {
   /**

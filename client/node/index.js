@@ -1,14 +1,20 @@
 'use strict';
 // The functions of this package. See README.md and index.d.ts.
-const { expressWrapper } = require('./express.js');
+const { expressWrapper, routesWrapper } = require('./express.js');
 const { fastifyPlugin } = require('./fastify.js');
 const { pathOf } = require('./fingerprint.js');
 const { formPages, idempotencyField } = require('./form.js');
 const { install } = require('./install.js');
 const { printable } = require('./log.js');
 const { nestInterceptor } = require('./nest.js');
-const { connectKnex, connectSequelize, mikroOrmOptions, typeOrmOptions } = require('./orms.js');
-const { ambient, checkPool, databaseOf } = require('./pool.js');
+const {
+  connectKnex,
+  connectPrisma,
+  connectSequelize,
+  mikroOrmOptions,
+  typeOrmOptions,
+} = require('./orms.js');
+const { ambient, checkPool, databaseOf, poolsWithMemory } = require('./pool.js');
 const { ruleFinder } = require('./rules.js');
 const { stepsWrapper } = require('./steps.js');
 const { Store } = require('./store.js');
@@ -64,7 +70,12 @@ function optionsOf(given) {
  */
 function idempotency(pool, given) {
   checkPool(pool);
-  const rulesFor = ruleFinder(given?.routes ?? {});
+  const ownRulesFor = ruleFinder(given?.routes ?? {});
+  /** @type {import('./rules.js').RuleFinder} */
+  const rulesFor = (request) => ({
+    singleAttempt: poolsWithMemory.has(pool),
+    ...ownRulesFor(request),
+  });
   /** @type {import('./exchange.js').Shared} */
   const shared = {
     options: optionsOf(given),
@@ -81,6 +92,7 @@ function idempotency(pool, given) {
   return {
     pool: ambient(pool),
     idempotent,
+    idempotentRoutes: routesWrapper(idempotent),
     keyed: webWrapper(shared),
     inSteps: stepsWrapper(idempotent, keyedForSteps),
     idempotentTool: toolWrapper(shared),
@@ -91,6 +103,7 @@ function idempotency(pool, given) {
 
 module.exports = {
   connectKnex,
+  connectPrisma,
   connectSequelize,
   formPages,
   idempotency,

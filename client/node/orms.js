@@ -1,8 +1,8 @@
 'use strict';
-// ORMs that take no pool. These functions give them ours, and keep their own setup of connections.
+// ORMs that need more than a pool. These functions give them ours, and keep their own setup.
 const { promisify } = require('node:util');
 const { member } = require('./link.js');
-const { originalOf } = require('./pool.js');
+const { originalOf, poolsOfConnectedPrisma, poolsWithMemory } = require('./pool.js');
 
 /** @typedef {import('pg').Pool} Pool */
 /** @typedef {import('pg').PoolClient} Client */
@@ -71,6 +71,7 @@ function connectKnex(db, pool) {
   const client = db?.client;
   if (client?.driverName !== 'pg')
     throw new TypeError('pg-idempotency: connectKnex() needs Knex with the client pg.');
+  if (client.ormConfig) poolsWithMemory.add(originalOf(pool)); // it belongs to MikroORM 6
   const afterCreate = client.config.pool?.afterCreate;
   prepareConnections(pool, async (connection) => {
     client.version ??= await client.checkVersion(connection);
@@ -117,6 +118,7 @@ function connectSequelize(db, pool) {
     throw new TypeError(
       'pg-idempotency: connectSequelize() needs Sequelize 6 with the dialect postgres.',
     );
+  poolsWithMemory.add(originalOf(pool));
   prepareConnections(pool, (client) => prepareForSequelize(db, client));
   const types = { getTypeParser: manager.getTypeParser.bind(manager) };
   manager.getConnection = async () => withTypes(await pool.connect(), types);
@@ -146,14 +148,39 @@ function typeOrmOptions(pool) {
 /**
  * MikroORM makes a pool of its own, which knows its types. That one then lends our connections.
  * @param {Pool} pool
+ * @param {any} [options] of the application
  */
-function mikroOrmOptions(pool) {
-  originalOf(pool);
+function mikroOrmOptions(pool, options = {}) {
+  const { driverOptions, schemaGenerator } = options;
+  poolsWithMemory.add(originalOf(pool));
   const onPoolCreated = (/** @type {Pool} */ own) => {
     const connect = async () => withTypes(await pool.connect(), own.options.types);
     Object.assign(own, { connect });
+    return driverOptions?.onPoolCreated?.(own);
   };
-  return { driverOptions: { onPoolCreated } };
+  // Its schema tools drop each table that has no entity, in all schemas.
+  const ignoreSchema = [...(schemaGenerator?.ignoreSchema ?? []), 'idempotency'];
+  return {
+    ...options,
+    driverOptions: { ...driverOptions, onPoolCreated },
+    schemaGenerator: { ...schemaGenerator, ignoreSchema },
+  };
 }
 
-module.exports = { connectKnex, connectSequelize, mikroOrmOptions, typeOrmOptions };
+/**
+ * Prisma joins the reads of one tick, and runs them in the transaction of the first one's request.
+ * It has no option against that.
+ * @param {any} db
+ * @param {Pool} pool
+ */
+function connectPrisma(db, pool) {
+  const loader = db?._requestHandler?.dataloader?.options;
+  if (typeof loader?.batchBy !== 'function')
+    throw new TypeError('pg-idempotency: connectPrisma() needs a PrismaClient of version 7.');
+  poolsOfConnectedPrisma.add(originalOf(pool));
+  const { batchBy } = loader;
+  loader.batchBy = (/** @type {any} */ query) => (query.transaction ? batchBy(query) : undefined);
+  return db;
+}
+
+module.exports = { connectKnex, connectPrisma, connectSequelize, mikroOrmOptions, typeOrmOptions };

@@ -22,6 +22,11 @@ const PRISMA_CHECKS = 100;
 /** @type {WeakMap<Pool, Pool>} */
 const originals = new WeakMap();
 
+/** @type {WeakSet<Pool>} Their ORM remembers what it has saved, and a rollback does not tell it. */
+const poolsWithMemory = new WeakSet();
+/** @type {WeakSet<Pool>} */
+const poolsOfConnectedPrisma = new WeakSet();
+
 /**
  * Lends connections, but leaves one of the pool to others, such as an error handler that writes a
  * log. Otherwise they could wait for a connection that their own request holds.
@@ -86,17 +91,20 @@ function warnOfDirectUse(pool) {
   pool.on('acquire', warn);
 }
 
-/** Returns a function that warns if Prisma calls it. */
-function prismaDetector() {
+/**
+ * Returns a function that warns if Prisma calls it.
+ * @param {Pool} pool
+ */
+function prismaDetector(pool) {
   let checksLeft = PRISMA_CHECKS;
   return () => {
-    if (checksLeft === 0) return;
+    if (checksLeft === 0 || poolsOfConnectedPrisma.has(pool)) return;
     checksLeft--;
     if (!new Error().stack?.includes('@prisma/adapter-pg')) return;
     checksLeft = 0;
     process.emitWarning(
       'Prisma can run reads of several requests in the transaction of one of them. ' +
-        'Put the queries of a handler into $transaction().',
+        'Pass its client to connectPrisma().',
     );
   };
 }
@@ -138,7 +146,7 @@ function ambient(pool) {
   const ignore = () => {};
   pool.on('error', ignore).on('connect', (client) => client.on('error', ignore));
   warnOfDirectUse(pool);
-  const warnOfPrisma = prismaDetector();
+  const warnOfPrisma = prismaDetector(pool);
   const proxy = new Proxy(pool, {
     get(target, name) {
       const transaction = current.getStore();
@@ -163,4 +171,11 @@ function originalOf(pool) {
   throw new TypeError('pg-idempotency: give your ORM the pool that idempotency() returns.');
 }
 
-module.exports = { ambient, checkPool, databaseOf, originalOf };
+module.exports = {
+  ambient,
+  checkPool,
+  databaseOf,
+  originalOf,
+  poolsOfConnectedPrisma,
+  poolsWithMemory,
+};

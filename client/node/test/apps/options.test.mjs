@@ -4,9 +4,9 @@ import { randomUUID } from 'node:crypto';
 import { after, test } from 'node:test';
 import { MikroORM, Utils } from '@mikro-orm/postgresql';
 import pg from 'pg';
-import { connectKnex, idempotency, mikroOrmOptions, typeOrmOptions } from 'pg-idempotency';
+import { connectKnex, idempotency, install, mikroOrmOptions, typeOrmOptions } from 'pg-idempotency';
 import { DataSource } from 'typeorm';
-import { effects, newKey, principal } from '../support.mjs';
+import { effects, newKey, principal, sqlRow } from '../support.mjs';
 
 const toClose = [];
 after(async () => {
@@ -38,9 +38,8 @@ const orms = {
     };
   },
   async [`MikroORM ${mikroVersion}`](pool) {
-    const hasKnex = mikroVersion === 6;
-    const orm = await MikroORM.init({ ...mikroOptions, ...(pool && !hasKnex && mikroOrmOptions(pool)) });
-    if (pool && hasKnex) connectKnex(orm.em.getConnection().getKnex(), pool);
+    const orm = await MikroORM.init(pool ? mikroOrmOptions(pool, mikroOptions) : mikroOptions);
+    if (pool && mikroVersion === 6) connectKnex(orm.em.getConnection().getKnex(), pool);
     return sessionOfMikroOrm(orm);
   },
 };
@@ -91,6 +90,28 @@ for (const [name, connect] of Object.entries(orms)) {
     assert.equal((await pool.query('SELECT 1')).rowCount, 1);
   });
 }
+
+test('with MikroORM a handler runs once, because its entities remember what they have saved', async () => {
+  const { db, send } = await make(orms[`MikroORM ${mikroVersion}`]);
+  let runs = 0;
+  const response = await send(async () => {
+    if (++runs === 1) await db.query('DO $$ BEGIN RAISE serialization_failure; END $$');
+    return new Response();
+  });
+  assert.deepEqual([response.status, runs], [503, 1]);
+});
+
+test('the schema tools of MikroORM drop other tables, but not ours', async () => {
+  const database = `mikro_${randomUUID().slice(0, 8)}`;
+  await sqlRow(`CREATE DATABASE ${database}`);
+  const original = new pg.Pool({ database });
+  const { pool } = idempotency(original, { principal: () => principal });
+  await install(pool);
+  await pool.query('CREATE TABLE stray (); CREATE SCHEMA reports; CREATE TABLE reports.kept ()');
+  const orm = await MikroORM.init(mikroOrmOptions(pool, { ...mikroOptions, dbName: database, schemaGenerator: { ignoreSchema: ['reports'] } }));
+  toClose.push(() => orm.close(), () => original.end());
+  assert.match((await orm.schema.getUpdateSchemaSQL({ wrap: false })).trim(), /^drop table if exists "stray" cascade;$/);
+});
 
 test('the option parseInt8 of TypeORM applies', async (t) => {
   t.after(() => (pg.defaults.parseInt8 = false));

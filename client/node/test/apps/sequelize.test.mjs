@@ -58,6 +58,18 @@ test('Sequelize writes in the transaction of the request', async () => {
   }
 });
 
+test('a handler runs once, because a model that it has saved would find nothing to save', async () => {
+  const { db, send, Member } = make();
+  const member = await Member.findByPk(id);
+  let runs = 0;
+  const response = await send(async () => {
+    await member.update({ born: '1999-12-31' });
+    if (++runs === 1) await db.query('DO $$ BEGIN RAISE serialization_failure; END $$');
+    return new Response();
+  });
+  assert.deepEqual([response.status, (await Member.findByPk(id)).born], [503, values.born]);
+});
+
 test('the time zone and the hook afterConnect apply', async () => {
   const text = "SELECT '2000-01-01 00:00Z'::timestamptz::text AS time, current_setting('application_name') AS name";
   const afterConnect = (connection) => connection.query("SET application_name = 'shop'");

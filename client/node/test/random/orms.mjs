@@ -1,7 +1,7 @@
 // The sessions of interpreter.mjs on each ORM, which gets its pool as the README says.
 // An ORM is loaded when it is used, because make check installs only some of them.
 import { createRequire } from 'node:module';
-import { connectKnex, connectSequelize, typeOrmOptions } from 'pg-idempotency';
+import { connectKnex, connectPrisma, connectSequelize, typeOrmOptions } from 'pg-idempotency';
 
 export async function drizzle(pool) {
   const { drizzle: connect } = await import('drizzle-orm/node-postgres');
@@ -106,10 +106,11 @@ export async function mikroorm(pool, { isBehind } = {}) {
   return sessionOf(undefined);
 }
 
-export async function prisma(pool) {
+export async function prisma(pool, { isBehind } = {}) {
   const { PrismaPg } = await import('@prisma/adapter-pg');
   const { PrismaClient } = createRequire(import.meta.url)('./prisma_client');
   const db = new PrismaClient({ adapter: new PrismaPg(pool) });
+  if (isBehind) connectPrisma(db, pool);
   const queryOn = (target) => (text) => target.$queryRawUnsafe(text);
   const limits = { maxWait: 600_000, timeout: 600_000 };
   return {

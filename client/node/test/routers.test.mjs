@@ -1,0 +1,51 @@
+// idempotentRoutes(), for applications whose routes have their own authentication.
+import assert from 'node:assert/strict';
+import { randomUUID } from 'node:crypto';
+import { once } from 'node:events';
+import { after, test } from 'node:test';
+import express from 'express';
+import pg from 'pg';
+import { idempotency } from 'pg-idempotency';
+import { closeServer, effects, insert, newKey } from './support.mjs';
+
+const original = new pg.Pool();
+const { pool, idempotentRoutes } = idempotency(original, { principal: (req) => req.user });
+
+function authenticate(req, res, next) {
+  req.user = req.headers.authorization;
+  if (req.user) next();
+  else res.status(401).json({});
+}
+const create = (req, res, next) => insert(pool, req.params.name).then(() => res.status(201).json({ user: req.user }), next);
+const onError = (error, req, res, next) => res.status(500).json({});
+
+const app = express();
+app.post('/plain/:name', authenticate, create);
+app.post('/with-error-handler/:name', authenticate, create, onError);
+app.route('/all/:name').all(authenticate).post(create).put(create);
+app.use('/nested', express.Router().use(authenticate, express.Router().post('/:name', create)));
+idempotentRoutes(idempotentRoutes(app));
+const server = app.listen(0, '127.0.0.1');
+await once(server, 'listening');
+after(() => {
+  closeServer(server);
+  return original.end();
+});
+
+for (const route of ['plain', 'with-error-handler', 'all', 'nested']) {
+  test(`the route ${route} authenticates before each replay`, async () => {
+    const [name, key] = [randomUUID(), newKey()];
+    const send = async (user) => {
+      const headers = { 'Idempotency-Key': key, Authorization: user };
+      const response = await fetch(`http://127.0.0.1:${server.address().port}/${route}/${name}`, { method: 'POST', headers });
+      return [response.status, response.headers.has('Idempotent-Replay'), (await response.json()).user];
+    };
+    const responses = [await send('ann'), await send('ann'), await send(''), await send('bob')];
+    assert.deepEqual(responses, [[201, false, 'ann'], [201, true, 'ann'], [401, false, undefined], [201, false, 'bob']]);
+    assert.equal(await effects(name), 2);
+  });
+}
+
+test('anything but an application or a router is refused', () => {
+  for (const wrong of [undefined, {}, create]) assert.throws(() => idempotentRoutes(wrong), /needs an application or a router/);
+});
