@@ -57,6 +57,9 @@ class PgIdempotency
       controller.instance_variable_set(:@_response_body, nil)
     end
 
+    # The values of all subclasses of CurrentAttributes that are in use.
+    def current_attributes = ActiveSupport::CurrentAttributes.send(:current_instances).values.map(&:attributes)
+
     def request_id(env) = env['action_dispatch.request_id']
 
     # Our transaction on the stack of Active Record. It sends no statement. It only collects the

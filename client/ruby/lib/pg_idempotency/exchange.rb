@@ -1,5 +1,6 @@
 # One request: finds its key and its user, runs the handler, and chooses the response.
 require 'pg_idempotency/context'
+require 'pg_idempotency/earlier_records'
 require 'pg_idempotency/events'
 require 'pg_idempotency/keyed_transaction'
 require 'pg_idempotency/lease'
@@ -108,7 +109,7 @@ class PgIdempotency
     end
 
     def in_turn(keyed)
-      outcome = with_steps { keyed.run { |attempt| handle(keyed, attempt) } }
+      outcome = with_steps { keyed.run(EarlierRecords.of_request(@env)) { |attempt| handle(keyed, attempt) } }
       outcome = keyed.store_after_steps(outcome.result) if outcome.left?
       return in_place_of_handler(Response.of(outcome.reply)) if outcome.replaced?
       return outcome.result unless outcome.committed?
@@ -132,7 +133,7 @@ class PgIdempotency
       @request.reset
       transaction = attempt.transaction
       has_secret = @rules.one_time_secret
-      @steps = Steps.new(keyed, transaction, @lease, @log)
+      @steps = Steps.new(keyed, transaction, @lease, @log, @env)
       on_secret = -> { has_secret = true }
       @env['idempotency'] = Context.new(@options, claim: attempt.claim, attempt: attempt.number,
                                                   steps: @steps, on_secret: on_secret)

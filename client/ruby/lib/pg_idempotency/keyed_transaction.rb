@@ -11,6 +11,7 @@ class PgIdempotency
     IDLED = 'lost its connection, because it waited for something else for longer than ' \
             'idle_in_transaction_session_timeout.'.freeze
     SINGLE = 'The route has a single attempt, which has failed.'.freeze
+    CHANGED = 'The handler cannot run again, because it has changed a record that was loaded before it.'.freeze
 
     Attempt = Struct.new(:transaction, :claim, :number, keyword_init: true)
 
@@ -36,6 +37,7 @@ class PgIdempotency
       @events = events
       @log = log
       @single_attempt = single_attempt
+      @has_run = false
       @may_run = true
       @retry = Retry.new
       @doubt = nil
@@ -46,10 +48,12 @@ class PgIdempotency
     end
 
     # The block gets an Attempt, and returns a Response or a Steps::Result. Returns an Outcome.
-    def run
+    def run(earlier_records)
       attempts do |attempt|
         raise Exhausted, SINGLE unless @may_run
+        raise Exhausted, CHANGED if @has_run && !earlier_records.unchanged?
 
+        @has_run = true
         @may_run = !@single_attempt
         @events.report(:started)
         yield attempt

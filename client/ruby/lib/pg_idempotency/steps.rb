@@ -1,5 +1,6 @@
 # Handlers in steps. Each step is a keyed transaction whose result is stored.
 require 'active_support/json'
+require 'pg_idempotency/earlier_records'
 require 'pg_idempotency/limits'
 require 'pg_idempotency/request'
 require 'pg_idempotency/retry'
@@ -32,15 +33,19 @@ class PgIdempotency
       def unrouted? = false
     end
 
+    # Errors show it, and the environment has secrets.
+    def inspect = "#<#{self.class}>"
+
     # The exception that ends the request, even if the handler rescues it.
     attr_reader :ending
 
     # transaction is that of the request. The first step ends it.
-    def initialize(keyed, transaction, lease, log)
+    def initialize(keyed, transaction, lease, log, env)
       @keyed = keyed
       @transaction = transaction
       @lease = lease
       @log = log
+      @env = env
       @thread = Thread.current
       @names = []
       @ending = nil
@@ -48,7 +53,7 @@ class PgIdempotency
 
     def run(name, &block)
       admit(name)
-      outcome = @keyed.for_step(Request.text(name)).run do |attempt|
+      outcome = @keyed.for_step(Request.text(name)).run(EarlierRecords.of_step(@env)) do |attempt|
         attempt.transaction.lend { Result.new(block.call) }
       end
       value_of(outcome)

@@ -1,0 +1,59 @@
+# The records that a handler gets from earlier code, such as the user of Devise. A rollback does not
+# undo their changes in memory, so a second run would add to a balance twice.
+require 'pg_idempotency/compat'
+require 'set'
+
+class PgIdempotency
+  class EarlierRecords
+    OBJECTS_MAX = 200
+    NOT_OF_APPLICATION = /\A([A-Z]|rack\.|puma\.|action_|idempotency\z)/
+
+    def self.of_request(env) = new(roots_of(env), env)
+
+    # The controller does not start again for a step.
+    def self.of_step(env) = new([*env['action_controller.instance']&.view_assigns&.values, *roots_of(env)], env)
+
+    def self.roots_of(env)
+      env.reject { |name, _| NOT_OF_APPLICATION.match?(name.to_s) }.values + Compat.current_attributes
+    end
+    private_class_method :new, :roots_of
+
+    def initialize(roots, env)
+      @states = reachable(roots, env).grep(ActiveRecord::Base).map { |record| [record, state_of(record)] }
+    end
+
+    def unchanged? = @states.all? { |record, state| state_of(record) == state }
+
+    private
+
+    def state_of(record) = [record.attributes.deep_dup, record.destroyed?, targets_of(record).transform_values { |list| list.map(&:object_id) }]
+
+    # The associations that are in memory.
+    def targets_of(record)
+      names = record.class.reflect_on_all_associations.map(&:name).select { |name| record.association_cached?(name) }
+      names.to_h { |name| [name, Array.wrap(record.association(name).target)] }
+    end
+
+    # The nearest objects come first.
+    def reachable(roots, env)
+      seen = Set.new.compare_by_identity << env
+      waiting = roots.dup
+      until waiting.empty? || seen.size > OBJECTS_MAX
+        object = waiting.shift
+        waiting.concat(contents_of(object)) if seen.add?(object)
+      end
+      seen
+    end
+
+    def contents_of(object)
+      case object
+      when ActiveRecord::Base then targets_of(object).values.flatten
+      when Hash then object.values
+      when Array, Struct then object.to_a
+      when Module then []
+      when Object then object.instance_variables.map { |name| object.instance_variable_get(name) }
+      else []
+      end
+    end
+  end
+end
