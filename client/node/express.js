@@ -10,7 +10,7 @@ const { isInside } = require('./transaction.js');
 
 /**
  * @param {Shared} shared
- * @param {Middleware} handler
+ * @param {Middleware | undefined} handler without one, all that follows the middleware
  * @param {Parameters<Middleware>} args
  */
 async function handle(shared, handler, [request, response, next]) {
@@ -18,12 +18,14 @@ async function handle(shared, handler, [request, response, next]) {
   const exchange = await Exchange.begin(shared, request);
   if (!exchange.needsTransaction) {
     afterEnd(response, (status) => exchange.endWithoutTransaction(status));
-    return handler(request, response, next);
+    return handler ? handler(request, response, next) : next();
   }
   const held = new HeldResponse(response, exchange.isKeyed);
   const final = await exchange.respond({
     held,
+    runsOnce: !handler,
     run(resolve, reject) {
+      if (!handler) return next();
       Object.assign(request, { url, baseUrl, params }); // as they were before a router changed them
       /** @type {Next} */
       const done = (error) =>
@@ -83,4 +85,14 @@ function routesWrapper(idempotent) {
   };
 }
 
-module.exports = { expressWrapper, routesWrapper };
+/**
+ * Protects all that follows it, such as a GraphQL server. Express runs that only once.
+ * @param {Shared} shared
+ * @returns {Middleware}
+ */
+const expressMiddleware = (shared) => (request, response, next) => {
+  if (isInside() || !isWrite(request)) return next();
+  return handle(shared, undefined, [request, response, next]).catch(next);
+};
+
+module.exports = { expressMiddleware, expressWrapper, routesWrapper };

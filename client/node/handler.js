@@ -8,6 +8,7 @@
 /**
  * @typedef {object} Adapter
  * @property {Held} held
+ * @property {boolean} [runsOnce] whether run() can be called only once
  * @property {Start} run starts the handler. It resolves with nothing if it leaves the request to others.
  * @property {(error: any) => void} fail starts the error handler
  * @property {(response: Response, done: () => void) => void} skip we respond in place of the handler
@@ -103,6 +104,7 @@ class Handler {
   /** @param {Transaction} transaction */
   async #respond(transaction) {
     const { held, run, pass } = this.#adapter;
+    if (this.#adapter.runsOnce) this.canRunAgain = false;
     let endWatch = () => {};
     let response;
     try {

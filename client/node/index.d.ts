@@ -8,6 +8,8 @@ export function idempotency<Pool extends object>(
 ): {
   /** Use this pool in your handlers and your ORM. */
   pool: Pool;
+  /** Protects all that follows it in Express, such as a GraphQL server. That runs only once. */
+  middleware(request: any, response: any, next: (error?: any) => void): void;
   /** Wraps a handler or a router of Express: app.use('/api/v1', idempotent(api)). */
   idempotent(
     handler: (request: any, response: any, next: (error?: any) => void) => unknown,

@@ -1,6 +1,6 @@
 'use strict';
 // The functions of this package. See README.md and index.d.ts.
-const { expressWrapper, routesWrapper } = require('./express.js');
+const { expressMiddleware, expressWrapper, routesWrapper } = require('./express.js');
 const { fastifyPlugin } = require('./fastify.js');
 const { pathOf } = require('./fingerprint.js');
 const { formPages, idempotencyField } = require('./form.js');
@@ -92,6 +92,7 @@ function idempotency(pool, given) {
   return {
     pool: ambient(pool),
     idempotent,
+    middleware: expressMiddleware(shared),
     idempotentRoutes: routesWrapper(idempotent),
     keyed: webWrapper(shared),
     inSteps: stepsWrapper(idempotent, keyedForSteps),

@@ -2,8 +2,14 @@
 // A request with a key: claims the key, runs the handler, and stores its response.
 const { Attempts } = require('./attempts.js');
 const { fingerprintsOf, hasStream, snapshotOf } = require('./body.js');
-const { factsOf, responseOfServer, storedResponse, unavailable } = require('./responses.js');
-const { Unavailable, decideAfter } = require('./retry.js');
+const {
+  factsOf,
+  isGraphqlFailure,
+  responseOfServer,
+  storedResponse,
+  unavailable,
+} = require('./responses.js');
+const { Unavailable, decide, decideAfter } = require('./retry.js');
 const { Steps } = require('./steps.js');
 const { responseIfDoomed, warnIfIdle, warnOfUndoneCommit } = require('./verdicts.js');
 
@@ -111,6 +117,11 @@ class KeyedRequest {
       return undefined;
     }
     if (!response || steps) return undefined;
+    const hadTemporaryError = [...connection.sqlstates].some(
+      (sqlstate) => decide(sqlstate) !== 'fail',
+    );
+    if (hadTemporaryError && isGraphqlFailure(response))
+      throw new Unavailable({ cause: connection.error });
 
     if (response.status >= 400 || response.followsException) warnOfUndoneCommit(route, session);
     else warnIfIdle(route, transaction, response);

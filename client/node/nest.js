@@ -10,8 +10,7 @@ const { isInside } = require('./transaction.js');
 
 const MUTATION =
   'mutations are not protected, because the interceptor serves only controllers. Write ' +
-  "app.use('/graphql', (req, res, next) => idempotent(() => next())(req, res, next)), as the " +
-  'README shows, or give that route the rule exclude.';
+  "app.use('/graphql', middleware), as the README shows, or give that route the rule exclude.";
 
 /**
  * Lets the subscriber of a result run where the handler was called. NestJS before version 10 does not.

@@ -139,9 +139,19 @@ function isPageWithForm({ headers, body }) {
   return /^text\/html/.test(String(headers['content-type'])) && /<form\b/i.test(String(body));
 }
 
+/**
+ * GraphQL reports with the status 200 that an operation has failed, or a part of it.
+ * @param {Response} response
+ */
+function isGraphqlFailure(response) {
+  const { errors, data } = documentOf(response) ?? {};
+  return data !== undefined && Array.isArray(errors) && errors.length > 0;
+}
+
 module.exports = {
   factsOf,
   headersWithoutKey,
+  isGraphqlFailure,
   isPageWithForm,
   problem,
   responseOfServer,

@@ -264,6 +264,8 @@ class Transaction {
       return connection.driver.client;
     };
     const client = await (connection.isTaken ? take() : this.#turns.add({ run: take }));
+    // All links share this client, and TypeORM adds a listener for each of them.
+    client.setMaxListeners?.(0);
     const link = new Link(this, pool);
     this.#links.push(link);
     return link.asClient(client);

@@ -1,4 +1,4 @@
-// idempotentRoutes(), for applications whose routes have their own authentication.
+// idempotentRoutes() and the middleware, which protect routes that are not wrapped.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
@@ -6,15 +6,19 @@ import { after, test } from 'node:test';
 import express from 'express';
 import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
-import { closeServer, effects, insert, newKey } from './support.mjs';
+import { closeServer, effects, insert, newKey, serve } from './support.mjs';
 
 const original = new pg.Pool();
-const { pool, idempotentRoutes } = idempotency(original, { principal: (req) => req.user });
+const { pool, idempotentRoutes, middleware } = idempotency(original, { principal: (req) => req.user, onEvent() {} });
 
 function authenticate(req, res, next) {
   req.user = req.headers.authorization;
   if (req.user) next();
   else res.status(401).json({});
+}
+function signIn(req, res, next) {
+  req.user = 'ann';
+  next();
 }
 const create = (req, res, next) => insert(pool, req.params.name).then(() => res.status(201).json({ user: req.user }), next);
 const onError = (error, req, res, next) => res.status(500).json({});
@@ -49,3 +53,18 @@ for (const route of ['plain', 'with-error-handler', 'all', 'nested']) {
 test('anything but an application or a router is refused', () => {
   for (const wrong of [undefined, {}, create]) assert.throws(() => idempotentRoutes(wrong), /needs an application or a router/);
 });
+
+const failures = { 'all of its data': null, 'a part of its data': { first: 1, second: null } };
+for (const [name, data] of Object.entries(failures)) {
+  test(`behind the middleware, GraphQL that has lost ${name} to a deadlock is not stored`, async () => {
+    let runs = 0;
+    const handler = async (req, res) => {
+      if (++runs > 1) return res.json({ data: { first: 1, second: 2 } });
+      await pool.query('DO $$ BEGIN RAISE deadlock_detected; END $$').catch(() => res.json({ data, errors: [{ message: 'deadlock' }] }));
+    };
+    const send = await serve(handler, { before: [express.json(), signIn, middleware], wrap: (router) => router });
+    const key = newKey();
+    const [failed, retry, replay] = [await send(key), await send(key), await send(key)];
+    assert.deepEqual([failed.status, retry.json.data.second, replay.headers.get('idempotent-replay'), runs], [503, 2, 'true', 2]);
+  });
+}

@@ -19,7 +19,7 @@ after(() => Promise.all(toClose.map((close) => close())));
 
 async function serve({ routes, hasMiddleware, first = () => {} } = {}) {
   const original = new pg.Pool();
-  const { pool, idempotent, interceptor } = idempotency(original, { principal: () => principal, routes, onEvent() {} });
+  const { pool, middleware, interceptor } = idempotency(original, { principal: () => principal, routes, onEvent() {} });
   const name = randomUUID();
   class Orders {
     count() {
@@ -39,7 +39,7 @@ async function serve({ routes, hasMiddleware, first = () => {} } = {}) {
   Module({ imports: [GraphQLModule.forRoot({ driver: ApolloDriver, typeDefs })], providers: [Orders] })(Shop);
   const app = await NestFactory.create(Shop, { logger: false });
   app.useGlobalInterceptors(interceptor);
-  if (hasMiddleware) new Function('app', 'express', 'authenticate', 'idempotent', lineFor('GraphQL'))(app, express, (req, res, next) => next(), idempotent);
+  if (hasMiddleware) new Function('app', 'express', 'authenticate', 'middleware', lineFor('GraphQL'))(app, express, (req, res, next) => next(), middleware);
   const server = await app.listen(0, '127.0.0.1');
   toClose.push(() => app.close(), () => original.end());
   const send = async (query, key = newKey()) => {
@@ -50,12 +50,11 @@ async function serve({ routes, hasMiddleware, first = () => {} } = {}) {
   return { send, name };
 }
 
-const routes = { '/graphql': { singleAttempt: true } };
 const ours = (warnings) => warnings.filter((one) => one.includes('pg-idempotency'));
 
 test('with the middleware of the README, a mutation writes once', async (t) => {
   const warnings = collectWarnings(t);
-  const { send, name } = await serve({ routes, hasMiddleware: true });
+  const { send, name } = await serve({ hasMiddleware: true });
   const key = newKey();
   const responses = [await send('mutation { order }', key), await send('mutation { order }', key)];
   assert.deepEqual(responses, Array(2).fill({ status: 200, json: { data: { order: 1 } } }));
@@ -64,9 +63,20 @@ test('with the middleware of the README, a mutation writes once', async (t) => {
 
 test('with the middleware, a lost connection is a 503', async () => {
   const first = (pool) => pool.query('SELECT pg_terminate_backend(pg_backend_pid())');
-  const { send } = await serve({ routes, hasMiddleware: true, first });
+  const { send } = await serve({ hasMiddleware: true, first });
   assert.equal((await send('mutation { order }')).status, 503);
 });
+
+for (const condition of ['deadlock_detected', 'query_canceled']) {
+  test(`with the middleware, ${condition} is a 503, and the retry runs`, async () => {
+    let runs = 0;
+    const first = (pool) => ++runs === 1 && pool.query(`DO $$ BEGIN RAISE ${condition}; END $$`);
+    const { send, name } = await serve({ hasMiddleware: true, first });
+    const key = newKey();
+    const [failed, retry] = [await send('mutation { order }', key), await send('mutation { order }', key)];
+    assert.deepEqual([failed.status, retry.json, await effects(name)], [503, { data: { order: 1 } }, 1]);
+  });
+}
 
 test('a query and an excluded mutation cause no warning', async (t) => {
   const warnings = collectWarnings(t);
@@ -81,5 +91,5 @@ test('the interceptor warns once of mutations', async (t) => {
   await send('mutation { order }');
   await send('mutation { order }');
   assert.equal(ours(warnings).length, 1);
-  assert.match(ours(warnings)[0], /GraphQL.*idempotent\(/);
+  assert.match(ours(warnings)[0], /GraphQL.*middleware/);
 });
