@@ -41,6 +41,9 @@ void add_options(CLI::App& app, Arguments& arguments) {
     app.add_option("--ignore-header", arguments.trials.ignored_headers,
                    "a header in which a replay may differ; you can use this option several times")
         ->allow_extra_args(false);
+    app.add_option("--ignore-route", arguments.trials.ignored_routes,
+                   "a route as the report names it, to send once and not check; you can use this option several times")
+        ->allow_extra_args(false);
     app.add_option("--header", arguments.trials.header, "the header that carries the key")->capture_default_str();
     app.add_option("--timeout", arguments.timeout, "seconds that the application may take for a write")
         ->check(CLI::Range(1, 86400).description("SECONDS"))

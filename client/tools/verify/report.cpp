@@ -19,13 +19,14 @@ struct Wording {
 /// In the order of Verdict.
 constexpr std::array<Wording, 7> wordings{{
     {"ran twice",
-     "The key had no effect. Add the middleware to this route, and let principal return the user of this request."},
+     "The key had no effect. Add the middleware to this route, and let principal or guest say who sends the request."},
     {"wrote outside",
      "These tables changed outside of the transaction of the key. Use the connection of the request. If a background "
      "job or a hook writes them, pass --ignore-table."},
     {"replay differs",
      "Something changes the response or refuses the retry before the key is read. Move that code into the handler. If "
-     "a header is new in each response, pass --ignore-header."},
+     "a header is new in each response, pass --ignore-header. If the request ends its own session, pass "
+     "--ignore-route."},
     {"refused",
      "The request failed. If it works without a key, the log of the application has the reason and the remedy."},
     {"not checked", "Check the address of the application and the connection to the database, or raise --timeout."},
@@ -60,6 +61,19 @@ bool is_name(const std::string& segment) {
     return segment.empty() || (segment.size() <= 24 && std::regex_match(segment, words));
 }
 
+/// The first field of a mutation in GraphQL, after a space. Otherwise one route would stand for the whole API.
+std::string mutation_of(const Request& request) {
+    constexpr std::size_t searched = 4096;  // std::regex needs stack for each character
+    static const std::regex mutation(R"(^(?:[^"]*\})?\s*mutation\b[^{"]*\{\s*(\w{1,64}))");
+    const nlohmann::json body = nlohmann::json::parse(request.body(), nullptr, false);
+    if (!body.contains("query") || !body["query"].is_string()) {
+        return "";
+    }
+    const std::string start = body["query"].get_ref<const std::string&>().substr(0, searched);
+    std::smatch found;
+    return std::regex_search(start, found, mutation) ? " " + found.str(1) : "";
+}
+
 }  // namespace
 
 std::string route_of(const Request& request) {
@@ -71,7 +85,7 @@ std::string route_of(const Request& request) {
             route += "/" + (is_name(segment) ? segment : "*");
         }
     }
-    return text_of(request.method_string()) + " " + (route.empty() ? "/" : route);
+    return text_of(request.method_string()) + " " + (route.empty() ? "/" : route) + mutation_of(request);
 }
 
 void Report::add(const std::string& route, const Finding& finding) {

@@ -11,7 +11,7 @@
 
 namespace verify {
 
-/// The method and the path. It has no query, and * for each part that may be an id or a token.
+/// The method, the path and any mutation of GraphQL. It has no query, and * for each part that may be an id or a token.
 [[nodiscard]] std::string route_of(const Request& request);
 
 class Report {

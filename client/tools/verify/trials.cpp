@@ -1,6 +1,7 @@
 // Gives each write a key, sends it again, and notes the verdict.
 #include "trials.hpp"
 
+#include <algorithm>
 #include <chrono>
 #include <future>
 #include <random>
@@ -31,17 +32,21 @@ Trials::Trials(const Application& application, Watch& watch, Report& report, Tri
     : application_(application), watch_(watch), report_(report), options_(std::move(options)) {}
 
 Response Trials::run(Request request) {
+    const std::string route = route_of(request);
+    const std::lock_guard lock(turn_);
+    if (std::ranges::count(options_.ignored_routes, route) > 0) {
+        return application_.send(request);
+    }
     if (request.count(options_.header) == 0) {
         request.set(options_.header, new_key());
     }
     request.erase(http::field::accept_encoding);  // the same body can have different compressed bytes
-    const std::lock_guard lock(turn_);
     try {
         const Observation observation = observe(request);
-        report_.add(route_of(request), judge(observation, options_.ignored_headers));
+        report_.add(route, judge(observation, options_.ignored_headers));
         return observation.original();
     } catch (const std::exception& error) {
-        report_.add(route_of(request), {Verdict::not_checked, {error.what()}});
+        report_.add(route, {Verdict::not_checked, {error.what()}});
         throw;
     }
 }

@@ -15,6 +15,7 @@ struct TrialOptions {
     std::string header = "Idempotency-Key";
     int copies = 1;  ///< that are sent at the same time, before the retry
     std::vector<std::string> ignored_headers;
+    std::vector<std::string> ignored_routes;  ///< as the report names them
 };
 
 class Trials {

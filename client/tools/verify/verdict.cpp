@@ -85,10 +85,11 @@ bool has_run_twice(const Observation& seen) {
         return true;
     }
     const auto is_successful_run = [](const Response& one) { return is_run(one) && one.result_int() < 400; };
-    // A retry can get a 401 before its key is read, as after a request that has deleted its own token.
+    // A retry can end before its key is read, as after a request that has deleted its own token. So it counts only
+    // if a write had no key.
     const bool has_unkeyed_write = !seen.before_retry.outside.empty() || !seen.during_retry.outside.empty();
     return has_unkeyed_write ? std::ranges::count_if(seen.responses, is_run) > 1
-                             : std::ranges::count_if(seen.responses, is_successful_run) > 1;
+                             : std::count_if(seen.responses.begin(), seen.responses.end() - 1, is_successful_run) > 1;
 }
 
 }  // namespace
@@ -119,6 +120,9 @@ Finding judge(const Observation& seen, const std::vector<std::string>& ignored_h
         if (must_be_equal && !withholds_secret(response)) {
             different.merge(differences(original, response, ignored_headers));
         }
+    }
+    if (!written.empty() && is_run(seen.responses.back())) {
+        different.insert("not a replay");
     }
     if (!different.empty()) {
         return {Verdict::replay_differs, different};

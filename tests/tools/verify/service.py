@@ -46,6 +46,8 @@ def create_app(url):
         app.seen.append(flask.request.headers)
         if flask.request.path == "/logout" and len(app.seen) > 1:
             flask.abort(401)
+        if flask.request.path == "/sign-out" and len(app.seen) > 1:
+            return {"success": True}
 
     @app.after_request
     def change(response):
@@ -85,7 +87,7 @@ def create_app(url):
         yield "data: first\n\n"
         app.ended.wait()
 
-    for path in "/orders", "/orders/<id>/lines", "/new-header", "/new-body", "/logout", "/guest/orders":
+    for path in "/orders", "/orders/<id>/lines", "/new-header", "/new-body", "/logout", "/guest/orders", "/graphql":
         route(path, lambda **_: write(engine))
     route("/tables/<name>", lambda name: write(engine, name))
     route("/audited", lambda: write(other, "audit") and write(engine))
@@ -93,6 +95,7 @@ def create_app(url):
     route("/emptied", lambda: {"rows": execute("TRUNCATE orders")})
     route("/touched", lambda: {"rows": execute("UPDATE users SET name = name")})
     route("/redirect", lambda: write(engine) and flask.redirect("/elsewhere", 307))
+    route("/sign-out", lambda: write(engine) and {"success": True})
     route("/search", lambda: {"found": 0})
     route("/invalid", lambda: ({"code": "out_of_stock"}, 422))
     route("/hanging", lambda: {"ended": app.ended.wait()})

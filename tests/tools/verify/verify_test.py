@@ -119,7 +119,34 @@ def test_each_route_gets_its_verdict(start, copies):
 def test_retry_that_is_refused_before_its_key_is_read_differs(start):
     proxy = start("--json")
     proxy.post("/logout")
-    assert proxy.verdicts() == [("POST /logout", "replay differs", ["status 401 after 201"])]
+    assert proxy.verdicts() == [("POST /logout", "replay differs", ["not a replay", "status 401 after 201"])]
+
+
+def test_retry_that_is_not_replayed_and_writes_nothing_has_not_run_twice(start):
+    proxy = start("--json")
+    proxy.post("/sign-out")
+    assert proxy.verdicts() == [("POST /sign-out", "replay differs", ["body", "header Cache-Control", "not a replay"])]
+
+
+def test_ignored_route_gets_one_request_as_it_is(start, app):
+    proxy = start("--json", "--ignore-route", "POST /guest/orders")
+    assert proxy.post("/guest/orders").status_code == 201
+    proxy.post("/orders")
+    assert proxy.verdicts() == [("POST /orders", "protected", [])]
+    assert ["Idempotency-Key" in headers for headers in app.seen] == [False, True, True]
+
+
+def test_each_mutation_of_graphql_is_a_route(start):
+    proxy = start("--json")
+    queries = (
+        "mutation{addItem}",
+        "fragment F on A { id }\nmutation Pay($id: ID!) {\n pay(id: $id) { ...F } }",
+        '{ search(text: "} mutation { secret") }',
+        ["no text"],
+    )
+    for query in queries:
+        proxy.post("/graphql", json={"query": query})
+    assert [route for route, _, _ in proxy.verdicts()] == ["POST /graphql", "POST /graphql addItem", "POST /graphql pay"]
 
 
 def test_copies_at_the_same_time_find_a_race(start):
