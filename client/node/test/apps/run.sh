@@ -5,9 +5,12 @@
 # NODE_PACKAGES names other versions to install.
 . "$(dirname "$0")/../prepare.sh"
 
-NODE_PACKAGES=${NODE_PACKAGES:-"sequelize@6 typeorm@1 react-router@7 react@19
-  @mikro-orm/postgresql@7 @mikro-orm/core@7
-  @sveltejs/kit@2 @sveltejs/vite-plugin-svelte@5 svelte@5 vite@6
+web='react-router@7 @sveltejs/kit@2 @sveltejs/vite-plugin-svelte@5 vite@6'
+if [ "$(node --print 'parseInt(process.versions.node)')" -ge 22 ]; then
+  web='react-router@8 @sveltejs/kit@3 @sveltejs/vite-plugin-svelte@7 vite@8'
+fi
+NODE_PACKAGES=${NODE_PACKAGES:-"$web react@19 svelte@5
+  sequelize@6 typeorm@1 @mikro-orm/postgresql@7 @mikro-orm/core@7
   @nestjs/graphql@13 @nestjs/apollo@13 @apollo/server@5 @as-integrations/express5@1 graphql@16"}
 NODE_PACKAGES=${NODE_PACKAGES//$'\n'/ }
 install_tests
