@@ -25,11 +25,11 @@ def user_id_of(request: Any) -> object:
 
 
 def user_of(request: Any) -> Any:
-    """The user of the session, or else that of Django REST framework."""
+    """The user of the session, or else that of Django REST framework. There may be none."""
     view, user = request.resolver_match.func, getattr(request, "user", None)
     is_rest_framework = hasattr(getattr(view, "cls", None), "initialize_request")
     if not is_rest_framework:
-        return request.user
+        return user
     if user is not None and user.is_authenticated:
         return user
     instance = view.cls(**view.initkwargs)

@@ -3,7 +3,7 @@
 import django.test
 import pytest
 from asgiref.sync import async_to_sync
-from database import effects, fail_with, new_key, sql
+from database import effects, fail_with, new_key, sql, stored_keys
 from django.contrib.auth.models import User
 from django.contrib.sessions.models import Session
 from django.db import connection, connections, router
@@ -92,6 +92,13 @@ def test_fingerprint_on_asgi_has_the_path_as_it_was_sent(service):
     async_to_sync(post)()
     same = "SELECT request_sha256 = idempotency_fingerprint('POST', %s, '') FROM idempotency_keys"
     assert sql(same, path) == [True]
+
+
+def test_project_without_authentication_has_no_user(service, caplog):
+    service.handle(lambda context: context.write("order"))
+    with django.test.override_settings(MIDDLEWARE=["pg_idempotency.django.IdempotencyMiddleware"]):
+        assert (service.post().status, effects(), stored_keys()) == (201, ["order"], 0)
+    assert "anonymous" in caplog.text
 
 
 def lock_sessions():
