@@ -225,7 +225,7 @@ class FastAPI(Alchemy):
         )
 
     def create_engine(self, options):
-        self.engine = sqlalchemy.create_engine(URL, **options)
+        self.engine = sqlalchemy.create_engine(options.pop("url", URL), **options)
         return self.engine
 
     def add_route(self, handler, decorate):

@@ -2,8 +2,10 @@
 import flask
 import psycopg2.pool
 import pytest
-from database import DATABASE, sql
-from django.db import connection
+import sqlalchemy
+from database import DATABASE, effects, insert, new_key, sql
+from django.db import ConnectionHandler, connection, connections
+from services import URL
 
 import pg_idempotency.fastapi
 import pg_idempotency.flask
@@ -54,12 +56,47 @@ def test_pool_of_a_driver_is_refused_by_name(install):
         install(psycopg2.pool.SimpleConnectionPool(0, 1, dbname=DATABASE))
 
 
-def test_key_on_another_database_system_is_refused_by_name(start, caplog):
-    service = start("flask", engine_options={"url": "sqlite://"})
+@pytest.fixture
+def on_sqlite(start, kind, monkeypatch):
+    if kind != "django":
+        return start(kind, engine_options={"url": "sqlite://"})
+    sqlite = ConnectionHandler({"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}})
+    monkeypatch.setattr(connections._connections, "default", sqlite["default"], raising=False)
+    return start(kind)
 
-    @service.handle
+
+@pytest.mark.parametrize("kind", ["django", "flask", "fastapi"])
+def test_key_on_another_database_system_is_refused_by_name(on_sqlite, caplog):
+    @on_sqlite.handle
     def handler(context):
         assert context.execute("SELECT 1") == 1
 
-    assert [service.post(key).status for key in (False, True)] == [201, 500]
+    assert [on_sqlite.post(key).status for key in (False, True)] == [201, 500]
     assert "needs PostgreSQL, and this database is sqlite" in caplog.text
+
+
+class Extension:
+    """Like Flask-SQLAlchemy, it has an engine only inside of an application context."""
+
+    def init_app(self, app):
+        app.extensions["sqlalchemy"] = sqlalchemy.create_engine(URL, poolclass=sqlalchemy.pool.NullPool)
+
+    @property
+    def engine(self):
+        return flask.current_app.extensions["sqlalchemy"]
+
+
+def test_flask_takes_the_engine_of_its_extension():
+    app, db = flask.Flask(__name__), Extension()
+    db.init_app(app)
+    pg_idempotency.flask.idempotency(app, db, lambda request: "someone")
+
+    @app.post("/orders")
+    def create_order():
+        with db.engine.begin() as lent:
+            lent.exec_driver_sql(insert("order"))
+        return {}, 201
+
+    headers = {"Idempotency-Key": new_key()}
+    statuses = [app.test_client().post("/orders", headers=headers).status_code for _ in range(2)]
+    assert (statuses, effects()) == ([201, 201], ["order"])
