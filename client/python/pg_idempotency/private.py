@@ -220,6 +220,8 @@ def fastapi_as_included(route: Any, scope: Mapping[str, Any]) -> Any:
 
 def fastapi_has_own_app(included: Any) -> bool:
     """Whether the ASGI application of a route is still the one that FastAPI has made."""
+    if not hasattr(included, "app"):
+        return True  # FastAPI 0.137 to 0.141 make a new one for each request
     is_framework = included.app.__module__.startswith(("fastapi.", "starlette."))
     return bool(is_framework) and not hasattr(included.app, "__wrapped__")
 

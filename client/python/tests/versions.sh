@@ -28,7 +28,14 @@ passes_with() { # NAME PYTHON DRIVER PACKAGE...
   test_that "the $1 versions" env DRIVER="$3" "$work/$1/bin/python" -m pytest --quiet --tb=short --show-capture=no "${arguments[@]}"
 }
 
+# From 0.137 to 0.141, FastAPI serves included routers in a way that neither the oldest nor the newest version has.
+routers_pass_with() { # PACKAGE
+  "$work/newest/bin/pip" install --quiet --disable-pip-version-check "$1"
+  test_that "the routers of $1" env DRIVER=psycopg "$work/newest/bin/python" -m pytest --quiet --tb=short client/python/tests/test_fastapi_protect.py -k router
+}
+
 arguments=("${@:2}")
 [ $# -gt 1 ] || arguments=(client/python/tests --override-ini 'python_files=test_*.py ninja_auth.py')
 [ "${1:-oldest}" != oldest ] || passes_with oldest "$(pythons | sed -n 1p)" psycopg2 "${oldest[@]}"
 [ "${1:-newest}" != newest ] || passes_with newest "$(pythons | tail -n 1)" psycopg "${newest[@]}"
+[ "${1:-newest}" != newest ] || [ $# -gt 1 ] || routers_pass_with fastapi==0.141.1
