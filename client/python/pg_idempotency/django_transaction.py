@@ -56,7 +56,6 @@ class DjangoTransaction(Transaction):
         super().__init__(database.store, log, f"idempotency_{secrets.token_hex(4)}")
         self._connection = connections[database.using]
         self._driver: Driver | None = None
-        self._is_nested = False
         self._work: Work | None = None  # None in autocommit mode
         self._is_autocommit = True
         self._has_written = False

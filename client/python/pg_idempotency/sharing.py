@@ -153,9 +153,12 @@ class SharedConnection:
             self.savepoints.roll_back(work)
             self._settings.after_rollback(work)
 
-    def has_committed_writes(self) -> bool:
+    def has_committed_writes(self, is_nested: bool) -> bool:
+        """Inside of another transaction, the server cannot tell its writes from the handler's."""
         if True in self._committed_writes:
             return True
+        if is_nested:
+            return False
         is_intact = not self.open_works and not self.driver.has_failed()
         return None in self._committed_writes and is_intact and self.savepoints.has_written()
 

@@ -79,6 +79,7 @@ class Transaction(abc.ABC):
         self.is_used = False  # by the handler
         self.is_undone = False  # an error response has rolled back the handler's work
         self.is_step = False
+        self._is_nested = False  # in a transaction of the application
         self._store = store
         self._prefix = prefix
         self._idle_deadline = math.inf  # after it, the server may have ended an idle session
@@ -199,7 +200,7 @@ class Transaction(abc.ABC):
         self.hooks.clear()
         if self.shared is None:
             return
-        if self.shared.has_committed_writes() and not self.shared.has_conflict():
+        if self.shared.has_committed_writes(self._is_nested) and not self.shared.has_conflict():
             self.log.warn(UNDONE_COMMIT)
         self.shared.savepoints.roll_back_all()
 

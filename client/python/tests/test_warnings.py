@@ -8,8 +8,8 @@ import uuid
 import pytest
 import sqlalchemy
 from database import effects, insert, sql
-from django.db import connections
-from services import WITH_SQLALCHEMY
+from django.db import connections, transaction
+from services import WITH_SQLALCHEMY, Response
 
 
 def warnings_in(caplog):
@@ -33,6 +33,20 @@ def test_only_a_write_to_another_database_gets_a_warning(service, caplog, statem
 
     assert service.post().status == 201
     assert ["another database, other." in line for line in warnings_in(caplog)] == [True] * count
+
+
+@pytest.mark.parametrize("kind", ["django"])
+@pytest.mark.parametrize("statement, count", [(insert("failed login"), 1), ("SELECT now()", 0)])
+def test_writes_of_a_test_case_are_not_those_of_the_view(service, caplog, statement, count):
+    @service.handle
+    def handler(context):
+        context.execute(statement)
+        return Response(403)
+
+    with transaction.atomic():
+        service.execute(insert("fixture"))
+        assert service.post().status == 403
+    assert ["rolled back writes" in line for line in warnings_in(caplog)] == [True] * count
 
 
 @pytest.mark.parametrize("kind", WITH_SQLALCHEMY)
