@@ -19,15 +19,17 @@ const isData = (value) =>
   !ArrayBuffer.isView(value);
 
 /**
- * Calls no getter.
+ * Calls no getter, and does not copy a large cache that all requests share.
  * @param {object} object
  * @returns {unknown[]}
  */
 function contentsOf(object) {
   if (object instanceof Date) return [object.getTime()];
-  if (object instanceof Map) return [...object.values()];
-  if (object instanceof Set || Array.isArray(object)) return [...object];
-  return Object.keys(object).map((name) => Object.getOwnPropertyDescriptor(object, name)?.value);
+  if (object instanceof Map || object instanceof Set)
+    return object.size > OBJECTS_MAX ? [object.size] : [...object.values()];
+  if (Array.isArray(object)) return object.length > OBJECTS_MAX ? [object.length] : [...object];
+  const names = Object.keys(object).slice(0, OBJECTS_MAX);
+  return names.map((name) => Object.getOwnPropertyDescriptor(object, name)?.value);
 }
 
 /** @param {any} request */

@@ -27,6 +27,10 @@ def again(request: Request, body: bytes) -> Request:
     return Request(request.scope, receive)
 
 
+def objects_of_middleware(request: Request) -> list[object]:
+    return [request.scope.get("user"), *request.scope.get("state", {}).values()]
+
+
 def path_of(request: Request) -> bytes:
     """The path as the client sent it. Some servers leave the query on it."""
     return bytes(request.scope.get("raw_path") or request.url.path.encode())

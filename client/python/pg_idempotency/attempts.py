@@ -43,14 +43,19 @@ Operation = Callable[[Attempt], Awaitable[Facts]]
 
 class KeyedTransaction:
     def __init__(
-        self, database: Database, runner: Runner, log: RequestLog, request: Members, runs_once: bool
+        self,
+        database: Database,
+        runner: Runner,
+        log: RequestLog,
+        request: Members,
+        may_run_again: Callable[[], bool],
     ) -> None:
         self._database = database
         self._runner = runner
         self._log = log
         self._request = request
-        self._runs_once = runs_once
-        self._may_run = True
+        self._may_run_again = may_run_again
+        self._has_run = False
         self._in_doubt: Attempt | None = None  # its COMMIT had no reply
 
     async def run(self, operation: Operation | None) -> Outcome:
@@ -70,12 +75,15 @@ class KeyedTransaction:
                 if reason == "commit_and_again" and not has_added_principal:
                     has_added_principal = True
                     continue
-            has_more_to_do = self._may_run or self._in_doubt is not None
+            has_more_to_do = self._may_run() or self._in_doubt is not None
             if number == retry.ATTEMPTS or not has_more_to_do:
                 raise Unavailable(reason)
             self._log.report("retried", detail=reason)
             await self._runner.pause(retry.pause_after(number))
             number += 1
+
+    def _may_run(self) -> bool:
+        return not self._has_run or self._may_run_again()
 
     async def _attempt(self, attempt: Attempt, operation: Operation | None) -> Outcome:
         transaction = attempt.transaction = self._database.transaction(self._log)
@@ -96,9 +104,9 @@ class KeyedTransaction:
     async def _run_and_close(
         self, transaction: Transaction, attempt: Attempt, operation: Operation
     ) -> Outcome:
-        if not self._may_run:
-            raise Unavailable("the COMMIT was lost, and the route has a single attempt")
-        self._may_run = not self._runs_once
+        if not self._may_run():
+            raise Unavailable("the COMMIT was lost, and the handler cannot run again")
+        self._has_run = True
         self._log.report("started")
         facts = await run_in(transaction, lambda: operation(attempt))
         closed = await self._runner.query(lambda: transaction.close(attempt.claim or "", facts))

@@ -2,6 +2,7 @@
 from __future__ import annotations
 
 import copy
+import re
 from typing import Any, Callable, cast
 
 from asgiref.sync import async_to_sync
@@ -17,6 +18,7 @@ from pg_idempotency.messages import HandlerResponse, KeyedRequest, Response, Who
 from pg_idempotency.runner import run_blocking
 
 HTTP_EXCEPTIONS = (Http404, PermissionDenied, BadRequest, SuspiciousOperation)
+NOT_STATE = re.compile(r"_|[A-Z]|idempotency|(environ|headers|resolver_match|scope|session)$")
 UNREAD_FIELD = (
     f"got a large form whose {FIELD} has no effect, because the view reads the upload itself. "
     "Remove csrf_exempt, or send the header Idempotency-Key."
@@ -53,7 +55,7 @@ class View:
             return self._run_keyed()
 
         try:
-            response = run_blocking(self.exchange.respond(keyed, attempt))
+            response = run_blocking(self.exchange.respond(keyed, attempt, snapshot.roots))
         except Refused as refused:  # that is not stored
             return refused.response
         if response.original is None:
@@ -111,6 +113,10 @@ class Snapshot:
         self._attributes = dict(vars(request))
         self._session = getattr(request, "session", None)
         self._session_attributes = _copied(getattr(self._session, "__dict__", {}))
+
+    def roots(self) -> list[object]:
+        """The objects of middleware that restore() leaves as they are."""
+        return [value for name, value in self._attributes.items() if not NOT_STATE.match(name)]
 
     def restore(self) -> None:
         vars(self._request).update(self._attributes)  # the view may have replaced request.POST

@@ -20,6 +20,7 @@ from pg_idempotency.log import RequestLog
 from pg_idempotency.messages import Guest, HandlerResponse, KeyedRequest, Response, Route
 from pg_idempotency.messages import as_problem, problem
 from pg_idempotency.runner import Runner
+from pg_idempotency.state import Roots, watch
 from pg_idempotency.steps import Steps, Stopped
 from pg_idempotency.store import Facts, Members, Reply, request_members, response_facts
 from pg_idempotency.transaction import Database
@@ -49,6 +50,7 @@ class Exchange:
         self._database = database
         self._runner = runner
         self._steps: Steps | None = None
+        self._roots: Roots = tuple
         if route.in_steps and route.rules.exclude:
             raise self._doom("A handler in steps needs a key, and its route has the rule exclude.")
 
@@ -96,9 +98,12 @@ class Exchange:
         transaction = self.attempt.transaction
         return transaction is not None and transaction.failure_behind(error) is not None
 
-    async def respond(self, request: KeyedRequest, handler: Handler) -> Response:
-        """Returns the response to a keyed request. The handler can run more than once."""
-        self.request = request
+    async def respond(self, request: KeyedRequest, handler: Handler, roots: Roots) -> Response:
+        """Returns the response to a keyed request.
+
+        The handler can run more than once, unless it changes one of the objects from roots().
+        """
+        self.request, self._roots = request, roots
         copies = self._database.copies
         if not copies.try_turn(request.identity) and not await self._wait_for_turn(request):
             detail = "A request with this key is still running. Retry later."
@@ -205,7 +210,7 @@ class Exchange:
             self._warn_if_idle(response)
             return self._facts_of(attempt, response)
 
-        transaction = self._transaction(members, runs_once=self.route.rules.single_attempt)
+        transaction = self._transaction(members, self._before_first_run())
         return self._response_to(await transaction.run(operation))
 
     async def _respond_in_steps(self, members: Members, handler: Handler) -> tuple[Response, bool]:
@@ -215,8 +220,7 @@ class Exchange:
         if self._database.has_connection_per_thread:
             self._database.release_connection()
         outside = self.attempt = Attempt(claim=opened.attempt.claim)
-        runs_once = self.route.rules.single_attempt
-        steps = self._steps = Steps(self._database, self.log, members, runs_once)
+        steps = self._steps = Steps(self._database, self.log, members, self._before_first_run)
         try:
             response = await handler()
         except Exception as error:
@@ -237,8 +241,14 @@ class Exchange:
         await self._runner.query(self._database.discard_open_work)
         return self._response_to(await self._transaction(members).run(operation))
 
-    def _transaction(self, members: Members, runs_once: bool = False) -> KeyedTransaction:
-        return KeyedTransaction(self._database, self._runner, self.log, members, runs_once)
+    def _before_first_run(self) -> Callable[[], bool]:
+        """Returns a function that says whether the handler, or a step, may run again."""
+        return (lambda: False) if self.route.rules.single_attempt else watch(self._roots())
+
+    def _transaction(
+        self, members: Members, may_run_again: Callable[[], bool] = lambda: True
+    ) -> KeyedTransaction:
+        return KeyedTransaction(self._database, self._runner, self.log, members, may_run_again)
 
     def _facts_of(self, attempt: Attempt, response: HandlerResponse) -> Facts:
         if response.error_page is not None and response.is_page and not self._is_form:

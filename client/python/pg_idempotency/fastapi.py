@@ -205,7 +205,8 @@ class Call:
         is_excluded = self._exchange.route.rules.exclude
         keyed = None if is_excluded else await self._keyed_request()
         if keyed is not None:
-            return _rendered(await self._exchange.respond(keyed, self._run_again))
+            roots = functools.partial(asgi.objects_of_middleware, self._request)
+            return _rendered(await self._exchange.respond(keyed, self._run_again, roots))
         await self._admit()
         if self._options.transaction_without_key and not is_excluded:
             run = functools.partial(self._run, self._request)

@@ -24,12 +24,16 @@ class Stopped(Exception):
 
 class Steps:
     def __init__(
-        self, database: Database, log: RequestLog, request: Members, runs_once: bool
+        self,
+        database: Database,
+        log: RequestLog,
+        request: Members,
+        before_first_run: Callable[[], Callable[[], bool]],
     ) -> None:
         self._database = database
         self._log = log
         self._request = request
-        self._runs_once = runs_once
+        self._before_first_run = before_first_run
         self._names: set[str] = set()
         self.has_effect = False  # a step has committed, now or for an earlier retry
         self.refusal: Response | None = None
@@ -56,7 +60,8 @@ class Steps:
             return Facts({}, attempt.result)
 
         members = {**self._request, "step": name}
-        transaction = KeyedTransaction(self._database, runner, log, members, self._runs_once)
+        may_run_again = self._before_first_run()
+        transaction = KeyedTransaction(self._database, runner, log, members, may_run_again)
         try:
             outcome = await transaction.run(operation)
             return await self._result_of(outcome, runner, log)

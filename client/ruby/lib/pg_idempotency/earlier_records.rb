@@ -48,8 +48,8 @@ class PgIdempotency
     def contents_of(object)
       case object
       when ActiveRecord::Base then targets_of(object).values.flatten
-      when Hash then object.values
-      when Array, Struct then object.to_a
+      when Hash then object.each_value.first(OBJECTS_MAX)
+      when Array, Struct then object.first(OBJECTS_MAX)
       when Module then []
       when Object then object.instance_variables.map { |name| object.instance_variable_get(name) }
       else []
