@@ -75,7 +75,7 @@ export function typeOrmOptions(pool: object): { driver: object };
  * Returns your options for MikroORM 7.1 or later, with more: it uses the pool of idempotency(), and
  * its schema tools ignore the schema idempotency.
  */
-export function mikroOrmOptions<Own extends object = {}>(
+export function mikroOrmOptions<Own extends object = object>(
   pool: object,
   options?: Own,
 ): Own & { driverOptions: object; schemaGenerator: { ignoreSchema: string[] } };
