@@ -1,16 +1,18 @@
 #!/usr/bin/env python3
 """Judges what clients saw: judge.py FILE... Each line of a file is a request or, at the end, the effects of a key. docs/histories.md describes them.
 
-The rule: a key is unused, or it has the response of its first request. Its effect is in the table once, exactly if that response is a success.
+The rule: a key is unused, or it has the response of its first request. Its effect is in the table once, if and only if that response is a success.
 A history is right if one request of each key can have been the first, so that all responses of the key make sense. Otherwise the smallest part of the
 history that cannot be right is printed, and the exit status is 1."""
 import argparse
 import collections
 import json
+import re
 import sys
 from typing import Any, Iterable, Optional
 
 Line = dict[str, Any]
+ID = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")  # of an order, in a success
 
 
 def meaning(request: Line) -> str:
@@ -23,7 +25,7 @@ def meaning(request: Line) -> str:
     if problem["code"] == "idempotency_key_reuse":
         return "reused"
     if problem["code"] == "request_in_progress" or "Nothing was changed" in problem["detail"]:
-        return "unchanged"
+        return "unknown" if request.get("steps") else "unchanged"  # its earlier steps stay
     if request["status"] < 500:
         return "final"
     return "failed" if problem["code"] == "demo_status" else "unknown"  # the handler ran and failed
@@ -41,13 +43,15 @@ def can_be_right(requests: list[Line], effects: Optional[list[str]], first: Opti
         return False
     if effects is not None:
         for status, response in responses:
-            if effects != ([json.loads(response)["id"]] if status < 400 else []):
+            if effects != (ID.findall(response) if status < 400 else []):
                 return False
         if len(effects) > 1:
             return False
     # It was stored after it was sent and after each handler that failed had begun, and before anybody knew of it.
     earliest = max(request["sent"] for request in [first, *seen["failed"]])
-    return all(earliest <= request["received"] for request in [*seen["final"], *seen["reused"]])
+    # In steps, an earlier request with its body can have bound the key.
+    bound = min(request["sent"] for request in requests if request["body"] == first["body"]) if first.get("steps") else earliest
+    return all(earliest <= request["received"] for request in seen["final"]) and all(bound <= request["received"] for request in seen["reused"])
 
 
 def is_right(requests: list[Line], effects: Optional[list[str]]) -> bool:

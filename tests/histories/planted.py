@@ -6,7 +6,7 @@ import sys
 import uuid
 from typing import Callable, Optional
 
-from judge import Line, judge, meaning
+from judge import ID, Line, judge, meaning
 
 History = list[Line]  # of one key, with its effects at the end
 
@@ -20,7 +20,7 @@ def is_replay(line: Line) -> bool:
 
 
 def other_id(line: Line) -> str:
-    return json.dumps({**json.loads(line["response"]), "id": str(uuid.uuid4())})
+    return ID.sub(str(uuid.uuid4()), line["response"])
 
 
 def second_effect(history: History) -> None:

@@ -3,7 +3,7 @@
 
 Twelve clients share keys. Some send other bodies, hang up, or come back later. At the same time sessions are ended, the service is killed, PostgreSQL crashes,
 its standby is promoted, and tables are vacuumed. It goes on for SECONDS, and until each of these has happened. FOLDER/db is a link to the cluster that is the
-primary. COMMAND starts the service. Without one, the clients call the SQL functions. Called by tests/histories/run.sh."""
+primary. COMMAND starts a service of the conformance program. Without one, the clients call the SQL functions. Called by tests/histories/run.sh."""
 import collections
 import http.client
 import itertools
@@ -21,8 +21,8 @@ import uuid
 from typing import Any, Callable, Optional
 
 import psycopg
+from handlers import PRINCIPAL, is_in_steps, script_for
 
-PRINCIPAL = "01890a5d-ac96-7b7c-8f89-37c3d0a6c0aa"
 CLIENTS = 12
 PATH = "/api/v1/orders"
 # Most handlers succeed. The others take some time, refuse or fail after their write, or have a conflict that will pass.
@@ -107,13 +107,13 @@ class Service:
 
     def send(self, key: str, body: str, behaviour: str, patience: float) -> Optional[Response]:
         connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=patience)
-        headers = {"Authorization": f"Bearer {PRINCIPAL}", "Content-Type": "application/json", "Idempotency-Key": key, "Demo-Behaviour": behaviour}
+        headers = {"User": PRINCIPAL, "Content-Type": "application/json", "Idempotency-Key": key, "Script": script_for(key, behaviour)}
         try:
             connection.connect()
         except OSError:
             return None
         try:
-            connection.request("POST", PATH, body, {name: value for name, value in headers.items() if value})
+            connection.request("POST", "/steps" if is_in_steps(key) else "/plain", body, headers)
             response = connection.getresponse()
             return response.status, response.read().decode(), response.getheader("Idempotent-Replay") == "true"
         except (OSError, http.client.HTTPException):
@@ -125,8 +125,8 @@ class Service:
 class Recorder:
     """Clients that send requests until they are stopped, and the file with what they saw."""
 
-    def __init__(self, file: Any, senders: list[Send]) -> None:
-        self.file = file
+    def __init__(self, file: Any, senders: list[Send], has_steps: bool) -> None:
+        self.file, self.has_steps = file, has_steps
         self.lock, self.is_over = threading.Condition(), False
         self.keys = [self.new_key() for _ in range(CLIENTS // 2)]
         self.old_keys: collections.deque[str] = collections.deque(maxlen=200)
@@ -160,6 +160,8 @@ class Recorder:
                 continue
             status, text, is_replay = response
             line = {"key": key, "sent": sent, "received": received, "body": body, "status": status, "response": text, "replay": is_replay}
+            if self.has_steps and is_in_steps(key):
+                line["steps"] = True
             with self.lock:
                 self.file.write(json.dumps(line) + "\n")
                 self.seen["replay" if is_replay else str(status or "no response")] += 1
@@ -258,7 +260,7 @@ def main() -> None:
     with open(name, "w", encoding="utf-8") as file:
         end = time.monotonic() + float(seconds)
         clients = [SqlClient(database.conninfo) for _ in range(CLIENTS)]
-        recorder = Recorder(file, [service.send if service else client.send for client in clients])
+        recorder = Recorder(file, [service.send if service else client.send for client in clients], has_steps=bool(service))
         while not faults["promoted standbys"] or time.monotonic() < end:
             for _ in range(4):
                 for _ in range(10):

@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
-# Records a history of each way into the product, and judges it. Prints counts, then a line per history. docs/histories.md describes the files.
-# Called by tests/run.sh: HISTORIES_SECONDS=N is how long each takes at least, HISTORIES=FOLDER keeps the files, WAYS="sql portable cpp node python rails" chooses.
+# Records a history of each client, and checks it. Prints counts, then a line per history. docs/histories.md describes the files.
+# Called by tests/run.sh: HISTORIES_SECONDS=N is how long each takes at least, HISTORIES=FOLDER keeps the files, WAYS chooses the clients.
 . "$(dirname "$0")/../support/lib.sh"
+. tests/libpqxx/compile.sh
 
 histories=$(realpath -m "${HISTORIES:-$work/histories}")
 mkdir -p "$histories"
-export PYTHONDONTWRITEBYTECODE=1 PYTHONPATH=$python_apps PGPORT=5432 PGUSER=postgres PGDATABASE=postgres
+export PYTHONDONTWRITEBYTECODE=1 PYTHONPATH=$python_apps:tests/conformance/protocol PGPORT=5432 PGUSER=postgres PGDATABASE=postgres
 
 history() { # WAY [COMMAND...]: on servers of its own
   local folder=$work/$1 conninfo
@@ -23,17 +24,31 @@ history() { # WAY [COMMAND...]: on servers of its own
   for cluster in "$folder"/*/bindir; do [ ! -e "$cluster" ] || tests/support/cluster.sh stop "${cluster%/bindir}" || not_ok 'no crash in the server log'; done
 }
 
-for way in ${WAYS:-sql portable cpp node python rails}; do
+in_node() { # WAY SERVICE
+  [ -e "$work/apps" ] || install_node_services >"$work/log"
+  history "$1" node "$work/apps/$2"
+}
+in_python() { history "$1" gunicorn --bind 127.0.0.1:0 "${@:3}" "protocol_$2:app"; } # WAY FRAMEWORK OPTION...
+
+usual='sql portable cpp node python rails'
+others='libpqxx fastify hono django fastapi'
+ways=${WAYS:-$usual}
+for way in ${ways/#all/$usual $others}; do
   case $way in
     sql | portable) history "$way" ;;
-    cpp) history cpp "$build/orders_server" --conninfo "host=$work/cpp/db port=5432 user=postgres dbname=postgres" --listen 127.0.0.1:0 --http httplib --demo --threads 64 ;;
-    node) install_node_services >"$work/log" && history node node "$work/apps/express/express.mjs" ;;
-    python) history python gunicorn --bind 127.0.0.1:0 --threads 64 flask_service:app ;;
+    cpp) history cpp "$build/tests/stage_service" '' ;;
+    libpqxx) compile_with_libpqxx tests/libpqxx/service.cpp "$work/service" && history libpqxx "$work/service" '' ;;
+    node) in_node node express/protocol_express.mjs ;;
+    fastify) in_node fastify fastify/protocol_fastify.mjs ;;
+    hono) in_node hono web/protocol_hono.mjs ;;
+    python) in_python python flask --threads 64 ;;
+    django) in_python django django --threads 64 ;;
+    fastapi) in_python fastapi fastapi --worker-class uvicorn.workers.UvicornWorker ;;
     rails)
       history rails env RUBYLIB=client/ruby/lib DATABASE_URL='postgresql:///postgres?pool=64' \
-        puma --bind tcp://127.0.0.1:0 --threads 64 "$apps/rails/rails_service.ru"
+        puma --bind tcp://127.0.0.1:0 --threads 64 "$apps/rails/protocol_rails.ru"
       ;;
-    *) echo "there is no way $way: sql portable cpp node python rails" >&2 && exit 2 ;;
+    *) echo "there is no client $way: $usual $others, or all" >&2 && exit 2 ;;
   esac
 done
 one=$(find "$histories" -name '*.jsonl' | sort | sed -n 1p)
@@ -47,3 +62,10 @@ test_that 'a history without its end is refused' judge_says 2 'no line with the 
 test_that 'another file is refused' judge_says 2 usage 'key,status'
 test_that 'an effect that nobody asked for is found' judge_says 1 '"b"' "$request"$'\n{"key": "a", "effects": []}\n{"key": "b", "effects": ["1"]}'
 test_that 'an error page leaves the outcome open' judge_says 0 '^ok' "$request"$'\r\n{"key": "a", "effects": ["1"]}\r\n\r\n'
+step() { # SENT RECEIVED BODY STATUS RESPONSE
+  printf '{"key": "a", "steps": true, "sent": %s, "received": %s, "body": "%s", "status": %s, "response": "%s", "replay": false}\n' "$@"
+}
+order=01890a5d-ac96-7b7c-8f89-37c3d0a6c001
+rest=$(step 3 4 other 422 '{\"code\": \"idempotency_key_reuse\"}' && step 5 6 first 201 $order && echo "{\"key\": \"a\", \"effects\": [\"$order\"]}")
+test_that 'a request in steps binds its key before the response' judge_says 0 '^ok' "$(step 1 2 first 503 '')"$'\n'"$rest"
+test_that 'a key that nobody has bound refuses no body' judge_says 1 '^not ok' "$rest"

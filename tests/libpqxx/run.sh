@@ -7,6 +7,7 @@
 #   run.sh address,undefined  under these sanitizers
 #   run.sh thread
 . "$(dirname "$0")/../support/lib.sh"
+. tests/libpqxx/compile.sh
 here=tests/libpqxx mode=${1:-extension} installation=up programs=100 chosen='' flags=(-O0)
 export PYTHONPATH=tests/vectors:tests/conformance/protocol PYTHONDONTWRITEBYTECODE=1
 lacks=form_keys,has_effect,older_fingerprints,resource_id
@@ -26,14 +27,7 @@ case $mode in
   *) sed -n '5,8s/^#   /usage: /p' "$0" >&2 && trap - EXIT && rmdir "$work" && exit 2 ;;
 esac
 
-compile() { # SOURCE PROGRAM
-  # shellcheck disable=SC2046
-  g++ -std=c++20 -Wall -Wextra -Wshadow -Werror "${flags[@]}" -Iclient -Iclient/include -I"$build/include" -I"$here" \
-    $(pkg-config --cflags libpqxx libpq cpp-httplib) -c "$1" -o "$2.o"
-  # shellcheck disable=SC2046
-  g++ "${flags[@]}" "$2.o" -o "$2" -L"$build" -Wl,-rpath,"$build" -lidempotency_protocol $(pkg-config --libs libpqxx libpq cpp-httplib libcrypto)
-}
-compile "$here/service.cpp" "$work/service"
+compile_with_libpqxx "$here/service.cpp" "$work/service" "${flags[@]}"
 
 start_server -c deadlock_timeout=50ms
 sql postgres 'CREATE ROLE service LOGIN'
@@ -53,7 +47,7 @@ SERVICE=$work/service PROGRAMS=$programs /usr/bin/python3 -m pytest --verbose -p
 cp "$here/shop.cpp" "$work/shop.cpp"
 awk '/^```/ { inside = $0 == "```diff" && !seen++; next } inside' docs/stage.md >"$work/shop.diff"
 test_that 'the diff of the page applies' "$here/apply.py" "$work/shop.diff" "$work/shop.cpp"
-compile "$work/shop.cpp" "$work/shop"
+compile_with_libpqxx "$work/shop.cpp" "$work/shop"
 start_http_server "$work/shop" 'user=service dbname=test'
 order() { curl --silent --show-error --header 'User: 7' --json '"tea"' "$@" "$url/orders"; }
 two_orders_get() { diff <(echo "$1") <(echo "$(order "${@:2}") $(order "${@:2}")") || ! cat "$work/server"; } # BODIES CURL-OPTION...

@@ -71,6 +71,9 @@ class Script:
             return [self.idempotency.key(text)]
         if do == "step":
             return self.step(text, lambda: self._run_all(actions))
+        if do == "commit":
+            with self.transaction():
+                return self._run_all(actions)
         self._run_without_result(do, text, actions)
         return []
 
@@ -85,11 +88,10 @@ class Script:
                 self.execute(text)
             except Exception as error:
                 raise RuntimeError("wrapped") from error
-        elif do in ("commit", "rollback"):
+        elif do == "rollback":
             with contextlib.suppress(InterruptedError), self.transaction():
                 self._run_all(actions)
-                if do == "rollback":
-                    raise InterruptedError
+                raise InterruptedError
         elif do == "hook":
             self.add_hook(text)
         elif do == "ignore":
