@@ -208,7 +208,7 @@ BEGIN
   IF extension_home IS NULL AND to_regclass(home || '.idempotency_keys') IS NULL THEN
     RAISE SQLSTATE 'IK005' USING
       MESSAGE = 'table idempotency_keys is missing',
-      DETAIL = 'A trigger of the SQL-only edition is gone with it.',
+      DETAIL = 'A trigger of the SQL-only installation is gone with it.',
       HINT = 'Run migrations/migrate up, or schema.sql again.';
   END IF;
   RETURN QUERY EXECUTE format('SELECT %s.idempotency_install_tables($1)', home) USING home;

@@ -29,7 +29,10 @@ END
 $$;
 
 COMMENT ON FUNCTION idempotency_configure IS
-'Stores a setting for this database, such as idempotency_configure(''key_ttl'', ''2 days''). Null takes it back. It holds in this session and in new ones, so let your services reconnect. Only the owner of the database can do that.';
+'Stores a setting for this database, such as idempotency_configure(''key_ttl'', ''2 days''). Null resets it. It holds in this session and in new ones, so let your services reconnect. Only the owner of the database can do that.';
+
+COMMENT ON PROCEDURE idempotency_cleanup IS
+'Deletes expired keys in batches and commits after each. For a partitioned table it adds partitions and empties expired ones. Runs with the privileges of the owner of the table.';
 
 CREATE FUNCTION idempotency_open(
   request jsonb,

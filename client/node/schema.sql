@@ -58,7 +58,7 @@ END
 $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
-SET LOCAL idempotency_migrate.portable_hash = '39e52a0255d288c37b92a39596073af7d093244134ce4b893464b4546e202eb4';
+SET LOCAL idempotency_migrate.portable_hash = '9f1186cabbb6bf64da5afdca22857133349e6fa0c9e1003890a7e6544ca2e9f2';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both editions
 -- have these functions. The tables are no members of the extension, so dumps have their rows.
@@ -270,7 +270,7 @@ BEGIN
   IF extension_home IS NULL AND to_regclass(home || '.idempotency_keys') IS NULL THEN
     RAISE SQLSTATE 'IK005' USING
       MESSAGE = 'table idempotency_keys is missing',
-      DETAIL = 'A trigger of the SQL-only edition is gone with it.',
+      DETAIL = 'A trigger of the SQL-only installation is gone with it.',
       HINT = 'Run migrations/migrate up, or schema.sql again.';
   END IF;
   RETURN QUERY EXECUTE format('SELECT %s.idempotency_install_tables($1)', home) USING home;

@@ -120,7 +120,7 @@ void json_response(const ApiOperation& operation, const Report& report) {
         for (const auto& [type, content] : response.node["content"].members()) {
             if (operation.keyed && response.success() && media_type(type) != "application/json") {
                 report(content.place(), "responds " + response.status + " with " + type +
-                                            ", which cannot be stored; respond with application/json or nothing");
+                                            ", which is not JSON; respond with application/json or nothing");
             }
         }
     }
