@@ -83,7 +83,7 @@ test: deps build ## test the extension and the C++ library
 check: deps build ## run everything that a change must pass
 	@tests/run.sh $(SUITES) check
 
-check-all: deps build ## run the slow suites too (hours; root for some)
+check-all: deps build ## run the slow suites too; CONTRIBUTING.md has their times
 	@tests/run.sh all
 
 check-%: known-% deps build ## run one suite; CONTRIBUTING.md lists them
@@ -96,7 +96,7 @@ known-%:
 installcheck: ## run the SQL tests against the installed extension on a running server
 	$(MAKE) -s -C extension PG_CONFIG=$(PG_CONFIG) installcheck
 
-bench: deps build ## measure what a key costs, and write docs/benchmarks (ten minutes)
+bench: deps build ## measure what a key costs, and write docs/benchmarks
 	@tests/bench/run.py
 
 docs: TARGET = orders_server idempotency-openapi

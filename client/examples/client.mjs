@@ -6,7 +6,7 @@ export async function write(url, body, key = newKey()) {
     const response = await fetch(url, { method: 'POST', headers, body: JSON.stringify(body) }).catch(() => undefined);
     if (response?.headers.has('Idempotent-Replay')) return response; // every retry would get the same
     // A 409 with Retry-After says that the first request is still running.
-    const isFinal = response?.status < 500 && response.status !== 429 && !response.headers.has('Retry-After');
+    const isFinal = response?.status < 500 && ![408, 429].includes(response.status) && !response.headers.has('Retry-After');
     if (isFinal) return response;
     await new Promise((resolve) => setTimeout(resolve, pause));
   }

@@ -148,7 +148,7 @@ def main():
     replace_block("results", text + table(rows))
     replace_block("instructions", run("tests/bench/instructions.sh") + "\n")
     rows = [[one.get("framework", "Express"), one["way"], f"{one['throughput']:.2f}", f"{one['ofTransaction']:.2f}"] for one in measure_packages(seconds)]
-    replace_block("packages", table([["", "", "next to no key", "next to a transaction"], ["---"] * 4, *rows]))
+    replace_block("packages", table([["", "", "relative to no key", "relative to a transaction"], ["---"] * 4, *rows]))
     plot(ratios["8 connections"], FOLDER / "throughput.svg", "Requests for the same CPU time, write without a key = 1 (higher is better)")
     plot(ratios["latency at 0.5 ms"], FOLDER / "latency.svg", "Latency with a network delay of 0.5 ms, write without a key = 1 (lower is better)")
 

@@ -44,6 +44,9 @@ sql_prints() { # SQL-FILE TEXT-FILE
   psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname shop --file "$1" 2>&1 | sed 's/[[:space:]]*$//' >"$work/printed"
   diff "$2" "$work/printed"
 }
+sql_returns() { # SQL-FILE: each result is in a comment
+  psql --no-psqlrc --quiet --tuples-only --no-align --set ON_ERROR_STOP=1 --dbname shop --file "$1" 2>&1 | diff <(sed -n 's/.*-- returns //p' "$1") -
+}
 compiles() { # CPP-FILE...: each in a scope of its own
   local file
   {
@@ -76,12 +79,14 @@ for block in $(find "$blocks" -name '*.sql' | sort -V); do
   text=$blocks/$(($(basename "$block" .sql) + 1)).text
   if [ -e "$text" ]; then
     test_that "SQL: $(head -n 1 "$block")" sql_prints "$block" "$text"
+  elif grep -q -e '-- returns ' "$block"; then
+    test_that "SQL: $(head -n 1 "$block")" sql_returns "$block"
   else
     test_that "SQL: $(head -n 1 "$block")" sql_runs "$block"
   fi
 done
 
-# The console block of the README, with a program that listens at $port.
+# The console block of a page, with a program that listens at $port.
 hello() { # CONSOLE-FILE COMMAND...
   "${@:2}" &
   until curl --silent --output /dev/null "http://127.0.0.1:$port"; do kill -0 $! || return 1; done
@@ -112,7 +117,7 @@ if [ -e "$folder/client/ruby" ]; then # version 1.0 has no page for Ruby
 fi
 test_that 'the services in Python made one order each' is 2 shop_py 'SELECT count(*) FROM orders'
 test_that 'and so did the one in Node' is 1 shop_js 'SELECT count(*) FROM orders'
-# The client of the README. The server loses its first request, is busy at the second one, and still at work at the third one.
+# The client of the manual. The server loses its first request, is busy or times out at the next two, and is still at work at the fourth.
 # The next write gets a replay.
 client_retries() {
   cp client/examples/client.mjs "$work"
@@ -125,7 +130,7 @@ import { write } from './client.mjs';
 globalThis.crypto ??= webcrypto; // Node 18 does not have it
 
 const keys = [];
-const responses = [undefined, [503], [409, { 'Retry-After': '1' }], [201], [409, { 'Retry-After': '1', 'Idempotent-Replay': 'true' }], [201]];
+const responses = [undefined, [503], [408], [409, { 'Retry-After': '1' }], [201], [409, { 'Retry-After': '1', 'Idempotent-Replay': 'true' }], [201]];
 const server = createServer((request, response) => {
   keys.push(request.headers['idempotency-key']);
   const next = responses.shift();
@@ -133,7 +138,7 @@ const server = createServer((request, response) => {
   else request.socket.destroy();
 }).listen(0, '127.0.0.1', async () => {
   const { status } = await write(`http://127.0.0.1:${server.address().port}/`, {});
-  assert.deepEqual([status, keys.length, new Set(keys).size], [201, 4, 1]);
+  assert.deepEqual([status, keys.length, new Set(keys).size], [201, 5, 1]);
   assert.equal((await write(`http://127.0.0.1:${server.address().port}/`, {})).status, 409);
   assert.match(keys[0], /^[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$/);
   process.exit();
@@ -232,9 +237,6 @@ while IFS= read -r line; do
   test_that "one test: $line" ends_with 0 '^ok \|\.\.\. ok \|\[       OK \]\| passed' bash -c "${line/#build/$build}"
 done < <(sed -n '/^## Where a new test goes/,/^## [A-V]/s/^|.*| `\(.*\)` |$/\1/p' CONTRIBUTING.md)
 
-# The README has the most important lines of the packages, whose pages are tested.
-of_a_package() {
-  ! awk '/^```(js|python)$/ { shown = 1; next } /^```$/ { shown = 0 } shown' README.md |
-    grep -vxFf client/node/README.md -f client/python/README.md -f client/examples/client.mjs
-}
-test_that 'README.md shows lines of the packages' of_a_package
+# The suite libpqxx applies the diff of the guide.
+first_diff() { awk '/^```/ { inside = $0 == "```diff" && !seen++; next } inside' "$1"; } # PAGE
+test_that 'README.md shows the diff of the C++ guide' diff <(first_diff docs/stage.md) <(first_diff README.md)

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# A newcomer with a fresh Debian types the commands of README.md word by word, as an ordinary user, then those of the packages for Node and Python.
+# A newcomer with a fresh Debian types the commands of README.md and docs/getting-started.md word by word, as an ordinary user, then those of the packages for Node and Python.
 # Prints each command with its time.
 # Called by tests/run.sh, as root: first_hour.sh [RELEASE]
 . "$(dirname "$0")/../support/lib.sh"
@@ -25,7 +25,9 @@ commands_of() { # PAGE
     kind == "sql" { text = text $0 "\n" } kind ~ /sh|console/ && $0 != "make test" { print $0 "\0" }' "$1"
 }
 {
-  commands_of README.md
+  commands_of <(sed '/^## /,$d' README.md)
+  commands_of docs/getting-started.md
+  commands_of <(sed -n '/^## /,$p' README.md)
   tr '\n' '\0' <<'TYPED'
 replays
 kill $!; wait

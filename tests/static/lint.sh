@@ -12,8 +12,8 @@ forbids() { # GREP-OPTION... PATTERN FILE...
 no_dash_but_the_hyphen() { forbids -P '[\x{2010}-\x{2015}]' "$@"; }
 no_trailing_white_space() { forbids -E '[[:space:]]+$' "$@"; }
 nothing_left_open() { forbids -E 'TO''DO|FIX''ME' "$@"; }
-# A sentence starts with the one who does something.
-sentences_start_with_a_subject() { forbids -E '^[[:space:]]*(//|///|--|#|/?\*+) (What|Who|Whose) [^?]*$' "$@"; }
+# CONTRIBUTING.md has the words to use instead.
+manual_has_the_usual_words() { forbids -iwE 'also if|but for|rights|takes? (it )?back|mails?|editions?|next to|problem documents?' "$@"; }
 sources_begin_with_a_comment() { awk 'FNR == 1 && !/^\/\// { print FILENAME }' "$@"; }
 no_file_over_600_lines() { awk 'FNR == 601 { print FILENAME }' "$@"; }
 # Places where twelve lines in a row are the same but for white space; comments, includes and lone brackets are no lines.
@@ -60,7 +60,8 @@ twelve_lines=$(seq 100 111 | sed 's/.*/call(&);/')
 holds no_dash_but_the_hyphen a.md 'one \xe2\x80\x93 two' "${all[@]}"
 holds no_trailing_white_space a.md 'one ' "${texts[@]}"
 holds sources_begin_with_a_comment a.cpp 'int a;' "${sources[@]}"
-holds sentences_start_with_a_subject a.cpp '// What it does.' "${written[@]}"
+mapfile -t manual < <(files_like '\.md$' | grep -v '^tests/')
+holds manual_has_the_usual_words a.md 'It needs the rights of the owner.' "${manual[@]}"
 holds no_file_over_600_lines a.md "$(seq 601)" "${written[@]}"
 holds no_code_repeated a.cpp "$twelve_lines\n${twelve_lines//call/  call}" "${code[@]}"
 printf '%s\n' "$twelve_lines" "${twelve_lines/105/5}" >"$work/alike.cpp"
