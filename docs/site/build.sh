@@ -16,6 +16,8 @@ mkdir -p "$source/reference" "$DOXYGEN_OUTPUT"
 doxygen docs/site/Doxyfile
 # Each file would declare its namespace again.
 sed -i '/<innernamespace /d' "$DOXYGEN_OUTPUT"/xml/*_8h*.xml
+# Sphinx cannot parse a default that is a lambda or has designators.
+sed -i -E '/<initializer>= (\[\]|\{\.).*<\/initializer>/d' "$DOXYGEN_OUTPUT"/xml/struct*.xml
 
 # The pages, with the sources beside them for the links that lead there. The README is the front page.
 cp -r docs client CONTRIBUTING.md LICENSE META.json "$source"
@@ -26,7 +28,7 @@ find "$source/docs" "$source/client" "$source/CONTRIBUTING.md" -name '*.md' -exe
 # A page for each public header, in the order of its use.
 {
   printf '# C++ reference\n\nThe public headers of the library.\n\n```{toctree}\n:maxdepth: 1\n\n'
-  for header in stage http problem transaction keyed_request pool observer error; do echo "include/idempotency/$header.hpp"; done |
+  for header in protocol blocking operation context stage http problem transaction keyed_request pool observer error; do echo "include/idempotency/$header.hpp"; done |
     cat - <(cd client && ls adapters/*.hpp core/{canonical_json,fingerprint,key,sqlstate,uuid}.hpp) |
     while IFS= read -r header; do
       page=$(basename "${header%.*}")

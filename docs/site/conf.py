@@ -3,7 +3,7 @@
 import os
 import re
 
-from pygments.lexers import PostgresLexer
+from pygments.lexers.sql import PsqlRegexLexer
 
 project = "pg_idempotency"
 copyright = "the pg_idempotency authors"
@@ -44,5 +44,5 @@ def source_links(app, page, source):
 
 
 def setup(app):
-    app.add_lexer("sql", PostgresLexer)
+    app.add_lexer("sql", PsqlRegexLexer)  # it also knows the commands of psql
     app.connect("source-read", source_links)
