@@ -175,6 +175,7 @@ case ${1:-} in
   payments)
     install_node_services
     test_that 'a thousand payments in steps' node "$work/apps/express/payments.mjs"
+    sed 's/^/# /' "$work/log" # its figures
     ;;
   *) echo 'usage: tests/conformance/run.sh cpp|adapters|python|node|next|rails|portable|payments' >&2 && exit 2 ;;
 esac

@@ -35,8 +35,15 @@ python_service() { # PACKAGE
     /usr/bin/python3 -m pip install --quiet --no-deps --no-build-isolation --target "$work/python" "$1" && database_from "$work/python" &&
     PYTHONPATH=$work/python replays /usr/bin/python3 "$work/hello.py"
 }
-ruby_service() { # GEM: it runs the service of the page
-  awk '/^```/ { shown = 0 } /^# A service/ { shown = 1 } shown' client/ruby/README.md >"$work/config.ru"
+awk '/^```/ { shown = 0 } /^# A service/ { shown = 1 } shown' client/ruby/README.md >"$work/config.ru"
+bundled_service() {
+  local -x BUNDLE_GEMFILE=$work/Gemfile GEM_HOME=$work/bundled
+  tests/support/packages.sh ruby-bundler
+  printf '%s\n' "gem 'pg_idempotency', git: 'file://$work/project.git', glob: 'client/ruby/*.gemspec'" \
+    "%w[activerecord pg puma railties].each { |name| gem name }" >"$BUNDLE_GEMFILE"
+  bundle install && database_from "$(bundle info --path pg_idempotency)" && replays bundle exec puma --bind "tcp://127.0.0.1:$port" "$work/config.ru"
+}
+ruby_service() { # GEM
   gem install --local --ignore-dependencies --install-dir "$work/gems" "$1" && database_from "$work/gems" &&
     RUBYLIB=$(echo "$work"/gems/gems/*/lib) replays puma --bind "tcp://127.0.0.1:$port" "$work/config.ru"
 }
@@ -66,3 +73,4 @@ test_that 'Python: the wheel' python_service "$(find "$work" -maxdepth 1 -name '
 test_that 'C++: FetchContent' cpp_service
 test_that 'Ruby: the gem is built' env --chdir=client/ruby gem build pg_idempotency.gemspec --output "$work/built.gem"
 test_that 'Ruby: the gem' ruby_service "$work/built.gem"
+test_that 'Ruby: a Gemfile with the URL' bundled_service
