@@ -22,6 +22,25 @@ class PoolTest < RequestTest
     assert_outcome 409, %w[other], response
   end
 
+  def test_the_attempt_after_a_lost_commit_keeps_its_connection_from_other_requests
+    observer = OBSERVER
+    may_release = Queue.new
+    response = post do
+      if first_attempt?
+        add('lost')
+        observer.exec("SELECT pg_terminate_backend(#{raw.backend_pid}, 60000)")
+      else
+        other = Thread.new { Item.connection_pool.with_connection { may_release.pop } }
+        Thread.pass until may_release.num_waiting == 1
+        add('a')
+        may_release.push(true)
+        other.join
+        head :conflict
+      end
+    end
+    assert_outcome 409, [], response
+  end
+
   def test_a_copy_waits_without_the_connection_that_principal_took
     may_respond = Queue.new
     handler = ->(_env) { may_respond.pop && [201, {}, ['{}']] }

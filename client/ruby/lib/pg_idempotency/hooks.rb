@@ -40,9 +40,14 @@ class PgIdempotency
     end
 
     def after_rollback(events)
-      @placeholder.announce_rollback { |error| report(events, error, 'after_rollback failed.') }
+      after_lost_commit(events)
     ensure
       @lease.release
+    end
+
+    # The next attempt has found that the COMMIT has failed. It needs its connection.
+    def after_lost_commit(events)
+      @placeholder.announce_rollback { |error| report(events, error, 'after_rollback failed.') }
     end
 
     private

@@ -110,7 +110,7 @@ class PgIdempotency
     end
 
     def run_and_close(transaction, opened)
-      @doubt&.hooks&.after_rollback(@events) # the key is free, so that COMMIT has failed
+      @doubt&.hooks&.after_lost_commit(@events) # the key is free, so that COMMIT has failed
       @doubt = nil
       claim = opened.claim
       result = yield Attempt.new(transaction: transaction, claim: claim, number: @retry.attempt)
