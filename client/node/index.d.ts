@@ -210,7 +210,7 @@ export interface Idempotency {
    */
   oneTimeSecret(): void;
   /**
-   * Calls a function after the commit, for jobs and mails. It is not called if the request is
+   * Calls a function after the commit, for jobs and emails. It is not called if the request is
    * refused, and never twice. In a step, it follows that step's commit.
    */
   onCommit(call: () => unknown): void;

@@ -64,7 +64,7 @@ public:
     void mark_one_time_secret() noexcept { one_time_secret_ = true; }
     [[nodiscard]] bool has_one_time_secret() const noexcept { return one_time_secret_; }
 
-    /// Calls a function after the commit, for jobs and mails. The connection is back in its pool by then. Inside of a step, it is the commit of
+    /// Calls a function after the commit, for jobs and emails. The connection is back in its pool by then. Inside of a step, it is the commit of
     /// that step. The function is not called for work that was rolled back, and never twice. It can add another one. An exception is logged.
     void on_commit(std::function<void()> call) { calls_.push_back(std::move(call)); }
     [[nodiscard]] const std::vector<std::function<void()>>& calls() const noexcept { return calls_; }

@@ -75,7 +75,7 @@ struct StageOptions {
     int tx_retry_max = 3;          ///< new attempts after the database rolled the first one back
     Observer* observer = nullptr;  ///< must outlive the stage; by default failures go to standard error
     /// Queues statements for the beginning of each transaction, before the key is claimed: the user for row-level security, or the isolation
-    /// level. They travel with the first statement.
+    /// level. They are pipelined, and cost no round trip.
     std::function<void(Transaction&, const Actor&)> at_begin = {};
     /// How long a request can take in the database: waits for a connection and for locks, statements, and new attempts. 0: no limit.
     /// A handler in steps has this time for each step.

@@ -44,7 +44,7 @@ class Idempotency:
         self._exchange.attempt.has_secret = True
 
     def on_commit(self, function: Callable[[], object]) -> None:
-        """Calls a function after the commit, for jobs and mails.
+        """Calls a function after the commit, for jobs and emails.
 
         It never runs for an error, and never twice. After a crash it may not run at all. In a
         step, it runs when that step commits.

@@ -1,4 +1,4 @@
-"""The options routes and header. docs/routes.md describes the patterns and the rules."""
+"""The options routes and header. docs/packages.md describes the patterns and the rules."""
 from __future__ import annotations
 
 import dataclasses

@@ -60,10 +60,10 @@ def test_revision_installs_functions_that_serve_a_key(database, start):
     assert [service.post(key).is_replay for _ in range(2)] == [False, True]
 
 
-def test_cleanup_of_the_readme_runs(database):
+def test_cleanup_of_the_manual_runs(database):
     with engine_of(database).connect() as connection:
         upgrade(connection)
-    (call,) = re.findall("`(CALL .*?)`", (PACKAGE / "README.md").read_text())
+    (call,) = re.findall("`(CALL .*?)`", (PACKAGE.parents[1] / "docs/packages.md").read_text())
     assert sql(call, database=database) == []
 
 

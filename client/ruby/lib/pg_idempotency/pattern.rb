@@ -1,4 +1,4 @@
-# A pattern of the option routes, as docs/routes.md defines it.
+# A pattern of the option routes, as docs/packages.md defines it.
 class PgIdempotency
   class Pattern
     FORM = %r{\A(?:(?<method>[A-Za-z-]+) +)?(?<path>/[^\s?#]*)\z}
