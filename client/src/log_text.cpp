@@ -87,7 +87,7 @@ std::string remedy_for(const Error& error) {
         return ". The database lacks the functions or the tables of pg_idempotency. " + std::string(how_to_install);
     }
     if (code == "25P01" || code == sqlstate::key_left_in_progress || code == sqlstate::key_not_in_progress) {
-        return ". A handler must not end the transaction of its request. Open an inner one as your driver does (Transaction::begin in the stage),"
+        return ". A handler must not end the transaction of its request. Open an inner one as your driver does (Transaction::begin with Stage),"
                " and end it before you use the outer one again.";
     }
     return "";
