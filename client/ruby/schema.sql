@@ -2219,7 +2219,7 @@ BEGIN
     'LANGUAGE sql IMMUTABLE PARALLEL SAFE AS %L',
     home, format('SELECT %L', list || E'\nidempotency_objects()'));
   EXECUTE format('COMMENT ON FUNCTION %s.idempotency_objects() IS %L',
-    home, 'The objects of the SQL-only edition. An update replaces these, and no others.');
+    home, 'The objects of the SQL-only installation. An update replaces these, and no others.');
   EXECUTE format('GRANT EXECUTE ON FUNCTION %s.idempotency_objects() TO PUBLIC', home);
 
   -- The cleanup has the privileges of its owner. Somebody else may be running this update.
@@ -2335,8 +2335,11 @@ BEGIN
       HINT = 'Install the new files on the server first.';
   END IF;
   IF current_setting('idempotency_migrate.replace')::boolean THEN
-    replaced := format('replaced the functions by those of the %s edition',
-      current_setting('idempotency_migrate.edition'));
+    replaced := 'replaced the functions with those of the ' ||
+      CASE current_setting('idempotency_migrate.edition')
+        WHEN 'extension' THEN 'extension'
+        ELSE 'SQL-only installation'
+      END;
   END IF;
   EXECUTE format('SELECT string_agg(change, $1) FROM %s.idempotency_install() AS change', home)
   INTO added

@@ -11,8 +11,11 @@ BEGIN
       HINT = 'Install the new files on the server first.';
   END IF;
   IF current_setting('idempotency_migrate.replace')::boolean THEN
-    replaced := format('replaced the functions by those of the %s edition',
-      current_setting('idempotency_migrate.edition'));
+    replaced := 'replaced the functions with those of the ' ||
+      CASE current_setting('idempotency_migrate.edition')
+        WHEN 'extension' THEN 'extension'
+        ELSE 'SQL-only installation'
+      END;
   END IF;
   EXECUTE format('SELECT string_agg(change, $1) FROM %s.idempotency_install() AS change', home)
   INTO added

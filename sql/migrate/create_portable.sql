@@ -55,7 +55,7 @@ BEGIN
     'LANGUAGE sql IMMUTABLE PARALLEL SAFE AS %L',
     home, format('SELECT %L', list || E'\nidempotency_objects()'));
   EXECUTE format('COMMENT ON FUNCTION %s.idempotency_objects() IS %L',
-    home, 'The objects of the SQL-only edition. An update replaces these, and no others.');
+    home, 'The objects of the SQL-only installation. An update replaces these, and no others.');
   EXECUTE format('GRANT EXECUTE ON FUNCTION %s.idempotency_objects() TO PUBLIC', home);
 
   -- The cleanup has the privileges of its owner. Somebody else may be running this update.

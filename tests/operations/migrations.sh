@@ -144,7 +144,7 @@ settings="SELECT idempotency_setting('key_ttl'), idempotency_setting('key_format
 sql "user=Shop dbname=$database" "SELECT idempotency_configure('key_ttl', '30 days'), idempotency_configure('key_format', 'uuid'),
   idempotency_configure('error_url', 'https://example.com/?it''s={code}')" 'REVOKE ALL ON FUNCTION idempotency_configure FROM PUBLIC' >/dev/null
 for edition in extension portable extension portable; do
-  $migrate "$edition" "dbname=$database" >/dev/null
+  test_that "migrate_names_the_change_to_$edition" ends_with 0 "those of the ${edition/portable/SQL-only installation}\$" $migrate "$edition" "dbname=$database"
   test_that "settings_survive_the_change_to_$edition" is "30 days|uuid|https://example.com/?it's={code}" "$database" "$settings"
   test_that "privileges_survive_the_change_to_$edition" serves service
   test_that "a_revoked_privilege_stays_revoked_in_$edition" is f "$database" "SELECT has_function_privilege('public', 'idempotency_configure(text, text)', 'EXECUTE')"
