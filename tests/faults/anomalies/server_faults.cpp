@@ -105,9 +105,14 @@ void operator delete(void* memory, std::size_t) noexcept { operator delete(memor
 
 extern "C" {
 
-/// The extension calls this once, when it is loaded.
+/// The extension calls this when it is loaded, once for each of its callbacks.
 void __wrap_RegisterXactCallback(XactCallback callback, void* argument) {
     RegisterXactCallback(callback, argument);
+    static bool has_settings = false;
+    if (has_settings) {
+        return;
+    }
+    has_settings = true;
     DefineCustomEnumVariable("anomaly.kind", "What fails.", nullptr, &kind, allocation, kinds, PGC_USERSET, 0, nullptr,
                              nullptr, nullptr);
     DefineCustomIntVariable("anomaly.fail_at", "Which call.", nullptr, &fail_at, 0, 0, INT_MAX, PGC_USERSET, 0, nullptr,
