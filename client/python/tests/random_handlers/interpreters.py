@@ -176,8 +176,10 @@ class AlchemySession(Session):
         for _ in self.run.program.actions:  # a commit that fails can leave the session open
             if self.is_open() and self.run.program.commits_at_end:
                 self.do(-1 - self.number, "commit")
-        with self.run.noting_errors(-1 - self.number):
-            self.session.close()
+        for _ in self.run.program.actions:  # in SQLAlchemy 2, so can a close that fails
+            if self.is_open():
+                with self.run.noting_errors(-1 - self.number):
+                    self.session.close()
 
 
 class Run:
