@@ -68,6 +68,20 @@ async function bytesOfForm(form, contentType) {
   return Buffer.from(text.split(ownBoundary).join(boundary), 'latin1');
 }
 
+/** @type {WeakMap<Request, Request[]>} */
+const clones = new WeakMap();
+
+/**
+ * A clone that lives as long as its original. Some versions of Node, such as 22.13, cancel the body
+ * of the original when the garbage collector takes a clone.
+ * @param {Request} request
+ */
+function lastingClone(request) {
+  const clone = request.clone();
+  clones.set(request, [...(clones.get(request) ?? []), clone]);
+  return clone;
+}
+
 class RequestBody {
   #request;
   #hono;
@@ -131,7 +145,8 @@ class RequestBody {
           'Read that of request.clone() there.',
       );
     }
-    if (!this.#request.bodyUsed) return Buffer.from(await this.#request.clone().arrayBuffer());
+    if (!this.#request.bodyUsed)
+      return Buffer.from(await lastingClone(this.#request).arrayBuffer());
     const hasOnlyFields = Object.keys(hono.bodyCache ?? {})[0] === 'formData';
     if (hasOnlyFields) return bytesOfForm(await hono.formData(), this.#contentType);
     return Buffer.from(await hono.arrayBuffer());
@@ -139,7 +154,7 @@ class RequestBody {
 
   /** Looks only at the first part. An upload without a key may be too large for the memory. */
   async #mayHaveField() {
-    const reader = this.#request.clone().body?.getReader();
+    const reader = lastingClone(this.#request).body?.getReader();
     if (!reader) return false;
     let tail = '';
     let size = 0;

@@ -2,6 +2,9 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { after, test } from 'node:test';
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import { setFlagsFromString } from 'node:v8';
+import { runInNewContext } from 'node:vm';
 import { Hono } from 'hono';
 import { validator } from 'hono/validator';
 import pg from 'pg';
@@ -31,6 +34,23 @@ test('a retry gets the status, the headers and the bytes of the first response, 
   assert.deepEqual([isReplay(first), isReplay(retry), await effects(key)], [false, true, 1]);
   assert.equal((await POST(request(key, { body: { name: 'another' } }))).status, 422);
 });
+
+setFlagsFromString('--expose-gc');
+const collectGarbage = runInNewContext('gc');
+const form = { 'Content-Type': 'application/x-www-form-urlencoded' };
+for (const [kind, makeRequest] of Object.entries({
+  'with a key': () => request(newKey(), { body: 'A' }),
+  'of a form without a key': () => request(undefined, { body: 'A', headers: form }),
+})) {
+  test(`a handler can read the body ${kind} after a garbage collection`, async () => {
+    const POST = keyed(async (received) => {
+      // Finalizers run in a later turn, and can free more.
+      for (let round = 0; round < 3; round++) await nextTurn(collectGarbage());
+      return new Response(await received.text());
+    });
+    assert.equal(await (await POST(makeRequest())).text(), '"A"');
+  });
+}
 
 test('each cookie reaches the first client', async () => {
   for (const [key, status] of [[newKey(), 201], [newKey(), 503], [undefined, 201], [undefined, 403]]) {
