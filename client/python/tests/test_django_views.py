@@ -1,6 +1,6 @@
 """Views of Django that do something unusual."""
 import itertools
-import time
+import select
 import types
 import uuid
 
@@ -52,7 +52,7 @@ def view(request, kind):
     if kind == 'endless':
         return StreamingHttpResponse(itertools.repeat(b'x' * 2**20))
     if kind == 'idle':
-        time.sleep(0.2)
+        select.select([connection.connection], [], [])  # the server says that it ends the session
         sql('SELECT 1')
     if kind == 'model':
         try:
@@ -152,9 +152,12 @@ def test_django_bug_runs_once_and_goes_on():
         assert raises(error, post, kind, new_key()) and len(handled) == 1 and not effects()
 
 
-def test_django_view_that_waits_too_long_runs_once():
-    sql("SET idle_in_transaction_session_timeout = '50ms'")
-    assert post('idle', new_key()).status_code == 503 and len(handled) == 1 and not effects()
+def test_django_view_that_waits_too_long_runs_once(monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setenv('PGOPTIONS', '-c idle_in_transaction_session_timeout=2s')
+        connection.close()
+        assert post('idle', new_key()).status_code == 503
+    assert len(handled) == 1 and not effects()
 
 
 def test_django_view_goes_on_after_an_error():

@@ -67,7 +67,7 @@ def test_transaction_of_another_engine_gets_a_warning(service, caplog):
 @pytest.mark.parametrize("kind", ["flask", "fastapi"])
 def test_handler_that_waits_too_long_gets_a_warning(service, caplog, monkeypatch):
     """The error of psycopg2 does not say why the server has ended the session."""
-    monkeypatch.setenv("PGOPTIONS", "-c idle_in_transaction_session_timeout=500ms")
+    monkeypatch.setenv("PGOPTIONS", "-c idle_in_transaction_session_timeout=2s")
 
     @service.handle
     def handler(context):

@@ -119,7 +119,9 @@ class TemporaryErrorsTest < RequestTest
   end
 
   def test_a_handler_that_waits_for_too_long_runs_once
-    Item.connection.execute("SET idle_in_transaction_session_timeout = '200ms'")
+    # Each new connection has the limit, so the handler never waits on one without it.
+    ENV['PGOPTIONS'] = '-c idle_in_transaction_session_timeout=3s'
+    Item.connection_pool.disconnect!
     runs = 0
     response = post do
       add("run #{runs += 1}")
@@ -129,6 +131,7 @@ class TemporaryErrorsTest < RequestTest
     assert_equal [503, 1, []], [response.status, runs, items]
     assert_includes log, 'items#create lost its connection, because it waited'
   ensure
+    ENV.delete('PGOPTIONS')
     Item.connection_pool.disconnect!
   end
 
