@@ -2,6 +2,7 @@
 
 Use one of the modules django, fastapi and flask.
 """
+
 from __future__ import annotations
 
 from typing import Any, Callable, NamedTuple, TypeVar

@@ -3,6 +3,7 @@
 A migration would run only once, and would have to change with each release. This runs before the
 migrations of other apps, so they can use the functions.
 """
+
 from __future__ import annotations
 
 from typing import Any

@@ -1,4 +1,5 @@
 """Bodies of requests and responses in Starlette, which are streams of ASGI messages."""
+
 from __future__ import annotations
 
 import asyncio

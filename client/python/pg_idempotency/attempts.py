@@ -1,4 +1,5 @@
 """One keyed transaction with its attempts: open, run, close, commit. It does no I/O itself."""
+
 from __future__ import annotations
 
 import dataclasses

@@ -1,4 +1,5 @@
 """Canonical JSON (RFC 8785). It needs no recursion, since a body can have 1,000 nested levels."""
+
 from __future__ import annotations
 
 import json

@@ -2,6 +2,7 @@
 
 It checks deferred constraints, and it ends SET LOCAL.
 """
+
 from __future__ import annotations
 
 from pg_idempotency.driver import Driver, literal

@@ -1,4 +1,5 @@
 """The object that a handler finds as request.idempotency."""
+
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Callable

@@ -1,4 +1,5 @@
 """Copies of a request that runs in this process take turns, and wait without a connection."""
+
 from __future__ import annotations
 
 import threading

@@ -1,4 +1,5 @@
 """The cursor that a handler gets. It announces each statement before the driver runs it."""
+
 from __future__ import annotations
 
 import contextlib

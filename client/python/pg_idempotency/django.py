@@ -1,4 +1,5 @@
 """The header Idempotency-Key for Django. Put IdempotencyMiddleware last in MIDDLEWARE."""
+
 from __future__ import annotations
 
 import dataclasses

@@ -1,4 +1,5 @@
 """Reads the hidden field and the body of a request of Django, and leaves both to the view."""
+
 from __future__ import annotations
 
 import contextlib

@@ -3,6 +3,7 @@
 The view sees that connection in autocommit mode, as it would without a key. Its statements and its
 outermost atomic() blocks become savepoints.
 """
+
 from __future__ import annotations
 
 import contextlib

@@ -1,4 +1,5 @@
 """Finds the user of a request. Frameworks for APIs authenticate in the view, which is too late."""
+
 from __future__ import annotations
 
 import inspect

@@ -1,4 +1,5 @@
 """Runs a view of Django, once for each attempt, and describes its response."""
+
 from __future__ import annotations
 
 import copy

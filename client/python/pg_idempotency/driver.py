@@ -1,4 +1,5 @@
 """The real connection of a request, through the DB-API and the public interface of its driver."""
+
 from __future__ import annotations
 
 from typing import Any, Sequence

@@ -2,6 +2,7 @@
 
 It reports facts, and the server says what to do next. docs/protocol.md has the rules.
 """
+
 from __future__ import annotations
 
 import dataclasses

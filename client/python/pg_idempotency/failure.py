@@ -1,4 +1,5 @@
 """Errors of the database, and the error for a request that cannot keep its promise."""
+
 from __future__ import annotations
 
 from typing import Iterator

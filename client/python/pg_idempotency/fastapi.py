@@ -1,4 +1,5 @@
 """The header Idempotency-Key for FastAPI with SQLAlchemy."""
+
 from __future__ import annotations
 
 import contextlib
@@ -140,7 +141,9 @@ def _options(
 
 def _session_maker(engine: Any) -> Any:
     if isinstance(engine, AsyncEngine):
-        return sessionmaker(engine, class_=AsyncSession, expire_on_commit=False)
+        # SQLAlchemy 1.4 has no async_sessionmaker, and the types of 2 allow only that here.
+        maker: Any = sessionmaker
+        return maker(engine, class_=AsyncSession, expire_on_commit=False)
     return sessionmaker(engine)
 
 

@@ -1,4 +1,5 @@
 """A principal or a tenant that comes from Depends(). It is solved before the key is claimed."""
+
 from __future__ import annotations
 
 import contextlib

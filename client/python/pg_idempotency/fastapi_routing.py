@@ -4,6 +4,7 @@ FastAPI has no hook for the routes of included routers, and versions differ in w
 All of them call APIRoute.handle, so we replace that. It differs only for requests that have passed
 our middleware, and no route changes, because another application can include it too.
 """
+
 from __future__ import annotations
 
 import functools

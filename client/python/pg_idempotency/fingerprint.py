@@ -1,4 +1,5 @@
 """The fingerprint, which tells a retry from a new request. docs/fingerprint.md defines it."""
+
 from __future__ import annotations
 
 import collections

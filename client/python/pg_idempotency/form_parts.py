@@ -1,4 +1,5 @@
 """Reads the fields and files of a form from its bytes, as docs/fingerprint.md says."""
+
 from __future__ import annotations
 
 import hashlib

@@ -1,4 +1,5 @@
 """Forms: the hidden field with their key, and the pages that say why a form was refused."""
+
 from __future__ import annotations
 
 import hashlib

@@ -1,4 +1,5 @@
 """Installs or updates the functions and the tables, in a migration of the application."""
+
 from __future__ import annotations
 
 import contextlib

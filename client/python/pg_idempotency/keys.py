@@ -1,4 +1,5 @@
 """Keys that are made from other values, as the SQL function idempotency_key makes them."""
+
 import hashlib
 import re
 import uuid

@@ -2,6 +2,7 @@
 
 SQLAlchemy puts an ordinary Connection on top, so sessions and inspectors behave as always.
 """
+
 from __future__ import annotations
 
 import contextlib

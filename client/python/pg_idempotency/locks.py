@@ -1,4 +1,5 @@
 """The locks of the request's connection: its advisory locks, and those that show a write."""
+
 from __future__ import annotations
 
 from typing import Any, Callable, NamedTuple, Sequence

@@ -1,4 +1,5 @@
 """The log of the package. A text from a client cannot begin a line in it, or fill the memory."""
+
 from __future__ import annotations
 
 import logging

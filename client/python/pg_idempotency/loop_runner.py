@@ -1,4 +1,5 @@
 """The runner for an event loop. Blocking code runs in a greenlet of SQLAlchemy, or in a thread."""
+
 from __future__ import annotations
 
 import asyncio

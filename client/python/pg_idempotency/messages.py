@@ -1,4 +1,5 @@
 """Routes, requests and responses as the core sees them, without any web framework."""
+
 from __future__ import annotations
 
 import dataclasses

@@ -3,6 +3,7 @@
 tests/versions.sh runs them with the oldest and the newest versions. This file imports none of these
 packages, because an application has only some of them.
 """
+
 from __future__ import annotations
 
 import contextlib
@@ -18,25 +19,25 @@ class DjangoLender(Protocol):
     """Takes the calls that would reach the connection of the driver."""
 
     def lend_cursor(self, cursor: Any) -> Any:
-        ...
+        """Returns the cursor that the handler gets."""
 
     def set_autocommit(self, autocommit: bool) -> None:
-        ...
+        """Django turns it off when a transaction begins."""
 
     def commit_work(self) -> None:
-        ...
+        """In place of COMMIT."""
 
     def roll_back_work(self) -> None:
-        ...
+        """In place of ROLLBACK."""
 
     def close_lent(self) -> None:
-        ...
+        """In place of closing the connection."""
 
     def connect_again(self) -> None:
-        ...
+        """In place of opening another one."""
 
     def add_hook(self, hook: Callable[[], object]) -> None:
-        ...
+        """Takes a function for after the real commit."""
 
 
 @contextlib.contextmanager

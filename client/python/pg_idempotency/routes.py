@@ -1,4 +1,5 @@
 """The options routes and header. docs/packages.md describes the patterns and the rules."""
+
 from __future__ import annotations
 
 import dataclasses

@@ -2,6 +2,7 @@
 
 This runner blocks, so none of these coroutines ever suspends. FastAPI has one for an event loop.
 """
+
 from __future__ import annotations
 
 import concurrent.futures

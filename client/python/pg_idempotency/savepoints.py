@@ -4,6 +4,7 @@ Savepoints are a stack, but sessions can take turns and end in any order. So eac
 its owner, and whether a rollback to it would undo the writes of another one. A commit sends
 nothing: its savepoint is released together with the next one that we set.
 """
+
 from __future__ import annotations
 
 import dataclasses

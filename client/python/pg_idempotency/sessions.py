@@ -2,6 +2,7 @@
 
 Its authentication has some, and so does a handler between its steps.
 """
+
 from __future__ import annotations
 
 import contextvars

@@ -2,6 +2,7 @@
 
 Where that is impossible, it dooms the request.
 """
+
 from __future__ import annotations
 
 import contextlib

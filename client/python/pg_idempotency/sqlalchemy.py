@@ -3,6 +3,7 @@
 While a handler runs, the engine lends it the connection of its request. So this works for each
 session and each engine.begin().
 """
+
 from __future__ import annotations
 
 import asyncio
@@ -48,9 +49,8 @@ _current: contextvars.ContextVar[EngineTransaction | None]
 _current = contextvars.ContextVar("transaction", default=None)
 _ending: contextvars.ContextVar[EngineTransaction | None]  # while we end the handler's sessions
 _ending = contextvars.ContextVar("ending", default=None)
-_databases: weakref.WeakKeyDictionary[
-    Any, weakref.ref[EngineDatabase]
-] = weakref.WeakKeyDictionary()
+_databases: weakref.WeakKeyDictionary[Any, weakref.ref[EngineDatabase]]
+_databases = weakref.WeakKeyDictionary()
 
 
 def share(engine: Any, is_async: bool = False) -> EngineDatabase:

@@ -2,6 +2,7 @@
 
 A rollback does not undo their changes, so a second run would add to a balance twice.
 """
+
 from __future__ import annotations
 
 import collections

@@ -1,4 +1,5 @@
 """Reads the SQL of a handler far enough to know its effect on the transaction of the request."""
+
 from __future__ import annotations
 
 import functools

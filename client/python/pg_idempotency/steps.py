@@ -1,4 +1,5 @@
 """The steps of one request. Each is a short keyed transaction whose result is stored."""
+
 from __future__ import annotations
 
 import contextvars

@@ -1,4 +1,5 @@
 """The calls of idempotency_open and idempotency_close. docs/protocol.md describes both."""
+
 from __future__ import annotations
 
 import dataclasses

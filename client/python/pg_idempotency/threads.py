@@ -3,6 +3,7 @@
 A request keeps its connection between threads. If all threads waited for a connection, the
 requests that have one could not go on. So requests wait before they begin, and never to end.
 """
+
 from __future__ import annotations
 
 import contextlib

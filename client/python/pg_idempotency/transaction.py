@@ -2,6 +2,7 @@
 
 Its methods block. A subclass for each ORM gets the connection, and lends it to the handler.
 """
+
 from __future__ import annotations
 
 import abc

@@ -2,6 +2,7 @@
 
 Turns only make refusals rare. The savepoints notice a lost write in any order of statements.
 """
+
 from __future__ import annotations
 
 import asyncio

@@ -1,4 +1,5 @@
 """The part of WSGI that Django and Flask share."""
+
 from __future__ import annotations
 
 from typing import Any, Mapping
