@@ -1,6 +1,7 @@
 """Views of Django that do something unusual."""
 import itertools
 import select
+import time
 import types
 import uuid
 
@@ -52,6 +53,7 @@ def view(request, kind):
     if kind == 'endless':
         return StreamingHttpResponse(itertools.repeat(b'x' * 2**20))
     if kind == 'idle':
+        time.sleep(2)  # the package measures the pause with its own clock
         select.select([connection.connection], [], [])  # the server says that it ends the session
         sql('SELECT 1')
     if kind == 'model':

@@ -120,11 +120,12 @@ class TemporaryErrorsTest < RequestTest
 
   def test_a_handler_that_waits_for_too_long_runs_once
     # Each new connection has the limit, so the handler never waits on one without it.
-    ENV['PGOPTIONS'] = '-c idle_in_transaction_session_timeout=3s'
+    ENV['PGOPTIONS'] = '-c idle_in_transaction_session_timeout=2s'
     Item.connection_pool.disconnect!
     runs = 0
     response = post do
       add("run #{runs += 1}")
+      sleep 2 # the gem measures the pause with its own clock
       raw.socket_io.wait_readable # the server says that it ends the session
       sql('SELECT 1')
     end
