@@ -52,6 +52,7 @@ public:
     Next handled(http::Response response, const BasicContext& context, Seen seen);
     Next failed(std::exception_ptr exception);
 
+    // NOLINTBEGIN(*-non-private-member-variables-in-classes): Exchange reads them, and hides this class
     const std::shared_ptr<Request> request;
     std::optional<Step> step;
     std::optional<Turns::Place> place;
@@ -59,6 +60,7 @@ public:
     int attempt = 1;
     bool has_committed = false;  ///< the work of the handler
     bool is_in_doubt = false;    ///< a COMMIT had no reply, and nobody knows its result yet
+    // NOLINTEND(*-non-private-member-variables-in-classes)
 
 private:
     /// Says which function takes the result of `next`.

@@ -12,6 +12,7 @@ namespace idempotency::protocol {
 namespace {
 
 /// The temporary error that a handler has wrapped with std::throw_with_nested.
+// NOLINTNEXTLINE(misc-no-recursion): no deeper than the handler has wrapped it
 std::optional<Error> temporary_cause_of(const std::exception_ptr& exception) {
     try {
         std::rethrow_exception(exception);

@@ -10,6 +10,6 @@ namespace idempotency {
 
 /// The end of each message about functions that are missing or too old.
 inline constexpr std::string_view how_to_install =
-    "Run \"migrations/migrate up DATABASE\", or \"migrations/migrate portable DATABASE\" for the SQL-only installation.";
+    R"(Run "migrations/migrate up DATABASE", or "migrations/migrate portable DATABASE" for the SQL-only installation.)";
 
 }  // namespace idempotency

@@ -2,9 +2,8 @@
 #include "sendable.hpp"
 
 #include <algorithm>
-#include <nlohmann/json.hpp>
-#include <algorithm>
 #include <iterator>
+#include <nlohmann/json.hpp>
 #include <string>
 #include <string_view>
 

@@ -26,8 +26,10 @@ struct Service::State {
     /// Once for each operation and text.
     void warn(const std::string& action, std::string_view text);
 
+    // NOLINTBEGIN(*-non-private-member-variables-in-classes): they need no lock of this class
     const Options options;
     Turns turns;
+    // NOLINTEND(*-non-private-member-variables-in-classes)
 
 private:
     std::mutex mutex_;

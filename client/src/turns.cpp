@@ -7,6 +7,7 @@ namespace idempotency {
 
 Turns::Place::Place(Turns& turns, std::string key) : turns_(turns) {
     Line own(1);  // first, so that no line stays empty if there is no memory
+    // cppcheck-suppress danglingLifetime ; splice keeps the iterator valid
     place_ = own.begin();
     const std::scoped_lock lock(turns_.mutex_);
     line_ = turns_.lines_.try_emplace(std::move(key)).first;

@@ -29,10 +29,10 @@ printf '%s\n' "${sources[@]}" | xargs stat --format='%s %n' | sort -rn | cut -d 
 
 # Left to taste: a loop may be clearer than an algorithm, and a local variable may be called like a function.
 # A parameter of a statement is made from a value without a word, that is what it is for.
-# The readers of settings share one type. In three files cppcheck misses the use of a member, such as in a catch clause.
+# The readers of settings share one type. In two files cppcheck misses the use of a member, such as in a catch clause.
 findings=$(cppcheck --quiet --inline-suppr --std=c++20 --enable=warning,style,performance,portability --template='{file}:{line}: {id}: {message}' \
   --suppress=useStlAlgorithm --suppress=shadowFunction --suppress=constParameterCallback:extension/settings.cpp \
-  --suppress=unusedStructMember:{client/src/stage.cpp,extension/settings.cpp,extension/started_keys.cpp} \
+  --suppress=unusedStructMember:{extension/settings.cpp,extension/started_keys.cpp} \
   --suppress=noExplicitConstructor:client/include/idempotency/transaction.hpp --suppress=noExplicitConstructor:extension/pg/spi.hpp \
   -Iclient -Iclient/include -Iclient/src -Iclient/adapters -Iextension -iclient/examples/orders client extension 2>&1)
 test_nothing cppcheck "$findings"

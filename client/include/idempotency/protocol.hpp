@@ -113,6 +113,8 @@ public:
     /// @param operation, request must outlive it
     Exchange(const Service& service, const Operation& operation, const http::Request& request);
     Exchange(Exchange&&) noexcept;
+    Exchange(const Exchange&) = delete;
+    Exchange& operator=(const Exchange&) = delete;
     ~Exchange();
 
     /// @param sender the result of your authentication. For a step, pass actor().

@@ -94,8 +94,9 @@ void Transaction::State::release_savepoint() {
         roll_back_savepoint();  // as a COMMIT that fails does
         throw;
     }
+    // cppcheck-suppress nullPointerRedundantCheck ; without a request, obstacle() has an error
     request->savepoints.pop_back();
-    request->has_inner_commit = true;
+    request->has_inner_commit = true;  // cppcheck-suppress nullPointerRedundantCheck
     has_savepoint = false;
     --level;
 }

@@ -36,7 +36,9 @@ bool take(std::string_view& sql, std::string_view keyword) {
 }
 
 bool mentions(std::string_view sql, std::string_view name) {
-    return !std::ranges::search(sql, name, {}, upper_case_of).empty();
+    // Clang 14 cannot compile std::ranges::search of libstdc++.
+    const auto matches = [](char given, char wanted) { return upper_case_of(given) == wanted; };
+    return std::search(sql.begin(), sql.end(), name.begin(), name.end(), matches) != sql.end();
 }
 
 }  // namespace

@@ -112,6 +112,7 @@ private:
         std::vector<Parameter> parameters = parameters_of(std::move(query.values), query.ends_with_bytes);
         const Rows rows = query.commits
                               ? transaction.execute_and_commit(query.sql, std::move(parameters), Format::binary)
+                              // cppcheck-suppress accessMoved ; only one of the two runs
                               : transaction.execute(query.sql, std::move(parameters), Format::binary);
         protocol::Values row;
         for (std::size_t column = 0; !rows.empty() && column < rows.columns(); ++column) {

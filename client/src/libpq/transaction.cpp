@@ -57,6 +57,7 @@ Error transaction_has_ended() {
 Transaction::State::State(PGconn* to, bool owned, TimePoint limit)
     : connection(to), session(shared_state_of(to)), is_own(owned), deadline(limit) {
     session->rollbacks.see_status(PQtransactionStatus(connection));
+    // NOLINTNEXTLINE(cppcoreguidelines-prefer-member-initializer): see_status can count a loss
     losses_before = session->rollbacks.losses();
 }
 
@@ -345,6 +346,7 @@ Rows Transaction::execute_and_commit(std::string_view sql, std::vector<Parameter
     if (!needs_no_block) {
         state_->add_commit();
     }
+    // cppcheck-suppress duplicateExpression ; add_commit adds to the queue
     const std::size_t behind = queue.size() - size;
     const std::vector<Rows> results = state_->flush(true);
     return results[results.size() - behind - 1];

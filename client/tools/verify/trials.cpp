@@ -54,6 +54,7 @@ Response Trials::run(Request request) {
 Observation Trials::observe(const Request& request) {
     watch_.reset();
     std::vector<std::future<Response>> copies;
+    copies.reserve(static_cast<std::size_t>(options_.copies));
     for (int number = 0; number < options_.copies; ++number) {
         copies.push_back(std::async(std::launch::async, [&] { return application_.send(request); }));
     }

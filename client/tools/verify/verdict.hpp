@@ -31,6 +31,6 @@ struct Finding {
 };
 
 /// @param ignored_headers in which a replay may differ, besides the usual ones
-[[nodiscard]] Finding judge(const Observation& observation, const std::vector<std::string>& ignored_headers);
+[[nodiscard]] Finding judge(const Observation& seen, const std::vector<std::string>& ignored_headers);
 
 }  // namespace verify
