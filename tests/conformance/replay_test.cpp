@@ -116,6 +116,9 @@ protected:
         const auto final_response = [&] {
             for (;;) {
                 Result result = create(key, behaviour);
+                if (result.error() == httplib::Error::Write) {
+                    continue;  // on a slow machine, the server closes a connection that is idle before its request
+                }
                 if (!result || result->get_header_value("Retry-After").empty()) {
                     return result;
                 }
