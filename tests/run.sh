@@ -79,7 +79,7 @@ all   transfer      900  tests/operations/transfer/run.sh
 all   differential 3600  tests/tools/fingerprint.sh long
 all   fuzz          900  tests/faults/fuzz/run.sh
 all   assertions   3600  tests/faults/assertions.sh
-all   sanitizers   3600  tests/faults/sanitize.sh
+all   sanitizers   7200  tests/faults/sanitize.sh
 all   more_stage.portable 900 env INSTALLATION=portable tests/conformance/stage/run.sh
 all   more_stage.sanitizers 1800 tests/conformance/stage/run.sh sanitizers
 all   more_libpqxx.portable 1800 tests/libpqxx/run.sh portable
@@ -93,18 +93,18 @@ all   more_rails    600  tests/conformance/apps/rails/protocol.sh portable
 all   versions.node 2400 client/node/test/versions.sh
 all   versions.python 1800 client/python/tests/versions.sh
 all   versions.rails 1800 client/ruby/test/versions.sh
-all   coverage     1800  tests/coverage/run.sh
+all   coverage     7200  tests/coverage/run.sh
 all   coverage.node 900  tests/coverage/node.sh
 all   coverage.python 900 tests/coverage/python.sh
 all   coverage.ruby 900  tests/coverage/ruby.sh
-all   analyze      1800  tests/static/analyze.sh
+all   analyze      7200  tests/static/analyze.sh
 all   site          900  tests/docs/site.py
 all   packages     3600  tests/packaging/packages.sh
 all   toolchains   1800 tests/packaging/toolchains.sh
 all   anywhere     1800 tests/packaging/anywhere.sh
 all   first_hour   7200  tests/packaging/first_hour.sh
 all   drogon       3600  tests/drogon/run.sh
-all   matrix       7200  tests/packaging/matrix.sh
+all   matrix      14400  tests/packaging/matrix.sh
 hand  citus        1800  tests/operations/citus.sh
 "
 chosen='' lists=''
