@@ -115,6 +115,7 @@ public:
     Exchange(Exchange&&) noexcept;
     Exchange(const Exchange&) = delete;
     Exchange& operator=(const Exchange&) = delete;
+    Exchange& operator=(Exchange&&) = delete;
     ~Exchange();
 
     /// @param sender the result of your authentication. For a step, pass actor().
