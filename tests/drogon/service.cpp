@@ -2,6 +2,7 @@
 // It listens on a free port of 127.0.0.1, with one thread for all requests.
 #include <drogon/drogon.h>
 
+#include <atomic>
 #include <idempotency/adapters/drogon.hpp>
 #include <iostream>
 #include <sstream>
@@ -36,13 +37,18 @@ struct Commit : drogon::CallbackAwaiter<bool> {
     explicit Commit(TransactionPtr& ending) : transaction(ending) {}
 
     void await_suspend(std::coroutine_handle<> handle) {
-        std::exchange(transaction, nullptr)->setCommitCallback([this, handle](bool has_committed) {
+        const TransactionPtr last = std::exchange(transaction, nullptr);
+        last->setCommitCallback([this, handle](bool has_committed) {
+            is_dropped.wait(false);
             setValue(has_committed);
             handle.resume();
         });
+        is_dropped = true;
     }
 
     TransactionPtr& transaction;
+    /// Never blocks. The count of references orders the threads too, but the thread sanitizer does not see it inside of Drogon.
+    std::atomic<bool> is_dropped = false;
 };
 
 struct Handler {
