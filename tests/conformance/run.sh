@@ -172,9 +172,9 @@ case ${1:-} in
     npm install --no-audit --no-fund --ignore-scripts --no-save --prefix "$work/apps" next@15 react react-dom "$work"/pg-idempotency-*.tgz
     keeps_contract web env NEXT_TELEMETRY_DISABLED=1 node "$work/apps/web/contract_next.mjs"
     ;;
-  payments)
+  payments) # with a second argument transaction, the handler has no steps
     install_node_services
-    test_that 'a thousand payments in steps' node "$work/apps/express/payments.mjs"
+    test_that "a thousand payments: ${2:-steps}" node "$work/apps/express/payments.mjs" "${2:-steps}"
     sed 's/^/# /' "$work/log" # its figures
     ;;
   *) echo 'usage: tests/conformance/run.sh cpp|adapters|python|node|next|rails|portable|payments' >&2 && exit 2 ;;
