@@ -12,6 +12,7 @@ import { idempotency } from 'pg-idempotency';
 
 const [mode = 'steps', count = '1000', bankUrl, servicePort] = process.argv.slice(2);
 const SPREAD = 20 * Number(count); // ms in which the payments begin
+const MORE = 1_000_000; // is added for another amount, which so still names its customer
 const MOMENTS = ['begun', 'reserved', 'charged', 'finished'];
 
 /** Its decisions are 200 and 402. A retry with the same key gets the same one. */
@@ -102,7 +103,7 @@ async function pay(bank, port, number) {
   for (let round = 0; ; round++) {
     const changes = round === 0 && number % 10 === 1; // another amount while the bank thinks
     const hangUp = () => (round === 0 && !changes && Math.random() < 0.3 ? 1 + Math.random() * 3000 : 0);
-    const other = changes && once(bank.asked, amount).then(() => send(port, '/payments', key, user, { ...body, amount: 1 }));
+    const other = changes && once(bank.asked, amount).then(() => send(port, '/payments', key, user, { ...body, amount: amount + MORE }));
     const copies = Array.from({ length: 1 + (number + round) % 3 }, () => send(port, '/payments', key, user, body, hangUp()));
     const responses = (await Promise.all(copies)).filter(isFinal);
     const wrong = responses.length ? await other : undefined; // else the service may have died before it asked the bank
@@ -170,7 +171,7 @@ async function measure() {
     && (responses[0].status === 201 ? charged.get(responses[0].body.charge) === amount : responses[0].body.code === 'card_declined');
   const result = {
     mode, payments: all.length, kills: killed.length, seconds, 'calls of the bank': bank.calls,
-    'charged twice': bank.charges.length - new Set(bank.charges.map(({ amount }) => amount)).size,
+    'charged twice': bank.charges.length - new Set(bank.charges.map(({ amount }) => amount % MORE)).size,
     'charged, and not told': bank.charges.length - new Set(all.map(({ responses }) => responses[0].body.charge).filter(Boolean)).size,
     'wrong responses': all.filter((payment) => !isTrue(payment)).length,
     'wrong rows': rows.filter(({ charge, amount }) => charge && charged.get(charge) !== amount).length + Math.abs(rows.filter(({ charge }) => charge).length - charged.size),
