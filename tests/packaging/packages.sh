@@ -16,7 +16,7 @@ chroot() {
   # shellcheck disable=SC1091
   release=$(. /etc/os-release && echo "$VERSION_CODENAME")
   tests/support/chroot.sh make "$work/chroot" "$release" g++,make,cmake,pkg-config,curl &&
-    mkdir "$work/chroot/packages" && cp tests/packaging/* debian/tests/replay "$work/chroot/packages" &&
+    mkdir "$work/chroot/packages" && cp -r tests/packaging/* debian/tests/replay "$work/chroot/packages" &&
     find "$build/deb" -name '*.deb' -not -name '*-dbgsym_*' -exec cp {} "$work/chroot/packages" \;
 }
 
