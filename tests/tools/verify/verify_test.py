@@ -278,7 +278,7 @@ def test_schema_of_the_application_stays(app):
 @pytest.mark.parametrize("arguments", [["http://127.0.0.1:1"], [FLAG], [FLAG, "https://127.0.0.1"], [FLAG, "--copies", "0", "127.0.0.1:1"]])
 def test_wrong_arguments_get_the_usage(arguments):
     result = run(*arguments)
-    assert (result.returncode, "Usage:" in result.stderr) == (2, True)
+    assert (result.returncode, "[OPTIONS] URL" in result.stderr) == (2, True)
 
 
 def test_manual_shows_a_real_report(app):
