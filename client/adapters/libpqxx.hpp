@@ -1,4 +1,4 @@
-// The protocol on libpqxx 6.4 and 7, with your own pool, for any server that runs a handler in one thread. See docs/libpqxx.md.
+// The protocol on libpqxx 6.4, 7 and 8, with your own pool, for any server that runs a handler in one thread. See docs/libpqxx.md.
 // Link idempotency::protocol, libpqxx and libpq.
 #pragma once
 

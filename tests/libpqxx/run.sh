@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Tests the driver for libpqxx with the installed version: the conformance program, driver_test.py, and the first diff in docs/stage.md.
-# Prints a line per test. Called by tests/run.sh. The suite matrix runs it with libpqxx 7.
+# Prints a line per test. Called by tests/run.sh. The suite matrix runs it with libpqxx 7 and 8.
 #
 #   run.sh                    with the extension
 #   run.sh portable           with the SQL-only installation, more random handlers, and more cut connections

@@ -36,7 +36,7 @@ extern template struct Expose<&Connection::raw_connection>;
 class Watch {
 public:
     Watch(Connection& connection, std::function<void(const PGresult*)> see)
-        : raw_((connection.*member_of(RawConnection{}))()), see_(std::move(see)) {
+        : raw_(static_cast<PGconn*>((connection.*member_of(RawConnection{}))())), see_(std::move(see)) {
         PQregisterEventProc(raw_, on_event, "idempotency", nullptr);  // fails if an earlier request has done it
         if (raw_ != nullptr && PQsetInstanceData(raw_, on_event, this) == 0) {
             throw std::bad_alloc();

@@ -34,6 +34,13 @@ private:
 #if PQXX_VERSION_MAJOR < 7
     void do_begin() override { open(); }
 #endif
+#if PQXX_VERSION_MAJOR < 8
+    void do_commit() override { commit_work(); }
+    void do_abort() override { roll_back_work(); }
+#else
+    void do_commit(pqxx::sl) override { commit_work(); }
+    void do_abort(pqxx::sl) override { roll_back_work(); }
+#endif
 
     void open() {
         detail::Scope* const scope = detail::current_scope;
@@ -70,22 +77,22 @@ private:
         session_ = scope.session;
     }
 
-    void do_commit() override {
+    void commit_work() {
         // COMMIT rolls a failed transaction back, and libpqxx does not throw then.
         if (session_ && session_->has_failed()) {
-            do_abort();
+            roll_back_work();
             return;
         }
         try {
             session_ ? savepoint_->commit() : plain_->commit();
         } catch (...) {
-            do_abort();
+            roll_back_work();
             throw;
         }
         end(detail::Fate::committed);
     }
 
-    void do_abort() override {
+    void roll_back_work() {
         try {
             if (savepoint_) {
                 savepoint_->roll_back();
