@@ -32,16 +32,16 @@ class EarlierRecordsTest < RequestTest
   end
 
   def test_a_handler_that_has_only_read_the_user_runs_again
-    assert_outcome 201, %w[USER user], (with_conflict { |user| Item.create!(name: user.name.upcase) })
+    assert_outcome(201, %w[USER user], with_conflict { |user| Item.create!(name: user.name.upcase) })
   end
 
   def test_a_change_in_place_counts
-    assert_outcome 503, %w[user], (with_conflict { |user| user.name << '+' })
+    assert_outcome(503, %w[user], with_conflict { |user| user.name << '+' })
   end
 
   def test_a_record_of_current_counts
     Current.user = Item.first
-    assert_outcome 503, %w[user], (with_conflict { Current.user.update!(name: "#{Current.user.name}+") })
+    assert_outcome(503, %w[user], with_conflict { Current.user.update!(name: "#{Current.user.name}+") })
   end
 
   def test_an_association_that_the_handler_has_loaded_counts

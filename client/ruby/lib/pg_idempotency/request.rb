@@ -106,7 +106,7 @@ class PgIdempotency
       while (chunk = stream.read(Body::CHUNK_SIZE))
         file.write(chunk)
       end
-      raise CONSUMED if file.size.zero? && @env['CONTENT_LENGTH'].to_i.positive?
+      raise CONSUMED if file.pos.zero? && @env['CONTENT_LENGTH'].to_i.positive?
 
       file
     end
