@@ -5,10 +5,10 @@ requests.each_slice(4) do |key, statement, status, path|
   attempts = 0
   request = { user: ENV.fetch('REQUEST_USER'), key: key, action: 'orders.create', method: 'POST', path: path, body: '{}' }
   response = begin
-    keyed_request(connection, **request) do
-      connection.exec("INSERT INTO orders VALUES ('ruby')")
+    keyed_request(connection, **request) do |transaction|
+      transaction.exec("INSERT INTO orders VALUES ('ruby')")
       begin
-        connection.exec(statement) if (attempts += 1) == 1
+        transaction.exec(statement) if (attempts += 1) == 1
       rescue PG::Error
         raise 'wrapped' if statement.include?('wrapped')
         raise unless statement.include?('caught')
