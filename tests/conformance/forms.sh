@@ -18,8 +18,7 @@ fill_in() { # FRAMEWORK COMMAND...
   until url=$(grep --only-matching 'http://[^ ]*' "$work/server"); do kill -0 "$server" && sleep 0.05; done
   node "$work/forms.mjs" "$url" "$1" || { failed=1 && tail -n 40 "$work/server"; }
   test_that "$1: the form made one record" is A-1 site "WITH gone AS (DELETE FROM records RETURNING sku) SELECT string_agg(sku, ' ') FROM gone"
-  kill "$server"
-  wait "$server" || true
+  stop_service "$server"
 }
 fill_in Django gunicorn --bind 127.0.0.1:0 --threads 8 site_django:app
 fill_in Flask gunicorn --bind 127.0.0.1:0 --threads 8 site_flask:app

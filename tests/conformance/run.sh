@@ -13,15 +13,13 @@ conforms() { # FILTER COMMAND...: starts the server; these tests pass, and then 
   test_that 'a lost response to COMMIT' survives_a_lost_response
   test_that 'a killed process' survives_a_killed_process "${@:2}"
   [ "$failed" = 0 ] || tail -n 40 "$work/server"
-  kill "$server"
-  wait "$server" || true
+  stop_service "$server"
 }
 
 keeps_contract() { # LIBRARY COMMAND...: the handlers of contract.py in this service
   start_http_server "${@:2}"
   tests/conformance/contract.py "$url" "$1" "$work/server" || { failed=1 && tail -n 40 "$work/server"; }
-  kill "$server"
-  wait "$server" || true
+  stop_service "$server"
 }
 
 order() { # SKU [KEY]: prints the response and its status

@@ -92,8 +92,7 @@ hello() { # CONSOLE-FILE COMMAND...
   until curl --silent --output /dev/null "http://127.0.0.1:$port"; do kill -0 $! || return 1; done
   sed -n "s/8080/$port/; /hello/d; s/^\\$ //p" "$1" >"$work/console.sh"
   bash -euo pipefail "$work/console.sh" >"$work/console" || return 1
-  kill $!
-  wait $! || true # the next program takes its port
+  stop_service $! # the next program takes its port
   # Headers and reasons can have another case, and JSON other spaces.
   diff --ignore-case --ignore-all-space <(grep -v '^\$' "$1") <(tr -d '\r' <"$work/console" | grep -iE '^(HTTP/|Idempotent-Replay|\{)')
 }

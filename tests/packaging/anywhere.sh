@@ -21,8 +21,7 @@ replays() { # COMMAND...: a service on $port
   "$@" &
   until curl --silent --output /dev/null "http://127.0.0.1:$port"; do kill -0 $! || return 1; done
   curl "${request[@]}" "http://127.0.0.1:$port/orders" && curl "${request[@]}" "http://127.0.0.1:$port/orders" | tee "$work/retry"
-  kill $!
-  wait $! || true # the next service takes its port
+  stop_service $! # the next service takes its port
   grep -qi '^Idempotent-Replay: true' "$work/retry" && is 1 shop 'SELECT count(*) FROM orders'
 }
 node_service() { # PACKAGE

@@ -77,6 +77,11 @@ start_http_server() { # COMMAND...: sets $server and $url
   done
   url=${url##* }
 }
+# Puma on Ruby 3.3 can deadlock in a graceful stop, while it closes its own pipes.
+stop_service() { # PID
+  if grep -q ^puma "/proc/$1/cmdline"; then kill -KILL "$1"; else kill "$1"; fi
+  wait "$1" || true
+}
 new_database() { # NAME [FOLDER...]: with the tables of these migrations; without a folder, those of migrations/
   local folder
   psql --no-psqlrc --quiet --command "CREATE DATABASE $1"

@@ -29,5 +29,4 @@ serve rails env RUBYLIB=client/ruby/lib DATABASE_URL=postgresql:///across puma -
 
 PYTHONPATH=tests/conformance/protocol /usr/bin/python3 -m pytest --verbose -p no:cacheprovider tests/conformance/across "$@" ||
   { failed=1 && tail -n 10 "$work"/*.log; }
-kill "${servers[@]}"
-wait "${servers[@]}" || true
+for server in "${servers[@]}"; do stop_service "$server"; done

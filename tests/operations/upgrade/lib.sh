@@ -81,8 +81,7 @@ with_each_service() { # DATABASE COMMAND...
       rails) PGDATABASE=$1 start_http_server puma --bind tcp://127.0.0.1:0 "$stored/service.ru" ;;
     esac
     "${@:2}"
-    kill "$server"
-    wait "$server" || true
+    stop_service "$server"
   done
 }
 # Each request gets its first response again. Those in steps, whose bank was down, go on with their second step.
