@@ -96,7 +96,8 @@ void Postgres::kill_all(int signal) {
     kill(postmaster_, signal);
     waitpid(std::exchange(postmaster_, -1), nullptr, 0);
     for (const pid_t orphan : orphans) {
-        waitpid(orphan, nullptr, 0);
+        wait_until("the end of the process " + std::to_string(orphan),
+                   [&] { return waitpid(orphan, nullptr, WNOHANG) != 0; });
     }
 }
 
@@ -121,7 +122,10 @@ void Postgres::kill_backend(std::mt19937_64& chance) const {
         }
         return !backends.empty();
     });
-    kill(backends[std::uniform_int_distribution<std::size_t>(0, backends.size() - 1)(chance)], SIGKILL);
+    const pid_t backend = backends[std::uniform_int_distribution<std::size_t>(0, backends.size() - 1)(chance)];
+    kill(backend, SIGKILL);
+    // It can have held a lightweight lock. If the next fault killed the postmaster before that noticed, others would wait for the lock forever.
+    wait_until("the postmaster to notice", [&] { return kill(backend, 0) != 0; });
 }
 
 std::unique_ptr<Postgres> Postgres::make_standby(const std::filesystem::path& home) const {
