@@ -15,13 +15,13 @@ finish() {
   rm -rf "$work"
 }
 trap finish EXIT
-mkdir -p "$work/docs/diagrams" "$work/client/node" "$work/client/ruby"
+mkdir -p "$work/docs/diagrams" "$work/client/node" "$work/client/python/pg_idempotency" "$work/client/ruby"
 
 conninfo=$(tests/support/cluster.sh start "$cluster")
 migrations/migrate up "$conninfo" >/dev/null
 docs/site/reference.py "$conninfo" "$work/docs"
-migrations/migrate script >"$work/client/node/schema.sql"
-cp "$work/client/node/schema.sql" "$work/client/ruby" # a gem cannot have a link to a file outside of it
+# Copies, because neither a gem nor a checkout on Windows can have a link.
+migrations/migrate script | tee "$work"/client/{python/pg_idempotency,ruby}/schema.sql >"$work/client/node/schema.sql"
 for diagram in docs/diagrams/*.dot; do
   # The hash of the source is in the picture, since versions of dot place things differently.
   { dot -Tsvg "$diagram" | sed 's/[[:space:]]*$//'; echo "<!-- $(sha256sum <"$diagram" | cut -c1-64) -->"; } >"$work/${diagram%.dot}.svg"

@@ -74,6 +74,9 @@ holds ruby_style a.rb 'def unused = (value = 1; 2)' "${ruby[@]}"
 formatter=$(clang-format --version)
 [[ $formatter != *'version 14.'* ]] || holds cpp_format a.cpp 'int   a;' "${sources[@]}"
 
+# A checkout on Windows has a file with the name of the target in place of a link.
+test_nothing no_file_is_a_link "$(find "${all[@]}" -maxdepth 0 -type l)"
+
 fails() { ! finds_nothing "$@"; }
 echo 'AllCops: [' >"$work/broken.yml"
 rubocop_rules=$work/broken.yml test_that a_linter_that_crashes_has_failed fails ruby_style "${ruby[0]}"
