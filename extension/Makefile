@@ -3,7 +3,7 @@ EXTENSION = ../sql/pg_idempotency
 MODULE_big = pg_idempotency
 version := $(shell sed -n "s/^default_version = '\(.*\)'/\1/p" ../sql/pg_idempotency.control)
 # The build appends the files of both editions to the newest scripts. A release keeps the built update script.
-update = pg_idempotency--1.2--1.3.sql
+update = pg_idempotency--1.3--1.4.sql
 DATA = $(filter-out ../sql/$(update), $(wildcard ../sql/pg_idempotency--*.sql))
 DATA_built = pg_idempotency--$(version).sql $(update)
 core = canonical_json.o canonical_json_parser.o canonical_number.o fingerprint.o key.o uuid.o
@@ -44,8 +44,9 @@ include $(PGXS)
 # After PGXS, whose first target is the one that make without a name builds.
 pg_idempotency--$(version).sql: ../sql/pg_idempotency.sql ../sql/shared.sql ../sql/install.sql
 	cat $^ >$@
+# An update replaces those objects in place, and leaves their grants as the operator has set them.
 $(update): ../sql/$(update) ../sql/shared.sql ../sql/install.sql
-	sed 's/^CREATE VIEW /CREATE OR REPLACE VIEW /' $^ >$@
+	{ cat $<; sed -E 's/^CREATE (FUNCTION|VIEW) /CREATE OR REPLACE \1 /; /^GRANT .*;$$/d; /^GRANT /,/;$$/d' $(filter-out $<, $^); } >$@
 
 settings.o: override CPPFLAGS += -DIDEMPOTENCY_VERSION='"$(version)"'
 settings.o: ../sql/pg_idempotency.control

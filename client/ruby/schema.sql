@@ -58,7 +58,7 @@ END
 $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
-SET LOCAL idempotency_migrate.portable_hash = '9f1186cabbb6bf64da5afdca22857133349e6fa0c9e1003890a7e6544ca2e9f2';
+SET LOCAL idempotency_migrate.portable_hash = '3b3e2b38ef6440c56b13c0fecc4d624b8d3467cd27870b048313bf78d7b2b74d';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both editions
 -- have these functions. The tables are no members of the extension, so dumps have their rows.
@@ -340,7 +340,7 @@ RETURN value LIKE '________-____-____-____-____________' AND value NOT LIKE '%-%
 
 -- Settings.
 
-CREATE FUNCTION @extschema@.idempotency_version() RETURNS text LANGUAGE sql STABLE AS $$SELECT '1.3'$$;
+CREATE FUNCTION @extschema@.idempotency_version() RETURNS text LANGUAGE sql STABLE AS $$SELECT '1.4'$$;
 
 -- Only a superuser can store settings that PostgreSQL does not know with ALTER DATABASE.
 CREATE TABLE IF NOT EXISTS @extschema@.idempotency_settings (name text PRIMARY KEY, value text NOT NULL);

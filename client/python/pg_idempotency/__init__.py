@@ -11,7 +11,7 @@ from pg_idempotency.context import Idempotency
 from pg_idempotency.installation import install
 
 __all__ = ["Event", "Handler", "Idempotency", "in_steps", "install", "observers"]
-__version__ = "1.3.0"
+__version__ = "1.4.0"
 
 
 class Event(NamedTuple):
