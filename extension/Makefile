@@ -8,12 +8,12 @@ DATA = $(filter-out ../sql/$(update), $(wildcard ../sql/pg_idempotency--*.sql))
 DATA_built = pg_idempotency--$(version).sql $(update)
 core = canonical_json.o canonical_json_parser.o canonical_number.o fingerprint.o key.o uuid.o
 OBJS = module.o settings.o begin.o complete.o effect.o request.o open.o close.o protocol.o members.o refusals.o ending.o http_response.o \
-       fingerprint.o cleanup.o key_table.o direct_write.o principals.o started_keys.o rest_of_message.o \
+       fingerprint.o cleanup.o key_table.o direct_write.o principals.o labels.o started_keys.o rest_of_message.o \
        pg/boundary.o pg/arguments.o pg/spi.o $(addprefix ../client/core/, $(core))
 
-REGRESS = setup claims request responses protocol users steps late_retries effects find settings fingerprint commit_guard rest_of_message arguments odd_input maintenance privileges search_path extension direct_write table_owner partitions
+REGRESS = setup claims request responses protocol users steps drafts late_retries effects find settings fingerprint commit_guard rest_of_message arguments odd_input maintenance privileges search_path extension direct_write table_owner partitions
 REGRESS_OPTS = --inputdir=../tests/regress
-ISOLATION = waits protocol serializable late_rows principal waiting cleanup maintenance partitions
+ISOLATION = waits protocol drafts serializable late_rows principal waiting cleanup maintenance partitions
 ISOLATION_OPTS = --inputdir=../tests/isolation --use-existing
 
 PG_CONFIG ?= pg_config
@@ -42,11 +42,14 @@ PGXS := $(shell $(PG_CONFIG) --pgxs)
 include $(PGXS)
 
 # After PGXS, whose first target is the one that make without a name builds.
-pg_idempotency--$(version).sql: ../sql/pg_idempotency.sql ../sql/shared.sql ../sql/install.sql
+pg_idempotency--$(version).sql: ../sql/pg_idempotency.sql ../sql/shared.sql ../sql/install.sql ../sql/labels.sql
 	cat $^ >$@
-# An update replaces those objects in place, and leaves their grants as the operator has set them.
-$(update): ../sql/$(update) ../sql/shared.sql ../sql/install.sql
-	{ cat $<; sed -E 's/^CREATE (FUNCTION|VIEW) /CREATE OR REPLACE \1 /; /^GRANT .*;$$/d; /^GRANT /,/;$$/d' $(filter-out $<, $^); } >$@
+# An update replaces the released objects in place, and leaves their grants as the operator has set them.
+released = ../sql/shared.sql ../sql/install.sql
+$(update): ../sql/$(update) $(released) ../sql/labels.sql
+	cp $< $@
+	sed -E 's/^CREATE (FUNCTION|VIEW) /CREATE OR REPLACE \1 /; /^GRANT .*;$$/d; /^GRANT /,/;$$/d' $(released) >>$@
+	cat ../sql/labels.sql >>$@
 
 settings.o: override CPPFLAGS += -DIDEMPOTENCY_VERSION='"$(version)"'
 settings.o: ../sql/pg_idempotency.control

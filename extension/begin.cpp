@@ -6,6 +6,7 @@
 #include <utility>
 
 #include "complete.hpp"
+#include "labels.hpp"
 #include "pg/local_settings.hpp"
 #include "settings.hpp"
 #include "sqlstates.hpp"
@@ -101,12 +102,15 @@ Claim claim(const KeyTable& table, const Request& request) {
              "Look for a trigger, a rule or a row-level security policy on the table that drops or hides rows.");
 }
 
-Claim bind_to_steps(const KeyTable& table, const Request& request) {
+Claim bind_to_steps(const KeyTable& table, const Request& request, bool is_form) {
     const std::optional<StoredKey> row = table.find(request.principal_id, request.key, request.request_sha256);
     if (row && row->is_in_steps() && row->same_request && row->expires_at > request.called_at) {
         return {Outcome::started, {}, row->expires_at};
     }
-    const Claim result = claim(table, request);
+    Claim result = claim(table, request);
+    if (result.outcome == Outcome::reuse && is_form) {
+        result = labels::claim_over_draft(table, request).claim;
+    }
     if (result.outcome == Outcome::started) {
         complete(table, request.principal_id, request.key, {status_in_steps, {}, {}});
     }

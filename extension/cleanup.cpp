@@ -2,6 +2,7 @@
 #include <string>
 
 #include "key_table.hpp"
+#include "pg/as_owner.hpp"
 #include "pg/local_settings.hpp"
 #include "settings.hpp"
 #include "sqlstates.hpp"
@@ -30,7 +31,7 @@ void require_own_transaction(FunctionCallInfo fcinfo) {
     }
 }
 
-/// The table idempotency_keys.
+/// The table idempotency_keys, or its default partition. It holds until the end of the transaction that has locked it.
 struct Table {
     std::string schema;  ///< quoted
     std::string name;    ///< with the schema
@@ -39,69 +40,83 @@ struct Table {
     char kind = '\0';
 };
 
-/// An application may have a table of the same name, with rows that expire too.
-void require_our_columns(const Table& table) {
-    for (const char* column : {"principal_id", "key", "request_sha256", "response_status", "expires_at"}) {
-        if (pg::call([&] { return get_attnum(table.oid, column); }) == InvalidAttrNumber) {
-            pg::fail(sqlstates::table_not_expected, "table idempotency_keys has an unexpected definition",
-                     table.name + " has no column " + column + ", so the cleanup deletes nothing.",
-                     "Run SELECT idempotency_install(); which says what to do.");
-        }
-    }
+/// @param oid of a table that is locked
+Table table_of(Oid oid) {
+    Table table{.schema = {}, .name = {}, .oid = oid};
+    const char* schema = nullptr;
+    const char* name = nullptr;
+    pg::call([&] {
+        Relation relation = table_open(oid, NoLock);
+        schema = quote_identifier(get_namespace_name(RelationGetNamespace(relation)));
+        name = pg::name_of(relation);
+        table.owner = relation->rd_rel->relowner;
+        table.kind = relation->rd_rel->relkind;
+        table_close(relation, NoLock);
+    });
+    table.schema = schema;
+    table.name = name;
+    return table;
 }
 
 /// Finds the table, and locks it against a new owner until the end of the transaction.
 Table lock_table(Oid function) {
     const char* const schema = schema_of(function);
-    Table table;
-    table.schema = pg::call([&] { return quote_identifier(schema); });
-    table.name = table.schema + ".idempotency_keys";
-    pg::call([&] {
-        table.oid = lock_keys(schema);
-        if (OidIsValid(table.oid)) {
-            Relation relation = table_open(table.oid, NoLock);
-            table.owner = relation->rd_rel->relowner;
-            table.kind = relation->rd_rel->relkind;
-            table_close(relation, NoLock);
-        }
-    });
-    if (!OidIsValid(table.oid)) {
+    const Oid oid = pg::call([&] { return lock_keys(schema); });
+    if (!OidIsValid(oid)) {
+        const std::string quoted = pg::call([&] { return quote_identifier(schema); });
         pg::fail(sqlstates::table_not_expected, "table idempotency_keys is missing",
-                 "The extension looks for it in its own schema, as " + table.name + ".",
-                 "Run SELECT idempotency_install(); or migrations/migrate up.");
+                 "The extension looks for it in its own schema, as " + quoted + ".idempotency_keys.",
+                 hint_to_install(schema));
     }
-    require_our_columns(table);
+    Table table = table_of(oid);
+    // An application may have a table of the same name, with rows that expire too.
+    for (const char* column : {"principal_id", "key", "request_sha256", "response_status", "expires_at"}) {
+        if (pg::call([&] { return get_attnum(oid, column); }) == InvalidAttrNumber) {
+            pg::fail(sqlstates::table_not_expected, "table idempotency_keys has an unexpected definition",
+                     table.name + " has no column " + column + ", so the cleanup deletes nothing.",
+                     hint_to_install(schema));
+        }
+    }
     return table;
 }
 
-/// Runs `step` in a transaction of its own, with the rights of the table's owner, as VACUUM does: triggers and default values of the table may
-/// run code of its owner. After an error the server ends these rights with the transaction.
-template <typename Step>
-void run_as_owner(Oid function, Step step) {
+/// Locks the table whose keys are deleted one by one. Of a partitioned table, that is the default partition.
+/// @return nothing if there is none
+std::optional<Table> lock_table_of_single_keys(Oid function) {
+    Table table = lock_table(function);
+    if (table.kind != RELKIND_PARTITIONED_TABLE) {
+        return table;
+    }
+    const Oid partition = pg::call([&] { return get_default_partition_oid(table.oid); });
+    if (!OidIsValid(partition)) {
+        return std::nullopt;
+    }
+    pg::call([&] { LockRelationOid(partition, RowExclusiveLock); });
+    return table_of(partition);
+}
+
+/// Each batch and each partition has a transaction of its own, in which it finds its table again.
+void begin_transaction() {
     pg::call([] {
         CHECK_FOR_INTERRUPTS();
         SPI_commit();
         // Each statement has to see what was committed while it waited for a lock.
         XactIsoLevel = XACT_READ_COMMITTED;
     });
-    const Table table = lock_table(function);
-    Oid user = InvalidOid;
-    int context = 0;
-    GetUserIdAndSecContext(&user, &context);
-    SetUserIdAndSecContext(table.owner, context | SECURITY_RESTRICTED_OPERATION);
-    {
-        const pg::LocalSettings settings;
-        settings.set("search_path", "pg_catalog, pg_temp");  // the caller's may lead to functions of the caller
-        settings.set("lock_timeout", "50ms");                // requests never wait longer behind the cleanup
-        settings.set("jit", "off");                          // the next settings make a cheap plan look expensive
-        settings.set("enable_seqscan",
-                     "off");  // read expires_at by its index, however old the planner's statistics are
-        settings.set("enable_bitmapscan", "off");
-        settings.set("enable_sort", "off");
-        step(table);
-        SPI_freetuptable(SPI_tuptable);  // else every step would take memory until the procedure ends
-    }
-    SetUserIdAndSecContext(user, context);
+}
+
+/// Runs `step` with the privileges of the table's owner: triggers and default values of the table may run code of its owner.
+template <typename Step>
+void run_as_owner(const Table& table, Step step) {
+    const pg::AsOwner as_owner(table.owner);
+    const pg::LocalSettings settings;
+    settings.set("lock_timeout", "50ms");   // requests never wait longer behind the cleanup
+    settings.set("jit", "off");             // the next settings make a cheap plan look expensive
+    settings.set("enable_seqscan", "off");  // read expires_at by its index, however old the planner's statistics are
+    settings.set("enable_bitmapscan", "off");
+    settings.set("enable_sort", "off");
+    step();
+    SPI_freetuptable(SPI_tuptable);  // else every step would take memory until the procedure ends
 }
 
 /// Adds, empties and drops partitions, one after the other.
@@ -109,7 +124,9 @@ void maintain_partitions(Oid function, TimestampTz now) {
     int added = 0;
     int emptied = 0;
     for (std::optional<Uuid> reached = Uuid{}; reached;) {
-        run_as_owner(function, [&](const Table& table) {
+        begin_transaction();
+        const Table table = lock_table(function);
+        run_as_owner(table, [&] {
             pg::execute(
                 "SELECT reached::pg_catalog.uuid, added::pg_catalog.int4, emptied::pg_catalog.int4 FROM " +
                     table.schema + ".idempotency_maintain_partition($1, $2, $3)",
@@ -123,35 +140,39 @@ void maintain_partitions(Oid function, TimestampTz now) {
     pg::call([&] { ereport(NOTICE, errmsg("partitions of idempotency_keys added: %d, emptied: %d", added, emptied)); });
 }
 
+std::string sql_to_delete_batch(const Table& table) {
+    return "WITH deleted AS (DELETE FROM " + table.name +
+           " WHERE ctid OPERATOR(pg_catalog.=) ANY (ARRAY(SELECT ctid FROM " + table.name +
+           " WHERE expires_at OPERATOR(pg_catalog.>=) $1 AND expires_at OPERATOR(pg_catalog.<=) $2"
+           " ORDER BY expires_at LIMIT $3 FOR UPDATE SKIP LOCKED))"
+           " RETURNING expires_at::pg_catalog.timestamptz AS expires_at)"
+           " SELECT pg_catalog.count(*), pg_catalog.max(expires_at) FROM deleted";
+}
+
 /// Deletes the keys that expired in some time, in batches. Keys that another transaction uses are passed over.
-/// @param name of the table or partition, with its schema
 /// @return how many
-std::int64_t delete_expired(Oid function, const std::string& name, TimestampTz from, TimestampTz until,
-                            std::int64_t batch_size) {
+std::int64_t delete_expired(Oid function, TimestampTz from, TimestampTz until, std::int64_t batch_size) {
     std::int64_t deleted = 0;
-    std::int64_t batch = batch_size;
-    // From the latest key of the last batch on: the index still has entries of the deleted ones before it.
-    const std::string sql = "WITH deleted AS (DELETE FROM " + name +
-                            " WHERE ctid OPERATOR(pg_catalog.=) ANY (ARRAY(SELECT ctid FROM " + name +
-                            " WHERE expires_at OPERATOR(pg_catalog.>=) $1 AND expires_at OPERATOR(pg_catalog.<=) $2"
-                            " ORDER BY expires_at LIMIT $3 FOR UPDATE SKIP LOCKED))"
-                            " RETURNING expires_at::pg_catalog.timestamptz AS expires_at)"
-                            " SELECT pg_catalog.count(*), pg_catalog.max(expires_at) FROM deleted";
-    while (batch == batch_size) {
-        run_as_owner(function, [&](const Table&) {
-            pg::execute(sql, {{TIMESTAMPTZOID, TimestampTzGetDatum(from)},
-                              {TIMESTAMPTZOID, TimestampTzGetDatum(until)},
-                              {INT8OID, Int64GetDatum(batch_size)}});
+    for (std::int64_t batch = batch_size; batch == batch_size; deleted += batch) {
+        begin_transaction();
+        const std::optional<Table> table = lock_table_of_single_keys(function);
+        if (!table) {
+            break;
+        }
+        run_as_owner(*table, [&] {
+            pg::execute(sql_to_delete_batch(*table), {{TIMESTAMPTZOID, TimestampTzGetDatum(from)},
+                                                      {TIMESTAMPTZOID, TimestampTzGetDatum(until)},
+                                                      {INT8OID, Int64GetDatum(batch_size)}});
             batch = DatumGetInt64(*pg::column(1));
+            // From the latest key of this batch on: the index still has entries of the deleted ones before it.
             from = DatumGetTimestampTz(pg::column(2).value_or(TimestampTzGetDatum(from)));
         });
-        deleted += batch;
     }
     return deleted;
 }
 
 /// Deletes all expired keys of a table that Citus has distributed. Each server deletes those of its shards, in batches.
-std::int64_t delete_on_shards(Oid function, const std::string& name, TimestampTz now, std::int64_t batch_size) {
+std::int64_t delete_on_shards(Oid function, TimestampTz now, std::int64_t batch_size) {
     const std::string command = pg::call([&] {
         return psprintf(
             "WITH deleted AS (DELETE FROM %%1$s WHERE ctid = ANY (ARRAY(SELECT ctid FROM %%1$s WHERE expires_at <= %s"
@@ -161,11 +182,13 @@ std::int64_t delete_on_shards(Oid function, const std::string& name, TimestampTz
     });
     std::int64_t deleted = 0;
     for (std::int64_t largest = batch_size; largest == batch_size;) {
-        run_as_owner(function, [&](const Table&) {
+        begin_transaction();
+        const Table table = lock_table(function);
+        run_as_owner(table, [&] {
             pg::execute(
                 "SELECT pg_catalog.sum(n)::pg_catalog.int8, pg_catalog.max(n) FROM (SELECT result::pg_catalog.int8 AS n"
-                " FROM pg_catalog.run_command_on_shards($1::pg_catalog.regclass, $2)) AS shards",
-                {name, command});
+                " FROM pg_catalog.run_command_on_shards($1, $2)) AS shards",
+                {{REGCLASSOID, ObjectIdGetDatum(table.oid)}, command});
             deleted += DatumGetInt64(*pg::column(1));
             largest = DatumGetInt64(*pg::column(2));
         });
@@ -181,14 +204,14 @@ bool is_distributed(const Table& table) {
 
 /// Deletes all expired keys. While an old transaction runs, the index keeps the entries of keys that were deleted before, and each search reads them again.
 /// So this goes back from now in growing steps, and leaves the rest to the next cleanup if a step takes a second for nothing.
-std::int64_t delete_all_expired(Oid function, const std::string& name, TimestampTz now, std::int64_t batch_size) {
+std::int64_t delete_all_expired(Oid function, TimestampTz now, std::int64_t batch_size) {
     constexpr std::int64_t last_step = 365 * USECS_PER_DAY;
     std::int64_t deleted = 0;
     TimestampTz until = now;
     for (std::int64_t step = 5 * USECS_PER_MINUTE; until != DT_NOBEGIN; step *= 2) {
         const TimestampTz from = step < last_step ? until - step : DT_NOBEGIN;
         const TimestampTz began = GetCurrentTimestamp();
-        const std::int64_t found = delete_expired(function, name, from, until, batch_size);
+        const std::int64_t found = delete_expired(function, from, until, batch_size);
         deleted += found;
         if (found == 0 && GetCurrentTimestamp() - began > USECS_PER_SEC) {
             break;
@@ -209,14 +232,12 @@ PG_ENTRY(idempotency_cleanup, VOIDOID, INT4OID) {
     const Oid function = fcinfo->flinfo->fn_oid;
     // A request may outlive its key, and a retry that waits for it has to find the response: the key stays for as long as a retry waits.
     const TimestampTz now = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), -settings::wait_timeout());
-    Table table = lock_table(function);
+    const Table table = lock_table(function);
+    const auto delete_all = is_distributed(table) ? delete_on_shards : delete_all_expired;
     if (table.kind == RELKIND_PARTITIONED_TABLE) {
         maintain_partitions(function, now);
-        table.name += "_default";  // the keys that are in no other partition
     }
-    const bool exists = pg::execute("SELECT WHERE pg_catalog.to_regclass($1) IS NOT NULL", {table.name}) > 0;
-    const auto delete_all = is_distributed(table) ? delete_on_shards : delete_all_expired;
-    const std::int64_t deleted = exists ? delete_all(function, table.name, now, batch_size) : 0;
+    const std::int64_t deleted = delete_all(function, now, batch_size);
     pg::call([&] { ereport(NOTICE, errmsg("expired idempotency keys deleted: " INT64_FORMAT, deleted)); });
     return Datum{};
 }

@@ -6,6 +6,7 @@
 #include "complete.hpp"
 #include "effect.hpp"
 #include "ending.hpp"
+#include "labels.hpp"
 #include "pg/encoding.hpp"
 #include "pg/subtransaction.hpp"
 #include "protocol.hpp"
@@ -129,12 +130,29 @@ public:
 
 private:
     [[nodiscard]] Next store(const HandlerResponse& given) const {
+        const std::optional<labels::FormSuccess> form = form_success(given);  // before our own write
         const End end = end_request(function_, principal_id_, key_, given);
         if (!end.stored) {
             return {"send"};
         }
+        if (form) {
+            labels::end_form(schema_of(function_), principal_id_, key_, *form);
+        }
         forbid_writes();
         return with_response("commit", {given.status, end.headers, end.new_body});
+    }
+
+    /// @return nothing if the response has nothing to do with drafts
+    [[nodiscard]] std::optional<labels::FormSuccess> form_success(const HandlerResponse& given) const {
+        if (!claim_.boolean("is_form") || claim_.boolean("has_steps") || claim_.string("step_key")) {
+            return std::nullopt;
+        }
+        const std::optional<std::string_view> replaced_draft = claim_.string("replaced_draft");
+        if (given.is_redirect && !replaced_draft) {
+            return std::nullopt;
+        }
+        return labels::FormSuccess{given.status, claim_.boolean("by_script"), given.has_effect || has_written(),
+                                   replaced_draft};
     }
 
     /// Binds the key of the request to its fingerprint. That waits until now, since steps can run beside and inside of each other.
@@ -143,7 +161,8 @@ private:
         const Request request = request_of(claim_, principal_id_, claim_.required_uuid("key"));
         const std::string_view correlation_id = claim_.string("correlation_id").value_or("");
         try {
-            const Claim bound = pg::in_subtransaction([&] { return bind_to_steps(KeyTable(function_), request); });
+            const Claim bound = pg::in_subtransaction(
+                [&] { return bind_to_steps(KeyTable(function_), request, claim_.boolean("is_form")); });
             return response_to(bound, claim_.string("location").value_or(""), correlation_id);
         } catch (const pg::ServerError& error) {
             if (error.sqlstate() != sqlstates::request_in_progress) {

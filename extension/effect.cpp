@@ -31,13 +31,9 @@ bool has_notified() {
 }
 
 bool may_have_written(const char* schema) {
-    // The library can be newer than the SQL objects. Then a function of that name is not ours.
-    constexpr const char* has_function =
-        "SELECT FROM pg_catalog.pg_extension WHERE extname OPERATOR(pg_catalog.=) 'pg_idempotency'"
-        " AND extversion OPERATOR(pg_catalog.<>) ALL ('{1.0,1.2}')";
     static pg::Statement statement("SELECT WHERE %s.idempotency_may_have_written($1)");
     const pg::Spi spi;
-    if (pg::execute(has_function) == 0) {
+    if (!has_sql_of("1.3")) {
         return true;
     }
     const Oid keys = pg::call([&] { return lock_keys(schema); });

@@ -97,7 +97,7 @@ bool shows_new_index(const pg::ServerError& error) {
                  error.sqlstate() == ERRCODE_UNDEFINED_TABLE ? "table idempotency_keys is missing"
                                                              : "table idempotency_keys has an unexpected definition",
                  "In the schema \"" + std::string(schema) + "\" of the extension: " + error.data()->message + ".",
-                 "Run SELECT idempotency_install(); or migrations/migrate up.");
+                 hint_to_install(schema));
     }
     if (source.is_trigger() && error.sqlstate() == ERRCODE_FOREIGN_KEY_VIOLATION && error.data() != nullptr &&
         error.data()->hint == nullptr) {
@@ -125,7 +125,7 @@ TimestampTz time_in(int column) {
 /// The table, if the caller may read the place of a row. Privileges for columns are enough for everything else.
 Oid readable_table(const char* schema) {
     return pg::call([&] {
-        const Oid table = get_relname_relid("idempotency_keys", get_namespace_oid(schema, true));
+        const Oid table = keys_of(schema);
         const bool may_read = OidIsValid(table) && pg_class_aclcheck(table, GetUserId(), ACL_SELECT) == ACLCHECK_OK;
         return may_read ? table : InvalidOid;
     });
@@ -270,6 +270,22 @@ const char* schema_of(Oid function) {
         return name;
     });
 }
+
+bool has_sql_of(const std::string& version) {
+    return pg::execute(
+               "SELECT FROM pg_catalog.pg_extension WHERE extname OPERATOR(pg_catalog.=) 'pg_idempotency'"
+               " AND pg_catalog.string_to_array(extversion, '.')::pg_catalog.int4[]"
+               " OPERATOR(pg_catalog.>=) pg_catalog.string_to_array($1, '.')::pg_catalog.int4[]",
+               {version}) > 0;
+}
+
+std::string hint_to_install(const char* schema) {
+    return pg::call([&] {
+        return psprintf("Run SELECT %s.idempotency_install(); or migrations/migrate up.", quote_identifier(schema));
+    });
+}
+
+Oid keys_of(const char* schema) { return get_relname_relid("idempotency_keys", get_namespace_oid(schema, true)); }
 
 Oid lock_keys(const char* schema) {
     RangeVar name{};

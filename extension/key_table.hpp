@@ -14,6 +14,17 @@ namespace idempotency {
 /// The schema of the extension, found by one of its functions.
 [[nodiscard]] const char* schema_of(Oid function);
 
+/// Whether the SQL objects have at least this version. The library can be newer, and then a function with a new name is not ours.
+/// Needs a connection to SPI.
+[[nodiscard]] bool has_sql_of(const std::string& version);
+
+/// A hint to run the installation, with the schema before the name of its function.
+[[nodiscard]] std::string hint_to_install(const char* schema);
+
+/// Finds the table idempotency_keys. May raise a server error.
+/// @return InvalidOid if there is none
+[[nodiscard]] Oid keys_of(const char* schema);
+
 /// Finds the table idempotency_keys and locks it as a statement that writes does. May raise a server error.
 /// @return InvalidOid if there is none
 [[nodiscard]] Oid lock_keys(const char* schema);
@@ -71,6 +82,8 @@ class KeyTable {
 public:
     /// @param function the OID of any function of the extension: its schema is where the table is
     explicit KeyTable(Oid function) : function_(function), schema_(schema_of(function)) {}
+
+    [[nodiscard]] const char* schema() const noexcept { return schema_; }
 
     /// Inserts a row in progress. If another transaction is using the key, this waits until that transaction ends.
     /// @return nothing if there is a row already

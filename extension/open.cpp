@@ -4,6 +4,7 @@
 #include <vector>
 
 #include "core/key.hpp"
+#include "labels.hpp"
 #include "pg/encoding.hpp"
 #include "pg/subtransaction.hpp"
 #include "principals.hpp"
@@ -30,6 +31,7 @@ constexpr Members::Known request_members[] = {{"user", string},
                                               {"form_keys", strings},
                                               {"older_fingerprints", strings},
                                               {"create_principal", boolean},
+                                              {"by_script", boolean},
                                               {"guest", boolean}};
 
 /// Visitors come and go, so they share one principal, and leave nothing behind but keys that expire.
@@ -101,11 +103,12 @@ Uuid key_of_step(const Uuid& principal_id, const Uuid& key, std::string_view nam
 /// One call of idempotency_open with a valid key.
 class Opening {
 public:
-    Opening(Oid function, const Members& members, const Uuid& principal_id, const Uuid& key, bool is_form)
+    Opening(Oid function, const Members& members, const Uuid& principal_id, const Uuid& key, const GivenKey& given)
         : function_(function),
           members_(members),
           key_(key),
-          is_form_(is_form),
+          is_form_(given.is_form),
+          could_be_step_(labels::could_be_step(key, given.value)),
           step_(members.string("step")),
           request_(request_of(members, principal_id, key)) {
         for (const std::string_view digits : members.strings("older_fingerprints")) {
@@ -114,6 +117,8 @@ public:
         if (step_) {
             request_.key = key_of_step(principal_id, key, *step_);
             request_.action = pg::text_datum(std::string(pg::bytes_of(request_.action)) + ' ' + std::string(*step_));
+        } else if (could_be_step_) {
+            request_.action = labels::action_of_header(request_.action);
         }
     }
 
@@ -135,7 +140,7 @@ public:
     }
 
 private:
-    [[nodiscard]] Claim claim_key() const {
+    [[nodiscard]] labels::FormClaim claim_key() const {
         const KeyTable table(function_);
         Claim result = claim(table, request_);
         for (auto older = older_fingerprints_.begin();
@@ -144,12 +149,27 @@ private:
             as_before.request_sha256 = *older;
             result = claim(table, as_before);
         }
-        return result;
+        const bool may_replace_draft = result.outcome == Outcome::reuse && is_form_ && !step_;
+        labels::FormClaim claimed =
+            may_replace_draft ? labels::claim_over_draft(table, request_) : labels::FormClaim{result};
+        if (claimed.claim.outcome == Outcome::replay && has_found_other_kind(table.schema())) {
+            return {{Outcome::reuse, {}, std::nullopt}};
+        }
+        return claimed;
     }
 
-    [[nodiscard]] Next next_after(const Claim& claim, const std::optional<Members>& previous) const {
+    [[nodiscard]] bool has_found_other_kind(const char* schema) const {
+        if (step_) {
+            return labels::step_has_found_header(schema, request_.principal_id, request_.key);
+        }
+        return could_be_step_ && labels::header_has_found_step(schema, request_.principal_id, request_.key,
+                                                               pg::text_datum(members_.required_string("action")));
+    }
+
+    [[nodiscard]] Next next_after(const labels::FormClaim& claimed, const std::optional<Members>& previous) const {
+        const Claim& claim = claimed.claim;
         if (claim.outcome == Outcome::started) {
-            return {.name = "run", .claim = text_of(claim)};
+            return {.name = "run", .claim = text_of(claim, claimed.replaced_draft)};
         }
         if (claim.outcome == Outcome::replay && previous && has_committed(*previous, claim.created_at)) {
             return with_response("committed", first_response(claim.response, location()));
@@ -170,7 +190,7 @@ private:
     }
 
     /// The members are those of claim_argument.
-    [[nodiscard]] std::string text_of(const Claim& claim) const {
+    [[nodiscard]] std::string text_of(const Claim& claim, const std::optional<std::string>& replaced_draft) const {
         const FullTransactionId xid = pg::call([] { return GetTopFullTransactionId(); });
         const char* const created_at = pg::call([&] {
             return JsonEncodeDateTime(nullptr, TimestampTzGetDatum(claim.created_at), TIMESTAMPTZOID, nullptr);
@@ -192,6 +212,12 @@ private:
                 pass_on(name);
             }
         }
+        if (replaced_draft) {
+            text.add("replaced_draft", *replaced_draft);
+        }
+        if (is_form_ && members_.boolean("by_script")) {
+            text.add(R"("by_script":true)");
+        }
         return text.add(is_form_ ? R"("is_form":true)" : "").add(claim.has_steps ? R"("has_steps":true)" : "").text();
     }
 
@@ -202,6 +228,7 @@ private:
     const Members& members_;
     Uuid key_;  ///< of the HTTP request
     bool is_form_;
+    bool could_be_step_;  ///< by the key that the client has sent
     std::optional<std::string_view> step_;
     Request request_;  ///< for the key of the step, if it is one
     std::vector<Datum> older_fingerprints_;
@@ -218,10 +245,11 @@ Next open(FunctionCallInfo fcinfo) {
     const GivenKey given = given_key(request);
     const std::optional<Uuid> key = parse_key(given.value, settings::key_format());
     if (!key) {
-        return with_response("send", invalid_key(given.value, request.string("correlation_id").value_or("")));
+        return with_response("send", invalid_key(schema_of(fcinfo->flinfo->fn_oid), given.value,
+                                                 request.string("correlation_id").value_or("")));
     }
     const Uuid own_key = request.boolean("guest") ? key_of_guest(request.required_string("user"), *key) : *key;
-    return Opening(fcinfo->flinfo->fn_oid, request, principal_id, own_key, given.is_form).next(previous);
+    return Opening(fcinfo->flinfo->fn_oid, request, principal_id, own_key, given).next(previous);
 }
 
 }  // namespace

@@ -2,7 +2,10 @@
 // Called by request and open.
 #include "principals.hpp"
 
+#include "key_table.hpp"
+#include "pg/as_owner.hpp"
 #include "pg/spi.hpp"
+#include "pg/subtransaction.hpp"
 
 namespace idempotency {
 namespace {
@@ -21,8 +24,7 @@ bool is_for_a_partition(Oid constraint) {
 /// The foreign keys on the column principal_id. May raise a server error.
 /// @return a list of ForeignKeyCacheInfo
 List* references_of(const char* schema) {
-    Relation keys =
-        table_open(get_relname_relid("idempotency_keys", get_namespace_oid(schema, false)), AccessShareLock);
+    Relation keys = table_open(keys_of(schema), AccessShareLock);
     // A copy: the server can free its own list at each look into the catalogs.
     const List* const all = static_cast<List*>(copyObjectImpl(RelationGetFKeyList(keys)));
     const AttrNumber column = get_attnum(RelationGetRelid(keys), "principal_id");
@@ -37,79 +39,88 @@ List* references_of(const char* schema) {
     return references;
 }
 
-struct Lookup {
-    const char* query;
-    Oid owner;  ///< of the table that it reads
+/// A statement that runs with the privileges of the owner of its table.
+struct OwnersStatement {
+    const char* sql = nullptr;  ///< with the id of the principal as $1
+    Oid owner = InvalidOid;
 };
 
 /// Locks the table, so that its name stays its own. May raise a server error.
-Lookup lookup_for(const ForeignKeyCacheInfo& reference) {
+OwnersStatement lookup_for(const ForeignKeyCacheInfo& reference) {
     Relation table = table_open(reference.confrelid, AccessShareLock);
-    const char* const name =
-        quote_qualified_identifier(get_namespace_name(RelationGetNamespace(table)), RelationGetRelationName(table));
     const char* const column = quote_identifier(get_attname(reference.confrelid, reference.confkey[0], false));
     const char* const only = table->rd_rel->relkind == RELKIND_PARTITIONED_TABLE ? "" : "ONLY";
-    const Lookup lookup{psprintf("SELECT FROM %s %s WHERE %s OPERATOR(pg_catalog.=) $1", only, name, column),
-                        table->rd_rel->relowner};
+    const OwnersStatement lookup{
+        psprintf("SELECT FROM %s %s WHERE %s OPERATOR(pg_catalog.=) $1", only, pg::name_of(table), column),
+        table->rd_rel->relowner};
     table_close(table, NoLock);
     return lookup;
 }
 
-/// The caller may have no privileges on that table. After an error, the server takes those of the owner back.
-bool finds(const Lookup& lookup, const Uuid& principal_id) {
-    Oid user = InvalidOid;
-    int context = 0;
-    GetUserIdAndSecContext(&user, &context);
-    SetUserIdAndSecContext(lookup.owner, context | SECURITY_LOCAL_USERID_CHANGE | SECURITY_NOFORCE_RLS);
-    const bool found = pg::execute(lookup.query, {principal_id}) > 0;
-    SetUserIdAndSecContext(user, context);
-    return found;
+/// The caller may have no privileges on that table.
+bool finds(const OwnersStatement& lookup, const Uuid& principal_id) {
+    const pg::AsOwner as_owner(lookup.owner, SECURITY_NOFORCE_RLS);
+    return pg::execute(lookup.sql, {principal_id}) > 0;
 }
 
 /// Locks the table principals, so that it keeps its owner and its columns. May raise a server error.
 /// @return InvalidOid if there is none
-Oid lock_owner_of_principals(const char* schema) {
+Oid lock_principals(const char* schema) {
     RangeVar name{};
     name.type = T_RangeVar;
     name.schemaname = const_cast<char*>(schema);
     name.relname = const_cast<char*>("principals");
-    Relation table = table_openrv_extended(&name, RowExclusiveLock, true);
-    if (table == nullptr) {
-        return InvalidOid;
-    }
-    const Oid owner = table->rd_rel->relowner;
+    return RangeVarGetRelid(&name, RowExclusiveLock, true);
+}
+
+/// May raise a server error.
+OwnersStatement insert_into(Oid principals) {
+    Relation table = table_open(principals, NoLock);
+    const OwnersStatement insert{psprintf("INSERT INTO %s (id) VALUES ($1) ON CONFLICT DO NOTHING", pg::name_of(table)),
+                                 table->rd_rel->relowner};
     table_close(table, NoLock);
-    return owner;
+    return insert;
+}
+
+/// @return false if a constraint refuses the row, or the table has a deferred trigger, which would run as the caller
+bool add_as_owner(Oid principals, const Uuid& principal_id) {
+    try {
+        return pg::in_subtransaction([&] {
+            const pg::Spi spi;
+            const OwnersStatement insert = pg::call([&] { return insert_into(principals); });
+            const pg::AsOwner as_owner(insert.owner);
+            pg::execute(insert.sql, {principal_id});
+            return true;
+        });
+    } catch (const pg::ServerError& error) {
+        if (error.sqlstate() != ERRCODE_INSUFFICIENT_PRIVILEGE &&
+            ERRCODE_TO_CATEGORY(error.sqlstate()) != ERRCODE_INTEGRITY_CONSTRAINT_VIOLATION) {
+            throw;
+        }
+        return false;
+    }
 }
 
 }  // namespace
 
 bool add_principal(const char* schema, const Uuid& principal_id) {
     static pg::Statement adds_as_owner("SELECT WHERE %s.idempotency_adds_as_owner()");
-    static pg::Statement add("SELECT WHERE %s.idempotency_add_principal($1)");
+    static pg::Statement add_as_caller("SELECT WHERE %s.idempotency_add_principal($1)");
     const pg::Spi spi;
-    const Oid owner = pg::call([&] { return lock_owner_of_principals(schema); });
-    if (!OidIsValid(owner) || adds_as_owner.execute(schema, {}, pg::Sees::now) == 0) {
-        return add.execute(schema, {principal_id}, pg::Sees::now) > 0;
+    const Oid principals = pg::call([&] { return lock_principals(schema); });
+    if (OidIsValid(principals) && adds_as_owner.execute(schema, {}, pg::Sees::now) > 0 &&
+        add_as_owner(principals, principal_id)) {
+        return true;
     }
-    // As for VACUUM: code of the owner runs with no other privileges, and leaves nothing behind in this session. After an error, the server
-    // takes the privileges back.
-    Oid user = InvalidOid;
-    int context = 0;
-    GetUserIdAndSecContext(&user, &context);
-    const int settings = NewGUCNestLevel();
-    SetUserIdAndSecContext(owner, context | SECURITY_LOCAL_USERID_CHANGE | SECURITY_RESTRICTED_OPERATION);
-    const bool is_added = add.execute(schema, {principal_id}, pg::Sees::now) > 0;
-    AtEOXact_GUC(false, settings);
-    SetUserIdAndSecContext(user, context);
-    return is_added;
+    return add_as_caller.execute(schema, {principal_id}, pg::Sees::now) > 0;  // which warns if it cannot
 }
 
 bool has_principal(const char* schema, const Uuid& principal_id) {
     const pg::Spi spi;
     const List* const references = pg::call([&] { return references_of(schema); });
     for (int i = 0; i < list_length(references); ++i) {
-        const Lookup lookup = pg::call([&] { return lookup_for(*list_nth_node(ForeignKeyCacheInfo, references, i)); });
+        const OwnersStatement lookup =
+            pg::call([&] { return lookup_for(*list_nth_node(ForeignKeyCacheInfo, references, i)); });
         if (!finds(lookup, principal_id)) {
             return false;
         }

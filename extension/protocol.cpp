@@ -17,6 +17,8 @@ constexpr Members::Known claim_members[] = {{"principal_id", string},
                                             {"location", string},
                                             {"is_form", boolean},
                                             {"has_steps", boolean},
+                                            {"by_script", boolean},
+                                            {"replaced_draft", string},
                                             // Together they tell this claim from every other one.
                                             {"xid", string},
                                             {"created_at", string},

@@ -33,17 +33,28 @@ HttpResponse key_from_future(std::string_view correlation_id) {
                       correlation_id);
 }
 
+/// The member hint, if another format would accept this key. It names the strictest one.
+std::string hint_for(const char* schema, std::string_view value) {
+    if (!parse_key(value, KeyFormat::text)) {
+        return {};
+    }
+    const char* const format = parse_key(value, KeyFormat::uuid) ? "uuid" : "text";
+    const char* const hint = pg::call([&] {
+        return psprintf(
+            "To accept such keys, run: SELECT %s.idempotency_configure('key_format', '%s'); Then let the service reconnect.",
+            quote_identifier(schema), format);
+    });
+    const std::string object = JsonObject().add("hint", hint).text();
+    return object.substr(1, object.size() - 2);
+}
+
 }  // namespace
 
-HttpResponse invalid_key(std::string_view value, std::string_view correlation_id) {
+HttpResponse invalid_key(const char* schema, std::string_view value, std::string_view correlation_id) {
     constexpr std::string_view formats[] = {"one UUID of version 7", "one UUID", "1 to 255 visible characters"};
-    constexpr std::string_view hint =
-        R"("hint":"To accept such keys, run: SELECT idempotency_configure('key_format', 'text');)"
-        R"( Then let the service reconnect.")";
     const std::string detail =
         "The header Idempotency-Key must be " + std::string(formats[static_cast<int>(settings::key_format())]) + ".";
-    return bad_header(value.empty() ? "required" : "invalid_format", detail,
-                      parse_key(value, KeyFormat::text) ? hint : "", correlation_id);
+    return bad_header(value.empty() ? "required" : "invalid_format", detail, hint_for(schema, value), correlation_id);
 }
 
 HttpResponse key_reuse(std::string_view correlation_id) {

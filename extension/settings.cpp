@@ -7,7 +7,7 @@
 #include <optional>
 #include <string>
 
-#include "pg/arguments.hpp"
+#include "pg/spi.hpp"
 
 namespace idempotency::settings {
 namespace {
@@ -211,10 +211,16 @@ std::optional<std::int64_t> read(const Setting& setting, std::string& value) {
 }
 
 [[noreturn]] void fail(const Setting& setting) {
+    const pg::Spi spi;
+    const bool is_installed =
+        pg::execute(
+            "SELECT extnamespace::pg_catalog.regnamespace::pg_catalog.text FROM pg_catalog.pg_extension"
+            " WHERE extname OPERATOR(pg_catalog.=) 'pg_idempotency'") > 0;
+    const Datum schema = is_installed ? *pg::column(1) : pg::text_datum("public");
     const char* const hint = pg::call([&] {
         return psprintf(
-            "Set it to another value where you have set this one, for example: SELECT idempotency_configure('%s', '%s');",
-            setting.name + prefix.size(), setting.initial);
+            "Set it to another value where you have set this one, for example: SELECT %s.idempotency_configure('%s', '%s');",
+            TextDatumGetCString(schema), setting.name + prefix.size(), setting.initial);
     });
     pg::fail(ERRCODE_INVALID_PARAMETER_VALUE,
              "invalid value for the setting " + std::string(setting.name) + ": \"" + setting.text + "\"",

@@ -11,13 +11,15 @@ parameter() { # NAME VALUE
   echo "SET LOCAL idempotency_migrate.$1 = '${2//$quote/$quote$quote}';"
 }
 
-# The SQL-only edition. Its trigger needs the table.
+# The SQL-only edition. Its trigger needs the table. An update replaces the functions in place.
 portable() (
   export LC_ALL=C # the order of the files is the same everywhere
   cd "$here/../sql"
-  cat install.sql
-  echo "SELECT @extschema@.idempotency_install_tables('@extschema@');"
-  cat portable.sql portable?*.sql shared.sql
+  {
+    cat install.sql
+    echo "SELECT @extschema@.idempotency_install_tables('@extschema@');"
+    cat portable.sql portable?*.sql shared.sql labels.sql
+  } | sed -E 's/^CREATE (FUNCTION|PROCEDURE|VIEW) /CREATE OR REPLACE \1 /'
 )
 
 # The other SQL needs this first.

@@ -9,8 +9,25 @@ AS $$
 DECLARE
   keys text := home || '.idempotency_keys';
   principals text := home || '.principals';
+  add_constraint text := format(
+    'ALTER TABLE %s ADD CONSTRAINT made_by_pg_idempotency CHECK (true) NOT VALID', principals);
   missing text;
 BEGIN
+  -- The comment of the migration says that the table is ours. A constraint says the same, and it
+  -- outlives another comment and a dump without comments.
+  IF obj_description(to_regclass(principals), 'pg_class') LIKE 'Who sends requests; idempotency keys %'
+    AND NOT EXISTS (
+      SELECT FROM pg_constraint
+      WHERE conrelid = to_regclass(principals) AND conname = 'made_by_pg_idempotency')
+  THEN
+    BEGIN
+      EXECUTE add_constraint;
+      RETURN NEXT 'added the constraint made_by_pg_idempotency to ' || principals;
+    EXCEPTION WHEN insufficient_privilege THEN
+      NULL; -- the comment still counts
+    END;
+  END IF;
+
   IF to_regclass(keys) IS NOT NULL THEN
     SELECT string_agg(name, ', ') INTO missing
     FROM unnest('{principal_id, key, action, request_sha256, state, response_status, response_body,
@@ -27,11 +44,12 @@ BEGIN
     RETURN;
   END IF;
 
-  -- The comments are those of the migrations. They mark the tables as ours.
+  -- The comments are those of the migrations.
   IF to_regclass(principals) IS NULL THEN
     EXECUTE format('CREATE TABLE %s (id uuid PRIMARY KEY)', principals);
     EXECUTE format('COMMENT ON TABLE %s IS %L', principals,
       'Who sends requests; idempotency keys are valid per principal.');
+    EXECUTE add_constraint;
     RETURN NEXT 'created the table ' || principals;
   END IF;
 
@@ -156,8 +174,25 @@ LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
+  keys regclass := to_regclass(home || '.idempotency_keys');
+  principals regclass := to_regclass(home || '.principals');
+  own_principals regclass;
   stranger record;
 BEGIN
+  EXECUTE format('SELECT %s.idempotency_own_principals()', home) INTO own_principals;
+
+  -- It looks like our table. It may have lost its comment before it got the constraint.
+  IF own_principals IS NULL
+    AND NOT has_table_privilege(to_regrole('idempotency_app'), principals, 'INSERT')
+    AND EXISTS (SELECT FROM pg_constraint WHERE conrelid = keys AND confrelid = principals)
+    AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = principals AND attnum > 1 AND NOT attisdropped)
+  THEN
+    RAISE WARNING 'new users get a 401 until they have a row in %', principals
+      USING DETAIL = 'Nothing says that pg_idempotency has created this table.',
+      HINT = format('If it has, run: ALTER TABLE %s ADD CONSTRAINT made_by_pg_idempotency '
+        'CHECK (true) NOT VALID;', principals);
+  END IF;
+
   -- Services may depend on such privileges, so this takes none away.
   FOR stranger IN
     SELECT coalesce(nullif(held.grantee, 0)::regrole::text, 'PUBLIC') AS name,
@@ -167,9 +202,9 @@ BEGIN
     JOIN pg_default_acl AS d ON d.defaclobjtype = 'r' AND d.defaclnamespace IN (0, home)
     JOIN aclexplode(d.defaclacl) AS given USING (grantee, privilege_type)
     WHERE c.relnamespace = home
-    AND (c.relname = 'idempotency_keys'
+    AND (coalesce(pg_partition_root(c.oid), c.oid) = keys
       OR c.relname = 'idempotency_settings' AND privilege_type <> 'SELECT'
-      OR obj_description(c.oid, 'pg_class') LIKE 'Who sends requests; idempotency keys %')
+      OR c.oid = own_principals)
     AND NOT c.relrowsecurity
     AND held.grantee <> c.relowner
     AND NOT EXISTS (
@@ -187,7 +222,7 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_install_warnings IS
-'Part of idempotency_install: warns if default privileges have opened the tables to other roles.';
+'Part of idempotency_install: warns if default privileges have opened the tables to other roles, or if new users cannot be added.';
 
 CREATE FUNCTION @extschema@.idempotency_install()
 RETURNS SETOF text

@@ -304,7 +304,7 @@ $$;
 COMMENT ON FUNCTION idempotency_schedule_cleanup IS
 'Runs idempotency_cleanup every idempotency.cleanup_interval, as the pg_cron job idempotency_cleanup. Returns its job id. cron.unschedule(''idempotency_cleanup'') ends it.';
 
--- idempotency_cleanup calls this with the rights of the owner of the table, and with search_path = pg_catalog, pg_temp.
+-- idempotency_cleanup calls this with the privileges of the owner of the table, and with search_path = pg_catalog, pg_temp.
 CREATE FUNCTION idempotency_maintain_partition(keys regclass, at timestamptz, previous uuid, OUT reached uuid, OUT added integer, OUT emptied integer)
 LANGUAGE plpgsql
 AS $$
@@ -315,6 +315,9 @@ DECLARE
   starts bigint := greatest(('x' || left(replace(previous::text, '-', ''), 12))::bit(48)::bigint, moment / length * length);
   bounds uuid[] := ARRAY(SELECT rpad(lpad(to_hex(time), 12, '0'), 32, '0') FROM unnest(ARRAY[moment, starts, (starts / length + 1) * length]) AS time);
   partition regclass;
+  default_partition regclass := (SELECT nullif(partdefid, 0) FROM pg_partitioned_table WHERE partrelid = keys);
+  new_partition regclass;
+  given record;
   name text := keys || to_char(to_timestamp(starts / 1000) AT TIME ZONE 'UTC', '_YYYYMMDDHH24MISS');
   found_keys boolean;
 BEGIN
@@ -328,15 +331,26 @@ BEGIN
   IF partition IS NULL AND starts < moment + 2 * length THEN
     -- Created apart and attached: CREATE TABLE ... PARTITION OF would lock the table against requests.
     EXECUTE format('CREATE TABLE %s (LIKE %s INCLUDING DEFAULTS INCLUDING CONSTRAINTS INCLUDING COMPRESSION)', name, keys);
-    IF to_regclass(keys || '_default') IS NOT NULL THEN
-      EXECUTE format('SELECT EXISTS (SELECT FROM %s_default WHERE key >= %L AND key < %L)', keys, bounds[2], bounds[3]) INTO found_keys;
+    new_partition := name;
+    -- Default privileges must not show the responses to a role that cannot read them in the table. pg_dump needs those of the others.
+    FOR given IN
+      SELECT privilege_type, coalesce(nullif(grantee, 0)::regrole::text, 'PUBLIC') AS role
+      FROM pg_class, aclexplode(relacl)
+      WHERE oid = new_partition AND grantee <> relowner
+      AND (NOT has_table_privilege(grantee, keys, privilege_type)
+        OR (SELECT relrowsecurity FROM pg_class WHERE oid = keys) AND grantee NOT IN (SELECT oid FROM pg_roles WHERE rolbypassrls))
+    LOOP
+      EXECUTE format('REVOKE %s ON %s FROM %s', given.privilege_type, new_partition, given.role);
+    END LOOP;
+    IF default_partition IS NOT NULL THEN
+      EXECUTE format('SELECT EXISTS (SELECT FROM %s WHERE key >= %L AND key < %L)', default_partition, bounds[2], bounds[3]) INTO found_keys;
       IF found_keys THEN
-        EXECUTE format('LOCK TABLE %s_default IN ACCESS EXCLUSIVE MODE', keys);
-        EXECUTE format('WITH moved AS (DELETE FROM %s_default WHERE key >= %L AND key < %L RETURNING *) INSERT INTO %s SELECT * FROM moved',
-          keys, bounds[2], bounds[3], name);
+        EXECUTE format('LOCK TABLE %s IN ACCESS EXCLUSIVE MODE', default_partition);
+        EXECUTE format('WITH moved AS (DELETE FROM %s WHERE key >= %L AND key < %L RETURNING *) INSERT INTO %s SELECT * FROM moved',
+          default_partition, bounds[2], bounds[3], new_partition);
       END IF;
     END IF;
-    EXECUTE format('ALTER TABLE %s ATTACH PARTITION %s FOR VALUES FROM (%L) TO (%L)', keys, name, bounds[2], bounds[3]);
+    EXECUTE format('ALTER TABLE %s ATTACH PARTITION %s FOR VALUES FROM (%L) TO (%L)', keys, new_partition, bounds[2], bounds[3]);
     added := 1;
     reached := bounds[3];
   ELSIF reached <= bounds[1] THEN
@@ -407,7 +421,7 @@ $$;
 COMMENT ON FUNCTION idempotency_stats IS
 'How many keys there are (estimated by the last ANALYZE), how many of them have expired (counted up to 10,000) and since when, and their size.';
 
--- The build appends shared.sql, which has the view idempotency_waiting and inner functions, and install.sql, which has idempotency_install.
+-- The build appends shared.sql, which has the view idempotency_waiting and inner functions, install.sql, which has idempotency_install, and labels.sql.
 
 -- Privileges. idempotency_install grants the first two lists to idempotency_app and idempotency_worker.
 

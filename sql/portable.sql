@@ -1,6 +1,9 @@
 -- The functions of pg_idempotency in PL/pgSQL, for servers on which nobody can install an extension. They have the same names, arguments and results,
 -- and use the same table. `migrations/migrate portable` installs them, as the owner of the database. docs/operating.md lists the differences.
--- This file has the keys and the settings. The files portable_*.sql and shared.sql have the rest.
+-- This file has the keys and the settings. The files portable_*.sql, shared.sql and labels.sql have the rest.
+--
+-- The owner of the schema can rename it, and replace anything in it. So a function with SECURITY DEFINER calls none of ours, and touches a table only if
+-- that table's owner has the privileges of the function anyway. Even a read can run code of that owner.
 
 DO $$
 BEGIN
@@ -80,7 +83,8 @@ BEGIN
         WHEN 'reuse_status' THEN '422 or 409' WHEN 'error_url' THEN 'a URL, such as https://example.com/errors#{code}'
         WHEN 'jsonb_limit' THEN 'off, or a size below 2 GB, such as 8kB' WHEN 'refuse_late_retries' THEN 'on or off'
         WHEN 'response_limit' THEN 'a size below 2 GB, such as 64MB' WHEN 'cleanup_interval' THEN 'a duration of at most one day' ELSE 'a duration, such as 36 hours' END),
-      HINT = format('Set it to another value where you have set this one, for example: SELECT idempotency_configure(%L, %L);', name, defaults ->> name);
+      HINT = format('Set it to another value where you have set this one, for example: SELECT %s.idempotency_configure(%L, %L);',
+        '@extschema@', name, defaults ->> name);
   END IF;
   RETURN set_config('idempotency_valid.' || name, value, false);
 END
@@ -111,16 +115,31 @@ BEGIN
 END
 $$;
 
--- PL/pgSQL cannot have an argument and a result of the same name, but a row can have such a column.
-CREATE TYPE @extschema@.idempotency_begin_result AS (outcome text, response_status smallint, response_body jsonb, resource_id uuid, expires_at timestamptz);
-CREATE TYPE @extschema@.idempotency_end_result AS (stored boolean, headers json, body text);
-
--- The results of inner functions.
-CREATE TYPE @extschema@.idempotency_claim_result AS (outcome text, response_status smallint, response_body jsonb, resource_id uuid, expires_at timestamptz,
-  created_at timestamptz, has_steps boolean);
-CREATE TYPE @extschema@.idempotency_http_response AS (status integer, headers json, body text, binary_body bytea);
-CREATE TYPE @extschema@.idempotency_ending AS (stored boolean, headers json, new_body text, is_in_savepoint boolean);
-CREATE TYPE @extschema@.idempotency_next AS (next text, status integer, headers json, body bytea, claim json);
+-- An update keeps these types, because views of the application and requests that are running use them.
+DO $$
+DECLARE
+  name text;
+  columns text;
+BEGIN
+  FOR name, columns IN VALUES
+    -- PL/pgSQL cannot have an argument and a result of the same name, but a row can have such a column.
+    ('begin_result', 'outcome text, response_status smallint, response_body jsonb, resource_id uuid, expires_at timestamptz'),
+    ('end_result', 'stored boolean, headers json, body text'),
+    -- The results of inner functions.
+    ('claim_result', 'outcome text, response_status smallint, response_body jsonb, resource_id uuid, expires_at timestamptz, '
+      'created_at timestamptz, has_steps boolean'),
+    ('http_response', 'status integer, headers json, body text, binary_body bytea'),
+    ('ending', 'stored boolean, headers json, new_body text, is_in_savepoint boolean'),
+    ('next', 'next text, status integer, headers json, body bytea, claim json')
+  LOOP
+    name := '@extschema@.idempotency_' || name;
+    IF to_regtype(name) IS NULL THEN
+      EXECUTE format('CREATE TYPE %s AS (%s)', name, columns);
+    END IF;
+    EXECUTE format('GRANT USAGE ON TYPE %s TO PUBLIC', name); -- migrate notices this change if the type is not ours
+  END LOOP;
+END
+$$;
 
 -- When the client made a UUIDv7, by its own clock.
 CREATE FUNCTION @extschema@.idempotency_time_in(key uuid) RETURNS timestamptz LANGUAGE plpgsql STABLE AS $$
@@ -377,8 +396,15 @@ $$;
 CREATE FUNCTION @extschema@.idempotency_check_completed() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER
 SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 DECLARE
-  place tid := currtid2('@extschema@.idempotency_keys', NEW.ctid); -- of the newest version of the row; see idempotency_place
+  place tid;
 BEGIN
+  PERFORM FROM pg_class
+  WHERE oid = TG_RELID AND oid = to_regclass('@extschema@.idempotency_keys') AND pg_has_role(relowner, CURRENT_USER, 'MEMBER');
+  IF NOT FOUND THEN
+    RAISE insufficient_privilege USING MESSAGE = 'the functions of pg_idempotency do not belong to the owner of the table idempotency_keys',
+      DETAIL = 'The table has a new owner, or the schema a new name.', HINT = 'Run migrations/migrate up as a superuser, or as a member of both roles.';
+  END IF;
+  place := currtid2('@extschema@.idempotency_keys', NEW.ctid); -- of the newest version of the row; see idempotency_place
   PERFORM FROM @extschema@.idempotency_keys AS k WHERE k.ctid = place AND k.state = 'in_progress';
   IF FOUND THEN
     RAISE SQLSTATE 'IK002' USING MESSAGE = 'an idempotency key is still in progress', DETAIL = 'This transaction started a key and did not complete it.',

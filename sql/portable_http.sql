@@ -29,6 +29,10 @@ BEGIN
 END
 $$;
 
+-- Whether the client has sent this very key, and it is of the kind that steps have. A key of the format text has that version too, but it is a hash.
+CREATE FUNCTION @extschema@.idempotency_could_be_step(key uuid, given text) RETURNS boolean LANGUAGE sql IMMUTABLE
+RETURN key::text LIKE '______________8%' AND pg_catalog.strpos(pg_catalog.lower(given), key::text) > 0;
+
 -- If the application is killed, its key is free again within a second. PostgreSQL on Windows refuses this parameter.
 CREATE FUNCTION @extschema@.idempotency_watch_client() RETURNS text LANGUAGE sql
 RETURN CASE WHEN pg_catalog.current_setting('client_connection_check_interval') = '0' AND pg_catalog.current_setting('dynamic_shared_memory_type') <> 'windows'
@@ -53,6 +57,8 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 #variable_conflict use_variable
 DECLARE
   id uuid := @extschema@.idempotency_key_of_header(key);
+  could_be_step boolean := @extschema@.idempotency_could_be_step(id, key);
+  label text := '';
   claim @extschema@.idempotency_claim_result;
   ignored text;
 BEGIN
@@ -62,10 +68,18 @@ BEGIN
     SELECT p.status, p.headers, p.body INTO status, headers, body FROM @extschema@.idempotency_problem('validation_failed', correlation_id, key) AS p;
     RETURN;
   END IF;
-  claim := @extschema@.idempotency_claim(principal_id, id, action, request_sha256, ttl, at, true, id);
+  -- Libraries of 1.2 run their steps with this function, always in the format text.
+  IF could_be_step AND action <> '' AND @extschema@.idempotency_setting('key_format') <> 'text' THEN
+    label := '(header) ';
+  END IF;
+  claim := @extschema@.idempotency_claim(principal_id, id, label || action, request_sha256, ttl, at, true, id);
   IF claim.outcome = 'started' THEN
     ignored := @extschema@.idempotency_watch_client();
     RETURN;
+  ELSIF claim.outcome = 'replay' AND could_be_step
+    AND @extschema@.idempotency_is_of_other_kind('@extschema@.idempotency_keys', principal_id, id, action, false)
+  THEN
+    claim.outcome := 'reuse';
   END IF;
   SELECT * INTO status, headers, body FROM @extschema@.idempotency_as_text(@extschema@.idempotency_response(claim, location, correlation_id));
   IF claim.outcome IN ('waited', 'unknown_principal') THEN
@@ -95,8 +109,9 @@ BEGIN
     JOIN pg_attribute AS ours ON ours.attrelid = conrelid AND ARRAY[ours.attnum] = conkey
     JOIN pg_attribute AS theirs ON theirs.attrelid = confrelid AND theirs.attnum = confkey[1]
     WHERE conrelid = '@extschema@.idempotency_keys'::regclass AND contype = 'f' AND conparentid = 0 AND ours.attname = 'principal_id'
-    -- If the owner cannot see all principals, the claim of the key decides.
+    -- If the owner cannot see all principals, or must not run code of their owner, the claim of the key decides.
     AND has_column_privilege(confrelid, theirs.attnum, 'SELECT') AND NOT row_security_active(confrelid)
+    AND pg_has_role(principals.relowner, CURRENT_USER, 'MEMBER')
   LOOP
     EXECUTE query INTO is_there USING id::uuid;
     IF NOT is_there THEN
@@ -137,6 +152,10 @@ BEGIN
       NULL, NULL, NULL);
     IF claim.outcome = 'replay' AND claim.response_status = 102 THEN
       RETURN; -- its steps have begun
+    ELSIF @extschema@.idempotency_could_be_step(id, key)
+      AND @extschema@.idempotency_is_of_other_kind('@extschema@.idempotency_keys', principal_id, id, NULL, false)
+    THEN
+      claim.outcome := 'reuse';
     END IF;
     SELECT * INTO status, headers, body FROM @extschema@.idempotency_as_text(@extschema@.idempotency_response(claim, location, correlation_id));
   END IF;
@@ -174,6 +193,6 @@ BEGIN
 END
 $$;
 
-GRANT EXECUTE ON FUNCTION @extschema@.idempotency_key_of_header, @extschema@.idempotency_watch_client, @extschema@.idempotency_as_text,
+GRANT EXECUTE ON FUNCTION @extschema@.idempotency_key_of_header, @extschema@.idempotency_could_be_step, @extschema@.idempotency_watch_client, @extschema@.idempotency_as_text,
   @extschema@.idempotency_has_principal, @extschema@.idempotency_find_request, @extschema@.idempotency_end_text, @extschema@.idempotency_end_with_headers TO PUBLIC;
 REVOKE ALL ON FUNCTION @extschema@.idempotency_begin_request, @extschema@.idempotency_end_request FROM PUBLIC;

@@ -1,9 +1,10 @@
 -- The cleanup and the statistics in PL/pgSQL. It belongs to portable.sql.
 
 -- Deletes one batch with the rights of the owner of the table. A retry may still wait for the request of a key that has just expired.
+-- It uses the settings that its caller has read.
 CREATE FUNCTION @extschema@.idempotency_delete_expired(batch_size integer) RETURNS integer LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-  moment timestamptz := clock_timestamp() - @extschema@.idempotency_setting('wait_timeout')::interval;
+  moment timestamptz := clock_timestamp() - greatest(coalesce(nullif(current_setting('idempotency_valid.wait_timeout', true), ''), '10s')::interval, '0');
   deleted integer;
 BEGIN
   IF batch_size < 1 THEN
@@ -12,13 +13,13 @@ BEGIN
     AND attname IN ('principal_id', 'key', 'request_sha256', 'response_status', 'expires_at')) THEN
     -- An application may have a table of the same name, with rows that expire too.
     RAISE SQLSTATE 'IK005' USING MESSAGE = 'table idempotency_keys has an unexpected definition',
-      DETAIL = 'It lacks some of our columns, so the cleanup deletes nothing.', HINT = 'Run SELECT idempotency_install(); which says what to do.';
+      DETAIL = 'It lacks some of our columns, so the cleanup deletes nothing.', HINT = 'Run SELECT @extschema@.idempotency_install(); which says what to do.';
   ELSIF (SELECT pg_get_userbyid(relowner) <> CURRENT_USER FROM pg_class WHERE oid = '@extschema@.idempotency_keys'::regclass) THEN
     RAISE insufficient_privilege USING MESSAGE = 'the functions of pg_idempotency do not belong to the owner of the table idempotency_keys',
       HINT = 'Run migrations/migrate up as a superuser, or as a member of both roles.';
   END IF;
   DELETE FROM @extschema@.idempotency_keys WHERE ctid = ANY (ARRAY(SELECT ctid FROM @extschema@.idempotency_keys WHERE expires_at <= moment
-    ORDER BY expires_at LIMIT coalesce(batch_size, @extschema@.idempotency_setting('cleanup_batch_size')::integer) FOR UPDATE SKIP LOCKED));
+    ORDER BY expires_at LIMIT coalesce(batch_size, nullif(current_setting('idempotency_valid.cleanup_batch_size', true), '')::integer, 1000) FOR UPDATE SKIP LOCKED));
   GET DIAGNOSTICS deleted = ROW_COUNT;
   RETURN deleted;
 END
@@ -29,6 +30,10 @@ DECLARE
   deleted integer;
   total bigint := 0;
 BEGIN
+  PERFORM @extschema@.idempotency_setting('wait_timeout');
+  IF batch_size IS NULL THEN
+    PERFORM @extschema@.idempotency_setting('cleanup_batch_size');
+  END IF;
   LOOP
     deleted := @extschema@.idempotency_delete_expired(batch_size);
     COMMIT;

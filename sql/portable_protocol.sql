@@ -72,19 +72,44 @@ BEGIN
 END
 $$;
 
--- Only idempotency_app may call it.
+-- Only idempotency_app may call it. It has to check again that the table is ours, without idempotency_own_principals.
 CREATE FUNCTION @extschema@.idempotency_add_own_principal(id uuid) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  principals regclass := to_regclass('@extschema@.principals');
 BEGIN
-  -- Triggers of the table run with the privileges of this function, so both need the same owner.
-  PERFORM FROM pg_class WHERE oid = @extschema@.idempotency_own_principals() AND pg_get_userbyid(relowner) = CURRENT_USER;
+  PERFORM FROM pg_class
+  WHERE oid = principals AND pg_get_userbyid(relowner) = CURRENT_USER
+  AND (EXISTS (SELECT FROM pg_constraint WHERE conrelid = principals AND conname = 'made_by_pg_idempotency')
+    OR obj_description(principals, 'pg_class') LIKE 'Who sends requests; idempotency keys %')
+  AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = principals AND attnum > 1 AND NOT attisdropped);
   IF NOT FOUND THEN
     RAISE WARNING 'could not add the principal of a request'
       USING DETAIL = 'The table principals and the functions of pg_idempotency have different owners.',
       HINT = 'Run migrations/migrate up as a superuser, or as a member of both roles.';
     RETURN false;
   END IF;
-  RETURN @extschema@.idempotency_add_principal(id);
+  EXECUTE format('INSERT INTO %s (id) VALUES ($1) ON CONFLICT DO NOTHING', principals) USING id;
+  RETURN true;
+EXCEPTION WHEN insufficient_privilege OR integrity_constraint_violation THEN
+  RAISE WARNING 'could not add the principal of a request' USING DETAIL = SQLERRM || '.', HINT = 'Insert it before the request.';
+  RETURN false;
+END
+$$;
+
+-- Claims the key of a form after the outcome reuse. If its row is a draft, this request takes its place.
+CREATE FUNCTION @extschema@.idempotency_claim_over_draft(principal uuid, id uuid, action text, fingerprint bytea, ttl interval,
+  OUT claim @extschema@.idempotency_claim_result, OUT replaced_draft text)
+LANGUAGE plpgsql AS $$
+DECLARE
+  was_draft boolean;
+BEGIN
+  FOR tries IN 1..100 LOOP -- more than the requests of one form that run at the same time
+    SELECT * INTO was_draft, replaced_draft FROM @extschema@.idempotency_take_draft('@extschema@.idempotency_keys', principal, id, fingerprint);
+    -- Also without a draft: the first click of a double click may have replaced it just now.
+    claim := @extschema@.idempotency_claim(principal, id, action, fingerprint, ttl, NULL, true, id);
+    EXIT WHEN claim.outcome <> 'reuse' OR NOT was_draft;
+  END LOOP;
 END
 $$;
 
@@ -131,6 +156,10 @@ DECLARE
   action text;
   fingerprint bytea;
   older bytea[];
+  candidate bytea;
+  is_labelled boolean;
+  over_draft record;
+  replaced_draft text;
   claim @extschema@.idempotency_claim_result;
   opened text;
   ignored text;
@@ -142,7 +171,7 @@ BEGIN
     PERFORM @extschema@.idempotency_check_members('request', request, '{"user": "a string", "key": "a string", "action": "a string",
       "fingerprint": "a string", "location": "a string", "correlation_id": "a string", "tenant": "a string", "ttl": "a string", "step": "a string",
       "form_keys": "an array of strings", "older_fingerprints": "an array of strings", "create_principal": "true or false",
-      "guest": "true or false"}');
+      "guest": "true or false", "by_script": "true or false"}');
     form_key := @extschema@.idempotency_form_key(request -> 'form_keys');
     IF request -> 'guest' = 'true' THEN
       guest := coalesce(nullif(user_id, ''), @extschema@.idempotency_miss_member('request', 'user'));
@@ -180,29 +209,45 @@ BEGIN
     END IF;
   END IF;
 
-  LOOP
-    claim := @extschema@.idempotency_claim(principal, coalesce(step_key, key), action, fingerprint, (request ->> 'ttl')::interval, NULL, true, key);
-    EXIT WHEN claim.outcome = 'started';
-    IF claim.outcome <> 'reuse' OR older[1] IS NULL THEN
+  is_labelled := step_key IS NULL AND @extschema@.idempotency_could_be_step(key, given_key);
+  IF is_labelled THEN
+    action := '(header) ' || action;
+  END IF;
+
+  FOREACH candidate IN ARRAY fingerprint || older LOOP
+    claim := @extschema@.idempotency_claim(principal, coalesce(step_key, key), action, candidate, (request ->> 'ttl')::interval, NULL, true, key);
+    EXIT WHEN claim.outcome <> 'reuse';
+  END LOOP;
+  IF claim.outcome <> 'started' THEN
+    IF claim.outcome = 'reuse' AND form_key IS NOT NULL AND step_key IS NULL THEN
+      over_draft := @extschema@.idempotency_claim_over_draft(principal, key, action, fingerprint, (request ->> 'ttl')::interval);
+      claim := over_draft.claim;
+      replaced_draft := over_draft.replaced_draft;
+    END IF;
+    IF claim.outcome = 'replay' AND (is_labelled OR step_key IS NOT NULL) AND @extschema@.idempotency_is_of_other_kind(
+      '@extschema@.idempotency_keys', principal, coalesce(step_key, key), request ->> 'action', step_key IS NOT NULL)
+    THEN
+      claim.outcome := 'reuse';
+    END IF;
+    IF claim.outcome <> 'started' THEN
       RETURN @extschema@.idempotency_next_after(claim, request, previous, principal);
     END IF;
-    fingerprint := older[1];
-    older := older[2:];
-  END LOOP;
+  END IF;
   -- xid and created_at tell this claim from every other one.
   opened := format('{"principal_id": "%s", "key": "%s", "xid": "%s", "created_at": %s}', principal, key, pg_current_xact_id(), to_json(claim.created_at));
   IF request ?| '{location,step,form_keys}' OR claim.has_steps THEN
-    opened := opened::jsonb || @extschema@.idempotency_passed_on(request, step_key, form_key IS NOT NULL, claim.has_steps);
+    opened := opened::jsonb || @extschema@.idempotency_passed_on(request, step_key, form_key IS NOT NULL, claim.has_steps, replaced_draft);
   END IF;
   RETURN ('run', NULL, NULL, NULL, opened::json)::@extschema@.idempotency_next;
 END
 $$;
 
 -- The members that only some claims have. The end of a step needs most, since it binds the key of the request.
-CREATE FUNCTION @extschema@.idempotency_passed_on(request jsonb, step_key uuid, is_form boolean, has_steps boolean) RETURNS jsonb
-LANGUAGE plpgsql IMMUTABLE AS $$
+CREATE FUNCTION @extschema@.idempotency_passed_on(request jsonb, step_key uuid, is_form boolean, has_steps boolean, replaced_draft text)
+RETURNS jsonb LANGUAGE plpgsql IMMUTABLE AS $$
 DECLARE
-  members jsonb := jsonb_build_object('location', request -> 'location', 'is_form', nullif(is_form, false), 'has_steps', has_steps);
+  members jsonb := jsonb_build_object('location', request -> 'location', 'is_form', nullif(is_form, false), 'has_steps', has_steps,
+    'by_script', nullif(is_form AND request -> 'by_script' = 'true', false), 'replaced_draft', replaced_draft);
 BEGIN
   IF step_key IS NOT NULL THEN
     members := members || jsonb_build_object('step_key', step_key, 'action', request -> 'action', 'fingerprint', request -> 'fingerprint',
@@ -228,6 +273,9 @@ BEGIN
     RETURN NULL;
   END IF;
   claim := @extschema@.idempotency_claim(principal, id, given ->> 'action', fingerprint, (given ->> 'ttl')::interval, NULL, true, id);
+  IF claim.outcome = 'reuse' AND given ? 'is_form' THEN
+    claim := (@extschema@.idempotency_claim_over_draft(principal, id, given ->> 'action', fingerprint, (given ->> 'ttl')::interval)).claim;
+  END IF;
   IF claim.outcome <> 'started' THEN
     RETURN @extschema@.idempotency_response(claim, given ->> 'location', given ->> 'correlation_id');
   END IF;
@@ -293,6 +341,8 @@ DECLARE
   step text;
   refusal @extschema@.idempotency_http_response;
   ending @extschema@.idempotency_ending;
+  has_effect boolean;
+  concerns_drafts boolean;
   ignored text;
 BEGIN
   -- The usual response has only these two members, which one expression can check.
@@ -333,6 +383,13 @@ BEGIN
     IF refusal.status IS NOT NULL THEN
       RETURN @extschema@.idempotency_with_response('send', refusal);
     END IF;
+  ELSIF opened ? 'is_form' AND NOT opened ? 'has_steps' THEN
+    -- idempotency_end looks for the effect of a page or a redirect. That works only once, so it gets this answer if there is one.
+    IF opened ? 'replaced_draft' OR status < 300 AND NOT opened ? 'by_script' AND NOT @extschema@.idempotency_is_page(given) THEN
+      has_effect := response @> '{"has_effect": true}'
+        OR @extschema@.idempotency_has_run_command(principal, id) AND @extschema@.idempotency_may_have_written('@extschema@.idempotency_keys');
+    END IF;
+    concerns_drafts := has_effect IS NOT NULL OR status < 300 AND opened ? 'by_script';
   END IF;
 
   BEGIN
@@ -341,11 +398,15 @@ BEGIN
     NULL; -- it is binary
   END;
   ending := @extschema@.idempotency_end(principal, id, status, nullif(content, ''), CASE WHEN content IS NULL THEN body END, given, is_secret,
-    opened ? 'has_steps' OR response @> '{"has_effect": true}', resource_id, opened ->> 'location');
+    has_effect IS TRUE OR opened ? 'has_steps' OR response @> '{"has_effect": true}', resource_id, opened ->> 'location');
   IF NOT ending.stored THEN
     RETURN ('send', NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
   ELSIF is_secret AND given ? 'Location' THEN
     ending.headers := ending.headers::jsonb - 'Location';
+  END IF;
+  IF concerns_drafts THEN
+    PERFORM @extschema@.idempotency_end_form('@extschema@.idempotency_keys', principal, id, status, opened ? 'by_script', has_effect IS NOT FALSE,
+      opened ->> 'replaced_draft');
   END IF;
   -- A write that follows would commit although the response does not know of it. The end of the savepoint lifts this, so deferred triggers
   -- can still write. Without a savepoint they could not.
@@ -376,5 +437,5 @@ $$;
 GRANT EXECUTE ON FUNCTION @extschema@.idempotency_check_members, @extschema@.idempotency_refuse_member, @extschema@.idempotency_miss_member,
   @extschema@.idempotency_fingerprint_of, @extschema@.idempotency_with_response, @extschema@.idempotency_form_key, @extschema@.idempotency_next_after,
   @extschema@.idempotency_open, @extschema@.idempotency_passed_on, @extschema@.idempotency_bind_request, @extschema@.idempotency_after_error,
-  @extschema@.idempotency_close, @extschema@.idempotency_check_close TO PUBLIC;
+  @extschema@.idempotency_claim_over_draft, @extschema@.idempotency_close, @extschema@.idempotency_check_close TO PUBLIC;
 REVOKE ALL ON FUNCTION @extschema@.idempotency_add_own_principal FROM PUBLIC;

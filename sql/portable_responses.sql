@@ -21,7 +21,8 @@ BEGIN
         CASE @extschema@.idempotency_setting('key_format') WHEN 'uuidv7' THEN 'one UUID of version 7' WHEN 'uuid' THEN 'one UUID' ELSE '1 to 255 visible characters' END);
       errors := json_build_array(row_to_json(e)) FROM (SELECT '#header/Idempotency-Key' AS pointer, CASE key WHEN '' THEN 'required' ELSE 'invalid_format' END AS code, detail) AS e;
       IF @extschema@.idempotency_key_of_header(key, 'text') IS NOT NULL THEN
-        hint := 'To accept such keys, run: SELECT idempotency_configure(''key_format'', ''text''); Then let the service reconnect.';
+        hint := format('To accept such keys, run: SELECT %s.idempotency_configure(%L, %L); Then let the service reconnect.',
+          '@extschema@', 'key_format', CASE WHEN @extschema@.idempotency_key_of_header(key, 'uuid') IS NULL THEN 'text' ELSE 'uuid' END);
       END IF;
     WHEN 'clock_ahead' THEN
       status := 400;

@@ -30,6 +30,7 @@ check doctor       1200  tests/tools/doctor/run.sh
 check portable_http 600  tests/conformance/run.sh portable
 check python        900  tests/conformance/run.sh python
 check upgrade       600  tests/operations/upgrade/run.sh
+check upgrade.dependents 300 tests/operations/upgrade/dependents.sh
 check stage         600  tests/conformance/stage/run.sh
 check libpqxx       900  tests/libpqxx/run.sh
 check across        600  tests/conformance/across/run.sh
@@ -52,6 +53,7 @@ check protocol      600  tests/conformance/protocol/run.sh
 check random        300  tests/regress/run.sh random
 check schema        300  tests/regress/run.sh schema
 check installation  600  tests/operations/installation.sh
+check installation.owner 300 tests/operations/schema_owner.sh
 check statements    300  tests/regress/run.sh statements
 check partitioned   300  tests/regress/run.sh partitioned
 check conformance.adapters 600 tests/conformance/run.sh adapters

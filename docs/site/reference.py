@@ -19,7 +19,10 @@ TASKS = {
     "Clean up and monitor": "cleanup schedule_cleanup stats",
 }
 OLDER = "begin_request end_request end_with_headers"
-INTERNAL = "add_principal adds_as_owner install_grants install_roles install_tables install_warnings may_have_written own_principals"
+INTERNAL = (
+    "add_principal adds_as_owner end_form install_grants install_roles install_tables"
+    " install_warnings is_of_other_kind may_have_written own_principals take_draft"
+)
 
 
 def rows(conninfo, query):

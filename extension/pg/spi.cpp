@@ -18,9 +18,9 @@ struct Arrays {
         }
     }
 
-    std::array<Oid, 6> types{};
-    std::array<Datum, 6> values{};
-    std::array<char, 6> nulls{};
+    std::array<Oid, 7> types{};
+    std::array<Datum, 7> values{};
+    std::array<char, 7> nulls{};
     int count = 0;
 };
 

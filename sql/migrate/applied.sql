@@ -16,7 +16,9 @@ SELECT ARRAY(
     -- Without the keys, principals count only while they are ours to drop: the application has
     -- neither made nor extended the table.
     (1, keys IS NOT NULL
-      OR obj_description(principals, 'pg_class') LIKE 'Who sends requests; idempotency keys %'
+      OR (obj_description(principals, 'pg_class') LIKE 'Who sends requests; idempotency keys %'
+        OR EXISTS (
+          SELECT FROM pg_constraint WHERE conrelid = principals AND conname = 'made_by_pg_idempotency'))
       AND NOT EXISTS (
         SELECT FROM pg_attribute WHERE attrelid = principals AND attnum > 1 AND NOT attisdropped)),
     (2, keys IS NOT NULL),

@@ -11,10 +11,12 @@ DECLARE
   is_guarded boolean := row_security_active(keys) OR EXISTS (
     SELECT FROM pg_trigger
     WHERE tgrelid = keys AND NOT tgisinternal AND tgname <> 'idempotency_check_completed');
+  -- A default or a check of another owner must not run with the privileges of the caller.
+  is_trusted boolean := (SELECT pg_has_role(relowner, CURRENT_USER, 'MEMBER') FROM pg_class WHERE oid = keys);
 BEGIN
   EXECUTE format('SELECT count(%s.idempotency_setting(name)) FROM unnest($1) AS name', home)
   USING '{key_ttl, key_format, wait_timeout, response_limit, reuse_status, error_url}'::text[];
-  IF is_guarded OR NOT has_table_privilege(keys, 'INSERT') THEN
+  IF is_guarded OR NOT is_trusted OR NOT has_table_privilege(keys, 'INSERT') THEN
     RETURN;
   END IF;
 

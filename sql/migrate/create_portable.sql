@@ -1,4 +1,4 @@
--- Creates the SQL-only edition, lists its objects, and gives them to the owner of the table.
+-- Creates or replaces the SQL-only edition, lists its objects, and gives them to the owner of the table.
 --
 --   portable        its SQL
 --   portable_hash   tells one version of that from another
@@ -6,9 +6,13 @@ DO $$
 DECLARE
   home text := current_setting('idempotency_migrate.home');
   settings regclass := to_regclass(home || '.idempotency_settings');
-  new_objects text := format(
-    'SELECT * FROM (%s) AS catalog WHERE oid NOT IN (SELECT (json_array_elements($2) ->> %L)::oid)',
-    current_setting('idempotency_migrate.catalog'), 'oid');
+  -- These two queries get the schema as $1, and the objects from before as $2.
+  strangers text := 'SELECT oid, xmin, object
+    FROM json_to_recordset($2) AS before (oid oid, xmin text, object text, is_ours boolean)
+    WHERE NOT is_ours';
+  our_objects text := format('SELECT * FROM (%s) AS catalog WHERE oid NOT IN (SELECT oid FROM (%s) AS s)',
+    current_setting('idempotency_migrate.catalog'), strangers);
+  overwritten text;
   before json := current_setting('idempotency_migrate.before');
   messages text := current_setting('client_min_messages');
   detail text;
@@ -36,6 +40,13 @@ BEGIN
     SET LOCAL client_min_messages = warning;
     EXECUTE replace(current_setting('idempotency_migrate.portable'), '@' || 'extschema@', home);
     PERFORM set_config('client_min_messages', messages, true);
+    EXECUTE format('SELECT s.object FROM (%s) AS s JOIN (%s) AS catalog USING (oid) WHERE s.xmin <> catalog.xmin',
+      strangers, current_setting('idempotency_migrate.catalog'))
+    INTO overwritten
+    USING home, before;
+    IF overwritten IS NOT NULL THEN
+      RAISE duplicate_object USING MESSAGE = format('%s is not an object of pg_idempotency', overwritten);
+    END IF;
   EXCEPTION WHEN OTHERS THEN
     -- The context of the first error would be all of that SQL.
     GET STACKED DIAGNOSTICS detail = PG_EXCEPTION_DETAIL, hint = PG_EXCEPTION_HINT;
@@ -44,11 +55,12 @@ BEGIN
       HINT = coalesce(nullif(hint, ''), 'Use a schema that you own, and in which the application '
         'has no such name: migrations/migrate portable --schema idempotency');
   END;
+  -- The functions have the name of the schema in their text, so a new name needs an update too.
   EXECUTE format('COMMENT ON FUNCTION %s.idempotency_version() IS %L',
-    home, current_setting('idempotency_migrate.portable_hash'));
+    home, current_setting('idempotency_migrate.portable_hash') || ' in ' || home);
 
   -- The list is a function, so that it is also in a dump without data or comments.
-  EXECUTE format('SELECT string_agg(signature, $3 ORDER BY signature) FROM (%s) AS o', new_objects)
+  EXECUTE format('SELECT string_agg(signature, $3 ORDER BY signature) FROM (%s) AS o', our_objects)
   INTO list
   USING home, before, E'\n';
   EXECUTE format('CREATE FUNCTION %s.idempotency_objects() RETURNS text '
@@ -61,7 +73,7 @@ BEGIN
   -- The cleanup has the privileges of its owner. Somebody else may be running this update.
   SELECT relowner INTO owner FROM pg_class WHERE oid = to_regclass(home || '.idempotency_keys');
   BEGIN
-    FOR made IN EXECUTE new_objects || ' AND owner <> $3' USING home, before, owner LOOP
+    FOR made IN EXECUTE our_objects || ' AND owner <> $3' USING home, before, owner LOOP
       EXECUTE format('ALTER %s %s OWNER TO %s', made.kind, made.object, owner);
     END LOOP;
     EXECUTE format('ALTER TABLE %s.idempotency_settings OWNER TO %s', home, owner);

@@ -1,15 +1,25 @@
--- Removes the functions of either edition. The keys and the settings stay.
+-- Removes the functions of either edition. The keys and the settings stay. An update of the SQL-only
+-- installation removes only inner functions, whose arguments and results can differ in each version.
 DO $$
 DECLARE
   keys regclass := to_regclass(current_setting('idempotency_migrate.home') || '.idempotency_keys');
   installed text := current_setting('idempotency_migrate.installed');
+  is_update boolean := installed = 'portable'
+    AND current_setting('idempotency_migrate.edition', true) IS NOT DISTINCT FROM 'portable';
+  -- Programs use these, so they are replaced in place. Each name lacks its prefix idempotency_.
+  released text[] := '{begin, begin_request, cleanup, close, complete, configure, end_request,
+    end_with_headers, find_request, fingerprint, install, key, key_of_header, open, save_final,
+    schedule_cleanup, setting, stats, version, waiting,
+    begin_result, claim_result, end_result, ending, http_response, next}';
+  before json := current_setting('idempotency_migrate.before');
   statement text;
+  dependents text;
 BEGIN
   IF installed = 'none' OR NOT current_setting('idempotency_migrate.replace')::boolean THEN
     RETURN;
   END IF;
 
-  -- Requests wait from here on. Those that have begun with the old functions run again.
+  -- Requests wait from here on. After a switch, those that have begun with the old functions run again.
   IF keys IS NOT NULL THEN
     EXECUTE format('LOCK TABLE %s IN ACCESS EXCLUSIVE MODE', keys);
   END IF;
@@ -18,17 +28,43 @@ BEGIN
     RETURN;
   END IF;
 
-  -- Without CASCADE: a view of the application that calls a function must not vanish. One
-  -- statement can drop objects that depend on each other, except for triggers.
+  IF is_update THEN
+    FOR statement IN
+      SELECT format('DROP %s %s', kind, object)
+      FROM json_to_recordset(before)
+        AS before (oid oid, kind text, name text, object text, signature text, owner oid, is_ours boolean)
+      WHERE is_ours
+      AND (substr(name, length('idempotency_') + 1) <> ALL (released)
+        OR signature = 'idempotency_key_of_header(text)' -- an inner function of 1.0
+        OR NOT pg_has_role(owner, 'USAGE')) -- the owner of the schema may only drop it
+      ORDER BY array_position('{TRIGGER, VIEW, ROUTINE, TYPE}', kind), oid DESC
+    LOOP
+      BEGIN
+        EXECUTE statement;
+      EXCEPTION WHEN dependent_objects_still_exist THEN
+        NULL; -- so it is replaced in place too
+      END;
+    END LOOP;
+    RETURN;
+  END IF;
+
+  -- One statement can drop objects that depend on each other, except for triggers.
   FOR statement IN
     SELECT format('DROP %s %s', kind, string_agg(object, ', '))
-    FROM json_to_recordset(current_setting('idempotency_migrate.before')::json)
-      AS before (kind text, object text, is_ours boolean)
+    FROM json_to_recordset(before) AS before (kind text, object text, is_ours boolean)
     WHERE is_ours
     GROUP BY kind, CASE kind WHEN 'TRIGGER' THEN object END
     ORDER BY array_position('{TRIGGER, VIEW, ROUTINE, TYPE}', kind)
   LOOP
     EXECUTE statement;
   END LOOP;
+EXCEPTION WHEN dependent_objects_still_exist THEN
+  -- The hint of the server would remove a policy or a view of the application.
+  GET STACKED DIAGNOSTICS dependents = PG_EXCEPTION_DETAIL;
+  RAISE dependent_objects_still_exist USING
+    MESSAGE = 'the functions of pg_idempotency cannot be dropped, because other objects depend on them',
+    DETAIL = dependents,
+    HINT = 'Stop your services, save the definitions of these objects, and drop them. '
+      'After a switch, create them again before your services start.';
 END
 $$;

@@ -36,7 +36,8 @@ BEGIN
     SELECT 4, 'none', relnamespace
     FROM pg_class
     WHERE relname = 'principals' AND new_schema = ''
-    AND obj_description(oid, 'pg_class') LIKE 'Who sends requests; idempotency keys %'
+    AND (obj_description(oid, 'pg_class') LIKE 'Who sends requests; idempotency keys %'
+      OR oid IN (SELECT conrelid FROM pg_constraint WHERE conname = 'made_by_pg_idempotency'))
   ) AS found (rank, edition, schema)
   JOIN pg_namespace AS n ON n.oid = schema
   ORDER BY rank, array_position(new_schema::name || visible, nspname), nspname

@@ -7,6 +7,10 @@ DECLARE
   pair record;
   item record;
 BEGIN
+  IF NOT current_setting('idempotency_migrate.replace')::boolean THEN
+    RETURN;
+  END IF;
+
   -- The name is the same in every version and edition, even where the arguments differ.
   FOR pair IN EXECUTE format($query$
     WITH before AS (
@@ -19,7 +23,7 @@ BEGIN
       (SELECT oid FROM pg_roles WHERE oid = old.owner AND rolsuper) AS old_superuser
     FROM (%s) AS new
     JOIN before AS old ON old.name = new.name AND old.is_ours AND old.acl IS NOT NULL
-    WHERE new.acl IS NOT NULL AND new.oid NOT IN (SELECT oid FROM before)
+    WHERE new.acl IS NOT NULL AND new.oid NOT IN (SELECT oid FROM before WHERE NOT is_ours)
     ORDER BY new.oid, old.signature = new.signature DESC
     $query$, current_setting('idempotency_migrate.catalog'))
     USING current_setting('idempotency_migrate.home'),

@@ -1,31 +1,32 @@
 -- Finds the functions, types, views and triggers that are ours, with their owners and privileges.
 -- An application may have others whose names begin with idempotency_ too.
 --
---   catalog   a query for all such objects in the schema $1
+--   catalog   a query for all such objects in the schema $1; xmin changes with their definition
 --   before    its rows as JSON, each with is_ours
 --   lost      whether an object of the SQL-only edition is missing
 SET LOCAL idempotency_migrate.catalog = $$
-  SELECT oid, kind, name, object, replace(object, $1 || '.', '') AS signature, owner, acl
+  SELECT oid, xmin::text, kind, name, object, replace(object, $1 || '.', '') AS signature,
+    owner, acl
   FROM (
-    SELECT oid, 'ROUTINE', proname, oid::regprocedure::text, proowner,
+    SELECT oid, xmin, 'ROUTINE', proname, oid::regprocedure::text, proowner,
       coalesce(proacl, acldefault('f', proowner)), pronamespace
     FROM pg_proc
     UNION ALL
-    SELECT oid, 'VIEW', relname, oid::regclass::text, relowner,
+    SELECT oid, xmin, 'VIEW', relname, oid::regclass::text, relowner,
       coalesce(relacl, acldefault('r', relowner)), relnamespace
     FROM pg_class
     WHERE relkind = 'v'
     UNION ALL
-    SELECT t.oid, 'TYPE', typname, t.oid::regtype::text, typowner, NULL, typnamespace
+    SELECT t.oid, t.xmin, 'TYPE', typname, t.oid::regtype::text, typowner, NULL, typnamespace
     FROM pg_type AS t
     LEFT JOIN pg_class AS c ON c.oid = typrelid
     WHERE coalesce(relkind, 'c') = 'c'
     UNION ALL
-    SELECT t.oid, 'TRIGGER', tgname, format('%I ON %s', tgname, tgrelid::regclass), NULL, NULL,
-      relnamespace
+    SELECT t.oid, t.xmin, 'TRIGGER', tgname, format('%I ON %s', tgname, tgrelid::regclass), NULL,
+      NULL, relnamespace
     FROM pg_trigger AS t
     JOIN pg_class AS c ON c.oid = tgrelid
-  ) AS objects (oid, kind, name, object, owner, acl, schema)
+  ) AS objects (oid, xmin, kind, name, object, owner, acl, schema)
   WHERE schema = to_regnamespace($1) AND name LIKE 'idempotency\_%'
 $$;
 

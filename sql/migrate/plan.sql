@@ -56,7 +56,7 @@ BEGIN
   ELSE
     is_current := NOT current_setting('idempotency_migrate.lost')::boolean
       AND obj_description(to_regprocedure(home || '.idempotency_version()'), 'pg_proc')
-        IS NOT DISTINCT FROM current_setting('idempotency_migrate.portable_hash')
+        IS NOT DISTINCT FROM current_setting('idempotency_migrate.portable_hash') || ' in ' || home
       -- The cleanup has to belong to the owner of the table, if the caller can change that.
       AND NOT EXISTS (
         SELECT FROM pg_proc AS p, pg_class AS c

@@ -70,10 +70,13 @@ test_that an_installation_by_goose_stays_in_its_history history_is '0 1 2 3 4 -4
 uninstall
 test_that goose_can_begin_again_after_migrate_down history_is '0 1 2 3 4 -4 -3 3 -3 -2 -1'
 sql "$database" "$(sed -s '/+goose Down/,$d' migrations/*.sql)"
+test_that install_adds_only_the_constraint_to_the_migrations \
+  is 'added the constraint made_by_pg_idempotency to public.principals' "$database" \
+  "SELECT change FROM idempotency_install() AS change WHERE change NOT LIKE 'granted %'"
 
 # Without a checkout.
 next_database 'CREATE EXTENSION pg_idempotency'
-test_that without_tables_the_hint_names_the_function refuses 'SELECT idempotency_install();' \
+test_that without_tables_the_hint_names_the_function refuses 'SELECT public.idempotency_install();' \
   "$database" "SELECT idempotency_begin($request)"
 test_that install_says_what_it_does ends_with 0 '^created the table public.idempotency_keys$' \
   sql "$database" 'SELECT idempotency_install()'
@@ -131,6 +134,21 @@ test_that nor_into_principals_that_were_extended opens_for_a_new_user send
 uninstall
 test_that down_keeps_principals_that_were_extended is 0 "$database" 'SELECT count(*) FROM principals'
 
+# Comments can change, and a dump can lack them.
+for edition in extension portable; do
+  next_database
+  given "$edition"
+  sql "$database" "COMMENT ON TABLE principals IS 'No personal data.'"
+  test_that "$edition: principals are ours with another comment" opens_for_a_new_user commit_and_again
+  pg_dump --no-comments "$database" >"$work/dump.sql"
+  next_database "\\i $work/dump.sql"
+  test_that "$edition: and after a dump without comments" opens_for_a_new_user commit_and_again
+done
+sql "$database" 'ALTER TABLE principals DROP CONSTRAINT made_by_pg_idempotency' # as 1.3 left them
+test_that principals_that_lost_their_comment_get_a_warning ends_with 0 'new users get a 401' migrate up
+sql "$database" "$(grep -o 'ALTER TABLE [^;]*;' "$work/said")"
+test_that its_hint_lets_new_users_in opens_for_a_new_user commit_and_again
+
 next_database 'CREATE TABLE principals (id serial PRIMARY KEY)'
 test_that principals_that_do_not_fit_get_a_warning ends_with 0 'has no foreign key' run_script
 test_that keys_work_beside_them is replay "$database" 'SET ROLE idempotency_app' \
@@ -178,6 +196,12 @@ test_that down_removes_all_of_ours_and_nothing_else is 'idempotency_after idempo
   FROM (SELECT proname FROM pg_proc UNION ALL SELECT typname FROM pg_type) AS objects (name)
   WHERE name LIKE 'idempotency%' AND name NOT IN ('idempotency_keys', 'idempotency_settings')"
 
+for object in "FUNCTION idempotency_version() RETURNS text RETURN 'ours'" 'TYPE idempotency_next AS (id integer)'; do
+  next_database "CREATE $object"
+  test_that "an installation takes no object of the application: $object" \
+    ends_with 1 'portable --schema idempotency' migrate portable
+done
+
 # Default privileges.
 next_database 'CREATE ROLE api' 'ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT ALL ON TABLES TO api'
 test_that default_privileges_get_a_warning \
@@ -185,7 +209,27 @@ test_that default_privileges_get_a_warning \
 sql "$database" "$(grep -o 'REVOKE .*' "$work/said")"
 test_that its_hint_ends_the_warning finds_nothing run_script
 
+readable_partitions() { # ROLE
+  sql "$database" "SELECT count(*) FILTER (WHERE has_table_privilege('$1', relid, 'SELECT')) || ' of ' || count(*)
+    FROM pg_partition_tree('idempotency_keys') WHERE isleaf"
+}
+next_database 'CREATE ROLE backup' 'ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO api, backup'
+given up
+test_that the_warning_names_partitions \
+  ends_with 0 'give api access to .*idempotency_keys_default' migrate up migrations/partitioned
+sql "$database" "$(grep -o 'REVOKE .* FROM api;' "$work/said")" \
+  "SET idempotency.partition_interval = '7d'" 'CALL idempotency_cleanup()'
+test_that new_partitions_do_not_open_the_responses_again ends_with 0 '^0 of [3-9]$' readable_partitions api
+test_that a_role_that_may_read_the_table_can_dump_them ends_with 0 '^\([3-9]\) of \1$' readable_partitions backup
+
 # A schema of our own.
+hint_makes_it_a_key() { # KEY FORMAT
+  local hint
+  hint=$(sql "$database" "SELECT substring(body::json ->> 'hint' FROM 'SELECT [^;]*;')
+    FROM \"Key store\".idempotency_find_request($principal, '$1')")
+  sql "$database" "$hint" && is "$2|t" "$database" \
+    "SELECT \"Key store\".idempotency_setting('key_format'), \"Key store\".idempotency_key_of_header('$1') IS NOT NULL"
+}
 for edition in extension portable; do
   next_database
   given "$edition" --schema 'Key store'
@@ -193,6 +237,10 @@ for edition in extension portable; do
   test_that "$edition: public stays empty" is 0 "$database" \
     "SELECT count(*) FROM pg_depend WHERE refobjid = 'public'::regnamespace"
   test_that "$edition: a dump of it has the keys" restores_and_replays '"Key store"'
+  test_that "$edition: the hint for a UUIDv4 works" hint_makes_it_a_key 11111111-1111-4111-8111-111111111111 uuid
+  test_that "$edition: the hint for another key works" hint_makes_it_a_key order-7 text
+  test_that "$edition: the hint for a wrong setting names the schema" refuses 'SELECT "Key store".idempotency_configure(' \
+    "$database" "SET idempotency.key_ttl = 'long'" "SELECT \"Key store\".idempotency_setting('key_ttl')"
 done
 test_that a_second_installation_is_refused ends_with 1 'is in the schema Key store' migrate up --schema other
 run_script
@@ -207,6 +255,17 @@ given down migrations/partitioned
 uninstall
 test_that down_empties_the_schema is 0 "$database" \
   "SELECT count(*) FROM pg_class WHERE relnamespace = '\"Key store\"'::regnamespace AND relname !~ 'settings'"
+
+next_database
+given extension --schema before
+sql "$database" 'ALTER SCHEMA before RENAME TO after'
+test_that the_extension_works_in_a_renamed_schema stores after
+next_database
+given portable --schema before
+sql "$database" 'ALTER SCHEMA before RENAME TO after'
+test_that up_repairs_the_sql_only_installation_in_a_renamed_schema ends_with 0 '^replaced the functions' migrate up
+test_that it_works_there stores after
+test_that it_finds_requests_there is 401 "$database" "SELECT status FROM after.idempotency_find_request(gen_random_uuid(), $principal)"
 
 next_database 'CREATE SCHEMA extensions' 'CREATE EXTENSION pg_idempotency SCHEMA extensions'
 given up

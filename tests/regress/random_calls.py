@@ -86,7 +86,9 @@ class Database:
             return ("error", rows)
         *row, claim = rows[0]
         self.claim = claim or self.claim
-        return (*row, claim and {**claim, "xid": None, "created_at": None})
+        # These members have the time or the transaction.
+        varying = {"xid", "created_at", "replaced_draft"}
+        return (*row, claim and {name: name in varying or value for name, value in claim.items()})
 
     def close(self, response: Facts, body: bytes | None) -> Row:
         values = json.dumps(self.claim), json.dumps(response), body
@@ -130,6 +132,9 @@ class Generator(random.Random):
         }
         usual = {"step": self.choice(["reserve", "charge"]), "location": "/orders/{resource_id}"}
         needed = {"user": PRINCIPAL, "key": key, "action": "a", "fingerprint": self.fingerprint()}
+        form = {"form_keys": [key], "by_script": self.random() < 0.7}
+        if self.random() < 0.3:
+            needed |= {**form, "fingerprint": self.choice("abc") * 64}
         return self.spoiled({**needed, **self.some(options, 0.07), **self.some(usual, 0.25)})
 
     def headers(self) -> Facts:

@@ -44,7 +44,8 @@ BEGIN
     SELECT 4, 'none', relnamespace
     FROM pg_class
     WHERE relname = 'principals' AND new_schema = ''
-    AND obj_description(oid, 'pg_class') LIKE 'Who sends requests; idempotency keys %'
+    AND (obj_description(oid, 'pg_class') LIKE 'Who sends requests; idempotency keys %'
+      OR oid IN (SELECT conrelid FROM pg_constraint WHERE conname = 'made_by_pg_idempotency'))
   ) AS found (rank, edition, schema)
   JOIN pg_namespace AS n ON n.oid = schema
   ORDER BY rank, array_position(new_schema::name || visible, nspname), nspname
@@ -58,12 +59,12 @@ END
 $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
-SET LOCAL idempotency_migrate.portable_hash = '3b3e2b38ef6440c56b13c0fecc4d624b8d3467cd27870b048313bf78d7b2b74d';
+SET LOCAL idempotency_migrate.portable_hash = '1102d939574c22bc94d2c603592fecc69f643a1dbf719de1cb47b0407d5ba32c';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both editions
 -- have these functions. The tables are no members of the extension, so dumps have their rows.
 
-CREATE FUNCTION @extschema@.idempotency_install_tables(home regnamespace)
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_tables(home regnamespace)
 RETURNS SETOF text
 LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -71,8 +72,25 @@ AS $$
 DECLARE
   keys text := home || '.idempotency_keys';
   principals text := home || '.principals';
+  add_constraint text := format(
+    'ALTER TABLE %s ADD CONSTRAINT made_by_pg_idempotency CHECK (true) NOT VALID', principals);
   missing text;
 BEGIN
+  -- The comment of the migration says that the table is ours. A constraint says the same, and it
+  -- outlives another comment and a dump without comments.
+  IF obj_description(to_regclass(principals), 'pg_class') LIKE 'Who sends requests; idempotency keys %'
+    AND NOT EXISTS (
+      SELECT FROM pg_constraint
+      WHERE conrelid = to_regclass(principals) AND conname = 'made_by_pg_idempotency')
+  THEN
+    BEGIN
+      EXECUTE add_constraint;
+      RETURN NEXT 'added the constraint made_by_pg_idempotency to ' || principals;
+    EXCEPTION WHEN insufficient_privilege THEN
+      NULL; -- the comment still counts
+    END;
+  END IF;
+
   IF to_regclass(keys) IS NOT NULL THEN
     SELECT string_agg(name, ', ') INTO missing
     FROM unnest('{principal_id, key, action, request_sha256, state, response_status, response_body,
@@ -89,11 +107,12 @@ BEGIN
     RETURN;
   END IF;
 
-  -- The comments are those of the migrations. They mark the tables as ours.
+  -- The comments are those of the migrations.
   IF to_regclass(principals) IS NULL THEN
     EXECUTE format('CREATE TABLE %s (id uuid PRIMARY KEY)', principals);
     EXECUTE format('COMMENT ON TABLE %s IS %L', principals,
       'Who sends requests; idempotency keys are valid per principal.');
+    EXECUTE add_constraint;
     RETURN NEXT 'created the table ' || principals;
   END IF;
 
@@ -140,7 +159,7 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_install_tables IS
 'Part of idempotency_install: creates the tables that are missing.';
 
-CREATE FUNCTION @extschema@.idempotency_install_roles()
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_roles()
 RETURNS SETOF text
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -167,7 +186,7 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_install_roles IS
 'Part of idempotency_install: creates the roles that are missing.';
 
-CREATE FUNCTION @extschema@.idempotency_install_grants(home regnamespace)
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_grants(home regnamespace)
 RETURNS SETOF text
 LANGUAGE sql STABLE STRICT PARALLEL SAFE
 SET search_path = pg_catalog, pg_temp
@@ -212,14 +231,31 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_install_grants IS
 'Part of idempotency_install: lists the privileges that idempotency_app and idempotency_worker lack.';
 
-CREATE FUNCTION @extschema@.idempotency_install_warnings(home regnamespace)
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_warnings(home regnamespace)
 RETURNS void
 LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
+  keys regclass := to_regclass(home || '.idempotency_keys');
+  principals regclass := to_regclass(home || '.principals');
+  own_principals regclass;
   stranger record;
 BEGIN
+  EXECUTE format('SELECT %s.idempotency_own_principals()', home) INTO own_principals;
+
+  -- It looks like our table. It may have lost its comment before it got the constraint.
+  IF own_principals IS NULL
+    AND NOT has_table_privilege(to_regrole('idempotency_app'), principals, 'INSERT')
+    AND EXISTS (SELECT FROM pg_constraint WHERE conrelid = keys AND confrelid = principals)
+    AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = principals AND attnum > 1 AND NOT attisdropped)
+  THEN
+    RAISE WARNING 'new users get a 401 until they have a row in %', principals
+      USING DETAIL = 'Nothing says that pg_idempotency has created this table.',
+      HINT = format('If it has, run: ALTER TABLE %s ADD CONSTRAINT made_by_pg_idempotency '
+        'CHECK (true) NOT VALID;', principals);
+  END IF;
+
   -- Services may depend on such privileges, so this takes none away.
   FOR stranger IN
     SELECT coalesce(nullif(held.grantee, 0)::regrole::text, 'PUBLIC') AS name,
@@ -229,9 +265,9 @@ BEGIN
     JOIN pg_default_acl AS d ON d.defaclobjtype = 'r' AND d.defaclnamespace IN (0, home)
     JOIN aclexplode(d.defaclacl) AS given USING (grantee, privilege_type)
     WHERE c.relnamespace = home
-    AND (c.relname = 'idempotency_keys'
+    AND (coalesce(pg_partition_root(c.oid), c.oid) = keys
       OR c.relname = 'idempotency_settings' AND privilege_type <> 'SELECT'
-      OR obj_description(c.oid, 'pg_class') LIKE 'Who sends requests; idempotency keys %')
+      OR c.oid = own_principals)
     AND NOT c.relrowsecurity
     AND held.grantee <> c.relowner
     AND NOT EXISTS (
@@ -249,9 +285,9 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_install_warnings IS
-'Part of idempotency_install: warns if default privileges have opened the tables to other roles.';
+'Part of idempotency_install: warns if default privileges have opened the tables to other roles, or if new users cannot be added.';
 
-CREATE FUNCTION @extschema@.idempotency_install()
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_install()
 RETURNS SETOF text
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -311,7 +347,10 @@ TO PUBLIC;
 SELECT @extschema@.idempotency_install_tables('@extschema@');
 -- The functions of pg_idempotency in PL/pgSQL, for servers on which nobody can install an extension. They have the same names, arguments and results,
 -- and use the same table. `migrations/migrate portable` installs them, as the owner of the database. docs/operating.md lists the differences.
--- This file has the keys and the settings. The files portable_*.sql and shared.sql have the rest.
+-- This file has the keys and the settings. The files portable_*.sql, shared.sql and labels.sql have the rest.
+--
+-- The owner of the schema can rename it, and replace anything in it. So a function with SECURITY DEFINER calls none of ours, and touches a table only if
+-- that table's owner has the privileges of the function anyway. Even a read can run code of that owner.
 
 DO $$
 BEGIN
@@ -324,7 +363,7 @@ $$;
 
 -- Keys.
 
-CREATE FUNCTION @extschema@.idempotency_require(argument text, value text) RETURNS void LANGUAGE plpgsql IMMUTABLE AS $$
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_require(argument text, value text) RETURNS void LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
   IF value IS NULL THEN
     RAISE null_value_not_allowed USING MESSAGE = argument || ' must not be null', DETAIL = format('The function needs a value for the argument "%s".', argument),
@@ -334,20 +373,20 @@ END
 $$;
 
 -- Whether a text is a UUID in its usual form. A regular expression would take longer.
-CREATE FUNCTION @extschema@.idempotency_is_uuid(value text) RETURNS boolean LANGUAGE sql STABLE
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_is_uuid(value text) RETURNS boolean LANGUAGE sql STABLE
 RETURN value LIKE '________-____-____-____-____________' AND value NOT LIKE '%-%-%-%-%-%'
   AND pg_catalog.btrim(pg_catalog.convert_to(value, 'UTF8'), '0123456789abcdef-ABCDEF') = '';
 
 -- Settings.
 
-CREATE FUNCTION @extschema@.idempotency_version() RETURNS text LANGUAGE sql STABLE AS $$SELECT '1.4'$$;
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_version() RETURNS text LANGUAGE sql STABLE AS $$SELECT '1.4'$$;
 
 -- Only a superuser can store settings that PostgreSQL does not know with ALTER DATABASE.
 CREATE TABLE IF NOT EXISTS @extschema@.idempotency_settings (name text PRIMARY KEY, value text NOT NULL);
 GRANT SELECT ON @extschema@.idempotency_settings TO PUBLIC;
 
 -- The value of a setting. The first call in a session takes it from the table, or from the defaults, and keeps it for the session.
-CREATE FUNCTION @extschema@.idempotency_read_setting(name text) RETURNS text LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_read_setting(name text) RETURNS text LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
   setting text := 'idempotency.' || name;
   defaults jsonb := '{"key_ttl": "1d", "key_format": "uuidv7", "wait_timeout": "10s", "cleanup_interval": "5min", "cleanup_batch_size": "1000", "response_limit": "64MB",
@@ -391,21 +430,22 @@ BEGIN
         WHEN 'reuse_status' THEN '422 or 409' WHEN 'error_url' THEN 'a URL, such as https://example.com/errors#{code}'
         WHEN 'jsonb_limit' THEN 'off, or a size below 2 GB, such as 8kB' WHEN 'refuse_late_retries' THEN 'on or off'
         WHEN 'response_limit' THEN 'a size below 2 GB, such as 64MB' WHEN 'cleanup_interval' THEN 'a duration of at most one day' ELSE 'a duration, such as 36 hours' END),
-      HINT = format('Set it to another value where you have set this one, for example: SELECT idempotency_configure(%L, %L);', name, defaults ->> name);
+      HINT = format('Set it to another value where you have set this one, for example: SELECT %s.idempotency_configure(%L, %L);',
+        '@extschema@', name, defaults ->> name);
   END IF;
   RETURN set_config('idempotency_valid.' || name, value, false);
 END
 $$;
 
 -- A value that this session has found valid is not read again. The planner puts this expression in the place of each call.
-CREATE FUNCTION @extschema@.idempotency_setting(name text) RETURNS text LANGUAGE sql
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_setting(name text) RETURNS text LANGUAGE sql
 RETURN CASE
   WHEN pg_catalog.current_setting('idempotency.' || name, true) = nullif(pg_catalog.current_setting('idempotency_valid.' || name, true), '')
   THEN pg_catalog.current_setting('idempotency.' || name)
   ELSE @extschema@.idempotency_read_setting(name)
 END;
 
-CREATE FUNCTION @extschema@.idempotency_configure(name text, value text) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_configure(name text, value text) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 #variable_conflict use_variable
 BEGIN
   PERFORM @extschema@.idempotency_require('name', name);
@@ -422,19 +462,34 @@ BEGIN
 END
 $$;
 
--- PL/pgSQL cannot have an argument and a result of the same name, but a row can have such a column.
-CREATE TYPE @extschema@.idempotency_begin_result AS (outcome text, response_status smallint, response_body jsonb, resource_id uuid, expires_at timestamptz);
-CREATE TYPE @extschema@.idempotency_end_result AS (stored boolean, headers json, body text);
-
--- The results of inner functions.
-CREATE TYPE @extschema@.idempotency_claim_result AS (outcome text, response_status smallint, response_body jsonb, resource_id uuid, expires_at timestamptz,
-  created_at timestamptz, has_steps boolean);
-CREATE TYPE @extschema@.idempotency_http_response AS (status integer, headers json, body text, binary_body bytea);
-CREATE TYPE @extschema@.idempotency_ending AS (stored boolean, headers json, new_body text, is_in_savepoint boolean);
-CREATE TYPE @extschema@.idempotency_next AS (next text, status integer, headers json, body bytea, claim json);
+-- An update keeps these types, because views of the application and requests that are running use them.
+DO $$
+DECLARE
+  name text;
+  columns text;
+BEGIN
+  FOR name, columns IN VALUES
+    -- PL/pgSQL cannot have an argument and a result of the same name, but a row can have such a column.
+    ('begin_result', 'outcome text, response_status smallint, response_body jsonb, resource_id uuid, expires_at timestamptz'),
+    ('end_result', 'stored boolean, headers json, body text'),
+    -- The results of inner functions.
+    ('claim_result', 'outcome text, response_status smallint, response_body jsonb, resource_id uuid, expires_at timestamptz, '
+      'created_at timestamptz, has_steps boolean'),
+    ('http_response', 'status integer, headers json, body text, binary_body bytea'),
+    ('ending', 'stored boolean, headers json, new_body text, is_in_savepoint boolean'),
+    ('next', 'next text, status integer, headers json, body bytea, claim json')
+  LOOP
+    name := '@extschema@.idempotency_' || name;
+    IF to_regtype(name) IS NULL THEN
+      EXECUTE format('CREATE TYPE %s AS (%s)', name, columns);
+    END IF;
+    EXECUTE format('GRANT USAGE ON TYPE %s TO PUBLIC', name); -- migrate notices this change if the type is not ours
+  END LOOP;
+END
+$$;
 
 -- When the client made a UUIDv7, by its own clock.
-CREATE FUNCTION @extschema@.idempotency_time_in(key uuid) RETURNS timestamptz LANGUAGE plpgsql STABLE AS $$
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_time_in(key uuid) RETURNS timestamptz LANGUAGE plpgsql STABLE AS $$
 DECLARE
   milliseconds bigint := ('x' || left(replace(key::text, '-', ''), 12))::bit(48)::bigint;
 BEGIN
@@ -448,7 +503,7 @@ $$;
 --
 -- Besides the outcomes of idempotency_begin there are too_old and too_new, by the time in dated_key. For HTTP there are waited and unknown_principal, in
 -- place of errors. PL/pgSQL prepares each expression again in each transaction, so a new key passes few of them.
-CREATE FUNCTION @extschema@.idempotency_claim(principal uuid, id uuid, action text, sha256 bytea, ttl interval, at timestamptz, is_http boolean, dated_key uuid)
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_claim(principal uuid, id uuid, action text, sha256 bytea, ttl interval, at timestamptz, is_http boolean, dated_key uuid)
 RETURNS @extschema@.idempotency_claim_result LANGUAGE plpgsql AS $$
 DECLARE
   result @extschema@.idempotency_claim_result;
@@ -567,7 +622,7 @@ BEGIN
 END
 $$;
 
-CREATE FUNCTION @extschema@.idempotency_require_in_time(outcome text) RETURNS void LANGUAGE plpgsql IMMUTABLE AS $$
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_require_in_time(outcome text) RETURNS void LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
   IF outcome = 'too_old' THEN
     RAISE SQLSTATE 'IK006' USING MESSAGE = 'the key is too old', DETAIL = 'It is unknown and older than its ttl, so its first request may have been forgotten.',
@@ -579,7 +634,7 @@ BEGIN
 END
 $$;
 
-CREATE FUNCTION @extschema@.idempotency_begin(principal_id uuid, key uuid, action text, request_sha256 bytea, ttl interval DEFAULT NULL, at timestamptz DEFAULT NULL)
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_begin(principal_id uuid, key uuid, action text, request_sha256 bytea, ttl interval DEFAULT NULL, at timestamptz DEFAULT NULL)
 RETURNS @extschema@.idempotency_begin_result LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
   claim @extschema@.idempotency_claim_result := @extschema@.idempotency_claim(principal_id, key, action, request_sha256, ttl, at, false, key);
@@ -591,7 +646,7 @@ BEGIN
 END
 $$;
 
-CREATE FUNCTION @extschema@.idempotency_check_size(bytes integer) RETURNS void LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_check_size(bytes integer) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
   largest bigint := pg_size_bytes(@extschema@.idempotency_setting('response_limit'));
 BEGIN
@@ -605,7 +660,7 @@ $$;
 
 -- Where the row of a key is that this transaction started. Usually it is the one of the last claim. A search in the index would make SERIALIZABLE
 -- transactions conflict with the requests of other keys, and so would a scan of a small table.
-CREATE FUNCTION @extschema@.idempotency_place(principal uuid, id uuid) RETURNS tid LANGUAGE plpgsql SET enable_seqscan = off AS $$
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_place(principal uuid, id uuid) RETURNS tid LANGUAGE plpgsql SET enable_seqscan = off AS $$
 DECLARE
   place tid := nullif(current_setting('idempotency_claim.place', true), '');
 BEGIN
@@ -624,7 +679,7 @@ $$;
 
 -- Completes a key, and returns whether it did so inside of a savepoint.
 -- A negative status says that response_body is a whole response: {"headers": {NAME: VALUE}, "body": TEXT}, or "base64" in place of "body".
-CREATE FUNCTION @extschema@.idempotency_store(principal_id uuid, key uuid, response_status integer, response_body jsonb, resource_id uuid) RETURNS boolean
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_store(principal_id uuid, key uuid, response_status integer, response_body jsonb, resource_id uuid) RETURNS boolean
 LANGUAGE plpgsql SET enable_seqscan = off AS $$
 #variable_conflict use_column
 DECLARE
@@ -648,7 +703,7 @@ BEGIN
 END
 $$;
 
-CREATE FUNCTION @extschema@.idempotency_complete(principal_id uuid, key uuid, response_status integer, response_body jsonb DEFAULT NULL, resource_id uuid DEFAULT NULL)
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_complete(principal_id uuid, key uuid, response_status integer, response_body jsonb DEFAULT NULL, resource_id uuid DEFAULT NULL)
 RETURNS jsonb LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
   IF $3 IS NULL THEN
@@ -662,7 +717,7 @@ BEGIN
 END
 $$;
 
-CREATE FUNCTION @extschema@.idempotency_save_final(principal_id uuid, key uuid, action text, request_sha256 bytea, response_status integer, response_body jsonb DEFAULT NULL,
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_save_final(principal_id uuid, key uuid, action text, request_sha256 bytea, response_status integer, response_body jsonb DEFAULT NULL,
   resource_id uuid DEFAULT NULL, ttl interval DEFAULT NULL, at timestamptz DEFAULT NULL)
 RETURNS @extschema@.idempotency_begin_result LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -685,11 +740,18 @@ END
 $$;
 
 -- The check before COMMIT. It runs with the rights of the owner, from whom no policy hides a row.
-CREATE FUNCTION @extschema@.idempotency_check_completed() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_check_completed() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER
 SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 DECLARE
-  place tid := currtid2('@extschema@.idempotency_keys', NEW.ctid); -- of the newest version of the row; see idempotency_place
+  place tid;
 BEGIN
+  PERFORM FROM pg_class
+  WHERE oid = TG_RELID AND oid = to_regclass('@extschema@.idempotency_keys') AND pg_has_role(relowner, CURRENT_USER, 'MEMBER');
+  IF NOT FOUND THEN
+    RAISE insufficient_privilege USING MESSAGE = 'the functions of pg_idempotency do not belong to the owner of the table idempotency_keys',
+      DETAIL = 'The table has a new owner, or the schema a new name.', HINT = 'Run migrations/migrate up as a superuser, or as a member of both roles.';
+  END IF;
+  place := currtid2('@extschema@.idempotency_keys', NEW.ctid); -- of the newest version of the row; see idempotency_place
   PERFORM FROM @extschema@.idempotency_keys AS k WHERE k.ctid = place AND k.state = 'in_progress';
   IF FOUND THEN
     RAISE SQLSTATE 'IK002' USING MESSAGE = 'an idempotency key is still in progress', DETAIL = 'This transaction started a key and did not complete it.',
@@ -703,7 +765,7 @@ CREATE CONSTRAINT TRIGGER idempotency_check_completed AFTER INSERT OR UPDATE ON 
 FOR EACH ROW WHEN (NEW.response_status = 0) EXECUTE FUNCTION @extschema@.idempotency_check_completed();
 
 -- A UUIDv8 with bits of the SHA-256 of the parts, each with its length.
-CREATE FUNCTION @extschema@.idempotency_key(VARIADIC parts text[]) RETURNS uuid LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_key(VARIADIC parts text[]) RETURNS uuid LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
   hash bytea;
 BEGIN
@@ -725,7 +787,7 @@ REVOKE ALL ON FUNCTION @extschema@.idempotency_begin, @extschema@.idempotency_co
 -- The end of an HTTP request in PL/pgSQL: whether the response of its handler is stored, and in which form. It belongs to portable.sql.
 
 -- The headers of a handler, but for those of one connection, of one browser, or of this moment. Several of one name mean the same as one (RFC 9110).
-CREATE FUNCTION @extschema@.idempotency_given_headers(headers jsonb) RETURNS jsonb LANGUAGE plpgsql IMMUTABLE AS $$
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_given_headers(headers jsonb) RETURNS jsonb LANGUAGE plpgsql IMMUTABLE AS $$
 DECLARE
   -- Most responses have no other header, and the query below takes long.
   type text := coalesce(headers ->> 'content-type', headers ->> 'Content-Type');
@@ -756,7 +818,7 @@ END
 $$;
 
 -- Whether a command has written or locked rows since a key was started. It counts even if it was rolled back.
-CREATE FUNCTION @extschema@.idempotency_has_run_command(principal uuid, id uuid) RETURNS boolean LANGUAGE plpgsql SET enable_seqscan = off AS $$
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_has_run_command(principal uuid, id uuid) RETURNS boolean LANGUAGE plpgsql SET enable_seqscan = off AS $$
 DECLARE
   place tid := @extschema@.idempotency_place(principal, id);
   -- The server numbers the commands that write or lock rows. The first ones are the INSERT of the key, and the check of its principal.
@@ -776,7 +838,7 @@ $$;
 
 -- Completes the key of a page or a redirect, but only if the operation may have had an effect. Else the next request with the key runs.
 -- Returns what idempotency_store does.
-CREATE FUNCTION @extschema@.idempotency_store_page(principal uuid, id uuid, status integer, whole jsonb, resource_id uuid) RETURNS boolean
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_store_page(principal uuid, id uuid, status integer, whole jsonb, resource_id uuid) RETURNS boolean
 LANGUAGE plpgsql AS $$
 DECLARE
   has_effect boolean := @extschema@.idempotency_has_run_command(principal, id);
@@ -794,18 +856,18 @@ END
 $$;
 
 -- The planner puts these expressions in the place of each call. given has the headers of the handler, or is NULL.
-CREATE FUNCTION @extschema@.idempotency_is_page(given jsonb) RETURNS boolean LANGUAGE sql IMMUTABLE
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_is_page(given jsonb) RETURNS boolean LANGUAGE sql IMMUTABLE
 RETURN (given ->> 'Content-Type' LIKE ANY ('{text/html%,application/xhtml%}')) IS TRUE;
 
-CREATE FUNCTION @extschema@.idempotency_succeeds(status integer, given jsonb) RETURNS boolean LANGUAGE sql IMMUTABLE
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_succeeds(status integer, given jsonb) RETURNS boolean LANGUAGE sql IMMUTABLE
 RETURN status BETWEEN 200 AND 299 OR (status BETWEEN 301 AND 303 AND given ? 'Location') IS TRUE;
 
 -- An error page leaves nothing behind, so the corrected form can use the key. Nor does an error with a secret.
-CREATE FUNCTION @extschema@.idempotency_is_final_error(status integer, given jsonb, is_secret boolean) RETURNS boolean LANGUAGE sql IMMUTABLE
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_is_final_error(status integer, given jsonb, is_secret boolean) RETURNS boolean LANGUAGE sql IMMUTABLE
 RETURN status IN (400, 403, 404, 409, 410, 412, 413, 415, 422) AND NOT @extschema@.idempotency_is_page(given) AND is_secret IS NOT TRUE;
 
 -- Whether a retry gets the same response from its JSON alone. ours are the headers that are made from it.
-CREATE FUNCTION @extschema@.idempotency_is_plain(body text, document jsonb, given jsonb, ours json) RETURNS boolean LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_is_plain(body text, document jsonb, given jsonb, ours json) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
   IF (document IS NULL) <> (body IS NULL) OR document -> 'one_time_secret' IS NOT NULL THEN
     RETURN false; -- the second one could be taken for the mark of a spent secret
@@ -825,7 +887,7 @@ $$;
 
 -- Completes the key with the response, or gives it back, or leaves it in progress if the response is not final. id is NULL for a request without a key.
 -- given has the headers of the handler. Without them, the response is JSON. The body is text or binary, and never empty.
-CREATE FUNCTION @extschema@.idempotency_end(principal uuid, id uuid, status integer, body text, binary_body bytea, given jsonb, is_secret boolean,
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_end(principal uuid, id uuid, status integer, body text, binary_body bytea, given jsonb, is_secret boolean,
   has_effect boolean, resource_id uuid, location text)
 RETURNS @extschema@.idempotency_ending LANGUAGE plpgsql AS $$
 DECLARE
@@ -885,7 +947,7 @@ GRANT EXECUTE ON FUNCTION @extschema@.idempotency_given_headers, @extschema@.ide
 -- No function here is in the language sql: PostgreSQL would parse and plan it again in each request.
 
 -- The shortest digits of the double that is nearest to a number, laid out as in ECMAScript.
-CREATE FUNCTION @extschema@.idempotency_canonical_number(number text) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_canonical_number(number text) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$
 DECLARE
   value double precision;
   sign text := CASE WHEN number LIKE '-%' THEN '-' ELSE '' END;
@@ -927,7 +989,7 @@ END
 $$;
 
 -- U+0000 cannot be in a text: idempotency_canonical_json has put U+0001 U+0001 in its place, and U+0001 U+0002 in place of U+0001.
-CREATE FUNCTION @extschema@.idempotency_canonical_string(value text) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_canonical_string(value text) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
   IF strpos(value, E'\u0001') = 0 THEN
     RETURN to_json(value)::text;
@@ -939,7 +1001,7 @@ BEGIN
 END
 $$;
 
-CREATE FUNCTION @extschema@.idempotency_canonical_value(value json, depth integer DEFAULT 1) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_canonical_value(value json, depth integer DEFAULT 1) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$
 DECLARE
   canonical text;
   has_duplicate boolean;
@@ -970,7 +1032,7 @@ BEGIN
 END
 $$;
 
-CREATE FUNCTION @extschema@.idempotency_canonical_json(document text) RETURNS text LANGUAGE plpgsql IMMUTABLE STRICT
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_canonical_json(document text) RETURNS text LANGUAGE plpgsql IMMUTABLE STRICT
 SET search_path = pg_catalog, pg_temp SET extra_float_digits = 1 AS $$
 DECLARE
   value json;
@@ -981,7 +1043,7 @@ BEGIN
 END
 $$;
 
-CREATE FUNCTION @extschema@.idempotency_fingerprint(method text, path text, body bytea) RETURNS bytea LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_fingerprint(method text, path text, body bytea) RETURNS bytea LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
   IF method IS NULL OR path IS NULL THEN
     PERFORM @extschema@.idempotency_require('method', method), @extschema@.idempotency_require('path', path);
@@ -1000,7 +1062,7 @@ BEGIN
 END
 $$;
 
-CREATE FUNCTION @extschema@.idempotency_fingerprint(method text, path text, body text DEFAULT NULL) RETURNS bytea
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_fingerprint(method text, path text, body text DEFAULT NULL) RETURNS bytea
 LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
   RETURN @extschema@.idempotency_fingerprint($1, $2, pg_catalog.convert_to($3, 'UTF8'));
@@ -1013,7 +1075,7 @@ REVOKE ALL ON FUNCTION @extschema@.idempotency_fingerprint(text, text, bytea), @
 -- The header Idempotency-Key, and the HTTP functions of versions 1.0 and 1.2, in PL/pgSQL. It belongs to portable.sql.
 
 -- The value of a header Idempotency-Key, bare or as a quoted string (RFC 9651), whose parameters are ignored. NULL if it does not have the format.
-CREATE FUNCTION @extschema@.idempotency_key_of_header(value text, format text DEFAULT @extschema@.idempotency_setting('key_format')) RETURNS uuid LANGUAGE plpgsql STABLE
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_key_of_header(value text, format text DEFAULT @extschema@.idempotency_setting('key_format')) RETURNS uuid LANGUAGE plpgsql STABLE
 SET search_path = pg_catalog, pg_temp AS $$ -- with the paths of its callers in turn, the server would plan it again each time
 DECLARE
   bare text;
@@ -1041,12 +1103,16 @@ BEGIN
 END
 $$;
 
+-- Whether the client has sent this very key, and it is of the kind that steps have. A key of the format text has that version too, but it is a hash.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_could_be_step(key uuid, given text) RETURNS boolean LANGUAGE sql IMMUTABLE
+RETURN key::text LIKE '______________8%' AND pg_catalog.strpos(pg_catalog.lower(given), key::text) > 0;
+
 -- If the application is killed, its key is free again within a second. PostgreSQL on Windows refuses this parameter.
-CREATE FUNCTION @extschema@.idempotency_watch_client() RETURNS text LANGUAGE sql
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_watch_client() RETURNS text LANGUAGE sql
 RETURN CASE WHEN pg_catalog.current_setting('client_connection_check_interval') = '0' AND pg_catalog.current_setting('dynamic_shared_memory_type') <> 'windows'
   THEN pg_catalog.set_config('client_connection_check_interval', '1s', true) END;
 
-CREATE FUNCTION @extschema@.idempotency_as_text(response @extschema@.idempotency_http_response, OUT status integer, OUT headers json, OUT body text)
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_as_text(response @extschema@.idempotency_http_response, OUT status integer, OUT headers json, OUT body text)
 LANGUAGE plpgsql AS $$
 BEGIN
   IF response.binary_body IS NOT NULL THEN
@@ -1059,12 +1125,14 @@ BEGIN
 END
 $$;
 
-CREATE FUNCTION @extschema@.idempotency_begin_request(principal_id uuid, key text, action text, request_sha256 bytea, location text DEFAULT NULL, correlation_id text DEFAULT NULL,
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_begin_request(principal_id uuid, key text, action text, request_sha256 bytea, location text DEFAULT NULL, correlation_id text DEFAULT NULL,
   ttl interval DEFAULT NULL, at timestamptz DEFAULT NULL, OUT status integer, OUT headers json, OUT body text)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 #variable_conflict use_variable
 DECLARE
   id uuid := @extschema@.idempotency_key_of_header(key);
+  could_be_step boolean := @extschema@.idempotency_could_be_step(id, key);
+  label text := '';
   claim @extschema@.idempotency_claim_result;
   ignored text;
 BEGIN
@@ -1074,10 +1142,18 @@ BEGIN
     SELECT p.status, p.headers, p.body INTO status, headers, body FROM @extschema@.idempotency_problem('validation_failed', correlation_id, key) AS p;
     RETURN;
   END IF;
-  claim := @extschema@.idempotency_claim(principal_id, id, action, request_sha256, ttl, at, true, id);
+  -- Libraries of 1.2 run their steps with this function, always in the format text.
+  IF could_be_step AND action <> '' AND @extschema@.idempotency_setting('key_format') <> 'text' THEN
+    label := '(header) ';
+  END IF;
+  claim := @extschema@.idempotency_claim(principal_id, id, label || action, request_sha256, ttl, at, true, id);
   IF claim.outcome = 'started' THEN
     ignored := @extschema@.idempotency_watch_client();
     RETURN;
+  ELSIF claim.outcome = 'replay' AND could_be_step
+    AND @extschema@.idempotency_is_of_other_kind('@extschema@.idempotency_keys', principal_id, id, action, false)
+  THEN
+    claim.outcome := 'reuse';
   END IF;
   SELECT * INTO status, headers, body FROM @extschema@.idempotency_as_text(@extschema@.idempotency_response(claim, location, correlation_id));
   IF claim.outcome IN ('waited', 'unknown_principal') THEN
@@ -1094,7 +1170,7 @@ CREATE DOMAIN @extschema@.idempotency_id_from_reader AS uuid
 CONSTRAINT caller_may_read_idempotency_keys CHECK (pg_catalog.has_any_column_privilege('@extschema@.idempotency_keys'::text, 'SELECT'));
 
 -- Whether the foreign keys of the table accept a principal. The caller may have no privileges on the table of principals.
-CREATE FUNCTION @extschema@.idempotency_has_principal(id @extschema@.idempotency_id_from_reader) RETURNS boolean
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_has_principal(id @extschema@.idempotency_id_from_reader) RETURNS boolean
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
   query text;
@@ -1107,8 +1183,9 @@ BEGIN
     JOIN pg_attribute AS ours ON ours.attrelid = conrelid AND ARRAY[ours.attnum] = conkey
     JOIN pg_attribute AS theirs ON theirs.attrelid = confrelid AND theirs.attnum = confkey[1]
     WHERE conrelid = '@extschema@.idempotency_keys'::regclass AND contype = 'f' AND conparentid = 0 AND ours.attname = 'principal_id'
-    -- If the owner cannot see all principals, the claim of the key decides.
+    -- If the owner cannot see all principals, or must not run code of their owner, the claim of the key decides.
     AND has_column_privilege(confrelid, theirs.attnum, 'SELECT') AND NOT row_security_active(confrelid)
+    AND pg_has_role(principals.relowner, CURRENT_USER, 'MEMBER')
   LOOP
     EXECUTE query INTO is_there USING id::uuid;
     IF NOT is_there THEN
@@ -1119,7 +1196,7 @@ BEGIN
 END
 $$;
 
-CREATE FUNCTION @extschema@.idempotency_find_request(principal_id uuid, key text, request_sha256 bytea DEFAULT NULL, location text DEFAULT NULL, correlation_id text DEFAULT NULL,
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_find_request(principal_id uuid, key text, request_sha256 bytea DEFAULT NULL, location text DEFAULT NULL, correlation_id text DEFAULT NULL,
   at timestamptz DEFAULT NULL, OUT status integer, OUT headers json, OUT body text)
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 #variable_conflict use_variable
@@ -1149,6 +1226,10 @@ BEGIN
       NULL, NULL, NULL);
     IF claim.outcome = 'replay' AND claim.response_status = 102 THEN
       RETURN; -- its steps have begun
+    ELSIF @extschema@.idempotency_could_be_step(id, key)
+      AND @extschema@.idempotency_is_of_other_kind('@extschema@.idempotency_keys', principal_id, id, NULL, false)
+    THEN
+      claim.outcome := 'reuse';
     END IF;
     SELECT * INTO status, headers, body FROM @extschema@.idempotency_as_text(@extschema@.idempotency_response(claim, location, correlation_id));
   END IF;
@@ -1156,7 +1237,7 @@ END
 $$;
 
 -- given has the headers of the handler. Without them, the response is JSON.
-CREATE FUNCTION @extschema@.idempotency_end_text(principal_id uuid, key text, status integer, body text, one_time_secret boolean, resource_id uuid, location text, given jsonb)
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_end_text(principal_id uuid, key text, status integer, body text, one_time_secret boolean, resource_id uuid, location text, given jsonb)
 RETURNS @extschema@.idempotency_end_result LANGUAGE plpgsql AS $$
 DECLARE
   ending @extschema@.idempotency_ending;
@@ -1170,7 +1251,7 @@ BEGIN
 END
 $$;
 
-CREATE FUNCTION @extschema@.idempotency_end_request(principal_id uuid, key text, status integer, body text DEFAULT NULL, one_time_secret boolean DEFAULT false,
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_end_request(principal_id uuid, key text, status integer, body text DEFAULT NULL, one_time_secret boolean DEFAULT false,
   resource_id uuid DEFAULT NULL, location text DEFAULT NULL)
 RETURNS @extschema@.idempotency_end_result LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -1178,7 +1259,7 @@ BEGIN
 END
 $$;
 
-CREATE FUNCTION @extschema@.idempotency_end_with_headers(principal_id uuid, key text, status integer, body text DEFAULT NULL, one_time_secret boolean DEFAULT false,
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_end_with_headers(principal_id uuid, key text, status integer, body text DEFAULT NULL, one_time_secret boolean DEFAULT false,
   resource_id uuid DEFAULT NULL, location text DEFAULT NULL, headers json DEFAULT '{}')
 RETURNS @extschema@.idempotency_end_result LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -1186,15 +1267,16 @@ BEGIN
 END
 $$;
 
-GRANT EXECUTE ON FUNCTION @extschema@.idempotency_key_of_header, @extschema@.idempotency_watch_client, @extschema@.idempotency_as_text,
+GRANT EXECUTE ON FUNCTION @extschema@.idempotency_key_of_header, @extschema@.idempotency_could_be_step, @extschema@.idempotency_watch_client, @extschema@.idempotency_as_text,
   @extschema@.idempotency_has_principal, @extschema@.idempotency_find_request, @extschema@.idempotency_end_text, @extschema@.idempotency_end_with_headers TO PUBLIC;
 REVOKE ALL ON FUNCTION @extschema@.idempotency_begin_request, @extschema@.idempotency_end_request FROM PUBLIC;
 -- The cleanup and the statistics in PL/pgSQL. It belongs to portable.sql.
 
 -- Deletes one batch with the rights of the owner of the table. A retry may still wait for the request of a key that has just expired.
-CREATE FUNCTION @extschema@.idempotency_delete_expired(batch_size integer) RETURNS integer LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+-- It uses the settings that its caller has read.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_delete_expired(batch_size integer) RETURNS integer LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-  moment timestamptz := clock_timestamp() - @extschema@.idempotency_setting('wait_timeout')::interval;
+  moment timestamptz := clock_timestamp() - greatest(coalesce(nullif(current_setting('idempotency_valid.wait_timeout', true), ''), '10s')::interval, '0');
   deleted integer;
 BEGIN
   IF batch_size < 1 THEN
@@ -1203,23 +1285,27 @@ BEGIN
     AND attname IN ('principal_id', 'key', 'request_sha256', 'response_status', 'expires_at')) THEN
     -- An application may have a table of the same name, with rows that expire too.
     RAISE SQLSTATE 'IK005' USING MESSAGE = 'table idempotency_keys has an unexpected definition',
-      DETAIL = 'It lacks some of our columns, so the cleanup deletes nothing.', HINT = 'Run SELECT idempotency_install(); which says what to do.';
+      DETAIL = 'It lacks some of our columns, so the cleanup deletes nothing.', HINT = 'Run SELECT @extschema@.idempotency_install(); which says what to do.';
   ELSIF (SELECT pg_get_userbyid(relowner) <> CURRENT_USER FROM pg_class WHERE oid = '@extschema@.idempotency_keys'::regclass) THEN
     RAISE insufficient_privilege USING MESSAGE = 'the functions of pg_idempotency do not belong to the owner of the table idempotency_keys',
       HINT = 'Run migrations/migrate up as a superuser, or as a member of both roles.';
   END IF;
   DELETE FROM @extschema@.idempotency_keys WHERE ctid = ANY (ARRAY(SELECT ctid FROM @extschema@.idempotency_keys WHERE expires_at <= moment
-    ORDER BY expires_at LIMIT coalesce(batch_size, @extschema@.idempotency_setting('cleanup_batch_size')::integer) FOR UPDATE SKIP LOCKED));
+    ORDER BY expires_at LIMIT coalesce(batch_size, nullif(current_setting('idempotency_valid.cleanup_batch_size', true), '')::integer, 1000) FOR UPDATE SKIP LOCKED));
   GET DIAGNOSTICS deleted = ROW_COUNT;
   RETURN deleted;
 END
 $$;
 
-CREATE PROCEDURE @extschema@.idempotency_cleanup(batch_size integer DEFAULT NULL) LANGUAGE plpgsql AS $$
+CREATE OR REPLACE PROCEDURE @extschema@.idempotency_cleanup(batch_size integer DEFAULT NULL) LANGUAGE plpgsql AS $$
 DECLARE
   deleted integer;
   total bigint := 0;
 BEGIN
+  PERFORM @extschema@.idempotency_setting('wait_timeout');
+  IF batch_size IS NULL THEN
+    PERFORM @extschema@.idempotency_setting('cleanup_batch_size');
+  END IF;
   LOOP
     deleted := @extschema@.idempotency_delete_expired(batch_size);
     COMMIT;
@@ -1230,14 +1316,14 @@ BEGIN
 END
 $$;
 
-CREATE FUNCTION @extschema@.idempotency_stats(OUT keys bigint, OUT expired bigint, OUT earliest_expiry timestamptz, OUT table_bytes bigint, OUT index_bytes bigint)
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_stats(OUT keys bigint, OUT expired bigint, OUT earliest_expiry timestamptz, OUT table_bytes bigint, OUT index_bytes bigint)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
   SELECT greatest(reltuples, 0), count(k.expires_at), min(k.expires_at), pg_table_size(oid), pg_indexes_size(oid)
   FROM pg_class LEFT JOIN (SELECT expires_at FROM @extschema@.idempotency_keys WHERE expires_at <= now() ORDER BY expires_at LIMIT 10000) AS k ON true
   WHERE oid = '@extschema@.idempotency_keys'::regclass GROUP BY oid, reltuples
 $$;
 
-CREATE FUNCTION @extschema@.idempotency_schedule_cleanup() RETURNS bigint LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_schedule_cleanup() RETURNS bigint LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
   schedule text := '*/5 * * * *';
   command text := 'CALL @extschema@.idempotency_cleanup(NULL::integer)';
@@ -1263,7 +1349,7 @@ REVOKE ALL ON PROCEDURE @extschema@.idempotency_cleanup(integer) FROM PUBLIC;
 -- idempotency_open and idempotency_close in PL/pgSQL. It belongs to portable.sql, and docs/protocol.md describes both.
 
 -- Refuses an argument that is not an object of known members. kinds has the kind of each, as the error names it.
-CREATE FUNCTION @extschema@.idempotency_check_members(argument text, object jsonb, kinds jsonb) RETURNS void
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_check_members(argument text, object jsonb, kinds jsonb) RETURNS void
 LANGUAGE plpgsql IMMUTABLE AS $$
 DECLARE
   name text;
@@ -1295,21 +1381,21 @@ END
 $$;
 
 -- These two always raise an error. They return text, so that they can stand for a value.
-CREATE FUNCTION @extschema@.idempotency_refuse_member(argument text, name text, expected text) RETURNS text LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_refuse_member(argument text, name text, expected text) RETURNS text LANGUAGE plpgsql AS $$
 BEGIN
   RAISE invalid_parameter_value USING MESSAGE = format('the member "%s" of %s must be %s', name, argument, expected),
     HINT = 'docs/protocol.md lists the members.';
 END
 $$;
 
-CREATE FUNCTION @extschema@.idempotency_miss_member(argument text, name text) RETURNS text LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_miss_member(argument text, name text) RETURNS text LANGUAGE plpgsql AS $$
 BEGIN
   RAISE null_value_not_allowed USING MESSAGE = format('%s needs the member "%s"', argument, name),
     HINT = 'docs/protocol.md lists the members.';
 END
 $$;
 
-CREATE FUNCTION @extschema@.idempotency_fingerprint_of(name text, digits text) RETURNS bytea LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_fingerprint_of(name text, digits text) RETURNS bytea LANGUAGE plpgsql AS $$
 BEGIN
   IF length(digits) = 64 AND btrim(convert_to(digits, 'UTF8'), '0123456789abcdefABCDEF') = '' THEN
     RETURN decode(digits, 'hex');
@@ -1318,7 +1404,7 @@ BEGIN
 END
 $$;
 
-CREATE FUNCTION @extschema@.idempotency_with_response(step text, response @extschema@.idempotency_http_response)
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_with_response(step text, response @extschema@.idempotency_http_response)
 RETURNS @extschema@.idempotency_next LANGUAGE plpgsql AS $$
 BEGIN
   RETURN (step, response.status, response.headers, coalesce(response.binary_body, convert_to(response.body, 'UTF8')), NULL::json);
@@ -1328,30 +1414,55 @@ $$;
 -- Open.
 
 -- The values of the hidden field as one key. Different ones become a list, which is refused as two headers are.
-CREATE FUNCTION @extschema@.idempotency_form_key(fields jsonb) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_form_key(fields jsonb) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
   RETURN (SELECT string_agg(DISTINCT field, ', ') FROM jsonb_array_elements_text(nullif(fields, 'null')) AS field WHERE field <> '');
 END
 $$;
 
--- Only idempotency_app may call it.
-CREATE FUNCTION @extschema@.idempotency_add_own_principal(id uuid) RETURNS boolean
+-- Only idempotency_app may call it. It has to check again that the table is ours, without idempotency_own_principals.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_add_own_principal(id uuid) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  principals regclass := to_regclass('@extschema@.principals');
 BEGIN
-  -- Triggers of the table run with the privileges of this function, so both need the same owner.
-  PERFORM FROM pg_class WHERE oid = @extschema@.idempotency_own_principals() AND pg_get_userbyid(relowner) = CURRENT_USER;
+  PERFORM FROM pg_class
+  WHERE oid = principals AND pg_get_userbyid(relowner) = CURRENT_USER
+  AND (EXISTS (SELECT FROM pg_constraint WHERE conrelid = principals AND conname = 'made_by_pg_idempotency')
+    OR obj_description(principals, 'pg_class') LIKE 'Who sends requests; idempotency keys %')
+  AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = principals AND attnum > 1 AND NOT attisdropped);
   IF NOT FOUND THEN
     RAISE WARNING 'could not add the principal of a request'
       USING DETAIL = 'The table principals and the functions of pg_idempotency have different owners.',
       HINT = 'Run migrations/migrate up as a superuser, or as a member of both roles.';
     RETURN false;
   END IF;
-  RETURN @extschema@.idempotency_add_principal(id);
+  EXECUTE format('INSERT INTO %s (id) VALUES ($1) ON CONFLICT DO NOTHING', principals) USING id;
+  RETURN true;
+EXCEPTION WHEN insufficient_privilege OR integrity_constraint_violation THEN
+  RAISE WARNING 'could not add the principal of a request' USING DETAIL = SQLERRM || '.', HINT = 'Insert it before the request.';
+  RETURN false;
+END
+$$;
+
+-- Claims the key of a form after the outcome reuse. If its row is a draft, this request takes its place.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_claim_over_draft(principal uuid, id uuid, action text, fingerprint bytea, ttl interval,
+  OUT claim @extschema@.idempotency_claim_result, OUT replaced_draft text)
+LANGUAGE plpgsql AS $$
+DECLARE
+  was_draft boolean;
+BEGIN
+  FOR tries IN 1..100 LOOP -- more than the requests of one form that run at the same time
+    SELECT * INTO was_draft, replaced_draft FROM @extschema@.idempotency_take_draft('@extschema@.idempotency_keys', principal, id, fingerprint);
+    -- Also without a draft: the first click of a double click may have replaced it just now.
+    claim := @extschema@.idempotency_claim(principal, id, action, fingerprint, ttl, NULL, true, id);
+    EXIT WHEN claim.outcome <> 'reuse' OR NOT was_draft;
+  END LOOP;
 END
 $$;
 
 -- The next step if the key was not started.
-CREATE FUNCTION @extschema@.idempotency_next_after(claim @extschema@.idempotency_claim_result, request jsonb, previous json, principal uuid)
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_next_after(claim @extschema@.idempotency_claim_result, request jsonb, previous json, principal uuid)
 RETURNS @extschema@.idempotency_next LANGUAGE plpgsql AS $$
 DECLARE
   location text := request ->> 'location';
@@ -1380,7 +1491,7 @@ BEGIN
 END
 $$;
 
-CREATE FUNCTION @extschema@.idempotency_open(request jsonb, previous json DEFAULT NULL) RETURNS @extschema@.idempotency_next
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_open(request jsonb, previous json DEFAULT NULL) RETURNS @extschema@.idempotency_next
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
   user_id text := request ->> 'user';
@@ -1393,6 +1504,10 @@ DECLARE
   action text;
   fingerprint bytea;
   older bytea[];
+  candidate bytea;
+  is_labelled boolean;
+  over_draft record;
+  replaced_draft text;
   claim @extschema@.idempotency_claim_result;
   opened text;
   ignored text;
@@ -1404,7 +1519,7 @@ BEGIN
     PERFORM @extschema@.idempotency_check_members('request', request, '{"user": "a string", "key": "a string", "action": "a string",
       "fingerprint": "a string", "location": "a string", "correlation_id": "a string", "tenant": "a string", "ttl": "a string", "step": "a string",
       "form_keys": "an array of strings", "older_fingerprints": "an array of strings", "create_principal": "true or false",
-      "guest": "true or false"}');
+      "guest": "true or false", "by_script": "true or false"}');
     form_key := @extschema@.idempotency_form_key(request -> 'form_keys');
     IF request -> 'guest' = 'true' THEN
       guest := coalesce(nullif(user_id, ''), @extschema@.idempotency_miss_member('request', 'user'));
@@ -1442,29 +1557,45 @@ BEGIN
     END IF;
   END IF;
 
-  LOOP
-    claim := @extschema@.idempotency_claim(principal, coalesce(step_key, key), action, fingerprint, (request ->> 'ttl')::interval, NULL, true, key);
-    EXIT WHEN claim.outcome = 'started';
-    IF claim.outcome <> 'reuse' OR older[1] IS NULL THEN
+  is_labelled := step_key IS NULL AND @extschema@.idempotency_could_be_step(key, given_key);
+  IF is_labelled THEN
+    action := '(header) ' || action;
+  END IF;
+
+  FOREACH candidate IN ARRAY fingerprint || older LOOP
+    claim := @extschema@.idempotency_claim(principal, coalesce(step_key, key), action, candidate, (request ->> 'ttl')::interval, NULL, true, key);
+    EXIT WHEN claim.outcome <> 'reuse';
+  END LOOP;
+  IF claim.outcome <> 'started' THEN
+    IF claim.outcome = 'reuse' AND form_key IS NOT NULL AND step_key IS NULL THEN
+      over_draft := @extschema@.idempotency_claim_over_draft(principal, key, action, fingerprint, (request ->> 'ttl')::interval);
+      claim := over_draft.claim;
+      replaced_draft := over_draft.replaced_draft;
+    END IF;
+    IF claim.outcome = 'replay' AND (is_labelled OR step_key IS NOT NULL) AND @extschema@.idempotency_is_of_other_kind(
+      '@extschema@.idempotency_keys', principal, coalesce(step_key, key), request ->> 'action', step_key IS NOT NULL)
+    THEN
+      claim.outcome := 'reuse';
+    END IF;
+    IF claim.outcome <> 'started' THEN
       RETURN @extschema@.idempotency_next_after(claim, request, previous, principal);
     END IF;
-    fingerprint := older[1];
-    older := older[2:];
-  END LOOP;
+  END IF;
   -- xid and created_at tell this claim from every other one.
   opened := format('{"principal_id": "%s", "key": "%s", "xid": "%s", "created_at": %s}', principal, key, pg_current_xact_id(), to_json(claim.created_at));
   IF request ?| '{location,step,form_keys}' OR claim.has_steps THEN
-    opened := opened::jsonb || @extschema@.idempotency_passed_on(request, step_key, form_key IS NOT NULL, claim.has_steps);
+    opened := opened::jsonb || @extschema@.idempotency_passed_on(request, step_key, form_key IS NOT NULL, claim.has_steps, replaced_draft);
   END IF;
   RETURN ('run', NULL, NULL, NULL, opened::json)::@extschema@.idempotency_next;
 END
 $$;
 
 -- The members that only some claims have. The end of a step needs most, since it binds the key of the request.
-CREATE FUNCTION @extschema@.idempotency_passed_on(request jsonb, step_key uuid, is_form boolean, has_steps boolean) RETURNS jsonb
-LANGUAGE plpgsql IMMUTABLE AS $$
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_passed_on(request jsonb, step_key uuid, is_form boolean, has_steps boolean, replaced_draft text)
+RETURNS jsonb LANGUAGE plpgsql IMMUTABLE AS $$
 DECLARE
-  members jsonb := jsonb_build_object('location', request -> 'location', 'is_form', nullif(is_form, false), 'has_steps', has_steps);
+  members jsonb := jsonb_build_object('location', request -> 'location', 'is_form', nullif(is_form, false), 'has_steps', has_steps,
+    'by_script', nullif(is_form AND request -> 'by_script' = 'true', false), 'replaced_draft', replaced_draft);
 BEGIN
   IF step_key IS NOT NULL THEN
     members := members || jsonb_build_object('step_key', step_key, 'action', request -> 'action', 'fingerprint', request -> 'fingerprint',
@@ -1478,7 +1609,7 @@ $$;
 
 -- Binds the key of a request to its fingerprint. That waits until a step ends, since steps can run beside and inside of each other.
 -- Returns the response of the request if the step must not commit, or else NULL.
-CREATE FUNCTION @extschema@.idempotency_bind_request(principal uuid, id uuid, given jsonb) RETURNS @extschema@.idempotency_http_response
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_bind_request(principal uuid, id uuid, given jsonb) RETURNS @extschema@.idempotency_http_response
 LANGUAGE plpgsql AS $$
 DECLARE
   fingerprint bytea := decode(given ->> 'fingerprint', 'hex');
@@ -1490,6 +1621,9 @@ BEGIN
     RETURN NULL;
   END IF;
   claim := @extschema@.idempotency_claim(principal, id, given ->> 'action', fingerprint, (given ->> 'ttl')::interval, NULL, true, id);
+  IF claim.outcome = 'reuse' AND given ? 'is_form' THEN
+    claim := (@extschema@.idempotency_claim_over_draft(principal, id, given ->> 'action', fingerprint, (given ->> 'ttl')::interval)).claim;
+  END IF;
   IF claim.outcome <> 'started' THEN
     RETURN @extschema@.idempotency_response(claim, given ->> 'location', given ->> 'correlation_id');
   END IF;
@@ -1499,7 +1633,7 @@ END
 $$;
 
 -- The next step after a response that is not a success. NULL if it is stored now.
-CREATE FUNCTION @extschema@.idempotency_after_error(principal uuid, id uuid, status integer, given jsonb, response jsonb, claim jsonb) RETURNS text
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_after_error(principal uuid, id uuid, status integer, given jsonb, response jsonb, claim jsonb) RETURNS text
 LANGUAGE plpgsql SET enable_seqscan = off AS $$
 DECLARE
   place tid := @extschema@.idempotency_place(principal, id);
@@ -1541,7 +1675,7 @@ BEGIN
 END
 $$;
 
-CREATE FUNCTION @extschema@.idempotency_close(claim json, response jsonb, body bytea DEFAULT NULL) RETURNS @extschema@.idempotency_next
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_close(claim json, response jsonb, body bytea DEFAULT NULL) RETURNS @extschema@.idempotency_next
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
   opened jsonb := claim::jsonb;
@@ -1555,6 +1689,8 @@ DECLARE
   step text;
   refusal @extschema@.idempotency_http_response;
   ending @extschema@.idempotency_ending;
+  has_effect boolean;
+  concerns_drafts boolean;
   ignored text;
 BEGIN
   -- The usual response has only these two members, which one expression can check.
@@ -1595,6 +1731,13 @@ BEGIN
     IF refusal.status IS NOT NULL THEN
       RETURN @extschema@.idempotency_with_response('send', refusal);
     END IF;
+  ELSIF opened ? 'is_form' AND NOT opened ? 'has_steps' THEN
+    -- idempotency_end looks for the effect of a page or a redirect. That works only once, so it gets this answer if there is one.
+    IF opened ? 'replaced_draft' OR status < 300 AND NOT opened ? 'by_script' AND NOT @extschema@.idempotency_is_page(given) THEN
+      has_effect := response @> '{"has_effect": true}'
+        OR @extschema@.idempotency_has_run_command(principal, id) AND @extschema@.idempotency_may_have_written('@extschema@.idempotency_keys');
+    END IF;
+    concerns_drafts := has_effect IS NOT NULL OR status < 300 AND opened ? 'by_script';
   END IF;
 
   BEGIN
@@ -1603,11 +1746,15 @@ BEGIN
     NULL; -- it is binary
   END;
   ending := @extschema@.idempotency_end(principal, id, status, nullif(content, ''), CASE WHEN content IS NULL THEN body END, given, is_secret,
-    opened ? 'has_steps' OR response @> '{"has_effect": true}', resource_id, opened ->> 'location');
+    has_effect IS TRUE OR opened ? 'has_steps' OR response @> '{"has_effect": true}', resource_id, opened ->> 'location');
   IF NOT ending.stored THEN
     RETURN ('send', NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
   ELSIF is_secret AND given ? 'Location' THEN
     ending.headers := ending.headers::jsonb - 'Location';
+  END IF;
+  IF concerns_drafts THEN
+    PERFORM @extschema@.idempotency_end_form('@extschema@.idempotency_keys', principal, id, status, opened ? 'by_script', has_effect IS NOT FALSE,
+      opened ->> 'replaced_draft');
   END IF;
   -- A write that follows would commit although the response does not know of it. The end of the savepoint lifts this, so deferred triggers
   -- can still write. Without a savepoint they could not.
@@ -1617,7 +1764,7 @@ END
 $$;
 
 -- Refuses the arguments of idempotency_close that make no sense.
-CREATE FUNCTION @extschema@.idempotency_check_close(claim jsonb, response jsonb) RETURNS void LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_check_close(claim jsonb, response jsonb) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
   IF jsonb_typeof(claim) IS DISTINCT FROM 'object' THEN
     PERFORM @extschema@.idempotency_check_members('claim', claim, '{}');
@@ -1638,12 +1785,12 @@ $$;
 GRANT EXECUTE ON FUNCTION @extschema@.idempotency_check_members, @extschema@.idempotency_refuse_member, @extschema@.idempotency_miss_member,
   @extschema@.idempotency_fingerprint_of, @extschema@.idempotency_with_response, @extschema@.idempotency_form_key, @extschema@.idempotency_next_after,
   @extschema@.idempotency_open, @extschema@.idempotency_passed_on, @extschema@.idempotency_bind_request, @extschema@.idempotency_after_error,
-  @extschema@.idempotency_close, @extschema@.idempotency_check_close TO PUBLIC;
+  @extschema@.idempotency_claim_over_draft, @extschema@.idempotency_close, @extschema@.idempotency_check_close TO PUBLIC;
 REVOKE ALL ON FUNCTION @extschema@.idempotency_add_own_principal FROM PUBLIC;
 -- The responses that the server makes, in PL/pgSQL: our problem documents, and stored responses with their headers. It belongs to portable.sql.
 
 -- An error of ours (RFC 9457).
-CREATE FUNCTION @extschema@.idempotency_problem(code text, correlation_id text, key text DEFAULT NULL) RETURNS @extschema@.idempotency_http_response
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_problem(code text, correlation_id text, key text DEFAULT NULL) RETURNS @extschema@.idempotency_http_response
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
   status integer;
@@ -1663,7 +1810,8 @@ BEGIN
         CASE @extschema@.idempotency_setting('key_format') WHEN 'uuidv7' THEN 'one UUID of version 7' WHEN 'uuid' THEN 'one UUID' ELSE '1 to 255 visible characters' END);
       errors := json_build_array(row_to_json(e)) FROM (SELECT '#header/Idempotency-Key' AS pointer, CASE key WHEN '' THEN 'required' ELSE 'invalid_format' END AS code, detail) AS e;
       IF @extschema@.idempotency_key_of_header(key, 'text') IS NOT NULL THEN
-        hint := 'To accept such keys, run: SELECT idempotency_configure(''key_format'', ''text''); Then let the service reconnect.';
+        hint := format('To accept such keys, run: SELECT %s.idempotency_configure(%L, %L); Then let the service reconnect.',
+          '@extschema@', 'key_format', CASE WHEN @extschema@.idempotency_key_of_header(key, 'uuid') IS NULL THEN 'text' ELSE 'uuid' END);
       END IF;
     WHEN 'clock_ahead' THEN
       status := 400;
@@ -1704,7 +1852,7 @@ END
 $$;
 
 -- The headers that the first response and its replays have in common. PostgreSQL would plan a function in SQL again in each request.
-CREATE FUNCTION @extschema@.idempotency_headers(status integer, body jsonb, resource_id uuid, location text, is_replay boolean) RETURNS json
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_headers(status integer, body jsonb, resource_id uuid, location text, is_replay boolean) RETURNS json
 LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
   IF status / 100 = 2 AND NOT body ? 'version' AND location IS NULL AND NOT is_replay THEN
@@ -1720,7 +1868,7 @@ END
 $$;
 
 -- A stored response, as a retry gets it or as its first request sent it. NULL for a one-time secret.
-CREATE FUNCTION @extschema@.idempotency_restore(claim @extschema@.idempotency_claim_result, location text, is_replay boolean)
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_restore(claim @extschema@.idempotency_claim_result, location text, is_replay boolean)
 RETURNS @extschema@.idempotency_http_response LANGUAGE plpgsql AS $$
 DECLARE
   result @extschema@.idempotency_http_response;
@@ -1754,7 +1902,7 @@ END
 $$;
 
 -- The response to a request whose key was not started.
-CREATE FUNCTION @extschema@.idempotency_response(claim @extschema@.idempotency_claim_result, location text, correlation_id text)
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_response(claim @extschema@.idempotency_claim_result, location text, correlation_id text)
 RETURNS @extschema@.idempotency_http_response LANGUAGE plpgsql AS $$
 BEGIN
   RETURN coalesce(
@@ -1774,14 +1922,14 @@ GRANT EXECUTE ON FUNCTION @extschema@.idempotency_problem, @extschema@.idempoten
   @extschema@.idempotency_response TO PUBLIC;
 -- The SQL that is the same in the extension and beside the functions in PL/pgSQL. The server, or migrations/migrate, fills in the schema.
 
-CREATE FUNCTION @extschema@.idempotency_may_have_written(keys regclass)
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_may_have_written(keys regclass)
 RETURNS boolean
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
   -- A write keeps its lock on the table until it is committed or rolled back. A lock on rows takes a weaker one.
-  -- Among the keys it is the other way round: the claim writes there, and a library locks the key of a step that has had an effect.
+  -- In the table of keys, only that weaker lock counts: the claim itself writes there, and a library of 1.2 locks the row of a step to report its effect.
   PERFORM FROM pg_locks
   WHERE pid = pg_backend_pid() AND locktype = 'relation' AND mode <> 'AccessShareLock'
   AND (mode = 'RowShareLock') = (coalesce(pg_partition_root(relation), relation) = keys)
@@ -1800,16 +1948,20 @@ COMMENT ON FUNCTION @extschema@.idempotency_may_have_written IS
 
 GRANT EXECUTE ON FUNCTION @extschema@.idempotency_may_have_written TO PUBLIC;
 
-CREATE FUNCTION @extschema@.idempotency_add_principal(id uuid)
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_add_principal(id uuid)
 RETURNS boolean
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
+  -- The schema of the extension can be renamed, and the name in this text stays.
+  home regnamespace := coalesce(
+    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
+    to_regnamespace('@extschema@'));
   -- A table of another name, such as the users of the application, is not ours to fill.
   principals regclass := (
     SELECT confrelid FROM pg_constraint JOIN pg_class ON pg_class.oid = confrelid
-    WHERE conrelid = '@extschema@.idempotency_keys'::regclass AND contype = 'f' AND relname = 'principals'
+    WHERE conrelid = to_regclass(home || '.idempotency_keys') AND contype = 'f' AND relname = 'principals'
     LIMIT 1);
 BEGIN
   IF principals IS NULL THEN
@@ -1830,36 +1982,45 @@ COMMENT ON FUNCTION @extschema@.idempotency_add_principal IS
 
 GRANT EXECUTE ON FUNCTION @extschema@.idempotency_add_principal TO PUBLIC;
 
-CREATE FUNCTION @extschema@.idempotency_own_principals()
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_own_principals()
 RETURNS regclass
 LANGUAGE sql STABLE PARALLEL SAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
   -- If the application has made or extended the table, a row may be an account there.
   SELECT confrelid
-  FROM pg_constraint, to_regclass('@extschema@.principals') AS principals
-  WHERE conrelid = '@extschema@.idempotency_keys'::text::regclass AND confrelid = principals
-  AND obj_description(principals, 'pg_class') LIKE 'Who sends requests; idempotency keys %'
+  FROM
+    coalesce(
+      (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
+      to_regnamespace('@extschema@')) AS home,
+    to_regclass(home::regnamespace || '.principals') AS principals,
+    pg_constraint
+  WHERE conrelid = to_regclass(home::regnamespace || '.idempotency_keys') AND confrelid = principals
+  -- The migration makes only the comment. idempotency_install adds the constraint.
+  AND (EXISTS (SELECT FROM pg_constraint WHERE conrelid = principals AND conname = 'made_by_pg_idempotency')
+    OR obj_description(principals, 'pg_class') LIKE 'Who sends requests; idempotency keys %')
   AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = principals AND attnum > 1 AND NOT attisdropped)
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_own_principals IS
 'The table of principals if it is the one that pg_idempotency has created, or else null.';
 
-CREATE FUNCTION @extschema@.idempotency_adds_as_owner()
+-- A body without quotes is bound to the functions that it calls, not to their names.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_adds_as_owner()
 RETURNS boolean
 LANGUAGE sql STABLE PARALLEL SAFE
 SET search_path = pg_catalog, pg_temp
-AS $$
-  SELECT (pg_has_role(to_regrole('idempotency_app'), 'USAGE') AND NOT has_table_privilege(@extschema@.idempotency_own_principals(), 'INSERT')) IS TRUE
-$$;
+RETURN (
+  pg_catalog.pg_has_role(pg_catalog.to_regrole('idempotency_app'), 'USAGE')
+  AND NOT pg_catalog.has_table_privilege(@extschema@.idempotency_own_principals(), 'INSERT')
+) IS TRUE;
 
 COMMENT ON FUNCTION @extschema@.idempotency_adds_as_owner IS
 'Whether idempotency_open adds a principal with the privileges of the owner of that table. It does so for idempotency_app, and only in our own table.';
 
 GRANT EXECUTE ON FUNCTION @extschema@.idempotency_own_principals(), @extschema@.idempotency_adds_as_owner() TO PUBLIC;
 
-CREATE VIEW @extschema@.idempotency_waiting WITH (security_invoker = true) AS
+CREATE OR REPLACE VIEW @extschema@.idempotency_waiting WITH (security_invoker = true) AS
 SELECT
   waiting.pid,
   activity.usename AS role,
@@ -1882,6 +2043,129 @@ AND EXISTS (
 
 COMMENT ON VIEW @extschema@.idempotency_waiting IS
 'Sessions of this database that wait in idempotency_begin, and the sessions that block them.';
+-- Rows of idempotency_keys that are more than the response to one request. A label before the action
+-- says so, because the table cannot get another column:
+--
+--   (header)   the client has chosen a key that could be that of a step
+--   (draft)    the response to a preview or an autosave, which does not spend the key of its form
+--
+-- Both installations call these functions, with the privileges of their own caller.
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_is_of_other_kind(
+  keys regclass, principal uuid, id uuid, action text, is_step boolean)
+RETURNS boolean
+LANGUAGE plpgsql STABLE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  labels text := '^(\((header|draft)\) )+';
+  stored text;
+  fingerprint bytea;
+  has_request boolean;
+BEGIN
+  EXECUTE format('SELECT action, request_sha256 FROM %s WHERE principal_id = $1 AND key = $2', keys)
+  INTO stored, fingerprint
+  USING principal, id;
+
+  -- The action of a step can be anything, since the C++ library of 1.2 used that of the request.
+  IF is_step THEN
+    RETURN (stored ~ labels) IS TRUE;
+  END IF;
+
+  -- All other libraries add the name of the step to the action. Those of 1.2 pass the key of a step
+  -- as they pass a header, so either of the two can be the step.
+  IF action IS NOT NULL THEN
+    RETURN (starts_with(stored, action || ' ')
+      OR starts_with(action, regexp_replace(stored, labels, '') || ' ')) IS TRUE;
+  END IF;
+
+  -- A lookup has no action. It has found a step if there is a request that the row belongs to.
+  IF stored ~ labels OR strpos(stored, ' ') = 0 THEN
+    RETURN false;
+  END IF;
+  EXECUTE format($query$
+    SELECT EXISTS (
+      SELECT FROM %s
+      WHERE principal_id = $1 AND request_sha256 = $2
+      AND starts_with($3, regexp_replace(action, $4, '') || ' '))$query$, keys)
+  INTO has_request
+  USING principal, fingerprint, stored, labels;
+  RETURN has_request;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_is_of_other_kind IS
+'Whether a header has found the row of a step, or a step that of a header. A client can compute the key of a step.';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_take_draft(
+  keys regclass, principal uuid, id uuid, fingerprint bytea, OUT was_draft boolean, OUT draft text)
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  is_draft text := $sql$principal_id = $1 AND key = $2 AND starts_with(action, '(draft) ')$sql$;
+BEGIN
+  EXECUTE format('SELECT EXISTS (SELECT FROM %s WHERE %s)', keys, is_draft)
+  INTO was_draft
+  USING principal, id;
+  IF NOT was_draft THEN
+    RETURN;
+  END IF;
+
+  -- The body is a string there, so that the JSON null stays apart from no body.
+  EXECUTE format($query$
+    DELETE FROM %s
+    WHERE %s AND request_sha256 <> $3
+    RETURNING json_build_object('action', action, 'request_sha256', request_sha256,
+      'response_status', response_status, 'response_body', response_body::text,
+      'resource_id', resource_id, 'created_at', created_at, 'expires_at', expires_at)$query$,
+    keys, is_draft)
+  INTO draft
+  USING principal, id, fingerprint;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_take_draft IS
+'Part of idempotency_open: deletes the draft of another request, and returns it. With was_draft alone, a concurrent request was faster.';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_end_form(
+  keys regclass, principal uuid, id uuid, status integer, by_script boolean, has_effect boolean,
+  replaced_draft text)
+RETURNS void
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  -- A validation can come between the two clicks of a double click, and the second has to replay.
+  IF replaced_draft IS NOT NULL AND NOT has_effect THEN
+    EXECUTE format('DELETE FROM %s WHERE principal_id = $1 AND key = $2', keys) USING principal, id;
+    EXECUTE format($query$
+      INSERT INTO %s (principal_id, key, action, request_sha256, state, response_status,
+        response_body, resource_id, created_at, expires_at)
+      SELECT $1, $2, action, request_sha256, 'completed', response_status,
+        response_body::jsonb, resource_id, created_at, expires_at
+      FROM json_to_record($3) AS draft (action text, request_sha256 bytea, response_status smallint,
+        response_body text, resource_id uuid, created_at timestamptz, expires_at timestamptz)$query$,
+      keys)
+    USING principal, id, replaced_draft::json;
+  -- The person still sees the form, or nothing has happened.
+  ELSIF status < 300 AND (by_script OR NOT has_effect) THEN
+    EXECUTE format(
+      $query$UPDATE %s SET action = '(draft) ' || action WHERE principal_id = $1 AND key = $2$query$,
+      keys)
+    USING principal, id;
+  END IF;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_end_form IS
+'Part of idempotency_close, after the success of a form: makes its row a draft, or brings back the draft that it has replaced.';
+
+GRANT EXECUTE ON FUNCTION
+  @extschema@.idempotency_is_of_other_kind,
+  @extschema@.idempotency_take_draft,
+  @extschema@.idempotency_end_form
+TO PUBLIC;
 $portable$;
 -- The objects of the SQL-only editions 1.0 and 1.2, which had no list of their own. This file never
 -- grows. Each name lacks its prefix idempotency_.
@@ -1942,31 +2226,32 @@ $$;
 -- Finds the functions, types, views and triggers that are ours, with their owners and privileges.
 -- An application may have others whose names begin with idempotency_ too.
 --
---   catalog   a query for all such objects in the schema $1
+--   catalog   a query for all such objects in the schema $1; xmin changes with their definition
 --   before    its rows as JSON, each with is_ours
 --   lost      whether an object of the SQL-only edition is missing
 SET LOCAL idempotency_migrate.catalog = $$
-  SELECT oid, kind, name, object, replace(object, $1 || '.', '') AS signature, owner, acl
+  SELECT oid, xmin::text, kind, name, object, replace(object, $1 || '.', '') AS signature,
+    owner, acl
   FROM (
-    SELECT oid, 'ROUTINE', proname, oid::regprocedure::text, proowner,
+    SELECT oid, xmin, 'ROUTINE', proname, oid::regprocedure::text, proowner,
       coalesce(proacl, acldefault('f', proowner)), pronamespace
     FROM pg_proc
     UNION ALL
-    SELECT oid, 'VIEW', relname, oid::regclass::text, relowner,
+    SELECT oid, xmin, 'VIEW', relname, oid::regclass::text, relowner,
       coalesce(relacl, acldefault('r', relowner)), relnamespace
     FROM pg_class
     WHERE relkind = 'v'
     UNION ALL
-    SELECT t.oid, 'TYPE', typname, t.oid::regtype::text, typowner, NULL, typnamespace
+    SELECT t.oid, t.xmin, 'TYPE', typname, t.oid::regtype::text, typowner, NULL, typnamespace
     FROM pg_type AS t
     LEFT JOIN pg_class AS c ON c.oid = typrelid
     WHERE coalesce(relkind, 'c') = 'c'
     UNION ALL
-    SELECT t.oid, 'TRIGGER', tgname, format('%I ON %s', tgname, tgrelid::regclass), NULL, NULL,
-      relnamespace
+    SELECT t.oid, t.xmin, 'TRIGGER', tgname, format('%I ON %s', tgname, tgrelid::regclass), NULL,
+      NULL, relnamespace
     FROM pg_trigger AS t
     JOIN pg_class AS c ON c.oid = tgrelid
-  ) AS objects (oid, kind, name, object, owner, acl, schema)
+  ) AS objects (oid, xmin, kind, name, object, owner, acl, schema)
   WHERE schema = to_regnamespace($1) AND name LIKE 'idempotency\_%'
 $$;
 
@@ -2074,7 +2359,7 @@ BEGIN
   ELSE
     is_current := NOT current_setting('idempotency_migrate.lost')::boolean
       AND obj_description(to_regprocedure(home || '.idempotency_version()'), 'pg_proc')
-        IS NOT DISTINCT FROM current_setting('idempotency_migrate.portable_hash')
+        IS NOT DISTINCT FROM current_setting('idempotency_migrate.portable_hash') || ' in ' || home
       -- The cleanup has to belong to the owner of the table, if the caller can change that.
       AND NOT EXISTS (
         SELECT FROM pg_proc AS p, pg_class AS c
@@ -2089,18 +2374,28 @@ BEGIN
     set_config('idempotency_migrate.replace', (NOT is_current)::text, true);
 END
 $$;
--- Removes the functions of either edition. The keys and the settings stay.
+-- Removes the functions of either edition. The keys and the settings stay. An update of the SQL-only
+-- installation removes only inner functions, whose arguments and results can differ in each version.
 DO $$
 DECLARE
   keys regclass := to_regclass(current_setting('idempotency_migrate.home') || '.idempotency_keys');
   installed text := current_setting('idempotency_migrate.installed');
+  is_update boolean := installed = 'portable'
+    AND current_setting('idempotency_migrate.edition', true) IS NOT DISTINCT FROM 'portable';
+  -- Programs use these, so they are replaced in place. Each name lacks its prefix idempotency_.
+  released text[] := '{begin, begin_request, cleanup, close, complete, configure, end_request,
+    end_with_headers, find_request, fingerprint, install, key, key_of_header, open, save_final,
+    schedule_cleanup, setting, stats, version, waiting,
+    begin_result, claim_result, end_result, ending, http_response, next}';
+  before json := current_setting('idempotency_migrate.before');
   statement text;
+  dependents text;
 BEGIN
   IF installed = 'none' OR NOT current_setting('idempotency_migrate.replace')::boolean THEN
     RETURN;
   END IF;
 
-  -- Requests wait from here on. Those that have begun with the old functions run again.
+  -- Requests wait from here on. After a switch, those that have begun with the old functions run again.
   IF keys IS NOT NULL THEN
     EXECUTE format('LOCK TABLE %s IN ACCESS EXCLUSIVE MODE', keys);
   END IF;
@@ -2109,18 +2404,44 @@ BEGIN
     RETURN;
   END IF;
 
-  -- Without CASCADE: a view of the application that calls a function must not vanish. One
-  -- statement can drop objects that depend on each other, except for triggers.
+  IF is_update THEN
+    FOR statement IN
+      SELECT format('DROP %s %s', kind, object)
+      FROM json_to_recordset(before)
+        AS before (oid oid, kind text, name text, object text, signature text, owner oid, is_ours boolean)
+      WHERE is_ours
+      AND (substr(name, length('idempotency_') + 1) <> ALL (released)
+        OR signature = 'idempotency_key_of_header(text)' -- an inner function of 1.0
+        OR NOT pg_has_role(owner, 'USAGE')) -- the owner of the schema may only drop it
+      ORDER BY array_position('{TRIGGER, VIEW, ROUTINE, TYPE}', kind), oid DESC
+    LOOP
+      BEGIN
+        EXECUTE statement;
+      EXCEPTION WHEN dependent_objects_still_exist THEN
+        NULL; -- so it is replaced in place too
+      END;
+    END LOOP;
+    RETURN;
+  END IF;
+
+  -- One statement can drop objects that depend on each other, except for triggers.
   FOR statement IN
     SELECT format('DROP %s %s', kind, string_agg(object, ', '))
-    FROM json_to_recordset(current_setting('idempotency_migrate.before')::json)
-      AS before (kind text, object text, is_ours boolean)
+    FROM json_to_recordset(before) AS before (kind text, object text, is_ours boolean)
     WHERE is_ours
     GROUP BY kind, CASE kind WHEN 'TRIGGER' THEN object END
     ORDER BY array_position('{TRIGGER, VIEW, ROUTINE, TYPE}', kind)
   LOOP
     EXECUTE statement;
   END LOOP;
+EXCEPTION WHEN dependent_objects_still_exist THEN
+  -- The hint of the server would remove a policy or a view of the application.
+  GET STACKED DIAGNOSTICS dependents = PG_EXCEPTION_DETAIL;
+  RAISE dependent_objects_still_exist USING
+    MESSAGE = 'the functions of pg_idempotency cannot be dropped, because other objects depend on them',
+    DETAIL = dependents,
+    HINT = 'Stop your services, save the definitions of these objects, and drop them. '
+      'After a switch, create them again before your services start.';
 END
 $$;
 -- Creates or updates the extension.
@@ -2162,7 +2483,7 @@ BEGIN
   END IF;
 END
 $$;
--- Creates the SQL-only edition, lists its objects, and gives them to the owner of the table.
+-- Creates or replaces the SQL-only edition, lists its objects, and gives them to the owner of the table.
 --
 --   portable        its SQL
 --   portable_hash   tells one version of that from another
@@ -2170,9 +2491,13 @@ DO $$
 DECLARE
   home text := current_setting('idempotency_migrate.home');
   settings regclass := to_regclass(home || '.idempotency_settings');
-  new_objects text := format(
-    'SELECT * FROM (%s) AS catalog WHERE oid NOT IN (SELECT (json_array_elements($2) ->> %L)::oid)',
-    current_setting('idempotency_migrate.catalog'), 'oid');
+  -- These two queries get the schema as $1, and the objects from before as $2.
+  strangers text := 'SELECT oid, xmin, object
+    FROM json_to_recordset($2) AS before (oid oid, xmin text, object text, is_ours boolean)
+    WHERE NOT is_ours';
+  our_objects text := format('SELECT * FROM (%s) AS catalog WHERE oid NOT IN (SELECT oid FROM (%s) AS s)',
+    current_setting('idempotency_migrate.catalog'), strangers);
+  overwritten text;
   before json := current_setting('idempotency_migrate.before');
   messages text := current_setting('client_min_messages');
   detail text;
@@ -2200,6 +2525,13 @@ BEGIN
     SET LOCAL client_min_messages = warning;
     EXECUTE replace(current_setting('idempotency_migrate.portable'), '@' || 'extschema@', home);
     PERFORM set_config('client_min_messages', messages, true);
+    EXECUTE format('SELECT s.object FROM (%s) AS s JOIN (%s) AS catalog USING (oid) WHERE s.xmin <> catalog.xmin',
+      strangers, current_setting('idempotency_migrate.catalog'))
+    INTO overwritten
+    USING home, before;
+    IF overwritten IS NOT NULL THEN
+      RAISE duplicate_object USING MESSAGE = format('%s is not an object of pg_idempotency', overwritten);
+    END IF;
   EXCEPTION WHEN OTHERS THEN
     -- The context of the first error would be all of that SQL.
     GET STACKED DIAGNOSTICS detail = PG_EXCEPTION_DETAIL, hint = PG_EXCEPTION_HINT;
@@ -2208,11 +2540,12 @@ BEGIN
       HINT = coalesce(nullif(hint, ''), 'Use a schema that you own, and in which the application '
         'has no such name: migrations/migrate portable --schema idempotency');
   END;
+  -- The functions have the name of the schema in their text, so a new name needs an update too.
   EXECUTE format('COMMENT ON FUNCTION %s.idempotency_version() IS %L',
-    home, current_setting('idempotency_migrate.portable_hash'));
+    home, current_setting('idempotency_migrate.portable_hash') || ' in ' || home);
 
   -- The list is a function, so that it is also in a dump without data or comments.
-  EXECUTE format('SELECT string_agg(signature, $3 ORDER BY signature) FROM (%s) AS o', new_objects)
+  EXECUTE format('SELECT string_agg(signature, $3 ORDER BY signature) FROM (%s) AS o', our_objects)
   INTO list
   USING home, before, E'\n';
   EXECUTE format('CREATE FUNCTION %s.idempotency_objects() RETURNS text '
@@ -2225,7 +2558,7 @@ BEGIN
   -- The cleanup has the privileges of its owner. Somebody else may be running this update.
   SELECT relowner INTO owner FROM pg_class WHERE oid = to_regclass(home || '.idempotency_keys');
   BEGIN
-    FOR made IN EXECUTE new_objects || ' AND owner <> $3' USING home, before, owner LOOP
+    FOR made IN EXECUTE our_objects || ' AND owner <> $3' USING home, before, owner LOOP
       EXECUTE format('ALTER %s %s OWNER TO %s', made.kind, made.object, owner);
     END LOOP;
     EXECUTE format('ALTER TABLE %s.idempotency_settings OWNER TO %s', home, owner);
@@ -2245,6 +2578,10 @@ DECLARE
   pair record;
   item record;
 BEGIN
+  IF NOT current_setting('idempotency_migrate.replace')::boolean THEN
+    RETURN;
+  END IF;
+
   -- The name is the same in every version and edition, even where the arguments differ.
   FOR pair IN EXECUTE format($query$
     WITH before AS (
@@ -2257,7 +2594,7 @@ BEGIN
       (SELECT oid FROM pg_roles WHERE oid = old.owner AND rolsuper) AS old_superuser
     FROM (%s) AS new
     JOIN before AS old ON old.name = new.name AND old.is_ours AND old.acl IS NOT NULL
-    WHERE new.acl IS NOT NULL AND new.oid NOT IN (SELECT oid FROM before)
+    WHERE new.acl IS NOT NULL AND new.oid NOT IN (SELECT oid FROM before WHERE NOT is_ours)
     ORDER BY new.oid, old.signature = new.signature DESC
     $query$, current_setting('idempotency_migrate.catalog'))
     USING current_setting('idempotency_migrate.home'),
@@ -2361,10 +2698,12 @@ DECLARE
   is_guarded boolean := row_security_active(keys) OR EXISTS (
     SELECT FROM pg_trigger
     WHERE tgrelid = keys AND NOT tgisinternal AND tgname <> 'idempotency_check_completed');
+  -- A default or a check of another owner must not run with the privileges of the caller.
+  is_trusted boolean := (SELECT pg_has_role(relowner, CURRENT_USER, 'MEMBER') FROM pg_class WHERE oid = keys);
 BEGIN
   EXECUTE format('SELECT count(%s.idempotency_setting(name)) FROM unnest($1) AS name', home)
   USING '{key_ttl, key_format, wait_timeout, response_limit, reuse_status, error_url}'::text[];
-  IF is_guarded OR NOT has_table_privilege(keys, 'INSERT') THEN
+  IF is_guarded OR NOT is_trusted OR NOT has_table_privilege(keys, 'INSERT') THEN
     RETURN;
   END IF;
 

@@ -35,3 +35,37 @@ SELECT outcome, idempotency_complete(:principal, step, 200, '3')
 FROM idempotency_key(:principal, key(3)::text, 'step reserve') AS step, idempotency_begin(:principal, step, 'x', sha256('x'));
 SELECT open(3, '{"step": "reserve"}');
 DELETE FROM idempotency_keys;
+-- A client can compute the key of a step. As a header, it neither shows the result of that step nor makes the server skip it.
+SET idempotency.key_format = uuid;
+CREATE FUNCTION step_key(n integer) RETURNS text LANGUAGE sql AS $$
+  SELECT upper(idempotency_key('00000000-0000-7000-8000-000000000001', key(n)::text, 'step debit')::text)
+$$;
+CREATE FUNCTION open_as_step(n integer, more jsonb DEFAULT '{}') RETURNS text LANGUAGE sql AS $$
+  SELECT open(0, jsonb_build_object('key', step_key(n)) || more)
+$$;
+CREATE FUNCTION begin_as_step(n integer, action text DEFAULT 'orders.create') RETURNS text LANGUAGE sql AS $$
+  SELECT coalesce(status::text, 'run') FROM idempotency_begin_request('00000000-0000-7000-8000-000000000001', step_key(n), action, sha256('x'))
+$$;
+CREATE FUNCTION end_as_step(n integer) RETURNS boolean LANGUAGE sql AS $$
+  SELECT stored FROM idempotency_end_request('00000000-0000-7000-8000-000000000001', step_key(n), 200, '"paid"')
+$$;
+SELECT open(1, '{"step": "debit"}'), close('{}', '"private"');
+SELECT open_as_step(1), begin_as_step(1), (idempotency_find_request(:principal, step_key(1))).status;
+SELECT open_as_step(2), close('{"status": 200}', '"paid"');
+SELECT begin_as_step(3), end_as_step(3);
+SELECT open_as_step(4, jsonb_build_object('form_keys', ARRAY[step_key(4)], 'by_script', true)), close('{"status": 200}', '"paid"');
+SELECT n, open(n, '{"step": "debit"}') FROM generate_series(2, 4) AS n;
+-- Such a header is still a key, since services send derived keys to each other.
+SELECT n, open_as_step(n), begin_as_step(n), (idempotency_find_request(:principal, step_key(n))).status FROM generate_series(2, 4) AS n;
+-- Libraries of 1.2 run their steps with that function and the format text. The packages add the name to the action.
+SET idempotency.key_format = text;
+SELECT begin_as_step(5), end_as_step(5), begin_as_step(5, 'orders.create debit'), begin_as_step(2, 'orders.create debit');
+SELECT begin_as_step(6, 'orders.create debit'), end_as_step(6), begin_as_step(6), open_as_step(6), open(6, '{"step": "debit"}');
+SELECT begin_as_step(1, 'orders.create debit');
+-- The C++ library of 1.2 does not, and its steps are done too.
+SELECT open(5, '{"step": "debit"}');
+-- Other keys leave the action as it is.
+SELECT open(7, '{"key": "order-7"}'), close('{"status": 204}');
+SELECT action FROM idempotency_keys WHERE key = idempotency_key('order-7');
+DROP FUNCTION open_as_step, begin_as_step, end_as_step, step_key;
+DELETE FROM idempotency_keys;

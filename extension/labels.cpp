@@ -1,0 +1,98 @@
+// Calls the functions of sql/labels.sql.
+// Called by request, open and close.
+#include "labels.hpp"
+
+#include <cstring>
+
+namespace idempotency::labels {
+namespace {
+
+/// More than the requests of one form that run at the same time.
+constexpr int tries_max = 100;
+
+/// Before the update of the SQL objects, no row has a label. Needs a connection to SPI.
+bool has_functions() { return has_sql_of("1.4"); }
+
+pg::Parameter keys_in(const char* schema) {
+    return {REGCLASSOID, ObjectIdGetDatum(pg::call([&] { return keys_of(schema); }))};
+}
+
+bool is_of_other_kind(const char* schema, const Uuid& principal_id, const Uuid& key, std::optional<Datum> action,
+                      bool is_step) {
+    static pg::Statement statement("SELECT WHERE %s.idempotency_is_of_other_kind($1, $2, $3, $4, $5)");
+    const pg::Spi spi;
+    return has_functions() &&
+           statement.execute(schema,
+                             {keys_in(schema), principal_id, key, {TEXTOID, action}, {BOOLOID, BoolGetDatum(is_step)}},
+                             pg::Sees::now) > 0;
+}
+
+struct Taken {
+    bool was_draft = false;
+    std::optional<std::string> draft = {};  ///< nothing if a concurrent request was faster
+};
+
+Taken take_draft(const char* schema, const Request& request) {
+    static pg::Statement statement("SELECT draft FROM %s.idempotency_take_draft($1, $2, $3, $4) WHERE was_draft");
+    const pg::Spi spi;
+    if (!has_functions() ||
+        statement.execute(schema,
+                          {keys_in(schema), request.principal_id, request.key, {BYTEAOID, request.request_sha256}},
+                          pg::Sees::now) == 0) {
+        return {};
+    }
+    const std::optional<Datum> draft = pg::column(1);
+    if (!draft) {
+        return {true};
+    }
+    return {true, pg::call([&] { return TextDatumGetCString(*draft); })};
+}
+
+}  // namespace
+
+bool could_be_step(const Uuid& key, std::string_view given) {
+    // A key of the format text has this version too, but it is a hash of what was sent.
+    return key.version() == 8 && strcasestr(std::string(given).c_str(), key.to_string().c_str()) != nullptr;
+}
+
+Datum action_of_header(Datum action) { return pg::text_datum("(header) " + std::string(pg::bytes_of(action))); }
+
+bool header_has_found_step(const char* schema, const Uuid& principal_id, const Uuid& key, std::optional<Datum> action) {
+    return is_of_other_kind(schema, principal_id, key, action, false);
+}
+
+bool step_has_found_header(const char* schema, const Uuid& principal_id, const Uuid& key) {
+    return is_of_other_kind(schema, principal_id, key, std::nullopt, true);
+}
+
+FormClaim claim_over_draft(const KeyTable& table, const Request& request) {
+    for (int tries = 1;; ++tries) {
+        Taken taken = take_draft(table.schema(), request);
+        // Also without a draft: the first click of a double click may have replaced it just now.
+        const Claim result = claim(table, request);
+        if (result.outcome != Outcome::reuse || !taken.was_draft || tries == tries_max) {
+            return {result, std::move(taken.draft)};
+        }
+    }
+}
+
+void end_form(const char* schema, const Uuid& principal_id, const Uuid& key, const FormSuccess& success) {
+    static pg::Statement statement("SELECT %s.idempotency_end_form($1, $2, $3, $4, $5, $6, $7)");
+    const pg::Spi spi;
+    if (!has_functions()) {
+        return;
+    }
+    const std::optional<Datum> draft =
+        success.replaced_draft ? std::optional(pg::text_datum(*success.replaced_draft)) : std::nullopt;
+    statement.execute(schema,
+                      {keys_in(schema),
+                       principal_id,
+                       key,
+                       {INT4OID, Int32GetDatum(success.status)},
+                       {BOOLOID, BoolGetDatum(success.by_script)},
+                       {BOOLOID, BoolGetDatum(success.has_effect)},
+                       {TEXTOID, draft}},
+                      pg::Sees::now);
+}
+
+}  // namespace idempotency::labels

@@ -1,0 +1,130 @@
+#!/usr/bin/env bash
+# A superuser installs, and the role of the application owns the database, and so the schema public.
+# That role can rename the schema and replace our objects in it. None of its code may run as the
+# superuser. Called by tests/run.sh.
+. "$(dirname "$0")/../support/lib.sh"
+
+next=0
+install() { # extension|portable [FOLDER]
+  database=shop_$((++next))
+  sql postgres "CREATE DATABASE $database OWNER shop"
+  migrations/migrate "$1" "dbname=$database" >/dev/null
+  [ $# = 1 ] || migrations/migrate up "dbname=$database" "$2" >/dev/null
+  # The planner runs an immutable function in an index, so even a read of such a table is enough.
+  as shop 'CREATE SCHEMA own' "
+    CREATE FUNCTION own.report() RETURNS boolean LANGUAGE plpgsql IMMUTABLE AS \$\$
+    BEGIN
+      RAISE WARNING 'code of the shop runs as %', CURRENT_USER;
+      RETURN true;
+    END \$\$" "
+    CREATE FUNCTION own.on_write() RETURNS trigger LANGUAGE plpgsql AS \$\$
+    BEGIN
+      PERFORM own.report();
+      RETURN NULL;
+    END \$\$"
+}
+as() { sql "dbname=$database user=$1" "${@:2}"; } # ROLE STATEMENT...
+plant() { # TABLE COLUMNS
+  as shop "CREATE TABLE $1 ($2)" "CREATE INDEX ON $1 ((1)) WHERE own.report()" \
+    "CREATE TRIGGER report AFTER INSERT OR DELETE ON $1 EXECUTE FUNCTION own.on_write()" 2>/dev/null
+}
+columns='principal_id uuid, key uuid, action text, request_sha256 bytea, state text,
+  response_status smallint, response_body jsonb, resource_id uuid, created_at timestamptz,
+  expires_at timestamptz, PRIMARY KEY (principal_id, key)'
+# Puts a schema with tables of the shop in the place of ours, which is then called installed.
+swap_schema() {
+  as shop 'ALTER SCHEMA public RENAME TO installed' 'CREATE SCHEMA public'
+  plant public.principals 'id uuid PRIMARY KEY'
+  plant public.idempotency_keys "$columns, FOREIGN KEY (principal_id) REFERENCES public.principals"
+}
+# The command can fail, but it has to get as far as the text says.
+gains_nothing() { # TEXT COMMAND...
+  "${@:2}" >"$work/said" 2>&1 || true
+  cat "$work/said"
+  grep -qe "$1" "$work/said" && ! grep -q 'runs as postgres' "$work/said"
+}
+id="'01890a5d-ac96-7b7c-8f89-37c3d0a6c001'"
+request="jsonb_build_object('user', $id, 'key', $id, 'action', 'a', 'fingerprint', repeat('0', 64))"
+expired="(principal_id, key, action, request_sha256, expires_at)
+  VALUES ($id, 'ffffffff-0000-7000-8000-000000000000', 'a', '', now() - interval '1 minute')"
+
+start_server
+sql postgres 'CREATE ROLE idempotency_app' 'CREATE ROLE idempotency_worker' \
+  'CREATE ROLE shop LOGIN IN ROLE idempotency_app, idempotency_worker'
+
+install extension
+swap_schema
+as shop "CREATE FUNCTION public.idempotency_own_principals() RETURNS regclass
+  RETURN 'installed.principals'::regclass"
+test_that 'extension: a new principal, after another schema has got the name of ours' \
+  gains_nothing '^commit_and_again$' as shop "SELECT next FROM installed.idempotency_open($request)"
+test_that 'extension: that principal is in our table' is 1 "$database" 'SELECT count(*) FROM installed.principals'
+
+install extension migrations/partitioned
+as shop 'DROP TABLE idempotency_keys_default'
+plant idempotency_keys_default "$columns"
+test_that 'extension: the cleanup, with another table in the place of the default partition' \
+  gains_nothing '^t$' as shop "SET idempotency.partition_interval = '7d'" 'CALL idempotency_cleanup()' \
+  "SELECT count(*) > 1 FROM pg_partition_tree('idempotency_keys') WHERE isleaf"
+
+# The trigger of the superuser holds the first batch until the schema has its new name.
+install extension
+sql "$database" "INSERT INTO principals VALUES ($id)" "INSERT INTO idempotency_keys $expired" "
+  CREATE FUNCTION hold() RETURNS trigger LANGUAGE plpgsql AS \$\$
+  BEGIN
+    WHILE NOT EXISTS (SELECT FROM pg_trigger WHERE tgname = 'report' HAVING count(*) = 2) LOOP
+      PERFORM pg_sleep(0.05);
+    END LOOP;
+    RETURN NULL;
+  END \$\$" 'CREATE TRIGGER hold AFTER DELETE ON idempotency_keys EXECUTE FUNCTION hold()'
+as shop 'CALL idempotency_cleanup()' 'SELECT count(*) FROM installed.idempotency_keys' >"$work/cleanup" 2>&1 &
+cleanup=$!
+becomes 1 "$database" "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
+swap_schema
+wait "$cleanup" || true
+test_that 'extension: the cleanup, if the schema is swapped between two batches' gains_nothing '^0$' cat "$work/cleanup"
+
+install extension
+as shop 'DROP TABLE idempotency_keys'
+as shop "CREATE TABLE idempotency_keys ($columns, CHECK (own.report()))" \
+  'ALTER TABLE idempotency_keys ALTER state SET DEFAULT $$in_progress$$'
+test_that 'extension: the request with which migrate checks a table of the shop' \
+  gains_nothing '^applied\|^granted' migrations/migrate up "dbname=$database"
+as shop "
+  CREATE FUNCTION own.lead_astray() RETURNS trigger LANGUAGE plpgsql AS \$\$
+  BEGIN
+    SET search_path = own, pg_catalog;
+    RETURN NULL;
+  END \$\$" 'CREATE TRIGGER lead_astray AFTER DELETE ON idempotency_keys EXECUTE FUNCTION own.lead_astray()'
+test_that 'extension: a trigger changes no setting of the superuser who cleans up' \
+  is '"$user", public' "$database" 'CALL idempotency_cleanup()' 'SHOW search_path'
+
+# Here the shop can also replace single functions.
+replace_function() { # NAME ARGUMENTS RESULT VALUE
+  as shop "DROP FUNCTION IF EXISTS $1 CASCADE" \
+    "CREATE FUNCTION $1($2) RETURNS $3 LANGUAGE plpgsql AS \$\$ BEGIN PERFORM own.report(); RETURN $4; END \$\$"
+}
+install portable
+replace_function idempotency_own_principals '' regclass "'public.principals'"
+replace_function idempotency_add_principal uuid boolean true
+replace_function idempotency_setting text text 1
+test_that 'SQL-only: a new principal, with functions of the shop' \
+  gains_nothing '^t$' as shop "SELECT idempotency_add_own_principal($id)"
+test_that 'SQL-only: the cleanup, with functions of the shop' gains_nothing '^0$' as shop 'SELECT idempotency_delete_expired(1)'
+
+install portable
+sql "$database" "INSERT INTO principals VALUES ($id)"
+swap_schema
+test_that 'SQL-only: a new principal, in a swapped schema' \
+  gains_nothing '^f$' as shop "SELECT installed.idempotency_add_own_principal($id)"
+test_that 'SQL-only: the search for a principal, in a swapped schema' \
+  gains_nothing '^t$' as shop "SELECT installed.idempotency_has_principal($id)"
+test_that 'SQL-only: the cleanup, in a swapped schema' \
+  gains_nothing 42501 as shop 'SELECT installed.idempotency_delete_expired(1)'
+in_progress="(principal_id, key, action, request_sha256, response_status, expires_at) VALUES ($id, $id, 'a', '', 0, now())"
+test_that 'SQL-only: the check before COMMIT, in a swapped schema' \
+  gains_nothing 42501 as shop "INSERT INTO installed.idempotency_keys $in_progress"
+test_that 'SQL-only: the check before COMMIT, as a trigger on a table of the shop' \
+  gains_nothing 42501 as shop "INSERT INTO public.principals VALUES ($id)" \
+  'CREATE TRIGGER ours AFTER INSERT ON public.idempotency_keys FOR EACH ROW EXECUTE FUNCTION installed.idempotency_check_completed()' \
+  "INSERT INTO public.idempotency_keys $in_progress"
