@@ -44,8 +44,9 @@ WITH {key_table}, granted (role, object, privilege) AS (VALUES
 ), our_table AS (  -- sql/install.sql has the same rules for principals and for default privileges
   SELECT c.oid, c.relname, c.relacl, c.relowner, c.relnamespace, c.relrowsecurity
   FROM installed AS n JOIN pg_class AS c ON c.relnamespace = n.oid
-  WHERE c.relname IN ('idempotency_keys', 'idempotency_settings')
-  OR c.relname = 'principals' AND obj_description(c.oid, 'pg_class') LIKE 'Who sends requests; idempotency keys %'
+  WHERE c.relname IN ('idempotency_keys', 'idempotency_settings') OR pg_partition_root(c.oid) IN (SELECT oid FROM key_table)
+  OR c.relname = 'principals' AND (obj_description(c.oid, 'pg_class') LIKE 'Who sends requests; idempotency keys %'
+    OR c.oid IN (SELECT conrelid FROM pg_constraint WHERE conname = 'made_by_pg_idempotency'))
 ), stranger AS (
   SELECT r.rolname, t.oid::regclass::text AS label, t.relname,
     NOT t.relrowsecurity AND (t.relname <> 'idempotency_settings' OR held.privilege_type <> 'SELECT') AND EXISTS (
@@ -63,6 +64,13 @@ UNION ALL
 SELECT 'warning', format('default privileges give %I access to %s', rolname, string_agg(DISTINCT label, ', ')),
   format(E'-- If it is the role of your service: GRANT idempotency_app TO %1$I;\nREVOKE ALL ON %2$s FROM %1$I;', rolname, string_agg(DISTINCT label, ', '))
 FROM stranger WHERE by_default GROUP BY rolname
+UNION ALL
+SELECT 'warning', format('new users get a 401 until they have a row in %s: nothing says that pg_idempotency has created it', c.oid::regclass),
+  format(E'-- If it has:\nALTER TABLE %s ADD CONSTRAINT made_by_pg_idempotency CHECK (true) NOT VALID;', c.oid::regclass)
+FROM key_table AS t JOIN pg_constraint ON conrelid = t.oid JOIN pg_class AS c ON c.oid = confrelid
+WHERE c.relname = 'principals' AND c.relnamespace IN (SELECT oid FROM installed) AND c.oid NOT IN (SELECT oid FROM our_table)
+AND NOT has_table_privilege(to_regrole('idempotency_app'), c.oid, 'INSERT')
+AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attnum > 1 AND NOT attisdropped)
 UNION ALL
 SELECT CASE WHEN bool_or(no_role) OR role <> 'idempotency_app' THEN 'warning' ELSE 'critical' END,
   CASE WHEN bool_or(no_role) THEN format('the role %I is missing', role)

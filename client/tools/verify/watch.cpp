@@ -92,6 +92,7 @@ AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND tgname = 'idemp
 AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass AND objid = c.oid AND deptype = 'e')
 AND coalesce(pg_partition_root(c.oid), c.oid) NOT IN (SELECT idempotency_verify.key_tables())
 AND coalesce(obj_description(c.oid, 'pg_class'), '') NOT LIKE '% sends requests; idempotency keys %'
+AND c.oid NOT IN (SELECT conrelid FROM pg_constraint WHERE conname = 'made_by_pg_idempotency')
 AND relname <> 'idempotency_settings'
 AND NOT EXISTS (
   SELECT FROM json_array_elements_text($1) AS ignored, replace(replace(ignored, '_', '\_'), '*', '%') AS pattern

@@ -16,7 +16,15 @@ sql postgres 'CREATE ROLE api' 'GRANT SELECT ON idempotency_keys TO api'
 test_that other_roles_with_privileges_are_listed ends_with 0 'ok  *grants .*other roles with privileges on the keys: api$' diagnose
 fault default_privileges_open_the_keys warning grants 'default privileges give api access to public.idempotency_keys' \
   'ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT ALL ON TABLES TO api'
-sql postgres 'DROP OWNED BY api' 'DROP ROLE api'
+sql postgres 'DROP OWNED BY api' 'CREATE DATABASE in_partitions'
+database=in_partitions
+{ migrate && migrate migrations/partitioned; } >/dev/null
+fault default_privileges_open_a_partition warning grants 'default privileges give api access to public.idempotency_keys_default' \
+  'ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO api; GRANT SELECT ON idempotency_keys_default TO api'
+database=postgres
+sql postgres 'DROP DATABASE in_partitions' 'DROP ROLE api'
+fault a_dump_of_1_3_has_lost_its_comments warning grants 'new users get a 401 until they have a row in public.principals' \
+  'COMMENT ON TABLE principals IS NULL; ALTER TABLE principals DROP CONSTRAINT made_by_pg_idempotency'
 fault a_role_is_missing warning grants 'the role idempotency_worker is missing' 'ALTER ROLE idempotency_worker RENAME TO former_worker'
 
 database=shop
@@ -42,7 +50,7 @@ sql postgres 'ALTER DATABASE postgres RESET ALL'
 sql postgres "SELECT FROM idempotency_key('x')" "ALTER SYSTEM SET idempotency.response_limit = 'a lot'" 'SELECT FROM pg_reload_conf()'
 becomes 'a lot' postgres 'SHOW idempotency.response_limit'
 test_that a_wrong_value_of_the_server ends_with 2 'in new sessions: invalid value for the setting idempotency.response_limit: "a lot". It must be a size' diagnose
-as_the_hint_says() { of_check settings | grep -o 'SELECT idempotency_configure.*' >"$work/hint.sql"; sql postgres "$(cat "$work/hint.sql")" && is_ok settings; }
+as_the_hint_says() { of_check settings | grep -o 'SELECT public.idempotency_configure.*' >"$work/hint.sql"; sql postgres "$(cat "$work/hint.sql")" && is_ok settings; }
 test_that a_wrong_value_of_the_server:_what_it_says_helps_in_this_database as_the_hint_says
 sql postgres 'ALTER DATABASE postgres RESET ALL' "SELECT FROM idempotency_key('x')" 'ALTER SYSTEM RESET idempotency.response_limit' 'SELECT FROM pg_reload_conf()'
 
