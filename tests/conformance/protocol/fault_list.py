@@ -31,6 +31,7 @@ FAULTS = [
     Fault("unknown_principal_gets_401_if_none_is_created", "route.create_principal", "None"),
     Fault("two_header_lines_get_400", '",".join(request.key_lines)', "request.key_lines[0]"),
     Fault("hidden_field_is_a_key", "form_keys(request),", "[],"),
+    Fault("autosave_does_not_spend_the_key_of_its_form", "is_by_script(request.headers)", "False"),
     Fault("different_hidden_fields_get_400", "form_keys(request),", "form_keys(request)[:1],"),
     Fault("hidden_field_of_an_upload_is_a_key", 'media_type == "multipart/form-data"', "False"),
     Fault(

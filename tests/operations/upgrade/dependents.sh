@@ -10,7 +10,7 @@ install_released() { # VERSION
   if [ -e "tests/released/$1/portable.sql" ]; then
     sed -s '/+goose Down/,$d' migrations/0000[12]_*.sql | cat - "tests/released/$1/portable.sql"
   else
-    cat "tests/released/$1/schema.sql"
+    cat "tests/released/$1/client/node/schema.sql"
   fi | psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname "$database" >/dev/null
 }
 # The extension has each function that programs can use. 1.0 had a key_of_header for itself.

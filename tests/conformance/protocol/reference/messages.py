@@ -32,6 +32,7 @@ class Request:
     user: str | None
     tenant: str | None
     correlation_id: str | None
+    headers: dict[str, str]  # by their names in lower case
 
 
 @dataclass(frozen=True)
@@ -81,6 +82,17 @@ def form_keys(request: Request) -> list[str]:
     return [passable(part.content.decode("latin-1")) for part in fields]
 
 
+def is_by_script(headers: dict[str, str]) -> bool:
+    if "sec-fetch-mode" in headers:
+        return headers["sec-fetch-mode"] != "navigate"
+    return (
+        "hx-request" in headers
+        or "x-turbo-request-id" in headers
+        or headers.get("x-requested-with") == "XMLHttpRequest"
+        or ("origin" in headers and "text/html" not in headers.get("accept", "text/html"))
+    )
+
+
 def fingerprint(request: Request, route: Route) -> str:
     covered = covered_body.Request(
         request.body, request.content_type, route.ignore, request.target, request.method
@@ -95,6 +107,7 @@ def request_members(request: Request, route: Route) -> Members:
         "fingerprint": fingerprint(request, route),
         "key": passable(",".join(request.key_lines)) if request.key_lines else None,
         "form_keys": form_keys(request),
+        "by_script": is_by_script(request.headers),
         "tenant": request.tenant,
         "ttl": route.ttl,
         "older_fingerprints": route.older_fingerprints,

@@ -107,6 +107,7 @@ class Exchange(BaseHTTPRequestHandler):
             user=self.headers["User"],
             tenant=self.headers["Tenant"],
             correlation_id=self.headers["Correlation-Id"],
+            headers={name.lower(): value for name, value in self.headers.items()},
         )
         library = self.server.library
         script = Script(library.store, self.headers["Script"], request.body)

@@ -44,7 +44,9 @@ class Store:
                 raise RuntimeError("install or update pg_idempotency: see docs/upgrading.md")
             self._prefix = f"{found[0]}."
             setting = f"{self._prefix}idempotency_setting('wait_timeout')::interval"
-            [(wait_timeout,)] = connection.execute(f"SELECT {setting}").fetchall()
+            lock_timeout = "nullif(current_setting('lock_timeout')::interval, '0')"
+            query = f"SELECT coalesce({lock_timeout}, {setting})"
+            [(wait_timeout,)] = connection.execute(query).fetchall()
             self.wait_timeout: float = wait_timeout.total_seconds()
 
     @contextlib.contextmanager

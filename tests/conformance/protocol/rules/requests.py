@@ -139,6 +139,24 @@ def hidden_field_of_an_upload_is_a_key(t: Trial) -> None:
 
 
 @rule("form_keys")
+def autosave_does_not_spend_the_key_of_its_form(t: Trial) -> None:
+    def send(text: str, mode: str) -> Response:
+        return t.post(
+            body=f"idempotency_key={t.key}&text={text}".encode(),
+            content_type="application/x-www-form-urlencoded",
+            key="",
+            headers=[("Sec-Fetch-Mode", mode)],
+        )
+
+    expect_fresh(send("a", "cors"))
+    autosave = send("ab", "cors")
+    expect_fresh(autosave)
+    expect_replay(send("ab", "cors"), autosave)
+    expect_fresh(send("abc", "navigate"))
+    expect(send("abcd", "navigate").status, 422, "status after the final submit")
+
+
+@rule("form_keys")
 def hidden_field_counts_more_than_the_header(t: Trial) -> None:
     post_form(t, f"idempotency_key={t.key}", key=new_key())
     expect(t.stored("true"), True, "the key of the field is stored")
