@@ -59,7 +59,7 @@ END
 $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
-SET LOCAL idempotency_migrate.portable_hash = '1102d939574c22bc94d2c603592fecc69f643a1dbf719de1cb47b0407d5ba32c';
+SET LOCAL idempotency_migrate.portable_hash = 'd19891abfaf6a611620cd249e868c3e2f91f0e35143e4c3f0e3947b10d6e6785';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both editions
 -- have these functions. The tables are no members of the extension, so dumps have their rows.
@@ -74,6 +74,7 @@ DECLARE
   principals text := home || '.principals';
   add_constraint text := format(
     'ALTER TABLE %s ADD CONSTRAINT made_by_pg_idempotency CHECK (true) NOT VALID', principals);
+  create_keys text;
   missing text;
 BEGIN
   -- The comment of the migration says that the table is ours. A constraint says the same, and it
@@ -116,9 +117,9 @@ BEGIN
     RETURN NEXT 'created the table ' || principals;
   END IF;
 
-  EXECUTE format($table$
+  create_keys := $table$
     CREATE TABLE %s (
-      principal_id    uuid        NOT NULL,
+      principal_id    uuid        NOT NULL %s,
       key             uuid        NOT NULL,
       action          text        NOT NULL,
       request_sha256  bytea       NOT NULL,
@@ -130,7 +131,18 @@ BEGIN
       created_at      timestamptz NOT NULL DEFAULT now(),
       expires_at      timestamptz NOT NULL,
       PRIMARY KEY (principal_id, key)
-    )$table$, keys);
+    )$table$;
+  -- The server knows best whether the principals of an application fit. For a foreign key that is
+  -- added later, it would read them, and so run code of their owner with our privileges.
+  BEGIN
+    EXECUTE format(create_keys, keys, format('REFERENCES %s (id) ON DELETE CASCADE', principals));
+  EXCEPTION WHEN undefined_column OR datatype_mismatch OR invalid_foreign_key OR wrong_object_type
+  THEN
+    EXECUTE format(create_keys, keys, '');
+    RAISE WARNING '% has no foreign key to %, so it accepts every principal', keys, principals
+      USING DETAIL = 'The table of your application has no unique column id of the type uuid.',
+      HINT = 'In a schema of its own, pg_idempotency has its own table of principals.';
+  END;
   EXECUTE format('CREATE INDEX ON %s (expires_at)', keys);
   EXECUTE format('COMMENT ON TABLE %s IS %L', keys,
     'Idempotency keys with the final response to each request. '
@@ -141,17 +153,6 @@ BEGIN
     EXECUTE format('ALTER TABLE %s ALTER response_body SET COMPRESSION lz4', keys);
   EXCEPTION WHEN feature_not_supported THEN
     NULL; -- this server is built without lz4
-  END;
-
-  -- The server knows best whether the principals of an application fit.
-  BEGIN
-    EXECUTE format('ALTER TABLE %s ADD FOREIGN KEY (principal_id) REFERENCES %s (id) '
-      'ON DELETE CASCADE', keys, principals);
-  EXCEPTION WHEN undefined_column OR datatype_mismatch OR invalid_foreign_key OR wrong_object_type
-  THEN
-    RAISE WARNING '% has no foreign key to %, so it accepts every principal', keys, principals
-      USING DETAIL = 'The table of your application has no unique column id of the type uuid.',
-      HINT = 'In a schema of its own, pg_idempotency has its own table of principals.';
   END;
 END
 $$;

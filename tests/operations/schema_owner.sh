@@ -99,6 +99,12 @@ as shop "
 test_that 'extension: a trigger changes no setting of the superuser who cleans up' \
   is '"$user", public' "$database" 'CALL idempotency_cleanup()' 'SHOW search_path'
 
+install extension
+as shop 'DROP TABLE idempotency_keys, principals'
+plant principals 'id uuid PRIMARY KEY'
+test_that 'extension: an installation beside principals of the shop' \
+  gains_nothing '^created the table' sql "$database" 'SELECT idempotency_install()'
+
 # Here the shop can also replace single functions.
 replace_function() { # NAME ARGUMENTS RESULT VALUE
   as shop "DROP FUNCTION IF EXISTS $1 CASCADE" \
