@@ -2,8 +2,9 @@
 # Runs the functions of docs/languages.md: each language sends the same requests. Prints a line per response.
 # Called by tests/run.sh. languages.sh FOLDER runs those of another release, whose pages are in FOLDER.
 . "$(dirname "$0")/../support/lib.sh"
-page=${1:-.}/docs/languages.md programs=${1:+$1/tests/languages}
-: "${programs:=./tests/docs/languages}"
+folder=${1:-.}
+page=$folder/docs/languages.md programs=$folder/tests/docs/languages
+[ -e "$programs" ] || programs=$folder/tests/languages # their place before 1.3
 
 tests/support/packages.sh default-jdk-headless maven nodejs npm php-cli php-pgsql python3-flask python3-psycopg2 python3-sqlalchemy ruby-pg
 command -v go >/dev/null || tests/support/packages.sh golang-go
@@ -35,7 +36,7 @@ respond() { # EXPECTED COMMAND...: the status of each response, and how often it
 }
 # A request has four arguments: the key, a statement that its first attempt also runs, the status that its handler returns, and its path. The program
 # prints the response and the number of attempts. Then it writes to the log, without a transaction.
-# Today's programs can do more. Their user is REQUEST_USER, and their handler returns headers, and an image with the status 200.
+# Since 1.3, the programs can do more. Their user is REQUEST_USER, and their handler returns headers, and an image with the status 200.
 # If the statement fails and contains the word wrapped or caught, the handler does that with the error.
 language() { # NAME COMMAND...
   local name=$1 key
@@ -66,7 +67,7 @@ language() { # NAME COMMAND...
     "\"$name 7\"" 'SELECT' 201 /orders "\"$name 7\"" 'SELECT' 201 /orders "$name-7" 'SELECT' 201 /orders "$name-7" 'SELECT' 201 /orders \
     "${key}9" 'SELECT' 201 /orders "${key}9" 'SELECT' 201 /orders
   sql "$database" "SELECT idempotency_configure('key_format', 'uuidv7')" 'TRUNCATE orders' >/dev/null
-  [ "$programs" != ./tests/docs/languages ] || follows_the_protocol "$name" "$key" "$@"
+  [[ $programs == */1.2/* ]] || follows_the_protocol "$name" "$key" "$@"
 }
 follows_the_protocol() { # NAME START-OF-ITS-KEYS COMMAND...
   local name=$1 key=$2 deadlock='DO $$ BEGIN RAISE deadlock_detected; END $$'
@@ -127,7 +128,7 @@ cp tests/docs/languages/Cargo.toml "$work/rust"
 language Rust "${CARGO_TARGET_DIR:-$work/rust/target}/debug/main" "$database"
 
 # The key for a payment provider is that of the packages.
-[ "$programs" = ./tests/docs/languages ] || exit 0
+[ "$folder" = . ] || exit 0
 export PGHOST=127.0.0.1 PGPORT=$port PGUSER=postgres PGDATABASE=postgres
 sql "$database" "SELECT idempotency_configure('key_format', 'text')" >/dev/null
 keys=(01890A5D-AC96-7B7C-8F89-37C3D0A6C001 '"order 7"' order-7)

@@ -4,10 +4,10 @@
 . "$(dirname "$0")/../support/lib.sh"
 
 released=$PWD/tests/released/1.0
-# The programs on its pages have servers of their own, and run meanwhile.
+# The programs on the pages of 1.0 and 1.2 have servers of their own, and run meanwhile. Of 1.3, only the new ones run, further down.
 run_pages() {
   local folder
-  for folder in "$PWD"/tests/released/[0-9]*; do
+  for folder in "$PWD"/tests/released/1.{0,2}; do
     { tests/docs/examples.sh "$folder" || failed=1; tests/docs/recipes.py "$folder" || failed=1; } >"$work/of_a_version" 2>&1
     sed -E "s/^(not )?ok /&${folder##*/}: /" "$work/of_a_version"
   done
@@ -41,6 +41,7 @@ for folder in "$PWD"/tests/released/[0-9]*; do
     psql --no-psqlrc --quiet --dbname "$database" --file "$folder/tests/regress/helpers.sql"
     for file in "$folder"/tests/regress/sql/*.sql; do
       name=$(basename "$file" .sql)
+      [ "$name/$edition" != rest_of_message/portable ] || continue # only the extension can see a message
       test_that "${folder##*/}: $name, $edition" regress "$folder" "$database" "$name"
     done
   done
@@ -57,11 +58,15 @@ test_that 'idempotency.cleanup_interval' schedules
 mkdir "$work/shell"
 cp -r migrations sql "$released/client/examples/openapi.yaml" "$work/shell"
 sql postgres 'CREATE DATABASE migrated'
-while IFS= read -r line; do
-  command=${line#* | * | }
-  pattern=${line#* | } pattern=${pattern%% | *}
-  test_that "$command" ends_with "${line%% | *}" "$pattern" env PATH="$build:$work/shell/migrations:$PATH" bash -euo pipefail -c "cd '$work/shell' && $command"
-done < <(grep '^[0-9] | ' "$released/commands")
+run_commands() { # FILE
+  local line command pattern
+  while IFS= read -r line; do
+    command=${line#* | * | }
+    pattern=${line#* | } pattern=${pattern%% | *}
+    test_that "$command" ends_with "${line%% | *}" "$pattern" env PATH="$build:$work/shell/migrations:$PATH" bash -euo pipefail -c "cd '$work/shell' && $command"
+  done < <(grep '^[0-9] | ' "$1")
+}
+run_commands "$released/commands"
 targets='all arch bench build check check-% check-all clean codegen codegen-check deb demo deps docs format help install installcheck lint migrations-lint migrations-lock test'
 unknown_targets() {
   local target
@@ -87,8 +92,49 @@ test_that '1.2: steps, redirects, hooks and options of the C++ library' steps_an
 test_that 'every option of the Python package' env PGDATABASE=extension PYTHONPATH=client/python PYTHONDONTWRITEBYTECODE=1 /usr/bin/python3 "$released/options.py"
 mkdir "$work/node"
 cp "$released/options.mjs" "$work/node"
-npm install --silent --no-audit --no-fund --prefix "$work/node" express fastify pg ./client/node
+npm install --silent --no-audit --no-fund --install-links --prefix "$work/node" express fastify knex@3 pg ./client/node
 PGDATABASE=extension node --test --test-reporter=tap "$work/node/options.mjs" || failed=1
+
+# Version 1.3 added the protocol, drivers for C++, and installers and rules for the packages.
+added=$PWD/tests/released/1.3
+block() { # PAGE LANGUAGE NUMBER
+  awk -v start="\`\`\`$2" -v wanted="$3" '/^```/ { shown = $0 == start && ++seen == wanted; next } shown' "$added/docs/$1"
+}
+follows_the_protocol() { # DATABASE
+  block protocol.md sql 1 | psql --no-psqlrc --quiet --dbname "$1" 2>&1 | sed 's/[[:space:]]*$//' | diff <(block protocol.md text 1) - &&
+    is public "$1" "$(block protocol.md sql 2)" && sql "$1" "$(block protocol.md sql 3)"
+}
+for edition in extension portable; do
+  test_that "1.3: the SQL of protocol.md, $edition" follows_the_protocol "${edition}_3"
+done
+
+compile_with_a_driver() { # SOURCE PROGRAM PACKAGE...
+  # shellcheck disable=SC2046
+  g++ -std=c++20 -O0 -I"$added/tests/libpqxx" "$1" -o "$2" $(pkg-config --cflags --libs "${@:3}" idempotency-protocol libpqxx libpq)
+}
+drivers() { compile_with_a_driver "$added/drivers.cpp" "$work/drivers" idempotency && PGDATABASE=drivers "$work/drivers"; }
+new_database drivers migrations
+test_that '1.3: rules, inner transactions and drivers of the C++ library' drivers
+
+sql drivers 'CREATE TABLE orders (id serial, item text)'
+cp "$added/tests/libpqxx/shop.cpp" "$work"
+tests/libpqxx/apply.py <(block stage.md diff 1) "$work/shop.cpp"
+test_that '1.3: the diff for libpqxx compiles' compile_with_a_driver "$work/shop.cpp" "$work/shop" cpp-httplib
+order() { curl --silent --show-error --header 'User: 7' --json '"tea"' "$@" "$url/orders"; }
+key=(--header 'Idempotency-Key: 01890a5d-ac96-7b7c-8f89-37c3d0a6c001')
+if [ -e "$work/shop" ]; then
+  start_http_server "$work/shop" dbname=drivers
+  test_that '1.3: its shop replays an order' diff <(echo '{"id": 1} {"id": 1} {"id": 2}') <(echo "$(order "${key[@]}") $(order "${key[@]}") $(order)")
+  APPLICATION=$url run_commands "$added/commands"
+  stop_service "$server"
+fi
+
+for database in shop shop_django shop_js shop_rb; do new_database "$database"; done
+test_that '1.3: the README and the new options of the Python package' env PYTHONPATH=client/python PYTHONDONTWRITEBYTECODE=1 /usr/bin/python3 "$added/options.py"
+mkdir "$work/rails"
+test_that '1.3: the README and the new options of the gem' env --chdir "$work/rails" PGDATABASE=shop_rb RUBYLIB="$PWD/client/ruby/lib" ruby "$added/options.rb"
+cp "$added/options.mjs" "$work/node"
+README=$added/client/node/README.md PGDATABASE=shop_js node --test --test-reporter=tap "$work/node/options.mjs" || failed=1
 
 wait "$pages" || failed=1
 cat "$work/pages"

@@ -1,0 +1,38 @@
+-- Short names for idempotency_open and idempotency_close. The session remembers the last claim, as a library does.
+CREATE FUNCTION request(n integer, word text DEFAULT 'x') RETURNS jsonb LANGUAGE sql AS $$
+  SELECT jsonb_build_object('user', '00000000-0000-7000-8000-000000000001', 'key', key(n), 'action', 'orders.create',
+    'fingerprint', encode(sha256(word::bytea), 'hex'))
+$$;
+
+-- A row of either function in one line. Of our problems it shows only the code.
+CREATE FUNCTION shown(next text, status integer, headers json, body bytea) RETURNS text LANGUAGE sql AS $$
+  SELECT CASE WHEN position('"type":"about:blank"' IN body) > 0
+    THEN concat_ws(' ', next, status, convert_from(body, 'UTF8')::json ->> 'code')
+    ELSE concat_ws(' ', next, status, headers::jsonb - 'Cache-Control', encode(body, 'escape')) END
+$$;
+
+CREATE FUNCTION open(request jsonb, previous json DEFAULT NULL) RETURNS text LANGUAGE plpgsql AS $$
+DECLARE
+  result record := idempotency_open(request, previous);
+BEGIN
+  PERFORM set_config('test.claim', result.claim::text, false) WHERE result.claim IS NOT NULL;
+  RETURN shown(result.next, result.status, result.headers, result.body);
+END
+$$;
+
+CREATE FUNCTION open(n integer, more jsonb DEFAULT '{}', word text DEFAULT 'x') RETURNS text LANGUAGE sql AS $$
+  SELECT open(request(n, word) || more)
+$$;
+
+CREATE FUNCTION close(response jsonb, body bytea DEFAULT NULL) RETURNS text LANGUAGE sql AS $$
+  SELECT shown(next, status, headers, body) FROM idempotency_close(current_setting('test.claim')::json, $1, $2)
+$$;
+
+-- These need no braces, which the specs of the isolation tests cannot have.
+CREATE FUNCTION open_step(name text, word text DEFAULT 'x') RETURNS text LANGUAGE sql AS $$
+  SELECT open(1, jsonb_build_object('step', name), word)
+$$;
+
+CREATE FUNCTION close_with(status integer) RETURNS text LANGUAGE sql AS $$
+  SELECT close(jsonb_build_object('status', status, 'undone', status >= 400), '"done"')
+$$;
