@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Servers that run 1.2, 1.0 and a commit before it get this version: every stored key replays the same response, and requests go on. Prints a line per
-# claim. The old versions come from git, and are compiled.
-# Called by tests/run.sh.
+# Servers that run 1.3, 1.2, 1.0 and a commit before it get this version: every stored key replays the same response, and requests go on. Prints a line
+# per claim. The old versions come from git, and are compiled.
+# Called by tests/run.sh. from_source.sh COMMIT... starts only from these commits.
 . "$(dirname "$0")/lib.sh"
 
 # A server with the extension of another commit, built without optimisation.
@@ -16,9 +16,14 @@ start_old_server() { # COMMIT
   export PGHOST=$cluster PGPORT=5432 PGUSER=postgres PGDATABASE=postgres
 }
 install_this_version() { make -s -C extension DESTDIR="$cluster/root" install >/dev/null; }
+# The packages of 1.3 make this call.
+open_and_close="SELECT closed.next FROM idempotency_open($(request_of "$principal")) AS opened, idempotency_close(opened.claim, '{\"status\": 204}') AS closed"
 
 before_1_0=99940bd
-for commit in 19745f7 66b7b13 $before_1_0; do
+declare -A services_of=([2a03edb]=1.3 [19745f7]=1.2)
+[ $# != 0 ] || set -- 2a03edb 19745f7 66b7b13 $before_1_0
+for commit in "$@"; do
+  services=${services_of[$commit]:-}
   start_old_server "$commit"
   sql postgres 'CREATE DATABASE fresh'
   for database in plain partitioned; do
@@ -29,20 +34,23 @@ for commit in 19745f7 66b7b13 $before_1_0; do
     [ "$database" = plain ] || "$old/migrations/migrate" up "dbname=$database" "$old/migrations/partitioned" >/dev/null
     store "$database"
   done
-  if [ "$commit" = 19745f7 ]; then
+  if [ -n "$services" ]; then
     sql postgres 'CREATE DATABASE portable'
     "$old/migrations/migrate" portable dbname=portable >/dev/null
     use_packages "$old/client"
+    use_services "$services"
     for database in plain partitioned portable; do
       create_effects "$database"
-      with_each_service "$database" requests down >"$work/first-$database"
+      with_each_service "$database" "requests_$release" down >"$work/first-$database"
     done
   fi
   # A pool keeps its sessions, which have loaded the old library.
   mkfifo "$work/pool-$commit"
   psql --no-psqlrc --quiet --dbname plain <"$work/pool-$commit" >"$work/pooled" 2>&1 &
   exec 3>"$work/pool-$commit"
-  echo "BEGIN; $begin; ROLLBACK; SELECT 'first';" >&3
+  calls="BEGIN; $begin; ROLLBACK;"
+  [ "$services" != 1.3 ] || calls+=" BEGIN; $open_and_close; ROLLBACK; BEGIN; $add_a_user; ROLLBACK;"
+  echo "$calls SELECT 'first';" >&3
   until grep -q first "$work/pooled"; do sleep 0.05; done
 
   install_this_version
@@ -61,7 +69,7 @@ for commit in 19745f7 66b7b13 $before_1_0; do
     test_that "$commit, $database: the functions are those of a new database" is_like fresh "$database"
     test_that "$commit, $database: the cleanup works" sql "$database" 'SET client_min_messages = warning' 'CALL idempotency_cleanup()'
   done
-  if [ "$commit" = 19745f7 ]; then
+  if [ -n "$services" ]; then
     test_that "$commit, portable: migrate up" update portable
     test_that "$commit: its packages work with the new database" goes_on partitioned "$work/first-partitioned"
     use_packages "$PWD/client"
@@ -69,7 +77,7 @@ for commit in 19745f7 66b7b13 $before_1_0; do
       test_that "$commit, $database: redirects, forms and uploads replay, and steps go on" goes_on "$database" "$work/first-$database"
     done
   fi
-  echo "BEGIN; $begin; ROLLBACK; SELECT 'last';" >&3
+  echo "$calls SELECT 'last';" >&3
   exec 3>&-
   until grep -q last "$work/pooled"; do sleep 0.05; done
   test_nothing "$commit: a pooled session goes on" "$(grep -A 3 ERROR "$work/pooled")"

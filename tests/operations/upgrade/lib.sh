@@ -4,10 +4,13 @@
 
 PATH=$("$pg_config" --bindir):$PATH # psql starts three times as fast without the wrapper of Debian
 version=$(sed -n "s/^default_version = '\(.*\)'/\1/p" sql/pg_idempotency.control)
-stored=$PWD/tests/released/1.2/stored
 principal="'01890a5d-ac96-7b7c-8f89-37c3d0a6c0aa'"
 key() { echo "01890a5d-ac96-7b7c-8f89-37c3d0a6c00$1"; }
 begin="SELECT outcome FROM idempotency_begin($principal, '$(key 9)', 'a', sha256('x'))"
+request_of() { # USER, as a literal of SQL
+  echo "jsonb_build_object('user', $1, 'key', '$(key 9)', 'action', 'a', 'fingerprint', encode(sha256('x'), 'hex'))"
+}
+add_a_user="SELECT next FROM idempotency_open($(request_of "'new'"))"
 
 # Each kind of response of format 1. All versions have these functions with these arguments.
 store() { # DATABASE
@@ -51,19 +54,25 @@ is_like() { # FRESH-DATABASE DATABASE
   objects "$1" >"$work/fresh" && objects "$2" >"$work/updated" && diff "$work/fresh" "$work/updated"
 }
 
-# Format 2: three services store redirects, forms, uploads, and requests in steps.
+# Formats 2 and 3: three services store redirects, forms, uploads, and requests in steps. Those of 1.3 also have tenants, guests and binary bodies.
+. tests/released/1.3/stored/requests.sh
 create_effects() { sql "$1" 'CREATE TABLE effects (id serial PRIMARY KEY, name text)'; } # DATABASE
 use_packages() { # FOLDER: has the folders node, python and ruby
-  rm -rf "$work/node" && mkdir "$work/node" && cp "$stored/service.mjs" "$work/node"
+  rm -rf "$work/node" && mkdir "$work/node"
   npm install --silent --no-audit --no-fund --install-links --prefix "$work/node" express@5 multer@2 pg "$1/node"
-  export PYTHONPATH=$1/python:$stored RUBYLIB=$1/ruby/lib PYTHONDONTWRITEBYTECODE=1
+  export PYTHONPATH=$1/python RUBYLIB=$1/ruby/lib PYTHONDONTWRITEBYTECODE=1
+}
+use_services() { # 1.2|1.3
+  release=${1/./_} stored=$PWD/tests/released/$1/stored
+  shown_headers='%header{location} %header{content-type}'
+  [ "$1" = 1.2 ] || shown_headers+=' %header{content-disposition} %header{etag}'
 }
 send() { # KEY-NUMBER PATH CURL-OPTION...: prints the response in one line. Without a number, the request has no header.
   curl --silent --show-error ${1:+--header "Idempotency-Key: $(key "$1")"} "${@:3}" "$url$2" --output "$work/body" \
-    --write-out "$service $2 %{http_code} %header{location} %header{content-type} replay=%header{idempotent-replay} "
-  tr -d '\n' <"$work/body" && echo .
+    --write-out "$service $2 %{http_code} $shown_headers replay=%header{idempotent-replay} "
+  tr -d '\n' <"$work/body" | cat -v && echo .
 }
-requests() { # down|up: the bank
+requests_1_2() { # down|up: the bank
   send 1 /redirect --json '{"sku": "A-1"}'
   send 2 '/redirect?next=%2Fa&b' --json '{"sku": "A-1"}'
   send '' /form --data "idempotency_key=$(key 3)&name=Zo%C3%AB+B&tags[]=a&tags[]=b"
@@ -74,10 +83,11 @@ requests() { # down|up: the bank
 }
 with_each_service() { # DATABASE COMMAND...
   local service
+  cp "$stored/service.mjs" "$work/node"
   for service in express flask rails; do
     case $service in
       express) PGDATABASE=$1 start_http_server node "$work/node/service.mjs" ;;
-      flask) PGDATABASE=$1 start_http_server gunicorn --bind 127.0.0.1:0 service:app ;;
+      flask) PGDATABASE=$1 start_http_server gunicorn --bind 127.0.0.1:0 --pythonpath "$stored" service:app ;;
       rails) PGDATABASE=$1 start_http_server puma --bind tcp://127.0.0.1:0 "$stored/service.ru" ;;
     esac
     "${@:2}"
@@ -86,8 +96,18 @@ with_each_service() { # DATABASE COMMAND...
 }
 # Each request gets its first response again. Those in steps, whose bank was down, go on with their second step.
 goes_on() { # DATABASE FILE-WITH-FIRST-RESPONSES
-  with_each_service "$1" requests up >"$work/retries"
-  diff <(grep -v ' /steps ' "$2" | sed 's/ replay= / replay=true /') <(grep -v ' /steps ' "$work/retries") &&
-    [ "$(grep -c ' /steps 201 .* same key: true' "$work/retries")" = 2 ] &&
+  local half_done=' /steps | /orders\?taken '
+  with_each_service "$1" "requests_$release" up >"$work/retries"
+  diff <(grep -vE "$half_done" "$2" | sed 's/ replay= / replay=true /') <(grep -vE "$half_done" "$work/retries") || return 1
+  grep -E "$half_done" "$work/retries"
+  "finished_the_steps_$release" "$1"
+}
+finished_the_steps_1_2() { # DATABASE
+  [ "$(grep -c ' /steps 201 .* same key: true' "$work/retries")" = 2 ] &&
     is '20|12' "$1" 'SELECT count(*), count(*) FILTER (WHERE name ~ '"'redirect|upload'"') FROM effects'
+}
+finished_the_steps_1_3() { # DATABASE
+  [ "$(grep -c ' /steps 201 .* same key: true' "$work/retries")" = 6 ] &&
+    [ "$(grep -c ' /orders?taken 422 .*idempotency_key_reuse' "$work/retries")" = 3 ] &&
+    is '69|9|9' "$1" "SELECT count(*), count(*) FILTER (WHERE name ~ 'reserve'), count(*) FILTER (WHERE name ~ 'finish') FROM effects"
 }

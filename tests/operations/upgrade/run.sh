@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
 # Databases with the SQL of each released version get this one, in both editions. Every stored key replays, and the result is like a new installation.
-# Called by tests/run.sh. It needs no old commit: the rows that version 1.2 stored are in tests/released.
+# Called by tests/run.sh. It needs no old commit: the rows that versions 1.2 and 1.3 stored are in tests/released.
 . "$(dirname "$0")/lib.sh"
 
 goose_table='CREATE TABLE goose_db_version (id serial PRIMARY KEY, version_id bigint, is_applied boolean, tstamp timestamp DEFAULT now())'
+schema_1_3=tests/released/1.3/client/node/schema.sql
 
 # The migrations never change. Only the functions that the third one installs do.
 install_released() { # DATABASE VERSION extension|portable
@@ -13,6 +14,31 @@ install_released() { # DATABASE VERSION extension|portable
   sed -s "/+goose Down/,\$d; s|^CREATE EXTENSION .*|$functions|" migrations/0000[1-3]_*.sql | psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname "$1"
   sql "$1" "$goose_table" 'INSERT INTO goose_db_version (version_id, is_applied) SELECT generate_series(0, 3), true'
 }
+# Version 1.3 needs no checkout. For the schema idempotency, its packages run schema.sql with two other values.
+install_1_3() { # DATABASE extension|portable public|idempotency
+  local control as_package="s/\(new_schema = \)'public'/\1'idempotency'/; s/\(edition = \)'portable'/\1'any'/"
+  local run=(psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname "$1")
+  # Meanwhile, the server offers that version of the extension.
+  control=$cluster/root$("$pg_config" --sharedir)/extension/pg_idempotency.control
+  sed -i "s/^default_version = .*/default_version = '1.3'/" "$control"
+  case $2/$3 in
+    extension/public) sql "$1" 'CREATE EXTENSION IF NOT EXISTS pg_idempotency' 'SELECT idempotency_install()' >/dev/null ;;
+    portable/public) "${run[@]}" --file "$schema_1_3" ;;
+    */idempotency) sed "1,/^-- The packages run/{$as_package}" "$schema_1_3" | "${run[@]}" ;;
+  esac
+  sed -i "s/^default_version = .*/default_version = '$version'/" "$control"
+}
+# Its users update in the way in which they installed. In an empty database, this makes a new installation.
+install_this_version() { # DATABASE extension|portable public|idempotency
+  case $2/$3 in
+    extension/public) sql "$1" 'CREATE EXTENSION IF NOT EXISTS pg_idempotency' 'ALTER EXTENSION pg_idempotency UPDATE' 'SELECT idempotency_install()' ;;
+    portable/public) psql --no-psqlrc --quiet --dbname "$1" --file client/node/schema.sql ;;
+    */idempotency) PGDATABASE=$1 "$work/node/node_modules/.bin/pg-idempotency" install ;;
+  esac
+}
+has_installation() { # DATABASE VERSION extension|portable
+  is "$2|$3" "$1" "SELECT idempotency_version(), CASE count(*) WHEN 0 THEN 'portable' ELSE 'extension' END FROM pg_extension WHERE extname = 'pg_idempotency'"
+}
 shows_a_form() { # of the service at $url
   curl --silent "$url/form" | grep -c 'name="idempotency_key"'
 }
@@ -21,6 +47,7 @@ forms_have_the_field() { [ "$(with_each_service "$1" shows_a_form | xargs)" = '1
 start_server
 test_that 'a new installation runs one script' test -s "$cluster/root$("$pg_config" --sharedir)/extension/pg_idempotency--$version.sql"
 use_packages "$PWD/client"
+use_services 1.2
 for edition in extension portable; do
   new_database "$edition"
   migrations/migrate "$edition" "dbname=$edition" >/dev/null
@@ -43,6 +70,38 @@ for edition in extension portable; do
   test_that "$name: redirects, forms and uploads replay, and steps go on" goes_on "$database" "$stored/responses"
 done
 test_that 'the forms of 1.2 have their field' forms_have_the_field extension
+
+# The services have a role of their own. The SQL-only installation belongs to a role that cannot create the extension, as on a managed server.
+use_services 1.3
+sql postgres 'CREATE ROLE service LOGIN IN ROLE idempotency_app' 'CREATE ROLE shop_owner LOGIN'
+declare -A installer=([extension]=postgres [portable]=shop_owner)
+for edition in extension portable; do
+  for schema in public idempotency; do
+    database=${edition}_1_3_$schema fresh=${edition}_$schema name="$edition 1.3 in $schema" owner=${installer[$edition]}
+    sql postgres "CREATE DATABASE $database OWNER $owner" "CREATE DATABASE $fresh OWNER $owner"
+    PGUSER=$owner install_1_3 "$database" "$edition" "$schema"
+    PGUSER=$owner install_this_version "$fresh" "$edition" "$schema" >/dev/null 2>&1
+    # Only the statements of this script have the schema in their search path.
+    for each in "$database" "$fresh"; do sql postgres "ALTER ROLE postgres IN DATABASE $each SET search_path = public, $schema"; done
+    test_that "$name: it is installed" has_installation "$database" 1.3 "$edition"
+    store "$database"
+    create_effects "$database"
+    sql "$database" 'GRANT ALL ON effects, effects_id_seq TO service' "SELECT idempotency_configure('key_ttl', '30 days')" >/dev/null
+    psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname "$database" --file "$stored/rows.sql" >/dev/null
+
+    PGUSER=$owner PGOPTIONS='-c search_path=public' test_that "$name: the update" install_this_version "$database" "$edition" "$schema"
+    test_that "$name: it has this version" has_installation "$database" "$version" "$edition"
+    test_that "$name: definitions, comments and grants are those of a new database" is_like "$fresh" "$database"
+    # A service that is updated later still runs its migrations.
+    PGUSER=$owner test_that "$name: its schema.sql still runs" psql --no-psqlrc --quiet --dbname "$database" --file "$schema_1_3"
+    test_that "$name: and changes nothing" is_like "$fresh" "$database"
+    test_that "$name: the settings stay" is '30 days' "$database" "SELECT idempotency_setting('key_ttl')"
+    test_that "$name: a new user is added" is commit_and_again "$database" 'SET ROLE service' "$add_a_user"
+    test_that "$name: the cleanup works" sql "$database" 'CALL idempotency_cleanup()'
+    test_that "$name: every key replays the same response" replays "$database"
+    PGUSER=service test_that "$name: tenants, guests, bytes, forms and uploads replay, and steps go on" goes_on "$database" "$stored/responses"
+  done
+done
 
 # The comparison sees each kind of difference.
 for change in "COMMENT ON FUNCTION idempotency_begin IS 'x'" 'GRANT EXECUTE ON FUNCTION idempotency_begin TO PUBLIC' 'ALTER FUNCTION idempotency_stats COST 1'; do
