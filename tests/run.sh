@@ -70,6 +70,7 @@ all   portable_sessions 300 tests/faults/sessions.py 60 portable
 all   languages     900  tests/docs/languages.sh
 all   released_languages 900 tests/docs/languages.sh tests/released/1.0
 all   released_languages.1_2 900 tests/docs/languages.sh tests/released/1.2
+all   released_languages.1_3 900 tests/docs/languages.sh tests/released/1.3
 all   payments      600  tests/conformance/run.sh payments
 all   next          900  tests/conformance/run.sh next
 all   prisma        600  tests/conformance/prisma.sh
