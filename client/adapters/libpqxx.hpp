@@ -30,11 +30,12 @@ public:
 
     /// As BasicContext::on_commit. If a Work is open, the function is called only if that one commits.
     void on_commit(std::function<void()> call) {
-        if (detail::current_scope == nullptr) {  // a hook adds a hook
+        const detail::Scope* const scope = detail::find_scope();
+        if (scope == nullptr) {  // a hook adds a hook
             BasicContext::on_commit(std::move(call));
             return;
         }
-        const auto& fates = detail::current_scope->fates;
+        const auto& fates = scope->fates;
         const auto is_open = [](const auto& fate) { return *fate == detail::Fate::open; };
         BasicContext::on_commit([fate = *std::find_if(fates.rbegin(), fates.rend(), is_open), call = std::move(call)] {
             if (*fate == detail::Fate::committed) {
@@ -82,13 +83,17 @@ public:
               const std::shared_ptr<decltype(borrow())> loan(new auto(borrow()));  // a guard may not be movable
               return std::shared_ptr<pqxx::connection>(loan, &**loan);
           }),
-          local_settings_(std::move(options.local_settings)),
-          service_(in_text_format(options.protocol)) {}
+          service_(in_text_format(options.protocol)) {
+        state_->local_settings = std::move(options.local_settings);
+    }
 
     /// In the thread of a keyed request, its connection. Anywhere else, one from your pool.
     /// @throws what your pool throws, and ProgramError while a Work of a keyed request is open
     [[nodiscard]] std::shared_ptr<pqxx::connection> borrow() const {
-        const detail::Scope* const scope = detail::current_scope;
+        if (detail::current_scope == nullptr && state_->threads.scope_of_this_thread() != nullptr) {
+            detail::threads_of_last_borrow = std::shared_ptr<detail::RequestThreads>(state_, &state_->threads);
+        }
+        const detail::Scope* const scope = detail::find_scope();
         if (scope == nullptr || scope->database != this || !scope->session) {
             return borrow_();
         }
@@ -99,14 +104,18 @@ public:
     /// The context of the handler that runs in this thread.
     /// @throws ProgramError if there is none
     [[nodiscard]] static Context& context() {
-        if (detail::current_scope == nullptr) {
-            throw ProgramError("only the handler of a protected route has a context");
+        const detail::Scope* const scope = detail::find_scope();
+        if (scope == nullptr) {
+            throw ProgramError(
+                "only the handler of a protected route has a context. If a plugin asks for it, link the program with"
+                " -rdynamic.");
         }
-        return *detail::current_scope->context;
+        return *scope->context;
     }
 
     /// Runs the handler for a new key, and returns the stored response for a retry. After a conflict or a lost connection it runs it again.
     /// Without a key it calls the handler once, and sends no statement.
+    /// @param operation a redirect is a success, even without Operation::redirects
     /// @param sender the result of your authentication
     /// @throws the exception of the handler, for a request without a key. With a key, that becomes a 500 or a 503.
     [[nodiscard]] http::Response handle(const Operation& operation, const std::variant<Actor, Problem>& sender,
@@ -115,13 +124,18 @@ public:
 private:
     class Driver;
 
+    struct State {
+        std::vector<std::string> local_settings;
+        detail::RequestThreads threads;
+    };
+
     static protocol::Options in_text_format(protocol::Options options) {
         options.is_binary = false;
         return options;
     }
 
     std::function<std::shared_ptr<pqxx::connection>()> borrow_;
-    std::vector<std::string> local_settings_;
+    std::shared_ptr<State> state_ = std::make_shared<State>();
     protocol::Service service_;
 };
 
@@ -184,7 +198,7 @@ private:
             context_.emplace(Context(exchange_.context(), exchange_.is_keyed(), std::bind_front(&Driver::step, this)));
         }
         const auto fate = std::make_shared<detail::Fate>(detail::Fate::open);
-        detail::Scope scope{&database_, &*context_, &database_.local_settings_, session_, !handle.in_transaction,
+        detail::Scope scope{&database_, &*context_, &database_.state_->local_settings, session_, !handle.in_transaction,
                             {fate}};
         const detail::InScope inside(&scope);
         if (!exchange_.is_keyed()) {
@@ -194,8 +208,11 @@ private:
         }
         http::Response response = session_ ? run_in_session() : code_();
         *fate = detail::Fate::committed;  // if the exchange commits
-        return exchange_.handled(std::move(response), *context_,
-                                 session_ ? session_->leave_handler() : protocol::Seen{});
+        protocol::Seen seen = session_ ? session_->leave_handler() : protocol::Seen{};
+        if (session_ && seen.failure.empty() && response.status < 400) {  // else the rollback ends them
+            session_->end_settings();
+        }
+        return exchange_.handled(std::move(response), *context_, std::move(seen));
     }
 
     detail::Fate run_without_key() {
@@ -235,7 +252,10 @@ private:
 
 inline http::Response Database::handle(const Operation& operation, const std::variant<Actor, Problem>& sender,
                                        const http::Request& request, const Handler& handler) const {
-    protocol::Exchange exchange(service_, operation, request);
+    Operation with_redirects = operation;
+    with_redirects.redirects = true;  // else a client would get the redirect, and the write would be rolled back
+    const detail::RequestThreads::Entry entry(state_->threads);
+    protocol::Exchange exchange(service_, with_redirects, request);
     protocol::Next next = operation.statement.empty()
                               ? exchange.start(sender)
                               : exchange.failed(std::make_exception_ptr(ProgramError(

@@ -4,6 +4,7 @@
 #include <httplib.h>
 
 #include <algorithm>
+#include <cstddef>
 #include <functional>
 #include <string>
 #include <string_view>
@@ -38,7 +39,8 @@ private:
     void handle(const Operation& operation, const httplib::Server::Handler& handler, const httplib::Request& request,
                 httplib::Response& response) const {
         bool is_untouched = false;
-        http::Response result = database_->handle(operation, authenticate_(request), from(request), [&] {
+        const http::Request translated = from(request, operation.body_limit);
+        http::Response result = database_->handle(operation, authenticate_(request), translated, [&] {
             is_untouched = !Database::context().is_keyed();
             if (is_untouched) {
                 handler(request, response);
@@ -56,13 +58,22 @@ private:
 
     static int status_of(const httplib::Response& response) { return response.status == -1 ? 200 : response.status; }
 
-    static http::Request from(const httplib::Request& request) {
-        http::Request translated{request.method, request.target, {}, request.body};
+    /// Above the limit, it copies just enough for a 413.
+    static void append_up_to(std::size_t limit, std::string& body, std::string_view more) {
+        if (body.size() <= limit) {
+            const std::size_t room = limit - body.size();
+            body += more.size() > room ? more.substr(0, room + 1) : more;
+        }
+    }
+
+    static http::Request from(const httplib::Request& request, std::size_t body_limit) {
+        http::Request translated{request.method, request.target, {}, {}};
+        append_up_to(body_limit, translated.body, request.body);
         for (const auto& [name, value] : request.headers) {
             translated.headers.add(name, value);
         }
         if (request.is_multipart_form_data() && request.has_header("Idempotency-Key")) {
-            join_upload(parts_of(request), translated);
+            join_upload(parts_of(request), translated, body_limit);
         }
         return translated;
     }
@@ -91,7 +102,7 @@ private:
     }
 
     /// httplib keeps only the parts of an upload, and the fingerprint needs a body.
-    static void join_upload(const std::vector<Part>& parts, http::Request& request) {
+    static void join_upload(const std::vector<Part>& parts, http::Request& request, std::size_t body_limit) {
         std::string boundary = "idempotency";
         const auto has_boundary = [&](const Part& part) { return part.content.find(boundary) != std::string::npos; };
         for (int number = 0; std::ranges::any_of(parts, has_boundary); ++number) {
@@ -107,7 +118,9 @@ private:
             if (!part.content_type.empty()) {
                 body.append("\r\nContent-Type: ").append(part.content_type);
             }
-            body.append("\r\n\r\n").append(part.content).append("\r\n");
+            body += "\r\n\r\n";
+            append_up_to(body_limit, body, part.content);
+            body += "\r\n";
         }
         body += "--" + boundary + "--\r\n";
     }

@@ -1,10 +1,14 @@
 # Compiles a service on libpqxx and the library in $build. Sourced by run.sh and tests/histories/run.sh.
 # shellcheck shell=bash
 
-compile_with_libpqxx() { # SOURCE PROGRAM [FLAG...]
+compile_object() { # SOURCE OBJECT [FLAG...]
   # shellcheck disable=SC2046
   g++ -std=c++20 -Wall -Wextra -Wshadow -Werror "${@:3}" -Iclient -Iclient/include -I"$build/include" -Itests/libpqxx \
-    $(pkg-config --cflags libpqxx libpq cpp-httplib) -c "$1" -o "$2.o"
+    $(pkg-config --cflags libpqxx libpq cpp-httplib) -c "$1" -o "$2"
+}
+
+compile_with_libpqxx() { # SOURCE PROGRAM [FLAG...]
+  compile_object "$1" "$2.o" "${@:3}"
   # shellcheck disable=SC2046
   g++ "${@:3}" "$2.o" -o "$2" -L"$build" -Wl,-rpath,"$build" -lidempotency_protocol $(pkg-config --libs libpqxx libpq cpp-httplib libcrypto)
 }

@@ -1,4 +1,6 @@
 """Tests the driver for libpqxx where the conformance program ends. run.sh sets the environment."""
+import gzip
+import json
 import os
 import subprocess
 import urllib.parse
@@ -10,13 +12,16 @@ import pytest
 from client import Response
 from programs import Program
 from script import COUNT, GATE, KILL_SESSION, RANDOM, THROW, Action
-from script import action, failure, hook, in_attempts, insert, script, sql, step, write
-from trial import Target, Trial, expect_fresh, expect_replay, new_key
+from script import action, at_commit, failure, hook, in_attempts, insert, script, sql, step, write
+from trial import Target, Trial, expect_fresh, expect_problem, expect_replay, new_key
 from wire import Wire
 
 TABLES = ["public.items", "public.parts", "public.seats", "other.items"]
 ORPHAN = sql("INSERT INTO parts VALUES (1)")
 PARENT = sql("INSERT INTO items VALUES (1)")
+MEBIBYTE = 1 << 20
+MEMORY_CAP = [("Memory-Cap", str(16 * MEBIBYTE))]
+SQL_TEXTS = json.loads(Path("tests/vectors/sql_text.json").read_text())["texts"]
 
 
 def block(verb: str, *actions: Action) -> Action:
@@ -247,6 +252,123 @@ def test_streamed_response_is_refused(t: Trial, log: Path) -> None:
     expect_refusal(t, t.post(route="/stream"), log, "streamed")
 
 
+def test_streamed_response_is_not_collected_under_a_memory_cap(t: Trial, log: Path) -> None:
+    expect_refusal(t, t.post(route="/stream", headers=MEMORY_CAP), log, "streamed")
+
+
+@pytest.mark.parametrize("content_type", ["text/plain", "multipart/form-data; boundary=x"])
+def test_long_body_gets_413_under_a_memory_cap(t: Trial, content_type: str) -> None:
+    head = b'--x\r\nContent-Disposition: form-data; name="f"; filename="f"\r\n\r\n'
+    body = head + b"a" * (70 * MEBIBYTE) + b"\r\n--x--\r\n"
+    response = t.post(body=body, content_type=content_type, headers=MEMORY_CAP)
+    expect_problem(response, 413, "content_too_large")
+    t.expect_nothing_committed()
+
+
+def test_deeply_nested_json_is_replayed(t: Trial) -> None:
+    body = b"[" * 100_000 + b"]" * 100_000
+    first = t.post(body=body)
+    expect_fresh(first)
+    expect_replay(t.post(body=body), first)
+
+
+def test_retry_that_is_compressed_again_is_replayed(t: Trial) -> None:
+    def post(body: bytes, time: int) -> Response:
+        return t.post(body=gzip.compress(body, mtime=time), headers=[("Content-Encoding", "gzip")])
+
+    first = post(b'{"sku": 1}', time=1)
+    expect_fresh(first)
+    expect_replay(post(b'{"sku": 1}', time=2), first)
+    expect_replay(t.post(body=b'{"sku": 1}'), first)
+    assert post(b'{"sku": 2}', time=1).status == 422
+
+
+def test_handler_commits_after_its_client_has_hung_up(t: Trial) -> None:
+    with t.closed_gate():
+        call = t.start(script(write(), GATE, write("after")))
+        t.wait_at_gate()
+        call.close()
+    assert t.start().final_response().is_replay
+    t.expect_effects("order", "after")
+
+
+@pytest.mark.parametrize("status", [301, 302, 303])
+def test_redirect_commits_without_an_option(t: Trial, status: int) -> None:
+    first = t.post(script(write(), status=status, headers=[("Location", "/orders/1")], body=b""))
+    expect_fresh(first, status)
+    t.expect_effects("order")
+    expect_replay(t.post(), first)
+
+
+@pytest.mark.parametrize("status, location", [(307, "/orders/1"), (303, None)])
+def test_other_redirect_after_a_write_is_an_error(
+    t: Trial, status: int, location: str | None
+) -> None:
+    headers = [("Location", location)] if location else []
+    expect_fresh(t.post(script(write(), status=status, headers=headers, body=b"")), 500)
+    t.expect_nothing_committed()
+
+
+def test_304_after_a_read_is_sent(t: Trial) -> None:
+    handler = script(sql("SELECT FROM items"), status=304, headers=[], body=b"")
+    assert t.post(handler).status == 304
+
+
+def test_isolation_level_that_is_not_stricter_is_accepted(t: Trial) -> None:
+    level = sql("SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
+    expect_fresh(t.post(script(block("commit", level, write()))))
+    t.expect_effects("order")
+
+
+@pytest.mark.parametrize("route", ["/bare", "/plain"])
+@pytest.mark.parametrize("transaction", ["nontransaction", "commit"])
+def test_stream_does_not_spoil_its_connection(t: Trial, transaction: str, route: str) -> None:
+    handler = script(block(transaction, action("import", "imported")))
+    assert t.post(handler, route, key=new_key()).status == 201
+    expect_fresh(t.post())
+    t.expect_effects("imported", "order")
+
+
+def data_layer(library: str, function: str) -> list[tuple[str, str]]:
+    return [
+        ("Library", str(Path(os.environ["SERVICE"]).with_name(library))),
+        ("Function", function),
+    ]
+
+
+@pytest.mark.parametrize(
+    "library, function",
+    [
+        ("linked.so", "write_with_connection"),
+        ("linked.so", "write_with_database"),
+        ("plugin.so", "write_with_database"),
+    ],
+)
+def test_shared_library_writes_in_the_transaction_of_the_request(
+    t: Trial, library: str, function: str
+) -> None:
+    handler = script(sql(in_attempts(1, failure("40P01"))))
+    expect_fresh(t.post(handler, headers=data_layer(library, function)))
+    t.expect_attempts(2)
+    t.expect_effects("order")
+    assert t.post(script(), key="", headers=data_layer(library, function)).status == 201
+    t.expect_effects("order", "order")
+
+
+def test_plugin_that_has_not_borrowed_its_connection_is_refused(t: Trial, log: Path) -> None:
+    # A copy has its own variables, and has never called borrow().
+    plugin = Path(os.environ["SERVICE"]).with_name("plugin.so")
+    plugin.with_name("copy.so").write_bytes(plugin.read_bytes())
+    response = t.post(headers=data_layer("copy.so", "write_with_connection"))
+    expect_refusal(t, response, log, "-rdynamic")
+
+
+@pytest.mark.parametrize("text", SQL_TEXTS, ids=[text["name"] for text in SQL_TEXTS])
+def test_transaction_control_is_refused_in_any_text(t: Trial, text: dict[str, str]) -> None:
+    response = t.post(script(write(), action("catch", text["sql"])))
+    assert (response.status, t.effects()) == ((500, []) if text["control"] else (201, ["order"]))
+
+
 def test_final_error_undoes_a_nontransaction(t: Trial) -> None:
     handler = script(
         block("nontransaction", write(), action("catch", failure("23505"))), status=409
@@ -267,6 +389,36 @@ def test_set_local_ends_with_its_transaction(t: Trial) -> None:
         "clerkothera",
         "servicepublic",
     ]
+
+
+@pytest.mark.parametrize("form", ["SET LOCAL {} = '{}'", "SELECT set_config('{}', '{}', true)"])
+def test_setting_of_a_nontransaction_lasts_for_the_request(t: Trial, form: str) -> None:
+    values = {"role": "clerk", "search_path": "other", "statement_timeout": "1h", "app.tenant": "a"}
+    settings = block("nontransaction", *(sql(form.format(*pair)) for pair in values.items()))
+    reads = [action("query", f"SELECT current_setting('{name}', true)") for name in values]
+    first = t.post(script(settings, write(), block("rollback", write("lost")), *reads))
+    expect_fresh(first)
+    assert first.json() == list(values.values())
+    t.expect_effects("order")
+    assert t.post(script(*reads), key="").json() == ["none", '"$user", public', "0", ""]
+
+
+def test_role_of_a_nontransaction_holds_for_its_deferred_triggers(t: Trial) -> None:
+    trigger = at_commit("INSERT INTO conformance.effects VALUES (current_user)")
+    expect_fresh(t.post(script(block("nontransaction", sql("SET LOCAL ROLE clerk"), trigger))))
+    t.expect_effects("clerk")
+
+
+def test_timeout_of_a_nontransaction_ends_before_the_response_is_stored(t: Trial) -> None:
+    t.rival.execute(
+        """CREATE TRIGGER require_no_timeout AFTER UPDATE ON idempotency_keys
+           FOR EACH ROW EXECUTE FUNCTION other.require_no_timeout()"""
+    )
+    t.rival.commit()
+    response = t.post(script(block("nontransaction", sql("SET LOCAL statement_timeout = '1h'"))))
+    t.rival.execute("DROP TRIGGER require_no_timeout ON idempotency_keys")
+    t.rival.commit()
+    expect_fresh(response)
 
 
 def test_setting_that_nobody_has_set_stays_null(t: Trial) -> None:

@@ -17,6 +17,7 @@ case $mode in
   portable) installation=portable programs=2000 chosen='not the_extension' ;;
   address,undefined | thread)
     build=$build/libpqxx-${mode%,*}
+    chosen='not memory_cap' # the sanitizers need memory of their own
     flags+=("-fsanitize=$mode" -fno-sanitize-recover=all -g1)
     cmake -S client -B "$build" -DIDEMPOTENCY_SANITIZE="$mode" -DCMAKE_UNITY_BUILD=ON -DCMAKE_BUILD_TYPE=None >/dev/null
     cmake --build "$build" --target idempotency_protocol >/dev/null
@@ -27,7 +28,12 @@ case $mode in
   *) sed -n '5,8s/^#   /usage: /p' "$0" >&2 && trap - EXIT && rmdir "$work" && exit 2 ;;
 esac
 
-compile_with_libpqxx "$here/service.cpp" "$work/service" "${flags[@]}"
+# The service is linked with one copy of the data layer. The other one shares no variable with it, like a plugin.
+compile_object "$here/data_layer.cpp" "$work/data_layer.o" "${flags[@]}" -fPIC -fvisibility=hidden
+g++ "${flags[@]}" -shared "$work/data_layer.o" -o "$work/linked.so"
+echo '{ global: write_with_*; local: *; };' >"$work/exports"
+g++ "${flags[@]}" -shared "$work/data_layer.o" -o "$work/plugin.so" -Wl,--version-script="$work/exports" -L"$build" -lidempotency_protocol
+compile_with_libpqxx "$here/service.cpp" "$work/service" "${flags[@]}" -Wl,--no-as-needed,"$work/linked.so"
 
 start_server -c deadlock_timeout=50ms
 sql postgres 'CREATE ROLE service LOGIN'

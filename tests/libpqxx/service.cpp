@@ -2,7 +2,11 @@
 // /bare runs the same scripts on pqxx::work, without the library. Usage: service CONNINFO
 #include <idempotency/adapters/libpqxx_httplib.hpp>
 
+#include <dlfcn.h>
+#include <sys/resource.h>
+
 #include <cstdio>
+#include <fstream>
 #include <nlohmann/json.hpp>
 
 #include "pool.hpp"
@@ -12,6 +16,17 @@ namespace {
 namespace libpqxx = idempotency::libpqxx;
 using nlohmann::json;
 using Borrow = std::function<std::shared_ptr<pqxx::connection>()>;
+
+/// Writes an effect with COPY.
+void import_effect(const std::string& name, pqxx::transaction_base& transaction) {
+#if PQXX_VERSION_MAJOR >= 7
+    auto stream = pqxx::stream_to::raw_table(transaction, "conformance.effects");
+#else
+    pqxx::stream_to stream(transaction, "conformance.effects");
+#endif
+    stream << std::make_tuple(name);
+    stream.complete();
+}
 
 /// One run of a script. A statement outside of a transaction gets one of its own.
 template <typename Work>
@@ -80,6 +95,8 @@ private:
 #else
             transaction->exec_params(sql, 1);
 #endif
+        } else if (verb == "import") {
+            import_effect(sql, *transaction);
         } else if (verb == "catch") {
             try {
                 execute(sql, transaction);
@@ -189,7 +206,6 @@ idempotency::Operation operation(const std::string& name) {
             .keyed = true,
             .key_required = name == "required",
             .location = name == "location" ? "/orders/{resource_id}" : "",
-            .redirects = true,
             .in_steps = name == "steps",
             .ttl = std::chrono::days(name == "ttl" ? 30 : 0),
             .ignored_fields = name == "ignore" ? std::vector<std::string>{"/sent_at"} : std::vector<std::string>{},
@@ -197,18 +213,60 @@ idempotency::Operation operation(const std::string& name) {
             .binary = true};
 }
 
+/// Calls the function of data_layer.cpp that the headers Library and Function name.
+void call_data_layer(const httplib::Request& request, const libpqxx::Database& database) {
+    const std::string name = request.get_header_value("Function");
+    void* const function = dlsym(dlopen(request.get_header_value("Library").c_str(), RTLD_NOW), name.c_str());
+    if (name == "write_with_database") {
+        reinterpret_cast<void (*)(const libpqxx::Database&)>(function)(database);
+    } else {
+        reinterpret_cast<void (*)(pqxx::connection&)>(function)(*database.borrow());
+    }
+}
+
+/// While it exists, the process can get only so many more bytes.
+class MemoryCap {
+public:
+    explicit MemoryCap(std::size_t bytes) {
+        getrlimit(RLIMIT_DATA, &before_);
+        const rlimit cap{used() + bytes, before_.rlim_max};
+        setrlimit(RLIMIT_DATA, &cap);
+    }
+    MemoryCap(const MemoryCap&) = delete;
+    MemoryCap& operator=(const MemoryCap&) = delete;
+    ~MemoryCap() { setrlimit(RLIMIT_DATA, &before_); }
+
+private:
+    static std::size_t used() {
+        std::ifstream status("/proc/self/status");
+        for (std::string word; status >> word && word != "VmData:";) {}
+        std::size_t kibibytes = 0;
+        status >> kibibytes;
+        return kibibytes * 1024;
+    }
+
+    rlimit before_{};
+};
+
 void add_route(httplib::Server& server, const std::string& name, const libpqxx::Database& database, Pool& pool) {
     const auto handler = [&database, &pool, name](const httplib::Request& request, httplib::Response& response) {
         if (name == "secret") {
             database.context().mark_one_time_secret();
         }
+        if (request.has_header("Library")) {
+            call_data_layer(request, database);
+        }
         Script<libpqxx::Work>([&database] { return database.borrow(); }, pool, request).respond(response);
-        if (name == "stream") {
-            response.set_content_provider(1, "text/plain", [](auto, auto, auto& sink) { return sink.write("A", 1); });
+        if (name == "stream") {  // it never ends
+            response.set_chunked_content_provider("text/plain", [](auto, auto& sink) { return sink.write("A", 1); });
         }
     };
     const auto protect = libpqxx::HttplibRoutes(database, authenticate).protect(operation(name), handler);
     server.Post("/" + name, [protect](const httplib::Request& request, httplib::Response& response) {
+        std::optional<MemoryCap> cap;  // httplib has read the body by now
+        if (request.has_header("Memory-Cap")) {
+            cap.emplace(std::stoul(request.get_header_value("Memory-Cap")));
+        }
         protect(request, response);
         Script<libpqxx::Work>::open_.reset();
     });

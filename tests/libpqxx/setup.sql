@@ -8,6 +8,14 @@ CREATE TABLE public.seats (n integer UNIQUE DEFERRABLE INITIALLY IMMEDIATE);
 CREATE SCHEMA other;
 CREATE TABLE other.items (LIKE public.items INCLUDING ALL);
 
+-- For a trigger on the keys: a short statement_timeout of the handler could end the statement that stores its response.
+CREATE FUNCTION other.require_no_timeout() RETURNS trigger
+LANGUAGE plpgsql AS $$
+BEGIN
+  ASSERT current_setting('statement_timeout') = '0';
+  RETURN NULL;
+END $$;
+
 CREATE ROLE clerk;
 GRANT clerk TO service;
 GRANT USAGE ON SCHEMA other TO PUBLIC;

@@ -11,6 +11,7 @@
 #include <vector>
 
 #include "idempotency/protocol.hpp"
+#include "libpqxx_savepoint.hpp"
 #include "libpqxx_watch.hpp"
 
 namespace idempotency::libpqxx::detail {
@@ -51,12 +52,19 @@ public:
     // --- Our statements. They throw Error.
 
     void begin() {
+        if (PQtransactionStatus(watch_->raw()) == PQTRANS_ACTIVE) {  // libpqxx leaves the end of a COPY unread
+            PQclear(PQexec(watch_->raw(), ""));
+        }
         const PGTransactionStatusType status = PQtransactionStatus(watch_->raw());
         if (status != PQTRANS_IDLE && !watch_->is_lost()) {
             throw ProgramError("the pool has lent a connection that is in a transaction");
         }
         has_begun_ = true;
-        run("BEGIN");
+        const char* const sql =
+            "BEGIN; SELECT pg_catalog.current_setting('role'), pg_catalog.current_setting('statement_timeout')";
+        const Result settings = checked(PQexec(watch_->raw(), sql), "08006");
+        own_role_ = PQgetvalue(settings.get(), 0, 0);
+        own_timeout_ = PQgetvalue(settings.get(), 0, 1);
     }
 
     protocol::Values run(const std::string& sql, const protocol::Values& values = {}) {
@@ -105,6 +113,21 @@ public:
             seen_.failure = seen_.sqlstates.empty() ? "25P02" : seen_.sqlstates.back();
         }
         return seen_;
+    }
+
+    /// A setting of a pqxx::nontransaction lasts for the request. Its role and its timeout must not stop our own statements.
+    /// @throws Error, also for a deferred constraint
+    void end_settings() {
+        if (!has_bare_statement_) {
+            return;
+        }
+        const protocol::Values row =
+            run("SELECT pg_catalog.current_setting('role'), pg_catalog.set_config('statement_timeout', $1, true)",
+                {own_timeout_});
+        if (row.at(0) != own_role_) {
+            run(as_at_commit);  // deferred triggers run with the role of the handler
+            run("SELECT pg_catalog.set_config('role', $1, true)", {own_role_});
+        }
     }
 
     /// Throws the exception that the protocol needs for one of the handler. libpqxx drops some SQLSTATEs.
@@ -172,8 +195,12 @@ private:
             texts.push_back(value ? value->c_str() : nullptr);
         }
         const int count = static_cast<int>(texts.size());
-        Result result(PQexecParams(watch_->raw(), sql.c_str(), count, nullptr, texts.data(), nullptr, nullptr, 0),
-                      PQclear);
+        return checked(PQexecParams(watch_->raw(), sql.c_str(), count, nullptr, texts.data(), nullptr, nullptr, 0),
+                       sqlstate_if_lost);
+    }
+
+    Result checked(PGresult* reply, const char* sqlstate_if_lost) const {
+        Result result(reply, PQclear);
         const ExecStatusType status = PQresultStatus(result.get());
         if (status == PGRES_COMMAND_OK || status == PGRES_TUPLES_OK) {
             return result;
@@ -218,14 +245,16 @@ private:
         if (is_control || (may_have_ended && watch_->await_status() == PQTRANS_IDLE)) {
             note_refusal(
                 "a handler has begun or ended a transaction on the connection of its request. Use libpqxx::Work in place"
-                " of pqxx::work, and of BEGIN, COMMIT and ROLLBACK.");
+                " of pqxx::work, and of BEGIN, COMMIT and ROLLBACK. If a plugin does use Work, link the program with"
+                " -rdynamic.");
             watch_->cut();  // else its next statement would commit
         } else if (!sqlstate.empty()) {
             see_error(sqlstate);
         } else if (tag == "SET CONSTRAINTS") {
             has_set_constraints_ = true;
         } else if (!has_work_) {
-            see_bare_statement(tag, PQnfields(result) > 0 ? PQfname(result, 0) : "");
+            const char* const column = PQnfields(result) > 0 ? PQfname(result, 0) : nullptr;
+            see_bare_statement(tag, column != nullptr ? column : "");  // the columns of a COPY have no names
         }
     }
 
@@ -246,6 +275,7 @@ private:
 
     /// A statement of a pqxx::nontransaction. It has no commit at which we could keep the advisory locks.
     void see_bare_statement(std::string_view tag, std::string_view column) {
+        has_bare_statement_ = true;
         if (tag == "SAVEPOINT") {  // it would have failed without us
             note_refusal("a handler has set a savepoint outside of a libpqxx::Work, or after the end of one");
         }
@@ -278,6 +308,9 @@ private:
     bool has_set_constraints_ = false;
     bool has_bare_write_ = false;
     bool may_keep_lock_ = false;
+    bool has_bare_statement_ = false;
+    std::string own_role_;     ///< from before the handler
+    std::string own_timeout_;  ///< the same for statement_timeout
 };
 
 }  // namespace idempotency::libpqxx::detail

@@ -43,7 +43,7 @@ private:
 #endif
 
     void open() {
-        detail::Scope* const scope = detail::current_scope;
+        detail::Scope* const scope = detail::find_scope();
         if (scope != nullptr && scope->is_between_steps) {
             throw ProgramError("a handler in steps has transactions only in its steps. Use context.step().");
         }

@@ -1,0 +1,23 @@
+// The SQL of a service in a shared library with hidden visibility. service.cpp calls these functions by their names.
+#include <idempotency/adapters/libpqxx.hpp>
+
+namespace {
+
+namespace libpqxx = idempotency::libpqxx;
+
+void write_order(pqxx::connection& connection) {
+    libpqxx::Work work(connection);
+    work.exec("INSERT INTO conformance.effects VALUES ('order')");
+    work.commit();
+}
+
+}  // namespace
+
+extern "C" {
+
+[[gnu::visibility("default")]] void write_with_database(const libpqxx::Database& database) {
+    write_order(*database.borrow());
+}
+
+[[gnu::visibility("default")]] void write_with_connection(pqxx::connection& connection) { write_order(connection); }
+}
