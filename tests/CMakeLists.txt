@@ -23,9 +23,15 @@ file(GLOB unit_sources CONFIGURE_DEPENDS unit/*.cpp)
 add_test_program(unit_tests ${unit_sources})
 target_link_libraries(unit_tests PRIVATE GTest::gtest_main)
 
+# It takes only the headers of the library.
+add_library(hidden_library SHARED integration/hidden_library.cpp)
+set_target_properties(hidden_library PROPERTIES CXX_VISIBILITY_PRESET hidden)
+target_include_directories(hidden_library PRIVATE ../client ../client/include)
+target_link_libraries(hidden_library PRIVATE PkgConfig::HTTPLIB)
+
 file(GLOB integration_sources CONFIGURE_DEPENDS integration/*_test.cpp)
 add_test_program(integration_tests ${integration_sources})
-target_link_libraries(integration_tests PRIVATE GTest::gtest_main)
+target_link_libraries(integration_tests PRIVATE hidden_library GTest::gtest_main)
 add_dependencies(integration_tests orders_server)
 
 # A client's view, for any server that speaks the orders contract.

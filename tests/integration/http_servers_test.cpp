@@ -8,6 +8,7 @@
 #include <boost/beast/http/write.hpp>
 
 #include <fstream>
+#include <future>
 #include <thread>
 
 #include "adapters/beast.hpp"
@@ -267,6 +268,30 @@ TYPED_TEST(HttpServers, RefuseALargeChunkedBody) {
 #endif
 }
 
+TYPED_TEST(HttpServers, CommitAfterTheClientHasHungUp) {
+    const std::string key = new_key();
+    std::promise<void> begun;
+    std::promise<void> hung_up;
+    const auto handler = [&](const auto& request, auto& context) {
+        begun.set_value();
+        hung_up.get_future().wait();
+        return this->creating()(request, context);
+    };
+    {
+        const TypeParam server({*this->stage, [this](const auto&) { return this->actor; }, this->operation, handler});
+        boost::asio::ip::tcp::iostream raw("127.0.0.1", std::to_string(server.port()));
+        raw << "POST /things HTTP/1.1\r\nHost: test\r\nContent-Length: 2\r\nIdempotency-Key: " << key << "\r\n\r\n{}"
+            << std::flush;
+        begun.get_future().wait();
+        raw.close();
+        hung_up.set_value();
+    }
+    const auto retry = this->post(this->creating(), key);
+    ASSERT_TRUE(retry);
+    EXPECT_EQ(retry->get_header_value("Idempotent-Replay"), "true");
+    EXPECT_EQ(this->effects(), 1);
+}
+
 using HttplibServers = HttpServers<HttplibServer>;
 using BeastServers = HttpServers<BeastServer>;
 
@@ -286,6 +311,18 @@ TEST_F(HttplibServers, RefuseAnUploadThatHttplibHasTakenApart) {
     ASSERT_TRUE(result);
     EXPECT_EQ(result->status, 415);
     EXPECT_EQ(runs, 0);
+}
+
+TEST_F(HttplibServers, ReplayARetryThatIsCompressedAgain) {
+    const std::string key = new_key();
+    const auto post_compressed_at = [&](char time) {
+        std::string body("\x1F\x8B\x08\0\0\0\0\0\x02\x03\xAB\xAE\x05\0\x43\xBF\xA6\xA3\x02\0\0\0", 22);  // {}
+        body[4] = time;
+        return post(creating(), key, {{"Content-Encoding", "gzip"}}, body);
+    };
+    EXPECT_EQ(post_compressed_at(1)->status, 201);
+    EXPECT_EQ(post_compressed_at(2)->get_header_value("Idempotent-Replay"), "true");
+    EXPECT_EQ(post(creating(), key)->get_header_value("Idempotent-Replay"), "true");
 }
 
 TEST_F(HttplibServers, GiveAnIdleClientOneSecond) {

@@ -6,6 +6,8 @@
 #include "adapters/httplib.hpp"
 #include "stage_fixture.hpp"
 
+std::string path_in_hidden_library();
+
 namespace {
 
 class HttplibProgram : public StageTest {
@@ -72,7 +74,45 @@ private:
     std::thread thread_;
 };
 
+/// Refuses /orders/purge, and a body that asks for a purge. httplib 0.11 has no check between its routing and a handler.
+template <typename Server>
+void guard_purges(Server& server) {
+    const auto guard = [](const auto& request, httplib::Response& response) {
+        bool is_purge = request.body == "purge";
+        if constexpr (requires { request.matched_route; }) {
+            is_purge |= request.matched_route == "/orders/purge";
+        } else {
+            is_purge |= request.path == "/orders/purge";
+        }
+        if (!is_purge) {
+            return Server::HandlerResponse::Unhandled;
+        }
+        response.status = 403;
+        return Server::HandlerResponse::Handled;
+    };
+    if constexpr (requires { server.set_pre_request_handler(guard); }) {
+        server.set_pre_request_handler(guard);
+    } else {
+        server.set_pre_routing_handler(guard);
+    }
+}
+
+template <typename Request>
+constexpr bool guard_sees_body = requires(Request request) {
+    request.matched_route;
+};
+
 }  // namespace
+
+TEST_F(HttplibProgram, KeepsTheGuardOfItsEarlierRoute) {
+    HttplibAdapter::configure(server, 2);
+    guard_purges(server);
+    server.Post("/orders/purge", own).Post("/orders/batch", own).Post("/orders/([^/]+)", measuring());
+    EXPECT_EQ(post("/orders/purge", ""), "403 ");
+    EXPECT_EQ(post("/orders/batch", "purge"), guard_sees_body<httplib::Request> ? "403 " : "200 5");
+    EXPECT_EQ(post("/orders/batch", "abc"), "200 3");
+    EXPECT_EQ(post("/orders/7", "abc"), "201 3");
+}
 
 TEST_F(HttplibProgram, KeepsTheOrderOfItsRoutes) {
     HttplibAdapter::configure(server, 2);
@@ -120,6 +160,14 @@ TEST_F(HttplibProgram, GivesUploadsLargeFormsAndThePathToAnOperationBehindItsOwn
     }));
     EXPECT_EQ(post("/orders/7", upload, upload_type), "201 7." + std::to_string(upload.size()));
     EXPECT_EQ(post("/orders/7", std::string(20'001, 'a'), form_type), "201 7.20001");
+}
+
+TEST_F(HttplibProgram, GivesTheRequestToASharedLibraryWithHiddenVisibility) {
+    server.Post("/orders", adapter.wrap(operation, [](const Request&, Context&) {
+        return Response::json(201, json(path_in_hidden_library()).dump());
+    }));
+    EXPECT_EQ(post("/orders", ""), R"(201 "/orders")");
+    std::thread([] { EXPECT_THROW(path_in_hidden_library(), idempotency::ProgramError); }).join();
 }
 
 TEST_F(HttplibProgram, CanRegisterAnOperationAsAReaderWithoutConfigure) {

@@ -4,7 +4,9 @@
 
 #include <httplib.h>
 
+#include <algorithm>
 #include <cstddef>
+#include <memory>
 #include <regex>
 #include <string>
 #include <tuple>
@@ -70,31 +72,22 @@ inline bool read_for_plain_route(Server& server, httplib::Request& request, http
     return complete;
 }
 
-/// Notes the parts of the path in the request, as httplib does.
-/// @param pattern a regular expression in httplib 0.11, and a pointer to a matcher in newer versions
-bool matches(const auto& pattern, httplib::Request& request) {
-    if constexpr (requires { pattern->match(request); }) {
-        return pattern->match(request);
-    } else {
-        return std::regex_match(request.path, request.matches, pattern);
-    }
-}
-
 /// A reading route that leaves a request to a plain route if that was registered before it, and matches too.
+/// This is for httplib 0.11, whose patterns are regular expressions. That version runs nothing between its routing and a handler.
 /// @param earlier how many routes of `plain` were registered before it
-Server::HandlerWithContentReader in_order(Server& server, const auto& plain, std::size_t earlier,
-                                          Server::HandlerWithContentReader handler) {
-    return [&server, &plain, earlier, handler = std::move(handler)](
-               const httplib::Request& request, httplib::Response& response, const httplib::ContentReader& read) {
-        httplib::Request probe;  // a pattern that does not match would clear the matches of the request
-        probe.path = request.path;
+auto in_order(Server& server, const auto& plain, std::size_t earlier, std::regex pattern,
+              Server::HandlerWithContentReader handler) {
+    auto choosing = [&server, &plain, earlier, handler = std::move(handler)](const httplib::Request& request,
+                                                                             httplib::Response& response,
+                                                                             const httplib::ContentReader& read) {
         for (std::size_t i = 0; i < earlier; ++i) {
-            const auto& [pattern, plain_handler] = plain[i];
-            if (!matches(pattern, probe)) {
+            const auto& [plain_pattern, plain_handler] = plain[i];
+            if (!std::regex_match(request.path, plain_pattern)) {
                 continue;
             }
             auto& theirs = const_cast<httplib::Request&>(request);
-            if (read_for_plain_route(server, theirs, response, read) && matches(pattern, theirs)) {
+            if (read_for_plain_route(server, theirs, response, read)) {
+                std::regex_match(theirs.path, theirs.matches, plain_pattern);
                 plain_handler(theirs, response);
             } else if (response.status < 400) {
                 response.status = 400;
@@ -103,6 +96,46 @@ Server::HandlerWithContentReader in_order(Server& server, const auto& plain, std
         }
         handler(request, response, read);
     };
+    return std::pair(std::move(pattern), std::move(choosing));
+}
+
+/// A matcher of httplib that fails if an earlier plain route matches too.
+template <typename Matcher, typename Routes>
+class UnlessEarlier final : public Matcher {
+public:
+    /// @param pattern the text of the route, in the versions of httplib whose matchers know it
+    template <typename... Pattern>
+    UnlessEarlier(const Routes& plain, std::size_t earlier, std::unique_ptr<Matcher> own, const Pattern&... pattern)
+        : Matcher(pattern...), plain_(plain), earlier_(earlier), own_(std::move(own)) {}
+
+    bool match(httplib::Request& request) const override {
+        if (!own_->match(request)) {
+            return false;
+        }
+        httplib::Request probe;  // a pattern that does not match would clear the matches of the request
+        probe.path = request.path;
+        const auto matches = [&probe](const auto& route) { return route.first->match(probe); };
+        return std::none_of(plain_.begin(), plain_.begin() + static_cast<std::ptrdiff_t>(earlier_), matches);
+    }
+
+private:
+    const Routes& plain_;
+    std::size_t earlier_;
+    std::unique_ptr<Matcher> own_;
+};
+
+/// The same for newer versions, whose patterns are matchers. httplib calls the plain route itself, so its pre-request handler sees that route
+/// and its body.
+template <typename Routes, typename Matcher>
+auto in_order(Server&, const Routes& plain, std::size_t earlier, std::unique_ptr<Matcher> own,
+              Server::HandlerWithContentReader handler) {
+    using Ordered = UnlessEarlier<Matcher, Routes>;
+    if constexpr (requires { own->pattern(); }) {
+        const std::string pattern = own->pattern();
+        return std::pair(std::make_unique<Ordered>(plain, earlier, std::move(own), pattern), std::move(handler));
+    } else {
+        return std::pair(std::make_unique<Ordered>(plain, earlier, std::move(own)), std::move(handler));
+    }
 }
 
 /// Moves the plain routes of one method whose handler is a `Reader` to the reading routes.
@@ -117,7 +150,7 @@ void move_readers(Server& server, Method method) {
             continue;
         }
         const auto earlier = static_cast<std::size_t>(route - plain.begin());
-        (server.*reading_routes).emplace_back(std::move(route->first), in_order(server, plain, earlier, *reader));
+        (server.*reading_routes).emplace_back(in_order(server, plain, earlier, std::move(route->first), *reader));
         route = plain.erase(route);
     }
 }

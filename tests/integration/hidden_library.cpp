@@ -1,0 +1,7 @@
+// A part of a service in a shared library with hidden visibility.
+// Used by httplib_programs_test.cpp.
+#include "adapters/httplib.hpp"
+
+[[gnu::visibility("default")]] std::string path_in_hidden_library() {
+    return idempotency::HttplibAdapter::native().path;
+}
