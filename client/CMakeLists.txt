@@ -60,8 +60,8 @@ find_package(Threads REQUIRED)
 
 add_library(idempotency_protocol_objects OBJECT
   src/blocking.cpp src/exchange.cpp src/exchange_failure.cpp src/http.cpp src/log_text.cpp src/problem.cpp src/protocol.cpp
-  src/request_fingerprint.cpp src/request_ids.cpp src/retry.cpp src/sendable.cpp src/service.cpp src/statement.cpp src/steps.cpp
-  src/store.cpp src/turns.cpp)
+  src/request_fingerprint.cpp src/request_ids.cpp src/retry.cpp src/sendable.cpp src/service.cpp src/sql_statements.cpp
+  src/statement.cpp src/steps.cpp src/store.cpp src/turns.cpp)
 set_target_properties(idempotency_protocol_objects PROPERTIES POSITION_INDEPENDENT_CODE ON)
 target_include_directories(idempotency_protocol_objects PRIVATE . include)
 target_link_libraries(idempotency_protocol_objects PRIVATE nlohmann_json::nlohmann_json)

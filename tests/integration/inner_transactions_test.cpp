@@ -40,6 +40,7 @@ using InnerTransaction = HandlersOwnWork;
 using TransactionControl = HandlersOwnWork;
 using FailedStatement = HandlersOwnWork;
 using AdvisoryLock = HandlersOwnWork;
+using LocalSetting = HandlersOwnWork;
 
 TEST_F(InnerTransaction, ThatFailsUndoesOnlyItsOwnWork) {
     expect_with_and_without_key("201 later,order,queued", [](Transaction& outer) {
@@ -90,6 +91,14 @@ TEST_F(InnerTransaction, CanEndWithAStatement) {
             inner.execute(end);
         }
     });
+}
+
+TEST_F(InnerTransaction, DoesNotDropAStatementBehindItsEnd) {
+    for (const std::string end : {"COMMIT", "ROLLBACK"}) {
+        expect_with_and_without_key("500 ", [&](Transaction& outer) {
+            inner_of(outer).execute(end + "; INSERT INTO effects VALUES ('behind')");
+        });
+    }
 }
 
 TEST_F(InnerTransaction, WhoseRollbackTakesOtherWorkAlongDoomsTheRequest) {
@@ -212,4 +221,23 @@ TEST_F(AdvisoryLock, ThatTheHandlerReleasesIsHeldUntilTheCommit) {
         });
         EXPECT_EQ(database.value(locks), "0");
     }
+}
+
+TEST_F(LocalSetting, LastsForTheRequest) {
+    const auto settings_of = [](Transaction& transaction) {
+        const char* const read =
+            "SELECT concat_ws(' ', current_setting('role'), current_setting('search_path'),"
+            " current_setting('statement_timeout'), nullif(current_setting('app.tenant', true), ''))";
+        return transaction.execute(read)[0][0].as<std::string>();
+    };
+    expect_with_and_without_key("201 order", [&](Transaction& outer) {
+        EXPECT_EQ(settings_of(outer), R"(none "$user", public 0)");
+        outer.execute("SET LOCAL ROLE pg_monitor");  // it has no privileges on the keys
+        outer.execute("SET LOCAL search_path = pg_catalog");
+        outer.execute("SET LOCAL statement_timeout = '1h'");
+        outer.execute("SELECT set_config('app.tenant', 'a', true)");
+        inner_of(outer).execute_and_commit("SELECT 1", {});
+        inner_of(outer).execute("SELECT 1");
+        EXPECT_EQ(settings_of(outer), "pg_monitor pg_catalog 1h a");
+    });
 }

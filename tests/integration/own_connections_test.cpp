@@ -23,6 +23,14 @@ protected:
         };
     }
 
+    /// Like libpqxx, this reads the result of COPY, but not the end of the results.
+    void import_effect() const {
+        PQclear(PQexec(connection.get(), "COPY effects FROM STDIN"));
+        PQputCopyData(connection.get(), "imported\n", 9);
+        PQputCopyEnd(connection.get(), nullptr);
+        PQclear(PQgetResult(connection.get()));
+    }
+
     std::unique_ptr<PGconn, decltype(&PQfinish)> connection{PQconnectdb(database.conninfo().c_str()), PQfinish};
 };
 
@@ -42,6 +50,28 @@ TEST_F(LentConnection, CommitsAWriteWithLibpqWithoutAWarning) {
     EXPECT_EQ(send(request(new_key()), writing_with_libpq(201)).status, 201);
     EXPECT_EQ(effects(), 1);
     EXPECT_EQ(logged("warned"), 0);
+}
+
+TEST_F(LentConnection, WorksAfterACopyOfTheApplication) {
+    for (const std::string& key : {new_key(), std::string()}) {
+        import_effect();
+        EXPECT_EQ(send(request(key), creating()).status, 201);
+    }
+    import_effect();
+    run([](Transaction& transaction) { write(transaction, "job"); });
+    EXPECT_EQ(notes(), "created,created,imported,imported,imported,job");
+}
+
+TEST_F(LentConnection, IsRolledBackAfterACopyOfAFailedHandler) {
+    options.deadline = std::chrono::hours(1);
+    use(*this);
+    const Handler failing = [&](const Request&, Context&) -> Response {
+        import_effect();
+        throw std::runtime_error("a test");
+    };
+    EXPECT_EQ(send(request(""), failing).status, 500);
+    EXPECT_EQ(send(request(new_key()), creating()).status, 201);
+    EXPECT_EQ(notes(), "created");
 }
 
 TEST_F(OtherConnection, GetsOneWarningPerOperation) {

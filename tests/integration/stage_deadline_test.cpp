@@ -81,6 +81,21 @@ TEST_F(StageDeadline, EndsTheWaitForAServerThatStandsStill) {
     expect_nothing_changed(response);
 }
 
+TEST_F(StageDeadline, LetsAHandlerThatGoesOnCommitNothing) {
+    const std::string key = new_key();
+    expect_nothing_changed(send(request(key), [](const Request&, Context& context) {
+        Transaction& transaction = context.transaction();
+        EXPECT_THROW(transaction.execute("SELECT pg_sleep(3600)"), idempotency::Error);
+        EXPECT_THROW(write(transaction, "late"), idempotency::Error);
+        EXPECT_THROW(transaction.commit(), idempotency::Error);
+        return created();
+    }));
+    options.deadline = {};
+    use(patient);
+    EXPECT_EQ(send(request(key), creating()).status, 201);
+    EXPECT_EQ(notes(), "created");
+}
+
 TEST_F(StageDeadline, BeginsAfterAuthenticate) {
     options.deadline = std::chrono::seconds(2);
     use(patient);

@@ -109,6 +109,25 @@ TEST_F(InProgress, 409AfterLockTimeout) {
     EXPECT_EQ(effects(), 1);
 }
 
+TEST_F(InProgress, HasTheSameLimitAndTypeInTheProcessAsInTheServer) {
+    database.value("SELECT idempotency_configure('wait_timeout', '10 minutes')");
+    database.value("SELECT idempotency_configure('error_url', 'https://example.com/errors#{code}')");
+    const idempotency::Stage other_process(pool);
+    const auto authenticate = [this](const Request&) { return actor; };
+    const Request made = request(new_key());
+    const Response first = send(made, [&](const Request&, Context& context) {
+        const auto begin = std::chrono::steady_clock::now();
+        for (const Response& retry :
+             {send(made, creating()), other_process.handle(operation, authenticate, made, creating())}) {
+            EXPECT_EQ(retry.status, 409);
+            EXPECT_EQ(json::parse(retry.body)["type"], "https://example.com/errors#request_in_progress");
+        }
+        EXPECT_LT(std::chrono::steady_clock::now() - begin, std::chrono::minutes(5));
+        return creating()(made, context);
+    });
+    EXPECT_EQ(first.status, 201);
+}
+
 TEST_F(Retry, ReinvokesWithFreshBuffer) {
     std::vector<std::string> bodies;
     const Response response = send(request(new_key()), [&](const Request& made, Context& context) {

@@ -41,6 +41,8 @@ public:
         }
     }
 
+    [[nodiscard]] bool is_late() const noexcept { return is_late_; }
+
     /// Waits until PQgetResult has something to say.
     /// @return false after the deadline
     [[nodiscard]] bool wait_for_result() {
@@ -305,10 +307,28 @@ Reply run_pipeline(PGconn* connection, const std::vector<Statement>& statements,
     return reply;
 }
 
+void skip_unread_results(PGconn* connection, TimePoint deadline) {
+    if (PQtransactionStatus(connection) != PQTRANS_ACTIVE || PQpipelineStatus(connection) != PQ_PIPELINE_OFF) {
+        return;
+    }
+    Limited limited(connection, deadline);
+    while (PQstatus(connection) == CONNECTION_OK && !limited.is_late() && limited.wait_for_result()) {
+        const ResultHandle result(PQgetResult(connection));
+        const ExecStatusType status = PQresultStatus(result.get());
+        if (!result || status == PGRES_COPY_BOTH) {
+            return;
+        }
+        if (status == PGRES_COPY_IN || status == PGRES_COPY_OUT) {
+            end_copy(connection, status, limited);
+        }
+    }
+}
+
 ResultHandle run_command(PGconn* connection, const char* sql, TimePoint deadline) {
     if (deadline == no_deadline) {
         return ResultHandle(PQexec(connection, sql));
     }
+    skip_unread_results(connection, deadline);
     Limited limited(connection, deadline);
     ResultHandle last;
     if (PQsendQuery(connection, sql) == 1) {

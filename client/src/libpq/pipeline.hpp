@@ -56,7 +56,11 @@ struct Reply {
 /// @throws Error if nothing was sent: 08006 the connection was lost before, 55006 the application is not done with a statement of its own
 Reply run_pipeline(PGconn* connection, const std::vector<Statement>& statements, TimePoint deadline);
 
-/// Runs a statement without parameters.
+/// Drops the results that the application has not read, as PQexec does. libpqxx, for example, leaves the end of a COPY unread.
+/// After the deadline the connection is still busy.
+void skip_unread_results(PGconn* connection, TimePoint deadline);
+
+/// Runs a statement without parameters, even if there are unread results.
 /// @return the last result, or null after the deadline
 ResultHandle run_command(PGconn* connection, const char* sql, TimePoint deadline);
 

@@ -20,6 +20,7 @@
 #include "retry.hpp"
 #include "connection_state.hpp"
 #include "pipeline.hpp"
+#include "transaction_state.hpp"
 
 namespace idempotency {
 
@@ -235,6 +236,7 @@ void ConnectionSource::run(const std::function<void(Transaction&)>& work, int re
     for (int attempt = 1;; ++attempt) {
         try {
             const Loan loan(*this);
+            make_ready(loan.connection, no_deadline);
             Transaction transaction = Transaction::begin(loan.connection);
             work(transaction);
             transaction.commit();

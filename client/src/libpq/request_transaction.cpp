@@ -27,7 +27,11 @@ void release_locks_after_error(const TransactionAccess::State& state) noexcept {
 RequestTransaction::RequestTransaction(ConnectionSource& source)
     : source_(source), transaction_(TransactionAccess::without_connection()) {}
 
-PGconn* RequestTransaction::borrow(TimePoint deadline) { return loan_.emplace(source_, deadline).connection; }
+PGconn* RequestTransaction::borrow(TimePoint deadline) {
+    PGconn* const connection = loan_.emplace(source_, deadline).connection;
+    make_ready(connection, deadline);
+    return connection;
+}
 
 void RequestTransaction::begin(TimePoint deadline) {
     auto& state = TransactionAccess::state(transaction_);

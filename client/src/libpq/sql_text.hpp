@@ -11,6 +11,10 @@ namespace idempotency {
 [[nodiscard]] bool ends_transaction(std::string_view sql);
 [[nodiscard]] bool sets_savepoint(std::string_view sql);
 
+/// The other functions read only the first statement, since the server refuses a text with several in a pipeline.
+/// Use this one for a text that is not sent.
+[[nodiscard]] bool only_ends_transaction(std::string_view sql);
+
 /// These two are about advisory locks of the session, which outlive a transaction.
 [[nodiscard]] bool takes_advisory_lock(std::string_view sql);
 [[nodiscard]] bool releases_advisory_lock(std::string_view sql);

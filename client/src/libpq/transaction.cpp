@@ -54,6 +54,12 @@ Error transaction_has_ended() {
             "Throw an exception to roll back, and call commit() to commit."};
 }
 
+void make_ready(PGconn* lent, TimePoint deadline) {
+    if (!state_of(lent).request) {  // else its user is the handler that has called us
+        skip_unread_results(lent, deadline);
+    }
+}
+
 Transaction::State::State(PGconn* to, bool owned, TimePoint limit)
     : connection(to), session(shared_state_of(to)), is_own(owned), deadline(limit) {
     session->rollbacks.see_status(PQtransactionStatus(connection));
@@ -285,7 +291,7 @@ Transaction::~Transaction() {
 
 Rows Transaction::execute(std::string_view sql, std::vector<Parameter> parameters, Format result) {
     state_->use_to_send();
-    if (state_->has_savepoint && ends_transaction(sql)) {  // it means the inner transaction
+    if (state_->has_savepoint && only_ends_transaction(sql)) {  // it means the inner transaction
         commits_transaction(sql) ? state_->release_savepoint() : state_->roll_back_savepoint();
         return Rows(nullptr);
     }
@@ -294,7 +300,7 @@ Rows Transaction::execute(std::string_view sql, std::vector<Parameter> parameter
 }
 
 void Transaction::queue(std::string_view sql, std::vector<Parameter> parameters) {
-    if (state_->has_savepoint && ends_transaction(sql)) {
+    if (state_->has_savepoint && only_ends_transaction(sql)) {
         execute(sql);
         return;
     }

@@ -124,6 +124,9 @@ struct RequestScope {
     void guard_libpq(PGconn* connection, std::string_view command) noexcept;
 };
 
+/// Call it for a connection that a ConnectionSource has just lent. Its last user may have left results unread.
+void make_ready(PGconn* lent, TimePoint deadline);
+
 /// Checks the deferred constraints and runs the deferred triggers, as COMMIT does.
 [[nodiscard]] Statement run_deferred_checks();
 

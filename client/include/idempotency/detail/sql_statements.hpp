@@ -1,0 +1,22 @@
+// Finds the statements in an SQL text, and reads their keywords.
+// Used by the stage and by the driver for Drogon. It is not part of the interface.
+#pragma once
+
+#include <string_view>
+#include <vector>
+
+namespace idempotency::detail {
+
+/// The statements that are not empty, each from its first word to the end of its last one.
+/// A semicolon in a comment, in quotes, in parentheses or in BEGIN ATOMIC does not end a statement.
+[[nodiscard]] std::vector<std::string_view> statements_in(std::string_view sql);
+
+/// Removes a keyword from the front of a statement, with the comments before it.
+/// @param keyword in upper case
+/// @return whether it was there
+bool take_keyword(std::string_view& sql, std::string_view keyword);
+
+/// Whether a statement of the text begins, ends or rolls back a transaction, even if only to a savepoint.
+[[nodiscard]] bool has_transaction_control(std::string_view sql);
+
+}  // namespace idempotency::detail

@@ -1,0 +1,150 @@
+// Splits an SQL text into tokens and statements. It expects standard_conforming_strings to be on.
+#include "idempotency/detail/sql_statements.hpp"
+
+#include <algorithm>
+#include <cstddef>
+
+namespace idempotency::detail {
+namespace {
+
+bool is_keyword(std::string_view token, std::string_view keyword) {
+    const auto upper = [](char c) { return c >= 'a' && c <= 'z' ? static_cast<char>(c - 'a' + 'A') : c; };
+    return std::ranges::equal(token, keyword, {}, upper);
+}
+
+bool begins_name(char c) {
+    return c == '_' || (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || static_cast<unsigned char>(c) >= 0x80;
+}
+
+bool continues_name(char c) { return begins_name(c) || (c >= '0' && c <= '9') || c == '$'; }
+
+void skip_spaces_and_comments(std::string_view& sql) {
+    int comments = 0;  // they can contain others
+    while (!sql.empty()) {
+        if (sql.starts_with("/*") || (comments > 0 && sql.starts_with("*/"))) {
+            comments += sql.starts_with("/*") ? 1 : -1;
+            sql.remove_prefix(2);
+        } else if (comments > 0 || std::string_view(" \t\r\n\f\v").find(sql.front()) != std::string_view::npos) {
+            sql.remove_prefix(1);
+        } else if (sql.starts_with("--")) {
+            sql.remove_prefix(std::min(sql.find_first_of("\r\n"), sql.size()));
+        } else {
+            return;
+        }
+    }
+}
+
+/// @param sql begins with the quote
+std::size_t size_of_quoted(std::string_view sql, bool has_escapes) {
+    const char quote = sql.front();
+    for (std::size_t at = 1; at < sql.size(); ++at) {
+        const bool is_doubled = sql[at] == quote && at + 1 < sql.size() && sql[at + 1] == quote;
+        if (is_doubled || (has_escapes && sql[at] == '\\')) {
+            ++at;
+        } else if (sql[at] == quote) {
+            return at + 1;
+        }
+    }
+    return sql.size();
+}
+
+/// @param sql begins with a dollar sign
+std::size_t size_of_dollar_string(std::string_view sql) {
+    const std::size_t second = sql.find('$', 1);
+    const std::string_view name = sql.substr(1, second - 1);
+    const bool is_name = name.empty() || (begins_name(name.front()) && std::ranges::all_of(name, continues_name));
+    if (second == std::string_view::npos || !is_name) {
+        return 1;  // a parameter
+    }
+    const std::string_view tag = sql.substr(0, second + 1);
+    const std::size_t end = sql.find(tag, tag.size());
+    return end == std::string_view::npos ? sql.size() : end + tag.size();
+}
+
+std::size_t size_of_token(std::string_view sql) {
+    if (sql.starts_with("E'") || sql.starts_with("e'")) {
+        return 1 + size_of_quoted(sql.substr(1), /*has_escapes=*/true);
+    }
+    if (sql.front() == '\'' || sql.front() == '"') {
+        return size_of_quoted(sql, /*has_escapes=*/false);
+    }
+    if (sql.front() == '$') {
+        return size_of_dollar_string(sql);
+    }
+    if (begins_name(sql.front())) {
+        return std::ranges::find_if_not(sql, continues_name) - sql.begin();
+    }
+    return 1;
+}
+
+/// Removes a word, a string or one other character from the front. It is empty at the end of the text.
+std::string_view take_token(std::string_view& sql) {
+    skip_spaces_and_comments(sql);
+    const std::string_view token = sql.substr(0, sql.empty() ? 0 : size_of_token(sql));
+    sql.remove_prefix(token.size());
+    return token;
+}
+
+/// Removes a statement and its semicolon from the front.
+std::string_view take_statement(std::string_view& sql) {
+    skip_spaces_and_comments(sql);
+    const char* const begin = sql.data();
+    const bool may_have_body = is_keyword(sql.substr(0, std::string_view("CREATE").size()), "CREATE");
+    int parentheses = 0;
+    bool is_in_body = false;  // of a function, between BEGIN ATOMIC and END
+    std::string_view previous = sql.substr(0, 0);
+    for (std::string_view token = take_token(sql); !token.empty(); token = take_token(sql)) {
+        if (token == ";" && parentheses == 0 && !is_in_body) {
+            break;
+        }
+        if (token == "(" || token == ")") {
+            parentheses += token == "(" ? 1 : -1;
+        } else if (is_keyword(token, "ATOMIC") && is_keyword(previous, "BEGIN")) {
+            is_in_body = may_have_body && parentheses == 0;
+        } else if (is_keyword(token, "END") && (previous == ";" || is_keyword(previous, "ATOMIC"))) {
+            is_in_body = false;  // any other END is that of a CASE
+        }
+        previous = token;
+    }
+    return {begin, previous.data() + previous.size()};
+}
+
+bool controls_transaction(std::string_view statement) {
+    if (take_keyword(statement, "PREPARE")) {
+        return take_keyword(statement, "TRANSACTION");
+    }
+    const std::string_view word = take_token(statement);
+    constexpr std::string_view keywords[] = {"ABORT", "BEGIN", "COMMIT", "END", "ROLLBACK", "START"};
+    return std::ranges::any_of(keywords, [word](std::string_view keyword) { return is_keyword(word, keyword); });
+}
+
+}  // namespace
+
+std::vector<std::string_view> statements_in(std::string_view sql) {
+    std::vector<std::string_view> statements;
+    while (!sql.empty()) {
+        if (const std::string_view statement = take_statement(sql); !statement.empty()) {
+            statements.push_back(statement);
+        }
+    }
+    return statements;
+}
+
+bool take_keyword(std::string_view& sql, std::string_view keyword) {
+    std::string_view rest = sql;
+    std::string_view token = take_token(rest);
+    while (token == ";") {  // the server ignores an empty statement
+        token = take_token(rest);
+    }
+    if (!is_keyword(token, keyword)) {
+        return false;
+    }
+    sql = rest;
+    return true;
+}
+
+bool has_transaction_control(std::string_view sql) {
+    return std::ranges::any_of(statements_in(sql), controls_transaction);
+}
+
+}  // namespace idempotency::detail
