@@ -27,8 +27,8 @@ using DrogonSender = std::function<std::variant<Actor, Problem>(const drogon::Ht
 
 struct DrogonOptions {
     /// Changes the operation of a request, for example its ttl or key_required. Set keyed to false to leave the request alone.
-    /// At first the action is the method and the pattern of the route, a key is optional, and redirects, queries and binary
-    /// responses are allowed. With in_steps or a statement, the request gets a 500.
+    /// At first the action is the method and the pattern of the route, a key is optional, and queries and binary responses
+    /// are allowed. A redirect is always a success. With in_steps or a statement, the request gets a 500.
     std::function<void(const drogon::HttpRequestPtr&, Operation&)> describe = {};
     /// Returns the client for PostgreSQL that the handlers use. It must not be a fast one.
     std::function<drogon::orm::DbClientPtr()> client = [] { return drogon::app().getDbClient(); };
@@ -96,12 +96,12 @@ private:
                             .keyed = true,
                             .key_required = false,
                             .body_limit = std::numeric_limits<std::size_t>::max(),  // Drogon has its own
-                            .redirects = true,
                             .allows_query = true,
                             .binary = true};
         if (options_.describe) {
             options_.describe(request, operation);
         }
+        operation.redirects = true;  // else a client would get the redirect, and the write would be rolled back
         return operation;
     }
 

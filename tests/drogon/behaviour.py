@@ -51,6 +51,23 @@ def event_loop_is_free_while_requests_wait(t: Trial) -> None:
 
 
 @test
+def handler_commits_after_its_client_has_hung_up(t: Trial) -> None:
+    with t.closed_gate():
+        call = t.start(script(write(), GATE, write("after")))
+        t.wait_at_gate()
+        call.close()
+    expect(t.start().final_response().is_replay, True, "replay")
+    t.expect_effects("order", "after")
+
+
+@test
+def redirect_commits_without_an_option(t: Trial) -> None:
+    handler = script(write(), status=303, headers=[("Location", "/orders/1")], body=b"")
+    expect_fresh(t.post(handler), 303)
+    t.expect_effects("order")
+
+
+@test
 def error_response_after_a_failed_statement_leaves_the_key_free(t: Trial) -> None:
     for sqlstate in ("23505", "40001", "40P01", "55P03", "57014"):
         expect_fresh(t.post(script(write(), action("catch", failure(sqlstate)), status=409)), 409)
@@ -105,6 +122,20 @@ def setting_cannot_outlast_its_transaction(t: Trial) -> None:
     setting = action("commit", "", sql("SET LOCAL app.shop = 'north'"), write())
     expect_refusal(t, setting, write())
     expect_fresh(t.post(script(setting)))
+
+
+@test
+def setting_outside_of_a_transaction_lasts_for_the_request(t: Trial) -> None:
+    # The role has no privileges on the keys.
+    settings = sql("SET LOCAL ROLE pg_monitor"), sql("SELECT set_config('app.shop', 'north', true)")
+    read = action(
+        "query", "SELECT concat(current_setting('role'), current_setting('app.shop', true))"
+    )
+    response = t.post(script(*settings, action("commit", "wait", write()), read))
+    expect((response.status, response.json()), (201, ["committed", "pg_monitornorth"]), "response")
+    t.expect_effects("order")
+    for _ in range(POOL_SIZE):
+        expect(t.post(script(read), key="").json(), ["none"], "settings in the pool")
 
 
 @test

@@ -227,6 +227,7 @@ void describe(const HttpRequestPtr& request, idempotency::Operation& operation) 
     operation.action = "conformance." + route;
     operation.key_required = route == "required";
     operation.in_steps = route == "steps";
+    operation.redirects = false;  // as in a new Operation. A redirect has to commit anyway.
     if (route == "location") {
         operation.location = "/orders/{resource_id}";
     } else if (route == "ttl") {

@@ -54,6 +54,7 @@ public:
             return;
         }
         auto call = [then = std::exchange(on_return_, nullptr), response = response_](Work& work) {
+            work.end_settings();
             then({response, work.outcome()});
         };
         lock.unlock();

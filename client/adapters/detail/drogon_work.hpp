@@ -14,32 +14,10 @@
 #include <vector>
 
 #include "drogon_link.hpp"
+#include "idempotency/detail/sql_statements.hpp"
 #include "idempotency/protocol.hpp"
 
 namespace idempotency::on_drogon {
-
-/// Removes the comment at the start of the text. Comments can be nested.
-inline void skip_block_comment(std::string_view& sql) {
-    int depth = 0;
-    do {
-        const int change = sql.starts_with("/*") ? 1 : sql.starts_with("*/") ? -1 : 0;
-        depth += change;
-        sql.remove_prefix(change == 0 ? 1 : 2);
-    } while (depth > 0 && !sql.empty());
-}
-
-/// @param sql in lower case
-inline std::string_view first_word(std::string_view sql) {
-    constexpr std::string_view letters = "abcdefghijklmnopqrstuvwxyz";
-    while (!sql.empty() && letters.find(sql.front()) == std::string_view::npos) {
-        if (sql.starts_with("/*")) {
-            skip_block_comment(sql);
-        } else {
-            sql.remove_prefix(sql.starts_with("--") ? std::min(sql.find_first_of("\r\n"), sql.size()) : 1);
-        }
-    }
-    return sql.substr(0, sql.find_first_not_of(letters));
-}
 
 /// Use it in the event loop of its link.
 class Work {
@@ -92,6 +70,13 @@ public:
         link_->run(std::move(end));
     }
 
+    /// Call it after the handler. Its role and its timeout must not stop our own statements.
+    void end_settings() {
+        if (has_setting_of_request_) {
+            link_->run({restore_settings});
+        }
+    }
+
     /// The facts for Exchange::handled, or the error that ends the attempt.
     [[nodiscard]] std::variant<protocol::Seen, ProgramError> outcome() const {
         if (refusal_) {
@@ -107,6 +92,13 @@ public:
     }
 
 private:
+    static constexpr const char* remember_settings = R"(
+        SELECT pg_catalog.set_config('idempotency_claim.' || name, pg_catalog.current_setting(name), true)
+        FROM pg_catalog.unnest(ARRAY['role', 'statement_timeout']) AS name)";
+    static constexpr const char* restore_settings = R"(
+        SELECT pg_catalog.set_config(name, pg_catalog.current_setting('idempotency_claim.' || name), true)
+        FROM pg_catalog.unnest(ARRAY['role', 'statement_timeout']) AS name)";
+
     void admit(Owner owner, std::string sql) {
         if (const std::optional<Error>& failure = link_->failure()) {
             if (failure->sqlstate() == Link::unknown_error && !has_run(owner)) {
@@ -116,11 +108,8 @@ private:
             return;
         }
         std::ranges::transform(sql, sql.begin(), [](char c) { return c >= 'A' && c <= 'Z' ? c - 'A' + 'a' : c; });
-        const std::string_view word = first_word(sql);
-        for (const std::string_view control : {"abort", "begin", "commit", "end", "prepare", "rollback", "start"}) {
-            if (word == control) {
-                refuse("the handler has sent a statement such as BEGIN or COMMIT. Use newTransaction().");
-            }
+        if (detail::has_transaction_control(sql)) {
+            refuse("the handler has sent a statement such as BEGIN or COMMIT. Use newTransaction().");
         }
         if (sql.find("advisory_lock") != std::string::npos) {
             refuse("an advisory lock of the session would end before the commit. Use pg_advisory_xact_lock.");
@@ -128,8 +117,18 @@ private:
         if (owner_of_setting_ && owner_of_setting_ != owner.number) {
             refuse("a setting would outlast the transaction that has made it. Run all statements in that transaction.");
         }
-        if (word == "set" || sql.find("set_config") != std::string::npos) {
+        const auto is_set = [](std::string_view statement) { return detail::take_keyword(statement, "SET"); };
+        if (std::ranges::any_of(detail::statements_in(sql), is_set) || sql.find("set_config") != std::string::npos) {
+            admit_setting(owner);
+        }
+    }
+
+    /// Outside of the handler's transactions, a setting lasts for the request.
+    void admit_setting(Owner owner) {
+        if (owner.is_transaction) {
             owner_of_setting_ = owner.number;
+        } else if (!refusal_ && !std::exchange(has_setting_of_request_, true)) {
+            link_->run({remember_settings});
         }
     }
 
@@ -151,6 +150,7 @@ private:
     std::vector<int> owners_;  ///< of the statements that no rollback has undone, in their order
     std::optional<int> owner_of_setting_;
     std::optional<ProgramError> refusal_;
+    bool has_setting_of_request_ = false;
     bool has_statement_ = false;
     bool has_inner_commit_ = false;
 };
