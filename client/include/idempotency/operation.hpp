@@ -23,7 +23,7 @@ struct Operation {
     std::string location = {};
     /// The operation as one SQL statement. No handler runs, and a new request needs one round trip to the database. See run_statement.
     std::string statement = {};
-    /// Whether a redirect (301 to 303) is a success: the effect commits, and a retry is redirected too. Else it is rolled back.
+    /// Whether a redirect (301 to 303) is a success: the effect commits, and a retry is redirected too. Else the stage rolls it back. With libpqxx and Drogon it is always one.
     bool redirects = false;
     /// Whether the handler runs in steps, for slow calls to other services: see Context::step. Each request needs a key and a principal.
     bool in_steps = false;
