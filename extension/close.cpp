@@ -183,7 +183,8 @@ private:
     /// Such a redirect is rolled back, but its client may end at a success.
     void require_no_effect(int status) const {
         const bool has_hook = response_.boolean("has_effect") && !claim_.boolean("has_steps");  // steps stay
-        if (has_hook || has_written()) {
+        const bool is_not_modified = status == 304 && !is_undone_ && effect::has_changed_nothing(started_);
+        if (has_hook || (!is_not_modified && has_written())) {
             pg::fail(sqlstates::status_not_final, "status " + std::to_string(status) + " after a write is not final",
                      "The write or hook would be dropped, although the client may follow the redirect to a success.",
                      "Redirect with 303 and a Location.");

@@ -55,4 +55,10 @@ bool is_in_savepoint(const StartedRow& started) {
            std::ranges::any_of(written, [&](TransactionId xid) { return TransactionIdFollows(xid, started.xid); });
 }
 
+// The first row that a savepoint changes gives it a transaction id. With Citus that row is on another server, as that of the key is.
+bool has_changed_nothing(const StartedRow& started) {
+    return OidIsValid(started.table) && !TransactionIdIsValid(GetCurrentTransactionIdIfAny()) &&
+           !is_in_savepoint(started) && !has_notified();
+}
+
 }  // namespace idempotency::effect

@@ -16,4 +16,7 @@ namespace idempotency::effect {
 /// Whether a savepoint has written or locked rows since the key was started, and was not rolled back. In doubt it is false.
 [[nodiscard]] bool is_in_savepoint(const StartedRow& started);
 
+/// Whether the savepoint of the operation has surely changed no row, even if it has run an UPDATE.
+[[nodiscard]] bool has_changed_nothing(const StartedRow& started);
+
 }  // namespace idempotency::effect

@@ -284,6 +284,13 @@ BEGIN
 END
 $$;
 
+-- Whether a savepoint has written since the key was claimed, and was not rolled back. It then holds a lock on its number.
+CREATE FUNCTION @extschema@.idempotency_savepoint_has_written(claimed_by xid) RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+  RETURN EXISTS (SELECT FROM pg_locks WHERE pid = pg_backend_pid() AND locktype = 'transactionid' AND age(transactionid) < age(claimed_by));
+END
+$$;
+
 -- The next step after a response that is not a success. NULL if it is stored now.
 CREATE FUNCTION @extschema@.idempotency_after_error(principal uuid, id uuid, status integer, given jsonb, response jsonb, claim jsonb) RETURNS text
 LANGUAGE plpgsql SET enable_seqscan = off AS $$
@@ -292,16 +299,21 @@ DECLARE
   is_undone boolean := response @> '{"undone": true}';
   sqlstates text[] := ARRAY(SELECT jsonb_array_elements_text(nullif(response -> 'sqlstates', 'null')));
   has_hook boolean := response @> '{"has_effect": true}' AND NOT claim ? 'has_steps'; -- steps stay
-  claimed_by xid;
+  claimed_by xid := (SELECT k.xmin FROM @extschema@.idempotency_keys AS k WHERE k.ctid = place);
+  is_not_modified boolean;
+  has_written boolean;
 BEGIN
   IF sqlstates && '{40001,40P01,55P03}' THEN
     RETURN 'again';
   END IF;
   -- Such a redirect is rolled back, but its client may end at a success.
   IF status / 100 = 3 THEN
-    IF has_hook
-      OR @extschema@.idempotency_has_run_command(principal, id) AND (is_undone OR @extschema@.idempotency_may_have_written('@extschema@.idempotency_keys'))
-    THEN
+    is_not_modified := status = 304 AND NOT is_undone AND NOT @extschema@.idempotency_savepoint_has_written(claimed_by);
+    has_written := @extschema@.idempotency_has_run_command(principal, id)
+      AND (is_undone OR @extschema@.idempotency_may_have_written('@extschema@.idempotency_keys'));
+    -- An UPDATE may have found no row. The last check has written, and so shows whether the handler had a savepoint at all.
+    is_not_modified := is_not_modified AND @extschema@.idempotency_savepoint_has_written(claimed_by);
+    IF has_hook OR has_written AND NOT is_not_modified THEN
       RAISE SQLSTATE 'IK004' USING MESSAGE = format('status %s after a write is not final', status),
         DETAIL = 'The write or hook would be dropped, although the client may follow the redirect to a success.',
         HINT = 'Redirect with 303 and a Location.';
@@ -315,10 +327,7 @@ BEGIN
   ELSIF NOT is_undone THEN
     RETURN 'undo';
   END IF;
-  -- A savepoint that has written holds a lock on its number.
-  SELECT k.xmin INTO claimed_by FROM @extschema@.idempotency_keys AS k WHERE k.ctid = place;
-  PERFORM FROM pg_locks WHERE pid = pg_backend_pid() AND locktype = 'transactionid' AND age(transactionid) < age(claimed_by);
-  IF FOUND THEN
+  IF @extschema@.idempotency_savepoint_has_written(claimed_by) THEN
     RAISE SQLSTATE 'IK007' USING MESSAGE = 'the effect of the handler was not rolled back',
       DETAIL = 'The response is an error and has the member "undone", but its savepoint has written.',
       HINT = 'Run ROLLBACK TO SAVEPOINT before you close with "undone".';
@@ -437,5 +446,5 @@ $$;
 GRANT EXECUTE ON FUNCTION @extschema@.idempotency_check_members, @extschema@.idempotency_refuse_member, @extschema@.idempotency_miss_member,
   @extschema@.idempotency_fingerprint_of, @extschema@.idempotency_with_response, @extschema@.idempotency_form_key, @extschema@.idempotency_next_after,
   @extschema@.idempotency_open, @extschema@.idempotency_passed_on, @extschema@.idempotency_bind_request, @extschema@.idempotency_after_error,
-  @extschema@.idempotency_claim_over_draft, @extschema@.idempotency_close, @extschema@.idempotency_check_close TO PUBLIC;
+  @extschema@.idempotency_claim_over_draft, @extschema@.idempotency_savepoint_has_written, @extschema@.idempotency_close, @extschema@.idempotency_check_close TO PUBLIC;
 REVOKE ALL ON FUNCTION @extschema@.idempotency_add_own_principal FROM PUBLIC;

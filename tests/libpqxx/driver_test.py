@@ -309,8 +309,9 @@ def test_other_redirect_after_a_write_is_an_error(
     t.expect_nothing_committed()
 
 
-def test_304_after_a_read_is_sent(t: Trial) -> None:
-    handler = script(sql("SELECT FROM items"), status=304, headers=[], body=b"")
+def test_304_after_an_update_of_no_rows_is_sent(t: Trial) -> None:
+    update = block("commit", sql("UPDATE items SET note = NULL WHERE false"))
+    handler = script(update, status=304, headers=[], body=b"")
     assert t.post(handler).status == 304
 
 
