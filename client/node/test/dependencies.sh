@@ -6,7 +6,8 @@
 set -euo pipefail
 
 manifests=("$1/package.json" "$1/package-lock.json")
-target=$2/npm/$(cat "${manifests[@]}" | sha256sum | cut -c 1-16)
+# npm ci fails in a folder whose path has a symbolic link.
+target=$(realpath --canonicalize-missing "$2")/npm/$(cat "${manifests[@]}" | sha256sum | cut -c 1-16)
 
 if [ ! -d "$target" ]; then
   # The folder gets its name when it is complete, so a concurrent call never sees half of it.
