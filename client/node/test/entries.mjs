@@ -15,6 +15,7 @@ import { closeServer, principal } from './support.mjs';
 
 /** @typedef {{ status?: number, headers?: Record<string, string>, body?: string }} Reply */
 /** @typedef {(idempotency: import('pg-idempotency').Idempotency) => Promise<Reply>} Run */
+/** @typedef {(respond: (status: number) => void, socket: import('node:net').Socket) => void} Hook */
 /** @typedef {(init: RequestInit, target: string) => Promise<Response>} Fetch */
 
 const toClose = [];
@@ -24,10 +25,26 @@ after(() => Promise.all(toClose.map((close) => close())));
  * @param {import('node:http').Server} server
  * @returns {Fetch}
  */
-function fetchFrom(server) {
+export function fetchFrom(server) {
   toClose.push(() => closeServer(server));
   return (init, target) => fetch(`http://127.0.0.1:${server.address().port}${target}`, init);
 }
+
+/** An application of NestJS, in which the method create() of this class serves POST. */
+export function nestWith(Orders) {
+  class Shop {}
+  const { prototype } = Orders;
+  Post(['/', '/:first', '/:first/:second'])(prototype, 'create', Object.getOwnPropertyDescriptor(prototype, 'create'));
+  Controller()(Orders);
+  Module({ controllers: [Orders] })(Shop);
+  return NestFactory.create(Shop, { logger: false });
+}
+
+/** @param {Hook} hook */
+const middlewareOf = (hook) => (req, res, next) => {
+  hook((status) => res.status(status).send('too slow'), req.socket);
+  next();
+};
 
 /** @param {Run} run */
 const onExpress = (run) => async (req, res) => {
@@ -35,21 +52,25 @@ const onExpress = (run) => async (req, res) => {
   res.status(status).set(headers).send(body);
 };
 
-/** @type {Record<string, (made: any, run: Run) => Promise<Fetch>>} */
+/**
+ * The hook runs in front of the package. It gets a function that responds with a status, and the socket.
+ * @type {Record<string, (made: any, run: Run, hook: Hook) => Promise<Fetch>>}
+ */
 const services = {
-  async Express({ idempotent }, run) {
+  async Express({ idempotent }, run, hook) {
     const app = express().set('env', 'test'); // it logs no errors then
-    app.use(express.urlencoded(), multer().any(), idempotent(onExpress(run)));
+    app.use(middlewareOf(hook), express.urlencoded(), multer().any(), idempotent(onExpress(run)));
     const server = app.listen(0, '127.0.0.1');
     await once(server, 'listening');
     return fetchFrom(server);
   },
 
-  async Fastify({ fastify }, run) {
+  async Fastify({ fastify }, run, hook) {
     const app = Fastify();
     const form = 'application/x-www-form-urlencoded';
     app.addContentTypeParser(form, { parseAs: 'string' }, async (request, text) => parse(text));
     await app.register(multipart, { attachFieldsToBody: true });
+    app.addHook('onRequest', async (request, reply) => hook((status) => reply.code(status).send('too slow'), request.socket));
     await app.register(fastify);
     const respond = async (request, reply) => {
       const { status, headers, body } = await run(request.idempotency);
@@ -60,21 +81,17 @@ const services = {
     return fetchFrom(app.server);
   },
 
-  async NestJS({ interceptor }, run) {
+  async NestJS({ interceptor }, run, hook) {
     class Orders {
       create(req, res) {
         return onExpress(run)(req, res);
       }
     }
-    class Shop {}
     const { prototype } = Orders;
     Req()(prototype, 'create', 0);
     Res()(prototype, 'create', 1);
-    Post(['/', '/:first', '/:first/:second'])(prototype, 'create', Object.getOwnPropertyDescriptor(prototype, 'create'));
-    Controller()(Orders);
-    Module({ controllers: [Orders] })(Shop);
-    const app = await NestFactory.create(Shop, { logger: false });
-    app.use(multer().any()).useGlobalInterceptors(interceptor);
+    const app = await nestWith(Orders);
+    app.use(middlewareOf(hook), multer().any()).useGlobalInterceptors(interceptor);
     return fetchFrom(await app.listen(0, '127.0.0.1'));
   },
 
@@ -91,13 +108,14 @@ const services = {
 export const entries = Object.keys(services);
 
 /**
- * Serves POST. Returns send(key, form, { target, headers }), the errors that were reported, and the original pool.
+ * Serves POST. Returns send(key, form, { target, headers, signal }), the errors that were reported, and the original pool.
  * @param {string} entry
  * @param {(context: { pool: pg.Pool } & import('pg-idempotency').Idempotency) => Promise<Reply | void>} handler
  * @param {Partial<import('pg-idempotency').Options>} [options]
+ * @param {{ hook?: Hook, poolOptions?: pg.PoolConfig }} [settings] keyed() has no hook
  */
-export async function serveIn(entry, handler, options) {
-  const original = new pg.Pool();
+export async function serveIn(entry, handler, options, { hook = () => {}, poolOptions } = {}) {
+  const original = new pg.Pool(poolOptions);
   toClose.push(() => original.end());
   const errors = [];
   const onEvent = ({ event, error }) => event === 'failed' && errors.push(error.message);
@@ -107,10 +125,10 @@ export async function serveIn(entry, handler, options) {
     headers: {},
     ...(await handler({ ...own, pool: made.pool })),
   });
-  const request = await services[entry](made, run);
-  const send = async (key, body, { target = '/', headers: others } = {}) => {
+  const request = await services[entry](made, run, hook);
+  const send = async (key, body, { target = '/', headers: others, signal } = {}) => {
     const headers = { ...(key && { 'Idempotency-Key': key }), ...others };
-    const response = await request({ method: 'POST', headers, body, redirect: 'manual' }, target);
+    const response = await request({ method: 'POST', headers, body, signal, redirect: 'manual' }, target);
     return { status: response.status, headers: response.headers, text: await response.text() };
   };
   return { send, errors, original };

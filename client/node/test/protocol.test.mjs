@@ -4,9 +4,11 @@ import { readFile } from 'node:fs/promises';
 import { test } from 'node:test';
 import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
+import { statementsWithControl } from 'pg-idempotency/control.js';
 import retry from 'pg-idempotency/retry.js';
-import { newEvent, newRows } from './rows.mjs';
-import { newKey, principal, serve } from './support.mjs';
+import { entries, serveIn } from './entries.mjs';
+import { newEvent, newRows, recordWire } from './rows.mjs';
+import { errorUrl, newKey, principal, serve } from './support.mjs';
 
 const rows = newRows();
 const { decisions } = JSON.parse(await readFile('tests/vectors/decisions.json', 'utf8'));
@@ -19,6 +21,46 @@ const outcomes = {
 for (const { name, sqlstate, attempts, status } of decisions) {
   test(`the decision after the error "${name}" is that of all libraries`, () => {
     assert.deepEqual(outcomes[retry.decide(sqlstate ?? retry.LOST)], { attempts, status });
+  });
+}
+
+test('transaction control is found in the same texts as in all libraries', async () => {
+  const { texts } = JSON.parse(await readFile('tests/vectors/sql_text.json', 'utf8'));
+  for (const { name, sql, control } of texts) {
+    const found = statementsWithControl(sql).find((statement) => statement.control);
+    assert.equal(found?.control.command.toLowerCase() ?? null, control, name);
+  }
+});
+
+for (const entry of entries) {
+  test(`${entry}: a retry waits in the process for lock_timeout, and its 409 has error_url`, async () => {
+    const [begun, finished] = [newEvent(), newEvent()];
+    const handler = () => {
+      begun.happen();
+      return finished.happened;
+    };
+    const options = `-c lock_timeout=100ms -c idempotency.wait_timeout=1h ${errorUrl}`;
+    const { send, original } = await serveIn(entry, handler, {}, { poolOptions: { options } });
+    const key = newKey();
+    const first = send(key);
+    await begun.happened;
+    const { status, text } = await send(key);
+    finished.happen();
+    await first;
+    assert.deepEqual([status, JSON.parse(text).type, original.totalCount], [409, 'https://example.com/request_in_progress', 1]);
+  });
+
+  test(`${entry}: the id of a guest does not reach the server`, async () => {
+    const cookie = `session ${newKey()}`;
+    const options = { principal: () => undefined, guest: () => cookie };
+    const { send, original } = await serveIn(entry, ({ pool }) => rows.write(pool, 'basket'), options);
+    const sent = recordWire(original);
+    const key = newKey();
+    const responses = [await send(), await send(key), await send(key)];
+    assert.equal(responses[2].headers.get('idempotent-replay'), 'true');
+    const { rows: stored } = await original.query('SELECT k::text FROM idempotency_keys AS k');
+    assert.deepEqual([key, cookie].map((text) => sent().includes(text)), [true, false]);
+    assert.equal(JSON.stringify(stored).includes(cookie), false);
   });
 }
 

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { test } from 'node:test';
 import { entries, serveIn } from './entries.mjs';
-import { ignore, newRows, raise } from './rows.mjs';
+import { ignore, newRows, raise, recordWire } from './rows.mjs';
 import { newKey, serve, sqlRow } from './support.mjs';
 
 const rows = newRows();
@@ -77,11 +77,7 @@ for (const { status, hasBody, retry, names } of secrets) {
       oneTimeSecret();
       return { status, headers: { Location: `/${secret}` }, body: hasBody ? secret : undefined };
     });
-    let sent = '';
-    original.on('connect', ({ connection: { stream } }) => {
-      const { write } = stream;
-      stream.write = (chunk, ...rest) => (sent += chunk) && write.call(stream, chunk, ...rest);
-    });
+    const sent = recordWire(original);
     const key = newKey();
     const [first, second] = [await send(key), await send(key)];
     assert.deepEqual(
@@ -89,7 +85,7 @@ for (const { status, hasBody, retry, names } of secrets) {
       [status, `/${secret}`, hasBody ? secret : ''],
     );
     assert.deepEqual([second.status, isReplay(second)], [retry, retry === 409]);
-    assert.deepEqual([sent.includes(key), sent.includes(secret)], [true, false]);
+    assert.deepEqual([sent().includes(key), sent().includes(secret)], [true, false]);
     assert.deepEqual(await rows.take(), names);
   });
 }

@@ -29,12 +29,13 @@ export const raise = (code) => `DO $$ BEGIN RAISE SQLSTATE '${code}'; END $$`;
 export const ignore = () => {};
 
 /**
- * Lets each second of the package's patience pass in 50 ms, in a test that must fail in any case.
+ * Lets a timer of the package's patience end after 50 ms, in a test that must fail in any case.
  * @param {import('node:test').TestContext} t
+ * @param {number} patience its milliseconds
  */
-export function hurry(t) {
+export function hurry(t, patience = 1000) {
   const { setTimeout: start } = globalThis;
-  const shorter = (call, time, ...rest) => start(call, time === 1000 ? 50 : time, ...rest);
+  const shorter = (call, time, ...rest) => start(call, time === patience ? 50 : time, ...rest);
   t.mock.method(globalThis, 'setTimeout', shorter);
 }
 
@@ -74,4 +75,20 @@ export function collectWarnings(t) {
   const warnings = [];
   t.mock.method(process, 'emitWarning', (message) => warnings.push(String(message)));
   return warnings;
+}
+
+/**
+ * Returns a function that returns all that new connections of a pool have sent to the server.
+ * @param {import('pg').Pool} pool
+ */
+export function recordWire(pool) {
+  let sent = '';
+  pool.on('connect', ({ connection: { stream } }) => {
+    const { write } = stream;
+    stream.write = (chunk, ...rest) => {
+      sent += chunk;
+      return write.call(stream, chunk, ...rest);
+    };
+  });
+  return () => sent;
 }
