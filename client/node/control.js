@@ -1,5 +1,6 @@
 'use strict';
-// Finds BEGIN, COMMIT, SAVEPOINT and other transaction control in the SQL text of a handler.
+// Finds BEGIN, COMMIT, SAVEPOINT and other transaction control in the SQL text of a handler, and
+// statements that only change a setting.
 
 /**
  * @typedef {object} Control
@@ -140,4 +141,28 @@ function statementsWithControl(text) {
   return statements.some(({ control }) => control) ? statements : [];
 }
 
-module.exports = { statementsWithControl };
+/**
+ * Whether a statement is SET, or a SELECT whose columns are all calls of set_config().
+ * @param {string[]} tokens
+ */
+function isSetting(tokens) {
+  let depth = 0;
+  const outermost = [];
+  for (const token of tokens) {
+    if (token === ')') depth--;
+    if (depth === 0) outermost.push(token.toLowerCase());
+    if (token === '(') depth++;
+  }
+  const [command, ...rest] = outermost;
+  if (command !== 'select') return command === 'set' || command === 'reset';
+  const [columns] = rest.join(' ').split(/ (?:from|where) /);
+  return columns.split(' , ').every((column) => /^(pg_catalog \. )?set_config \(/.test(column));
+}
+
+/**
+ * Whether the statements of a text do nothing but change settings.
+ * @param {string} text
+ */
+const onlySets = (text) => split(text).every(({ tokens }) => isSetting(tokens));
+
+module.exports = { onlySets, statementsWithControl };

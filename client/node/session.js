@@ -2,9 +2,9 @@
 // The connection of a request while the handler uses it, and whether its work can still commit.
 const { asStatements } = require('./connection.js');
 const { GUARDED_WRITES_MAX, Guard } = require('./guard.js');
+const { LocalSettings } = require('./settings.js');
 
 /** @typedef {import('./driver.js').Statement} Statement */
-/** @typedef {import('./settings.js').LocalSettings} LocalSettings */
 
 // A savepoint that has written holds a lock on its own transaction id, until it ends.
 const COUNT_WRITERS = `SELECT count(*) FROM pg_catalog.pg_locks
@@ -28,6 +28,9 @@ const reasons = {
   readOnlyBeside:
     'a write from outside of a read-only transaction of the handler had to run inside of it. ' +
     'Write before or after that transaction.',
+  settingBeside:
+    'SET LOCAL was sent from outside of an open transaction of the handler, whose end would undo ' +
+    'it. Send it before that transaction, or on its client.',
   noSavepoint: 'a savepoint has failed, so this request cannot go on. Retry it.',
   openCursor:
     'a cursor is open on the connection of this request. ' +
@@ -47,6 +50,8 @@ class Session {
   usesLocks = false;
   /** Whether it has written something that would be committed by now without this package. */
   hasCommittedWrite = false;
+  /** Those that it has changed outside of its transactions. They must not affect our statements. */
+  requestSettings = new LocalSettings();
 
   /** @param {import('./connection.js').Connection} connection */
   constructor(connection) {

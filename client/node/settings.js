@@ -52,7 +52,13 @@ function changesIn(text, values) {
     .sort((one, other) => one.index - other.index);
 }
 
-/** The settings of one transaction of the handler, or of one single statement. */
+/**
+ * @param {string} text
+ * @param {unknown[]} values of its parameters
+ */
+const maySetLocal = (text, values) => changesIn(text, values).some(({ isLocal }) => isLocal);
+
+/** The settings of one transaction of the handler, of one single statement, or of the request. */
 class LocalSettings {
   /** @type {Map<string, string | null>} */
   #before = new Map();
@@ -118,4 +124,4 @@ class LocalSettings {
   }
 }
 
-module.exports = { ALWAYS_NOTED, LocalSettings, changesIn };
+module.exports = { ALWAYS_NOTED, LocalSettings, changesIn, maySetLocal };

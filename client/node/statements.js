@@ -1,13 +1,13 @@
 'use strict';
 // Runs the statements of a handler so that they have the effect that they would have on connections
 // of their own. If the effect would differ, the request fails.
-const { statementsWithControl } = require('./control.js');
+const { onlySets, statementsWithControl } = require('./control.js');
 const { CHECK_DEFERRED } = require('./deferred.js');
 const { isCursor, textOf } = require('./driver.js');
 const { HOLD_LOCKS, releasesLock, takesLock } = require('./locks.js');
 const { outsideOfTransaction } = require('./savepoints.js');
 const { reasons } = require('./session.js');
-const { LocalSettings, changesIn } = require('./settings.js');
+const { ALWAYS_NOTED, LocalSettings, changesIn, maySetLocal } = require('./settings.js');
 
 /** @typedef {import('./control.js').Control} Control */
 /** @typedef {import('./driver.js').Query} Query */
@@ -121,8 +121,11 @@ class Statements {
     if (statement.control) return savepoints.control(link, statement.control);
     session.usesLocks ||= takesLock(statement.text);
     session.hasNotified ||= NOTIFIES.test(statement.text);
+    if (owner?.link === link) return this.#runInside(owner, statement);
+    const setsForRequest =
+      maySetLocal(statement.text, valuesOf(statement.query)) && onlySets(statement.text);
+    if (setsForRequest) return this.#setForRequest(link, statement);
     if (!owner) return this.#runAlone(link, statement);
-    if (owner.link === link) return this.#runInside(owner, statement);
     return savepoints.setAsideFor(() => this.#runAlone(link, statement));
   }
 
@@ -148,6 +151,22 @@ class Statements {
       if (error.code === '25001') session.doom(error); // a savepoint cannot have an isolation level
       throw error;
     }
+  }
+
+  /**
+   * SET LOCAL outside of a transaction of the handler would have no effect without this package.
+   * Handlers use it to restrict their whole request, so it lasts until our last statements.
+   * @param {object} link
+   * @param {Statement} statement
+   */
+  async #setForRequest(link, statement) {
+    const session = this.#session;
+    // The end of that transaction would undo it.
+    if (this.#savepoints.hasTransaction) throw session.doom(reasons.settingBeside);
+    const { requestSettings } = session;
+    const names = changesIn(statement.text, valuesOf(statement.query)).map(({ name }) => name);
+    await session.command(requestSettings.note([...new Set([...ALWAYS_NOTED, ...names])]));
+    return this.#runGuarded(link, statement);
   }
 
   /**

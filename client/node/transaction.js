@@ -209,7 +209,9 @@ class Transaction {
     return this.#afterHandler(async () => {
       if (this.session.failure) throw this.session.failure;
       if (!this.connection.isTaken) return;
-      await this.connection.commit([...this.session.recovery(), ...statements]);
+      const { session } = this;
+      const reset = [...session.recovery(), ...session.requestSettings.restore()];
+      await this.connection.commit([...reset, ...statements]);
       this.#release();
     });
   }

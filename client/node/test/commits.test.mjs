@@ -1,10 +1,16 @@
 // Deferred constraints are checked, and SET LOCAL ends, where the handler would have committed.
+// Outside of its transactions, SET LOCAL lasts for the request.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { entries, serveIn } from './entries.mjs';
 import { ignore, inTransaction, newRows } from './rows.mjs';
 import { newKey, serve, sqlRow } from './support.mjs';
 
 await sqlRow('CREATE DATABASE commits TEMPLATE template_with_keys');
+await sqlRow("CREATE TABLE notes AS SELECT unnest(ARRAY['me', 'another']) AS owner");
+await sqlRow('ALTER TABLE notes ENABLE ROW LEVEL SECURITY');
+await sqlRow("CREATE POLICY own ON notes USING (owner = current_setting('app.owner'))");
+await sqlRow('GRANT ALL ON notes TO pg_monitor');
 const poolOptions = { database: 'commits', max: 2 };
 
 /** Runs a handler with and without a key, and expects this result of it. */
@@ -32,7 +38,7 @@ const localSettings = {
 };
 for (const [name, query] of Object.entries(localSettings)) {
   test(`a local value of ${name} counts only in its transaction`, () =>
-    check({ result: [false, true, false, true, true] }, async (pool) => {
+    check({ result: [false, true, false, true] }, async (pool) => {
       const before = await valueOf(pool, name);
       const seen = [];
       await inTransaction(pool, async (client) => {
@@ -40,10 +46,62 @@ for (const [name, query] of Object.entries(localSettings)) {
         for (const one of [client, pool, client]) seen.push(await valueOf(one, name));
       });
       seen.push(await valueOf(pool, name));
-      await pool.query(...query);
-      seen.push(await valueOf(pool, name));
       return seen.map((value) => value === before);
     }));
+
+  test(`outside of a transaction, a local value of ${name} lasts for the request`, () =>
+    check({ result: [true, true, true, true, true] }, async (pool) => {
+      const before = await valueOf(pool, name);
+      await pool.query(...query);
+      const seen = [await valueOf(pool, name)];
+      await inTransaction(pool, async (client) => seen.push(await valueOf(client, name)));
+      await inTransaction(pool, (client) => client.query('SELECT 1 / 0')).catch(ignore);
+      seen.push(await valueOf(pool, name));
+      await pool.query('SELECT 1 / 0').catch(ignore);
+      seen.push(await valueOf(pool, name));
+      return [!before.match(/pg_monitor|pg_catalog|Tokyo|yes|7/), ...seen.map((value) => value !== before)];
+    }));
+}
+
+const texts = {
+  "SET LOCAL app.one = 'on'; /* and */ SET LOCAL lock_timeout = '9s';": 'on',
+  "SELECT set_config('app.two', 'a, b', true) AS a, pg_catalog.set_config('app.one', 'on', true)": 'on',
+  "SELECT set_config('app.one', value, true) FROM (VALUES (1, 'on')) AS users (id, value)": 'on',
+  "SET LOCAL app.one = 'on'; SELECT 1": '',
+  "SELECT set_config('app.one', 'on', true), 1": '',
+};
+for (const [text, result] of Object.entries(texts)) {
+  test(`the setting ${result ? 'outlives' : 'ends with'} the text ${text}`, () =>
+    check({ result }, async (pool) => {
+      await pool.query(text);
+      return valueOf(pool, 'app.one');
+    }));
+}
+
+test('a setting for the request is refused if an open transaction would undo it', async () => {
+  const send = await serve(async (req, res, pool) => {
+    await inTransaction(pool, () => pool.query('SET LOCAL ROLE pg_monitor').catch(ignore)).catch(ignore);
+    res.json({});
+  });
+  assert.match((await send(newKey())).json.error, /Send it before that transaction/);
+});
+
+for (const entry of entries) {
+  test(`${entry}: SET LOCAL ROLE restricts the request, and neither its key nor the next one`, async () => {
+    const handler = async ({ pool }) => {
+      await pool.query("SELECT set_config('app.owner', $1, true)", ['me']);
+      await pool.query('SET LOCAL ROLE pg_monitor');
+      await pool.query('SET LOCAL search_path = pg_catalog');
+      const { rowCount } = await pool.query('UPDATE public.notes SET owner = owner');
+      return { body: `${rowCount} row` };
+    };
+    const { send, original } = await serveIn(entry, handler, {}, { poolOptions: { max: 1 } });
+    const key = newKey();
+    const responses = [await send(), await send(key), await send(key)];
+    assert.deepEqual(responses.map(({ text }) => text), Array(3).fill('1 row'));
+    assert.equal(responses[2].headers.get('idempotent-replay'), 'true');
+    assert.equal(await valueOf(original, 'role'), 'none');
+  });
 }
 
 test('a role that a function has set ends with its transaction', () =>
@@ -53,6 +111,9 @@ test('a role that a function has set ends with its transaction', () =>
     );
     return valueOf(pool, 'role');
   }));
+
+test('a transaction can name the isolation level that its request has', () =>
+  check({ result: 'ok' }, (pool) => codeOf(pool.query('BEGIN ISOLATION LEVEL READ COMMITTED; COMMIT'))));
 
 test('SET without LOCAL outlives its transaction', () =>
   check({ result: 'pg_catalog' }, async (pool) => {

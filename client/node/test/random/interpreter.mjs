@@ -49,11 +49,16 @@ export class Run {
   hooks = [];
   background = [];
   #root;
+  #setForRequest;
   #idempotency;
 
-  /** @param {Session} root */
-  constructor(root) {
+  /**
+   * @param {Session} root
+   * @param {(statement: string) => unknown} [setForRequest] takes its place without the package
+   */
+  constructor(root, setForRequest = (statement) => root.query(statement)) {
     this.#root = root;
+    this.#setForRequest = setForRequest;
   }
 
   async respond(program, idempotency) {
@@ -102,6 +107,9 @@ export class Run {
       }
       case 'hook':
         return this.#idempotency.onCommit(() => this.hooks.push(name));
+      case 'set for request':
+        await this.#setForRequest(SET_LOCAL[action.setting]);
+        return undefined;
       case 'many writes':
         for (let n = 0; n < 52; n++) await session.query(sqlOf({ ...action, do: 'write' }, prefix));
         return undefined;
@@ -151,6 +159,13 @@ export class Run {
   }
 }
 
+/** A text that only sets something would last for the request, which is an action of its own. */
+function textOf(actions, prefix) {
+  const statements = actions.map((one) => sqlOf(one, prefix));
+  if (actions.every((one) => one.do === 'set local')) statements.push('SELECT 1');
+  return statements.join('; ');
+}
+
 function sqlOf(action, prefix) {
   switch (action.do) {
     case 'write':
@@ -162,7 +177,7 @@ function sqlOf(action, prefix) {
     case 'set local':
       return SET_LOCAL[action.setting];
     case 'text':
-      return action.body.map((one) => sqlOf(one, prefix)).join('; ');
+      return textOf(action.body, prefix);
     default:
       return action.text;
   }

@@ -46,7 +46,8 @@ async function contentOf(response) {
 }
 
 async function runPlain(world, program) {
-  const run = new Run(world.plain);
+  world.plainSettings.reset();
+  const run = new Run(world.plain, world.plainSettings.add);
   const hooks = [];
   const idempotency = { onCommit: (hook) => void hooks.push(hook), step: (name, work) => work() };
   const response = await run

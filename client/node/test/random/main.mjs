@@ -29,6 +29,21 @@ const tablesWith = (constraint) => `SET client_min_messages = warning;
   GRANT USAGE ON SCHEMA other TO PUBLIC;
   GRANT ALL ON rows, other.rows TO PUBLIC`;
 
+/** Behind the package, SET LOCAL on the pool lasts for the request. This pool gets that effect too. */
+function settingsFor(pool) {
+  const none = "RESET ROLE; RESET search_path; SET app.flag = ''";
+  const applied = new WeakMap();
+  let wanted = none;
+  pool.on('acquire', (client) => {
+    if ((applied.get(client) ?? none) !== wanted) client.query(wanted);
+    applied.set(client, wanted);
+  });
+  return {
+    add: (local) => (wanted += `; ${local.replace('LOCAL ', '').replace('true)', 'false)')}`),
+    reset: () => (wanted = none),
+  };
+}
+
 /** The package works in another way if a database has a deferrable constraint. */
 async function openDatabase(database, constraint) {
   const observer = new postgres.Client({ database });
@@ -37,7 +52,8 @@ async function openDatabase(database, constraint) {
   const newPool = () => new postgres.Pool({ database, max: 30, idleTimeoutMillis: 0 });
   const pool = newPool();
   const made = idempotency(pool, { principal: () => 'random', onEvent() {} });
-  return { observer, pool, made, plainPool: newPool() };
+  const plainPool = newPool();
+  return { observer, pool, made, plainPool, plainSettings: settingsFor(plainPool) };
 }
 
 async function worldOf(database, driver) {

@@ -56,7 +56,7 @@ const control = weighted(
 const onClient = weighted(
   [8, statement],
   [8, control],
-  [1, setLocal],
+  [1, action('text', { body: listOf(setLocal, 1) })],
   [1, action('driver error', { isCircular: fc.boolean() })],
   [1, action('copy', { fails: fc.boolean() })],
   [1, action('cursor')],
@@ -80,6 +80,7 @@ export function programsFor({ hasClients }) {
     [8, action('parallel', { body: fc.array(work, { minLength: 2, maxLength: 3 }) })],
     [6, action('not awaited', { body: listOf(work, 1) })],
     [1, action('many writes')],
+    [10, action('set for request', { setting: fc.constantFrom(...SETTINGS) })],
   );
   const successes = fc.constantFrom('json', 'json', 'empty', 'binary', 'page', 'redirect');
   const failures = fc.constantFrom('final error', 'temporary error', 'exception', '307');
@@ -96,7 +97,16 @@ export function programsFor({ hasClients }) {
         mode: fc.constant('pair'),
       }),
     ],
-  ).map(numbered);
+  )
+    .map(withoutUnclearSettings)
+    .map(numbered);
+}
+
+/** A setting for the request ends with its transaction, so steps and late work can miss it. */
+function withoutUnclearSettings(program) {
+  if (program.mode !== 'steps' && !uses(program, 'not awaited')) return program;
+  const replaced = (one) => (one.do === 'set for request' ? { do: 'write' } : one);
+  return { ...program, actions: program.actions.map(replaced) };
 }
 
 /** Gives each action an id, which names its rows and its results. */
