@@ -128,7 +128,8 @@ export interface Options {
   createPrincipals?: boolean;
   /**
    * Whether a write request without an Idempotency-Key runs in a transaction too, which begins with
-   * its first statement and rolls back if the response is an error. The default is true.
+   * its first statement and rolls back if the response is an error. The default is true, which
+   * also rolls back a count of failed logins. So the log warns at the start unless you set it.
    */
   transactionWithoutKey?: boolean;
   /**

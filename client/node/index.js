@@ -5,7 +5,7 @@ const { fastifyPlugin } = require('./fastify.js');
 const { pathOf } = require('./fingerprint.js');
 const { formPages, idempotencyField } = require('./form.js');
 const { install } = require('./install.js');
-const { printable } = require('./log.js');
+const { printable, warn } = require('./log.js');
 const { nestInterceptor } = require('./nest.js');
 const {
   connectKnex,
@@ -20,6 +20,11 @@ const { stepsWrapper } = require('./steps.js');
 const { Store } = require('./store.js');
 const { toolWrapper } = require('./tool.js');
 const { webWrapper } = require('./web.js');
+
+const UNCHOSEN_DEFAULT =
+  'opens a transaction for requests without a key too, and an error response rolls it back. That ' +
+  'also undoes a count of failed logins. Set the option transactionWithoutKey to false, or to ' +
+  'true if you want this.';
 
 /** @type {Omit<import('./exchange.js').Options, 'principal' | 'header' | 'guest' | 'tenant'>} */
 const defaults = {
@@ -84,6 +89,7 @@ function idempotency(pool, given) {
     store: new Store(),
     running: new Map(),
   };
+  if (!Object.hasOwn(given ?? {}, 'transactionWithoutKey')) warn('idempotency()', UNCHOSEN_DEFAULT);
   const idempotent = expressWrapper(shared);
   const keyedForSteps = webWrapper({
     ...shared,

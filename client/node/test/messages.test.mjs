@@ -1,5 +1,6 @@
 // Warnings, the log, and errors in the setup.
 import assert from 'node:assert/strict';
+import { spawnSync } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
 import { test } from 'node:test';
@@ -13,7 +14,7 @@ import { closeServer, newKey, principal, serve, sqlRow } from './support.mjs';
 
 /** Serves a route of Express, and returns a function that sends a keyed request to a path. */
 async function serveRoute(t, route, handler, options) {
-  const made = idempotency(new pg.Pool(), { principal: () => principal, ...options });
+  const made = idempotency(new pg.Pool(), { principal: () => principal, transactionWithoutKey: true, ...options });
   const app = express().use(made.idempotent(express.Router().post(route, handler)));
   const server = app.listen(0, '127.0.0.1');
   t.after(() => {
@@ -53,7 +54,7 @@ test('a warning comes once per route, not once per path', async (t) => {
 
 test('paths that a client makes up cause a limited number of warnings', async (t) => {
   const warnings = collectWarnings(t);
-  const { keyed } = idempotency(new pg.Pool(), { principal: () => undefined });
+  const { keyed } = idempotency(new pg.Pool(), { principal: () => undefined, transactionWithoutKey: true });
   const POST = keyed(async () => new Response());
   const headers = { 'Idempotency-Key': newKey() };
   const send = (path) => POST(new Request(`http://shop.test/${path}`, { method: 'POST', headers }));
@@ -104,6 +105,14 @@ for (const [kind, [statements, count]] of Object.entries(failedLogins)) {
     for (const key of [newKey(), newKey(), undefined, undefined]) await send(key);
     const found = warnings.filter((text) => /rolls that write back.*another pool/.test(text));
     assert.equal(found.length, 2 * count);
+  });
+}
+
+for (const [options, count] of [['{}', 1], ['{ transactionWithoutKey: true }', 0], ['{ transactionWithoutKey: false }', 0]]) {
+  test(`the options ${options} cause ${count ? 'one' : 'no'} warning at the start`, () => {
+    const start = `require('pg-idempotency').idempotency(new (require('pg').Pool)(), ${options});`;
+    const { stderr } = spawnSync(process.execPath, ['--eval', start + start], { cwd: new URL('.', import.meta.url), encoding: 'utf8' });
+    assert.equal(stderr.match(/failed logins.*transactionWithoutKey/g)?.length ?? 0, count, stderr);
   });
 }
 
