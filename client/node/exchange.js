@@ -121,7 +121,10 @@ class Exchange {
    * @param {import('./handler.js').Adapter} adapter
    */
   async respond(adapter) {
-    const handler = new Handler(adapter, this.#route, this.#request);
+    const handler = new Handler(adapter, this.#route, {
+      request: this.#request,
+      isKeyed: this.isKeyed,
+    });
     const parts = { shared: this.#shared, route: this.#route, context: this.#context, handler };
     const identity = this.#identity;
     let response;

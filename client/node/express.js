@@ -2,7 +2,8 @@
 // Express: a handler or a router runs in the transaction of its request.
 const { Exchange, isWrite } = require('./exchange.js');
 const { HeldResponse, afterEnd } = require('./held.js');
-const { isInside } = require('./transaction.js');
+const { isTimeoutError } = require('./timeouts.js');
+const { current, isInside } = require('./transaction.js');
 
 /** @typedef {import('./exchange.js').Shared} Shared */
 /** @typedef {(error?: any) => void} Next */
@@ -27,9 +28,13 @@ async function handle(shared, handler, [request, response, next]) {
     run(resolve, reject) {
       if (!handler) return next();
       Object.assign(request, { url, baseUrl, params }); // as they were before a router changed them
+      const transaction = current.getStore();
       /** @type {Next} */
-      const done = (error) =>
-        !error || error === 'route' || error === 'router' ? resolve() : reject(error);
+      const done = (error) => {
+        if (!error || error === 'route' || error === 'router') return resolve();
+        if (isTimeoutError(error)) transaction?.interrupt();
+        return reject(error);
+      };
       handler(request, response, done)?.then?.(undefined, reject);
     },
     fail: next,

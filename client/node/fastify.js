@@ -4,7 +4,8 @@
 const { Exchange, isWrite } = require('./exchange.js');
 const { BODY_MAX, HeldResponse, STREAMED, addedHeaders, afterEnd } = require('./held.js');
 const { warn } = require('./log.js');
-const { isInside, isStale } = require('./transaction.js');
+const { canBeTimeout, isTimeoutResponse } = require('./timeouts.js');
+const { current, isInside, isStale } = require('./transaction.js');
 
 /** @typedef {import('./exchange.js').Shared} Shared */
 /** @typedef {import('./responses.js').Response} Response */
@@ -15,6 +16,10 @@ const { isInside, isStale } = require('./transaction.js');
 const OLDER_ROUTE =
   'got an Idempotency-Key, which has no effect, because the route is older than the plugin. ' +
   'Write "await app.register(...)" before your routes.';
+
+// A Response from fetch() has these, but they describe another connection.
+const HOP_BY_HOP =
+  /^(connection|keep-alive|proxy-connection|te|trailer|transfer-encoding|upgrade)$/;
 
 /** @type {WeakMap<object, HeldReply>} */
 const heldReplies = new WeakMap();
@@ -34,6 +39,22 @@ async function collected(stream) {
   return Buffer.concat(chunks);
 }
 
+/**
+ * Fastify takes a Response apart only after its hooks, but its status decides about the commit.
+ * Returns the payload that is left.
+ * @param {any} reply
+ * @param {any} payload
+ */
+function unpacked(reply, payload) {
+  if (Object.prototype.toString.call(payload) !== '[object Response]') return payload;
+  reply.code(payload.status);
+  for (const [name, value] of payload.headers) {
+    const isStaleLength = name === 'content-length' && payload.headers.has('content-encoding');
+    if (!HOP_BY_HOP.test(name) && !isStaleLength) reply.header(name, value);
+  }
+  return payload.body;
+}
+
 class HeldReply {
   #reply;
   #isKeyed;
@@ -43,6 +64,10 @@ class HeldReply {
   #settle;
   /** @type {Send | 'raw' | undefined} How it is sent. A raw one has not passed through Fastify. */
   #way;
+  /** @type {import('./transaction.js').Transaction | undefined} That of a handler that runs. */
+  #transaction;
+  /** @type {Promise<Response> | undefined} That of a timeout before the handler could start. */
+  #early;
 
   /**
    * @param {any} reply
@@ -61,7 +86,9 @@ class HeldReply {
 
   /** @type {import('./handler.js').Held['next']} */
   next(start) {
+    if (this.#early) return this.#early;
     if (this.isGiven) this.reset();
+    this.#transaction = current.getStore();
     return new Promise((resolve, reject) => {
       this.#settle = { resolve, reject };
       const onRaw = (/** @type {Response | undefined} */ response) => {
@@ -76,6 +103,7 @@ class HeldReply {
   reset() {
     const reply = this.#reply;
     this.#way = undefined;
+    this.#early = undefined;
     for (const name of Object.keys(reply.getHeaders())) reply.removeHeader(name);
     reply.headers(this.#before.headers).code(this.#before.statusCode);
   }
@@ -86,10 +114,31 @@ class HeldReply {
    * @param {Send} send
    */
   give(payload, send) {
-    if (isStale() || !this.#settle) return;
+    if (isStale()) return;
+    const reply = this.#reply;
+    const body = unpacked(reply, payload);
+    if (!this.#settle) {
+      if (canBeTimeout(reply.statusCode)) this.#keepEarly(body, send);
+      return;
+    }
+    const transaction = this.#transaction;
     const { resolve, reject } = this.#settle;
+    if (!this.isGiven && isTimeoutResponse(transaction, reply.statusCode)) transaction?.interrupt();
     this.#way = send;
-    this.#responseWith(payload).then(resolve, reject);
+    this.#responseWith(body).then(resolve, (error) => {
+      transaction?.interrupt(); // the source of the stream may go on
+      reject(error);
+    });
+  }
+
+  /**
+   * @param {any} payload
+   * @param {Send} send
+   */
+  #keepEarly(payload, send) {
+    this.#way = send;
+    this.#early = this.#responseWith(payload);
+    this.#early.catch(() => (this.#early = undefined));
   }
 
   /**
@@ -107,7 +156,7 @@ class HeldReply {
       payload.destroy?.();
       throw new Error(STREAMED);
     }
-    return { status, headers, body: await collected(payload.body ?? payload) };
+    return { status, headers, body: await collected(payload) };
   }
 
   /** @param {Response} final */
@@ -117,6 +166,8 @@ class HeldReply {
       return;
     }
     this.#raw.release();
+    // Fastify would add a cookie to those that it has.
+    for (const name of Object.keys(final.headers)) this.#reply.removeHeader(name);
     this.#reply.code(final.status).headers(final.headers);
     // The server may have written the body in another way.
     if (!final.isStream) this.#reply.removeHeader('content-length');

@@ -22,20 +22,22 @@
  * @property {() => void} reset forgets the last one
  */
 
-const PATIENCE = 30_000;
+// A client with a key hangs up in order to retry, so its handler gets the time that a bank needs.
+const PATIENCE_WITH_KEY = 300_000;
+const PATIENCE_WITHOUT_KEY = 30_000;
 
 /**
  * Calls a function if the client has gone, and the handler does nothing. It would hold its
  * connection for ever. Returns the function that ends the watch.
  * @param {import('node:net').Socket} socket
- * @param {Transaction} transaction
+ * @param {{ transaction: Transaction, patience: number }} limit
  * @param {() => void} giveUp
  */
-function watchClient(socket, transaction, giveUp) {
+function watchClient(socket, { transaction, patience }, giveUp) {
   /** @type {NodeJS.Timeout | undefined} */
   let timer;
   const wait = () => {
-    timer = setTimeout(() => (transaction.hasBeenQuiet(PATIENCE) ? giveUp() : wait()), PATIENCE);
+    timer = setTimeout(() => (transaction.hasBeenQuiet(patience) ? giveUp() : wait()), patience);
   };
   if (socket.destroyed) wait();
   else socket.once('close', wait);
@@ -49,6 +51,7 @@ class Handler {
   #adapter;
   #route;
   #socket;
+  #patience;
 
   /** Whether the framework lets it run again. */
   canRunAgain = true;
@@ -56,12 +59,15 @@ class Handler {
   /**
    * @param {Adapter} adapter
    * @param {import('./route.js').Route} route
-   * @param {any} request
+   * @param {{ request: any, isKeyed: boolean }} facts
    */
-  constructor(adapter, route, request) {
+  constructor(adapter, route, { request, isKeyed }) {
     this.#adapter = adapter;
     this.#route = route;
-    this.#socket = (request.raw ?? request).socket;
+    // In HTTP/2, the socket of a request is a proxy whose off() misses the listeners of its once().
+    const { httpVersionMajor, stream, socket } = request.raw ?? request;
+    this.#socket = httpVersionMajor === 2 ? stream : socket;
+    this.#patience = isKeyed ? PATIENCE_WITH_KEY : PATIENCE_WITHOUT_KEY;
   }
 
   /**
@@ -109,8 +115,10 @@ class Handler {
     let response;
     try {
       response = await held.next((resolve, reject) => {
-        const giveUp = () => reject(this.#route.error('did not respond, and its client has gone'));
-        endWatch = watchClient(this.#socket, transaction, giveUp);
+        endWatch = watchClient(this.#socket, { transaction, patience: this.#patience }, () => {
+          transaction.interrupt();
+          reject(this.#route.error('did not respond, and its client has gone'));
+        });
         run(resolve, reject);
       });
     } finally {

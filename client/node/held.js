@@ -1,13 +1,19 @@
 'use strict';
 // Holds back the response of a handler until its transaction has committed. Express, NestJS and raw
 // replies of Fastify respond by calling the methods of Node's ServerResponse.
-const { isStale } = require('./transaction.js');
+const { canBeTimeout, isTimeoutResponse } = require('./timeouts.js');
+const { current, isStale } = require('./transaction.js');
 
 /** @typedef {import('./responses.js').Response} Response */
 /** @typedef {import('./responses.js').Headers} Headers */
 /** @typedef {{ resolve: (response?: Response) => void, reject: (error: unknown) => void }} Settlers */
 
 const BODY_MAX = 64 * 1024 * 1024;
+/** The milliseconds for which a request with a key waits for the end of a stream. */
+const STREAM_PATIENCE = 10_000;
+// Without a key, a stream pauses after this size until the commit. It is above the high-water mark
+// of a socket, so the event "drain" follows.
+const PAUSE_SIZE = 1024 * 1024;
 const STREAMED =
   'pg-idempotency: this response is a stream, and retries could not get it. ' +
   'Keep this route out of idempotency.';
@@ -54,6 +60,32 @@ function afterEnd(response, call) {
   };
 }
 
+/**
+ * Hides from the handler that its client has gone. pipe() and pipeline() would stop before the end
+ * of the response, and the retry could not get it. Returns the function that ends this.
+ * @param {any} response
+ * @param {(error: unknown) => void} onDestroyed called if the handler itself destroys the response
+ */
+function hideHangUp(response, onDestroyed) {
+  const { emit } = response;
+  let isHiding = true;
+  /** @type {object | undefined} The members from which streams learn that it has closed. */
+  let hidden;
+  response.emit = (/** @type {string} */ event, /** @type {unknown[]} */ ...args) => {
+    if (event !== 'close' || !isHiding) return emit.call(response, event, ...args);
+    hidden = { destroyed: response.destroyed, _closed: response._closed };
+    Object.assign(response, { destroyed: false, _closed: false });
+    if (response.errored) onDestroyed(response.errored);
+    return true;
+  };
+  return () => {
+    isHiding = false;
+    if (!hidden) return;
+    Object.assign(response, hidden);
+    process.nextTick(() => response.emit('close'));
+  };
+}
+
 class HeldResponse {
   #response;
   #original;
@@ -61,12 +93,23 @@ class HeldResponse {
   #isKeyed;
   /** @type {Settlers | undefined} */
   #settle;
+  /** @type {import('./transaction.js').Transaction | undefined} That of a handler that runs. */
+  #transaction;
+  /** @type {Response | undefined} That of a timeout that came before the handler could start. */
+  #early;
+  /** @type {NodeJS.Timeout | undefined} */
+  #streamTimer;
+  #showHangUp;
   /** @type {(Buffer | string)[]} */
   #chunks = [];
   #size = 0;
   #hasEnded = false;
-  /** Whether the handler wanted to send a part before the end. */
-  #isStream = false;
+  #isTimeout = false;
+  /** Whether it is a stream without a key, which goes on while its transaction commits. */
+  #isFlowing = false;
+  /** Whether it is a stream with a key, which we do not collect any further. */
+  #isRefused = false;
+  #hasRefusedStream = false;
   #isReleased = false;
 
   /**
@@ -79,6 +122,7 @@ class HeldResponse {
     this.#isKeyed = isKeyed;
     this.#original = { end, write, writeHead, flushHeaders };
     this.#before = { statusCode: response.statusCode, headers: response.getHeaders() };
+    if (isKeyed) this.#showHangUp = hideHangUp(response, (error) => this.#interrupt(error));
     this.#hold();
   }
 
@@ -89,16 +133,27 @@ class HeldResponse {
 
   /** @type {import('./handler.js').Held['next']} */
   next(start) {
-    if (this.#hasEnded || this.#chunks.length > 0) this.reset();
+    if (this.#early) return Promise.resolve(this.#early);
+    if (this.#hasEnded || this.#isRefused || this.#chunks.length > 0) this.reset();
+    this.#transaction = current.getStore();
+    this.#stopStreamTimer();
     return new Promise((resolve, reject) => {
       this.#settle = { resolve, reject };
       start(resolve, reject);
     });
   }
 
+  /** The handler has thrown, so the next response is its own, wherever the framework makes it. */
+  expectErrorOfHandler() {
+    this.#transaction = undefined;
+  }
+
   reset() {
     const response = this.#response;
+    this.#early = undefined;
     this.#hasEnded = false;
+    this.#isTimeout = false;
+    this.#isRefused = false;
     this.#chunks = [];
     this.#size = 0;
     this.#hold(); // middleware of the first response, such as a session, ends a response only once
@@ -110,6 +165,8 @@ class HeldResponse {
   /** Lets others respond. */
   release() {
     this.#isReleased = true;
+    this.#stopStreamTimer();
+    this.#showHangUp?.();
     Object.assign(this.#response, this.#original);
   }
 
@@ -119,19 +176,32 @@ class HeldResponse {
    */
   send({ status, headers, body, isStream }) {
     const response = this.#response;
-    this.release();
     response.statusCode = status;
     this.#setHeaders(headers);
     if (isStream) {
-      for (const chunk of this.#chunks) response.write(chunk);
-      if (this.#hasEnded) response.end();
-      else if (this.#chunks.length === 0) response.flushHeaders();
+      this.#sendStream();
       return;
     }
+    this.release();
     if (body?.length) response.setHeader('Content-Length', Buffer.byteLength(body));
     else response.removeHeader('Content-Length');
     response.end(body?.length ? body : undefined);
-    if (this.#isStream) response.write = () => true; // it was refused, and the handler may go on
+    // The handler of a stream that has failed may go on.
+    if (this.#hasRefusedStream || this.#isFlowing) response.write = () => false;
+  }
+
+  /**
+   * Middleware such as compression() has wrapped our methods, and needs its own for the rest. So
+   * they all stay, and ours pass each call on.
+   */
+  #sendStream() {
+    const response = this.#response;
+    const { write, end, flushHeaders } = this.#original;
+    const chunks = this.#chunks.splice(0);
+    this.#isReleased = true;
+    for (const chunk of chunks) write.call(response, chunk);
+    if (this.#hasEnded) end.call(response);
+    else if (chunks.length === 0) flushHeaders.call(response);
   }
 
   /** After send(): anything else that is done to the response has no effect, and is no error. */
@@ -157,7 +227,9 @@ class HeldResponse {
    */
   #writeHead(status, ...rest) {
     const response = this.#response;
+    if (this.#isReleased) return this.#original.writeHead.call(response, status, ...rest);
     const headers = rest.at(-1);
+    this.#isTimeout ||= isTimeoutResponse(this.#transaction, status);
     response.statusCode = status;
     if (Array.isArray(headers)) {
       for (let index = 0; index < headers.length; index += 2)
@@ -176,42 +248,75 @@ class HeldResponse {
     const response = this.#response;
     // Middleware may have kept this method.
     if (this.#isReleased) return this.#original.write.call(response, chunk, ...rest);
-    if (this.#isStale) return true;
-    this.#add(chunk, rest[0]);
+    if (this.#isRefused || this.#isStale || this.#hasEnded) return !this.#hasRefusedStream;
+    // After the callback, the handler may fill its buffer again.
+    this.#add(typeof chunk === 'string' ? chunk : Buffer.from(chunk), rest[0]);
     const callback = rest.find((argument) => typeof argument === 'function');
     if (callback) process.nextTick(callback);
-    // With a key, parts are collected. Middleware such as a session may write the body in that way.
-    const isEndless =
-      this.#size > BODY_MAX || /event-stream/.test(response.getHeader('Content-Type'));
-    if (!this.#isKeyed || isEndless) this.#flush();
-    return true;
+    if (this.#isKeyed) {
+      // Parts are collected. Middleware such as a session may write the body in that way.
+      if (this.#size > BODY_MAX || this.#hasEvents) this.#refuseStream();
+      return !this.#isRefused;
+    }
+    this.#flush();
+    return this.#size < PAUSE_SIZE || Boolean(this.#transaction?.waitsForHandler);
   }
 
   /** The client should get what there is. */
   #flush() {
     if (this.#isReleased) this.#original.flushHeaders.call(this.#response);
     if (this.#isReleased || this.#isStale) return;
-    this.#isStream = true;
-    if (this.#isKeyed) this.#settle?.reject(new Error(STREAMED));
-    else this.#settle?.resolve({ status: this.#response.statusCode, headers: {}, isStream: true });
+    if (!this.#isKeyed) {
+      this.#isFlowing = true;
+      this.#settle?.resolve({ status: this.#response.statusCode, headers: {}, isStream: true });
+    } else if (this.#hasEvents) {
+      this.#refuseStream();
+    } else if (!this.#hasEnded) {
+      this.#streamTimer ??= setTimeout(() => this.#refuseStream(), STREAM_PATIENCE);
+    }
+  }
+
+  #stopStreamTimer() {
+    clearTimeout(this.#streamTimer);
+    this.#streamTimer = undefined;
+  }
+
+  #refuseStream() {
+    this.#isRefused = true;
+    this.#hasRefusedStream = true;
+    this.#interrupt(new Error(STREAMED));
+  }
+
+  /**
+   * Fails the request while its handler runs.
+   * @param {unknown} error
+   */
+  #interrupt(error) {
+    if (this.#hasEnded) return;
+    this.#transaction?.interrupt();
+    this.#settle?.reject(error);
   }
 
   /** @param {any[]} args a chunk, an encoding and a callback, each of which can be missing */
   #end(...args) {
     const response = this.#response;
     if (this.#isReleased && !this.#hasEnded) return this.#original.end.apply(response, args);
-    if (this.#isStale || this.#hasEnded) return response;
+    if (this.#isRefused || this.#isStale || this.#hasEnded) return response;
     const callback = args.find((argument) => typeof argument === 'function');
     const [chunk, encoding] = args.filter((argument) => typeof argument !== 'function');
     if (callback) response.once('finish', callback);
     if (chunk !== undefined && chunk !== null) this.#add(chunk, encoding);
     response.writeHead(response.statusCode); // some middleware adds its headers here
     this.#hasEnded = true;
+    this.#stopStreamTimer();
     const body = this.#body;
     if (!this.#isFlowing && isETagOfExpress(response.getHeader('etag'), body))
       response.removeHeader('etag');
     const headers = addedHeaders(response.getHeaders(), this.#before.headers);
-    this.#settle?.resolve({ status: response.statusCode, headers, body });
+    const given = { status: response.statusCode, headers, body };
+    if (this.#isTimeout && !this.#isFlowing) this.#transaction?.interrupt();
+    if (this.#settle) this.#settle.resolve(given);
+    else if (canBeTimeout(given.status)) this.#early = given;
     return response;
   }
 
@@ -220,9 +325,8 @@ class HeldResponse {
     return chunks.length > 1 ? Buffer.concat(chunks.map((chunk) => Buffer.from(chunk))) : chunks[0];
   }
 
-  /** Whether it is a stream that goes on while its transaction commits. */
-  get #isFlowing() {
-    return this.#isStream && !this.#isKeyed;
+  get #hasEvents() {
+    return /event-stream/.test(this.#response.getHeader('Content-Type'));
   }
 
   /** Whether somebody responds for an attempt that was given up. */
@@ -237,7 +341,7 @@ class HeldResponse {
   #add(chunk, encoding) {
     const hasEncoding = typeof chunk === 'string' && Buffer.isEncoding(encoding);
     this.#chunks.push(hasEncoding ? Buffer.from(chunk, encoding) : chunk);
-    this.#size += chunk.length;
+    this.#size += Buffer.byteLength(chunk);
   }
 
   /** @param {Record<string, unknown>} headers */
@@ -246,4 +350,4 @@ class HeldResponse {
   }
 }
 
-module.exports = { BODY_MAX, HeldResponse, STREAMED, addedHeaders, afterEnd };
+module.exports = { BODY_MAX, HeldResponse, STREAMED, STREAM_PATIENCE, addedHeaders, afterEnd };

@@ -4,6 +4,7 @@ const { AsyncResource } = require('node:async_hooks');
 const { Exchange, isWrite } = require('./exchange.js');
 const { HeldResponse, afterEnd } = require('./held.js');
 const { warn } = require('./log.js');
+const { isInTimer } = require('./timeouts.js');
 const { isInside } = require('./transaction.js');
 
 /** @typedef {import('./exchange.js').Shared} Shared */
@@ -15,11 +16,19 @@ const MUTATION =
 /**
  * Lets the subscriber of a result run where the handler was called. NestJS before version 10 does not.
  * @param {any} result
+ * @param {() => void} onError called if the handler throws, but not for the operator timeout()
  */
-function bound(result) {
-  if (typeof result?.subscribe === 'function') {
-    result.subscribe = AsyncResource.bind(result.subscribe, 'pg-idempotency', result);
-  }
+function bound(result, onError) {
+  if (typeof result?.subscribe !== 'function') return result;
+  const subscribe = AsyncResource.bind(result.subscribe, 'pg-idempotency', result);
+  result.subscribe = (/** @type {any} */ subscriber) => {
+    const { error } = subscriber;
+    subscriber.error = (/** @type {unknown} */ thrown) => {
+      if (!isInTimer()) onError();
+      error.call(subscriber, thrown);
+    };
+    return subscribe(subscriber);
+  };
   return result;
 }
 
@@ -62,7 +71,7 @@ async function handle(shared, { args: [request, response, next], handler, interc
     run() {
       // Nest has made a response for an earlier attempt, so the whole route runs again.
       if (!interception.isPending) request.route.dispatch(request, response, next);
-      else interception.resolve(bound(handler.handle()));
+      else interception.resolve(bound(handler.handle(), () => held.expectErrorOfHandler()));
     },
     fail: interception.fail,
     skip: (ours, done) => done(),

@@ -18,7 +18,7 @@ const { Turns } = require('./turns.js');
 
 /**
  * For each state, what happens to a new query of the handler. The usual way is from the first to
- * "ended". lend(), finish(), stop(), resume() and abandon() make all transitions.
+ * "ended". lend(), finish(), stop(), interrupt(), resume() and abandon() make all transitions.
  */
 const QUERIES = /** @type {const} */ ({
   opening: 'refused', //   the handler has not begun
@@ -28,6 +28,7 @@ const QUERIES = /** @type {const} */ ({
   ended: 'pool', //        the outcome is known
   stopped: 'refused', //   the handler has thrown, or the request has failed
   abandoned: 'refused', // another attempt takes its place
+  interrupted: 'refused', // something else has responded for it. This state is final.
 });
 
 const PATIENCE = 10_000;
@@ -86,6 +87,11 @@ class Transaction {
     return this.queries === 'wait' || this.queries === 'pool';
   }
 
+  /** Whether it cannot commit before the handler has ended a transaction, a cursor or a query. */
+  get waitsForHandler() {
+    return this.#savepoints.hasTransaction || this.#turns.hasStatement;
+  }
+
   /**
    * Whether it waits for the handler, and has done so for some time.
    * @param {number} milliseconds
@@ -139,8 +145,16 @@ class Transaction {
     if (this.queries === 'run') this.#state = 'stopped';
   }
 
+  /** The handler still runs, but the request fails without it. So it must never commit again. */
+  interrupt() {
+    if (this.#state !== 'running') return;
+    this.#state = 'interrupted';
+    this.#outcome.resolve(false);
+  }
+
   /** The request has got the response of its handler, so later work can run. */
   resume() {
+    if (this.#state === 'interrupted') return;
     this.#state = 'ended';
     this.#outcome.resolve(true);
   }

@@ -47,6 +47,11 @@ class Turns {
     return Boolean(this.#running?.begins) || this.#waiting.some(({ begins }) => begins);
   }
 
+  /** Whether a statement or a cursor of the handler is running or waiting. */
+  get hasStatement() {
+    return Boolean(this.#running?.link) || this.#waiting.some(({ link }) => link);
+  }
+
   /** @param {number} milliseconds */
   hasBeenQuiet(milliseconds) {
     return this.isEmpty && Date.now() - this.#lastUse >= milliseconds;

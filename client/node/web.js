@@ -1,10 +1,11 @@
 'use strict';
 // Handlers that take a Request and return a Response, as in Next.js, Hono, Remix and SvelteKit.
 const { Exchange, isWrite } = require('./exchange.js');
-const { BODY_MAX } = require('./held.js');
+const { BODY_MAX, STREAM_PATIENCE } = require('./held.js');
 const { printable, warn } = require('./log.js');
 const { RequestBody, likeExpress, requestOf } = require('./request.js');
-const { isInside } = require('./transaction.js');
+const { isTimeoutResult } = require('./timeouts.js');
+const { current, isInside } = require('./transaction.js');
 
 /** @typedef {import('./exchange.js').Shared} Shared */
 /** @typedef {import('./responses.js').Response} Given */
@@ -18,7 +19,6 @@ const CALLBACKS = /** @type {const} */ ([
   'principal',
   'tenant',
 ]);
-const PATIENCE = 10_000;
 const FORM_WAS_READ =
   'got a form that was read before keyed(), so a key in its hidden field has no effect. ' +
   'Read that of request.clone() there.';
@@ -71,11 +71,11 @@ async function collected({ body, headers }) {
     isCancelled = true;
     reader.cancel().catch(() => {});
   };
-  const timer = setTimeout(cancel, PATIENCE);
+  const timer = setTimeout(cancel, STREAM_PATIENCE);
   if (headers.get('content-type')?.includes('event-stream')) cancel();
   try {
     for (let part = await reader.read(); !part.done; part = await reader.read()) {
-      chunks.push(part.value);
+      chunks.push(Buffer.from(part.value)); // the source may fill its buffer again
       size += part.value.length;
       if (size > BODY_MAX) cancel();
     }
@@ -109,6 +109,7 @@ async function givenBy(response, { isKeyed, action }) {
   }
   const body = await collected(response);
   if (body) return { status, headers, body };
+  current.getStore()?.interrupt();
   throw new Error(
     `pg-idempotency: ${action()} responds with a stream, and retries could not get it. ` +
       'Do not wrap this handler in keyed().',
@@ -164,10 +165,18 @@ async function inTransaction(exchange, run) {
     },
     run(resolve, reject) {
       failure = undefined;
-      run(++attempts).then((result) => {
-        own = result.own;
-        resolve(result.given);
-      }, reject);
+      const transaction = current.getStore();
+      run(++attempts).then(
+        (result) => {
+          own = result.own;
+          if (isTimeoutResult(own)) transaction?.interrupt();
+          resolve(result.given);
+        },
+        (error) => {
+          if (isTimeoutResult(error)) transaction?.interrupt();
+          reject(error);
+        },
+      );
     },
     fail(error) {
       failure = { error };

@@ -13,6 +13,7 @@ import multer from 'multer';
 import pg from 'pg';
 import { idempotency, idempotencyField } from 'pg-idempotency';
 import { effects, errorUrl, insert, newKey, principal, serve, sqlRow } from './support.mjs';
+import { hurry } from './rows.mjs';
 
 test('a key for another service is that of idempotency_key', async () => {
   const send = await serve(async (req, res) => res.status(201).json({ charge: req.idempotency.key('charge') }));
@@ -100,7 +101,8 @@ test('a response that comes in parts is stored if it ends', async () => {
   }
 });
 
-test('events and endless streams are refused with a clear error', async () => {
+test('events and endless streams are refused with a clear error', async (t) => {
+  hurry(t, 10_000);
   const cases = [
     [(res) => res.type('text/event-stream').write('data: 1\n\n'), /is a stream/],
     [(res) => res.flushHeaders(), /is a stream/],

@@ -13,6 +13,7 @@ import pg from 'pg';
 import Cursor from 'pg-cursor';
 import { idempotency } from 'pg-idempotency';
 import { effects, insert, newKey, principal, serve, sqlRow } from './support.mjs';
+import { hurry } from './rows.mjs';
 
 test('a handler can run queries in parallel', async () => {
   const name = randomUUID();
@@ -321,7 +322,8 @@ test('the transaction of requests without a key can be turned off', async () => 
   assert.deepEqual([(await send()).status, await effects(name), (await send(newKey())).status, await effects(name)], [401, 1, 401, 1]);
 });
 
-test('a request that never ends gives its connection back when its client has gone', async () => {
+test('a request that never ends gives its connection back when its client has gone', async (t) => {
+  hurry(t, 300_000);
   const name = `gone ${randomUUID()}`;
   const original = new pg.Pool({ application_name: name });
   const { idempotent } = idempotency(original, { principal: () => principal, onEvent() {} });
