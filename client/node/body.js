@@ -1,13 +1,23 @@
 'use strict';
 // Finds the body of a request for its fingerprint: as it was sent, or else as a parser has left it.
-const { coveredBody, coveredForm, fingerprintOf } = require('./fingerprint.js');
+const { promisify } = require('node:util');
+const { gunzip, inflate } = require('node:zlib');
+const { coveredBody, coveredForm, hashOf, hashOfStream, targetOf } = require('./fingerprint.js');
+const { BODY_MAX } = require('./held.js');
 const { olderFingerprintsOf } = require('./older.js');
-const { parsedForm, unsupportedBody } = require('./parsed.js');
+const { jsonOf, parsedForm, unsupportedBody } = require('./parsed.js');
+const { Spool } = require('./spool.js');
 const { isUnread, peek } = require('./unread.js');
+const { coveredStream, largeUploadOf } = require('./upload.js');
 
 const BODY_IS_GONE =
   'the body of this request is not available. Parse it before idempotent(), or keep its bytes in ' +
   'req.rawBody.';
+const DECODERS = new Map([
+  ['gzip', promisify(gunzip)],
+  ['x-gzip', promisify(gunzip)],
+  ['deflate', promisify(inflate)],
+]);
 
 /** @param {any} request */
 const isMultipart = ({ headers }) => /^multipart\//i.test(headers['content-type']);
@@ -21,8 +31,14 @@ function hasParts(request) {
 }
 
 /** @param {any} request */
-const isEmpty = ({ headers }) =>
-  !headers['transfer-encoding'] && !Number(headers['content-length']);
+function isEmpty(request) {
+  const { headers } = request;
+  const { httpVersionMajor, stream } = request.raw ?? request;
+  // In HTTP/2, a body needs neither of these headers.
+  if (httpVersionMajor === 2 && headers['content-length'] === undefined)
+    return stream.endAfterHeaders;
+  return !headers['transfer-encoding'] && !Number(headers['content-length']);
+}
 
 /**
  * Whether the handler gets the body as a stream, which it can read only once.
@@ -32,12 +48,12 @@ const hasStream = (request) => !isEmpty(request) && isUnread(request.raw ?? requ
 
 /**
  * @param {any} request
- * @returns {Promise<unknown>} its bytes, its text, or the value of a parser
+ * @returns {Promise<unknown>} its bytes, its Spool, its text, or the value of a parser
  */
 async function sentBodyOf(request) {
   const sent = request.rawBody ?? request.body;
   const stream = request.raw ?? request;
-  if (Buffer.isBuffer(sent)) return sent;
+  if (Buffer.isBuffer(sent) || sent instanceof Spool) return sent;
   if (isEmpty(request)) return Buffer.alloc(0);
   if (sent !== undefined && stream.readableEnded) return sent;
   if (isUnread(stream)) return peek(stream);
@@ -50,34 +66,69 @@ async function sentBodyOf(request) {
  * @param {string[]} ignoredFields
  */
 async function coveredOf(request, sent, ignoredFields) {
+  const contentType = request.headers['content-type'] ?? '';
+  const upload = await largeUploadOf(sent, contentType);
+  if (upload) return coveredForm(upload.form, ignoredFields);
+  if (sent instanceof Spool) return coveredStream(sent.chunks(), contentType);
   if (typeof sent === 'string' || Buffer.isBuffer(sent)) {
     const body = typeof sent === 'string' ? Buffer.from(sent) : sent;
-    return coveredBody({ body, contentType: request.headers['content-type'], ignoredFields });
+    return coveredBody({ body, contentType, ignoredFields });
   }
   if (hasParts(request))
     return coveredForm(await parsedForm(request, isMultipart(request)), ignoredFields);
-  return coveredBody({ body: Buffer.from(JSON.stringify(sent)), ignoredFields });
+  return coveredBody({ body: Buffer.from(jsonOf(sent)), ignoredFields });
+}
+
+/**
+ * The fingerprint of a request with this body, and then those that an older key can have.
+ * @param {any} request
+ * @param {unknown} body
+ * @param {string[]} ignoredFields
+ */
+async function fingerprintsWith(request, body, ignoredFields) {
+  const target = targetOf(request.method, request.originalUrl);
+  const without = async (/** @type {string[]} */ ignored) => {
+    const covered = await coveredOf(request, body, ignored);
+    return Buffer.isBuffer(covered)
+      ? hashOf({ ...target, covered })
+      : hashOfStream({ ...target, covered });
+  };
+  const all = [await without(ignoredFields)];
+  const hasRule = ignoredFields.length > 0;
+  if (hasParts(request) || request.originalUrl.endsWith('?') || hasRule)
+    all.push(...(await olderFingerprintsOf(request, body)));
+  if (hasRule) all.push(await without([])); // the key may be older than the rule
+  return all;
+}
+
+/**
+ * A client that compresses its retry again sends other bytes, because gzip writes the time.
+ * @param {any} request
+ * @param {unknown} sent
+ * @returns {Promise<Buffer | undefined>} nothing if the body counts as it was sent
+ */
+async function decodedBodyOf({ headers }, sent) {
+  const decode = DECODERS.get(headers['content-encoding']?.toLowerCase());
+  if (!decode || !Buffer.isBuffer(sent)) return undefined;
+  // This also fails if a parser has decoded it.
+  return decode(sent, { maxOutputLength: BODY_MAX }).catch(() => undefined);
 }
 
 /**
  * The members of the argument "request" of idempotency_open that say which request this is.
+ * Throws ContentTooLarge.
  * @param {any} request
  * @param {string[]} ignoredFields
  * @returns {Promise<{ fingerprint: string, older_fingerprints?: string[] }>}
  */
 async function fingerprintsOf(request, ignoredFields) {
-  const { method, originalUrl: target } = request;
   const sent = await sentBodyOf(request);
-  const covered = await coveredOf(request, sent, ignoredFields);
-  const fingerprint = fingerprintOf({ method, target, covered });
-  const mayHaveChanged = hasParts(request) || target.endsWith('?') || ignoredFields.length > 0;
-  if (!mayHaveChanged) return { fingerprint };
-  const older = new Set(await olderFingerprintsOf(request, sent));
-  // The key may be older than the rule.
-  if (ignoredFields.length > 0)
-    older.add(fingerprintOf({ method, target, covered: await coveredOf(request, sent, []) }));
-  older.delete(fingerprint);
-  return { fingerprint, older_fingerprints: [...older] };
+  const decoded = await decodedBodyOf(request, sent);
+  const [fingerprint, ...older] = new Set([
+    ...(decoded ? await fingerprintsWith(request, decoded, ignoredFields) : []),
+    ...(await fingerprintsWith(request, sent, ignoredFields)),
+  ]);
+  return older.length > 0 ? { fingerprint, older_fingerprints: older } : { fingerprint };
 }
 
 /**
@@ -87,7 +138,7 @@ async function fingerprintsOf(request, ignoredFields) {
 function snapshotOf(request) {
   const { body, rawBody } = request;
   const isParsed = typeof body === 'object' && body !== null && !Buffer.isBuffer(body);
-  return isParsed && !rawBody && !isMultipart(request) ? JSON.stringify(body) : undefined;
+  return isParsed && !rawBody && !isMultipart(request) ? jsonOf(body) : undefined;
 }
 
 module.exports = { fingerprintsOf, hasStream, snapshotOf };

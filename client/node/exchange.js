@@ -6,7 +6,7 @@ const { Handler } = require('./handler.js');
 const { guestOf, passable, principalOf, principalOfGuests, textOfId } = require('./key.js');
 const { KeyedRequest } = require('./keyed.js');
 const { Queue } = require('./queue.js');
-const { problem } = require('./responses.js');
+const { contentTooLarge, problem } = require('./responses.js');
 const { Route } = require('./route.js');
 const { respondWithoutKey } = require('./unkeyed.js');
 
@@ -114,6 +114,14 @@ class Exchange {
   endWithoutTransaction(status) {
     this.#warnOfLateForm();
     if (status < 400) this.#context.hooks.run();
+  }
+
+  /**
+   * The response if the adapter has refused the body.
+   * @param {import('./spool.js').ContentTooLarge} error
+   */
+  refuseBody(error) {
+    return contentTooLarge(this.#route, error, this.#shared.store.errorUrl);
   }
 
   /**

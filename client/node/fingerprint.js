@@ -6,6 +6,7 @@ const { canonicalJson } = require('./canonical.js');
 const { boundaryOf, bytesOf, percentDecoded, readForm, splitOnce } = require('./parts.js');
 
 /** @typedef {import('./parts.js').Form} Form */
+/** @typedef {{ method: string, path: string, query?: string }} Target */
 /** @typedef {{ name: string, items: string[] }} Line */
 
 const ALWAYS_IGNORED = [
@@ -122,23 +123,56 @@ function coveredBody({ body, contentType = '', ignoredFields = [] }) {
   return Buffer.from(body.toString('latin1').replaceAll(`--${boundary}`, '--'), 'latin1');
 }
 
+/** @param {Target} target */
+const beginHash = ({ method, path }) =>
+  createHash('sha256').update(`${method.toUpperCase()}\n${path}\n`);
+
 /**
- * @param {{ method: string, path: string, query?: string, covered: Buffer }} request
- * @returns {string} 64 hexadecimal digits
+ * @param {import('node:crypto').Hash} hash
+ * @param {Target} target
  */
-function hashOf({ method, path, query, covered }) {
-  const hash = createHash('sha256').update(`${method.toUpperCase()}\n${path}\n`).update(covered);
+function endHash(hash, { query }) {
   if (query === undefined) return hash.digest('hex');
   return createHash('sha256').update(hash.digest()).update(query).digest('hex');
+}
+
+/**
+ * @param {Target & { covered: Buffer }} request
+ * @returns {string} 64 hexadecimal digits
+ */
+const hashOf = (request) => endHash(beginHash(request).update(request.covered), request);
+
+/** @param {Target & { covered: AsyncIterable<Buffer> }} request */
+async function hashOfStream(request) {
+  const hash = beginHash(request);
+  for await (const chunk of request.covered) hash.update(chunk);
+  return endHash(hash, request);
+}
+
+/**
+ * @param {string} method
+ * @param {string} target a path, and perhaps a query
+ * @returns {Target}
+ */
+function targetOf(method, target) {
+  const [path, query] = splitOnce(target, '?');
+  return { method, path, query: query || undefined };
 }
 
 /**
  * @param {{ method: string, target: string, covered: Buffer }} request
  * @returns {string} 64 hexadecimal digits
  */
-function fingerprintOf({ method, target, covered }) {
-  const [path, query] = splitOnce(target, '?');
-  return hashOf({ method, path, query: query || undefined, covered });
-}
+const fingerprintOf = ({ method, target, covered }) =>
+  hashOf({ ...targetOf(method, target), covered });
 
-module.exports = { coveredBody, coveredForm, fingerprintOf, hashOf, isPointer, pathOf };
+module.exports = {
+  coveredBody,
+  coveredForm,
+  fingerprintOf,
+  hashOf,
+  hashOfStream,
+  isPointer,
+  pathOf,
+  targetOf,
+};

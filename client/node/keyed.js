@@ -3,6 +3,7 @@
 const { Attempts } = require('./attempts.js');
 const { fingerprintsOf, hasStream, snapshotOf } = require('./body.js');
 const {
+  contentTooLarge,
   factsOf,
   isGraphqlFailure,
   responseOfServer,
@@ -10,6 +11,7 @@ const {
   unavailable,
 } = require('./responses.js');
 const { Unavailable, decide, decideAfter } = require('./retry.js');
+const { ContentTooLarge } = require('./spool.js');
 const { Steps } = require('./steps.js');
 const { responseIfDoomed, warnIfIdle, warnOfUndoneCommit } = require('./verdicts.js');
 
@@ -44,18 +46,19 @@ class KeyedRequest {
    * @returns {Promise<Response | undefined>}
    */
   async respond(identity) {
-    const { route } = this.#parts;
+    const { shared, route } = this.#parts;
     this.#hasStream = hasStream(this.#request);
-    const fingerprints = await fingerprintsOf(this.#request, [
-      ...(route.rules.ignoredFields ?? []),
-    ]);
-    this.#snapshot = snapshotOf(this.#request);
     try {
+      const ignoredFields = [...(route.rules.ignoredFields ?? [])];
+      const fingerprints = await fingerprintsOf(this.#request, ignoredFields);
+      this.#snapshot = snapshotOf(this.#request);
       return this.#responseTo(
         await this.#lastReply({ ...identity, ...route.members, ...fingerprints }),
       );
     } catch (/** @type {any} */ error) {
       if (error instanceof Unavailable) return unavailable(route, error);
+      if (error instanceof ContentTooLarge)
+        return contentTooLarge(route, error, shared.store.errorUrl);
       if (error?.code !== REDIRECT_AFTER_WRITE) throw error;
       const text =
         `redirects with ${this.#response?.status} after a write, which cannot be stored. ` +

@@ -2,9 +2,17 @@
 // The fingerprints that versions 1.0 and 1.2 made, so that the keys that they stored still replay.
 // They differ for forms, for uploads, and for a question mark without a query.
 const { createHash } = require('node:crypto');
-const { coveredBody, hashOf } = require('./fingerprint.js');
-const { filesOfMulter, hashOfFile, isFieldOfFastify, isFileOfFastify } = require('./parsed.js');
-const { splitOnce } = require('./parts.js');
+const { coveredBody, hashOf, hashOfStream } = require('./fingerprint.js');
+const {
+  filesOfMulter,
+  hashOfFile,
+  isFieldOfFastify,
+  isFileOfFastify,
+  jsonOf,
+} = require('./parsed.js');
+const { boundaryOf, splitOnce } = require('./parts.js');
+const { Spool } = require('./spool.js');
+const { largeUploadOf } = require('./upload.js');
 
 /** @param {any} file */
 async function describeFile(file) {
@@ -36,16 +44,28 @@ async function parsedUploads(request) {
       typeof file === 'function' ? [null, null] : [file.fieldname, await describeFile(file)],
     );
   }
-  const ofVersion12 = JSON.stringify([fields, ...files]);
+  const ofVersion12 = jsonOf([fields, ...files]);
   // Version 1.0 did not look at the files of multer.
-  return request.raw ? [ofVersion12] : [ofVersion12, JSON.stringify(request.body) ?? ''];
+  return request.raw ? [ofVersion12] : [ofVersion12, jsonOf(request.body) ?? ''];
 }
 
 /**
- * @param {Buffer} bytes that keyed() has read
+ * @param {import('./upload.js').Upload} upload
  * @param {string} contentType
  */
-async function webUploads(bytes, contentType) {
+function bytesOfOutline({ outline }, contentType) {
+  const delimiter = `\r\n--${boundaryOf(contentType)}`;
+  return Buffer.from(['', ...outline, '--\r\n'].join(delimiter).slice(2), 'latin1');
+}
+
+/**
+ * @param {Buffer | Spool} sent the body that keyed() has read
+ * @param {string} contentType
+ */
+async function webUploads(sent, contentType) {
+  const large = await largeUploadOf(sent, contentType);
+  const bytes = large ? bytesOfOutline(large, contentType) : sent;
+  if (bytes instanceof Spool) return []; // it is broken, so version 1.2 has refused it
   const response = new Response(bytes, { headers: { 'Content-Type': contentType } });
   const form = await response.formData().catch(() => undefined);
   if (!form) return []; // version 1.2 has refused it
@@ -53,6 +73,8 @@ async function webUploads(bytes, contentType) {
   for (const [name, value] of form) {
     if (typeof value === 'string') {
       parts.push([name, value]);
+    } else if (large && value.name) {
+      parts.push([name, value.name, value.type, await value.text()]);
     } else {
       const hash = createHash('sha256').update(Buffer.from(await value.arrayBuffer()));
       parts.push([name, value.name, value.type, hash.digest('hex')]);
@@ -69,10 +91,11 @@ async function webUploads(bytes, contentType) {
 async function olderBodiesOf(request, sent) {
   const contentType = request.headers['content-type'] ?? '';
   const isMultipart = /^multipart\//i.test(contentType);
+  if (sent instanceof Spool) return webUploads(sent, contentType);
   if (Buffer.isBuffer(sent))
     return isMultipart && request.isWeb ? webUploads(sent, contentType) : [sent];
   if (isMultipart) return parsedUploads(request);
-  return [typeof sent === 'string' ? sent : JSON.stringify(sent)];
+  return [typeof sent === 'string' ? sent : jsonOf(sent)];
 }
 
 /**
@@ -83,6 +106,8 @@ async function olderFingerprintsOf(request, sent) {
   const { method, originalUrl } = request;
   const [path, rest] = splitOnce(originalUrl, '?');
   const query = path === originalUrl ? undefined : rest;
+  if (sent instanceof Spool && !boundaryOf(request.headers['content-type'] ?? ''))
+    return [await hashOfStream({ method, path, query, covered: sent.chunks() })];
   const bodies = await olderBodiesOf(request, sent);
   return bodies.map((body) =>
     hashOf({ method, path, query, covered: coveredBody({ body: Buffer.from(body) }) }),

@@ -1,5 +1,5 @@
 'use strict';
-// Forms and uploads as the parsers of Express and Fastify leave them, without their bytes.
+// JSON, forms and uploads as the parsers of Express and Fastify leave them, without their bytes.
 const { createHash } = require('node:crypto');
 const { createReadStream } = require('node:fs');
 const { bytesOf } = require('./parts.js');
@@ -15,6 +15,46 @@ const hashes = new WeakMap();
  */
 function unsupportedBody(message) {
   return Object.assign(new Error(`pg-idempotency: ${message}`), { status: 415, statusCode: 415 });
+}
+
+/**
+ * The same as JSON.stringify() for a result of JSON.parse(), without recursion.
+ * @param {unknown} root
+ */
+function deepJsonOf(root) {
+  let json = '';
+  /** @type {{ before: string, value?: unknown }[]} The last one is written next. */
+  const waiting = [{ before: '', value: root }];
+  for (let next = waiting.pop(); next; next = waiting.pop()) {
+    const { before, value } = next;
+    json += before;
+    if (typeof value !== 'object' || value === null) {
+      json += JSON.stringify(value) ?? '';
+      continue;
+    }
+    const isArray = Array.isArray(value);
+    const members = Object.entries(value).map(([name, member], index) => ({
+      before: (index > 0 ? ',' : '') + (isArray ? '' : `${JSON.stringify(name)}:`),
+      value: member,
+    }));
+    json += isArray ? '[' : '{';
+    waiting.push({ before: isArray ? ']' : '}' });
+    for (const member of members.reverse()) waiting.push(member);
+  }
+  return json;
+}
+
+/**
+ * JSON.parse() takes any depth, but JSON.stringify() runs out of stack.
+ * @param {unknown} value of a parser
+ */
+function jsonOf(value) {
+  try {
+    return JSON.stringify(value);
+  } catch (error) {
+    if (!(error instanceof RangeError)) throw error;
+    return deepJsonOf(value);
+  }
 }
 
 /** @param {any} file a Buffer, or a file of multer or of @fastify/multipart */
@@ -110,7 +150,7 @@ async function parsedForm(request, isMultipart) {
     } else if (!isFileOfFastify(value)) {
       form.fields.push({
         name,
-        value: bytesOf(typeof value === 'string' ? value : (JSON.stringify(value) ?? '')),
+        value: bytesOf(typeof value === 'string' ? value : (jsonOf(value) ?? '')),
       });
     } else if (value.filename) {
       form.files.push({ name, fileName: bytesOf(value.filename), sha256: await hashOfFile(value) });
@@ -134,6 +174,7 @@ module.exports = {
   hashOfFile,
   isFieldOfFastify,
   isFileOfFastify,
+  jsonOf,
   parsedForm,
   unsupportedBody,
 };

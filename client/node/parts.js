@@ -5,6 +5,7 @@ const { createHash } = require('node:crypto');
 
 /** @typedef {{ name: string, value: string }} Field */
 /** @typedef {{ name: string, fileName: string, sha256: string }} File */
+/** @typedef {{ name: string, fileName?: string, content: string }} Part */
 /** @typedef {{ fields: Field[], files: File[] }} Form */
 
 const PARAMETER = /;([^=;]*)=[ \t]*(?:"((?:\\["\\]|\\(?!["\\])|[^"\\])*)("?)[^;]*|([^;]*))/g;
@@ -62,6 +63,14 @@ function boundaryOf(contentType) {
   return isMultipart ? parametersOf(contentType).get('boundary') : undefined;
 }
 
+/** @param {string} contentType */
+const isUrlEncoded = (contentType) => mediaTypeOf(contentType) === URL_ENCODED;
+
+/** @param {string} contentType */
+function uploadBoundaryOf(contentType) {
+  return mediaTypeOf(contentType) === 'multipart/form-data' ? boundaryOf(contentType) : undefined;
+}
+
 /**
  * @param {string} body
  * @returns {Form}
@@ -84,7 +93,7 @@ function fileNameIn(parameters) {
 
 /**
  * @param {string} piece the text between two delimiters
- * @returns {{ name: string, fileName?: string, content: string } | undefined} nothing if it is broken
+ * @returns {Part | undefined} nothing if it is broken
  */
 function readPart(piece) {
   const [head, content] = splitOnce(piece, '\r\n\r\n');
@@ -101,6 +110,17 @@ function readPart(piece) {
 }
 
 /**
+ * @param {Form} form
+ * @param {Part} part
+ * @param {(content: string) => string} sha256Of a file
+ */
+function addPart(form, { name, fileName, content }, sha256Of) {
+  const isEmptyFileInput = fileName === '' && content === '';
+  if (fileName) form.files.push({ name, fileName, sha256: sha256Of(content) });
+  else if (!isEmptyFileInput) form.fields.push({ name, value: content });
+}
+
+/**
  * @param {string} body
  * @param {string} boundary
  * @returns {Form | undefined} nothing if the upload is not well-formed
@@ -112,17 +132,7 @@ function readUpload(body, boundary) {
     if (piece.startsWith('--')) return form;
     const part = readPart(piece);
     if (!part) break;
-    const { name, fileName, content } = part;
-    const isEmptyFileInput = fileName === '' && content === '';
-    if (fileName) {
-      form.files.push({
-        name,
-        fileName,
-        sha256: createHash('sha256').update(content, 'latin1').digest('hex'),
-      });
-    } else if (!isEmptyFileInput) {
-      form.fields.push({ name, value: content });
-    }
+    addPart(form, part, (content) => createHash('sha256').update(content, 'latin1').digest('hex'));
   }
   return undefined;
 }
@@ -133,9 +143,8 @@ function readUpload(body, boundary) {
  * @returns {Form | undefined} nothing if it is not a form, or is broken
  */
 function readForm(body, contentType) {
-  const mediaType = mediaTypeOf(contentType);
-  if (mediaType === URL_ENCODED) return readUrlEncoded(body.toString('latin1'));
-  const boundary = mediaType === 'multipart/form-data' && boundaryOf(contentType);
+  if (isUrlEncoded(contentType)) return readUrlEncoded(body.toString('latin1'));
+  const boundary = uploadBoundaryOf(contentType);
   return boundary ? readUpload(body.toString('latin1'), boundary) : undefined;
 }
 
@@ -145,4 +154,14 @@ function readForm(body, contentType) {
  */
 const bytesOf = (text) => Buffer.from(text).toString('latin1');
 
-module.exports = { boundaryOf, bytesOf, percentDecoded, readForm, splitOnce };
+module.exports = {
+  addPart,
+  boundaryOf,
+  bytesOf,
+  isUrlEncoded,
+  percentDecoded,
+  readForm,
+  readPart,
+  splitOnce,
+  uploadBoundaryOf,
+};

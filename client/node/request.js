@@ -3,7 +3,9 @@
 const { isForm } = require('./form.js');
 const { BODY_MAX } = require('./held.js');
 const { member } = require('./link.js');
-const { boundaryOf, readForm } = require('./parts.js');
+const { boundaryOf, isUrlEncoded, readForm } = require('./parts.js');
+const { ContentTooLarge, FILE_MAX, Spool, tooLong, tooMuchText } = require('./spool.js');
+const { largeUploadOf } = require('./upload.js');
 
 const FIELD = 'idempotency_key';
 const BODY_MEMBERS = [
@@ -82,12 +84,45 @@ function lastingClone(request) {
   return clone;
 }
 
+/**
+ * The chunks of a clone's body. The original keeps them in memory for the handler.
+ * @param {Request} request
+ * @returns {AsyncGenerator<Uint8Array>}
+ */
+async function* peekAt(request) {
+  const reader = lastingClone(request).body?.getReader();
+  if (!reader) return;
+  try {
+    for (let part = await reader.read(); !part.done; part = await reader.read()) yield part.value;
+  } finally {
+    reader.cancel().catch(() => {}); // it resolves only after the original has ended
+  }
+}
+
+/**
+ * A body that reads the file only when the handler asks for it.
+ * @param {Spool} spool
+ */
+function streamOf(spool) {
+  const chunks = spool.chunks();
+  /** @param {ReadableStreamDefaultController} controller */
+  const pull = async (controller) => {
+    const { done, value } = await chunks.next();
+    if (done) controller.close();
+    else controller.enqueue(value);
+  };
+  return new ReadableStream({ pull }, { highWaterMark: 0 });
+}
+
 class RequestBody {
   #request;
   #hono;
   #contentType;
-  /** @type {Buffer | undefined} */
-  #bytes;
+  /** @type {Buffer | Spool | undefined} */
+  #content;
+
+  /** @type {ContentTooLarge | undefined} If this is set, the handler cannot get the body. */
+  refusal;
 
   /**
    * @param {Request} request
@@ -108,26 +143,45 @@ class RequestBody {
     return this.#request.bodyUsed && !this.#hono;
   }
 
-  async bytes() {
-    this.#bytes ??= await this.#read();
-    return this.#bytes;
+  /** Its bytes, or their temporary file. Resolves with nothing if it has set the refusal. */
+  async content() {
+    if (this.#content || this.refusal) return this.#content;
+    try {
+      this.#content = await this.#read();
+      if (this.#content instanceof Spool) this.rewind();
+      await largeUploadOf(this.#content, this.#contentType); // it can have too much text
+    } catch (error) {
+      if (!(error instanceof ContentTooLarge)) throw error;
+      this.refusal = error;
+    }
+    return this.#content;
   }
 
-  /** The values of the hidden field, as a parser of Express would give them. */
-  async fields() {
-    try {
-      if (!this.#request.bodyUsed && !(await this.#mayHaveField())) return undefined;
-      const fields = readForm(await this.bytes(), this.#contentType)?.fields ?? [];
-      return { [FIELD]: fields.filter(({ name }) => name === FIELD).map(({ value }) => value) };
-    } catch {
-      return undefined; // the handler cannot read this form either
-    }
+  /**
+   * The values of the hidden field, as a parser of Express would give them.
+   * @param {boolean} hasHeader with a key. Then the whole body is needed in any case.
+   */
+  async fields(hasHeader) {
+    const isWanted = hasHeader || this.#request.bodyUsed || (await this.#mayHaveField());
+    const content = isWanted && (await this.content());
+    if (!content || this.refusal) return undefined;
+    const upload = await largeUploadOf(content, this.#contentType);
+    const form =
+      upload?.form ?? (content instanceof Spool ? undefined : readForm(content, this.#contentType));
+    const fields = form?.fields ?? [];
+    return { [FIELD]: fields.filter(({ name }) => name === FIELD).map(({ value }) => value) };
+  }
+
+  /** Removes the temporary file. */
+  async close() {
+    if (this.#content instanceof Spool) await this.#content.close();
   }
 
   /** Lets the handler read it again. */
   rewind() {
     const { url, method, headers } = this.#request;
-    const copy = new Request(url, { method, headers, body: this.#bytes });
+    const body = this.#content instanceof Spool ? streamOf(this.#content) : this.#content;
+    const copy = new Request(url, { method, headers, body, duplex: 'half' });
     for (const name of BODY_MEMBERS) {
       Object.defineProperty(this.#request, name, {
         configurable: true,
@@ -145,32 +199,51 @@ class RequestBody {
           'Read that of request.clone() there.',
       );
     }
-    if (!this.#request.bodyUsed)
-      return Buffer.from(await lastingClone(this.#request).arrayBuffer());
+    if (!this.#request.bodyUsed) return this.#readStream();
     const hasOnlyFields = Object.keys(hono.bodyCache ?? {})[0] === 'formData';
     if (hasOnlyFields) return bytesOfForm(await hono.formData(), this.#contentType);
     return Buffer.from(await hono.arrayBuffer());
   }
 
-  /** Looks only at the first part. An upload without a key may be too large for the memory. */
+  async #readStream() {
+    const length = Number(this.#request.headers.get('content-length'));
+    if (length > FILE_MAX) throw tooLong();
+    const bytes = length > BODY_MAX ? undefined : await this.#bytesIfShort();
+    if (bytes) return bytes;
+    if (isUrlEncoded(this.#contentType)) throw tooMuchText();
+    // To cancel the body would close the connection before a 413.
+    return Spool.of(
+      /** @type {ReadableStream} */ (this.#request.body).values({ preventCancel: true }),
+    );
+  }
+
+  async #bytesIfShort() {
+    const chunks = [];
+    let size = 0;
+    for await (const chunk of peekAt(this.#request)) {
+      size += chunk.length;
+      if (size > BODY_MAX) return undefined;
+      chunks.push(chunk);
+    }
+    return Buffer.concat(chunks);
+  }
+
+  /** Looks at the first 64 MB. An upload without a key may be too large for the memory. */
   async #mayHaveField() {
-    const reader = lastingClone(this.#request).body?.getReader();
-    if (!reader) return false;
     let tail = '';
     let size = 0;
     try {
-      while (size <= BODY_MAX) {
-        const { done, value } = await reader.read();
-        if (done) break;
-        const text = tail + Buffer.from(value).toString('latin1');
+      for await (const chunk of peekAt(this.#request)) {
+        const text = tail + Buffer.from(chunk).toString('latin1');
         if (text.includes(FIELD)) return true;
         tail = text.slice(-FIELD.length);
-        size += value.length;
+        size += chunk.length;
+        if (size > BODY_MAX) break;
       }
-      return false;
-    } finally {
-      reader.cancel().catch(() => {});
+    } catch {
+      // The handler cannot read this form either.
     }
+    return false;
   }
 }
 

@@ -25,6 +25,10 @@ const PROBLEMS = {
     detail:
       'The first request with this Idempotency-Key is still running. Retry later with the same key.',
   },
+  content_too_large: {
+    status: 413,
+    detail: 'The body is too large for a request with an Idempotency-Key.',
+  },
   outcome_unknown: {
     status: 500,
     detail:
@@ -59,6 +63,16 @@ function problem(route, code, { error, errorUrl } = {}) {
  */
 function unavailable(route, error) {
   return problem(route, 'service_unavailable', { error: error.cause ?? error });
+}
+
+/**
+ * @param {Route} route
+ * @param {import('./spool.js').ContentTooLarge} error
+ * @param {string | null} errorUrl
+ */
+function contentTooLarge(route, error, errorUrl) {
+  route.warn(error.message);
+  return problem(route, 'content_too_large', { errorUrl });
 }
 
 /**
@@ -149,6 +163,7 @@ function isGraphqlFailure(response) {
 }
 
 module.exports = {
+  contentTooLarge,
   factsOf,
   headersWithoutKey,
   isGraphqlFailure,

@@ -1,18 +1,29 @@
 'use strict';
 // A body that no parser has read yet. The fingerprint needs it before the handler reads it.
 const { IncomingMessage } = require('node:http');
+const { Http2ServerRequest } = require('node:http2');
 const { BODY_MAX } = require('./held.js');
+const { ContentTooLarge } = require('./spool.js');
 
 const TOO_LARGE =
-  'pg-idempotency: a body with a key can have 64 MB. For more, put multer() before idempotent().';
+  'got an unread body of more than 64 MB with a key. For more, put multer() before idempotent().';
 
 /** @param {unknown} stream */
 const isUnread = (stream) =>
-  stream instanceof IncomingMessage && !stream.readableDidRead && !stream.readableFlowing;
+  (stream instanceof IncomingMessage || stream instanceof Http2ServerRequest) &&
+  !stream.readableDidRead &&
+  !stream.readableFlowing;
 
 /**
- * Reads all bytes, and puts them back before the stream can end.
- * @param {IncomingMessage} stream
+ * Whether all bytes have arrived. In HTTP/2, the member "complete" waits until they were read.
+ * @param {IncomingMessage | Http2ServerRequest} stream
+ */
+const hasArrived = (stream) =>
+  stream instanceof IncomingMessage ? stream.complete : stream.stream.readableEnded;
+
+/**
+ * Reads all bytes, and puts them back before the stream can end. Throws ContentTooLarge.
+ * @param {IncomingMessage | Http2ServerRequest} stream
  * @returns {Promise<Buffer>}
  */
 function peek(stream) {
@@ -35,8 +46,8 @@ function peek(stream) {
       }
       if (size > BODY_MAX) {
         stop().resume();
-        reject(Object.assign(new Error(TOO_LARGE), { status: 413, statusCode: 413 }));
-      } else if (stream.complete) {
+        reject(new ContentTooLarge(TOO_LARGE));
+      } else if (hasArrived(stream)) {
         const body = Buffer.concat(chunks);
         stop().unshift(body);
         resolve(body);
@@ -44,7 +55,9 @@ function peek(stream) {
     }
 
     if (stream.destroyed) abort();
-    else if (stream.complete) read();
+    else if (Number(stream.headers['content-length']) > BODY_MAX)
+      reject(new ContentTooLarge(TOO_LARGE));
+    else if (hasArrived(stream)) read();
     else stream.on('readable', read).on('close', abort);
   });
 }

@@ -190,22 +190,22 @@ async function inTransaction(exchange, run) {
 
 /**
  * @param {Shared} shared whose options get the member "asked" of a request
- * @param {{ request: Request, first: any, call: () => Promise<any> }} handler
+ * @param {{ request: Request, body: RequestBody, first: any, call: () => Promise<any> }} handler
  */
-async function handle(shared, { request, first, call }) {
+async function handle(shared, { request, body, first, call }) {
   /** @type {any} */
   const seen = { ...likeExpress(request), asked: [request, first] };
   const action = () => printable(shared.options.action(seen));
-  const body = new RequestBody(request, first.req);
   const mayHaveField = body.isForm && !shared.rulesFor(seen).exclude;
   if (mayHaveField && body.isGone) warn(action(), FORM_WAS_READ);
-  else if (mayHaveField) seen.body = await body.fields();
+  else if (mayHaveField) seen.body = await body.fields(request.headers.has(shared.options.header));
 
   const exchange = await Exchange.begin(shared, seen);
   request.idempotency = seen.idempotency;
-  if (!exchange.needsTransaction) return withoutTransaction(exchange, call);
   const { isKeyed } = exchange;
-  if (isKeyed) seen.rawBody = await body.bytes();
+  if (isKeyed) seen.rawBody = await body.content();
+  if (body.refusal) return responseOf(exchange.refuseBody(body.refusal), undefined);
+  if (!exchange.needsTransaction) return withoutTransaction(exchange, call);
   return inTransaction(exchange, async (attempt) => {
     if (attempt > 1) body.rewind();
     const own = await call().catch(redirectOf);
@@ -240,7 +240,8 @@ function webWrapper(shared) {
       }
       const call = async () => handler.apply(this, args);
       if (isInside() || !isWrite(request)) return call();
-      return handle(own, { request, first, call });
+      const body = new RequestBody(request, first.req);
+      return handle(own, { request, body, first, call }).finally(() => body.close());
     };
 }
 

@@ -5,6 +5,7 @@ import { once } from 'node:events';
 import { readFile } from 'node:fs/promises';
 import { request } from 'node:http';
 import { parse } from 'node:querystring';
+import { buffer } from 'node:stream/consumers';
 import { test } from 'node:test';
 import multipart from '@fastify/multipart';
 import express from 'express';
@@ -12,7 +13,10 @@ import fc from 'fast-check';
 import Fastify from 'fastify';
 import multer from 'multer';
 import { fingerprintsOf } from 'pg-idempotency/body.js';
-import { coveredBody, fingerprintOf } from 'pg-idempotency/fingerprint.js';
+import { coveredBody, coveredForm, fingerprintOf } from 'pg-idempotency/fingerprint.js';
+import { jsonOf } from 'pg-idempotency/parsed.js';
+import { uploadBoundaryOf } from 'pg-idempotency/parts.js';
+import { coveredStream, readUploadStream } from 'pg-idempotency/upload.js';
 
 const vectorsIn = async (name) => JSON.parse(await readFile(`tests/vectors/${name}.json`, 'utf8'));
 const documents = await vectorsIn('fingerprint');
@@ -119,6 +123,36 @@ test('random requests have the fingerprint that the C++ tool prints', () => {
     },
   );
   fc.assert(property, { numRuns: Number(RANDOM_REQUESTS), seed: Number(RANDOM_SEED) });
+});
+
+/** The covered body of a multipart request that arrives in chunks of this size. */
+async function coveredInChunks(body, contentType, size) {
+  const chunks = [];
+  for (let start = 0; start < body.length; start += size) chunks.push(body.subarray(start, start + size));
+  const boundary = uploadBoundaryOf(contentType);
+  const upload = boundary && (await readUploadStream(chunks, boundary));
+  return upload ? coveredForm(upload.form, []) : buffer(coveredStream(chunks, contentType));
+}
+
+test('a multipart stream has the covered body of its bytes, wherever its chunks end', async () => {
+  const all = requests.map((one) => [one.content_type, bytes(one.body)]);
+  for (const { content, damage } of fc.sample(randomRequests, { numRuns: 600, seed: 1 })) {
+    const body = Buffer.from(content[1]);
+    if (damage && body.length > 0) body[damage[0] % body.length] = damage[1];
+    all.push([content[0], body]);
+  }
+  for (const [contentType, body] of all.filter(([type]) => /^multipart/i.test(type))) {
+    for (const size of [1, 7, 1000]) {
+      const covered = await coveredInChunks(body, contentType, size);
+      assert.equal(covered.toString('latin1'), coveredBody({ body, contentType }).toString('latin1'));
+    }
+  }
+});
+
+test('JSON that is too deep for JSON.stringify() is written as that would write it', () => {
+  const inner = fc.sample(fc.jsonValue(), { numRuns: 200, seed: 1 });
+  const text = `${'[{"a":'.repeat(20_000)}${JSON.stringify(inner)}${'},1]'.repeat(20_000)}`;
+  assert.ok(jsonOf(JSON.parse(text)) === text);
 });
 
 /** Each resolves with a server that responds with the fingerprint of what its parsers have left. */

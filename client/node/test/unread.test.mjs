@@ -53,7 +53,8 @@ test('a handler that has read the body does not run again', async () => {
 
 test('an unread body of more than 64 MB gets a 413', async () => {
   const send = await serve((req, res) => res.json({}), { before });
-  assert.equal((await send(newKey(), upload(Buffer.alloc(64 * 1024 * 1024)))).status, 413);
+  const { status, json } = await send(newKey(), upload(Buffer.alloc(64 * 1024 * 1024)));
+  assert.deepEqual([status, json.code], [413, 'content_too_large']);
 });
 
 test('a body that a middleware has read and not kept is refused', async () => {
