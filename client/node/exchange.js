@@ -1,7 +1,7 @@
 'use strict';
 // One request: finds its user and its key, and runs it until it has its one response.
 const { Context } = require('./context.js');
-const { keysInForm, readable } = require('./form.js');
+const { isByScript, keysInForm, readable } = require('./form.js');
 const { Handler } = require('./handler.js');
 const { guestOf, passable, principalOf, principalOfGuests, textOfId } = require('./key.js');
 const { KeyedRequest } = require('./keyed.js');
@@ -22,7 +22,7 @@ const { respondWithoutKey } = require('./unkeyed.js');
  * @property {Map<string, Queue>} running the copies of each keyed request that runs
  */
 /** @typedef {{ user?: string, tenant?: string, guest?: true }} Sender */
-/** @typedef {Sender & { user: string, key?: string, form_keys?: string[] }} Identity */
+/** @typedef {Sender & { user: string, key?: string, form_keys?: string[], by_script?: true }} Identity */
 /** @typedef {{ shared: Shared, route: Route, context: Context, handler: Handler }} Parts */
 
 const NO_USER =
@@ -187,7 +187,9 @@ class Exchange {
     }
     if (!hasKey && !(this.#route.rules.keyRequired ?? options.keyRequired)) return undefined;
     const key = header === undefined ? undefined : passable(String(header));
-    return { user, tenant, guest, key, form_keys: hasField ? this.#formKeys : undefined };
+    if (!hasField) return { user, tenant, guest, key };
+    const form = { form_keys: this.#formKeys, by_script: isByScript(headers) || undefined };
+    return { user, tenant, guest, key, ...form };
   }
 
   #warnOfLateForm() {

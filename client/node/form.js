@@ -29,6 +29,20 @@ function keysInForm({ headers, body }) {
   return [...new Set(values.filter(Boolean))];
 }
 
+/**
+ * Whether a script has sent a form, as for a preview. tests/vectors/scripts.json has this rule.
+ * @param {Record<string, string | undefined>} headers with names in lower case
+ */
+function isByScript(headers) {
+  const { accept, origin, 'sec-fetch-mode': mode } = headers;
+  if (mode !== undefined) return mode !== 'navigate';
+  // Browsers send that header only to secure origins.
+  if (headers['hx-request'] !== undefined || headers['x-turbo-request-id'] !== undefined)
+    return true;
+  if (headers['x-requested-with'] === 'XMLHttpRequest') return true;
+  return origin !== undefined && accept !== undefined && !accept.includes('text/html');
+}
+
 /** @param {string} title @param {string} text */
 const page = (title, text) => `<!DOCTYPE html>
 <html lang="en"><meta charset="utf-8"><meta name="viewport" content="width=device-width"><title>${title}</title>
@@ -65,4 +79,4 @@ function readable(response) {
   return { ...response, headers, body };
 }
 
-module.exports = { formPages, idempotencyField, isForm, keysInForm, readable };
+module.exports = { formPages, idempotencyField, isByScript, isForm, keysInForm, readable };

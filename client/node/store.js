@@ -17,6 +17,7 @@
  * @property {string[]} [older_fingerprints]
  * @property {string} [key]
  * @property {string[]} [form_keys]
+ * @property {boolean} [by_script]
  * @property {string} [location]
  * @property {string} [correlation_id]
  * @property {boolean} [create_principal]

@@ -1,12 +1,13 @@
 // The hidden field with the key of a form, in each entry point.
 import assert from 'node:assert/strict';
+import { readFile } from 'node:fs/promises';
 import { test } from 'node:test';
 import express from 'express';
 import { Hono } from 'hono';
 import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
 import { entries, serveIn } from './entries.mjs';
-import { collectWarnings, newRows } from './rows.mjs';
+import { collectWarnings, newRows, recordWire } from './rows.mjs';
 import { newKey, principal, serve } from './support.mjs';
 
 const rows = newRows();
@@ -53,6 +54,61 @@ for (const entry of entries) {
 
     test(`${entry}, ${Form.name}: a form without the field has no key`, async () => {
       assert.deepEqual(await doubleClick(send, formWith(Form)), [303, 303, 'order', 'order']);
+    });
+  }
+}
+
+test('the server learns whether a script has sent a form, as from all libraries', async () => {
+  const { requests } = JSON.parse(await readFile('tests/vectors/scripts.json', 'utf8'));
+  // This entry needs no fetch(), which would add headers of its own.
+  const { send, original } = await serveIn('keyed()', order);
+  const sent = recordWire(original);
+  const memberAfter = async (...request) => {
+    const start = sent().length;
+    await send(...request);
+    return /"by_script":(\w+)/.exec(sent().slice(start))?.[1];
+  };
+  for (const { name, headers, by_script: isByScript } of requests) {
+    const member = await memberAfter(undefined, formWith(URLSearchParams, newKey()), { headers });
+    assert.equal(member, isByScript ? 'true' : undefined, name);
+    assert.equal(await memberAfter(newKey(), formWith(URLSearchParams), { headers }), undefined);
+  }
+  await rows.take();
+});
+
+const fragment = { status: 200, headers: { 'Content-Type': 'text/html' }, body: '<p>Saved' };
+const redirect = { status: 303, headers: { Location: '/thanks' } };
+
+/** Returns a function that submits one form with a title, and resolves with the status. */
+async function serveEditor(entry, reply) {
+  const { send } = await serveIn(entry, async ({ pool }) => {
+    await rows.write(pool, 'page');
+    return reply();
+  });
+  const key = newKey();
+  return async (title, headers) => {
+    const form = formWith(URLSearchParams, key);
+    form.set('title', title);
+    return (await send(undefined, form, { headers })).status;
+  };
+}
+
+for (const entry of entries) {
+  test(`${entry}: a preview, two autosaves and the final submit of one form are all saved`, async () => {
+    let reply = fragment;
+    const submit = await serveEditor(entry, () => reply);
+    const statuses = [];
+    for (const title of ['preview', 'one', 'two']) statuses.push(await submit(title, { 'Sec-Fetch-Mode': 'cors' }));
+    reply = redirect;
+    for (const title of ['final', 'final', 'too late']) statuses.push(await submit(title));
+    assert.deepEqual([statuses, (await rows.take()).length], [[200, 200, 200, 303, 303, 422], 4]);
+  });
+
+  for (const [name, header, reply] of [['Turbo', 'X-Turbo-Request-Id', redirect], ['htmx', 'HX-Request', fragment]]) {
+    test(`${entry}: a double click with ${name} has one effect`, async () => {
+      const submit = await serveEditor(entry, () => reply);
+      const statuses = await Promise.all([1, 2].map(() => submit('one', { [header]: 'true' })));
+      assert.deepEqual([statuses, await rows.take()], [[reply.status, reply.status], ['page']]);
     });
   }
 }
