@@ -22,7 +22,7 @@ test('a handler can run queries in parallel', async () => {
   const send = await serve(async (req, res, pool) => {
     await Promise.all([1, 2, 3, 4].map(() => insert(pool, name)));
     res.status(201).json({});
-  });
+  }, { options: { transactionWithoutKey: false } });
   assert.equal((await send(newKey())).status, 201);
   assert.equal(await effects(name), 4);
   assert.deepEqual(warnings, []); // pg 9 will refuse what pg 8 warns of
