@@ -167,6 +167,7 @@ class DjangoTransaction(Transaction):
         return self._work
 
     def _statement(self, text: Text) -> ContextManager[object]:
+        self.refuse_if_abandoned()
         if self.state is not State.LENT:  # the cursor has outlived the view
             return contextlib.nullcontext()
         self.is_used = True

@@ -60,6 +60,7 @@ class LentConnection(private.SQLAlchemyAdapter):
         return self._shared.driver.native if self._own is None else self._own.driver_connection
 
     def cursor(self, *arguments: Any, **options: Any) -> Any:
+        self._transaction.refuse_if_abandoned()
         if self._own is None and not self._transaction.is_lent():
             self._connect_alone()
         if self._own is not None:

@@ -94,6 +94,7 @@ class EngineDatabase(Database):
         transaction = _current.get()
         if transaction is None or transaction.engine is not self.engine:
             return self.connect_alone(**options)
+        transaction.refuse_if_abandoned()
         if transaction.is_lent():
             return transaction.lend_connection()
         transaction.turns.wait_for_request()

@@ -27,6 +27,10 @@ UNDONE_COMMIT = (
     "such a row, such as a failed login, write it on another connection: a second engine in "
     "SQLAlchemy, or a second alias in Django."
 )
+ABANDONED = (
+    "A timeout has responded for the handler, so it cannot use the database any more. Raise that "
+    "timeout, or start long jobs with request.idempotency.on_commit()."
+)
 WAITED_TOO_LONG = (
     "lost its connection, because it waited for something else for longer than "
     "idle_in_transaction_session_timeout."
@@ -80,6 +84,7 @@ class Transaction(abc.ABC):
         self.is_used = False  # by the handler
         self.is_undone = False  # an error response has rolled back the handler's work
         self.is_step = False
+        self._is_abandoned = False  # a timeout has responded for the handler
         self._is_nested = False  # in a transaction of the application
         self._store = store
         self._prefix = prefix
@@ -125,8 +130,21 @@ class Transaction(abc.ABC):
         try:
             with self._lending():
                 yield
+        except BaseException as error:
+            if not isinstance(error, Exception):  # cancelled, but its threads and tasks go on
+                self.abandon()
+            raise
         finally:
             self.state = State.DRAINING
+
+    def abandon(self) -> None:
+        """Makes all later statements of a running handler fail. Any thread can call this."""
+        if self.state is State.LENT:
+            self._is_abandoned = True
+
+    def refuse_if_abandoned(self) -> None:
+        if self._is_abandoned:
+            raise Doomed(ABANDONED)
 
     def close(self, claim: str, facts: Facts) -> Reply:
         """Reports the response of the handler. The reply is never undo."""
