@@ -10,10 +10,11 @@ from typing import Any, Callable, cast
 from asgiref.sync import async_to_sync, sync_to_async
 from django.conf import settings
 from django.core.exceptions import RequestDataTooBig
+from django.core.handlers.asgi import ASGIHandler
 from django.db import DEFAULT_DB_ALIAS, connections, router, transaction
 from django.urls import Resolver404, resolve
 
-from pg_idempotency import Handler, django_request, private, wsgi
+from pg_idempotency import Handler, django_request, hang_ups, private, wsgi
 from pg_idempotency.django_transaction import DjangoDatabase
 from pg_idempotency.django_users import user_id_of
 from pg_idempotency.django_users import user_of as user_of  # noqa: F401 (subclasses can call it)
@@ -42,6 +43,7 @@ Principal = Callable[[Any], object]
 Run = Callable[[], Any]  # a view with its arguments
 
 _databases: dict[str, DjangoDatabase] = {}  # by alias
+hang_ups.watch_clients(ASGIHandler, HEADER)  # a subclass need not call our __init__
 
 
 class IdempotencyMiddleware:
@@ -58,7 +60,7 @@ class IdempotencyMiddleware:
     def __init__(self, get_response: Callable[[Any], Any]) -> None:
         self.get_response = get_response
         self._routes  # an invalid option fails at start-up
-        checked_header(self.header)
+        hang_ups.watch_clients(ASGIHandler, checked_header(self.header))
 
     @functools.cached_property
     def _routes(self) -> Routes:

@@ -11,7 +11,7 @@ from django.core.exceptions import BadRequest, PermissionDenied, SuspiciousOpera
 from django.db import DatabaseError, InterfaceError
 from django.http import Http404, HttpResponse
 
-from pg_idempotency import django_request, private
+from pg_idempotency import django_request, hang_ups, private
 from pg_idempotency.exchange import Exchange
 from pg_idempotency.failure import DatabaseFailure, looks_lost
 from pg_idempotency.forms import FIELD
@@ -49,6 +49,7 @@ class View:
 
     def respond(self, keyed: KeyedRequest) -> Response:
         snapshot = Snapshot(self._request)
+        hang_ups.begin_keyed(getattr(self._request, "scope", {}), self.exchange.time_out)
 
         async def attempt() -> HandlerResponse:
             if self.exchange.attempt.number > 1:

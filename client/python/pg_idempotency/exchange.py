@@ -5,11 +5,13 @@ It reports facts, and the server says what to do next. docs/protocol.md has the 
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import dataclasses
 import hashlib
 import json
 import uuid
-from typing import Any, Awaitable, Callable
+from typing import Any, Awaitable, Callable, Iterator
 
 from pg_idempotency import forms
 from pg_idempotency.attempts import Attempt, KeyedTransaction, Outcome, Unavailable
@@ -33,6 +35,7 @@ NO_STATEMENT = (
     "ran no statement in its transaction. If it wrote to the database, it used another connection, "
     "and a retry can write again."
 )
+TIMED_OUT = "a timeout has responded for the handler, so its writes are rolled back"
 UNKNOWN_PRINCIPAL = (
     "cannot add a row to the table principals, so a new user gets a 401. The log of PostgreSQL has "
     "the reason. Usually the role needs INSERT on that table."
@@ -52,6 +55,8 @@ class Exchange:
         self._runner = runner
         self._steps: Steps | None = None
         self._roots: Roots = tuple
+        self._is_responding = False  # to a keyed request
+        self._has_timed_out = False
         if route.in_steps and route.rules.exclude:
             raise self._doom("A handler in steps needs a key, and its route has the rule exclude.")
 
@@ -92,8 +97,18 @@ class Exchange:
     def innermost_attempt(self) -> Attempt:
         return (self._steps and self._steps.running_attempt()) or self.attempt
 
+    def time_out(self) -> None:
+        """Somebody else has responded with an error. A running handler commits nothing more."""
+        if not self._is_responding:
+            return
+        self._has_timed_out = True
+        if self.attempt.transaction is not None:
+            self.attempt.transaction.abandon()
+
     def takes_care_of(self, error: Exception) -> bool:
         """Whether an exception of the handler is no bug, and leads to a response of ours."""
+        if self._has_timed_out and isinstance(error, Doomed):
+            return True
         if self._steps is not None:
             return self._steps.refusal is not None
         transaction = self.attempt.transaction
@@ -105,23 +120,14 @@ class Exchange:
         The handler can run more than once, unless it changes one of the objects from roots().
         """
         self.request, self._roots = request, roots
-        copies = self._database.copies
-        if not copies.try_turn(request.identity) and not await self._wait_for_turn(request):
-            detail = "A request with this key is still running. Retry later."
-            return self._refusal(problem(409, "request_in_progress", detail, self._correlation_id))
+        self._is_responding = True
         try:
-            await self._runner.admit()
-            response, has_committed = await self._respond_in_turn(request, handler)
-        except Unavailable as error:
-            return unavailable(self.log, error)
-        except Doomed as error:
-            self.log.error(str(error))
+            return await self._take_turn_and_respond(request, handler)
+        except asyncio.CancelledError:  # the thread of a handler in steps goes on
+            self.time_out()
             raise
         finally:
-            copies.end_turn(request.identity)
-        if has_committed:
-            await self.run_hooks()
-        return response
+            self._is_responding = False
 
     async def respond_in_transaction(self, handler: Handler) -> Response:
         """For a request without a key. The handler runs exactly once."""
@@ -187,6 +193,25 @@ class Exchange:
         self.log.error(reason)
         return Doomed(reason)
 
+    async def _take_turn_and_respond(self, request: KeyedRequest, handler: Handler) -> Response:
+        copies = self._database.copies
+        if not copies.try_turn(request.identity) and not await self._wait_for_turn(request):
+            detail = "A request with this key is still running. Retry later."
+            return self._refusal(problem(409, "request_in_progress", detail, self._correlation_id))
+        try:
+            await self._runner.admit()
+            response, has_committed = await self._respond_in_turn(request, handler)
+        except Unavailable as error:
+            return unavailable(self.log, error)
+        except Doomed as error:
+            self.log.error(str(error))
+            raise
+        finally:
+            copies.end_turn(request.identity)
+        if has_committed:
+            await self.run_hooks()
+        return response
+
     async def _wait_for_turn(self, request: KeyedRequest) -> bool:
         await self._runner.query(self._database.release_connection)
         seconds = self._database.store.wait_timeout
@@ -205,7 +230,8 @@ class Exchange:
 
         async def operation(attempt: Attempt) -> Facts:
             self.attempt = attempt
-            response = await handler()
+            with self._unless_timed_out():
+                response = await handler()
             if response.error is not None and self.takes_care_of(response.error):
                 raise response.error  # the framework has made a response of a temporary failure
             self._warn_if_idle(response)
@@ -221,7 +247,9 @@ class Exchange:
         if self._database.has_connection_per_thread:
             self._database.release_connection()
         outside = self.attempt = Attempt(claim=opened.attempt.claim)
-        steps = self._steps = Steps(self._database, self.log, members, self._before_first_run)
+        steps = self._steps = Steps(
+            self._database, self.log, members, self._before_first_run, self._unless_timed_out
+        )
         try:
             response = await handler()
         except Exception as error:
@@ -241,6 +269,18 @@ class Exchange:
 
         await self._runner.query(self._database.discard_open_work)
         return self._response_to(await self._transaction(members).run(operation))
+
+    @contextlib.contextmanager
+    def _unless_timed_out(self) -> Iterator[None]:
+        """Encloses a handler or a step, whose result must not be committed after a timeout."""
+        if not self._has_timed_out:
+            try:
+                yield
+            except Exception:
+                if not self._has_timed_out:
+                    raise
+        if self._has_timed_out:
+            raise Unavailable(TIMED_OUT)
 
     def _before_first_run(self) -> Callable[[], bool]:
         """Returns a function that says whether the handler, or a step, may run again."""

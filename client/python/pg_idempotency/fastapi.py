@@ -8,7 +8,7 @@ import functools
 import inspect
 from typing import Any, Callable, Coroutine, Union
 
-from fastapi import Request, Response, params
+from fastapi import FastAPI, Request, Response, params
 from fastapi.exceptions import RequestValidationError
 from fastapi.routing import APIRoute
 from sqlalchemy.ext.asyncio import AsyncEngine, AsyncSession
@@ -16,7 +16,7 @@ from sqlalchemy.orm import sessionmaker
 from starlette.concurrency import run_in_threadpool
 from starlette.exceptions import HTTPException
 
-from pg_idempotency import asgi, messages, private, sessions, threads
+from pg_idempotency import asgi, hang_ups, messages, private, sessions, threads
 from pg_idempotency.exchange import NO_USER, Exchange
 from pg_idempotency.failure import Doomed
 from pg_idempotency.fastapi_dependency import Dependency
@@ -127,6 +127,7 @@ def _options(
     header: str,
 ) -> Options:
     is_async = isinstance(engine, AsyncEngine)
+    hang_ups.watch_clients(FastAPI, checked_header(header))
     return Options(
         database=share(engine.sync_engine if is_async else engine, is_async),
         principal=Dependency(principal) if isinstance(principal, params.Depends) else principal,
@@ -135,7 +136,7 @@ def _options(
         routes=Routes(routes),
         guest=Dependency(guest) if isinstance(guest, params.Depends) else guest,
         tenant=Dependency(tenant) if isinstance(tenant, params.Depends) else tenant,
-        header=checked_header(header),
+        header=header,
     )
 
 
@@ -208,6 +209,7 @@ class Call:
         is_excluded = self._exchange.route.rules.exclude
         keyed = None if is_excluded else await self._keyed_request()
         if keyed is not None:
+            hang_ups.begin_keyed(self._request.scope, self._exchange.time_out)
             roots = functools.partial(asgi.objects_of_middleware, self._request)
             return _rendered(await self._exchange.respond(keyed, self._run_again, roots))
         await self._admit()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextvars
 import json
-from typing import Any, Callable
+from typing import Any, Callable, ContextManager
 
 from pg_idempotency.attempts import Attempt, KeyedTransaction, Outcome, Unavailable
 from pg_idempotency.attempts import run_hooks, unavailable
@@ -30,11 +30,13 @@ class Steps:
         log: RequestLog,
         request: Members,
         before_first_run: Callable[[], Callable[[], bool]],
+        unless_timed_out: Callable[[], ContextManager[None]],
     ) -> None:
         self._database = database
         self._log = log
         self._request = request
         self._before_first_run = before_first_run
+        self._unless_timed_out = unless_timed_out
         self._names: set[str] = set()
         self.has_effect = False  # a step has committed, now or for an earlier retry
         self.refusal: Response | None = None
@@ -55,7 +57,8 @@ class Steps:
         async def operation(attempt: Attempt) -> Facts:
             token = _running.set((self, attempt))
             try:
-                attempt.result = json.dumps(await runner.call_step(function)).encode()
+                with self._unless_timed_out():
+                    attempt.result = json.dumps(await runner.call_step(function)).encode()
             finally:
                 _running.reset(token)
             return Facts({}, attempt.result)

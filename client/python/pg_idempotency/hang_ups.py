@@ -1,0 +1,129 @@
+"""Tells a client that hangs up from a timeout, on ASGI. Both can cancel the task of a handler.
+
+After a hang-up, a keyed handler runs to its end and commits, so the retry is a replay. After a
+timeout, it commits nothing more. Only the outermost layer of an application sees the server's
+messages and the status that the client gets, so we wrap the call of the framework's application.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+from typing import Any, Awaitable, Callable, MutableMapping
+
+from pg_idempotency.form_parts import media_type_of
+from pg_idempotency.forms import TYPES
+from pg_idempotency.messages import SAFE_METHODS
+
+Scope = MutableMapping[str, Any]
+Message = MutableMapping[str, Any]
+Receive = Callable[[], Awaitable[Message]]
+Send = Callable[[Message], Awaitable[None]]
+
+CLIENT = "pg_idempotency.client"  # in the scope
+DISCONNECT = "http.disconnect"
+
+_headers: set[bytes] = set()  # that can carry a key
+_tasks: set[asyncio.Task[None]] = set()  # the event loop has only weak references
+
+
+def watch_clients(application_class: Any, header: str) -> None:
+    """Makes all applications of a class watch the clients of requests that can have a key."""
+    _headers.add(header.lower().encode())
+    _replace_call(application_class)
+
+
+def begin_keyed(scope: Scope, on_timeout: Callable[[], None]) -> None:
+    """Call this before a keyed handler, from any thread. It does nothing outside of ASGI."""
+    if CLIENT in scope:
+        scope[CLIENT].on_timeout.append(on_timeout)
+
+
+class Client:
+    """The connection of one request, between the server and the application."""
+
+    def __init__(self, receive: Receive, send: Send) -> None:
+        self.on_timeout: list[Callable[[], None]] = []  # empty unless the request is keyed
+        self._receive = receive
+        self._send = send
+        self._has_left = False
+        self._has_response = asyncio.Event()
+
+    async def serve(self, application: Callable[..., Awaitable[None]], scope: Scope) -> None:
+        """Runs the application in a task of its own, which outlives a hang-up."""
+        task = asyncio.create_task(self._run(application, scope), name="pg_idempotency")
+        _tasks.add(task)
+        task.add_done_callback(_tasks.discard)
+        try:
+            await asyncio.shield(task)
+        except asyncio.CancelledError:
+            if self._is_keyed_and_running() and await self._has_hung_up():
+                raise
+            self._time_out()
+            task.cancel()
+            await task
+            raise
+
+    async def _run(self, application: Callable[..., Awaitable[None]], scope: Scope) -> None:
+        scope[CLIENT] = self
+        try:
+            await application(scope, self._receive_for_application, self._send_for_application)
+        finally:
+            scope.pop(CLIENT, None)
+            self._has_response.set()
+
+    async def _receive_for_application(self) -> Message:
+        """Holds back the news of a hang-up, because Django and some middleware then cancel."""
+        if not self._has_left:
+            message = await self._receive()
+            if message["type"] != DISCONNECT:
+                return message
+            self._has_left = True
+        if self._is_keyed_and_running():
+            await self._has_response.wait()
+        return {"type": DISCONNECT}
+
+    async def _send_for_application(self, message: Message) -> None:
+        if message["type"] == "http.response.start":
+            if message["status"] >= 400:  # with a 202, a middleware wants the handler to go on
+                self._time_out()
+            self._has_response.set()
+        await self._send(message)
+
+    def _is_keyed_and_running(self) -> bool:
+        return bool(self.on_timeout) and not self._has_response.is_set()
+
+    async def _has_hung_up(self) -> bool:
+        """Asks the server, which replies at once if the client has left. We have read the body."""
+        question = asyncio.ensure_future(self._receive_for_application())
+        with contextlib.suppress(asyncio.CancelledError):  # AnyIO cancels again and again
+            await asyncio.sleep(0)
+        question.cancel()
+        return self._has_left
+
+    def _time_out(self) -> None:
+        for function in self.on_timeout:
+            function()
+
+
+@functools.lru_cache(maxsize=None)
+def _replace_call(application_class: Any) -> None:
+    original = application_class.__call__
+
+    @functools.wraps(original)
+    async def call(application: Any, scope: Scope, receive: Receive, send: Send) -> None:
+        if CLIENT in scope or not _can_have_key(scope):
+            await original(application, scope, receive, send)
+        else:
+            await Client(receive, send).serve(functools.partial(original, application), scope)
+
+    application_class.__call__ = call
+
+
+def _can_have_key(scope: Scope) -> bool:
+    if scope["type"] != "http" or scope["method"] in SAFE_METHODS:
+        return False
+    headers = {name.lower(): value for name, value in scope.get("headers", ())}
+    is_form = media_type_of(headers.get(b"content-type", b"").decode("latin-1")) in TYPES
+    return is_form or not _headers.isdisjoint(headers)
