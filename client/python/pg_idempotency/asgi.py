@@ -7,25 +7,52 @@ import collections
 import contextlib
 from typing import Any, AsyncIterator
 
+from starlette.concurrency import run_in_threadpool
 from starlette.datastructures import UploadFile
 from starlette.requests import Request
 from starlette.responses import Response
 from starlette.types import Message, Receive, Scope, Send
 
-from pg_idempotency import fingerprint, private, threads
-from pg_idempotency.form_parts import MULTIPART, media_type_of, read_form
-from pg_idempotency.forms import FIELD, IN_MEMORY, TYPES
+from pg_idempotency import bodies, fingerprint, forms, private, threads
+from pg_idempotency.bodies import Body
+from pg_idempotency.form_parts import MULTIPART, check_fields, check_length, limit_of, media_type_of
+from pg_idempotency.forms import FIELD, TYPES
 from pg_idempotency.messages import WholeBody
 
 
-def again(request: Request, body: bytes) -> Request:
-    """The same request, with its body from the beginning."""
-    messages = [{"type": "http.request", "body": body, "more_body": False}]
+class Recording:
+    """The body of a request, which each dependency and each attempt reads from its beginning."""
 
-    async def receive() -> Message:
-        return messages.pop() if messages else await request.receive()
+    def __init__(self, request: Request) -> None:
+        self.body = Body(limit=limit_of(request.headers.get("Content-Type", "")))
+        self._request = request
+        self._receive_later = request.receive  # for the messages after the body
 
-    return Request(request.scope, receive)
+    async def read(self) -> None:
+        """Call this once. Raises TooLarge."""
+        request = self._request
+        check_length(request.headers.get("Content-Type", ""), request.headers.get("Content-Length"))
+        if type(request).body is not Request.body:  # such as a subclass that decompresses it
+            self.body.add(await request.body())
+        else:
+            async for piece in request.stream():
+                self.body.add(piece)
+        private.starlette_rewind(request, self.again().receive)
+
+    def again(self) -> Request:
+        """The same request, with its body from the beginning."""
+        position, has_more = 0, True
+
+        async def receive() -> Message:
+            nonlocal position, has_more
+            if not has_more:
+                return await self._receive_later()
+            piece = self.body.read_at(position, bodies.PIECE)
+            position += len(piece)
+            has_more = position < self.body.size
+            return {"type": "http.request", "body": piece, "more_body": has_more}
+
+        return Request(self._request.scope, receive)
 
 
 def objects_of_middleware(request: Request) -> list[object]:
@@ -40,10 +67,10 @@ def path_of(request: Request) -> bytes:
 async def form_keys_of(request: Request) -> list[str]:
     """Returns the values of the hidden field."""
     content_type = request.headers.get("Content-Type", "")
-    if media_type_of(content_type) not in TYPES or FIELD.encode() not in await _start_of(request):
+    if media_type_of(content_type) not in TYPES:
         return []
-    form = read_form(content_type, await request.body())
-    return form.values_of(FIELD) if form else []
+    start, is_whole = await _start_of(request)
+    return forms.keys_in(content_type, start, is_whole)
 
 
 def has_read_field(request: Request) -> bool:
@@ -52,14 +79,16 @@ def has_read_field(request: Request) -> bool:
 
 
 @contextlib.asynccontextmanager
-async def described(request: Request) -> AsyncIterator[fingerprint.Request]:
+async def described(request: Request, recording: Recording) -> AsyncIterator[fingerprint.Request]:
     """Yields the request for the fingerprint. The files of an upload are open meanwhile."""
-    body = await request.body()
+    body = recording.body
     content_type = request.headers.get("Content-Type", "")
     form = None
     if media_type_of(content_type) == MULTIPART:
+        if body.size > bodies.PARSED_MAX:
+            await run_in_threadpool(check_fields, content_type, body)
         with contextlib.suppress(Exception):  # the endpoint gets that error, if it reads the form
-            form = await again(request, body).form()
+            form = await recording.again().form()
     try:
         yield fingerprint.Request(
             method=request.method,
@@ -68,6 +97,7 @@ async def described(request: Request) -> AsyncIterator[fingerprint.Request]:
             content_type=content_type,
             body=body,
             form=None if form is None else _parsed(form.multi_items()),
+            content_encoding=request.headers.get("Content-Encoding", ""),
         )
     finally:
         if form is not None:
@@ -96,11 +126,12 @@ async def admit(request: Request, admission: contextlib.AsyncExitStack, has_body
 
 
 async def read_stream(response: Response, scope: Scope, body: WholeBody) -> Response:
-    """Reads a streamed response to its end."""
-    headers: list[tuple[bytes, bytes]] = []
+    """Reads a streamed response to its end. It can choose its status late, as for a Range."""
+    start: Message = {"status": response.status_code, "headers": []}
 
     async def keep(message: Message) -> None:
-        headers.extend(message.get("headers", []))
+        if message["type"] == "http.response.start":
+            start.update(message)
         body.add([message.get("body", b"")])
 
     async def receive_nothing() -> Message:
@@ -108,8 +139,8 @@ async def read_stream(response: Response, scope: Scope, body: WholeBody) -> Resp
 
     background, response.background = response.background, None
     await response({**scope, "extensions": {}}, receive_nothing, keep)
-    whole = Response(bytes(body), response.status_code, background=background)
-    whole.raw_headers = headers
+    whole = Response(bytes(body), start["status"], background=background)
+    whole.raw_headers = list(start["headers"])
     return whole
 
 
@@ -140,14 +171,14 @@ async def send_stream(response: Response, request: Request) -> StreamEnd:
     return end
 
 
-async def _start_of(request: Request) -> bytes:
-    """Returns the beginning of the body. The endpoint can still read all of it, in its own way."""
+async def _start_of(request: Request) -> tuple[bytes, bool]:
+    """Returns the beginning of the body, and whether that is all. The endpoint can still read it."""
     body = private.starlette_read_body(request)
     if body is not None:
-        return body
+        return body, True
     receive, start = request.receive, bytearray()
     messages: collections.deque[Message] = collections.deque()
-    while len(start) < IN_MEMORY and (not messages or messages[-1].get("more_body")):
+    while len(start) < forms.START and (not messages or messages[-1].get("more_body")):
         messages.append(await receive())
         start += messages[-1].get("body", b"")
 
@@ -155,7 +186,7 @@ async def _start_of(request: Request) -> bytes:
         return messages.popleft() if messages else await receive()
 
     private.starlette_set_receive(request, receive_again)
-    return bytes(start)
+    return bytes(start), not messages[-1].get("more_body")
 
 
 def _parsed(items: list[tuple[str, Any]]) -> fingerprint.ParsedForm:

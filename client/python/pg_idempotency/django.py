@@ -15,6 +15,7 @@ from django.db import DEFAULT_DB_ALIAS, connections, router, transaction
 from django.urls import Resolver404, resolve
 
 from pg_idempotency import Handler, django_request, hang_ups, private, wsgi
+from pg_idempotency.bodies import TooLarge
 from pg_idempotency.django_transaction import DjangoDatabase
 from pg_idempotency.django_users import user_id_of
 from pg_idempotency.django_users import user_of as user_of  # noqa: F401 (subclasses can call it)
@@ -22,7 +23,7 @@ from pg_idempotency.django_view import Refused, View, rendered
 from pg_idempotency.exchange import NO_USER, Exchange
 from pg_idempotency.forms import idempotency_field
 from pg_idempotency.log import warn_once
-from pg_idempotency.messages import SAFE_METHODS, KeyedRequest, Response, Route, problem
+from pg_idempotency.messages import SAFE_METHODS, KeyedRequest, Response, Route
 from pg_idempotency.routes import HEADER, RouteOptions, Routes, checked_header
 from pg_idempotency.runner import Runner, run_blocking
 
@@ -107,7 +108,13 @@ class IdempotencyMiddleware:
         request.idempotency = exchange.context()
         if rules.exclude:
             return rendered(run_blocking(exchange.respond_without_transaction(view.run_once)))
-        view.form_keys = django_request.form_keys_of(request)
+        has_header = self.header in request.headers
+        try:
+            view.form_keys = django_request.form_keys_of(request, has_header)
+        except (TooLarge, RequestDataTooBig) as error:
+            if isinstance(error, RequestDataTooBig) and not has_header:
+                raise  # it may have no key, and Django responds as always
+            return rendered(exchange.too_large(error))
         view.claim_later = functools.partial(self._claim_later, request)
         is_decorated = hasattr(match.func, "idempotency_claims_later")
         principal = None if is_decorated else self.principal
@@ -170,19 +177,17 @@ class IdempotencyMiddleware:
         if user is None:
             return None
         try:
-            described = django_request.described(request)
-        except RequestDataTooBig as error:
-            refusal = problem(413, "content_too_large", str(error), exchange.log.correlation_id)
-            raise Refused(rendered(refusal)) from error
-        return KeyedRequest.of(
-            described,
-            exchange.route.rules,
-            user=user,
-            tenant=exchange.tenant_of(self.tenant(request)),
-            header=header,
-            form_keys=view.form_keys,
-            location=self.location(request),
-        )
+            return KeyedRequest.of(
+                django_request.described(request),
+                exchange.route.rules,
+                user=user,
+                tenant=exchange.tenant_of(self.tenant(request)),
+                header=header,
+                form_keys=view.form_keys,
+                location=self.location(request),
+            )
+        except (TooLarge, RequestDataTooBig) as error:
+            raise Refused(rendered(exchange.too_large(error))) from error
 
     def _warn_of_ignored_key(self, request: Any, view: View) -> None:
         if view.reason_to_ignore and (self.header in request.headers or any(view.form_keys)):

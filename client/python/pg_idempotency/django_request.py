@@ -4,25 +4,38 @@ from __future__ import annotations
 
 import contextlib
 import io
-from typing import Any
+import sys
+from typing import Any, Callable
 
+from django.conf import settings
 from django.core.exceptions import RequestDataTooBig
 from django.http import QueryDict, UnreadablePostError
 from django.http.multipartparser import MultiPartParserError
 from django.http.request import RawPostDataException
 
-from pg_idempotency import private, wsgi
+from pg_idempotency import bodies, form_parts, private, wsgi
+from pg_idempotency.bodies import Body
 from pg_idempotency.fingerprint import ParsedForm, Request
 from pg_idempotency.form_parts import MULTIPART, URLENCODED
 from pg_idempotency.forms import FIELD, TYPES
 
+IN_MEMORY = 5 * 2**19  # bytes, the default of DATA_UPLOAD_MAX_MEMORY_SIZE
+# Attributes of a request, for the bodies that we have read from it.
+BODY = "idempotency_body"
+WSGI_INPUT = "idempotency_wsgi_input"
 
-def form_keys_of(request: Any) -> list[str]:
-    """Returns the values of the hidden field."""
-    if request.content_type in TYPES:
-        with contextlib.suppress(UnreadablePostError):  # the client has gone
-            if _may_have_field(request):
-                return list(_fields_of(request).getlist(FIELD))
+
+def form_keys_of(request: Any, has_header: bool) -> list[str]:
+    """Returns the values of the hidden field. Raises TooLarge only for a request with a key."""
+    if request.content_type not in TYPES:
+        return []
+    if has_header:
+        _check_length(request)
+    with contextlib.suppress(UnreadablePostError):  # the client has gone
+        if _is_long_but_allowed(request):
+            return _keys_of_long_form(request, _limit_of(request) if has_header else sys.maxsize)
+        if _may_have_field(request):
+            return list(_fields_of(request).getlist(FIELD))
     return []
 
 
@@ -33,23 +46,36 @@ def has_unread_field(request: Any) -> bool:
 
 
 def described(request: Any) -> Request:
-    """Returns the request for the fingerprint. A large upload is not in memory."""
-    is_upload = request.content_type == MULTIPART
-    try:
-        body = request.body
-    except (RequestDataTooBig, RawPostDataException):
-        if not is_upload:
-            raise
-        body = None
+    """Returns the request for the fingerprint. Raises TooLarge or RequestDataTooBig."""
+    request = private.django_plain_request(request)
+    _check_length(request)
+    body = _body_of(request)
+    if body is not None:
+        bodies.check_size(body.size, _limit_of(request))
+        form_parts.check_fields(_content_type_of(request), body)
+    form = _upload_of(request, body) if request.content_type == MULTIPART else None
+    if body is not None and body.size == 0 and _is_chunked_on_wsgi(request):
+        body = _keep(request, WSGI_INPUT, request.META["wsgi.input"].read, _limit_of(request))
+    rewind(request)
     return Request(
         method=request.method,
         path=path_of(request),
         query=request.META.get("QUERY_STRING", "").encode(),
-        content_type=request.META.get("CONTENT_TYPE", ""),
+        content_type=_content_type_of(request),
         body=body,
-        form=_upload_of(request, body) if is_upload else None,
+        form=form,
         older_path=_wsgi_path_of(request),
+        content_encoding=request.headers.get("Content-Encoding", ""),
     )
+
+
+def rewind(request: Any) -> None:
+    """Lets the next reader read the body from its beginning."""
+    request = private.django_plain_request(request)
+    if hasattr(request, BODY):
+        private.django_set_stream(request, getattr(request, BODY).open())
+    if hasattr(request, WSGI_INPUT):
+        request.META["wsgi.input"] = getattr(request, WSGI_INPUT).open()
 
 
 def path_of(request: Any) -> str:
@@ -60,6 +86,84 @@ def path_of(request: Any) -> str:
 
 def _wsgi_path_of(request: Any) -> str:
     return wsgi.path_of(request.META, request.get_full_path())
+
+
+def _content_type_of(request: Any) -> str:
+    """With its parameters."""
+    return str(request.META.get("CONTENT_TYPE", ""))
+
+
+def _length_of(request: Any) -> int | None:
+    try:
+        return int(request.META["CONTENT_LENGTH"])
+    except (KeyError, ValueError):
+        return None
+
+
+def _limit_of(request: Any) -> int:
+    return form_parts.limit_of(_content_type_of(request))
+
+
+def _check_length(request: Any) -> None:
+    bodies.check_size(_length_of(request) or 0, _limit_of(request))
+
+
+def _exceeds_limit_of_django(size: int) -> bool:
+    limit = settings.DATA_UPLOAD_MAX_MEMORY_SIZE
+    return limit is not None and size > limit
+
+
+def _is_long_but_allowed(request: Any) -> bool:
+    """Whether request.body could read more into memory than we want to hold."""
+    if private.django_has_read_body(request):
+        return False
+    length = _length_of(request)
+    return length is None or (length > IN_MEMORY and not _exceeds_limit_of_django(length))
+
+
+def _is_chunked_on_wsgi(request: Any) -> bool:
+    """Django takes such a body for empty, but a view can read it from the server."""
+    return _length_of(request) is None and bool(request.META.get("wsgi.input_terminated"))
+
+
+def _keep(request: Any, attribute: str, read: Callable[[int], bytes], limit: int) -> Body:
+    """Reads a stream to its end, unless we have done that before."""
+    if not hasattr(request, attribute):
+        body = Body(limit=limit)
+        body.close_with(request)
+        body.add_all(bodies.pieces_from(read))
+        setattr(request, attribute, body)
+        rewind(request)
+    kept: Body = getattr(request, attribute)
+    return kept
+
+
+def _body_of(request: Any) -> Body | None:
+    """Returns None for an upload whose bytes are gone, or that only Django's parser reads."""
+    is_upload = request.content_type == MULTIPART
+    is_unread = not private.django_has_read_body(request)
+    is_encoded = "Content-Encoding" in request.headers  # Django's parser finds no parts in it
+    if _is_long_but_allowed(request) or (is_upload and is_encoded and is_unread):
+        body = _keep(request, BODY, request.read, _limit_of(request))
+        if _exceeds_limit_of_django(body.size) and not is_upload:
+            raise RequestDataTooBig("Request body exceeded settings.DATA_UPLOAD_MAX_MEMORY_SIZE.")
+        return body
+    try:
+        body = Body(request.body)
+    except (RequestDataTooBig, RawPostDataException):
+        if not is_upload:
+            raise
+        return None
+    setattr(request, BODY, body)
+    return body
+
+
+def _keys_of_long_form(request: Any, limit: int) -> list[str]:
+    body = _keep(request, BODY, request.read, limit)
+    if not form_parts.contains(body, FIELD.encode()):
+        return []
+    form = form_parts.read_form(_content_type_of(request), body)
+    return form.values_of(FIELD) if form else []
 
 
 def _may_have_field(request: Any) -> bool:
@@ -84,11 +188,12 @@ def _fields_of(request: Any) -> Any:
         return QueryDict()
 
 
-def _upload_of(request: Any, body: bytes | None) -> ParsedForm:
+def _upload_of(request: Any, body: Body | None) -> ParsedForm:
     if request.method != "POST":
-        source = request if body is None else io.BytesIO(body)
+        source = request if body is None else body.open()
         private.django_set_form(request, *request.parse_file_upload(request.META, source))
     texts = [(field, value) for field, values in request.POST.lists() for value in values]
+    form_parts.check_size_of_fields(sum(len(value) for _, value in texts))
     files = [
         (field, file.name, file.content_type, file)
         for field, all_files in request.FILES.lists()

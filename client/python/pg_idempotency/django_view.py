@@ -122,6 +122,7 @@ class Snapshot:
 
     def restore(self) -> None:
         vars(self._request).update(self._attributes)  # the view may have replaced request.POST
+        django_request.rewind(self._request)
         for _, files in self._request.FILES.lists():
             for file in files:
                 file.seek(0)

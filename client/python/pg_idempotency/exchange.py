@@ -164,6 +164,10 @@ class Exchange:
     async def run_hooks(self) -> None:
         await run_hooks(self.attempt.hooks, self._runner, self.log)
 
+    def too_large(self, error: Exception) -> Response:
+        self.log.report("refused", 413)
+        return problem(413, "content_too_large", str(error), self._correlation_id)
+
     def outcome_unknown(self, failure: DatabaseFailure) -> Response:
         detail = (
             "The connection to the database was lost. "

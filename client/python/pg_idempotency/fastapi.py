@@ -17,6 +17,7 @@ from starlette.concurrency import run_in_threadpool
 from starlette.exceptions import HTTPException
 
 from pg_idempotency import asgi, hang_ups, messages, private, sessions, threads
+from pg_idempotency.bodies import TooLarge
 from pg_idempotency.exchange import NO_USER, Exchange
 from pg_idempotency.failure import Doomed
 from pg_idempotency.fastapi_dependency import Dependency
@@ -185,6 +186,8 @@ class Call:
         self._has_body = route.body_field is not None
         self._admission = contextlib.AsyncExitStack()
         self._form_keys: list[str] = []
+        self._recording: asgi.Recording | None = None  # once we need the body
+        self._end = contextlib.AsyncExitStack()  # if FastAPI has none that ends after the response
         is_safe = request.method in SAFE_METHODS
         rules = (
             Rules() if is_safe else options.routes.rules_for(request.method, asgi.path_of(request))
@@ -201,13 +204,17 @@ class Call:
             return await self._respond()
         finally:
             await self._admission.aclose()
+            await self._end.aclose()
 
     async def _respond(self) -> Response:
         if self._request.method in SAFE_METHODS:
             await self._admit()
             return await self._endpoint(self._request)
         is_excluded = self._exchange.route.rules.exclude
-        keyed = None if is_excluded else await self._keyed_request()
+        try:
+            keyed = None if is_excluded else await self._keyed_request()
+        except TooLarge as error:
+            return _rendered(self._exchange.too_large(error))
         if keyed is not None:
             hang_ups.begin_keyed(self._request.scope, self._exchange.time_out)
             roots = functools.partial(asgi.objects_of_middleware, self._request)
@@ -220,7 +227,16 @@ class Call:
 
     async def _admit(self) -> None:
         if self._needs_threads:
-            await asgi.admit(self._request, self._admission, self._has_body)
+            is_body_to_come = self._has_body and self._recording is None
+            await asgi.admit(self._request, self._admission, is_body_to_come)
+
+    async def _recorded(self) -> asgi.Recording:
+        """Reads the body once. It stays until the end of background tasks, which can read it."""
+        if self._recording is None:
+            self._recording = asgi.Recording(self._request)
+            (private.fastapi_stack(self._request) or self._end).callback(self._recording.body.close)
+            await self._recording.read()
+        return self._recording
 
     async def _keyed_request(self) -> KeyedRequest | None:
         request, exchange = self._request, self._exchange
@@ -235,8 +251,9 @@ class Call:
             if header or any(self._form_keys):
                 exchange.log.warn(NO_USER)
             return None
+        recording = await self._recorded()
         tenant = exchange.tenant_of(await self._ask(self._options.tenant))
-        async with asgi.described(request) as described:
+        async with asgi.described(request, recording) as described:
             build = functools.partial(
                 KeyedRequest.of,
                 described,
@@ -247,7 +264,7 @@ class Call:
                 form_keys=self._form_keys,
                 location=self._options.location(request),
             )
-            is_large = len(described.body or b"") > LARGE_BODY
+            is_large = recording.body.size > LARGE_BODY or bool(described.content_encoding)
             return await run_in_threadpool(build) if is_large else build()
 
     async def _principal(self) -> object:
@@ -255,7 +272,7 @@ class Call:
         principal = self._options.principal
         if not isinstance(principal, Dependency):
             return await self._ask(principal)
-        await self._request.body()  # a body that is too large is no refusal
+        await self._recorded()  # a body that is too large is no refusal
         try:
             return await self._ask(principal)
         except Exception as error:
@@ -267,12 +284,12 @@ class Call:
         if not isinstance(source, Dependency):
             result = source(self._request)
             return await result if inspect.isawaitable(result) else result
-        await self._request.body()  # a slow client must keep nobody out
+        recording = await self._recorded()  # a slow client must keep nobody out
         try:
             if self._options.database.is_async:
-                return await source.solve(self._request, self._path)
+                return await source.solve(recording.again(), self._path)
             async with threads.admitted():
-                return await source.solve(self._request, self._path)
+                return await source.solve(recording.again(), self._path)
         except Doomed as error:
             self._exchange.log.error(str(error))
             raise
@@ -294,7 +311,7 @@ class Call:
         return response
 
     async def _run_again(self) -> HandlerResponse:
-        return await self._run(asgi.again(self._request, await self._request.body()))
+        return await self._run((await self._recorded()).again())
 
     async def _run(self, request: Request) -> HandlerResponse:
         """Runs the endpoint, and the application's handler for its exception."""

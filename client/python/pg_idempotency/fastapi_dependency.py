@@ -9,7 +9,7 @@ from typing import Any
 from fastapi import Request, Response
 from fastapi.routing import APIRoute
 
-from pg_idempotency import asgi, private
+from pg_idempotency import private
 from pg_idempotency.failure import Doomed
 from pg_idempotency.fastapi_routing import Endpoint
 
@@ -24,12 +24,11 @@ class Dependency:
         self._handlers: dict[tuple[Any, str], Endpoint] = {}  # by application and path
 
     async def solve(self, request: Request, path: str) -> object:
-        """Returns the id. Dependencies that yield have ended by then."""
+        """Returns the id. It can use up the body. Dependencies that yield have ended by then."""
         key = request.app, path
         if key not in self._handlers:
             self._handlers[key] = self._handler_for(*key)
-        again = asgi.again(request, await request.body())
-        copy = Request(dict(request.scope), again.receive)
+        copy = Request(dict(request.scope), request.receive)
         async with contextlib.AsyncExitStack() as stack:
             private.fastapi_set_stack(copy, stack)
             await self._handlers[key](copy)

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import collections
+import contextlib
 import dataclasses
 import hashlib
 import re
-from typing import BinaryIO, Sequence
+from typing import BinaryIO, Iterable, Sequence
 
-from pg_idempotency import forms
+from pg_idempotency import bodies, forms
+from pg_idempotency.bodies import Body
 from pg_idempotency.canonical_json import canonical
-from pg_idempotency.form_parts import Field, File, Form, boundary_of, read_form
+from pg_idempotency.form_parts import Field, File, Form, boundary_of, read_form, without_boundary
 
 IGNORED_IN_FORMS = (
     "/idempotency_key",
@@ -20,6 +22,7 @@ IGNORED_IN_FORMS = (
     "/csrfmiddlewaretoken",
 )
 ESCAPES_OF_BROWSERS = {b"%22": b'"', b"%0D": b"\r", b"%0A": b"\n"}
+MAY_BEGIN_JSON = re.compile(rb'[ \t\n\r]*([\[{"tfn0-9]|-[0-9]|-?\Z)')
 ENDS_WITH_INDEX = re.compile(rb"\[[0-9]+\]\Z")
 
 
@@ -50,32 +53,60 @@ class Request:
     path: str  # as the client sent it
     query: bytes = b""
     content_type: str = ""
-    body: bytes | None = b""  # None if only the parsed form is left
+    body: Body | None = Body(b"")  # None if only the parsed form is left
     form: ParsedForm | None = None  # for each upload, and in place of a body
     older_path: str | None = None  # if older versions saw another one
+    content_encoding: str = ""
+
+
+def fingerprints_of(request: Request, ignored_fields: Sequence[str]) -> tuple[str, list[str]]:
+    """Returns today's fingerprint, and the others that a stored key of this request can have."""
+    older = _before_version_1_3(request)
+    if ignored_fields:
+        older.append(fingerprint(request))  # for keys from before that rule
+    as_sent = fingerprint(request, ignored_fields)
+    body = None if request.body is None else bodies.decoded(request.body, request.content_encoding)
+    if body is None:
+        return as_sent, older
+    with contextlib.closing(body):
+        decoded = dataclasses.replace(request, body=body)
+        if ignored_fields:
+            older.append(fingerprint(decoded))
+        return fingerprint(decoded, ignored_fields), [*older, as_sent]
 
 
 def fingerprint(request: Request, ignored_fields: Sequence[str] = ()) -> str:
-    """Returns 64 hexadecimal digits. Raises ValueError if an ignored field is no JSON Pointer."""
+    """Returns 64 hexadecimal digits for the body as it is, whatever its Content-Encoding.
+
+    Raises ValueError if an ignored field is no JSON Pointer, and TooLarge for such a form.
+    """
     return _digest(request, request.path, covered_body(request, ignored_fields))
 
 
-def covered_body(request: Request, ignored_fields: Sequence[str] = ()) -> bytes:
+def covered_body(request: Request, ignored_fields: Sequence[str] = ()) -> Iterable[bytes]:
+    """Returns it in pieces."""
     ignored = [steps_of(pointer) for pointer in ignored_fields]
     if request.body is None:
-        return _lines_of(request.form.parts(), ignored) if request.form else b""
-    document = canonical(request.body, ignored)
+        return [_lines_of(request.form.parts(), ignored)] if request.form else []
+    document = _canonical(request.body, ignored)
     if document is not None:
-        return document
+        return [document]
     form = read_form(request.content_type, request.body)
     if form is not None:
-        return _lines_of(form, ignored)
+        return [_lines_of(form, ignored)]
     boundary = boundary_of(request.content_type)
-    return request.body.replace(b"--" + boundary, b"--") if boundary else request.body
+    return without_boundary(request.body, boundary) if boundary else request.body.pieces()
 
 
-def older_fingerprints(request: Request) -> list[str]:
-    """Those that versions 1.2 and 1.0 made, if they can differ from today's.
+def _canonical(body: Body, ignored: Sequence[Sequence[str]] = ()) -> bytes | None:
+    """Reads a body into memory only if it can be JSON, and is not too long."""
+    if body.size > bodies.PARSED_MAX or not MAY_BEGIN_JSON.match(body.read_at(0, bodies.PIECE)):
+        return None
+    return canonical(bytes(body), ignored)
+
+
+def _before_version_1_3(request: Request) -> list[str]:
+    """The fingerprints that versions 1.2 and 1.0 made, if they can differ from today's.
 
     Both took the bytes of a form. Version 1.2 took a JSON array of the parts for an upload.
     """
@@ -83,15 +114,20 @@ def older_fingerprints(request: Request) -> list[str]:
     has_parts = "form" in request.content_type.lower() or boundary_of(request.content_type)
     if not has_parts and path == request.path:
         return []
-    bodies = [forms.parts_of(request.form.texts, request.form.files)] if request.form else []
+    covered: list[Iterable[bytes]] = []
+    if request.form:
+        parts = forms.parts_of(request.form.texts, request.form.files)
+        covered.append([canonical(parts) or parts])
     if request.body is not None:
-        bodies.append(request.body)
-    return [_digest(request, path, canonical(body) or body) for body in bodies]
+        document = _canonical(request.body)
+        covered.append(request.body.pieces() if document is None else [document])
+    return [_digest(request, path, pieces) for pieces in covered]
 
 
-def _digest(request: Request, path: str, covered: bytes) -> str:
+def _digest(request: Request, path: str, covered: Iterable[bytes]) -> str:
     digest = hashlib.sha256(_bytes_of(f"{request.method.upper()}\n{path}\n"))
-    digest.update(covered)
+    for piece in covered:
+        digest.update(piece)
     if request.query:
         digest = hashlib.sha256(digest.digest() + request.query)
     return digest.hexdigest()

@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import hashlib
-import io
 import json
 import time
 import uuid
 from collections.abc import Iterable
-from typing import Any, BinaryIO
+from typing import BinaryIO
+
+from pg_idempotency.bodies import PARSED_MAX, Body
+from pg_idempotency.form_parts import MULTIPART, URLENCODED, read_form, read_start_of_form
 
 FIELD = "idempotency_key"
-TYPES = ("application/x-www-form-urlencoded", "multipart/form-data")
-IN_MEMORY = 2**20  # bytes of a form
+TYPES = (URLENCODED, MULTIPART)
+START = 2**20  # bytes of a form, in which we look for the field
 LATE_FIELD = (
     f"got a large form whose {FIELD} has no effect, because it comes after a file. "
     "Write the hidden field before the files."
@@ -37,22 +39,6 @@ pages: dict[str, object] = {
 }
 
 
-class Rewound(io.RawIOBase):
-    """A body whose first bytes were read, as it was before that."""
-
-    def __init__(self, start: bytes, rest: BinaryIO) -> None:
-        self.start, self.rest = start, rest
-
-    def readable(self) -> bool:
-        return True
-
-    def readinto(self, buffer: Any) -> int:
-        piece = self.start[: len(buffer)] or self.rest.read(len(buffer))
-        self.start = self.start[len(buffer) :]
-        buffer[: len(piece)] = piece
-        return len(piece)
-
-
 class Markup(str):
     """Templates do not escape it."""
 
@@ -65,6 +51,16 @@ def idempotency_field() -> Markup:
     key = uuid.UUID(bytes=(time.time_ns() // 10**6).to_bytes(6, "big") + uuid.uuid4().bytes[6:])
     value = f"{str(key)[:14]}7{str(key)[15:]}"
     return Markup(f'<input type="hidden" name="{FIELD}" value="{value}">')
+
+
+def keys_in(content_type: str, start: bytes, is_whole: bool) -> list[str]:
+    """Returns the values of the hidden field in the first bytes of a form."""
+    if FIELD.encode() not in start:
+        return []
+    if not is_whole or len(start) > PARSED_MAX:
+        return read_start_of_form(content_type, start[:PARSED_MAX]).values_of(FIELD)
+    form = read_form(content_type, Body(start))
+    return form.values_of(FIELD) if form else []
 
 
 def parts_of(

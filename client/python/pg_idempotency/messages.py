@@ -8,7 +8,7 @@ import json
 import time
 from typing import Any, Callable, Iterable, Mapping, Sequence
 
-from pg_idempotency.fingerprint import Request, fingerprint, older_fingerprints
+from pg_idempotency.fingerprint import Request, fingerprints_of
 from pg_idempotency.routes import Rules
 
 SAFE_METHODS = ("GET", "HEAD", "OPTIONS", "TRACE")
@@ -65,10 +65,7 @@ class KeyedRequest:
         form_keys: Sequence[str],
         location: str | None,
     ) -> KeyedRequest:
-        older = older_fingerprints(request)
-        if rules.ignored_fields:
-            older.append(fingerprint(request))  # for keys from before that rule
-        current = fingerprint(request, rules.ignored_fields)
+        current, older = fingerprints_of(request, rules.ignored_fields)
         return cls(user, tenant, header, form_keys, location, current, older)
 
     @property
@@ -174,12 +171,12 @@ class WholeBody:
 
     def add(self, parts: Iterable[bytes]) -> None:
         for part in parts:
-            self._content += part
-            if len(self._content) > STREAM_SIZE or time.monotonic() > self._deadline:
+            if len(self._content) + len(part) > STREAM_SIZE or time.monotonic() > self._deadline:
                 raise TypeError(
                     f"{self._action}: the response is a stream that does not end, so a retry could "
                     "not get it. Send it in a GET, or give this route the rule exclude."
                 )
+            self._content += part
 
     def __bytes__(self) -> bytes:
         return bytes(self._content)

@@ -116,6 +116,22 @@ def django_set_form(request: Any, fields: Any, files: Any) -> None:
     request._post, request._files = fields, files
 
 
+def django_plain_request(request: Any) -> Any:
+    """Django REST framework wraps it."""
+    return getattr(request, "_request", request)
+
+
+def django_has_read_body(request: Any) -> bool:
+    return bool(request._read_started)
+
+
+def django_set_stream(request: Any, stream: Any) -> None:
+    """The view can read it as a body that nobody has touched."""
+    request._stream = stream
+    if not hasattr(request, "_body"):  # else Django REST framework has to use that
+        request._read_started = False
+
+
 def django_move_closers(source: Any, target: Any) -> None:
     """response.close() would close the connection too, so the new response closes the files."""
     target._resource_closers = source._resource_closers
@@ -155,6 +171,11 @@ def flask_attributes(request: Any) -> dict[str, Any]:
     """The attributes of the request behind the proxy. They include all that was parsed."""
     attributes: dict[str, Any] = vars(request._get_current_object())
     return attributes
+
+
+def flask_read_body(request: Any) -> bytes | None:
+    """The body if somebody has read and kept it, or else None."""
+    return flask_attributes(request).get("_cached_data")
 
 
 def flask_without_json(attributes: Mapping[str, Any]) -> dict[str, Any]:
@@ -207,6 +228,12 @@ def starlette_read_form(request: Any) -> Any:
 
 def starlette_set_receive(request: Any, receive: Any) -> None:
     request._receive = receive
+
+
+def starlette_rewind(request: Any, receive: Any) -> None:
+    """Makes a request read its body again, unless it has kept it."""
+    if not hasattr(request, "_body"):
+        request._receive, request._stream_consumed = receive, False
 
 
 def starlette_send(request: Any) -> Any:

@@ -181,7 +181,7 @@ def _id_in(body: bytes) -> str | None:
     """The id of a resource whose response does not go to the database."""
     try:
         document = json.loads(body)
-    except ValueError:
+    except (ValueError, RecursionError):
         return None
     resource_id = document.get("id") if isinstance(document, dict) else None
     return resource_id if isinstance(resource_id, str) and UUID.fullmatch(resource_id) else None

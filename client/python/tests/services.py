@@ -274,7 +274,7 @@ class FastAPI(Alchemy):
             if sent[0]["status"] != 500:
                 raise
         headers = [(name.decode(), value.decode()) for name, value in sent[0]["headers"]]
-        return sent[0]["status"], headers, b"".join(part["body"] for part in sent[1:])
+        return sent[0]["status"], headers, b"".join(part.get("body", b"") for part in sent[1:])
 
     def stop(self):
         self.wait_for(greenlet_spawn(self.engine.dispose))

@@ -9,6 +9,8 @@ import sys
 
 import pytest
 
+from pg_idempotency import bodies
+from pg_idempotency.bodies import Body
 from pg_idempotency.canonical_json import canonical
 from pg_idempotency.fingerprint import Request, covered_body, fingerprint
 
@@ -24,7 +26,7 @@ def vectors(name):
 
 def request_of(method, target, content_type, body):
     path, _, query = target.partition("?")
-    return Request(method, path, query.encode(), content_type, body)
+    return Request(method, path, query.encode(), content_type, Body(body))
 
 
 def of_the_tool(method, target, content_type, body, ignore=()):
@@ -36,15 +38,21 @@ def of_the_tool(method, target, content_type, body, ignore=()):
 def test_vectors_of_json():
     for vector in vectors("fingerprint.json"):
         body = bytes.fromhex(vector["body"])
-        request = Request(vector["method"], vector["path"], body=body)
+        request = Request(vector["method"], vector["path"], body=Body(body))
         assert fingerprint(request) == vector["sha256"], vector["name"]
 
 
-def test_vectors_of_queries_forms_uploads_and_ignored_fields():
+@pytest.fixture(params=[1, 7, bodies.PIECE], ids="pieces of {} bytes".format)
+def any_pieces(request, monkeypatch):
+    monkeypatch.setattr(bodies, "PIECE", request.param)
+
+
+def test_vectors_of_queries_forms_uploads_and_ignored_fields(any_pieces):
     for vector in vectors("requests.json"):
         body = bytes.fromhex(vector["body"])
         request = request_of(vector["method"], vector["target"], vector["content_type"], body)
-        assert covered_body(request, vector["ignore"]).hex() == vector["covered"], vector["name"]
+        covered = b"".join(covered_body(request, vector["ignore"]))
+        assert covered.hex() == vector["covered"], vector["name"]
         assert fingerprint(request, vector["ignore"]) == vector["sha256"], vector["name"]
 
 
@@ -61,7 +69,7 @@ def test_ignored_field_has_to_point_to_a_member(pointer):
 @pytest.mark.parametrize("depth", [997, 1000])
 def test_deep_documents_agree_with_the_cpp_code(inner, depth):
     body = ("[ " * depth + inner + " ]" * depth).encode()
-    assert fingerprint(Request("POST", "/", body=body)) == of_the_tool("POST", "/", "a/b", body)
+    assert fingerprint(Request("POST", "/", body=Body(body))) == of_the_tool("POST", "/", "a/b", body)
 
 
 def test_random_numbers_agree_with_the_cpp_code():
@@ -71,7 +79,7 @@ def test_random_numbers_agree_with_the_cpp_code():
     numbers += [generator.random() * 10 ** generator.randint(-9, 23) for _ in range(3000)]
     body = json.dumps([number for number in numbers if abs(number) < float("inf")]).encode()
     assert canonical(body) is not None
-    assert fingerprint(Request("POST", "/", body=body)) == of_the_tool("POST", "/", "a/b", body)
+    assert fingerprint(Request("POST", "/", body=Body(body))) == of_the_tool("POST", "/", "a/b", body)
 
 
 @pytest.fixture
@@ -85,9 +93,10 @@ def random_request(monkeypatch):
     return names["request"]
 
 
-def test_random_requests_agree_with_the_cpp_code(random_request):
+def test_random_requests_agree_with_the_cpp_code(random_request, monkeypatch):
     random.seed(SEED)
     for _ in range(RANDOM_REQUESTS):
+        monkeypatch.setattr(bodies, "PIECE", random.choice([1, 5, 64, 2**16]))
         drawn = random_request()
         facts = (drawn.method, drawn.target, drawn.content_type, drawn.body)
         assert fingerprint(request_of(*facts), drawn.ignore) == of_the_tool(*facts, drawn.ignore)

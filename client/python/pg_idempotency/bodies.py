@@ -1,0 +1,127 @@
+"""The body of a keyed request. A long one is kept in a temporary file, and read in pieces."""
+
+from __future__ import annotations
+
+import io
+import tempfile
+import threading
+import zlib
+from typing import Any, BinaryIO, Callable, Iterable, Iterator
+
+PIECE = 2**16
+IN_MEMORY = 2**20  # bytes, after which a body moves to its file
+PARSED_MAX = 64 * 2**20  # bytes of JSON, of the text fields of a form, and of a decoded body
+BODY_MAX = 2 * 2**30
+WINDOW_BITS = {
+    "gzip": 16 + zlib.MAX_WBITS,
+    "x-gzip": 16 + zlib.MAX_WBITS,
+    "deflate": zlib.MAX_WBITS,
+}
+
+
+class TooLarge(Exception):
+    """The request gets a 413 with this text."""
+
+
+class Body:
+    """Any number of readers can read it, each from its beginning. Close it at the end."""
+
+    def __init__(self, content: bytes | None = None, limit: int | None = None) -> None:
+        """Without a content, fill it with add(), which raises TooLarge after limit bytes."""
+        self._file: Any = (
+            tempfile.SpooledTemporaryFile(IN_MEMORY) if content is None else io.BytesIO(content)
+        )
+        self._lock = threading.Lock()
+        self._limit = BODY_MAX if limit is None else limit
+        self.size = len(content or b"")
+
+    def add(self, piece: bytes) -> None:
+        check_size(self.size + len(piece), self._limit)
+        self._file.write(piece)
+        self.size += len(piece)
+
+    def add_all(self, pieces: Iterable[bytes]) -> None:
+        for piece in pieces:
+            self.add(piece)
+
+    def read_at(self, position: int, size: int) -> bytes:
+        with self._lock:
+            self._file.seek(position)
+            return bytes(self._file.read(size))
+
+    def pieces(self) -> Iterator[bytes]:
+        return (self.read_at(position, PIECE) for position in range(0, self.size, PIECE))
+
+    def open(self) -> BinaryIO:
+        """Returns a new reader. Closing it leaves the body open."""
+        return io.BufferedReader(Reader(self.pieces()))
+
+    def close(self) -> None:
+        self._file.close()
+
+    def close_with(self, request: Any) -> None:
+        """Django and Flask close their request at its end."""
+        close_request = request.close
+
+        def close() -> None:
+            self.close()
+            close_request()
+
+        request.close = close
+
+    def __bytes__(self) -> bytes:
+        return self.read_at(0, self.size)
+
+
+class Reader(io.RawIOBase):
+    """A file whose content comes from an iterator."""
+
+    def __init__(self, pieces: Iterator[bytes]) -> None:
+        self._pieces = pieces
+        self._rest = memoryview(b"")
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        self._rest = self._rest or memoryview(next(self._pieces, b""))
+        size = min(len(buffer), len(self._rest))
+        buffer[:size], self._rest = self._rest[:size], self._rest[size:]
+        return size
+
+
+def pieces_from(read: Callable[[int], bytes]) -> Iterator[bytes]:
+    return iter(lambda: read(PIECE), b"")
+
+
+def check_size(size: int, limit: int) -> None:
+    if size > limit:
+        raise TooLarge(f"A request of this type with a key can have at most {limit} bytes.")
+
+
+def decoded(body: Body, content_encoding: str) -> Body | None:
+    """Returns None if the body counts as it was sent. Close the result."""
+    window_bits = WINDOW_BITS.get(content_encoding.strip().lower())
+    if window_bits is None:
+        return None
+    result = Body(limit=PARSED_MAX)
+    try:
+        result.add_all(_inflated(body.pieces(), window_bits))
+    except (zlib.error, TooLarge):
+        result.close()
+        return None
+    return result
+
+
+def _inflated(pieces: Iterator[bytes], window_bits: int) -> Iterator[bytes]:
+    """A body in gzip can have several members, one after the other."""
+    inflater = zlib.decompressobj(window_bits)
+    for piece in pieces:
+        while piece:
+            if inflater.eof:
+                inflater = zlib.decompressobj(window_bits)
+            yield inflater.decompress(piece, PIECE)
+            piece = inflater.unused_data if inflater.eof else inflater.unconsumed_tail
+    yield inflater.flush()
+    if not inflater.eof:
+        raise zlib.error("the body ends too early")
