@@ -201,7 +201,9 @@ class Exchange:
         copies = self._database.copies
         if not copies.try_turn(request.identity) and not await self._wait_for_turn(request):
             detail = "A request with this key is still running. Retry later."
-            return self._refusal(problem(409, "request_in_progress", detail, self._correlation_id))
+            error_url = self._database.store.error_url
+            busy = problem(409, "request_in_progress", detail, self._correlation_id, error_url)
+            return self._refusal(busy)
         try:
             await self._runner.admit()
             response, has_committed = await self._respond_in_turn(request, handler)

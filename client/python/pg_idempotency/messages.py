@@ -135,10 +135,12 @@ def phrase_of(status: int) -> str:
     return phrases.get(status, "Error")
 
 
-def problem(status: int, code: str, detail: str, correlation_id: str) -> Response:
-    """A problem document (RFC 9457)."""
+def problem(
+    status: int, code: str, detail: str, correlation_id: str, error_url: str = "about:blank"
+) -> Response:
+    """A problem document (RFC 9457). error_url is the setting of that name."""
     document = {
-        "type": "about:blank",
+        "type": error_url.replace("{code}", code),
         "title": phrase_of(status),
         "status": status,
         "detail": detail,

@@ -23,8 +23,11 @@ WHERE proname = 'idempotency_open' AND pg_catalog.has_schema_privilege(pronamesp
 ORDER BY pg_catalog.pg_function_is_visible(oid) DESC,
   CAST(CAST(pronamespace AS pg_catalog.regnamespace) AS text) = 'idempotency' DESC
 LIMIT 1"""
-WAIT_TIMEOUT = """
-SELECT extract(epoch FROM CAST({schema}.idempotency_setting('wait_timeout') AS interval))"""
+SETTINGS = """
+SELECT extract(epoch FROM coalesce(
+    nullif(CAST(current_setting('lock_timeout') AS interval), '0'),
+    CAST({schema}.idempotency_setting('wait_timeout') AS interval))),
+  {schema}.idempotency_setting('error_url')"""
 OPEN = """
 SELECT next, status, CAST(headers AS text), body, CAST(claim AS text), {has_deferrable_constraints},
   extract(epoch FROM CAST(current_setting('idle_in_transaction_session_timeout') AS interval))
@@ -87,7 +90,8 @@ class Store:
     def __init__(self, how_to_install: str) -> None:
         self._not_installed = f"{NOT_INSTALLED} {how_to_install}"
         self._schema: str | None = None
-        self.wait_timeout = 10.0  # seconds
+        self.wait_timeout = 10.0  # seconds that a concurrent retry waits in the server
+        self.error_url = "about:blank"
 
     def open(self, query: Query, request: Members, previous: str | None) -> Reply:
         try:
@@ -119,7 +123,7 @@ class Store:
             if not found:
                 raise Doomed(self._not_installed)
             ((schema,),) = found
-            ((wait_timeout,),) = query(WAIT_TIMEOUT.format(schema=schema), {})
+            ((wait_timeout, self.error_url),) = query(SETTINGS.format(schema=schema), {})
             self.wait_timeout = float(wait_timeout)
             self._schema = schema
         return str(schema)
