@@ -2,7 +2,7 @@
 import uuid
 
 import pytest
-from database import effects, sql, stored_keys
+from database import effects, new_key, sql, stored_keys
 
 ID = uuid.uuid4()
 
@@ -62,3 +62,18 @@ def test_insert_on_principals_is_enough_for_a_new_user(start, kind, monkeypatch)
         assert context.execute("SELECT current_user") == role
 
     assert service.post().status == 201
+
+
+@pytest.mark.parametrize("in_steps", [False, True], ids=["one transaction", "in steps"])
+def test_id_of_a_guest_does_not_reach_the_server(server_log, start, kind, in_steps):
+    cookie = uuid.uuid4().hex
+    service = start(kind, principal=lambda request: None, guest=lambda request: cookie)
+    if in_steps:
+        service.handle_in_steps(lambda context: context.step("a", lambda: context.write("order")))
+    else:
+        service.handle(lambda context: context.write("order"))
+    key = new_key()
+    assert [service.post(key).is_replay for _ in range(2)] == [False, True]
+    assert key in server_log() and cookie not in server_log()
+    assert cookie not in str(sql("SELECT k::text FROM idempotency_keys k"))
+    assert cookie not in str(sql("SELECT p::text FROM principals p")).replace("-", "")
