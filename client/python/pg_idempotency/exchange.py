@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import dataclasses
+import enum
 import hashlib
 import json
 import uuid
@@ -19,7 +20,7 @@ from pg_idempotency.attempts import decision_on, failed, run_hooks, run_in, unav
 from pg_idempotency.context import Idempotency
 from pg_idempotency.failure import DatabaseFailure, Doomed
 from pg_idempotency.keys import derived_key, identifies
-from pg_idempotency.log import RequestLog
+from pg_idempotency.log import RequestLog, warn_once
 from pg_idempotency.messages import Guest, HandlerResponse, KeyedRequest, Response, Route
 from pg_idempotency.messages import as_problem, problem
 from pg_idempotency.runner import Runner
@@ -40,6 +41,24 @@ UNKNOWN_PRINCIPAL = (
     "cannot add a row to the table principals, so a new user gets a 401. The log of PostgreSQL has "
     "the reason. Usually the role needs INSERT on that table."
 )
+TRANSACTION_BY_DEFAULT = (
+    "runs requests without a key in one transaction too, so an error response rolls back all their "
+    "writes, even a count of failed logins. Pass transaction_without_key=False to leave them alone, "
+    "or transaction_without_key=True to keep this without a warning."
+)
+
+
+class Unchosen(enum.Enum):
+    """The default of transaction_without_key in idempotency()."""
+
+    TRUE = enum.auto()
+
+
+def chosen(transaction_without_key: bool | Unchosen) -> bool:
+    """Warns if the user has left that option to its default."""
+    if transaction_without_key is Unchosen.TRUE:
+        warn_once("idempotency()", TRANSACTION_BY_DEFAULT)
+    return bool(transaction_without_key)
 
 
 class Exchange:

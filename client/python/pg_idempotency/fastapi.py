@@ -18,7 +18,7 @@ from starlette.exceptions import HTTPException
 
 from pg_idempotency import asgi, hang_ups, messages, private, sessions, threads
 from pg_idempotency.bodies import TooLarge
-from pg_idempotency.exchange import NO_USER, Exchange
+from pg_idempotency.exchange import NO_USER, Exchange, Unchosen, chosen
 from pg_idempotency.failure import Doomed
 from pg_idempotency.fastapi_dependency import Dependency
 from pg_idempotency.fastapi_routing import Endpoint, WrapRoutes
@@ -54,7 +54,7 @@ def idempotency(
     engine: Any,
     principal: Source,
     location: Callable[[Any], str | None] = lambda request: None,
-    transaction_without_key: bool = True,
+    transaction_without_key: bool | Unchosen = Unchosen.TRUE,
     *,
     routes: RouteOptions | None = None,
     guest: Source = lambda request: None,
@@ -68,7 +68,7 @@ def idempotency(
     principal(request) returns the id of the user that the key belongs to. With None, the key has
     no effect. It can be asynchronous. location(request) returns the header Location for a 201, such
     as '/orders/{resource_id}', or None. transaction_without_key=False leaves requests without a key
-    alone.
+    alone. True is the default, and the log warns of it unless you pass it.
 
     routes has rules by pattern, such as {'/webhooks/**': {'exclude': True}}. tenant(request)
     returns an id that separates the keys of equal users, or None. header replaces the name
@@ -121,7 +121,7 @@ def _options(
     engine: Any,
     principal: Source,
     location: Callable[[Any], str | None],
-    transaction_without_key: bool,
+    transaction_without_key: bool | Unchosen,
     routes: RouteOptions | None,
     guest: Source,
     tenant: Source,
@@ -133,7 +133,7 @@ def _options(
         database=share(engine.sync_engine if is_async else engine, is_async),
         principal=Dependency(principal) if isinstance(principal, params.Depends) else principal,
         location=location,
-        transaction_without_key=transaction_without_key,
+        transaction_without_key=chosen(transaction_without_key),
         routes=Routes(routes),
         guest=Dependency(guest) if isinstance(guest, params.Depends) else guest,
         tenant=Dependency(tenant) if isinstance(tenant, params.Depends) else tenant,

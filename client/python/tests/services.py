@@ -176,7 +176,7 @@ class Alchemy(Service):
         self, principal=lambda request: "someone", engine_options=None, path=None, **options
     ):
         super().__init__(principal, path)
-        self.install(engine_options or {}, options)
+        self.install(engine_options or {}, {"transaction_without_key": True, **options})
 
     def execute(self, statement):
         with self.engine.begin() as connection:
