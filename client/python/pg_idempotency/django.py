@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import functools
 import inspect
@@ -21,7 +22,7 @@ from pg_idempotency.django_users import user_id_of
 from pg_idempotency.django_users import user_of as user_of  # noqa: F401 (subclasses can call it)
 from pg_idempotency.django_view import Refused, View, rendered
 from pg_idempotency.exchange import NO_USER, Exchange
-from pg_idempotency.forms import idempotency_field
+from pg_idempotency.forms import OwnField, idempotency_field
 from pg_idempotency.log import warn_once
 from pg_idempotency.messages import SAFE_METHODS, KeyedRequest, Response, Route
 from pg_idempotency.routes import HEADER, RouteOptions, Routes, checked_header
@@ -150,10 +151,12 @@ class IdempotencyMiddleware:
         outer.claim_later = None  # views that this one calls are part of its transaction
         context, request.idempotency = request.idempotency, exchange.context()
         try:
-            return rendered(view.respond(keyed))
+            with contextlib.suppress(OwnField):
+                return rendered(view.respond(keyed))
         finally:
             request.idempotency = context
             outer.claim_later = lambda _, __, run: _run_second_view(exchange, run)
+        return run()
 
     def _respond(self, request: Any, view: View, principal: Principal | None) -> Response:
         exchange = view.exchange
@@ -163,7 +166,8 @@ class IdempotencyMiddleware:
             return refused.response
         if keyed is not None:
             view.claim_later = None
-            return view.respond(keyed)
+            with contextlib.suppress(OwnField):
+                return view.respond(keyed)
         with connections[self.using].execute_wrapper(view.note_statement):
             response = run_blocking(exchange.respond_without_transaction(view.run_once))
         self._warn_of_ignored_key(request, view)
@@ -185,6 +189,7 @@ class IdempotencyMiddleware:
                 header=header,
                 form_keys=view.form_keys,
                 location=self.location(request),
+                allows_own_field=request.method != "POST",
             )
         except (TooLarge, RequestDataTooBig) as error:
             raise Refused(rendered(exchange.too_large(error))) from error

@@ -137,11 +137,14 @@ class Exchange:
         """Returns the response to a keyed request.
 
         The handler can run more than once, unless it changes one of the objects from roots().
+        Raises OwnField if the caller has to respond as without a key.
         """
         self.request, self._roots = request, roots
         self._is_responding = True
         try:
-            return await self._take_turn_and_respond(request, handler)
+            with contextlib.suppress(forms.OwnField):
+                return await self._take_turn_and_respond(request, handler)
+            return await self._take_turn_and_respond(self._without_field(request), handler)
         except asyncio.CancelledError:  # the thread of a handler in steps goes on
             self.time_out()
             raise
@@ -215,6 +218,14 @@ class Exchange:
     def _doom(self, reason: str) -> Doomed:
         self.log.error(reason)
         return Doomed(reason)
+
+    def _without_field(self, request: KeyedRequest) -> KeyedRequest:
+        self.log.warn(forms.OWN_FIELD)
+        if not self.route.wants_key(request.header, form_keys=()):
+            self.request = None
+            raise forms.OwnField
+        self.request = dataclasses.replace(request, form_keys=(), may_have_own_field=False)
+        return self.request
 
     async def _take_turn_and_respond(self, request: KeyedRequest, handler: Handler) -> Response:
         copies = self._database.copies
@@ -341,6 +352,8 @@ class Exchange:
         if "Idempotent-Replay" in reply.headers:
             self.log.report("replayed", reply.status)
             return reply.response(), False
+        if reply.status == 400 and self.request is not None and self.request.may_have_own_field:
+            raise forms.OwnField  # only the server knows the format of keys
         if reply.status == 401:
             self.log.warn(UNKNOWN_PRINCIPAL)
         return self._refusal(reply.response()), False

@@ -22,7 +22,7 @@ from pg_idempotency.exchange import NO_USER, Exchange, Unchosen, chosen
 from pg_idempotency.failure import Doomed
 from pg_idempotency.fastapi_dependency import Dependency
 from pg_idempotency.fastapi_routing import Endpoint, WrapRoutes
-from pg_idempotency.forms import LATE_FIELD
+from pg_idempotency.forms import LATE_FIELD, OwnField
 from pg_idempotency.log import warn_once
 from pg_idempotency.loop_runner import LoopRunner
 from pg_idempotency.messages import SAFE_METHODS, HandlerResponse, KeyedRequest, WholeBody
@@ -218,7 +218,8 @@ class Call:
         if keyed is not None:
             hang_ups.begin_keyed(self._request.scope, self._exchange.time_out)
             roots = functools.partial(asgi.objects_of_middleware, self._request)
-            return _rendered(await self._exchange.respond(keyed, self._run_again, roots))
+            with contextlib.suppress(OwnField):
+                return _rendered(await self._exchange.respond(keyed, self._run_again, roots))
         await self._admit()
         if self._options.transaction_without_key and not is_excluded:
             run = functools.partial(self._run, self._request)
@@ -227,6 +228,7 @@ class Call:
 
     async def _admit(self) -> None:
         if self._needs_threads:
+            await self._admission.aclose()  # a request with an own field has had a turn before
             is_body_to_come = self._has_body and self._recording is None
             await asgi.admit(self._request, self._admission, is_body_to_come)
 
@@ -263,6 +265,7 @@ class Call:
                 header=header,
                 form_keys=self._form_keys,
                 location=self._options.location(request),
+                allows_own_field=True,
             )
             is_large = recording.body.size > LARGE_BODY or bool(described.content_encoding)
             return await run_in_threadpool(build) if is_large else build()

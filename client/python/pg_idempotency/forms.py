@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import hashlib
 import json
+import re
 import time
 import uuid
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import BinaryIO
 
 from pg_idempotency.bodies import PARSED_MAX, Body
@@ -19,6 +20,11 @@ LATE_FIELD = (
     f"got a large form whose {FIELD} has no effect, because it comes after a file. "
     "Write the hidden field before the files."
 )
+OWN_FIELD = (
+    f"got a form whose {FIELD} is not a valid key, so the field has no effect. If it should "
+    "protect the form, write it with idempotency_field()."
+)
+UUID_7 = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12}", re.IGNORECASE)
 PAGE = """<!DOCTYPE html>
 <html lang="en"><meta charset="utf-8"><meta name="viewport" content="width=device-width">\
 <title>{0}</title>
@@ -39,6 +45,10 @@ pages: dict[str, object] = {
 }
 
 
+class OwnField(Exception):
+    """The field is the application's own, and the request has no other key. No handler has run."""
+
+
 class Markup(str):
     """Templates do not escape it."""
 
@@ -51,6 +61,11 @@ def idempotency_field() -> Markup:
     key = uuid.UUID(bytes=(time.time_ns() // 10**6).to_bytes(6, "big") + uuid.uuid4().bytes[6:])
     value = f"{str(key)[:14]}7{str(key)[15:]}"
     return Markup(f'<input type="hidden" name="{FIELD}" value="{value}">')
+
+
+def may_be_own_field(values: Sequence[str]) -> bool:
+    """Whether the field has a value, and none is like those of idempotency_field()."""
+    return any(values) and not any(UUID_7.fullmatch(value) for value in values)
 
 
 def keys_in(content_type: str, start: bytes, is_whole: bool) -> list[str]:

@@ -8,6 +8,7 @@ import json
 import time
 from typing import Any, Callable, Iterable, Mapping, Sequence
 
+from pg_idempotency import forms
 from pg_idempotency.fingerprint import Request, fingerprints_of
 from pg_idempotency.routes import Rules
 
@@ -52,6 +53,7 @@ class KeyedRequest:
     location: str | None
     fingerprint: str
     older_fingerprints: Sequence[str]
+    may_have_own_field: bool  # then an invalid key in the field is no key, and gets no 400
 
     @classmethod
     def of(
@@ -64,9 +66,12 @@ class KeyedRequest:
         header: str | None,
         form_keys: Sequence[str],
         location: str | None,
+        allows_own_field: bool = False,
     ) -> KeyedRequest:
+        """allows_own_field is for requests in which version 1.2 did not look for the field."""
         current, older = fingerprints_of(request, rules.ignored_fields)
-        return cls(user, tenant, header, form_keys, location, current, older)
+        may_have_own_field = allows_own_field and forms.may_be_own_field(form_keys)
+        return cls(user, tenant, header, form_keys, location, current, older, may_have_own_field)
 
     @property
     def is_form(self) -> bool:

@@ -5,7 +5,7 @@ from urllib.parse import urlencode
 import pytest
 from database import effects, new_key
 from django.views.decorators.csrf import csrf_exempt
-from fastapi import UploadFile
+from fastapi import Form, UploadFile
 
 FIELD = "idempotency_key"
 LARGE = "x" * 3_000_000
@@ -88,3 +88,47 @@ def test_field_of_an_upload_that_is_left_to_the_view_gets_a_warning(service, key
     service.add_route(handler, csrf_exempt)
     assert service.post(keyed, **multipart([(FIELD, new_key()), ("file", LARGE)])).status == 201
     assert f"{FIELD} has no effect" in caplog.text
+
+
+@pytest.mark.parametrize(
+    "kind, method",
+    [("fastapi", "POST"), ("fastapi-async", "PUT"), ("django", "PUT"), ("django", "PATCH")],
+)
+class TestOwnFieldOfTheSameName:
+    """Version 1.2 left these forms alone."""
+
+    @pytest.mark.parametrize(
+        "value", ["order-17", "9f1c0e52-3b7a-4c1d-8e2f-5a6b7c8d9e0f"], ids=["text", "UUIDv4"]
+    )
+    def test_is_no_key(self, shop, encode, method, value, caplog):
+        responses = [shop.post(False, method=method, **encode([(FIELD, value)])) for _ in range(2)]
+        assert [response.status for response in responses] == [201, 201]
+        assert effects() == ["order 1", "order 2"]
+        assert caplog.text.count("is not a valid key") == 1
+
+    def test_leaves_the_request_to_the_header(self, shop, method):
+        key, form = new_key(), urlencoded([(FIELD, "order-17")])
+        responses = [shop.post(key, method=method, **form) for _ in range(2)]
+        assert [response.is_replay for response in responses] == [False, True]
+        assert shop.post("no key", method=method, **form).status == 400
+
+    def test_is_not_enough_where_a_key_is_required(self, start, kind, method):
+        service = start(kind, routes={"/**": {"key_required": True}})
+        service.handle(lambda context: None)
+        assert service.post(False, method=method, **urlencoded([(FIELD, "order-17")])).status == 400
+
+
+@pytest.mark.parametrize("kind", ["django", "flask"])
+def test_invalid_hidden_field_of_a_post_is_refused(shop):
+    assert shop.post(False, **urlencoded([(FIELD, "order-17")])).status == 400
+
+
+@pytest.mark.parametrize("kind", ["fastapi"])
+def test_endpoint_can_declare_a_field_of_the_same_name(service):
+    @service.app.post(service.path + "/a")
+    def endpoint(idempotency_key: str = Form()):
+        return idempotency_key
+
+    own, hidden = urlencoded([(FIELD, "order-17")]), urlencoded([(FIELD, new_key())])
+    assert service.post(False, **own).text == '"order-17"'
+    assert [service.post(False, **hidden).is_replay for _ in range(2)] == [False, True]
