@@ -189,6 +189,7 @@ class IdempotencyMiddleware:
                 header=header,
                 form_keys=view.form_keys,
                 location=self.location(request),
+                headers=request.headers,
                 allows_own_field=request.method != "POST",
             )
         except (TooLarge, RequestDataTooBig) as error:

@@ -265,6 +265,7 @@ class Call:
                 header=header,
                 form_keys=self._form_keys,
                 location=self._options.location(request),
+                headers=request.headers,
                 allows_own_field=True,
             )
             is_large = recording.body.size > LARGE_BODY or bool(described.content_encoding)

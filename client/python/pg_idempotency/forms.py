@@ -7,7 +7,7 @@ import json
 import re
 import time
 import uuid
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import BinaryIO
 
 from pg_idempotency.bodies import PARSED_MAX, Body
@@ -61,6 +61,17 @@ def idempotency_field() -> Markup:
     key = uuid.UUID(bytes=(time.time_ns() // 10**6).to_bytes(6, "big") + uuid.uuid4().bytes[6:])
     value = f"{str(key)[:14]}7{str(key)[15:]}"
     return Markup(f'<input type="hidden" name="{FIELD}" value="{value}">')
+
+
+def is_by_script(headers: Mapping[str, str]) -> bool:
+    """Whether a script has sent a form. The mapping has to ignore the case of names."""
+    if "Sec-Fetch-Mode" in headers:  # browsers send it only to secure origins
+        return headers["Sec-Fetch-Mode"] != "navigate"
+    if "HX-Request" in headers or "X-Turbo-Request-Id" in headers:
+        return True
+    if headers.get("X-Requested-With") == "XMLHttpRequest":
+        return True
+    return "Origin" in headers and "Accept" in headers and "text/html" not in headers["Accept"]
 
 
 def may_be_own_field(values: Sequence[str]) -> bool:

@@ -53,6 +53,7 @@ class KeyedRequest:
     location: str | None
     fingerprint: str
     older_fingerprints: Sequence[str]
+    is_by_script: bool
     may_have_own_field: bool  # then an invalid key in the field is no key, and gets no 400
 
     @classmethod
@@ -66,12 +67,22 @@ class KeyedRequest:
         header: str | None,
         form_keys: Sequence[str],
         location: str | None,
+        headers: Mapping[str, str],
         allows_own_field: bool = False,
     ) -> KeyedRequest:
         """allows_own_field is for requests in which version 1.2 did not look for the field."""
         current, older = fingerprints_of(request, rules.ignored_fields)
-        may_have_own_field = allows_own_field and forms.may_be_own_field(form_keys)
-        return cls(user, tenant, header, form_keys, location, current, older, may_have_own_field)
+        return cls(
+            user=user,
+            tenant=tenant,
+            header=header,
+            form_keys=form_keys,
+            location=location,
+            fingerprint=current,
+            older_fingerprints=older,
+            is_by_script=forms.is_by_script(headers),
+            may_have_own_field=allows_own_field and forms.may_be_own_field(form_keys),
+        )
 
     @property
     def is_form(self) -> bool:

@@ -140,6 +140,7 @@ def request_members(route: Route, request: KeyedRequest, correlation_id: str) ->
         "older_fingerprints": list(request.older_fingerprints),
         "key": _passable(request.header or ""),
         "form_keys": [_passable(key) for key in request.form_keys],
+        "by_script": request.is_form and request.is_by_script,
         "location": request.location,
         "correlation_id": correlation_id.replace("\0", "\ufffd"),
     }
