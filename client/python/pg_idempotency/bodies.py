@@ -28,15 +28,18 @@ class Body:
 
     def __init__(self, content: bytes | None = None, limit: int | None = None) -> None:
         """Without a content, fill it with add(), which raises TooLarge after limit bytes."""
-        self._file: Any = (
-            tempfile.SpooledTemporaryFile(IN_MEMORY) if content is None else io.BytesIO(content)
-        )
+        self._file: BinaryIO = io.BytesIO(content or b"")
+        self._is_on_disk = False
         self._lock = threading.Lock()
         self._limit = BODY_MAX if limit is None else limit
         self.size = len(content or b"")
 
     def add(self, piece: bytes) -> None:
         check_size(self.size + len(piece), self._limit)
+        if not self._is_on_disk and self.size + len(piece) > IN_MEMORY:
+            start = bytes(self)
+            self._file, self._is_on_disk = tempfile.TemporaryFile(), True
+            self._file.write(start)
         self._file.write(piece)
         self.size += len(piece)
 
@@ -47,7 +50,7 @@ class Body:
     def read_at(self, position: int, size: int) -> bytes:
         with self._lock:
             self._file.seek(position)
-            return bytes(self._file.read(size))
+            return self._file.read(size)
 
     def pieces(self) -> Iterator[bytes]:
         return (self.read_at(position, PIECE) for position in range(0, self.size, PIECE))
@@ -57,7 +60,9 @@ class Body:
         return io.BufferedReader(Reader(self.pieces()))
 
     def close(self) -> None:
-        self._file.close()
+        """Removes the file. A short body stays, for work that outlives its request."""
+        if self._is_on_disk:
+            self._file.close()
 
     def close_with(self, request: Any) -> None:
         """Django and Flask close their request at its end."""

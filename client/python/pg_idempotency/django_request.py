@@ -49,6 +49,7 @@ def described(request: Any) -> Request:
     """Returns the request for the fingerprint. Raises TooLarge or RequestDataTooBig."""
     request = private.django_plain_request(request)
     _check_length(request)
+    rewind(request)  # the authentication may have read it
     body = _body_of(request)
     if body is not None:
         bodies.check_size(body.size, _limit_of(request))

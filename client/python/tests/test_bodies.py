@@ -351,11 +351,19 @@ def test_background_task_can_read_the_body(service):
     @service.app.post(service.path + "/a")
     async def endpoint(request: fastapi.Request, tasks: fastapi.BackgroundTasks):
         async def read():
-            seen.append(await request.body())
+            seen.append(len(await request.body()))
 
         tasks.add_task(read)
 
-    assert (service.post().status, seen) == (200, [b"{}"])
+    assert (service.post(body=b"x" * 2 * MB).status, seen) == (200, [2 * MB])
+
+
+@pytest.mark.parametrize("kind", ["fastapi"])
+def test_short_body_outlives_its_request(service):
+    requests = []
+    service.handle(lambda context: requests.append(context.request))
+    service.post()
+    assert service.wait_for(requests[0].body()) == b"{}"
 
 
 @pytest.mark.parametrize("kind", ["fastapi"])
