@@ -145,7 +145,7 @@ def _body_of(request: Any) -> Body | None:
     is_unread = not private.django_has_read_body(request)
     is_encoded = "Content-Encoding" in request.headers  # Django's parser finds no parts in it
     if _is_long_but_allowed(request) or (is_upload and is_encoded and is_unread):
-        body = _keep(request, BODY, request.read, _limit_of(request))
+        body = _keep(request, BODY, private.django_reader(request), _limit_of(request))
         if _exceeds_limit_of_django(body.size) and not is_upload:
             raise RequestDataTooBig("Request body exceeded settings.DATA_UPLOAD_MAX_MEMORY_SIZE.")
         return body
@@ -160,7 +160,7 @@ def _body_of(request: Any) -> Body | None:
 
 
 def _keys_of_long_form(request: Any, limit: int) -> list[str]:
-    body = _keep(request, BODY, request.read, limit)
+    body = _keep(request, BODY, private.django_reader(request), limit)
     if not form_parts.contains(body, FIELD.encode()):
         return []
     form = form_parts.read_form(_content_type_of(request), body)

@@ -125,6 +125,13 @@ def django_has_read_body(request: Any) -> bool:
     return bool(request._read_started)
 
 
+def django_reader(request: Any) -> Callable[[int], bytes]:
+    """request.read. The AsyncClient of older versions refuses to read more bytes than it has."""
+    stream = request._stream
+    is_sized = hasattr(stream, "__len__")
+    return lambda size: request.read(min(size, len(stream)) if is_sized else size)
+
+
 def django_set_stream(request: Any, stream: Any) -> None:
     """The view can read it as a body that nobody has touched."""
     request._stream = stream
