@@ -6,7 +6,7 @@ import io
 import tempfile
 import threading
 import zlib
-from typing import Any, BinaryIO, Callable, Iterable, Iterator
+from typing import IO, Any, BinaryIO, Callable, Iterable, Iterator
 
 PIECE = 2**16
 IN_MEMORY = 2**20  # bytes, after which a body moves to its file
@@ -28,7 +28,7 @@ class Body:
 
     def __init__(self, content: bytes | None = None, limit: int | None = None) -> None:
         """Without a content, fill it with add(), which raises TooLarge after limit bytes."""
-        self._file: BinaryIO = io.BytesIO(content or b"")
+        self._file: IO[bytes] = io.BytesIO(content or b"")
         self._is_on_disk = False
         self._lock = threading.Lock()
         self._limit = BODY_MAX if limit is None else limit

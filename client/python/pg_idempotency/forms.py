@@ -25,6 +25,7 @@ OWN_FIELD = (
     "protect the form, write it with idempotency_field()."
 )
 UUID_7 = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12}", re.IGNORECASE)
+CONTROL_CHARACTER = re.compile(r"[\x00-\x1f]")
 PAGE = """<!DOCTYPE html>
 <html lang="en"><meta charset="utf-8"><meta name="viewport" content="width=device-width">\
 <title>{0}</title>
@@ -75,8 +76,9 @@ def is_by_script(headers: Mapping[str, str]) -> bool:
 
 
 def may_be_own_field(values: Sequence[str]) -> bool:
-    """Whether the field has a value, and none is like those of idempotency_field()."""
-    return any(values) and not any(UUID_7.fullmatch(value) for value in values)
+    """Whether the field has a value, and none is damaged or like those of idempotency_field()."""
+    is_key = (UUID_7.fullmatch(value) or CONTROL_CHARACTER.search(value) for value in values)
+    return any(values) and not any(is_key)
 
 
 def keys_in(content_type: str, start: bytes, is_whole: bool) -> list[str]:

@@ -127,9 +127,9 @@ def django_has_read_body(request: Any) -> bool:
 
 def django_reader(request: Any) -> Callable[[int], bytes]:
     """request.read. The AsyncClient of older versions refuses to read more bytes than it has."""
-    stream = request._stream
+    stream, read = request._stream, request.read
     is_sized = hasattr(stream, "__len__")
-    return lambda size: request.read(min(size, len(stream)) if is_sized else size)
+    return lambda size: bytes(read(min(size, len(stream)) if is_sized else size))
 
 
 def django_set_stream(request: Any, stream: Any) -> None:
