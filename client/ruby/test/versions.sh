@@ -6,7 +6,7 @@
 . "$(dirname "$0")/../../../tests/support/lib.sh"
 
 [ "$(id -u)" = 0 ] || { echo 'this suite makes chroots, which takes root' >&2; exit 2; }
-packages=postgresql-client,ruby-actionpack,ruby-activerecord,ruby-minitest,ruby-pg,ruby-railties
+packages=postgresql-client,puma,ruby-actionpack,ruby-activerecord,ruby-activestorage,ruby-minitest,ruby-pg,ruby-rack-timeout,ruby-railties
 
 passes_in() { # RELEASE EDITION
   local folder=$work/$1

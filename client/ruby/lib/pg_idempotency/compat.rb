@@ -3,6 +3,7 @@
 require 'active_record/connection_adapters/abstract/transaction'
 require 'active_support/core_ext/object/deep_dup'
 require 'delegate'
+require 'pg_idempotency/compat/attachments'
 require 'pg_idempotency/sql_text'
 
 class PgIdempotency
@@ -27,6 +28,9 @@ class PgIdempotency
       is_lazy = adapter.transaction_manager.lazy_transactions_enabled?
       adapter.raw_connection.tap { adapter.enable_lazy_transactions! if is_lazy }
     end
+
+    # Returns nil unless a keyed handler runs on this connection.
+    def guard_of(adapter) = (adapter.idempotency if adapter.is_a?(Adapter))
 
     def discard(adapter) = adapter.throw_away!
 
@@ -126,6 +130,11 @@ class PgIdempotency
 
       def class = __getobj__.class
 
+      # Active Record runs the callbacks of only one instance of a row. If a handler attaches a file
+      # and replaces it, one instance of the attachment has to analyze it, and another to purge it.
+      def hash = __getobj__.is_a?(Attachments::Attachment) ? __id__.hash : __getobj__.hash
+      def eql?(other) = __getobj__.is_a?(Attachments::Attachment) ? equal?(other) : super
+
       %i[committed! rolledback! after_commit after_rollback].each do |name|
         define_method(name) do |**options|
           __getobj__.public_send(name, **options)
@@ -166,6 +175,11 @@ class PgIdempotency
         connection.idempotency.commit(savepoint_name) { super }
       rescue PG::Error => e
         raise connection.send(:translate_exception_class, e, 'COMMIT', [])
+      end
+
+      def commit_records
+        super
+        Attachments.upload(records.to_a)
       end
 
       def rollback = connection.idempotency.rollback { super }
@@ -226,16 +240,12 @@ class PgIdempotency
       attr_accessor :idempotency_store
 
       def release_connection(*owner)
-        super unless owner.empty? && guard_of(active_connection?)
+        super unless owner.empty? && Compat.guard_of(active_connection?)
       end
 
       def checkin(connection)
-        super unless guard_of(connection)&.handler_thread?
+        super unless Compat.guard_of(connection)&.handler_thread?
       end
-
-      private
-
-      def guard_of(connection) = (connection.idempotency if connection.is_a?(Adapter))
     end
   end
 end

@@ -2,11 +2,14 @@
 require 'rails'
 require 'active_record/railtie'
 require 'action_controller/railtie'
+require 'active_job/railtie'
+require 'active_storage/engine'
 require 'pg_idempotency'
 require 'rack/mock'
 
 class Shop < Rails::Application
   LOG = StringIO.new
+  FILES = Dir.mktmpdir
 
   config.load_defaults Rails::VERSION::STRING.to_f
   config.root = __dir__
@@ -16,6 +19,10 @@ class Shop < Rails::Application
   config.log_level = :warn
   config.hosts.clear
   config.action_controller.allow_forgery_protection = false
+  config.active_job.queue_adapter = :test
+  config.active_storage.draw_routes = false
+  config.active_storage.service = :disk
+  config.active_storage.service_configurations = { 'disk' => { 'service' => 'Disk', 'root' => FILES } }
   config.middleware.use PgIdempotency, principal: ->(env) { env['test.user'] }
 end
 
@@ -60,6 +67,7 @@ class PaymentsController < ItemsController
   def step(name, &block) = request.idempotency.step(name, &block)
 end
 
+Minitest.after_run { FileUtils.remove_entry(Shop::FILES) }
 Shop.initialize!
 Shop.routes.draw do
   match 'items(/:id)', to: 'items#create', via: %i[get post]

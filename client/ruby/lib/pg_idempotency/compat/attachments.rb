@@ -1,0 +1,77 @@
+# Active Storage: keeps the files in the storage in step with the rows of a keyed request.
+class PgIdempotency
+  module Compat
+    # A file is uploaded before its row commits, and deleted only after its row is gone for good.
+    module Attachments
+      # Active Storage uploads in after_commit, but the success of a request depends on the file.
+      # So we upload where the handler commits. The records are those of that transaction.
+      def self.upload(records)
+        records.grep(Attachment).each do |attachment|
+          owner = attachment.association(:record).target
+          next unless owner.respond_to?(:attachment_changes) && owner.persisted?
+
+          owner.attachment_changes.delete(attachment.name.to_s).try(:upload)
+        end
+      end
+
+      # Marks the instances of ActiveStorage::Attachment, so that we need not load that class.
+      module Attachment; end
+
+      # Extends ActiveStorage::Blob.
+      module Blob
+        # A key that the application has chosen can belong to a concurrent request too.
+        RANDOM_KEY = /\A[0-9a-z]{28}\z/
+
+        def upload_without_unfurling(...)
+          if RANDOM_KEY.match?(key)
+            keyed_adapter&.add_transaction_record(Undo.new { service.delete(key) unless key_in_use? })
+          end
+          super
+        end
+
+        # The method purge destroys the row, and then calls this one.
+        def delete
+          adapter = keyed_adapter
+          return super unless adapter && destroyed?
+
+          Block.add(adapter, -> { super() unless key_in_use? })
+        end
+
+        # Before the commit, the job would find the attachment and keep the blob.
+        def purge_later
+          adapter = keyed_adapter or return super
+
+          Block.add(adapter, -> { super() })
+        end
+
+        private
+
+        def key_in_use? = self.class.uncached { self.class.unscoped.exists?(key: key) }
+
+        # Returns nil unless the handler of a keyed request runs on the connection of the blobs.
+        def keyed_adapter
+          adapter = Compat.active_connection_of(self.class.connection_pool)
+          adapter if Compat.guard_of(adapter)
+        end
+      end
+
+      # A transaction takes it for a record. It calls its block if the whole request rolls back.
+      class Undo
+        def initialize(&block)
+          @block = block
+        end
+
+        def trigger_transactional_callbacks? = false
+        def before_committed! = nil
+        def committed!(**) = nil
+
+        def rolledback!(force_restore_state: false, **)
+          @block.call if force_restore_state
+        end
+      end
+    end
+  end
+end
+
+ActiveSupport.on_load(:active_storage_attachment) { include PgIdempotency::Compat::Attachments::Attachment }
+ActiveSupport.on_load(:active_storage_blob) { prepend PgIdempotency::Compat::Attachments::Blob }
