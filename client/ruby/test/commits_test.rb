@@ -23,6 +23,49 @@ class CommitsTest < RequestTest
       refute_equal before, inside
       assert_equal before, after
     end
+
+    define_method("test_a_local_setting_with_#{name}_outside_of_a_transaction_lasts_for_the_request") do
+      look = -> { Item.connection.execute("SELECT current_setting('#{setting}', true)").getvalue(0, 0).to_s }
+      before = look.call
+      seen = []
+      response = post do
+        sql(statement) && (seen << look.call)
+        Item.transaction { sql("SET LOCAL #{setting} TO DEFAULT") } && (seen << look.call)
+        ignoring { Item.transaction { sql('SELECT 1 / 0') } } || (seen << look.call)
+        ignoring { sql('SELECT 1 / 0') } || (seen << look.call)
+      end
+      assert_equal [201, 1, 1], [response.status, stored_keys.size, seen.uniq.size], log
+      refute_equal before, seen.first
+      assert_equal before, look.call
+    end
+  end
+
+  {
+    "SET LOCAL app.flag = 'on'; SET LOCAL app.other = 'on';" => 'on',
+    "SELECT set_config('app.other', 'a', true) AS a, pg_catalog.set_config('app.flag', lower('ON'), true)" => 'on',
+    "SELECT set_config('app.flag', flag, true) FROM (VALUES ('on')) AS users (flag)" => 'on',
+    "SET LOCAL app.flag = 'on'; UPDATE items SET name = 'a'" => '',
+    "SELECT set_config('app.flag', 'on', true), count(*) FROM items" => '',
+    "UPDATE items SET name = 'a' RETURNING 1; SELECT set_config('app.flag', 'on', true)" => ''
+  }.each_with_index do |(text, value), number|
+    define_method("test_a_local_setting_lasts_only_if_its_statement_does_nothing_else_#{number}") do
+      assert_equal "flag:#{value}", post { sql(text) && render(plain: "flag:#{sql('SHOW app.flag').getvalue(0, 0)}") }.body
+    end
+  end
+
+  def test_a_setting_of_the_request_does_not_reach_the_close
+    response = post { add('a') && sql('SET LOCAL SESSION AUTHORIZATION pg_monitor') && render(plain: sql('SELECT session_user').getvalue(0, 0)) }
+    assert_outcome 200, %w[a], response
+    assert_equal 'pg_monitor', response.body
+  end
+
+  def test_a_statement_timeout_of_the_request_stops_a_later_statement
+    assert_outcome(503, [], post { sql("SET LOCAL statement_timeout = '200ms'") && sql('SELECT pg_sleep(5)') })
+  end
+
+  def test_a_local_setting_before_the_first_step_is_not_dropped_in_silence
+    assert_outcome(500, [], post('/payments') { sql("SET LOCAL app.flag = 'on'") && step('add') { add('a') } })
+    assert_includes log, 'before its first step'
   end
 
   def test_a_local_setting_of_a_statement_that_was_prepared_earlier_ends_too
@@ -70,6 +113,42 @@ class CommitsTest < RequestTest
 
   def test_the_isolation_level_of_the_request_can_be_named
     assert_outcome(201, %w[a], post { Item.transaction(isolation: :read_committed) { add('a') } })
+  end
+
+  def test_a_weaker_isolation_level_can_be_named
+    Item.connection.execute("SET default_transaction_isolation = 'repeatable read'")
+    response = post do
+      Item.transaction(isolation: :read_committed) { add('a') }
+      Item.transaction { sql('SET TRANSACTION ISOLATION LEVEL READ COMMITTED') && add('b') }
+      Item.transaction { sql('set transaction isolation level read uncommitted, read write') && add('c') }
+      render plain: sql("SELECT 'é; SET TRANSACTION ISOLATION LEVEL READ COMMITTED'").getvalue(0, 0)
+    end
+    assert_outcome 200, %w[a b c], response
+    assert_equal 'é; SET TRANSACTION ISOLATION LEVEL READ COMMITTED'.b, response.body.b
+  ensure
+    Item.connection_pool.disconnect!
+  end
+
+  if ActiveRecord.respond_to?(:with_transaction_isolation_level) # Rails 8.1
+    { all_pools: ActiveRecord.method(:with_transaction_isolation_level),
+      one_pool: Item.method(:with_pool_transaction_isolation_level) }.each do |name, with_level|
+      define_method("test_a_default_isolation_level_for_#{name}_works_unless_it_is_stricter") do
+        assert_outcome(500, [], post { with_level.call(:serializable) { add('a') } })
+        assert_includes log, 'items#create asks for a stricter'
+        response = post { with_level.call(:read_committed) { add('a') && Item.transaction { add('b') } } && add('c') }
+        assert_outcome 201, %w[a b c], response
+      end
+    end
+
+    def test_a_transaction_can_join_one_with_the_same_isolation_level
+      response = post { Item.transaction(isolation: :read_committed) { Item.transaction(isolation: :read_committed) { add('a') } } }
+      assert_outcome 201, %w[a], response
+    end
+  end
+
+  def test_a_stricter_isolation_level_in_sql_fails_the_request
+    assert_outcome(500, [], post { Item.transaction { sql('SET TRANSACTION ISOLATION LEVEL SERIALIZABLE') && add('a') } })
+    assert_includes log, 'items#create asks for a stricter'
   end
 
   def test_a_stricter_isolation_level_fails_the_request

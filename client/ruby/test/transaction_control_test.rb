@@ -38,6 +38,12 @@ class TransactionControlTest < RequestTest
     end
   end
 
+  def test_the_scanner_passes_the_vectors
+    JSON.parse(File.read(File.join(Server::ROOT, 'tests/vectors/sql_text.json')))['texts'].each do |vector|
+      assert_equal !vector['control'].nil?, PgIdempotency::SqlText.control?(vector['sql']), vector['name']
+    end
+  end
+
   def test_a_transaction_of_the_driver_commits_nothing
     response = post do
       ignoring { raw.transaction { |driver| driver.exec(INSERT) } }

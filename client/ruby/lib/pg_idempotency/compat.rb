@@ -32,6 +32,12 @@ class PgIdempotency
     # Returns nil unless a keyed handler runs on this connection.
     def guard_of(adapter) = (adapter.idempotency if adapter.is_a?(Adapter))
 
+    # Whether a keyed handler runs on this connection, and has no transaction of its own open.
+    def between_transactions?(adapter)
+      guard = guard_of(adapter)
+      !guard.nil? && !guard.in_transaction?
+    end
+
     def discard(adapter) = adapter.throw_away!
 
     # The fields of a form that an earlier middleware has read.
@@ -163,6 +169,9 @@ class PgIdempotency
 
     # Extends the outermost transaction of a handler, which is a savepoint.
     module Outermost
+      # The level that the handler has asked for. Rails 8.1 compares it when a block joins.
+      attr_accessor :isolation
+
       # Among these callbacks are the writes of "touch: true".
       def before_commit_records
         @run_commit_callbacks = true
@@ -188,10 +197,11 @@ class PgIdempotency
     # Extends the transaction manager of a connection.
     module Manager
       def begin_transaction(isolation: nil, **options)
-        guard = @connection.idempotency
-        return super if guard.nil? || guard.in_transaction?
+        return super unless Compat.between_transactions?(@connection)
 
-        guard.begin_transaction(isolation) { super(**options).extend(Outermost) }
+        transaction = @connection.idempotency.begin_transaction(isolation) { super(**options).extend(Outermost) }
+        transaction.isolation = isolation
+        transaction
       rescue PG::Error => e
         raise @connection.send(:translate_exception_class, e, 'BEGIN', [])
       end
@@ -211,7 +221,7 @@ class PgIdempotency
 
       # The outermost transaction of a handler must not join ours.
       def transaction(requires_new: nil, **options, &block)
-        requires_new = true if idempotency && !idempotency.in_transaction?
+        requires_new = true if Compat.between_transactions?(self)
         super(requires_new: requires_new, **options, &block)
       end
 
@@ -246,6 +256,29 @@ class PgIdempotency
       def checkin(connection)
         super unless Compat.guard_of(connection)&.handler_thread?
       end
+
+      # Rails 8.1 refuses a default isolation level while a transaction is open. Ours does not count.
+      def with_pool_transaction_isolation_level(level, is_open, &block)
+        super(level, is_open && !Compat.between_transactions?(active_connection?), &block)
+      end
     end
+
+    # Extends the classes of models in Rails 8.1, for the same reason.
+    module Model
+      def with_pool_transaction_isolation_level(level)
+        pool = connection_pool
+        return super unless Compat.between_transactions?(pool.active_connection?)
+
+        previous = pool.pool_transaction_isolation_level
+        begin
+          pool.pool_transaction_isolation_level = level
+          yield
+        ensure
+          pool.pool_transaction_isolation_level = previous
+        end
+      end
+    end
+
+    ActiveSupport.on_load(:active_record) { extend Model if respond_to?(:with_pool_transaction_isolation_level) }
   end
 end

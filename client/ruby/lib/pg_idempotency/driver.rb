@@ -19,7 +19,7 @@ class PgIdempotency
       def self.wrap(names, &wrapper)
         names.select { |name| PG::Connection.method_defined?(name) }.each do |name|
           define_method(name) do |*arguments, &block|
-            instance_exec(arguments, -> { super(*arguments, &block) }, &wrapper)
+            instance_exec(arguments, ->(sent = arguments) { super(*sent, &block) }, &wrapper)
           end
         end
       end
@@ -30,17 +30,19 @@ class PgIdempotency
       # The texts of prepared statements, by their names.
       def idempotency_texts = @idempotency_texts ||= {}
 
-      wrap(WITH_TEXT) do |(text), original|
-        idempotency ? idempotency.statement(text.to_s, &original) : original.call
+      wrap(WITH_TEXT) do |(text, *others), original|
+        next original.call unless idempotency && text.respond_to?(:to_str)
+
+        idempotency.statement(text.to_str) { |adapted| original.call([adapted, *others]) }
       end
 
       wrap(PREPARING) do |(name, text), original|
         idempotency_texts.delete(name)
-        idempotency ? idempotency.statement(text.to_s, &original) : original.call
+        idempotency ? idempotency.statement(text.to_s) { original.call } : original.call
       end
 
       wrap(WITH_NAME) do |(name), original|
-        idempotency ? idempotency.prepared_statement(name, &original) : original.call
+        idempotency ? idempotency.prepared_statement(name) { original.call } : original.call
       end
 
       wrap(%i[get_last_result]) do |_arguments, original|

@@ -6,6 +6,7 @@ require 'pg_idempotency/failure'
 require 'pg_idempotency/limits'
 require 'pg_idempotency/local_state'
 require 'pg_idempotency/sql_text'
+require 'pg_idempotency/transaction_modes'
 
 class PgIdempotency
   # Each transaction of the handler is a savepoint, and so is each statement outside of them. If the
@@ -19,7 +20,6 @@ class PgIdempotency
   #   :transaction  in a transaction
   class Guard
     SAVEPOINT = "SAVEPOINT #{SqlText::SAVEPOINT_PREFIX}statement".freeze
-    ISOLATION_LEVELS = %w[read_uncommitted read_committed repeatable_read serializable].freeze
     WRITE_TAG = /\A(?:INSERT \d+|UPDATE|DELETE|MERGE|COPY) [1-9]/
     HIDDEN_ERROR = 'rescued an error of the database inside of a transaction block, so that ' \
                    'block is rolled back. Rescue outside of it, or use requires_new: true.'.freeze
@@ -36,7 +36,7 @@ class PgIdempotency
     def initialize(adapter, driver, session, log)
       @adapter = adapter
       @driver = driver
-      @isolation = session.isolation.tr(' ', '_')
+      @modes = TransactionModes.new(driver, session.isolation)
       @log = log
       @locks = AdvisoryLocks.new
       @local = LocalState.new(driver, defers: session.defers == 'true')
@@ -58,13 +58,16 @@ class PgIdempotency
     # A doomed handler cannot run the statements that release its locks.
     def left_locks? = !@verdict.nil? && @locks.used?
 
-    # The block sends a statement of the handler.
-    def statement(text, &block)
+    # The block sends a statement of the handler. It gets the text to send.
+    def statement(text)
       doom(:control) if SqlText.control?(text)
       @work = :read unless used?
       @locks.see(text)
-      unwatched { prepare_for(text) }
-      result(&block)
+      adapted = unwatched do
+        prepare_for(text)
+        @modes.adapt(text) { doom(:isolation) }
+      end
+      result { yield adapted }
     ensure
       @locks.see(text)
     end
@@ -89,7 +92,7 @@ class PgIdempotency
 
     # The block begins the outermost transaction of the handler.
     def begin_transaction(isolation)
-      doom(:isolation) if isolation && stricter?(isolation)
+      doom(:isolation) if isolation && @modes.stricter?(isolation)
       pause
       yield.tap { @place = :transaction }
     end
@@ -119,7 +122,10 @@ class PgIdempotency
     # The handler is done.
     def finish
       doom(:left_open) if in_transaction?
-      unwatched { end_last_statement }
+      unwatched do
+        end_last_statement
+        @local.end_request
+      end
     end
 
     # Runs statements of our own, unless the request is doomed.
@@ -150,11 +156,6 @@ class PgIdempotency
 
     def now = Process.clock_gettime(Process::CLOCK_MONOTONIC)
 
-    def stricter?(isolation)
-      level = ISOLATION_LEVELS.index(isolation.to_s)
-      level.nil? || level > ISOLATION_LEVELS.index(@isolation)
-    end
-
     def write?(value)
       value.is_a?(PG::Result) && !value.cleared? && WRITE_TAG.match?(value.cmd_status)
     end
@@ -183,7 +184,7 @@ class PgIdempotency
       elsif !in_transaction?
         settle(SAVEPOINT)
         @place = :statement
-        @local.see(text)
+        @local.see(text, in_transaction: false)
       else
         prepare_in_transaction(text)
       end
@@ -194,7 +195,7 @@ class PgIdempotency
       return unless @driver.healthy?
 
       @driver.run(AdvisoryLocks::KEEP) if @locks.changed? # and again, because this can roll back
-      @local.see(text)
+      @local.see(text, in_transaction: true)
     end
 
     # Leaves the savepoint of the last statement, and sends the following ones in the same text.

@@ -36,21 +36,27 @@ class PgIdempotency
       @driver = driver
       @defers = defers
       @changed_session = false
+      @request_settings = {} # the values before those that last for the request
       forget
     end
 
-    def changed_session? = @changed_session
+    def changed_session? = @changed_session || @request_settings.any?
     def wrote? = @wrote
 
     def wrote
       @wrote = true
     end
 
-    # Call it before the statement runs.
-    def see(text)
+    # Call it before the statement runs. If a statement outside of a transaction only sets
+    # something, that lasts for the request.
+    def see(text, in_transaction:)
       @has_cursor ||= SqlText.declares_cursor?(text)
-      SqlText.settings(text).each do |setting|
-        setting.local ? remember(setting.name) : keep(setting.name)
+      settings = SqlText.settings(text)
+      return if settings.empty?
+
+      earlier_values = !in_transaction && SqlText.only_sets?(text) ? @request_settings : @settings
+      settings.each do |setting|
+        setting.local ? remember(setting.name, earlier_values) : keep(setting.name)
       end
     end
 
@@ -58,9 +64,12 @@ class PgIdempotency
     def commit
       run_deferred_checks if @defers
       close_cursors if @has_cursor
-      @settings.reverse_each { |name, value| @driver.value(RESTORE_SETTING, name, value) }
+      restore(@settings)
       forget
     end
+
+    # The settings of the handler must not apply to idempotency_close.
+    def end_request = restore(@request_settings)
 
     # A rollback ends all of it.
     def forget
@@ -76,8 +85,12 @@ class PgIdempotency
       @driver.run(*commands) if commands.any?
     end
 
-    def remember(name)
-      @settings[name] = @driver.value(READ_SETTING, name) unless @settings.key?(name)
+    def remember(name, values)
+      values[name] = @driver.value(READ_SETTING, name) unless values.key?(name)
+    end
+
+    def restore(values)
+      values.reverse_each { |name, value| @driver.value(RESTORE_SETTING, name, value) }
     end
 
     def keep(name)

@@ -36,6 +36,10 @@ class PgIdempotency
     # If the name is a parameter, we look after these two.
     USUAL_SETTINGS = %w[role search_path].freeze
     PLAIN_NAME = /\A"[\w.$]+"\z/
+    PARENTHESES = /(?<group>\((?>[^()]+|\g<group>)*\))/
+    # With its arguments removed, and with a cast or an alias.
+    SETTING_CALL = /\s*(?:pg_catalog\s*\.\s*)?set_config\s*\(\)(?:\s*::\s*\w+)?(?:\s*\b\w+){0,2}\s*/i
+    ONLY_SETS = /\A\s*(?:(?:RE)?SET\b|SELECT\b#{SETTING_CALL}(?:,#{SETTING_CALL})*(?:\bFROM\b|\bWHERE\b|\z))/i
 
     Setting = Struct.new(:name, :local)
 
@@ -61,6 +65,22 @@ class PgIdempotency
 
       code = bytes.gsub(QUOTED) { |quoted| PLAIN_NAME.match?(quoted) ? quoted[1..-2] : ' ' }
       settings_of_commands(code) + (SET_CONFIG.match?(code) ? settings_of_calls(bytes) : [])
+    end
+
+    # Whether the text does nothing but change settings.
+    def only_sets?(text)
+      statements = text.b.gsub(QUOTED, ' ').gsub(PARENTHESES, '()').split(';')
+      statements.all? { |statement| statement.strip.empty? || ONLY_SETS.match?(statement) }
+    end
+
+    # Like gsub with a block, but leaves comments, strings and quoted names alone.
+    def replace(text, pattern)
+      return text unless pattern.match?(text.b)
+
+      replaced = text.b.gsub(/#{QUOTED}|(?<found>#{pattern})/n) do |match|
+        Regexp.last_match(:found) ? yield(match).b : match
+      end
+      replaced.force_encoding(text.encoding)
     end
 
     def settings_of_commands(code)

@@ -37,6 +37,7 @@ module RandomHandlers
       @seen = []
       @hooks = []
       @threads = []
+      @has_settings = false
     end
 
     def call(env)
@@ -51,7 +52,7 @@ module RandomHandlers
     # Waits for the work that the handler has left behind.
     def finish
       @threads.each(&:join)
-      raw.discard_results if Thing.connection_pool.active_connection?
+      end_request if Thing.connection_pool.active_connection?
     end
 
     private
@@ -70,13 +71,28 @@ module RandomHandlers
     def do_link(action) = Note.create!(name: "link to #{action['name']}", thing: action['name'])
     def do_two_statements(action) = sql("#{insert(action['name'])}; #{insert(action['other'])}")
     def do_many(_action) = 70.times { sql("INSERT INTO notes (name) VALUES ('many')") }
-    def do_set_local(action) = sql(SETTINGS.fetch(action['name']))
     def do_show(_action) = @seen << Thing.connection.select_value(SHOW)
     def do_fail(_action) = sql('SELECT 1 / 0')
     def do_fail_in_driver(_action) = raw.exec_params('SELECT $1', 'not an array')
     def do_raise(_action) = raise(Planned)
     def do_serializable(action) = Thing.transaction(isolation: :serializable) { do_insert(action) }
     def do_thread(action) = do_unjoined_thread(action).last.join
+
+    # Outside of a transaction it lasts for the request or the step. Without the gem, a setting of
+    # the session stands for that.
+    def do_set_local(action)
+      text = SETTINGS.fetch(action['name'])
+      return sql(text) if @idempotency || Thing.connection.transaction_open?
+
+      sql(text.sub('SET LOCAL', 'SET').sub('true', 'false'))
+      @has_settings = true
+    end
+
+    def end_request
+      raw.discard_results
+      sql('RESET ROLE; RESET search_path; RESET app.flag') if @has_settings
+      @has_settings = false
+    end
 
     def do_sql_commit(action)
       sql("BEGIN; #{insert(action['name'])} ON CONFLICT DO NOTHING; COMMIT")
@@ -162,7 +178,7 @@ module RandomHandlers
       return @idempotency.step(action['name']) { run(action).size } if @idempotency
 
       run(action)
-      raw.discard_results
+      end_request
       Thing.connection_pool.release_connection # as a step of the gem does
       @after_step.call(self)
     end

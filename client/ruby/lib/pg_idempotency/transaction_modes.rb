@@ -1,0 +1,55 @@
+# The isolation levels and constraint modes that a handler asks for.
+require 'pg_idempotency/sql_text'
+
+class PgIdempotency
+  # Some of them work in a transaction of the handler's own, but not in a savepoint of ours.
+  class TransactionModes
+    LEVELS = ['read uncommitted', 'read committed', 'repeatable read', 'serializable'].freeze
+    SET_LEVEL = /
+      \bSET\s+(?:(?:LOCAL|SESSION)\s+)?TRANSACTION\s+ISOLATION\s+LEVEL\s+
+      (?:READ\s+(?:UN)?COMMITTED|REPEATABLE\s+READ|SERIALIZABLE)\b
+    /ix
+    CHECK_ALL = /\bSET\s+CONSTRAINTS\s+ALL\s+IMMEDIATE\b/i
+    # It has no row unless the database has the SQL-only installation.
+    CHECK_ALL_BUT_OURS = <<~SQL.freeze
+      SELECT coalesce(
+        'SET CONSTRAINTS ' || pg_catalog.string_agg(DISTINCT name, ', ') FILTER (WHERE is_named) || ' IMMEDIATE',
+        'DO $$ BEGIN END $$')
+      FROM pg_catalog.pg_constraint,
+        pg_catalog.format('%s.%I', connamespace::pg_catalog.regnamespace, conname) AS name,
+        LATERAL (SELECT conname <> 'idempotency_check_completed'
+          AND pg_catalog.has_schema_privilege(connamespace, 'USAGE')
+          AND NOT pg_catalog.pg_is_other_temp_schema(connamespace)) AS chosen (is_named)
+      WHERE condeferrable
+      HAVING pg_catalog.bool_or(conname = 'idempotency_check_completed')
+    SQL
+
+    # level is the isolation level of the request, as PostgreSQL writes it.
+    def initialize(driver, level)
+      @driver = driver
+      @level = level
+    end
+
+    # level is a name such as :read_committed. An unknown one counts as stricter.
+    def stricter?(level)
+      rank = LEVELS.index(level.to_s.downcase.split(/[\s_]+/).join(' '))
+      rank.nil? || rank > LEVELS.index(@level)
+    end
+
+    # Returns the text to send in place of this one. Yields if it asks for a stricter level.
+    def adapt(text)
+      with_our_level = SqlText.replace(text, SET_LEVEL) do |command|
+        yield if stricter?(command[/LEVEL\s+(.*)/im, 1])
+        "SET TRANSACTION ISOLATION LEVEL #{@level}"
+      end
+      SqlText.replace(with_our_level, CHECK_ALL) { |command| check_all_but_ours || command }
+    end
+
+    private
+
+    # The SQL-only installation has a deferred trigger that refuses a key which is still open.
+    def check_all_but_ours
+      @driver.value(CHECK_ALL_BUT_OURS) if @driver.healthy? && !@driver.pipeline?
+    end
+  end
+end
