@@ -12,6 +12,8 @@ class PgIdempotency
     LITERAL = /true|false|null/
     NUMBER = /-?(?:0|[1-9][0-9]*+)(?:\.[0-9]++)?(?:[eE][+-]?[0-9]++)?/
     STRING = %r{"(?:[^"\\\x00-\x1f]++|\\["\\/bfnrt]|\\u\h{4})*+"}
+    PLAIN_STRING = /"[^"\\\x00-\x1f]*+"/
+    NEEDS_ESCAPE = /["\\\x00-\x1f]/
     ESCAPE = /(?:\\u\h{4})++|\\./
     SHORT_ESCAPES = { '"' => '\"', '\\' => '\\\\', "\b" => '\b', "\f" => '\f', "\n" => '\n',
                       "\r" => '\r', "\t" => '\t' }.freeze
@@ -39,23 +41,25 @@ class PgIdempotency
     private
 
     def next?(token)
-      @scanner.skip(SPACE)
-      @scanner.skip(token)
+      @scanner.skip(token) || (@scanner.skip(SPACE) && @scanner.skip(token))
     end
 
     def expect(token) = next?(token) || raise(Invalid)
 
     def value(pointers, depth)
-      return object(pointers, depth + 1) if next?('{')
-      return array(pointers, depth + 1) if next?('[')
-      return quote(string) if @scanner.match?('"')
-
-      @scanner.scan(LITERAL) || number
+      @scanner.skip(SPACE)
+      case @scanner.peek(1)
+      when '{' then object(pointers, depth + 1)
+      when '[' then array(pointers, depth + 1)
+      when '"' then @scanner.scan(PLAIN_STRING) || quote(string)
+      else @scanner.scan(LITERAL) || number
+      end
     end
 
     def object(pointers, depth)
       raise Invalid if depth > DEPTH_MAX
 
+      expect('{')
       members = {}
       until next?('}')
         expect(',') unless members.empty?
@@ -65,12 +69,14 @@ class PgIdempotency
         expect(':')
         members[name] = value(inside(pointers, name), depth)
       end
-      write_object(members.reject { |member, _| pointers.include?([member]) })
+      pointers.each { |steps| members.delete(steps.first) if steps.size == 1 }
+      write_object(members)
     end
 
     def array(pointers, depth)
       raise Invalid if depth > DEPTH_MAX
 
+      expect('[')
       elements = []
       until next?(']')
         expect(',') unless elements.empty?
@@ -81,12 +87,15 @@ class PgIdempotency
 
     # The rest of each pointer that leads into this member or element.
     def inside(pointers, name)
+      return pointers if pointers.empty?
+
       pointers.filter_map { |first, *rest| rest if !rest.empty? && [name, '*'].include?(first) }
     end
 
     def write_object(members)
-      sorted = members.sort_by { |name, _| name.encode(Encoding::UTF_16BE).b }
-      "{#{sorted.map { |name, text| "#{quote(name)}:#{text}" }.join(',')}}"
+      names = members.keys
+      sorted = names.all?(&:ascii_only?) ? names.sort : names.sort_by { |name| name.encode(Encoding::UTF_16BE).b }
+      "{#{sorted.map { |name| "#{quote(name)}:#{members[name]}" }.join(',')}}"
     end
 
     def number
@@ -95,7 +104,10 @@ class PgIdempotency
 
     def string
       expect(STRING)
-      @scanner.matched[1..-2].gsub(ESCAPE) { |escape| CHARACTERS[escape] || characters_of(escape) }
+      text = @scanner.matched[1..-2]
+      return text unless text.include?('\\')
+
+      text.gsub(ESCAPE) { |escape| CHARACTERS[escape] || characters_of(escape) }
     end
 
     def characters_of(escapes)
@@ -104,7 +116,9 @@ class PgIdempotency
     end
 
     def quote(text)
-      escaped = text.gsub(/["\\\x00-\x1f]/) do |character|
+      return %("#{text}") unless NEEDS_ESCAPE.match?(text)
+
+      escaped = text.gsub(NEEDS_ESCAPE) do |character|
         SHORT_ESCAPES[character] || format('\u%04x', character.ord)
       end
       %("#{escaped}")

@@ -2,6 +2,8 @@
 class PgIdempotency
   module CanonicalNumber
     SMALL_INTEGER = /\A-?[1-9][0-9]{0,14}\z/
+    # String#to_f rounds a number of this length correctly.
+    SHORT_DECIMAL = /\A[-.0-9]{1,19}\z/
     PARTS = /\A-?(?<whole>[0-9]+)(?:\.(?<fraction>[0-9]+))?(?:e(?<exponent>.+))?\z/i
     # No number between two doubles needs more digits to decide which one is nearer.
     DIGITS_MAX = 800
@@ -17,11 +19,13 @@ class PgIdempotency
     def of(text)
       return text if SMALL_INTEGER.match?(text)
 
-      double = nearest_double(decimal_of(text))
+      double = SHORT_DECIMAL.match?(text) ? text.to_f : nearest_double(decimal_of(text))
       return if double.infinite?
       return '0' if double.zero?
 
-      "#{'-' if text.start_with?('-')}#{layout(decimal_of(double.to_s))}"
+      shortest = double.abs.to_s
+      unsigned = shortest.include?('e') ? layout(decimal_of(shortest)) : shortest.delete_suffix('.0')
+      text.start_with?('-') ? "-#{unsigned}" : unsigned
     end
 
     def decimal_of(text)
