@@ -27,6 +27,14 @@ class GuestsTest < RequestTest
     assert_equal %w[t t], observe("SELECT principal_id = idempotency_key('guests') FROM idempotency_keys")
   end
 
+  def test_the_id_of_a_guest_reaches_neither_the_server_nor_the_table
+    cookie = 'secret-session-cookie'
+    server_log = logging_statements { replay?(new_key, cart: cookie) }
+    assert_includes server_log, 'idempotency_open($1'
+    rows = observe('SELECT k::text FROM idempotency_keys AS k UNION ALL SELECT p::text FROM principals AS p')
+    [server_log, *rows].product([cookie, cookie.unpack1('H*')]) { |text, id| refute_includes text, id }
+  end
+
   private
 
   def replay?(key, user: nil, cart: nil)

@@ -52,15 +52,4 @@ class SecretsTest < RequestTest
       render plain: SECRET, status: status, location: "/#{SECRET}"
     end
   end
-
-  # Returns the lines that the server logs for the block, with all statements and parameters.
-  def logging_statements
-    file = "current_setting('data_directory') || '/../log'"
-    start = observe("SELECT size FROM pg_stat_file(#{file})").first
-    Item.connection.execute("SET log_statement = 'all'")
-    yield
-    observe("SELECT encode(pg_read_binary_file(#{file}, #{start}, 1000000), 'escape')").first
-  ensure
-    Item.connection_pool.disconnect!
-  end
 end

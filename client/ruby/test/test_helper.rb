@@ -57,6 +57,17 @@ class RequestTest < Minitest::Test
     PgIdempotency.new(Shop.routes, principal: ->(env) { env['test.user'] }, **options)
   end
 
+  # Returns the lines that the server logs for the block, with all statements and parameters.
+  def logging_statements
+    file = "current_setting('data_directory') || '/../log'"
+    start = observe("SELECT size FROM pg_stat_file(#{file})").first
+    Item.connection.execute("SET log_statement = 'all'")
+    yield
+    observe("SELECT encode(pg_read_binary_file(#{file}, #{start}, 1000000), 'escape')").first
+  ensure
+    Item.connection_pool.disconnect!
+  end
+
   def assert_outcome(status, names, response)
     assert_equal [status, names], [response.status, items], log
   end
