@@ -2,6 +2,10 @@
 require_relative 'test_helper'
 
 class PoolTest < RequestTest
+  class ImpatientRecord < ActiveRecord::Base
+    self.abstract_class = true
+  end
+
   def test_a_burst_with_keys_succeeds
     assert_burst_succeeds { new_key }
   end
@@ -53,6 +57,23 @@ class PoolTest < RequestTest
     busy = Item.connection_pool.stat[:busy]
     may_respond.push(true)
     assert_equal [1, 201, 'true'], [busy, first.value.status, copy.value['Idempotent-Replay']]
+  end
+
+  def test_a_retry_that_waits_in_the_process_follows_the_settings_of_the_server
+    options = '-c lock_timeout=200ms -c idempotency.wait_timeout=1h -c idempotency.error_url=https://shop.test/{code}'
+    ImpatientRecord.establish_connection(adapter: 'postgresql', database: 'shop', options: options)
+    may_respond = Queue.new
+    handler = ->(_env) { may_respond.pop && [201, {}, ['{}']] }
+    app = PgIdempotency.new(handler, principal: ->(_env) { 42 }, connection_class: ImpatientRecord)
+    key = new_key
+    first = Thread.new { post(app: app, key: key) }
+    Thread.pass until may_respond.num_waiting == 1
+    retried = Thread.new { post(app: app, key: key) }.join(30)&.value
+    may_respond.push(true)
+    assert_equal [201, 409], [first.value.status, retried&.status]
+    assert_equal 'https://shop.test/request_in_progress', JSON.parse(retried.body)['type']
+  ensure
+    ImpatientRecord.remove_connection
   end
 
   def test_a_connection_that_an_earlier_middleware_took_stays_with_the_request

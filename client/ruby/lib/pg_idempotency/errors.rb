@@ -3,6 +3,9 @@ class PgIdempotency
   # The gem cannot commit exactly what the handler did. The message has the route and the remedy.
   class Refused < RuntimeError; end
 
+  # The body of a keyed request exceeds a limit.
+  class TooLarge < RuntimeError; end
+
   # No attempt is left.
   class Exhausted < RuntimeError; end
 

@@ -86,16 +86,19 @@ class PgIdempotency
       response = store.turns.take(members.values_at(:tenant, :guest, :user, :key, :form_keys)) do
         in_turn(KeyedTransaction.new(store, @lease, members, @events, @log, single_attempt: @rules.single_attempt))
       end
-      response || in_progress
+      response || refusal(:request_in_progress, store)
+    rescue TooLarge
+      refusal(:content_too_large, store)
     rescue Steps::Refusal => e
       in_place_of_handler(Response.of(e.reply))
     rescue StandardError => e
       after_error(e)
     end
 
-    def in_progress
-      @events.report(:refused, status: 409)
-      problem(:request_in_progress)
+    def refusal(code, store)
+      response = Response.problem(code, @request.correlation_id, error_url: store.error_url)
+      @events.report(:refused, status: response.status)
+      in_place_of_handler(response)
     end
 
     def members_for(user)
@@ -166,8 +169,8 @@ class PgIdempotency
     # A browser gets a page if it sent a form.
     def in_place_of_handler(response)
       @request.forget_handler
-      page = Form.page(response.problem_code) if @request.form_key?
-      page ? response.show(page) : response
+      page = Form.page(response.problem_code)
+      page && @request.form_key? ? response.show(page) : response
     end
   end
 end

@@ -1,5 +1,5 @@
 # The fingerprint of a request, as docs/fingerprint.md defines it.
-require 'digest'
+require 'openssl'
 require 'pg_idempotency/fingerprint/body'
 
 class PgIdempotency
@@ -7,8 +7,9 @@ class PgIdempotency
     # target is the path with its query, and covered comes from Body. Returns hexadecimal digits.
     def self.of(method, target, covered)
       path, _, query = target.b.partition('?')
-      digest = Digest::SHA256.new << method.upcase << "\n" << path << "\n" << covered
-      query.empty? ? digest.hexdigest : Digest::SHA256.hexdigest(digest.digest + query)
+      digest = OpenSSL::Digest::SHA256.new << method.upcase << "\n" << path << "\n"
+      covered.is_a?(String) ? digest << covered : covered.each { |chunk| digest << chunk }
+      query.empty? ? digest.hexdigest : OpenSSL::Digest::SHA256.hexdigest(digest.digest + query)
     end
   end
 end

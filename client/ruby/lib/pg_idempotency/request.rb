@@ -2,6 +2,7 @@
 require 'tempfile'
 require 'pg_idempotency/compat'
 require 'pg_idempotency/fingerprint'
+require 'pg_idempotency/fingerprint/content_encoding'
 require 'pg_idempotency/form'
 require 'pg_idempotency/older_fingerprint'
 
@@ -23,8 +24,13 @@ class PgIdempotency
     end
 
     def key? = !header_key.nil? || form_key?
-    def form_key? = !form_keys.empty?
     def default_action = "#{@env['REQUEST_METHOD']} #{@env['PATH_INFO']}"
+
+    def form_key?
+      !form_keys.empty?
+    rescue TooLarge
+      true
+    end
 
     # As the client sent it, if the server tells.
     def path
@@ -37,16 +43,18 @@ class PgIdempotency
         Request.text(@env['HTTP_CORRELATION_ID'] || Compat.request_id(@env) || SecureRandom.uuid)
     end
 
-    # The members for idempotency_open that the client has sent.
+    # The members for idempotency_open that the client has sent. Raises TooLarge.
     def members(ignored_fields)
+      raise TooLarge if too_long?
       raise CONSUMED if consumed?
 
-      whole = fingerprint_of(body)
-      fingerprint = ignored_fields.blank? ? whole : fingerprint_of(body_without(ignored_fields))
-      older = [whole, OlderFingerprint.of(@env, body)].uniq - [fingerprint]
+      copy_input(limit: Input::LENGTH_MAX)
+      keys = form_keys.map { |key| passable(key) }
+      fingerprint, *older = fingerprints(ignored_fields)
+      @body = nil # the handler needs the memory
       @env['rack.input']&.rewind
       { key: header_key && passable(header_key),
-        form_keys: form_keys.map { |key| passable(key) }.presence,
+        form_keys: keys.presence,
         fingerprint: fingerprint,
         older_fingerprints: older.presence,
         correlation_id: correlation_id }
@@ -71,9 +79,22 @@ class PgIdempotency
 
     def header_key = @env[@header]
     def passable(key) = key.b.gsub(/[^\x01-\x7f]/n, "\uFFFD".b).force_encoding(Encoding::UTF_8)
-    def body = @body ||= body_without([])
-    def body_without(fields) = Body.new(@env['CONTENT_TYPE'].to_s, -> { input }, ignored_fields: fields)
+    def too_long? = @env['CONTENT_LENGTH'].to_i > Input::LENGTH_MAX
+    def body = @body ||= body_from(-> { input })
+    def body_from(rewound, ignored_fields = []) = Body.new(@env['CONTENT_TYPE'].to_s, rewound, ignored_fields: ignored_fields)
     def fingerprint_of(body) = Fingerprint.of(@env['REQUEST_METHOD'], "#{path}?#{@env['QUERY_STRING'].to_s.b}", body.covered)
+
+    # The first one is stored. The others are those of older versions, or of other ignored fields.
+    def fingerprints(ignored_fields)
+      as_sent = [fingerprint_of(body), OlderFingerprint.of(@env, body)]
+      as_sent.unshift(fingerprint_of(body_from(-> { input }, ignored_fields))) if ignored_fields.present?
+      (decoded_fingerprints(ignored_fields) + as_sent).uniq
+    end
+
+    def decoded_fingerprints(ignored_fields)
+      decoded = ContentEncoding.decode(@env['HTTP_CONTENT_ENCODING'], Input.new(-> { input })) or return []
+      [ignored_fields.to_a, []].uniq.map { |fields| fingerprint_of(body_from(-> { StringIO.new(decoded) }, fields)) }
+    end
 
     def form_keys
       @form_keys ||= begin
@@ -85,7 +106,11 @@ class PgIdempotency
     def field_values
       return [Compat.parsed_form(@env)[Form::FIELD]] if consumed?
 
-      body.values_of(Form::FIELD).tap { @env['rack.input']&.rewind }
+      begin
+        body.values_of(Form::FIELD, is_too_long: too_long?)
+      ensure
+        @env['rack.input'].try(:rewind)
+      end
     end
 
     def consumed?
@@ -93,22 +118,28 @@ class PgIdempotency
       body.form? && stream && !stream.respond_to?(:rewind) && Compat.parsed_form(@env).present?
     end
 
-    # The body from its start. Rack 3 allows an input that can be read only once, and none at all.
+    # The body from its start. Rack 3 allows a request without an input.
     def input
-      stream = @env['rack.input'] or return StringIO.new
-      stream = @env['rack.input'] = copy_of(stream) unless stream.respond_to?(:rewind)
-      stream.tap(&:rewind)
+      copy_input
+      @env['rack.input']&.tap(&:rewind) || StringIO.new
     end
 
-    def copy_of(stream)
-      file = Tempfile.new('pg_idempotency', binmode: true)
+    # Rack 3 also allows an input that can be read only once. Only a keyed request has a limit.
+    def copy_input(limit: Float::INFINITY)
+      stream = @env['rack.input']
+      return if stream.nil? || stream.respond_to?(:rewind)
+
+      file = Tempfile.new('pg_idempotency', binmode: true).tap(&:unlink)
       (@env['rack.tempfiles'] ||= []) << file
-      while (chunk = stream.read(Body::CHUNK_SIZE))
+      @env['rack.response_finished']&.push(->(*) { file.close })
+      while (chunk = stream.read(Input::CHUNK_SIZE))
+        raise TooLarge if file.pos + chunk.bytesize > limit
+
         file.write(chunk)
       end
       raise CONSUMED if file.pos.zero? && @env['CONTENT_LENGTH'].to_i.positive?
 
-      file
+      @env['rack.input'] = file
     end
 
     def restore

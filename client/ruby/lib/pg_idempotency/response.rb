@@ -8,20 +8,25 @@ require 'pg_idempotency/request'
 class PgIdempotency
   # A response of Rack whose body is complete.
   class Response
-    Problem = Struct.new(:status, :detail, :headers)
+    Problem = Struct.new(:status, :title, :detail, :headers)
 
     # Those that the server cannot send, because it is away or has not been asked.
     PROBLEMS = {
       request_in_progress: Problem.new(
-        409, 'A request with this Idempotency-Key is still running. Retry later.',
+        409, 'Conflict', 'A request with this Idempotency-Key is still running. Retry later.',
         { 'Retry-After' => '1' }
       ),
+      content_too_large: Problem.new(
+        413, 'Content Too Large',
+        'A request with an Idempotency-Key can have at most 2 GB, and its form fields at most 64 MB.', {}
+      ),
       outcome_unknown: Problem.new(
-        500, 'The connection to the database was lost. Check whether the request took effect ' \
-             'before you send it again.', {}
+        500, 'Internal Server Error',
+        'The connection to the database was lost. Check whether the request took effect ' \
+        'before you send it again.', {}
       ),
       service_unavailable: Problem.new(
-        503, 'The server is busy. Retry later.', { 'Retry-After' => '1' }
+        503, 'Service Unavailable', 'The server is busy. Retry later.', { 'Retry-After' => '1' }
       )
     }.freeze
     PROBLEM_TYPE = 'application/problem+json'.freeze
@@ -36,11 +41,19 @@ class PgIdempotency
         super(''.b)
         @log = log
         @deadline = now + SECONDS_MAX
+        @is_over_limit = false
       end
 
       def write(*parts)
-        count = super(*parts.map { |part| part.to_s.b })
-        return count if size <= SIZE_MAX && now <= @deadline
+        strings = parts.map { |part| part.to_s.b }
+        @is_over_limit ||= size + strings.sum(&:bytesize) > SIZE_MAX || now > @deadline
+        check_limit
+        super(*strings)
+      end
+
+      # Call it at the end too, because a body can rescue the error.
+      def check_limit
+        return unless @is_over_limit
 
         raise TypeError, "#{@log.route}: the response is a stream that does not end, so a retry " \
                          'could not get it. Send it in a GET, or ignore the key of this route.'
@@ -54,6 +67,7 @@ class PgIdempotency
     def self.read(status, headers, body, log:)
       buffer = Buffer.new(log)
       body.respond_to?(:each) ? body.each { |part| buffer.write(part) } : body.call(buffer)
+      buffer.check_limit
       response = new(status.to_i, headers.to_h, buffer.string, from_handler: true)
       # Rails gives "head :ok" the type of a page.
       BODY_HEADERS.each { |name| response.headers.delete(name) } if buffer.string.empty?
@@ -64,9 +78,9 @@ class PgIdempotency
 
     def self.of(reply) = new(reply.status, {}, ''.b).amend(reply)
 
-    def self.problem(code, correlation_id)
+    def self.problem(code, correlation_id, error_url: 'about:blank')
       problem = PROBLEMS.fetch(code)
-      document = { type: 'about:blank', title: Rack::Utils::HTTP_STATUS_CODES[problem.status],
+      document = { type: error_url.gsub('{code}', code.to_s), title: problem.title,
                    status: problem.status, detail: problem.detail, code: code,
                    correlation_id: correlation_id }
       new(problem.status, problem.headers, ''.b).replace(JSON.generate(document), PROBLEM_TYPE)

@@ -54,10 +54,17 @@ class PgIdempotency
     # The turns of the requests that this process runs in this database.
     attr_reader :turns
 
+    # The type of a problem, with {code} in it.
+    attr_reader :error_url
+
     def initialize(driver)
       @schema = driver.value(FIND_SCHEMA) or raise MISSING
-      setting = "#{@schema}.idempotency_setting('wait_timeout')::interval"
-      @turns = Turns.new(driver.value("SELECT extract(epoch FROM #{setting})::text").to_f)
+      @turns = Turns.new(driver.value(<<~SQL).to_f)
+        SELECT extract(epoch FROM coalesce(
+          nullif(pg_catalog.current_setting('lock_timeout')::interval, '0'),
+          #{@schema}.idempotency_setting('wait_timeout')::interval))::text
+      SQL
+      @error_url = driver.value("SELECT #{@schema}.idempotency_setting('error_url')")
     end
 
     def open(request, previous)

@@ -1,11 +1,11 @@
 # The body of a request, and the part of it that the fingerprint covers.
 require 'pg_idempotency/fingerprint/canonical_json'
 require 'pg_idempotency/fingerprint/form_lines'
+require 'pg_idempotency/fingerprint/input'
 require 'pg_idempotency/fingerprint/multipart'
 
 class PgIdempotency
   class Body
-    CHUNK_SIZE = Multipart::CHUNK_SIZE
     URLENCODED = 'application/x-www-form-urlencoded'.freeze
     UPLOAD = 'multipart/form-data'.freeze
     POINTER = %r{\A(?:/(?:[^/~]|~[01])*)+\z}
@@ -22,71 +22,72 @@ class PgIdempotency
     def initialize(content_type, rewound, ignored_fields: [])
       @media_type = Multipart.trim(content_type.b.partition(';').first).downcase
       @boundary = Multipart.parameters(content_type.b)['boundary'].to_s
-      @rewound = rewound
+      @input = Input.new(rewound)
       @pointers = ignored_fields.map { |pointer| Body.steps_of(pointer) }
     end
 
     def form? = @media_type == URLENCODED || upload?
 
     # The values of a field. It is asked before authentication, so it parses as little as it can.
-    def values_of(name)
-      return urlencoded_values(name) unless upload?
-      return [] unless contains?(name)
+    # Raises TooLarge only if the body may have the field. is_too_long comes from Content-Length.
+    def values_of(name, is_too_long: false)
+      return urlencoded_values(name, is_too_long) unless upload?
+      return [] unless @input.match?(Regexp.new(Regexp.escape(name)), name.bytesize)
 
-      parts.to_a.select { |part| part.name == name }.map(&:content)
+      found = upload_parts { |part| raise TooLarge if is_too_long && part.name == name }
+      found.to_a.select { |part| part.name == name }.map(&:content)
     end
 
+    # Returns a string, or the chunks of a long one. Raises TooLarge.
     # A well-formed upload is never JSON, so it need not be in memory.
     def covered
-      return FormLines.of(parts, @pointers) if upload? && parts
+      is_long = @input.long?
+      return FormLines.of(upload_parts, @pointers) if upload? && upload_parts
+      return long_covered if is_long
       return json if json
-      return FormLines.of(parts, @pointers) if @media_type == URLENCODED
+      return FormLines.of(urlencoded_parts, @pointers) if @media_type == URLENCODED
 
-      multipart? ? bytes.gsub("--#{@boundary}".b, '--') : bytes
+      multipart? ? @input.bytes.gsub(delimiter, '--') : @input.bytes
     end
 
-    def json_or_bytes = json || bytes
+    def json_or_bytes = @input.long? ? @input : json || @input.bytes
 
     private
 
     def multipart? = @media_type.start_with?('multipart/') && !@boundary.empty?
     def upload? = @media_type == UPLOAD && multipart?
-    def bytes = @bytes ||= @rewound.call.read.to_s.b
+    def delimiter = "--#{@boundary}".b
+
+    def long_covered
+      raise TooLarge if @media_type == URLENCODED
+
+      multipart? ? @input.replacing(delimiter, '--') : @input
+    end
 
     def json
-      @json = CanonicalJson.of(bytes, @pointers) unless defined?(@json)
+      @json = CanonicalJson.of(@input.bytes, @pointers) unless defined?(@json)
       @json
     end
 
     # Returns nil for a broken upload.
-    def parts
-      @parts ||= upload? ? Multipart.new(@rewound.call, @boundary).parts : urlencoded_parts
+    def upload_parts(&on_part)
+      @upload_parts = Multipart.new(@input.stream, @boundary).parts(&on_part) unless defined?(@upload_parts)
+      @upload_parts
     end
 
     def urlencoded_parts
-      bytes.split('&').reject(&:empty?).map do |pair|
+      @input.bytes.split('&').reject(&:empty?).map do |pair|
         name, _, value = pair.tr('+', ' ').partition('=')
         Multipart::Part.new(name: Multipart.unescape(name), content: Multipart.unescape(value))
       end
     end
 
-    def urlencoded_values(name)
-      letters = name.bytes.map { |byte| format('(?:\x%<byte>02x|(?i:%%%<byte>02x))', byte: byte) }
-      bytes.scan(/(?:\A|&)#{letters.join}=([^&]*)/).map do |(value)|
-        Multipart.unescape(value.tr('+', ' '))
-      end
-    end
+    def urlencoded_values(name, is_too_long)
+      letters = name.bytes.map { |byte| format('(?:\x%<byte>02x|(?i:%%%<byte>02x))', byte: byte) }.join
+      return [] unless @input.match?(/&#{letters}=[^&]/, (3 * name.bytesize) + 3, first: '&')
+      raise TooLarge if is_too_long || @input.long?
 
-    def contains?(text)
-      stream = @rewound.call
-      tail = ''.b
-      while (chunk = stream.read(CHUNK_SIZE))
-        window = tail + chunk.b
-        return true if window.include?(text)
-
-        tail = window[-text.size..] || window
-      end
-      false
+      @input.bytes.scan(/(?:\A|&)#{letters}=([^&]*)/).map { |(value)| Multipart.unescape(value.tr('+', ' ')) }
     end
   end
 end

@@ -1,9 +1,9 @@
 # Reads an upload as a stream. Rack's parser loses repeated names and escapes in file names.
-require 'digest'
+require 'openssl'
+require 'pg_idempotency/fingerprint/input'
 
 class PgIdempotency
   class Multipart
-    CHUNK_SIZE = 64 * 1024
     EMPTY_LINE = "\r\n\r\n".freeze
     PARAMETER = /
       ;(?<name>[^=;]*+)=[ \t]*+
@@ -31,15 +31,18 @@ class PgIdempotency
       @stream = stream
       @delimiter = "\r\n--".b + boundary
       @buffer = "\r\n".b
+      @text_size = 0
     end
 
-    # Returns nil if the upload is not well-formed.
+    # Yields each part when it is read. Returns nil if the upload is not well-formed.
+    # Raises TooLarge if the text fields and the headers of the parts do not fit into memory.
     def parts
       return unless read_to_delimiter { |_preamble| nil }
 
       parts = []
       until closing_delimiter?
         part = read_part or return
+        yield part if block_given?
         parts << part unless empty_file_input?(part)
       end
       parts.each { |found| finish(found) }
@@ -48,7 +51,7 @@ class PgIdempotency
     private
 
     def fill
-      chunk = @stream.read(CHUNK_SIZE)
+      chunk = @stream.read(Input::CHUNK_SIZE)
       chunk && (@buffer << chunk.b)
     end
 
@@ -78,14 +81,27 @@ class PgIdempotency
       head = ''.b
       part = nil
       is_complete = read_to_delimiter do |piece|
-        next part.content << piece if part
+        next append(part, piece) if part
 
         searched = [head.size - EMPTY_LINE.size, 0].max
-        position = (head << piece).index(EMPTY_LINE, searched) or next
+        position = (head << piece).index(EMPTY_LINE, searched)
+        count_text(position ? position - (head.size - piece.size) : piece.size)
+        next unless position
+
         part = part_of(head[0, position]) or break false
-        part.content << head[(position + EMPTY_LINE.size)..]
+        append(part, head[(position + EMPTY_LINE.size)..])
       end
       part if is_complete
+    end
+
+    def append(part, piece)
+      count_text(piece.size) if part.content.is_a?(String)
+      part.content << piece
+    end
+
+    def count_text(size)
+      @text_size += size
+      raise TooLarge if @text_size > Input::MEMORY_MAX
     end
 
     def part_of(head)
@@ -94,7 +110,7 @@ class PgIdempotency
       return unless Multipart.trim(padding.to_s).empty? && parameters.key?('name')
 
       file_name = file_name_in(parameters)
-      content = file_name.to_s.empty? ? ''.b : Digest::SHA256.new
+      content = file_name.to_s.empty? ? ''.b : OpenSSL::Digest::SHA256.new
       Part.new(name: parameters['name'], file_name: file_name, content: content)
     end
 
