@@ -59,6 +59,12 @@ class PgIdempotency
       names&.compact.presence&.join('#')
     end
 
+    # A controller with ActionController::Live can go on after its response.
+    def controller_responded?(env) = env['action_controller.instance']&.response&.committed? || false
+
+    # Whether Rails calls a controller to show an exception.
+    def error_page?(env) = env.key?('action_dispatch.exception')
+
     # The controller can then render again.
     def replace_response(controller, headers)
       response = controller.response.class.new(200, Headers[headers])

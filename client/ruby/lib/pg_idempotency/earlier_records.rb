@@ -6,7 +6,7 @@ require 'set'
 class PgIdempotency
   class EarlierRecords
     OBJECTS_MAX = 200
-    NOT_OF_APPLICATION = /\A([A-Z]|rack\.|puma\.|action_|idempotency\z)/
+    NOT_OF_APPLICATION = /\A([A-Z]|rack\.|puma\.|action_|pg_idempotency\.|idempotency\z)/
 
     def self.of_request(env) = new(roots_of(env), env)
 

@@ -8,6 +8,7 @@ require 'pg_idempotency/log'
 require 'pg_idempotency/request'
 require 'pg_idempotency/response'
 require 'pg_idempotency/steps'
+require 'pg_idempotency/timeouts'
 
 class PgIdempotency
   class Exchange
@@ -140,7 +141,9 @@ class PgIdempotency
       on_secret = -> { has_secret = true }
       @env['idempotency'] = Context.new(@options, claim: attempt.claim, attempt: attempt.number,
                                                   steps: @steps, on_secret: on_secret)
-      response = transaction.lend { Response.read(*@app.call(@env), log: @log) }
+      response = transaction.lend do
+        Timeouts.watch(@env, @log) { Response.read(*@app.call(@env), log: @log) }
+      end
       raise @steps.ending if @steps.ending
 
       response.secret = has_secret

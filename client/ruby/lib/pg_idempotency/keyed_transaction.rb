@@ -10,6 +10,7 @@ class PgIdempotency
              'such a write, make it on another connection.'.freeze
     IDLED = 'lost its connection, because it waited for something else for longer than ' \
             'idle_in_transaction_session_timeout.'.freeze
+    HOOKS_LOST = 'may have committed, but its hooks did not run.'.freeze
     SINGLE = 'The route has a single attempt, which has failed.'.freeze
     CHANGED = 'The handler cannot run again, because it has changed a record that was loaded before it.'.freeze
 
@@ -80,7 +81,7 @@ class PgIdempotency
         end
       end
     rescue StandardError
-      @log.error('may have committed, but its hooks did not run.') if @doubt&.hooks&.any?
+      @log.error(HOOKS_LOST) if @doubt&.hooks&.any?
       raise
     end
 
@@ -88,7 +89,7 @@ class PgIdempotency
     def attempt(&work)
       transaction = nil
       begin
-        transaction = Transaction.new(@lease, @log)
+        in_one_piece { transaction = Transaction.new(@lease, @log) }
         transaction.forget_prepared_statements if @retry.stale_plan?
         outcome = follow(transaction, &work)
       ensure
@@ -100,6 +101,9 @@ class PgIdempotency
     rescue StandardError => e
       after_error(e, transaction)
     end
+
+    # A timeout can interrupt the block only while it waits for the server.
+    def in_one_piece(&block) = Thread.handle_interrupt(Object => :on_blocking, &block)
 
     def follow(transaction, &work)
       reply = transaction.open(@store.open(@request, @doubt&.claim))
@@ -135,11 +139,14 @@ class PgIdempotency
         @events.report(:in_doubt, error: e)
       end
       raise
+    ensure
+      is_interrupted = transaction.state == :in_doubt && @doubt.nil?
+      @log.error(HOOKS_LOST) if is_interrupted && transaction.hooks.any?
     end
 
     # The connection goes back to the pool before any hook runs.
     def finish(transaction)
-      transaction.finish
+      in_one_piece { transaction.finish }
       case transaction.state
       when :committed then transaction.hooks.after_commit(@events)
       when :rolled_back then transaction.hooks.after_rollback(@events)

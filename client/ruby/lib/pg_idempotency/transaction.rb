@@ -13,7 +13,7 @@ class PgIdempotency
   #   :undone       the work of the handler is rolled back, and the key is still ours
   #   :committed    the work of the handler is in the database
   #   :rolled_back  it is not, although its error response may be
-  #   :in_doubt     COMMIT had no reply
+  #   :in_doubt     COMMIT has had no reply, because the connection was lost or a timeout came
   #   :left         it was rolled back when the first step began
   class Transaction
     UNFINISHED = %i[open lent undone].freeze
@@ -111,8 +111,10 @@ class PgIdempotency
     end
 
     def commit
+      outcome = @state == :undone ? :rolled_back : :committed
+      @state = :in_doubt
       check_commit(@driver.run(outermost? ? 'COMMIT' : "RELEASE #{savepoint(:request)}"))
-      @state = @state == :undone ? :rolled_back : :committed
+      @state = outcome
     rescue PG::Error => e
       raise_commit_error(e, is_closed: true)
     end
@@ -123,11 +125,14 @@ class PgIdempotency
 
       watch(nil)
       hooks.detach
-      is_reusable = clean_up
-      @state = :rolled_back if UNFINISHED.include?(@state)
-      watch(@outer_guard)
-      is_reusable ? @adapter.clear_query_cache : Compat.discard(@adapter)
-      @lease.release
+      begin
+        is_reusable = clean_up
+      ensure # a timeout must not leave an open transaction in the pool
+        @state = :rolled_back if UNFINISHED.include?(@state)
+        watch(@outer_guard)
+        is_reusable ? @adapter.clear_query_cache : Compat.discard(@adapter)
+        @lease.release
+      end
     end
 
     private
@@ -171,6 +176,7 @@ class PgIdempotency
     # In one round trip. The server refuses a COMMIT that it has not asked for.
     def close_with_commit(*statements)
       reply = nil
+      @state = :in_doubt
       @driver.batch(*statements, 'COMMIT') do |result|
         reply = Store::Reply.of(result.first) if result.fields.include?('next')
         check_commit(result)
@@ -178,9 +184,10 @@ class PgIdempotency
       @state = reply.next == 'commit' ? :committed : :rolled_back
       reply
     rescue PG::Error => e
-      return reply if reply && reply.next != 'commit'
+      raise_commit_error(e, is_closed: !reply.nil?) if reply.nil? || reply.next == 'commit'
 
-      raise_commit_error(e, is_closed: !reply.nil?)
+      @state = :open
+      reply
     end
 
     def close_then_commit(*statements)
@@ -191,7 +198,7 @@ class PgIdempotency
 
     # After idempotency_close, 25006 does not mean that the server is read-only.
     def raise_commit_error(error, is_closed:)
-      @state = :in_doubt if Failure.of(error).lost?
+      @state = :open unless Failure.of(error).lost?
       raise error unless is_closed && error.is_a?(PG::ReadOnlySqlTransaction)
 
       raise Refused, "#{@log.route} #{LATE_WRITE}", cause: nil
@@ -201,6 +208,7 @@ class PgIdempotency
     def check_commit(result)
       return unless result.cmd_status == 'ROLLBACK'
 
+      @state = :open
       raise Refused, "#{@log.route} committed nothing: the server has rolled back the transaction."
     end
 
