@@ -7,9 +7,9 @@ class PgIdempotency
     # target is the path with its query, and covered comes from Body. Returns hexadecimal digits.
     def self.of(method, target, covered)
       path, _, query = target.b.partition('?')
-      digest = OpenSSL::Digest::SHA256.new << method.upcase << "\n" << path << "\n"
+      digest = OpenSSL::Digest.new('SHA256') << method.upcase << "\n" << path << "\n"
       covered.is_a?(String) ? digest << covered : covered.each { |chunk| digest << chunk }
-      query.empty? ? digest.hexdigest : OpenSSL::Digest::SHA256.hexdigest(digest.digest + query)
+      query.empty? ? digest.hexdigest : OpenSSL::Digest.hexdigest('SHA256', digest.digest + query)
     end
   end
 end

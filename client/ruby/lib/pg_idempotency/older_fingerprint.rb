@@ -29,8 +29,8 @@ class PgIdempotency
     def hashes_of(value)
       case value
       when Hash, Array then value.map { |part| hashes_of(part) }
-      when Tempfile then OpenSSL::Digest::SHA256.file(value.path).hexdigest
-      else OpenSSL::Digest::SHA256.hexdigest(value.to_s)
+      when Tempfile then OpenSSL::Digest.new('SHA256').file(value.path).hexdigest
+      else OpenSSL::Digest.hexdigest('SHA256', value.to_s)
       end
     end
   end

@@ -110,7 +110,7 @@ class PgIdempotency
       return unless Multipart.trim(padding.to_s).empty? && parameters.key?('name')
 
       file_name = file_name_in(parameters)
-      content = file_name.to_s.empty? ? ''.b : OpenSSL::Digest::SHA256.new
+      content = file_name.to_s.empty? ? ''.b : OpenSSL::Digest.new('SHA256')
       Part.new(name: parameters['name'], file_name: file_name, content: content)
     end
 
