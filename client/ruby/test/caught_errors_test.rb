@@ -54,6 +54,13 @@ class CaughtErrorsTest < RequestTest
     assert_outcome 201, %w[a c], response
   end
 
+  { in: 'COPY items (name) FROM STDIN', out: 'COPY items TO STDOUT' }.each do |direction, statement|
+    define_method("test_an_unfinished_copy_#{direction}_does_not_spoil_the_connection") do
+      assert_outcome(201, %w[a], post { add('a') && raw.exec(statement) })
+      assert_outcome(201, %w[a b], post { add('b') })
+    end
+  end
+
   def test_a_failed_statement_keeps_an_earlier_copy
     response = post do
       driver = raw
