@@ -4,6 +4,9 @@ require 'action_dispatch/testing/integration'
 
 class BrowserTest < RequestTest
   FIELD = /<input type="hidden" name="idempotency_key" value="(\h{8}-\h{4}-7\h{3}-[89ab]\h{3}-\h{12})">/
+  FETCH = { 'Sec-Fetch-Mode' => 'cors' }.freeze
+  HTMX = { 'HX-Request' => 'true' }.freeze
+  TURBO = { 'X-Turbo-Request-Id' => '1', 'Accept' => 'text/vnd.turbo-stream.html, text/html' }.freeze
 
   def setup
     super
@@ -52,7 +55,43 @@ class BrowserTest < RequestTest
     assert_equal 3, items.size
   end
 
+  def test_the_vectors_of_scripts
+    JSON.parse(File.read(File.join(Server::ROOT, 'tests/vectors/scripts.json')))['requests'].each do |vector|
+      env = vector['headers'].transform_keys { |name| "HTTP_#{name.upcase.tr('-', '_')}" }
+      assert_equal vector['by_script'], PgIdempotency::Form.by_script?(env), vector['name']
+    end
+  end
+
+  def test_a_preview_and_autosaves_do_not_spend_the_key_of_the_final_submit
+    key = new_key
+    statuses = %w[preview first second].map { |text| save(key, text, FETCH) { render json: {} }.status }
+    statuses << save(key, 'final', TURBO) { redirect_to '/items', status: :see_other }.status
+    assert_equal [[200, 200, 200, 303], %w[final first preview second]], [statuses, items]
+    assert_equal 422, save(key, 'changed', TURBO) { head :ok }.status
+  end
+
+  { turbo: [TURBO, 303, proc { redirect_to '/items', status: :see_other }],
+    a_turbo_stream: [TURBO, 200, proc { render body: '<turbo-stream></turbo-stream>', content_type: 'text/vnd.turbo-stream.html' }],
+    htmx: [HTMX, 200, proc { render html: 'Saved' }] }.each do |name, (headers, status, respond)|
+    define_method("test_a_double_click_with_#{name}_has_one_effect") do
+      key = new_key
+      responses = Array.new(2) { save(key, 'a', headers, &respond) }
+      assert_equal([[status, nil], [status, 'true']], responses.map { |response| [response.status, response['Idempotent-Replay']] })
+      assert_equal %w[a], items
+    end
+  end
+
+  def test_a_script_cannot_use_the_key_of_a_header_for_another_request
+    headers = FETCH.merge('Idempotency-Key' => new_key)
+    assert_equal([201, 422], %w[a b].map { |sku| order({ sku: sku }, headers).status })
+  end
+
   private
+
+  # Submits a form with the field. The block responds.
+  def save(key, text, headers, &respond)
+    visit(:post, params: { idempotency_key: key, text: text }, headers: headers) { add(params[:text]) && instance_exec(&respond) }
+  end
 
   # Runs the block as an action of a controller, and keeps the cookies.
   def visit(method, **options, &handler)

@@ -55,6 +55,7 @@ class PgIdempotency
       @env['rack.input']&.rewind
       { key: header_key && passable(header_key),
         form_keys: keys.presence,
+        by_script: (true if keys.any? && Form.by_script?(@env)),
         fingerprint: fingerprint,
         older_fingerprints: older.presence,
         correlation_id: correlation_id }
