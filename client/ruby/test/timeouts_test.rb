@@ -40,6 +40,11 @@ class TimeoutsTest < RequestTest
 
   class StreamsController < ItemsController
     include ActionController::Live
+
+    private
+
+    # The test helpers of Rails, which other files load, run the action without a thread.
+    def new_controller_thread(&block) = Thread.new(&block)
   end
 
   # Rails 6.1 warns if Timeout.timeout leaves a transaction block.
