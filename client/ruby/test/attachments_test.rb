@@ -5,6 +5,7 @@ class AttachmentsTest < RequestTest
   ActiveRecord::Migration.verbose = false
   load ActiveStorage::Engine.root.join('db/migrate/20170806125915_create_active_storage_tables.rb').to_s
   CreateActiveStorageTables.new.change
+  ActiveRecord::Base.connection_pool.release_connection
   OBSERVER.exec('CREATE TABLE invoices (id serial PRIMARY KEY, state text)')
 
   class Invoice < ActiveRecord::Base

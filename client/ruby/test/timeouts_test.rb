@@ -64,9 +64,9 @@ class TimeoutsTest < RequestTest
     end
   end
 
-  { in_ruby: proc { sleep },
-    in_a_statement: proc { sql('SELECT pg_sleep(1)') && sleep },
-    in_a_transaction: proc { Item.transaction { add('b') && sleep } } }.each do |place, wait|
+  { in_ruby: proc { sleep 30 },
+    in_a_statement: proc { sql('SELECT pg_sleep(1)') && sleep(30) },
+    in_a_transaction: proc { Item.transaction { add('b') && sleep(30) } } }.each do |place, wait|
     { rack_timeout: ->(app) { Rack::Timeout.new(app, service_timeout: 0.3) },
       timeout: ->(app) { ->(env) { Timeout.timeout(0.3) { app.call(env) } } } }.each do |name, with_timeout|
       { above: ->(test) { with_timeout.call(test.keyed(Shop.routes)) },
