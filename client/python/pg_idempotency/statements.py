@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import functools
 import re
-from typing import NamedTuple
+from typing import Iterator, NamedTuple
 
 QUOTES_AND_COMMENTS = re.compile(
     r"""
-      --[^\n]*
-    | /\*.*?\*/
+      --[^\n\r]*
+    | /\*  # comments nest, so _end_of_comment() finds the rest
     | (?<![\w$])[eE]'(?:[^'\\]|\\.|'')*'
     | '[^']*'
     | (?:"[^"]*")+
@@ -17,6 +17,7 @@ QUOTES_AND_COMMENTS = re.compile(
     """,
     re.VERBOSE | re.DOTALL,
 )
+COMMENT_MARK = re.compile(r"/\*|\*/")
 FUNCTION_BODY = re.compile(r"\bBEGIN\s+ATOMIC\b.*?;\s*END\b", re.DOTALL)
 ROLLBACK_TO = re.compile(r"ROLLBACK(\s+(WORK|TRANSACTION))?\s+TO\b")
 TRANSACTION_END = re.compile(r"(COMMIT|END|ROLLBACK|ABORT|PREPARE\s+TRANSACTION)\b")
@@ -46,12 +47,19 @@ class Setting(NamedTuple):
     is_local: bool
 
 
+class Piece(NamedTuple):
+    """A string, a quoted name, a comment, or the text between them."""
+
+    source: str
+    code: str  # with a placeholder for each of the first three
+
+
 class Text:
     """The SQL of one call of the driver. It can have several statements."""
 
     def __init__(self, sql: str) -> None:
         self.sql = sql
-        code = QUOTES_AND_COMMENTS.sub(_placeholder, sql).upper()
+        code = "".join(piece.code for piece in _pieces_of(sql)).upper()
         parts = FUNCTION_BODY.sub(" ", code).split(";")
         self._statements = [part.strip() for part in parts if part.strip()]
 
@@ -110,9 +118,27 @@ def either_writes(first: bool | None, second: bool | None) -> bool | None:
     return None if None in (first, second) else False
 
 
-def _placeholder(match: re.Match[str]) -> str:
+def _pieces_of(sql: str) -> Iterator[Piece]:
+    position = 0
+    while match := QUOTES_AND_COMMENTS.search(sql, position):
+        start = match.start()
+        yield Piece(sql[position:start], sql[position:start])
+        position = _end_of_comment(sql, start) if match.group() == "/*" else match.end()
+        yield Piece(sql[start:position], _placeholder(match.group()))
+    yield Piece(sql[position:], sql[position:])
+
+
+def _end_of_comment(sql: str, start: int) -> int:
+    depth = 0
+    for mark in COMMENT_MARK.finditer(sql, start):
+        depth += 1 if mark.group() == "/*" else -1
+        if depth == 0:
+            return mark.end()
+    return len(sql)
+
+
+def _placeholder(text: str) -> str:
     """A comment becomes a space, a string a word that means nothing, and a quoted name a word."""
-    text = match.group()
     if text.startswith('"'):
         name = text[1:-1].replace('""', '"')
         return f" {QUOTED_NAME}{name.encode(errors='replace').hex()} "
