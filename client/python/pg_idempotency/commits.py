@@ -70,11 +70,15 @@ class DeferredConstraints:
 
 
 class LocalSettings:
-    """Gives each transaction of the handler its own SET LOCAL. Without one it sends nothing."""
+    """Gives each transaction of the handler its own SET LOCAL, on top of those of the request.
+
+    Without a SET LOCAL it sends nothing.
+    """
 
     def __init__(self, driver: Driver) -> None:
         self._driver = driver
         self._usual: dict[str, str | None] = {}  # the values outside of these transactions
+        self._before_request: dict[str, str | None] = {}  # the usual ones that it has replaced
         self._paused: dict[Work, dict[str, str | None]] = {}
         self._active: Work | None = None
 
@@ -87,6 +91,18 @@ class LocalSettings:
                 self._usual.pop(name, None)
             elif name not in self._usual and name not in NOT_SETTINGS:
                 self._usual.update(self._read([name]))
+
+    def keep_for_request(self) -> None:
+        """Makes the values that a statement has just set the usual ones."""
+        self._before_request = {**self._usual, **self._before_request}
+        self._usual = self._read(list(self._usual))
+
+    def end_request(self) -> None:
+        """Our own statements must not run with the role or the timeout of the handler."""
+        if self._before_request:
+            self._usual.update(self._before_request)
+            self._before_request = {}
+            self._write({})
 
     def after_commit(self, work: Work) -> None:
         self._paused.pop(work, None)
@@ -123,11 +139,11 @@ class LocalSettings:
         return dict(zip(names, self._driver.rows(f"SELECT {', '.join(calls)}")[0]))
 
     def _write(self, own: dict[str, str | None]) -> None:
-        # The usual role comes first and an own one last, because a role may lack a privilege.
+        # Our role comes first and that of the handler last, because it may lack a privilege.
         names = sorted(self._usual, key=lambda name: name == "role")
         values = [(name, own.get(name, self._usual[name])) for name in names]
         if "role" in self._usual:
-            values.insert(0, ("role", self._usual["role"]))
+            values.insert(0, ("role", self._before_request.get("role", self._usual["role"])))
         calls = [f"pg_catalog.set_config({literal(n)}, {literal(v)}, true)" for n, v in values]
         if calls:
             self._driver.rows(f"SELECT {', '.join(calls)}")

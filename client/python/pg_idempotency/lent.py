@@ -39,6 +39,7 @@ class LentConnection(private.SQLAlchemyAdapter):
         self._has_lost_writes = False
         self._uses_driver = False
         self.autocommit = False
+        self.user: Any = None  # the Connection of SQLAlchemy on top of this one
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._own or self._shared.driver.dbapi, name)
@@ -166,8 +167,11 @@ class LentConnection(private.SQLAlchemyAdapter):
         needs_turn = None if text.locks_rows or has_cursor else False
         work = self._begin_statement(either_writes(text.writes, needs_turn))
         if not self.autocommit:
-            with self._turns.mutex, self._shared.statement(work, text):
-                yield
+            with self._turns.mutex:
+                with self._shared.statement(work, text):
+                    yield
+                if private.sqlalchemy_is_outside_of_transaction(self.user):
+                    self._shared.note_outside_of_transaction(text)
             return
         try:
             with self._turns.mutex, self._shared.single_statement(text):

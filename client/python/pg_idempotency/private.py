@@ -197,6 +197,11 @@ def sqlalchemy_connection(engine: Any, pooled: Any) -> Any:
     return engine._connection_cls(engine, connection=pooled, _allow_revalidate=False)
 
 
+def sqlalchemy_is_outside_of_transaction(connection: Any) -> bool:
+    """In SQLAlchemy 1.4 a statement does not begin one, unless the engine has future=True."""
+    return not getattr(connection, "_is_future", True) and not connection.in_transaction()
+
+
 class SQLAlchemyAdapter:
     """After an error, the dialect for asyncpg asks _connection whether it is closed."""
 

@@ -115,10 +115,22 @@ class SharedConnection:
                 if text.savepoint_commands:
                     self.driver.raise_error("25P01", "savepoints need a transaction block")
                 yield
+            self.note_outside_of_transaction(text)
         except BaseException:
             self.roll_back(work)
             raise
         self.commit(work)
+
+    def note_outside_of_transaction(self, text: Text) -> None:
+        """Call this after such a statement. If it only sets something, that lasts for the request."""
+        if text.only_sets:
+            with self.noting_failures(), self._controlling():
+                self._settings.keep_for_request()
+
+    def end_settings(self) -> None:
+        """Ends those that last for the request."""
+        with self.noting_failures():
+            self._settings.end_request()
 
     def commit(self, work: Work) -> None:
         """Like COMMIT, it rolls back a transaction that has failed."""

@@ -129,7 +129,8 @@ class EngineTransaction(Transaction):
         pooled = NullPool(lambda: lent, reset_on_return=None, dialect=dialect).connect()
         pooled.info.update(self._info)
         self._lent.append((lent, pooled))
-        return private.sqlalchemy_connection(self.engine, pooled)
+        lent.user = private.sqlalchemy_connection(self.engine, pooled)
+        return lent.user
 
     def failure_behind(self, error: BaseException | None) -> DatabaseFailure | None:
         if self._connect_failure is not None and self._connect_failure.caused(error):

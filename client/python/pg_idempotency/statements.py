@@ -26,7 +26,10 @@ SAVEPOINT_COMMAND = re.compile(r"(SAVEPOINT|RELEASE|ROLLBACK)\b.*?(\S+)\Z", re.D
 QUOTED_NAME = "QUOTED_NAME_"
 SETTING = re.compile(r"(?:RE)?SET\s+(LOCAL\s+|SESSION\s+)?(TIME\s+ZONE|[\w$]+(?:\s*\.\s*[\w$]+)*)")
 SETTING_ALIASES = {"schema": "search_path", "names": "client_encoding"}
-SET_CONFIG = re.compile(r"set_config\s*\(\s*(?:'([\w.]+)')?([^;]*?,\s*false\s*\))?", re.IGNORECASE)
+SET_CONFIG = re.compile(
+    r"set_config\s*\(\s*(?:'([\w.]+)')?((?:(?!set_config)[^;])*?,\s*false\s*\))?", re.IGNORECASE
+)
+SETTING_QUERY = re.compile(r"SELECT\s+(\*\s*FROM\s+)?(PG_CATALOG\s*\.\s*)?SET_CONFIG\s*\(")
 QUERY = re.compile(
     r"[(\s]*(SELECT|WITH|VALUES|TABLE|SHOW|SET|RESET|EXPLAIN|BEGIN|DECLARE|FETCH|CLOSE)\b"
 )
@@ -77,6 +80,12 @@ class Text:
     @property
     def locks_rows(self) -> bool:
         return any(ROW_LOCK.search(statement) for statement in self._statements)
+
+    @property
+    def only_sets(self) -> bool:
+        """Whether it has nothing but statements such as SET LOCAL and SELECT set_config()."""
+        are_settings = (SETTING.match(one) or SETTING_QUERY.match(one) for one in self._statements)
+        return all(are_settings) and not self.writes
 
     @property
     def starts_with_rollback_to(self) -> bool:

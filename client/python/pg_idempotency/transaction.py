@@ -167,6 +167,11 @@ class Transaction(abc.ABC):
             elif self.shared is not None and self.shared.savepoints.has_begun:
                 self.shared.savepoints.release_all()
 
+    def end_settings(self) -> None:
+        """Ends the settings that the handler has made for the request, such as its role."""
+        if self.shared is not None:
+            self.shared.end_settings()
+
     def commit(self) -> None:
         if self.shared is None:
             return
@@ -213,6 +218,8 @@ class Transaction(abc.ABC):
     def _settle(self, is_error: bool) -> None:
         self._take_back(is_error)
         self.check(is_error)
+        if not is_error:  # after an error, the rollback ends them
+            self.end_settings()
 
     def _undo(self) -> None:
         self.is_undone = True

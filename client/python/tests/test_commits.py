@@ -8,6 +8,7 @@ import pytest
 import sqlalchemy
 from database import effects, insert, new_key, sql
 from services import WITH_SQLALCHEMY, Response
+from ways import transaction_of
 
 ORDERS = """
 CREATE TABLE customers (id integer PRIMARY KEY);
@@ -36,7 +37,8 @@ def test_handler_can_catch_the_violation_of_a_deferred_constraint(orders, servic
 def test_set_local_ends_with_the_commit_of_the_handler(service, setting):
     @service.handle
     def handler(context):
-        context.execute(f"SET LOCAL {setting}")
+        with transaction_of(service) as execute:
+            execute(f"SET LOCAL {setting}")
         context.write("order")
 
     assert (service.post().status, effects()) == (201, ["order"])

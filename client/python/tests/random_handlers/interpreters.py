@@ -42,6 +42,13 @@ STATEMENTS = {
     "parent": "INSERT INTO public.parents VALUES ({session}) ON CONFLICT DO NOTHING",
     "commit_as_sql": "COMMIT",
 }
+# Outside of a transaction, a setting lasts for the request or the step. Without the package, these
+# statements have that effect.
+FOR_THE_SESSION = {
+    "set_role": "SET ROLE random_writer",
+    "set_path": "SET search_path = pg_catalog",
+    "set_flag": "SET app.flag = {number}",
+}
 NAMES = ["operation", '"Statement"', "sa_savepoint_1"]
 COPY = "COPY public.written (number) FROM STDIN"
 UNIQUE = itertools.count()
@@ -58,9 +65,12 @@ class Session:
         with self.run.noting_errors(number):
             if kind in STATEMENTS:
                 name = NAMES[self.run.program.actions[0].session if number % 4 else 0]
-                self.execute(STATEMENTS[kind].format(number=number, session=self.number, name=name))
+                self.execute(self.sql_of(kind).format(number=number, session=self.number, name=name))
             else:
                 getattr(self, kind)(number)
+
+    def sql_of(self, kind):
+        return STATEMENTS[kind]
 
     def many_writes(self, number):
         for _ in range(52):
@@ -90,6 +100,11 @@ class DjangoSession(Session):
     def __init__(self, run, number):
         super().__init__(run, number)
         self.blocks = []
+
+    def sql_of(self, kind):
+        if self.run.is_plain and not self.blocks and kind in FOR_THE_SESSION:
+            return FOR_THE_SESSION[kind]
+        return super().sql_of(kind)
 
     def execute(self, statement, values=None):
         """It tells Django about an error, as a model does, in every other session."""
@@ -192,7 +207,8 @@ class Run:
         self.hooks = []
         self.tasks = []
         self.on_commit = context.on_commit if context else lambda hook: hook()
-        self._step = context.step if context else lambda name, function: function()
+        self.is_plain = context is None
+        self._step = context.step if context else self._plain_step
         self._new_session = AlchemySession if engine else DjangoSession
 
     @contextlib.contextmanager
@@ -219,9 +235,18 @@ class Run:
             await_only(self.wait_for_tasks())
         if shape == UNAWAITED:
             await_only(asyncio.sleep(0))  # they begin
+        self._end_plain_settings()
 
     async def wait_for_tasks(self):
         await asyncio.gather(*self.tasks)
+
+    def _plain_step(self, name, function):
+        function()
+        self._end_plain_settings()
+
+    def _end_plain_settings(self):
+        if self.is_plain and self.engine is None:
+            django.db.connection.cursor().execute("RESET ROLE; RESET search_path; RESET app.flag")
 
     def _run_session(self, session_number):
         session = self._new_session(self, session_number)
