@@ -96,6 +96,9 @@ class View:
             raise Refused(response)
         if response.streaming:
             response = _whole(response, WholeBody(self.exchange.route.action))
+        transaction = self.exchange.attempt.transaction
+        if transaction is not None and response.status_code < 400:
+            transaction.end_settings()  # the role of the view may not be able to save a session
         return HandlerResponse(
             response,
             response.status_code,
