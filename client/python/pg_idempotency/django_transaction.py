@@ -11,7 +11,7 @@ import re
 import secrets
 from typing import Any, Callable, ContextManager, Iterator, Mapping, Sequence
 
-from django.db import connections
+from django.db import connections, router
 
 from pg_idempotency import private
 from pg_idempotency.cursor import LentCursor, lend
@@ -26,6 +26,14 @@ HOW_TO_INSTALL = "Add 'pg_idempotency' to INSTALLED_APPS, and run manage.py migr
 CONNECTED_AGAIN = (
     "The view connected to the database again, or closed its connection inside of atomic(). It "
     "would leave the transaction of the request. Do not call connect()."
+)
+SAVEPOINT_WITHOUT_ATOMIC = (
+    "The view wrote to the database and called savepoint_rollback() outside of atomic(), where it "
+    "undoes nothing. Put the savepoint into transaction.atomic()."
+)
+ROLLBACK_WITHOUT_ATOMIC = (
+    "The view called set_rollback(True) outside of atomic(), and responded with a success. Put the "
+    "writes and that call into transaction.atomic(), or respond with an error."
 )
 
 
@@ -60,6 +68,8 @@ class DjangoTransaction(Transaction):
         self._work: Work | None = None  # None in autocommit mode
         self._is_autocommit = True
         self._has_written = False
+        self._marks: dict[str, int] = {}  # by the id of their savepoint
+        self.needs_rollback = False
 
     def _connect(self) -> Driver:
         self._connection.cursor().close()  # Django connects, and checks the health of an old one
@@ -95,6 +105,8 @@ class DjangoTransaction(Transaction):
     def _take_back(self, is_error: bool) -> None:
         self.state = State.CLOSING
         self.roll_back_work()
+        if self.needs_rollback and not is_error:
+            self._shared.refuse_success(ROLLBACK_WITHOUT_ATOMIC)
 
     def _commit(self) -> None:
         driver = self._shared.driver
@@ -146,6 +158,16 @@ class DjangoTransaction(Transaction):
         if work is not None:
             self._shared.roll_back(work)
 
+    def set_mark(self) -> str:
+        savepoint = f"without_atomic_{len(self._marks)}"
+        self._marks[savepoint] = self._shared.mark()
+        return savepoint
+
+    def roll_back_to_mark(self, mark: str) -> None:
+        """Django keeps the writes, but a view for version 1.0 expects that they are undone."""
+        if mark in self._marks and self._shared.has_written_since(self._marks[mark]):
+            self._shared.refuse_success(SAVEPOINT_WITHOUT_ATOMIC)
+
     def close_lent(self) -> None:
         if not self._is_autocommit:
             self._shared.refuse(CONNECTED_AGAIN)
@@ -188,10 +210,16 @@ class DjangoTransaction(Transaction):
         elif self._has_written and self._is_replica(other) and "FROM" in str(sql).upper():
             self.log.warn(
                 f"read from {other.alias} after a write, which is not visible there before the "
-                "request commits. Put pg_idempotency.django.PrimaryRouter first in "
-                "DATABASE_ROUTERS."
+                f"request commits. {self._how_to_read_own_rows()}"
             )
         return execute(sql, parameters, many, context)
+
+    def _how_to_read_own_rows(self) -> str:
+        """No router is asked about a query that names its database."""
+        advice = f"Where the view names the database, write using({self._connection.alias!r})."
+        if router.routers and type(router.routers[0]).__name__ == "PrimaryRouter":
+            return advice
+        return f"Put pg_idempotency.django.PrimaryRouter first in DATABASE_ROUTERS. {advice}"
 
     def _is_replica(self, other: Any) -> bool:
         return bool(other.settings_dict["NAME"] == self._connection.settings_dict["NAME"])

@@ -100,11 +100,13 @@ class LentConnection(private.SQLAlchemyAdapter):
 
     def take_back(self) -> bool:
         """Rolls back at the end of the request. Returns whether that has undone a write."""
-        self._has_lost_writes = self.has_open_writes()
+        work = self._work
+        self._has_lost_writes = work is not None and self._shared.has_uncommitted_writes(work)
         self._end_work(self._shared.roll_back)
         return self._has_lost_writes
 
     def has_open_writes(self) -> bool:
+        """As far as its statements tell."""
         work = self._work
         if work is None or work.has_failed or work.uses_driver:
             return False

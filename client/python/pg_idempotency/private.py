@@ -18,6 +18,8 @@ from typing import Any, Callable, Iterator, Mapping, Protocol
 class DjangoLender(Protocol):
     """Takes the calls that would reach the connection of the driver."""
 
+    needs_rollback: bool  # the flag of set_rollback() outside of atomic()
+
     def lend_cursor(self, cursor: Any) -> Any:
         """Returns the cursor that the handler gets."""
 
@@ -29,6 +31,12 @@ class DjangoLender(Protocol):
 
     def roll_back_work(self) -> None:
         """In place of ROLLBACK."""
+
+    def set_mark(self) -> str:
+        """In place of a savepoint in autocommit mode."""
+
+    def roll_back_to_mark(self, mark: str) -> None:
+        """In place of a rollback to it."""
 
     def close_lent(self) -> None:
         """In place of closing the connection."""
@@ -56,6 +64,21 @@ def django_lent(connection: Any, lender: DjangoLender) -> Iterator[None]:
         for entry in entries:
             lender.add_hook(entry[1])
 
+    def savepoint() -> str:
+        return lender.set_mark() if connection.autocommit else kind.savepoint(connection)
+
+    def savepoint_rollback(sid: str) -> None:
+        if connection.autocommit:
+            lender.roll_back_to_mark(sid)
+        else:
+            kind.savepoint_rollback(connection, sid)
+
+    def get_rollback() -> bool:
+        return bool((connection if connection.in_atomic_block else lender).needs_rollback)
+
+    def set_rollback(rollback: bool) -> None:
+        (connection if connection.in_atomic_block else lender).needs_rollback = rollback
+
     replaced = {
         "autocommit": True,
         "in_atomic_block": False,
@@ -73,6 +96,10 @@ def django_lent(connection: Any, lender: DjangoLender) -> Iterator[None]:
         "connect": lender.connect_again,
         "on_commit": on_commit,
         "run_and_clear_commit_hooks": hand_over_hooks,
+        "savepoint": savepoint,
+        "savepoint_rollback": savepoint_rollback,
+        "get_rollback": get_rollback,
+        "set_rollback": set_rollback,
     }
     attributes = vars(connection)
     before = {name: attributes[name] for name in replaced if name in attributes}

@@ -132,6 +132,13 @@ class Savepoints:
         self._send()
         return self._driver.is_postgresql and has_written(self._driver.rows, index + 1)
 
+    def has_written_in(self, work: Work) -> bool:
+        """Like writes_of(), but it asks the server if the statements do not tell."""
+        writes = self.writes_of(work)
+        if writes is not None and not (writes and work.uses_driver):
+            return writes
+        return not self._driver.has_failed() and self.has_written(self._first_of(work))
+
     def _push(self, work: Work | None) -> None:
         name = f"{self._prefix}_{len(self._stack)}"
         owners = (savepoint.owner for savepoint in self._stack)

@@ -65,7 +65,9 @@ class SharedConnection:
         self.open_works: list[Work] = []
         self.failures: list[DatabaseFailure] = []  # of the handler's statements, caught or not
         self.doom: Doomed | None = None
+        self.doom_of_success: Doomed | None = None  # an error response can still be sent
         self._committed_writes: list[bool | None] = []
+        self._has_marks = False
         self._single_writes = 0
         self._has_shared = False  # whether two transactions have been open at the same time
 
@@ -141,13 +143,16 @@ class SharedConnection:
         try:
             with self.noting_failures(during_commit=True):
                 self._check_constraints(work)
+                writes = self.savepoints.writes_of(work)
+                if self._has_marks:
+                    writes = self.savepoints.has_written_in(work)
         except BaseException as error:
             self.roll_back(work)
             if isinstance(error, Exception):
                 self._look_for_violation_of_others()
             raise
         self.open_works.remove(work)
-        self._committed_writes.append(self.savepoints.writes_of(work))
+        self._committed_writes.append(writes)
         self.savepoints.commit(work)
         with self.noting_failures(), self._controlling():
             if work.is_read_only:  # that lasts as long as its savepoint
@@ -175,6 +180,22 @@ class SharedConnection:
         is_intact = not self.open_works and not self.driver.has_failed()
         return None in self._committed_writes and is_intact and self.savepoints.has_written()
 
+    def has_uncommitted_writes(self, work: Work) -> bool:
+        """It may ask the server, but raises no error."""
+        try:
+            with self.noting_failures():
+                return not work.has_failed and self.savepoints.has_written_in(work)
+        except Exception:
+            return not self.driver.is_closed  # the request learns of a loss when it ends
+
+    def mark(self) -> int:
+        """For has_written_since(). From now on, the server says whether a function has written."""
+        self._has_marks = True
+        return len(self._committed_writes)
+
+    def has_written_since(self, mark: int) -> bool:
+        return any(self._committed_writes[mark:])
+
     def has_conflict(self) -> bool:
         """Whether a statement failed that can succeed in another attempt."""
         return any(failure.sqlstate in CONFLICTS for failure in self.failures)
@@ -182,6 +203,10 @@ class SharedConnection:
     def refuse(self, reason: str) -> NoReturn:
         self.doom = self.doom or Doomed(reason)
         raise self.doom
+
+    def refuse_success(self, reason: str) -> None:
+        """For a difference that the rollback after an error response would remove."""
+        self.doom_of_success = self.doom_of_success or Doomed(reason)
 
     def _enter(self, work: Work, text: Text | None) -> None:
         self._check_state()
@@ -235,6 +260,7 @@ class SharedConnection:
                 if self.driver.has_failed():
                     self.doom = self.doom or Doomed(UNPROTECTED_FAILURE)
                 raise
+            self._committed_writes.append(True)  # no savepoint knows of it
             self.locks.after()
 
     def _check_constraints(self, work: Work) -> None:

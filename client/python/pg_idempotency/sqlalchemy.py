@@ -41,7 +41,11 @@ OPEN_TASK = (
 OPEN_STEP = (
     "A step wrote to the database and did not commit. Commit its session inside of the step."
 )
-OPEN_WRITES = (
+OPEN_CONNECTION = (
+    "The handler wrote on a connection that it has neither committed nor closed. Call commit() in "
+    "the handler, or use engine.begin(). To discard the writes, call rollback() or close()."
+)
+OPEN_SESSION = (
     "left writes without a commit, so they were rolled back. Commit in the handler, not after it."
 )
 
@@ -180,16 +184,17 @@ class EngineTransaction(Transaction):
         has_open_writes = self._end_sessions()
         with self.turns.mutex:
             self.state = State.CLOSING
-            for lent, _ in reversed(self._lent):
-                has_open_writes |= lent.take_back()
+            are_undone = [lent.take_back() for lent, _ in reversed(self._lent)]
         if is_error:
             return
         if not is_drained:
             raise Doomed(OPEN_TASK)
+        if has_open_writes and self.is_step:
+            raise Doomed(OPEN_STEP)
+        if any(are_undone):  # a handler for version 1.2 expects that the request commits them
+            raise Doomed(OPEN_CONNECTION)
         if has_open_writes:
-            if self.is_step:
-                raise Doomed(OPEN_STEP)
-            self.log.warn(OPEN_WRITES)
+            self.log.warn(OPEN_SESSION)
 
     def _end_sessions(self) -> bool:
         """Rolls back those that the handler has left open. Returns whether that drops a write."""

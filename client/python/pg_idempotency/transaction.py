@@ -203,6 +203,8 @@ class Transaction(abc.ABC):
             raise self.shared.doom
         if self.shared.savepoints.has_lost_writes and not is_error:
             raise Doomed(LOST_WRITES)
+        if self.shared.doom_of_success is not None and not is_error:
+            raise self.shared.doom_of_success
 
     def failure_behind(self, error: BaseException | None) -> DatabaseFailure | None:
         """The temporary failure of the database that has led to an exception of the handler."""

@@ -3,8 +3,8 @@ import contextlib
 import io
 
 import pytest
-from database import effects, fail_with, insert, stored_keys
-from django.db import connection, transaction
+from database import effects, fail_with, insert, sql, stored_keys
+from django.db import IntegrityError, connection, transaction
 from django.test import TestCase
 from services import Response
 
@@ -156,3 +156,81 @@ def test_view_that_breaks_the_transaction_commits_nothing(service, accident):
                 action()
 
     assert (service.post().status, effects(), stored_keys()) == (500, [], 0)
+
+
+def roll_back_to_a_savepoint(context, statement):
+    savepoint = connection.savepoint()
+    with contextlib.suppress(IntegrityError):
+        context.execute(statement)
+    transaction.savepoint_rollback(savepoint)
+
+
+@pytest.mark.parametrize("statement", [insert("undone"), "SELECT add_row('undone')"])
+@pytest.mark.parametrize("earlier_writes", [0, 51])
+def test_savepoint_without_atomic_that_cannot_undo_a_write_commits_nothing(
+    service, caplog, statement, earlier_writes
+):
+    sql(f"CREATE OR REPLACE FUNCTION add_row(text) RETURNS void LANGUAGE sql AS $${insert('a')}$$")
+
+    @service.handle
+    def handler(context):
+        for number in range(earlier_writes):
+            context.write(number)
+        roll_back_to_a_savepoint(context, statement)
+
+    assert (service.post().status, effects(), stored_keys()) == (500, [], 0)
+    assert "savepoint_rollback() outside of atomic()" in caplog.text
+
+
+@pytest.mark.parametrize("statement", [insert("kept"), "SELECT lower('A')"], ids=["fails", "reads"])
+def test_savepoint_without_atomic_that_has_nothing_to_undo_works(service, statement):
+    @service.handle
+    def handler(context):
+        context.write("kept")
+        roll_back_to_a_savepoint(context, statement)
+        savepoint = connection.savepoint()
+        context.write("later")
+        transaction.savepoint_commit(savepoint)
+
+    assert (service.post().status, effects()) == (201, ["kept", "later"])
+
+
+@pytest.mark.parametrize(
+    "undo",
+    [
+        lambda context: roll_back_to_a_savepoint(context, insert("undone")),
+        lambda context: transaction.set_rollback(True),
+    ],
+    ids=["savepoint", "set_rollback"],
+)
+def test_view_that_undoes_its_writes_without_atomic_can_send_an_error(service, undo):
+    service.handle(lambda context: context.write("order") or undo(context) or Response(409))
+    assert (service.post().status, effects(), stored_keys()) == (409, [], 1)
+
+
+@pytest.mark.parametrize("is_taken_back, status", [(False, 500), (True, 201)])
+def test_success_after_set_rollback_without_atomic_commits_nothing(
+    service, caplog, is_taken_back, status
+):
+    @service.handle
+    def handler(context):
+        context.write("order")
+        transaction.set_rollback(True)
+        assert transaction.get_rollback()
+        transaction.set_rollback(not is_taken_back)
+
+    assert (service.post().status, len(effects())) == (status, is_taken_back)
+    assert ("set_rollback(True) outside of atomic()" in caplog.text) != is_taken_back
+
+
+def test_savepoint_and_set_rollback_inside_of_atomic_undo_their_writes(service):
+    @service.handle
+    def handler(context):
+        with transaction.atomic():
+            context.write("kept")
+            roll_back_to_a_savepoint(context, insert("undone"))
+        with transaction.atomic():
+            context.write("undone")
+            transaction.set_rollback(True)
+
+    assert (service.post().status, effects()) == (201, ["kept"])

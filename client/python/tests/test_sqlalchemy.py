@@ -163,6 +163,34 @@ def test_write_without_a_commit_is_rolled_back_with_a_warning(service, caplog):
     assert "Commit in the handler" in caplog.text
 
 
+def leave_open(service, statement):
+    connection = service.engine.connect()
+    service.left_open = connection.begin()
+    connection.execute(text(statement))
+
+
+@pytest.mark.parametrize("statement", [insert("order"), "SELECT add_effect('order')"])
+def test_success_with_a_write_on_an_open_connection_commits_nothing(
+    service, keyed, statement, caplog
+):
+    service.handle(lambda context: context.write("first") or leave_open(service, statement))
+    assert (service.post(keyed).status, effects()) == (500, [])
+    assert "neither committed nor closed" in caplog.text
+
+
+@pytest.mark.parametrize(
+    "statement, status, rows", [("SELECT lower('A')", 201, ["first"]), (insert("order"), 409, [])]
+)
+def test_connection_can_stay_open_if_it_has_nothing_to_commit(service, statement, status, rows):
+    @service.handle
+    def handler(context):
+        context.write("first")
+        leave_open(service, statement)
+        return Response(status)
+
+    assert (service.post().status, effects()) == (status, rows)
+
+
 @pytest.mark.parametrize("kind", ["flask"])
 def test_failed_copy_keeps_the_other_writes(service, keyed):
     @service.handle

@@ -9,6 +9,7 @@ import pytest
 import sqlalchemy
 from database import effects, insert, sql
 from django.db import connections, transaction
+from django.test import override_settings
 from services import WITH_SQLALCHEMY, Response
 
 
@@ -47,6 +48,20 @@ def test_writes_of_a_test_case_are_not_those_of_the_view(service, caplog, statem
         service.execute(insert("fixture"))
         assert service.post().status == 403
     assert ["rolled back writes" in line for line in warnings_in(caplog)] == [True] * count
+
+
+@pytest.mark.parametrize("kind", ["django"])
+@pytest.mark.parametrize("routers", [[], ["pg_idempotency.django.PrimaryRouter"]])
+def test_read_from_a_replica_gets_the_advice_that_is_not_followed_yet(service, caplog, routers):
+    @service.handle
+    def handler(context):
+        context.write("order")
+        connections["other"].cursor().execute("SELECT name FROM effects")
+
+    with override_settings(DATABASE_ROUTERS=routers):
+        assert service.post().status == 201
+    (line,) = warnings_in(caplog)
+    assert "using('default')" in line and ("PrimaryRouter" in line) == (not routers)
 
 
 @pytest.mark.parametrize("kind", WITH_SQLALCHEMY)
