@@ -1,9 +1,11 @@
 """The effects of a COMMIT that the release of a savepoint lacks.
 
-It checks deferred constraints, and it ends SET LOCAL.
+It checks deferred constraints, and it ends SET LOCAL. A savepoint also has no isolation level.
 """
 
 from __future__ import annotations
+
+import re
 
 from pg_idempotency.driver import Driver, literal
 from pg_idempotency.savepoints import Work
@@ -31,7 +33,29 @@ FROM pg_catalog.pg_constraint AS c
 WHERE {is_deferrable} AND {is_chosen}
   AND NOT pg_catalog.pg_is_other_temp_schema(connamespace)
   AND pg_catalog.has_schema_privilege(connamespace, 'USAGE')"""
+OUR_CONSTRAINT = """
+SELECT 1 FROM pg_catalog.pg_constraint WHERE conname = 'idempotency_check_completed'"""
+ISOLATION_LEVELS = ["READ UNCOMMITTED", "READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"]
+SET_ISOLATION = re.compile(rf"SET TRANSACTION .*ISOLATION LEVEL ({'|'.join(ISOLATION_LEVELS)})")
 NOT_SETTINGS = ("constraints", "transaction", "characteristics", "authorization", "session", "all")
+
+
+def isolation_level(driver: Driver) -> str:
+    ((level,),) = driver.rows("SHOW transaction_isolation")
+    return str(level).upper()
+
+
+def is_stricter(level: str, other: str) -> bool:
+    return ISOLATION_LEVELS.index(level) > ISOLATION_LEVELS.index(other)
+
+
+def with_level_of_request(driver: Driver, statement: str) -> str | None:
+    """The server refuses SET TRANSACTION in a savepoint even for a weaker level."""
+    match = SET_ISOLATION.match(statement)
+    if match is None:
+        return None
+    actual = isolation_level(driver)
+    return statement.replace(match[1], actual) if is_stricter(actual, match[1]) else None
 
 
 class DeferredConstraints:
@@ -43,6 +67,17 @@ class DeferredConstraints:
     def note(self, work: Work, text: Text) -> None:
         if any(setting.name == "constraints" for setting in text.settings):
             self._with_own_modes.add(work)
+
+    def without_ours(self, statement: str) -> str | None:
+        """Returns another statement if this one would check that the key is completed."""
+        if statement != "SET CONSTRAINTS ALL IMMEDIATE":
+            return None
+        if not self._driver.rows(OUR_CONSTRAINT):
+            return None
+        rows = self._driver.rows(CONSTRAINTS.format(is_deferrable=IS_DEFERRABLE, is_chosen="true"))
+        if not rows:
+            return "DO $$ BEGIN END $$"
+        return f"SET CONSTRAINTS {', '.join(sorted({name for name, _ in rows}))} IMMEDIATE"
 
     def concern(self, work: Work) -> bool:
         return self.exist is not False and work.writes is not False

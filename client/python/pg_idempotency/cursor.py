@@ -5,9 +5,12 @@ from __future__ import annotations
 import contextlib
 import functools
 import sys
-from typing import Any, Callable, ContextManager, Iterator
+from typing import Any, Callable, ContextManager, Iterator, Optional
 
 from pg_idempotency.statements import Text
+
+# Encloses a statement. It yields the SQL to send in its place, if any.
+Enclose = Callable[[Text], ContextManager[Optional[str]]]
 
 # The first argument of these methods is SQL.
 WITH_SQL = ("execute", "executemany", "copy_expert")
@@ -24,10 +27,10 @@ def is_server_side(cursor: Any) -> bool:
 
 class LentCursor:
     _cursor: Any
-    _statement: Callable[[Text], ContextManager[object]]
+    _statement: Enclose
     _text: Text  # of the last statement
 
-    def __init__(self, cursor: Any, statement: Callable[[Text], ContextManager[object]]) -> None:
+    def __init__(self, cursor: Any, statement: Enclose) -> None:
         vars(self).update(_cursor=cursor, _statement=statement, _text=Text(""))
 
     def __getattr__(self, name: str) -> Any:
@@ -60,7 +63,9 @@ class LentCursor:
     def _run(self, method: str, *arguments: Any, **options: Any) -> Any:
         sql = WITHOUT_SQL.get(method) or _sql_in(arguments, options)
         vars(self).update(_text=self._text_of(sql))
-        with self._statement(self._text):
+        with self._statement(self._text) as substitute:
+            if substitute is not None and arguments:
+                arguments = (substitute, *arguments[1:])
             result = getattr(self._cursor, method)(*arguments, **options)
         return self if result is self._cursor else result
 
@@ -90,7 +95,7 @@ class LentCursor:
         return Text(sql.decode(errors="replace") if isinstance(sql, bytes) else str(sql))
 
 
-def lend(cursor: Any, statement: Callable[[Text], ContextManager[object]]) -> LentCursor:
+def lend(cursor: Any, statement: Enclose) -> LentCursor:
     """statement encloses each statement, and each fetch from the server."""
     psycopg2 = sys.modules.get("psycopg2.extensions")
     if psycopg2 is None or not isinstance(cursor, psycopg2.cursor):

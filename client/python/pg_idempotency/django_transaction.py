@@ -188,7 +188,7 @@ class DjangoTransaction(Transaction):
         self._work.writes = self._work.writes or None  # the view may use the driver too
         return self._work
 
-    def _statement(self, text: Text) -> ContextManager[object]:
+    def _statement(self, text: Text) -> ContextManager[str | None]:
         self.refuse_if_abandoned()
         if self.state is not State.LENT:  # the cursor has outlived the view
             return contextlib.nullcontext()

@@ -18,7 +18,7 @@ class Driver:
         self.native = native
         self.is_postgresql = is_postgresql
         self._is_psycopg = hasattr(getattr(native, "info", None), "transaction_status")
-        self._is_asyncpg = hasattr(native, "is_in_transaction")
+        self.is_asyncpg = hasattr(native, "is_in_transaction")
 
     def rows(self, sql: str) -> Sequence[Sequence[Any]]:
         """Runs a statement without parameters."""
@@ -31,7 +31,9 @@ class Driver:
 
     def run(self, statements: Sequence[str]) -> None:
         """Sends statements without results, in one round trip if the driver can."""
-        if statements and self._is_psycopg:
+        # The server cannot prepare a text with several statements.
+        prepares_everything = getattr(self.native, "prepare_threshold", None) == 0
+        if statements and self._is_psycopg and not prepares_everything:
             statements = ["; ".join(statements)]
         for statement in statements:
             self.rows(statement)
@@ -42,13 +44,13 @@ class Driver:
 
     @property
     def is_closed(self) -> bool:
-        if self._is_asyncpg:
+        if self.is_asyncpg:
             return bool(self.native.is_closed())
         return bool(getattr(self.native, "closed", False))
 
     @property
     def has_left_transaction(self) -> bool:
-        if self._is_asyncpg:
+        if self.is_asyncpg:
             return not self.native.is_in_transaction()
         return self._is_psycopg and self.native.info.transaction_status == IDLE
 

@@ -64,7 +64,7 @@ def django_lent(connection: Any, lender: DjangoLender) -> Iterator[None]:
         for entry in entries:
             lender.add_hook(entry[1])
 
-    def savepoint() -> str:
+    def savepoint() -> Any:
         return lender.set_mark() if connection.autocommit else kind.savepoint(connection)
 
     def savepoint_rollback(sid: str) -> None:
@@ -227,6 +227,28 @@ def sqlalchemy_connection(engine: Any, pooled: Any) -> Any:
 def sqlalchemy_is_outside_of_transaction(connection: Any) -> bool:
     """In SQLAlchemy 1.4 a statement does not begin one, unless the engine has future=True."""
     return not getattr(connection, "_is_future", True) and not connection.in_transaction()
+
+
+def sqlalchemy_can_await() -> bool:
+    """Whether the caller runs in a greenlet, as all synchronous code of an AsyncEngine does."""
+    return sys.modules["greenlet"].getcurrent().parent is not None
+
+
+def sqlalchemy_before_raw_connection(prepare: Callable[[Any], None]) -> None:
+    """Gives a function each result of AsyncConnection.get_raw_connection(), in a greenlet.
+
+    No event tells of that call, and the class has slots, so this changes it for all engines.
+    """
+    kind = sys.modules["sqlalchemy.ext.asyncio"].AsyncConnection
+    original = kind.get_raw_connection
+
+    @functools.wraps(original)
+    async def get_raw_connection(self: Any) -> Any:
+        pooled = await original(self)
+        await sys.modules["sqlalchemy.util"].greenlet_spawn(prepare, pooled)
+        return pooled
+
+    kind.get_raw_connection = get_raw_connection
 
 
 class SQLAlchemyAdapter:

@@ -87,6 +87,9 @@ class Savepoints:
     def has(self, work: Work) -> bool:
         return self._first_of(work) < len(self._stack)
 
+    def is_innermost(self, work: Work) -> bool:
+        return self._stack[-1].owner is work
+
     def writes_of(self, work: Work) -> bool | None:
         writes: bool | None = False
         for savepoint in self._stack:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import contextlib
 from typing import Iterator, NoReturn
 
-from pg_idempotency.commits import DeferredConstraints, LocalSettings
+from pg_idempotency.commits import DeferredConstraints, LocalSettings, with_level_of_request
 from pg_idempotency.driver import Driver
 from pg_idempotency.failure import DatabaseFailure, Doomed, sqlstate_of
 from pg_idempotency.locks import AdvisoryLocks
@@ -82,8 +82,8 @@ class SharedConnection:
             self._enter(work, None)
 
     @contextlib.contextmanager
-    def statement(self, work: Work, text: Text) -> Iterator[None]:
-        """Encloses a statement of a transaction."""
+    def statement(self, work: Work, text: Text) -> Iterator[str | None]:
+        """Encloses a statement of a transaction. Yields the SQL to send in its place, if any."""
         if text.ends_transaction:
             self.refuse(CONTROL_AS_SQL)
         with self.noting_failures():
@@ -91,10 +91,11 @@ class SharedConnection:
             try:
                 self.savepoints.note_writes(False if text.writes is False else None)
                 self.locks.before(text.sql)
-                yield
+                yield self._substitute_for(text)
             except BaseException as error:
                 self._check_cause(work, error)
-                is_interrupted = not isinstance(error, Exception)
+                # A handler that stops reading a stream has not interrupted the driver.
+                is_interrupted = not isinstance(error, (Exception, GeneratorExit))
                 if is_interrupted or self.driver.has_failed():
                     self.savepoints.note_failure(work, text)
                 raise
@@ -104,7 +105,7 @@ class SharedConnection:
                 work.is_read_only = True
 
     @contextlib.contextmanager
-    def single_statement(self, text: Text) -> Iterator[None]:
+    def single_statement(self, text: Text) -> Iterator[str | None]:
         """Encloses a statement in autocommit mode, which is a transaction of its own."""
         if text.begins_transaction or text.ends_transaction:
             self.refuse(CONTROL_AS_SQL)
@@ -112,19 +113,23 @@ class SharedConnection:
         is_protected = not text.writes or self._single_writes <= PROTECTED_WRITES
         work = self.begin()
         work.writes = text.writes
+        enclose = self.statement if is_protected else self._unprotected
         try:
-            with self.statement(work, text) if is_protected else self._unprotected(work, text):
+            with enclose(work, text) as substitute:
                 if text.savepoint_commands:
                     self.driver.raise_error("25P01", "savepoints need a transaction block")
-                yield
+                yield substitute
             self.note_outside_of_transaction(text)
+        except GeneratorExit:
+            self.commit(work)
+            raise
         except BaseException:
             self.roll_back(work)
             raise
         self.commit(work)
 
     def note_outside_of_transaction(self, text: Text) -> None:
-        """Call this after such a statement. If it only sets something, that lasts for the request."""
+        """Call this after such a statement. If it only sets something, the request keeps that."""
         if text.only_sets:
             with self.noting_failures(), self._controlling():
                 self._settings.keep_for_request()
@@ -225,6 +230,16 @@ class SharedConnection:
         if text is not None:
             self.constraints.note(work, text)
 
+    def _substitute_for(self, text: Text) -> str | None:
+        """Two statements mean something else in the transaction of a request."""
+        names = {setting.name for setting in text.settings}
+        if not self.driver.is_postgresql or not names & {"constraints", "transaction"}:
+            return None
+        return text.replacing(
+            lambda statement: self.constraints.without_ours(statement)
+            or with_level_of_request(self.driver, statement)
+        )
+
     def _notice_failure_in_driver(self) -> None:
         """With several open transactions we could not know whose failure it is."""
         if len(self.open_works) == 1 and not self.savepoints.is_aborted:
@@ -247,7 +262,7 @@ class SharedConnection:
                 self.refuse(BROKEN)
 
     @contextlib.contextmanager
-    def _unprotected(self, work: Work, text: Text) -> Iterator[None]:
+    def _unprotected(self, work: Work, text: Text) -> Iterator[str | None]:
         with self.noting_failures():
             self._check_state()
             with self._controlling():
@@ -255,7 +270,7 @@ class SharedConnection:
             self._settings.before(work, text)
             self.locks.before(text.sql)
             try:
-                yield
+                yield self._substitute_for(text)
             except Exception:
                 if self.driver.has_failed():
                     self.doom = self.doom or Doomed(UNPROTECTED_FAILURE)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import contextvars
+import functools
 import secrets
 import weakref
 from typing import Any, Iterator, Mapping, Sequence
@@ -24,6 +25,7 @@ from pg_idempotency.failure import DatabaseFailure, Doomed, looks_lost
 from pg_idempotency.lent import LentConnection, PoolDialect
 from pg_idempotency.log import RequestLog
 from pg_idempotency.sharing import SharedConnection
+from pg_idempotency.stand_ins import stand_in_for
 from pg_idempotency.transaction import Database, State, Transaction
 from pg_idempotency.turns import TaskTurns, Turns, running_task
 
@@ -80,6 +82,8 @@ class EngineDatabase(Database):
         self.connect_alone = engine.connect
         engine.connect = self._connect
         event.listen(engine, "set_connection_execution_options", _check_options)
+        if is_async:
+            _watch_raw_connections()
 
     @property
     def vendor(self) -> str:
@@ -111,6 +115,7 @@ class EngineTransaction(Transaction):
         self.engine = database.engine
         self.turns = TaskTurns() if database.is_async else Turns()
         self.sessions: dict[Any, asyncio.Task[Any] | None] = {}  # with their tasks, the latest last
+        self.is_autocommit = False  # the engine, and so each connection of the handler
         self._database = database
         self._connection: Any = None
         self._root: Any = None  # the transaction of that connection
@@ -128,8 +133,9 @@ class EngineTransaction(Transaction):
 
     def lend_connection(self) -> Any:
         self.is_used = True
-        lent = LentConnection(self, self.shared or self._connect_for_handler())
-        dialect: Any = PoolDialect(is_adapted=self._database.is_async)
+        shared = self.shared or self._connect_for_handler()
+        lent = stand_in_for(shared.driver.dbapi)(self, shared)
+        dialect: Any = PoolDialect()
         pooled = NullPool(lambda: lent, reset_on_return=None, dialect=dialect).connect()
         pooled.info.update(self._info)
         self._lent.append((lent, pooled))
@@ -165,7 +171,14 @@ class EngineTransaction(Transaction):
         pooled = self._connection.connection
         self._info = pooled.info
         is_postgresql = self._database.vendor == "postgresql"
+        if is_postgresql and getattr(pooled.dbapi_connection, "autocommit", False):
+            self.is_autocommit = True
+            self._set_isolation_level(self._connection.default_isolation_level)
         return Driver(pooled.dbapi_connection, pooled.driver_connection, is_postgresql)
+
+    def _set_isolation_level(self, level: str) -> None:
+        """After an execution option, SQLAlchemy 1.4 would forget the AUTOCOMMIT of its engine."""
+        self.engine.dialect.set_isolation_level(self._connection.connection.dbapi_connection, level)
 
     def _query(self, sql: str, values: Mapping[str, object]) -> Sequence[Sequence[Any]]:
         return list(self._connection.execute(text(sql), dict(values)))
@@ -236,10 +249,27 @@ class EngineTransaction(Transaction):
                 self._connection.invalidate()
             else:
                 self._release_locks()
+                self._restore_autocommit()
             self._connection.close()
         except Exception:  # the end of the connection rolls back and releases the locks
             self._connection.invalidate()
             self._connection.close()
+
+    def _restore_autocommit(self) -> None:
+        if self.is_autocommit:
+            self._connection.connection.dbapi_connection.rollback()
+            self._set_isolation_level("AUTOCOMMIT")
+
+
+@functools.lru_cache(maxsize=None)  # once for all engines
+def _watch_raw_connections() -> None:
+    """The handler takes driver_connection from one outside of a greenlet, where we cannot wait."""
+
+    def prepare(pooled: Any) -> None:
+        if isinstance(pooled.dbapi_connection, LentConnection):
+            pooled.dbapi_connection.prepare_driver()
+
+    private.sqlalchemy_before_raw_connection(prepare)
 
 
 def _lent_behind(connection: Any) -> LentConnection | None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import functools
 import re
-from typing import Iterator, NamedTuple
+from typing import Callable, Iterator, NamedTuple
 
 QUOTES_AND_COMMENTS = re.compile(
     r"""
@@ -91,6 +91,22 @@ class Text:
     def starts_with_rollback_to(self) -> bool:
         """Only such a text can run in a transaction that has failed."""
         return any(ROLLBACK_TO.match(statement) for statement in self._statements[:1])
+
+    def replacing(self, substitute_for: Callable[[str], str | None]) -> str | None:
+        """Returns the SQL with other statements, or None if substitute_for() has none.
+
+        That function gets each statement in upper case, without its comments and strings.
+        """
+        statements = [Piece("", "")]
+        for piece in _pieces_of(self.sql):
+            is_plain = piece.source == piece.code
+            first, *others = [Piece(p, p) for p in piece.code.split(";")] if is_plain else [piece]
+            last = statements.pop()
+            statements += [Piece(last.source + first.source, last.code + first.code), *others]
+        substitutes = [substitute_for(" ".join(one.code.upper().split())) for one in statements]
+        if not any(substitutes):
+            return None
+        return ";".join(new or old.source for new, old in zip(substitutes, statements))
 
     @functools.cached_property
     def savepoint_commands(self) -> list[SavepointCommand]:

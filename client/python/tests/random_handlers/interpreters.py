@@ -65,7 +65,8 @@ class Session:
         with self.run.noting_errors(number):
             if kind in STATEMENTS:
                 name = NAMES[self.run.program.actions[0].session if number % 4 else 0]
-                self.execute(self.sql_of(kind).format(number=number, session=self.number, name=name))
+                statement = self.sql_of(kind)
+                self.execute(statement.format(number=number, session=self.number, name=name))
             else:
                 getattr(self, kind)(number)
 
@@ -162,7 +163,8 @@ class AlchemySession(Session):
         if self.run.engine.dialect.driver != "asyncpg":
             copy_with_psycopg(pooled.cursor(), numbers)
             return
-        self.execute("SELECT 1")  # SQLAlchemy begins the transaction of asyncpg only now
+        if None in numbers or numbers[0] % 2:  # or else the COPY may commit by itself
+            self.execute("SELECT 1")  # SQLAlchemy begins the transaction of asyncpg only now
         options = {"records": [(n,) for n in numbers], "columns": ["number"]}
         copy = pooled.driver_connection.copy_records_to_table
         await_only(copy("written", schema_name="public", **options))
