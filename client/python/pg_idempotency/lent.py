@@ -160,6 +160,7 @@ class LentConnection(private.SQLAlchemyAdapter):
     set_deferrable = set_read_only
 
     def _connect_alone(self) -> None:
+        self._transaction.refuse_if_abandoned()
         if self._has_lost_writes:
             raise Doomed(TOO_LATE)
         self._turns.wait_for_request()

@@ -335,7 +335,10 @@ def test_handler_commits_nothing_after_a_timeout_around_the_application(visit):
 
 @pytest.mark.parametrize("kind", ["fastapi-async"])
 @pytest.mark.parametrize("has_connection", [True, False], ids=["old connection", "new one"])
-def test_task_of_a_cancelled_handler_gets_no_connection_of_its_own(visit, has_connection):
+@pytest.mark.parametrize("by_driver", [False, True], ids=["SQLAlchemy", "driver"])
+def test_task_of_a_cancelled_handler_gets_no_connection_of_its_own(
+    visit, has_connection, by_driver
+):
     tasks = []
 
     async def pay():
@@ -345,6 +348,9 @@ def test_task_of_a_cancelled_handler_gets_no_connection_of_its_own(visit, has_co
             visit.at_bank.set()
             await happened(visit.bank_replies)
             connection = old or await stack.enter_async_context(connect())
+            if by_driver:
+                pooled = await connection.get_raw_connection()
+                await pooled.driver_connection.execute(insert("payment"))
             await connection.execute(text(insert("payment")))
             await connection.commit()
 
