@@ -31,7 +31,7 @@ import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
 
 process.on('warning', ({ message }) => console.log(message));
-const { pool, idempotent } = idempotency(new pg.Pool({ database: 'shop' }), { principal: () => 1 });
+const { pool, idempotent } = idempotency(new pg.Pool({ database: 'shop' }), { principal: () => 1, transactionWithoutKey: false });
 const prisma = new PrismaClient({ adapter: new PrismaPg(pool) });
 const api = express.Router();
 api.post('/inside', async (req, res) => {
@@ -56,7 +56,7 @@ import pg from 'pg';
 import { connectPrisma, idempotency } from 'pg-idempotency';
 
 process.on('warning', ({ message }) => console.log(message));
-const { pool, keyed } = idempotency(new pg.Pool({ database: 'shop' }), { principal: () => 1 });
+const { pool, keyed } = idempotency(new pg.Pool({ database: 'shop' }), { principal: () => 1, transactionWithoutKey: false });
 const prisma = connectPrisma(new PrismaClient({ adapter: new PrismaPg(pool) }), pool);
 let waiting = 0;
 let release;
