@@ -2,7 +2,7 @@
 EXTENSION = ../sql/pg_idempotency
 MODULE_big = pg_idempotency
 version := $(shell sed -n "s/^default_version = '\(.*\)'/\1/p" ../sql/pg_idempotency.control)
-# The build appends the files of both editions to the newest scripts. A release keeps the built update script.
+# The build appends the files of both installations to the newest scripts. A release keeps the built update script.
 update = pg_idempotency--1.3--1.4.sql
 DATA = $(filter-out ../sql/$(update), $(wildcard ../sql/pg_idempotency--*.sql))
 DATA_built = pg_idempotency--$(version).sql $(update)

@@ -11,7 +11,7 @@ parameter() { # NAME VALUE
   echo "SET LOCAL idempotency_migrate.$1 = '${2//$quote/$quote$quote}';"
 }
 
-# The SQL-only edition. Its trigger needs the table. An update replaces the functions in place.
+# The SQL-only installation. Its trigger needs the table. An update replaces the functions in place.
 portable() (
   export LC_ALL=C # the order of the files is the same everywhere
   cd "$here/../sql"
@@ -28,7 +28,7 @@ finding() { # SCHEMA-OF-A-NEW-INSTALLATION
   steps find
 }
 
-installing() { # SWITCHES-THE-EDITION: the parameter edition comes before it
+installing() { # SWITCHES: the parameter wanted comes before it
   parameter switch "$1"
   parameter changes ''
   parameter portable_hash "$(hash_of <(portable))"
@@ -47,11 +47,13 @@ removing() {
 # Installs or updates in the transaction of the caller, whose search path stays.
 whole_script() { # SCHEMA-OF-A-NEW-INSTALLATION portable|any
   parameter new_schema "$1"
-  parameter edition "$2"
-  echo '-- The packages run the text between this line and COMMIT, after they have set these two values.'
+  parameter wanted "$2"
+  # The packages set those two values themselves, and run the text between the two annotations.
+  echo '-- +pg_idempotency Begin'
   steps find
   installing false
   steps check
   echo "DO \$\$ BEGIN PERFORM set_config('search_path',"
   echo "  current_setting('idempotency_migrate.search_path'), true); END \$\$;"
+  echo '-- +pg_idempotency End'
 }

@@ -1,4 +1,4 @@
--- idempotency_install() and its steps: the tables, the roles and their privileges. Both editions
+-- idempotency_install() and its steps: the tables, the roles and their privileges. Both installations
 -- have these functions. The tables are no members of the extension, so dumps have their rows.
 
 CREATE FUNCTION @extschema@.idempotency_install_tables(home regnamespace)
@@ -136,7 +136,7 @@ AS $$
     UNION ALL
     SELECT worker, unnest('{idempotency_keys, idempotency_waiting}'::text[]), 'SELECT' FROM role
   ), on_routine (grantee, signature) AS (
-    -- Only the SQL-only edition has the last one of each list.
+    -- Only the SQL-only installation has the last one of each list.
     SELECT app, unnest(ARRAY[
       'begin(uuid, uuid, text, bytea, interval, timestamptz)',
       'complete(uuid, uuid, integer, jsonb, uuid)',

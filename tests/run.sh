@@ -88,10 +88,10 @@ all   more_stage.sanitizers 1800 tests/conformance/stage/run.sh sanitizers
 all   more_libpqxx.portable 1800 tests/libpqxx/run.sh portable
 all   more_libpqxx.address 1800 tests/libpqxx/run.sh address,undefined
 all   more_libpqxx.thread 1800 tests/libpqxx/run.sh thread
-all   more_node.protocol 1800 env EDITION=portable tests/conformance/apps/express/protocol.sh
+all   more_node.protocol 1800 env INSTALLATION=portable tests/conformance/apps/express/protocol.sh
 all   more_node.orms 1800 env RANDOM_HANDLERS=3000 client/node/test/random/run.sh all
 all   more_node.apps 900 client/node/test/apps/run.sh
-all   more_python  1800  env EDITION=portable tests/conformance/apps/flask/protocol.sh
+all   more_python  1800  env INSTALLATION=portable tests/conformance/apps/flask/protocol.sh
 all   more_rails    600  tests/conformance/apps/rails/protocol.sh portable
 all   versions.node 2400 client/node/test/versions.sh
 all   versions.python 1800 client/python/tests/versions.sh

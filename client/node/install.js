@@ -3,7 +3,8 @@
 const { readFile } = require('node:fs/promises');
 const { join } = require('node:path');
 
-const BODY = /^-- The packages run the text between this line and COMMIT.*?\n(.*)^COMMIT;/ms;
+// Around these annotations, the file has its transaction and its values for psql.
+const BODY = /^-- \+pg_idempotency Begin$(.*)^-- \+pg_idempotency End$/ms;
 const NAME_MAX = 63;
 
 /** @param {unknown} name */
@@ -26,7 +27,7 @@ async function install(database, { schema = 'idempotency' } = {}) {
   if (!body) throw new Error('pg-idempotency: schema.sql is damaged. Install the package again.');
   // The server runs one text in the open transaction, or else in one of its own.
   await database.query(`SET LOCAL idempotency_migrate.new_schema = ${literal(schema)};
-    SET LOCAL idempotency_migrate.edition = 'any';
+    SET LOCAL idempotency_migrate.wanted = 'any';
     ${body}`);
 }
 

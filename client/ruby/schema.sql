@@ -4,15 +4,15 @@
 \set ON_ERROR_STOP on
 BEGIN;
 SET LOCAL idempotency_migrate.new_schema = 'public';
-SET LOCAL idempotency_migrate.edition = 'portable';
--- The packages run the text between this line and COMMIT, after they have set these two values.
+SET LOCAL idempotency_migrate.wanted = 'portable';
+-- +pg_idempotency Begin
 -- Finds the installation, wherever it is. The other files of this folder run after it, in the same
 -- transaction. They are plain SQL, and migrations/installation.sh puts them together.
 --
 -- They pass values in settings of the transaction, whose names begin with idempotency_migrate:
 --   new_schema    where a new installation goes; empty for the first schema of the search path
 --   home          the schema of the installation, quoted
---   installed     its edition: extension, portable or none
+--   installed     its kind: extension, portable or none
 --   search_path   that of the caller
 DO $$
 DECLARE
@@ -25,7 +25,7 @@ BEGIN
   -- A function of somebody else must not run with the privileges of the caller.
   SET LOCAL search_path = pg_catalog, pg_temp;
 
-  SELECT quote_ident(nspname), edition INTO home, installed
+  SELECT quote_ident(nspname), kind INTO home, installed
   FROM (
     SELECT 1, 'extension', extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'
     UNION ALL
@@ -46,7 +46,7 @@ BEGIN
     WHERE relname = 'principals' AND new_schema = ''
     AND (obj_description(oid, 'pg_class') LIKE 'Who sends requests; idempotency keys %'
       OR oid IN (SELECT conrelid FROM pg_constraint WHERE conname = 'made_by_pg_idempotency'))
-  ) AS found (rank, edition, schema)
+  ) AS found (rank, kind, schema)
   JOIN pg_namespace AS n ON n.oid = schema
   ORDER BY rank, array_position(new_schema::name || visible, nspname), nspname
   LIMIT 1;
@@ -59,9 +59,9 @@ END
 $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
-SET LOCAL idempotency_migrate.portable_hash = '2781ee732af00b4b3dbbe6cc875daed777a621f979ec40091a535e9147de65b5';
+SET LOCAL idempotency_migrate.portable_hash = 'f96f525f2938b6323d21150b77aca6c0e8a0296817d8ab0fd4ec28893c60cc67';
 SET LOCAL idempotency_migrate.portable = $portable$
--- idempotency_install() and its steps: the tables, the roles and their privileges. Both editions
+-- idempotency_install() and its steps: the tables, the roles and their privileges. Both installations
 -- have these functions. The tables are no members of the extension, so dumps have their rows.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_tables(home regnamespace)
@@ -199,7 +199,7 @@ AS $$
     UNION ALL
     SELECT worker, unnest('{idempotency_keys, idempotency_waiting}'::text[]), 'SELECT' FROM role
   ), on_routine (grantee, signature) AS (
-    -- Only the SQL-only edition has the last one of each list.
+    -- Only the SQL-only installation has the last one of each list.
     SELECT app, unnest(ARRAY[
       'begin(uuid, uuid, text, bytea, interval, timestamptz)',
       'complete(uuid, uuid, integer, jsonb, uuid)',
@@ -2177,7 +2177,7 @@ GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_end_form
 TO PUBLIC;
 $portable$;
--- The objects of the SQL-only editions 1.0 and 1.2, which had no list of their own. This file never
+-- The objects of the SQL-only installations 1.0 and 1.2, which had no list of their own. This file never
 -- grows. Each name lacks its prefix idempotency_.
 --
 --   released   a line for each object of the version that is installed
@@ -2238,7 +2238,7 @@ $$;
 --
 --   catalog   a query for all such objects in the schema $1; xmin changes with their definition
 --   before    its rows as JSON, each with is_ours
---   lost      whether an object of the SQL-only edition is missing
+--   lost      whether an object of the SQL-only installation is missing
 SET LOCAL idempotency_migrate.catalog = $$
   SELECT oid, xmin::text, kind, name, object, replace(object, $1 || '.', '') AS signature,
     owner, acl
@@ -2269,7 +2269,7 @@ DO $$
 DECLARE
   home text := current_setting('idempotency_migrate.home');
   is_portable boolean := current_setting('idempotency_migrate.installed') = 'portable';
-  -- Since 1.3, the SQL-only edition lists its objects. This reads the list, and runs no code of it.
+  -- Since 1.3, the SQL-only installation lists its objects. This reads the list, and runs no code of it.
   listed text[] := (
     SELECT string_to_array(split_part(prosrc, '''', 2), E'\n')
     FROM pg_proc
@@ -2313,15 +2313,15 @@ END
 $$;
 -- Decides whether the functions have to be replaced.
 --
---   edition   that of a new installation, or "any" for the extension if the caller can have it;
+--   wanted    the kind of a new installation, or "any" for the extension if the caller can have it;
 --             afterwards, the one that this database will have
---   switch    whether an installation of the other edition changes to it
+--   switch    whether an installation of the other kind changes to it
 --   replace   the decision
 DO $$
 DECLARE
   home text := current_setting('idempotency_migrate.home');
   installed text := current_setting('idempotency_migrate.installed');
-  edition text := current_setting('idempotency_migrate.edition');
+  wanted text := current_setting('idempotency_migrate.wanted');
   installed_version text := (
     SELECT substring(prosrc FROM '''([0-9]+[.][0-9]+)''')
     FROM pg_proc
@@ -2331,9 +2331,9 @@ DECLARE
   is_current boolean;
 BEGIN
   IF installed <> 'none' AND NOT current_setting('idempotency_migrate.switch')::boolean THEN
-    edition := installed;
-  ELSIF edition = 'any' THEN
-    edition := 'portable';
+    wanted := installed;
+  ELSIF wanted = 'any' THEN
+    wanted := 'portable';
     -- Only a trial tells whether a managed server lets this role create it.
     IF EXISTS (
       SELECT FROM pg_available_extensions
@@ -2343,7 +2343,7 @@ BEGIN
     THEN
       BEGIN
         EXECUTE format('CREATE EXTENSION pg_idempotency SCHEMA %s', home);
-        edition := 'extension';
+        wanted := 'extension';
         RAISE SQLSTATE 'IK000'; -- rolls the trial back
       EXCEPTION WHEN SQLSTATE 'IK000' OR insufficient_privilege OR undefined_file THEN
         NULL;
@@ -2351,7 +2351,7 @@ BEGIN
     END IF;
   END IF;
 
-  IF installed <> edition THEN
+  IF installed <> wanted THEN
     is_current := false;
   ELSIF installed = 'extension' THEN
     -- Commits before 1.0 had other functions, and no update script leads away from them.
@@ -2380,18 +2380,18 @@ BEGIN
         AND pg_has_role(relowner, 'USAGE'));
   END IF;
 
-  PERFORM set_config('idempotency_migrate.edition', edition, true),
+  PERFORM set_config('idempotency_migrate.wanted', wanted, true),
     set_config('idempotency_migrate.replace', (NOT is_current)::text, true);
 END
 $$;
--- Removes the functions of either edition. The keys and the settings stay. An update of the SQL-only
+-- Removes the functions of either installation. The keys and the settings stay. An update of the SQL-only
 -- installation removes only inner functions, whose arguments and results can differ in each version.
 DO $$
 DECLARE
   keys regclass := to_regclass(current_setting('idempotency_migrate.home') || '.idempotency_keys');
   installed text := current_setting('idempotency_migrate.installed');
   is_update boolean := installed = 'portable'
-    AND current_setting('idempotency_migrate.edition', true) IS NOT DISTINCT FROM 'portable';
+    AND current_setting('idempotency_migrate.wanted', true) IS NOT DISTINCT FROM 'portable';
   -- Programs use these, so they are replaced in place. Each name lacks its prefix idempotency_.
   released text[] := '{begin, begin_request, cleanup, close, complete, configure, end_request,
     end_with_headers, find_request, fingerprint, install, key, key_of_header, open, save_final,
@@ -2463,7 +2463,7 @@ DECLARE
   version text;
   newest text;
 BEGIN
-  IF current_setting('idempotency_migrate.edition') <> 'extension' THEN
+  IF current_setting('idempotency_migrate.wanted') <> 'extension' THEN
     RETURN;
   END IF;
   IF current_setting('idempotency_migrate.replace')::boolean THEN
@@ -2493,7 +2493,7 @@ BEGIN
   END IF;
 END
 $$;
--- Creates or replaces the SQL-only edition, lists its objects, and gives them to the owner of the table.
+-- Creates or replaces the SQL-only installation, lists its objects, and gives them to the owner of the table.
 --
 --   portable        its SQL
 --   portable_hash   tells one version of that from another
@@ -2516,7 +2516,7 @@ DECLARE
   owner regrole;
   made record;
 BEGIN
-  IF current_setting('idempotency_migrate.edition') <> 'portable'
+  IF current_setting('idempotency_migrate.wanted') <> 'portable'
     OR NOT current_setting('idempotency_migrate.replace')::boolean
   THEN
     RETURN;
@@ -2592,7 +2592,7 @@ BEGIN
     RETURN;
   END IF;
 
-  -- The name is the same in every version and edition, even where the arguments differ.
+  -- The name is the same in every version and installation, even where the arguments differ.
   FOR pair IN EXECUTE format($query$
     WITH before AS (
       SELECT * FROM json_to_recordset($2)
@@ -2635,14 +2635,14 @@ BEGIN
   END LOOP;
 END
 $$;
--- Moves the settings when the edition changes. The extension keeps those of a database where
--- ALTER DATABASE does, and the SQL-only edition keeps them in a table.
+-- Moves the settings when the kind of installation changes. The extension keeps those of a database where
+-- ALTER DATABASE does, and the SQL-only installation keeps them in a table.
 DO $$
 DECLARE
   settings regclass := to_regclass(
     current_setting('idempotency_migrate.home') || '.idempotency_settings');
   installed text := current_setting('idempotency_migrate.installed');
-  edition text := current_setting('idempotency_migrate.edition');
+  wanted text := current_setting('idempotency_migrate.wanted');
   of_database jsonb := (
     SELECT coalesce(jsonb_object_agg(pair[1], pair[2]), '{}')
     FROM pg_db_role_setting
@@ -2653,14 +2653,14 @@ DECLARE
   name text;
   value text;
 BEGIN
-  IF installed = 'portable' AND edition = 'extension' AND settings IS NOT NULL THEN
+  IF installed = 'portable' AND wanted = 'extension' AND settings IS NOT NULL THEN
     FOR name, value IN EXECUTE format('DELETE FROM %s RETURNING name, value', settings) LOOP
       CONTINUE WHEN of_database ? name; -- a value from ALTER DATABASE came first, and still does
       EXECUTE format('ALTER DATABASE %I SET idempotency.%I = %L', current_database(), name, value);
       SET LOCAL idempotency_migrate.changes =
         'the settings hold in new connections, so let your services reconnect';
     END LOOP;
-  ELSIF installed = 'extension' AND edition = 'portable' THEN
+  ELSIF installed = 'extension' AND wanted = 'portable' THEN
     EXECUTE format('DELETE FROM %s', settings);
     FOR name, value IN SELECT * FROM jsonb_each_text(of_database) LOOP
       EXECUTE format('INSERT INTO %s VALUES ($1, $2)', settings) USING name, value;
@@ -2683,7 +2683,7 @@ BEGIN
   END IF;
   IF current_setting('idempotency_migrate.replace')::boolean THEN
     replaced := 'replaced the functions with those of the ' ||
-      CASE current_setting('idempotency_migrate.edition')
+      CASE current_setting('idempotency_migrate.wanted')
         WHEN 'extension' THEN 'extension'
         ELSE 'SQL-only installation'
       END;
@@ -2735,4 +2735,5 @@ END
 $$;
 DO $$ BEGIN PERFORM set_config('search_path',
   current_setting('idempotency_migrate.search_path'), true); END $$;
+-- +pg_idempotency End
 COMMIT;

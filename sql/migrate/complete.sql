@@ -12,7 +12,7 @@ BEGIN
   END IF;
   IF current_setting('idempotency_migrate.replace')::boolean THEN
     replaced := 'replaced the functions with those of the ' ||
-      CASE current_setting('idempotency_migrate.edition')
+      CASE current_setting('idempotency_migrate.wanted')
         WHEN 'extension' THEN 'extension'
         ELSE 'SQL-only installation'
       END;

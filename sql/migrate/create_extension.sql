@@ -7,7 +7,7 @@ DECLARE
   version text;
   newest text;
 BEGIN
-  IF current_setting('idempotency_migrate.edition') <> 'extension' THEN
+  IF current_setting('idempotency_migrate.wanted') <> 'extension' THEN
     RETURN;
   END IF;
   IF current_setting('idempotency_migrate.replace')::boolean THEN

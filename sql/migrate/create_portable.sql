@@ -1,4 +1,4 @@
--- Creates or replaces the SQL-only edition, lists its objects, and gives them to the owner of the table.
+-- Creates or replaces the SQL-only installation, lists its objects, and gives them to the owner of the table.
 --
 --   portable        its SQL
 --   portable_hash   tells one version of that from another
@@ -21,7 +21,7 @@ DECLARE
   owner regrole;
   made record;
 BEGIN
-  IF current_setting('idempotency_migrate.edition') <> 'portable'
+  IF current_setting('idempotency_migrate.wanted') <> 'portable'
     OR NOT current_setting('idempotency_migrate.replace')::boolean
   THEN
     RETURN;

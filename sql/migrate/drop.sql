@@ -1,11 +1,11 @@
--- Removes the functions of either edition. The keys and the settings stay. An update of the SQL-only
+-- Removes the functions of either installation. The keys and the settings stay. An update of the SQL-only
 -- installation removes only inner functions, whose arguments and results can differ in each version.
 DO $$
 DECLARE
   keys regclass := to_regclass(current_setting('idempotency_migrate.home') || '.idempotency_keys');
   installed text := current_setting('idempotency_migrate.installed');
   is_update boolean := installed = 'portable'
-    AND current_setting('idempotency_migrate.edition', true) IS NOT DISTINCT FROM 'portable';
+    AND current_setting('idempotency_migrate.wanted', true) IS NOT DISTINCT FROM 'portable';
   -- Programs use these, so they are replaced in place. Each name lacks its prefix idempotency_.
   released text[] := '{begin, begin_request, cleanup, close, complete, configure, end_request,
     end_with_headers, find_request, fingerprint, install, key, key_of_header, open, save_final,

@@ -4,7 +4,7 @@
 -- They pass values in settings of the transaction, whose names begin with idempotency_migrate:
 --   new_schema    where a new installation goes; empty for the first schema of the search path
 --   home          the schema of the installation, quoted
---   installed     its edition: extension, portable or none
+--   installed     its kind: extension, portable or none
 --   search_path   that of the caller
 DO $$
 DECLARE
@@ -17,7 +17,7 @@ BEGIN
   -- A function of somebody else must not run with the privileges of the caller.
   SET LOCAL search_path = pg_catalog, pg_temp;
 
-  SELECT quote_ident(nspname), edition INTO home, installed
+  SELECT quote_ident(nspname), kind INTO home, installed
   FROM (
     SELECT 1, 'extension', extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'
     UNION ALL
@@ -38,7 +38,7 @@ BEGIN
     WHERE relname = 'principals' AND new_schema = ''
     AND (obj_description(oid, 'pg_class') LIKE 'Who sends requests; idempotency keys %'
       OR oid IN (SELECT conrelid FROM pg_constraint WHERE conname = 'made_by_pg_idempotency'))
-  ) AS found (rank, edition, schema)
+  ) AS found (rank, kind, schema)
   JOIN pg_namespace AS n ON n.oid = schema
   ORDER BY rank, array_position(new_schema::name || visible, nspname), nspname
   LIMIT 1;

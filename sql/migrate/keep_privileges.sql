@@ -11,7 +11,7 @@ BEGIN
     RETURN;
   END IF;
 
-  -- The name is the same in every version and edition, even where the arguments differ.
+  -- The name is the same in every version and installation, even where the arguments differ.
   FOR pair IN EXECUTE format($query$
     WITH before AS (
       SELECT * FROM json_to_recordset($2)

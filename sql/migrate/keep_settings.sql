@@ -1,11 +1,11 @@
--- Moves the settings when the edition changes. The extension keeps those of a database where
--- ALTER DATABASE does, and the SQL-only edition keeps them in a table.
+-- Moves the settings when the kind of installation changes. The extension keeps those of a database where
+-- ALTER DATABASE does, and the SQL-only installation keeps them in a table.
 DO $$
 DECLARE
   settings regclass := to_regclass(
     current_setting('idempotency_migrate.home') || '.idempotency_settings');
   installed text := current_setting('idempotency_migrate.installed');
-  edition text := current_setting('idempotency_migrate.edition');
+  wanted text := current_setting('idempotency_migrate.wanted');
   of_database jsonb := (
     SELECT coalesce(jsonb_object_agg(pair[1], pair[2]), '{}')
     FROM pg_db_role_setting
@@ -16,14 +16,14 @@ DECLARE
   name text;
   value text;
 BEGIN
-  IF installed = 'portable' AND edition = 'extension' AND settings IS NOT NULL THEN
+  IF installed = 'portable' AND wanted = 'extension' AND settings IS NOT NULL THEN
     FOR name, value IN EXECUTE format('DELETE FROM %s RETURNING name, value', settings) LOOP
       CONTINUE WHEN of_database ? name; -- a value from ALTER DATABASE came first, and still does
       EXECUTE format('ALTER DATABASE %I SET idempotency.%I = %L', current_database(), name, value);
       SET LOCAL idempotency_migrate.changes =
         'the settings hold in new connections, so let your services reconnect';
     END LOOP;
-  ELSIF installed = 'extension' AND edition = 'portable' THEN
+  ELSIF installed = 'extension' AND wanted = 'portable' THEN
     EXECUTE format('DELETE FROM %s', settings);
     FOR name, value IN SELECT * FROM jsonb_each_text(of_database) LOOP
       EXECUTE format('INSERT INTO %s VALUES ($1, $2)', settings) USING name, value;

@@ -3,7 +3,7 @@
 --
 --   catalog   a query for all such objects in the schema $1; xmin changes with their definition
 --   before    its rows as JSON, each with is_ours
---   lost      whether an object of the SQL-only edition is missing
+--   lost      whether an object of the SQL-only installation is missing
 SET LOCAL idempotency_migrate.catalog = $$
   SELECT oid, xmin::text, kind, name, object, replace(object, $1 || '.', '') AS signature,
     owner, acl
@@ -34,7 +34,7 @@ DO $$
 DECLARE
   home text := current_setting('idempotency_migrate.home');
   is_portable boolean := current_setting('idempotency_migrate.installed') = 'portable';
-  -- Since 1.3, the SQL-only edition lists its objects. This reads the list, and runs no code of it.
+  -- Since 1.3, the SQL-only installation lists its objects. This reads the list, and runs no code of it.
   listed text[] := (
     SELECT string_to_array(split_part(prosrc, '''', 2), E'\n')
     FROM pg_proc

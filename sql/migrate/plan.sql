@@ -1,14 +1,14 @@
 -- Decides whether the functions have to be replaced.
 --
---   edition   that of a new installation, or "any" for the extension if the caller can have it;
+--   wanted    the kind of a new installation, or "any" for the extension if the caller can have it;
 --             afterwards, the one that this database will have
---   switch    whether an installation of the other edition changes to it
+--   switch    whether an installation of the other kind changes to it
 --   replace   the decision
 DO $$
 DECLARE
   home text := current_setting('idempotency_migrate.home');
   installed text := current_setting('idempotency_migrate.installed');
-  edition text := current_setting('idempotency_migrate.edition');
+  wanted text := current_setting('idempotency_migrate.wanted');
   installed_version text := (
     SELECT substring(prosrc FROM '''([0-9]+[.][0-9]+)''')
     FROM pg_proc
@@ -18,9 +18,9 @@ DECLARE
   is_current boolean;
 BEGIN
   IF installed <> 'none' AND NOT current_setting('idempotency_migrate.switch')::boolean THEN
-    edition := installed;
-  ELSIF edition = 'any' THEN
-    edition := 'portable';
+    wanted := installed;
+  ELSIF wanted = 'any' THEN
+    wanted := 'portable';
     -- Only a trial tells whether a managed server lets this role create it.
     IF EXISTS (
       SELECT FROM pg_available_extensions
@@ -30,7 +30,7 @@ BEGIN
     THEN
       BEGIN
         EXECUTE format('CREATE EXTENSION pg_idempotency SCHEMA %s', home);
-        edition := 'extension';
+        wanted := 'extension';
         RAISE SQLSTATE 'IK000'; -- rolls the trial back
       EXCEPTION WHEN SQLSTATE 'IK000' OR insufficient_privilege OR undefined_file THEN
         NULL;
@@ -38,7 +38,7 @@ BEGIN
     END IF;
   END IF;
 
-  IF installed <> edition THEN
+  IF installed <> wanted THEN
     is_current := false;
   ELSIF installed = 'extension' THEN
     -- Commits before 1.0 had other functions, and no update script leads away from them.
@@ -67,7 +67,7 @@ BEGIN
         AND pg_has_role(relowner, 'USAGE'));
   END IF;
 
-  PERFORM set_config('idempotency_migrate.edition', edition, true),
+  PERFORM set_config('idempotency_migrate.wanted', wanted, true),
     set_config('idempotency_migrate.replace', (NOT is_current)::text, true);
 END
 $$;

@@ -1,4 +1,4 @@
--- The objects of the SQL-only editions 1.0 and 1.2, which had no list of their own. This file never
+-- The objects of the SQL-only installations 1.0 and 1.2, which had no list of their own. This file never
 -- grows. Each name lacks its prefix idempotency_.
 --
 --   released   a line for each object of the version that is installed

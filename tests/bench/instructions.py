@@ -126,17 +126,17 @@ def orders(size: int) -> bytes:
     return json.dumps(lines, separators=(",", ":")).encode()
 
 
-def copy_of(edition: str) -> str:
+def copy_of(installation: str) -> str:
     """Each way begins with the same table. Else the first one would split its full pages for the others."""
-    name = f"{edition}_{uuid.uuid4().hex}"
+    name = f"{installation}_{uuid.uuid4().hex}"
     with psycopg.connect(dbname="postgres", autocommit=True) as connection:
-        connection.execute(f"CREATE DATABASE {name} TEMPLATE {edition} STRATEGY file_copy".encode())
+        connection.execute(f"CREATE DATABASE {name} TEMPLATE {installation} STRATEGY file_copy".encode())
     return name
 
 
-def count(way: Way, edition: str, prefix: str, requests: int) -> int:
+def count(way: Way, installation: str, prefix: str, requests: int) -> int:
     """Instructions per request."""
-    database = copy_of(edition)
+    database = copy_of(installation)
     body = orders(way.request_bytes) if way.request_bytes > 1 else b'{"sku":"A-1","quantity":2}'
     response = orders(way.response_bytes)
     with psycopg.connect(dbname=database, options=way.options, autocommit=True) as connection:
@@ -156,7 +156,7 @@ def main() -> None:
     for way in WAYS:
         if re.search(pattern, way.name):
             extension = portable = count(way, "extension", prefix, requests)
-            # SQL by hand would pay for the trigger of the SQL-only edition.
+            # SQL by hand would pay for the trigger of the SQL-only installation.
             if way.send in (by_protocol, by_older_functions):
                 portable = count(way, "portable", prefix, requests)
             print(f"| {way.name} | {extension / 1000:,.0f} | {portable / 1000:,.0f} |", flush=True)

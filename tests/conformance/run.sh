@@ -157,7 +157,7 @@ case ${1:-} in
     conforms '*' "$build/orders_server" --conninfo "$pooled dbname=orders" --listen 127.0.0.1:0 --http httplib --demo --threads 64 --transaction-pooler
     tests/support/pgbouncer.sh stop "$work/p"
     PYTHONPATH=$python_apps conforms -Http.MetricsCountReplays:Reuse.AQueryIsRefused env PGHOST="$work/l" gunicorn --bind 127.0.0.1:0 --threads 64 flask_service:app
-    EDITION=portable /usr/bin/python3 -m pytest --verbose client/python/tests/test_payments.py || failed=1
+    INSTALLATION=portable /usr/bin/python3 -m pytest --verbose client/python/tests/test_payments.py || failed=1
     RUBYLIB=client/ruby/lib DATABASE_URL='postgresql:///orders?pool=64' conforms -Http.MetricsCountReplays:Reuse.AQueryIsRefused \
       env PGHOST="$work/l" puma --bind tcp://127.0.0.1:0 --threads 64 tests/conformance/apps/rails/rails_service.ru
     install_node_services

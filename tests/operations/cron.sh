@@ -12,7 +12,7 @@ worker='dbname=postgres user=worker'
 start_server
 migrations/migrate up dbname=postgres >/dev/null
 new_database app migrations
-# Each edition in a schema of its own. The owner of managed may not read where pg_cron is.
+# Each installation in a schema of its own. The owner of managed may not read where pg_cron is.
 sql postgres 'CREATE DATABASE apart' 'CREATE ROLE shop LOGIN' 'CREATE DATABASE managed OWNER shop'
 migrations/migrate up dbname=apart --schema idempotency >/dev/null
 migrations/migrate portable 'dbname=managed user=shop' --schema idempotency >/dev/null

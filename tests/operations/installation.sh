@@ -135,14 +135,14 @@ uninstall
 test_that down_keeps_principals_that_were_extended is 0 "$database" 'SELECT count(*) FROM principals'
 
 # Comments can change, and a dump can lack them.
-for edition in extension portable; do
+for installation in extension portable; do
   next_database
-  given "$edition"
+  given "$installation"
   sql "$database" "COMMENT ON TABLE principals IS 'No personal data.'"
-  test_that "$edition: principals are ours with another comment" opens_for_a_new_user commit_and_again
+  test_that "$installation: principals are ours with another comment" opens_for_a_new_user commit_and_again
   pg_dump --no-comments "$database" >"$work/dump.sql"
   next_database "\\i $work/dump.sql"
-  test_that "$edition: and after a dump without comments" opens_for_a_new_user commit_and_again
+  test_that "$installation: and after a dump without comments" opens_for_a_new_user commit_and_again
 done
 sql "$database" 'ALTER TABLE principals DROP CONSTRAINT made_by_pg_idempotency' # as 1.3 left them
 test_that principals_that_lost_their_comment_get_a_warning ends_with 0 'new users get a 401' migrate up
@@ -158,9 +158,9 @@ test_that keys_work_beside_them is replay "$database" 'SET ROLE idempotency_app'
 own_keys="CREATE TABLE idempotency_keys AS SELECT 'theirs' AS key, now() - interval '1 day' AS expires_at"
 has_own_keys() { is theirs "$database" 'SELECT key FROM public.idempotency_keys'; }
 next_database "$own_keys"
-for edition in extension portable; do
-  test_that "$edition: other keys are refused, and the hint names a schema" \
-    ends_with 1 'up --schema idempotency' migrate "$edition"
+for installation in extension portable; do
+  test_that "$installation: other keys are refused, and the hint names a schema" \
+    ends_with 1 'up --schema idempotency' migrate "$installation"
 done
 test_that that_leaves_nothing is '' "$database" "SELECT to_regclass('principals')"
 test_that down_does_not_take_them_for_ours ends_with 1 'no migration is applied' migrate down
@@ -168,12 +168,12 @@ given up --schema idempotency
 test_that a_schema_is_the_way_out stores idempotency
 uninstall
 test_that down_keeps_the_keys_of_the_application has_own_keys
-for edition in extension portable; do
+for installation in extension portable; do
   next_database
-  given "$edition"
+  given "$installation"
   sql "$database" 'DROP TABLE idempotency_keys' "$own_keys"
-  test_that "$edition: the cleanup refuses other keys" refuses IK005 "$database" 'CALL idempotency_cleanup()'
-  test_that "$edition: they are still there" has_own_keys
+  test_that "$installation: the cleanup refuses other keys" refuses IK005 "$database" 'CALL idempotency_cleanup()'
+  test_that "$installation: they are still there" has_own_keys
 done
 
 next_database "$(sed -s '/+goose Down/,$d' migrations/0000[12]_*.sql)" 'COMMENT ON TABLE idempotency_keys IS NULL'
@@ -230,16 +230,16 @@ hint_makes_it_a_key() { # KEY FORMAT
   sql "$database" "$hint" && is "$2|t" "$database" \
     "SELECT \"Key store\".idempotency_setting('key_format'), \"Key store\".idempotency_key_of_header('$1') IS NOT NULL"
 }
-for edition in extension portable; do
+for installation in extension portable; do
   next_database
-  given "$edition" --schema 'Key store'
-  test_that "$edition: works in a schema" stores '"Key store"'
-  test_that "$edition: public stays empty" is 0 "$database" \
+  given "$installation" --schema 'Key store'
+  test_that "$installation: works in a schema" stores '"Key store"'
+  test_that "$installation: public stays empty" is 0 "$database" \
     "SELECT count(*) FROM pg_depend WHERE refobjid = 'public'::regnamespace"
-  test_that "$edition: a dump of it has the keys" restores_and_replays '"Key store"'
-  test_that "$edition: the hint for a UUIDv4 works" hint_makes_it_a_key 11111111-1111-4111-8111-111111111111 uuid
-  test_that "$edition: the hint for another key works" hint_makes_it_a_key order-7 text
-  test_that "$edition: the hint for a wrong setting names the schema" refuses 'SELECT "Key store".idempotency_configure(' \
+  test_that "$installation: a dump of it has the keys" restores_and_replays '"Key store"'
+  test_that "$installation: the hint for a UUIDv4 works" hint_makes_it_a_key 11111111-1111-4111-8111-111111111111 uuid
+  test_that "$installation: the hint for another key works" hint_makes_it_a_key order-7 text
+  test_that "$installation: the hint for a wrong setting names the schema" refuses 'SELECT "Key store".idempotency_configure(' \
     "$database" "SET idempotency.key_ttl = 'long'" "SELECT \"Key store\".idempotency_setting('key_ttl')"
 done
 test_that a_second_installation_is_refused ends_with 1 'is in the schema Key store' migrate up --schema other
@@ -304,7 +304,7 @@ sql "$database" "CREATE OR REPLACE FUNCTION idempotency.idempotency_version() RE
 by_driver >/dev/null
 test_that an_older_template_keeps_newer_functions is 1.10 "$database" 'SELECT idempotency.idempotency_version()'
 by_driver postgres >/dev/null
-test_that the_template_keeps_the_edition_that_it_finds is 0 "$database" "$has_extension"
+test_that the_template_keeps_the_installation_that_it_finds is 0 "$database" "$has_extension"
 
 next_database
 by_driver postgres >/dev/null

@@ -143,11 +143,11 @@ test_that and_the_cleanup_works_again sql "user=Shop dbname=$database" 'CALL ide
 settings="SELECT idempotency_setting('key_ttl'), idempotency_setting('key_format'), idempotency_setting('error_url')"
 sql "user=Shop dbname=$database" "SELECT idempotency_configure('key_ttl', '30 days'), idempotency_configure('key_format', 'uuid'),
   idempotency_configure('error_url', 'https://example.com/?it''s={code}')" 'REVOKE ALL ON FUNCTION idempotency_configure FROM PUBLIC' >/dev/null
-for edition in extension portable extension portable; do
-  test_that "migrate_names_the_change_to_$edition" ends_with 0 "those of the ${edition/portable/SQL-only installation}\$" $migrate "$edition" "dbname=$database"
-  test_that "settings_survive_the_change_to_$edition" is "30 days|uuid|https://example.com/?it's={code}" "$database" "$settings"
-  test_that "privileges_survive_the_change_to_$edition" serves service
-  test_that "a_revoked_privilege_stays_revoked_in_$edition" is f "$database" "SELECT has_function_privilege('public', 'idempotency_configure(text, text)', 'EXECUTE')"
+for installation in extension portable extension portable; do
+  test_that "migrate_names_the_change_to_$installation" ends_with 0 "those of the ${installation/portable/SQL-only installation}\$" $migrate "$installation" "dbname=$database"
+  test_that "settings_survive_the_change_to_$installation" is "30 days|uuid|https://example.com/?it's={code}" "$database" "$settings"
+  test_that "privileges_survive_the_change_to_$installation" serves service
+  test_that "a_revoked_privilege_stays_revoked_in_$installation" is f "$database" "SELECT has_function_privilege('public', 'idempotency_configure(text, text)', 'EXECUTE')"
 done
 sql "user=Shop dbname=$database" "SELECT idempotency_configure('key_ttl', '60 days')" >/dev/null
 test_that the_owner_can_change_them_afterwards is '60 days' "$database" "SELECT idempotency_setting('key_ttl')"
@@ -172,9 +172,9 @@ keys_grow() {
   until is t "$database" "SELECT count(*) > $enough FROM idempotency_keys"; do kill -0 "$clients" || return 1; done
 }
 replace_functions() {
-  local edition
-  for edition in portable extension portable extension; do
-    keys_grow && $migrate "$edition" "dbname=$database" && keys_grow || return 1
+  local installation
+  for installation in portable extension portable extension; do
+    keys_grow && $migrate "$installation" "dbname=$database" && keys_grow || return 1
   done
 }
 test_that replaces_the_functions_while_keys_are_in_use replace_functions

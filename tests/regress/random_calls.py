@@ -152,8 +152,8 @@ class Generator(random.Random):
         return self.spoiled({**needed, **self.some(options, 0.1)})
 
 
-class Editions:
-    """Acts as a library on both editions at once."""
+class Installations:
+    """Acts as a library on both installations at once."""
 
     def __init__(self, generator: Generator) -> None:
         self.generator = generator
@@ -195,20 +195,20 @@ class Editions:
         return step
 
 
-def compare_editions(editions: Editions, requests: int) -> None:
+def compare_installations(installations: Installations, requests: int) -> None:
     for number in range(requests):
-        editions.request(number // 3)
+        installations.request(number // 3)
         if number % 100 == 99:
-            editions.run(ROWS)
-            editions.run("DELETE FROM idempotency_keys")
+            installations.run(ROWS)
+            installations.run("DELETE FROM idempotency_keys")
     steps = [f"open {step}" for step in ("run", "send", "skip", "committed", "commit_and_again")]
     steps += [f"close {step}" for step in ("commit", "undo", "send", "again")]
-    agreed("steps that no request took", [], [step for step in steps if not editions.seen[step]])
+    agreed("steps that no request took", [], [step for step in steps if not installations.seen[step]])
 
 
-def compare_with_released(editions: Editions, requests: int) -> None:
-    """Version 1.2 stores a response and replays it. Then its row moves to both editions."""
-    released, generator = Database("released"), editions.generator
+def compare_with_released(installations: Installations, requests: int) -> None:
+    """Version 1.2 stores a response and replays it. Then its row moves to both installations."""
+    released, generator = Database("released"), installations.generator
     fingerprint, location = hashlib.sha256(b"a").digest(), "/orders/{resource_id}"
     begin = "SELECT * FROM idempotency_begin_request(%s, %s, 'a', %s, %s)"
     end = "SELECT stored FROM idempotency_end_with_headers(%s, %s, %s, %s, %s, NULL, %s, %s)"
@@ -225,12 +225,12 @@ def compare_with_released(editions: Editions, requests: int) -> None:
         for (row,) in released.connection.execute(
             "SELECT k::text FROM idempotency_keys AS k WHERE key = %s", [key]
         ):
-            editions.run("INSERT INTO idempotency_keys SELECT (%s::idempotency_keys).*", row)
+            installations.run("INSERT INTO idempotency_keys SELECT (%s::idempotency_keys).*", row)
             values = PRINCIPAL, key, fingerprint, location
-            before = agreed(row, released.run(begin, *values), editions.run(begin, *values))
+            before = agreed(row, released.run(begin, *values), installations.run(begin, *values))
             status, sent, text = before[0]
             facts = {"user": PRINCIPAL, "key": key, "action": "a", "location": location}
-            now = [one.open({**facts, "fingerprint": fingerprint.hex()}) for one in editions.both]
+            now = [one.open({**facts, "fingerprint": fingerprint.hex()}) for one in installations.both]
             agreed(row, ("send", status, sent, text and text.encode(), None), *now)
             replays += 1
     agreed("a third of the responses is stored", True, replays > requests / 3)
@@ -241,11 +241,11 @@ def main() -> int:
         print("usage: tests/regress/run.sh random [REQUESTS [SEED]]", file=sys.stderr)
         return 2
     requests = int(sys.argv[1]) if len(sys.argv) > 1 else 800
-    editions = Editions(Generator(int(sys.argv[2]) if len(sys.argv) > 2 else 1))
+    installations = Installations(Generator(int(sys.argv[2]) if len(sys.argv) > 2 else 1))
     try:
-        compare_editions(editions, requests)
-        print(f"ok the editions agree on {editions.seen.total()} calls")
-        compare_with_released(editions, requests // 5)
+        compare_installations(installations, requests)
+        print(f"ok the installations agree on {installations.seen.total()} calls")
+        compare_with_released(installations, requests // 5)
         print("ok the rows of version 1.2 replay as they did")
     except Disagreement as disagreement:
         print(f"not ok the implementations agree\n{disagreement}")

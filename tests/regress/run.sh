@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs the SQL tests with PostgreSQL's own programs: regress (one session), isolation (several that race), partitioned (those of regress that could
 # tell a partitioned table apart), statements (all on a table that the extension writes with SQL), and portable (all, with sql/portable.sql).
-# schema runs some in a schema of their own, and random compares the editions and the versions on generated calls.
+# schema runs some in a schema of their own, and random compares the installations and the versions on generated calls.
 # Called by tests/run.sh. SERVER_SETTING=NAME=VALUE holds for the sessions of all roles.
 . "$(dirname "$0")/../support/lib.sh"
 
@@ -45,9 +45,9 @@ case $suite in
     run_shared_tests
     ;;
   schema)
-    for edition in extension portable; do
+    for installation in extension portable; do
       sql postgres 'DROP DATABASE IF EXISTS schema' 'CREATE DATABASE schema' 'ALTER DATABASE schema SET search_path = public, idempotency'
-      migrations/migrate "$edition" dbname=schema --schema idempotency
+      migrations/migrate "$installation" dbname=schema --schema idempotency
       add_helpers
       run_tests regress/pg_regress --use-existing request responses protocol steps effects
     done

@@ -17,7 +17,7 @@ run_pages >"$work/pages" &
 pages=$!
 start_server -c fsync=on # the doctor says so if it is off
 
-# Both editions have these functions, columns and rights, and do the same as then.
+# Both installations have these functions, columns and rights, and do the same as then.
 catalog() { # FOLDER DATABASE
   sql "$2" "$(cat "$released/catalog.sql")" >"$work/catalog"
   ! grep -vxFf "$work/catalog" "$1/catalog.out"
@@ -31,18 +31,18 @@ regress() { # FOLDER DATABASE TEST
   same_facts <(grep -vF '"a \" b"|' "$1/tests/regress/expected/$3.out") <(grep -vF '"a \" b"|' "$work/$3.out")
 }
 for folder in "$PWD"/tests/released/[0-9]*; do
-  for edition in extension portable; do
+  for installation in extension portable; do
     # The tests after this loop use the databases of 1.0.
-    database=$edition
-    [ "$folder" = "$released" ] || database=${edition}_${folder##*.}
+    database=$installation
+    [ "$folder" = "$released" ] || database=${installation}_${folder##*.}
     new_database "$database"
-    migrations/migrate "$edition" "dbname=$database" >/dev/null
-    test_that "${folder##*/}: catalog, $edition" catalog "$folder" "$database"
+    migrations/migrate "$installation" "dbname=$database" >/dev/null
+    test_that "${folder##*/}: catalog, $installation" catalog "$folder" "$database"
     psql --no-psqlrc --quiet --dbname "$database" --file "$folder/tests/regress/helpers.sql"
     for file in "$folder"/tests/regress/sql/*.sql; do
       name=$(basename "$file" .sql)
-      [ "$name/$edition" != rest_of_message/portable ] || continue # only the extension can see a message
-      test_that "${folder##*/}: $name, $edition" regress "$folder" "$database" "$name"
+      [ "$name/$installation" != rest_of_message/portable ] || continue # only the extension can see a message
+      test_that "${folder##*/}: $name, $installation" regress "$folder" "$database" "$name"
     done
   done
 done
@@ -104,8 +104,8 @@ follows_the_protocol() { # DATABASE
   block protocol.md sql 1 | psql --no-psqlrc --quiet --dbname "$1" 2>&1 | sed 's/[[:space:]]*$//' | diff <(block protocol.md text 1) - &&
     is public "$1" "$(block protocol.md sql 2)" && sql "$1" "$(block protocol.md sql 3)"
 }
-for edition in extension portable; do
-  test_that "1.3: the SQL of protocol.md, $edition" follows_the_protocol "${edition}_3"
+for installation in extension portable; do
+  test_that "1.3: the SQL of protocol.md, $installation" follows_the_protocol "${installation}_3"
 done
 
 compile_with_a_driver() { # SOURCE PROGRAM PACKAGE...

@@ -40,7 +40,7 @@ const command = (args, env) =>
   });
 
 for (const asGuest of [false, true]) {
-  test(`install() can run twice, and installs ${asGuest ? 'the SQL-only edition' : 'the extension'}`, async () => {
+  test(`install() can run twice, and installs ${asGuest ? 'the SQL-only installation' : 'the extension'}`, async () => {
     const { database, user, pool } = await newDatabase({ asGuest });
     await install(pool);
     await install(pool);

@@ -9,7 +9,8 @@ from typing import Any
 from pg_idempotency.driver import literal
 
 SCHEMA = "idempotency"
-START = "-- The packages run the text between this line and COMMIT"
+# Around these annotations, schema.sql has its transaction and its values for psql.
+BEGIN, END = "-- +pg_idempotency Begin", "-- +pg_idempotency End"
 
 
 def install(connection: Any, schema: str = SCHEMA) -> None:
@@ -41,8 +42,8 @@ def script(schema: str) -> str:
     text = (pkgutil.get_data("pg_idempotency", "schema.sql") or b"").decode()
     return (
         f"SET LOCAL idempotency_migrate.new_schema = {literal(schema)};\n"
-        "SET LOCAL idempotency_migrate.edition = 'any';\n"
-        f"{text[text.index(START):text.rindex('COMMIT;')]}"
+        "SET LOCAL idempotency_migrate.wanted = 'any';\n"
+        f"{text[text.index(BEGIN):text.index(END)]}"
     )
 
 

@@ -4,7 +4,7 @@ Build the extension first: make -C extension. Then, in the folder of the package
 
     pytest                                              runs all tests
     pytest tests/test_log.py -k anonymous_key           runs the tests with that in their name
-    EDITION=portable pytest                             uses the SQL-only installation
+    INSTALLATION=portable pytest                             uses the SQL-only installation
 """
 import functools
 import os
@@ -21,13 +21,13 @@ from services import SERVICES
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 CLUSTER = ROOT / "tests/support/cluster.sh"
-EDITION = os.environ.get("EDITION", "extension")
+INSTALLATION = os.environ.get("INSTALLATION", "extension")
 MIGRATE = {"extension": "up", "portable": "portable"}
 
 
 def pytest_configure():
-    if EDITION not in MIGRATE:
-        raise pytest.UsageError(f"EDITION is extension or portable, not {EDITION!r}")
+    if INSTALLATION not in MIGRATE:
+        raise pytest.UsageError(f"INSTALLATION is extension or portable, not {INSTALLATION!r}")
 
 
 def pytest_terminal_summary(terminalreporter):
@@ -46,10 +46,10 @@ def run(*command):
 @functools.lru_cache(maxsize=None)
 def create_database(name, effects):
     sql(f"CREATE DATABASE {name}", database="postgres")
-    run(ROOT / "migrations/migrate", MIGRATE[EDITION], f"dbname={name}")
+    run(ROOT / "migrations/migrate", MIGRATE[INSTALLATION], f"dbname={name}")
     sql(f"CREATE TABLE effects ({effects})", database=name)
     extensions = sql("SELECT extname FROM pg_extension", database=name)
-    assert ("pg_idempotency" in extensions) == (EDITION == "extension")
+    assert ("pg_idempotency" in extensions) == (INSTALLATION == "extension")
 
 
 @pytest.fixture(scope="session")

@@ -2,13 +2,13 @@
 # Runs the tests of the gem with the Rails of newer Debian releases, each in a fresh chroot. Prints
 # a line per test. Called by tests/run.sh, as root. The server runs outside of the chroots.
 #
-#   versions.sh [RELEASE:EDITION...]   the default is trixie:extension forky:portable
+#   versions.sh [RELEASE:INSTALLATION...]   the default is trixie:extension forky:portable
 . "$(dirname "$0")/../../../tests/support/lib.sh"
 
 [ "$(id -u)" = 0 ] || { echo 'this suite makes chroots, which takes root' >&2; exit 2; }
 packages=postgresql-client,puma,ruby-actionpack,ruby-activerecord,ruby-activestorage,ruby-minitest,ruby-pg,ruby-rack-timeout,ruby-railties
 
-passes_in() { # RELEASE EDITION
+passes_in() { # RELEASE INSTALLATION
   local folder=$work/$1
   tests/support/chroot.sh make "$folder" "$1" "$packages" >"$work/made" 2>&1 ||
     { cat "$work/made" && exit 1; }
@@ -19,7 +19,7 @@ passes_in() { # RELEASE EDITION
 
   tests/support/chroot.sh run "$folder" "gem list --exact activerecord rack pg | sed 's/^/# /'"
   # The tool in C++ is not there.
-  tests/support/chroot.sh run "$folder" "cd /src && EDITION=$2 THROW_AWAY_SERVER=/socket \
+  tests/support/chroot.sh run "$folder" "cd /src && INSTALLATION=$2 THROW_AWAY_SERVER=/socket \
     ruby client/ruby/test/all.rb --exclude /agree_with_the_tool/" |
     sed -E "s/^(not )?ok /&$1: /" || failed=1
   tests/support/cluster.sh stop "$cluster"

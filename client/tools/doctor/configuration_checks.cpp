@@ -110,18 +110,18 @@ AND EXISTS (SELECT FROM pg_settings WHERE name = 'idempotency.version'))";
 
 // The functions judge the values. Those of version 1.0 cannot, but its library refuses to set a wrong one.
 constexpr std::string_view setting_trials = R"(
-WITH {installed}, {stored_setting}, edition AS (
+WITH {installed}, {stored_setting}, kind AS (
   SELECT portable, to_regproc('idempotency_setting') IS NOT NULL AS has_function,
     '{key_ttl,key_format,wait_timeout,response_limit,reuse_status,error_url}'::text[] AS of_requests
   FROM installed
 )
 SELECT CASE WHEN substr(name, 13) = ANY (of_requests) THEN 'critical' ELSE 'warning' END, 'set for ' || scope, format('ALTER %s RESET %s;', scope, name),
   format('SELECT %s FROM set_config(%L, %L, true)', CASE WHEN has_function THEN format('idempotency_setting(%L)', substr(name, 13)) END, name, value)
-FROM stored, edition WHERE name LIKE 'idempotency.%' AND (portable OR name IN (SELECT s.name FROM pg_settings AS s))
+FROM stored, kind WHERE name LIKE 'idempotency.%' AND (portable OR name IN (SELECT s.name FROM pg_settings AS s))
 UNION ALL
 SELECT status, 'in new sessions', '', format('SELECT idempotency_setting(name) FROM unnest(%L::text[]) AS name',
   ARRAY(SELECT name FROM unnest(names) AS name WHERE 'idempotency.' || name NOT IN (SELECT s.name FROM stored AS s)))
-FROM edition, LATERAL (VALUES ('critical', of_requests), ('warning', '{cleanup_interval,cleanup_batch_size}')) AS used (status, names)
+FROM kind, LATERAL (VALUES ('critical', of_requests), ('warning', '{cleanup_interval,cleanup_batch_size}')) AS used (status, names)
 WHERE has_function)";
 
 constexpr std::string_view durability_sql = R"(

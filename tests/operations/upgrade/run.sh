@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Databases with the SQL of each released version get this one, in both editions. Every stored key replays, and the result is like a new installation.
+# Databases with the SQL of each released version get this one, in both installations. Every stored key replays, and the result is like a new installation.
 # Called by tests/run.sh. It needs no old commit: the rows that versions 1.2 and 1.3 stored are in tests/released.
 . "$(dirname "$0")/lib.sh"
 
@@ -48,12 +48,12 @@ start_server
 test_that 'a new installation runs one script' test -s "$cluster/root$("$pg_config" --sharedir)/extension/pg_idempotency--$version.sql"
 use_packages "$PWD/client"
 use_services 1.2
-for edition in extension portable; do
-  new_database "$edition"
-  migrations/migrate "$edition" "dbname=$edition" >/dev/null
+for installation in extension portable; do
+  new_database "$installation"
+  migrations/migrate "$installation" "dbname=$installation" >/dev/null
   for old in 1.0 1.2; do
-    database=${edition}_${old/./_} name="$edition $old"
-    install_released "$database" "$old" "$edition"
+    database=${installation}_${old/./_} name="$installation $old"
+    install_released "$database" "$old" "$installation"
     store "$database"
     if [ "$old" = 1.2 ]; then
       create_effects "$database"
@@ -63,7 +63,7 @@ for edition in extension portable; do
     test_that "$name: migrate up" update "$database"
     test_that "$name: every key replays the same response" replays "$database"
     test_that "$name: the application may go on" begins "$database" 'SET ROLE idempotency_app'
-    test_that "$name: definitions, comments and grants are those of a new database" is_like "$edition" "$database"
+    test_that "$name: definitions, comments and grants are those of a new database" is_like "$installation" "$database"
     test_that "$name: the cleanup works" sql "$database" 'CALL idempotency_cleanup()'
   done
   test_that "$name: the settings stay" is '30 days' "$database" "SELECT idempotency_setting('key_ttl')"
@@ -75,22 +75,22 @@ test_that 'the forms of 1.2 have their field' forms_have_the_field extension
 use_services 1.3
 sql postgres 'CREATE ROLE service LOGIN IN ROLE idempotency_app' 'CREATE ROLE shop_owner LOGIN'
 declare -A installer=([extension]=postgres [portable]=shop_owner)
-for edition in extension portable; do
+for installation in extension portable; do
   for schema in public idempotency; do
-    database=${edition}_1_3_$schema fresh=${edition}_$schema name="$edition 1.3 in $schema" owner=${installer[$edition]}
+    database=${installation}_1_3_$schema fresh=${installation}_$schema name="$installation 1.3 in $schema" owner=${installer[$installation]}
     sql postgres "CREATE DATABASE $database OWNER $owner" "CREATE DATABASE $fresh OWNER $owner"
-    PGUSER=$owner install_1_3 "$database" "$edition" "$schema"
-    PGUSER=$owner install_this_version "$fresh" "$edition" "$schema" >/dev/null 2>&1
+    PGUSER=$owner install_1_3 "$database" "$installation" "$schema"
+    PGUSER=$owner install_this_version "$fresh" "$installation" "$schema" >/dev/null 2>&1
     # Only the statements of this script have the schema in their search path.
     for each in "$database" "$fresh"; do sql postgres "ALTER ROLE postgres IN DATABASE $each SET search_path = public, $schema"; done
-    test_that "$name: it is installed" has_installation "$database" 1.3 "$edition"
+    test_that "$name: it is installed" has_installation "$database" 1.3 "$installation"
     store "$database"
     create_effects "$database"
     sql "$database" 'GRANT ALL ON effects, effects_id_seq TO service' "SELECT idempotency_configure('key_ttl', '30 days')" >/dev/null
     psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname "$database" --file "$stored/rows.sql" >/dev/null
 
-    PGUSER=$owner PGOPTIONS='-c search_path=public' test_that "$name: the update" install_this_version "$database" "$edition" "$schema"
-    test_that "$name: it has this version" has_installation "$database" "$version" "$edition"
+    PGUSER=$owner PGOPTIONS='-c search_path=public' test_that "$name: the update" install_this_version "$database" "$installation" "$schema"
+    test_that "$name: it has this version" has_installation "$database" "$version" "$installation"
     test_that "$name: definitions, comments and grants are those of a new database" is_like "$fresh" "$database"
     # A service that is updated later still runs its migrations.
     PGUSER=$owner test_that "$name: its schema.sql still runs" psql --no-psqlrc --quiet --dbname "$database" --file "$schema_1_3"

@@ -31,16 +31,16 @@ def sql(statement):
 
 
 @pytest.fixture
-def edition():
+def installation():
     return "extension"
 
 
 @pytest.fixture
-def app(edition, monkeypatch):
-    monkeypatch.setenv("PGDATABASE", edition)
+def app(installation, monkeypatch):
+    monkeypatch.setenv("PGDATABASE", installation)
     sql("DROP TABLE IF EXISTS orders, audit, job_queue, users, later")
     sql(service.TABLES)
-    app = service.create_app(f"postgresql+psycopg2://service@/{edition}")
+    app = service.create_app(f"postgresql+psycopg2://service@/{installation}")
     server = werkzeug.serving.make_server("127.0.0.1", 0, app, threaded=True)
     threading.Thread(target=server.serve_forever, args=[0.01]).start()
     app.url = f"http://127.0.0.1:{server.port}"
@@ -108,7 +108,7 @@ VERDICTS = {
 }
 
 
-@pytest.mark.parametrize("edition, copies", [("extension", "1"), ("portable", "1"), ("extension", "4")])
+@pytest.mark.parametrize("installation, copies", [("extension", "1"), ("portable", "1"), ("extension", "4")])
 def test_each_route_gets_its_verdict(start, copies):
     proxy = start("--json", "--copies", copies)
     for path in VERDICTS:

@@ -5,7 +5,8 @@ class PgIdempotency
   class Installation
     SCHEMA = 'idempotency'.freeze
     FILE = File.expand_path('../../schema.sql', __dir__)
-    PLAIN_SQL = /^-- The packages run the text between this line and COMMIT[^\n]*\n(.*)^COMMIT;/m
+    # Around these annotations, the file has its transaction and its values for psql.
+    PLAIN_SQL = /^-- \+pg_idempotency Begin(.*)^-- \+pg_idempotency End/m
     FIND = <<~SQL.freeze
       SELECT nspname, nspname = ANY (pg_catalog.current_schemas(false)) AS is_visible
       FROM pg_catalog.pg_proc
@@ -35,7 +36,7 @@ class PgIdempotency
 
       connection.transaction do
         connection.execute("SET LOCAL idempotency_migrate.new_schema = #{connection.quote(schema.to_s)}")
-        connection.execute("SET LOCAL idempotency_migrate.edition = 'any'")
+        connection.execute("SET LOCAL idempotency_migrate.wanted = 'any'")
         connection.execute(text)
       end
     end

@@ -23,10 +23,10 @@ module Server
     at_exit { stop.call if $ERROR_INFO }
   end
 
-  # EDITION=portable installs the functions in PL/pgSQL.
+  # INSTALLATION=portable installs the functions in PL/pgSQL.
   def create_database(name, migrate: true)
     run('psql', '--no-psqlrc', '--dbname', 'postgres', '--command', "CREATE DATABASE #{name}")
-    command = ENV['EDITION'] == 'portable' ? 'portable' : 'up'
+    command = ENV['INSTALLATION'] == 'portable' ? 'portable' : 'up'
     run('migrations/migrate', command, "dbname=#{name}") if migrate
   end
 

@@ -5,7 +5,7 @@
 #   protocol.sh                                  Express, Fastify and Hono, with the extension
 #   protocol.sh express|fastify|hono [TEST...]   one of them
 #
-# EDITION=portable uses the SQL-only installation. NODE_PACKAGES names other versions to install.
+# INSTALLATION=portable uses the SQL-only installation. NODE_PACKAGES names other versions to install.
 . "$(dirname "$0")/../../../support/lib.sh"
 here=tests/conformance/protocol
 export PYTHONPATH=tests/vectors PYTHONDONTWRITEBYTECODE=1
@@ -34,7 +34,7 @@ if [ -n "${NODE_PACKAGES:-}" ]; then
     --prefix "$work/apps" "${packages[@]}" "$work"/pg-idempotency-*.tgz
 fi
 
-start_protocol_server test "${EDITION:-extension}"
+start_protocol_server test "${INSTALLATION:-extension}"
 
 if [ $# != 0 ]; then
   conforms "$@"

@@ -4,14 +4,14 @@
 #
 #   protocol.sh                                     all tests with all three
 #   protocol.sh django|flask|fastapi [TEST...]      these tests with one of them
-#   EDITION=portable protocol.sh                    uses the SQL-only installation
+#   INSTALLATION=portable protocol.sh                    uses the SQL-only installation
 . "$(dirname "$0")/../../../support/lib.sh"
 program=tests/conformance/protocol
 export PYTHONPATH=$python_apps PYTHONDONTWRITEBYTECODE=1
 # The package has no option for these yet. The commit() of its drivers does not return the command tag.
 without=create_principal,older_fingerprints,has_effect,resource_id,command_tags
 
-start_protocol_server protocol "${EDITION:-extension}"
+start_protocol_server protocol "${INSTALLATION:-extension}"
 
 conforms() { # FRAMEWORK [TEST...]
   local worker=(--threads 64)

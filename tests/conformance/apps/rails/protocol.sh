@@ -5,11 +5,11 @@
 #   protocol.sh [extension|portable] [TEST...]
 . "$(dirname "$0")/../../../support/lib.sh"
 protocol=tests/conformance/protocol
-edition=${1:-extension}
+installation=${1:-extension}
 missing=location,older_fingerprints,has_effect,resource_id
 export PYTHONDONTWRITEBYTECODE=1
 
-start_protocol_server test "$edition"
+start_protocol_server test "$installation"
 
 export RUBYLIB=client/ruby/lib
 export DATABASE_URL="postgresql://service@127.0.0.1:$port/test?pool=4&checkout_timeout=60"
