@@ -1,0 +1,36 @@
+# Runs .ci/run for each pull request and each push to main.
+name: check
+
+on:
+  pull_request:
+  push:
+    branches: [main]
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  check:
+    runs-on: ubuntu-latest
+    timeout-minutes: 90
+    container:
+      image: debian:12
+      # The tests kill servers, and an init process has to reap them.
+      options: --init
+    env:
+      LANG: C.UTF-8
+    steps:
+      # make installs all other packages.
+      - name: Install git and make
+        run: |
+          apt-get update
+          apt-get install --yes --no-install-recommends ca-certificates git make procps
+          git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - run: .ci/run
