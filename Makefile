@@ -9,7 +9,7 @@ export PG_CONFIG BUILD
 MAKEFLAGS += --no-print-directory
 
 .DEFAULT_GOAL := build
-.PHONY: all help deps build deb install demo test check check-all installcheck bench docs lint format codegen codegen-check arch migrations-lock migrations-lint clean
+.PHONY: all help deps build deb install demo test check check-all installcheck bench docs lint format schema codegen codegen-check arch migrations-lock migrations-lint clean
 # One step after the other, also with -j: packages come before the build that needs them.
 .NOTPARALLEL:
 
@@ -110,13 +110,22 @@ lint arch: ## check scripts and texts, or which part includes which
 format: ## format the C++ sources
 	@tests/support/files.sh | grep -E '\.(cpp|hpp)$$' | grep -v '^tests/released/' | xargs clang-format -i
 
+# Copies, because neither a gem nor a checkout on Windows can have a link.
+schemas = client/node/schema.sql client/python/pg_idempotency/schema.sql client/ruby/schema.sql
+schema: ## write schema.sql of each package from sql/; it needs only bash
+	@script=$$(migrations/migrate script) && printf '%s\n' "$$script" | tee $(schemas) >/dev/null
+
 generated = client/examples/orders/operations.hpp
 write_operations = $(BUILD)/idempotency-openapi operations --cpp --namespace orders::operations client/examples/openapi.yaml
-codegen: deps build ## write what is generated: the example's operations, and what docs show of the product
+codegen: schema deps build ## the same, and the example's operations, and what docs show of the product
 	@$(write_operations) >$(BUILD)/operations.hpp && mv $(BUILD)/operations.hpp $(generated)
 	@docs/site/generated.sh write
 
 codegen-check: ## fail when that is stale
+	@for file in $(schemas); do \
+	  migrations/migrate script | cmp -s - $$file || { echo "not ok $$file is stale; run: make schema"; exit 1; }; \
+	  echo "ok $$file is up to date"; \
+	done
 	@$(write_operations) | diff $(generated) - || { echo "not ok $(generated) is stale; run: make codegen"; exit 1; }
 	@echo 'ok $(generated) is up to date'
 	@docs/site/generated.sh check

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Writes what the pages show of the product itself, or says what of it is stale: the SQL reference, the settings and options, and the
-# diagrams. And the SQL that the packages bring for managed servers. It also takes the picture of the shop, which it cannot compare. Called by make codegen and make codegen-check, after make build.
+# diagrams. It also takes the picture of the shop, which it cannot compare. Called by make codegen and make codegen-check, after make build.
 #
 #   generated.sh write|check
 set -euo pipefail
@@ -15,13 +15,11 @@ finish() {
   rm -rf "$work"
 }
 trap finish EXIT
-mkdir -p "$work/docs/diagrams" "$work/client/node" "$work/client/python/pg_idempotency" "$work/client/ruby"
+mkdir -p "$work/docs/diagrams"
 
 conninfo=$(tests/support/cluster.sh start "$cluster")
 migrations/migrate up "$conninfo" >/dev/null
 docs/site/reference.py "$conninfo" "$work/docs"
-# Copies, because neither a gem nor a checkout on Windows can have a link.
-migrations/migrate script | tee "$work"/client/{python/pg_idempotency,ruby}/schema.sql >"$work/client/node/schema.sql"
 for diagram in docs/diagrams/*.dot; do
   # The hash of the source is in the picture, since versions of dot place things differently.
   { dot -Tsvg "$diagram" | sed 's/[[:space:]]*$//'; echo "<!-- $(sha256sum <"$diagram" | cut -c1-64) -->"; } >"$work/${diagram%.dot}.svg"
@@ -45,6 +43,6 @@ while IFS= read -r file; do
     echo "not ok $file is stale; run: make codegen"
     stale=1
   fi
-done < <(cd "$work" && find docs client -type f | sort)
+done < <(cd "$work" && find docs -type f | sort)
 [ "$1" = check ] || tests/docs/shop.sh docs/shop.png
 exit "$stale"

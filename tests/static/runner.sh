@@ -26,6 +26,17 @@ tests/support/files.sh | tar --create --files-from=- | tar --extract --directory
 test_that 'an archive has the files of the checkout, and each new one' \
   diff <({ tests/support/files.sh && echo client/new.py; } | sort) <("$work/archive/tests/support/files.sh" | sort)
 
+# Neither a compiler nor PostgreSQL: only what every system with bash has.
+mkdir "$work/basics"
+for program in bash cat cut dirname make nproc readlink sed sha256sum tee; do ln -s "$(command -v "$program")" "$work/basics"; done
+in_archive() { env --chdir="$work/archive" PATH="$work/basics" "$@"; }
+echo '-- a new line' >>"$work/archive/sql/shared.sql"
+test_that 'a stale schema.sql is seen' ends_with 2 'schema.sql is stale; run: make schema' make -C "$work/archive" codegen-check
+test_that 'make schema needs only bash' finds_nothing in_archive make schema
+for file in node python/pg_idempotency ruby; do
+  test_that "make schema writes client/$file/schema.sql" grep -x -e '-- a new line' "$work/archive/client/$file/schema.sql"
+done
+
 # These programs, and no apt-get.
 mkdir "$work/bin"
 for program in bash cat cmake c++ dirname make mktemp pkg-config rm tail ls; do ln -s "$(command -v "$program")" "$work/bin"; done
