@@ -214,22 +214,38 @@ for file in hello.cpp hello.py client.mjs; do
 done
 
 # The short examples in sentences. A word such as pid stands for a value there, so a missing column is no error.
-in_sentences() { awk '/^```/ { shown = !shown; next } !shown' "${pages[@]}" | grep -oE "\`($1)[^\`]*\`" | tr -d '`' | sort -u; }
+in_sentences() { # BEGINNING PAGE...
+  awk '/^```/ { shown = !shown; next } !shown' "${@:2}" | grep -oE "\`($1)[^\`]*\`" | tr -d '`' | sort -u
+}
 makes_sense() { # STATEMENT
   psql --no-psqlrc --quiet --set VERBOSITY=verbose --dbname postgres --command "$1" >"$work/said" 2>&1 || true
   ! grep -E '^(ERROR|psql):  ?' "$work/said" | grep -v '^ERROR:  42703'
 }
+statements_make_sense() { # PAGE...
+  local line
+  while IFS= read -r line; do
+    test_that "in a sentence: $line" makes_sense "$line"
+  done < <(in_sentences 'SELECT .*\(|CALL |ALTER [A-Z]+ [a-z]' "$@")
+}
+for_packages='/docs/packages[.]md$|/client/[a-z]+/README[.]md$'
+mapfile -t package_pages < <(printf '%s\n' "${pages[@]}" | grep -E "$for_packages")
+mapfile -t other_pages < <(printf '%s\n' "${pages[@]}" | grep -vE "$for_packages")
 sql postgres 'SELECT idempotency_schedule_cleanup()' >/dev/null # one of them ends it
 for wrong in "SELECT idempotency_configure('key_ttl', 'soon')" 'SELECT idempotency_nonsense()'; do
   test_that "a wrong statement is seen: $wrong" ends_with 1 ERROR makes_sense "$wrong"
 done
 test_that 'a wrong suite is seen' ends_with 2 'there is no suite' make --dry-run check-nonsense
-while IFS= read -r line; do
-  test_that "in a sentence: $line" makes_sense "$line"
-done < <(in_sentences 'SELECT .*\(|CALL |ALTER [A-Z]+ [a-z]' | sed 's/idempotency\.idempotency_/idempotency_/') # this installation is in public
+statements_make_sense "${other_pages[@]}"
 while IFS= read -r line; do
   test_that "in a sentence: $line" make --dry-run "${line#make }"
-done < <(in_sentences 'make [a-z]')
+done < <(in_sentences 'make [a-z]' "${pages[@]}")
+
+# The packages install into the schema idempotency, which is not in the search path. pg_cron works in this database only.
+sql template1 'DROP DATABASE postgres WITH (FORCE)' 'CREATE DATABASE postgres'
+sql postgres 'CREATE EXTENSION pg_cron'
+migrations/migrate up dbname=postgres --schema idempotency >/dev/null
+test_that 'a function without its schema is seen' ends_with 1 'ERROR:  42883' makes_sense "SELECT idempotency_configure('key_format', 'text')"
+statements_make_sense "${package_pages[@]}"
 
 # The commands of CONTRIBUTING.md that run one test.
 while IFS= read -r line; do
