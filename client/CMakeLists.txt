@@ -146,6 +146,10 @@ install(DIRECTORY ../sql/ DESTINATION ${CMAKE_INSTALL_DATADIR}/idempotency/sql F
 # --- tools ------------------------------------------------------------------------------------------------------------
 if(IDEMPOTENCY_TOOLS)
   find_package(CLI11 REQUIRED)
+  # The tests do not measure the tools, and without optimisation those build in a third of the time.
+  if(IDEMPOTENCY_TESTS)
+    add_compile_options(-O0)
+  endif()
 
   add_executable(idempotency-fingerprint tools/idempotency_fingerprint.cpp)
   target_link_libraries(idempotency-fingerprint PRIVATE idempotency_core CLI11::CLI11)

@@ -5,6 +5,7 @@
 #include <filesystem>
 #include <fstream>
 #include <future>
+#include <sstream>
 #include <thread>
 
 #include "adapters/httplib.hpp"
@@ -50,8 +51,9 @@ TEST_F(Tokens, SecretIsInNoFileOfTheServer) {
     for (const auto& entry :
          std::filesystem::recursive_directory_iterator(database.value("SELECT current_setting('data_directory')"))) {
         if (entry.is_regular_file()) {
-            std::ifstream file(entry.path(), std::ios::binary);
-            const std::string content(std::istreambuf_iterator<char>(file), {});
+            std::ostringstream file;
+            file << std::ifstream(entry.path(), std::ios::binary).rdbuf();
+            const std::string content = std::move(file).str();
             files_with_kept += content.find(kept) != std::string::npos ? 1 : 0;
             EXPECT_EQ(content.find(token["secret"].get<std::string>()), std::string::npos) << entry.path();
         }

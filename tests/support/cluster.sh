@@ -36,7 +36,8 @@ install_copy() {
   bin=$("$pg_config" --bindir) share=$("$pg_config" --sharedir) library=$("$pg_config" --pkglibdir)
   for folder in "$bin" "$share" "$library"; do
     mkdir -p "$dir/root$folder"
-    cp -rL "$folder/." "$dir/root$folder/"
+    # The bitcode is most of the files, and only lets the JIT compiler inline.
+    tar --create --dereference --exclude=./bitcode --directory="$folder" . | tar --extract --directory="$dir/root$folder"
   done
   make -s -C "$(dirname "$0")/../../extension" PG_CONFIG="$pg_config" DESTDIR="$dir/root" install >/dev/null
   printf '%s\n' "$dir/root$bin" >"$dir/bindir"
