@@ -5,6 +5,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 [[ ${HISTORIES_SECONDS:-1} =~ ^[1-9][0-9]*$ ]] || { echo 'HISTORIES_SECONDS is a number of seconds, such as 720' >&2; exit 2; }
+[ "${COMBINATIONS:-all}" = all ] || { echo 'COMBINATIONS is all, or not set' >&2; exit 2; }
 
 # The group of the suite, its name, its time limit in seconds, and the command. check runs the group test too, rest does not, and all runs all three.
 # NAME runs the suites NAME.PART too. The limit is many times what the suite needs: it ends a suite that hangs, also on a slow machine.
@@ -61,6 +62,7 @@ check generated     300  make --no-print-directory codegen-check
 check runner        300  tests/static/runner.sh
 check arch           60  tests/static/arch.sh
 check docs          300  tests/docs/pages.sh
+all   released.pages 1800 tests/released/pages.sh
 all   crash         600  tests/faults/crash/run.sh
 all   upgrade_from_source 1800 tests/operations/upgrade/from_source.sh
 all   anomalies    1800  tests/faults/anomalies/run.sh
@@ -117,7 +119,7 @@ for name in "$@"; do
     test) pattern='test' ;;
     check) pattern='(test|check)' ;;
     rest) pattern='check' ;;
-    all) pattern='(test|check|all)' ;;
+    all) pattern='(test|check|all)' && export COMBINATIONS=all ;;
     *) pattern="[a-z]+ +$name(\.[a-z0-9_]+)?" ;;
   esac
   chosen+=$(grep -E "^$pattern " <<<"$suites" | cut -c 7-)$'\n' || { echo "there is no suite $name; suites: $(awk '{ printf "%s ", $2 }' <<<"$suites")" >&2; exit 2; }

@@ -4,6 +4,8 @@
 . "$(dirname "$0")/../support/lib.sh"
 
 principals=01890a5d-ac96-7b7c-8f89-37c3d0a6c0aa,01890a5d-ac96-7b7c-8f89-37c3d0a6c0bb
+# The counters are the C++ library's, and so is the rule for queries.
+for_packages=-Http.MetricsCountReplays:Reuse.AQueryIsRefused
 
 conforms() { # FILTER COMMAND...: starts the server; these tests pass, and then it meets some accidents
   start_http_server "${@:2}"
@@ -116,28 +118,32 @@ case ${1:-} in
       "$build/orders_server" --conninfo "$pooled dbname=orders" --listen 127.0.0.1:0 --http beast --demo --threads 64 --transaction-pooler
     tests/support/pgbouncer.sh stop "$work/p"
     ;;
-  # The counters are the C++ library's, and so is the rule for queries.
   python)
     export PYTHONPATH=$python_apps
     serve="env PGHOST=$work/l gunicorn --bind 127.0.0.1:0"
-    conforms -Http.MetricsCountReplays:Reuse.AQueryIsRefused $serve --threads 64 django_service:app
-    conforms 'Retry.*:StoredFinal.*' env ATOMIC_REQUESTS=yes $serve --threads 64 django_service:app
-    conforms -Http.MetricsCountReplays:Reuse.AQueryIsRefused $serve --threads 64 flask_service:app
-    conforms -Http.MetricsCountReplays:Reuse.AQueryIsRefused $serve --worker-class uvicorn.workers.UvicornWorker fastapi_service:app
+    conforms "$for_packages" $serve --threads 64 django_service:app
     keeps_contract django $serve --threads 16 contract_django:app
     keeps_contract flask $serve --threads 16 contract_flask:app
     keeps_contract fastapi $serve --worker-class uvicorn.workers.UvicornWorker contract_fastapi:app
+    all_combinations || exit 0
+    conforms 'Retry.*:StoredFinal.*' env ATOMIC_REQUESTS=yes $serve --threads 64 django_service:app
+    conforms "$for_packages" $serve --threads 64 flask_service:app
+    conforms "$for_packages" $serve --worker-class uvicorn.workers.UvicornWorker fastapi_service:app
     ;;
   node)
     install_node_services
-    "$work/apps/node_modules/.bin/tsc" --project "$work/apps"
+    "$work/node_modules/.bin/tsc" --project "$work/apps"
+    conforms "$for_packages" env PGHOST="$work/l" node "$work/apps/express/express.mjs"
     for service in express.mjs fastify.mjs nest.js; do
-      conforms -Http.MetricsCountReplays:Reuse.AQueryIsRefused env PGHOST="$work/l" node "$work/apps/${service%.*}/$service"
       keeps_contract "${service%.*}" node "$work/apps/${service%.*}/contract_$service"
     done
-    keeps_contract express env EXPRESS=express-4 node "$work/apps/express/contract_express.mjs"
     keeps_contract web node "$work/apps/web/contract_hono.js"
     test_that 'payments in steps' node "$work/apps/express/payments.mjs" steps 50
+    all_combinations || exit 0
+    for service in fastify.mjs nest.js; do
+      conforms "$for_packages" env PGHOST="$work/l" node "$work/apps/${service%.*}/$service"
+    done
+    keeps_contract express env EXPRESS=express-4 node "$work/apps/express/contract_express.mjs"
     # Again with the tests that could tell the versions of Express, and a transaction pooler, apart.
     pooled=$(tests/support/pgbouncer.sh start "$work/p" "$database")
     conforms 'Http.*:Concurrent.*:Replay.*:Retry.*:StoredFinal.*-Http.MetricsCountReplays' \
@@ -148,7 +154,7 @@ case ${1:-} in
   rails)
     export RUBYLIB=client/ruby/lib DATABASE_URL="postgresql:///orders?pool=64"
     serve="env PGHOST=$work/l puma --bind tcp://127.0.0.1:0"
-    conforms -Http.MetricsCountReplays:Reuse.AQueryIsRefused $serve --threads 64 tests/conformance/apps/rails/rails_service.ru
+    conforms "$for_packages" $serve --threads 64 tests/conformance/apps/rails/rails_service.ru
     keeps_contract rails $serve --threads 16 tests/conformance/apps/rails/contract_rails.ru
     ;;
   portable)
@@ -156,16 +162,17 @@ case ${1:-} in
     pooled=$(tests/support/pgbouncer.sh start "$work/p" "$database")
     conforms '*' "$build/orders_server" --conninfo "$pooled dbname=orders" --listen 127.0.0.1:0 --http httplib --demo --threads 64 --transaction-pooler
     tests/support/pgbouncer.sh stop "$work/p"
-    PYTHONPATH=$python_apps conforms -Http.MetricsCountReplays:Reuse.AQueryIsRefused env PGHOST="$work/l" gunicorn --bind 127.0.0.1:0 --threads 64 flask_service:app
+    all_combinations || exit 0
+    PYTHONPATH=$python_apps conforms "$for_packages" env PGHOST="$work/l" gunicorn --bind 127.0.0.1:0 --threads 64 flask_service:app
     INSTALLATION=portable /usr/bin/python3 -m pytest --verbose client/python/tests/test_payments.py || failed=1
-    RUBYLIB=client/ruby/lib DATABASE_URL='postgresql:///orders?pool=64' conforms -Http.MetricsCountReplays:Reuse.AQueryIsRefused \
+    RUBYLIB=client/ruby/lib DATABASE_URL='postgresql:///orders?pool=64' conforms "$for_packages" \
       env PGHOST="$work/l" puma --bind tcp://127.0.0.1:0 --threads 64 tests/conformance/apps/rails/rails_service.ru
     install_node_services
-    conforms -Http.MetricsCountReplays:Reuse.AQueryIsRefused env PGHOST="$work/l" node "$work/apps/express/express.mjs"
+    conforms "$for_packages" env PGHOST="$work/l" node "$work/apps/express/express.mjs"
     ;;
   next)
     install_node_services
-    "$work/apps/node_modules/.bin/tsc" --project "$work/apps"
+    "$work/node_modules/.bin/tsc" --project "$work/apps"
     rm "$work/apps/tsconfig.json" # Next.js would install types for it
     npm install --no-audit --no-fund --ignore-scripts --no-save --prefix "$work/apps" next@15 react react-dom "$work"/pg-idempotency-*.tgz
     keeps_contract web env NEXT_TELEMETRY_DISABLED=1 node "$work/apps/web/contract_next.mjs"

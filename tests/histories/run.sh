@@ -30,10 +30,9 @@ in_node() { # WAY SERVICE
 }
 in_python() { history "$1" gunicorn --bind 127.0.0.1:0 "${@:3}" "protocol_$2:app"; } # WAY FRAMEWORK OPTION...
 
-usual='sql portable cpp node python rails'
-others='libpqxx fastify hono django fastapi'
-ways=${WAYS:-$usual}
-for way in ${ways/#all/$usual $others}; do
+every_way='sql portable cpp node python rails libpqxx fastify hono django fastapi'
+if all_combinations; then ways=${WAYS:-all}; else ways=${WAYS:-cpp}; fi
+for way in ${ways/#all/$every_way}; do
   case $way in
     sql | portable) history "$way" ;;
     cpp) history cpp "$build/tests/stage_service" '' ;;
@@ -48,7 +47,7 @@ for way in ${ways/#all/$usual $others}; do
       history rails env RUBYLIB=client/ruby/lib DATABASE_URL='postgresql:///postgres?pool=64' \
         puma --bind tcp://127.0.0.1:0 --threads 64 "$apps/rails/protocol_rails.ru"
       ;;
-    *) echo "there is no client $way: $usual $others, or all" >&2 && exit 2 ;;
+    *) echo "there is no client $way: $every_way, or all" >&2 && exit 2 ;;
   esac
 done
 one=$(find "$histories" -name '*.jsonl' | sort | sed -n 1p)

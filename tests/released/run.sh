@@ -4,17 +4,6 @@
 . "$(dirname "$0")/../support/lib.sh"
 
 released=$PWD/tests/released/1.0
-# The programs on the pages of 1.0 and 1.2 have servers of their own, and run meanwhile. Of 1.3, only the new ones run, further down.
-run_pages() {
-  local folder
-  for folder in "$PWD"/tests/released/1.{0,2}; do
-    { tests/docs/examples.sh "$folder" || failed=1; tests/docs/recipes.py "$folder" || failed=1; } >"$work/of_a_version" 2>&1
-    sed -E "s/^(not )?ok /&${folder##*/}: /" "$work/of_a_version"
-  done
-  exit "$failed"
-}
-run_pages >"$work/pages" &
-pages=$!
 start_server -c fsync=on # the doctor says so if it is off
 
 # Both installations have these functions, columns and rights, and do the same as then.
@@ -135,6 +124,3 @@ mkdir "$work/rails"
 test_that '1.3: the README and the new options of the gem' env --chdir "$work/rails" PGDATABASE=shop_rb RUBYLIB="$PWD/client/ruby/lib" ruby "$added/options.rb"
 cp "$added/options.mjs" "$work/node"
 README=$added/client/node/README.md PGDATABASE=shop_js node --test --test-reporter=tap "$work/node/options.mjs" || failed=1
-
-wait "$pages" || failed=1
-cat "$work/pages"

@@ -25,6 +25,9 @@ finish() {
 }
 trap finish EXIT
 
+# Where a suite can repeat its rules for other frameworks or installations, it does so for make check-all.
+all_combinations() { [ "${COMBINATIONS:-}" = all ]; }
+
 ok() { echo "ok $*"; }
 not_ok() {
   echo "not ok $*"
@@ -127,11 +130,14 @@ install_library() {
 }
 # The applications in Node, with the package that npm makes, in $work/apps.
 install_node_services() {
-  local modules
+  local modules archive package=$work/apps/node_modules/pg-idempotency
   modules=$(client/node/test/dependencies.sh "$apps" "$build") || return 1
+  archive=$(npm pack --silent --pack-destination "$work" ./client/node) || return 1
+  # All suites share these. A suite can install other versions into $work/apps, where Node looks first.
+  ln -sfn "$modules" "$work/node_modules"
   cp -r "$apps" "$work/apps"
-  cp -a "$modules" "$work/apps"
-  npm install --no-audit --no-fund --no-save --prefix "$work/apps" "$work/$(npm pack --silent --pack-destination "$work" ./client/node)"
+  mkdir -p "$package"
+  tar --extract --file="$work/$archive" --directory="$package" --strip-components=1
 }
 # Waits for an event. The time limit of the suite ends a wait that is in vain.
 becomes() { # EXPECTED DATABASE-OR-CONNINFO STATEMENT...

@@ -18,7 +18,7 @@ declare -A next=([oldest]=15.0.0 [newest]=16)
 next_keeps_contract() { # VERSION
   rm -rf "$work/apps"
   install_node_services
-  "$work/apps/node_modules/.bin/tsc" --project "$work/apps"
+  "$work/node_modules/.bin/tsc" --project "$work/apps"
   rm "$work/apps/tsconfig.json" # Next.js would install types for it
   npm install --silent --no-audit --no-fund --ignore-scripts --no-save --legacy-peer-deps \
     --prefix "$work/apps" "next@$1" react react-dom "$work"/pg-idempotency-*.tgz

@@ -75,8 +75,10 @@ test_that 'the forms of 1.2 have their field' forms_have_the_field extension
 use_services 1.3
 sql postgres 'CREATE ROLE service LOGIN IN ROLE idempotency_app' 'CREATE ROLE shop_owner LOGIN'
 declare -A installer=([extension]=postgres [portable]=shop_owner)
+declare -A usual_schema=([extension]=public [portable]=idempotency)
 for installation in extension portable; do
   for schema in public idempotency; do
+    all_combinations || [ "$schema" = "${usual_schema[$installation]}" ] || continue
     database=${installation}_1_3_$schema fresh=${installation}_$schema name="$installation 1.3 in $schema" owner=${installer[$installation]}
     sql postgres "CREATE DATABASE $database OWNER $owner" "CREATE DATABASE $fresh OWNER $owner"
     PGUSER=$owner install_1_3 "$database" "$installation" "$schema"
