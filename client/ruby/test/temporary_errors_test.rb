@@ -118,6 +118,11 @@ class TemporaryErrorsTest < RequestTest
     end
   end
 
+  def test_the_log_has_the_error_of_the_last_attempt
+    assert_equal 503, post { fail_with('deadlock_detected') }.status
+    assert_match(/All 4 attempts have failed.*deadlock_detected/, log)
+  end
+
   def test_a_handler_that_waits_for_too_long_runs_once
     # Each new connection has the limit, so the handler never waits on one without it.
     ENV['PGOPTIONS'] = '-c idle_in_transaction_session_timeout=2s'

@@ -34,7 +34,7 @@ class PgIdempotency
 
       refuse(CLAIMED) if claimed?
       response = exchange
-      return unless response.is_a?(Response)
+      return if response == :rendered
 
       respond_with(response)
       # The next callback sees the response and halts, so Rails skips each after_action above ours.
@@ -69,9 +69,10 @@ class PgIdempotency
 
     def live? = @controller.is_a?(ActionController::Live)
 
+    # The controller keeps the response that it has made.
     def without_key
       @rest.call
-      nil
+      :rendered
     end
 
     def attempt

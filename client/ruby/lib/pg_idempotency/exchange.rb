@@ -1,19 +1,16 @@
-# One request: finds its key and its user, runs the handler, and chooses the response.
+# One request: finds its key and its user, waits for its turn, and makes a response of the outcome.
 require 'pg_idempotency/context'
-require 'pg_idempotency/earlier_records'
 require 'pg_idempotency/events'
+require 'pg_idempotency/handler'
 require 'pg_idempotency/keyed_transaction'
 require 'pg_idempotency/lease'
 require 'pg_idempotency/log'
 require 'pg_idempotency/request'
 require 'pg_idempotency/response'
-require 'pg_idempotency/steps'
-require 'pg_idempotency/timeouts'
 
 class PgIdempotency
   class Exchange
-    NO_STATEMENT = 'ran no statement in its transaction. If it wrote to the database, it used ' \
-                   'another connection, and a retry can write again.'.freeze
+    NO_STATEMENT = KeyedTransaction::NO_STATEMENT # its name in version 1.3
 
     def initialize(app, env, options)
       @app = app
@@ -24,7 +21,6 @@ class PgIdempotency
       @rules = options.routes.rules_for(env['REQUEST_METHOD'], @request.path)
       @lease = nil
       @events = nil
-      @steps = nil # of the last run of the handler
       env['idempotency'] = Context.new(options)
     end
 
@@ -58,7 +54,7 @@ class PgIdempotency
       return { user: Keys.user(user) } if user
 
       guest = id_from(:guest, 'visitor').to_s
-      { user: Digest::SHA256.hexdigest(guest), guest: true } unless guest.empty?
+      { user: Keys.guest(guest), guest: true } unless guest.empty?
     end
 
     def id_from(option, owner)
@@ -84,16 +80,28 @@ class PgIdempotency
       @events = Events.new(action.to_s, @options.on_event, @log)
       store = Retry.new.run { Store.of(@lease, @log) }
       members = members_for(user)
-      response = store.turns.take(members.values_at(:tenant, :guest, :user, :key, :form_keys)) do
-        in_turn(KeyedTransaction.new(store, @lease, members, @events, @log, single_attempt: @rules.single_attempt))
-      end
-      response || refusal(:request_in_progress, store)
+      turn = members.values_at(:tenant, :guest, :user, :key, :form_keys)
+      store.turns.take(turn) { response_to(in_one_transaction(store, members)) }
+    rescue Turns::TimedOut
+      refusal(:request_in_progress, store)
     rescue TooLarge
       refusal(:content_too_large, store)
-    rescue Steps::Refusal => e
-      in_place_of_handler(Response.of(e.reply))
     rescue StandardError => e
       after_error(e)
+    end
+
+    def in_one_transaction(store, members)
+      handler = Handler.new(@app, @request, @options, @rules, @log)
+      keyed = KeyedTransaction.new(store, @lease, members, @events, @log, single_attempt: @rules.single_attempt)
+      keyed.run_handler(handler)
+    end
+
+    def response_to(outcome)
+      case outcome.kind
+      when :committed, :found_committed then outcome.result.amend(outcome.reply)
+      when :not_stored then outcome.result
+      when :replaced then in_place_of_handler(Response.of(outcome.reply))
+      end
     end
 
     def refusal(code, store)
@@ -110,45 +118,6 @@ class PgIdempotency
         action: Request.text(@events.action),
         create_principal: (false unless @options.create_principals)
       ).compact
-    end
-
-    def in_turn(keyed)
-      outcome = with_steps { keyed.run(EarlierRecords.of_request(@env)) { |attempt| handle(keyed, attempt) } }
-      outcome = keyed.store_after_steps(outcome.result) if outcome.left?
-      return in_place_of_handler(Response.of(outcome.reply)) if outcome.replaced?
-      return outcome.result unless outcome.committed?
-
-      outcome.result.amend(outcome.reply)
-    end
-
-    # A step that ends the request counts more than anything that the handler does afterwards.
-    def with_steps
-      begin
-        outcome = yield
-      rescue Halt, StandardError
-        raise unless @steps&.ending
-      end
-      raise @steps.ending if @steps&.ending
-
-      outcome
-    end
-
-    def handle(keyed, attempt)
-      @request.reset
-      transaction = attempt.transaction
-      has_secret = @rules.one_time_secret
-      @steps = Steps.new(keyed, transaction, @lease, @log, @env)
-      on_secret = -> { has_secret = true }
-      @env['idempotency'] = Context.new(@options, claim: attempt.claim, attempt: attempt.number,
-                                                  steps: @steps, on_secret: on_secret)
-      response = transaction.lend do
-        Timeouts.watch(@env, @log) { Response.read(*@app.call(@env), log: @log) }
-      end
-      raise @steps.ending if @steps.ending
-
-      response.secret = has_secret
-      @log.warn(NO_STATEMENT) if response.status < 400 && !transaction.used?
-      response
     end
 
     def after_error(error)

@@ -1,6 +1,8 @@
 # The protocol of docs/protocol.md for a request or a step: open, run, close and commit, with all
 # attempts. The server says what comes next.
+require 'pg_idempotency/earlier_records'
 require 'pg_idempotency/retry'
+require 'pg_idempotency/steps'
 require 'pg_idempotency/store'
 require 'pg_idempotency/transaction'
 
@@ -8,6 +10,8 @@ class PgIdempotency
   class KeyedTransaction
     UNDONE = 'ended with an error, which rolled back a write that it had committed. To keep ' \
              'such a write, make it on another connection.'.freeze
+    NO_STATEMENT = 'ran no statement in its transaction. If it wrote to the database, it used ' \
+                   'another connection, and a retry can write again.'.freeze
     IDLED = 'lost its connection, because it waited for something else for longer than ' \
             'idle_in_transaction_session_timeout.'.freeze
     HOOKS_LOST = 'may have committed, but its hooks did not run.'.freeze
@@ -16,15 +20,29 @@ class PgIdempotency
 
     Attempt = Struct.new(:transaction, :claim, :number, keyword_init: true)
 
-    # reply is the last one of the server. result is that of the work, if it ran.
-    Outcome = Struct.new(:reply, :result, keyword_init: true) do
-      def committed? = %w[commit committed].include?(reply.next)
+    # reply is the last one of the server, and result is that of the work if it ran. The kinds are:
+    #
+    #   :committed        the work and its result are in the database
+    #   :found_committed  so are those of an earlier attempt, whose COMMIT had no reply
+    #   :not_stored       the work is rolled back, and the client gets its result
+    #   :replaced         the reply has a response that takes the place of the result
+    #   :skipped          the step is done, and the reply has its result
+    #   :left             the handler has left the transaction for its steps
+    #   :new_principal    the server has added the principal, so the next attempt can claim the key
+    #   :again            another attempt may succeed. error is the reason, unless the handler caught it
+    Outcome = Struct.new(:kind, :reply, :result, :error, keyword_init: true) do
+      def self.of(reply, result = nil) = new(kind: kind_of(reply), reply: reply, result: result)
 
-      # The handler has left the transaction for its steps.
-      def left? = reply.next == 'run'
-
-      # The server has a response that takes the place of the result.
-      def replaced? = reply.next == 'send' && !reply.status.nil?
+      def self.kind_of(reply)
+        case reply.next
+        when 'commit' then :committed
+        when 'committed' then :found_committed
+        when 'skip' then :skipped
+        when 'commit_and_again' then :new_principal
+        when 'again' then :again
+        else reply.status ? :replaced : :not_stored
+        end
+      end
     end
 
     # An attempt whose COMMIT had no reply.
@@ -42,13 +60,24 @@ class PgIdempotency
       @may_run = true
       @retry = Retry.new
       @doubt = nil
+      @steps = nil # of the last run of the handler
+    end
+
+    # Returns an Outcome that is :committed, :found_committed, :not_stored or :replaced.
+    def run_handler(handler)
+      outcome = unless_a_step_ends_it do
+        run(EarlierRecords.of_request(handler.env)) { |attempt| lend_to(handler, attempt) }
+      end
+      outcome.kind == :left ? store_after_steps(outcome.result) : outcome
+    rescue Steps::Refusal => e
+      Outcome.new(kind: :replaced, reply: e.reply)
     end
 
     def for_step(name)
       KeyedTransaction.new(@store, @lease, @request.merge(step: name), @events.of_step(name), @log, single_attempt: @single_attempt)
     end
 
-    # The block gets an Attempt, and returns a Response or a Steps::Result. Returns an Outcome.
+    # The block gets an Attempt, and returns a Response or a Steps::Result. Returns the last Outcome.
     def run(earlier_records)
       attempts do |attempt|
         raise Exhausted, SINGLE unless @may_run
@@ -61,6 +90,31 @@ class PgIdempotency
       end
     end
 
+    private
+
+    # A step that ends the request counts more than anything that the handler does afterwards.
+    def unless_a_step_ends_it
+      begin
+        outcome = yield
+      rescue Halt, StandardError
+        raise unless @steps&.ending
+      end
+      raise @steps.ending if @steps&.ending
+
+      outcome
+    end
+
+    def lend_to(handler, attempt)
+      transaction = attempt.transaction
+      @steps = Steps.new(self, transaction, @lease, @log, handler.env)
+      handler.prepare(claim: attempt.claim, attempt: attempt.number, steps: @steps)
+      response = transaction.lend { handler.run }
+      raise @steps.ending if @steps.ending
+
+      @log.warn(NO_STATEMENT) unless response.error? || transaction.used?
+      response
+    end
+
     # Opens the request again, with attempts of its own, and closes it with this response.
     def store_after_steps(response)
       response.effect = true
@@ -69,15 +123,13 @@ class PgIdempotency
       attempts { response }
     end
 
-    private
-
     def attempts(&work)
       loop do
         outcome = attempt(&work)
-        case outcome&.reply&.next
-        when 'commit_and_again' then @retry.after_new_principal
-        when 'again' then again(nil)
-        when String then return outcome.tap { report(outcome) }
+        case outcome.kind
+        when :new_principal then @retry.after_new_principal
+        when :again then again(outcome.error)
+        else return outcome.tap { report(outcome) }
         end
       end
     rescue StandardError
@@ -85,7 +137,6 @@ class PgIdempotency
       raise
     end
 
-    # Returns nothing after an error that another attempt can avoid.
     def attempt(&work)
       transaction = nil
       begin
@@ -95,8 +146,8 @@ class PgIdempotency
       ensure
         finish(transaction) if transaction
       end
-      @doubt.hooks.after_commit(@events) if outcome.reply.next == 'committed'
-      @log.warn(UNDONE) if outcome.reply.next != 'again' && transaction.undid_a_commit?
+      @doubt.hooks.after_commit(@events) if outcome.kind == :found_committed
+      @log.warn(UNDONE) if outcome.kind != :again && transaction.undid_a_commit?
       outcome
     rescue StandardError => e
       after_error(e, transaction)
@@ -107,21 +158,24 @@ class PgIdempotency
 
     def follow(transaction, &work)
       reply = transaction.open(@store.open(@request, @doubt&.claim))
-      return Outcome.new(reply: reply, result: @doubt.result) if reply.next == 'committed'
-
-      transaction.commit if reply.next == 'commit_and_again'
-      reply.next == 'run' ? run_and_close(transaction, reply, &work) : Outcome.new(reply: reply)
+      case reply.next
+      when 'run' then run_and_close(transaction, reply.claim, &work)
+      when 'committed' then Outcome.of(reply, @doubt.result)
+      when 'commit_and_again'
+        transaction.commit
+        Outcome.of(reply)
+      else Outcome.of(reply)
+      end
     end
 
-    def run_and_close(transaction, opened)
+    def run_and_close(transaction, claim)
       @doubt&.hooks&.after_lost_commit(@events) # the key is free, so that COMMIT has failed
       @doubt = nil
-      claim = opened.claim
       result = yield Attempt.new(transaction: transaction, claim: claim, number: @retry.attempt)
-      return Outcome.new(reply: opened, result: result) if transaction.state == :left
-      return Outcome.new(reply: Store::Reply.new(next: 'send'), result: result) if result.unrouted?
+      return Outcome.new(kind: :left, result: result) if transaction.state == :left
+      return Outcome.new(kind: :not_stored, result: result) if result.unrouted?
 
-      Outcome.new(reply: close(transaction, claim, result), result: result)
+      Outcome.of(close(transaction, claim, result), result)
     end
 
     def close(transaction, claim, result)
@@ -164,8 +218,7 @@ class PgIdempotency
       has_idled = Failure.of(error).lost? && transaction&.idled?
       raise Exhausted, "#{@log.route} #{IDLED}" if has_idled
 
-      again(error)
-      nil
+      Outcome.new(kind: :again, error: error)
     end
 
     # After a COMMIT without a reply, the next attempt only asks for its outcome.
@@ -174,16 +227,16 @@ class PgIdempotency
 
       @retry.pause
       @events.report(:retried, error: error)
+    rescue Exhausted => e
+      raise e, cause: error # the log shows it
     end
 
     def report(outcome)
       reply = outcome.reply
-      if outcome.committed?
-        @events.report(:stored, status: outcome.result.status)
-      elsif reply.next == 'skip' || outcome.replaced?
-        @events.report(reply.replay? ? :replayed : :refused, status: reply.status)
-      elsif !outcome.left?
-        @events.report(:not_stored, status: outcome.result.status)
+      case outcome.kind
+      when :committed, :found_committed then @events.report(:stored, status: outcome.result.status)
+      when :not_stored then @events.report(:not_stored, status: outcome.result.status)
+      when :replaced, :skipped then @events.report(reply.replay? ? :replayed : :refused, status: reply.status)
       end
     end
   end

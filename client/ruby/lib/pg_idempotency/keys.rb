@@ -1,4 +1,4 @@
-# Keys that are made from other values, as the SQL function idempotency_key makes them.
+# Keys and ids in the form that the server takes. tests/vectors/keys.json has the same rules.
 require 'digest'
 require 'securerandom'
 
@@ -24,6 +24,12 @@ class PgIdempotency
       is_passable = text.valid_encoding? && !text.empty? && !text.include?("\0")
       is_passable ? text : derived('user', text)
     end
+
+    # The id of a guest can be a credential, so the server gets only its hash.
+    def guest(guest_id) = Digest::SHA256.hexdigest(guest_id)
+
+    # JSON in PostgreSQL has no NUL. The server refuses a key with the replacement character.
+    def passable(key) = key.b.gsub(/[^\x01-\x7f]/n, "\uFFFD".b).force_encoding(Encoding::UTF_8)
 
     # Whether the text of a value is the same for one user, and differs between users. That of a
     # record is its address in memory.

@@ -4,6 +4,7 @@ require 'pg_idempotency/compat'
 require 'pg_idempotency/fingerprint'
 require 'pg_idempotency/fingerprint/content_encoding'
 require 'pg_idempotency/form'
+require 'pg_idempotency/keys'
 require 'pg_idempotency/older_fingerprint'
 
 class PgIdempotency
@@ -14,6 +15,8 @@ class PgIdempotency
 
     # JSON in PostgreSQL is UTF-8 without NUL.
     def self.text(value) = value.to_s.dup.force_encoding(Encoding::UTF_8).scrub.tr("\0", "\uFFFD")
+
+    attr_reader :env
 
     def initialize(env, header)
       @env = env
@@ -49,11 +52,11 @@ class PgIdempotency
       raise CONSUMED if consumed?
 
       copy_input(limit: Input::LENGTH_MAX)
-      keys = form_keys.map { |key| passable(key) }
+      keys = form_keys.map { |key| Keys.passable(key) }
       fingerprint, *older = fingerprints(ignored_fields)
       @body = nil # the handler needs the memory
       @env['rack.input']&.rewind
-      { key: header_key && passable(header_key),
+      { key: header_key && Keys.passable(header_key),
         form_keys: keys.presence,
         by_script: (true if keys.any? && Form.by_script?(@env)),
         fingerprint: fingerprint,
@@ -79,7 +82,6 @@ class PgIdempotency
     private
 
     def header_key = @env[@header]
-    def passable(key) = key.b.gsub(/[^\x01-\x7f]/n, "\uFFFD".b).force_encoding(Encoding::UTF_8)
     def too_long? = @env['CONTENT_LENGTH'].to_i > Input::LENGTH_MAX
     def body = @body ||= body_from(-> { input })
     def body_from(rewound, ignored_fields = []) = Body.new(@env['CONTENT_TYPE'].to_s, rewound, ignored_fields: ignored_fields)
@@ -93,7 +95,8 @@ class PgIdempotency
     end
 
     def decoded_fingerprints(ignored_fields)
-      decoded = ContentEncoding.decode(@env['HTTP_CONTENT_ENCODING'], Input.new(-> { input })) or return []
+      encoding = @env['HTTP_CONTENT_ENCODING'] or return []
+      decoded = ContentEncoding.decode(encoding, Input.new(-> { input })) or return []
       [ignored_fields.to_a, []].uniq.map { |fields| fingerprint_of(body_from(-> { StringIO.new(decoded) }, fields)) }
     end
 

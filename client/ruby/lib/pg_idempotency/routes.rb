@@ -23,6 +23,8 @@ class PgIdempotency
 
     # Rails sends /orders.json to the action of /orders, so it gets those rules too.
     def rules_for(method, path)
+      return Rules.new if @routes.empty?
+
       segments = Pattern.segments(path)
       without_format = segments[..-2] + segments.last(1).map { |last| last.sub(FORMAT, '') }
       matching = @routes.filter_map do |pattern, rules|

@@ -78,8 +78,8 @@ class PgIdempotency
 
     def value_of(outcome)
       reply = outcome.reply
-      stop(Refusal.new(reply)) if reply.next == 'send'
-      return outcome.result.value if reply.body.nil? && outcome.committed?
+      stop(Refusal.new(reply)) if %i[replaced not_stored].include?(outcome.kind)
+      return outcome.result.value if reply.body.nil? && outcome.kind != :skipped
 
       JSON.parse(Driver.text(reply.body) || 'null')
     end

@@ -1,17 +1,24 @@
-# Lets copies of a request wait in this process, where they need no connection.
+# Lets concurrent retries wait in this process, where they need no connection.
 class PgIdempotency
   class Turns
+    # An earlier request with the same name is still running.
+    class TimedOut < StandardError; end
+
     # With 0 seconds there is no limit, as for lock_timeout.
     def initialize(seconds)
       @seconds = seconds.positive? ? seconds : nil
       @mutex = Mutex.new
-      @running = {} # for each name, the condition that its copies wait for
+      @running = {} # for each name, the condition that its retries wait for
     end
 
-    # Runs the block when no other one with this name runs. Returns nil if that takes too long.
+    # Runs the block when no other one with this name runs. Raises TimedOut if that takes too long.
     def take(name)
       condition = ConditionVariable.new
-      yield if @mutex.synchronize { wait_for(name) && (@running[name] = condition) }
+      @mutex.synchronize do
+        wait_for(name)
+        @running[name] = condition
+      end
+      yield
     ensure
       @mutex.synchronize { @running.delete(name).broadcast if @running[name].equal?(condition) }
     end
@@ -24,11 +31,10 @@ class PgIdempotency
       deadline = @seconds && (now + @seconds)
       while @running.key?(name)
         seconds_left = deadline && (deadline - now)
-        return false if seconds_left&.negative?
+        raise TimedOut if seconds_left&.negative?
 
         @running[name].wait(@mutex, seconds_left)
       end
-      true
     end
   end
 end
