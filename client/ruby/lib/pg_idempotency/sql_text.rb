@@ -39,7 +39,11 @@ class PgIdempotency
     PARENTHESES = /(?<group>\((?>[^()]+|\g<group>)*\))/
     # With its arguments removed, and with a cast or an alias.
     SETTING_CALL = /\s*(?:pg_catalog\s*\.\s*)?set_config\s*\(\)(?:\s*::\s*\w+)?(?:\s*\b\w+){0,2}\s*/i
-    ONLY_SETS = /\A\s*(?:(?:RE)?SET\b|SELECT\b#{SETTING_CALL}(?:,#{SETTING_CALL})*(?:\bFROM\b|\bWHERE\b|\z))/i
+    ONLY_SETS = /
+      \A\s*(?:(?:RE)?SET\b
+        |SELECT\b#{SETTING_CALL}(?:,#{SETTING_CALL})*(?:\bFROM\b|\bWHERE\b|\z)
+        |SELECT\s*\*\s*FROM\b#{SETTING_CALL}\z)
+    /ix
 
     Setting = Struct.new(:name, :local)
 
