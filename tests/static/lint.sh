@@ -34,7 +34,7 @@ no_code_repeated() {
 # Left out: variables that a sourced file sets or reads, and cd, since a script ends at the first error.
 shell_scripts() { shellcheck --severity=warning --exclude=SC2034,SC2154,SC2164,SC2120 "$@"; }
 spelling() { codespell --ignore-words-list=advices,brin,crate "$@"; } # Drogon has advices
-rubocop_rules=client/ruby/.rubocop.yml
+rubocop_rules=.rubocop.yml
 ruby_style() { rubocop --config "$rubocop_rules" --format emacs --cache false "$@" 2>"$work/rubocop" || { cat "$work/rubocop" && return 1; }; }
 cpp_format() { clang-format --style=file:.clang-format --dry-run --Werror "$@"; }
 
