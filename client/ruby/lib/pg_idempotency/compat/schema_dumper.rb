@@ -1,5 +1,6 @@
 # Writes the installation into db/schema.rb. It overrides private methods of Active Record, so check
 # this file for each new version of Rails.
+require 'delegate'
 require 'stringio'
 require 'pg_idempotency/installation'
 
@@ -7,7 +8,12 @@ class PgIdempotency
   module Compat
     # That file cannot have functions, so one call of PgIdempotency.install stands for all our objects.
     module SchemaDumper
-      EXTENSION = /enable_extension "(?:.*\.)?pg_idempotency"/
+      EXTENSION = /\A(?:.*\.)?pg_idempotency\z/ # from Rails 8.0 on, the name has its schema
+
+      # A connection that does not list our extension.
+      class WithoutExtension < SimpleDelegator
+        def extensions = super.grep_v(EXTENSION)
+      end
 
       def dump(*)
         @idempotency = Installation.find(@connection)
@@ -16,15 +22,23 @@ class PgIdempotency
 
       private
 
-      # It exists from Rails 7.1 on.
+      # It exists from Rails 7.1 on. Its list of schemas has another source in 8.1, so we remove
+      # the line that it writes for ours.
       def schemas(stream)
         return super if @idempotency.nil? || @idempotency.visible?
 
-        write_without("create_schema #{@idempotency.schema.inspect}", stream) { |buffer| super(buffer) }
+        buffer = StringIO.new
+        super(buffer)
+        ours = "create_schema #{@idempotency.schema.inspect}"
+        stream.print(buffer.string.lines.reject { |line| line.include?(ours) }.join)
       end
 
       def extensions(stream)
-        @idempotency ? write_without(EXTENSION, stream) { |buffer| super(buffer) } : super
+        connection = @connection
+        @connection = WithoutExtension.new(connection) if @idempotency
+        super
+      ensure
+        @connection = connection
       end
 
       # Tables of the application can refer to ours. But ours refer to its principals, if it has them.
@@ -39,11 +53,6 @@ class PgIdempotency
       end
 
       def ignored?(table) = super || @idempotency&.tables&.include?(table)
-
-      def write_without(pattern, stream, &block)
-        lines = StringIO.new.tap(&block).string.lines
-        stream.print(lines.reject { |line| line[pattern] }.join)
-      end
     end
   end
 end
