@@ -20,6 +20,7 @@ class PgIdempotency
   #   :transaction  in a transaction
   class Guard
     SAVEPOINT = "SAVEPOINT #{SqlText::SAVEPOINT_PREFIX}statement".freeze
+    ISOLATION_LEVELS = TransactionModes::LEVELS.map { |level| level.tr(' ', '_') }.freeze # as in version 1.3
     WRITE_TAG = /\A(?:INSERT \d+|UPDATE|DELETE|MERGE|COPY) [1-9]/
     HIDDEN_ERROR = 'rescued an error of the database inside of a transaction block, so that ' \
                    'block is rolled back. Rescue outside of it, or use requires_new: true.'.freeze

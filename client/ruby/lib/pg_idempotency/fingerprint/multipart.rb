@@ -4,6 +4,7 @@ require 'pg_idempotency/fingerprint/input'
 
 class PgIdempotency
   class Multipart
+    CHUNK_SIZE = Input::CHUNK_SIZE
     EMPTY_LINE = "\r\n\r\n".freeze
     PARAMETER = /
       ;(?<name>[^=;]*+)=[ \t]*+
@@ -51,7 +52,7 @@ class PgIdempotency
     private
 
     def fill
-      chunk = @stream.read(Input::CHUNK_SIZE)
+      chunk = @stream.read(CHUNK_SIZE)
       chunk && (@buffer << chunk.b)
     end
 
