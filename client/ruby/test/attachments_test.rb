@@ -17,6 +17,9 @@ class AttachmentsTest < RequestTest
   # attached has the contents of the attachments, and files has those of all files in the storage.
   Result = Struct.new(:status, :attached, :files, :jobs)
 
+  # The Result of each handler without a key. Two tests compare theirs with it.
+  def self.plain_results = @plain_results ||= {}
+
   def self.file(text, **options) = { io: StringIO.new(text), filename: 'a.txt', **options }
 
   # Each handler gets an invoice with the file "old".
@@ -74,7 +77,8 @@ class AttachmentsTest < RequestTest
     end
   }.each do |name, work|
     define_method("test_#{name}_leaves_the_same_files_as_without_a_key") do
-      plain, keyed = [nil, new_key].map { |key| result_of(key: key) { |invoice| work.call(invoice) } }
+      plain = plain_result(name, work)
+      keyed = result_of { |invoice| work.call(invoice) }
       assert_equal 201, plain.status, log
       assert_equal plain.to_a.first(3), keyed.to_a.first(3), log
       assert_equal plain.jobs.grep(/Purge/), keyed.jobs.grep(/Purge/)
@@ -82,7 +86,7 @@ class AttachmentsTest < RequestTest
     end
 
     define_method("test_#{name}_leaves_the_files_of_one_attempt") do
-      plain = result_of(key: nil) { |invoice| work.call(invoice) }
+      plain = plain_result(name, work)
       keyed = result_of do |invoice|
         work.call(invoice)
         fail_with('serialization_failure') if first_attempt?
@@ -167,6 +171,10 @@ class AttachmentsTest < RequestTest
     attached = keys.map { |key| storage.exist?(key) ? storage.download(key) : 'no file' }
     files = Dir["#{Shop::FILES}/**/*"].select { |name| File.file?(name) }.map { |name| File.read(name) }
     Result.new(response.status, attached.sort, files.sort, jobs.map { |job| job[:job].name })
+  end
+
+  def plain_result(name, work)
+    AttachmentsTest.plain_results[name] ||= result_of(key: nil) { |invoice| work.call(invoice) }
   end
 
   def during_outage

@@ -3,10 +3,12 @@ $LOAD_PATH.unshift(File.expand_path('../lib', __dir__))
 require 'json'
 require 'minitest/autorun'
 require 'pg_idempotency/fingerprint'
+require 'shellwords'
 require 'stringio'
 require_relative 'support/random_requests'
 require_relative 'support/reporter'
 require_relative 'support/server'
+require_relative 'support/size'
 
 class FingerprintTest < Minitest::Test
   TOOL = File.expand_path("#{ENV.fetch('BUILD', 'build')}/idempotency-fingerprint", Server::ROOT)
@@ -46,11 +48,11 @@ class FingerprintTest < Minitest::Test
   end
 
   def test_random_requests_agree_with_the_tool
-    requests = RandomRequests.new(Integer(ENV.fetch('RANDOM_SEED', 1)))
-    Integer(ENV.fetch('RANDOM_REQUESTS', 300)).times do
-      request = requests.next
+    generator = RandomRequests.new(Integer(ENV.fetch('RANDOM_SEED', 1)))
+    requests = Array.new(Integer(ENV.fetch('RANDOM_REQUESTS', Size.of(100, full: 300)))) { generator.next }
+    requests.zip(ask_tool(requests)) do |request, expected|
       covered = covered(request.content_type, request.body, request.ignore)
-      assert_equal ask_tool(request), fingerprint('POST', request.target, covered), request.inspect
+      assert_equal expected, fingerprint('POST', request.target, covered), request.inspect
     end
   end
 
@@ -64,13 +66,20 @@ class FingerprintTest < Minitest::Test
     PgIdempotency::Body.new(type, -> { stream.new(body) }, ignored_fields: ignore).covered
   end
 
-  def ask_tool(request)
-    command = [TOOL, 'POST', request.target, "--content-type=#{request.content_type}",
-               *request.ignore.map { |pointer| "--ignore=#{pointer}" }]
-    IO.popen(command, 'r+b') do |tool|
-      tool.write(request.body)
-      tool.close_write
-      tool.read[/\h{64}/]
+  # One shell starts the tool for all of them, because a fork of this process is expensive.
+  def ask_tool(requests)
+    Dir.mktmpdir do |folder|
+      commands = requests.each_with_index.map do |request, number|
+        File.binwrite(File.join(folder, number.to_s), request.body)
+        "#{command_for(request).map(&:b).shelljoin} <#{number}"
+      end
+      File.binwrite(File.join(folder, 'script'), commands.join("\n"))
+      Server.run('sh', '-e', 'script', chdir: folder).scan(/\h{64}/)
     end
+  end
+
+  def command_for(request)
+    [TOOL, 'POST', request.target, "--content-type=#{request.content_type}",
+     *request.ignore.map { |pointer| "--ignore=#{pointer}" }]
   end
 end

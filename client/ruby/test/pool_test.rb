@@ -91,11 +91,12 @@ class PoolTest < RequestTest
   private
 
   def assert_burst_succeeds
-    requests = Array.new(80) do |number|
+    count = Size.of(25, full: 80)
+    requests = Array.new(count) do |number|
       Thread.new do
         post(key: yield, user: "burst #{number}") { add("a#{number}") { add("b#{number}") } }
       end
     end
-    assert_equal [[201], 160], [requests.map { |thread| thread.value.status }.uniq, items.size], log
+    assert_equal [[201], 2 * count], [requests.map { |thread| thread.value.status }.uniq, items.size], log
   end
 end

@@ -12,7 +12,7 @@ require_relative 'random_handlers/shrinker'
 class RandomHandlersTest < RequestTest
   include RandomHandlers
 
-  COUNT = Integer(ENV.fetch('RANDOM_HANDLERS', 600))
+  COUNT = Integer(ENV.fetch('RANDOM_HANDLERS', Size.of(200, full: 600))) # 200 have each kind of program
   SEED = Integer(ENV.fetch('RANDOM_SEED', 1))
 
   def teardown

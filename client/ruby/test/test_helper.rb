@@ -7,6 +7,7 @@ require 'logger'
 require 'minitest/autorun'
 require_relative 'support/reporter'
 require_relative 'support/server'
+require_relative 'support/size'
 
 Server.start
 Server.create_database('shop')

@@ -2,9 +2,18 @@
 # Prints a line with the outcome of each.
 $LOAD_PATH.unshift(File.expand_path('../../lib', __dir__))
 require 'pg_idempotency'
+require_relative 'size'
 
 MEGABYTE = 1024 * 1024
-LENGTH = 200 * MEGABYTE
+LENGTH = Size.of(40, full: 200) * MEGABYTE
+
+# The limits of 64 MB shrink with the bodies.
+unless Size::FULL
+  { PgIdempotency::Input => :MEMORY_MAX, PgIdempotency::Response::Buffer => :SIZE_MAX }.each do |owner, name|
+    owner.send(:remove_const, name)
+    owner.const_set(name, 4 * MEGABYTE)
+  end
+end
 
 # A file with LENGTH zeros between the two strings. It takes no room on the disk.
 def long_file(first, last)
@@ -34,7 +43,7 @@ Process.setrlimit(:DATA, (File.read('/proc/self/status')[/VmData:\s*(\d+)/, 1].t
 upload = 'multipart/form-data; boundary=x'
 form = 'application/x-www-form-urlencoded'
 stubborn = lambda do |stream|
-  300.times do
+  (2 * LENGTH / MEGABYTE).times do
     stream.write('a' * MEGABYTE)
   rescue TypeError
     next
