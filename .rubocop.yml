@@ -1,5 +1,9 @@
-# For all files in Ruby. Called by tests/static/lint.sh.
+# For all files in Ruby. tests/static/ruby.sh checks them.
 AllCops:
+  Exclude:
+    - build/**/*
+    - tests/released/[0-9]*/**/* # programs of released versions never change
+    - "**/node_modules/**/*"
   NewCops: disable # each version has others on trial
   SuggestExtensions: false
   TargetRubyVersion: 3.0
