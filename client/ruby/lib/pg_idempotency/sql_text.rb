@@ -1,6 +1,7 @@
 # Finds the statements in a text of SQL that would end the transaction of a request, or outlast one
 # of its handler.
 class PgIdempotency
+  # tests/vectors has the same rules, in sql_text.json and local_state.json.
   module SqlText
     # The names of our savepoints start with it.
     SAVEPOINT_PREFIX = 'pg_idempotency_'.freeze
