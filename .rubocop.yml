@@ -2,6 +2,7 @@
 AllCops:
   Exclude:
     - build/**/*
+    - tests/isolation/specs/* # RuboCop takes *.spec for Ruby
     - tests/released/[0-9]*/**/* # programs of released versions never change
     - "**/node_modules/**/*"
   NewCops: disable # each version has others on trial
