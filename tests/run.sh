@@ -49,6 +49,7 @@ check rails.package 600  ruby client/ruby/test/all.rb
 check lint          600  tests/static/lint.sh
 check lint.python   600  tests/static/python.sh
 check lint.javascript 600 tests/static/javascript.sh
+check lint.ruby     600  tests/static/ruby.sh
 check portable      300  tests/regress/run.sh portable
 check protocol      600  tests/conformance/protocol/run.sh
 check random        300  tests/regress/run.sh random

@@ -98,15 +98,17 @@ test_that make_install_honours_destdir make_install
 test_that nothing_lands_outside_destdir nothing_outside
 test_that cmake_finds_the_package with_cmake "$work/root/usr"
 test_that pkg_config_finds_the_library with_pkg_config "$work/root/usr"
-test_that every_adapter_compiles adapter_headers
 test_that no_header_is_missing finds_nothing missing_headers
 test_that the_license cmp LICENSE "$work/root/usr/share/doc/idempotency/LICENSE"
 test_that tools_and_their_man_pages tools
 test_that migrations_and_their_script migrations
 test_that the_extension_is_where_the_server_looks extension_files
-test_that a_prefix_of_its_own own_prefix
-test_that cmake_finds_the_package_there with_cmake "$work/own"
-test_that pkg_config_finds_the_library_there with_pkg_config "$work/own"
+if all_combinations; then
+  test_that every_adapter_compiles adapter_headers
+  test_that a_prefix_of_its_own own_prefix
+  test_that cmake_finds_the_package_there with_cmake "$work/own"
+  test_that pkg_config_finds_the_library_there with_pkg_config "$work/own"
+fi
 test_that meta_json_is_what_pgxn_requires meta_json
 test_that every_part_has_the_version_of_the_extension one_version
 test_that the_packages_copyright_is_the_license copyright_is_the_license

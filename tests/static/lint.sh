@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Checks scripts, texts, C++ and Ruby: shellcheck, codespell, clang-format, RuboCop, and the rules that hold for every file. Prints a line per rule.
+# Checks scripts, texts, C++ and SQL: shellcheck, shfmt, codespell, clang-format, and the rules that hold for every file. Prints a line per rule.
 # Each rule also has to find a planted fault. Called by make lint and tests/run.sh.
 . "$(dirname "$0")/lib.sh"
 
@@ -34,8 +34,8 @@ no_code_repeated() {
 # Left out: variables that a sourced file sets or reads, and cd, since a script ends at the first error.
 shell_scripts() { shellcheck --severity=warning --exclude=SC2034,SC2154,SC2164,SC2120 "$@"; }
 spelling() { codespell --ignore-words-list=advices,brin,crate "$@"; } # Drogon has advices
-rubocop_rules=.rubocop.yml
-ruby_style() { rubocop --config "$rubocop_rules" --format emacs --cache false "$@" 2>"$work/rubocop" || { cat "$work/rubocop" && return 1; }; }
+shell_format() { shfmt --diff "$@"; }
+sql_fits_100_columns() { forbids -E '^.{101}' "$@"; }
 cpp_format() { clang-format --style=file:.clang-format --dry-run --Werror "$@"; }
 
 finds_fault() { ! finds_nothing "$1" "$2" && grep -F "$2" "$work/findings"; } # RULE FILE
@@ -48,9 +48,11 @@ holds() { # RULE NAME-OF-A-BAD-FILE ITS-TEXT FILE...
 mapfile -t all <"$work/files"
 mapfile -t texts < <(grep -vE '\.out$|/vectors/|/corpus/' "$work/files")
 mapfile -t sources < <(files_like '\.(cpp|hpp|c|h)$')
-mapfile -t scripts < <(grep -lE '^#!/usr/bin/env bash|^# shellcheck shell=bash' "${all[@]}")
+mapfile -t scripts < <(scripts_among "${all[@]}")
+mapfile -t new_scripts < <(scripts_to_format)
+# Released scripts never change, and the other two are older than this rule.
+mapfile -t new_sql < <(files_like '^sql/.*\.sql$' | grep -vE '^sql/(portable|pg_idempotency)\.sql$' | grep -vFf <(cut -c 67- sql/released.sha256))
 mapfile -t spelled < <(files_like '\.(cpp|hpp|c|h|md|sql|spec|sh)$|^Makefile$')
-mapfile -t ruby < <(files_like '\.(rb|ru|gemspec)$')
 # Files that people write. Tests do not expect or read them, and they are not migrations or scripts of a version, which never change.
 mapfile -t written < <(grep -vE '\.(out|expected|json|svg|png|dict|sha256)$|/corpus/|^tests/tools/openapi/(rules|unusable)/|^migrations/.*\.sql$|^sql/pg_idempotency--|/schema\.sql$' "$work/files")
 # Pages show whole programs of client/examples. tests/docs/examples.sh compares them.
@@ -69,20 +71,22 @@ test_that eleven_lines_may_be_alike finds_nothing no_code_repeated "$work/alike.
 holds nothing_left_open a.cpp '// TO''DO' "${sources[@]}" "${scripts[@]}"
 holds shell_scripts a.sh '#!/bin/bash\nrm -r $(ls)' "${scripts[@]}"
 holds spelling a.md 'rec''ieve' "${spelled[@]}"
-holds ruby_style a.rb 'def unused = (value = 1; 2)' "${ruby[@]}"
+holds sql_fits_100_columns a.sql "SELECT $(seq -s , 40);" "${new_sql[@]}"
 # Judged by one version: each has a layout of its own.
-formatter=$(clang-format --version)
-[[ $formatter != *'version 14.'* ]] || holds cpp_format a.cpp 'int   a;' "${sources[@]}"
+[[ $(clang-format --version) != *'version 14.'* ]] || holds cpp_format a.cpp 'int   a;' "${sources[@]}"
+[[ $(shfmt --version) != *3.6.* ]] || holds shell_format a.sh 'ls  -l' "${new_scripts[@]}"
 
 # A checkout on Windows has a file with the name of the target in place of a link.
 test_nothing no_file_is_a_link "$(find "${all[@]}" -maxdepth 0 -type l)"
 
 fails() { ! finds_nothing "$@"; }
-echo 'AllCops: [' >"$work/broken.yml"
-rubocop_rules=$work/broken.yml test_that a_linter_that_crashes_has_failed fails ruby_style "${ruby[0]}"
+test_that a_linter_that_crashes_has_failed fails shell_scripts --no-such-option
 test_that a_linter_that_fails_in_silence_has_failed fails false
 
-# The list of exceptions only shrinks.
+# The list of exceptions only shrinks. If you remove a file from it, change this hash.
+is_the_known_list() { [ "$(grep -v '^#' "$1" | sha256sum | cut -c 1-16)" = 750842709e75f9e4 ]; } # FILE
 mapfile -t older < <(grep -v '^#' tests/static/older_files)
 test_that each_older_file_is_there ls "${older[@]}"
-test_that no_file_was_added_to_them test "${#older[@]}" -le 45
+test_that no_file_was_added_to_them is_the_known_list tests/static/older_files
+test_that an_added_file_is_seen fails is_the_known_list <(cat tests/static/older_files && echo client/new.py)
+test_that a_replaced_file_is_seen fails is_the_known_list <(sed '$s/.*/new.py/' tests/static/older_files)
