@@ -1,23 +1,23 @@
 'use strict';
 // One request: finds its user and its key, and runs it until it has its one response.
-const { Context } = require('./context.js');
-const { isByScript, keysInForm, readable } = require('./form.js');
-const { Handler } = require('./handler.js');
+const { Context } = require('./exchange/context.js');
+const { isByScript, keysInForm, readable } = require('./http/form.js');
+const { Handler } = require('./exchange/handler.js');
 const { guestOf, passable, principalOf, principalOfGuests, textOfId } = require('./key.js');
-const { KeyedRequest } = require('./keyed.js');
-const { Queue } = require('./queue.js');
-const { contentTooLarge, problem } = require('./responses.js');
-const { Route } = require('./route.js');
-const { respondWithoutKey } = require('./unkeyed.js');
+const { KeyedRequest } = require('./exchange/keyed.js');
+const { Queue } = require('./transaction/queue.js');
+const { contentTooLarge, problem } = require('./exchange/responses.js');
+const { Route } = require('./exchange/route.js');
+const { respondWithoutKey } = require('./exchange/unkeyed.js');
 
-/** @typedef {import('./responses.js').Response} Response */
+/** @typedef {import('./exchange/responses.js').Response} Response */
 /** @typedef {Required<Omit<import('./index.js').Options, 'isolationLevel' | 'routes'>>} Options */
 /**
  * All requests of one idempotency() share this.
  * @typedef {object} Shared
  * @property {Options} options with the name of the header in lower case
- * @property {import('./rules.js').RuleFinder} rulesFor
- * @property {import('./pool.js').Database} database
+ * @property {import('./exchange/rules.js').RuleFinder} rulesFor
+ * @property {import('./transaction/pool.js').Database} database
  * @property {import('./store.js').Store} store
  * @property {Map<string, Queue>} running the copies of each keyed request that runs
  */
@@ -118,7 +118,7 @@ class Exchange {
 
   /**
    * The response if the adapter has refused the body.
-   * @param {import('./spool.js').ContentTooLarge} error
+   * @param {import('./http/spool.js').ContentTooLarge} error
    */
   refuseBody(error) {
     return contentTooLarge(this.#route, error, this.#shared.store.errorUrl);
@@ -126,7 +126,7 @@ class Exchange {
 
   /**
    * Resolves with the response to send, or with nothing if the handler leaves the request to others.
-   * @param {import('./handler.js').Adapter} adapter
+   * @param {import('./exchange/handler.js').Adapter} adapter
    */
   async respond(adapter) {
     const handler = new Handler(adapter, this.#route, {

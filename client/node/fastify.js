@@ -2,13 +2,13 @@
 // Fastify: the handler of each route that writes runs in a transaction, and the hook onSend holds
 // back its response.
 const { Exchange, isWrite } = require('./exchange.js');
-const { BODY_MAX, HeldResponse, STREAMED, addedHeaders, afterEnd } = require('./held.js');
+const { BODY_MAX, HeldResponse, STREAMED, addedHeaders, afterEnd } = require('./http/held.js');
 const { warn } = require('./log.js');
-const { canBeTimeout, isTimeoutResponse } = require('./timeouts.js');
+const { canBeTimeout, isTimeoutResponse } = require('./http/timeouts.js');
 const { current, isInside, isStale } = require('./transaction.js');
 
 /** @typedef {import('./exchange.js').Shared} Shared */
-/** @typedef {import('./responses.js').Response} Response */
+/** @typedef {import('./exchange/responses.js').Response} Response */
 /** @typedef {(error: null, payload: unknown) => void} Send the callback of onSend */
 /** @typedef {(request: any, reply: any, done: () => void) => void} Hook */
 /** @typedef {(this: unknown, request: any, reply: any) => unknown} RouteHandler */
@@ -60,7 +60,7 @@ class HeldReply {
   #isKeyed;
   #before;
   #raw;
-  /** @type {import('./held.js').Settlers | undefined} */
+  /** @type {import('./http/held.js').Settlers | undefined} */
   #settle;
   /** @type {Send | 'raw' | undefined} How it is sent. A raw one has not passed through Fastify. */
   #way;
@@ -84,7 +84,7 @@ class HeldReply {
     return this.#way !== undefined;
   }
 
-  /** @type {import('./handler.js').Held['next']} */
+  /** @type {import('./exchange/handler.js').Held['next']} */
   next(start) {
     if (this.#early) return this.#early;
     if (this.isGiven) this.reset();

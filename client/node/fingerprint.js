@@ -2,10 +2,16 @@
 // The fingerprint, which tells a retry from another request with the same key. It is computed here,
 // so that bodies stay out of PostgreSQL and its log. docs/fingerprint.md of pg_idempotency defines it.
 const { createHash } = require('node:crypto');
-const { canonicalJson } = require('./canonical.js');
-const { boundaryOf, bytesOf, percentDecoded, readForm, splitOnce } = require('./parts.js');
+const { canonicalJson } = require('./fingerprint/canonical.js');
+const {
+  boundaryOf,
+  bytesOf,
+  percentDecoded,
+  readForm,
+  splitOnce,
+} = require('./fingerprint/parts.js');
 
-/** @typedef {import('./parts.js').Form} Form */
+/** @typedef {import('./fingerprint/parts.js').Form} Form */
 /** @typedef {{ method: string, path: string, query?: string }} Target */
 /** @typedef {{ name: string, items: string[] }} Line */
 

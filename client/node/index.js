@@ -3,7 +3,7 @@
 const { expressMiddleware, expressWrapper, routesWrapper } = require('./express.js');
 const { fastifyPlugin } = require('./fastify.js');
 const { pathOf } = require('./fingerprint.js');
-const { formPages, idempotencyField } = require('./form.js');
+const { formPages, idempotencyField } = require('./http/form.js');
 const { install } = require('./install.js');
 const { printable, warn } = require('./log.js');
 const { nestInterceptor } = require('./nest.js');
@@ -14,8 +14,8 @@ const {
   mikroOrmOptions,
   typeOrmOptions,
 } = require('./orms.js');
-const { ambient, checkPool, databaseOf, poolsWithMemory } = require('./pool.js');
-const { ruleFinder } = require('./rules.js');
+const { ambient, checkPool, databaseOf, poolsWithMemory } = require('./transaction/pool.js');
+const { ruleFinder } = require('./exchange/rules.js');
 const { stepsWrapper } = require('./steps.js');
 const { Store } = require('./store.js');
 const { toolWrapper } = require('./tool.js');
@@ -76,7 +76,7 @@ function optionsOf(given) {
 function idempotency(pool, given) {
   checkPool(pool);
   const ownRulesFor = ruleFinder(given?.routes ?? {});
-  /** @type {import('./rules.js').RuleFinder} */
+  /** @type {import('./exchange/rules.js').RuleFinder} */
   const rulesFor = (request) => ({
     singleAttempt: poolsWithMemory.has(pool),
     ...ownRulesFor(request),

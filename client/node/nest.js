@@ -2,9 +2,9 @@
 // An interceptor for NestJS on Express.
 const { AsyncResource } = require('node:async_hooks');
 const { Exchange, isWrite } = require('./exchange.js');
-const { HeldResponse, afterEnd } = require('./held.js');
+const { HeldResponse, afterEnd } = require('./http/held.js');
 const { warn } = require('./log.js');
-const { isInTimer } = require('./timeouts.js');
+const { isInTimer } = require('./http/timeouts.js');
 const { isInside } = require('./transaction.js');
 
 /** @typedef {import('./exchange.js').Shared} Shared */

@@ -1,8 +1,8 @@
 'use strict';
 // ORMs that need more than a pool. These functions give them ours, and keep their own setup.
 const { promisify } = require('node:util');
-const { member } = require('./link.js');
-const { originalOf, poolsOfConnectedPrisma, poolsWithMemory } = require('./pool.js');
+const { member } = require('./transaction/link.js');
+const { originalOf, poolsOfConnectedPrisma, poolsWithMemory } = require('./transaction/pool.js');
 
 /** @typedef {import('pg').Pool} Pool */
 /** @typedef {import('pg').PoolClient} Client */

@@ -1,14 +1,14 @@
 'use strict';
 // Handlers in steps. Each step is a short transaction with a stored result, and between them the
 // handler holds no connection.
-const { Attempts } = require('./attempts.js');
-const { Context } = require('./context.js');
+const { Attempts } = require('./exchange/keyed_transaction.js');
+const { Context } = require('./exchange/context.js');
 const { printable } = require('./log.js');
-const { requestOf } = require('./request.js');
-const { responseOfServer, unavailable } = require('./responses.js');
+const { requestOf } = require('./http/web_request.js');
+const { responseOfServer, unavailable } = require('./exchange/responses.js');
 const { Unavailable } = require('./retry.js');
 
-/** @typedef {import('./responses.js').Response} Response */
+/** @typedef {import('./exchange/responses.js').Response} Response */
 /** @typedef {import('./transaction.js').Transaction} Transaction */
 /** @typedef {(...args: any[]) => any} AnyHandler */
 
@@ -60,7 +60,7 @@ class Steps {
     let used;
     /** @type {Buffer | undefined} */
     let result;
-    /** @type {import('./attempts.js').Work} */
+    /** @type {import('./exchange/keyed_transaction.js').Work} */
     const work = async (transaction) => {
       this.#checkNotEnded(); // another step may have been refused meanwhile
       used = transaction;

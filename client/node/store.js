@@ -2,9 +2,9 @@
 // The calls of the SQL functions. The library reports facts, and the server says what to do next.
 // docs/protocol.md of pg_idempotency describes their arguments and replies.
 
-/** @typedef {import('./driver.js').Row} Row */
+/** @typedef {import('./transaction/driver.js').Row} Row */
 /** @typedef {import('./transaction.js').Transaction} Transaction */
-/** @typedef {import('./responses.js').Headers} Headers */
+/** @typedef {import('./exchange/responses.js').Headers} Headers */
 /**
  * The argument "request" of idempotency_open.
  * @typedef {object} Opening
@@ -130,7 +130,7 @@ class Store {
     const values = [claim, JSON.stringify({ ...response, undone }), body ?? null];
     /** @type {Row} */
     let row = [];
-    /** @type {import('./driver.js').Statement} */
+    /** @type {import('./transaction/driver.js').Statement} */
     const statement = { name: 'idempotency_close', text, values, onRow: (one) => (row = one) };
     try {
       // COMMIT shares the round trip of a success. The server refuses it if it has not asked for it.

@@ -2,18 +2,18 @@
 // The transaction of a request, from its first statement to its end. Its state says what happens to
 // a query of the handler, which reaches it through the pool.
 const { AsyncLocalStorage } = require('node:async_hooks');
-const { Connection } = require('./connection.js');
-const { RunningCursor } = require('./cursor.js');
-const { isCursor } = require('./driver.js');
-const { Link, OVER } = require('./link.js');
-const { withResolvers, within } = require('./promises.js');
-const { Savepoints } = require('./savepoints.js');
-const { Session } = require('./session.js');
-const { Statements, statementsOf } = require('./statements.js');
-const { Turns } = require('./turns.js');
+const { Connection } = require('./transaction/connection.js');
+const { RunningCursor } = require('./transaction/cursor.js');
+const { isCursor } = require('./transaction/driver.js');
+const { Link, OVER } = require('./transaction/link.js');
+const { withResolvers, within } = require('./transaction/waiting.js');
+const { Savepoints } = require('./transaction/savepoints.js');
+const { Session } = require('./transaction/session.js');
+const { Statements, statementsOf } = require('./transaction/guard.js');
+const { Turns } = require('./transaction/scheduler.js');
 
-/** @typedef {import('./driver.js').Statement} Statement */
-/** @typedef {import('./driver.js').Query} Query */
+/** @typedef {import('./transaction/driver.js').Statement} Statement */
+/** @typedef {import('./transaction/driver.js').Query} Query */
 /** @typedef {keyof typeof QUERIES} State */
 
 /**
@@ -53,7 +53,7 @@ class Transaction {
   isUsed = false;
 
   /**
-   * @param {import('./pool.js').Database} database
+   * @param {import('./transaction/pool.js').Database} database
    * @param {Statement[]} [first] statements that follow BEGIN
    */
   constructor({ take, begin, deferred }, first = []) {
@@ -310,7 +310,7 @@ class Transaction {
     return this.#turns.add({ link, begins, run: () => this.#statements.run(link, statements) });
   }
 
-  /** @type {import('./statements.js').Send} */
+  /** @type {import('./transaction/guard.js').Send} */
   async #send(link, before, query) {
     if (!isCursor(query[0])) return this.connection.send(before, query);
     await this.connection.sendCommands(before);

@@ -32,7 +32,7 @@ check_types() {
 # The modules of the package, and the tests that were written with the formatter.
 check_format() {
   local files
-  mapfile -t files < <(sources | grep -E '^client/node/([^/]+$|test/random/)|/protocol_[a-z]+\.mjs$')
+  mapfile -t files < <(sources | grep -E '^client/node/([^/]+$|(exchange|fingerprint|http|transaction|test/random)/)|/protocol_[a-z]+\.mjs$')
   env --chdir="$tree" "$tools/prettier" --print-width 100 --single-quote --list-different \
     --cache --cache-location "$work/prettier.cache" "${files[@]}"
 }
@@ -76,7 +76,7 @@ test_that 'the formatter fails on planted faults' fails check_format
 test_that 'the formatter checks a new file' was_found '^client/node/planted.js'
 
 # From here on, the only file is one without faults.
-echo client/node/promises.js >"$work/files"
+echo client/node/log.js >"$work/files"
 plant tests/static/eslint.config.mjs 'broken ['
 test_that 'a linter with a broken configuration has failed' ends_with 2 SyntaxError lint
 tools=$work/tools

@@ -12,11 +12,11 @@ import express from 'express';
 import fc from 'fast-check';
 import Fastify from 'fastify';
 import multer from 'multer';
-import { fingerprintsOf } from 'pg-idempotency/body.js';
+import { fingerprintsOf } from 'pg-idempotency/http/body.js';
 import { coveredBody, coveredForm, fingerprintOf } from 'pg-idempotency/fingerprint.js';
-import { jsonOf } from 'pg-idempotency/parsed.js';
-import { uploadBoundaryOf } from 'pg-idempotency/parts.js';
-import { coveredStream, readUploadStream } from 'pg-idempotency/upload.js';
+import { jsonOf } from 'pg-idempotency/http/parsed.js';
+import { uploadBoundaryOf } from 'pg-idempotency/fingerprint/parts.js';
+import { coveredStream, readUploadStream } from 'pg-idempotency/http/upload.js';
 
 const vectorsIn = async (name) => JSON.parse(await readFile(`tests/vectors/${name}.json`, 'utf8'));
 const documents = await vectorsIn('fingerprint');

@@ -21,7 +21,10 @@ install_tests() {
   archive=$(npm pack --silent --pack-destination "$work" ./client/node)
   tar --extract --file="$work/$archive" --directory="$package" --strip-components=1
   # A new test can show in this way that it fails with an older version.
-  if [ -n "${OTHER_PACKAGE:-}" ]; then rm "$package"/*.js && cp "$OTHER_PACKAGE"/*.js "$package"; fi
+  if [ -n "${OTHER_PACKAGE:-}" ]; then
+    rm -r "$package" && mkdir "$package"
+    tar --create --directory="$OTHER_PACKAGE" --exclude=./test . | tar --extract --directory="$package"
+  fi
 }
 
 # Makes NAME.mjs of each NAME.mts. A type error ends the run: these files test index.d.ts too.

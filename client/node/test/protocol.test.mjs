@@ -4,7 +4,7 @@ import { readFile } from 'node:fs/promises';
 import { test } from 'node:test';
 import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
-import { statementsWithControl } from 'pg-idempotency/control.js';
+import { statementsWithControl } from 'pg-idempotency/transaction/sql_text.js';
 import retry from 'pg-idempotency/retry.js';
 import { entries, serveIn } from './entries.mjs';
 import { newEvent, newRows, recordWire } from './rows.mjs';

@@ -1,8 +1,8 @@
 'use strict';
 // The connection of a request while the handler uses it, and whether its work can still commit.
 const { asStatements } = require('./connection.js');
-const { GUARDED_WRITES_MAX, Guard } = require('./guard.js');
-const { LocalSettings } = require('./settings.js');
+const { GUARDED_WRITES_MAX, Guard } = require('./statement_savepoint.js');
+const { LocalSettings } = require('./local_state.js');
 
 /** @typedef {import('./driver.js').Statement} Statement */
 

@@ -3,10 +3,10 @@
 const { DeferredConstraints } = require('./deferred.js');
 const { member, queryFunction } = require('./link.js');
 const { Queue } = require('./queue.js');
-const { current, isInside } = require('./transaction.js');
+const { current, isInside } = require('../transaction.js');
 
 /** @typedef {import('pg').Pool} Pool */
-/** @typedef {import('./transaction.js').Transaction} Transaction */
+/** @typedef {import('../transaction.js').Transaction} Transaction */
 /**
  * Each transaction needs this.
  * @typedef {object} Database

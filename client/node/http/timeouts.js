@@ -2,7 +2,7 @@
 // Tells the response of a timeout from that of a handler. After a timeout the handler still runs.
 // Its key is free, so the retry would repeat all that it commits from then on.
 const { executionAsyncResource } = require('node:async_hooks');
-const { current } = require('./transaction.js');
+const { current } = require('../transaction.js');
 
 /** Whether the caller is the callback of setTimeout() or setInterval(). */
 const isInTimer = () => executionAsyncResource().constructor?.name === 'Timeout';
@@ -16,7 +16,7 @@ const canBeTimeout = (status) => status === 408 || status >= 500;
 /**
  * Whether the caller responds for a handler. The timer of a middleware in front of the transaction
  * has another asynchronous context. That of a middleware inside of it responds from its callback.
- * @param {import('./transaction.js').Transaction | undefined} transaction that of the handler
+ * @param {import('../transaction.js').Transaction | undefined} transaction that of the handler
  * @param {number} status
  */
 function isTimeoutResponse(transaction, status) {

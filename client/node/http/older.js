@@ -2,7 +2,7 @@
 // The fingerprints that versions 1.0 and 1.2 made, so that the keys that they stored still replay.
 // They differ for forms, for uploads, and for a question mark without a query.
 const { createHash } = require('node:crypto');
-const { coveredBody, hashOf, hashOfStream } = require('./fingerprint.js');
+const { coveredBody, hashOf, hashOfStream } = require('../fingerprint.js');
 const {
   filesOfMulter,
   hashOfFile,
@@ -10,7 +10,7 @@ const {
   isFileOfFastify,
   jsonOf,
 } = require('./parsed.js');
-const { boundaryOf, splitOnce } = require('./parts.js');
+const { boundaryOf, splitOnce } = require('../fingerprint/parts.js');
 const { Spool } = require('./spool.js');
 const { largeUploadOf } = require('./upload.js');
 

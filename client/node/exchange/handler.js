@@ -3,7 +3,7 @@
 // response before the client does.
 
 /** @typedef {import('./responses.js').Response} Response */
-/** @typedef {import('./transaction.js').Transaction} Transaction */
+/** @typedef {import('../transaction.js').Transaction} Transaction */
 /** @typedef {(resolve: (response?: Response) => void, reject: (error: unknown) => void) => void} Start */
 /**
  * @typedef {object} Adapter

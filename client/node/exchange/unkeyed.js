@@ -2,12 +2,12 @@
 // A request without a key, if the option transactionWithoutKey gives it a transaction. Its handler
 // never runs twice.
 const { headersWithoutKey, problem } = require('./responses.js');
-const { refusalError } = require('./steps.js');
-const { setPrincipal } = require('./store.js');
-const { Transaction, current } = require('./transaction.js');
+const { refusalError } = require('../steps.js');
+const { setPrincipal } = require('../store.js');
+const { Transaction, current } = require('../transaction.js');
 const { responseIfDoomed, warnOfUndoneCommit } = require('./verdicts.js');
 
-/** @typedef {import('./exchange.js').Parts} Parts */
+/** @typedef {import('../exchange.js').Parts} Parts */
 /** @typedef {import('./responses.js').Response} Response */
 
 /**

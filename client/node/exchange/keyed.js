@@ -1,7 +1,7 @@
 'use strict';
 // A request with a key: claims the key, runs the handler, and stores its response.
-const { Attempts } = require('./attempts.js');
-const { fingerprintsOf, hasStream, snapshotOf } = require('./body.js');
+const { Attempts } = require('./keyed_transaction.js');
+const { fingerprintsOf, hasStream, snapshotOf } = require('../http/body.js');
 const {
   contentTooLarge,
   factsOf,
@@ -10,15 +10,15 @@ const {
   storedResponse,
   unavailable,
 } = require('./responses.js');
-const { Unavailable, decide, decideAfter } = require('./retry.js');
-const { ContentTooLarge } = require('./spool.js');
-const { Steps } = require('./steps.js');
+const { Unavailable, decide, decideAfter } = require('../retry.js');
+const { ContentTooLarge } = require('../http/spool.js');
+const { Steps } = require('../steps.js');
 const { responseIfDoomed, warnIfIdle, warnOfUndoneCommit } = require('./verdicts.js');
 
-/** @typedef {import('./attempts.js').Ending} Ending */
+/** @typedef {import('./keyed_transaction.js').Ending} Ending */
 /** @typedef {import('./responses.js').Response} Response */
-/** @typedef {import('./store.js').Opening} Opening */
-/** @typedef {import('./transaction.js').Transaction} Transaction */
+/** @typedef {import('../store.js').Opening} Opening */
+/** @typedef {import('../transaction.js').Transaction} Transaction */
 
 const REDIRECT_AFTER_WRITE = 'IK004';
 
@@ -32,7 +32,7 @@ class KeyedRequest {
   #hasStream = false;
 
   /**
-   * @param {import('./exchange.js').Parts} parts
+   * @param {import('../exchange.js').Parts} parts
    * @param {any} request
    */
   constructor(parts, request) {
@@ -42,7 +42,7 @@ class KeyedRequest {
 
   /**
    * Throws the errors that the application's error handler has to respond to.
-   * @param {import('./exchange.js').Identity} identity
+   * @param {import('../exchange.js').Identity} identity
    * @returns {Promise<Response | undefined>}
    */
   async respond(identity) {
@@ -81,7 +81,7 @@ class KeyedRequest {
     return new Attempts(shared, route, opening).run(async () => this.#ending(facts));
   }
 
-  /** @param {import('./store.js').Reply} reply */
+  /** @param {import('../store.js').Reply} reply */
   #responseTo(reply) {
     const { route, context } = this.#parts;
     const response = this.#response;

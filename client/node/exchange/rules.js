@@ -1,9 +1,9 @@
 'use strict';
 // The option routes: checks it, and finds the rules for a request.
-const { isPointer } = require('./fingerprint.js');
+const { isPointer } = require('../fingerprint.js');
 const { matcherOf, segmentsOf } = require('./patterns.js');
 
-/** @typedef {import('./index.js').Rules} Rules */
+/** @typedef {import('../index.js').Rules} Rules */
 /** @typedef {(request: { method: string, originalUrl: string }) => Rules} RuleFinder */
 /** @typedef {{ fits: (value: unknown) => boolean, form: string }} Type */
 

@@ -1,15 +1,15 @@
 'use strict';
 // One keyed transaction with its attempts: open, run, close, commit. A request has one, and so has
 // each step.
-const { ATTEMPTS, Unavailable, decideAfter, pauseAfter } = require('./retry.js');
-const { undoes } = require('./store.js');
-const { Transaction, current } = require('./transaction.js');
+const { ATTEMPTS, Unavailable, decideAfter, pauseAfter } = require('../retry.js');
+const { undoes } = require('../store.js');
+const { Transaction, current } = require('../transaction.js');
 
-/** @typedef {import('./store.js').Reply} Reply */
+/** @typedef {import('../store.js').Reply} Reply */
 /**
  * The response of an attempt, and the hooks that follow its commit.
  * @typedef {object} Ending
- * @property {import('./store.js').Closing} response
+ * @property {import('../store.js').Closing} response
  * @property {Buffer} [body]
  * @property {import('./hooks.js').Hooks} hooks
  */
@@ -33,9 +33,9 @@ class Attempts {
   #closed;
 
   /**
-   * @param {import('./exchange.js').Shared} shared
+   * @param {import('../exchange.js').Shared} shared
    * @param {import('./route.js').Route} route
-   * @param {import('./store.js').Opening} request
+   * @param {import('../store.js').Opening} request
    */
   constructor(shared, route, request) {
     this.#shared = shared;

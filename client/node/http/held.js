@@ -2,10 +2,10 @@
 // Holds back the response of a handler until its transaction has committed. Express, NestJS and raw
 // replies of Fastify respond by calling the methods of Node's ServerResponse.
 const { canBeTimeout, isTimeoutResponse } = require('./timeouts.js');
-const { current, isStale } = require('./transaction.js');
+const { current, isStale } = require('../transaction.js');
 
-/** @typedef {import('./responses.js').Response} Response */
-/** @typedef {import('./responses.js').Headers} Headers */
+/** @typedef {import('../exchange/responses.js').Response} Response */
+/** @typedef {import('../exchange/responses.js').Headers} Headers */
 /** @typedef {{ resolve: (response?: Response) => void, reject: (error: unknown) => void }} Settlers */
 
 const BODY_MAX = 64 * 1024 * 1024;
@@ -93,7 +93,7 @@ class HeldResponse {
   #isKeyed;
   /** @type {Settlers | undefined} */
   #settle;
-  /** @type {import('./transaction.js').Transaction | undefined} That of a handler that runs. */
+  /** @type {import('../transaction.js').Transaction | undefined} That of a handler that runs. */
   #transaction;
   /** @type {Response | undefined} That of a timeout that came before the handler could start. */
   #early;
@@ -131,7 +131,7 @@ class HeldResponse {
     return this.#chunks.length > 0 && !this.#hasEnded;
   }
 
-  /** @type {import('./handler.js').Held['next']} */
+  /** @type {import('../exchange/handler.js').Held['next']} */
   next(start) {
     if (this.#early) return Promise.resolve(this.#early);
     if (this.#hasEnded || this.#isRefused || this.#chunks.length > 0) this.reset();

@@ -1,15 +1,15 @@
 'use strict';
 // Runs the statements of a handler so that they have the effect that they would have on connections
 // of their own. If the effect would differ, the request fails.
-const { onlySets, statementsWithControl } = require('./control.js');
+const { onlySets, statementsWithControl } = require('./sql_text.js');
 const { CHECK_DEFERRED } = require('./deferred.js');
 const { isCursor, textOf } = require('./driver.js');
 const { HOLD_LOCKS, releasesLock, takesLock } = require('./locks.js');
 const { outsideOfTransaction } = require('./savepoints.js');
 const { reasons } = require('./session.js');
-const { ALWAYS_NOTED, LocalSettings, changesIn, maySetLocal } = require('./settings.js');
+const { ALWAYS_NOTED, LocalSettings, changesIn, maySetLocal } = require('./local_state.js');
 
-/** @typedef {import('./control.js').Control} Control */
+/** @typedef {import('./sql_text.js').Control} Control */
 /** @typedef {import('./driver.js').Query} Query */
 /** @typedef {{ text: string, query: Query, control?: Control }} Statement one of the handler */
 /** @typedef {(link: object, before: string[], query: Query) => Promise<any>} Send */

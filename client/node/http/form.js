@@ -2,7 +2,7 @@
 // Forms without JavaScript: the hidden field with their key, and the pages for a refusal.
 const { randomUUID } = require('node:crypto');
 
-/** @typedef {import('./responses.js').Response} Response */
+/** @typedef {import('../exchange/responses.js').Response} Response */
 
 const FORM = /^(application\/x-www-form-urlencoded|multipart\/form-data)\b/i;
 

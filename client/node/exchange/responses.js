@@ -1,10 +1,10 @@
 'use strict';
 // Responses: the facts about that of a handler, and those that the server or this package makes.
 const { STATUS_CODES } = require('node:http');
-const { isUuid } = require('./key.js');
+const { isUuid } = require('../key.js');
 
 /** @typedef {import('./route.js').Route} Route */
-/** @typedef {import('./store.js').Reply} Reply */
+/** @typedef {import('../store.js').Reply} Reply */
 /** @typedef {Record<string, string | string[]>} Headers */
 /**
  * @typedef {object} Response
@@ -59,7 +59,7 @@ function problem(route, code, { error, errorUrl } = {}) {
 
 /**
  * @param {Route} route
- * @param {import('./retry.js').Unavailable} error
+ * @param {import('../retry.js').Unavailable} error
  */
 function unavailable(route, error) {
   return problem(route, 'service_unavailable', { error: error.cause ?? error });
@@ -67,7 +67,7 @@ function unavailable(route, error) {
 
 /**
  * @param {Route} route
- * @param {import('./spool.js').ContentTooLarge} error
+ * @param {import('../http/spool.js').ContentTooLarge} error
  * @param {string | null} errorUrl
  */
 function contentTooLarge(route, error, errorUrl) {
@@ -99,7 +99,7 @@ function documentOf({ body = '' }) {
  * The arguments of idempotency_close. The server may log them, so a secret stays here.
  * @param {Response} response
  * @param {boolean} hasSecret
- * @returns {{ response: import('./store.js').Closing, body?: Buffer }}
+ * @returns {{ response: import('../store.js').Closing, body?: Buffer }}
  */
 function factsOf(response, hasSecret) {
   const { status, headers, body } = response;

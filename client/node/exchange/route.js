@@ -1,10 +1,10 @@
 'use strict';
 // The rules for one request, and its name in events and in the log.
-const { pathOf } = require('./fingerprint.js');
-const { printable, warn } = require('./log.js');
+const { pathOf } = require('../fingerprint.js');
+const { printable, warn } = require('../log.js');
 const { watchState } = require('./state.js');
 
-/** @typedef {import('./index.js').Event} Event */
+/** @typedef {import('../index.js').Event} Event */
 
 class Route {
   #options;
@@ -13,7 +13,7 @@ class Route {
   #lastLogged;
 
   /**
-   * @param {import('./exchange.js').Shared} shared
+   * @param {import('../exchange.js').Shared} shared
    * @param {any} request
    */
   constructor({ options, rulesFor }, request) {

@@ -4,9 +4,9 @@
 const { CHECK_DEFERRED } = require('./deferred.js');
 const { HOLD_LOCKS } = require('./locks.js');
 const { reasons } = require('./session.js');
-const { ALWAYS_NOTED, LocalSettings } = require('./settings.js');
+const { ALWAYS_NOTED, LocalSettings } = require('./local_state.js');
 
-/** @typedef {import('./control.js').Control} Control */
+/** @typedef {import('./sql_text.js').Control} Control */
 /**
  * An open transaction of the handler.
  * @typedef {object} Owner

@@ -2,9 +2,9 @@
 // JSON, forms and uploads as the parsers of Express and Fastify leave them, without their bytes.
 const { createHash } = require('node:crypto');
 const { createReadStream } = require('node:fs');
-const { bytesOf } = require('./parts.js');
+const { bytesOf } = require('../fingerprint/parts.js');
 
-/** @typedef {import('./parts.js').Form} Form */
+/** @typedef {import('../fingerprint/parts.js').Form} Form */
 
 /** @type {WeakMap<object, Promise<string>>} The older fingerprint needs each hash again. */
 const hashes = new WeakMap();

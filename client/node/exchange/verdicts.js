@@ -20,7 +20,7 @@ function responseIfDoomed(route, doom, response) {
 /**
  * After an error response. A count of failed logins is such a write.
  * @param {Route} route
- * @param {import('./session.js').Session} session
+ * @param {import('../transaction/session.js').Session} session
  */
 function warnOfUndoneCommit(route, session) {
   if (!session.hasCommittedWrite || session.failure) return;
@@ -33,7 +33,7 @@ function warnOfUndoneCommit(route, session) {
 /**
  * The handler may have written on a connection that the key does not cover.
  * @param {Route} route
- * @param {import('./transaction.js').Transaction} transaction
+ * @param {import('../transaction.js').Transaction} transaction
  * @param {Response} response
  */
 function warnIfIdle(route, transaction, response) {

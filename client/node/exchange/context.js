@@ -2,12 +2,12 @@
 // request.idempotency, and the state behind it.
 const { randomUUID } = require('node:crypto');
 const { Hooks } = require('./hooks.js');
-const { NIL, derivedKey } = require('./key.js');
-const { current } = require('./transaction.js');
+const { NIL, derivedKey } = require('../key.js');
+const { current } = require('../transaction.js');
 
-/** @typedef {import('./transaction.js').Transaction} Transaction */
-/** @typedef {import('./index.js').Idempotency} Idempotency */
-/** @typedef {import('./steps.js').Steps} Steps */
+/** @typedef {import('../transaction.js').Transaction} Transaction */
+/** @typedef {import('../index.js').Idempotency} Idempotency */
+/** @typedef {import('../steps.js').Steps} Steps */
 
 const CONTEXT = Symbol('pg-idempotency');
 

@@ -2,7 +2,7 @@
 // Finds the body of a request for its fingerprint: as it was sent, or else as a parser has left it.
 const { promisify } = require('node:util');
 const { gunzip, inflate } = require('node:zlib');
-const { coveredBody, coveredForm, hashOf, hashOfStream, targetOf } = require('./fingerprint.js');
+const { coveredBody, coveredForm, hashOf, hashOfStream, targetOf } = require('../fingerprint.js');
 const { BODY_MAX } = require('./held.js');
 const { olderFingerprintsOf } = require('./older.js');
 const { jsonOf, parsedForm, unsupportedBody } = require('./parsed.js');

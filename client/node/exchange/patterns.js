@@ -1,6 +1,6 @@
 'use strict';
 // The patterns of the option routes. tests/vectors/routes.json has the cases for all libraries.
-const { bytesOf, percentDecoded } = require('./parts.js');
+const { bytesOf, percentDecoded } = require('../fingerprint/parts.js');
 
 /** @typedef {(method: string, segments: string[]) => boolean} Matcher */
 

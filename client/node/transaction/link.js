@@ -50,7 +50,7 @@ class Link {
   isReleased = false;
 
   /**
-   * @param {import('./transaction.js').Transaction} transaction
+   * @param {import('../transaction.js').Transaction} transaction
    * @param {import('pg').Pool} pool
    */
   constructor(transaction, pool) {

@@ -2,12 +2,12 @@
 // Reads a large multipart body as a stream, with the results that parts.js has for a small one.
 const { createHash } = require('node:crypto');
 const { BODY_MAX } = require('./held.js');
-const { addPart, boundaryOf, readPart, uploadBoundaryOf } = require('./parts.js');
+const { addPart, boundaryOf, readPart, uploadBoundaryOf } = require('../fingerprint/parts.js');
 const { Spool, chunksOf, tooMuchText } = require('./spool.js');
 
 /**
  * @typedef {object} Upload
- * @property {import('./parts.js').Form} form
+ * @property {import('../fingerprint/parts.js').Form} form
  * @property {string[]} outline its pieces, with the SHA-256 of each file in place of its content
  */
 /** @typedef {AsyncIterable<Buffer> | Iterable<Buffer>} Chunks */
