@@ -1,14 +1,14 @@
 'use strict';
 // One request: finds its user and its key, and runs it until it has its one response.
 const { Context } = require('./exchange/context.js');
-const { isByScript, keysInForm, readable } = require('./http/form.js');
 const { Handler } = require('./exchange/handler.js');
-const { guestOf, passable, principalOf, principalOfGuests, textOfId } = require('./key.js');
 const { KeyedRequest } = require('./exchange/keyed.js');
-const { Queue } = require('./transaction/queue.js');
 const { contentTooLarge, problem } = require('./exchange/responses.js');
 const { Route } = require('./exchange/route.js');
 const { respondWithoutKey } = require('./exchange/unkeyed.js');
+const { isByScript, keysInForm, readable } = require('./http/form.js');
+const { guestOf, passable, principalOf, principalOfGuests, textOfId } = require('./key.js');
+const { Queue } = require('./transaction/waiting.js');
 
 /** @typedef {import('./exchange/responses.js').Response} Response */
 /** @typedef {Required<Omit<import('./index.js').Options, 'isolationLevel' | 'routes'>>} Options */

@@ -3,8 +3,8 @@
 // back its response.
 const { Exchange, isWrite } = require('./exchange.js');
 const { BODY_MAX, HeldResponse, STREAMED, addedHeaders, afterEnd } = require('./http/held.js');
-const { warn } = require('./log.js');
 const { canBeTimeout, isTimeoutResponse } = require('./http/timeouts.js');
+const { warn } = require('./log.js');
 const { current, isInside, isStale } = require('./transaction.js');
 
 /** @typedef {import('./exchange.js').Shared} Shared */

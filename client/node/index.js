@@ -1,5 +1,6 @@
 'use strict';
 // The functions of this package. See README.md and index.d.ts.
+const { ruleFinder } = require('./exchange/rules.js');
 const { expressMiddleware, expressWrapper, routesWrapper } = require('./express.js');
 const { fastifyPlugin } = require('./fastify.js');
 const { pathOf } = require('./fingerprint.js');
@@ -14,11 +15,10 @@ const {
   mikroOrmOptions,
   typeOrmOptions,
 } = require('./orms.js');
-const { ambient, checkPool, databaseOf, poolsWithMemory } = require('./transaction/pool.js');
-const { ruleFinder } = require('./exchange/rules.js');
 const { stepsWrapper } = require('./steps.js');
 const { Store } = require('./store.js');
 const { toolWrapper } = require('./tool.js');
+const { ambient, checkPool, databaseOf, poolsWithMemory } = require('./transaction/pool.js');
 const { webWrapper } = require('./web.js');
 
 const UNCHOSEN_DEFAULT =

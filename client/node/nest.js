@@ -3,8 +3,8 @@
 const { AsyncResource } = require('node:async_hooks');
 const { Exchange, isWrite } = require('./exchange.js');
 const { HeldResponse, afterEnd } = require('./http/held.js');
-const { warn } = require('./log.js');
 const { isInTimer } = require('./http/timeouts.js');
+const { warn } = require('./log.js');
 const { isInside } = require('./transaction.js');
 
 /** @typedef {import('./exchange.js').Shared} Shared */

@@ -1,11 +1,11 @@
 'use strict';
 // Handlers in steps. Each step is a short transaction with a stored result, and between them the
 // handler holds no connection.
-const { Attempts } = require('./exchange/keyed_transaction.js');
 const { Context } = require('./exchange/context.js');
-const { printable } = require('./log.js');
-const { requestOf } = require('./http/web_request.js');
+const { Attempts } = require('./exchange/keyed_transaction.js');
 const { responseOfServer, unavailable } = require('./exchange/responses.js');
+const { requestOf } = require('./http/web_request.js');
+const { printable } = require('./log.js');
 const { Unavailable } = require('./retry.js');
 
 /** @typedef {import('./exchange/responses.js').Response} Response */

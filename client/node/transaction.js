@@ -5,12 +5,12 @@ const { AsyncLocalStorage } = require('node:async_hooks');
 const { Connection } = require('./transaction/connection.js');
 const { RunningCursor } = require('./transaction/cursor.js');
 const { isCursor } = require('./transaction/driver.js');
+const { Guard, statementsOf } = require('./transaction/guard.js');
 const { Link, OVER } = require('./transaction/link.js');
-const { withResolvers, within } = require('./transaction/waiting.js');
 const { Savepoints } = require('./transaction/savepoints.js');
+const { Scheduler } = require('./transaction/scheduler.js');
 const { Session } = require('./transaction/session.js');
-const { Statements, statementsOf } = require('./transaction/guard.js');
-const { Turns } = require('./transaction/scheduler.js');
+const { withResolvers, within } = require('./transaction/waiting.js');
 
 /** @typedef {import('./transaction/driver.js').Statement} Statement */
 /** @typedef {import('./transaction/driver.js').Query} Query */
@@ -40,8 +40,8 @@ class Transaction {
   /** @type {State} */
   #state = 'opening';
   #savepoints;
-  #statements;
-  #turns;
+  #guard;
+  #scheduler;
   /** @type {Link[]} */
   #links = [];
   /** @type {(() => void) | undefined} ends the wait of finish() */
@@ -63,13 +63,13 @@ class Transaction {
     const savepoints = new Savepoints(session, deferred);
     this.session = session;
     this.#savepoints = savepoints;
-    this.#statements = new Statements({
+    this.#guard = new Guard({
       session,
       savepoints,
       deferred,
       send: (...args) => this.#send(...args),
     });
-    this.#turns = new Turns({
+    this.#scheduler = new Scheduler({
       isFree: ({ link }) =>
         !link || Boolean(session.failure) || (savepoints.owner?.link ?? link) === link,
       isTransaction: ({ link, begins }) => begins || savepoints.isInTransaction(link),
@@ -89,7 +89,7 @@ class Transaction {
 
   /** Whether it cannot commit before the handler has ended a transaction, a cursor or a query. */
   get waitsForHandler() {
-    return this.#savepoints.hasTransaction || this.#turns.hasStatement;
+    return this.#savepoints.hasTransaction || this.#scheduler.hasStatement;
   }
 
   /**
@@ -97,7 +97,7 @@ class Transaction {
    * @param {number} milliseconds
    */
   hasBeenQuiet(milliseconds) {
-    return this.queries === 'run' && this.#turns.hasBeenQuiet(milliseconds);
+    return this.queries === 'run' && this.#scheduler.hasBeenQuiet(milliseconds);
   }
 
   /** @param {object} link */
@@ -134,7 +134,7 @@ class Transaction {
 
   #closeIfFinished() {
     if (this.#state !== 'finishing') return;
-    const hasTransaction = this.#savepoints.hasTransaction || this.#turns.hasBegin;
+    const hasTransaction = this.#savepoints.hasTransaction || this.#scheduler.hasBegin;
     if (hasTransaction && !this.session.failure) return;
     this.#state = 'closing';
     this.#onClosing?.();
@@ -182,13 +182,13 @@ class Transaction {
    */
   async open(statement) {
     const [row] = await this.connection.run([statement, { text: 'SAVEPOINT operation' }]);
-    this.session.guard.useOperation();
+    this.session.statementSavepoint.useOperation();
     return row;
   }
 
   /** Waits for the statements that the handler has sent and has not awaited. */
   async drain() {
-    if (!this.#turns.isEmpty) await this.#afterHandler(async () => {});
+    if (!this.#scheduler.isEmpty) await this.#afterHandler(async () => {});
   }
 
   /**
@@ -197,7 +197,7 @@ class Transaction {
    */
   undo(statement) {
     return this.#afterHandler(async () => {
-      this.session.guard.leave();
+      this.session.statementSavepoint.leave();
       await this.connection.run([{ text: 'ROLLBACK TO operation' }, statement]);
       this.session.failure = undefined;
     });
@@ -234,7 +234,7 @@ class Transaction {
   async end() {
     const { connection } = this;
     this.stop();
-    if (!connection.isTaken && this.#turns.isEmpty) return;
+    if (!connection.isTaken && this.#scheduler.isEmpty) return;
     await this.#afterHandler(async () => {
       if (!connection.isTaken) return;
       await connection.run([{ text: 'ROLLBACK' }]).catch(() => (connection.isSpoiled = true));
@@ -251,11 +251,11 @@ class Transaction {
    */
   #afterHandler(action) {
     const run = async () => {
-      this.#turns.refuseWaiting(() => new Error(OVER));
+      this.#scheduler.refuseWaiting(() => new Error(OVER));
       await this.#savepoints.check();
       return action();
     };
-    return this.#turns.add({ run });
+    return this.#scheduler.add({ run });
   }
 
   #release() {
@@ -279,7 +279,7 @@ class Transaction {
       if (!connection.isTaken) await connection.run([]);
       return connection.driver.client;
     };
-    const client = await (connection.isTaken ? take() : this.#turns.add({ run: take }));
+    const client = await (connection.isTaken ? take() : this.#scheduler.add({ run: take }));
     // All links share this client, and TypeORM adds a listener for each of them.
     client.setMaxListeners?.(0);
     const link = new Link(this, pool);
@@ -292,7 +292,7 @@ class Transaction {
    * @param {Link} link
    */
   rollBack(link) {
-    if (this.isInTransaction(link) || this.#turns.hasBegin) {
+    if (this.isInTransaction(link) || this.#scheduler.hasBegin) {
       this.query(link, ['ROLLBACK']).catch(() => {});
     }
   }
@@ -307,7 +307,7 @@ class Transaction {
     this.isUsed = true;
     const statements = statementsOf(query);
     const begins = statements.some(({ control }) => control?.command === 'BEGIN');
-    return this.#turns.add({ link, begins, run: () => this.#statements.run(link, statements) });
+    return this.#scheduler.add({ link, begins, run: () => this.#guard.run(link, statements) });
   }
 
   /** @type {import('./transaction/guard.js').Send} */
@@ -317,7 +317,7 @@ class Transaction {
     return new RunningCursor(this.session, query).waitForEnd({
       isUnwanted: () => this.queries === 'refused' || (link instanceof Link && link.isReleased),
       hasResponded: () => this.#state !== 'running',
-      refuseWaiting: (makeError) => this.#turns.refuseWaiting(makeError),
+      refuseWaiting: (makeError) => this.#scheduler.refuseWaiting(makeError),
     });
   }
 }

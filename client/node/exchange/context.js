@@ -1,9 +1,9 @@
 'use strict';
 // request.idempotency, and the state behind it.
 const { randomUUID } = require('node:crypto');
-const { Hooks } = require('./hooks.js');
 const { NIL, derivedKey } = require('../key.js');
 const { current } = require('../transaction.js');
+const { Hooks } = require('./hooks.js');
 
 /** @typedef {import('../transaction.js').Transaction} Transaction */
 /** @typedef {import('../index.js').Idempotency} Idempotency */

@@ -1,7 +1,10 @@
 'use strict';
 // A request with a key: claims the key, runs the handler, and stores its response.
-const { Attempts } = require('./keyed_transaction.js');
 const { fingerprintsOf, hasStream, snapshotOf } = require('../http/body.js');
+const { ContentTooLarge } = require('../http/spool.js');
+const { Unavailable, decide, decideAfter } = require('../retry.js');
+const { Steps } = require('../steps.js');
+const { Attempts } = require('./keyed_transaction.js');
 const {
   contentTooLarge,
   factsOf,
@@ -10,9 +13,6 @@ const {
   storedResponse,
   unavailable,
 } = require('./responses.js');
-const { Unavailable, decide, decideAfter } = require('../retry.js');
-const { ContentTooLarge } = require('../http/spool.js');
-const { Steps } = require('../steps.js');
 const { responseIfDoomed, warnIfIdle, warnOfUndoneCommit } = require('./verdicts.js');
 
 /** @typedef {import('./keyed_transaction.js').Ending} Ending */

@@ -1,10 +1,10 @@
 'use strict';
 // A request without a key, if the option transactionWithoutKey gives it a transaction. Its handler
 // never runs twice.
-const { headersWithoutKey, problem } = require('./responses.js');
 const { refusalError } = require('../steps.js');
 const { setPrincipal } = require('../store.js');
 const { Transaction, current } = require('../transaction.js');
+const { headersWithoutKey, problem } = require('./responses.js');
 const { responseIfDoomed, warnOfUndoneCommit } = require('./verdicts.js');
 
 /** @typedef {import('../exchange.js').Parts} Parts */

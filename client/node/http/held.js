@@ -1,8 +1,8 @@
 'use strict';
 // Holds back the response of a handler until its transaction has committed. Express, NestJS and raw
 // replies of Fastify respond by calling the methods of Node's ServerResponse.
-const { canBeTimeout, isTimeoutResponse } = require('./timeouts.js');
 const { current, isStale } = require('../transaction.js');
+const { canBeTimeout, isTimeoutResponse } = require('./timeouts.js');
 
 /** @typedef {import('../exchange/responses.js').Response} Response */
 /** @typedef {import('../exchange/responses.js').Headers} Headers */

@@ -3,6 +3,7 @@
 // They differ for forms, for uploads, and for a question mark without a query.
 const { createHash } = require('node:crypto');
 const { coveredBody, hashOf, hashOfStream } = require('../fingerprint.js');
+const { boundaryOf, splitOnce } = require('../fingerprint/parts.js');
 const {
   filesOfMulter,
   hashOfFile,
@@ -10,7 +11,6 @@ const {
   isFileOfFastify,
   jsonOf,
 } = require('./parsed.js');
-const { boundaryOf, splitOnce } = require('../fingerprint/parts.js');
 const { Spool } = require('./spool.js');
 const { largeUploadOf } = require('./upload.js');
 

@@ -1,8 +1,8 @@
 'use strict';
 // Reads a large multipart body as a stream, with the results that parts.js has for a small one.
 const { createHash } = require('node:crypto');
-const { BODY_MAX } = require('./held.js');
 const { addPart, boundaryOf, readPart, uploadBoundaryOf } = require('../fingerprint/parts.js');
+const { BODY_MAX } = require('./held.js');
 const { Spool, chunksOf, tooMuchText } = require('./spool.js');
 
 /**

@@ -1,9 +1,9 @@
 'use strict';
 // The Request of the web platform: finds it, and reads its body without taking it from the handler.
+const { boundaryOf, isUrlEncoded, readForm } = require('../fingerprint/parts.js');
+const { member } = require('../transaction/link.js');
 const { isForm } = require('./form.js');
 const { BODY_MAX } = require('./held.js');
-const { member } = require('../transaction/link.js');
-const { boundaryOf, isUrlEncoded, readForm } = require('../fingerprint/parts.js');
 const { ContentTooLarge, FILE_MAX, Spool, tooLong, tooMuchText } = require('./spool.js');
 const { largeUploadOf } = require('./upload.js');
 

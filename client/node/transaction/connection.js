@@ -1,7 +1,7 @@
 'use strict';
 // The connection of a request, and the facts that the server reports about its transaction.
-const { Driver, canFollow, isDriverTimeout } = require('./driver.js');
 const { LOST, isSqlstate } = require('../retry.js');
+const { Driver, canFollow, isDriverTimeout } = require('./driver.js');
 
 /** @typedef {import('./driver.js').Statement} Statement */
 /** @typedef {import('./driver.js').Query} Query */

@@ -1,8 +1,8 @@
 'use strict';
 // A cursor or a COPY of the handler. It keeps the connection until it ends.
 const { failCursor, watchCursor } = require('./driver.js');
-const { withResolvers, within } = require('./waiting.js');
 const { reasons } = require('./session.js');
+const { withResolvers, within } = require('./waiting.js');
 
 /** @typedef {import('./driver.js').Query} Query */
 /**

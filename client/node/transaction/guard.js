@@ -1,21 +1,26 @@
 'use strict';
-// Runs the statements of a handler so that they have the effect that they would have on connections
-// of their own. If the effect would differ, the request fails.
-const { onlySets, statementsWithControl } = require('./sql_text.js');
-const { CHECK_DEFERRED } = require('./deferred.js');
+// Guards the statements of a handler, so that they have the effect that they would have on
+// connections of their own. If the effect would differ, the request fails.
 const { isCursor, textOf } = require('./driver.js');
-const { HOLD_LOCKS, releasesLock, takesLock } = require('./locks.js');
-const { outsideOfTransaction } = require('./savepoints.js');
+const { ALWAYS_NOTED, CHECK_DEFERRED, LocalState } = require('./local_state.js');
+const { HOLD_LOCKS, outsideOfTransaction } = require('./savepoints.js');
 const { reasons } = require('./session.js');
-const { ALWAYS_NOTED, LocalSettings, changesIn, maySetLocal } = require('./local_state.js');
+const {
+  changesIn,
+  maySetLocal,
+  notifies,
+  onlySets,
+  releasesLock,
+  statementsWithControl,
+  takesLock,
+} = require('./sql_text.js');
 
 /** @typedef {import('./sql_text.js').Control} Control */
 /** @typedef {import('./driver.js').Query} Query */
 /** @typedef {{ text: string, query: Query, control?: Control }} Statement one of the handler */
 /** @typedef {(link: object, before: string[], query: Query) => Promise<any>} Send */
 
-// A notification is an effect, but it needs no transaction id before the commit.
-const NOTIFIES = /(^|;)\s*notify\b|\bpg_notify\b/i;
+// The tag of a command that has changed at least one row.
 const HAS_CHANGED_ROWS = /^(INSERT|UPDATE|DELETE|MERGE).* [1-9]/;
 
 /** @param {Query} query */
@@ -40,7 +45,7 @@ function statementsOf(query) {
   return parts.map((part) => ({ ...part, query: [{ ...config, text: part.text }] }));
 }
 
-class Statements {
+class Guard {
   #session;
   #savepoints;
   #deferred;
@@ -50,7 +55,7 @@ class Statements {
    * @param {object} parts
    * @param {import('./session.js').Session} parts.session
    * @param {import('./savepoints.js').Savepoints} parts.savepoints
-   * @param {import('./deferred.js').DeferredConstraints} parts.deferred
+   * @param {import('./local_state.js').DeferredConstraints} parts.deferred
    * @param {Send} parts.send runs a query after some commands of ours
    */
   constructor({ session, savepoints, deferred, send }) {
@@ -61,7 +66,7 @@ class Statements {
   }
 
   /**
-   * Runs the statements of one query, in its turn.
+   * Runs the statements of one query, once the scheduler has given it the connection.
    * @param {object} link stands for the connection that the query would have without this package
    * @param {Statement[]} statements
    */
@@ -120,7 +125,7 @@ class Statements {
     if (!session.connection.isTaken) await session.connection.run([]);
     if (statement.control) return savepoints.control(link, statement.control);
     session.usesLocks ||= takesLock(statement.text);
-    session.hasNotified ||= NOTIFIES.test(statement.text);
+    session.hasNotified ||= notifies(statement.text);
     if (owner?.link === link) return this.#runInside(owner, statement);
     const setsForRequest =
       maySetLocal(statement.text, valuesOf(statement.query)) && onlySets(statement.text);
@@ -139,11 +144,15 @@ class Statements {
     const { isAborted } = session;
     const changes = isAborted ? [] : changesIn(text, valuesOf(query));
     this.#savepoints.markUsed();
-    if (NOTIFIES.test(text)) this.#savepoints.protectWorkOf(owner.link);
+    if (notifies(text)) this.#savepoints.protectWorkOf(owner.link);
     await session.command(owner.settings.prepareFor(changes));
     const holdLocks = releasesLock(text) && !isAborted ? [HOLD_LOCKS] : [];
     try {
-      const result = await this.#send(owner.link, [...session.guard.leave(), ...holdLocks], query);
+      const result = await this.#send(
+        owner.link,
+        [...session.statementSavepoint.leave(), ...holdLocks],
+        query,
+      );
       owner.settings.keepLasting(changes);
       owner.hasWritten ||= HAS_CHANGED_ROWS.test(session.connection.lastCommand);
       return result;
@@ -166,7 +175,7 @@ class Statements {
     const { requestSettings } = session;
     const names = changesIn(statement.text, valuesOf(statement.query)).map(({ name }) => name);
     await session.command(requestSettings.note([...new Set([...ALWAYS_NOTED, ...names])]));
-    return this.#runGuarded(link, statement);
+    return this.#runInSavepoint(link, statement);
   }
 
   /**
@@ -178,13 +187,13 @@ class Statements {
     const session = this.#session;
     const changes = changesIn(statement.text, valuesOf(statement.query));
     const others = this.#savepoints.changedSettings;
-    if (changes.length === 0 && others.length === 0) return this.#runGuarded(link, statement);
+    if (changes.length === 0 && others.length === 0) return this.#runInSavepoint(link, statement);
 
-    const settings = new LocalSettings();
+    const settings = new LocalState();
     await session.hideSettings(others, settings);
     await session.command(settings.prepareFor(changes));
     try {
-      const result = await this.#runGuarded(link, statement);
+      const result = await this.#runInSavepoint(link, statement);
       settings.keepLasting(changes);
       return result;
     } finally {
@@ -198,20 +207,20 @@ class Statements {
    * @param {object} link
    * @param {Statement} statement
    */
-  async #runGuarded(link, { text, query }) {
+  async #runInSavepoint(link, { text, query }) {
     const session = this.#session;
     const isBeside = this.#savepoints.owner !== undefined;
     const commands = releasesLock(text) ? [HOLD_LOCKS] : [];
     try {
       const result = await this.#send(
         link,
-        session.guard.enter({ commands, isRequired: isBeside }),
+        session.statementSavepoint.enter({ commands, isRequired: isBeside }),
         query,
       );
       const tag = session.connection.lastCommand;
-      if (!tag.startsWith('SELECT')) session.guard.countWrite();
+      if (!tag.startsWith('SELECT')) session.statementSavepoint.countWrite();
       const hasChangedRows = HAS_CHANGED_ROWS.test(tag);
-      if (isBeside) await this.#endBeside(link, hasChangedRows || NOTIFIES.test(text));
+      if (isBeside) await this.#endBeside(link, hasChangedRows || notifies(text));
       else if (this.#deferred.exist) await session.connection.send([], [CHECK_DEFERRED]);
       session.hasCommittedWrite ||= hasChangedRows;
       return result;
@@ -229,9 +238,10 @@ class Statements {
    */
   async #endBeside(link, hasKnownEffect) {
     const session = this.#session;
-    const hasEffect = hasKnownEffect || (await session.endAndAsk(session.guard.leave()));
+    const hasEffect =
+      hasKnownEffect || (await session.endAndAsk(session.statementSavepoint.leave()));
     if (hasEffect) await this.#savepoints.keepBeside(link);
   }
 }
 
-module.exports = { Statements, statementsOf };
+module.exports = { Guard, statementsOf };

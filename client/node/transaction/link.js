@@ -4,7 +4,7 @@
 const { callbackify } = require('node:util');
 const { refuseCursor } = require('./cursor.js');
 const { isCursor, textOf } = require('./driver.js');
-const { locksAfter } = require('./locks.js');
+const { locksAfter } = require('./sql_text.js');
 
 /** @typedef {import('./connection.js').Loan} Loan */
 

@@ -1,65 +1,52 @@
 'use strict';
-// SET LOCAL ends with a transaction, but outlives a savepoint. So we note the earlier value of each
-// setting, and put it back where the handler would have committed.
+// SET LOCAL ends with a COMMIT, and deferred constraints are checked there. The release of a
+// savepoint does neither, so this file does both where the handler would have committed.
 
 /** @typedef {import('./driver.js').Statement} Statement */
-/** @typedef {{ name: string, isLocal: boolean }} Change */
+/** @typedef {import('./sql_text.js').Change} Change */
 
-const NAME = String.raw`(?<name>time\s+zone|session\s+authorization|[\w."$]+)`;
-const SET_LOCAL = new RegExp(String.raw`\bset\s+local\s+${NAME}`, 'gi');
-const SET_SESSION = new RegExp(
-  String.raw`(?:^|;)\s*(?:re)?set\s+(?!local\b)(?:session\s+(?!authorization))?${NAME}`,
-  'gi',
-);
-const SET_CONFIG =
-  /\bset_config\s*\(\s*(?<name>'[^']+'|\$\d+)[^;]*?,\s*(?<isLocal>true|false|'\w+'|\$\d+)\s*\)/gi;
-const MAY_SET = /(?:^|;)\s*(?:re)?set\b|\bset(?:\s+local\b|_config\b)/i;
-
-const ALIASES = new Map([
-  ['time zone', 'timezone'],
-  ['schema', 'search_path'],
-  ['session authorization', 'session_authorization'],
-]);
-// They decide whether the session may change the others.
+// These settings decide whether the session may change the others.
 const FIRST = ['session_authorization', 'role'];
 
 /** A function can change these without a trace in the text, so each transaction notes them. */
 const ALWAYS_NOTED = ['role', 'search_path'];
 
-/**
- * The settings that a statement of the handler changes.
- * @param {string} text
- * @param {unknown[]} values of its parameters
- * @returns {Change[]} in the order of the text
- */
-function changesIn(text, values) {
-  if (!MAY_SET.test(text)) return [];
-  /** @param {string} word */
-  const valueOf = (word) =>
-    word.startsWith('$') ? String(values[Number(word.slice(1)) - 1]) : word.replace(/['"]/g, '');
-  /** @type {(pattern: RegExp, isLocal: string) => (Change & { index: number })[]} */
-  const find = (pattern, isLocal) =>
-    Array.from(text.matchAll(pattern), ({ groups = {}, index }) => {
-      const name = valueOf(groups.name).toLowerCase().replace(/\s+/, ' ');
-      return {
-        name: ALIASES.get(name) ?? name,
-        isLocal: /^(t|on|y|1)/i.test(valueOf(groups.isLocal ?? isLocal)),
-        index,
-      };
-    });
-  return [...find(SET_LOCAL, 'true'), ...find(SET_SESSION, 'false'), ...find(SET_CONFIG, '')]
-    .filter(({ name }) => !name.startsWith('transaction')) // those end with their savepoint
-    .sort((one, other) => one.index - other.index);
-}
+// The SQL-only installation has one of its own, which would find the open key.
+const DEFERRABLE = `condeferrable AND conname <> 'idempotency_check_completed'
+  AND NOT pg_catalog.pg_is_other_temp_schema(connamespace)`;
+const EXIST = `SELECT EXISTS (SELECT FROM pg_catalog.pg_constraint WHERE ${DEFERRABLE})`;
+const FRESH_FOR = 1000;
+
+/** Runs the checks that are due. SET CONSTRAINTS ALL would do that too, but cannot be taken back. */
+const CHECK_DEFERRED = `DO $$
+DECLARE
+  checked text;
+  deferred_again text;
+BEGIN
+  SELECT string_agg(name, ','), string_agg(name, ',') FILTER (WHERE is_deferred)
+  INTO checked, deferred_again
+  FROM (
+    -- A name stands for all constraints of the schema that have it.
+    SELECT format('%s.%I', connamespace::regnamespace, conname), bool_and(condeferred)
+    FROM pg_catalog.pg_constraint
+    WHERE (connamespace, conname) IN (
+        SELECT connamespace, conname FROM pg_catalog.pg_constraint WHERE ${DEFERRABLE})
+      AND has_schema_privilege(connamespace, 'USAGE')
+    GROUP BY connamespace, conname
+  ) AS constraints (name, is_deferred);
+  IF checked IS NOT NULL THEN
+    EXECUTE 'SET CONSTRAINTS ' || checked || ' IMMEDIATE';
+  END IF;
+  IF deferred_again IS NOT NULL THEN
+    EXECUTE 'SET CONSTRAINTS ' || deferred_again || ' DEFERRED';
+  END IF;
+END $$`;
 
 /**
- * @param {string} text
- * @param {unknown[]} values of its parameters
+ * Notes the earlier value of each setting, in order to put it back. There is one for each
+ * transaction of the handler, for each single statement, and for the request.
  */
-const maySetLocal = (text, values) => changesIn(text, values).some(({ isLocal }) => isLocal);
-
-/** The settings of one transaction of the handler, of one single statement, or of the request. */
-class LocalSettings {
+class LocalState {
   /** @type {Map<string, string | null>} */
   #before = new Map();
   /** Whether the handler has changed one. */
@@ -124,4 +111,23 @@ class LocalSettings {
   }
 }
 
-module.exports = { ALWAYS_NOTED, LocalSettings, changesIn, maySetLocal };
+/** Knows whether a database has deferred constraints. Most have none, and need no check. */
+class DeferredConstraints {
+  #askedAt = -Infinity;
+  exist = false;
+
+  /**
+   * The statements that a new transaction begins with. A migration can change the answer.
+   * @returns {Statement[]}
+   */
+  refresh() {
+    if (performance.now() - this.#askedAt < FRESH_FOR) return [];
+    const onRow = (/** @type {import('./driver.js').Row} */ [exist]) => {
+      this.exist = exist === 't';
+      this.#askedAt = performance.now();
+    };
+    return [{ text: EXIST, onRow }];
+  }
+}
+
+module.exports = { ALWAYS_NOTED, CHECK_DEFERRED, DeferredConstraints, LocalState };

@@ -1,9 +1,9 @@
 'use strict';
 // The pool for handlers and ORMs, and the connections for transactions of requests.
-const { DeferredConstraints } = require('./deferred.js');
-const { member, queryFunction } = require('./link.js');
-const { Queue } = require('./queue.js');
 const { current, isInside } = require('../transaction.js');
+const { member, queryFunction } = require('./link.js');
+const { DeferredConstraints } = require('./local_state.js');
+const { Queue } = require('./waiting.js');
 
 /** @typedef {import('pg').Pool} Pool */
 /** @typedef {import('../transaction.js').Transaction} Transaction */

@@ -1,17 +1,15 @@
 'use strict';
 // The transactions and savepoints of a handler, as one stack of savepoints on the connection of its
 // request. A rollback undoes only the work of its owner, or else the request fails.
-const { CHECK_DEFERRED } = require('./deferred.js');
-const { HOLD_LOCKS } = require('./locks.js');
+const { ALWAYS_NOTED, CHECK_DEFERRED, LocalState } = require('./local_state.js');
 const { reasons } = require('./session.js');
-const { ALWAYS_NOTED, LocalSettings } = require('./local_state.js');
 
 /** @typedef {import('./sql_text.js').Control} Control */
 /**
  * An open transaction of the handler.
  * @typedef {object} Owner
  * @property {object} link the connection that it would have without this package
- * @property {LocalSettings} settings
+ * @property {LocalState} settings
  * @property {boolean} hasWritten
  * @property {Aside} aside the savepoints of others that come back when it ends
  */
@@ -25,6 +23,22 @@ const { ALWAYS_NOTED, LocalSettings } = require('./local_state.js');
  * @property {boolean} [hasOthersWork] whether a rollback would undo a write of another link
  */
 /** @typedef {{ levels: Level[], isAborted: boolean, error: unknown }} Aside */
+
+/**
+ * Takes each advisory lock of this session again, until the end of the transaction. A handler
+ * releases one after its COMMIT, which is only a savepoint. The next holder would not see the rows.
+ */
+const HOLD_LOCKS = `DO $$ BEGIN
+  PERFORM CASE
+    WHEN objsubid = 1 AND is_shared THEN pg_try_advisory_xact_lock_shared(key)
+    WHEN objsubid = 1 THEN pg_try_advisory_xact_lock(key)
+    WHEN is_shared THEN pg_try_advisory_xact_lock_shared(classid::integer, objid::integer)
+    ELSE pg_try_advisory_xact_lock(classid::integer, objid::integer)
+  END
+  FROM pg_catalog.pg_locks,
+    LATERAL (SELECT mode = 'ShareLock', (classid::bigint << 32) | objid::bigint) AS l (is_shared, key)
+  WHERE locktype = 'advisory' AND pid = pg_backend_pid() AND granted;
+END $$`;
 
 const FAIL_AGAIN = "SELECT 'pg-idempotency: this transaction of the handler had failed'::integer";
 
@@ -51,7 +65,7 @@ class Savepoints {
 
   /**
    * @param {import('./session.js').Session} session
-   * @param {import('./deferred.js').DeferredConstraints} deferred
+   * @param {import('./local_state.js').DeferredConstraints} deferred
    */
   constructor(session, deferred) {
     this.#session = session;
@@ -215,7 +229,7 @@ class Savepoints {
     const { savepoint, commands } = this.#newSavepoint();
     // PostgreSQL refuses an isolation level that differs from that of the whole transaction.
     if (modes) commands.push(`SET TRANSACTION ${modes}`);
-    const settings = new LocalSettings();
+    const settings = new LocalState();
     await session.command([...commands, ...settings.note(ALWAYS_NOTED)]);
     await session.hideSettings(others, settings);
     const isUsed = Boolean(modes) || others.length > 0;
@@ -251,7 +265,7 @@ class Savepoints {
   async #checkDeferred(level) {
     const session = this.#session;
     try {
-      await session.connection.send(session.guard.leave(), [CHECK_DEFERRED]);
+      await session.connection.send(session.statementSavepoint.leave(), [CHECK_DEFERRED]);
     } catch (error) {
       await session.check(true);
       if (!session.failure) await this.#abort(level);
@@ -288,7 +302,7 @@ class Savepoints {
     if (isUnknown || (command !== 'ROLLBACK TO' && session.isAborted)) {
       // The server refuses this. None of our names ends with a space.
       const text = `${command} "${name.replaceAll('"', '""')} "`;
-      await session.connection.send(session.guard.leave(), [text]);
+      await session.connection.send(session.statementSavepoint.leave(), [text]);
     } else if (command === 'SAVEPOINT') {
       const { savepoint, commands } = this.#newSavepoint();
       await session.command(commands);
@@ -304,4 +318,4 @@ class Savepoints {
   }
 }
 
-module.exports = { Savepoints, outsideOfTransaction };
+module.exports = { HOLD_LOCKS, Savepoints, outsideOfTransaction };

@@ -2,17 +2,17 @@
 // The order in which the statements of a request get its one connection.
 
 /**
- * @typedef {object} Turn
+ * @typedef {object} Job
  * @property {() => Promise<any>} run
- * @property {object} [link] of the handler. The turns of one link keep their order.
+ * @property {object} [link] of the handler. The jobs of one link keep their order.
  * @property {boolean} [begins] whether it begins a transaction of the handler
  */
-/** @typedef {Turn & { resolve: (result: any) => void, reject: (error: unknown) => void }} Waiting */
+/** @typedef {Job & { resolve: (result: any) => void, reject: (error: unknown) => void }} Waiting */
 /**
  * @typedef {object} Rules
- * @property {(turn: Turn) => boolean} isFree whether no transaction of another link is in its way
- * @property {(turn: Turn) => boolean} isTransaction whether it belongs to a transaction of its link
- * @property {() => void} onEnd called after each turn, before the handler gets the result
+ * @property {(job: Job) => boolean} isFree whether no transaction of another link is in its way
+ * @property {(job: Job) => boolean} isTransaction whether it belongs to a transaction of its link
+ * @property {() => void} onEnd called after each job, before the handler gets the result
  */
 
 const TRANSACTION_PATIENCE = 1000;
@@ -23,7 +23,7 @@ const TRANSACTION_PATIENCE = 1000;
  * decide when that happens, never what is committed: savepoints.js fails the request if a rollback
  * would take that work along.
  */
-class Turns {
+class Scheduler {
   #rules;
   /** @type {Waiting[]} */
   #waiting = [];
@@ -58,13 +58,13 @@ class Turns {
   }
 
   /**
-   * Resolves with the result of the turn.
-   * @param {Turn} turn
+   * Resolves with the result of the job.
+   * @param {Job} job
    * @returns {Promise<any>}
    */
-  add(turn) {
+  add(job) {
     return new Promise((resolve, reject) => {
-      this.#waiting.push({ ...turn, resolve, reject });
+      this.#waiting.push({ ...job, resolve, reject });
       this.#next();
     });
   }
@@ -83,7 +83,7 @@ class Turns {
   #next() {
     if (this.#running || this.#waiting.length === 0) return;
     this.#stopTimer?.();
-    const free = this.#waiting.find((turn) => this.#rules.isFree(turn));
+    const free = this.#waiting.find((job) => this.#rules.isFree(job));
     if (free) {
       this.#start(free);
       return;
@@ -101,21 +101,21 @@ class Turns {
 
   #firstSingleStatement() {
     const blocked = new Set();
-    for (const turn of this.#waiting) {
-      if (this.#rules.isTransaction(turn)) blocked.add(turn.link);
-      if (!blocked.has(turn.link)) return turn;
+    for (const job of this.#waiting) {
+      if (this.#rules.isTransaction(job)) blocked.add(job.link);
+      if (!blocked.has(job.link)) return job;
     }
     return undefined;
   }
 
-  /** @param {Waiting} turn */
-  async #start(turn) {
-    this.#waiting.splice(this.#waiting.indexOf(turn), 1);
-    this.#running = turn;
+  /** @param {Waiting} job */
+  async #start(job) {
+    this.#waiting.splice(this.#waiting.indexOf(job), 1);
+    this.#running = job;
     try {
-      turn.resolve(await turn.run());
+      job.resolve(await job.run());
     } catch (error) {
-      turn.reject(error);
+      job.reject(error);
     }
     this.#running = undefined;
     this.#lastUse = Date.now();
@@ -124,4 +124,4 @@ class Turns {
   }
 }
 
-module.exports = { Turns };
+module.exports = { Scheduler };

@@ -1,10 +1,12 @@
 'use strict';
 // The connection of a request while the handler uses it, and whether its work can still commit.
 const { asStatements } = require('./connection.js');
-const { GUARDED_WRITES_MAX, Guard } = require('./statement_savepoint.js');
-const { LocalSettings } = require('./local_state.js');
+const { LocalState } = require('./local_state.js');
 
 /** @typedef {import('./driver.js').Statement} Statement */
+
+// After 64 savepoints that have written, other sessions of the server slow down.
+const GUARDED_WRITES_MAX = 50;
 
 // A savepoint that has written holds a lock on its own transaction id, until it ends.
 const COUNT_WRITERS = `SELECT count(*) FROM pg_catalog.pg_locks
@@ -39,6 +41,64 @@ const reasons = {
     'the handler has responded, but did not end a cursor or a COPY. Wait for its end first.',
 };
 
+/**
+ * A failed statement fails the whole transaction. Without this package a single statement fails
+ * alone, so each gets a savepoint, which stays until the next command and shares its round trip.
+ */
+class StatementSavepoint {
+  #connection;
+  /**
+   * The savepoint in front of the last single statement. The first statement of a keyed request
+   * uses the savepoint of the operation, which is ready.
+   * @type {'ready' | 'operation' | 'statement' | undefined}
+   */
+  #savepoint;
+  #writes = 0;
+
+  /** @param {import('./connection.js').Connection} connection */
+  constructor(connection) {
+    this.#connection = connection;
+  }
+
+  get isSet() {
+    return this.#savepoint !== undefined;
+  }
+
+  /** After SAVEPOINT operation. */
+  useOperation() {
+    this.#savepoint = 'ready';
+  }
+
+  countWrite() {
+    this.#writes++;
+  }
+
+  /**
+   * The commands that go before a single statement.
+   * @param {{ commands: string[], isRequired: boolean }} needs commands that go before the savepoint
+   */
+  enter({ commands, isRequired }) {
+    if (this.#savepoint === 'ready' && commands.length === 0) {
+      this.#savepoint = 'operation';
+      return [];
+    }
+    const before = [...this.leave(), ...commands];
+    if (this.#writes >= GUARDED_WRITES_MAX && !isRequired) return before;
+    this.#savepoint = 'statement';
+    return [...before, 'SAVEPOINT statement'];
+  }
+
+  /** The commands that end the savepoint, and undo its statement if that has failed. */
+  leave() {
+    const savepoint = this.#savepoint;
+    this.#savepoint = undefined;
+    const commands = [];
+    if (savepoint && this.#connection.hasFailed) commands.push(`ROLLBACK TO ${savepoint}`);
+    if (savepoint === 'statement') commands.push('RELEASE statement');
+    return commands;
+  }
+}
+
 class Session {
   /** @type {unknown} Why the work of the handler must not commit. No further statement runs. */
   failure;
@@ -51,17 +111,17 @@ class Session {
   /** Whether it has written something that would be committed by now without this package. */
   hasCommittedWrite = false;
   /** Those that it has changed outside of its transactions. They must not affect our statements. */
-  requestSettings = new LocalSettings();
+  requestSettings = new LocalState();
 
   /** @param {import('./connection.js').Connection} connection */
   constructor(connection) {
     this.connection = connection;
-    this.guard = new Guard(connection);
+    this.statementSavepoint = new StatementSavepoint(connection);
   }
 
   /** Whether a transaction of the handler has failed, and not only a single statement. */
   get isAborted() {
-    return this.connection.hasFailed && !this.guard.isSet;
+    return this.connection.hasFailed && !this.statementSavepoint.isSet;
   }
 
   /**
@@ -97,7 +157,9 @@ class Session {
 
   /** The statements that undo the last single statement if it has failed. */
   recovery() {
-    return this.connection.hasFailed && !this.failure ? asStatements(this.guard.leave()) : [];
+    return this.connection.hasFailed && !this.failure
+      ? asStatements(this.statementSavepoint.leave())
+      : [];
   }
 
   /**
@@ -106,7 +168,7 @@ class Session {
    */
   async command(commands) {
     if (commands.length === 0) return [];
-    const all = [...this.guard.leave(), ...commands];
+    const all = [...this.statementSavepoint.leave(), ...commands];
     try {
       return await this.connection.run(
         all.map((one) => (typeof one === 'string' ? { text: one } : one)),
@@ -130,8 +192,8 @@ class Session {
 
   /**
    * Work on another connection would not see the settings of open transactions, so this hides them.
-   * @param {LocalSettings[]} others from the innermost transaction to the outermost one
-   * @param {LocalSettings} settings of the new work. Restoring them brings the others back.
+   * @param {LocalState[]} others from the innermost transaction to the outermost one
+   * @param {LocalState} settings of the new work. Restoring them brings the others back.
    */
   async hideSettings(others, settings) {
     for (const other of others) {
@@ -140,4 +202,4 @@ class Session {
   }
 }
 
-module.exports = { Session, reasons };
+module.exports = { GUARDED_WRITES_MAX, Session, StatementSavepoint, reasons };

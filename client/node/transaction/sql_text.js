@@ -1,6 +1,6 @@
 'use strict';
-// Finds BEGIN, COMMIT, SAVEPOINT and other transaction control in the SQL text of a handler, and
-// statements that only change a setting.
+// Scans the SQL text of a handler for transaction control, changes of settings, advisory locks and
+// notifications. tests/vectors/sql_text.json has the cases for all libraries.
 
 /**
  * @typedef {object} Control
@@ -9,6 +9,7 @@
  * @property {string} [name] of the savepoint
  */
 /** @typedef {{ text: string, control?: Control }} Statement */
+/** @typedef {{ name: string, isLocal: boolean }} Change of a setting */
 
 const FIRST_WORD = '(?:begin|start|commit|end|rollback|abort|savepoint|release|prepare)';
 const MAY_HAVE_CONTROL = new RegExp(`(?:^|[;\\n\\r]|\\*/)[ \\t\\f\\v]*${FIRST_WORD}\\b`, 'i');
@@ -41,6 +42,26 @@ const FORMS = [
   ['RELEASE', new RegExp(`^release(?: savepoint)? ${NAME}$`, 'i')],
   ['ROLLBACK TO', new RegExp(`^rollback${NOISE} to(?: savepoint)? ${NAME}$`, 'i')],
 ];
+
+const SETTING = String.raw`(?<name>time\s+zone|session\s+authorization|[\w."$]+)`;
+const SET_LOCAL = new RegExp(String.raw`\bset\s+local\s+${SETTING}`, 'gi');
+const SET_SESSION = new RegExp(
+  String.raw`(?:^|;)\s*(?:re)?set\s+(?!local\b)(?:session\s+(?!authorization))?${SETTING}`,
+  'gi',
+);
+const SET_CONFIG =
+  /\bset_config\s*\(\s*(?<name>'[^']+'|\$\d+)[^;]*?,\s*(?<isLocal>true|false|'\w+'|\$\d+)\s*\)/gi;
+const MAY_SET = /(?:^|;)\s*(?:re)?set\b|\bset(?:\s+local\b|_config\b)/i;
+
+const ALIASES = new Map([
+  ['time zone', 'timezone'],
+  ['schema', 'search_path'],
+  ['session authorization', 'session_authorization'],
+]);
+
+const LOCK = /\bpg_(?:try_)?advisory_lock/gi;
+const UNLOCK = /\bpg_advisory_unlock/gi;
+const NOTIFY = /(^|;)\s*notify\b|\bpg_notify\b/i;
 
 /**
  * The position after a block comment. Such comments can be nested.
@@ -165,4 +186,69 @@ function isSetting(tokens) {
  */
 const onlySets = (text) => split(text).every(({ tokens }) => isSetting(tokens));
 
-module.exports = { onlySets, statementsWithControl };
+/**
+ * The settings that a statement of the handler changes.
+ * @param {string} text
+ * @param {unknown[]} values of its parameters
+ * @returns {Change[]} in the order of the text
+ */
+function changesIn(text, values) {
+  if (!MAY_SET.test(text)) return [];
+  /** @param {string} word */
+  const valueOf = (word) =>
+    word.startsWith('$') ? String(values[Number(word.slice(1)) - 1]) : word.replace(/['"]/g, '');
+  /** @type {(pattern: RegExp, isLocal: string) => (Change & { index: number })[]} */
+  const find = (pattern, isLocal) =>
+    Array.from(text.matchAll(pattern), ({ groups = {}, index }) => {
+      const name = valueOf(groups.name).toLowerCase().replace(/\s+/, ' ');
+      return {
+        name: ALIASES.get(name) ?? name,
+        isLocal: /^(t|on|y|1)/i.test(valueOf(groups.isLocal ?? isLocal)),
+        index,
+      };
+    });
+  return [...find(SET_LOCAL, 'true'), ...find(SET_SESSION, 'false'), ...find(SET_CONFIG, '')]
+    .filter(({ name }) => !name.startsWith('transaction')) // those end with their savepoint
+    .sort((one, other) => one.index - other.index);
+}
+
+/**
+ * @param {string} text
+ * @param {unknown[]} values of its parameters
+ */
+const maySetLocal = (text, values) => changesIn(text, values).some(({ isLocal }) => isLocal);
+
+/** @param {string} text */
+const takesLock = (text) => text.search(LOCK) >= 0;
+
+/** @param {string} text */
+const releasesLock = (text) => text.search(UNLOCK) >= 0;
+
+/**
+ * The number of locks that a client may hold after a query.
+ * @param {number} count before it
+ * @param {string} text
+ */
+function locksAfter(count, text) {
+  if (/\bpg_advisory_unlock_all/i.test(text)) return 0;
+  const taken = text.match(LOCK)?.length ?? 0;
+  const released = text.match(UNLOCK)?.length ?? 0;
+  return Math.max(0, count + taken - released);
+}
+
+/**
+ * A notification is an effect, but it needs no transaction id before the commit.
+ * @param {string} text
+ */
+const notifies = (text) => NOTIFY.test(text);
+
+module.exports = {
+  changesIn,
+  locksAfter,
+  maySetLocal,
+  notifies,
+  onlySets,
+  releasesLock,
+  statementsWithControl,
+  takesLock,
+};

@@ -1,5 +1,5 @@
 'use strict';
-// Promises for callbacks and for time limits.
+// Ways to wait: for a callback, until a time limit, and in a queue.
 
 /** @typedef {{ promise: Promise<boolean>, resolve: (value: boolean) => void }} Resolvers */
 
@@ -22,4 +22,48 @@ function within(milliseconds, event) {
   return Promise.race([event, end]).finally(() => clearTimeout(timer));
 }
 
-module.exports = { withResolvers, within };
+/** Lets a limited number of callers in. The others wait in the order of their arrival. */
+class Queue {
+  #size;
+  #inside = 0;
+  /** @type {Set<() => void>} */
+  #waiting = new Set();
+
+  /** @param {number} size */
+  constructor(size) {
+    this.#size = size;
+  }
+
+  get isEmpty() {
+    return this.#inside === 0;
+  }
+
+  /**
+   * Resolves with true when it is the caller's turn, or with false after the time limit.
+   * @param {number} milliseconds
+   * @returns {Promise<boolean>}
+   */
+  async enter(milliseconds) {
+    if (this.#inside < this.#size) {
+      this.#inside++;
+      return true;
+    }
+    return new Promise((resolve) => {
+      const end = (hasTurn = true) => {
+        this.#waiting.delete(end);
+        clearTimeout(timer);
+        resolve(hasTurn);
+      };
+      const timer = milliseconds < 2 ** 31 ? setTimeout(end, milliseconds, false) : undefined;
+      this.#waiting.add(end);
+    });
+  }
+
+  leave() {
+    const [next] = this.#waiting;
+    if (next) next();
+    else this.#inside--;
+  }
+}
+
+module.exports = { Queue, withResolvers, within };

@@ -1,0 +1,29 @@
+'use strict';
+// The names that version 1.3 exported, and that are now different or spread over several files. The
+// member "exports" of package.json leads their import paths here. No other file requires this one.
+const { Guard, statementsOf } = require('./transaction/guard.js');
+const { ALWAYS_NOTED, LocalState } = require('./transaction/local_state.js');
+const { HOLD_LOCKS } = require('./transaction/savepoints.js');
+const { Scheduler } = require('./transaction/scheduler.js');
+const { GUARDED_WRITES_MAX, StatementSavepoint } = require('./transaction/session.js');
+const { changesIn, locksAfter, releasesLock, takesLock } = require('./transaction/sql_text.js');
+
+module.exports = {
+  // guard.js
+  GUARDED_WRITES_MAX,
+  Guard: StatementSavepoint,
+  // locks.js
+  HOLD_LOCKS,
+  locksAfter,
+  releasesLock,
+  takesLock,
+  // settings.js
+  ALWAYS_NOTED,
+  LocalSettings: LocalState,
+  changesIn,
+  // statements.js
+  Statements: Guard,
+  statementsOf,
+  // turns.js
+  Turns: Scheduler,
+};
