@@ -16,7 +16,7 @@ const { Queue } = require('./transaction/waiting.js');
  * All requests of one idempotency() share this.
  * @typedef {object} Shared
  * @property {Options} options with the name of the header in lower case
- * @property {import('./exchange/rules.js').RuleFinder} rulesFor
+ * @property {import('./exchange/route.js').RuleFinder} rulesFor
  * @property {import('./transaction/pool.js').Database} database
  * @property {import('./store.js').Store} store
  * @property {Map<string, Queue>} running the copies of each keyed request that runs

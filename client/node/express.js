@@ -1,8 +1,7 @@
 'use strict';
 // Express: a handler or a router runs in the transaction of its request.
 const { Exchange, isWrite } = require('./exchange.js');
-const { HeldResponse, afterEnd } = require('./http/held.js');
-const { isTimeoutError } = require('./http/timeouts.js');
+const { HeldResponse, afterEnd, isTimeoutError } = require('./http/held.js');
 const { current, isInside } = require('./transaction.js');
 
 /** @typedef {import('./exchange.js').Shared} Shared */

@@ -2,8 +2,15 @@
 // Fastify: the handler of each route that writes runs in a transaction, and the hook onSend holds
 // back its response.
 const { Exchange, isWrite } = require('./exchange.js');
-const { BODY_MAX, HeldResponse, STREAMED, addedHeaders, afterEnd } = require('./http/held.js');
-const { canBeTimeout, isTimeoutResponse } = require('./http/timeouts.js');
+const {
+  BODY_MAX,
+  HeldResponse,
+  STREAMED,
+  addedHeaders,
+  afterEnd,
+  canBeTimeout,
+  isTimeoutResponse,
+} = require('./http/held.js');
 const { warn } = require('./log.js');
 const { current, isInside, isStale } = require('./transaction.js');
 

@@ -1,6 +1,6 @@
 'use strict';
 // The functions of this package. See README.md and index.d.ts.
-const { ruleFinder } = require('./exchange/rules.js');
+const { ruleFinder } = require('./exchange/route.js');
 const { expressMiddleware, expressWrapper, routesWrapper } = require('./express.js');
 const { fastifyPlugin } = require('./fastify.js');
 const { pathOf } = require('./fingerprint.js');
@@ -76,7 +76,7 @@ function optionsOf(given) {
 function idempotency(pool, given) {
   checkPool(pool);
   const ownRulesFor = ruleFinder(given?.routes ?? {});
-  /** @type {import('./exchange/rules.js').RuleFinder} */
+  /** @type {import('./exchange/route.js').RuleFinder} */
   const rulesFor = (request) => ({
     singleAttempt: poolsWithMemory.has(pool),
     ...ownRulesFor(request),

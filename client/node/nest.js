@@ -2,8 +2,7 @@
 // An interceptor for NestJS on Express.
 const { AsyncResource } = require('node:async_hooks');
 const { Exchange, isWrite } = require('./exchange.js');
-const { HeldResponse, afterEnd } = require('./http/held.js');
-const { isInTimer } = require('./http/timeouts.js');
+const { HeldResponse, afterEnd, isInTimer } = require('./http/held.js');
 const { warn } = require('./log.js');
 const { isInside } = require('./transaction.js');
 

@@ -54,7 +54,7 @@ class Steps {
    * @param {() => unknown} operation
    */
   async run(name, operation) {
-    const { shared, route, context } = this.#parts;
+    const { route, context } = this.#parts;
     this.#register(name);
     /** @type {Transaction | undefined} that of the last attempt in which the operation began */
     let used;
@@ -70,7 +70,7 @@ class Steps {
       result = Buffer.from(JSON.stringify(value) ?? 'null');
       return { response: {}, body: result, hooks };
     };
-    const attempts = new Attempts(shared, route, { ...this.#opening, step: name });
+    const attempts = new Attempts(this.#parts, { ...this.#opening, step: name });
     const reply = await attempts.runHandler(work).catch((error) => this.#rethrow(error, used));
     if (reply.next === 'send') this.#refuse(responseOfServer(route, reply));
     return JSON.parse(String(reply.body ?? result));

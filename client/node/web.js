@@ -1,8 +1,7 @@
 'use strict';
 // Handlers that take a Request and return a Response, as in Next.js, Hono, Remix and SvelteKit.
 const { Exchange, isWrite } = require('./exchange.js');
-const { BODY_MAX, STREAM_PATIENCE } = require('./http/held.js');
-const { isTimeoutResult } = require('./http/timeouts.js');
+const { BODY_MAX, STREAM_PATIENCE, isTimeoutResult } = require('./http/held.js');
 const { RequestBody, likeExpress, requestOf } = require('./http/web_request.js');
 const { printable, warn } = require('./log.js');
 const { current, isInside } = require('./transaction.js');

@@ -1,15 +1,55 @@
 'use strict';
-// request.idempotency, and the state behind it.
+// request.idempotency, and the state behind it: the claim, the steps and the hooks.
 const { randomUUID } = require('node:crypto');
 const { NIL, derivedKey } = require('../key.js');
 const { current } = require('../transaction.js');
-const { Hooks } = require('./hooks.js');
 
 /** @typedef {import('../transaction.js').Transaction} Transaction */
 /** @typedef {import('../index.js').Idempotency} Idempotency */
 /** @typedef {import('../steps.js').Steps} Steps */
 
 const CONTEXT = Symbol('pg-idempotency');
+
+/** The functions that a handler wants to have called after the commit. */
+class Hooks {
+  /** @type {(() => unknown)[]} */
+  #calls = [];
+  #report;
+  #hasRun = false;
+
+  /** @param {(error: unknown) => void} report gets the error of a hook */
+  constructor(report) {
+    this.#report = report;
+  }
+
+  get isEmpty() {
+    return this.#calls.length === 0;
+  }
+
+  /**
+   * After the commit, this calls the function at once.
+   * @param {() => unknown} call
+   */
+  add(call) {
+    if (this.#hasRun) this.#call(call);
+    else this.#calls.push(call);
+  }
+
+  /** Calls each hook once, including those that a hook adds. It does not wait for them. */
+  run() {
+    for (let call = this.#calls.shift(); call; call = this.#calls.shift()) this.#call(call);
+    this.#hasRun = true;
+  }
+
+  /** @param {() => unknown} call */
+  async #call(call) {
+    try {
+      await call();
+    } catch (error) {
+      this.#report(error);
+    }
+  }
+}
 
 class Context {
   #route;
@@ -109,4 +149,4 @@ class Context {
   }
 }
 
-module.exports = { Context };
+module.exports = { Context, Hooks };

@@ -1,6 +1,7 @@
 'use strict';
-// The handler of the application, as an adapter offers it: how to start it, and how to get its
-// response before the client does.
+// The handler of the application, as an adapter offers it: how to start it, how to get its response
+// before the client does, and whether it may run again.
+const { EventEmitter } = require('node:events');
 
 /** @typedef {import('./responses.js').Response} Response */
 /** @typedef {import('../transaction.js').Transaction} Transaction */
@@ -26,6 +27,67 @@
 const PATIENCE_WITH_KEY = 300_000;
 const PATIENCE_WITHOUT_KEY = 30_000;
 
+const OBJECTS_MAX = 200;
+// The package restores these, or they belong to the framework.
+const NOT_STATE = /^(_|(asked|body|headers|idempotency|log|rawHeaders|rawTrailers|route)$)/;
+
+/**
+ * Emitters are services, such as sockets and pools, and change all the time.
+ * @param {unknown} value
+ * @returns {value is object}
+ */
+const isData = (value) =>
+  typeof value === 'object' &&
+  value !== null &&
+  !(value instanceof EventEmitter) &&
+  !ArrayBuffer.isView(value);
+
+/**
+ * Calls no getter, and does not copy a large cache that all requests share.
+ * @param {object} object
+ * @returns {unknown[]}
+ */
+function contentsOf(object) {
+  if (object instanceof Date) return [object.getTime()];
+  if (object instanceof Map || object instanceof Set)
+    return object.size > OBJECTS_MAX ? [object.size] : [...object.values()];
+  if (Array.isArray(object)) return object.length > OBJECTS_MAX ? [object.length] : [...object];
+  const names = Object.keys(object).slice(0, OBJECTS_MAX);
+  return names.map((name) => Object.getOwnPropertyDescriptor(object, name)?.value);
+}
+
+/** @param {any} request */
+function rootsOf(request) {
+  const names = Object.keys(request).filter((name) => !NOT_STATE.test(name));
+  const first = request.asked?.[1]; // the argument of a handler of keyed()
+  const locals = [request.res?.locals, first?.locals, first?.var];
+  const ofLocals = locals.filter(isData).flatMap(contentsOf);
+  return [...names.map((name) => request[name]), ...ofLocals].filter(isData);
+}
+
+/**
+ * Returns a function that says whether the objects that earlier middleware has put on a request,
+ * such as the user, are still as they are now. A rollback does not undo their changes. A second run
+ * would add to a balance twice, or find nothing left to save.
+ * @param {any} request
+ */
+function watchState(request) {
+  const objects = new Set(rootsOf(request));
+  /** @type {Map<object, unknown[]>} */
+  const before = new Map();
+  for (const object of objects) {
+    if (before.size === OBJECTS_MAX) break;
+    const contents = contentsOf(object);
+    before.set(object, contents);
+    for (const value of contents) if (isData(value)) objects.add(value);
+  }
+  return () =>
+    [...before].every(([object, old]) => {
+      const now = contentsOf(object);
+      return now.length === old.length && now.every((value, at) => Object.is(value, old[at]));
+    });
+}
+
 /**
  * Calls a function if the client has gone, and the handler does nothing. It would hold its
  * connection for ever. Returns the function that ends the watch.
@@ -50,6 +112,7 @@ function watchClient(socket, { transaction, patience }, giveUp) {
 class Handler {
   #adapter;
   #route;
+  #request;
   #socket;
   #patience;
 
@@ -64,10 +127,16 @@ class Handler {
   constructor(adapter, route, { request, isKeyed }) {
     this.#adapter = adapter;
     this.#route = route;
+    this.#request = request;
     // In HTTP/2, the socket of a request is a proxy whose off() misses the listeners of its once().
     const { httpVersionMajor, stream, socket } = request.raw ?? request;
     this.#socket = httpVersionMajor === 2 ? stream : socket;
     this.#patience = isKeyed ? PATIENCE_WITH_KEY : PATIENCE_WITHOUT_KEY;
+  }
+
+  /** Returns a function that says whether the handler, or a step, may run again. */
+  beforeFirstRun() {
+    return this.#route.rules.singleAttempt ? () => false : watchState(this.#request);
   }
 
   /**
@@ -131,4 +200,4 @@ class Handler {
   }
 }
 
-module.exports = { Handler };
+module.exports = { Handler, watchState };

@@ -9,11 +9,13 @@ const {
   contentTooLarge,
   factsOf,
   isGraphqlFailure,
+  responseIfDoomed,
   responseOfServer,
   storedResponse,
   unavailable,
+  warnIfIdle,
+  warnOfUndoneCommit,
 } = require('./responses.js');
-const { responseIfDoomed, warnIfIdle, warnOfUndoneCommit } = require('./verdicts.js');
 
 /** @typedef {import('./keyed_transaction.js').Ending} Ending */
 /** @typedef {import('./responses.js').Response} Response */
@@ -69,8 +71,8 @@ class KeyedRequest {
 
   /** @param {Opening} opening */
   async #lastReply(opening) {
-    const { shared, route, context } = this.#parts;
-    const reply = await new Attempts(shared, route, opening).runHandler((transaction, claim) =>
+    const { context } = this.#parts;
+    const reply = await new Attempts(this.#parts, opening).runHandler((transaction, claim) =>
       this.#attempt(transaction, { opening, claim }),
     );
     const { steps } = context;
@@ -78,7 +80,7 @@ class KeyedRequest {
     if (!hasResponseOfSteps) return reply;
     // A copy of the request may have been faster. Then the server sends its response.
     const facts = { sqlstates: steps.sqlstates, hasEffect: steps.hasBegun };
-    return new Attempts(shared, route, opening).run(async () => this.#ending(facts));
+    return new Attempts(this.#parts, opening).run(async () => this.#ending(facts));
   }
 
   /** @param {import('../store.js').Reply} reply */

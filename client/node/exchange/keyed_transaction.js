@@ -11,7 +11,7 @@ const { Transaction, current } = require('../transaction.js');
  * @typedef {object} Ending
  * @property {import('../store.js').Closing} response
  * @property {Buffer} [body]
- * @property {import('./hooks.js').Hooks} hooks
+ * @property {import('./context.js').Hooks} hooks
  */
 /** @typedef {(transaction: Transaction, claim: string) => Promise<Ending | undefined>} Work */
 /** @typedef {{ transaction: Transaction, claim: string, ending: Ending }} Closed */
@@ -22,6 +22,7 @@ const ROLLED_BACK = { next: 'send', headers: {} };
 class Attempts {
   #shared;
   #route;
+  #handler;
   #request;
   #count = 0;
   #hasAddedPrincipal = false;
@@ -33,13 +34,13 @@ class Attempts {
   #closed;
 
   /**
-   * @param {import('../exchange.js').Shared} shared
-   * @param {import('./route.js').Route} route
+   * @param {import('../exchange.js').Parts} parts
    * @param {import('../store.js').Opening} request
    */
-  constructor(shared, route, request) {
+  constructor({ shared, route, handler }, request) {
     this.#shared = shared;
     this.#route = route;
+    this.#handler = handler;
     this.#request = request;
   }
 
@@ -67,7 +68,7 @@ class Attempts {
     return this.run((transaction, claim) => {
       if (this.#mayRunAgain?.() === false)
         throw new Unavailable({ cause: this.#lastError, isExhausted: true });
-      this.#mayRunAgain ??= this.#route.beforeFirstRun();
+      this.#mayRunAgain ??= this.#handler.beforeFirstRun();
       return work(transaction, claim);
     });
   }

@@ -1,5 +1,6 @@
 'use strict';
 // Responses: the facts about that of a handler, and those that the server or this package makes.
+// It also has the errors and warnings that a response of a handler can lead to.
 const { STATUS_CODES } = require('node:http');
 const { isUuid } = require('../key.js');
 
@@ -162,6 +163,45 @@ function isGraphqlFailure(response) {
   return data !== undefined && Array.isArray(errors) && errors.length > 0;
 }
 
+/**
+ * The handler has met an error that it would not get without this package. Only a 5xx is right then.
+ * @param {Route} route
+ * @param {unknown} doom that error
+ * @param {Response | undefined} response
+ */
+function responseIfDoomed(route, doom, response) {
+  route.logged(doom);
+  if (response && response.status >= 500) return response;
+  throw doom;
+}
+
+/**
+ * After an error response. A count of failed logins is such a write.
+ * @param {Route} route
+ * @param {import('../transaction/session.js').Session} session
+ */
+function warnOfUndoneCommit(route, session) {
+  if (!session.hasCommittedWrite || session.failure) return;
+  route.warn(
+    'has committed a write and then responded with an error, which rolls that write back too. ' +
+      'If it has to stay, write it on another pool.',
+  );
+}
+
+/**
+ * The handler may have written on a connection that the key does not cover.
+ * @param {Route} route
+ * @param {import('../transaction.js').Transaction} transaction
+ * @param {Response} response
+ */
+function warnIfIdle(route, transaction, response) {
+  if (transaction.isUsed || response.status > 303 || isPageWithForm(response)) return;
+  route.warn(
+    'ran no statement in its transaction. If it writes to the database, use the pool that ' +
+      'idempotency() returns, and AsyncResource.bind() for functions that a shared queue calls.',
+  );
+}
+
 module.exports = {
   contentTooLarge,
   factsOf,
@@ -169,7 +209,10 @@ module.exports = {
   isGraphqlFailure,
   isPageWithForm,
   problem,
+  responseIfDoomed,
   responseOfServer,
   storedResponse,
   unavailable,
+  warnIfIdle,
+  warnOfUndoneCommit,
 };

@@ -1,10 +1,113 @@
 'use strict';
-// The rules for one request, and its name in events and in the log.
-const { pathOf } = require('../fingerprint.js');
+// The route of a request: its rules from the option routes, and its name in events and in the log.
+// tests/vectors/routes.json has the cases of the patterns for all libraries.
+const { isPointer, pathOf } = require('../fingerprint.js');
+const { bytesOf, percentDecoded } = require('../fingerprint/parts.js');
 const { printable, warn } = require('../log.js');
-const { watchState } = require('./state.js');
 
 /** @typedef {import('../index.js').Event} Event */
+/** @typedef {import('../index.js').Rules} Rules */
+/** @typedef {(request: { method: string, originalUrl: string }) => Rules} RuleFinder */
+/** @typedef {{ fits: (value: unknown) => boolean, form: string }} Type */
+/** @typedef {(method: string, segments: string[]) => boolean} Matcher */
+
+const PATTERN = /^(?:([a-z]+) +)?(\/[^\s?#]*)$/i;
+const ONE_SEGMENT = /^(\*|:.+|\{.+\}|<.+>)$/;
+// Routers also serve a target that begins with a host, or ends with a fragment.
+const AROUND_PATH = /^[a-z]+:\/\/[^/?#]*|[?#].*/gis;
+
+/** @param {string} path */
+const split = (path) => path.split('/').filter(Boolean);
+
+/** @param {string} segment */
+const comparable = (segment) =>
+  Buffer.from(percentDecoded(bytesOf(segment)), 'latin1')
+    .toString()
+    .toLowerCase();
+
+/**
+ * The segments of a request, as a matcher takes them.
+ * @param {string} target
+ */
+const segmentsOf = (target) => split(target.replace(AROUND_PATH, '')).map(comparable);
+
+/**
+ * @param {string} pattern
+ * @returns {Matcher | undefined} nothing if the pattern is invalid
+ */
+function matcherOf(pattern) {
+  const [, ownMethod, path] = PATTERN.exec(pattern) ?? [];
+  if (!path) return undefined;
+  const parts = split(path);
+  const takesRest = parts.at(-1) === '**';
+  if (takesRest) parts.pop();
+  if (parts.some((part) => part !== '*' && part.includes('*'))) return undefined;
+  const wanted = parts.map((part) => (ONE_SEGMENT.test(part) ? undefined : comparable(part)));
+  return (method, segments) =>
+    (!ownMethod || ownMethod.toUpperCase() === method.toUpperCase()) &&
+    (takesRest ? segments.length >= wanted.length : segments.length === wanted.length) &&
+    wanted.every((part, index) => part === undefined || part === segments[index]);
+}
+
+/** @type {Type} */
+const FLAG = { fits: (value) => typeof value === 'boolean', form: 'true or false' };
+/** @type {Record<string, Type>} */
+const TYPES = {
+  exclude: FLAG,
+  keyRequired: FLAG,
+  ttl: {
+    fits: (value) => typeof value === 'string' && value.trim() !== '',
+    form: "an interval, such as '30 days'",
+  },
+  oneTimeSecret: FLAG,
+  ignoredFields: {
+    fits: (value) => Array.isArray(value) && value.every(isPointer),
+    form: "an array of JSON Pointers to fields, such as ['/card/cipher']",
+  },
+  singleAttempt: FLAG,
+};
+
+/** @param {unknown} value */
+const isRecord = (value) => Object.prototype.toString.call(value) === '[object Object]';
+
+/**
+ * @param {string} pattern
+ * @param {Rules} given
+ */
+function checked(pattern, given) {
+  const known = Object.keys(TYPES).join(', ');
+  const error = (/** @type {string} */ fault) =>
+    new TypeError(`pg-idempotency: the route "${pattern}" ${fault}. The rules are ${known}.`);
+  const matches = matcherOf(pattern);
+  if (!matches) throw error("is not a pattern. Write it as in 'POST /orders/*' or '/hooks/**'");
+  if (!isRecord(given)) throw error('needs an object with rules');
+  const rules = Object.entries(given).filter(([, value]) => value !== undefined);
+  for (const [name, value] of rules) {
+    if (!Object.hasOwn(TYPES, name)) throw error(`has the unknown rule ${name}`);
+    if (!TYPES[name].fits(value)) throw error(`needs ${name} to be ${TYPES[name].form}`);
+  }
+  return { matches, rules: Object.fromEntries(rules) };
+}
+
+/**
+ * Throws if a pattern or a rule is wrong.
+ * @param {Record<string, Rules>} routes
+ * @returns {RuleFinder}
+ */
+function ruleFinder(routes) {
+  if (!isRecord(routes)) {
+    throw new TypeError(
+      "pg-idempotency: the option routes has to be an object, such as { '/hooks/**': { exclude: true } }.",
+    );
+  }
+  const all = Object.entries(routes).map(([pattern, rules]) => checked(pattern, rules));
+  if (all.length === 0) return () => ({});
+  return ({ method, originalUrl }) => {
+    const segments = segmentsOf(originalUrl);
+    const matching = all.filter(({ matches }) => matches(method, segments));
+    return Object.assign({}, ...matching.map(({ rules }) => rules));
+  };
+}
 
 class Route {
   #options;
@@ -58,11 +161,6 @@ class Route {
     );
   }
 
-  /** Returns a function that says whether the handler, or a step, may run again. */
-  beforeFirstRun() {
-    return this.rules.singleAttempt ? () => false : watchState(this.#request);
-  }
-
   /**
    * Warns once per route.
    * @param {string} text follows the name
@@ -102,4 +200,4 @@ class Route {
   }
 }
 
-module.exports = { Route };
+module.exports = { Route, matcherOf, ruleFinder, segmentsOf };

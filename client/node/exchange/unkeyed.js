@@ -4,8 +4,12 @@
 const { refusalError } = require('../steps.js');
 const { setPrincipal } = require('../store.js');
 const { Transaction, current } = require('../transaction.js');
-const { headersWithoutKey, problem } = require('./responses.js');
-const { responseIfDoomed, warnOfUndoneCommit } = require('./verdicts.js');
+const {
+  headersWithoutKey,
+  problem,
+  responseIfDoomed,
+  warnOfUndoneCommit,
+} = require('./responses.js');
 
 /** @typedef {import('../exchange.js').Parts} Parts */
 /** @typedef {import('./responses.js').Response} Response */

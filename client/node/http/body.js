@@ -1,18 +1,21 @@
 'use strict';
 // Finds the body of a request for its fingerprint: as it was sent, or else as a parser has left it.
+const { IncomingMessage } = require('node:http');
+const { Http2ServerRequest } = require('node:http2');
 const { promisify } = require('node:util');
 const { gunzip, inflate } = require('node:zlib');
 const { coveredBody, coveredForm, hashOf, hashOfStream, targetOf } = require('../fingerprint.js');
 const { BODY_MAX } = require('./held.js');
 const { olderFingerprintsOf } = require('./older.js');
 const { jsonOf, parsedForm, unsupportedBody } = require('./parsed.js');
-const { Spool } = require('./spool.js');
-const { isUnread, peek } = require('./unread.js');
+const { ContentTooLarge, Spool } = require('./spool.js');
 const { coveredStream, largeUploadOf } = require('./upload.js');
 
 const BODY_IS_GONE =
   'the body of this request is not available. Parse it before idempotent(), or keep its bytes in ' +
   'req.rawBody.';
+const TOO_LARGE =
+  'got an unread body of more than 64 MB with a key. For more, put multer() before idempotent().';
 const DECODERS = new Map([
   ['gzip', promisify(gunzip)],
   ['x-gzip', promisify(gunzip)],
@@ -38,6 +41,65 @@ function isEmpty(request) {
   if (httpVersionMajor === 2 && headers['content-length'] === undefined)
     return stream.endAfterHeaders;
   return !headers['transfer-encoding'] && !Number(headers['content-length']);
+}
+
+/**
+ * Whether no parser has read the body yet.
+ * @param {unknown} stream
+ * @returns {stream is IncomingMessage | Http2ServerRequest}
+ */
+const isUnread = (stream) =>
+  (stream instanceof IncomingMessage || stream instanceof Http2ServerRequest) &&
+  !stream.readableDidRead &&
+  !stream.readableFlowing;
+
+/**
+ * Whether all bytes have arrived. In HTTP/2, the member "complete" waits until they were read.
+ * @param {IncomingMessage | Http2ServerRequest} stream
+ */
+const hasArrived = (stream) =>
+  stream instanceof IncomingMessage ? stream.complete : stream.stream.readableEnded;
+
+/**
+ * The fingerprint needs an unread body before the handler reads it. So this reads all bytes, and
+ * puts them back before the stream can end. Throws ContentTooLarge.
+ * @param {IncomingMessage | Http2ServerRequest} stream
+ * @returns {Promise<Buffer>}
+ */
+function peek(stream) {
+  return new Promise((resolve, reject) => {
+    /** @type {Buffer[]} */
+    const chunks = [];
+    let size = 0;
+    const stop = () => stream.off('readable', read).off('close', abort);
+
+    function abort() {
+      stop();
+      reject(Object.assign(new Error('pg-idempotency: the request was aborted'), { status: 400 }));
+    }
+
+    function read() {
+      while (stream.readableLength > 0) {
+        const chunk = stream.read();
+        chunks.push(chunk);
+        size += chunk.length;
+      }
+      if (size > BODY_MAX) {
+        stop().resume();
+        reject(new ContentTooLarge(TOO_LARGE));
+      } else if (hasArrived(stream)) {
+        const body = Buffer.concat(chunks);
+        stop().unshift(body);
+        resolve(body);
+      }
+    }
+
+    if (stream.destroyed) abort();
+    else if (Number(stream.headers['content-length']) > BODY_MAX)
+      reject(new ContentTooLarge(TOO_LARGE));
+    else if (hasArrived(stream)) read();
+    else stream.on('readable', read).on('close', abort);
+  });
 }
 
 /**
@@ -67,13 +129,15 @@ async function sentBodyOf(request) {
  */
 async function coveredOf(request, sent, ignoredFields) {
   const contentType = request.headers['content-type'] ?? '';
-  const upload = await largeUploadOf(sent, contentType);
-  if (upload) return coveredForm(upload.form, ignoredFields);
-  if (sent instanceof Spool) return coveredStream(sent.chunks(), contentType);
-  if (typeof sent === 'string' || Buffer.isBuffer(sent)) {
-    const body = typeof sent === 'string' ? Buffer.from(sent) : sent;
-    return coveredBody({ body, contentType, ignoredFields });
+  if (typeof sent === 'string')
+    return coveredBody({ body: Buffer.from(sent), contentType, ignoredFields });
+  if (sent instanceof Spool || Buffer.isBuffer(sent)) {
+    const upload = await largeUploadOf(sent, contentType);
+    if (upload) return coveredForm(upload.form, ignoredFields);
+    if (sent instanceof Spool) return coveredStream(sent.chunks(), contentType);
+    return coveredBody({ body: sent, contentType, ignoredFields });
   }
+  // Only the value of a parser is left.
   if (hasParts(request))
     return coveredForm(await parsedForm(request, isMultipart(request)), ignoredFields);
   return coveredBody({ body: Buffer.from(jsonOf(sent)), ignoredFields });
@@ -141,4 +205,4 @@ function snapshotOf(request) {
   return isParsed && !rawBody && !isMultipart(request) ? jsonOf(body) : undefined;
 }
 
-module.exports = { fingerprintsOf, hasStream, snapshotOf };
+module.exports = { fingerprintsOf, hasStream, isUnread, peek, snapshotOf };

@@ -2,7 +2,7 @@
 // Holds back the response of a handler until its transaction has committed. Express, NestJS and raw
 // replies of Fastify respond by calling the methods of Node's ServerResponse.
 const { current, isStale } = require('../transaction.js');
-const { canBeTimeout, isTimeoutResponse } = require('./timeouts.js');
+const { executionAsyncResource } = require('node:async_hooks');
 
 /** @typedef {import('../exchange/responses.js').Response} Response */
 /** @typedef {import('../exchange/responses.js').Headers} Headers */
@@ -17,6 +17,43 @@ const PAUSE_SIZE = 1024 * 1024;
 const STREAMED =
   'pg-idempotency: this response is a stream, and retries could not get it. ' +
   'Keep this route out of idempotency.';
+
+// After a timeout the handler still runs. Its key is free, so the retry would repeat all that it
+// commits from then on. The next five functions tell the response of a timeout from the handler's.
+
+/** Whether the caller is the callback of setTimeout() or setInterval(). */
+const isInTimer = () => executionAsyncResource().constructor?.name === 'Timeout';
+
+/**
+ * An error handler may turn a timeout into any 5xx.
+ * @param {number} status
+ */
+const canBeTimeout = (status) => status === 408 || status >= 500;
+
+/**
+ * Whether the caller responds for a handler. The timer of a middleware in front of the transaction
+ * has another asynchronous context. That of a middleware inside of it responds from its callback.
+ * @param {import('../transaction.js').Transaction | undefined} transaction that of the handler
+ * @param {number} status
+ */
+function isTimeoutResponse(transaction, status) {
+  return canBeTimeout(status) && (current.getStore() !== transaction || isInTimer());
+}
+
+/**
+ * For an error that a middleware of Express passes to next(). A router hands it on in a later turn,
+ * so its status has to count too.
+ * @param {any} error
+ */
+function isTimeoutError(error) {
+  return isInTimer() || [408, 503, 504].includes(error.status ?? error.statusCode);
+}
+
+/**
+ * For the result of a function, which may have raced a timer. Only its status tells.
+ * @param {any} result a Response or an error
+ */
+const isTimeoutResult = (result) => [408, 504].includes(result?.status);
 
 /**
  * Whether an ETag is the weak one that Express makes of each body: its length and its SHA-1. The
@@ -350,4 +387,16 @@ class HeldResponse {
   }
 }
 
-module.exports = { BODY_MAX, HeldResponse, STREAMED, STREAM_PATIENCE, addedHeaders, afterEnd };
+module.exports = {
+  BODY_MAX,
+  HeldResponse,
+  STREAMED,
+  STREAM_PATIENCE,
+  addedHeaders,
+  afterEnd,
+  canBeTimeout,
+  isInTimer,
+  isTimeoutError,
+  isTimeoutResponse,
+  isTimeoutResult,
+};

@@ -10,7 +10,7 @@ import { entries, serveIn } from './entries.mjs';
 import { collectWarnings } from './rows.mjs';
 import { effects, insert, newKey, serve, sqlRow } from './support.mjs';
 
-const { ruleFinder } = createRequire(import.meta.url)('pg-idempotency/rules.js');
+const { ruleFinder } = createRequire(import.meta.url)('pg-idempotency/exchange/route.js');
 const vectors = JSON.parse(await readFile('tests/vectors/routes.json', 'utf8'));
 
 const make = (options) => idempotency(new pg.Pool(), { principal: () => 1, ...options });
