@@ -2,15 +2,18 @@
 // One request: finds its user and its key, and runs it until it has its one response.
 const { Context } = require('./exchange/context.js');
 const { Handler } = require('./exchange/handler.js');
-const { KeyedRequest } = require('./exchange/keyed.js');
-const { contentTooLarge, problem } = require('./exchange/responses.js');
+const { KeyedRequest } = require('./exchange/keyed_transaction.js');
+const { contentTooLarge, problem, unavailable } = require('./exchange/responses.js');
 const { Route } = require('./exchange/route.js');
 const { respondWithoutKey } = require('./exchange/unkeyed.js');
+const { fingerprintsOf, hasStream, snapshotOf } = require('./http/body.js');
 const { isByScript, keysInForm, readable } = require('./http/form.js');
+const { ContentTooLarge } = require('./http/spool.js');
 const { guestOf, passable, principalOf, principalOfGuests, textOfId } = require('./key.js');
-const { Queue } = require('./transaction/waiting.js');
+const { Unavailable } = require('./retry.js');
 
-/** @typedef {import('./exchange/responses.js').Response} Response */
+/** @typedef {import('./exchange/handler.js').Result} Result */
+/** @typedef {import('./http/messages.js').Request} Request */
 /** @typedef {Required<Omit<import('./index.js').Options, 'isolationLevel' | 'routes'>>} Options */
 /**
  * All requests of one idempotency() share this.
@@ -19,11 +22,14 @@ const { Queue } = require('./transaction/waiting.js');
  * @property {import('./exchange/route.js').RuleFinder} rulesFor
  * @property {import('./transaction/pool.js').Database} database
  * @property {import('./store.js').Store} store
- * @property {Map<string, Queue>} running the copies of each keyed request that runs
+ * @property {import('./exchange/turns.js').Turns} turns
  */
 /** @typedef {{ user?: string, tenant?: string, guest?: true }} Sender */
 /** @typedef {Sender & { user: string, key?: string, form_keys?: string[], by_script?: true }} Identity */
-/** @typedef {{ shared: Shared, route: Route, context: Context, handler: Handler }} Parts */
+/**
+ * Each way to run a handler gets these.
+ * @typedef {{ shared: Shared, request: Request, route: Route, context: Context, handler: Handler }} Parts
+ */
 
 const NO_USER =
   'got an Idempotency-Key, which has no effect, because principal() returned nothing. ' +
@@ -37,7 +43,7 @@ const LATE_FORM =
 
 /**
  * @param {Options} options
- * @param {any} request
+ * @param {Request} request
  * @param {Route} route
  * @returns {Promise<Sender>}
  */
@@ -70,7 +76,7 @@ class Exchange {
   /**
    * Asks the application who sends the request, and sets request.idempotency.
    * @param {Shared} shared
-   * @param {any} request of Express or Fastify, or one that looks like it
+   * @param {Request} request of Express or Fastify, or one that looks like it
    */
   static async begin(shared, request) {
     const route = new Route(shared, request);
@@ -80,7 +86,7 @@ class Exchange {
 
   /**
    * @param {Shared} shared
-   * @param {any} request
+   * @param {Request} request
    * @param {{ route: Route, sender: Sender }} facts
    */
   constructor(shared, request, { route, sender }) {
@@ -118,57 +124,73 @@ class Exchange {
 
   /**
    * The response if the adapter has refused the body.
-   * @param {import('./http/spool.js').ContentTooLarge} error
+   * @param {ContentTooLarge} error
    */
   refuseBody(error) {
     return contentTooLarge(this.#route, error, this.#shared.store.errorUrl);
   }
 
   /**
-   * Resolves with the response to send, or with nothing if the handler leaves the request to others.
+   * Resolves with the response to send, unless the handler leaves the request to others.
    * @param {import('./exchange/handler.js').Adapter} adapter
+   * @returns {Promise<Result>}
    */
   async respond(adapter) {
-    const handler = new Handler(adapter, this.#route, {
-      request: this.#request,
-      isKeyed: this.isKeyed,
-    });
-    const parts = { shared: this.#shared, route: this.#route, context: this.#context, handler };
+    const request = this.#request;
+    const route = this.#route;
+    const handler = new Handler(adapter, route, { request, isKeyed: this.isKeyed });
+    const parts = { shared: this.#shared, request, route, context: this.#context, handler };
     const identity = this.#identity;
-    let response;
+    /** @type {Result} */
+    let result;
     try {
-      response = await (identity
-        ? this.#respondInTurn(parts, identity)
-        : respondWithoutKey(parts, this.#principal));
+      if (identity) result = await this.#respondInTurn(parts, identity);
+      else result = await respondWithoutKey(parts, this.#principal);
     } catch (error) {
-      response = await handler.respondToError(error);
+      result = await handler.respondToError(error);
     }
     this.#warnOfLateForm();
-    if (!response?.isOurs) return response;
-    const ours = this.#formKeys.length > 0 ? readable(response) : response;
+    if (result === 'passed' || !result.isOurs) return result;
+    const ours = this.#formKeys.length > 0 ? readable(result) : result;
     await handler.skip(ours);
     return ours;
   }
 
   /**
-   * Copies of a request that runs in this process wait here. So they leave the pool to others.
    * @param {Parts} parts
    * @param {Identity} identity
    */
   async #respondInTurn(parts, identity) {
-    const { running, store } = this.#shared;
+    const { turns, store } = this.#shared;
     const key = identity.form_keys?.[0] ?? identity.key;
     const name = JSON.stringify([this.#principal, identity.guest && identity.user, key]);
-    const copies = running.get(name) ?? new Queue(1);
-    running.set(name, copies);
-    if (!(await copies.enter(store.waitTimeout))) {
+    if (!(await turns.take(name, store.waitTimeout))) {
       return problem(this.#route, 'request_in_progress', { errorUrl: store.errorUrl });
     }
     try {
-      return await new KeyedRequest(parts, this.#request).respond(identity);
+      return await this.#respondWithKey(parts, identity);
     } finally {
-      copies.leave();
-      if (copies.isEmpty) running.delete(name);
+      turns.leave(name);
+    }
+  }
+
+  /**
+   * Throws the errors that the application's error handler has to respond to.
+   * @param {Parts} parts
+   * @param {Identity} identity
+   */
+  async #respondWithKey(parts, identity) {
+    const { request, route } = parts;
+    const isStream = hasStream(request); // before the fingerprint reads it
+    try {
+      const fingerprints = await fingerprintsOf(request, [...(route.rules.ignoredFields ?? [])]);
+      const body = { isStream, snapshot: snapshotOf(request) };
+      const opening = { ...identity, ...route.members, ...fingerprints };
+      return await new KeyedRequest(parts, opening, body).respond();
+    } catch (error) {
+      if (error instanceof Unavailable) return unavailable(route, error);
+      if (error instanceof ContentTooLarge) return this.refuseBody(error);
+      throw error;
     }
   }
 

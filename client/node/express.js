@@ -5,8 +5,10 @@ const { HeldResponse, afterEnd, isTimeoutError } = require('./http/held.js');
 const { current, isInside } = require('./transaction.js');
 
 /** @typedef {import('./exchange.js').Shared} Shared */
+/** @typedef {import('./http/messages.js').ExpressRequest} Request */
+/** @typedef {import('./http/messages.js').NodeResponse} NodeResponse */
 /** @typedef {(error?: any) => void} Next */
-/** @typedef {(request: any, response: any, next: Next) => any} Middleware */
+/** @typedef {(request: Request, response: NodeResponse, next: Next) => any} Middleware */
 
 /**
  * @param {Shared} shared
@@ -40,7 +42,7 @@ async function handle(shared, handler, [request, response, next]) {
     pass: () => next(),
     skip: (ours, done) => done(),
   });
-  if (final) return held.send(final);
+  if (final !== 'passed') return held.send(final);
   held.release();
   return next();
 }

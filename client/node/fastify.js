@@ -15,10 +15,12 @@ const { warn } = require('./log.js');
 const { current, isInside, isStale } = require('./transaction.js');
 
 /** @typedef {import('./exchange.js').Shared} Shared */
-/** @typedef {import('./exchange/responses.js').Response} Response */
+/** @typedef {import('./http/messages.js').FastifyReply} Reply */
+/** @typedef {import('./http/messages.js').FastifyRequest} Request */
+/** @typedef {import('./http/messages.js').Response} Response */
 /** @typedef {(error: null, payload: unknown) => void} Send the callback of onSend */
-/** @typedef {(request: any, reply: any, done: () => void) => void} Hook */
-/** @typedef {(this: unknown, request: any, reply: any) => unknown} RouteHandler */
+/** @typedef {(request: Request, reply: Reply, done: () => void) => void} Hook */
+/** @typedef {(this: unknown, request: Request, reply: Reply) => unknown} RouteHandler */
 
 const OLDER_ROUTE =
   'got an Idempotency-Key, which has no effect, because the route is older than the plugin. ' +
@@ -49,7 +51,7 @@ async function collected(stream) {
 /**
  * Fastify takes a Response apart only after its hooks, but its status decides about the commit.
  * Returns the payload that is left.
- * @param {any} reply
+ * @param {Reply} reply
  * @param {any} payload
  */
 function unpacked(reply, payload) {
@@ -77,7 +79,7 @@ class HeldReply {
   #early;
 
   /**
-   * @param {any} reply
+   * @param {Reply} reply
    * @param {boolean} isKeyed
    */
   constructor(reply, isKeyed) {
@@ -91,7 +93,7 @@ class HeldReply {
     return this.#way !== undefined;
   }
 
-  /** @type {import('./exchange/handler.js').Held['next']} */
+  /** @type {import('./http/messages.js').Held['next']} */
   next(start) {
     if (this.#early) return this.#early;
     if (this.isGiven) this.reset();
@@ -184,7 +186,7 @@ class HeldReply {
 
 /**
  * Starts the error handler.
- * @param {any} reply
+ * @param {Reply} reply
  * @param {any} error
  */
 function fail(reply, error) {
@@ -198,7 +200,7 @@ function fail(reply, error) {
 
 /**
  * @param {Shared} shared
- * @param {any} reply
+ * @param {Reply} reply
  * @param {() => any} handler
  */
 async function handle(shared, reply, handler) {
@@ -225,7 +227,7 @@ async function handle(shared, reply, handler) {
     skip: ({ status, headers, body }) => reply.code(status).headers(headers).send(body),
   });
   heldReplies.delete(reply);
-  if (final) held.send(final);
+  if (final !== 'passed') held.send(final);
 }
 
 /**
@@ -242,7 +244,7 @@ function wrap(shared, handler) {
   };
 }
 
-/** @type {(request: any, reply: any, payload: unknown, send: Send) => void} */
+/** @type {(request: Request, reply: Reply, payload: unknown, send: Send) => void} */
 function onSend(request, reply, payload, send) {
   const held = heldReplies.get(reply);
   if (held) held.give(payload, send);

@@ -1,6 +1,7 @@
 'use strict';
 // The functions of this package. See README.md and index.d.ts.
 const { ruleFinder } = require('./exchange/route.js');
+const { Turns } = require('./exchange/turns.js');
 const { expressMiddleware, expressWrapper, routesWrapper } = require('./express.js');
 const { fastifyPlugin } = require('./fastify.js');
 const { pathOf } = require('./fingerprint.js');
@@ -87,7 +88,7 @@ function idempotency(pool, given) {
     rulesFor,
     database: databaseOf(pool, given?.isolationLevel),
     store: new Store(),
-    running: new Map(),
+    turns: new Turns(),
   };
   if (!Object.hasOwn(given ?? {}, 'transactionWithoutKey')) warn('idempotency()', UNCHOSEN_DEFAULT);
   const idempotent = expressWrapper(shared);

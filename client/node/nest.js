@@ -7,6 +7,10 @@ const { warn } = require('./log.js');
 const { isInside } = require('./transaction.js');
 
 /** @typedef {import('./exchange.js').Shared} Shared */
+/** @typedef {import('./http/messages.js').NodeResponse} NodeResponse */
+/** @typedef {{ dispatch(...args: Arguments): void }} Route of Express */
+/** @typedef {import('./http/messages.js').Request & { route: Route }} Request */
+/** @typedef {[Request, NodeResponse, (error?: unknown) => void]} Arguments of a controller */
 
 const MUTATION =
   'mutations are not protected, because the interceptor serves only controllers. Write ' +
@@ -55,7 +59,7 @@ class Interception {
 
 /**
  * @param {Shared} shared
- * @param {{ args: any[], handler: any, interception: Interception }} call
+ * @param {{ args: Arguments, handler: { handle(): unknown }, interception: Interception }} call
  */
 async function handle(shared, { args: [request, response, next], handler, interception }) {
   const exchange = await Exchange.begin(shared, request);
@@ -75,7 +79,7 @@ async function handle(shared, { args: [request, response, next], handler, interc
     fail: interception.fail,
     skip: (ours, done) => done(),
   });
-  if (final) held.send(final);
+  if (final !== 'passed') held.send(final);
   if (!interception.isPending) return;
   // Nest goes on as if the handler had returned nothing, so other interceptors can end their work.
   held.mute();

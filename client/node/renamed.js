@@ -1,6 +1,7 @@
 'use strict';
 // The names that version 1.3 exported, and that are now different or spread over several files. The
 // member "exports" of package.json leads their import paths here. No other file requires this one.
+const { KeyedTransaction } = require('./exchange/keyed_transaction.js');
 const { Guard, statementsOf } = require('./transaction/guard.js');
 const { ALWAYS_NOTED, LocalState } = require('./transaction/local_state.js');
 const { HOLD_LOCKS } = require('./transaction/savepoints.js');
@@ -9,6 +10,8 @@ const { GUARDED_WRITES_MAX, StatementSavepoint } = require('./transaction/sessio
 const { changesIn, locksAfter, releasesLock, takesLock } = require('./transaction/sql_text.js');
 
 module.exports = {
+  // attempts.js
+  Attempts: KeyedTransaction,
   // guard.js
   GUARDED_WRITES_MAX,
   Guard: StatementSavepoint,

@@ -79,5 +79,5 @@ module.exports = {
   decideAfter,
   isSqlstate,
   pauseAfter,
-  sqlstateOf,
+  sqlstateOf, // only because version 1.3 exported it
 };

@@ -2,13 +2,12 @@
 // Handlers in steps. Each step is a short transaction with a stored result, and between them the
 // handler holds no connection.
 const { Context } = require('./exchange/context.js');
-const { Attempts } = require('./exchange/keyed_transaction.js');
 const { responseOfServer, unavailable } = require('./exchange/responses.js');
 const { requestOf } = require('./http/web_request.js');
 const { printable } = require('./log.js');
 const { Unavailable } = require('./retry.js');
 
-/** @typedef {import('./exchange/responses.js').Response} Response */
+/** @typedef {import('./http/messages.js').Response} Response */
 /** @typedef {import('./transaction.js').Transaction} Transaction */
 /** @typedef {(...args: any[]) => any} AnyHandler */
 
@@ -24,7 +23,7 @@ function refusalError({ status }) {
 /** The steps of one run of a handler. */
 class Steps {
   #parts;
-  #opening;
+  #keyed;
   /** @type {Set<string>} */
   #names = new Set();
 
@@ -37,11 +36,11 @@ class Steps {
 
   /**
    * @param {import('./exchange.js').Parts} parts
-   * @param {import('./store.js').Opening} opening that of the request
+   * @param {import('./exchange/keyed_transaction.js').KeyedTransaction} keyed that of the request
    */
-  constructor(parts, opening) {
+  constructor(parts, keyed) {
     this.#parts = parts;
-    this.#opening = opening;
+    this.#keyed = keyed;
   }
 
   get hasBegun() {
@@ -70,8 +69,8 @@ class Steps {
       result = Buffer.from(JSON.stringify(value) ?? 'null');
       return { response: {}, body: result, hooks };
     };
-    const attempts = new Attempts(this.#parts, { ...this.#opening, step: name });
-    const reply = await attempts.runHandler(work).catch((error) => this.#rethrow(error, used));
+    const keyed = this.#keyed.forStep(name);
+    const reply = await keyed.runHandler(work).catch((error) => this.#rethrow(error, used));
     if (reply.next === 'send') this.#refuse(responseOfServer(route, reply));
     return JSON.parse(String(reply.body ?? result));
   }

@@ -4,7 +4,7 @@
 
 /** @typedef {import('./transaction/driver.js').Row} Row */
 /** @typedef {import('./transaction.js').Transaction} Transaction */
-/** @typedef {import('./exchange/responses.js').Headers} Headers */
+/** @typedef {import('./http/messages.js').Headers} Headers */
 /**
  * The argument "request" of idempotency_open.
  * @typedef {object} Opening
@@ -93,7 +93,7 @@ class Store {
   /** @type {ReturnType<typeof textsFor> | undefined} */
   #texts;
 
-  /** The milliseconds for which a copy of a request waits. The first request reads the setting. */
+  /** The milliseconds for which a concurrent retry waits. The first request reads the setting. */
   waitTimeout = 10_000;
   /** @type {string | null} The address of a problem, with {code} in it. */
   errorUrl = null;

@@ -7,7 +7,7 @@ const { printable, warn } = require('./log.js');
 const { current, isInside } = require('./transaction.js');
 
 /** @typedef {import('./exchange.js').Shared} Shared */
-/** @typedef {import('./exchange/responses.js').Response} Given */
+/** @typedef {import('./http/messages.js').Response} Given */
 /** @typedef {import('./steps.js').AnyHandler} AnyHandler */
 
 const CALLBACKS = /** @type {const} */ ([
@@ -183,7 +183,7 @@ async function inTransaction(exchange, run) {
     },
     skip: (ours, done) => done(),
   });
-  if (!final || (failure && !final.isOurs)) throw failure?.error;
+  if (final === 'passed' || (failure && !final.isOurs)) throw failure?.error;
   return responseOf(final, own);
 }
 
@@ -192,7 +192,7 @@ async function inTransaction(exchange, run) {
  * @param {{ request: Request, body: RequestBody, first: any, call: () => Promise<any> }} handler
  */
 async function handle(shared, { request, body, first, call }) {
-  /** @type {any} */
+  /** @type {import('./http/messages.js').Request} */
   const seen = { ...likeExpress(request), asked: [request, first] };
   const action = () => printable(shared.options.action(seen));
   const mayHaveField = body.isForm && !shared.rulesFor(seen).exclude;

@@ -3,24 +3,22 @@
 // before the client does, and whether it may run again.
 const { EventEmitter } = require('node:events');
 
-/** @typedef {import('./responses.js').Response} Response */
+/** @typedef {import('../http/messages.js').Request} Request */
+/** @typedef {import('../http/messages.js').Response} Response */
 /** @typedef {import('../transaction.js').Transaction} Transaction */
-/** @typedef {(resolve: (response?: Response) => void, reject: (error: unknown) => void) => void} Start */
+/**
+ * A handler responds, or it passes the request on to others, as with next() in Express.
+ * @typedef {Response | 'passed'} Result
+ */
 /**
  * @typedef {object} Adapter
- * @property {Held} held
+ * @property {import('../http/messages.js').Held} held
  * @property {boolean} [runsOnce] whether run() can be called only once
- * @property {Start} run starts the handler. It resolves with nothing if it leaves the request to others.
- * @property {(error: any) => void} fail starts the error handler
+ * @property {import('../http/messages.js').Start} run starts the handler
+ * @property {(error: unknown) => void} fail starts the error handler
  * @property {(response: Response, done: () => void) => void} skip we respond in place of the handler
  * @property {() => void} [pass] starts the handlers that follow. Express does that only once, and it
  *   calls its error handler only once.
- */
-/**
- * Holds back the response.
- * @typedef {object} Held
- * @property {(start: Start) => Promise<Response | undefined>} next resolves with the response that follows
- * @property {() => void} reset forgets the last one
  */
 
 // A client with a key hangs up in order to retry, so its handler gets the time that a bank needs.
@@ -56,20 +54,20 @@ function contentsOf(object) {
   return names.map((name) => Object.getOwnPropertyDescriptor(object, name)?.value);
 }
 
-/** @param {any} request */
+/** @param {Request} request */
 function rootsOf(request) {
   const names = Object.keys(request).filter((name) => !NOT_STATE.test(name));
   const first = request.asked?.[1]; // the argument of a handler of keyed()
   const locals = [request.res?.locals, first?.locals, first?.var];
   const ofLocals = locals.filter(isData).flatMap(contentsOf);
-  return [...names.map((name) => request[name]), ...ofLocals].filter(isData);
+  return [...names.map((name) => Reflect.get(request, name)), ...ofLocals].filter(isData);
 }
 
 /**
  * Returns a function that says whether the objects that earlier middleware has put on a request,
  * such as the user, are still as they are now. A rollback does not undo their changes. A second run
  * would add to a balance twice, or find nothing left to save.
- * @param {any} request
+ * @param {Request} request
  */
 function watchState(request) {
   const objects = new Set(rootsOf(request));
@@ -91,7 +89,7 @@ function watchState(request) {
 /**
  * Calls a function if the client has gone, and the handler does nothing. It would hold its
  * connection for ever. Returns the function that ends the watch.
- * @param {import('node:net').Socket} socket
+ * @param {import('../http/messages.js').Socket} socket
  * @param {{ transaction: Transaction, patience: number }} limit
  * @param {() => void} giveUp
  */
@@ -122,7 +120,7 @@ class Handler {
   /**
    * @param {Adapter} adapter
    * @param {import('./route.js').Route} route
-   * @param {{ request: any, isKeyed: boolean }} facts
+   * @param {{ request: Request, isKeyed: boolean }} facts
    */
   constructor(adapter, route, { request, isKeyed }) {
     this.#adapter = adapter;
@@ -145,9 +143,9 @@ class Handler {
    */
   async respondIn(transaction) {
     try {
-      const response = await transaction.lend(() => this.#respond(transaction));
+      const result = await transaction.lend(() => this.#respond(transaction));
       await transaction.finish();
-      return response;
+      return result;
     } catch (error) {
       transaction.stop();
       throw error;
@@ -157,13 +155,13 @@ class Handler {
   /**
    * Resolves with the response of the application's error handler.
    * @param {unknown} error
-   * @returns {Promise<Response | undefined>}
+   * @returns {Promise<Result>}
    */
   async respondToError(error) {
     const { held, fail, pass } = this.#adapter;
     if (pass) this.canRunAgain = false;
     const response = await held.next(() => fail(error));
-    return response && { ...response, followsException: true };
+    return response ? { ...response, followsException: true } : 'passed';
   }
 
   /**
@@ -176,7 +174,10 @@ class Handler {
     await held.next((resolve) => skip(response, resolve));
   }
 
-  /** @param {Transaction} transaction */
+  /**
+   * @param {Transaction} transaction
+   * @returns {Promise<Result>}
+   */
   async #respond(transaction) {
     const { held, run, pass } = this.#adapter;
     if (this.#adapter.runsOnce) this.canRunAgain = false;
@@ -193,10 +194,11 @@ class Handler {
     } finally {
       endWatch();
     }
-    if (response || !transaction.isUsed || !pass) return response;
+    if (response) return response;
+    if (!transaction.isUsed || !pass) return 'passed';
     // The next handler responds to this work.
     this.canRunAgain = false;
-    return held.next(pass);
+    return (await held.next(pass)) ?? 'passed';
   }
 }
 

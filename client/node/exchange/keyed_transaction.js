@@ -1,11 +1,38 @@
 'use strict';
-// One keyed transaction with its attempts: open, run, close, commit. A request has one, and so has
-// each step.
-const { ATTEMPTS, Unavailable, decideAfter, pauseAfter } = require('../retry.js');
+// Runs a keyed handler in the transaction of its key. KeyedRequest runs the handler and judges its
+// response. KeyedTransaction does the rest, for a request or a step: open, close, commit, try again.
+const { ATTEMPTS, Unavailable, decide, decideAfter, pauseAfter } = require('../retry.js');
+const { Steps } = require('../steps.js');
 const { undoes } = require('../store.js');
 const { Transaction, current } = require('../transaction.js');
+const {
+  factsOf,
+  isGraphqlFailure,
+  responseIfDoomed,
+  responseOfServer,
+  storedResponse,
+  warnIfIdle,
+  warnOfUndoneCommit,
+} = require('./responses.js');
 
+/** @typedef {import('../exchange.js').Parts} Parts */
+/** @typedef {import('../http/messages.js').Response} Response */
+/** @typedef {import('../store.js').Opening} Opening */
 /** @typedef {import('../store.js').Reply} Reply */
+/** @typedef {import('./handler.js').Result} Result */
+/**
+ * How the handler can get the body of its request in another attempt.
+ * @typedef {object} Body
+ * @property {boolean} isStream then it can read the body only once
+ * @property {string | undefined} snapshot the parsed body as it was before the first attempt
+ */
+/**
+ * What follows a run of the handler:
+ * - close: the server gets the response now, and decides whether to commit.
+ * - close_after_steps: the handler has left this transaction, so a new one reports the response.
+ * - roll_back: nothing is stored, and the key stays free.
+ * @typedef {'close' | 'close_after_steps' | 'roll_back'} Verdict
+ */
 /**
  * The response of an attempt, and the hooks that follow its commit.
  * @typedef {object} Ending
@@ -13,18 +40,217 @@ const { Transaction, current } = require('../transaction.js');
  * @property {Buffer} [body]
  * @property {import('./context.js').Hooks} hooks
  */
-/** @typedef {(transaction: Transaction, claim: string) => Promise<Ending | undefined>} Work */
+/** @typedef {(transaction: Transaction, claim: string) => Promise<Ending | 'roll_back'>} Work */
 /** @typedef {{ transaction: Transaction, claim: string, ending: Ending }} Closed */
+/**
+ * How an attempt has ended. Only the first one is final.
+ * @typedef {{ name: 'replied', reply: Reply }
+ *   | { name: 'added_principal' }
+ *   | { name: 'temporary_error', error: unknown }} Outcome
+ */
 
-/** @type {Reply} The reply if the work wants nothing stored. */
+const REDIRECT_AFTER_WRITE = 'IK004';
+
+/** @type {Reply} It takes the place of the server's reply if the work wants nothing stored. */
 const ROLLED_BACK = { next: 'send', headers: {} };
 
-class Attempts {
-  #shared;
-  #route;
-  #handler;
-  #request;
-  #count = 0;
+/** @param {Reply} reply */
+const isCommitted = ({ next }) => next === 'commit' || next === 'committed';
+
+/**
+ * An exception rolls back, even if the error handler responds with a page or a redirect.
+ * @param {Response} response
+ */
+const hidesException = ({ followsException, status }) => Boolean(followsException) && status < 400;
+
+class KeyedRequest {
+  #parts;
+  #opening;
+  #body;
+  #keyed;
+  /** @type {Result} That of the last run of the handler. */
+  #result = 'passed';
+  /** @type {Verdict} That on the last run of the handler. */
+  #verdict = 'roll_back';
+
+  /**
+   * @param {Parts} parts
+   * @param {Opening} opening
+   * @param {Body} body
+   */
+  constructor(parts, opening, body) {
+    this.#parts = parts;
+    this.#opening = opening;
+    this.#body = body;
+    this.#keyed = new KeyedTransaction(parts, opening);
+  }
+
+  /**
+   * Throws Unavailable, or an error that the application's error handler has to respond to.
+   * @returns {Promise<Result>}
+   */
+  async respond() {
+    const { route } = this.#parts;
+    try {
+      const reply = await this.#keyed.runHandler((transaction, claim) =>
+        this.#attempt(transaction, claim),
+      );
+      if (this.#verdict === 'close_after_steps')
+        return this.#responseTo(await this.#closeAfterSteps());
+      return this.#responseTo(reply);
+    } catch (/** @type {any} */ error) {
+      const result = this.#result;
+      if (error?.code !== REDIRECT_AFTER_WRITE) throw error;
+      const status = result === 'passed' ? undefined : result.status;
+      const text =
+        `redirects with ${status} after a write, which cannot be stored. ` +
+        'Redirect with 303 and a Location.';
+      throw route.logged(route.error(text, { cause: error }));
+    }
+  }
+
+  /** @type {Work} */
+  async #attempt(transaction, claim) {
+    const { request, route, context, handler } = this.#parts;
+    if (!handler.canRunAgain) throw new Unavailable({});
+    const { isStream, snapshot } = this.#body;
+    if (isStream) handler.canRunAgain = false;
+    route.report('started');
+    context.beginAttempt(transaction, claim);
+    context.beginSteps = () => this.#beginSteps(transaction);
+    // The last run may have changed the body.
+    if (context.idempotency.attempt > 1 && snapshot) request.body = JSON.parse(snapshot);
+
+    const result = await this.#runHandler(transaction);
+    await transaction.drain();
+    const { connection, session } = transaction;
+    // A handler in steps has no use for this connection.
+    if (connection.isLost && !context.steps) throw connection.loss;
+
+    this.#result = context.steps?.refusal ?? result;
+    this.#verdict = this.#judge(transaction);
+    if (this.#verdict !== 'close') return 'roll_back';
+    return this.#ending({ sqlstates: [...connection.sqlstates], hasEffect: session.hasNotified });
+  }
+
+  /**
+   * Resolves with the result of the handler or, if it throws, of the error handler.
+   * @param {Transaction} transaction
+   * @returns {Promise<Result>}
+   */
+  async #runHandler(transaction) {
+    const { context, handler } = this.#parts;
+    try {
+      return await handler.respondIn(transaction);
+    } catch (error) {
+      // A refused step ends the handler with an error that means nothing to the application.
+      if (context.steps?.refusal) return context.steps.refusal;
+      const concernsApplication = decideAfter(error, transaction.connection) === 'fail';
+      if (!concernsApplication) throw error;
+      return handler.respondToError(error);
+    }
+  }
+
+  /**
+   * Throws if the client must not get the response of the handler.
+   * @param {Transaction} transaction
+   * @returns {Verdict}
+   */
+  #judge(transaction) {
+    const { route, context } = this.#parts;
+    const { connection, session } = transaction;
+    const { steps } = context;
+    const result = this.#result;
+
+    // The refusal of a step is the response. Another request may be running the other steps.
+    if (steps?.refusal) return 'roll_back';
+
+    // The handler has met an error of ours, so even its error response may be wrong.
+    if (steps?.failure || session.isDoomed) {
+      this.#result = responseIfDoomed(route, steps?.failure ?? session.failure, result);
+      return 'roll_back';
+    }
+
+    // There is no response to store.
+    if (result === 'passed') return 'roll_back';
+
+    // Its steps have committed their own work, and only the response is left.
+    if (steps) return hidesException(result) ? 'roll_back' : 'close_after_steps';
+
+    // The status 200 of GraphQL would make a temporary error final.
+    const hadTemporaryError = [...connection.sqlstates].some((code) => decide(code) !== 'fail');
+    if (hadTemporaryError && isGraphqlFailure(result))
+      throw new Unavailable({ cause: connection.error });
+
+    if (result.status >= 400 || result.followsException) warnOfUndoneCommit(route, session);
+    else warnIfIdle(route, transaction, result);
+    return hidesException(result) ? 'roll_back' : 'close';
+  }
+
+  /**
+   * After a verdict to close, which only a response gets.
+   * @param {{ sqlstates: string[], hasEffect: boolean }} facts about the work of the handler
+   * @returns {Ending}
+   */
+  #ending({ sqlstates, hasEffect }) {
+    const { hasSecret, hooks } = this.#parts.context;
+    const { response, body } = factsOf(/** @type {Response} */ (this.#result), hasSecret);
+    if (sqlstates.length > 0) response.sqlstates = sqlstates;
+    if (hasEffect || !hooks.isEmpty) response.has_effect = true;
+    return { response, body, hooks };
+  }
+
+  /**
+   * @param {Reply} reply the last one of the server
+   * @returns {Result}
+   */
+  #responseTo(reply) {
+    const { route, context } = this.#parts;
+    const result = this.#result;
+    const isStored = isCommitted(reply);
+    // A replay or a problem takes the place of the handler's response.
+    if (!isStored && reply.status !== undefined) return responseOfServer(route, reply);
+    // The handler has no response of its own that an event could report.
+    if (result === 'passed' || result.isOurs) return result;
+    route.report(isStored ? 'stored' : 'not_stored', { status: result.status });
+    return isStored ? storedResponse(result, reply, context.hasSecret) : result;
+  }
+
+  /**
+   * The handler goes on without a transaction, and each of its steps has one.
+   * @param {Transaction} transaction
+   */
+  async #beginSteps(transaction) {
+    const { route, context } = this.#parts;
+    if (context.steps) return;
+    await transaction.finish();
+    const hasWritten = await transaction.undoAndAsk();
+    await transaction.end();
+    context.steps = new Steps(this.#parts, this.#keyed);
+    if (!hasWritten) {
+      transaction.resume();
+      return;
+    }
+    transaction.fail();
+    context.steps.failure = route.error(
+      'has written before inSteps(), and that would be rolled back. ' +
+        'Write in a step, or before idempotent().',
+    );
+    throw context.steps.failure;
+  }
+
+  /** A concurrent retry may have been faster. Then the server sends its response. */
+  #closeAfterSteps() {
+    const { sqlstates, hasBegun } = /** @type {Steps} */ (this.#parts.context.steps);
+    const keyed = new KeyedTransaction(this.#parts, this.#opening);
+    return keyed.run(async () => this.#ending({ sqlstates, hasEffect: hasBegun }));
+  }
+}
+
+class KeyedTransaction {
+  #parts;
+  #opening;
+  #failures = 0;
   #hasAddedPrincipal = false;
   /** @type {(() => boolean) | undefined} It exists once code of the application has run. */
   #mayRunAgain;
@@ -34,14 +260,17 @@ class Attempts {
   #closed;
 
   /**
-   * @param {import('../exchange.js').Parts} parts
-   * @param {import('../store.js').Opening} request
+   * @param {Parts} parts
+   * @param {Opening} opening
    */
-  constructor({ shared, route, handler }, request) {
-    this.#shared = shared;
-    this.#route = route;
-    this.#handler = handler;
-    this.#request = request;
+  constructor(parts, opening) {
+    this.#parts = parts;
+    this.#opening = opening;
+  }
+
+  /** @param {string} name */
+  forStep(name) {
+    return new KeyedTransaction(this.#parts, { ...this.#opening, step: name });
   }
 
   /**
@@ -52,8 +281,9 @@ class Attempts {
   async run(work) {
     try {
       for (;;) {
-        const reply = await this.#attempt(work);
-        if (reply) return reply;
+        const outcome = await this.#attempt(work);
+        if (outcome.name === 'replied') return outcome.reply;
+        if (outcome.name === 'temporary_error') await this.#prepareNext(outcome.error);
       }
     } finally {
       this.#closed?.transaction.abandon();
@@ -68,17 +298,17 @@ class Attempts {
     return this.run((transaction, claim) => {
       if (this.#mayRunAgain?.() === false)
         throw new Unavailable({ cause: this.#lastError, isExhausted: true });
-      this.#mayRunAgain ??= this.#handler.beforeFirstRun();
+      this.#mayRunAgain ??= this.#parts.handler.beforeFirstRun();
       return work(transaction, claim);
     });
   }
 
   /**
    * @param {Work} work
-   * @returns {Promise<Reply | undefined>} nothing if another attempt follows
+   * @returns {Promise<Outcome>}
    */
   async #attempt(work) {
-    const transaction = new Transaction(this.#shared.database);
+    const transaction = new Transaction(this.#parts.shared.database);
     let reply;
     try {
       reply = await this.#openAndClose(transaction, work);
@@ -87,18 +317,19 @@ class Attempts {
       return this.#afterError(transaction, error);
     }
     await transaction.end();
+    // The first request of a user needs one more attempt, which does not count as a failure.
     if (reply.next === 'commit_and_again' && !this.#hasAddedPrincipal) {
       this.#hasAddedPrincipal = true;
-      return undefined;
+      return { name: 'added_principal' };
     }
     if (reply.next === 'again' || reply.next === 'commit_and_again') {
       transaction.abandon();
-      return this.#prepareNext(transaction.connection.error);
+      return { name: 'temporary_error', error: transaction.connection.error };
     }
-    if (reply.next === 'commit' || reply.next === 'committed') this.#afterCommit();
+    if (isCommitted(reply)) this.#afterCommit();
     else if (this.#closed?.transaction === transaction) this.#closed = undefined;
     transaction.resume();
-    return reply;
+    return { name: 'replied', reply };
   }
 
   /**
@@ -106,8 +337,8 @@ class Attempts {
    * @param {Work} work
    */
   async #openAndClose(transaction, work) {
-    const { store } = this.#shared;
-    const opened = await store.open(transaction, this.#request, this.#closed?.claim);
+    const { store } = this.#parts.shared;
+    const opened = await store.open(transaction, this.#opening, this.#closed?.claim);
     if (opened.next === 'commit_and_again') await transaction.commit();
     const { claim } = opened;
     if (opened.next !== 'run' || !claim) return opened;
@@ -115,7 +346,7 @@ class Attempts {
     this.#closed?.transaction.abandon(); // the key is free, so its COMMIT has failed
     this.#closed = undefined;
     const ending = await work(transaction, claim);
-    if (!ending) return ROLLED_BACK;
+    if (ending === 'roll_back') return ROLLED_BACK;
     this.#closed = { transaction, claim, ending };
     return store.close(transaction, { claim, response: ending.response, body: ending.body });
   }
@@ -132,37 +363,37 @@ class Attempts {
   /**
    * @param {Transaction} transaction which has ended
    * @param {unknown} error
+   * @returns {Outcome}
    */
   #afterError(transaction, error) {
     const { connection, session } = transaction;
     const isClosed = this.#closed?.transaction === transaction;
     if (isClosed && connection.isInDoubt) {
       // The next attempt asks the server whether this COMMIT has succeeded.
-      this.#route.report('in_doubt', { error });
-      return this.#prepareNext(error);
+      this.#parts.route.report('in_doubt', { error });
+      return { name: 'temporary_error', error };
     }
     if (isClosed) this.#closed = undefined;
     const decision = error instanceof Unavailable ? 'fail' : decideAfter(error, connection);
     if (decision === 'again') {
       transaction.abandon();
-      return this.#prepareNext(error);
+      return { name: 'temporary_error', error };
     }
     transaction.fail();
     if (decision === 'unavailable') throw new Unavailable({ cause: error });
-    throw error === session.failure ? this.#route.logged(error) : error;
+    throw error === session.failure ? this.#parts.route.logged(error) : error;
   }
 
   /**
+   * Pauses before the next attempt. Throws Unavailable if none is left.
    * @param {unknown} error why the attempt has failed
-   * @returns {Promise<undefined>}
    */
   async #prepareNext(error) {
-    if (++this.#count >= ATTEMPTS) throw new Unavailable({ cause: error, isExhausted: true });
+    if (++this.#failures >= ATTEMPTS) throw new Unavailable({ cause: error, isExhausted: true });
     this.#lastError = error;
-    this.#route.report('retried', { error });
-    await pauseAfter(this.#count);
-    return undefined;
+    this.#parts.route.report('retried', { error });
+    await pauseAfter(this.#failures);
   }
 }
 
-module.exports = { Attempts };
+module.exports = { KeyedRequest, KeyedTransaction };

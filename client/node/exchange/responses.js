@@ -6,16 +6,8 @@ const { isUuid } = require('../key.js');
 
 /** @typedef {import('./route.js').Route} Route */
 /** @typedef {import('../store.js').Reply} Reply */
-/** @typedef {Record<string, string | string[]>} Headers */
-/**
- * @typedef {object} Response
- * @property {number} status
- * @property {Headers} headers those of a handler have names in lower case
- * @property {Buffer | string} [body]
- * @property {boolean} [isStream] it has begun, and the rest follows. Only without a key.
- * @property {boolean} [isOurs] it takes the place of the handler's, with none of its headers
- * @property {boolean} [followsException] the error handler of the application has made it
- */
+/** @typedef {import('../http/messages.js').Headers} Headers */
+/** @typedef {import('../http/messages.js').Response} Response */
 
 const JSON_MAX = 1e6;
 
@@ -167,11 +159,11 @@ function isGraphqlFailure(response) {
  * The handler has met an error that it would not get without this package. Only a 5xx is right then.
  * @param {Route} route
  * @param {unknown} doom that error
- * @param {Response | undefined} response
+ * @param {import('./handler.js').Result} result
  */
-function responseIfDoomed(route, doom, response) {
+function responseIfDoomed(route, doom, result) {
   route.logged(doom);
-  if (response && response.status >= 500) return response;
+  if (result !== 'passed' && result.status >= 500) return result;
   throw doom;
 }
 

@@ -5,6 +5,7 @@ const { isPointer, pathOf } = require('../fingerprint.js');
 const { bytesOf, percentDecoded } = require('../fingerprint/parts.js');
 const { printable, warn } = require('../log.js');
 
+/** @typedef {import('../http/messages.js').Request} Request */
 /** @typedef {import('../index.js').Event} Event */
 /** @typedef {import('../index.js').Rules} Rules */
 /** @typedef {(request: { method: string, originalUrl: string }) => Rules} RuleFinder */
@@ -117,7 +118,7 @@ class Route {
 
   /**
    * @param {import('../exchange.js').Shared} shared
-   * @param {any} request
+   * @param {Request} request
    */
   constructor({ options, rulesFor }, request) {
     this.#options = options;

@@ -12,7 +12,8 @@ const {
 } = require('./responses.js');
 
 /** @typedef {import('../exchange.js').Parts} Parts */
-/** @typedef {import('./responses.js').Response} Response */
+/** @typedef {import('./handler.js').Result} Result */
+/** @typedef {import('../http/messages.js').Response} Response */
 
 /**
  * Runs the handler. A handler in steps needs a key, so it is refused when it reaches them.
@@ -31,8 +32,8 @@ async function run({ route, context, handler }, transaction, principal) {
     throw refusalError(refusal);
   };
   try {
-    const response = await handler.respondIn(transaction);
-    return refusal ?? response;
+    const result = await handler.respondIn(transaction);
+    return refusal ?? result;
   } catch (error) {
     if (!refusal) throw error;
     return refusal;
@@ -43,18 +44,19 @@ async function run({ route, context, handler }, transaction, principal) {
  * Commits, unless the response is an error.
  * @param {Parts} parts
  * @param {string | undefined} principal
- * @returns {Promise<Response | undefined>}
+ * @returns {Promise<Result>}
  */
 async function respondWithoutKey(parts, principal) {
   const { shared, route, context } = parts;
   const first = principal === undefined ? [] : [setPrincipal(principal)];
   const transaction = new Transaction(shared.database, first);
   const { connection, session } = transaction;
-  let response;
+  /** @type {Result} */
+  let result;
   try {
-    response = await run(parts, transaction, principal);
-    if (session.isDoomed) response = responseIfDoomed(route, session.failure, response);
-    if (response && response.status < 400) await transaction.commit();
+    result = await run(parts, transaction, principal);
+    if (session.isDoomed) result = responseIfDoomed(route, session.failure, result);
+    if (result !== 'passed' && result.status < 400) await transaction.commit();
   } catch (error) {
     await transaction.end();
     transaction.fail();
@@ -69,14 +71,12 @@ async function respondWithoutKey(parts, principal) {
   }
   await transaction.end();
   transaction.resume();
-  if (!response || response.status >= 400) {
+  if (result === 'passed' || result.status >= 400) {
     warnOfUndoneCommit(route, session);
-    return response;
+    return result;
   }
   current.run(transaction, () => context.hooks.run());
-  return response.isStream
-    ? response
-    : { ...response, headers: headersWithoutKey(route, response) };
+  return result.isStream ? result : { ...result, headers: headersWithoutKey(route, result) };
 }
 
 module.exports = { respondWithoutKey };

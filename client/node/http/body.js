@@ -11,6 +11,8 @@ const { jsonOf, parsedForm, unsupportedBody } = require('./parsed.js');
 const { ContentTooLarge, Spool } = require('./spool.js');
 const { coveredStream, largeUploadOf } = require('./upload.js');
 
+/** @typedef {import('./messages.js').Request} Request */
+
 const BODY_IS_GONE =
   'the body of this request is not available. Parse it before idempotent(), or keep its bytes in ' +
   'req.rawBody.';
@@ -22,18 +24,18 @@ const DECODERS = new Map([
   ['deflate', promisify(inflate)],
 ]);
 
-/** @param {any} request */
-const isMultipart = ({ headers }) => /^multipart\//i.test(headers['content-type']);
+/** @param {Request} request */
+const isMultipart = ({ headers }) => /^multipart\//i.test(headers['content-type'] ?? '');
 
-/** @param {any} request */
+/** @param {Request} request */
 function hasParts(request) {
   return (
     isMultipart(request) ||
-    /^application\/x-www-form-urlencoded/i.test(request.headers['content-type'])
+    /^application\/x-www-form-urlencoded/i.test(request.headers['content-type'] ?? '')
   );
 }
 
-/** @param {any} request */
+/** @param {Request} request */
 function isEmpty(request) {
   const { headers } = request;
   const { httpVersionMajor, stream } = request.raw ?? request;
@@ -104,12 +106,12 @@ function peek(stream) {
 
 /**
  * Whether the handler gets the body as a stream, which it can read only once.
- * @param {any} request
+ * @param {Request} request
  */
 const hasStream = (request) => !isEmpty(request) && isUnread(request.raw ?? request);
 
 /**
- * @param {any} request
+ * @param {Request} request
  * @returns {Promise<unknown>} its bytes, its Spool, its text, or the value of a parser
  */
 async function sentBodyOf(request) {
@@ -123,7 +125,7 @@ async function sentBodyOf(request) {
 }
 
 /**
- * @param {any} request
+ * @param {Request} request
  * @param {unknown} sent
  * @param {string[]} ignoredFields
  */
@@ -145,7 +147,7 @@ async function coveredOf(request, sent, ignoredFields) {
 
 /**
  * The fingerprint of a request with this body, and then those that an older key can have.
- * @param {any} request
+ * @param {Request} request
  * @param {unknown} body
  * @param {string[]} ignoredFields
  */
@@ -167,12 +169,12 @@ async function fingerprintsWith(request, body, ignoredFields) {
 
 /**
  * A client that compresses its retry again sends other bytes, because gzip writes the time.
- * @param {any} request
+ * @param {Request} request
  * @param {unknown} sent
  * @returns {Promise<Buffer | undefined>} nothing if the body counts as it was sent
  */
 async function decodedBodyOf({ headers }, sent) {
-  const decode = DECODERS.get(headers['content-encoding']?.toLowerCase());
+  const decode = DECODERS.get(headers['content-encoding']?.toLowerCase() ?? '');
   if (!decode || !Buffer.isBuffer(sent)) return undefined;
   // This also fails if a parser has decoded it.
   return decode(sent, { maxOutputLength: BODY_MAX }).catch(() => undefined);
@@ -181,7 +183,7 @@ async function decodedBodyOf({ headers }, sent) {
 /**
  * The members of the argument "request" of idempotency_open that say which request this is.
  * Throws ContentTooLarge.
- * @param {any} request
+ * @param {Request} request
  * @param {string[]} ignoredFields
  * @returns {Promise<{ fingerprint: string, older_fingerprints?: string[] }>}
  */
@@ -197,7 +199,7 @@ async function fingerprintsOf(request, ignoredFields) {
 
 /**
  * The parsed body as JSON, so that each attempt can get it as it was.
- * @param {any} request
+ * @param {Request} request
  */
 function snapshotOf(request) {
   const { body, rawBody } = request;

@@ -2,7 +2,8 @@
 // Forms without JavaScript: the hidden field with their key, and the pages for a refusal.
 const { randomUUID } = require('node:crypto');
 
-/** @typedef {import('../exchange/responses.js').Response} Response */
+/** @typedef {import('./messages.js').Request} Request */
+/** @typedef {import('./messages.js').Response} Response */
 
 const FORM = /^(application\/x-www-form-urlencoded|multipart\/form-data)\b/i;
 
@@ -19,13 +20,14 @@ const isForm = (type) => FORM.test(type ?? '');
 /**
  * The different values of the hidden field, if a parser has read a form. A layout and a partial may
  * both have written the field.
- * @param {any} request
+ * @param {Request} request
  * @returns {unknown[]}
  */
 function keysInForm({ headers, body }) {
   if (!isForm(headers['content-type'])) return [];
+  const fields = /** @type {{ idempotency_key?: any } | undefined} */ (body);
   // @fastify/multipart describes its fields.
-  const values = [body?.idempotency_key].flat().map((field) => field?.value ?? field);
+  const values = [fields?.idempotency_key].flat().map((field) => field?.value ?? field);
   return [...new Set(values.filter(Boolean))];
 }
 

@@ -4,8 +4,9 @@
 const { current, isStale } = require('../transaction.js');
 const { executionAsyncResource } = require('node:async_hooks');
 
-/** @typedef {import('../exchange/responses.js').Response} Response */
-/** @typedef {import('../exchange/responses.js').Headers} Headers */
+/** @typedef {import('./messages.js').Response} Response */
+/** @typedef {import('./messages.js').Headers} Headers */
+/** @typedef {import('./messages.js').NodeResponse} NodeResponse */
 /** @typedef {{ resolve: (response?: Response) => void, reject: (error: unknown) => void }} Settlers */
 
 const BODY_MAX = 64 * 1024 * 1024;
@@ -85,7 +86,7 @@ function addedHeaders(headers, before) {
 /**
  * Calls a function when the handler has ended a response that is not held back. The event "finish"
  * does not come if the client has gone.
- * @param {any} response
+ * @param {NodeResponse} response
  * @param {(status: number) => void} call
  */
 function afterEnd(response, call) {
@@ -100,7 +101,7 @@ function afterEnd(response, call) {
 /**
  * Hides from the handler that its client has gone. pipe() and pipeline() would stop before the end
  * of the response, and the retry could not get it. Returns the function that ends this.
- * @param {any} response
+ * @param {NodeResponse} response
  * @param {(error: unknown) => void} onDestroyed called if the handler itself destroys the response
  */
 function hideHangUp(response, onDestroyed) {
@@ -150,7 +151,7 @@ class HeldResponse {
   #isReleased = false;
 
   /**
-   * @param {any} response
+   * @param {NodeResponse} response
    * @param {boolean} isKeyed without a key, a response may be a stream
    */
   constructor(response, isKeyed) {
@@ -168,7 +169,7 @@ class HeldResponse {
     return this.#chunks.length > 0 && !this.#hasEnded;
   }
 
-  /** @type {import('../exchange/handler.js').Held['next']} */
+  /** @type {import('./messages.js').Held['next']} */
   next(start) {
     if (this.#early) return Promise.resolve(this.#early);
     if (this.#hasEnded || this.#isRefused || this.#chunks.length > 0) this.reset();
@@ -245,7 +246,7 @@ class HeldResponse {
   mute() {
     const response = this.#response;
     for (const name of ['setHeader', 'removeHeader', 'writeHead', 'flushHeaders', 'end']) {
-      response[name] = () => response;
+      Object.assign(response, { [name]: () => response });
     }
     response.write = () => true;
   }
@@ -363,7 +364,7 @@ class HeldResponse {
   }
 
   get #hasEvents() {
-    return /event-stream/.test(this.#response.getHeader('Content-Type'));
+    return /event-stream/.test(String(this.#response.getHeader('Content-Type')));
   }
 
   /** Whether somebody responds for an attempt that was given up. */
@@ -381,9 +382,10 @@ class HeldResponse {
     this.#size += Buffer.byteLength(chunk);
   }
 
-  /** @param {Record<string, unknown>} headers */
+  /** @param {import('node:http').OutgoingHttpHeaders} headers */
   #setHeaders(headers) {
-    for (const [name, value] of Object.entries(headers)) this.#response.setHeader(name, value);
+    for (const [name, value] of Object.entries(headers))
+      this.#response.setHeader(name, /** @type {string | number | string[]} */ (value));
   }
 }
 

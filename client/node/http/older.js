@@ -14,6 +14,8 @@ const {
 const { Spool } = require('./spool.js');
 const { largeUploadOf } = require('./upload.js');
 
+/** @typedef {import('./messages.js').Request} Request */
+
 /** @param {any} file */
 async function describeFile(file) {
   const name = file.originalname ?? file.filename;
@@ -31,7 +33,7 @@ async function describe(value) {
   return isFieldOfFastify(value) ? value.value : value;
 }
 
-/** @param {any} request of Express or Fastify */
+/** @param {Request} request of Express or Fastify */
 async function parsedUploads(request) {
   /** @type {Record<string, unknown>} */
   const fields = {};
@@ -84,7 +86,7 @@ async function webUploads(sent, contentType) {
 }
 
 /**
- * @param {any} request
+ * @param {Request} request
  * @param {unknown} sent its bytes, its text, or the value of a parser
  * @returns {Promise<(string | Buffer)[]>}
  */
@@ -99,7 +101,7 @@ async function olderBodiesOf(request, sent) {
 }
 
 /**
- * @param {any} request
+ * @param {Request} request
  * @param {unknown} sent its bytes, its text, or the value of a parser
  */
 async function olderFingerprintsOf(request, sent) {

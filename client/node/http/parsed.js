@@ -4,6 +4,7 @@ const { createHash } = require('node:crypto');
 const { createReadStream } = require('node:fs');
 const { bytesOf } = require('../fingerprint/parts.js');
 
+/** @typedef {import('./messages.js').Request} Request */
 /** @typedef {import('../fingerprint/parts.js').Form} Form */
 
 /** @type {WeakMap<object, Promise<string>>} The older fingerprint needs each hash again. */
@@ -80,7 +81,7 @@ function hashOfFile(file) {
 }
 
 /**
- * @param {any} request
+ * @param {Request} request
  * @returns {any[]}
  */
 function filesOfMulter({ file, files }) {
@@ -134,7 +135,7 @@ function partsIn(body) {
 const bytesInMulter = (name) => (/[\u0100-\uffff]/.test(name) ? bytesOf(name) : name);
 
 /**
- * @param {any} request whose body a parser has read
+ * @param {Request} request whose body a parser has read
  * @param {boolean} isMultipart
  * @returns {Promise<Form>}
  */

@@ -77,7 +77,9 @@ test('the SQLSTATE is found in the errors of ORMs, and not in those of Node', ()
     { code: 'EPIPE' },
     null,
   ];
-  assert.deepEqual(errors.map(retry.sqlstateOf), ['40001', '40001', '40001', undefined, undefined]);
+  const decisions = errors.map((error) => retry.decideAfter(error, { isLost: false }));
+  assert.deepEqual(decisions, ['again', 'again', 'again', 'fail', 'fail']);
+  assert.equal(retry.decideAfter({ code: 'EPIPE', cause: conflict }, { isLost: false }), 'again');
 });
 
 /** Sends a request twice, each with a new key or none. Resolves with the round trips of the second. */

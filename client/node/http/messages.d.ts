@@ -1,0 +1,102 @@
+// The types of requests and responses inside of the package. They list only the members that it uses.
+import type { ServerResponse } from 'node:http';
+import type { ServerHttp2Stream } from 'node:http2';
+
+export type Headers = Record<string, string | string[]>;
+
+/** A response as a value: that of a handler, of the server, or of this package. */
+export interface Response {
+  status: number;
+  /** Those of a handler have names in lower case. */
+  headers: Headers;
+  body?: Buffer | string;
+  /** It has begun, and the rest follows. Only without a key. */
+  isStream?: boolean;
+  /** It takes the place of the handler's, with none of its headers. */
+  isOurs?: boolean;
+  /** The error handler of the application has made it. */
+  followsException?: boolean;
+}
+
+/** Tells when the client has gone. */
+export interface Socket {
+  readonly destroyed: boolean;
+  once(event: 'close', listener: () => void): unknown;
+  off(event: 'close', listener: () => void): unknown;
+}
+
+/** The request of Node. Express adds its members to it, and Fastify keeps it in the member "raw". */
+export type NodeRequest = { socket: Socket; readableEnded?: boolean } & (
+  { httpVersionMajor?: 1; stream?: undefined } | { httpVersionMajor: 2; stream: ServerHttp2Stream }
+);
+
+/** A request of Express or Fastify. likeExpress() makes one of a Request of the web platform. */
+export type Request = NodeRequest & {
+  method: string;
+  /** The path and the query. */
+  originalUrl: string;
+  /** With names in lower case. */
+  headers: Record<string, string | undefined>;
+  /** As a parser has left it. */
+  body?: unknown;
+  /** As it was sent, if somebody has kept it. */
+  rawBody?: unknown;
+  idempotency?: import('../index.js').Idempotency;
+
+  // Express and multer
+  baseUrl?: string;
+  route?: { path?: unknown };
+  res?: { locals?: unknown };
+  file?: unknown;
+  files?: object;
+
+  // Fastify
+  raw?: NodeRequest;
+
+  // keyed()
+  isWeb?: boolean;
+  /** The arguments for the options: the Request, and the first argument of the handler. */
+  asked?: [globalThis.Request, { locals?: unknown; var?: unknown }];
+};
+
+export type ExpressRequest = Request & { url: string; params: unknown };
+
+export type FastifyRequest = Request & { routeOptions: { method: string; url: string } };
+
+/** The response of Node. The package replaces these methods, and passes their arguments on. */
+export type NodeResponse = Omit<ServerResponse, 'emit' | 'end' | 'write' | 'writeHead'> & {
+  emit(event: string, ...args: unknown[]): boolean;
+  end(...args: unknown[]): unknown;
+  write(chunk: Buffer | string, ...rest: unknown[]): boolean;
+  writeHead(status: number, ...rest: unknown[]): NodeResponse;
+  /** A private member of Node, from which streams learn that the response has closed. */
+  _closed?: boolean;
+};
+
+export interface FastifyReply {
+  request: Request;
+  raw: NodeResponse;
+  statusCode: number;
+  sent: boolean;
+  log: { error(error: unknown): void };
+  code(status: number): this;
+  header(name: string, value: string): this;
+  headers(headers: Record<string, unknown>): this;
+  getHeaders(): Record<string, unknown>;
+  removeHeader(name: string): this;
+  send(payload?: unknown): this;
+}
+
+/** Starts a handler. It resolves with nothing if the handler leaves the request to others. */
+export type Start = (
+  resolve: (response?: Response) => void,
+  reject: (error: unknown) => void,
+) => void;
+
+/** Holds back the response of a handler. */
+export interface Held {
+  /** Resolves with the response that follows. */
+  next(start: Start): Promise<Response | undefined>;
+  /** Forgets the last response. */
+  reset(): void;
+}
