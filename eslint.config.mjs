@@ -1,11 +1,17 @@
-// The rules for JavaScript and TypeScript. Used by javascript.sh.
-import js from '@eslint/js';
-import globals from 'globals';
-import typescript from 'typescript-eslint';
+// The rules for JavaScript and TypeScript. tests/static/javascript.sh runs them. For your editor, run
+// npm ci --prefix tests/static, and let it find ESLint in tests/static/node_modules.
+import { createRequire } from 'node:module';
+
+// The package.json beside this file is for users, so the tools have one of their own.
+const require = createRequire(new URL('tests/static/package.json', import.meta.url));
+const js = require('@eslint/js');
+const globals = require('globals');
+const typescript = require('typescript-eslint');
 
 const unused = ['error', { args: 'none' }]; // Express counts the arguments of a function
 
 export default typescript.config(
+  { ignores: ['build/', 'tests/released/[0-9]*/'] },
   js.configs.recommended,
   {
     languageOptions: { globals: globals.node },

@@ -1,40 +1,36 @@
 #!/usr/bin/env bash
 # Checks all JavaScript and TypeScript with ESLint, and the Node package with tsc and Prettier.
 # Each check also has to find planted faults. Called by make lint and tests/run.sh.
+#
+#   javascript.sh           checks
+#   javascript.sh format    formats the files that it checks with Prettier
 . "$(dirname "$0")/lib.sh"
 
 modules=$(client/node/test/dependencies.sh tests/static "$build")
 tools=$modules/.bin
 
+# Runs a tool on all JavaScript and TypeScript. The files of its configuration say the rest.
+on_sources() { # TOOL ARGUMENT...
+  local files
+  mapfile -t files < <(files_like '\.[cm]?[jt]s$')
+  env --chdir="$tree" "$tools/$1" "${@:2}" "${files[@]}"
+}
+
+if [ "${1:-}" = format ]; then
+  tree=. on_sources prettier --write --log-level warn
+  exit
+fi
+
 # The checks run in a copy. There they find their modules, and there the faults are planted.
-ln -s "$modules" "$work/node_modules"
 tree=$work/tree
 mkdir "$tree"
 tar --create --files-from="$work/files" | tar --extract --directory="$tree"
+ln -s "$modules" "$tree/tests/static/node_modules"
 
-sources() { files_like '\.[cm]?[jt]s$'; }
-
-lint() {
-  local files
-  mapfile -t files < <(sources)
-  env --chdir="$tree" "$tools/eslint" --config tests/static/eslint.config.mjs --max-warnings 0 \
-    --cache --cache-location "$work/eslint.cache" "${files[@]}"
-}
-
+lint() { on_sources eslint --max-warnings 0 --cache --cache-location "$work/eslint.cache"; }
+check_format() { on_sources prettier --list-different --cache --cache-location "$work/prettier.cache"; }
 check_types() {
-  local files
-  mapfile -t files < <(sources | grep '^client/node/' | grep -v '^client/node/test/')
-  env --chdir="$tree" "$tools/tsc" --noEmit --allowJs --checkJs --strict \
-    --target es2022 --lib es2022 --module nodenext --types node --skipDefaultLibCheck \
-    --incremental --tsBuildInfoFile "$work/tsc.cache" "${files[@]}"
-}
-
-# The modules of the package, and the tests that were written with the formatter.
-check_format() {
-  local files
-  mapfile -t files < <(sources | grep -E '^client/node/([^/]+$|(exchange|fingerprint|http|transaction|test/random)/)|/protocol_[a-z]+\.mjs$')
-  env --chdir="$tree" "$tools/prettier" --print-width 100 --single-quote --list-different \
-    --cache --cache-location "$work/prettier.cache" "${files[@]}"
+  env --chdir="$tree" "$tools/tsc" --project client/node --incremental --tsBuildInfoFile "$work/tsc.cache"
 }
 
 test_that 'the linter finds nothing' finds_nothing lint
@@ -77,7 +73,7 @@ test_that 'the formatter checks a new file' was_found '^client/node/planted.js'
 
 # From here on, the only file is one without faults.
 echo client/node/log.js >"$work/files"
-plant tests/static/eslint.config.mjs 'broken ['
+plant eslint.config.mjs 'broken ['
 test_that 'a linter with a broken configuration has failed' ends_with 2 SyntaxError lint
 tools=$work/tools
 test_that 'a missing linter has failed' fails lint
