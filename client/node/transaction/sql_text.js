@@ -1,6 +1,6 @@
 'use strict';
 // Scans the SQL text of a handler for transaction control, changes of settings, advisory locks and
-// notifications. tests/vectors/sql_text.json has the cases for all libraries.
+// notifications. sql_text.json and local_state.json in tests/vectors have the cases for all libraries.
 
 /**
  * @typedef {object} Control
@@ -10,6 +10,7 @@
  */
 /** @typedef {{ text: string, control?: Control }} Statement */
 /** @typedef {{ name: string, isLocal: boolean }} Change of a setting */
+/** @typedef {{ name: string, flag: string, index: number }} Mention a change as it is written */
 
 const FIRST_WORD = '(?:begin|start|commit|end|rollback|abort|savepoint|release|prepare)';
 const MAY_HAVE_CONTROL = new RegExp(`(?:^|[;\\n\\r]|\\*/)[ \\t\\f\\v]*${FIRST_WORD}\\b`, 'i');
@@ -49,8 +50,10 @@ const SET_SESSION = new RegExp(
   String.raw`(?:^|;)\s*(?:re)?set\s+(?!local\b)(?:session\s+(?!authorization))?${SETTING}`,
   'gi',
 );
-const SET_CONFIG =
-  /\bset_config\s*\(\s*(?<name>'[^']+'|\$\d+)[^;]*?,\s*(?<isLocal>true|false|'\w+'|\$\d+)\s*\)/gi;
+const SET_CONFIG = /\bset_config\s*\(/gi;
+// Those of its arguments that tell their value without the server.
+const KNOWN_NAME = /^(?:'[^']+'|\$\d+)/;
+const KNOWN_FLAG = /^(?:true|false|'\w+'|\$\d+)$/i;
 const MAY_SET = /(?:^|;)\s*(?:re)?set\b|\bset(?:\s+local\b|_config\b)/i;
 
 const ALIASES = new Map([
@@ -176,8 +179,11 @@ function isSetting(tokens) {
   }
   const [command, ...rest] = outermost;
   if (command !== 'select') return command === 'set' || command === 'reset';
-  const [columns] = rest.join(' ').split(/ (?:from|where) /);
-  return columns.split(' , ').every((column) => /^(pg_catalog \. )?set_config \(/.test(column));
+  const [columns, ...clauses] = rest.join(' ').split(/ (?:from|where) /);
+  // SELECT * FROM set_config(...) has the same columns.
+  const calls = columns === '*' && clauses.length > 0 ? clauses[0] : columns;
+  if (columns === '*' && / join /.test(calls)) return false;
+  return calls.split(' , ').every((call) => /^(pg_catalog \. )?set_config \(/.test(call));
 }
 
 /**
@@ -187,6 +193,59 @@ function isSetting(tokens) {
 const onlySets = (text) => split(text).every(({ tokens }) => isSetting(tokens));
 
 /**
+ * Empties the strings that are only data. The server may run the body of DO, and a string in
+ * parentheses can be the argument of a function that runs it.
+ * @param {string} text
+ */
+function withoutData(text) {
+  let kept = '';
+  let end = 0;
+  let depth = 0;
+  let command = '';
+  for (const { token, position } of tokensOf(text)) {
+    command ||= token.toLowerCase();
+    if (token === '(') depth++;
+    if (token === ')') depth--;
+    if (token === ';') command = '';
+    const isData = /^e?'/i.test(token) && depth === 0 && command !== 'do';
+    if (!isData) continue;
+    kept += `${text.slice(end, position)}''`;
+    end = position + token.length;
+  }
+  return kept + text.slice(end);
+}
+
+/**
+ * The arguments of a call, without the spaces between their tokens.
+ * @param {string} text that follows its opening parenthesis
+ */
+function argumentsIn(text) {
+  const found = [''];
+  let depth = 0;
+  for (const { token } of tokensOf(text)) {
+    if (token === '(' || token === '[') depth++;
+    if (token === ')' || token === ']') depth--;
+    if (depth < 0) return found;
+    if (token === ',' && depth === 0) found.push('');
+    else found[found.length - 1] += token;
+  }
+  return [];
+}
+
+/**
+ * The calls of set_config() whose name and flag is_local are constants or parameters.
+ * @param {string} text
+ * @returns {Mention[]}
+ */
+function callsOfSetConfig(text) {
+  return Array.from(text.matchAll(SET_CONFIG)).flatMap(({ 0: start, index }) => {
+    const [first = '', , flag = ''] = argumentsIn(text.slice(index + start.length));
+    const name = KNOWN_NAME.exec(first)?.[0];
+    return name && KNOWN_FLAG.test(flag) ? [{ name, flag, index }] : [];
+  });
+}
+
+/**
  * The settings that a statement of the handler changes.
  * @param {string} text
  * @param {unknown[]} values of its parameters
@@ -194,22 +253,27 @@ const onlySets = (text) => split(text).every(({ tokens }) => isSetting(tokens));
  */
 function changesIn(text, values) {
   if (!MAY_SET.test(text)) return [];
+  const code = withoutData(text);
+  /** @type {(pattern: RegExp, flag: string) => Mention[]} */
+  const find = (pattern, flag) =>
+    Array.from(code.matchAll(pattern), ({ groups = {}, index }) => ({
+      name: groups.name,
+      flag,
+      index,
+    }));
   /** @param {string} word */
   const valueOf = (word) =>
     word.startsWith('$') ? String(values[Number(word.slice(1)) - 1]) : word.replace(/['"]/g, '');
-  /** @type {(pattern: RegExp, isLocal: string) => (Change & { index: number })[]} */
-  const find = (pattern, isLocal) =>
-    Array.from(text.matchAll(pattern), ({ groups = {}, index }) => {
-      const name = valueOf(groups.name).toLowerCase().replace(/\s+/, ' ');
+  return [...find(SET_LOCAL, 'true'), ...find(SET_SESSION, 'false'), ...callsOfSetConfig(code)]
+    .sort((one, other) => one.index - other.index)
+    .map((mention) => {
+      const name = valueOf(mention.name).toLowerCase().replace(/\s+/, ' ');
       return {
         name: ALIASES.get(name) ?? name,
-        isLocal: /^(t|on|y|1)/i.test(valueOf(groups.isLocal ?? isLocal)),
-        index,
+        isLocal: /^(t|on|y|1)/i.test(valueOf(mention.flag)),
       };
-    });
-  return [...find(SET_LOCAL, 'true'), ...find(SET_SESSION, 'false'), ...find(SET_CONFIG, '')]
-    .filter(({ name }) => !name.startsWith('transaction')) // those end with their savepoint
-    .sort((one, other) => one.index - other.index);
+    })
+    .filter(({ name }) => !name.startsWith('transaction')); // those end with their savepoint
 }
 
 /**
