@@ -42,7 +42,8 @@ function problem(route, code, { error, errorUrl } = {}) {
   const { status, detail } = PROBLEMS[code];
   route.report(error ? 'failed' : 'refused', { status, error });
   const type = errorUrl?.replaceAll('{code}', code) || 'about:blank';
-  const title = STATUS_CODES[status];
+  // Node still has the name that RFC 9110 has replaced.
+  const title = status === 413 ? 'Content Too Large' : STATUS_CODES[status];
   const document = { type, title, status, detail, code, correlation_id: route.correlationId };
   /** @type {Headers} */
   const headers = { 'Content-Type': 'application/problem+json' };
