@@ -1,0 +1,89 @@
+// The rules that each library copies, against the vectors that all of them share.
+import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
+import { test } from 'node:test';
+import { factsOf, problem } from 'pg-idempotency/exchange/responses.js';
+import { formPages } from 'pg-idempotency/http/form.js';
+import { derivedKey, guestOf, passable, principalOf, textOfId } from 'pg-idempotency/key.js';
+import { printable } from 'pg-idempotency/log.js';
+import {
+  changesIn,
+  onlySets,
+  releasesLock,
+  takesLock,
+} from 'pg-idempotency/transaction/sql_text.js';
+
+/** Makes a test for each vector of a list in tests/vectors. */
+function testEach(file, list, check) {
+  const vectors = JSON.parse(readFileSync(`tests/vectors/${file}`, 'utf8'))[list];
+  assert.notEqual(vectors.length, 0);
+  for (const vector of vectors)
+    test(`${file}, ${list}: ${vector.name ?? vector.code}`, () => check(vector));
+}
+
+const localNamesIn = (sql, values = []) =>
+  changesIn(sql, values)
+    .filter(({ isLocal }) => isLocal)
+    .map(({ name }) => name);
+
+testEach('keys.json', 'derived', ({ parts, key }) => assert.equal(derivedKey(...parts), key));
+
+testEach('keys.json', 'users', ({ id, tenant, user, principal }) => {
+  assert.equal(textOfId(id, 'principal'), user);
+  assert.equal(principalOf(user, tenant ?? undefined), principal);
+});
+
+testEach('keys.json', 'guests', ({ id, user }) => assert.equal(guestOf(id) ?? null, user));
+
+testEach('keys.json', 'headers', ({ header, key }) => assert.equal(passable(header), key));
+
+testEach('local_state.json', 'settings', ({ sql, local, only_sets: expected }) => {
+  assert.deepEqual([localNamesIn(sql), onlySets(sql)], [local, expected]);
+});
+
+test('a setting is found in a string that the server may run', () => {
+  const texts = [
+    "DO $$ BEGIN PERFORM set_config('app.a', lower('A'), true); END $$",
+    "DO $$ BEGIN EXECUTE 'SET LOCAL app.a = 1'; END $$",
+    "SELECT 1; DO LANGUAGE plpgsql 'BEGIN SET LOCAL app.a = 1; END'",
+    "SELECT run('SET LOCAL app.a = 1')",
+  ];
+  for (const sql of texts) assert.deepEqual(localNamesIn(sql), ['app.a'], sql);
+});
+
+test('the value of set_config can have any form', () => {
+  for (const value of ['$2::text', "'a;b'", "'a, false)'", "ARRAY['a', 'b']::text"]) {
+    const sql = `SELECT set_config($1::text, ${value}, $3)`;
+    assert.deepEqual(localNamesIn(sql, ['app.a', '1', true]), ['app.a'], sql);
+  }
+});
+
+testEach('local_state.json', 'locks', ({ sql, takes, releases }) => {
+  assert.deepEqual([takesLock(sql), releasesLock(sql)], [takes, releases]);
+});
+
+testEach('responses.json', 'problems', ({ code, status, title, retry_after: retryAfter }) => {
+  const response = problem({ report() {} }, code);
+  const document = JSON.parse(response.body);
+  assert.deepEqual(
+    [response.status, document.status, document.title, response.headers['Retry-After'] ?? null],
+    [status, status, title, retryAfter],
+  );
+});
+
+testEach('responses.json', 'pages', ({ code, heading }) => {
+  assert.equal(formPages[code]?.match(/<h1>(.*)<\/h1>/)[1] ?? null, heading);
+});
+
+testEach('responses.json', 'secrets', ({ headers, body, ...expected }) => {
+  const facts = factsOf({ status: 201, headers, body }, true);
+  assert.deepEqual(
+    [facts.response.headers, facts.response.resource_id ?? null, facts.body],
+    [expected.passed_headers, expected.resource_id, undefined],
+  );
+});
+
+testEach('log_text.json', 'texts', ({ text, kept, escaped }) => {
+  const shown = [...kept, ...escaped].filter((part) => printable(text).includes(part));
+  assert.deepEqual(shown, kept);
+});
