@@ -29,16 +29,17 @@ ln -s "$modules" "$tree/tests/static/node_modules"
 
 lint() { on_sources eslint --max-warnings 0 --cache --cache-location "$work/eslint.cache"; }
 check_format() { on_sources prettier --list-different --cache --cache-location "$work/prettier.cache"; }
-check_types() {
-  env --chdir="$tree" "$tools/tsc" --project client/node --incremental --tsBuildInfoFile "$work/tsc.cache"
-}
+check_types() { env --chdir="$tree" "$tools/tsc" --project client/node; }
 
 test_that 'the linter finds nothing' finds_nothing lint
-test_that 'the types are right' finds_nothing check_types
 test_that 'the files are formatted' finds_nothing check_format
 
 # All faults are planted at once, because each run of a tool takes seconds.
-plant() { mkdir -p "$(dirname "$tree/$1")" && echo "$2" >>"$tree/$1"; } # FILE LINE
+plant() { # FILE LINE
+  mkdir -p "$(dirname "$tree/$1")"
+  echo "$2" >>"$tree/$1"
+  echo "$1($(wc -l <"$tree/$1")," >>"$work/planted_lines" # as tsc names that line
+}
 plant client/node/planted.js 'unknownInPackage(); Math.abs("1");'
 plant client/node/planted/deeper.js 'new Map([[1, "a"]]).get(1).trim();'
 plant client/node/untyped.js 'module.exports = (untyped) => untyped;'
@@ -52,6 +53,7 @@ plant docs/site/planted.js 'unknownInSite();'
 
 fails() { ! finds_nothing "$@"; }
 was_found() { grep "$1" "$work/findings"; } # PATTERN
+found_only_planted() { ! grep --invert-match --fixed-strings --file="$work/planted_lines" "$work/findings"; }
 
 test_that 'the linter fails on planted faults' fails lint
 test_that 'the linter checks a new file of the package' was_found unknownInPackage
@@ -61,7 +63,9 @@ test_that 'the linter checks TypeScript' was_found unusedInTypeScript
 test_that 'the linter checks the site' was_found unknownInSite
 test_that 'no file can turn the type checker off' was_found '@ts-nocheck'
 
+# tsc runs only once, because its cache would not help: a change of index.d.ts makes it check all again.
 test_that 'the type checker fails on planted faults' fails check_types
+test_that 'the types are right' found_only_planted
 test_that 'the type checker checks a new file' was_found '^client/node/planted.js.*TS2345'
 test_that 'the type checker is strict in a new folder' was_found '^client/node/planted/.*TS2532'
 test_that 'the type checker checks an older file' was_found '^client/node/transaction.js.*TS2345'
