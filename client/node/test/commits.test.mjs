@@ -2,7 +2,7 @@
 // Outside of its transactions, SET LOCAL lasts for the request.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { entries, serveIn } from './entries.mjs';
+import { serveIn, someEntries } from './entries.mjs';
 import { ignore, inTransaction, newRows } from './rows.mjs';
 import { newKey, serve, sqlRow } from './support.mjs';
 
@@ -86,7 +86,7 @@ test('a setting for the request is refused if an open transaction would undo it'
   assert.match((await send(newKey())).json.error, /Send it before that transaction/);
 });
 
-for (const entry of entries) {
+for (const entry of someEntries('NestJS')) {
   test(`${entry}: SET LOCAL ROLE restricts the request, and neither its key nor the next one`, async () => {
     const handler = async ({ pool }) => {
       await pool.query("SELECT set_config('app.owner', $1, true)", ['me']);

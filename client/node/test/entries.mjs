@@ -1,13 +1,9 @@
 // Serves one handler through each entry point of the package. Used by *.test.mjs.
-import 'reflect-metadata';
+// NestJS and Fastify take a second to load, so a file loads them only if it uses them.
 import { once } from 'node:events';
 import { parse } from 'node:querystring';
 import { after } from 'node:test';
-import { Controller, Module, Post, Req, Res } from '@nestjs/common';
-import { NestFactory } from '@nestjs/core';
-import multipart from '@fastify/multipart';
 import express from 'express';
-import Fastify from 'fastify';
 import multer from 'multer';
 import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
@@ -31,7 +27,9 @@ export function fetchFrom(server) {
 }
 
 /** An application of NestJS, in which the method create() of this class serves POST. */
-export function nestWith(Orders) {
+export async function nestWith(Orders) {
+  const { Controller, Module, Post } = await import('@nestjs/common');
+  const { NestFactory } = await import('@nestjs/core');
   class Shop {}
   const { prototype } = Orders;
   Post(['/', '/:first', '/:first/:second'])(prototype, 'create', Object.getOwnPropertyDescriptor(prototype, 'create'));
@@ -66,10 +64,11 @@ const services = {
   },
 
   async Fastify({ fastify }, run, hook) {
+    const { default: Fastify } = await import('fastify');
     const app = Fastify();
     const form = 'application/x-www-form-urlencoded';
     app.addContentTypeParser(form, { parseAs: 'string' }, async (request, text) => parse(text));
-    await app.register(multipart, { attachFieldsToBody: true });
+    await app.register(import('@fastify/multipart'), { attachFieldsToBody: true });
     app.addHook('onRequest', async (request, reply) => hook((status) => reply.code(status).send('too slow'), request.socket));
     await app.register(fastify);
     const respond = async (request, reply) => {
@@ -87,6 +86,7 @@ const services = {
         return onExpress(run)(req, res);
       }
     }
+    const { Req, Res } = await import('@nestjs/common');
     const { prototype } = Orders;
     Req()(prototype, 'create', 0);
     Res()(prototype, 'create', 1);
@@ -106,6 +106,13 @@ const services = {
 };
 
 export const entries = Object.keys(services);
+
+/**
+ * For a rule in the code that all entry points share. The files choose different ones, and
+ * COMBINATIONS=all takes them all.
+ * @param {string} usual
+ */
+export const someEntries = (usual) => (process.env.COMBINATIONS === 'all' ? entries : [usual]);
 
 /**
  * Serves POST. Returns send(key, form, { target, headers, signal }), the errors that were reported, and the original pool.

@@ -103,7 +103,8 @@ const randomRequests = fc.record({
 });
 
 test('random requests have the fingerprint that the C++ tool prints', () => {
-  const { RANDOM_REQUESTS = 200, RANDOM_SEED = 1, FINGERPRINT_TOOL } = process.env;
+  const usual = process.env.COMBINATIONS === 'all' ? 200 : 50; // each one starts a process
+  const { RANDOM_REQUESTS = usual, RANDOM_SEED = 1, FINGERPRINT_TOOL } = process.env;
   const property = fc.property(
     randomRequests,
     ({ content: [contentType, text], damage, target, ignoredFields }) => {

@@ -6,7 +6,7 @@ import express from 'express';
 import { Hono } from 'hono';
 import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
-import { entries, serveIn } from './entries.mjs';
+import { entries, serveIn, someEntries } from './entries.mjs';
 import { collectWarnings, newRows, recordWire } from './rows.mjs';
 import { newKey, principal, serve } from './support.mjs';
 
@@ -34,10 +34,12 @@ async function order({ pool }) {
   return { status: 303, headers: { Location: '/thanks' } };
 }
 
-for (const entry of entries) {
-  for (const Form of [URLSearchParams, FormData]) {
-    const { send } = await serveIn(entry, order);
+// All of them start before the first test, because the hooks after() do not wait for later ones.
+const services = [];
+for (const entry of entries) services.push({ entry, ...(await serveIn(entry, order)) });
 
+for (const { entry, send } of services) {
+  for (const Form of [URLSearchParams, FormData]) {
     test(`${entry}, ${Form.name}: a double click has one effect`, async () => {
       assert.deepEqual(await doubleClick(send, formWith(Form, newKey())), [303, 303, 'order']);
     });
@@ -93,7 +95,7 @@ async function serveEditor(entry, reply) {
   };
 }
 
-for (const entry of entries) {
+for (const entry of someEntries('keyed()')) {
   test(`${entry}: a preview, two autosaves and the final submit of one form are all saved`, async () => {
     let reply = fragment;
     const submit = await serveEditor(entry, () => reply);

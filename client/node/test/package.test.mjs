@@ -7,6 +7,7 @@ import { readFile, writeFile } from 'node:fs/promises';
 import { createServer } from 'node:net';
 import { Readable } from 'node:stream';
 import { test } from 'node:test';
+import { setTimeout as pause } from 'node:timers/promises';
 import express from 'express';
 import Fastify from 'fastify';
 import multer from 'multer';
@@ -265,7 +266,7 @@ test('the programs in README.md run, and a retry gets the first response', async
     const headers = { Authorization: 'Bearer secret', 'Idempotency-Key': newKey(), 'Content-Type': 'application/json' };
     const send = () => fetch(`http://127.0.0.1:${port}/orders`, { method: 'POST', headers, body: '{"sku":"A-1","quantity":2}' });
     let first;
-    while (!first && service.exitCode === null) first = await send().catch(() => undefined);
+    while (!first && service.exitCode === null) first = await send().catch(() => pause(50));
     const retry = await send();
     service.kill();
     assert.equal(retry.headers.get('idempotent-replay'), 'true');

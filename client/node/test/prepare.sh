@@ -29,7 +29,7 @@ install_tests() {
 
 # Makes NAME.mjs of each NAME.mts. A type error ends the run: these files test index.d.ts too.
 compile_tests() {
-  "$work/node_modules/.bin/tsc" --strict --noImplicitAny false --skipLibCheck --target es2022 \
+  "$work/node_modules/.bin/tsc" --strict --noImplicitAny false --skipLibCheck --target es2022 --lib es2022 \
     --module nodenext --typeRoots "$work/node_modules/@types" --types node "$tests"/*.mts
 }
 
@@ -42,9 +42,9 @@ start_databases() {
   new_database shop migrations
   sql shop 'CREATE TABLE orders (sku text NOT NULL, quantity integer NOT NULL)'
 
-  # A test can tell this proxy to lose the response to a COMMIT.
+  # A test can connect to this proxy, and tell it to lose the response to a COMMIT.
   mkdir "$work/l"
   tests/support/lossy_proxy.py "$work/l" "$PGHOST" &
   until [ -e "$work/l/.s.PGSQL.5432" ]; do kill -0 $! || exit 1; sleep 0.05; done
-  export PGHOST=$work/l PGDATABASE=orders FINGERPRINT_TOOL=$build/idempotency-fingerprint
+  export LOSSY_HOST=$work/l PGDATABASE=orders FINGERPRINT_TOOL=$build/idempotency-fingerprint
 }

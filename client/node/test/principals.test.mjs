@@ -2,13 +2,13 @@
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { test } from 'node:test';
-import { entries, serveIn } from './entries.mjs';
+import { serveIn, someEntries } from './entries.mjs';
 import { collectWarnings } from './rows.mjs';
 import { newKey, serve, sqlRow } from './support.mjs';
 
 const read = async ({ pool }) => void (await pool.query('SELECT 1'));
 
-for (const entry of entries) {
+for (const entry of someEntries('keyed()')) {
   test(`${entry}: a value that does not identify the user is a 500 before the handler`, async () => {
     let user;
     let runs = 0;

@@ -6,7 +6,7 @@ import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
 import { statementsWithControl } from 'pg-idempotency/transaction/sql_text.js';
 import retry from 'pg-idempotency/retry.js';
-import { entries, serveIn } from './entries.mjs';
+import { serveIn, someEntries } from './entries.mjs';
 import { newEvent, newRows, recordWire } from './rows.mjs';
 import { errorUrl, newKey, principal, serve } from './support.mjs';
 
@@ -32,7 +32,7 @@ test('transaction control is found in the same texts as in all libraries', async
   }
 });
 
-for (const entry of entries) {
+for (const entry of someEntries('Express')) {
   test(`${entry}: a retry waits in the process for lock_timeout, and its 409 has error_url`, async () => {
     const [begun, finished] = [newEvent(), newEvent()];
     const handler = () => {

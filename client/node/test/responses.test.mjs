@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { test } from 'node:test';
-import { entries, serveIn } from './entries.mjs';
+import { serveIn, someEntries } from './entries.mjs';
 import { ignore, newRows, raise, recordWire } from './rows.mjs';
 import { newKey, serve, sqlRow } from './support.mjs';
 
@@ -11,7 +11,7 @@ const rows = newRows();
 const elsewhere = { Location: '/elsewhere' };
 const isReplay = ({ headers }) => headers.has('idempotent-replay');
 
-for (const entry of entries) {
+for (const entry of someEntries('Express')) {
   test(`${entry}: a keyed redirect that would drop a write is a 500 that names the remedy`, async () => {
     const replies = [307, 308, 300].map((status) => ({ status, headers: elsewhere }));
     replies.push({ status: 302 });

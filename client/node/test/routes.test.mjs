@@ -6,7 +6,7 @@ import { createRequire } from 'node:module';
 import { test } from 'node:test';
 import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
-import { entries, serveIn } from './entries.mjs';
+import { serveIn, someEntries } from './entries.mjs';
 import { collectWarnings } from './rows.mjs';
 import { effects, insert, newKey, serve, sqlRow } from './support.mjs';
 
@@ -54,7 +54,7 @@ test('a later pattern overrides an earlier one rule by rule', () => {
   assert.deepEqual(rulesFor({ method: 'POST', originalUrl: '/a' }), { ttl: '2 days', keyRequired: true });
 });
 
-for (const entry of entries) {
+for (const entry of someEntries('Fastify')) {
   test(`${entry}: exclude leaves a request alone`, async (t) => {
     const warnings = collectWarnings(t);
     const [name, key] = [randomUUID(), newKey()];

@@ -5,7 +5,8 @@
 #   npm test --prefix client/node -- hooks.test.mjs
 #   npm test --prefix client/node -- hooks.test.mjs --test-name-pattern='a part of the name'
 #
-# Each argument that is not a test file goes to node.
+# Each argument that is not a test file goes to node. With COMBINATIONS=all, the tests of shared
+# rules run in each framework, and not only in one.
 . "$(dirname "$0")/prepare.sh"
 
 install_tests

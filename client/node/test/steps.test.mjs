@@ -58,7 +58,7 @@ for (const inSteps of ['alone', 'inside']) {
     assert.deepEqual((await payment).json, { charge: 'ch_1', amount: 5 });
   });
 
-  test(`${inSteps}: copies in two processes make one charge, and get one response`, async () => {
+  test(`${inSteps}: concurrent retries in two processes make one charge, and get one response`, async () => {
     const bank = makeBank();
     const services = await Promise.all([serve(pay(bank), { inSteps }), serve(pay(bank), { inSteps })]);
     const key = newKey();

@@ -382,12 +382,13 @@ test('if the response to COMMIT is lost, a retry has no second effect, but with 
   };
   const [ours, theirs] = [`LOST ${randomUUID()}`, `LOST ${randomUUID()}`];
   const theirHandler = (req, res, pool) => others.getSharedIdempotencyService().isHit(req) || handler(theirs)(req, res, pool);
-  const services = [await serve(handler(ours)), await serve(theirHandler, { before: [express.json(), others.idempotency()], wrap: (router) => router })];
+  const poolOptions = { host: process.env.LOSSY_HOST };
+  const services = [await serve(handler(ours), { poolOptions }), await serve(theirHandler, { poolOptions, before: [express.json(), others.idempotency()], wrap: (router) => router })];
   for (const send of services) {
-    await writeFile(`${process.env.PGHOST}/lose`, ''); // lossy_proxy.py then loses one
+    await writeFile(`${poolOptions.host}/lose`, ''); // lossy_proxy.py then loses one
     const key = newKey();
     while ((await send(key)).status !== 201);
-    await assert.rejects(access(`${process.env.PGHOST}/lose`));
+    await assert.rejects(access(`${poolOptions.host}/lose`));
   }
   assert.deepEqual([await effects(ours), await effects(theirs)], [1, 2]);
 });
