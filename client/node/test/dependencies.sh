@@ -9,13 +9,18 @@ manifests=("$1/package.json" "$1/package-lock.json")
 # npm ci fails in a folder whose path has a symbolic link.
 target=$(realpath --canonicalize-missing "$2")/npm/$(cat "${manifests[@]}" | sha256sum | cut -c 1-16)
 
+# Several suites need the same packages at once. One installs them, and the others wait.
+mkdir -p "$(dirname "$target")"
+exec {lock}>"$target.lock"
+flock "$lock"
+
 if [ ! -d "$target" ]; then
-  # The folder gets its name when it is complete, so a concurrent call never sees half of it.
+  # The folder gets its name when it is complete, so a failed installation leaves nothing behind.
   partial=$target.$$
   trap 'rm -rf "$partial"' EXIT
   mkdir -p "$partial"
   cp "${manifests[@]}" "$partial"
   npm ci --prefix "$partial" --no-audit --no-fund --ignore-scripts --loglevel=error >&2
-  mv --no-target-directory "$partial" "$target" 2>/dev/null || [ -d "$target" ]
+  mv --no-target-directory "$partial" "$target"
 fi
 echo "$target/node_modules"
