@@ -1,6 +1,7 @@
 """A client that hangs up on ASGI, and a timeout that responds for a handler."""
 import asyncio
 import contextlib
+import contextvars
 import threading
 
 import django
@@ -61,7 +62,7 @@ class Visit:
             finally:
                 self.bank_replies.set()
 
-        getattr(self.service, "wait_for", asyncio.run)(main())
+        getattr(self.service, "wait_for", run_as_a_server)(main())
 
     async def begin(self, app):
         """Returns the task of the server when the handler is at the bank."""
@@ -121,6 +122,15 @@ class CancellingHandler(ASGIHandler):
 
 def django_application():
     return ASGIHandler() if django.VERSION >= (5, 0) else CancellingHandler()
+
+
+def run_as_a_server(coroutine):
+    """Starts from an empty context, because Django's test client has used the one of this thread.
+
+    In asgiref 3.8, all tasks would share the state that async_to_sync has left there. Django would
+    then send response.close() to the executor of the cancelled view, which never runs it.
+    """
+    contextvars.Context().run(asyncio.run, coroutine)
 
 
 async def happened(event):
