@@ -19,7 +19,15 @@ from trial import POOL_SIZE, Target, Trial, expect, expect_fresh, expect_replay
 
 Test = tuple[str, Callable[[], None]]
 
-WITHOUT = {"steps", "form_keys", "resource_id", "older_fingerprints", "has_effect", "command_tags"}
+WITHOUT = {
+    "steps",
+    "form_keys",
+    "guests",
+    "resource_id",
+    "older_fingerprints",
+    "has_effect",
+    "command_tags",
+}
 # These rules need an SQLSTATE, or the second of two header lines. Drogon drops both.
 # behaviour.py tests what happens instead.
 IMPOSSIBLE = {

@@ -10,7 +10,7 @@
 . tests/libpqxx/compile.sh
 here=tests/libpqxx mode=${1:-extension} installation=up programs=100 chosen='' flags=(-O0)
 export PYTHONPATH=tests/vectors:tests/conformance/protocol PYTHONDONTWRITEBYTECODE=1
-lacks=form_keys,has_effect,older_fingerprints,resource_id
+lacks=form_keys,guests,has_effect,older_fingerprints,resource_id
 
 case $mode in
   extension) chosen='not (cut_at and not success)' ;;

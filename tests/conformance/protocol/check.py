@@ -16,7 +16,7 @@ import psycopg
 from rules import FEATURES, RULES
 from trial import Connection, Failure, Target, Trial
 
-PARTS = ["opening", "requests", "closing", "transaction", "errors", "accidents", "steps"]
+PARTS = ["opening", "guests", "requests", "closing", "transaction", "errors", "accidents", "steps"]
 
 
 def http_url(text: str) -> urllib.parse.SplitResult:

@@ -56,6 +56,25 @@ FAULTS = [
         "return self._in_doubt",
         "return Outcome(self._in_doubt.reply)",
     ),
+    # Guests
+    Fault(
+        "retry_of_a_guest_gets_the_stored_response",
+        'members["user"] is None',
+        "request.user is None",
+    ),
+    Fault(
+        "id_of_a_guest_stays_out_of_the_database",
+        "hashlib.sha256(request.guest.encode()).hexdigest()",
+        "request.guest",
+    ),
+    Fault(
+        "id_of_a_guest_is_in_no_row",
+        'hashlib.sha256(request.guest.encode()).hexdigest(), "guest": True',
+        'request.guest, "guest": False',
+    ),
+    Fault("key_of_a_guest_is_stored_under_the_hash_of_the_id", "hashlib.sha256", "hashlib.sha1"),
+    Fault("guests_do_not_share_keys", "request.guest.encode()", 'b"guest"'),
+    Fault("guest_does_not_share_keys_with_a_user", '"guest": True', '"guest": False'),
     # The fingerprint
     Fault("other_body_gets_422", "request.body, request.content_type", 'b"", request.content_type'),
     Fault("other_query_gets_422", "request.target", 'request.target.partition("?")[0]'),

@@ -105,16 +105,19 @@ class Trial:
         """Takes the arguments of start, and waits for the response."""
         return self.start(handler, route, **request).response()
 
-    def open_in_another_process(self, route: str, step: str | None = None) -> str:
-        """Claims the test's key on the connection rival, and returns the claim."""
+    def members(self, route: str) -> dict[str, object]:
+        """Returns the argument of idempotency_open for the test's usual request."""
         query = "SELECT encode(idempotency_fingerprint('POST', %s, '{}'), 'hex')"
-        request = {
+        return {
             "user": self.user,
             "key": self.key,
             "action": f"conformance.{route}",
             "fingerprint": self.value(query, self.path(f"/{route}")),
-            "step": step,
         }
+
+    def open_in_another_process(self, route: str, step: str | None = None) -> str:
+        """Claims the test's key on the connection rival, and returns the claim."""
+        request = self.members(route) | {"step": step}
         query = "SELECT next, claim::text FROM idempotency_open(%s)"
         [(next_step, claim)] = self.rival.execute(query, [json.dumps(request)]).fetchall()
         expect(next_step, "run", "next in the other process")

@@ -22,12 +22,14 @@ const OPTIONS = {
  */
 export function routesWith(principal) {
   const tenant = ({ headers }) => headers.get?.('tenant') ?? headers.tenant;
+  const guest = ({ headers }) => headers.get?.('guest') ?? headers.guest;
   original.setMaxListeners(0);
   return Object.entries(OPTIONS).map(([name, options]) => ({
     name,
     path: `/${name}`,
     ...idempotency(original, {
       principal,
+      guest,
       tenant,
       action: () => `conformance.${name}`,
       ...options,

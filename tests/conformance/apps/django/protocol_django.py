@@ -35,6 +35,9 @@ class Keyed(IdempotencyMiddleware):
     def principal(self, request):
         return request.headers.get("User")
 
+    def guest(self, request):
+        return request.headers.get("Guest")
+
     def tenant(self, request):
         return request.headers.get("Tenant")
 

@@ -24,6 +24,7 @@ _, app.router.route_class = idempotency(
     location=lambda request: location(request.url.path),
     transaction_without_key=False,
     routes=RULES,
+    guest=lambda request: request.headers.get("Guest"),
     tenant=lambda request: request.headers.get("Tenant"),
 )
 

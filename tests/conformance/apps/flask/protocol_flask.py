@@ -17,6 +17,7 @@ idempotency(
     location=lambda request: location(request.path),
     transaction_without_key=False,
     routes=RULES,
+    guest=lambda request: request.headers.get("Guest"),
     tenant=lambda request: request.headers.get("Tenant"),
 )
 

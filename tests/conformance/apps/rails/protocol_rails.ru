@@ -12,6 +12,7 @@ require 'pg_idempotency'
 class Routes
   OPTIONS = {
     principal: ->(env) { env['HTTP_USER'] },
+    guest: ->(env) { env['HTTP_GUEST'] },
     tenant: ->(env) { env['HTTP_TENANT'] },
     action: ->(env) { "conformance.#{env['PATH_INFO'].delete_prefix('/')}" },
     routes: { '/required' => { key_required: true }, '/ttl' => { ttl: '30 days' }, '/ignore' => { ignored_fields: ['/sent_at'] } }

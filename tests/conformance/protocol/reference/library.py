@@ -68,7 +68,7 @@ class Library:
         try:
             members = request_members(request, route)
             has_key = members["key"] is not None or any(members["form_keys"])
-            if request.user is None or not (has_key or route.is_key_required):
+            if members["user"] is None or not (has_key or route.is_key_required):
                 return self._without_key(handler)
             return self._in_turn(members, route, handler)
         except Exception as error:
@@ -87,7 +87,7 @@ class Library:
 
     def _in_turn(self, request: Members, route: Route, handler: Handler) -> Response:
         key = next(filter(None, request["form_keys"]), request["key"])
-        name = json.dumps([request["tenant"], request["user"], key])
+        name = json.dumps([request["tenant"], request["guest"], request["user"], key])
         with self._turns_lock:
             turn = self._turns.setdefault(name, Turn(threading.Lock()))
         if not turn.lock.acquire(timeout=self.store.wait_timeout):

@@ -1,4 +1,5 @@
 """Requests and responses, and the facts about them that the reference library reports."""
+import hashlib
 import json
 import re
 from dataclasses import dataclass, field
@@ -30,6 +31,7 @@ class Request:
     body: bytes
     key_lines: list[str]
     user: str | None
+    guest: str | None
     tenant: str | None
     correlation_id: str | None
     headers: dict[str, str]  # by their names in lower case
@@ -100,9 +102,15 @@ def fingerprint(request: Request, route: Route) -> str:
     return str(covered_body.vector_of("", covered)["sha256"])
 
 
+def sender_members(request: Request) -> Members:
+    if request.user is None and request.guest is not None:
+        return {"user": hashlib.sha256(request.guest.encode()).hexdigest(), "guest": True}
+    return {"user": request.user, "guest": False}
+
+
 def request_members(request: Request, route: Route) -> Members:
     return {
-        "user": request.user,
+        **sender_members(request),
         "action": route.action,
         "fingerprint": fingerprint(request, route),
         "key": passable(",".join(request.key_lines)) if request.key_lines else None,

@@ -105,6 +105,7 @@ class Exchange(BaseHTTPRequestHandler):
             body=self.rfile.read(int(self.headers.get("Content-Length", "0"))),
             key_lines=self.headers.get_all("Idempotency-Key") or [],
             user=self.headers["User"],
+            guest=self.headers["Guest"],
             tenant=self.headers["Tenant"],
             correlation_id=self.headers["Correlation-Id"],
             headers={name.lower(): value for name, value in self.headers.items()},

@@ -8,7 +8,7 @@ Test = Callable[[Trial], None]
 
 # A library can lack these. README.md says what each one means.
 FEATURES = """catch causes command_tags correlation_id create_principal derived_keys form_keys
-    has_effect hooks ignored_fields location older_fingerprints optional_key proxy queries
+    guests has_effect hooks ignored_fields location older_fingerprints optional_key proxy queries
     required_key resource_id secrets steps tenant transactions ttl uploads""".split()
 
 
