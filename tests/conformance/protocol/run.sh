@@ -1,16 +1,16 @@
 #!/usr/bin/env bash
-# Runs check.py against the reference library, with both installations. Prints a line per test.
+# Runs check.py against the reference library, and tests check.py itself. Prints a line per test.
 # Called by tests/run.sh.
 #
-#   run.sh                              all tests with both, and the tests of check.py itself
-#   run.sh extension|portable [TEST...] these tests with one of them
+#   run.sh                              all tests with the SQL-only installation, and with the extension too if COMBINATIONS=all
+#   run.sh extension|portable [TEST...] these tests with one installation
 #   run.sh faults [TEST...]             plants faults in the library, which the tests have to find
 . "$(dirname "$0")/../../support/lib.sh"
 here=tests/conformance/protocol
 export PYTHONPATH=tests/vectors PYTHONDONTWRITEBYTECODE=1
 
-case ${1:-both} in
-  both | extension | portable | faults) ;;
+case ${1:-default} in
+  default | extension | portable | faults) ;;
   *) sed -n '5,7s/^#   /usage: /p' "$0" >&2 && trap - EXIT && rmdir "$work" && exit 2 ;;
 esac
 
@@ -33,13 +33,14 @@ conforms() { # extension|portable [TEST...]: leaves the service running
 }
 check() { "$here/check.py" "$url" dbname=portable "$@"; }
 
-case ${1:-both} in
+case ${1:-default} in
   faults)
     prepare extension
     "$here/faults.py" dbname=extension "$proxied" "${@:2}" || failed=1
     ;;
-  both)
-    conforms extension
+  default)
+    # The suites of the packages run the same rules with the extension.
+    [ "${COMBINATIONS:-}" != all ] || conforms extension
     conforms portable
     test_that 'a feature that is left out is listed' \
       ends_with 0 '^# not offered: secret_is_shown_once (needs secrets)' check --without steps,secrets secret_is_shown_once

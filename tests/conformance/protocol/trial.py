@@ -25,12 +25,13 @@ class Failure(Exception):
     """The service has broken a rule."""
 
 
-@dataclass(frozen=True)
+@dataclass
 class Target:
     url: urllib.parse.SplitResult
     database: Connection
     rival: Connection  # plays another process of the service
     timeout: float
+    is_behind_proxy: bool = False  # once a test has seen that
 
 
 def new_key(age: float = 0) -> str:
@@ -158,9 +159,12 @@ class Trial:
 
     def expect_proxy(self) -> None:
         """Without the proxy, a test that relies on the forbidden word would always pass."""
+        if self._target.is_behind_proxy:
+            return
         response = self.post(script(sql(f"SELECT '{FORBIDDEN.decode()}'")), key=new_key())
         if response.status == 201:
             raise Failure("the service does not connect through proxy.py")
+        self._target.is_behind_proxy = True
 
     def wait_until(self, has_happened: Callable[[], object], event: str) -> None:
         deadline = time.monotonic() + self._target.timeout
