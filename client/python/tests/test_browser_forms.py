@@ -46,7 +46,8 @@ class Response(NamedTuple):
 Send = Callable[..., Response]
 
 flask_app = Flask(__name__)
-Session = pg_idempotency.flask.idempotency(flask_app, create_engine('postgresql+psycopg2://'), principal=lambda request: 42)
+flask_engine = create_engine('postgresql+psycopg2://')
+Session = pg_idempotency.flask.idempotency(flask_app, flask_engine, principal=lambda request: 42)
 
 
 @flask_app.route('/form', methods=['GET', 'POST'])
@@ -181,14 +182,21 @@ def test_another_value_gets_a_page(send: Send) -> None:
     assert '<h1>Vous avez déjà envoyé ce formulaire</h1>' in page
 
 
+def set_wait_timeout(duration: str) -> None:
+    """The setting holds only in new connections."""
+    sql("SELECT idempotency_configure('wait_timeout', %s)", duration)
+    flask_engine.dispose()
+    connection.close()
+
+
 def test_request_that_is_still_running_gets_a_page(send: Send) -> None:
     key = keys_in(send())[0]
-    sql("SELECT idempotency_configure('wait_timeout', '50ms')")
+    set_wait_timeout('50ms')
     with psycopg2.connect('') as other:
         other.cursor().execute("SELECT idempotency_begin(%s, %s, 'x', sha256(''))", [principal_id(42), key])
         status, kind, page = send({'sku': 'A-1', FIELD: key})
         other.rollback()
-    sql("SELECT idempotency_configure('wait_timeout', '10s')")
+    set_wait_timeout('10s')
     assert (status, kind) == (409, 'text/html; charset=utf-8') and '<h1>Your request is still running</h1>' in page
     assert send({'sku': 'A-1', FIELD: key}).status // 100 == 3 and records() == ['A-1']
 

@@ -273,6 +273,7 @@ def send_to_fastapi(loop, app: FastAPI, route: str, amount: int, key: str | None
     return sent[0]['status'], {name.decode().title(): value.decode() for name, value in sent[0]['headers']}, sent[1]['body']
 
 
+plain_engine = create_engine('postgresql+psycopg2://', **POOL)  # for FastAPI
 threads = concurrent.futures.ThreadPoolExecutor(16)
 
 
@@ -284,15 +285,37 @@ def tables(own_database):
 
 
 @pytest.fixture(scope='module')
-def senders(tables):
+def loop():
     loop = asyncio.new_event_loop()
     threading.Thread(target=loop.run_forever, daemon=True).start()
-    async_engine = create_async_engine('postgresql+asyncpg://', connect_args={'host': os.environ['PGHOST']}, **POOL)
-    async_app, plain_app = fastapi_app(async_engine, True), fastapi_app(create_engine('postgresql+psycopg2://', **POOL), False)
-    yield {'flask': send_to_flask, 'django': send_to_django, 'fastapi': functools.partial(send_to_fastapi, loop, plain_app),
-           'fastapi-async': functools.partial(send_to_fastapi, loop, async_app)}
-    asyncio.run_coroutine_threadsafe(async_engine.dispose(), loop).result()
+    yield loop
     loop.call_soon_threadsafe(loop.stop)
+
+
+@pytest.fixture(scope='module')
+def async_engine(tables, loop):
+    engine = create_async_engine('postgresql+asyncpg://', connect_args={'host': os.environ['PGHOST']}, **POOL)
+    yield engine
+    asyncio.run_coroutine_threadsafe(engine.dispose(), loop).result()
+
+
+@pytest.fixture(scope='module')
+def senders(loop, async_engine):
+    async_app, plain_app = fastapi_app(async_engine, True), fastapi_app(plain_engine, False)
+    return {'flask': send_to_flask, 'django': send_to_django, 'fastapi': functools.partial(send_to_fastapi, loop, plain_app),
+            'fastapi-async': functools.partial(send_to_fastapi, loop, async_app)}
+
+
+@pytest.fixture
+def set_wait_timeout(loop, async_engine):
+    def set_and_reconnect(duration: str) -> None:
+        """The setting holds only in new connections."""
+        sql("SELECT idempotency_configure('wait_timeout', %s)", duration)
+        flask_engine.dispose()
+        plain_engine.dispose()
+        asyncio.run_coroutine_threadsafe(async_engine.dispose(), loop).result()
+
+    return set_and_reconnect
 
 
 @pytest.fixture(params=['flask', 'django', 'fastapi', 'fastapi-async'])
@@ -441,14 +464,14 @@ def test_conflict_runs_the_step_again(send) -> None:
     assert status == 503 and headers['Retry-After'] == '1' and bank.calls == 1
 
 
-def test_step_that_runs_elsewhere(send) -> None:
+def test_step_that_runs_elsewhere(send, set_wait_timeout) -> None:
     key, principal = new_key(), principal_id('someone')
-    sql("SELECT idempotency_configure('wait_timeout', '50ms')")
+    set_wait_timeout('50ms')
     with psycopg2.connect('') as other:
         other.cursor().execute("SELECT idempotency_begin(%s, %s, 'x', sha256(''))", [principal, derived_key(principal, key, 'step reserve')])
         status, headers, body = send('/payments', 100, key)
         other.rollback()
-    sql("SELECT idempotency_configure('wait_timeout', '10s')")
+    set_wait_timeout('10s')
     assert (status, headers['Retry-After'], json.loads(body)['type'], bank.calls) == (409, '1', 'https://example.com/request_in_progress', 0)
     assert is_paid(send('/payments', 100, key))
 
