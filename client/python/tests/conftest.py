@@ -2,16 +2,20 @@
 
 Build the extension first: make -C extension. Then, in the folder of the package:
 
-    pytest                                              runs all tests
-    pytest tests/test_log.py -k anonymous_key           runs the tests with that in their name
-    INSTALLATION=portable pytest                             uses the SQL-only installation
+    pytest                                      runs each test with Django and one other framework
+    COMBINATIONS=all pytest                     runs each test with all of its frameworks
+    pytest tests/test_log.py -k anonymous_key   runs the tests that you name, with all frameworks
+    INSTALLATION=portable pytest                uses the SQL-only installation
 """
+import collections
 import functools
+import gc
 import os
 import pathlib
 import shutil
 import subprocess
 import tempfile
+import zlib
 
 import pytest
 from database import DATABASE, sql
@@ -23,11 +27,63 @@ ROOT = pathlib.Path(__file__).resolve().parents[3]
 CLUSTER = ROOT / "tests/support/cluster.sh"
 INSTALLATION = os.environ.get("INSTALLATION", "extension")
 MIGRATE = {"extension": "up", "portable": "portable"}
+# The frameworks of one family share the code that runs a transaction.
+FAMILIES = {
+    "django": "Django",
+    "django-asgi": "Django",
+    "flask": "SQLAlchemy",
+    "fastapi": "SQLAlchemy",
+    "fastapi-async": "SQLAlchemy",
+}
 
 
-def pytest_configure():
+def pytest_configure(config):
+    config.addinivalue_line("markers", "all_frameworks: the default run leaves none of them out")
     if INSTALLATION not in MIGRATE:
         raise pytest.UsageError(f"INSTALLATION is extension or portable, not {INSTALLATION!r}")
+
+
+def pytest_collection_modifyitems(config, items):
+    """Keeps one framework of each family for each case of a test."""
+    if wants_all_combinations(config):
+        return
+    left_out = set()
+    for test, cases in cases_by_test(items).items():
+        # The frameworks take turns. The choice does not change when you add another test.
+        for turn, alternatives in enumerate(cases.values(), zlib.crc32(test.encode())):
+            chosen = alternatives[turn % len(alternatives)]
+            left_out.update(item for item in alternatives if item is not chosen)
+    config.hook.pytest_deselected(items=[item for item in items if item in left_out])
+    items[:] = [item for item in items if item not in left_out]
+
+
+def wants_all_combinations(config):
+    names_tests = config.option.keyword or not all(map(os.path.isdir, config.args))
+    return names_tests or os.environ.get("COMBINATIONS") == "all"
+
+
+def cases_by_test(items):
+    """A case is a list of items that differ only in their framework, within one family."""
+    tests = collections.defaultdict(lambda: collections.defaultdict(list))
+    for item in items:
+        if not hasattr(item, "callspec") or item.get_closest_marker("all_frameworks"):
+            continue
+        values = item.callspec.params.values()
+        framework = next(filter(is_framework, values), None)
+        if framework is None:
+            continue
+        test = f"{item.nodeid.partition('[')[0]} {FAMILIES[framework]}"
+        others = tuple(id(value) for value in values if value is not framework)
+        tests[test][others].append(item)
+    return tests
+
+
+def is_framework(value):
+    return isinstance(value, str) and value in FAMILIES
+
+
+def pytest_collection_finish():
+    gc.freeze()  # or each full collection walks through all the frameworks that we have imported
 
 
 def pytest_terminal_summary(terminalreporter):
@@ -44,9 +100,16 @@ def run(*command):
 
 
 @functools.lru_cache(maxsize=None)
+def template():
+    """A copy of this database is much quicker than another installation."""
+    sql("CREATE DATABASE installed", database="postgres")
+    run(ROOT / "migrations/migrate", MIGRATE[INSTALLATION], "dbname=installed")
+    return "installed"
+
+
+@functools.lru_cache(maxsize=None)
 def create_database(name, effects):
-    sql(f"CREATE DATABASE {name}", database="postgres")
-    run(ROOT / "migrations/migrate", MIGRATE[INSTALLATION], f"dbname={name}")
+    sql(f"CREATE DATABASE {name} TEMPLATE {template()}", database="postgres")
     sql(f"CREATE TABLE effects ({effects})", database=name)
     extensions = sql("SELECT extname FROM pg_extension", database=name)
     assert ("pg_idempotency" in extensions) == (INSTALLATION == "extension")

@@ -77,6 +77,7 @@ def run_batch(judge, kind, seed, size):
     check()
 
 
+@pytest.mark.all_frameworks
 def test_handlers_commit_what_they_would_without_the_package(judge, kind):
     before = tally.copy()
     warnings.simplefilter("ignore")  # SQLAlchemy frowns at some programs

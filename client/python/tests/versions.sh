@@ -4,7 +4,7 @@
 #
 #   versions.sh [oldest|newest [PYTEST-ARGUMENT...]]
 . "$(dirname "$0")/../../../tests/support/lib.sh"
-export PYTHONDONTWRITEBYTECODE=1 BUILD=$build
+export PYTHONDONTWRITEBYTECODE=1 BUILD=$build COMBINATIONS=all
 
 # The oldest frameworks need the libraries of their time.
 oldest=('django==3.2.*' 'djangorestframework==3.14.*' flask==2.2.0 'werkzeug==2.2.*' fastapi==0.92.0 'anyio<4' 'sqlalchemy[asyncio]==1.4.40'
