@@ -7,9 +7,9 @@ update = pg_idempotency--1.3--1.4.sql
 DATA = $(filter-out ../sql/$(update), $(wildcard ../sql/pg_idempotency--*.sql))
 DATA_built = pg_idempotency--$(version).sql $(update)
 core = canonical_json.o canonical_json_parser.o canonical_number.o fingerprint.o key.o uuid.o
-OBJS = module.o settings.o begin.o complete.o effect.o request.o open.o close.o protocol.o members.o refusals.o ending.o http_response.o \
-       fingerprint.o cleanup.o key_table.o direct_write.o principals.o labels.o started_keys.o rest_of_message.o \
-       pg/boundary.o pg/arguments.o pg/spi.o $(addprefix ../client/core/, $(core))
+http = open.o close.o protocol.o members.o refusals.o ending.o effect.o http_response.o principals.o rest_of_message.o
+OBJS = module.o settings.o begin.o complete.o request.o fingerprint.o cleanup.o key_table.o direct_write.o labels.o started_keys.o \
+       $(addprefix http/, $(http)) pg/boundary.o pg/arguments.o pg/spi.o $(addprefix ../client/core/, $(core))
 
 REGRESS = setup claims request responses protocol users steps drafts late_retries effects find settings fingerprint commit_guard rest_of_message arguments odd_input maintenance privileges search_path extension direct_write table_owner partitions
 REGRESS_OPTS = --inputdir=../tests/regress

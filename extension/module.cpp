@@ -1,6 +1,6 @@
 // PostgreSQL calls this when it loads the library. Each SQL function is defined by PG_ENTRY in the file of its name.
 #include "pg/server.hpp"
-#include "rest_of_message.hpp"
+#include "http/rest_of_message.hpp"
 #include "settings.hpp"
 #include "started_keys.hpp"
 

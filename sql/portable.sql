@@ -1,6 +1,6 @@
 -- The functions of pg_idempotency in PL/pgSQL, for servers on which nobody can install an extension. They have the same names, arguments and results,
 -- and use the same table. `migrations/migrate portable` installs them, as the owner of the database. docs/operating.md lists the differences.
--- This file has the keys and the settings. The files portable_*.sql, shared.sql and labels.sql have the rest.
+-- This file has the keys and the settings. The folder portable, shared.sql and labels.sql have the rest.
 --
 -- The owner of the schema can rename it, and replace anything in it. So a function with SECURITY DEFINER calls none of ours, and touches a table only if
 -- that table's owner has the privileges of the function anyway. Even a read can run code of that owner.

@@ -6,7 +6,7 @@
 #include <string_view>
 
 #include "begin.hpp"
-#include "http_response.hpp"
+#include "http/http_response.hpp"
 
 namespace idempotency {
 

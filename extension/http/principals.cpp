@@ -1,6 +1,6 @@
 // Looks a principal up as the foreign key of idempotency_keys would, but without a lock on its row, and adds new ones.
 // Called by request and open.
-#include "principals.hpp"
+#include "http/principals.hpp"
 
 #include "key_table.hpp"
 #include "pg/as_owner.hpp"

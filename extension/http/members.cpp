@@ -1,6 +1,6 @@
 // The members of an argument that is a JSON object.
 // Called by open and close.
-#include "members.hpp"
+#include "http/members.hpp"
 
 #include <algorithm>
 

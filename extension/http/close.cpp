@@ -4,14 +4,14 @@
 #include <vector>
 
 #include "complete.hpp"
-#include "effect.hpp"
-#include "ending.hpp"
+#include "http/effect.hpp"
+#include "http/ending.hpp"
 #include "labels.hpp"
 #include "pg/encoding.hpp"
 #include "pg/subtransaction.hpp"
-#include "protocol.hpp"
-#include "refusals.hpp"
-#include "rest_of_message.hpp"
+#include "http/protocol.hpp"
+#include "http/refusals.hpp"
+#include "http/rest_of_message.hpp"
 #include "sqlstates.hpp"
 
 namespace idempotency::protocol {

@@ -1,12 +1,12 @@
 // The headers and bodies of responses, and how they are stored.
 // Called by ending, refusals and the HTTP functions.
-#include "http_response.hpp"
+#include "http/http_response.hpp"
 
 #include <algorithm>
 #include <cstdlib>
 
 #include "core/final_status.hpp"
-#include "members.hpp"
+#include "http/members.hpp"
 #include "pg/arguments.hpp"
 #include "settings.hpp"
 

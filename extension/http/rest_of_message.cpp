@@ -1,6 +1,6 @@
 // Follows the transaction of a handler, and the message that ends it.
 // Called by open and close, and by the server's callbacks.
-#include "rest_of_message.hpp"
+#include "http/rest_of_message.hpp"
 
 #include "pg/boundary.hpp"
 #include "sqlstates.hpp"

@@ -1,6 +1,6 @@
 // The result of idempotency_open and idempotency_close, and the members that both read.
 // Called by open and close.
-#include "protocol.hpp"
+#include "http/protocol.hpp"
 
 #include <array>
 #include <charconv>

@@ -1,11 +1,11 @@
 // Which responses of a handler are stored, and how: plain JSON, whole responses, pages, redirects and one-time secrets.
 // Called by request and close.
-#include "ending.hpp"
+#include "http/ending.hpp"
 
 #include "complete.hpp"
 #include "core/final_status.hpp"
-#include "effect.hpp"
-#include "json_outline.hpp"
+#include "http/effect.hpp"
+#include "http/json_outline.hpp"
 #include "settings.hpp"
 
 namespace idempotency {

@@ -1,6 +1,6 @@
 // Whether an operation has had an effect since its key was started.
 // Called by ending and close.
-#include "effect.hpp"
+#include "http/effect.hpp"
 
 #include <algorithm>
 #include <span>

@@ -1,6 +1,6 @@
 // Our problem documents (RFC 9457) about keys, and which outcome of a claim gets which response.
 // Called by request, open and close.
-#include "refusals.hpp"
+#include "http/refusals.hpp"
 
 #include <cstring>
 #include <string>

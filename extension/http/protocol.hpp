@@ -7,8 +7,8 @@
 #include <string_view>
 
 #include "begin.hpp"
-#include "http_response.hpp"
-#include "members.hpp"
+#include "http/http_response.hpp"
+#include "http/members.hpp"
 
 namespace idempotency::protocol {
 
