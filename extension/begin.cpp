@@ -5,8 +5,6 @@
 #include <string>
 #include <utility>
 
-#include "complete.hpp"
-#include "labels.hpp"
 #include "pg/local_settings.hpp"
 #include "settings.hpp"
 #include "sqlstates.hpp"
@@ -100,21 +98,6 @@ Claim claim(const KeyTable& table, const Request& request) {
     pg::fail(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, "table idempotency_keys does not keep the key",
              "Its row was neither inserted nor found, " + std::to_string(tries_max) + " times.",
              "Look for a trigger, a rule or a row-level security policy on the table that drops or hides rows.");
-}
-
-Claim bind_to_steps(const KeyTable& table, const Request& request, bool is_form) {
-    const std::optional<StoredKey> row = table.find(request.principal_id, request.key, request.request_sha256);
-    if (row && row->is_in_steps() && row->same_request && row->expires_at > request.called_at) {
-        return {Outcome::started, {}, row->expires_at};
-    }
-    Claim result = claim(table, request);
-    if (result.outcome == Outcome::reuse && is_form) {
-        result = labels::claim_over_draft(table, request).claim;
-    }
-    if (result.outcome == Outcome::started) {
-        complete(table, request.principal_id, request.key, {status_in_steps, {}, {}});
-    }
-    return result;
 }
 
 Request new_request(Request request, std::optional<Datum> ttl) {

@@ -29,11 +29,6 @@ struct Claim {
 /// @throws pg::ServerError IK001 if the wait reached its limit
 [[nodiscard]] Claim claim(const KeyTable& table, const Request& request);
 
-/// Binds a key to the fingerprint of its request, which has no response yet. Only the same request can claim it from then on.
-/// @param is_form whether the request takes the place of a draft
-/// @return started if the key is bound now, or was before
-[[nodiscard]] Claim bind_to_steps(const KeyTable& table, const Request& request, bool is_form);
-
 /// Fills in the times of a request that follow from called_at, from the ttl and from its key.
 /// @param ttl interval; nothing for idempotency.key_ttl
 /// @throws pg::ServerError 22023 if the ttl is not positive

@@ -5,6 +5,7 @@
 #include <array>
 #include <cstring>
 
+#include "pg/arguments.hpp"
 #include "pg/compat.hpp"
 
 namespace idempotency::direct_write {

@@ -3,7 +3,7 @@
 // Used by key_table, inside pg::call.
 #pragma once
 
-#include "key_table.hpp"
+#include "key_row.hpp"
 
 namespace idempotency::direct_write {
 

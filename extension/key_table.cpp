@@ -254,11 +254,6 @@ bool KeyTable::complete(const StartedRow& started, const Uuid& principal_id, con
                                       {TIMESTAMPTZOID, started.new_end()}}) == 1;
 }
 
-std::optional<TimestampTz> StartedRow::new_end() const {
-    const TimestampTz now = GetCurrentTimestamp();
-    return expires_at <= now ? std::optional(now + (expires_at - called_at)) : std::nullopt;
-}
-
 const char* schema_of(Oid function) {
     return pg::call([&] {
         const char* const name = get_namespace_name(get_func_namespace(function));

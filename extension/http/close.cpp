@@ -88,6 +88,24 @@ void forbid_writes() {
     }
 }
 
+/// Binds a key to the fingerprint of its request, which has no response yet. Only the same request can claim it from then on.
+/// @param is_form whether the request takes the place of a draft
+/// @return started if the key is bound now, or was before
+Claim bind_to_steps(const KeyTable& table, const Request& request, bool is_form) {
+    const std::optional<StoredKey> row = table.find(request.principal_id, request.key, request.request_sha256);
+    if (row && row->is_in_steps() && row->same_request && row->expires_at > request.called_at) {
+        return {Outcome::started, {}, row->expires_at};
+    }
+    Claim result = claim(table, request);
+    if (result.outcome == Outcome::reuse && is_form) {
+        result = labels::claim_over_draft(table, request).claim;
+    }
+    if (result.outcome == Outcome::started) {
+        complete(table, request.principal_id, request.key, {status_in_steps, {}, {}});
+    }
+    return result;
+}
+
 /// One call of idempotency_close.
 class Closing {
 public:
@@ -112,8 +130,14 @@ public:
         if (given.status / 100 == 3) {
             require_no_effect(given.status);
         }
-        if (!given.may_be_final() || claim_.boolean("is_form") || std::ranges::any_of(sqlstates, is_temporary)) {
+        if (!given.may_be_final()) {
             return {"send"};
+        }
+        if (claim_.boolean("is_form")) {
+            return {"send"};  // the corrected form comes with the same key
+        }
+        if (std::ranges::any_of(sqlstates, is_temporary)) {
+            return {"send"};  // a later retry can succeed
         }
         if (!is_undone_) {
             return {"undo"};
@@ -132,7 +156,7 @@ private:
     [[nodiscard]] Next store(const HandlerResponse& given) const {
         const std::optional<labels::FormSuccess> form = form_success(given);  // before our own write
         const End end = end_request(function_, principal_id_, key_, given);
-        if (!end.stored) {
+        if (!end.commits) {
             return {"send"};
         }
         if (form) {

@@ -109,7 +109,7 @@ End end_request(Oid function, const Uuid& principal_id, const Uuid& key, const H
     const Response response = parse(given, !given.headers);
     Sent sent = sent_with(given, response);
     End end{!passes_on_request_in_progress(response), std::move(sent.headers), {}};
-    if (!end.stored) {
+    if (!end.commits) {
         return end;
     }
 

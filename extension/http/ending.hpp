@@ -33,7 +33,7 @@ struct HandlerResponse {
 
 /// The response to send after the end of the transaction.
 struct End {
-    bool stored = false;  ///< whether to commit
+    bool commits = false;  ///< also if nothing is stored: without a key, or if the key was given back
     std::string headers = "{}";
     std::optional<Datum> new_body;  ///< text, if a retry gets other bytes than those of the handler
 };
