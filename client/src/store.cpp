@@ -8,7 +8,7 @@
 #include <utility>
 
 #include "program_error.hpp"
-#include "request_fingerprint.hpp"
+#include "fingerprint.hpp"
 #include "request_ids.hpp"
 #include "sendable.hpp"
 #include "statement.hpp"

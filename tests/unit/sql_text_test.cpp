@@ -6,8 +6,8 @@
 #include <fstream>
 #include <nlohmann/json.hpp>
 
-#include "idempotency/detail/sql_statements.hpp"
-#include "src/libpq/sql_text.hpp"
+#include "idempotency/detail/sql_text.hpp"
+#include "src/sql_text.hpp"
 
 namespace {
 

@@ -14,7 +14,7 @@
 #include <vector>
 
 #include "drogon_link.hpp"
-#include "idempotency/detail/sql_statements.hpp"
+#include "idempotency/detail/sql_text.hpp"
 #include "idempotency/protocol.hpp"
 
 namespace idempotency::on_drogon {

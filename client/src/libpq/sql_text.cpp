@@ -3,7 +3,7 @@
 
 #include <algorithm>
 
-#include "idempotency/detail/sql_statements.hpp"
+#include "idempotency/detail/sql_text.hpp"
 
 namespace idempotency {
 namespace {

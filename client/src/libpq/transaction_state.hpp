@@ -1,5 +1,5 @@
 // The inside of a Transaction.
-// Shared by transaction.cpp, savepoint.cpp, request_guard.cpp and request_transaction.cpp.
+// Shared by transaction.cpp, savepoint.cpp, guard.cpp and request_transaction.cpp.
 #pragma once
 
 #include <libpq-fe.h>
@@ -69,7 +69,7 @@ struct Transaction::State {
     void release_savepoint();
     void roll_back_savepoint() noexcept;
 
-    // In request_guard.cpp.
+    // In guard.cpp.
     /// Queues the end of a role that the handler has set. That role may have no privileges on the keys.
     void end_role();
 

@@ -1,5 +1,5 @@
 // Splits an SQL text into tokens and statements. It expects standard_conforming_strings to be on.
-#include "idempotency/detail/sql_statements.hpp"
+#include "idempotency/detail/sql_text.hpp"
 
 #include <algorithm>
 #include <cstddef>

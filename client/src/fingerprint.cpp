@@ -1,5 +1,5 @@
 // The fingerprint of an HTTP request.
-#include "request_fingerprint.hpp"
+#include "fingerprint.hpp"
 
 #include <cstring>
 #include <optional>
