@@ -12,13 +12,21 @@
 namespace idempotency {
 namespace {
 
+std::string final_statuses_in_words() {
+    std::string words = "200 to 299";
+    for (const int status : final_error_statuses) {
+        words += status == final_error_statuses.back() ? " and " : ", ";
+        words += std::to_string(status);
+    }
+    return words;
+}
+
 /// The arguments response_status, response_body and resource_id, three in a row.
 Response response_arguments(const pg::Arguments& arguments, int status_index) {
     const int status = arguments.integer(status_index, "response_status");
     if (!is_final(status)) {
         pg::fail(sqlstates::status_not_final, "status " + std::to_string(status) + " is not final",
-                 "Final are 200 to 299, 400, 403, 404, 409, 410, 412, 413, 415 and 422.",
-                 "ROLLBACK, so that a retry runs the operation again.");
+                 "Final are " + final_statuses_in_words() + ".", "ROLLBACK, so that a retry runs the operation again.");
     }
     if (!arguments.is_null(status_index + 1)) {
         check_size(pg::call([&] { return toast_raw_datum_size(arguments.datum(status_index + 1)); }));

@@ -356,13 +356,20 @@ BEGIN
 END
 $$;
 
+-- The errors that are stored. client/core/final_status.hpp has the same list for C++. The planner puts it in the place of each call.
+CREATE FUNCTION @extschema@.idempotency_final_errors() RETURNS integer[] LANGUAGE sql IMMUTABLE
+RETURN ARRAY[400, 403, 404, 409, 410, 412, 413, 415, 422];
+
 CREATE FUNCTION @extschema@.idempotency_complete(principal_id uuid, key uuid, response_status integer, response_body jsonb DEFAULT NULL, resource_id uuid DEFAULT NULL)
 RETURNS jsonb LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
   IF $3 IS NULL THEN
     PERFORM @extschema@.idempotency_require('response_status', NULL);
-  ELSIF $3 NOT BETWEEN 200 AND 299 AND $3 NOT IN (400, 403, 404, 409, 410, 412, 413, 415, 422) THEN
-    RAISE SQLSTATE 'IK004' USING MESSAGE = format('status %s is not final', $3), DETAIL = 'Final are 200 to 299, 400, 403, 404, 409, 410, 412, 413, 415 and 422.',
+  ELSIF $3 NOT BETWEEN 200 AND 299 AND $3 <> ALL (@extschema@.idempotency_final_errors()) THEN
+    RAISE SQLSTATE 'IK004' USING MESSAGE = format('status %s is not final', $3),
+      DETAIL = (
+        SELECT format('Final are 200 to 299, %s and %s.', array_to_string(trim_array(errors, 1), ', '), errors[cardinality(errors)])
+        FROM @extschema@.idempotency_final_errors() AS errors),
       HINT = 'ROLLBACK, so that a retry runs the operation again.';
   END IF;
   PERFORM @extschema@.idempotency_check_size(pg_column_size($4)), @extschema@.idempotency_store($1, $2, $3, $4, $5);
@@ -435,5 +442,6 @@ $$;
 -- These need the privileges of their caller on the tables, or are triggers. The default privileges of a database may lack this grant.
 GRANT EXECUTE ON FUNCTION @extschema@.idempotency_require, @extschema@.idempotency_version, @extschema@.idempotency_setting, @extschema@.idempotency_configure,
   @extschema@.idempotency_is_uuid, @extschema@.idempotency_read_setting, @extschema@.idempotency_time_in, @extschema@.idempotency_require_in_time, @extschema@.idempotency_place,
-  @extschema@.idempotency_claim, @extschema@.idempotency_check_size, @extschema@.idempotency_store, @extschema@.idempotency_check_completed TO PUBLIC;
+  @extschema@.idempotency_claim, @extschema@.idempotency_check_size, @extschema@.idempotency_store, @extschema@.idempotency_final_errors,
+  @extschema@.idempotency_check_completed TO PUBLIC;
 REVOKE ALL ON FUNCTION @extschema@.idempotency_begin, @extschema@.idempotency_complete, @extschema@.idempotency_save_final, @extschema@.idempotency_key FROM PUBLIC;

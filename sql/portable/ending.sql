@@ -78,7 +78,7 @@ RETURN status BETWEEN 200 AND 299 OR (status BETWEEN 301 AND 303 AND given ? 'Lo
 
 -- An error page leaves nothing behind, so the corrected form can use the key. Nor does an error with a secret.
 CREATE FUNCTION @extschema@.idempotency_is_final_error(status integer, given jsonb, is_secret boolean) RETURNS boolean LANGUAGE sql IMMUTABLE
-RETURN status IN (400, 403, 404, 409, 410, 412, 413, 415, 422) AND NOT @extschema@.idempotency_is_page(given) AND is_secret IS NOT TRUE;
+RETURN status = ANY (@extschema@.idempotency_final_errors()) AND NOT @extschema@.idempotency_is_page(given) AND is_secret IS NOT TRUE;
 
 -- Whether a retry gets the same response from its JSON alone. ours are the headers that are made from it.
 CREATE FUNCTION @extschema@.idempotency_is_plain(body text, document jsonb, given jsonb, ours json) RETURNS boolean LANGUAGE plpgsql AS $$

@@ -23,6 +23,14 @@ run_shared_tests() { # TEST...
   run_tests isolation/pg_isolation_regress --use-existing "${isolation[@]}"
 }
 add_helpers() { psql --no-psqlrc --quiet --dbname "$suite" --file tests/regress/helpers.sql; }
+store_the_same_statuses() {
+  local installation
+  for installation in extension portable; do
+    sql "$installation" '\i tests/regress/final_statuses.sql' >"$work/$installation.statuses" || return 1
+  done
+  diff "$work/extension.statuses" "$work/portable.statuses" &&
+    grep -x '422|stored|t' "$work/portable.statuses" && grep '^500|Final are .*|f$' "$work/portable.statuses"
+}
 
 start_server ${SERVER_SETTING:+-c "$SERVER_SETTING"}
 case $suite in
@@ -58,6 +66,7 @@ case $suite in
     migrations/migrate portable dbname=portable >/dev/null
     new_database released
     sed -s '/+goose Down/,$d' migrations/0000[12]_*.sql | cat - tests/released/1.2/portable.sql | psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname released
+    test_that both_installations_store_the_same_statuses store_the_same_statuses
     /usr/bin/python3 tests/regress/random_calls.py "${@:2}" || failed=1
     ;;
   portable)
