@@ -59,9 +59,9 @@ find_package(nlohmann_json REQUIRED)
 find_package(Threads REQUIRED)
 
 add_library(idempotency_protocol_objects OBJECT
-  src/blocking.cpp src/exchange.cpp src/exchange_failure.cpp src/http.cpp src/log_text.cpp src/problem.cpp src/protocol.cpp
-  src/fingerprint.cpp src/request_ids.cpp src/retry.cpp src/sendable.cpp src/service.cpp src/sql_text.cpp
-  src/statement.cpp src/steps.cpp src/store.cpp src/turns.cpp)
+  src/blocking.cpp src/exchange.cpp src/exchange_failure.cpp src/fingerprint.cpp src/http.cpp src/log_text.cpp src/problem.cpp
+  src/protocol.cpp src/request_ids.cpp src/retry.cpp src/sendable.cpp src/service.cpp src/sql_text.cpp src/statement.cpp
+  src/steps.cpp src/store.cpp src/turns.cpp)
 set_target_properties(idempotency_protocol_objects PROPERTIES POSITION_INDEPENDENT_CODE ON)
 target_include_directories(idempotency_protocol_objects PRIVATE . include)
 target_link_libraries(idempotency_protocol_objects PRIVATE nlohmann_json::nlohmann_json)
@@ -78,9 +78,9 @@ set(oldest_libpq 14) # it brought pipelines
 if(IDEMPOTENCY_LIBPQ)
   find_package(PostgreSQL ${oldest_libpq} REQUIRED)
   add_library(idempotency ${protocol_objects}
-    src/libpq/connection_state.cpp src/libpq/installation.cpp src/libpq/keyed_request.cpp src/libpq/pipeline.cpp src/libpq/pool.cpp
-    src/libpq/guard.cpp src/libpq/request_transaction.cpp src/libpq/rollback_watch.cpp src/libpq/rows.cpp src/libpq/savepoint.cpp
-    src/libpq/sql_text.cpp src/libpq/stage.cpp src/libpq/transaction.cpp)
+    src/libpq/connection_state.cpp src/libpq/guard.cpp src/libpq/installation.cpp src/libpq/keyed_request.cpp
+    src/libpq/local_state.cpp src/libpq/pipeline.cpp src/libpq/pool.cpp src/libpq/request_transaction.cpp src/libpq/rows.cpp
+    src/libpq/savepoint.cpp src/libpq/stage.cpp src/libpq/transaction.cpp)
   add_library(idempotency::idempotency ALIAS idempotency)
   target_link_libraries(idempotency PRIVATE PostgreSQL::PostgreSQL OpenSSL::Crypto Threads::Threads
     $<BUILD_INTERFACE:nlohmann_json::nlohmann_json>)

@@ -1,5 +1,6 @@
-// The way of a request, from top to bottom: wait for its copies, begin, open, run the handler, close, commit, and respond.
-// The server decides which responses are stored. exchange_failure.cpp takes over after an error.
+// The way of a request, from top to bottom: wait for its turn, begin, open, run the handler, close, commit, and respond.
+// decide() rolls back a response that cannot be final without asking the server. The server decides about all others.
+// exchange_failure.cpp takes over after an error.
 #include "exchange.hpp"
 
 #include <algorithm>
@@ -48,7 +49,15 @@ Next Exchange::Machine::start(const std::variant<Actor, Problem>& sender) {
     return request->key && !is_around_steps() ? take_turn() : begin();
 }
 
+void Exchange::Machine::renew_deadline() {
+    const std::chrono::milliseconds limit = request->service->options.deadline;
+    asked_at_ = Clock::now();
+    const auto longest = std::chrono::floor<std::chrono::milliseconds>(Clock::time_point::max() - asked_at_);
+    deadline = limit.count() > 0 && limit < longest ? asked_at_ + limit : Clock::time_point::max();
+}
+
 /// Finds out whether the request has a key that counts.
+/// @return the problem, if the request is refused
 std::optional<Problem> Exchange::Machine::admit() {
     const Operation& operation = request->operation;
     const std::optional<Uuid>& principal_id = request->actor.principal_id;
@@ -61,12 +70,13 @@ std::optional<Problem> Exchange::Machine::admit() {
     }
     const std::optional<std::string> key = key_of(request->http);
     const bool wants_key = operation.in_steps || (operation.keyed && (key || operation.key_required));
-    if (wants_key && !principal_id) {
+    if (!wants_key) {
+        return std::nullopt;
+    }
+    if (!principal_id) {  // it runs as a request without a key does
         request->warn(
             "a keyed request has no principal, so its retries run again. If your users have ids that are not UUIDs,"
             " authenticate them as Actor{Uuid::of(\"user\", id)}.");
-    }
-    if (!wants_key || !principal_id) {
         return std::nullopt;
     }
     if (!operation.allows_query && request->http.target.find('?') != std::string::npos) {
@@ -222,6 +232,34 @@ bool Exchange::Machine::succeeds() const {
     return is_success(run_->response.status) || (may_redirect && is_redirect(run_->response));
 }
 
+/// Warns of a handler that may not do what its author expects.
+void Exchange::Machine::warn_of_surprises() const {
+    const http::Response& response = run_->response;
+    const bool has_statement = is_around_steps() ? request->steps.count() > 0 : run_->seen.has_statement;
+    const bool is_cached = response.status == 304 && !request->key;
+    if (step || is_cached) {
+        return;
+    }
+    if (succeeds()) {
+        if (request->key && !has_statement) {
+            request->warn(
+                "a keyed request succeeded, but its handler ran no statement on the connection of its transaction. A write on"
+                " another connection can happen twice. Use the transaction of its context, or a step.");
+        }
+    } else if (is_redirect(response)) {
+        request->warn("a redirect has rolled back what its handler did. If it is a success, set Operation::redirects.");
+    } else if (response.status < 400) {
+        request->warn(
+            "a " + std::to_string(response.status) +
+            " is not stored, and rolls back what its handler did outside of steps. For a success, use a 303 with a"
+            " Location, and Operation::redirects.");
+    } else if (run_->seen.has_inner_commit) {
+        request->warn(
+            "an error response has rolled back an inner transaction that its handler had committed. To keep such a"
+            " write, use another connection.");
+    }
+}
+
 Next Exchange::Machine::decide() {
     if (!request->key) {
         return succeeds() ? then(Commit{}, &Machine::committed) : respond(std::move(run_->response));
@@ -234,7 +272,10 @@ Next Exchange::Machine::decide() {
     // The specification rolls back every redirect. For an operation that allows them, the server has to know of any other one.
     const bool is_other_redirect = status < 400 && request->operation.redirects;
     const bool needs_server = is_final_error(status) || is_other_redirect || (status >= 400 && !seen.sqlstates.empty());
-    if (!needs_server || seen.may_be_temporary) {
+    if (!needs_server) {  // this saves a round trip
+        return not_stored();
+    }
+    if (seen.may_be_temporary) {  // a later retry can succeed
         return not_stored();
     }
     if (seen.is_rolled_back) {  // and the claim with it

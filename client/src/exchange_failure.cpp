@@ -1,12 +1,10 @@
-// An exchange after an error: a new attempt or a problem. And the warnings about a handler that may not do what its author expects.
+// An exchange after an error: a new attempt or a problem.
 #include <utility>
 
-#include "core/final_status.hpp"
 #include "core/sqlstate.hpp"
 #include "exchange.hpp"
 #include "log_text.hpp"
 #include "retry.hpp"
-#include "sendable.hpp"
 
 namespace idempotency::protocol {
 namespace {
@@ -104,40 +102,6 @@ Next Exchange::Machine::in_progress() {
         problem.type = installation->in_progress_url;
     }
     return refuse(problem.to_response(request->correlation_id));
-}
-
-void Exchange::Machine::renew_deadline() {
-    const std::chrono::milliseconds limit = request->service->options.deadline;
-    asked_at_ = Clock::now();
-    const auto longest = std::chrono::floor<std::chrono::milliseconds>(Clock::time_point::max() - asked_at_);
-    deadline = limit.count() > 0 && limit < longest ? asked_at_ + limit : Clock::time_point::max();
-}
-
-void Exchange::Machine::warn_of_surprises() const {
-    const http::Response& response = run_->response;
-    const bool has_statement = is_around_steps() ? request->steps.count() > 0 : run_->seen.has_statement;
-    const bool is_cached = response.status == 304 && !request->key;
-    if (step || is_cached) {
-        return;
-    }
-    if (succeeds()) {
-        if (request->key && !has_statement) {
-            request->warn(
-                "a keyed request succeeded, but its handler ran no statement on the connection of its transaction. A write on"
-                " another connection can happen twice. Use the transaction of its context, or a step.");
-        }
-    } else if (is_redirect(response)) {
-        request->warn("a redirect has rolled back what its handler did. If it is a success, set Operation::redirects.");
-    } else if (response.status < 400) {
-        request->warn(
-            "a " + std::to_string(response.status) +
-            " is not stored, and rolls back what its handler did outside of steps. For a success, use a 303 with a"
-            " Location, and Operation::redirects.");
-    } else if (run_->seen.has_inner_commit) {
-        request->warn(
-            "an error response has rolled back an inner transaction that its handler had committed. To keep such a"
-            " write, use another connection.");
-    }
 }
 
 }  // namespace idempotency::protocol

@@ -1,15 +1,18 @@
-// Splits an SQL text into tokens and statements. It expects standard_conforming_strings to be on.
-#include "idempotency/detail/sql_text.hpp"
+// Splits an SQL text into tokens and statements, and tells their kind. It expects standard_conforming_strings to be on.
+#include "sql_text.hpp"
 
 #include <algorithm>
 #include <cstddef>
 
+#include "idempotency/detail/sql_text.hpp"
+
 namespace idempotency::detail {
 namespace {
 
+char upper_case_of(char c) { return c >= 'a' && c <= 'z' ? static_cast<char>(c - 'a' + 'A') : c; }
+
 bool is_keyword(std::string_view token, std::string_view keyword) {
-    const auto upper = [](char c) { return c >= 'a' && c <= 'z' ? static_cast<char>(c - 'a' + 'A') : c; };
-    return std::ranges::equal(token, keyword, {}, upper);
+    return std::ranges::equal(token, keyword, {}, upper_case_of);
 }
 
 bool begins_name(char c) {
@@ -148,3 +151,56 @@ bool has_transaction_control(std::string_view sql) {
 }
 
 }  // namespace idempotency::detail
+
+// --- The kind of a statement.
+
+namespace idempotency {
+namespace {
+
+using detail::take_keyword;
+using detail::upper_case_of;
+
+bool mentions(std::string_view sql, std::string_view name) {
+    // Clang 14 cannot compile std::ranges::search of libstdc++.
+    const auto matches = [](char given, char wanted) { return upper_case_of(given) == wanted; };
+    return std::search(sql.begin(), sql.end(), name.begin(), name.end(), matches) != sql.end();
+}
+
+}  // namespace
+
+bool opens_transaction(std::string_view sql) { return take_keyword(sql, "BEGIN") || take_keyword(sql, "START"); }
+
+bool commits_transaction(std::string_view sql) { return take_keyword(sql, "COMMIT") || take_keyword(sql, "END"); }
+
+bool ends_transaction(std::string_view sql) {
+    if (take_keyword(sql, "ROLLBACK")) {
+        (void)(take_keyword(sql, "WORK") || take_keyword(sql, "TRANSACTION"));
+        return !take_keyword(sql, "TO");  // that is a savepoint
+    }
+    return commits_transaction(sql) || take_keyword(sql, "ABORT") ||
+           (take_keyword(sql, "PREPARE") && take_keyword(sql, "TRANSACTION"));
+}
+
+bool only_ends_transaction(std::string_view sql) {
+    return ends_transaction(sql) && detail::statements_in(sql).size() == 1;
+}
+
+bool sets_savepoint(std::string_view sql) { return take_keyword(sql, "SAVEPOINT"); }
+
+bool takes_advisory_lock(std::string_view sql) { return mentions(sql, "_ADVISORY_LOCK"); }
+
+bool releases_advisory_lock(std::string_view sql) { return mentions(sql, "PG_ADVISORY_UNLOCK"); }
+
+bool may_set_role(std::string_view sql) {
+    return (take_keyword(sql, "SET") || mentions(sql, "SET_CONFIG")) && mentions(sql, "ROLE");
+}
+
+bool sets_for_session(std::string_view sql, std::string_view name) {
+    if (take_keyword(sql, "SET")) {
+        (void)take_keyword(sql, "SESSION");
+        return take_keyword(sql, name);
+    }
+    return take_keyword(sql, "RESET") && take_keyword(sql, name);
+}
+
+}  // namespace idempotency

@@ -17,7 +17,7 @@ namespace idempotency::store {
 struct Installation {
     std::string schema;                            ///< quoted
     bool is_binary = false;                        ///< see protocol::Options
-    std::chrono::milliseconds wait_limit{10'000};  ///< how long a copy waits for the first request
+    std::chrono::milliseconds wait_limit{10'000};  ///< how long a concurrent retry waits for the first request
     std::string in_progress_url = "about:blank";   ///< the type of the 409 after that
 };
 

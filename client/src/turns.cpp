@@ -1,4 +1,4 @@
-// The lines of requests that wait for a copy of themselves.
+// The lines in which concurrent retries wait for the first request.
 #include "turns.hpp"
 
 #include <utility>

@@ -1,4 +1,4 @@
-// Copies of one request take turns, so that those that wait hold no connection.
+// A request and its concurrent retries take turns, so that those that wait hold no connection.
 // Used by the exchange.
 #pragma once
 

@@ -1,4 +1,4 @@
-// Each transition of the protocol without I/O: requests, failures and copies.
+// Each transition of the protocol without I/O: requests, failures and concurrent retries.
 #include <fstream>
 
 #include "core/fingerprint.hpp"

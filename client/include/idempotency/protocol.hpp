@@ -35,7 +35,7 @@ using Clock = std::chrono::steady_clock;
 /// The parameters of a statement, or the columns of a row. Nothing is NULL.
 using Values = std::vector<std::optional<std::string>>;
 
-/// A copy of this request runs in this process. Wait for Exchange::on_turn, without a connection, and at most until then.
+/// Another request with this key runs in this process. Wait for Exchange::on_turn, without a connection, and at most until then.
 struct Wait {
     Clock::time_point until;
 };
@@ -134,7 +134,7 @@ public:
     /// @param after_each is called after each hook, and must not throw
     void finish(BasicContext& context, const std::function<void()>& after_each = {});
 
-    /// After Wait: calls a function once, from any thread, when the copies before this one have ended.
+    /// After Wait: calls a function once, from any thread, when the earlier requests with this key have ended.
     void on_turn(std::function<void()> wake);
 
     /// The exchange for a step of this handler. Drive it like this one, then call its result().

@@ -23,15 +23,6 @@ constexpr std::string_view keep_advisory_locks = R"(
     FROM pg_locks
     WHERE locktype = 'advisory' AND pid = pg_backend_pid())";
 
-// The server keeps the role from before the first change, so a rollback to a savepoint forgets both together.
-constexpr std::string_view remember_role = R"(
-    SELECT pg_catalog.set_config('idempotency_claim.role', pg_catalog.current_setting('role'), true)
-    WHERE coalesce(pg_catalog.current_setting('idempotency_claim.role', true), '') = '')";
-constexpr std::string_view return_to_role = R"(
-    SELECT pg_catalog.set_config('role', remembered, true)
-    FROM pg_catalog.current_setting('idempotency_claim.role', true) AS remembered
-    WHERE remembered <> '')";
-
 }  // namespace
 
 void Transaction::State::guard_request(RequestScope& request, const Statement& statement) {
@@ -51,7 +42,7 @@ void Transaction::State::guard_request(RequestScope& request, const Statement& s
     request.has_advisory_lock |= takes_advisory_lock(sql);
 
     if (request.is_in_keyed_handler && may_set_role(sql)) {
-        queue.push_back({std::string(remember_role), {}});
+        remember_role();
         request.has_set_role = true;
     }
     for (RequestScope::Savepoint& savepoint : request.savepoints) {
@@ -79,11 +70,6 @@ void RequestScope::guard_libpq(PGconn* connection, std::string_view command) noe
         shutdown(PQsocket(connection), SHUT_RDWR);  // the next statement would commit by itself
         was_cut = true;
     }
-}
-
-void Transaction::State::end_role() {
-    queue.push_back(run_deferred_checks());  // their triggers run with the role of the handler
-    queue.push_back({std::string(return_to_role), {}});
 }
 
 }  // namespace idempotency

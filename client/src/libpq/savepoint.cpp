@@ -1,46 +1,11 @@
 // Inner transactions: Transaction::begin on the connection of a request sets a savepoint.
 #include <algorithm>
+#include <utility>
 
 #include "request_ids.hpp"
 #include "transaction_state.hpp"
 
 namespace idempotency {
-
-// Not SET CONSTRAINTS ALL: that cannot be taken back, and the SQL-only installation would find the open key.
-Statement run_deferred_checks() {
-    return {R"(
-        DO $$
-        DECLARE
-          checked text;
-          deferred_again text;
-        BEGIN
-          WITH written AS (
-            SELECT relation FROM pg_catalog.pg_locks
-            WHERE pid = pg_catalog.pg_backend_pid() AND mode = 'RowExclusiveLock'
-          ), names AS (
-            -- A name stands for all constraints of the schema that have it.
-            SELECT pg_catalog.format('%s.%I', connamespace::pg_catalog.regnamespace, conname) AS name,
-              pg_catalog.bool_and(condeferred) AS is_deferred
-            FROM pg_catalog.pg_constraint
-            WHERE (connamespace, conname) IN (
-                SELECT connamespace, conname FROM pg_catalog.pg_constraint
-                WHERE condeferrable AND (conrelid IN (TABLE written) OR confrelid IN (TABLE written)))
-              AND conname <> 'idempotency_check_completed'
-              AND pg_catalog.has_schema_privilege(connamespace, 'USAGE')
-            GROUP BY connamespace, conname
-          )
-          SELECT pg_catalog.string_agg(name, ','), pg_catalog.string_agg(name, ',') FILTER (WHERE is_deferred)
-          INTO checked, deferred_again
-          FROM names;
-          IF checked IS NOT NULL THEN
-            EXECUTE 'SET CONSTRAINTS ' || checked || ' IMMEDIATE';
-          END IF;
-          IF deferred_again IS NOT NULL THEN
-            EXECUTE 'SET CONSTRAINTS ' || deferred_again || ' DEFERRED';
-          END IF;
-        END $$)",
-            {}};
-}
 
 void RequestScope::note_statements_at(std::size_t level) noexcept {
     for (std::size_t inner = level; inner < savepoints.size(); ++inner) {
@@ -57,11 +22,9 @@ void Transaction::State::open_savepoint(const std::shared_ptr<RequestScope>& req
     is_expected = true;
     // At once, since the application can go on with libpq.
     add({"SAVEPOINT " + savepoint_name(level), {}});
-    add({"SELECT pg_catalog.current_setting('role'), pg_catalog.current_setting('search_path')", {}});
-    const Row before = flush(false).back()[0];
+    Settings before = read_settings();
     request->savepoints.push_back(
-        {.settings = {{"ROLE", before[0].as<std::string>()}, {"SEARCH_PATH", before[1].as<std::string>()}},
-         .hooks_before = request->hooks != nullptr ? request->hooks->size() : 0});
+        {.settings = std::move(before), .hooks_before = request->hooks != nullptr ? request->hooks->size() : 0});
     has_savepoint = true;
 }
 
@@ -81,10 +44,7 @@ void Transaction::State::release_savepoint() {
                         "the transaction had failed and was rolled back");
         }
         is_checking = true;
-        queue.push_back(run_deferred_checks());
-        for (const auto& [name, value] : request->savepoints.back().settings) {
-            queue.push_back({"SELECT pg_catalog.set_config($1, $2, true)", {name, value}});
-        }
+        end_local_state(request->savepoints.back().settings);
         queue.push_back({"RELEASE " + savepoint_name(level), {}});
         flush(false);
     } catch (const Error&) {

@@ -1,5 +1,5 @@
 // The inside of a Transaction.
-// Shared by transaction.cpp, savepoint.cpp, guard.cpp and request_transaction.cpp.
+// Shared by transaction.cpp, savepoint.cpp, guard.cpp, local_state.cpp and request_transaction.cpp.
 #pragma once
 
 #include <libpq-fe.h>
@@ -21,6 +21,9 @@
 namespace idempotency {
 
 struct Transaction::State {
+    /// Values by the name of their setting, in upper case.
+    using Settings = std::map<std::string, std::string>;
+
     /// Has no connection yet.
     State() = default;
     State(PGconn* to, bool owned, TimePoint limit);
@@ -69,14 +72,23 @@ struct Transaction::State {
     void release_savepoint();
     void roll_back_savepoint() noexcept;
 
-    // In guard.cpp.
+    // In local_state.cpp.
     /// Queues the end of a role that the handler has set. That role may have no privileges on the keys.
     void end_role();
 
 private:
+    /// Sends the queue, and reads the settings whose SET LOCAL an inner transaction has to end.
+    [[nodiscard]] Settings read_settings();
+    /// Queues the work of a COMMIT that the release of a savepoint leaves out.
+    void end_local_state(const Settings& before);
+    /// Queues a statement that keeps the current role for end_role().
+    void remember_role();
+
+    // In guard.cpp.
     /// Looks at a statement of a handler before it is queued.
     void guard_request(RequestScope& request, const Statement& statement);
     void guard_commit(const RequestScope& request);
+
     void look_for_outer_violation(RequestScope& request) const;
     Reply send(std::vector<Statement>& statements);
     void require_complete(const Reply& reply, bool commits);
@@ -99,7 +111,7 @@ struct RequestScope {
     struct Savepoint {
         bool has_foreign_work = false;  ///< an outer transaction ran a statement while it was open
         /// The values that come back when it commits, since SET LOCAL ends there.
-        std::map<std::string, std::string> settings;
+        TransactionAccess::State::Settings settings;
         std::size_t hooks_before = 0;  ///< its rollback drops the others
     };
 
