@@ -2,6 +2,9 @@
 # These functions only print, and what they print is plain SQL. Sourced by migrate.
 # shellcheck shell=bash
 
+# Of the SQL-only installation. The extension has the same one in its control file.
+version=1.4
+
 steps() { # NAME...
   local name
   for name; do cat "$here/../sql/migrate/$name.sql"; done
@@ -19,7 +22,7 @@ portable() (
     cat install.sql
     echo "SELECT @extschema@.idempotency_install_tables('@extschema@');"
     cat portable.sql portable/*.sql shared.sql labels.sql
-  } | sed -E 's/^CREATE (FUNCTION|PROCEDURE|VIEW) /CREATE OR REPLACE \1 /'
+  } | sed -E 's/^CREATE (FUNCTION|PROCEDURE|VIEW) /CREATE OR REPLACE \1 /' | sed "s/@version@/$version/"
 )
 
 # The other SQL needs this first.
@@ -31,6 +34,7 @@ finding() { # SCHEMA-OF-A-NEW-INSTALLATION
 installing() { # SWITCHES: the parameter wanted comes before it
   parameter switch "$1"
   parameter changes ''
+  parameter version "$version"
   parameter portable_hash "$(hash_of <(portable))"
   echo 'SET LOCAL idempotency_migrate.portable = $portable$'
   portable

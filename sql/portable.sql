@@ -32,7 +32,11 @@ RETURN value LIKE '________-____-____-____-____________' AND value NOT LIKE '%-%
 
 -- Settings.
 
-CREATE FUNCTION @extschema@.idempotency_version() RETURNS text LANGUAGE sql STABLE AS $$SELECT '1.4'$$;
+-- Services of 1.3 and idempotency-doctor read the version from the text of this function, so its body keeps this shape.
+CREATE FUNCTION @extschema@.idempotency_version() RETURNS text LANGUAGE sql STABLE AS $$SELECT '@version@'$$;
+
+-- migrate reads the version from the name of this constraint. That runs no code, and works after a dump without data or comments.
+CREATE DOMAIN @extschema@.idempotency_installed_version AS text CONSTRAINT "@version@" CHECK (true);
 
 -- Only a superuser can store settings that PostgreSQL does not know with ALTER DATABASE.
 CREATE TABLE IF NOT EXISTS @extschema@.idempotency_settings (name text PRIMARY KEY, value text NOT NULL);

@@ -21,10 +21,13 @@ BEGIN
   FROM (
     SELECT 1, 'extension', extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'
     UNION ALL
+    -- An application may have one of these names, but not a function and a type. One of each is
+    -- enough, so an installation that has lost an object is found too.
     SELECT 2, 'portable', pronamespace
     FROM pg_proc
+    JOIN pg_type ON typnamespace = pronamespace
     WHERE proname IN ('idempotency_check_completed', 'idempotency_objects')
-    AND prosrc ~ 'IK002|idempotency_begin'
+    AND typname IN ('idempotency_begin_result', 'idempotency_end_result')
     UNION ALL
     -- The keys have outlived their functions.
     SELECT 3, 'none', relnamespace

@@ -3,18 +3,19 @@
 --   wanted    the kind of a new installation, or "any" for the extension if the caller can have it;
 --             afterwards, the one that this database will have
 --   switch    whether an installation of the other kind changes to it
+--   version   of the functions that this SQL brings
 --   replace   the decision
 DO $$
 DECLARE
   home text := current_setting('idempotency_migrate.home');
   installed text := current_setting('idempotency_migrate.installed');
   wanted text := current_setting('idempotency_migrate.wanted');
+  our_version text := current_setting('idempotency_migrate.version');
+  -- Null before 1.4. Those versions are older in any case.
   installed_version text := (
-    SELECT substring(prosrc FROM '''([0-9]+[.][0-9]+)''')
-    FROM pg_proc
-    WHERE oid = to_regprocedure(home || '.idempotency_version()'));
-  our_version text := substring(current_setting('idempotency_migrate.portable')
-    FROM 'FUNCTION \S+[.]idempotency_version\(\)[^'']*''([0-9]+[.][0-9]+)''');
+    SELECT conname
+    FROM pg_constraint
+    WHERE contypid = to_regtype(home || '.idempotency_installed_version'));
   is_current boolean;
 BEGIN
   IF installed <> 'none' AND NOT current_setting('idempotency_migrate.switch')::boolean THEN
