@@ -2,7 +2,7 @@
 EXTENSION = ../sql/pg_idempotency
 MODULE_big = pg_idempotency
 version := $(shell sed -n "s/^default_version = '\(.*\)'/\1/p" ../sql/pg_idempotency.control)
-# The build appends the files of both installations to the newest scripts. A release keeps the built update script.
+# The build appends partitions.sql and the files of both installations to the newest scripts. A release keeps the built update script.
 update = pg_idempotency--1.3--1.4.sql
 DATA = $(filter-out ../sql/$(update), $(wildcard ../sql/pg_idempotency--*.sql))
 DATA_built = pg_idempotency--$(version).sql $(update)
@@ -42,10 +42,10 @@ PGXS := $(shell $(PG_CONFIG) --pgxs)
 include $(PGXS)
 
 # After PGXS, whose first target is the one that make without a name builds.
-pg_idempotency--$(version).sql: ../sql/pg_idempotency.sql ../sql/shared.sql ../sql/install.sql ../sql/labels.sql
+pg_idempotency--$(version).sql: ../sql/pg_idempotency.sql ../sql/partitions.sql ../sql/shared.sql ../sql/install.sql ../sql/labels.sql
 	cat $^ >$@
 # An update replaces the released objects in place, and leaves their grants as the operator has set them.
-released = ../sql/shared.sql ../sql/install.sql
+released = ../sql/partitions.sql ../sql/shared.sql ../sql/install.sql
 $(update): ../sql/$(update) $(released) ../sql/labels.sql
 	cp $< $@
 	sed -E 's/^CREATE (FUNCTION|VIEW) /CREATE OR REPLACE \1 /; /^GRANT .*;$$/d; /^GRANT /,/;$$/d' $(released) >>$@

@@ -1,5 +1,6 @@
--- idempotency_install() and its steps: the tables, the roles and their privileges. Both installations
--- have these functions. The tables are no members of the extension, so dumps have their rows.
+-- idempotency_install() and its steps: the tables, the roles and their privileges. Both
+-- installations have these functions. The tables are no members of the extension, so dumps have
+-- their rows.
 
 CREATE FUNCTION @extschema@.idempotency_install_tables(home regnamespace)
 RETURNS SETOF text
@@ -16,7 +17,8 @@ DECLARE
 BEGIN
   -- The comment of the migration says that the table is ours. A constraint says the same, and it
   -- outlives another comment and a dump without comments.
-  IF obj_description(to_regclass(principals), 'pg_class') LIKE 'Who sends requests; idempotency keys %'
+  IF obj_description(to_regclass(principals), 'pg_class')
+      LIKE 'Who sends requests; idempotency keys %'
     AND NOT EXISTS (
       SELECT FROM pg_constraint
       WHERE conrelid = to_regclass(principals) AND conname = 'made_by_pg_idempotency')
@@ -167,7 +169,8 @@ AS $$
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_install_grants IS
-'Part of idempotency_install: lists the privileges that idempotency_app and idempotency_worker lack.';
+'Part of idempotency_install: lists the privileges that idempotency_app and idempotency_worker '
+'lack.';
 
 CREATE FUNCTION @extschema@.idempotency_install_warnings(home regnamespace)
 RETURNS void
@@ -186,7 +189,9 @@ BEGIN
   IF own_principals IS NULL
     AND NOT has_table_privilege(to_regrole('idempotency_app'), principals, 'INSERT')
     AND EXISTS (SELECT FROM pg_constraint WHERE conrelid = keys AND confrelid = principals)
-    AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = principals AND attnum > 1 AND NOT attisdropped)
+    AND NOT EXISTS (
+      SELECT FROM pg_attribute
+      WHERE attrelid = principals AND attnum > 1 AND NOT attisdropped)
   THEN
     RAISE WARNING 'new users get a 401 until they have a row in %', principals
       USING DETAIL = 'Nothing says that pg_idempotency has created this table.',
@@ -223,7 +228,8 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_install_warnings IS
-'Part of idempotency_install: warns if default privileges have opened the tables to other roles, or if new users cannot be added.';
+'Part of idempotency_install: warns if default privileges have opened the tables to other roles, '
+'or if new users cannot be added.';
 
 CREATE FUNCTION @extschema@.idempotency_install()
 RETURNS SETOF text
@@ -272,7 +278,9 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_install IS
-'Creates the tables in the schema of the functions, and the roles idempotency_app and idempotency_worker with their privileges. You can run it again: it adds what is missing, and returns a row for each change.';
+'Creates the tables in the schema of the functions, and the roles idempotency_app and '
+'idempotency_worker with their privileges. You can run it again: it adds what is missing, and '
+'returns a row for each change.';
 
 -- They have the privileges of their caller.
 GRANT EXECUTE ON FUNCTION

@@ -1,5 +1,5 @@
--- Rows of idempotency_keys that are more than the response to one request. A label before the action
--- says so, because the table cannot get another column:
+-- Rows of idempotency_keys that are more than the response to one request. A label before the
+-- action says so, because the table cannot get another column:
 --
 --   (header)   the client has chosen a key that could be that of a step
 --   (draft)    the response to a preview or an autosave, which does not spend the key of its form
@@ -50,7 +50,8 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_is_of_other_kind IS
-'Whether a header has found the row of a step, or a step that of a header. A client can compute the key of a step.';
+'Whether a header has found the row of a step, or a step that of a header. A client can compute '
+'the key of a step.';
 
 CREATE FUNCTION @extschema@.idempotency_take_draft(
   keys regclass, principal uuid, id uuid, fingerprint bytea, OUT was_draft boolean, OUT draft text)
@@ -81,7 +82,8 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_take_draft IS
-'Part of idempotency_open: deletes the draft of another request, and returns it. With was_draft alone, a concurrent request was faster.';
+'Part of idempotency_open: deletes the draft of another request, and returns it. With was_draft '
+'alone, a concurrent request was faster.';
 
 CREATE FUNCTION @extschema@.idempotency_end_form(
   keys regclass, principal uuid, id uuid, status integer, by_script boolean, has_effect boolean,
@@ -99,22 +101,24 @@ BEGIN
         response_body, resource_id, created_at, expires_at)
       SELECT $1, $2, action, request_sha256, 'completed', response_status,
         response_body::jsonb, resource_id, created_at, expires_at
-      FROM json_to_record($3) AS draft (action text, request_sha256 bytea, response_status smallint,
-        response_body text, resource_id uuid, created_at timestamptz, expires_at timestamptz)$query$,
-      keys)
+      FROM json_to_record($3) AS draft (
+        action text, request_sha256 bytea, response_status smallint, response_body text,
+        resource_id uuid, created_at timestamptz, expires_at timestamptz)$query$, keys)
     USING principal, id, replaced_draft::json;
   -- The person still sees the form, or nothing has happened.
   ELSIF status < 300 AND (by_script OR NOT has_effect) THEN
-    EXECUTE format(
-      $query$UPDATE %s SET action = '(draft) ' || action WHERE principal_id = $1 AND key = $2$query$,
-      keys)
+    EXECUTE format($query$
+      UPDATE %s
+      SET action = '(draft) ' || action
+      WHERE principal_id = $1 AND key = $2$query$, keys)
     USING principal, id;
   END IF;
 END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_end_form IS
-'Part of idempotency_close, after the success of a form: makes its row a draft, or brings back the draft that it has replaced.';
+'Part of idempotency_close, after the success of a form: makes its row a draft, or brings back '
+'the draft that it has replaced.';
 
 GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_is_of_other_kind,

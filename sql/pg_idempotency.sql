@@ -1,7 +1,9 @@
--- The SQL interface of today, grouped by task. A new installation runs this file. An older one gets the same through the scripts
--- pg_idempotency--OLD--NEW.sql, so make each change in the newest of them too. make check-upgrade compares both ways.
+-- The SQL interface of today, grouped by task. A new installation runs this file. An older one gets
+-- the same through the scripts pg_idempotency--OLD--NEW.sql, so make each change in the newest of
+-- them too. make check-upgrade compares both ways.
 --
--- The extension holds code only. idempotency_install() or the migrations create the table idempotency_keys, in the schema of the extension.
+-- The extension holds code only. idempotency_install() or the migrations create the table
+-- idempotency_keys, in the schema of the extension.
 \echo Use "CREATE EXTENSION pg_idempotency" to load this file. \quit
 
 -- Run an operation once.
@@ -22,7 +24,9 @@ CREATE FUNCTION idempotency_begin(
 LANGUAGE c AS 'MODULE_PATHNAME', 'idempotency_begin';
 
 COMMENT ON FUNCTION idempotency_begin IS
-'Claims an idempotency key for this transaction. outcome is started (run the operation, then call idempotency_complete), replay (send the stored response), reuse (the key belongs to another request) or in_progress.';
+'Claims an idempotency key for this transaction. outcome is started (run the operation, then call '
+'idempotency_complete), replay (send the stored response), reuse (the key belongs to another '
+'request) or in_progress.';
 
 CREATE FUNCTION idempotency_complete(
   principal_id uuid,
@@ -35,7 +39,9 @@ RETURNS jsonb
 LANGUAGE c AS 'MODULE_PATHNAME', 'idempotency_complete';
 
 COMMENT ON FUNCTION idempotency_complete IS
-'Stores the final response of a key that this transaction started: a success, or a final error after you rolled the effect back to a savepoint. Returns the body as stored. Send exactly that to the client.';
+'Stores the final response of a key that this transaction started: a success, or a final error '
+'after you rolled the effect back to a savepoint. Returns the body as stored. Send exactly that '
+'to the client.';
 
 CREATE FUNCTION idempotency_save_final(
   principal_id uuid,
@@ -56,14 +62,16 @@ CREATE FUNCTION idempotency_save_final(
 LANGUAGE c AS 'MODULE_PATHNAME', 'idempotency_save_final';
 
 COMMENT ON FUNCTION idempotency_save_final IS
-'Stores a final error after you rolled back the whole transaction. Another request with the key may have been faster: send the response that this function returns.';
+'Stores a final error after you rolled back the whole transaction. Another request with the key '
+'may have been faster: send the response that this function returns.';
 
 CREATE FUNCTION idempotency_key(VARIADIC parts text[])
 RETURNS uuid
 LANGUAGE c IMMUTABLE PARALLEL SAFE AS 'MODULE_PATHNAME', 'idempotency_key';
 
 COMMENT ON FUNCTION idempotency_key IS
-'Makes a key from other values, such as idempotency_key(''stripe'', event_id). The same values always give the same key.';
+'Makes a key from other values, such as idempotency_key(''stripe'', event_id). The same values '
+'always give the same key.';
 
 -- Respond to an HTTP request. docs/protocol.md describes these two.
 
@@ -79,7 +87,8 @@ CREATE FUNCTION idempotency_open(
 LANGUAGE c AS 'MODULE_PATHNAME', 'idempotency_open';
 
 COMMENT ON FUNCTION idempotency_open IS
-'Begins an HTTP request or one of its steps. request has the user, the key, the action and the fingerprint. next says what to do: run, send, skip, committed or commit_and_again.';
+'Begins an HTTP request or one of its steps. request has the user, the key, the action and the '
+'fingerprint. next says what to do: run, send, skip, committed or commit_and_again.';
 
 CREATE FUNCTION idempotency_close(
   claim json,
@@ -94,7 +103,8 @@ CREATE FUNCTION idempotency_close(
 LANGUAGE c AS 'MODULE_PATHNAME', 'idempotency_close';
 
 COMMENT ON FUNCTION idempotency_close IS
-'Ends what idempotency_open has begun. response has the status and the headers of the handler. next says what to do: commit, undo, send or again.';
+'Ends what idempotency_open has begun. response has the status and the headers of the handler. '
+'next says what to do: commit, undo, send or again.';
 
 -- The older functions for HTTP.
 
@@ -114,7 +124,9 @@ CREATE FUNCTION idempotency_begin_request(
 LANGUAGE c AS 'MODULE_PATHNAME', 'idempotency_begin_request';
 
 COMMENT ON FUNCTION idempotency_begin_request IS
-'Begins an HTTP request. key is the value of the header Idempotency-Key. If status is null, run the operation, then call idempotency_end_request. Otherwise send this response. An error with a JSON object as its detail has the response there.';
+'Begins an HTTP request. key is the value of the header Idempotency-Key. If status is null, run '
+'the operation, then call idempotency_end_request. Otherwise send this response. An error with a '
+'JSON object as its detail has the response there.';
 
 CREATE FUNCTION idempotency_end_request(
   principal_id uuid,
@@ -131,7 +143,9 @@ CREATE FUNCTION idempotency_end_request(
 LANGUAGE c AS 'MODULE_PATHNAME', 'idempotency_end_request';
 
 COMMENT ON FUNCTION idempotency_end_request IS
-'Ends an HTTP request with the response of its operation. If the status is an error, roll the effect back to a savepoint first. If stored is true, COMMIT, else ROLLBACK. Then send the headers and the body that this function returns.';
+'Ends an HTTP request with the response of its operation. If the status is an error, roll the '
+'effect back to a savepoint first. If stored is true, COMMIT, else ROLLBACK. Then send the '
+'headers and the body that this function returns.';
 
 CREATE FUNCTION idempotency_end_with_headers(
   principal_id uuid,
@@ -149,7 +163,9 @@ CREATE FUNCTION idempotency_end_with_headers(
 LANGUAGE c AS 'MODULE_PATHNAME', 'idempotency_end_with_headers';
 
 COMMENT ON FUNCTION idempotency_end_with_headers IS
-'Like idempotency_end_request, for any text: pages, redirects and plain text too. headers are those that the operation set, such as {"Content-Type": "text/html"}. A retry gets the same status, headers and body.';
+'Like idempotency_end_request, for any text: pages, redirects and plain text too. headers are '
+'those that the operation set, such as {"Content-Type": "text/html"}. A retry gets the same '
+'status, headers and body.';
 
 CREATE FUNCTION idempotency_find_request(
   principal_id uuid,
@@ -165,7 +181,9 @@ CREATE FUNCTION idempotency_find_request(
 LANGUAGE c STABLE AS 'MODULE_PATHNAME', 'idempotency_find_request';
 
 COMMENT ON FUNCTION idempotency_find_request IS
-'Looks a key up, like idempotency_begin_request, but claims nothing and waits for nobody. Works on a standby too. A null status means that no response is committed: the request may be unknown, or still running. Without request_sha256, any request with the key is found.';
+'Looks a key up, like idempotency_begin_request, but claims nothing and waits for nobody. Works '
+'on a standby too. A null status means that no response is committed: the request may be unknown, '
+'or still running. Without request_sha256, any request with the key is found.';
 
 CREATE FUNCTION idempotency_key_of_header(value text)
 RETURNS uuid
@@ -179,7 +197,9 @@ RETURNS bytea
 LANGUAGE c IMMUTABLE PARALLEL SAFE AS 'MODULE_PATHNAME', 'idempotency_fingerprint';
 
 COMMENT ON FUNCTION idempotency_fingerprint(text, text, bytea) IS
-'The SHA-256 of a request, to pass as request_sha256: the method in upper case, the path as sent and without its query, and the body as canonical JSON (RFC 8785). A body without a canonical form counts as it is.';
+'The SHA-256 of a request, to pass as request_sha256: the method in upper case, the path as sent '
+'and without its query, and the body as canonical JSON (RFC 8785). A body without a canonical '
+'form counts as it is.';
 
 CREATE FUNCTION idempotency_fingerprint(method text, path text, body text DEFAULT NULL)
 RETURNS bytea
@@ -196,13 +216,20 @@ LANGUAGE plpgsql
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  home text := (SELECT quote_ident(nspname) FROM pg_extension JOIN pg_namespace AS n ON n.oid = extnamespace WHERE extname = 'pg_idempotency');
+  home text := (
+    SELECT quote_ident(nspname)
+    FROM pg_extension
+    JOIN pg_namespace AS n ON n.oid = extnamespace
+    WHERE extname = 'pg_idempotency');
 BEGIN
   IF name IS NULL THEN
-    RAISE null_value_not_allowed USING MESSAGE = 'name must not be null', DETAIL = 'The function needs a value for the argument "name".',
+    RAISE null_value_not_allowed USING
+      MESSAGE = 'name must not be null',
+      DETAIL = 'The function needs a value for the argument "name".',
       HINT = 'Pass a value, for example by name: name => ...';
   END IF;
-  -- Any function in C loads the library, which checks the value. Everybody may call this one, and it reads no setting.
+  -- Any function in C loads the library, which checks the value. Everybody may call this one, and
+  -- it reads no setting.
   EXECUTE format('SELECT %s.idempotency_key_of_header(NULL)', home);
   IF value IS NOT NULL THEN
     EXECUTE format('ALTER DATABASE %I SET idempotency.%I = %L', current_database(), name, value);
@@ -212,19 +239,24 @@ BEGIN
   EXECUTE format('RESET idempotency.%I', name);
   EXECUTE format('ALTER DATABASE %I RESET idempotency.%I', current_database(), name);
   -- RESET goes back to the value that the session began with.
-  PERFORM set_config(s.name, s.boot_val, false) FROM pg_settings AS s WHERE s.name = 'idempotency.' || $1 AND s.source = 'database';
+  PERFORM set_config(s.name, s.boot_val, false)
+  FROM pg_settings AS s
+  WHERE s.name = 'idempotency.' || $1 AND s.source = 'database';
 END
 $$;
 
 COMMENT ON FUNCTION idempotency_configure IS
-'Stores a setting for this database, such as idempotency_configure(''key_ttl'', ''2 days''). Null resets it. It holds in this session and in new ones, so let your services reconnect. Only the owner of the database can do that.';
+'Stores a setting for this database, such as idempotency_configure(''key_ttl'', ''2 days''). Null '
+'resets it. It holds in this session and in new ones, so let your services reconnect. Only the '
+'owner of the database can do that.';
 
 CREATE FUNCTION idempotency_setting(name text)
 RETURNS text
 LANGUAGE c STABLE AS 'MODULE_PATHNAME', 'idempotency_setting';
 
 COMMENT ON FUNCTION idempotency_setting IS
-'The value of a setting as the functions use it, such as idempotency_setting(''key_ttl''). You can cast a duration to interval. A value that is not valid is an error.';
+'The value of a setting as the functions use it, such as idempotency_setting(''key_ttl''). You '
+'can cast a duration to interval. A value that is not valid is an error.';
 
 CREATE FUNCTION idempotency_version()
 RETURNS text
@@ -243,7 +275,8 @@ CREATE PROCEDURE idempotency_cleanup(batch_size integer DEFAULT NULL)
 LANGUAGE c AS 'MODULE_PATHNAME', 'idempotency_cleanup';
 
 COMMENT ON PROCEDURE idempotency_cleanup IS
-'Deletes expired keys in batches and commits after each. For a partitioned table it adds partitions and empties expired ones. Runs with the privileges of the owner of the table.';
+'Deletes expired keys in batches and commits after each. For a partitioned table it adds '
+'partitions and empties expired ones. Runs with the privileges of the owner of the table.';
 
 CREATE FUNCTION idempotency_schedule_cleanup()
 RETURNS bigint
@@ -251,17 +284,30 @@ LANGUAGE plpgsql
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  home text := (SELECT quote_ident(nspname) FROM pg_extension JOIN pg_namespace AS n ON n.oid = extnamespace WHERE extname = 'pg_idempotency');
+  home text := (
+    SELECT quote_ident(nspname)
+    FROM pg_extension
+    JOIN pg_namespace AS n ON n.oid = extnamespace
+    WHERE extname = 'pg_idempotency');
   command text := format('CALL %s.idempotency_cleanup(NULL::integer)', home);
   cron_version text := (SELECT extversion FROM pg_extension WHERE extname = 'pg_cron');
   cron_database text := (SELECT setting FROM pg_settings WHERE name = 'cron.database_name');
-  -- pg_cron knows seconds since version 1.5. In another database, it has the version that the server offers.
-  has_seconds boolean := string_to_array(substring(
-    coalesce(cron_version, (SELECT default_version FROM pg_available_extensions WHERE name = 'pg_cron'), '1.5') FROM '^[0-9.]+'), '.')::integer[] >= '{1,5}';
+  -- pg_cron knows seconds since version 1.5. In another database, it has the version that the
+  -- server offers.
+  has_seconds boolean := string_to_array(
+    substring(
+      coalesce(
+        cron_version,
+        (SELECT default_version FROM pg_available_extensions WHERE name = 'pg_cron'),
+        '1.5')
+      FROM '^[0-9.]+'),
+    '.')::integer[] >= '{1,5}';
   seconds integer;
   schedule text;
 BEGIN
-  EXECUTE format('SELECT extract(epoch FROM %s.idempotency_setting(''cleanup_interval'')::interval)', home) INTO seconds;
+  EXECUTE format(
+    'SELECT extract(epoch FROM %s.idempotency_setting(''cleanup_interval'')::interval)', home)
+  INTO seconds;
   schedule := CASE
     WHEN seconds < 60 AND has_seconds THEN seconds || ' seconds'
     WHEN seconds = 86400 THEN '0 0 * * *'
@@ -269,117 +315,55 @@ BEGIN
     WHEN seconds % 60 = 0 AND 3600 % seconds = 0 THEN format('*/%s * * * *', seconds / 60)
   END;
   IF schedule IS NULL THEN
-    RAISE 'idempotency.cleanup_interval has no cron schedule' USING ERRCODE = 'invalid_parameter_value',
+    RAISE 'idempotency.cleanup_interval has no cron schedule' USING
+      ERRCODE = 'invalid_parameter_value',
       DETAIL = format('It is %s seconds.', seconds),
       HINT = CASE WHEN has_seconds THEN 'Set it to 1 to 59 seconds,' ELSE 'Set it to' END ||
         ' a number of minutes that divides an hour, or a number of hours that divides a day.';
   END IF;
   IF cron_version IS NULL THEN
-    RAISE 'extension pg_cron is not installed in this database' USING ERRCODE = 'undefined_object',
-      DETAIL = 'The scheduled cleanup is a job of pg_cron. CALL idempotency_cleanup() works without it.',
+    RAISE 'extension pg_cron is not installed in this database' USING
+      ERRCODE = 'undefined_object',
+      DETAIL = 'The scheduled cleanup is a job of pg_cron. '
+        'CALL idempotency_cleanup() works without it.',
       HINT = CASE
         WHEN cron_database = current_database() THEN 'CREATE EXTENSION pg_cron;'
-        WHEN cron_database IS NOT NULL THEN format('Run this in the database %I: SELECT cron.schedule_in_database(%L, %L, %L, %L, username => %L);',
-          cron_database, 'idempotency_cleanup ' || current_database(), schedule, command, current_database(), CURRENT_USER)
-        ELSE format('Install postgresql-%s-cron, add pg_cron to shared_preload_libraries, set cron.database_name to this database, restart the server, and run CREATE EXTENSION pg_cron.',
+        WHEN cron_database IS NOT NULL THEN format(
+          'Run this in the database %I: '
+            'SELECT cron.schedule_in_database(%L, %L, %L, %L, username => %L);',
+          cron_database, 'idempotency_cleanup ' || current_database(), schedule, command,
+          current_database(), CURRENT_USER)
+        ELSE format(
+          'Install postgresql-%s-cron, add pg_cron to shared_preload_libraries, '
+            'set cron.database_name to this database, restart the server, '
+            'and run CREATE EXTENSION pg_cron.',
           current_setting('server_version_num')::integer / 10000)
       END;
   END IF;
   IF NOT has_schema_privilege('cron', 'USAGE') THEN
-    RAISE 'permission denied for schema cron' USING ERRCODE = 'insufficient_privilege',
+    RAISE 'permission denied for schema cron' USING
+      ERRCODE = 'insufficient_privilege',
       HINT = format('Run this as a superuser: GRANT USAGE ON SCHEMA cron TO %I;', CURRENT_USER);
   END IF;
   IF NOT (SELECT rolcanlogin FROM pg_roles WHERE rolname = CURRENT_USER) THEN
-    RAISE 'role "%" cannot log in', CURRENT_USER USING ERRCODE = 'object_not_in_prerequisite_state',
+    RAISE 'role "%" cannot log in', CURRENT_USER USING
+      ERRCODE = 'object_not_in_prerequisite_state',
       DETAIL = 'pg_cron runs a job in a session of the role that scheduled it.',
       HINT = 'Schedule the cleanup as a role with LOGIN that is a member of idempotency_worker.';
   END IF;
   -- pg_cron would keep an old job switched off, or in another database.
-  PERFORM cron.unschedule(jobid) FROM cron.job
-  WHERE jobname = 'idempotency_cleanup' AND username = CURRENT_USER AND NOT (active AND database = current_database());
+  PERFORM cron.unschedule(jobid)
+  FROM cron.job
+  WHERE jobname = 'idempotency_cleanup'
+  AND username = CURRENT_USER
+  AND NOT (active AND database = current_database());
   RETURN cron.schedule('idempotency_cleanup', schedule, command);
 END
 $$;
 
 COMMENT ON FUNCTION idempotency_schedule_cleanup IS
-'Runs idempotency_cleanup every idempotency.cleanup_interval, as the pg_cron job idempotency_cleanup. Returns its job id. cron.unschedule(''idempotency_cleanup'') ends it.';
-
--- idempotency_cleanup calls this with the privileges of the owner of the table, and with search_path = pg_catalog, pg_temp.
-CREATE FUNCTION idempotency_maintain_partition(keys regclass, at timestamptz, previous uuid, OUT reached uuid, OUT added integer, OUT emptied integer)
-LANGUAGE plpgsql
-AS $$
-DECLARE
-  -- A partition has the keys of some time. A UUIDv7 begins with that time: 48 bits of milliseconds.
-  moment bigint := extract(epoch FROM at) * 1000;
-  length bigint := extract(epoch FROM current_setting('idempotency.partition_interval')::interval) * 1000;
-  starts bigint := greatest(('x' || left(replace(previous::text, '-', ''), 12))::bit(48)::bigint, moment / length * length);
-  bounds uuid[] := ARRAY(SELECT rpad(lpad(to_hex(time), 12, '0'), 32, '0') FROM unnest(ARRAY[moment, starts, (starts / length + 1) * length]) AS time);
-  partition regclass;
-  default_partition regclass := (SELECT nullif(partdefid, 0) FROM pg_partitioned_table WHERE partrelid = keys);
-  new_partition regclass;
-  given record;
-  name text := keys || to_char(to_timestamp(starts / 1000) AT TIME ZONE 'UTC', '_YYYYMMDDHH24MISS');
-  found_keys boolean;
-BEGIN
-  added := 0;
-  emptied := 0;
-  SELECT oid, ends INTO partition, reached
-  FROM pg_inherits JOIN pg_class ON oid = inhrelid, left(split_part(pg_get_expr(relpartbound, oid), 'TO (''', 2), 36) AS ends
-  WHERE inhparent = keys AND ends COLLATE "C" > previous::text
-  ORDER BY ends COLLATE "C" LIMIT 1;
-
-  IF partition IS NULL AND starts < moment + 2 * length THEN
-    -- Created apart and attached: CREATE TABLE ... PARTITION OF would lock the table against requests.
-    EXECUTE format('CREATE TABLE %s (LIKE %s INCLUDING DEFAULTS INCLUDING CONSTRAINTS INCLUDING COMPRESSION)', name, keys);
-    new_partition := name;
-    -- Default privileges must not show the responses to a role that cannot read them in the table. pg_dump needs those of the others.
-    FOR given IN
-      SELECT privilege_type, coalesce(nullif(grantee, 0)::regrole::text, 'PUBLIC') AS role
-      FROM pg_class, aclexplode(relacl)
-      WHERE oid = new_partition AND grantee <> relowner
-      AND (NOT has_table_privilege(grantee, keys, privilege_type)
-        OR (SELECT relrowsecurity FROM pg_class WHERE oid = keys) AND grantee NOT IN (SELECT oid FROM pg_roles WHERE rolbypassrls))
-    LOOP
-      EXECUTE format('REVOKE %s ON %s FROM %s', given.privilege_type, new_partition, given.role);
-    END LOOP;
-    IF default_partition IS NOT NULL THEN
-      EXECUTE format('SELECT EXISTS (SELECT FROM %s WHERE key >= %L AND key < %L)', default_partition, bounds[2], bounds[3]) INTO found_keys;
-      IF found_keys THEN
-        EXECUTE format('LOCK TABLE %s IN ACCESS EXCLUSIVE MODE', default_partition);
-        EXECUTE format('WITH moved AS (DELETE FROM %s WHERE key >= %L AND key < %L RETURNING *) INSERT INTO %s SELECT * FROM moved',
-          default_partition, bounds[2], bounds[3], new_partition);
-      END IF;
-    END IF;
-    EXECUTE format('ALTER TABLE %s ATTACH PARTITION %s FOR VALUES FROM (%L) TO (%L)', keys, new_partition, bounds[2], bounds[3]);
-    added := 1;
-    reached := bounds[3];
-  ELSIF reached <= bounds[1] THEN
-    EXECUTE format('SELECT EXISTS (SELECT FROM %s WHERE expires_at > %L)', partition, at) INTO found_keys;
-    IF found_keys THEN
-      RETURN;
-    END IF;
-    -- Emptying it frees the space at once. Dropping it needs a moment without any request, since they lock all partitions.
-    IF pg_relation_size(partition) = 0 THEN
-      EXECUTE format('LOCK TABLE ONLY %s IN ACCESS EXCLUSIVE MODE', keys);
-    END IF;
-    EXECUTE format('LOCK TABLE %s IN ACCESS EXCLUSIVE MODE', partition);
-    EXECUTE format('SELECT EXISTS (SELECT FROM %s WHERE expires_at > %L)', partition, at) INTO found_keys; -- of a late retry
-    IF NOT found_keys AND pg_relation_size(partition) = 0 THEN
-      EXECUTE format('DROP TABLE %s', partition);
-    ELSIF NOT found_keys THEN
-      EXECUTE format('TRUNCATE %s', partition);
-      emptied := 1;
-      reached := previous;
-    END IF;
-  END IF;
-EXCEPTION WHEN lock_not_available OR deadlock_detected THEN
-  -- Requests are in the way. The next cleanup tries again.
-  reached := CASE WHEN partition IS NOT NULL THEN reached END;
-END
-$$;
-
-COMMENT ON FUNCTION idempotency_maintain_partition IS
-'Part of idempotency_cleanup: adds, empties or drops the next partition after the one that ends with the key reached.';
+'Runs idempotency_cleanup every idempotency.cleanup_interval, as the pg_cron job '
+'idempotency_cleanup. Returns its job id. cron.unschedule(''idempotency_cleanup'') ends it.';
 
 -- Monitor.
 
@@ -394,21 +378,36 @@ LANGUAGE plpgsql STABLE PARALLEL SAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  name regclass := (SELECT format('%I.idempotency_keys', nspname)::regclass FROM pg_extension JOIN pg_namespace AS n ON n.oid = extnamespace WHERE extname = 'pg_idempotency');
+  name regclass := (
+    SELECT format('%I.idempotency_keys', nspname)::regclass
+    FROM pg_extension
+    JOIN pg_namespace AS n ON n.oid = extnamespace
+    WHERE extname = 'pg_idempotency');
   until timestamptz := now();
   step interval := '5 minutes';
   began timestamptz;
   found bigint;
   earliest timestamptz;
 BEGIN
-  SELECT sum(greatest(reltuples, 0)), sum(pg_table_size(oid)), sum(pg_indexes_size(oid)) INTO keys, table_bytes, index_bytes
-  FROM pg_class WHERE relkind = 'r' AND (oid = name OR oid IN (SELECT relid FROM pg_partition_tree(name)));
+  SELECT sum(greatest(reltuples, 0)), sum(pg_table_size(oid)), sum(pg_indexes_size(oid))
+  INTO keys, table_bytes, index_bytes
+  FROM pg_class
+  WHERE relkind = 'r' AND (oid = name OR oid IN (SELECT relid FROM pg_partition_tree(name)));
   expired := 0;
-  -- Back from now in growing steps, as the cleanup does: an old transaction keeps the index entries of deleted keys, which take long to read.
+  -- Back from now in growing steps, as the cleanup does: an old transaction keeps the index entries
+  -- of deleted keys, which take long to read.
   WHILE until > '-infinity' LOOP
     began := clock_timestamp();
-    EXECUTE format('SELECT count(*), min(expires_at) FROM (SELECT expires_at FROM %s WHERE expires_at > $1 AND expires_at <= $2 ORDER BY expires_at LIMIT $3) AS k', name)
-    INTO found, earliest USING CASE WHEN step < '1 year' THEN until - step ELSE '-infinity' END, until, greatest(10000 - expired, 1);
+    EXECUTE format(
+      'SELECT count(*), min(expires_at) FROM ('
+        'SELECT expires_at FROM %s WHERE expires_at > $1 AND expires_at <= $2 '
+        'ORDER BY expires_at LIMIT $3) AS k',
+      name)
+    INTO found, earliest
+    USING
+      CASE WHEN step < '1 year' THEN until - step ELSE '-infinity' END,
+      until,
+      greatest(10000 - expired, 1);
     EXIT WHEN found = 0 AND clock_timestamp() - began > '100 milliseconds';
     expired := least(expired + found, 10000);
     earliest_expiry := coalesce(earliest, earliest_expiry);
@@ -419,17 +418,27 @@ END
 $$;
 
 COMMENT ON FUNCTION idempotency_stats IS
-'How many keys there are (estimated by the last ANALYZE), how many of them have expired (counted up to 10,000) and since when, and their size.';
+'How many keys there are (estimated by the last ANALYZE), how many of them have expired (counted '
+'up to 10,000) and since when, and their size.';
 
--- The build appends shared.sql, which has the view idempotency_waiting and inner functions, install.sql, which has idempotency_install, and labels.sql.
+-- The build appends partitions.sql, which has a step of the cleanup, shared.sql, which has the view
+-- idempotency_waiting and inner functions, install.sql, which has idempotency_install, and
+-- labels.sql.
 
--- Privileges. idempotency_install grants the first two lists to idempotency_app and idempotency_worker.
+-- Privileges. idempotency_install grants the first two lists to idempotency_app and
+-- idempotency_worker.
 
-REVOKE ALL ON FUNCTION idempotency_begin, idempotency_complete, idempotency_save_final, idempotency_key, idempotency_begin_request,
-  idempotency_end_request, idempotency_fingerprint(text, text, bytea), idempotency_fingerprint(text, text, text),
-  idempotency_stats, idempotency_schedule_cleanup FROM PUBLIC;
+REVOKE ALL ON FUNCTION
+  idempotency_begin, idempotency_complete, idempotency_save_final, idempotency_key,
+  idempotency_begin_request, idempotency_end_request,
+  idempotency_fingerprint(text, text, bytea), idempotency_fingerprint(text, text, text),
+  idempotency_stats, idempotency_schedule_cleanup
+FROM PUBLIC;
 REVOKE ALL ON PROCEDURE idempotency_cleanup FROM PUBLIC;
 
 -- These need the privileges of their caller on the table.
-GRANT EXECUTE ON FUNCTION idempotency_version, idempotency_setting, idempotency_configure, idempotency_open, idempotency_close,
-  idempotency_end_with_headers, idempotency_find_request, idempotency_key_of_header TO PUBLIC;
+GRANT EXECUTE ON FUNCTION
+  idempotency_version, idempotency_setting, idempotency_configure, idempotency_open,
+  idempotency_close, idempotency_end_with_headers, idempotency_find_request,
+  idempotency_key_of_header
+TO PUBLIC;

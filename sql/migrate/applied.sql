@@ -18,7 +18,8 @@ SELECT ARRAY(
     (1, keys IS NOT NULL
       OR (obj_description(principals, 'pg_class') LIKE 'Who sends requests; idempotency keys %'
         OR EXISTS (
-          SELECT FROM pg_constraint WHERE conrelid = principals AND conname = 'made_by_pg_idempotency'))
+          SELECT FROM pg_constraint
+          WHERE conrelid = principals AND conname = 'made_by_pg_idempotency'))
       AND NOT EXISTS (
         SELECT FROM pg_attribute WHERE attrelid = principals AND attnum > 1 AND NOT attisdropped)),
     (2, keys IS NOT NULL),

@@ -1,4 +1,5 @@
--- Creates or replaces the SQL-only installation, lists its objects, and gives them to the owner of the table.
+-- Creates or replaces the SQL-only installation, lists its objects, and gives them to the owner of
+-- the table.
 --
 --   portable        its SQL
 --   portable_hash   tells one version of that from another
@@ -10,7 +11,8 @@ DECLARE
   strangers text := 'SELECT oid, xmin, object
     FROM json_to_recordset($2) AS before (oid oid, xmin text, object text, is_ours boolean)
     WHERE NOT is_ours';
-  our_objects text := format('SELECT * FROM (%s) AS catalog WHERE oid NOT IN (SELECT oid FROM (%s) AS s)',
+  our_objects text := format(
+    'SELECT * FROM (%s) AS catalog WHERE oid NOT IN (SELECT oid FROM (%s) AS s)',
     current_setting('idempotency_migrate.catalog'), strangers);
   overwritten text;
   before json := current_setting('idempotency_migrate.before');
@@ -40,12 +42,15 @@ BEGIN
     SET LOCAL client_min_messages = warning;
     EXECUTE replace(current_setting('idempotency_migrate.portable'), '@' || 'extschema@', home);
     PERFORM set_config('client_min_messages', messages, true);
-    EXECUTE format('SELECT s.object FROM (%s) AS s JOIN (%s) AS catalog USING (oid) WHERE s.xmin <> catalog.xmin',
+    EXECUTE format(
+      'SELECT s.object FROM (%s) AS s JOIN (%s) AS catalog USING (oid) '
+        'WHERE s.xmin <> catalog.xmin',
       strangers, current_setting('idempotency_migrate.catalog'))
     INTO overwritten
     USING home, before;
     IF overwritten IS NOT NULL THEN
-      RAISE duplicate_object USING MESSAGE = format('%s is not an object of pg_idempotency', overwritten);
+      RAISE duplicate_object USING
+        MESSAGE = format('%s is not an object of pg_idempotency', overwritten);
     END IF;
   EXCEPTION WHEN OTHERS THEN
     -- The context of the first error would be all of that SQL.

@@ -1,5 +1,6 @@
--- Removes the functions of either installation. The keys and the settings stay. An update of the SQL-only
--- installation removes only inner functions, whose arguments and results can differ in each version.
+-- Removes the functions of either installation. The keys and the settings stay. An update of the
+-- SQL-only installation removes only inner functions, whose arguments and results can differ in
+-- each version.
 DO $$
 DECLARE
   keys regclass := to_regclass(current_setting('idempotency_migrate.home') || '.idempotency_keys');
@@ -19,7 +20,8 @@ BEGIN
     RETURN;
   END IF;
 
-  -- Requests wait from here on. After a switch, those that have begun with the old functions run again.
+  -- Requests wait from here on. After a switch, those that have begun with the old functions run
+  -- again.
   IF keys IS NOT NULL THEN
     EXECUTE format('LOCK TABLE %s IN ACCESS EXCLUSIVE MODE', keys);
   END IF;
@@ -31,8 +33,8 @@ BEGIN
   IF is_update THEN
     FOR statement IN
       SELECT format('DROP %s %s', kind, object)
-      FROM json_to_recordset(before)
-        AS before (oid oid, kind text, name text, object text, signature text, owner oid, is_ours boolean)
+      FROM json_to_recordset(before) AS before (
+        oid oid, kind text, name text, object text, signature text, owner oid, is_ours boolean)
       WHERE is_ours
       AND (substr(name, length('idempotency_') + 1) <> ALL (released)
         OR signature = 'idempotency_key_of_header(text)' -- an inner function of 1.0
@@ -62,7 +64,8 @@ EXCEPTION WHEN dependent_objects_still_exist THEN
   -- The hint of the server would remove a policy or a view of the application.
   GET STACKED DIAGNOSTICS dependents = PG_EXCEPTION_DETAIL;
   RAISE dependent_objects_still_exist USING
-    MESSAGE = 'the functions of pg_idempotency cannot be dropped, because other objects depend on them',
+    MESSAGE = 'the functions of pg_idempotency cannot be dropped, '
+      'because other objects depend on them',
     DETAIL = dependents,
     HINT = 'Stop your services, save the definitions of these objects, and drop them. '
       'After a switch, create them again before your services start.';

@@ -1,5 +1,5 @@
--- Moves the settings when the kind of installation changes. The extension keeps those of a database where
--- ALTER DATABASE does, and the SQL-only installation keeps them in a table.
+-- Moves the settings when the kind of installation changes. The extension keeps those of a database
+-- where ALTER DATABASE does, and the SQL-only installation keeps them in a table.
 DO $$
 DECLARE
   settings regclass := to_regclass(

@@ -34,7 +34,8 @@ DO $$
 DECLARE
   home text := current_setting('idempotency_migrate.home');
   is_portable boolean := current_setting('idempotency_migrate.installed') = 'portable';
-  -- Since 1.3, the SQL-only installation lists its objects. This reads the list, and runs no code of it.
+  -- Since 1.3, the SQL-only installation lists its objects. This reads the list, and runs no code
+  -- of it.
   listed text[] := (
     SELECT string_to_array(split_part(prosrc, '''', 2), E'\n')
     FROM pg_proc

@@ -1,5 +1,5 @@
--- The objects of the SQL-only installations 1.0 and 1.2, which had no list of their own. This file never
--- grows. Each name lacks its prefix idempotency_.
+-- The objects of the SQL-only installations 1.0 and 1.2, which had no list of their own. This file
+-- never grows. Each name lacks its prefix idempotency_.
 --
 --   released   a line for each object of the version that is installed
 DO $$
@@ -50,7 +50,8 @@ DECLARE
   is_1_2 boolean := to_regprocedure(current_setting('idempotency_migrate.home')
     || '.idempotency_store_page(uuid, uuid, integer, jsonb, uuid)') IS NOT NULL;
 BEGIN
-  PERFORM set_config('idempotency_migrate.released', string_agg('idempotency_' || name, E'\n'), true)
+  PERFORM set_config(
+    'idempotency_migrate.released', string_agg('idempotency_' || name, E'\n'), true)
   FROM unnest(of_both || CASE WHEN is_1_2 THEN of_1_2 ELSE of_1_0 END) AS name;
 END
 $$;

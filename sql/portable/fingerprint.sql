@@ -1,8 +1,11 @@
--- The fingerprint in PL/pgSQL: canonical JSON (RFC 8785). It belongs to portable.sql, and `migrations/migrate portable` installs both.
--- No function here is in the language sql: PostgreSQL would parse and plan it again in each request.
+-- The fingerprint in PL/pgSQL: canonical JSON (RFC 8785). No function here is in the language sql,
+-- because PostgreSQL would parse and plan it again in each request.
 
 -- The shortest digits of the double that is nearest to a number, laid out as in ECMAScript.
-CREATE FUNCTION @extschema@.idempotency_canonical_number(number text) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$
+CREATE FUNCTION @extschema@.idempotency_canonical_number(number text)
+RETURNS text
+LANGUAGE plpgsql IMMUTABLE
+AS $$
 DECLARE
   value double precision;
   sign text := CASE WHEN number LIKE '-%' THEN '-' ELSE '' END;
@@ -31,32 +34,47 @@ BEGIN
   digits := rtrim(digits, '0');
   -- The server's digits are one too many if the shortest ones lie half way between two doubles.
   shorter := round(('0.' || digits)::numeric, greatest(length(digits) - 1, 1));
-  IF length(digits) > 15 AND point < 300 AND (shorter || 'e' || point)::double precision = value THEN
+  IF length(digits) > 15
+    AND point < 300
+    AND (shorter || 'e' || point)::double precision = value
+  THEN
     point := point + left(shorter, 1)::integer;
     digits := trim('0' FROM replace(shorter, '.', ''));
   END IF;
   RETURN sign || CASE
-    WHEN point BETWEEN 1 AND 21 THEN rpad(left(digits, point), point, '0') || coalesce('.' || nullif(substr(digits, point + 1), ''), '')
+    WHEN point BETWEEN 1 AND 21 THEN rpad(left(digits, point), point, '0')
+      || coalesce('.' || nullif(substr(digits, point + 1), ''), '')
     WHEN point BETWEEN -5 AND 0 THEN '0.' || repeat('0', -point) || digits
-    ELSE left(digits, 1) || coalesce('.' || nullif(substr(digits, 2), ''), '') || 'e' || CASE WHEN point > 0 THEN '+' ELSE '' END || point - 1
+    ELSE left(digits, 1)
+      || coalesce('.' || nullif(substr(digits, 2), ''), '')
+      || 'e' || CASE WHEN point > 0 THEN '+' ELSE '' END || point - 1
   END;
 END
 $$;
 
--- U+0000 cannot be in a text: idempotency_canonical_json has put U+0001 U+0001 in its place, and U+0001 U+0002 in place of U+0001.
-CREATE FUNCTION @extschema@.idempotency_canonical_string(value text) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$
+-- U+0000 cannot be in a text: idempotency_canonical_json has put U+0001 U+0001 in its place, and
+-- U+0001 U+0002 in place of U+0001.
+CREATE FUNCTION @extschema@.idempotency_canonical_string(value text)
+RETURNS text
+LANGUAGE plpgsql IMMUTABLE
+AS $$
 BEGIN
   IF strpos(value, E'\u0001') = 0 THEN
     RETURN to_json(value)::text;
   END IF;
   RETURN (
     SELECT '"' || string_agg(substr(part, 2, length(part) - 2), '\u0000' ORDER BY number) || '"'
-    FROM (SELECT to_json(replace(part, E'\u0001\u0002', E'\u0001'))::text AS part, number
-          FROM string_to_table(value, E'\u0001\u0001') WITH ORDINALITY AS parts (part, number)) AS escaped);
+    FROM (
+      SELECT to_json(replace(part, E'\u0001\u0002', E'\u0001'))::text AS part, number
+      FROM string_to_table(value, E'\u0001\u0001') WITH ORDINALITY AS parts (part, number)
+    ) AS escaped);
 END
 $$;
 
-CREATE FUNCTION @extschema@.idempotency_canonical_value(value json, depth integer DEFAULT 1) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$
+CREATE FUNCTION @extschema@.idempotency_canonical_value(value json, depth integer DEFAULT 1)
+RETURNS text
+LANGUAGE plpgsql IMMUTABLE
+AS $$
 DECLARE
   canonical text;
   has_duplicate boolean;
@@ -67,63 +85,113 @@ BEGIN
   CASE json_typeof(value)
     WHEN 'object' THEN
       -- Members are ordered by their UTF-16 code units: characters from U+E000 to U+FFFF come last.
-      SELECT '{' || coalesce(string_agg(@extschema@.idempotency_canonical_string(name) || ':' || @extschema@.idempotency_canonical_value(member, depth + 1), ',' ORDER BY
-        CASE WHEN name !~ '[\uE000-\U0010FFFF]' THEN name ELSE (
-          SELECT string_agg(chr(CASE WHEN code < 57344 THEN code WHEN code < 65536 THEN code + 1048576 ELSE code - 8192 END), '' ORDER BY number)
-          FROM (SELECT ascii(c) AS code, number FROM regexp_split_to_table(name, '') WITH ORDINALITY AS characters (c, number)) AS codes)
-        END COLLATE "C"), '') || '}', count(*) > count(DISTINCT name)
-      INTO canonical, has_duplicate FROM json_each(value) AS members (name, member);
+      SELECT
+        '{' || coalesce(string_agg(
+          @extschema@.idempotency_canonical_string(name)
+            || ':' || @extschema@.idempotency_canonical_value(member, depth + 1),
+          ','
+          ORDER BY CASE
+            WHEN name !~ '[\uE000-\U0010FFFF]' THEN name
+            ELSE (
+              SELECT string_agg(
+                chr(CASE
+                  WHEN code < 57344 THEN code
+                  WHEN code < 65536 THEN code + 1048576
+                  ELSE code - 8192
+                END),
+                '' ORDER BY number)
+              FROM (
+                SELECT ascii(c) AS code, number
+                FROM regexp_split_to_table(name, '') WITH ORDINALITY AS characters (c, number)
+              ) AS codes)
+          END COLLATE "C"), '') || '}',
+        count(*) > count(DISTINCT name)
+      INTO canonical, has_duplicate
+      FROM json_each(value) AS members (name, member);
       IF has_duplicate THEN
         RAISE duplicate_json_object_key_value USING MESSAGE = 'duplicate member name';
       END IF;
     WHEN 'array' THEN
-      SELECT '[' || coalesce(string_agg(@extschema@.idempotency_canonical_value(item, depth + 1), ',' ORDER BY number), '') || ']'
-      INTO canonical FROM json_array_elements(value) WITH ORDINALITY AS items (item, number);
-    WHEN 'string' THEN canonical := @extschema@.idempotency_canonical_string(value #>> '{}');
-    WHEN 'number' THEN canonical := @extschema@.idempotency_canonical_number(btrim(value::text, E' \t\n\r'));
-    ELSE canonical := btrim(value::text, E' \t\n\r');
+      SELECT '[' || coalesce(string_agg(
+        @extschema@.idempotency_canonical_value(item, depth + 1), ',' ORDER BY number), '') || ']'
+      INTO canonical
+      FROM json_array_elements(value) WITH ORDINALITY AS items (item, number);
+    WHEN 'string' THEN
+      canonical := @extschema@.idempotency_canonical_string(value #>> '{}');
+    WHEN 'number' THEN
+      canonical := @extschema@.idempotency_canonical_number(btrim(value::text, E' \t\n\r'));
+    ELSE
+      canonical := btrim(value::text, E' \t\n\r');
   END CASE;
   RETURN canonical;
 END
 $$;
 
-CREATE FUNCTION @extschema@.idempotency_canonical_json(document text) RETURNS text LANGUAGE plpgsql IMMUTABLE STRICT
-SET search_path = pg_catalog, pg_temp SET extra_float_digits = 1 AS $$
+CREATE FUNCTION @extschema@.idempotency_canonical_json(document text)
+RETURNS text
+LANGUAGE plpgsql IMMUTABLE STRICT
+SET search_path = pg_catalog, pg_temp
+SET extra_float_digits = 1
+AS $$
 DECLARE
   value json;
 BEGIN
-  value := CASE WHEN strpos(document, '\u000') = 0 THEN document
-    ELSE replace(replace(replace(document, '\\', '\u005c'), '\u0001', '\u0001\u0002'), '\u0000', '\u0001\u0001') END;
+  value := CASE
+    WHEN strpos(document, '\u000') = 0 THEN document
+    ELSE replace(replace(replace(document,
+      '\\', '\u005c'),
+      '\u0001', '\u0001\u0002'),
+      '\u0000', '\u0001\u0001')
+  END;
   RETURN @extschema@.idempotency_canonical_value(value);
 END
 $$;
 
-CREATE FUNCTION @extschema@.idempotency_fingerprint(method text, path text, body bytea) RETURNS bytea LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
+CREATE FUNCTION @extschema@.idempotency_fingerprint(method text, path text, body bytea)
+RETURNS bytea
+LANGUAGE plpgsql IMMUTABLE
+SET search_path = pg_catalog, pg_temp
+AS $$
 BEGIN
   IF method IS NULL OR path IS NULL THEN
-    PERFORM @extschema@.idempotency_require('method', method), @extschema@.idempotency_require('path', path);
+    PERFORM @extschema@.idempotency_require('method', method),
+      @extschema@.idempotency_require('path', path);
   ELSIF method = '' THEN
-    RAISE invalid_parameter_value USING MESSAGE = 'method must not be empty', HINT = 'Pass the method of the request, such as ''POST''.';
+    RAISE invalid_parameter_value USING
+      MESSAGE = 'method must not be empty',
+      HINT = 'Pass the method of the request, such as ''POST''.';
   ELSIF path !~ '^/[^?#]*$' THEN
-    RAISE invalid_parameter_value USING MESSAGE = 'path must start with a slash and have no query',
-      DETAIL = 'The fingerprint covers the path as the client sent it, up to the question mark.', HINT = 'Pass a path such as ''/api/v1/orders''.';
+    RAISE invalid_parameter_value USING
+      MESSAGE = 'path must start with a slash and have no query',
+      DETAIL = 'The fingerprint covers the path as the client sent it, up to the question mark.',
+      HINT = 'Pass a path such as ''/api/v1/orders''.';
   END IF;
   BEGIN
     body := convert_to(@extschema@.idempotency_canonical_json(convert_from(body, 'UTF8')), 'UTF8');
   EXCEPTION WHEN data_exception OR statement_too_complex THEN
     NULL; -- it counts as it is
   END;
-  RETURN sha256(convert_to(upper(method COLLATE "C") || E'\n' || path || E'\n', 'UTF8') || coalesce(body, ''));
+  RETURN sha256(
+    convert_to(upper(method COLLATE "C") || E'\n' || path || E'\n', 'UTF8') || coalesce(body, ''));
 END
 $$;
 
-CREATE FUNCTION @extschema@.idempotency_fingerprint(method text, path text, body text DEFAULT NULL) RETURNS bytea
-LANGUAGE plpgsql IMMUTABLE AS $$
+CREATE FUNCTION @extschema@.idempotency_fingerprint(method text, path text, body text DEFAULT NULL)
+RETURNS bytea
+LANGUAGE plpgsql IMMUTABLE
+AS $$
 BEGIN
   RETURN @extschema@.idempotency_fingerprint($1, $2, pg_catalog.convert_to($3, 'UTF8'));
 END
 $$;
 
-GRANT EXECUTE ON FUNCTION @extschema@.idempotency_canonical_number, @extschema@.idempotency_canonical_string, @extschema@.idempotency_canonical_value,
-  @extschema@.idempotency_canonical_json TO PUBLIC;
-REVOKE ALL ON FUNCTION @extschema@.idempotency_fingerprint(text, text, bytea), @extschema@.idempotency_fingerprint(text, text, text) FROM PUBLIC;
+GRANT EXECUTE ON FUNCTION
+  @extschema@.idempotency_canonical_number,
+  @extschema@.idempotency_canonical_string,
+  @extschema@.idempotency_canonical_value,
+  @extschema@.idempotency_canonical_json
+TO PUBLIC;
+REVOKE ALL ON FUNCTION
+  @extschema@.idempotency_fingerprint(text, text, bytea),
+  @extschema@.idempotency_fingerprint(text, text, text)
+FROM PUBLIC;

@@ -1,48 +1,91 @@
--- The header Idempotency-Key, and the HTTP functions of versions 1.0 and 1.2, in PL/pgSQL. It belongs to portable.sql.
+-- The header Idempotency-Key, and the HTTP functions of versions 1.0 and 1.2, in PL/pgSQL.
 
--- The value of a header Idempotency-Key, bare or as a quoted string (RFC 9651), whose parameters are ignored. NULL if it does not have the format.
-CREATE FUNCTION @extschema@.idempotency_key_of_header(value text, format text DEFAULT @extschema@.idempotency_setting('key_format')) RETURNS uuid LANGUAGE plpgsql STABLE
-SET search_path = pg_catalog, pg_temp AS $$ -- with the paths of its callers in turn, the server would plan it again each time
+-- The value of a header Idempotency-Key, bare or as a quoted string (RFC 9651), whose parameters
+-- are ignored. NULL if it does not have the format.
+CREATE FUNCTION @extschema@.idempotency_key_of_header(
+  value text, format text DEFAULT @extschema@.idempotency_setting('key_format'))
+RETURNS uuid
+LANGUAGE plpgsql STABLE
+-- With the paths of its callers in turn, the server would plan it again each time.
+SET search_path = pg_catalog, pg_temp
+AS $$
 DECLARE
   bare text;
   is_quoted boolean;
 BEGIN
-  IF value LIKE '______________7%' AND strpos('89ab', substr(value, 20, 1)) > 0 AND @extschema@.idempotency_is_uuid(value) THEN
+  IF value LIKE '______________7%'
+    AND strpos('89ab', substr(value, 20, 1)) > 0
+    AND @extschema@.idempotency_is_uuid(value)
+  THEN
     RETURN value::uuid; -- a key in every format
   END IF;
+
   bare := btrim(value, E' \t');
   is_quoted := bare LIKE '"%';
   IF is_quoted THEN
-    bare := substring(bare FROM '^"((?:[ !#-\[\]-~]|\\["\\])*)"(?:; *[a-z*][a-z0-9_.*-]*(?:=(?:-?\d{1,12}\.\d{1,3}|-?\d{1,15}|"(?:[ !#-\[\]-~]|\\["\\])*"|[A-Za-z*][-!#$%&''*+.^_`|~0-9A-Za-z:/]*'
-      '|:[A-Za-z0-9+/=]*:|\?[01]|@-?\d{1,15}|%"(?:[ !#$&-~]|%[0-9a-f]{2})*"))?)*$');
+    -- The string, the name of a parameter, and a line for each type that its value can have.
+    bare := substring(bare FROM
+      '^"((?:[ !#-\[\]-~]|\\["\\])*)"'
+      '(?:; *[a-z*][a-z0-9_.*-]*(?:=(?:'
+        '-?\d{1,12}\.\d{1,3}'
+        '|-?\d{1,15}'
+        '|"(?:[ !#-\[\]-~]|\\["\\])*"'
+        '|[A-Za-z*][-!#$%&''*+.^_`|~0-9A-Za-z:/]*'
+        '|:[A-Za-z0-9+/=]*:'
+        '|\?[01]'
+        '|@-?\d{1,15}'
+        '|%"(?:[ !#$&-~]|%[0-9a-f]{2})*"'
+      '))?)*$');
     bare := regexp_replace(bare, '\\(.)', '\1', 'g');
   ELSIF bare !~ '^[!#-+.-~-]*$' THEN -- a comma separates two keys
     RETURN NULL;
   END IF;
+
   IF @extschema@.idempotency_is_uuid(bare)
-    AND bare <> '00000000-0000-0000-0000-000000000000' AND (format <> 'uuidv7' OR substr(bare, 15, 1) = '7' AND strpos('89abAB', substr(bare, 20, 1)) > 0) THEN
+    AND bare <> '00000000-0000-0000-0000-000000000000'
+    AND (format <> 'uuidv7'
+      OR substr(bare, 15, 1) = '7' AND strpos('89abAB', substr(bare, 20, 1)) > 0)
+  THEN
     RETURN bare::uuid;
-  ELSIF length(bare) BETWEEN 1 AND 255 AND (format = 'text' OR is_quoted AND bare ~ '^\d{1,20}$') THEN -- some browsers send such a number with each form
+  ELSIF length(bare) BETWEEN 1 AND 255
+    AND (format = 'text'
+      OR is_quoted AND bare ~ '^\d{1,20}$') -- some browsers send such a number with each form
+  THEN
     RETURN @extschema@.idempotency_key(bare);
   END IF;
   RETURN NULL;
 END
 $$;
 
--- Whether the client has sent this very key, and it is of the kind that steps have. A key of the format text has that version too, but it is a hash.
-CREATE FUNCTION @extschema@.idempotency_could_be_step(key uuid, given text) RETURNS boolean LANGUAGE sql IMMUTABLE
-RETURN key::text LIKE '______________8%' AND pg_catalog.strpos(pg_catalog.lower(given), key::text) > 0;
+-- Whether the client has sent this very key, and it is of the kind that steps have. A key of the
+-- format text has that version too, but it is a hash.
+CREATE FUNCTION @extschema@.idempotency_could_be_step(key uuid, given text)
+RETURNS boolean
+LANGUAGE sql IMMUTABLE
+RETURN key::text LIKE '______________8%'
+  AND pg_catalog.strpos(pg_catalog.lower(given), key::text) > 0;
 
--- If the application is killed, its key is free again within a second. PostgreSQL on Windows refuses this parameter.
-CREATE FUNCTION @extschema@.idempotency_watch_client() RETURNS text LANGUAGE sql
-RETURN CASE WHEN pg_catalog.current_setting('client_connection_check_interval') = '0' AND pg_catalog.current_setting('dynamic_shared_memory_type') <> 'windows'
-  THEN pg_catalog.set_config('client_connection_check_interval', '1s', true) END;
+-- If the application is killed, its key is free again within a second. PostgreSQL on Windows
+-- refuses this parameter.
+CREATE FUNCTION @extschema@.idempotency_watch_client()
+RETURNS text
+LANGUAGE sql
+RETURN CASE
+  WHEN pg_catalog.current_setting('client_connection_check_interval') = '0'
+    AND pg_catalog.current_setting('dynamic_shared_memory_type') <> 'windows'
+  THEN pg_catalog.set_config('client_connection_check_interval', '1s', true)
+END;
 
-CREATE FUNCTION @extschema@.idempotency_as_text(response @extschema@.idempotency_http_response, OUT status integer, OUT headers json, OUT body text)
-LANGUAGE plpgsql AS $$
+CREATE FUNCTION @extschema@.idempotency_as_text(
+  response @extschema@.idempotency_http_response,
+  OUT status integer, OUT headers json, OUT body text)
+LANGUAGE plpgsql
+AS $$
 BEGIN
   IF response.binary_body IS NOT NULL THEN
-    RAISE feature_not_supported USING MESSAGE = 'the stored response is binary', DETAIL = 'idempotency_close has stored it, and this function returns only text.',
+    RAISE feature_not_supported USING
+      MESSAGE = 'the stored response is binary',
+      DETAIL = 'idempotency_close has stored it, and this function returns only text.',
       HINT = 'Update the library of this service.';
   END IF;
   status := response.status;
@@ -51,9 +94,22 @@ BEGIN
 END
 $$;
 
-CREATE FUNCTION @extschema@.idempotency_begin_request(principal_id uuid, key text, action text, request_sha256 bytea, location text DEFAULT NULL, correlation_id text DEFAULT NULL,
-  ttl interval DEFAULT NULL, at timestamptz DEFAULT NULL, OUT status integer, OUT headers json, OUT body text)
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+CREATE FUNCTION @extschema@.idempotency_begin_request(
+  principal_id uuid,
+  key text,
+  action text,
+  request_sha256 bytea,
+  location text DEFAULT NULL,
+  correlation_id text DEFAULT NULL,
+  ttl interval DEFAULT NULL,
+  at timestamptz DEFAULT NULL,
+  OUT status integer,
+  OUT headers json,
+  OUT body text
+)
+LANGUAGE plpgsql
+SET search_path = pg_catalog, pg_temp
+AS $$
 #variable_conflict use_variable
 DECLARE
   id uuid := @extschema@.idempotency_key_of_header(key);
@@ -65,52 +121,78 @@ BEGIN
   IF principal_id IS NULL OR key IS NULL THEN
     RETURN; -- the header has no effect
   ELSIF id IS NULL THEN
-    SELECT p.status, p.headers, p.body INTO status, headers, body FROM @extschema@.idempotency_problem('validation_failed', correlation_id, key) AS p;
+    SELECT p.status, p.headers, p.body INTO status, headers, body
+    FROM @extschema@.idempotency_problem('validation_failed', correlation_id, key) AS p;
     RETURN;
   END IF;
+
   -- Libraries of 1.2 run their steps with this function, always in the format text.
   IF could_be_step AND action <> '' AND @extschema@.idempotency_setting('key_format') <> 'text' THEN
     label := '(header) ';
   END IF;
-  claim := @extschema@.idempotency_claim(principal_id, id, label || action, request_sha256, ttl, at, true, id);
+  claim := @extschema@.idempotency_claim(
+    principal_id, id, label || action, request_sha256, ttl, at, true, id);
   IF claim.outcome = 'started' THEN
     ignored := @extschema@.idempotency_watch_client();
     RETURN;
-  ELSIF claim.outcome = 'replay' AND could_be_step
-    AND @extschema@.idempotency_is_of_other_kind('@extschema@.idempotency_keys', principal_id, id, action, false)
+  ELSIF claim.outcome = 'replay'
+    AND could_be_step
+    AND @extschema@.idempotency_is_of_other_kind(
+      '@extschema@.idempotency_keys', principal_id, id, action, false)
   THEN
     claim.outcome := 'reuse';
   END IF;
-  SELECT * INTO status, headers, body FROM @extschema@.idempotency_as_text(@extschema@.idempotency_response(claim, location, correlation_id));
+
+  SELECT * INTO status, headers, body
+  FROM @extschema@.idempotency_as_text(
+    @extschema@.idempotency_response(claim, location, correlation_id));
   IF claim.outcome IN ('waited', 'unknown_principal') THEN
-    RAISE EXCEPTION USING ERRCODE = CASE claim.outcome WHEN 'waited' THEN 'IK001' ELSE '23503' END,
-      MESSAGE = CASE claim.outcome WHEN 'waited' THEN 'the first request with this key is still running' ELSE 'the principal does not exist' END,
-      DETAIL = (SELECT row_to_json(response) FROM (SELECT status AS status, headers AS headers, body AS body) AS response),
+    RAISE EXCEPTION USING
+      ERRCODE = CASE claim.outcome WHEN 'waited' THEN 'IK001' ELSE '23503' END,
+      MESSAGE = CASE claim.outcome
+        WHEN 'waited' THEN 'the first request with this key is still running'
+        ELSE 'the principal does not exist'
+      END,
+      DETAIL = (
+        SELECT row_to_json(response)
+        FROM (SELECT status AS status, headers AS headers, body AS body) AS response),
       HINT = 'Roll back, and send the response in the detail.';
   END IF;
 END
 $$;
 
--- A function with the privileges of its owner cannot see who calls it. The check of its argument can.
+-- A function with the privileges of its owner cannot see who calls it. The check of its argument
+-- can.
 CREATE DOMAIN @extschema@.idempotency_id_from_reader AS uuid
-CONSTRAINT caller_may_read_idempotency_keys CHECK (pg_catalog.has_any_column_privilege('@extschema@.idempotency_keys'::text, 'SELECT'));
+CONSTRAINT caller_may_read_idempotency_keys
+CHECK (pg_catalog.has_any_column_privilege('@extschema@.idempotency_keys'::text, 'SELECT'));
 
--- Whether the foreign keys of the table accept a principal. The caller may have no privileges on the table of principals.
-CREATE FUNCTION @extschema@.idempotency_has_principal(id @extschema@.idempotency_id_from_reader) RETURNS boolean
-LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+-- Whether the foreign keys of the table accept a principal. The caller may have no privileges on
+-- the table of principals.
+CREATE FUNCTION @extschema@.idempotency_has_principal(id @extschema@.idempotency_id_from_reader)
+RETURNS boolean
+LANGUAGE plpgsql STABLE SECURITY DEFINER
+SET search_path = pg_catalog, pg_temp
+AS $$
 DECLARE
   query text;
   is_there boolean;
 BEGIN
   FOR query IN
-    SELECT format('SELECT EXISTS (SELECT FROM %s %s WHERE %I = $1)', CASE WHEN relkind <> 'p' THEN 'ONLY' END, confrelid::regclass, theirs.attname)
+    SELECT format('SELECT EXISTS (SELECT FROM %s %s WHERE %I = $1)',
+      CASE WHEN relkind <> 'p' THEN 'ONLY' END, confrelid::regclass, theirs.attname)
     FROM pg_constraint
     JOIN pg_class AS principals ON principals.oid = confrelid
     JOIN pg_attribute AS ours ON ours.attrelid = conrelid AND ARRAY[ours.attnum] = conkey
     JOIN pg_attribute AS theirs ON theirs.attrelid = confrelid AND theirs.attnum = confkey[1]
-    WHERE conrelid = '@extschema@.idempotency_keys'::regclass AND contype = 'f' AND conparentid = 0 AND ours.attname = 'principal_id'
-    -- If the owner cannot see all principals, or must not run code of their owner, the claim of the key decides.
-    AND has_column_privilege(confrelid, theirs.attnum, 'SELECT') AND NOT row_security_active(confrelid)
+    WHERE conrelid = '@extschema@.idempotency_keys'::regclass
+    AND contype = 'f'
+    AND conparentid = 0
+    AND ours.attname = 'principal_id'
+    -- If the owner cannot see all principals, or must not run code of their owner, the claim of the
+    -- key decides.
+    AND has_column_privilege(confrelid, theirs.attnum, 'SELECT')
+    AND NOT row_security_active(confrelid)
     AND pg_has_role(principals.relowner, CURRENT_USER, 'MEMBER')
   LOOP
     EXECUTE query INTO is_there USING id::uuid;
@@ -122,9 +204,20 @@ BEGIN
 END
 $$;
 
-CREATE FUNCTION @extschema@.idempotency_find_request(principal_id uuid, key text, request_sha256 bytea DEFAULT NULL, location text DEFAULT NULL, correlation_id text DEFAULT NULL,
-  at timestamptz DEFAULT NULL, OUT status integer, OUT headers json, OUT body text)
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+CREATE FUNCTION @extschema@.idempotency_find_request(
+  principal_id uuid,
+  key text,
+  request_sha256 bytea DEFAULT NULL,
+  location text DEFAULT NULL,
+  correlation_id text DEFAULT NULL,
+  at timestamptz DEFAULT NULL,
+  OUT status integer,
+  OUT headers json,
+  OUT body text
+)
+LANGUAGE plpgsql STABLE
+SET search_path = pg_catalog, pg_temp
+AS $$
 #variable_conflict use_variable
 DECLARE
   id uuid := @extschema@.idempotency_key_of_header(key);
@@ -134,65 +227,119 @@ BEGIN
   IF principal_id IS NULL OR key IS NULL THEN
     RETURN; -- the header has no effect
   ELSIF id IS NULL THEN
-    SELECT p.status, p.headers, p.body INTO status, headers, body FROM @extschema@.idempotency_problem('validation_failed', correlation_id, key) AS p;
+    SELECT p.status, p.headers, p.body INTO status, headers, body
+    FROM @extschema@.idempotency_problem('validation_failed', correlation_id, key) AS p;
     RETURN;
   ELSIF length(request_sha256) <> 32 THEN
-    RAISE invalid_parameter_value USING MESSAGE = 'request_sha256 must have 32 bytes', DETAIL = format('It has %s.', length(request_sha256)),
+    RAISE invalid_parameter_value USING
+      MESSAGE = 'request_sha256 must have 32 bytes',
+      DETAIL = format('It has %s.', length(request_sha256)),
       HINT = 'Pass idempotency_fingerprint(method, path, body), or another SHA-256 value.';
   ELSIF NOT isfinite(at) THEN
-    RAISE invalid_parameter_value USING MESSAGE = '"at" must be finite', HINT = 'Leave it out to use the server''s clock.';
+    RAISE invalid_parameter_value USING
+      MESSAGE = '"at" must be finite',
+      HINT = 'Leave it out to use the server''s clock.';
   END IF;
-  SELECT * INTO stored FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = principal_id AND k.key = id;
+
+  SELECT * INTO stored
+  FROM @extschema@.idempotency_keys AS k
+  WHERE k.principal_id = principal_id AND k.key = id;
   IF NOT FOUND THEN
     IF NOT @extschema@.idempotency_has_principal(principal_id) THEN
-      SELECT p.status, p.headers, p.body INTO status, headers, body FROM @extschema@.idempotency_problem('unknown_principal', correlation_id) AS p;
+      SELECT p.status, p.headers, p.body INTO status, headers, body
+      FROM @extschema@.idempotency_problem('unknown_principal', correlation_id) AS p;
     END IF;
   ELSIF stored.state = 'completed' AND stored.expires_at > coalesce(at, clock_timestamp()) THEN
-    claim := (CASE WHEN stored.request_sha256 <> request_sha256 THEN 'reuse' ELSE 'replay' END, stored.response_status, stored.response_body, stored.resource_id,
-      NULL, NULL, NULL);
+    claim := (
+      CASE WHEN stored.request_sha256 <> request_sha256 THEN 'reuse' ELSE 'replay' END,
+      stored.response_status, stored.response_body, stored.resource_id, NULL, NULL, NULL);
     IF claim.outcome = 'replay' AND claim.response_status = 102 THEN
       RETURN; -- its steps have begun
     ELSIF @extschema@.idempotency_could_be_step(id, key)
-      AND @extschema@.idempotency_is_of_other_kind('@extschema@.idempotency_keys', principal_id, id, NULL, false)
+      AND @extschema@.idempotency_is_of_other_kind(
+        '@extschema@.idempotency_keys', principal_id, id, NULL, false)
     THEN
       claim.outcome := 'reuse';
     END IF;
-    SELECT * INTO status, headers, body FROM @extschema@.idempotency_as_text(@extschema@.idempotency_response(claim, location, correlation_id));
+    SELECT * INTO status, headers, body
+    FROM @extschema@.idempotency_as_text(
+      @extschema@.idempotency_response(claim, location, correlation_id));
   END IF;
 END
 $$;
 
 -- given has the headers of the handler. Without them, the response is JSON.
-CREATE FUNCTION @extschema@.idempotency_end_text(principal_id uuid, key text, status integer, body text, one_time_secret boolean, resource_id uuid, location text, given jsonb)
-RETURNS @extschema@.idempotency_end_result LANGUAGE plpgsql AS $$
+CREATE FUNCTION @extschema@.idempotency_end_text(
+  principal_id uuid, key text, status integer, body text, one_time_secret boolean,
+  resource_id uuid, location text, given jsonb)
+RETURNS @extschema@.idempotency_end_result
+LANGUAGE plpgsql
+AS $$
 DECLARE
   ending @extschema@.idempotency_ending;
 BEGIN
   IF status IS NULL THEN
     PERFORM @extschema@.idempotency_require('status', NULL);
   END IF;
-  ending := @extschema@.idempotency_end(principal_id, CASE WHEN principal_id IS NOT NULL THEN @extschema@.idempotency_key_of_header(key) END, status,
-    nullif(body, ''), NULL, given, one_time_secret, false, resource_id, location);
+  ending := @extschema@.idempotency_end(
+    principal_id,
+    CASE WHEN principal_id IS NOT NULL THEN @extschema@.idempotency_key_of_header(key) END,
+    status, nullif(body, ''), NULL, given, one_time_secret, false, resource_id, location);
   RETURN (ending.stored, ending.headers, coalesce(ending.new_body, nullif(body, '')));
 END
 $$;
 
-CREATE FUNCTION @extschema@.idempotency_end_request(principal_id uuid, key text, status integer, body text DEFAULT NULL, one_time_secret boolean DEFAULT false,
-  resource_id uuid DEFAULT NULL, location text DEFAULT NULL)
-RETURNS @extschema@.idempotency_end_result LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+CREATE FUNCTION @extschema@.idempotency_end_request(
+  principal_id uuid,
+  key text,
+  status integer,
+  body text DEFAULT NULL,
+  one_time_secret boolean DEFAULT false,
+  resource_id uuid DEFAULT NULL,
+  location text DEFAULT NULL
+)
+RETURNS @extschema@.idempotency_end_result
+LANGUAGE plpgsql
+SET search_path = pg_catalog, pg_temp
+AS $$
 BEGIN
-  RETURN @extschema@.idempotency_end_text(principal_id, key, status, body, one_time_secret, resource_id, location, NULL);
+  RETURN @extschema@.idempotency_end_text(
+    principal_id, key, status, body, one_time_secret, resource_id, location, NULL);
 END
 $$;
 
-CREATE FUNCTION @extschema@.idempotency_end_with_headers(principal_id uuid, key text, status integer, body text DEFAULT NULL, one_time_secret boolean DEFAULT false,
-  resource_id uuid DEFAULT NULL, location text DEFAULT NULL, headers json DEFAULT '{}')
-RETURNS @extschema@.idempotency_end_result LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+CREATE FUNCTION @extschema@.idempotency_end_with_headers(
+  principal_id uuid,
+  key text,
+  status integer,
+  body text DEFAULT NULL,
+  one_time_secret boolean DEFAULT false,
+  resource_id uuid DEFAULT NULL,
+  location text DEFAULT NULL,
+  headers json DEFAULT '{}'
+)
+RETURNS @extschema@.idempotency_end_result
+LANGUAGE plpgsql
+SET search_path = pg_catalog, pg_temp
+AS $$
 BEGIN
-  RETURN @extschema@.idempotency_end_text(principal_id, key, status, body, one_time_secret, resource_id, location, @extschema@.idempotency_given_headers(headers::jsonb));
+  RETURN @extschema@.idempotency_end_text(
+    principal_id, key, status, body, one_time_secret, resource_id, location,
+    @extschema@.idempotency_given_headers(headers::jsonb));
 END
 $$;
 
-GRANT EXECUTE ON FUNCTION @extschema@.idempotency_key_of_header, @extschema@.idempotency_could_be_step, @extschema@.idempotency_watch_client, @extschema@.idempotency_as_text,
-  @extschema@.idempotency_has_principal, @extschema@.idempotency_find_request, @extschema@.idempotency_end_text, @extschema@.idempotency_end_with_headers TO PUBLIC;
-REVOKE ALL ON FUNCTION @extschema@.idempotency_begin_request, @extschema@.idempotency_end_request FROM PUBLIC;
+GRANT EXECUTE ON FUNCTION
+  @extschema@.idempotency_key_of_header,
+  @extschema@.idempotency_could_be_step,
+  @extschema@.idempotency_watch_client,
+  @extschema@.idempotency_as_text,
+  @extschema@.idempotency_has_principal,
+  @extschema@.idempotency_find_request,
+  @extschema@.idempotency_end_text,
+  @extschema@.idempotency_end_with_headers
+TO PUBLIC;
+REVOKE ALL ON FUNCTION
+  @extschema@.idempotency_begin_request,
+  @extschema@.idempotency_end_request
+FROM PUBLIC;

@@ -1,31 +1,63 @@
--- The cleanup and the statistics in PL/pgSQL. It belongs to portable.sql.
+-- The cleanup and the statistics in PL/pgSQL.
 
--- Deletes one batch with the rights of the owner of the table. A retry may still wait for the request of a key that has just expired.
--- It uses the settings that its caller has read.
-CREATE FUNCTION @extschema@.idempotency_delete_expired(batch_size integer) RETURNS integer LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+-- Deletes one batch with the privileges of the owner of the table. A retry may still wait for the
+-- request of a key that has just expired. It uses the settings that its caller has read.
+CREATE FUNCTION @extschema@.idempotency_delete_expired(batch_size integer)
+RETURNS integer
+LANGUAGE plpgsql SECURITY DEFINER
+SET search_path = pg_catalog, pg_temp
+AS $$
 DECLARE
-  moment timestamptz := clock_timestamp() - greatest(coalesce(nullif(current_setting('idempotency_valid.wait_timeout', true), ''), '10s')::interval, '0');
+  moment timestamptz := clock_timestamp() - greatest(
+    coalesce(nullif(current_setting('idempotency_valid.wait_timeout', true), ''), '10s')::interval,
+    '0');
   deleted integer;
 BEGIN
   IF batch_size < 1 THEN
-    RAISE invalid_parameter_value USING MESSAGE = 'batch_size must be positive', HINT = 'Leave it out to use idempotency.cleanup_batch_size.';
-  ELSIF (SELECT count(*) < 5 FROM pg_attribute WHERE attrelid = '@extschema@.idempotency_keys'::regclass
-    AND attname IN ('principal_id', 'key', 'request_sha256', 'response_status', 'expires_at')) THEN
+    RAISE invalid_parameter_value USING
+      MESSAGE = 'batch_size must be positive',
+      HINT = 'Leave it out to use idempotency.cleanup_batch_size.';
+  ELSIF (
+    SELECT count(*) < 5
+    FROM pg_attribute
+    WHERE attrelid = '@extschema@.idempotency_keys'::regclass
+    AND attname IN ('principal_id', 'key', 'request_sha256', 'response_status', 'expires_at'))
+  THEN
     -- An application may have a table of the same name, with rows that expire too.
-    RAISE SQLSTATE 'IK005' USING MESSAGE = 'table idempotency_keys has an unexpected definition',
-      DETAIL = 'It lacks some of our columns, so the cleanup deletes nothing.', HINT = 'Run SELECT @extschema@.idempotency_install(); which says what to do.';
-  ELSIF (SELECT pg_get_userbyid(relowner) <> CURRENT_USER FROM pg_class WHERE oid = '@extschema@.idempotency_keys'::regclass) THEN
-    RAISE insufficient_privilege USING MESSAGE = 'the functions of pg_idempotency do not belong to the owner of the table idempotency_keys',
+    RAISE SQLSTATE 'IK005' USING
+      MESSAGE = 'table idempotency_keys has an unexpected definition',
+      DETAIL = 'It lacks some of our columns, so the cleanup deletes nothing.',
+      HINT = 'Run SELECT @extschema@.idempotency_install(); which says what to do.';
+  ELSIF (
+    SELECT pg_get_userbyid(relowner) <> CURRENT_USER
+    FROM pg_class
+    WHERE oid = '@extschema@.idempotency_keys'::regclass)
+  THEN
+    RAISE insufficient_privilege USING
+      MESSAGE = 'the functions of pg_idempotency do not belong to '
+        'the owner of the table idempotency_keys',
       HINT = 'Run migrations/migrate up as a superuser, or as a member of both roles.';
   END IF;
-  DELETE FROM @extschema@.idempotency_keys WHERE ctid = ANY (ARRAY(SELECT ctid FROM @extschema@.idempotency_keys WHERE expires_at <= moment
-    ORDER BY expires_at LIMIT coalesce(batch_size, nullif(current_setting('idempotency_valid.cleanup_batch_size', true), '')::integer, 1000) FOR UPDATE SKIP LOCKED));
+
+  DELETE FROM @extschema@.idempotency_keys
+  WHERE ctid = ANY (ARRAY(
+    SELECT ctid
+    FROM @extschema@.idempotency_keys
+    WHERE expires_at <= moment
+    ORDER BY expires_at
+    LIMIT coalesce(
+      batch_size,
+      nullif(current_setting('idempotency_valid.cleanup_batch_size', true), '')::integer,
+      1000)
+    FOR UPDATE SKIP LOCKED));
   GET DIAGNOSTICS deleted = ROW_COUNT;
   RETURN deleted;
 END
 $$;
 
-CREATE PROCEDURE @extschema@.idempotency_cleanup(batch_size integer DEFAULT NULL) LANGUAGE plpgsql AS $$
+CREATE PROCEDURE @extschema@.idempotency_cleanup(batch_size integer DEFAULT NULL)
+LANGUAGE plpgsql
+AS $$
 DECLARE
   deleted integer;
   total bigint := 0;
@@ -44,33 +76,62 @@ BEGIN
 END
 $$;
 
-CREATE FUNCTION @extschema@.idempotency_stats(OUT keys bigint, OUT expired bigint, OUT earliest_expiry timestamptz, OUT table_bytes bigint, OUT index_bytes bigint)
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-  SELECT greatest(reltuples, 0), count(k.expires_at), min(k.expires_at), pg_table_size(oid), pg_indexes_size(oid)
-  FROM pg_class LEFT JOIN (SELECT expires_at FROM @extschema@.idempotency_keys WHERE expires_at <= now() ORDER BY expires_at LIMIT 10000) AS k ON true
-  WHERE oid = '@extschema@.idempotency_keys'::regclass GROUP BY oid, reltuples
+CREATE FUNCTION @extschema@.idempotency_stats(
+  OUT keys bigint,
+  OUT expired bigint,
+  OUT earliest_expiry timestamptz,
+  OUT table_bytes bigint,
+  OUT index_bytes bigint
+)
+LANGUAGE sql STABLE
+SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT greatest(reltuples, 0), count(k.expires_at), min(k.expires_at),
+    pg_table_size(oid), pg_indexes_size(oid)
+  FROM pg_class
+  LEFT JOIN (
+    SELECT expires_at
+    FROM @extschema@.idempotency_keys
+    WHERE expires_at <= now()
+    ORDER BY expires_at
+    LIMIT 10000) AS k ON true
+  WHERE oid = '@extschema@.idempotency_keys'::regclass
+  GROUP BY oid, reltuples
 $$;
 
-CREATE FUNCTION @extschema@.idempotency_schedule_cleanup() RETURNS bigint LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+CREATE FUNCTION @extschema@.idempotency_schedule_cleanup()
+RETURNS bigint
+LANGUAGE plpgsql
+SET search_path = pg_catalog, pg_temp
+AS $$
 DECLARE
   schedule text := '*/5 * * * *';
   command text := 'CALL @extschema@.idempotency_cleanup(NULL::integer)';
   -- Null also if the caller may not read this setting, as on a managed server.
   cron_database text := (SELECT setting FROM pg_settings WHERE name = 'cron.database_name');
-  from_there text := format('SELECT cron.schedule_in_database(%L, %L, %L, %L);', 'idempotency_cleanup ' || current_database(), schedule, command, current_database());
+  from_there text := format('SELECT cron.schedule_in_database(%L, %L, %L, %L);',
+    'idempotency_cleanup ' || current_database(), schedule, command, current_database());
 BEGIN
   IF to_regnamespace('cron') IS NULL THEN
-    RAISE undefined_object USING MESSAGE = 'extension pg_cron is not installed in this database',
-      DETAIL = 'The scheduled cleanup is a job of pg_cron. CALL idempotency_cleanup() works without it.',
+    RAISE undefined_object USING
+      MESSAGE = 'extension pg_cron is not installed in this database',
+      DETAIL = 'The scheduled cleanup is a job of pg_cron. '
+        'CALL idempotency_cleanup() works without it.',
       HINT = CASE
         WHEN cron_database = current_database() THEN 'CREATE EXTENSION pg_cron;'
-        WHEN cron_database IS NOT NULL THEN format('Run this in the database %I: %s', cron_database, from_there)
-        ELSE 'Create the extension pg_cron in the database that cron.database_name names, usually postgres. Run this there: ' || from_there
+        WHEN cron_database IS NOT NULL THEN
+          format('Run this in the database %I: %s', cron_database, from_there)
+        ELSE 'Create the extension pg_cron in the database that cron.database_name names, '
+          'usually postgres. Run this there: ' || from_there
       END;
   END IF;
   RETURN cron.schedule('idempotency_cleanup', schedule, command);
 END
 $$;
 
-REVOKE ALL ON FUNCTION @extschema@.idempotency_stats(), @extschema@.idempotency_schedule_cleanup(), @extschema@.idempotency_delete_expired(integer) FROM PUBLIC;
+REVOKE ALL ON FUNCTION
+  @extschema@.idempotency_stats(),
+  @extschema@.idempotency_schedule_cleanup(),
+  @extschema@.idempotency_delete_expired(integer)
+FROM PUBLIC;
 REVOKE ALL ON PROCEDURE @extschema@.idempotency_cleanup(integer) FROM PUBLIC;

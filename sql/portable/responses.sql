@@ -1,8 +1,13 @@
--- The responses that the server makes, in PL/pgSQL: our problem documents, and stored responses with their headers. It belongs to portable.sql.
+-- The responses that the server makes, in PL/pgSQL: our problem documents, and stored responses
+-- with their headers.
 
 -- An error of ours (RFC 9457).
-CREATE FUNCTION @extschema@.idempotency_problem(code text, correlation_id text, key text DEFAULT NULL) RETURNS @extschema@.idempotency_http_response
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+CREATE FUNCTION @extschema@.idempotency_problem(
+  code text, correlation_id text, key text DEFAULT NULL)
+RETURNS @extschema@.idempotency_http_response
+LANGUAGE plpgsql STABLE
+SET search_path = pg_catalog, pg_temp
+AS $$
 DECLARE
   status integer;
   headers json;
@@ -18,22 +23,40 @@ BEGIN
       status := 400;
       title := 'Bad Request';
       detail := format('The header Idempotency-Key must be %s.',
-        CASE @extschema@.idempotency_setting('key_format') WHEN 'uuidv7' THEN 'one UUID of version 7' WHEN 'uuid' THEN 'one UUID' ELSE '1 to 255 visible characters' END);
-      errors := json_build_array(row_to_json(e)) FROM (SELECT '#header/Idempotency-Key' AS pointer, CASE key WHEN '' THEN 'required' ELSE 'invalid_format' END AS code, detail) AS e;
+        CASE @extschema@.idempotency_setting('key_format')
+          WHEN 'uuidv7' THEN 'one UUID of version 7'
+          WHEN 'uuid' THEN 'one UUID'
+          ELSE '1 to 255 visible characters'
+        END);
+      errors := json_build_array(row_to_json(e))
+      FROM (
+        SELECT
+          '#header/Idempotency-Key' AS pointer,
+          CASE key WHEN '' THEN 'required' ELSE 'invalid_format' END AS code,
+          detail) AS e;
       IF @extschema@.idempotency_key_of_header(key, 'text') IS NOT NULL THEN
-        hint := format('To accept such keys, run: SELECT %s.idempotency_configure(%L, %L); Then let the service reconnect.',
-          '@extschema@', 'key_format', CASE WHEN @extschema@.idempotency_key_of_header(key, 'uuid') IS NULL THEN 'text' ELSE 'uuid' END);
+        hint := format(
+          'To accept such keys, run: SELECT %s.idempotency_configure(%L, %L); '
+            'Then let the service reconnect.',
+          '@extschema@',
+          'key_format',
+          CASE
+            WHEN @extschema@.idempotency_key_of_header(key, 'uuid') IS NULL THEN 'text'
+            ELSE 'uuid'
+          END);
       END IF;
     WHEN 'clock_ahead' THEN
       status := 400;
       title := 'Bad Request';
       detail := 'The time in the header Idempotency-Key is too far ahead. Correct your clock.';
-      errors := json_build_array(row_to_json(e)) FROM (SELECT '#header/Idempotency-Key' AS pointer, code, detail) AS e;
+      errors := json_build_array(row_to_json(e))
+      FROM (SELECT '#header/Idempotency-Key' AS pointer, code, detail) AS e;
       code := 'validation_failed';
     WHEN 'idempotency_key_expired' THEN
       status := 410;
       title := 'Gone';
-      detail := 'This Idempotency-Key is too old. Check whether its first request took effect before you send a new one.';
+      detail := 'This Idempotency-Key is too old. '
+        'Check whether its first request took effect before you send a new one.';
     WHEN 'unknown_principal' THEN
       status := 401;
       title := 'Unauthorized';
@@ -41,7 +64,8 @@ BEGIN
     WHEN 'request_in_progress' THEN
       status := 409;
       title := 'Conflict';
-      detail := 'The first request with this Idempotency-Key is still running. Retry later with the same key.';
+      detail := 'The first request with this Idempotency-Key is still running. '
+        'Retry later with the same key.';
     WHEN 'conflict' THEN
       status := 409;
       title := 'Conflict';
@@ -53,34 +77,62 @@ BEGIN
       title := CASE status WHEN 409 THEN 'Conflict' ELSE 'Unprocessable Content' END;
       detail := 'This Idempotency-Key belongs to another request. Use a new key for a new request.';
   END CASE;
-  headers := json_strip_nulls(row_to_json(h)) FROM (SELECT 'application/problem+json' AS "Content-Type",
-    CASE code WHEN 'request_in_progress' THEN '1' END AS "Retry-After",
-    CASE code WHEN 'conflict' THEN 'true' END AS "Idempotent-Replay", CASE code WHEN 'conflict' THEN 'no-store' END AS "Cache-Control") AS h;
-  body := json_strip_nulls(row_to_json(p)) FROM (SELECT replace(@extschema@.idempotency_setting('error_url'), '{code}', code) AS type, title, status, detail, code,
-    errors, reason, hint, nullif(correlation_id, '') AS correlation_id) AS p;
+
+  headers := json_strip_nulls(row_to_json(h))
+  FROM (
+    SELECT
+      'application/problem+json' AS "Content-Type",
+      CASE code WHEN 'request_in_progress' THEN '1' END AS "Retry-After",
+      CASE code WHEN 'conflict' THEN 'true' END AS "Idempotent-Replay",
+      CASE code WHEN 'conflict' THEN 'no-store' END AS "Cache-Control") AS h;
+  body := json_strip_nulls(row_to_json(p))
+  FROM (
+    SELECT
+      replace(@extschema@.idempotency_setting('error_url'), '{code}', code) AS type,
+      title, status, detail, code, errors, reason, hint,
+      nullif(correlation_id, '') AS correlation_id) AS p;
   RETURN (status, headers, body, NULL::bytea);
 END
 $$;
 
--- The headers that the first response and its replays have in common. PostgreSQL would plan a function in SQL again in each request.
-CREATE FUNCTION @extschema@.idempotency_headers(status integer, body jsonb, resource_id uuid, location text, is_replay boolean) RETURNS json
-LANGUAGE plpgsql IMMUTABLE AS $$
+-- The headers that the first response and its replays have in common. PostgreSQL would plan a
+-- function in SQL again in each request.
+CREATE FUNCTION @extschema@.idempotency_headers(
+  status integer, body jsonb, resource_id uuid, location text, is_replay boolean)
+RETURNS json
+LANGUAGE plpgsql IMMUTABLE
+AS $$
 BEGIN
   IF status / 100 = 2 AND NOT body ? 'version' AND location IS NULL AND NOT is_replay THEN
-    RETURN '{"Content-Type":"application/json","Cache-Control":"no-store"}'; -- the same in less time
+    -- The same as below, in less time.
+    RETURN '{"Content-Type":"application/json","Cache-Control":"no-store"}';
   END IF;
   RETURN json_strip_nulls(json_build_object(
-    'Content-Type', CASE WHEN body IS NOT NULL THEN CASE WHEN status / 100 = 2 THEN 'application/json' ELSE 'application/problem+json' END END,
-    'ETag', CASE WHEN status / 100 = 2 AND jsonb_typeof(body -> 'version') = 'number' AND body ->> 'version' ~ '^-?\d+$' THEN format('"%s"', body ->> 'version') END,
-    'Location', CASE WHEN status = 201 THEN replace(nullif(location, ''), '{resource_id}', resource_id::text) END,
+    'Content-Type', CASE
+      WHEN body IS NOT NULL THEN
+        CASE WHEN status / 100 = 2 THEN 'application/json' ELSE 'application/problem+json' END
+    END,
+    'ETag', CASE
+      WHEN status / 100 = 2
+        AND jsonb_typeof(body -> 'version') = 'number'
+        AND body ->> 'version' ~ '^-?\d+$'
+      THEN format('"%s"', body ->> 'version')
+    END,
+    'Location', CASE
+      WHEN status = 201 THEN replace(nullif(location, ''), '{resource_id}', resource_id::text)
+    END,
     'Cache-Control', 'no-store',
     'Idempotent-Replay', CASE WHEN is_replay THEN 'true' END));
 END
 $$;
 
--- A stored response, as a retry gets it or as its first request sent it. NULL for a one-time secret.
-CREATE FUNCTION @extschema@.idempotency_restore(claim @extschema@.idempotency_claim_result, location text, is_replay boolean)
-RETURNS @extschema@.idempotency_http_response LANGUAGE plpgsql AS $$
+-- A stored response, as a retry gets it or as its first request sent it. NULL for a one-time
+-- secret.
+CREATE FUNCTION @extschema@.idempotency_restore(
+  claim @extschema@.idempotency_claim_result, location text, is_replay boolean)
+RETURNS @extschema@.idempotency_http_response
+LANGUAGE plpgsql
+AS $$
 DECLARE
   result @extschema@.idempotency_http_response;
   stored jsonb := claim.response_body;
@@ -88,15 +140,20 @@ BEGIN
   -- Somebody may have edited the row, so each of its values can be anything.
   result.status := abs(claim.response_status::integer);
   IF coalesce(result.status, 0) NOT BETWEEN 200 AND 599 THEN
-    RAISE object_not_in_prerequisite_state USING MESSAGE = 'the stored response has no valid status',
+    RAISE object_not_in_prerequisite_state USING
+      MESSAGE = 'the stored response has no valid status',
       DETAIL = 'Somebody has changed response_status in the row of this key.',
       HINT = 'Correct the row in idempotency_keys. If you delete it, the request runs again.';
   ELSIF claim.response_status < 0 THEN
     -- Some headers describe the request that they came with. A retry gets its own.
-    SELECT coalesce(jsonb_object_agg(name, value), '{}') || CASE WHEN is_replay THEN jsonb '{"Idempotent-Replay": "true"}' ELSE '{}' END
+    SELECT coalesce(jsonb_object_agg(name, value), '{}')
+      || CASE WHEN is_replay THEN jsonb '{"Idempotent-Replay": "true"}' ELSE '{}' END
     INTO result.headers
-    FROM jsonb_each(CASE jsonb_typeof(stored -> 'headers') WHEN 'object' THEN stored -> 'headers' END) AS h (name, value)
-    WHERE jsonb_typeof(value) = 'string' AND name !~ '^(Retry-After$|Correlation-Id$|Ratelimit|X-Ratelimit)';
+    FROM jsonb_each(
+      CASE jsonb_typeof(stored -> 'headers') WHEN 'object' THEN stored -> 'headers' END
+    ) AS h (name, value)
+    WHERE jsonb_typeof(value) = 'string'
+    AND name !~ '^(Retry-After$|Correlation-Id$|Ratelimit|X-Ratelimit)';
     IF jsonb_typeof(stored -> 'base64') = 'string' AND stored ->> 'base64' <> '' THEN
       result.binary_body := decode(stored ->> 'base64', 'base64');
     ELSIF jsonb_typeof(stored -> 'body') = 'string' THEN
@@ -105,7 +162,8 @@ BEGIN
   ELSIF claim.response_status < 300 AND stored = '{"one_time_secret": true}' THEN
     RETURN NULL;
   ELSE
-    result.headers := @extschema@.idempotency_headers(result.status, stored, claim.resource_id, location, is_replay);
+    result.headers := @extschema@.idempotency_headers(
+      result.status, stored, claim.resource_id, location, is_replay);
     result.body := stored;
   END IF;
   RETURN result;
@@ -113,11 +171,16 @@ END
 $$;
 
 -- The response to a request whose key was not started.
-CREATE FUNCTION @extschema@.idempotency_response(claim @extschema@.idempotency_claim_result, location text, correlation_id text)
-RETURNS @extschema@.idempotency_http_response LANGUAGE plpgsql AS $$
+CREATE FUNCTION @extschema@.idempotency_response(
+  claim @extschema@.idempotency_claim_result, location text, correlation_id text)
+RETURNS @extschema@.idempotency_http_response
+LANGUAGE plpgsql
+AS $$
 BEGIN
   RETURN coalesce(
-    CASE claim.outcome WHEN 'replay' THEN @extschema@.idempotency_restore(claim, location, true) END,
+    CASE claim.outcome
+      WHEN 'replay' THEN @extschema@.idempotency_restore(claim, location, true)
+    END,
     @extschema@.idempotency_problem(CASE claim.outcome
       WHEN 'replay' THEN 'conflict'
       WHEN 'reuse' THEN 'idempotency_key_reuse'
@@ -129,5 +192,9 @@ BEGIN
 END
 $$;
 
-GRANT EXECUTE ON FUNCTION @extschema@.idempotency_problem, @extschema@.idempotency_headers, @extschema@.idempotency_restore,
-  @extschema@.idempotency_response TO PUBLIC;
+GRANT EXECUTE ON FUNCTION
+  @extschema@.idempotency_problem,
+  @extschema@.idempotency_headers,
+  @extschema@.idempotency_restore,
+  @extschema@.idempotency_response
+TO PUBLIC;

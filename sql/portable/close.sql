@@ -1,0 +1,264 @@
+-- idempotency_close in PL/pgSQL: takes the response of a handler or the result of a step, and tells
+-- the library what to do next.
+
+-- Binds the key of a request to its fingerprint. That waits until a step ends, since steps can run
+-- beside and inside of each other. Returns the response of the request if the step must not commit,
+-- or else NULL.
+CREATE FUNCTION @extschema@.idempotency_bind_request(principal uuid, id uuid, given jsonb)
+RETURNS @extschema@.idempotency_http_response
+LANGUAGE plpgsql
+AS $$
+DECLARE
+  fingerprint bytea := decode(given ->> 'fingerprint', 'hex');
+  claim @extschema@.idempotency_claim_result;
+BEGIN
+  PERFORM FROM @extschema@.idempotency_keys AS k
+  WHERE k.principal_id = principal AND k.key = id
+  AND k.response_status = 102
+  AND k.request_sha256 = fingerprint
+  AND k.expires_at > clock_timestamp();
+  IF FOUND THEN
+    RETURN NULL;
+  END IF;
+
+  claim := @extschema@.idempotency_claim(
+    principal, id, given ->> 'action', fingerprint, (given ->> 'ttl')::interval, NULL, true, id);
+  IF claim.outcome = 'reuse' AND given ? 'is_form' THEN
+    claim := (@extschema@.idempotency_claim_over_draft(
+      principal, id, given ->> 'action', fingerprint, (given ->> 'ttl')::interval)).claim;
+  END IF;
+  IF claim.outcome <> 'started' THEN
+    RETURN @extschema@.idempotency_response(
+      claim, given ->> 'location', given ->> 'correlation_id');
+  END IF;
+  PERFORM @extschema@.idempotency_store(principal, id, 102, NULL, NULL);
+  RETURN NULL;
+END
+$$;
+
+-- Whether a savepoint has written since the key was claimed, and was not rolled back. It then holds
+-- a lock on its number.
+CREATE FUNCTION @extschema@.idempotency_savepoint_has_written(claimed_by xid)
+RETURNS boolean
+LANGUAGE plpgsql
+AS $$
+BEGIN
+  RETURN EXISTS (
+    SELECT FROM pg_locks
+    WHERE pid = pg_backend_pid()
+    AND locktype = 'transactionid'
+    AND age(transactionid) < age(claimed_by));
+END
+$$;
+
+-- The next step after a response that is not a success. NULL if it is stored now.
+CREATE FUNCTION @extschema@.idempotency_after_error(
+  principal uuid, id uuid, status integer, given jsonb, response jsonb, claim jsonb)
+RETURNS text
+LANGUAGE plpgsql
+SET enable_seqscan = off
+AS $$
+DECLARE
+  place tid := @extschema@.idempotency_place(principal, id);
+  is_undone boolean := response @> '{"undone": true}';
+  sqlstates text[] := ARRAY(
+    SELECT jsonb_array_elements_text(nullif(response -> 'sqlstates', 'null')));
+  has_hook boolean := response @> '{"has_effect": true}' AND NOT claim ? 'has_steps'; -- steps stay
+  claimed_by xid := (SELECT k.xmin FROM @extschema@.idempotency_keys AS k WHERE k.ctid = place);
+  is_not_modified boolean;
+  has_written boolean;
+BEGIN
+  IF sqlstates && '{40001,40P01,55P03}' THEN
+    RETURN 'again';
+  END IF;
+
+  -- Such a redirect is rolled back, but its client may end at a success.
+  IF status / 100 = 3 THEN
+    is_not_modified := status = 304
+      AND NOT is_undone
+      AND NOT @extschema@.idempotency_savepoint_has_written(claimed_by);
+    has_written := @extschema@.idempotency_has_run_command(principal, id)
+      AND (is_undone OR @extschema@.idempotency_may_have_written('@extschema@.idempotency_keys'));
+    -- An UPDATE may have found no row. The last check has written, and so shows whether the handler
+    -- had a savepoint at all.
+    is_not_modified := is_not_modified
+      AND @extschema@.idempotency_savepoint_has_written(claimed_by);
+    IF has_hook OR has_written AND NOT is_not_modified THEN
+      RAISE SQLSTATE 'IK004' USING
+        MESSAGE = format('status %s after a write is not final', status),
+        DETAIL = 'The write or hook would be dropped, '
+          'although the client may follow the redirect to a success.',
+        HINT = 'Redirect with 303 and a Location.';
+    END IF;
+  END IF;
+
+  IF claim ? 'is_form'
+    OR NOT @extschema@.idempotency_is_final_error(status, given, response @> '{"secret": true}')
+    -- After a temporary error, a later retry can succeed.
+    OR EXISTS (
+      SELECT FROM unnest(sqlstates) AS code
+      WHERE left(code, 2) IN ('08', '53', '57') OR code IN ('25006', 'IK001'))
+  THEN
+    RETURN 'send';
+  ELSIF NOT is_undone THEN
+    RETURN 'undo';
+  END IF;
+  IF @extschema@.idempotency_savepoint_has_written(claimed_by) THEN
+    RAISE SQLSTATE 'IK007' USING
+      MESSAGE = 'the effect of the handler was not rolled back',
+      DETAIL = 'The response is an error and has the member "undone", '
+        'but its savepoint has written.',
+      HINT = 'Run ROLLBACK TO SAVEPOINT before you close with "undone".';
+  END IF;
+  RETURN NULL;
+END
+$$;
+
+CREATE FUNCTION @extschema@.idempotency_close(claim json, response jsonb, body bytea DEFAULT NULL)
+RETURNS @extschema@.idempotency_next
+LANGUAGE plpgsql
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  opened jsonb := claim::jsonb;
+  principal uuid := opened ->> 'principal_id';
+  id uuid := coalesce(opened ->> 'step_key', opened ->> 'key');
+  status integer;
+  given jsonb;
+  is_secret boolean;
+  resource_id uuid;
+  content text;
+  step text;
+  refusal @extschema@.idempotency_http_response;
+  ending @extschema@.idempotency_ending;
+  has_effect boolean;
+  concerns_drafts boolean;
+  ignored text;
+BEGIN
+  -- The usual response has only these two members, which one expression can check.
+  IF (id IS NOT NULL
+    AND principal IS NOT NULL
+    AND jsonb_typeof(response -> 'status') = 'number'
+    AND coalesce(jsonb_typeof(response -> 'headers') = 'object', true)
+    AND response - '{status,headers}'::text[] = '{}') IS NOT TRUE
+  THEN
+    PERFORM @extschema@.idempotency_check_close(opened, response);
+    is_secret := response @> '{"secret": true}' AND NOT opened ? 'step_key';
+    resource_id := CASE WHEN NOT opened ? 'step_key' THEN response ->> 'resource_id' END;
+  END IF;
+
+  IF opened ? 'step_key' THEN
+    status := 200;
+    given := '{}';
+  ELSE
+    status := CASE
+      WHEN response ->> 'status' LIKE '___' AND btrim(response ->> 'status', '0123456789') = ''
+      THEN response ->> 'status'
+      ELSE @extschema@.idempotency_refuse_member('response', 'status', 'an integer of three digits')
+    END;
+    given := @extschema@.idempotency_given_headers(
+      coalesce(nullif(response -> 'headers', 'null'), '{}'));
+  END IF;
+  IF is_secret THEN -- the library has the true headers
+    given := jsonb_strip_nulls(jsonb_build_object('Location', given -> 'Location'));
+    body := NULL;
+  END IF;
+
+  IF NOT @extschema@.idempotency_succeeds(status, given) THEN
+    step := @extschema@.idempotency_after_error(principal, id, status, given, response, opened);
+    IF step IS NOT NULL THEN
+      RETURN (step, NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
+    END IF;
+  ELSIF response @> '{"undone": true}' THEN
+    PERFORM @extschema@.idempotency_place(principal, id);
+    RAISE SQLSTATE 'IK007' USING
+      MESSAGE = 'the handler reports a success, but its effect was rolled back',
+      DETAIL = 'A statement of the handler has failed outside of a savepoint of its own.',
+      HINT = 'Respond with an error, or run that statement in a savepoint.';
+  ELSIF opened ? 'step_key' THEN
+    ignored := @extschema@.idempotency_place(principal, id);
+    refusal := @extschema@.idempotency_bind_request(principal, (opened ->> 'key')::uuid, opened);
+    IF refusal.status IS NOT NULL THEN
+      RETURN @extschema@.idempotency_with_response('send', refusal);
+    END IF;
+  ELSIF opened ? 'is_form' AND NOT opened ? 'has_steps' THEN
+    -- idempotency_end looks for the effect of a page or a redirect. That works only once, so it
+    -- gets this answer if there is one.
+    IF opened ? 'replaced_draft'
+      OR status < 300 AND NOT opened ? 'by_script' AND NOT @extschema@.idempotency_is_page(given)
+    THEN
+      has_effect := response @> '{"has_effect": true}'
+        OR @extschema@.idempotency_has_run_command(principal, id)
+          AND @extschema@.idempotency_may_have_written('@extschema@.idempotency_keys');
+    END IF;
+    concerns_drafts := has_effect IS NOT NULL OR status < 300 AND opened ? 'by_script';
+  END IF;
+
+  BEGIN
+    content := convert_from(body, 'UTF8');
+  EXCEPTION WHEN data_exception THEN
+    NULL; -- it is binary
+  END;
+  ending := @extschema@.idempotency_end(principal, id, status,
+    nullif(content, ''), CASE WHEN content IS NULL THEN body END, given, is_secret,
+    has_effect IS TRUE OR opened ? 'has_steps' OR response @> '{"has_effect": true}',
+    resource_id, opened ->> 'location');
+  IF NOT ending.stored THEN
+    RETURN ('send', NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
+  ELSIF is_secret AND given ? 'Location' THEN
+    ending.headers := ending.headers::jsonb - 'Location';
+  END IF;
+  IF concerns_drafts THEN
+    PERFORM @extschema@.idempotency_end_form('@extschema@.idempotency_keys', principal, id, status,
+      opened ? 'by_script', has_effect IS NOT FALSE, opened ->> 'replaced_draft');
+  END IF;
+
+  -- A write that follows would commit although the response does not know of it. The end of the
+  -- savepoint lifts this, so deferred triggers can still write. Without a savepoint they could not.
+  ignored := CASE
+    WHEN ending.is_in_savepoint THEN set_config('transaction_read_only', 'on', true)
+  END;
+  RETURN (
+    'commit', status, ending.headers, convert_to(ending.new_body, 'UTF8'), NULL
+  )::@extschema@.idempotency_next;
+END
+$$;
+
+-- Refuses the arguments of idempotency_close that make no sense.
+CREATE FUNCTION @extschema@.idempotency_check_close(claim jsonb, response jsonb)
+RETURNS void
+LANGUAGE plpgsql
+AS $$
+BEGIN
+  IF jsonb_typeof(claim) IS DISTINCT FROM 'object' THEN
+    PERFORM @extschema@.idempotency_check_members('claim', claim, '{}');
+  END IF;
+  PERFORM @extschema@.idempotency_check_members('response', response, '{
+    "status": "a number",
+    "headers": "an object",
+    "sqlstates": "an array of strings",
+    "undone": "true or false",
+    "secret": "true or false",
+    "resource_id": "a string",
+    "has_effect": "true or false"}');
+  IF NOT claim ? 'step_key' AND response ->> 'status' IS NULL THEN
+    PERFORM @extschema@.idempotency_miss_member('response', 'status');
+  ELSIF NOT claim ? 'step_key'
+    AND NOT @extschema@.idempotency_is_uuid(response ->> 'resource_id')
+  THEN
+    PERFORM @extschema@.idempotency_refuse_member('response', 'resource_id', 'a UUID');
+  END IF;
+  PERFORM @extschema@.idempotency_miss_member('claim', name)
+  FROM unnest(ARRAY['principal_id', 'key']) AS name
+  WHERE claim ->> name IS NULL;
+END
+$$;
+
+-- They need the privileges of their caller on the table.
+GRANT EXECUTE ON FUNCTION
+  @extschema@.idempotency_bind_request,
+  @extschema@.idempotency_savepoint_has_written,
+  @extschema@.idempotency_after_error,
+  @extschema@.idempotency_close,
+  @extschema@.idempotency_check_close
+TO PUBLIC;

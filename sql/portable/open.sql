@@ -1,0 +1,299 @@
+-- idempotency_open in PL/pgSQL: claims the key of an HTTP request or of one of its steps, and tells
+-- the library what to do next.
+
+-- The values of the hidden field as one key. Different ones become a list, which is refused as two
+-- headers are.
+CREATE FUNCTION @extschema@.idempotency_form_key(fields jsonb)
+RETURNS text
+LANGUAGE plpgsql IMMUTABLE
+AS $$
+BEGIN
+  RETURN (
+    SELECT string_agg(DISTINCT field, ', ')
+    FROM jsonb_array_elements_text(nullif(fields, 'null')) AS field
+    WHERE field <> '');
+END
+$$;
+
+-- Only idempotency_app may call it. It has to check again that the table is ours, without
+-- idempotency_own_principals.
+CREATE FUNCTION @extschema@.idempotency_add_own_principal(id uuid)
+RETURNS boolean
+LANGUAGE plpgsql SECURITY DEFINER
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  principals regclass := to_regclass('@extschema@.principals');
+BEGIN
+  PERFORM FROM pg_class
+  WHERE oid = principals AND pg_get_userbyid(relowner) = CURRENT_USER
+  AND (
+    EXISTS (
+      SELECT FROM pg_constraint
+      WHERE conrelid = principals AND conname = 'made_by_pg_idempotency')
+    OR obj_description(principals, 'pg_class') LIKE 'Who sends requests; idempotency keys %')
+  AND NOT EXISTS (
+    SELECT FROM pg_attribute
+    WHERE attrelid = principals AND attnum > 1 AND NOT attisdropped);
+  IF NOT FOUND THEN
+    RAISE WARNING 'could not add the principal of a request' USING
+      DETAIL = 'The table principals and the functions of pg_idempotency have different owners.',
+      HINT = 'Run migrations/migrate up as a superuser, or as a member of both roles.';
+    RETURN false;
+  END IF;
+  EXECUTE format('INSERT INTO %s (id) VALUES ($1) ON CONFLICT DO NOTHING', principals) USING id;
+  RETURN true;
+EXCEPTION WHEN insufficient_privilege OR integrity_constraint_violation THEN
+  RAISE WARNING 'could not add the principal of a request' USING
+    DETAIL = SQLERRM || '.',
+    HINT = 'Insert it before the request.';
+  RETURN false;
+END
+$$;
+
+-- Claims the key of a form after the outcome reuse. If its row is a draft, this request takes its
+-- place.
+CREATE FUNCTION @extschema@.idempotency_claim_over_draft(
+  principal uuid, id uuid, action text, fingerprint bytea, ttl interval,
+  OUT claim @extschema@.idempotency_claim_result, OUT replaced_draft text)
+LANGUAGE plpgsql
+AS $$
+DECLARE
+  was_draft boolean;
+BEGIN
+  FOR tries IN 1..100 LOOP -- more than the requests of one form that run at the same time
+    SELECT * INTO was_draft, replaced_draft
+    FROM @extschema@.idempotency_take_draft(
+      '@extschema@.idempotency_keys', principal, id, fingerprint);
+    -- Also without a draft: the first click of a double click may have replaced it just now.
+    claim := @extschema@.idempotency_claim(principal, id, action, fingerprint, ttl, NULL, true, id);
+    EXIT WHEN claim.outcome <> 'reuse' OR NOT was_draft;
+  END LOOP;
+END
+$$;
+
+-- The next step if the key was not started.
+CREATE FUNCTION @extschema@.idempotency_next_after(
+  claim @extschema@.idempotency_claim_result, request jsonb, previous json, principal uuid)
+RETURNS @extschema@.idempotency_next
+LANGUAGE plpgsql
+AS $$
+DECLARE
+  location text := request ->> 'location';
+  response @extschema@.idempotency_http_response;
+  is_added boolean;
+BEGIN
+  IF claim.outcome = 'unknown_principal'
+    AND request -> 'create_principal' IS DISTINCT FROM 'false'
+  THEN
+    IF @extschema@.idempotency_adds_as_owner() THEN
+      is_added := @extschema@.idempotency_add_own_principal(principal);
+    ELSE
+      is_added := @extschema@.idempotency_add_principal(principal);
+    END IF;
+    IF is_added THEN
+      RETURN ('commit_and_again', NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
+    END IF;
+  END IF;
+
+  -- After a failover, another transaction can have the number of the caller's.
+  IF claim.outcome = 'replay' AND claim.created_at = (previous ->> 'created_at')::timestamptz THEN
+    IF pg_xact_status((previous ->> 'xid')::xid8) = 'committed' THEN
+      response := (
+        claim.response_status,
+        @extschema@.idempotency_headers(
+          claim.response_status, NULL, claim.resource_id, location, false),
+        NULL,
+        NULL);
+      RETURN @extschema@.idempotency_with_response('committed',
+        coalesce(@extschema@.idempotency_restore(claim, location, false), response));
+    END IF;
+  END IF;
+
+  response := @extschema@.idempotency_response(claim, location, request ->> 'correlation_id');
+  RETURN @extschema@.idempotency_with_response(
+    CASE WHEN request ->> 'step' IS NOT NULL AND response.status = 200 THEN 'skip' ELSE 'send' END,
+    response);
+END
+$$;
+
+CREATE FUNCTION @extschema@.idempotency_open(request jsonb, previous json DEFAULT NULL)
+RETURNS @extschema@.idempotency_next
+LANGUAGE plpgsql
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  user_id text := request ->> 'user';
+  guest text;
+  principal uuid;
+  form_key text;
+  given_key text;
+  key uuid;
+  step_key uuid;
+  action text;
+  fingerprint bytea;
+  older bytea[];
+  candidate bytea;
+  is_labelled boolean;
+  over_draft record;
+  replaced_draft text;
+  claim @extschema@.idempotency_claim_result;
+  opened text;
+  ignored text;
+BEGIN
+  -- The usual request has only strings, which one expression can check.
+  IF (
+    CASE jsonb_typeof(request) WHEN 'object' THEN
+      request - '{user,key,action,fingerprint,location,correlation_id,tenant,ttl,step}'::text[]
+        = '{}'
+      AND NOT request @? 'strict $.* ? (@.type() != "string" && @ != null)'
+    END) IS NOT TRUE
+  THEN
+    PERFORM @extschema@.idempotency_check_members('request', request, '{
+      "user": "a string",
+      "key": "a string",
+      "action": "a string",
+      "fingerprint": "a string",
+      "location": "a string",
+      "correlation_id": "a string",
+      "tenant": "a string",
+      "ttl": "a string",
+      "step": "a string",
+      "form_keys": "an array of strings",
+      "older_fingerprints": "an array of strings",
+      "create_principal": "true or false",
+      "guest": "true or false",
+      "by_script": "true or false"}');
+    form_key := @extschema@.idempotency_form_key(request -> 'form_keys');
+    IF request -> 'guest' = 'true' THEN
+      guest := coalesce(
+        nullif(user_id, ''),
+        @extschema@.idempotency_miss_member('request', 'user'));
+    END IF;
+  END IF;
+
+  IF @extschema@.idempotency_is_uuid(user_id) THEN
+    principal := user_id::uuid;
+  END IF;
+  IF guest IS NOT NULL THEN -- visitors come and go, so they share one principal
+    principal := @extschema@.idempotency_key(
+      VARIADIC array_remove(ARRAY['guests', request ->> 'tenant'], NULL));
+  ELSIF principal IS NULL OR request ->> 'tenant' IS NOT NULL THEN
+    user_id := coalesce(
+      principal::text,
+      nullif(user_id, ''),
+      @extschema@.idempotency_miss_member('request', 'user'));
+    principal := @extschema@.idempotency_key(
+      VARIADIC array_remove(ARRAY['user', request ->> 'tenant', user_id], NULL));
+  END IF;
+  ignored := set_config('app.principal', principal::text, true)
+    || @extschema@.idempotency_watch_client();
+
+  -- The hidden field counts more than the header, which some browsers add by themselves.
+  given_key := coalesce(form_key, request ->> 'key', '');
+  key := @extschema@.idempotency_key_of_header(given_key);
+  IF key IS NULL THEN
+    RETURN @extschema@.idempotency_with_response('send', @extschema@.idempotency_problem(
+      'validation_failed', request ->> 'correlation_id', given_key));
+  ELSIF guest IS NOT NULL THEN
+    -- It keeps its time, its version and its variant, for partitions and late retries.
+    key := overlay(
+      overlay(
+        @extschema@.idempotency_key('guest', guest, key::text)::text
+        PLACING left(key::text, 15) FROM 1)
+      PLACING substr(key::text, 20, 1) FROM 20);
+  END IF;
+
+  action := coalesce(
+    nullif(request ->> 'action', ''),
+    @extschema@.idempotency_miss_member('request', 'action'));
+  fingerprint := @extschema@.idempotency_fingerprint_of('fingerprint', coalesce(
+    nullif(request ->> 'fingerprint', ''),
+    @extschema@.idempotency_miss_member('request', 'fingerprint')));
+  IF request ?| '{older_fingerprints,step}' THEN
+    older := ARRAY(
+      SELECT @extschema@.idempotency_fingerprint_of('older_fingerprints', digits)
+      FROM jsonb_array_elements_text(nullif(request -> 'older_fingerprints', 'null')) AS digits);
+    IF request ->> 'step' IS NOT NULL THEN
+      step_key := @extschema@.idempotency_key(
+        principal::text, key::text, 'step ' || (request ->> 'step'));
+      action := action || ' ' || (request ->> 'step');
+    END IF;
+  END IF;
+
+  is_labelled := step_key IS NULL AND @extschema@.idempotency_could_be_step(key, given_key);
+  IF is_labelled THEN
+    action := '(header) ' || action;
+  END IF;
+
+  FOREACH candidate IN ARRAY fingerprint || older LOOP
+    claim := @extschema@.idempotency_claim(principal, coalesce(step_key, key), action, candidate,
+      (request ->> 'ttl')::interval, NULL, true, key);
+    EXIT WHEN claim.outcome <> 'reuse';
+  END LOOP;
+  IF claim.outcome <> 'started' THEN
+    IF claim.outcome = 'reuse' AND form_key IS NOT NULL AND step_key IS NULL THEN
+      over_draft := @extschema@.idempotency_claim_over_draft(
+        principal, key, action, fingerprint, (request ->> 'ttl')::interval);
+      claim := over_draft.claim;
+      replaced_draft := over_draft.replaced_draft;
+    END IF;
+    IF claim.outcome = 'replay'
+      AND (is_labelled OR step_key IS NOT NULL)
+      AND @extschema@.idempotency_is_of_other_kind('@extschema@.idempotency_keys',
+        principal, coalesce(step_key, key), request ->> 'action', step_key IS NOT NULL)
+    THEN
+      claim.outcome := 'reuse';
+    END IF;
+    IF claim.outcome <> 'started' THEN
+      RETURN @extschema@.idempotency_next_after(claim, request, previous, principal);
+    END IF;
+  END IF;
+
+  -- xid and created_at tell this claim from every other one.
+  opened := format('{"principal_id": "%s", "key": "%s", "xid": "%s", "created_at": %s}',
+    principal, key, pg_current_xact_id(), to_json(claim.created_at));
+  IF request ?| '{location,step,form_keys}' OR claim.has_steps THEN
+    opened := opened::jsonb || @extschema@.idempotency_passed_on(
+      request, step_key, form_key IS NOT NULL, claim.has_steps, replaced_draft);
+  END IF;
+  RETURN ('run', NULL, NULL, NULL, opened::json)::@extschema@.idempotency_next;
+END
+$$;
+
+-- The members that only some claims have. The end of a step needs most, since it binds the key of
+-- the request.
+CREATE FUNCTION @extschema@.idempotency_passed_on(
+  request jsonb, step_key uuid, is_form boolean, has_steps boolean, replaced_draft text)
+RETURNS jsonb
+LANGUAGE plpgsql IMMUTABLE
+AS $$
+DECLARE
+  members jsonb := jsonb_build_object(
+    'location', request -> 'location',
+    'is_form', nullif(is_form, false),
+    'has_steps', has_steps,
+    'by_script', nullif(is_form AND request -> 'by_script' = 'true', false),
+    'replaced_draft', replaced_draft);
+BEGIN
+  IF step_key IS NOT NULL THEN
+    members := members || jsonb_build_object(
+      'step_key', step_key,
+      'action', request -> 'action',
+      'fingerprint', request -> 'fingerprint',
+      'ttl', request -> 'ttl',
+      'correlation_id', request -> 'correlation_id');
+  END IF;
+  RETURN jsonb_strip_nulls(members);
+END
+$$;
+
+-- They need the privileges of their caller on the table.
+GRANT EXECUTE ON FUNCTION
+  @extschema@.idempotency_form_key,
+  @extschema@.idempotency_claim_over_draft,
+  @extschema@.idempotency_next_after,
+  @extschema@.idempotency_open,
+  @extschema@.idempotency_passed_on
+TO PUBLIC;
+REVOKE ALL ON FUNCTION @extschema@.idempotency_add_own_principal FROM PUBLIC;
