@@ -71,11 +71,30 @@ std::string name_of_type(const std::exception& error) {
     return name ? name.get() : mangled;
 }
 
+/// The bytes of the control character or line separator at the front of a text in UTF-8, or 0 if there is none.
+std::size_t size_of_control(std::string_view text) {
+    const auto byte = [&](std::size_t at) { return at < text.size() ? static_cast<unsigned char>(text[at]) : 0; };
+    if (byte(0) < 0x20 || byte(0) == 0x7F) {
+        return 1;
+    }
+    if (byte(0) == 0xC2 && byte(1) >= 0x80 && byte(1) <= 0x9F) {  // U+0080 to U+009F
+        return 2;
+    }
+    if (text.starts_with("\xE2\x80\xA8") || text.starts_with("\xE2\x80\xA9")) {  // U+2028 and U+2029
+        return 3;
+    }
+    return 0;
+}
+
 /// A message can quote a request, which must not begin a line of its own in the log.
-std::string on_one_line(std::string text) {
-    std::ranges::replace_if(
-        text, [](unsigned char c) { return c < 0x20 || c == 0x7F; }, ' ');
-    return text;
+std::string on_one_line(std::string_view text) {
+    std::string line;
+    while (!text.empty()) {
+        const std::size_t control = size_of_control(text);
+        line += control > 0 ? ' ' : text.front();
+        text.remove_prefix(std::max<std::size_t>(control, 1));
+    }
+    return line;
 }
 
 /// The remedy for an error whose message is not logged or does not have one. Empty for most.
