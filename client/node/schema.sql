@@ -29,10 +29,13 @@ BEGIN
   FROM (
     SELECT 1, 'extension', extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'
     UNION ALL
+    -- An application may have one of these names, but not a function and a type. One of each is
+    -- enough, so an installation that has lost an object is found too.
     SELECT 2, 'portable', pronamespace
     FROM pg_proc
+    JOIN pg_type ON typnamespace = pronamespace
     WHERE proname IN ('idempotency_check_completed', 'idempotency_objects')
-    AND prosrc ~ 'IK002|idempotency_begin'
+    AND typname IN ('idempotency_begin_result', 'idempotency_end_result')
     UNION ALL
     -- The keys have outlived their functions.
     SELECT 3, 'none', relnamespace
@@ -59,10 +62,12 @@ END
 $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
-SET LOCAL idempotency_migrate.portable_hash = 'f96f525f2938b6323d21150b77aca6c0e8a0296817d8ab0fd4ec28893c60cc67';
+SET LOCAL idempotency_migrate.version = '1.4';
+SET LOCAL idempotency_migrate.portable_hash = 'dc9ba72e5bcda62fce1b76d35c4d1d1e9c90eef61323a944f2e9642d89f11e1a';
 SET LOCAL idempotency_migrate.portable = $portable$
--- idempotency_install() and its steps: the tables, the roles and their privileges. Both installations
--- have these functions. The tables are no members of the extension, so dumps have their rows.
+-- idempotency_install() and its steps: the tables, the roles and their privileges. Both
+-- installations have these functions. The tables are no members of the extension, so dumps have
+-- their rows.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_tables(home regnamespace)
 RETURNS SETOF text
@@ -79,7 +84,8 @@ DECLARE
 BEGIN
   -- The comment of the migration says that the table is ours. A constraint says the same, and it
   -- outlives another comment and a dump without comments.
-  IF obj_description(to_regclass(principals), 'pg_class') LIKE 'Who sends requests; idempotency keys %'
+  IF obj_description(to_regclass(principals), 'pg_class')
+      LIKE 'Who sends requests; idempotency keys %'
     AND NOT EXISTS (
       SELECT FROM pg_constraint
       WHERE conrelid = to_regclass(principals) AND conname = 'made_by_pg_idempotency')
@@ -230,7 +236,8 @@ AS $$
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_install_grants IS
-'Part of idempotency_install: lists the privileges that idempotency_app and idempotency_worker lack.';
+'Part of idempotency_install: lists the privileges that idempotency_app and idempotency_worker '
+'lack.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_warnings(home regnamespace)
 RETURNS void
@@ -249,7 +256,9 @@ BEGIN
   IF own_principals IS NULL
     AND NOT has_table_privilege(to_regrole('idempotency_app'), principals, 'INSERT')
     AND EXISTS (SELECT FROM pg_constraint WHERE conrelid = keys AND confrelid = principals)
-    AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = principals AND attnum > 1 AND NOT attisdropped)
+    AND NOT EXISTS (
+      SELECT FROM pg_attribute
+      WHERE attrelid = principals AND attnum > 1 AND NOT attisdropped)
   THEN
     RAISE WARNING 'new users get a 401 until they have a row in %', principals
       USING DETAIL = 'Nothing says that pg_idempotency has created this table.',
@@ -286,7 +295,8 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_install_warnings IS
-'Part of idempotency_install: warns if default privileges have opened the tables to other roles, or if new users cannot be added.';
+'Part of idempotency_install: warns if default privileges have opened the tables to other roles, '
+'or if new users cannot be added.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_install()
 RETURNS SETOF text
@@ -335,7 +345,9 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_install IS
-'Creates the tables in the schema of the functions, and the roles idempotency_app and idempotency_worker with their privileges. You can run it again: it adds what is missing, and returns a row for each change.';
+'Creates the tables in the schema of the functions, and the roles idempotency_app and '
+'idempotency_worker with their privileges. You can run it again: it adds what is missing, and '
+'returns a row for each change.';
 
 -- They have the privileges of their caller.
 GRANT EXECUTE ON FUNCTION
@@ -348,7 +360,7 @@ TO PUBLIC;
 SELECT @extschema@.idempotency_install_tables('@extschema@');
 -- The functions of pg_idempotency in PL/pgSQL, for servers on which nobody can install an extension. They have the same names, arguments and results,
 -- and use the same table. `migrations/migrate portable` installs them, as the owner of the database. docs/operating.md lists the differences.
--- This file has the keys and the settings. The files portable_*.sql, shared.sql and labels.sql have the rest.
+-- This file has the keys and the settings. The folder portable, shared.sql and labels.sql have the rest.
 --
 -- The owner of the schema can rename it, and replace anything in it. So a function with SECURITY DEFINER calls none of ours, and touches a table only if
 -- that table's owner has the privileges of the function anyway. Even a read can run code of that owner.
@@ -380,7 +392,11 @@ RETURN value LIKE '________-____-____-____-____________' AND value NOT LIKE '%-%
 
 -- Settings.
 
+-- Services of 1.3 and idempotency-doctor read the version from the text of this function, so its body keeps this shape.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_version() RETURNS text LANGUAGE sql STABLE AS $$SELECT '1.4'$$;
+
+-- migrate reads the version from the name of this constraint. That runs no code, and works after a dump without data or comments.
+CREATE DOMAIN @extschema@.idempotency_installed_version AS text CONSTRAINT "1.4" CHECK (true);
 
 -- Only a superuser can store settings that PostgreSQL does not know with ALTER DATABASE.
 CREATE TABLE IF NOT EXISTS @extschema@.idempotency_settings (name text PRIMARY KEY, value text NOT NULL);
@@ -704,13 +720,20 @@ BEGIN
 END
 $$;
 
+-- The errors that are stored. client/core/final_status.hpp has the same list for C++. The planner puts it in the place of each call.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_final_errors() RETURNS integer[] LANGUAGE sql IMMUTABLE
+RETURN ARRAY[400, 403, 404, 409, 410, 412, 413, 415, 422];
+
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_complete(principal_id uuid, key uuid, response_status integer, response_body jsonb DEFAULT NULL, resource_id uuid DEFAULT NULL)
 RETURNS jsonb LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
   IF $3 IS NULL THEN
     PERFORM @extschema@.idempotency_require('response_status', NULL);
-  ELSIF $3 NOT BETWEEN 200 AND 299 AND $3 NOT IN (400, 403, 404, 409, 410, 412, 413, 415, 422) THEN
-    RAISE SQLSTATE 'IK004' USING MESSAGE = format('status %s is not final', $3), DETAIL = 'Final are 200 to 299, 400, 403, 404, 409, 410, 412, 413, 415 and 422.',
+  ELSIF $3 NOT BETWEEN 200 AND 299 AND $3 <> ALL (@extschema@.idempotency_final_errors()) THEN
+    RAISE SQLSTATE 'IK004' USING MESSAGE = format('status %s is not final', $3),
+      DETAIL = (
+        SELECT format('Final are 200 to 299, %s and %s.', array_to_string(trim_array(errors, 1), ', '), errors[cardinality(errors)])
+        FROM @extschema@.idempotency_final_errors() AS errors),
       HINT = 'ROLLBACK, so that a retry runs the operation again.';
   END IF;
   PERFORM @extschema@.idempotency_check_size(pg_column_size($4)), @extschema@.idempotency_store($1, $2, $3, $4, $5);
@@ -783,12 +806,282 @@ $$;
 -- These need the privileges of their caller on the tables, or are triggers. The default privileges of a database may lack this grant.
 GRANT EXECUTE ON FUNCTION @extschema@.idempotency_require, @extschema@.idempotency_version, @extschema@.idempotency_setting, @extschema@.idempotency_configure,
   @extschema@.idempotency_is_uuid, @extschema@.idempotency_read_setting, @extschema@.idempotency_time_in, @extschema@.idempotency_require_in_time, @extschema@.idempotency_place,
-  @extschema@.idempotency_claim, @extschema@.idempotency_check_size, @extschema@.idempotency_store, @extschema@.idempotency_check_completed TO PUBLIC;
+  @extschema@.idempotency_claim, @extschema@.idempotency_check_size, @extschema@.idempotency_store, @extschema@.idempotency_final_errors,
+  @extschema@.idempotency_check_completed TO PUBLIC;
 REVOKE ALL ON FUNCTION @extschema@.idempotency_begin, @extschema@.idempotency_complete, @extschema@.idempotency_save_final, @extschema@.idempotency_key FROM PUBLIC;
--- The end of an HTTP request in PL/pgSQL: whether the response of its handler is stored, and in which form. It belongs to portable.sql.
+-- idempotency_close in PL/pgSQL: takes the response of a handler or the result of a step, and tells
+-- the library what to do next.
 
--- The headers of a handler, but for those of one connection, of one browser, or of this moment. Several of one name mean the same as one (RFC 9110).
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_given_headers(headers jsonb) RETURNS jsonb LANGUAGE plpgsql IMMUTABLE AS $$
+-- Binds the key of a request to its fingerprint. That waits until a step ends, since steps can run
+-- beside and inside of each other. Returns the response of the request if the step must not commit,
+-- or else NULL.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_bind_request(principal uuid, id uuid, given jsonb)
+RETURNS @extschema@.idempotency_http_response
+LANGUAGE plpgsql
+AS $$
+DECLARE
+  fingerprint bytea := decode(given ->> 'fingerprint', 'hex');
+  claim @extschema@.idempotency_claim_result;
+BEGIN
+  PERFORM FROM @extschema@.idempotency_keys AS k
+  WHERE k.principal_id = principal AND k.key = id
+  AND k.response_status = 102
+  AND k.request_sha256 = fingerprint
+  AND k.expires_at > clock_timestamp();
+  IF FOUND THEN
+    RETURN NULL;
+  END IF;
+
+  claim := @extschema@.idempotency_claim(
+    principal, id, given ->> 'action', fingerprint, (given ->> 'ttl')::interval, NULL, true, id);
+  IF claim.outcome = 'reuse' AND given ? 'is_form' THEN
+    claim := (@extschema@.idempotency_claim_over_draft(
+      principal, id, given ->> 'action', fingerprint, (given ->> 'ttl')::interval)).claim;
+  END IF;
+  IF claim.outcome <> 'started' THEN
+    RETURN @extschema@.idempotency_response(
+      claim, given ->> 'location', given ->> 'correlation_id');
+  END IF;
+  PERFORM @extschema@.idempotency_store(principal, id, 102, NULL, NULL);
+  RETURN NULL;
+END
+$$;
+
+-- Whether a savepoint has written since the key was claimed, and was not rolled back. It then holds
+-- a lock on its number.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_savepoint_has_written(claimed_by xid)
+RETURNS boolean
+LANGUAGE plpgsql
+AS $$
+BEGIN
+  RETURN EXISTS (
+    SELECT FROM pg_locks
+    WHERE pid = pg_backend_pid()
+    AND locktype = 'transactionid'
+    AND age(transactionid) < age(claimed_by));
+END
+$$;
+
+-- The next step after a response that is not a success. NULL if it is stored now.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_after_error(
+  principal uuid, id uuid, status integer, given jsonb, response jsonb, claim jsonb)
+RETURNS text
+LANGUAGE plpgsql
+SET enable_seqscan = off
+AS $$
+DECLARE
+  place tid := @extschema@.idempotency_place(principal, id);
+  is_undone boolean := response @> '{"undone": true}';
+  sqlstates text[] := ARRAY(
+    SELECT jsonb_array_elements_text(nullif(response -> 'sqlstates', 'null')));
+  has_hook boolean := response @> '{"has_effect": true}' AND NOT claim ? 'has_steps'; -- steps stay
+  claimed_by xid := (SELECT k.xmin FROM @extschema@.idempotency_keys AS k WHERE k.ctid = place);
+  is_not_modified boolean;
+  has_written boolean;
+BEGIN
+  IF sqlstates && '{40001,40P01,55P03}' THEN
+    RETURN 'again';
+  END IF;
+
+  -- Such a redirect is rolled back, but its client may end at a success.
+  IF status / 100 = 3 THEN
+    is_not_modified := status = 304
+      AND NOT is_undone
+      AND NOT @extschema@.idempotency_savepoint_has_written(claimed_by);
+    has_written := @extschema@.idempotency_has_run_command(principal, id)
+      AND (is_undone OR @extschema@.idempotency_may_have_written('@extschema@.idempotency_keys'));
+    -- An UPDATE may have found no row. The last check has written, and so shows whether the handler
+    -- had a savepoint at all.
+    is_not_modified := is_not_modified
+      AND @extschema@.idempotency_savepoint_has_written(claimed_by);
+    IF has_hook OR has_written AND NOT is_not_modified THEN
+      RAISE SQLSTATE 'IK004' USING
+        MESSAGE = format('status %s after a write is not final', status),
+        DETAIL = 'The write or hook would be dropped, '
+          'although the client may follow the redirect to a success.',
+        HINT = 'Redirect with 303 and a Location.';
+    END IF;
+  END IF;
+
+  IF claim ? 'is_form'
+    OR NOT @extschema@.idempotency_is_final_error(status, given, response @> '{"secret": true}')
+    -- After a temporary error, a later retry can succeed.
+    OR EXISTS (
+      SELECT FROM unnest(sqlstates) AS code
+      WHERE left(code, 2) IN ('08', '53', '57') OR code IN ('25006', 'IK001'))
+  THEN
+    RETURN 'send';
+  ELSIF NOT is_undone THEN
+    RETURN 'undo';
+  END IF;
+  IF @extschema@.idempotency_savepoint_has_written(claimed_by) THEN
+    RAISE SQLSTATE 'IK007' USING
+      MESSAGE = 'the effect of the handler was not rolled back',
+      DETAIL = 'The response is an error and has the member "undone", '
+        'but its savepoint has written.',
+      HINT = 'Run ROLLBACK TO SAVEPOINT before you close with "undone".';
+  END IF;
+  RETURN NULL;
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_close(claim json, response jsonb, body bytea DEFAULT NULL)
+RETURNS @extschema@.idempotency_next
+LANGUAGE plpgsql
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  opened jsonb := claim::jsonb;
+  principal uuid := opened ->> 'principal_id';
+  id uuid := coalesce(opened ->> 'step_key', opened ->> 'key');
+  status integer;
+  given jsonb;
+  is_secret boolean;
+  resource_id uuid;
+  content text;
+  step text;
+  refusal @extschema@.idempotency_http_response;
+  ending @extschema@.idempotency_ending;
+  has_effect boolean;
+  concerns_drafts boolean;
+  ignored text;
+BEGIN
+  -- The usual response has only these two members, which one expression can check.
+  IF (id IS NOT NULL
+    AND principal IS NOT NULL
+    AND jsonb_typeof(response -> 'status') = 'number'
+    AND coalesce(jsonb_typeof(response -> 'headers') = 'object', true)
+    AND response - '{status,headers}'::text[] = '{}') IS NOT TRUE
+  THEN
+    PERFORM @extschema@.idempotency_check_close(opened, response);
+    is_secret := response @> '{"secret": true}' AND NOT opened ? 'step_key';
+    resource_id := CASE WHEN NOT opened ? 'step_key' THEN response ->> 'resource_id' END;
+  END IF;
+
+  IF opened ? 'step_key' THEN
+    status := 200;
+    given := '{}';
+  ELSE
+    status := CASE
+      WHEN response ->> 'status' LIKE '___' AND btrim(response ->> 'status', '0123456789') = ''
+      THEN response ->> 'status'
+      ELSE @extschema@.idempotency_refuse_member('response', 'status', 'an integer of three digits')
+    END;
+    given := @extschema@.idempotency_given_headers(
+      coalesce(nullif(response -> 'headers', 'null'), '{}'));
+  END IF;
+  IF is_secret THEN -- the library has the true headers
+    given := jsonb_strip_nulls(jsonb_build_object('Location', given -> 'Location'));
+    body := NULL;
+  END IF;
+
+  IF NOT @extschema@.idempotency_succeeds(status, given) THEN
+    step := @extschema@.idempotency_after_error(principal, id, status, given, response, opened);
+    IF step IS NOT NULL THEN
+      RETURN (step, NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
+    END IF;
+  ELSIF response @> '{"undone": true}' THEN
+    PERFORM @extschema@.idempotency_place(principal, id);
+    RAISE SQLSTATE 'IK007' USING
+      MESSAGE = 'the handler reports a success, but its effect was rolled back',
+      DETAIL = 'A statement of the handler has failed outside of a savepoint of its own.',
+      HINT = 'Respond with an error, or run that statement in a savepoint.';
+  ELSIF opened ? 'step_key' THEN
+    ignored := @extschema@.idempotency_place(principal, id);
+    refusal := @extschema@.idempotency_bind_request(principal, (opened ->> 'key')::uuid, opened);
+    IF refusal.status IS NOT NULL THEN
+      RETURN @extschema@.idempotency_with_response('send', refusal);
+    END IF;
+  ELSIF opened ? 'is_form' AND NOT opened ? 'has_steps' THEN
+    -- idempotency_end looks for the effect of a page or a redirect. That works only once, so it
+    -- gets this answer if there is one.
+    IF opened ? 'replaced_draft'
+      OR status < 300 AND NOT opened ? 'by_script' AND NOT @extschema@.idempotency_is_page(given)
+    THEN
+      has_effect := response @> '{"has_effect": true}'
+        OR @extschema@.idempotency_has_run_command(principal, id)
+          AND @extschema@.idempotency_may_have_written('@extschema@.idempotency_keys');
+    END IF;
+    concerns_drafts := has_effect IS NOT NULL OR status < 300 AND opened ? 'by_script';
+  END IF;
+
+  BEGIN
+    content := convert_from(body, 'UTF8');
+  EXCEPTION WHEN data_exception THEN
+    NULL; -- it is binary
+  END;
+  ending := @extschema@.idempotency_end(principal, id, status,
+    nullif(content, ''), CASE WHEN content IS NULL THEN body END, given, is_secret,
+    has_effect IS TRUE OR opened ? 'has_steps' OR response @> '{"has_effect": true}',
+    resource_id, opened ->> 'location');
+  IF NOT ending.stored THEN
+    RETURN ('send', NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
+  ELSIF is_secret AND given ? 'Location' THEN
+    ending.headers := ending.headers::jsonb - 'Location';
+  END IF;
+  IF concerns_drafts THEN
+    PERFORM @extschema@.idempotency_end_form('@extschema@.idempotency_keys', principal, id, status,
+      opened ? 'by_script', has_effect IS NOT FALSE, opened ->> 'replaced_draft');
+  END IF;
+
+  -- A write that follows would commit although the response does not know of it. The end of the
+  -- savepoint lifts this, so deferred triggers can still write. Without a savepoint they could not.
+  ignored := CASE
+    WHEN ending.is_in_savepoint THEN set_config('transaction_read_only', 'on', true)
+  END;
+  RETURN (
+    'commit', status, ending.headers, convert_to(ending.new_body, 'UTF8'), NULL
+  )::@extschema@.idempotency_next;
+END
+$$;
+
+-- Refuses the arguments of idempotency_close that make no sense.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_check_close(claim jsonb, response jsonb)
+RETURNS void
+LANGUAGE plpgsql
+AS $$
+BEGIN
+  IF jsonb_typeof(claim) IS DISTINCT FROM 'object' THEN
+    PERFORM @extschema@.idempotency_check_members('claim', claim, '{}');
+  END IF;
+  PERFORM @extschema@.idempotency_check_members('response', response, '{
+    "status": "a number",
+    "headers": "an object",
+    "sqlstates": "an array of strings",
+    "undone": "true or false",
+    "secret": "true or false",
+    "resource_id": "a string",
+    "has_effect": "true or false"}');
+  IF NOT claim ? 'step_key' AND response ->> 'status' IS NULL THEN
+    PERFORM @extschema@.idempotency_miss_member('response', 'status');
+  ELSIF NOT claim ? 'step_key'
+    AND NOT @extschema@.idempotency_is_uuid(response ->> 'resource_id')
+  THEN
+    PERFORM @extschema@.idempotency_refuse_member('response', 'resource_id', 'a UUID');
+  END IF;
+  PERFORM @extschema@.idempotency_miss_member('claim', name)
+  FROM unnest(ARRAY['principal_id', 'key']) AS name
+  WHERE claim ->> name IS NULL;
+END
+$$;
+
+-- They need the privileges of their caller on the table.
+GRANT EXECUTE ON FUNCTION
+  @extschema@.idempotency_bind_request,
+  @extschema@.idempotency_savepoint_has_written,
+  @extschema@.idempotency_after_error,
+  @extschema@.idempotency_close,
+  @extschema@.idempotency_check_close
+TO PUBLIC;
+-- The end of an HTTP request in PL/pgSQL: whether the response of its handler is stored, and in
+-- which form.
+
+-- The headers of a handler, but for those of one connection, of one browser, or of this moment.
+-- Several of one name mean the same as one (RFC 9110).
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_given_headers(headers jsonb)
+RETURNS jsonb
+LANGUAGE plpgsql IMMUTABLE
+AS $$
 DECLARE
   -- Most responses have no other header, and the query below takes long.
   type text := coalesce(headers ->> 'content-type', headers ->> 'Content-Type');
@@ -800,75 +1093,128 @@ BEGIN
   ELSIF headers IS NULL THEN
     PERFORM @extschema@.idempotency_require('headers', NULL);
   ELSIF jsonb_typeof(headers) <> 'object' THEN
-    RAISE invalid_parameter_value USING MESSAGE = 'headers must be a JSON object', HINT = 'Pass the headers of the response, such as {"Content-Type": "text/html"}.';
+    RAISE invalid_parameter_value USING
+      MESSAGE = 'headers must be a JSON object',
+      HINT = 'Pass the headers of the response, such as {"Content-Type": "text/html"}.';
   END IF;
-  SELECT coalesce(jsonb_object_agg(name, value) FILTER (WHERE lower(name) <> ALL
-      ('{connection,content-length,date,keep-alive,server,set-cookie,trailer,transfer-encoding,upgrade,x-powered-by}')), '{}'), min(name) FILTER (WHERE is_wrong)
-  INTO given, wrong FROM (
-    SELECT CASE lower(name) WHEN 'etag' THEN 'ETag' ELSE initcap(name) END AS name, string_agg(item #>> '{}', ', ' ORDER BY n, m) AS value,
+
+  SELECT
+    coalesce(
+      jsonb_object_agg(name, value) FILTER (WHERE lower(name) <> ALL (
+        '{connection,content-length,date,keep-alive,server,set-cookie,trailer,transfer-encoding,'
+        'upgrade,x-powered-by}')),
+      '{}'),
+    min(name) FILTER (WHERE is_wrong)
+  INTO given, wrong
+  FROM (
+    SELECT
+      CASE lower(name) WHEN 'etag' THEN 'ETag' ELSE initcap(name) END AS name,
+      string_agg(item #>> '{}', ', ' ORDER BY n, m) AS value,
       bool_or(jsonb_typeof(item) <> 'string') AS is_wrong
-    FROM jsonb_each(headers) WITH ORDINALITY AS h (name, value, n),
-      jsonb_array_elements(CASE jsonb_typeof(value) WHEN 'array' THEN value ELSE jsonb_build_array(value) END) WITH ORDINALITY AS i (item, m)
+    FROM
+      jsonb_each(headers) WITH ORDINALITY AS h (name, value, n),
+      jsonb_array_elements(
+        CASE jsonb_typeof(value) WHEN 'array' THEN value ELSE jsonb_build_array(value) END
+      ) WITH ORDINALITY AS i (item, m)
     GROUP BY 1) AS h;
   IF wrong IS NOT NULL THEN
-    RAISE invalid_parameter_value USING MESSAGE = format('the header %s must be a string', wrong),
-      DETAIL = 'Each member of the argument headers is a string, or an array of strings.', HINT = 'Convert the value to text.';
+    RAISE invalid_parameter_value USING
+      MESSAGE = format('the header %s must be a string', wrong),
+      DETAIL = 'Each member of the argument headers is a string, or an array of strings.',
+      HINT = 'Convert the value to text.';
   END IF;
   RETURN given;
 END
 $$;
 
--- Whether a command has written or locked rows since a key was started. It counts even if it was rolled back.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_has_run_command(principal uuid, id uuid) RETURNS boolean LANGUAGE plpgsql SET enable_seqscan = off AS $$
+-- Whether a command has written or locked rows since a key was started. It counts even if it was
+-- rolled back.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_has_run_command(principal uuid, id uuid)
+RETURNS boolean
+LANGUAGE plpgsql
+SET enable_seqscan = off
+AS $$
 DECLARE
   place tid := @extschema@.idempotency_place(principal, id);
-  -- The server numbers the commands that write or lock rows. The first ones are the INSERT of the key, and the check of its principal.
-  first_command bigint := (SELECT k.cmin::text FROM @extschema@.idempotency_keys AS k WHERE k.ctid = place);
+  -- The server numbers the commands that write or lock rows. The first ones are the INSERT of the
+  -- key, and the check of its principal.
+  first_command bigint := (
+    SELECT k.cmin::text FROM @extschema@.idempotency_keys AS k WHERE k.ctid = place);
   -- Only checks that have surely run count. One too many would hide a write.
-  checks bigint := (SELECT count(*) FROM pg_trigger JOIN pg_constraint AS c ON c.oid = tgconstraint
+  checks bigint := (
+    SELECT count(*)
+    FROM pg_trigger
+    JOIN pg_constraint AS c ON c.oid = tgconstraint
     JOIN pg_attribute ON attrelid = conrelid AND ARRAY[attnum] = conkey
-    WHERE tgrelid = '@extschema@.idempotency_keys'::regclass AND tgfoid = '"RI_FKey_check_ins"'::regproc AND attname = 'principal_id'
-    AND tgenabled = 'O' AND NOT tgdeferrable AND current_setting('session_replication_role') <> 'replica');
+    WHERE tgrelid = '@extschema@.idempotency_keys'::regclass
+    AND tgfoid = '"RI_FKey_check_ins"'::regproc
+    AND attname = 'principal_id'
+    AND tgenabled = 'O'
+    AND NOT tgdeferrable
+    AND current_setting('session_replication_role') <> 'replica');
   this_command bigint;
 BEGIN
-  UPDATE @extschema@.idempotency_keys AS k SET response_status = 0 WHERE k.ctid = place RETURNING k.cmin::text, k.ctid INTO this_command, place;
+  UPDATE @extschema@.idempotency_keys AS k
+  SET response_status = 0
+  WHERE k.ctid = place
+  RETURNING k.cmin::text, k.ctid INTO this_command, place;
   PERFORM set_config('idempotency_claim.place', place::text, true);
   RETURN this_command <> first_command + checks + 1;
 END
 $$;
 
--- Completes the key of a page or a redirect, but only if the operation may have had an effect. Else the next request with the key runs.
--- Returns what idempotency_store does.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_store_page(principal uuid, id uuid, status integer, whole jsonb, resource_id uuid) RETURNS boolean
-LANGUAGE plpgsql AS $$
+-- Completes the key of a page or a redirect, but only if the operation may have had an effect. Else
+-- the next request with the key runs. Returns what idempotency_store does.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_store_page(
+  principal uuid, id uuid, status integer, whole jsonb, resource_id uuid)
+RETURNS boolean
+LANGUAGE plpgsql
+AS $$
 DECLARE
   has_effect boolean := @extschema@.idempotency_has_run_command(principal, id);
-  is_in_savepoint boolean := @extschema@.idempotency_store(principal, id, -status, whole, resource_id);
+  is_in_savepoint boolean :=
+    @extschema@.idempotency_store(principal, id, -status, whole, resource_id);
 BEGIN
   -- Most redirects follow a write, so they are not worth the closer look.
   IF has_effect AND status < 300 THEN
     has_effect := @extschema@.idempotency_may_have_written('@extschema@.idempotency_keys');
   END IF;
   IF NOT has_effect THEN
-    DELETE FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = principal AND k.key = id;
+    DELETE FROM @extschema@.idempotency_keys AS k
+    WHERE k.principal_id = principal AND k.key = id;
   END IF;
   RETURN is_in_savepoint;
 END
 $$;
 
--- The planner puts these expressions in the place of each call. given has the headers of the handler, or is NULL.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_is_page(given jsonb) RETURNS boolean LANGUAGE sql IMMUTABLE
+-- The planner puts these expressions in the place of each call. given has the headers of the
+-- handler, or is NULL.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_is_page(given jsonb)
+RETURNS boolean
+LANGUAGE sql IMMUTABLE
 RETURN (given ->> 'Content-Type' LIKE ANY ('{text/html%,application/xhtml%}')) IS TRUE;
 
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_succeeds(status integer, given jsonb) RETURNS boolean LANGUAGE sql IMMUTABLE
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_succeeds(status integer, given jsonb)
+RETURNS boolean
+LANGUAGE sql IMMUTABLE
 RETURN status BETWEEN 200 AND 299 OR (status BETWEEN 301 AND 303 AND given ? 'Location') IS TRUE;
 
--- An error page leaves nothing behind, so the corrected form can use the key. Nor does an error with a secret.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_is_final_error(status integer, given jsonb, is_secret boolean) RETURNS boolean LANGUAGE sql IMMUTABLE
-RETURN status IN (400, 403, 404, 409, 410, 412, 413, 415, 422) AND NOT @extschema@.idempotency_is_page(given) AND is_secret IS NOT TRUE;
+-- An error page leaves nothing behind, so the corrected form can use the key. Nor does an error
+-- with a secret.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_is_final_error(
+  status integer, given jsonb, is_secret boolean)
+RETURNS boolean
+LANGUAGE sql IMMUTABLE
+RETURN status = ANY (@extschema@.idempotency_final_errors())
+  AND NOT @extschema@.idempotency_is_page(given)
+  AND is_secret IS NOT TRUE;
 
--- Whether a retry gets the same response from its JSON alone. ours are the headers that are made from it.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_is_plain(body text, document jsonb, given jsonb, ours json) RETURNS boolean LANGUAGE plpgsql AS $$
+-- Whether a retry gets the same response from its JSON alone. ours are the headers that are made
+-- from it.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_is_plain(body text, document jsonb, given jsonb, ours json)
+RETURNS boolean
+LANGUAGE plpgsql
+AS $$
 BEGIN
   IF (document IS NULL) <> (body IS NULL) OR document -> 'one_time_secret' IS NOT NULL THEN
     RETURN false; -- the second one could be taken for the mark of a spent secret
@@ -877,20 +1223,30 @@ BEGIN
       RETURN false;
     END IF;
   END IF;
-  IF given IN ('{}', '{"Content-Type": "application/json"}', '{"Content-Type": "application/json; charset=utf-8"}')
-    AND (given = '{}' OR ours::text LIKE '%"application/json"%') THEN
+  IF given IN (
+      '{}',
+      '{"Content-Type": "application/json"}',
+      '{"Content-Type": "application/json; charset=utf-8"}')
+    AND (given = '{}' OR ours::text LIKE '%"application/json"%')
+  THEN
     RETURN true; -- the usual case, without a regular expression
   END IF;
   RETURN given - 'Content-Type' <@ ours::jsonb
-    AND (NOT given ? 'Content-Type' OR regexp_replace(given ->> 'Content-Type', '[ ;]*charset=utf-8$', '', 'i') IS NOT DISTINCT FROM ours ->> 'Content-Type');
+    AND (NOT given ? 'Content-Type'
+      OR regexp_replace(given ->> 'Content-Type', '[ ;]*charset=utf-8$', '', 'i')
+        IS NOT DISTINCT FROM ours ->> 'Content-Type');
 END
 $$;
 
--- Completes the key with the response, or gives it back, or leaves it in progress if the response is not final. id is NULL for a request without a key.
--- given has the headers of the handler. Without them, the response is JSON. The body is text or binary, and never empty.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_end(principal uuid, id uuid, status integer, body text, binary_body bytea, given jsonb, is_secret boolean,
-  has_effect boolean, resource_id uuid, location text)
-RETURNS @extschema@.idempotency_ending LANGUAGE plpgsql AS $$
+-- Completes the key with the response, or gives it back, or leaves it in progress if the response
+-- is not final. id is NULL for a request without a key. given has the headers of the handler.
+-- Without them, the response is JSON. The body is text or binary, and never empty.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_end(
+  principal uuid, id uuid, status integer, body text, binary_body bytea, given jsonb,
+  is_secret boolean, has_effect boolean, resource_id uuid, location text)
+RETURNS @extschema@.idempotency_ending
+LANGUAGE plpgsql
+AS $$
 DECLARE
   is_success boolean := @extschema@.idempotency_succeeds(status, given);
   document jsonb;
@@ -903,52 +1259,79 @@ BEGIN
       RETURN (false, '{}', NULL, NULL)::@extschema@.idempotency_ending;
     END IF;
   END IF;
-  IF id IS NOT NULL AND coalesce(octet_length(body), length(binary_body), 0) > pg_size_bytes(@extschema@.idempotency_setting('response_limit')) THEN
+  IF id IS NOT NULL
+    AND coalesce(octet_length(body), length(binary_body), 0)
+      > pg_size_bytes(@extschema@.idempotency_setting('response_limit'))
+  THEN
     PERFORM @extschema@.idempotency_check_size(coalesce(octet_length(body), length(binary_body)));
   END IF;
+
   IF coalesce(nullif(given ->> 'Content-Type', '') LIKE '%json%', true) THEN
     BEGIN
       document := body::jsonb;
     EXCEPTION WHEN data_exception OR program_limit_exceeded OR statement_too_complex THEN
       IF id IS NOT NULL AND given IS NULL THEN
-        RAISE EXCEPTION USING ERRCODE = SQLSTATE, MESSAGE = 'the response body cannot be stored as JSON', DETAIL = SQLERRM || '.',
+        RAISE EXCEPTION USING
+          ERRCODE = SQLSTATE,
+          MESSAGE = 'the response body cannot be stored as JSON',
+          DETAIL = SQLERRM || '.',
           HINT = 'Return JSON from the operation, or no body.';
       END IF;
     END;
   END IF;
-  resource_id := coalesce(resource_id, CASE WHEN @extschema@.idempotency_is_uuid(document ->> 'id') THEN document ->> 'id' END::uuid);
+  resource_id := coalesce(
+    resource_id,
+    CASE WHEN @extschema@.idempotency_is_uuid(document ->> 'id') THEN document ->> 'id' END::uuid);
   headers := @extschema@.idempotency_headers(status, document, resource_id, location, false);
   -- Plain JSON is stored as such, so that people can query it.
-  is_plain := given IS NULL OR binary_body IS NULL AND @extschema@.idempotency_is_plain(body, document, given, headers);
+  is_plain := given IS NULL
+    OR binary_body IS NULL AND @extschema@.idempotency_is_plain(body, document, given, headers);
   IF NOT is_plain THEN
     headers := headers::jsonb || given;
   END IF;
 
-  -- An operation may pass on the problem of another service, whose request is still running. This one has no final response yet either.
+  -- An operation may pass on the problem of another service, whose request is still running. This
+  -- one has no final response yet either.
   IF id IS NULL OR status = 409 AND document ->> 'code' = 'request_in_progress' THEN
     RETURN (is_success, headers, NULL, NULL)::@extschema@.idempotency_ending;
   ELSIF is_secret THEN -- always with a status of 2xx, by which it is found
     RETURN (true, headers, NULL::text,
-      @extschema@.idempotency_store(principal, id, CASE WHEN status < 300 THEN status ELSE 200 END, '{"one_time_secret": true}', resource_id));
+      @extschema@.idempotency_store(principal, id, CASE WHEN status < 300 THEN status ELSE 200 END,
+        '{"one_time_secret": true}', resource_id));
   ELSIF is_plain THEN
-    RETURN (true, headers, document::text, @extschema@.idempotency_store(principal, id, status, document, resource_id));
+    RETURN (true, headers, document::text,
+      @extschema@.idempotency_store(principal, id, status, document, resource_id));
   END IF;
-  whole := jsonb_strip_nulls(jsonb_build_object('headers', headers, 'body', body, 'base64', encode(binary_body, 'base64')));
+
+  whole := jsonb_strip_nulls(
+    jsonb_build_object('headers', headers, 'body', body, 'base64', encode(binary_body, 'base64')));
   IF NOT has_effect AND (status / 100 = 3 OR @extschema@.idempotency_is_page(given)) THEN
-    RETURN (true, headers, NULL::text, @extschema@.idempotency_store_page(principal, id, status, whole, resource_id));
+    RETURN (true, headers, NULL::text,
+      @extschema@.idempotency_store_page(principal, id, status, whole, resource_id));
   END IF;
-  RETURN (true, headers, NULL::text, @extschema@.idempotency_store(principal, id, -status, whole, resource_id));
+  RETURN (true, headers, NULL::text,
+    @extschema@.idempotency_store(principal, id, -status, whole, resource_id));
 END
 $$;
 
-GRANT EXECUTE ON FUNCTION @extschema@.idempotency_given_headers, @extschema@.idempotency_has_run_command, @extschema@.idempotency_store_page,
-  @extschema@.idempotency_is_page, @extschema@.idempotency_succeeds, @extschema@.idempotency_is_final_error, @extschema@.idempotency_is_plain,
-  @extschema@.idempotency_end TO PUBLIC;
--- The fingerprint in PL/pgSQL: canonical JSON (RFC 8785). It belongs to portable.sql, and `migrations/migrate portable` installs both.
--- No function here is in the language sql: PostgreSQL would parse and plan it again in each request.
+GRANT EXECUTE ON FUNCTION
+  @extschema@.idempotency_given_headers,
+  @extschema@.idempotency_has_run_command,
+  @extschema@.idempotency_store_page,
+  @extschema@.idempotency_is_page,
+  @extschema@.idempotency_succeeds,
+  @extschema@.idempotency_is_final_error,
+  @extschema@.idempotency_is_plain,
+  @extschema@.idempotency_end
+TO PUBLIC;
+-- The fingerprint in PL/pgSQL: canonical JSON (RFC 8785). No function here is in the language sql,
+-- because PostgreSQL would parse and plan it again in each request.
 
 -- The shortest digits of the double that is nearest to a number, laid out as in ECMAScript.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_canonical_number(number text) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_canonical_number(number text)
+RETURNS text
+LANGUAGE plpgsql IMMUTABLE
+AS $$
 DECLARE
   value double precision;
   sign text := CASE WHEN number LIKE '-%' THEN '-' ELSE '' END;
@@ -977,32 +1360,47 @@ BEGIN
   digits := rtrim(digits, '0');
   -- The server's digits are one too many if the shortest ones lie half way between two doubles.
   shorter := round(('0.' || digits)::numeric, greatest(length(digits) - 1, 1));
-  IF length(digits) > 15 AND point < 300 AND (shorter || 'e' || point)::double precision = value THEN
+  IF length(digits) > 15
+    AND point < 300
+    AND (shorter || 'e' || point)::double precision = value
+  THEN
     point := point + left(shorter, 1)::integer;
     digits := trim('0' FROM replace(shorter, '.', ''));
   END IF;
   RETURN sign || CASE
-    WHEN point BETWEEN 1 AND 21 THEN rpad(left(digits, point), point, '0') || coalesce('.' || nullif(substr(digits, point + 1), ''), '')
+    WHEN point BETWEEN 1 AND 21 THEN rpad(left(digits, point), point, '0')
+      || coalesce('.' || nullif(substr(digits, point + 1), ''), '')
     WHEN point BETWEEN -5 AND 0 THEN '0.' || repeat('0', -point) || digits
-    ELSE left(digits, 1) || coalesce('.' || nullif(substr(digits, 2), ''), '') || 'e' || CASE WHEN point > 0 THEN '+' ELSE '' END || point - 1
+    ELSE left(digits, 1)
+      || coalesce('.' || nullif(substr(digits, 2), ''), '')
+      || 'e' || CASE WHEN point > 0 THEN '+' ELSE '' END || point - 1
   END;
 END
 $$;
 
--- U+0000 cannot be in a text: idempotency_canonical_json has put U+0001 U+0001 in its place, and U+0001 U+0002 in place of U+0001.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_canonical_string(value text) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$
+-- U+0000 cannot be in a text: idempotency_canonical_json has put U+0001 U+0001 in its place, and
+-- U+0001 U+0002 in place of U+0001.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_canonical_string(value text)
+RETURNS text
+LANGUAGE plpgsql IMMUTABLE
+AS $$
 BEGIN
   IF strpos(value, E'\u0001') = 0 THEN
     RETURN to_json(value)::text;
   END IF;
   RETURN (
     SELECT '"' || string_agg(substr(part, 2, length(part) - 2), '\u0000' ORDER BY number) || '"'
-    FROM (SELECT to_json(replace(part, E'\u0001\u0002', E'\u0001'))::text AS part, number
-          FROM string_to_table(value, E'\u0001\u0001') WITH ORDINALITY AS parts (part, number)) AS escaped);
+    FROM (
+      SELECT to_json(replace(part, E'\u0001\u0002', E'\u0001'))::text AS part, number
+      FROM string_to_table(value, E'\u0001\u0001') WITH ORDINALITY AS parts (part, number)
+    ) AS escaped);
 END
 $$;
 
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_canonical_value(value json, depth integer DEFAULT 1) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_canonical_value(value json, depth integer DEFAULT 1)
+RETURNS text
+LANGUAGE plpgsql IMMUTABLE
+AS $$
 DECLARE
   canonical text;
   has_duplicate boolean;
@@ -1013,111 +1411,204 @@ BEGIN
   CASE json_typeof(value)
     WHEN 'object' THEN
       -- Members are ordered by their UTF-16 code units: characters from U+E000 to U+FFFF come last.
-      SELECT '{' || coalesce(string_agg(@extschema@.idempotency_canonical_string(name) || ':' || @extschema@.idempotency_canonical_value(member, depth + 1), ',' ORDER BY
-        CASE WHEN name !~ '[\uE000-\U0010FFFF]' THEN name ELSE (
-          SELECT string_agg(chr(CASE WHEN code < 57344 THEN code WHEN code < 65536 THEN code + 1048576 ELSE code - 8192 END), '' ORDER BY number)
-          FROM (SELECT ascii(c) AS code, number FROM regexp_split_to_table(name, '') WITH ORDINALITY AS characters (c, number)) AS codes)
-        END COLLATE "C"), '') || '}', count(*) > count(DISTINCT name)
-      INTO canonical, has_duplicate FROM json_each(value) AS members (name, member);
+      SELECT
+        '{' || coalesce(string_agg(
+          @extschema@.idempotency_canonical_string(name)
+            || ':' || @extschema@.idempotency_canonical_value(member, depth + 1),
+          ','
+          ORDER BY CASE
+            WHEN name !~ '[\uE000-\U0010FFFF]' THEN name
+            ELSE (
+              SELECT string_agg(
+                chr(CASE
+                  WHEN code < 57344 THEN code
+                  WHEN code < 65536 THEN code + 1048576
+                  ELSE code - 8192
+                END),
+                '' ORDER BY number)
+              FROM (
+                SELECT ascii(c) AS code, number
+                FROM regexp_split_to_table(name, '') WITH ORDINALITY AS characters (c, number)
+              ) AS codes)
+          END COLLATE "C"), '') || '}',
+        count(*) > count(DISTINCT name)
+      INTO canonical, has_duplicate
+      FROM json_each(value) AS members (name, member);
       IF has_duplicate THEN
         RAISE duplicate_json_object_key_value USING MESSAGE = 'duplicate member name';
       END IF;
     WHEN 'array' THEN
-      SELECT '[' || coalesce(string_agg(@extschema@.idempotency_canonical_value(item, depth + 1), ',' ORDER BY number), '') || ']'
-      INTO canonical FROM json_array_elements(value) WITH ORDINALITY AS items (item, number);
-    WHEN 'string' THEN canonical := @extschema@.idempotency_canonical_string(value #>> '{}');
-    WHEN 'number' THEN canonical := @extschema@.idempotency_canonical_number(btrim(value::text, E' \t\n\r'));
-    ELSE canonical := btrim(value::text, E' \t\n\r');
+      SELECT '[' || coalesce(string_agg(
+        @extschema@.idempotency_canonical_value(item, depth + 1), ',' ORDER BY number), '') || ']'
+      INTO canonical
+      FROM json_array_elements(value) WITH ORDINALITY AS items (item, number);
+    WHEN 'string' THEN
+      canonical := @extschema@.idempotency_canonical_string(value #>> '{}');
+    WHEN 'number' THEN
+      canonical := @extschema@.idempotency_canonical_number(btrim(value::text, E' \t\n\r'));
+    ELSE
+      canonical := btrim(value::text, E' \t\n\r');
   END CASE;
   RETURN canonical;
 END
 $$;
 
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_canonical_json(document text) RETURNS text LANGUAGE plpgsql IMMUTABLE STRICT
-SET search_path = pg_catalog, pg_temp SET extra_float_digits = 1 AS $$
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_canonical_json(document text)
+RETURNS text
+LANGUAGE plpgsql IMMUTABLE STRICT
+SET search_path = pg_catalog, pg_temp
+SET extra_float_digits = 1
+AS $$
 DECLARE
   value json;
 BEGIN
-  value := CASE WHEN strpos(document, '\u000') = 0 THEN document
-    ELSE replace(replace(replace(document, '\\', '\u005c'), '\u0001', '\u0001\u0002'), '\u0000', '\u0001\u0001') END;
+  value := CASE
+    WHEN strpos(document, '\u000') = 0 THEN document
+    ELSE replace(replace(replace(document,
+      '\\', '\u005c'),
+      '\u0001', '\u0001\u0002'),
+      '\u0000', '\u0001\u0001')
+  END;
   RETURN @extschema@.idempotency_canonical_value(value);
 END
 $$;
 
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_fingerprint(method text, path text, body bytea) RETURNS bytea LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_fingerprint(method text, path text, body bytea)
+RETURNS bytea
+LANGUAGE plpgsql IMMUTABLE
+SET search_path = pg_catalog, pg_temp
+AS $$
 BEGIN
   IF method IS NULL OR path IS NULL THEN
-    PERFORM @extschema@.idempotency_require('method', method), @extschema@.idempotency_require('path', path);
+    PERFORM @extschema@.idempotency_require('method', method),
+      @extschema@.idempotency_require('path', path);
   ELSIF method = '' THEN
-    RAISE invalid_parameter_value USING MESSAGE = 'method must not be empty', HINT = 'Pass the method of the request, such as ''POST''.';
+    RAISE invalid_parameter_value USING
+      MESSAGE = 'method must not be empty',
+      HINT = 'Pass the method of the request, such as ''POST''.';
   ELSIF path !~ '^/[^?#]*$' THEN
-    RAISE invalid_parameter_value USING MESSAGE = 'path must start with a slash and have no query',
-      DETAIL = 'The fingerprint covers the path as the client sent it, up to the question mark.', HINT = 'Pass a path such as ''/api/v1/orders''.';
+    RAISE invalid_parameter_value USING
+      MESSAGE = 'path must start with a slash and have no query',
+      DETAIL = 'The fingerprint covers the path as the client sent it, up to the question mark.',
+      HINT = 'Pass a path such as ''/api/v1/orders''.';
   END IF;
   BEGIN
     body := convert_to(@extschema@.idempotency_canonical_json(convert_from(body, 'UTF8')), 'UTF8');
   EXCEPTION WHEN data_exception OR statement_too_complex THEN
     NULL; -- it counts as it is
   END;
-  RETURN sha256(convert_to(upper(method COLLATE "C") || E'\n' || path || E'\n', 'UTF8') || coalesce(body, ''));
+  RETURN sha256(
+    convert_to(upper(method COLLATE "C") || E'\n' || path || E'\n', 'UTF8') || coalesce(body, ''));
 END
 $$;
 
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_fingerprint(method text, path text, body text DEFAULT NULL) RETURNS bytea
-LANGUAGE plpgsql IMMUTABLE AS $$
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_fingerprint(method text, path text, body text DEFAULT NULL)
+RETURNS bytea
+LANGUAGE plpgsql IMMUTABLE
+AS $$
 BEGIN
   RETURN @extschema@.idempotency_fingerprint($1, $2, pg_catalog.convert_to($3, 'UTF8'));
 END
 $$;
 
-GRANT EXECUTE ON FUNCTION @extschema@.idempotency_canonical_number, @extschema@.idempotency_canonical_string, @extschema@.idempotency_canonical_value,
-  @extschema@.idempotency_canonical_json TO PUBLIC;
-REVOKE ALL ON FUNCTION @extschema@.idempotency_fingerprint(text, text, bytea), @extschema@.idempotency_fingerprint(text, text, text) FROM PUBLIC;
--- The header Idempotency-Key, and the HTTP functions of versions 1.0 and 1.2, in PL/pgSQL. It belongs to portable.sql.
+GRANT EXECUTE ON FUNCTION
+  @extschema@.idempotency_canonical_number,
+  @extschema@.idempotency_canonical_string,
+  @extschema@.idempotency_canonical_value,
+  @extschema@.idempotency_canonical_json
+TO PUBLIC;
+REVOKE ALL ON FUNCTION
+  @extschema@.idempotency_fingerprint(text, text, bytea),
+  @extschema@.idempotency_fingerprint(text, text, text)
+FROM PUBLIC;
+-- The header Idempotency-Key, and the HTTP functions of versions 1.0 and 1.2, in PL/pgSQL.
 
--- The value of a header Idempotency-Key, bare or as a quoted string (RFC 9651), whose parameters are ignored. NULL if it does not have the format.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_key_of_header(value text, format text DEFAULT @extschema@.idempotency_setting('key_format')) RETURNS uuid LANGUAGE plpgsql STABLE
-SET search_path = pg_catalog, pg_temp AS $$ -- with the paths of its callers in turn, the server would plan it again each time
+-- The value of a header Idempotency-Key, bare or as a quoted string (RFC 9651), whose parameters
+-- are ignored. NULL if it does not have the format.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_key_of_header(
+  value text, format text DEFAULT @extschema@.idempotency_setting('key_format'))
+RETURNS uuid
+LANGUAGE plpgsql STABLE
+-- With the paths of its callers in turn, the server would plan it again each time.
+SET search_path = pg_catalog, pg_temp
+AS $$
 DECLARE
   bare text;
   is_quoted boolean;
 BEGIN
-  IF value LIKE '______________7%' AND strpos('89ab', substr(value, 20, 1)) > 0 AND @extschema@.idempotency_is_uuid(value) THEN
+  IF value LIKE '______________7%'
+    AND strpos('89ab', substr(value, 20, 1)) > 0
+    AND @extschema@.idempotency_is_uuid(value)
+  THEN
     RETURN value::uuid; -- a key in every format
   END IF;
+
   bare := btrim(value, E' \t');
   is_quoted := bare LIKE '"%';
   IF is_quoted THEN
-    bare := substring(bare FROM '^"((?:[ !#-\[\]-~]|\\["\\])*)"(?:; *[a-z*][a-z0-9_.*-]*(?:=(?:-?\d{1,12}\.\d{1,3}|-?\d{1,15}|"(?:[ !#-\[\]-~]|\\["\\])*"|[A-Za-z*][-!#$%&''*+.^_`|~0-9A-Za-z:/]*'
-      '|:[A-Za-z0-9+/=]*:|\?[01]|@-?\d{1,15}|%"(?:[ !#$&-~]|%[0-9a-f]{2})*"))?)*$');
+    -- The string, the name of a parameter, and a line for each type that its value can have.
+    bare := substring(bare FROM
+      '^"((?:[ !#-\[\]-~]|\\["\\])*)"'
+      '(?:; *[a-z*][a-z0-9_.*-]*(?:=(?:'
+        '-?\d{1,12}\.\d{1,3}'
+        '|-?\d{1,15}'
+        '|"(?:[ !#-\[\]-~]|\\["\\])*"'
+        '|[A-Za-z*][-!#$%&''*+.^_`|~0-9A-Za-z:/]*'
+        '|:[A-Za-z0-9+/=]*:'
+        '|\?[01]'
+        '|@-?\d{1,15}'
+        '|%"(?:[ !#$&-~]|%[0-9a-f]{2})*"'
+      '))?)*$');
     bare := regexp_replace(bare, '\\(.)', '\1', 'g');
   ELSIF bare !~ '^[!#-+.-~-]*$' THEN -- a comma separates two keys
     RETURN NULL;
   END IF;
+
   IF @extschema@.idempotency_is_uuid(bare)
-    AND bare <> '00000000-0000-0000-0000-000000000000' AND (format <> 'uuidv7' OR substr(bare, 15, 1) = '7' AND strpos('89abAB', substr(bare, 20, 1)) > 0) THEN
+    AND bare <> '00000000-0000-0000-0000-000000000000'
+    AND (format <> 'uuidv7'
+      OR substr(bare, 15, 1) = '7' AND strpos('89abAB', substr(bare, 20, 1)) > 0)
+  THEN
     RETURN bare::uuid;
-  ELSIF length(bare) BETWEEN 1 AND 255 AND (format = 'text' OR is_quoted AND bare ~ '^\d{1,20}$') THEN -- some browsers send such a number with each form
+  ELSIF length(bare) BETWEEN 1 AND 255
+    AND (format = 'text'
+      OR is_quoted AND bare ~ '^\d{1,20}$') -- some browsers send such a number with each form
+  THEN
     RETURN @extschema@.idempotency_key(bare);
   END IF;
   RETURN NULL;
 END
 $$;
 
--- Whether the client has sent this very key, and it is of the kind that steps have. A key of the format text has that version too, but it is a hash.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_could_be_step(key uuid, given text) RETURNS boolean LANGUAGE sql IMMUTABLE
-RETURN key::text LIKE '______________8%' AND pg_catalog.strpos(pg_catalog.lower(given), key::text) > 0;
+-- Whether the client has sent this very key, and it is of the kind that steps have. A key of the
+-- format text has that version too, but it is a hash.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_could_be_step(key uuid, given text)
+RETURNS boolean
+LANGUAGE sql IMMUTABLE
+RETURN key::text LIKE '______________8%'
+  AND pg_catalog.strpos(pg_catalog.lower(given), key::text) > 0;
 
--- If the application is killed, its key is free again within a second. PostgreSQL on Windows refuses this parameter.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_watch_client() RETURNS text LANGUAGE sql
-RETURN CASE WHEN pg_catalog.current_setting('client_connection_check_interval') = '0' AND pg_catalog.current_setting('dynamic_shared_memory_type') <> 'windows'
-  THEN pg_catalog.set_config('client_connection_check_interval', '1s', true) END;
+-- If the application is killed, its key is free again within a second. PostgreSQL on Windows
+-- refuses this parameter.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_watch_client()
+RETURNS text
+LANGUAGE sql
+RETURN CASE
+  WHEN pg_catalog.current_setting('client_connection_check_interval') = '0'
+    AND pg_catalog.current_setting('dynamic_shared_memory_type') <> 'windows'
+  THEN pg_catalog.set_config('client_connection_check_interval', '1s', true)
+END;
 
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_as_text(response @extschema@.idempotency_http_response, OUT status integer, OUT headers json, OUT body text)
-LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_as_text(
+  response @extschema@.idempotency_http_response,
+  OUT status integer, OUT headers json, OUT body text)
+LANGUAGE plpgsql
+AS $$
 BEGIN
   IF response.binary_body IS NOT NULL THEN
-    RAISE feature_not_supported USING MESSAGE = 'the stored response is binary', DETAIL = 'idempotency_close has stored it, and this function returns only text.',
+    RAISE feature_not_supported USING
+      MESSAGE = 'the stored response is binary',
+      DETAIL = 'idempotency_close has stored it, and this function returns only text.',
       HINT = 'Update the library of this service.';
   END IF;
   status := response.status;
@@ -1126,9 +1617,22 @@ BEGIN
 END
 $$;
 
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_begin_request(principal_id uuid, key text, action text, request_sha256 bytea, location text DEFAULT NULL, correlation_id text DEFAULT NULL,
-  ttl interval DEFAULT NULL, at timestamptz DEFAULT NULL, OUT status integer, OUT headers json, OUT body text)
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_begin_request(
+  principal_id uuid,
+  key text,
+  action text,
+  request_sha256 bytea,
+  location text DEFAULT NULL,
+  correlation_id text DEFAULT NULL,
+  ttl interval DEFAULT NULL,
+  at timestamptz DEFAULT NULL,
+  OUT status integer,
+  OUT headers json,
+  OUT body text
+)
+LANGUAGE plpgsql
+SET search_path = pg_catalog, pg_temp
+AS $$
 #variable_conflict use_variable
 DECLARE
   id uuid := @extschema@.idempotency_key_of_header(key);
@@ -1140,52 +1644,78 @@ BEGIN
   IF principal_id IS NULL OR key IS NULL THEN
     RETURN; -- the header has no effect
   ELSIF id IS NULL THEN
-    SELECT p.status, p.headers, p.body INTO status, headers, body FROM @extschema@.idempotency_problem('validation_failed', correlation_id, key) AS p;
+    SELECT p.status, p.headers, p.body INTO status, headers, body
+    FROM @extschema@.idempotency_problem('validation_failed', correlation_id, key) AS p;
     RETURN;
   END IF;
+
   -- Libraries of 1.2 run their steps with this function, always in the format text.
   IF could_be_step AND action <> '' AND @extschema@.idempotency_setting('key_format') <> 'text' THEN
     label := '(header) ';
   END IF;
-  claim := @extschema@.idempotency_claim(principal_id, id, label || action, request_sha256, ttl, at, true, id);
+  claim := @extschema@.idempotency_claim(
+    principal_id, id, label || action, request_sha256, ttl, at, true, id);
   IF claim.outcome = 'started' THEN
     ignored := @extschema@.idempotency_watch_client();
     RETURN;
-  ELSIF claim.outcome = 'replay' AND could_be_step
-    AND @extschema@.idempotency_is_of_other_kind('@extschema@.idempotency_keys', principal_id, id, action, false)
+  ELSIF claim.outcome = 'replay'
+    AND could_be_step
+    AND @extschema@.idempotency_is_of_other_kind(
+      '@extschema@.idempotency_keys', principal_id, id, action, false)
   THEN
     claim.outcome := 'reuse';
   END IF;
-  SELECT * INTO status, headers, body FROM @extschema@.idempotency_as_text(@extschema@.idempotency_response(claim, location, correlation_id));
+
+  SELECT * INTO status, headers, body
+  FROM @extschema@.idempotency_as_text(
+    @extschema@.idempotency_response(claim, location, correlation_id));
   IF claim.outcome IN ('waited', 'unknown_principal') THEN
-    RAISE EXCEPTION USING ERRCODE = CASE claim.outcome WHEN 'waited' THEN 'IK001' ELSE '23503' END,
-      MESSAGE = CASE claim.outcome WHEN 'waited' THEN 'the first request with this key is still running' ELSE 'the principal does not exist' END,
-      DETAIL = (SELECT row_to_json(response) FROM (SELECT status AS status, headers AS headers, body AS body) AS response),
+    RAISE EXCEPTION USING
+      ERRCODE = CASE claim.outcome WHEN 'waited' THEN 'IK001' ELSE '23503' END,
+      MESSAGE = CASE claim.outcome
+        WHEN 'waited' THEN 'the first request with this key is still running'
+        ELSE 'the principal does not exist'
+      END,
+      DETAIL = (
+        SELECT row_to_json(response)
+        FROM (SELECT status AS status, headers AS headers, body AS body) AS response),
       HINT = 'Roll back, and send the response in the detail.';
   END IF;
 END
 $$;
 
--- A function with the privileges of its owner cannot see who calls it. The check of its argument can.
+-- A function with the privileges of its owner cannot see who calls it. The check of its argument
+-- can.
 CREATE DOMAIN @extschema@.idempotency_id_from_reader AS uuid
-CONSTRAINT caller_may_read_idempotency_keys CHECK (pg_catalog.has_any_column_privilege('@extschema@.idempotency_keys'::text, 'SELECT'));
+CONSTRAINT caller_may_read_idempotency_keys
+CHECK (pg_catalog.has_any_column_privilege('@extschema@.idempotency_keys'::text, 'SELECT'));
 
--- Whether the foreign keys of the table accept a principal. The caller may have no privileges on the table of principals.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_has_principal(id @extschema@.idempotency_id_from_reader) RETURNS boolean
-LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+-- Whether the foreign keys of the table accept a principal. The caller may have no privileges on
+-- the table of principals.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_has_principal(id @extschema@.idempotency_id_from_reader)
+RETURNS boolean
+LANGUAGE plpgsql STABLE SECURITY DEFINER
+SET search_path = pg_catalog, pg_temp
+AS $$
 DECLARE
   query text;
   is_there boolean;
 BEGIN
   FOR query IN
-    SELECT format('SELECT EXISTS (SELECT FROM %s %s WHERE %I = $1)', CASE WHEN relkind <> 'p' THEN 'ONLY' END, confrelid::regclass, theirs.attname)
+    SELECT format('SELECT EXISTS (SELECT FROM %s %s WHERE %I = $1)',
+      CASE WHEN relkind <> 'p' THEN 'ONLY' END, confrelid::regclass, theirs.attname)
     FROM pg_constraint
     JOIN pg_class AS principals ON principals.oid = confrelid
     JOIN pg_attribute AS ours ON ours.attrelid = conrelid AND ARRAY[ours.attnum] = conkey
     JOIN pg_attribute AS theirs ON theirs.attrelid = confrelid AND theirs.attnum = confkey[1]
-    WHERE conrelid = '@extschema@.idempotency_keys'::regclass AND contype = 'f' AND conparentid = 0 AND ours.attname = 'principal_id'
-    -- If the owner cannot see all principals, or must not run code of their owner, the claim of the key decides.
-    AND has_column_privilege(confrelid, theirs.attnum, 'SELECT') AND NOT row_security_active(confrelid)
+    WHERE conrelid = '@extschema@.idempotency_keys'::regclass
+    AND contype = 'f'
+    AND conparentid = 0
+    AND ours.attname = 'principal_id'
+    -- If the owner cannot see all principals, or must not run code of their owner, the claim of the
+    -- key decides.
+    AND has_column_privilege(confrelid, theirs.attnum, 'SELECT')
+    AND NOT row_security_active(confrelid)
     AND pg_has_role(principals.relowner, CURRENT_USER, 'MEMBER')
   LOOP
     EXECUTE query INTO is_there USING id::uuid;
@@ -1197,9 +1727,20 @@ BEGIN
 END
 $$;
 
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_find_request(principal_id uuid, key text, request_sha256 bytea DEFAULT NULL, location text DEFAULT NULL, correlation_id text DEFAULT NULL,
-  at timestamptz DEFAULT NULL, OUT status integer, OUT headers json, OUT body text)
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_find_request(
+  principal_id uuid,
+  key text,
+  request_sha256 bytea DEFAULT NULL,
+  location text DEFAULT NULL,
+  correlation_id text DEFAULT NULL,
+  at timestamptz DEFAULT NULL,
+  OUT status integer,
+  OUT headers json,
+  OUT body text
+)
+LANGUAGE plpgsql STABLE
+SET search_path = pg_catalog, pg_temp
+AS $$
 #variable_conflict use_variable
 DECLARE
   id uuid := @extschema@.idempotency_key_of_header(key);
@@ -1209,96 +1750,182 @@ BEGIN
   IF principal_id IS NULL OR key IS NULL THEN
     RETURN; -- the header has no effect
   ELSIF id IS NULL THEN
-    SELECT p.status, p.headers, p.body INTO status, headers, body FROM @extschema@.idempotency_problem('validation_failed', correlation_id, key) AS p;
+    SELECT p.status, p.headers, p.body INTO status, headers, body
+    FROM @extschema@.idempotency_problem('validation_failed', correlation_id, key) AS p;
     RETURN;
   ELSIF length(request_sha256) <> 32 THEN
-    RAISE invalid_parameter_value USING MESSAGE = 'request_sha256 must have 32 bytes', DETAIL = format('It has %s.', length(request_sha256)),
+    RAISE invalid_parameter_value USING
+      MESSAGE = 'request_sha256 must have 32 bytes',
+      DETAIL = format('It has %s.', length(request_sha256)),
       HINT = 'Pass idempotency_fingerprint(method, path, body), or another SHA-256 value.';
   ELSIF NOT isfinite(at) THEN
-    RAISE invalid_parameter_value USING MESSAGE = '"at" must be finite', HINT = 'Leave it out to use the server''s clock.';
+    RAISE invalid_parameter_value USING
+      MESSAGE = '"at" must be finite',
+      HINT = 'Leave it out to use the server''s clock.';
   END IF;
-  SELECT * INTO stored FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = principal_id AND k.key = id;
+
+  SELECT * INTO stored
+  FROM @extschema@.idempotency_keys AS k
+  WHERE k.principal_id = principal_id AND k.key = id;
   IF NOT FOUND THEN
     IF NOT @extschema@.idempotency_has_principal(principal_id) THEN
-      SELECT p.status, p.headers, p.body INTO status, headers, body FROM @extschema@.idempotency_problem('unknown_principal', correlation_id) AS p;
+      SELECT p.status, p.headers, p.body INTO status, headers, body
+      FROM @extschema@.idempotency_problem('unknown_principal', correlation_id) AS p;
     END IF;
   ELSIF stored.state = 'completed' AND stored.expires_at > coalesce(at, clock_timestamp()) THEN
-    claim := (CASE WHEN stored.request_sha256 <> request_sha256 THEN 'reuse' ELSE 'replay' END, stored.response_status, stored.response_body, stored.resource_id,
-      NULL, NULL, NULL);
+    claim := (
+      CASE WHEN stored.request_sha256 <> request_sha256 THEN 'reuse' ELSE 'replay' END,
+      stored.response_status, stored.response_body, stored.resource_id, NULL, NULL, NULL);
     IF claim.outcome = 'replay' AND claim.response_status = 102 THEN
       RETURN; -- its steps have begun
     ELSIF @extschema@.idempotency_could_be_step(id, key)
-      AND @extschema@.idempotency_is_of_other_kind('@extschema@.idempotency_keys', principal_id, id, NULL, false)
+      AND @extschema@.idempotency_is_of_other_kind(
+        '@extschema@.idempotency_keys', principal_id, id, NULL, false)
     THEN
       claim.outcome := 'reuse';
     END IF;
-    SELECT * INTO status, headers, body FROM @extschema@.idempotency_as_text(@extschema@.idempotency_response(claim, location, correlation_id));
+    SELECT * INTO status, headers, body
+    FROM @extschema@.idempotency_as_text(
+      @extschema@.idempotency_response(claim, location, correlation_id));
   END IF;
 END
 $$;
 
 -- given has the headers of the handler. Without them, the response is JSON.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_end_text(principal_id uuid, key text, status integer, body text, one_time_secret boolean, resource_id uuid, location text, given jsonb)
-RETURNS @extschema@.idempotency_end_result LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_end_text(
+  principal_id uuid, key text, status integer, body text, one_time_secret boolean,
+  resource_id uuid, location text, given jsonb)
+RETURNS @extschema@.idempotency_end_result
+LANGUAGE plpgsql
+AS $$
 DECLARE
   ending @extschema@.idempotency_ending;
 BEGIN
   IF status IS NULL THEN
     PERFORM @extschema@.idempotency_require('status', NULL);
   END IF;
-  ending := @extschema@.idempotency_end(principal_id, CASE WHEN principal_id IS NOT NULL THEN @extschema@.idempotency_key_of_header(key) END, status,
-    nullif(body, ''), NULL, given, one_time_secret, false, resource_id, location);
+  ending := @extschema@.idempotency_end(
+    principal_id,
+    CASE WHEN principal_id IS NOT NULL THEN @extschema@.idempotency_key_of_header(key) END,
+    status, nullif(body, ''), NULL, given, one_time_secret, false, resource_id, location);
   RETURN (ending.stored, ending.headers, coalesce(ending.new_body, nullif(body, '')));
 END
 $$;
 
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_end_request(principal_id uuid, key text, status integer, body text DEFAULT NULL, one_time_secret boolean DEFAULT false,
-  resource_id uuid DEFAULT NULL, location text DEFAULT NULL)
-RETURNS @extschema@.idempotency_end_result LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_end_request(
+  principal_id uuid,
+  key text,
+  status integer,
+  body text DEFAULT NULL,
+  one_time_secret boolean DEFAULT false,
+  resource_id uuid DEFAULT NULL,
+  location text DEFAULT NULL
+)
+RETURNS @extschema@.idempotency_end_result
+LANGUAGE plpgsql
+SET search_path = pg_catalog, pg_temp
+AS $$
 BEGIN
-  RETURN @extschema@.idempotency_end_text(principal_id, key, status, body, one_time_secret, resource_id, location, NULL);
+  RETURN @extschema@.idempotency_end_text(
+    principal_id, key, status, body, one_time_secret, resource_id, location, NULL);
 END
 $$;
 
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_end_with_headers(principal_id uuid, key text, status integer, body text DEFAULT NULL, one_time_secret boolean DEFAULT false,
-  resource_id uuid DEFAULT NULL, location text DEFAULT NULL, headers json DEFAULT '{}')
-RETURNS @extschema@.idempotency_end_result LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_end_with_headers(
+  principal_id uuid,
+  key text,
+  status integer,
+  body text DEFAULT NULL,
+  one_time_secret boolean DEFAULT false,
+  resource_id uuid DEFAULT NULL,
+  location text DEFAULT NULL,
+  headers json DEFAULT '{}'
+)
+RETURNS @extschema@.idempotency_end_result
+LANGUAGE plpgsql
+SET search_path = pg_catalog, pg_temp
+AS $$
 BEGIN
-  RETURN @extschema@.idempotency_end_text(principal_id, key, status, body, one_time_secret, resource_id, location, @extschema@.idempotency_given_headers(headers::jsonb));
+  RETURN @extschema@.idempotency_end_text(
+    principal_id, key, status, body, one_time_secret, resource_id, location,
+    @extschema@.idempotency_given_headers(headers::jsonb));
 END
 $$;
 
-GRANT EXECUTE ON FUNCTION @extschema@.idempotency_key_of_header, @extschema@.idempotency_could_be_step, @extschema@.idempotency_watch_client, @extschema@.idempotency_as_text,
-  @extschema@.idempotency_has_principal, @extschema@.idempotency_find_request, @extschema@.idempotency_end_text, @extschema@.idempotency_end_with_headers TO PUBLIC;
-REVOKE ALL ON FUNCTION @extschema@.idempotency_begin_request, @extschema@.idempotency_end_request FROM PUBLIC;
--- The cleanup and the statistics in PL/pgSQL. It belongs to portable.sql.
+GRANT EXECUTE ON FUNCTION
+  @extschema@.idempotency_key_of_header,
+  @extschema@.idempotency_could_be_step,
+  @extschema@.idempotency_watch_client,
+  @extschema@.idempotency_as_text,
+  @extschema@.idempotency_has_principal,
+  @extschema@.idempotency_find_request,
+  @extschema@.idempotency_end_text,
+  @extschema@.idempotency_end_with_headers
+TO PUBLIC;
+REVOKE ALL ON FUNCTION
+  @extschema@.idempotency_begin_request,
+  @extschema@.idempotency_end_request
+FROM PUBLIC;
+-- The cleanup and the statistics in PL/pgSQL.
 
--- Deletes one batch with the rights of the owner of the table. A retry may still wait for the request of a key that has just expired.
--- It uses the settings that its caller has read.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_delete_expired(batch_size integer) RETURNS integer LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+-- Deletes one batch with the privileges of the owner of the table. A retry may still wait for the
+-- request of a key that has just expired. It uses the settings that its caller has read.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_delete_expired(batch_size integer)
+RETURNS integer
+LANGUAGE plpgsql SECURITY DEFINER
+SET search_path = pg_catalog, pg_temp
+AS $$
 DECLARE
-  moment timestamptz := clock_timestamp() - greatest(coalesce(nullif(current_setting('idempotency_valid.wait_timeout', true), ''), '10s')::interval, '0');
+  moment timestamptz := clock_timestamp() - greatest(
+    coalesce(nullif(current_setting('idempotency_valid.wait_timeout', true), ''), '10s')::interval,
+    '0');
   deleted integer;
 BEGIN
   IF batch_size < 1 THEN
-    RAISE invalid_parameter_value USING MESSAGE = 'batch_size must be positive', HINT = 'Leave it out to use idempotency.cleanup_batch_size.';
-  ELSIF (SELECT count(*) < 5 FROM pg_attribute WHERE attrelid = '@extschema@.idempotency_keys'::regclass
-    AND attname IN ('principal_id', 'key', 'request_sha256', 'response_status', 'expires_at')) THEN
+    RAISE invalid_parameter_value USING
+      MESSAGE = 'batch_size must be positive',
+      HINT = 'Leave it out to use idempotency.cleanup_batch_size.';
+  ELSIF (
+    SELECT count(*) < 5
+    FROM pg_attribute
+    WHERE attrelid = '@extschema@.idempotency_keys'::regclass
+    AND attname IN ('principal_id', 'key', 'request_sha256', 'response_status', 'expires_at'))
+  THEN
     -- An application may have a table of the same name, with rows that expire too.
-    RAISE SQLSTATE 'IK005' USING MESSAGE = 'table idempotency_keys has an unexpected definition',
-      DETAIL = 'It lacks some of our columns, so the cleanup deletes nothing.', HINT = 'Run SELECT @extschema@.idempotency_install(); which says what to do.';
-  ELSIF (SELECT pg_get_userbyid(relowner) <> CURRENT_USER FROM pg_class WHERE oid = '@extschema@.idempotency_keys'::regclass) THEN
-    RAISE insufficient_privilege USING MESSAGE = 'the functions of pg_idempotency do not belong to the owner of the table idempotency_keys',
+    RAISE SQLSTATE 'IK005' USING
+      MESSAGE = 'table idempotency_keys has an unexpected definition',
+      DETAIL = 'It lacks some of our columns, so the cleanup deletes nothing.',
+      HINT = 'Run SELECT @extschema@.idempotency_install(); which says what to do.';
+  ELSIF (
+    SELECT pg_get_userbyid(relowner) <> CURRENT_USER
+    FROM pg_class
+    WHERE oid = '@extschema@.idempotency_keys'::regclass)
+  THEN
+    RAISE insufficient_privilege USING
+      MESSAGE = 'the functions of pg_idempotency do not belong to '
+        'the owner of the table idempotency_keys',
       HINT = 'Run migrations/migrate up as a superuser, or as a member of both roles.';
   END IF;
-  DELETE FROM @extschema@.idempotency_keys WHERE ctid = ANY (ARRAY(SELECT ctid FROM @extschema@.idempotency_keys WHERE expires_at <= moment
-    ORDER BY expires_at LIMIT coalesce(batch_size, nullif(current_setting('idempotency_valid.cleanup_batch_size', true), '')::integer, 1000) FOR UPDATE SKIP LOCKED));
+
+  DELETE FROM @extschema@.idempotency_keys
+  WHERE ctid = ANY (ARRAY(
+    SELECT ctid
+    FROM @extschema@.idempotency_keys
+    WHERE expires_at <= moment
+    ORDER BY expires_at
+    LIMIT coalesce(
+      batch_size,
+      nullif(current_setting('idempotency_valid.cleanup_batch_size', true), '')::integer,
+      1000)
+    FOR UPDATE SKIP LOCKED));
   GET DIAGNOSTICS deleted = ROW_COUNT;
   RETURN deleted;
 END
 $$;
 
-CREATE OR REPLACE PROCEDURE @extschema@.idempotency_cleanup(batch_size integer DEFAULT NULL) LANGUAGE plpgsql AS $$
+CREATE OR REPLACE PROCEDURE @extschema@.idempotency_cleanup(batch_size integer DEFAULT NULL)
+LANGUAGE plpgsql
+AS $$
 DECLARE
   deleted integer;
   total bigint := 0;
@@ -1317,144 +1944,132 @@ BEGIN
 END
 $$;
 
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_stats(OUT keys bigint, OUT expired bigint, OUT earliest_expiry timestamptz, OUT table_bytes bigint, OUT index_bytes bigint)
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-  SELECT greatest(reltuples, 0), count(k.expires_at), min(k.expires_at), pg_table_size(oid), pg_indexes_size(oid)
-  FROM pg_class LEFT JOIN (SELECT expires_at FROM @extschema@.idempotency_keys WHERE expires_at <= now() ORDER BY expires_at LIMIT 10000) AS k ON true
-  WHERE oid = '@extschema@.idempotency_keys'::regclass GROUP BY oid, reltuples
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_stats(
+  OUT keys bigint,
+  OUT expired bigint,
+  OUT earliest_expiry timestamptz,
+  OUT table_bytes bigint,
+  OUT index_bytes bigint
+)
+LANGUAGE sql STABLE
+SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT greatest(reltuples, 0), count(k.expires_at), min(k.expires_at),
+    pg_table_size(oid), pg_indexes_size(oid)
+  FROM pg_class
+  LEFT JOIN (
+    SELECT expires_at
+    FROM @extschema@.idempotency_keys
+    WHERE expires_at <= now()
+    ORDER BY expires_at
+    LIMIT 10000) AS k ON true
+  WHERE oid = '@extschema@.idempotency_keys'::regclass
+  GROUP BY oid, reltuples
 $$;
 
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_schedule_cleanup() RETURNS bigint LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_schedule_cleanup()
+RETURNS bigint
+LANGUAGE plpgsql
+SET search_path = pg_catalog, pg_temp
+AS $$
 DECLARE
   schedule text := '*/5 * * * *';
   command text := 'CALL @extschema@.idempotency_cleanup(NULL::integer)';
   -- Null also if the caller may not read this setting, as on a managed server.
   cron_database text := (SELECT setting FROM pg_settings WHERE name = 'cron.database_name');
-  from_there text := format('SELECT cron.schedule_in_database(%L, %L, %L, %L);', 'idempotency_cleanup ' || current_database(), schedule, command, current_database());
+  from_there text := format('SELECT cron.schedule_in_database(%L, %L, %L, %L);',
+    'idempotency_cleanup ' || current_database(), schedule, command, current_database());
 BEGIN
   IF to_regnamespace('cron') IS NULL THEN
-    RAISE undefined_object USING MESSAGE = 'extension pg_cron is not installed in this database',
-      DETAIL = 'The scheduled cleanup is a job of pg_cron. CALL idempotency_cleanup() works without it.',
+    RAISE undefined_object USING
+      MESSAGE = 'extension pg_cron is not installed in this database',
+      DETAIL = 'The scheduled cleanup is a job of pg_cron. '
+        'CALL idempotency_cleanup() works without it.',
       HINT = CASE
         WHEN cron_database = current_database() THEN 'CREATE EXTENSION pg_cron;'
-        WHEN cron_database IS NOT NULL THEN format('Run this in the database %I: %s', cron_database, from_there)
-        ELSE 'Create the extension pg_cron in the database that cron.database_name names, usually postgres. Run this there: ' || from_there
+        WHEN cron_database IS NOT NULL THEN
+          format('Run this in the database %I: %s', cron_database, from_there)
+        ELSE 'Create the extension pg_cron in the database that cron.database_name names, '
+          'usually postgres. Run this there: ' || from_there
       END;
   END IF;
   RETURN cron.schedule('idempotency_cleanup', schedule, command);
 END
 $$;
 
-REVOKE ALL ON FUNCTION @extschema@.idempotency_stats(), @extschema@.idempotency_schedule_cleanup(), @extschema@.idempotency_delete_expired(integer) FROM PUBLIC;
+REVOKE ALL ON FUNCTION
+  @extschema@.idempotency_stats(),
+  @extschema@.idempotency_schedule_cleanup(),
+  @extschema@.idempotency_delete_expired(integer)
+FROM PUBLIC;
 REVOKE ALL ON PROCEDURE @extschema@.idempotency_cleanup(integer) FROM PUBLIC;
--- idempotency_open and idempotency_close in PL/pgSQL. It belongs to portable.sql, and docs/protocol.md describes both.
+-- idempotency_open in PL/pgSQL: claims the key of an HTTP request or of one of its steps, and tells
+-- the library what to do next.
 
--- Refuses an argument that is not an object of known members. kinds has the kind of each, as the error names it.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_check_members(argument text, object jsonb, kinds jsonb) RETURNS void
-LANGUAGE plpgsql IMMUTABLE AS $$
-DECLARE
-  name text;
-  value jsonb;
-  kind text;
+-- The values of the hidden field as one key. Different ones become a list, which is refused as two
+-- headers are.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_form_key(fields jsonb)
+RETURNS text
+LANGUAGE plpgsql IMMUTABLE
+AS $$
 BEGIN
-  IF jsonb_typeof(object) IS DISTINCT FROM 'object' THEN
-    RAISE invalid_parameter_value USING MESSAGE = argument || ' must be a JSON object',
-      HINT = 'docs/protocol.md lists the members.';
-  END IF;
-  FOR name, value IN SELECT * FROM jsonb_each(object) LOOP
-    kind := CASE jsonb_typeof(value)
-      WHEN 'string' THEN 'a string'
-      WHEN 'number' THEN 'a number'
-      WHEN 'boolean' THEN 'true or false'
-      WHEN 'object' THEN 'an object'
-      WHEN 'array' THEN CASE WHEN NOT value @? 'strict $[*] ? (@.type() != "string")' THEN 'an array of strings' END
-    END;
-    IF value = 'null' OR kind = kinds ->> name THEN
-      CONTINUE;
-    ELSIF kinds ? name THEN
-      PERFORM @extschema@.idempotency_refuse_member(argument, name, kinds ->> name);
-    END IF;
-    RAISE invalid_parameter_value USING MESSAGE = format('%s has the unknown member "%s"', argument, name),
-      DETAIL = 'The library may be newer than the functions in this database.',
-      HINT = 'Correct the name, or update pg_idempotency in this database.';
-  END LOOP;
+  RETURN (
+    SELECT string_agg(DISTINCT field, ', ')
+    FROM jsonb_array_elements_text(nullif(fields, 'null')) AS field
+    WHERE field <> '');
 END
 $$;
 
--- These two always raise an error. They return text, so that they can stand for a value.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_refuse_member(argument text, name text, expected text) RETURNS text LANGUAGE plpgsql AS $$
-BEGIN
-  RAISE invalid_parameter_value USING MESSAGE = format('the member "%s" of %s must be %s', name, argument, expected),
-    HINT = 'docs/protocol.md lists the members.';
-END
-$$;
-
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_miss_member(argument text, name text) RETURNS text LANGUAGE plpgsql AS $$
-BEGIN
-  RAISE null_value_not_allowed USING MESSAGE = format('%s needs the member "%s"', argument, name),
-    HINT = 'docs/protocol.md lists the members.';
-END
-$$;
-
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_fingerprint_of(name text, digits text) RETURNS bytea LANGUAGE plpgsql AS $$
-BEGIN
-  IF length(digits) = 64 AND btrim(convert_to(digits, 'UTF8'), '0123456789abcdefABCDEF') = '' THEN
-    RETURN decode(digits, 'hex');
-  END IF;
-  RETURN @extschema@.idempotency_refuse_member('request', name, '64 hexadecimal digits');
-END
-$$;
-
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_with_response(step text, response @extschema@.idempotency_http_response)
-RETURNS @extschema@.idempotency_next LANGUAGE plpgsql AS $$
-BEGIN
-  RETURN (step, response.status, response.headers, coalesce(response.binary_body, convert_to(response.body, 'UTF8')), NULL::json);
-END
-$$;
-
--- Open.
-
--- The values of the hidden field as one key. Different ones become a list, which is refused as two headers are.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_form_key(fields jsonb) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$
-BEGIN
-  RETURN (SELECT string_agg(DISTINCT field, ', ') FROM jsonb_array_elements_text(nullif(fields, 'null')) AS field WHERE field <> '');
-END
-$$;
-
--- Only idempotency_app may call it. It has to check again that the table is ours, without idempotency_own_principals.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_add_own_principal(id uuid) RETURNS boolean
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+-- Only idempotency_app may call it. It has to check again that the table is ours, without
+-- idempotency_own_principals.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_add_own_principal(id uuid)
+RETURNS boolean
+LANGUAGE plpgsql SECURITY DEFINER
+SET search_path = pg_catalog, pg_temp
+AS $$
 DECLARE
   principals regclass := to_regclass('@extschema@.principals');
 BEGIN
   PERFORM FROM pg_class
   WHERE oid = principals AND pg_get_userbyid(relowner) = CURRENT_USER
-  AND (EXISTS (SELECT FROM pg_constraint WHERE conrelid = principals AND conname = 'made_by_pg_idempotency')
+  AND (
+    EXISTS (
+      SELECT FROM pg_constraint
+      WHERE conrelid = principals AND conname = 'made_by_pg_idempotency')
     OR obj_description(principals, 'pg_class') LIKE 'Who sends requests; idempotency keys %')
-  AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = principals AND attnum > 1 AND NOT attisdropped);
+  AND NOT EXISTS (
+    SELECT FROM pg_attribute
+    WHERE attrelid = principals AND attnum > 1 AND NOT attisdropped);
   IF NOT FOUND THEN
-    RAISE WARNING 'could not add the principal of a request'
-      USING DETAIL = 'The table principals and the functions of pg_idempotency have different owners.',
+    RAISE WARNING 'could not add the principal of a request' USING
+      DETAIL = 'The table principals and the functions of pg_idempotency have different owners.',
       HINT = 'Run migrations/migrate up as a superuser, or as a member of both roles.';
     RETURN false;
   END IF;
   EXECUTE format('INSERT INTO %s (id) VALUES ($1) ON CONFLICT DO NOTHING', principals) USING id;
   RETURN true;
 EXCEPTION WHEN insufficient_privilege OR integrity_constraint_violation THEN
-  RAISE WARNING 'could not add the principal of a request' USING DETAIL = SQLERRM || '.', HINT = 'Insert it before the request.';
+  RAISE WARNING 'could not add the principal of a request' USING
+    DETAIL = SQLERRM || '.',
+    HINT = 'Insert it before the request.';
   RETURN false;
 END
 $$;
 
--- Claims the key of a form after the outcome reuse. If its row is a draft, this request takes its place.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_claim_over_draft(principal uuid, id uuid, action text, fingerprint bytea, ttl interval,
+-- Claims the key of a form after the outcome reuse. If its row is a draft, this request takes its
+-- place.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_claim_over_draft(
+  principal uuid, id uuid, action text, fingerprint bytea, ttl interval,
   OUT claim @extschema@.idempotency_claim_result, OUT replaced_draft text)
-LANGUAGE plpgsql AS $$
+LANGUAGE plpgsql
+AS $$
 DECLARE
   was_draft boolean;
 BEGIN
   FOR tries IN 1..100 LOOP -- more than the requests of one form that run at the same time
-    SELECT * INTO was_draft, replaced_draft FROM @extschema@.idempotency_take_draft('@extschema@.idempotency_keys', principal, id, fingerprint);
+    SELECT * INTO was_draft, replaced_draft
+    FROM @extschema@.idempotency_take_draft(
+      '@extschema@.idempotency_keys', principal, id, fingerprint);
     -- Also without a draft: the first click of a double click may have replaced it just now.
     claim := @extschema@.idempotency_claim(principal, id, action, fingerprint, ttl, NULL, true, id);
     EXIT WHEN claim.outcome <> 'reuse' OR NOT was_draft;
@@ -1463,14 +2078,19 @@ END
 $$;
 
 -- The next step if the key was not started.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_next_after(claim @extschema@.idempotency_claim_result, request jsonb, previous json, principal uuid)
-RETURNS @extschema@.idempotency_next LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_next_after(
+  claim @extschema@.idempotency_claim_result, request jsonb, previous json, principal uuid)
+RETURNS @extschema@.idempotency_next
+LANGUAGE plpgsql
+AS $$
 DECLARE
   location text := request ->> 'location';
   response @extschema@.idempotency_http_response;
   is_added boolean;
 BEGIN
-  IF claim.outcome = 'unknown_principal' AND request -> 'create_principal' IS DISTINCT FROM 'false' THEN
+  IF claim.outcome = 'unknown_principal'
+    AND request -> 'create_principal' IS DISTINCT FROM 'false'
+  THEN
     IF @extschema@.idempotency_adds_as_owner() THEN
       is_added := @extschema@.idempotency_add_own_principal(principal);
     ELSE
@@ -1480,20 +2100,33 @@ BEGIN
       RETURN ('commit_and_again', NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
     END IF;
   END IF;
+
   -- After a failover, another transaction can have the number of the caller's.
   IF claim.outcome = 'replay' AND claim.created_at = (previous ->> 'created_at')::timestamptz THEN
     IF pg_xact_status((previous ->> 'xid')::xid8) = 'committed' THEN
-      response := (claim.response_status, @extschema@.idempotency_headers(claim.response_status, NULL, claim.resource_id, location, false), NULL, NULL);
-      RETURN @extschema@.idempotency_with_response('committed', coalesce(@extschema@.idempotency_restore(claim, location, false), response));
+      response := (
+        claim.response_status,
+        @extschema@.idempotency_headers(
+          claim.response_status, NULL, claim.resource_id, location, false),
+        NULL,
+        NULL);
+      RETURN @extschema@.idempotency_with_response('committed',
+        coalesce(@extschema@.idempotency_restore(claim, location, false), response));
     END IF;
   END IF;
+
   response := @extschema@.idempotency_response(claim, location, request ->> 'correlation_id');
-  RETURN @extschema@.idempotency_with_response(CASE WHEN request ->> 'step' IS NOT NULL AND response.status = 200 THEN 'skip' ELSE 'send' END, response);
+  RETURN @extschema@.idempotency_with_response(
+    CASE WHEN request ->> 'step' IS NOT NULL AND response.status = 200 THEN 'skip' ELSE 'send' END,
+    response);
 END
 $$;
 
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_open(request jsonb, previous json DEFAULT NULL) RETURNS @extschema@.idempotency_next
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_open(request jsonb, previous json DEFAULT NULL)
+RETURNS @extschema@.idempotency_next
+LANGUAGE plpgsql
+SET search_path = pg_catalog, pg_temp
+AS $$
 DECLARE
   user_id text := request ->> 'user';
   guest text;
@@ -1514,46 +2147,81 @@ DECLARE
   ignored text;
 BEGIN
   -- The usual request has only strings, which one expression can check.
-  IF (CASE jsonb_typeof(request) WHEN 'object' THEN request - '{user,key,action,fingerprint,location,correlation_id,tenant,ttl,step}'::text[] = '{}'
-    AND NOT request @? 'strict $.* ? (@.type() != "string" && @ != null)' END) IS NOT TRUE
+  IF (
+    CASE jsonb_typeof(request) WHEN 'object' THEN
+      request - '{user,key,action,fingerprint,location,correlation_id,tenant,ttl,step}'::text[]
+        = '{}'
+      AND NOT request @? 'strict $.* ? (@.type() != "string" && @ != null)'
+    END) IS NOT TRUE
   THEN
-    PERFORM @extschema@.idempotency_check_members('request', request, '{"user": "a string", "key": "a string", "action": "a string",
-      "fingerprint": "a string", "location": "a string", "correlation_id": "a string", "tenant": "a string", "ttl": "a string", "step": "a string",
-      "form_keys": "an array of strings", "older_fingerprints": "an array of strings", "create_principal": "true or false",
-      "guest": "true or false", "by_script": "true or false"}');
+    PERFORM @extschema@.idempotency_check_members('request', request, '{
+      "user": "a string",
+      "key": "a string",
+      "action": "a string",
+      "fingerprint": "a string",
+      "location": "a string",
+      "correlation_id": "a string",
+      "tenant": "a string",
+      "ttl": "a string",
+      "step": "a string",
+      "form_keys": "an array of strings",
+      "older_fingerprints": "an array of strings",
+      "create_principal": "true or false",
+      "guest": "true or false",
+      "by_script": "true or false"}');
     form_key := @extschema@.idempotency_form_key(request -> 'form_keys');
     IF request -> 'guest' = 'true' THEN
-      guest := coalesce(nullif(user_id, ''), @extschema@.idempotency_miss_member('request', 'user'));
+      guest := coalesce(
+        nullif(user_id, ''),
+        @extschema@.idempotency_miss_member('request', 'user'));
     END IF;
   END IF;
+
   IF @extschema@.idempotency_is_uuid(user_id) THEN
     principal := user_id::uuid;
   END IF;
   IF guest IS NOT NULL THEN -- visitors come and go, so they share one principal
-    principal := @extschema@.idempotency_key(VARIADIC array_remove(ARRAY['guests', request ->> 'tenant'], NULL));
+    principal := @extschema@.idempotency_key(
+      VARIADIC array_remove(ARRAY['guests', request ->> 'tenant'], NULL));
   ELSIF principal IS NULL OR request ->> 'tenant' IS NOT NULL THEN
-    user_id := coalesce(principal::text, nullif(user_id, ''), @extschema@.idempotency_miss_member('request', 'user'));
-    principal := @extschema@.idempotency_key(VARIADIC array_remove(ARRAY['user', request ->> 'tenant', user_id], NULL));
+    user_id := coalesce(
+      principal::text,
+      nullif(user_id, ''),
+      @extschema@.idempotency_miss_member('request', 'user'));
+    principal := @extschema@.idempotency_key(
+      VARIADIC array_remove(ARRAY['user', request ->> 'tenant', user_id], NULL));
   END IF;
-  ignored := set_config('app.principal', principal::text, true) || @extschema@.idempotency_watch_client();
+  ignored := set_config('app.principal', principal::text, true)
+    || @extschema@.idempotency_watch_client();
 
   -- The hidden field counts more than the header, which some browsers add by themselves.
   given_key := coalesce(form_key, request ->> 'key', '');
   key := @extschema@.idempotency_key_of_header(given_key);
   IF key IS NULL THEN
-    RETURN @extschema@.idempotency_with_response('send', @extschema@.idempotency_problem('validation_failed', request ->> 'correlation_id', given_key));
-  ELSIF guest IS NOT NULL THEN -- it keeps its time, its version and its variant, for partitions and late retries
-    key := overlay(overlay(@extschema@.idempotency_key('guest', guest, key::text)::text
-      PLACING left(key::text, 15) FROM 1) PLACING substr(key::text, 20, 1) FROM 20);
+    RETURN @extschema@.idempotency_with_response('send', @extschema@.idempotency_problem(
+      'validation_failed', request ->> 'correlation_id', given_key));
+  ELSIF guest IS NOT NULL THEN
+    -- It keeps its time, its version and its variant, for partitions and late retries.
+    key := overlay(
+      overlay(
+        @extschema@.idempotency_key('guest', guest, key::text)::text
+        PLACING left(key::text, 15) FROM 1)
+      PLACING substr(key::text, 20, 1) FROM 20);
   END IF;
-  action := coalesce(nullif(request ->> 'action', ''), @extschema@.idempotency_miss_member('request', 'action'));
-  fingerprint := @extschema@.idempotency_fingerprint_of('fingerprint',
-    coalesce(nullif(request ->> 'fingerprint', ''), @extschema@.idempotency_miss_member('request', 'fingerprint')));
+
+  action := coalesce(
+    nullif(request ->> 'action', ''),
+    @extschema@.idempotency_miss_member('request', 'action'));
+  fingerprint := @extschema@.idempotency_fingerprint_of('fingerprint', coalesce(
+    nullif(request ->> 'fingerprint', ''),
+    @extschema@.idempotency_miss_member('request', 'fingerprint')));
   IF request ?| '{older_fingerprints,step}' THEN
-    older := ARRAY(SELECT @extschema@.idempotency_fingerprint_of('older_fingerprints', digits)
+    older := ARRAY(
+      SELECT @extschema@.idempotency_fingerprint_of('older_fingerprints', digits)
       FROM jsonb_array_elements_text(nullif(request -> 'older_fingerprints', 'null')) AS digits);
     IF request ->> 'step' IS NOT NULL THEN
-      step_key := @extschema@.idempotency_key(principal::text, key::text, 'step ' || (request ->> 'step'));
+      step_key := @extschema@.idempotency_key(
+        principal::text, key::text, 'step ' || (request ->> 'step'));
       action := action || ' ' || (request ->> 'step');
     END IF;
   END IF;
@@ -1564,17 +2232,21 @@ BEGIN
   END IF;
 
   FOREACH candidate IN ARRAY fingerprint || older LOOP
-    claim := @extschema@.idempotency_claim(principal, coalesce(step_key, key), action, candidate, (request ->> 'ttl')::interval, NULL, true, key);
+    claim := @extschema@.idempotency_claim(principal, coalesce(step_key, key), action, candidate,
+      (request ->> 'ttl')::interval, NULL, true, key);
     EXIT WHEN claim.outcome <> 'reuse';
   END LOOP;
   IF claim.outcome <> 'started' THEN
     IF claim.outcome = 'reuse' AND form_key IS NOT NULL AND step_key IS NULL THEN
-      over_draft := @extschema@.idempotency_claim_over_draft(principal, key, action, fingerprint, (request ->> 'ttl')::interval);
+      over_draft := @extschema@.idempotency_claim_over_draft(
+        principal, key, action, fingerprint, (request ->> 'ttl')::interval);
       claim := over_draft.claim;
       replaced_draft := over_draft.replaced_draft;
     END IF;
-    IF claim.outcome = 'replay' AND (is_labelled OR step_key IS NOT NULL) AND @extschema@.idempotency_is_of_other_kind(
-      '@extschema@.idempotency_keys', principal, coalesce(step_key, key), request ->> 'action', step_key IS NOT NULL)
+    IF claim.outcome = 'replay'
+      AND (is_labelled OR step_key IS NOT NULL)
+      AND @extschema@.idempotency_is_of_other_kind('@extschema@.idempotency_keys',
+        principal, coalesce(step_key, key), request ->> 'action', step_key IS NOT NULL)
     THEN
       claim.outcome := 'reuse';
     END IF;
@@ -1582,226 +2254,158 @@ BEGIN
       RETURN @extschema@.idempotency_next_after(claim, request, previous, principal);
     END IF;
   END IF;
+
   -- xid and created_at tell this claim from every other one.
-  opened := format('{"principal_id": "%s", "key": "%s", "xid": "%s", "created_at": %s}', principal, key, pg_current_xact_id(), to_json(claim.created_at));
+  opened := format('{"principal_id": "%s", "key": "%s", "xid": "%s", "created_at": %s}',
+    principal, key, pg_current_xact_id(), to_json(claim.created_at));
   IF request ?| '{location,step,form_keys}' OR claim.has_steps THEN
-    opened := opened::jsonb || @extschema@.idempotency_passed_on(request, step_key, form_key IS NOT NULL, claim.has_steps, replaced_draft);
+    opened := opened::jsonb || @extschema@.idempotency_passed_on(
+      request, step_key, form_key IS NOT NULL, claim.has_steps, replaced_draft);
   END IF;
   RETURN ('run', NULL, NULL, NULL, opened::json)::@extschema@.idempotency_next;
 END
 $$;
 
--- The members that only some claims have. The end of a step needs most, since it binds the key of the request.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_passed_on(request jsonb, step_key uuid, is_form boolean, has_steps boolean, replaced_draft text)
-RETURNS jsonb LANGUAGE plpgsql IMMUTABLE AS $$
+-- The members that only some claims have. The end of a step needs most, since it binds the key of
+-- the request.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_passed_on(
+  request jsonb, step_key uuid, is_form boolean, has_steps boolean, replaced_draft text)
+RETURNS jsonb
+LANGUAGE plpgsql IMMUTABLE
+AS $$
 DECLARE
-  members jsonb := jsonb_build_object('location', request -> 'location', 'is_form', nullif(is_form, false), 'has_steps', has_steps,
-    'by_script', nullif(is_form AND request -> 'by_script' = 'true', false), 'replaced_draft', replaced_draft);
+  members jsonb := jsonb_build_object(
+    'location', request -> 'location',
+    'is_form', nullif(is_form, false),
+    'has_steps', has_steps,
+    'by_script', nullif(is_form AND request -> 'by_script' = 'true', false),
+    'replaced_draft', replaced_draft);
 BEGIN
   IF step_key IS NOT NULL THEN
-    members := members || jsonb_build_object('step_key', step_key, 'action', request -> 'action', 'fingerprint', request -> 'fingerprint',
-      'ttl', request -> 'ttl', 'correlation_id', request -> 'correlation_id');
+    members := members || jsonb_build_object(
+      'step_key', step_key,
+      'action', request -> 'action',
+      'fingerprint', request -> 'fingerprint',
+      'ttl', request -> 'ttl',
+      'correlation_id', request -> 'correlation_id');
   END IF;
   RETURN jsonb_strip_nulls(members);
 END
 $$;
 
--- Close.
-
--- Binds the key of a request to its fingerprint. That waits until a step ends, since steps can run beside and inside of each other.
--- Returns the response of the request if the step must not commit, or else NULL.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_bind_request(principal uuid, id uuid, given jsonb) RETURNS @extschema@.idempotency_http_response
-LANGUAGE plpgsql AS $$
-DECLARE
-  fingerprint bytea := decode(given ->> 'fingerprint', 'hex');
-  claim @extschema@.idempotency_claim_result;
-BEGIN
-  PERFORM FROM @extschema@.idempotency_keys AS k
-  WHERE k.principal_id = principal AND k.key = id AND k.response_status = 102 AND k.request_sha256 = fingerprint AND k.expires_at > clock_timestamp();
-  IF FOUND THEN
-    RETURN NULL;
-  END IF;
-  claim := @extschema@.idempotency_claim(principal, id, given ->> 'action', fingerprint, (given ->> 'ttl')::interval, NULL, true, id);
-  IF claim.outcome = 'reuse' AND given ? 'is_form' THEN
-    claim := (@extschema@.idempotency_claim_over_draft(principal, id, given ->> 'action', fingerprint, (given ->> 'ttl')::interval)).claim;
-  END IF;
-  IF claim.outcome <> 'started' THEN
-    RETURN @extschema@.idempotency_response(claim, given ->> 'location', given ->> 'correlation_id');
-  END IF;
-  PERFORM @extschema@.idempotency_store(principal, id, 102, NULL, NULL);
-  RETURN NULL;
-END
-$$;
-
--- Whether a savepoint has written since the key was claimed, and was not rolled back. It then holds a lock on its number.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_savepoint_has_written(claimed_by xid) RETURNS boolean LANGUAGE plpgsql AS $$
-BEGIN
-  RETURN EXISTS (SELECT FROM pg_locks WHERE pid = pg_backend_pid() AND locktype = 'transactionid' AND age(transactionid) < age(claimed_by));
-END
-$$;
-
--- The next step after a response that is not a success. NULL if it is stored now.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_after_error(principal uuid, id uuid, status integer, given jsonb, response jsonb, claim jsonb) RETURNS text
-LANGUAGE plpgsql SET enable_seqscan = off AS $$
-DECLARE
-  place tid := @extschema@.idempotency_place(principal, id);
-  is_undone boolean := response @> '{"undone": true}';
-  sqlstates text[] := ARRAY(SELECT jsonb_array_elements_text(nullif(response -> 'sqlstates', 'null')));
-  has_hook boolean := response @> '{"has_effect": true}' AND NOT claim ? 'has_steps'; -- steps stay
-  claimed_by xid := (SELECT k.xmin FROM @extschema@.idempotency_keys AS k WHERE k.ctid = place);
-  is_not_modified boolean;
-  has_written boolean;
-BEGIN
-  IF sqlstates && '{40001,40P01,55P03}' THEN
-    RETURN 'again';
-  END IF;
-  -- Such a redirect is rolled back, but its client may end at a success.
-  IF status / 100 = 3 THEN
-    is_not_modified := status = 304 AND NOT is_undone AND NOT @extschema@.idempotency_savepoint_has_written(claimed_by);
-    has_written := @extschema@.idempotency_has_run_command(principal, id)
-      AND (is_undone OR @extschema@.idempotency_may_have_written('@extschema@.idempotency_keys'));
-    -- An UPDATE may have found no row. The last check has written, and so shows whether the handler had a savepoint at all.
-    is_not_modified := is_not_modified AND @extschema@.idempotency_savepoint_has_written(claimed_by);
-    IF has_hook OR has_written AND NOT is_not_modified THEN
-      RAISE SQLSTATE 'IK004' USING MESSAGE = format('status %s after a write is not final', status),
-        DETAIL = 'The write or hook would be dropped, although the client may follow the redirect to a success.',
-        HINT = 'Redirect with 303 and a Location.';
-    END IF;
-  END IF;
-  -- After a temporary error, a later retry can succeed.
-  IF claim ? 'is_form' OR NOT @extschema@.idempotency_is_final_error(status, given, response @> '{"secret": true}')
-    OR EXISTS (SELECT FROM unnest(sqlstates) AS code WHERE left(code, 2) IN ('08', '53', '57') OR code IN ('25006', 'IK001'))
-  THEN
-    RETURN 'send';
-  ELSIF NOT is_undone THEN
-    RETURN 'undo';
-  END IF;
-  IF @extschema@.idempotency_savepoint_has_written(claimed_by) THEN
-    RAISE SQLSTATE 'IK007' USING MESSAGE = 'the effect of the handler was not rolled back',
-      DETAIL = 'The response is an error and has the member "undone", but its savepoint has written.',
-      HINT = 'Run ROLLBACK TO SAVEPOINT before you close with "undone".';
-  END IF;
-  RETURN NULL;
-END
-$$;
-
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_close(claim json, response jsonb, body bytea DEFAULT NULL) RETURNS @extschema@.idempotency_next
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-  opened jsonb := claim::jsonb;
-  principal uuid := opened ->> 'principal_id';
-  id uuid := coalesce(opened ->> 'step_key', opened ->> 'key');
-  status integer;
-  given jsonb;
-  is_secret boolean;
-  resource_id uuid;
-  content text;
-  step text;
-  refusal @extschema@.idempotency_http_response;
-  ending @extschema@.idempotency_ending;
-  has_effect boolean;
-  concerns_drafts boolean;
-  ignored text;
-BEGIN
-  -- The usual response has only these two members, which one expression can check.
-  IF (id IS NOT NULL AND principal IS NOT NULL AND jsonb_typeof(response -> 'status') = 'number'
-    AND coalesce(jsonb_typeof(response -> 'headers') = 'object', true) AND response - '{status,headers}'::text[] = '{}') IS NOT TRUE
-  THEN
-    PERFORM @extschema@.idempotency_check_close(opened, response);
-    is_secret := response @> '{"secret": true}' AND NOT opened ? 'step_key';
-    resource_id := CASE WHEN NOT opened ? 'step_key' THEN response ->> 'resource_id' END;
-  END IF;
-
-  IF opened ? 'step_key' THEN
-    status := 200;
-    given := '{}';
-  ELSE
-    status := CASE WHEN response ->> 'status' LIKE '___' AND btrim(response ->> 'status', '0123456789') = '' THEN response ->> 'status'
-      ELSE @extschema@.idempotency_refuse_member('response', 'status', 'an integer of three digits') END;
-    given := @extschema@.idempotency_given_headers(coalesce(nullif(response -> 'headers', 'null'), '{}'));
-  END IF;
-  IF is_secret THEN -- the library has the true headers
-    given := jsonb_strip_nulls(jsonb_build_object('Location', given -> 'Location'));
-    body := NULL;
-  END IF;
-
-  IF NOT @extschema@.idempotency_succeeds(status, given) THEN
-    step := @extschema@.idempotency_after_error(principal, id, status, given, response, opened);
-    IF step IS NOT NULL THEN
-      RETURN (step, NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
-    END IF;
-  ELSIF response @> '{"undone": true}' THEN
-    PERFORM @extschema@.idempotency_place(principal, id);
-    RAISE SQLSTATE 'IK007' USING MESSAGE = 'the handler reports a success, but its effect was rolled back',
-      DETAIL = 'A statement of the handler has failed outside of a savepoint of its own.',
-      HINT = 'Respond with an error, or run that statement in a savepoint.';
-  ELSIF opened ? 'step_key' THEN
-    ignored := @extschema@.idempotency_place(principal, id);
-    refusal := @extschema@.idempotency_bind_request(principal, (opened ->> 'key')::uuid, opened);
-    IF refusal.status IS NOT NULL THEN
-      RETURN @extschema@.idempotency_with_response('send', refusal);
-    END IF;
-  ELSIF opened ? 'is_form' AND NOT opened ? 'has_steps' THEN
-    -- idempotency_end looks for the effect of a page or a redirect. That works only once, so it gets this answer if there is one.
-    IF opened ? 'replaced_draft' OR status < 300 AND NOT opened ? 'by_script' AND NOT @extschema@.idempotency_is_page(given) THEN
-      has_effect := response @> '{"has_effect": true}'
-        OR @extschema@.idempotency_has_run_command(principal, id) AND @extschema@.idempotency_may_have_written('@extschema@.idempotency_keys');
-    END IF;
-    concerns_drafts := has_effect IS NOT NULL OR status < 300 AND opened ? 'by_script';
-  END IF;
-
-  BEGIN
-    content := convert_from(body, 'UTF8');
-  EXCEPTION WHEN data_exception THEN
-    NULL; -- it is binary
-  END;
-  ending := @extschema@.idempotency_end(principal, id, status, nullif(content, ''), CASE WHEN content IS NULL THEN body END, given, is_secret,
-    has_effect IS TRUE OR opened ? 'has_steps' OR response @> '{"has_effect": true}', resource_id, opened ->> 'location');
-  IF NOT ending.stored THEN
-    RETURN ('send', NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
-  ELSIF is_secret AND given ? 'Location' THEN
-    ending.headers := ending.headers::jsonb - 'Location';
-  END IF;
-  IF concerns_drafts THEN
-    PERFORM @extschema@.idempotency_end_form('@extschema@.idempotency_keys', principal, id, status, opened ? 'by_script', has_effect IS NOT FALSE,
-      opened ->> 'replaced_draft');
-  END IF;
-  -- A write that follows would commit although the response does not know of it. The end of the savepoint lifts this, so deferred triggers
-  -- can still write. Without a savepoint they could not.
-  ignored := CASE WHEN ending.is_in_savepoint THEN set_config('transaction_read_only', 'on', true) END;
-  RETURN ('commit', status, ending.headers, convert_to(ending.new_body, 'UTF8'), NULL)::@extschema@.idempotency_next;
-END
-$$;
-
--- Refuses the arguments of idempotency_close that make no sense.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_check_close(claim jsonb, response jsonb) RETURNS void LANGUAGE plpgsql AS $$
-BEGIN
-  IF jsonb_typeof(claim) IS DISTINCT FROM 'object' THEN
-    PERFORM @extschema@.idempotency_check_members('claim', claim, '{}');
-  END IF;
-  PERFORM @extschema@.idempotency_check_members('response', response, '{"status": "a number", "headers": "an object",
-    "sqlstates": "an array of strings", "undone": "true or false", "secret": "true or false", "resource_id": "a string",
-    "has_effect": "true or false"}');
-  IF NOT claim ? 'step_key' AND response ->> 'status' IS NULL THEN
-    PERFORM @extschema@.idempotency_miss_member('response', 'status');
-  ELSIF NOT claim ? 'step_key' AND NOT @extschema@.idempotency_is_uuid(response ->> 'resource_id') THEN
-    PERFORM @extschema@.idempotency_refuse_member('response', 'resource_id', 'a UUID');
-  END IF;
-  PERFORM @extschema@.idempotency_miss_member('claim', name) FROM unnest(ARRAY['principal_id', 'key']) AS name WHERE claim ->> name IS NULL;
-END
-$$;
-
 -- They need the privileges of their caller on the table.
-GRANT EXECUTE ON FUNCTION @extschema@.idempotency_check_members, @extschema@.idempotency_refuse_member, @extschema@.idempotency_miss_member,
-  @extschema@.idempotency_fingerprint_of, @extschema@.idempotency_with_response, @extschema@.idempotency_form_key, @extschema@.idempotency_next_after,
-  @extschema@.idempotency_open, @extschema@.idempotency_passed_on, @extschema@.idempotency_bind_request, @extschema@.idempotency_after_error,
-  @extschema@.idempotency_claim_over_draft, @extschema@.idempotency_savepoint_has_written, @extschema@.idempotency_close, @extschema@.idempotency_check_close TO PUBLIC;
+GRANT EXECUTE ON FUNCTION
+  @extschema@.idempotency_form_key,
+  @extschema@.idempotency_claim_over_draft,
+  @extschema@.idempotency_next_after,
+  @extschema@.idempotency_open,
+  @extschema@.idempotency_passed_on
+TO PUBLIC;
 REVOKE ALL ON FUNCTION @extschema@.idempotency_add_own_principal FROM PUBLIC;
--- The responses that the server makes, in PL/pgSQL: our problem documents, and stored responses with their headers. It belongs to portable.sql.
+-- The parts that idempotency_open and idempotency_close share: the checks of their arguments, and
+-- their result. docs/protocol.md describes both functions.
+
+-- Refuses an argument that is not an object of known members. kinds has the kind of each, as the
+-- error names it.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_check_members(argument text, object jsonb, kinds jsonb)
+RETURNS void
+LANGUAGE plpgsql IMMUTABLE
+AS $$
+DECLARE
+  name text;
+  value jsonb;
+  kind text;
+BEGIN
+  IF jsonb_typeof(object) IS DISTINCT FROM 'object' THEN
+    RAISE invalid_parameter_value USING
+      MESSAGE = argument || ' must be a JSON object',
+      HINT = 'docs/protocol.md lists the members.';
+  END IF;
+  FOR name, value IN SELECT * FROM jsonb_each(object) LOOP
+    kind := CASE jsonb_typeof(value)
+      WHEN 'string' THEN 'a string'
+      WHEN 'number' THEN 'a number'
+      WHEN 'boolean' THEN 'true or false'
+      WHEN 'object' THEN 'an object'
+      WHEN 'array' THEN
+        CASE WHEN NOT value @? 'strict $[*] ? (@.type() != "string")' THEN 'an array of strings' END
+    END;
+    IF value = 'null' OR kind = kinds ->> name THEN
+      CONTINUE;
+    ELSIF kinds ? name THEN
+      PERFORM @extschema@.idempotency_refuse_member(argument, name, kinds ->> name);
+    END IF;
+    RAISE invalid_parameter_value USING
+      MESSAGE = format('%s has the unknown member "%s"', argument, name),
+      DETAIL = 'The library may be newer than the functions in this database.',
+      HINT = 'Correct the name, or update pg_idempotency in this database.';
+  END LOOP;
+END
+$$;
+
+-- These two always raise an error. They return text, so that they can stand for a value.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_refuse_member(argument text, name text, expected text)
+RETURNS text
+LANGUAGE plpgsql
+AS $$
+BEGIN
+  RAISE invalid_parameter_value USING
+    MESSAGE = format('the member "%s" of %s must be %s', name, argument, expected),
+    HINT = 'docs/protocol.md lists the members.';
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_miss_member(argument text, name text)
+RETURNS text
+LANGUAGE plpgsql
+AS $$
+BEGIN
+  RAISE null_value_not_allowed USING
+    MESSAGE = format('%s needs the member "%s"', argument, name),
+    HINT = 'docs/protocol.md lists the members.';
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_fingerprint_of(name text, digits text)
+RETURNS bytea
+LANGUAGE plpgsql
+AS $$
+BEGIN
+  IF length(digits) = 64 AND btrim(convert_to(digits, 'UTF8'), '0123456789abcdefABCDEF') = '' THEN
+    RETURN decode(digits, 'hex');
+  END IF;
+  RETURN @extschema@.idempotency_refuse_member('request', name, '64 hexadecimal digits');
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_with_response(
+  step text, response @extschema@.idempotency_http_response)
+RETURNS @extschema@.idempotency_next
+LANGUAGE plpgsql
+AS $$
+BEGIN
+  RETURN (step, response.status, response.headers,
+    coalesce(response.binary_body, convert_to(response.body, 'UTF8')), NULL::json);
+END
+$$;
+
+GRANT EXECUTE ON FUNCTION
+  @extschema@.idempotency_check_members,
+  @extschema@.idempotency_refuse_member,
+  @extschema@.idempotency_miss_member,
+  @extschema@.idempotency_fingerprint_of,
+  @extschema@.idempotency_with_response
+TO PUBLIC;
+-- The responses that the server makes, in PL/pgSQL: our problem documents, and stored responses
+-- with their headers.
 
 -- An error of ours (RFC 9457).
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_problem(code text, correlation_id text, key text DEFAULT NULL) RETURNS @extschema@.idempotency_http_response
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_problem(
+  code text, correlation_id text, key text DEFAULT NULL)
+RETURNS @extschema@.idempotency_http_response
+LANGUAGE plpgsql STABLE
+SET search_path = pg_catalog, pg_temp
+AS $$
 DECLARE
   status integer;
   headers json;
@@ -1817,22 +2421,40 @@ BEGIN
       status := 400;
       title := 'Bad Request';
       detail := format('The header Idempotency-Key must be %s.',
-        CASE @extschema@.idempotency_setting('key_format') WHEN 'uuidv7' THEN 'one UUID of version 7' WHEN 'uuid' THEN 'one UUID' ELSE '1 to 255 visible characters' END);
-      errors := json_build_array(row_to_json(e)) FROM (SELECT '#header/Idempotency-Key' AS pointer, CASE key WHEN '' THEN 'required' ELSE 'invalid_format' END AS code, detail) AS e;
+        CASE @extschema@.idempotency_setting('key_format')
+          WHEN 'uuidv7' THEN 'one UUID of version 7'
+          WHEN 'uuid' THEN 'one UUID'
+          ELSE '1 to 255 visible characters'
+        END);
+      errors := json_build_array(row_to_json(e))
+      FROM (
+        SELECT
+          '#header/Idempotency-Key' AS pointer,
+          CASE key WHEN '' THEN 'required' ELSE 'invalid_format' END AS code,
+          detail) AS e;
       IF @extschema@.idempotency_key_of_header(key, 'text') IS NOT NULL THEN
-        hint := format('To accept such keys, run: SELECT %s.idempotency_configure(%L, %L); Then let the service reconnect.',
-          '@extschema@', 'key_format', CASE WHEN @extschema@.idempotency_key_of_header(key, 'uuid') IS NULL THEN 'text' ELSE 'uuid' END);
+        hint := format(
+          'To accept such keys, run: SELECT %s.idempotency_configure(%L, %L); '
+            'Then let the service reconnect.',
+          '@extschema@',
+          'key_format',
+          CASE
+            WHEN @extschema@.idempotency_key_of_header(key, 'uuid') IS NULL THEN 'text'
+            ELSE 'uuid'
+          END);
       END IF;
     WHEN 'clock_ahead' THEN
       status := 400;
       title := 'Bad Request';
       detail := 'The time in the header Idempotency-Key is too far ahead. Correct your clock.';
-      errors := json_build_array(row_to_json(e)) FROM (SELECT '#header/Idempotency-Key' AS pointer, code, detail) AS e;
+      errors := json_build_array(row_to_json(e))
+      FROM (SELECT '#header/Idempotency-Key' AS pointer, code, detail) AS e;
       code := 'validation_failed';
     WHEN 'idempotency_key_expired' THEN
       status := 410;
       title := 'Gone';
-      detail := 'This Idempotency-Key is too old. Check whether its first request took effect before you send a new one.';
+      detail := 'This Idempotency-Key is too old. '
+        'Check whether its first request took effect before you send a new one.';
     WHEN 'unknown_principal' THEN
       status := 401;
       title := 'Unauthorized';
@@ -1840,7 +2462,8 @@ BEGIN
     WHEN 'request_in_progress' THEN
       status := 409;
       title := 'Conflict';
-      detail := 'The first request with this Idempotency-Key is still running. Retry later with the same key.';
+      detail := 'The first request with this Idempotency-Key is still running. '
+        'Retry later with the same key.';
     WHEN 'conflict' THEN
       status := 409;
       title := 'Conflict';
@@ -1852,34 +2475,62 @@ BEGIN
       title := CASE status WHEN 409 THEN 'Conflict' ELSE 'Unprocessable Content' END;
       detail := 'This Idempotency-Key belongs to another request. Use a new key for a new request.';
   END CASE;
-  headers := json_strip_nulls(row_to_json(h)) FROM (SELECT 'application/problem+json' AS "Content-Type",
-    CASE code WHEN 'request_in_progress' THEN '1' END AS "Retry-After",
-    CASE code WHEN 'conflict' THEN 'true' END AS "Idempotent-Replay", CASE code WHEN 'conflict' THEN 'no-store' END AS "Cache-Control") AS h;
-  body := json_strip_nulls(row_to_json(p)) FROM (SELECT replace(@extschema@.idempotency_setting('error_url'), '{code}', code) AS type, title, status, detail, code,
-    errors, reason, hint, nullif(correlation_id, '') AS correlation_id) AS p;
+
+  headers := json_strip_nulls(row_to_json(h))
+  FROM (
+    SELECT
+      'application/problem+json' AS "Content-Type",
+      CASE code WHEN 'request_in_progress' THEN '1' END AS "Retry-After",
+      CASE code WHEN 'conflict' THEN 'true' END AS "Idempotent-Replay",
+      CASE code WHEN 'conflict' THEN 'no-store' END AS "Cache-Control") AS h;
+  body := json_strip_nulls(row_to_json(p))
+  FROM (
+    SELECT
+      replace(@extschema@.idempotency_setting('error_url'), '{code}', code) AS type,
+      title, status, detail, code, errors, reason, hint,
+      nullif(correlation_id, '') AS correlation_id) AS p;
   RETURN (status, headers, body, NULL::bytea);
 END
 $$;
 
--- The headers that the first response and its replays have in common. PostgreSQL would plan a function in SQL again in each request.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_headers(status integer, body jsonb, resource_id uuid, location text, is_replay boolean) RETURNS json
-LANGUAGE plpgsql IMMUTABLE AS $$
+-- The headers that the first response and its replays have in common. PostgreSQL would plan a
+-- function in SQL again in each request.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_headers(
+  status integer, body jsonb, resource_id uuid, location text, is_replay boolean)
+RETURNS json
+LANGUAGE plpgsql IMMUTABLE
+AS $$
 BEGIN
   IF status / 100 = 2 AND NOT body ? 'version' AND location IS NULL AND NOT is_replay THEN
-    RETURN '{"Content-Type":"application/json","Cache-Control":"no-store"}'; -- the same in less time
+    -- The same as below, in less time.
+    RETURN '{"Content-Type":"application/json","Cache-Control":"no-store"}';
   END IF;
   RETURN json_strip_nulls(json_build_object(
-    'Content-Type', CASE WHEN body IS NOT NULL THEN CASE WHEN status / 100 = 2 THEN 'application/json' ELSE 'application/problem+json' END END,
-    'ETag', CASE WHEN status / 100 = 2 AND jsonb_typeof(body -> 'version') = 'number' AND body ->> 'version' ~ '^-?\d+$' THEN format('"%s"', body ->> 'version') END,
-    'Location', CASE WHEN status = 201 THEN replace(nullif(location, ''), '{resource_id}', resource_id::text) END,
+    'Content-Type', CASE
+      WHEN body IS NOT NULL THEN
+        CASE WHEN status / 100 = 2 THEN 'application/json' ELSE 'application/problem+json' END
+    END,
+    'ETag', CASE
+      WHEN status / 100 = 2
+        AND jsonb_typeof(body -> 'version') = 'number'
+        AND body ->> 'version' ~ '^-?\d+$'
+      THEN format('"%s"', body ->> 'version')
+    END,
+    'Location', CASE
+      WHEN status = 201 THEN replace(nullif(location, ''), '{resource_id}', resource_id::text)
+    END,
     'Cache-Control', 'no-store',
     'Idempotent-Replay', CASE WHEN is_replay THEN 'true' END));
 END
 $$;
 
--- A stored response, as a retry gets it or as its first request sent it. NULL for a one-time secret.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_restore(claim @extschema@.idempotency_claim_result, location text, is_replay boolean)
-RETURNS @extschema@.idempotency_http_response LANGUAGE plpgsql AS $$
+-- A stored response, as a retry gets it or as its first request sent it. NULL for a one-time
+-- secret.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_restore(
+  claim @extschema@.idempotency_claim_result, location text, is_replay boolean)
+RETURNS @extschema@.idempotency_http_response
+LANGUAGE plpgsql
+AS $$
 DECLARE
   result @extschema@.idempotency_http_response;
   stored jsonb := claim.response_body;
@@ -1887,15 +2538,20 @@ BEGIN
   -- Somebody may have edited the row, so each of its values can be anything.
   result.status := abs(claim.response_status::integer);
   IF coalesce(result.status, 0) NOT BETWEEN 200 AND 599 THEN
-    RAISE object_not_in_prerequisite_state USING MESSAGE = 'the stored response has no valid status',
+    RAISE object_not_in_prerequisite_state USING
+      MESSAGE = 'the stored response has no valid status',
       DETAIL = 'Somebody has changed response_status in the row of this key.',
       HINT = 'Correct the row in idempotency_keys. If you delete it, the request runs again.';
   ELSIF claim.response_status < 0 THEN
     -- Some headers describe the request that they came with. A retry gets its own.
-    SELECT coalesce(jsonb_object_agg(name, value), '{}') || CASE WHEN is_replay THEN jsonb '{"Idempotent-Replay": "true"}' ELSE '{}' END
+    SELECT coalesce(jsonb_object_agg(name, value), '{}')
+      || CASE WHEN is_replay THEN jsonb '{"Idempotent-Replay": "true"}' ELSE '{}' END
     INTO result.headers
-    FROM jsonb_each(CASE jsonb_typeof(stored -> 'headers') WHEN 'object' THEN stored -> 'headers' END) AS h (name, value)
-    WHERE jsonb_typeof(value) = 'string' AND name !~ '^(Retry-After$|Correlation-Id$|Ratelimit|X-Ratelimit)';
+    FROM jsonb_each(
+      CASE jsonb_typeof(stored -> 'headers') WHEN 'object' THEN stored -> 'headers' END
+    ) AS h (name, value)
+    WHERE jsonb_typeof(value) = 'string'
+    AND name !~ '^(Retry-After$|Correlation-Id$|Ratelimit|X-Ratelimit)';
     IF jsonb_typeof(stored -> 'base64') = 'string' AND stored ->> 'base64' <> '' THEN
       result.binary_body := decode(stored ->> 'base64', 'base64');
     ELSIF jsonb_typeof(stored -> 'body') = 'string' THEN
@@ -1904,7 +2560,8 @@ BEGIN
   ELSIF claim.response_status < 300 AND stored = '{"one_time_secret": true}' THEN
     RETURN NULL;
   ELSE
-    result.headers := @extschema@.idempotency_headers(result.status, stored, claim.resource_id, location, is_replay);
+    result.headers := @extschema@.idempotency_headers(
+      result.status, stored, claim.resource_id, location, is_replay);
     result.body := stored;
   END IF;
   RETURN result;
@@ -1912,11 +2569,16 @@ END
 $$;
 
 -- The response to a request whose key was not started.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_response(claim @extschema@.idempotency_claim_result, location text, correlation_id text)
-RETURNS @extschema@.idempotency_http_response LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_response(
+  claim @extschema@.idempotency_claim_result, location text, correlation_id text)
+RETURNS @extschema@.idempotency_http_response
+LANGUAGE plpgsql
+AS $$
 BEGIN
   RETURN coalesce(
-    CASE claim.outcome WHEN 'replay' THEN @extschema@.idempotency_restore(claim, location, true) END,
+    CASE claim.outcome
+      WHEN 'replay' THEN @extschema@.idempotency_restore(claim, location, true)
+    END,
     @extschema@.idempotency_problem(CASE claim.outcome
       WHEN 'replay' THEN 'conflict'
       WHEN 'reuse' THEN 'idempotency_key_reuse'
@@ -1928,9 +2590,14 @@ BEGIN
 END
 $$;
 
-GRANT EXECUTE ON FUNCTION @extschema@.idempotency_problem, @extschema@.idempotency_headers, @extschema@.idempotency_restore,
-  @extschema@.idempotency_response TO PUBLIC;
--- The SQL that is the same in the extension and beside the functions in PL/pgSQL. The server, or migrations/migrate, fills in the schema.
+GRANT EXECUTE ON FUNCTION
+  @extschema@.idempotency_problem,
+  @extschema@.idempotency_headers,
+  @extschema@.idempotency_restore,
+  @extschema@.idempotency_response
+TO PUBLIC;
+-- The SQL that is the same in the extension and in the SQL-only installation. The server, or
+-- migrations/migrate, fills in the schema.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_may_have_written(keys regclass)
 RETURNS boolean
@@ -1938,8 +2605,12 @@ LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-  -- A write keeps its lock on the table until it is committed or rolled back. A lock on rows takes a weaker one.
-  -- In the table of keys, only that weaker lock counts: the claim itself writes there, and a library of 1.2 locks the row of a step to report its effect.
+  -- Any lock above that of a read counts as a write, since it stays until the commit or rollback.
+  -- The exception is RowShareLock, which SELECT FOR UPDATE takes without changing a row.
+  --
+  -- The table of keys has its own rule. The claim has written there, so the lock of a write proves
+  -- nothing. But RowShareLock counts: a library of 1.2 reports the effect of a step by locking the
+  -- row of that step.
   PERFORM FROM pg_locks
   WHERE pid = pg_backend_pid() AND locktype = 'relation' AND mode <> 'AccessShareLock'
   AND (mode = 'RowShareLock') = (coalesce(pg_partition_root(relation), relation) = keys)
@@ -1948,13 +2619,18 @@ BEGIN
     RETURN true;
   END IF;
   -- A write to a system catalog may have released its lock. Their OIDs are below 16384.
-  RETURN EXISTS (SELECT FROM pg_class WHERE oid < 16384 AND relkind = 'r'
-    AND pg_stat_get_xact_tuples_inserted(oid) + pg_stat_get_xact_tuples_updated(oid) + pg_stat_get_xact_tuples_deleted(oid) > 0);
+  RETURN EXISTS (
+    SELECT FROM pg_class
+    WHERE oid < 16384 AND relkind = 'r'
+    AND pg_stat_get_xact_tuples_inserted(oid)
+      + pg_stat_get_xact_tuples_updated(oid)
+      + pg_stat_get_xact_tuples_deleted(oid) > 0);
 END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_may_have_written IS
-'False if this transaction has surely kept no write outside of the table of keys. idempotency_end_with_headers asks this before it stores a page.';
+'False if this transaction has surely kept no write outside of the table of keys. '
+'idempotency_end_with_headers asks this before it stores a page.';
 
 GRANT EXECUTE ON FUNCTION @extschema@.idempotency_may_have_written TO PUBLIC;
 
@@ -1970,8 +2646,12 @@ DECLARE
     to_regnamespace('@extschema@'));
   -- A table of another name, such as the users of the application, is not ours to fill.
   principals regclass := (
-    SELECT confrelid FROM pg_constraint JOIN pg_class ON pg_class.oid = confrelid
-    WHERE conrelid = to_regclass(home || '.idempotency_keys') AND contype = 'f' AND relname = 'principals'
+    SELECT confrelid
+    FROM pg_constraint
+    JOIN pg_class ON pg_class.oid = confrelid
+    WHERE conrelid = to_regclass(home || '.idempotency_keys')
+    AND contype = 'f'
+    AND relname = 'principals'
     LIMIT 1);
 BEGIN
   IF principals IS NULL THEN
@@ -1980,15 +2660,17 @@ BEGIN
   EXECUTE format('INSERT INTO %s (id) VALUES ($1) ON CONFLICT DO NOTHING', principals) USING id;
   RETURN true;
 EXCEPTION WHEN insufficient_privilege OR integrity_constraint_violation THEN
-  RAISE WARNING 'could not add the principal of a request'
-    USING DETAIL = SQLERRM || '.',
-    HINT = format('Insert it before the request, or run: GRANT INSERT ON %s TO %I;', principals, CURRENT_USER);
+  RAISE WARNING 'could not add the principal of a request' USING
+    DETAIL = SQLERRM || '.',
+    HINT = format('Insert it before the request, or run: GRANT INSERT ON %s TO %I;',
+      principals, CURRENT_USER);
   RETURN false;
 END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_add_principal IS
-'Part of idempotency_open: inserts a principal with the privileges of its caller. False if that is not possible.';
+'Part of idempotency_open: inserts a principal with the privileges of its caller. False if that '
+'is not possible.';
 
 GRANT EXECUTE ON FUNCTION @extschema@.idempotency_add_principal TO PUBLIC;
 
@@ -2007,9 +2689,14 @@ AS $$
     pg_constraint
   WHERE conrelid = to_regclass(home::regnamespace || '.idempotency_keys') AND confrelid = principals
   -- The migration makes only the comment. idempotency_install adds the constraint.
-  AND (EXISTS (SELECT FROM pg_constraint WHERE conrelid = principals AND conname = 'made_by_pg_idempotency')
+  AND (
+    EXISTS (
+      SELECT FROM pg_constraint
+      WHERE conrelid = principals AND conname = 'made_by_pg_idempotency')
     OR obj_description(principals, 'pg_class') LIKE 'Who sends requests; idempotency keys %')
-  AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = principals AND attnum > 1 AND NOT attisdropped)
+  AND NOT EXISTS (
+    SELECT FROM pg_attribute
+    WHERE attrelid = principals AND attnum > 1 AND NOT attisdropped)
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_own_principals IS
@@ -2026,9 +2713,13 @@ RETURN (
 ) IS TRUE;
 
 COMMENT ON FUNCTION @extschema@.idempotency_adds_as_owner IS
-'Whether idempotency_open adds a principal with the privileges of the owner of that table. It does so for idempotency_app, and only in our own table.';
+'Whether idempotency_open adds a principal with the privileges of the owner of that table. It '
+'does so for idempotency_app, and only in our own table.';
 
-GRANT EXECUTE ON FUNCTION @extschema@.idempotency_own_principals(), @extschema@.idempotency_adds_as_owner() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION
+  @extschema@.idempotency_own_principals(),
+  @extschema@.idempotency_adds_as_owner()
+TO PUBLIC;
 
 CREATE OR REPLACE VIEW @extschema@.idempotency_waiting WITH (security_invoker = true) AS
 SELECT
@@ -2053,8 +2744,8 @@ AND EXISTS (
 
 COMMENT ON VIEW @extschema@.idempotency_waiting IS
 'Sessions of this database that wait in idempotency_begin, and the sessions that block them.';
--- Rows of idempotency_keys that are more than the response to one request. A label before the action
--- says so, because the table cannot get another column:
+-- Rows of idempotency_keys that are more than the response to one request. A label before the
+-- action says so, because the table cannot get another column:
 --
 --   (header)   the client has chosen a key that could be that of a step
 --   (draft)    the response to a preview or an autosave, which does not spend the key of its form
@@ -2105,7 +2796,8 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_is_of_other_kind IS
-'Whether a header has found the row of a step, or a step that of a header. A client can compute the key of a step.';
+'Whether a header has found the row of a step, or a step that of a header. A client can compute '
+'the key of a step.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_take_draft(
   keys regclass, principal uuid, id uuid, fingerprint bytea, OUT was_draft boolean, OUT draft text)
@@ -2136,7 +2828,8 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_take_draft IS
-'Part of idempotency_open: deletes the draft of another request, and returns it. With was_draft alone, a concurrent request was faster.';
+'Part of idempotency_open: deletes the draft of another request, and returns it. With was_draft '
+'alone, a concurrent request was faster.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_end_form(
   keys regclass, principal uuid, id uuid, status integer, by_script boolean, has_effect boolean,
@@ -2154,22 +2847,24 @@ BEGIN
         response_body, resource_id, created_at, expires_at)
       SELECT $1, $2, action, request_sha256, 'completed', response_status,
         response_body::jsonb, resource_id, created_at, expires_at
-      FROM json_to_record($3) AS draft (action text, request_sha256 bytea, response_status smallint,
-        response_body text, resource_id uuid, created_at timestamptz, expires_at timestamptz)$query$,
-      keys)
+      FROM json_to_record($3) AS draft (
+        action text, request_sha256 bytea, response_status smallint, response_body text,
+        resource_id uuid, created_at timestamptz, expires_at timestamptz)$query$, keys)
     USING principal, id, replaced_draft::json;
   -- The person still sees the form, or nothing has happened.
   ELSIF status < 300 AND (by_script OR NOT has_effect) THEN
-    EXECUTE format(
-      $query$UPDATE %s SET action = '(draft) ' || action WHERE principal_id = $1 AND key = $2$query$,
-      keys)
+    EXECUTE format($query$
+      UPDATE %s
+      SET action = '(draft) ' || action
+      WHERE principal_id = $1 AND key = $2$query$, keys)
     USING principal, id;
   END IF;
 END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_end_form IS
-'Part of idempotency_close, after the success of a form: makes its row a draft, or brings back the draft that it has replaced.';
+'Part of idempotency_close, after the success of a form: makes its row a draft, or brings back '
+'the draft that it has replaced.';
 
 GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_is_of_other_kind,
@@ -2177,8 +2872,8 @@ GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_end_form
 TO PUBLIC;
 $portable$;
--- The objects of the SQL-only installations 1.0 and 1.2, which had no list of their own. This file never
--- grows. Each name lacks its prefix idempotency_.
+-- The objects of the SQL-only installations 1.0 and 1.2, which had no list of their own. This file
+-- never grows. Each name lacks its prefix idempotency_.
 --
 --   released   a line for each object of the version that is installed
 DO $$
@@ -2229,7 +2924,8 @@ DECLARE
   is_1_2 boolean := to_regprocedure(current_setting('idempotency_migrate.home')
     || '.idempotency_store_page(uuid, uuid, integer, jsonb, uuid)') IS NOT NULL;
 BEGIN
-  PERFORM set_config('idempotency_migrate.released', string_agg('idempotency_' || name, E'\n'), true)
+  PERFORM set_config(
+    'idempotency_migrate.released', string_agg('idempotency_' || name, E'\n'), true)
   FROM unnest(of_both || CASE WHEN is_1_2 THEN of_1_2 ELSE of_1_0 END) AS name;
 END
 $$;
@@ -2269,7 +2965,8 @@ DO $$
 DECLARE
   home text := current_setting('idempotency_migrate.home');
   is_portable boolean := current_setting('idempotency_migrate.installed') = 'portable';
-  -- Since 1.3, the SQL-only installation lists its objects. This reads the list, and runs no code of it.
+  -- Since 1.3, the SQL-only installation lists its objects. This reads the list, and runs no code
+  -- of it.
   listed text[] := (
     SELECT string_to_array(split_part(prosrc, '''', 2), E'\n')
     FROM pg_proc
@@ -2316,18 +3013,19 @@ $$;
 --   wanted    the kind of a new installation, or "any" for the extension if the caller can have it;
 --             afterwards, the one that this database will have
 --   switch    whether an installation of the other kind changes to it
+--   version   of the functions that this SQL brings
 --   replace   the decision
 DO $$
 DECLARE
   home text := current_setting('idempotency_migrate.home');
   installed text := current_setting('idempotency_migrate.installed');
   wanted text := current_setting('idempotency_migrate.wanted');
+  our_version text := current_setting('idempotency_migrate.version');
+  -- Null before 1.4. Those versions are older in any case.
   installed_version text := (
-    SELECT substring(prosrc FROM '''([0-9]+[.][0-9]+)''')
-    FROM pg_proc
-    WHERE oid = to_regprocedure(home || '.idempotency_version()'));
-  our_version text := substring(current_setting('idempotency_migrate.portable')
-    FROM 'FUNCTION \S+[.]idempotency_version\(\)[^'']*''([0-9]+[.][0-9]+)''');
+    SELECT conname
+    FROM pg_constraint
+    WHERE contypid = to_regtype(home || '.idempotency_installed_version'));
   is_current boolean;
 BEGIN
   IF installed <> 'none' AND NOT current_setting('idempotency_migrate.switch')::boolean THEN
@@ -2384,8 +3082,9 @@ BEGIN
     set_config('idempotency_migrate.replace', (NOT is_current)::text, true);
 END
 $$;
--- Removes the functions of either installation. The keys and the settings stay. An update of the SQL-only
--- installation removes only inner functions, whose arguments and results can differ in each version.
+-- Removes the functions of either installation. The keys and the settings stay. An update of the
+-- SQL-only installation removes only inner functions, whose arguments and results can differ in
+-- each version.
 DO $$
 DECLARE
   keys regclass := to_regclass(current_setting('idempotency_migrate.home') || '.idempotency_keys');
@@ -2405,7 +3104,8 @@ BEGIN
     RETURN;
   END IF;
 
-  -- Requests wait from here on. After a switch, those that have begun with the old functions run again.
+  -- Requests wait from here on. After a switch, those that have begun with the old functions run
+  -- again.
   IF keys IS NOT NULL THEN
     EXECUTE format('LOCK TABLE %s IN ACCESS EXCLUSIVE MODE', keys);
   END IF;
@@ -2417,8 +3117,8 @@ BEGIN
   IF is_update THEN
     FOR statement IN
       SELECT format('DROP %s %s', kind, object)
-      FROM json_to_recordset(before)
-        AS before (oid oid, kind text, name text, object text, signature text, owner oid, is_ours boolean)
+      FROM json_to_recordset(before) AS before (
+        oid oid, kind text, name text, object text, signature text, owner oid, is_ours boolean)
       WHERE is_ours
       AND (substr(name, length('idempotency_') + 1) <> ALL (released)
         OR signature = 'idempotency_key_of_header(text)' -- an inner function of 1.0
@@ -2448,7 +3148,8 @@ EXCEPTION WHEN dependent_objects_still_exist THEN
   -- The hint of the server would remove a policy or a view of the application.
   GET STACKED DIAGNOSTICS dependents = PG_EXCEPTION_DETAIL;
   RAISE dependent_objects_still_exist USING
-    MESSAGE = 'the functions of pg_idempotency cannot be dropped, because other objects depend on them',
+    MESSAGE = 'the functions of pg_idempotency cannot be dropped, '
+      'because other objects depend on them',
     DETAIL = dependents,
     HINT = 'Stop your services, save the definitions of these objects, and drop them. '
       'After a switch, create them again before your services start.';
@@ -2493,7 +3194,8 @@ BEGIN
   END IF;
 END
 $$;
--- Creates or replaces the SQL-only installation, lists its objects, and gives them to the owner of the table.
+-- Creates or replaces the SQL-only installation, lists its objects, and gives them to the owner of
+-- the table.
 --
 --   portable        its SQL
 --   portable_hash   tells one version of that from another
@@ -2505,7 +3207,8 @@ DECLARE
   strangers text := 'SELECT oid, xmin, object
     FROM json_to_recordset($2) AS before (oid oid, xmin text, object text, is_ours boolean)
     WHERE NOT is_ours';
-  our_objects text := format('SELECT * FROM (%s) AS catalog WHERE oid NOT IN (SELECT oid FROM (%s) AS s)',
+  our_objects text := format(
+    'SELECT * FROM (%s) AS catalog WHERE oid NOT IN (SELECT oid FROM (%s) AS s)',
     current_setting('idempotency_migrate.catalog'), strangers);
   overwritten text;
   before json := current_setting('idempotency_migrate.before');
@@ -2535,12 +3238,15 @@ BEGIN
     SET LOCAL client_min_messages = warning;
     EXECUTE replace(current_setting('idempotency_migrate.portable'), '@' || 'extschema@', home);
     PERFORM set_config('client_min_messages', messages, true);
-    EXECUTE format('SELECT s.object FROM (%s) AS s JOIN (%s) AS catalog USING (oid) WHERE s.xmin <> catalog.xmin',
+    EXECUTE format(
+      'SELECT s.object FROM (%s) AS s JOIN (%s) AS catalog USING (oid) '
+        'WHERE s.xmin <> catalog.xmin',
       strangers, current_setting('idempotency_migrate.catalog'))
     INTO overwritten
     USING home, before;
     IF overwritten IS NOT NULL THEN
-      RAISE duplicate_object USING MESSAGE = format('%s is not an object of pg_idempotency', overwritten);
+      RAISE duplicate_object USING
+        MESSAGE = format('%s is not an object of pg_idempotency', overwritten);
     END IF;
   EXCEPTION WHEN OTHERS THEN
     -- The context of the first error would be all of that SQL.
@@ -2635,8 +3341,8 @@ BEGIN
   END LOOP;
 END
 $$;
--- Moves the settings when the kind of installation changes. The extension keeps those of a database where
--- ALTER DATABASE does, and the SQL-only installation keeps them in a table.
+-- Moves the settings when the kind of installation changes. The extension keeps those of a database
+-- where ALTER DATABASE does, and the SQL-only installation keeps them in a table.
 DO $$
 DECLARE
   settings regclass := to_regclass(
@@ -2709,7 +3415,8 @@ DECLARE
     SELECT FROM pg_trigger
     WHERE tgrelid = keys AND NOT tgisinternal AND tgname <> 'idempotency_check_completed');
   -- A default or a check of another owner must not run with the privileges of the caller.
-  is_trusted boolean := (SELECT pg_has_role(relowner, CURRENT_USER, 'MEMBER') FROM pg_class WHERE oid = keys);
+  is_trusted boolean := (
+    SELECT pg_has_role(relowner, CURRENT_USER, 'MEMBER') FROM pg_class WHERE oid = keys);
 BEGIN
   EXECUTE format('SELECT count(%s.idempotency_setting(name)) FROM unnest($1) AS name', home)
   USING '{key_ttl, key_format, wait_timeout, response_limit, reuse_status, error_url}'::text[];
@@ -2718,8 +3425,8 @@ BEGIN
   END IF;
 
   BEGIN
-    EXECUTE format('SELECT %1$s.idempotency_begin($1, $2, $3, %1$s.idempotency_fingerprint($4, $5))',
-      home)
+    EXECUTE format(
+      'SELECT %1$s.idempotency_begin($1, $2, $3, %1$s.idempotency_fingerprint($4, $5))', home)
     USING principal, key, 'migrate', 'POST', '/';
     EXECUTE format('SELECT %s.idempotency_complete($1, $2, 204)', home) USING principal, key;
     RAISE transaction_rollback;
