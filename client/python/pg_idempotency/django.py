@@ -15,18 +15,19 @@ from django.core.handlers.asgi import ASGIHandler
 from django.db import DEFAULT_DB_ALIAS, connections, router, transaction
 from django.urls import Resolver404, resolve
 
-from pg_idempotency import Handler, django_request, hang_ups, private, wsgi
-from pg_idempotency.bodies import TooLarge
-from pg_idempotency.django_transaction import DjangoDatabase
-from pg_idempotency.django_users import user_id_of
-from pg_idempotency.django_users import user_of as user_of  # noqa: F401 (subclasses can call it)
-from pg_idempotency.django_view import Refused, View, rendered
+from pg_idempotency import Handler
+from pg_idempotency._adapters import django_request, hang_ups, private, wsgi
+from pg_idempotency._adapters.django_transaction import DjangoDatabase
+from pg_idempotency._adapters.django_users import user_id_of
+from pg_idempotency._adapters.django_users import user_of as user_of  # noqa: F401 (subclasses can call it)
+from pg_idempotency._adapters.django_view import Refused, View, rendered
+from pg_idempotency._exchange.messages import SAFE_METHODS, KeyedRequest, Response, Route
+from pg_idempotency._exchange.routes import HEADER, RouteOptions, Routes, checked_header
+from pg_idempotency._exchange.runner import Runner, run_blocking
+from pg_idempotency._fingerprint.bodies import TooLarge
 from pg_idempotency.exchange import NO_USER, Exchange
 from pg_idempotency.forms import OwnField, idempotency_field
 from pg_idempotency.log import warn_once
-from pg_idempotency.messages import SAFE_METHODS, KeyedRequest, Response, Route
-from pg_idempotency.routes import HEADER, RouteOptions, Routes, checked_header
-from pg_idempotency.runner import Runner, run_blocking
 
 ANONYMOUS = (
     "got an Idempotency-Key in an anonymous request, where it has no effect. If your views "

@@ -15,16 +15,17 @@ import uuid
 from typing import Any, Awaitable, Callable, Iterator
 
 from pg_idempotency import forms
-from pg_idempotency.attempts import Attempt, KeyedTransaction, Outcome, Unavailable
-from pg_idempotency.attempts import decision_on, failed, run_hooks, run_in, unavailable
+from pg_idempotency._exchange.handler import Roots, watch
+from pg_idempotency._exchange.keyed_transaction import Attempt, KeyedTransaction, Outcome
+from pg_idempotency._exchange.keyed_transaction import Unavailable, decision_on, failed, run_hooks
+from pg_idempotency._exchange.keyed_transaction import run_in, unavailable
+from pg_idempotency._exchange.messages import Guest, HandlerResponse, KeyedRequest, Response, Route
+from pg_idempotency._exchange.messages import as_problem, problem
+from pg_idempotency._exchange.runner import Runner
 from pg_idempotency.context import Idempotency
 from pg_idempotency.failure import DatabaseFailure, Doomed
 from pg_idempotency.keys import derived_key, identifies
 from pg_idempotency.log import RequestLog, warn_once
-from pg_idempotency.messages import Guest, HandlerResponse, KeyedRequest, Response, Route
-from pg_idempotency.messages import as_problem, problem
-from pg_idempotency.runner import Runner
-from pg_idempotency.state import Roots, watch
 from pg_idempotency.steps import Steps, Stopped
 from pg_idempotency.store import Facts, Members, Reply, request_members, response_facts
 from pg_idempotency.transaction import Database

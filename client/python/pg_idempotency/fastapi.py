@@ -16,18 +16,19 @@ from sqlalchemy.orm import sessionmaker
 from starlette.concurrency import run_in_threadpool
 from starlette.exceptions import HTTPException
 
-from pg_idempotency import asgi, hang_ups, messages, private, sessions, threads
-from pg_idempotency.bodies import TooLarge
+from pg_idempotency._adapters import asgi, hang_ups, private, sessions, threads
+from pg_idempotency._adapters.fastapi_dependency import Dependency
+from pg_idempotency._adapters.fastapi_routing import Endpoint, WrapRoutes
+from pg_idempotency._adapters.loop_runner import LoopRunner
+from pg_idempotency._exchange import messages
+from pg_idempotency._exchange.messages import SAFE_METHODS, HandlerResponse, KeyedRequest, WholeBody
+from pg_idempotency._exchange.messages import is_refusal
+from pg_idempotency._exchange.routes import HEADER, RouteOptions, Routes, Rules, checked_header
+from pg_idempotency._fingerprint.bodies import TooLarge
 from pg_idempotency.exchange import NO_USER, Exchange, Unchosen, chosen
 from pg_idempotency.failure import Doomed
-from pg_idempotency.fastapi_dependency import Dependency
-from pg_idempotency.fastapi_routing import Endpoint, WrapRoutes
 from pg_idempotency.forms import LATE_FIELD, OwnField
 from pg_idempotency.log import warn_once
-from pg_idempotency.loop_runner import LoopRunner
-from pg_idempotency.messages import SAFE_METHODS, HandlerResponse, KeyedRequest, WholeBody
-from pg_idempotency.messages import is_refusal
-from pg_idempotency.routes import HEADER, RouteOptions, Routes, Rules, checked_header
 from pg_idempotency.sqlalchemy import EngineDatabase, share
 
 Source = Union[Callable[[Any], object], params.Depends]  # of a principal or a tenant

@@ -9,10 +9,12 @@ import hashlib
 import re
 from typing import BinaryIO, Iterable, Sequence
 
-from pg_idempotency import bodies, forms
-from pg_idempotency.bodies import Body
-from pg_idempotency.canonical_json import canonical
-from pg_idempotency.form_parts import Field, File, Form, boundary_of, read_form, without_boundary
+from pg_idempotency import forms
+from pg_idempotency._fingerprint import bodies
+from pg_idempotency._fingerprint.bodies import Body
+from pg_idempotency._fingerprint.canonical_json import canonical
+from pg_idempotency._fingerprint.form_parts import Field, File, Form, boundary_of, read_form
+from pg_idempotency._fingerprint.form_parts import without_boundary
 
 IGNORED_IN_FORMS = (
     "/idempotency_key",

@@ -19,15 +19,15 @@ from sqlalchemy.engine import Engine
 from sqlalchemy.orm import Session
 from sqlalchemy.pool import NullPool
 
-from pg_idempotency import private, sessions
-from pg_idempotency.driver import Driver
+from pg_idempotency._adapters import private, sessions
+from pg_idempotency._adapters.lent import LentConnection, PoolDialect
+from pg_idempotency._adapters.stand_ins import stand_in_for
+from pg_idempotency._transaction.driver import Driver
+from pg_idempotency._transaction.guard import SharedConnection
+from pg_idempotency._transaction.scheduler import TaskTurns, Turns, running_task
 from pg_idempotency.failure import DatabaseFailure, Doomed, looks_lost
-from pg_idempotency.lent import LentConnection, PoolDialect
 from pg_idempotency.log import RequestLog
-from pg_idempotency.sharing import SharedConnection
-from pg_idempotency.stand_ins import stand_in_for
 from pg_idempotency.transaction import Database, State, Transaction
-from pg_idempotency.turns import TaskTurns, Turns, running_task
 
 # The same in each request, because asyncpg prepares each statement.
 PREFIX = f"idempotency_{secrets.token_hex(4)}"

@@ -6,12 +6,12 @@ import contextvars
 import json
 from typing import Any, Callable, ContextManager
 
-from pg_idempotency.attempts import Attempt, KeyedTransaction, Outcome, Unavailable
-from pg_idempotency.attempts import run_hooks, unavailable
+from pg_idempotency._exchange.keyed_transaction import Attempt, KeyedTransaction, Outcome
+from pg_idempotency._exchange.keyed_transaction import Unavailable, run_hooks, unavailable
+from pg_idempotency._exchange.messages import Response
+from pg_idempotency._exchange.runner import Runner
 from pg_idempotency.failure import Doomed
 from pg_idempotency.log import RequestLog
-from pg_idempotency.messages import Response
-from pg_idempotency.runner import Runner
 from pg_idempotency.store import Facts, Members
 from pg_idempotency.transaction import Database, State
 

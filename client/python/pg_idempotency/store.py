@@ -7,10 +7,10 @@ import json
 import re
 from typing import Any, Callable, Dict, Mapping, Sequence
 
-from pg_idempotency.commits import HAS_DEFERRABLE_CONSTRAINTS
+from pg_idempotency._exchange.messages import Guest, HandlerResponse, KeyedRequest, Response, Route
+from pg_idempotency._transaction.local_state import HAS_DEFERRABLE_CONSTRAINTS
 from pg_idempotency.failure import Doomed, sqlstate_of
 from pg_idempotency.keys import UUID
-from pg_idempotency.messages import Guest, HandlerResponse, KeyedRequest, Response, Route
 
 Members = Dict[str, Any]
 # Runs a statement with parameters such as :name, and returns its rows.

@@ -13,11 +13,11 @@ import time
 from typing import Any, Callable, ContextManager, Iterator, Mapping, Sequence
 
 from pg_idempotency import retry
-from pg_idempotency.copies import Copies
-from pg_idempotency.driver import Driver
+from pg_idempotency._exchange.turns import Copies
+from pg_idempotency._transaction.driver import Driver
+from pg_idempotency._transaction.guard import LOST_WRITES, SharedConnection
 from pg_idempotency.failure import DatabaseFailure, Doomed, looks_lost
 from pg_idempotency.log import RequestLog
-from pg_idempotency.sharing import LOST_WRITES, SharedConnection
 from pg_idempotency.store import Facts, Members, Reply, Store
 
 Hook = Callable[[], object]

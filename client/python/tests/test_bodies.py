@@ -22,7 +22,7 @@ from services import JSON, SERVICES, Response
 from sqlalchemy.util import await_only
 from starlette.responses import StreamingResponse
 
-from pg_idempotency import bodies
+from pg_idempotency._fingerprint import bodies
 from pg_idempotency.fingerprint import Request, fingerprint
 
 MB = 2**20

@@ -126,7 +126,7 @@ def test_a_task_that_outlives_its_handler_keeps_its_write(monkeypatch):
             status, _ = await send(app, name, key)
             await tasks.pop()
             assert (seen := (status, take_effects(), engine.pool.checkedout())) == (200, [name], 0), (name, key, seen)
-        monkeypatch.setattr('pg_idempotency.turns.PATIENCE_AT_END', 0.1)
+        monkeypatch.setattr('pg_idempotency._transaction.scheduler.PATIENCE_AT_END', 0.1)
         error, = await asyncio.gather(send(app, 'stuck', new_key()), return_exceptions=True)
         assert 'on_commit' in str(error) and not take_effects() and not engine.pool.checkedout(), error
         await engine.dispose()

@@ -9,9 +9,9 @@ import sys
 
 import pytest
 
-from pg_idempotency import bodies
-from pg_idempotency.bodies import Body
-from pg_idempotency.canonical_json import canonical
+from pg_idempotency._fingerprint import bodies
+from pg_idempotency._fingerprint.bodies import Body
+from pg_idempotency._fingerprint.canonical_json import canonical
 from pg_idempotency.fingerprint import Request, covered_body, fingerprint
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]

@@ -10,7 +10,7 @@ from database import effects, fail_with, new_key, sql, stored_keys
 from services import Response
 
 from pg_idempotency.django import IdempotencyMiddleware
-from pg_idempotency.routes import Routes, Rules
+from pg_idempotency._exchange.routes import Routes, Rules
 
 PACKAGE = pathlib.Path(__file__).resolve().parents[1]
 VECTORS = json.loads((PACKAGE / "../../tests/vectors/routes.json").read_text())

@@ -9,9 +9,9 @@ from typing import Any
 from fastapi import Request, Response
 from fastapi.routing import APIRoute
 
-from pg_idempotency import private
+from pg_idempotency._adapters import private
+from pg_idempotency._adapters.fastapi_routing import Endpoint
 from pg_idempotency.failure import Doomed
-from pg_idempotency.fastapi_routing import Endpoint
 
 RESULT = "pg_idempotency.result"  # in the scope
 

@@ -9,13 +9,13 @@ import contextlib
 import functools
 from typing import TYPE_CHECKING, Any, Callable, Iterator, Mapping
 
-from pg_idempotency import private
-from pg_idempotency.commits import ISOLATION_LEVELS, is_stricter, isolation_level
-from pg_idempotency.cursor import is_server_side, lend
+from pg_idempotency._adapters import private
+from pg_idempotency._transaction.cursor import is_server_side, lend
+from pg_idempotency._transaction.guard import SharedConnection
+from pg_idempotency._transaction.local_state import ISOLATION_LEVELS, is_stricter, isolation_level
+from pg_idempotency._transaction.savepoints import Work
+from pg_idempotency._transaction.sql_text import Text, either_writes
 from pg_idempotency.failure import Doomed
-from pg_idempotency.savepoints import Work
-from pg_idempotency.sharing import SharedConnection
-from pg_idempotency.statements import Text, either_writes
 
 if TYPE_CHECKING:
     from pg_idempotency.sqlalchemy import EngineTransaction

@@ -13,7 +13,7 @@ from typing import Any, Callable, ContextManager, Iterable
 
 from sqlalchemy.util import await_only
 
-from pg_idempotency.savepoints import Work
+from pg_idempotency._transaction.savepoints import Work
 
 # Seconds without any statement. After them, we assume that two tasks wait for each other.
 PATIENCE = 1

@@ -7,7 +7,7 @@ import functools
 import sys
 from typing import Any, Callable, ContextManager, Iterator, Optional
 
-from pg_idempotency.statements import Text
+from pg_idempotency._transaction.sql_text import Text
 
 # Encloses a statement. It yields the SQL to send in its place, if any.
 Enclose = Callable[[Text], ContextManager[Optional[str]]]

@@ -9,9 +9,9 @@ from __future__ import annotations
 
 import dataclasses
 
-from pg_idempotency.driver import Driver
-from pg_idempotency.locks import has_written
-from pg_idempotency.statements import SavepointCommand, Text, either_writes
+from pg_idempotency._transaction.driver import Driver
+from pg_idempotency._transaction.locks import has_written
+from pg_idempotency._transaction.sql_text import SavepointCommand, Text, either_writes
 
 
 @dataclasses.dataclass(eq=False)

@@ -10,9 +10,9 @@ from typing import Any, Awaitable, Callable, Coroutine, TypeVar, cast
 from sqlalchemy.util import greenlet_spawn
 from starlette.concurrency import run_in_threadpool
 
-from pg_idempotency import threads
-from pg_idempotency.runner import Runner
-from pg_idempotency.turns import running_task
+from pg_idempotency._adapters import threads
+from pg_idempotency._exchange.runner import Runner
+from pg_idempotency._transaction.scheduler import running_task
 
 T = TypeVar("T")
 

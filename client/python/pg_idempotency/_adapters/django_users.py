@@ -9,10 +9,10 @@ from typing import Any, cast
 from asgiref.sync import async_to_sync
 from django.conf import settings
 
-from pg_idempotency import private
-from pg_idempotency.django_view import Refused
+from pg_idempotency._adapters import private
+from pg_idempotency._adapters.django_view import Refused
+from pg_idempotency._exchange.messages import is_refusal
 from pg_idempotency.keys import derived_key
-from pg_idempotency.messages import is_refusal
 
 
 def user_id_of(request: Any) -> object:

@@ -9,8 +9,8 @@ import time
 from typing import Any, Callable, Iterable, Mapping, Sequence
 
 from pg_idempotency import forms
+from pg_idempotency._exchange.routes import Rules
 from pg_idempotency.fingerprint import Request, fingerprints_of
-from pg_idempotency.routes import Rules
 
 SAFE_METHODS = ("GET", "HEAD", "OPTIONS", "TRACE")
 PROBLEM = "application/problem+json"

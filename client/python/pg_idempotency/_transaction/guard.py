@@ -8,13 +8,14 @@ from __future__ import annotations
 import contextlib
 from typing import Iterator, NoReturn
 
-from pg_idempotency.commits import DeferredConstraints, LocalSettings, with_level_of_request
-from pg_idempotency.driver import Driver
+from pg_idempotency._transaction.driver import Driver
+from pg_idempotency._transaction.local_state import DeferredConstraints, LocalSettings
+from pg_idempotency._transaction.local_state import with_level_of_request
+from pg_idempotency._transaction.locks import AdvisoryLocks
+from pg_idempotency._transaction.savepoints import Savepoints, Work
+from pg_idempotency._transaction.sql_text import Text
 from pg_idempotency.failure import DatabaseFailure, Doomed, sqlstate_of
-from pg_idempotency.locks import AdvisoryLocks
 from pg_idempotency.retry import CONFLICTS
-from pg_idempotency.savepoints import Savepoints, Work
-from pg_idempotency.statements import Text
 
 # After 64 savepoints that have written, other sessions of the server slow down.
 PROTECTED_WRITES = 50

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import re
 
-from pg_idempotency.driver import Driver, literal
-from pg_idempotency.savepoints import Work
-from pg_idempotency.statements import Text
+from pg_idempotency._transaction.driver import Driver, literal
+from pg_idempotency._transaction.savepoints import Work
+from pg_idempotency._transaction.sql_text import Text
 
 # The SQL-only installation has one of its own, which would find the open key.
 IS_DEFERRABLE = "condeferrable AND conname <> 'idempotency_check_completed'"

@@ -13,11 +13,14 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.types import Message, Receive, Scope, Send
 
-from pg_idempotency import bodies, fingerprint, forms, private, threads
-from pg_idempotency.bodies import Body
-from pg_idempotency.form_parts import MULTIPART, check_fields, check_length, limit_of, media_type_of
+from pg_idempotency import fingerprint, forms
+from pg_idempotency._adapters import private, threads
+from pg_idempotency._exchange.messages import WholeBody
+from pg_idempotency._fingerprint import bodies
+from pg_idempotency._fingerprint.bodies import Body
+from pg_idempotency._fingerprint.form_parts import MULTIPART, check_fields, check_length, limit_of
+from pg_idempotency._fingerprint.form_parts import media_type_of
 from pg_idempotency.forms import FIELD, TYPES
-from pg_idempotency.messages import WholeBody
 
 
 class Recording:

@@ -13,13 +13,13 @@ from typing import Any, Callable, ContextManager, Iterator, Mapping, Sequence
 
 from django.db import connections, router
 
-from pg_idempotency import private
-from pg_idempotency.cursor import LentCursor, lend
-from pg_idempotency.driver import Driver
+from pg_idempotency._adapters import private
+from pg_idempotency._transaction.cursor import LentCursor, lend
+from pg_idempotency._transaction.driver import Driver
+from pg_idempotency._transaction.guard import SharedConnection
+from pg_idempotency._transaction.savepoints import Work
+from pg_idempotency._transaction.sql_text import Text
 from pg_idempotency.log import RequestLog
-from pg_idempotency.savepoints import Work
-from pg_idempotency.sharing import SharedConnection
-from pg_idempotency.statements import Text
 from pg_idempotency.transaction import Database, Hook, State, Transaction
 
 HOW_TO_INSTALL = "Add 'pg_idempotency' to INSTALLED_APPS, and run manage.py migrate."

@@ -9,8 +9,8 @@ import re
 from typing import Iterable, Iterator, NamedTuple
 from urllib.parse import unquote_to_bytes
 
-from pg_idempotency import bodies
-from pg_idempotency.bodies import Body, TooLarge
+from pg_idempotency._fingerprint import bodies
+from pg_idempotency._fingerprint.bodies import Body, TooLarge
 
 URLENCODED = "application/x-www-form-urlencoded"
 MULTIPART = "multipart/form-data"

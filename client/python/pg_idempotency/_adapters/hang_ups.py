@@ -12,9 +12,9 @@ import contextlib
 import functools
 from typing import Any, Awaitable, Callable, MutableMapping
 
-from pg_idempotency.form_parts import media_type_of
+from pg_idempotency._exchange.messages import SAFE_METHODS
+from pg_idempotency._fingerprint.form_parts import media_type_of
 from pg_idempotency.forms import TYPES
-from pg_idempotency.messages import SAFE_METHODS
 
 Scope = MutableMapping[str, Any]
 Message = MutableMapping[str, Any]

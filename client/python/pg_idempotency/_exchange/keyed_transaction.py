@@ -6,10 +6,10 @@ import dataclasses
 from typing import Any, Awaitable, Callable, NamedTuple
 
 from pg_idempotency import retry
+from pg_idempotency._exchange.messages import Response, problem
+from pg_idempotency._exchange.runner import Runner
 from pg_idempotency.failure import DatabaseFailure
 from pg_idempotency.log import RequestLog
-from pg_idempotency.messages import Response, problem
-from pg_idempotency.runner import Runner
 from pg_idempotency.store import Facts, Members, Reply
 from pg_idempotency.transaction import Database, Hook, Transaction
 

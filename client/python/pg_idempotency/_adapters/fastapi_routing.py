@@ -14,7 +14,7 @@ from fastapi import Request, Response
 from fastapi.routing import APIRoute
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from pg_idempotency import private
+from pg_idempotency._adapters import private
 
 Endpoint = Callable[[Request], Awaitable[Response]]
 MIDDLEWARE = "pg_idempotency.middleware"  # in the scope

@@ -7,7 +7,7 @@ import time
 from concurrent.futures import Future
 from typing import Hashable
 
-from pg_idempotency.runner import Runner
+from pg_idempotency._exchange.runner import Runner
 
 
 class Copies:

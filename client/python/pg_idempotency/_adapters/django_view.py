@@ -11,12 +11,12 @@ from django.core.exceptions import BadRequest, PermissionDenied, SuspiciousOpera
 from django.db import DatabaseError, InterfaceError
 from django.http import Http404, HttpResponse
 
-from pg_idempotency import django_request, hang_ups, private
+from pg_idempotency._adapters import django_request, hang_ups, private
+from pg_idempotency._exchange.messages import HandlerResponse, KeyedRequest, Response, WholeBody
+from pg_idempotency._exchange.runner import run_blocking
 from pg_idempotency.exchange import Exchange
 from pg_idempotency.failure import DatabaseFailure, looks_lost
 from pg_idempotency.forms import FIELD
-from pg_idempotency.messages import HandlerResponse, KeyedRequest, Response, WholeBody
-from pg_idempotency.runner import run_blocking
 
 HTTP_EXCEPTIONS = (Http404, PermissionDenied, BadRequest, SuspiciousOperation)
 NOT_STATE = re.compile(r"_|[A-Z]|idempotency|(environ|headers|resolver_match|scope|session)$")

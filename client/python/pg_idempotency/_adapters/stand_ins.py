@@ -10,8 +10,8 @@ import functools
 import sys
 from typing import Any, Iterator
 
-from pg_idempotency.lent import LentConnection
-from pg_idempotency.statements import Text
+from pg_idempotency._adapters.lent import LentConnection
+from pg_idempotency._transaction.sql_text import Text
 
 # Statements with the effect that a block of psycopg 3 has on the savepoints.
 BLOCK_BEGINS = Text("SAVEPOINT block_of_the_driver")

@@ -13,10 +13,11 @@ from django.http import QueryDict, UnreadablePostError
 from django.http.multipartparser import MultiPartParserError
 from django.http.request import RawPostDataException
 
-from pg_idempotency import bodies, form_parts, private, wsgi
-from pg_idempotency.bodies import Body
+from pg_idempotency._adapters import private, wsgi
+from pg_idempotency._fingerprint import bodies, form_parts
+from pg_idempotency._fingerprint.bodies import Body
+from pg_idempotency._fingerprint.form_parts import MULTIPART, URLENCODED
 from pg_idempotency.fingerprint import ParsedForm, Request
-from pg_idempotency.form_parts import MULTIPART, URLENCODED
 from pg_idempotency.forms import FIELD, TYPES
 
 IN_MEMORY = 5 * 2**19  # bytes, the default of DATA_UPLOAD_MAX_MEMORY_SIZE
