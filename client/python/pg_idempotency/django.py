@@ -19,7 +19,9 @@ from pg_idempotency import Handler
 from pg_idempotency._adapters import django_request, hang_ups, private, wsgi
 from pg_idempotency._adapters.django_transaction import DjangoDatabase
 from pg_idempotency._adapters.django_users import user_id_of
-from pg_idempotency._adapters.django_users import user_of as user_of  # noqa: F401 (subclasses can call it)
+from pg_idempotency._adapters.django_users import (
+    user_of as user_of,
+)  # noqa: F401 (subclasses can call it)
 from pg_idempotency._adapters.django_view import Refused, View, rendered
 from pg_idempotency._exchange.messages import SAFE_METHODS, KeyedRequest, Response, Route
 from pg_idempotency._exchange.routes import HEADER, RouteOptions, Routes, checked_header

@@ -6,7 +6,7 @@ import contextlib
 import pkgutil
 from typing import Any
 
-from pg_idempotency._transaction.driver import literal
+from pg_idempotency._quoting import literal
 
 SCHEMA = "idempotency"
 # Around these annotations, schema.sql has its transaction and its values for psql.

@@ -12,19 +12,18 @@ import contextvars
 import functools
 import secrets
 import weakref
-from typing import Any, Iterator, Mapping, Sequence
+from typing import Any, Callable, Iterator, Mapping, Sequence
 
 from sqlalchemy import event, text
-from sqlalchemy.engine import Engine
+from sqlalchemy.engine import Connection, Engine
 from sqlalchemy.orm import Session
 from sqlalchemy.pool import NullPool
 
 from pg_idempotency._adapters import private, sessions
-from pg_idempotency._adapters.lent import LentConnection, PoolDialect
-from pg_idempotency._adapters.stand_ins import stand_in_for
+from pg_idempotency._adapters.lent import Lender, LentConnection, PoolDialect
 from pg_idempotency._transaction.driver import Driver
-from pg_idempotency._transaction.guard import SharedConnection
-from pg_idempotency._transaction.scheduler import TaskTurns, Turns, running_task
+from pg_idempotency._transaction.guard import Guard
+from pg_idempotency._transaction.scheduler import Scheduler, TaskScheduler, running_task
 from pg_idempotency.failure import DatabaseFailure, Doomed, looks_lost
 from pg_idempotency.log import RequestLog
 from pg_idempotency.transaction import Database, State, Transaction
@@ -53,13 +52,11 @@ OPEN_SESSION = (
 
 _current: contextvars.ContextVar[EngineTransaction | None]
 _current = contextvars.ContextVar("transaction", default=None)
-_ending: contextvars.ContextVar[EngineTransaction | None]  # while we end the handler's sessions
-_ending = contextvars.ContextVar("ending", default=None)
-_databases: weakref.WeakKeyDictionary[Any, weakref.ref[EngineDatabase]]
+_databases: weakref.WeakKeyDictionary[Engine, weakref.ref[EngineDatabase]]
 _databases = weakref.WeakKeyDictionary()
 
 
-def share(engine: Any, is_async: bool = False) -> EngineDatabase:
+def share(engine: object, is_async: bool = False) -> EngineDatabase:
     """Makes an engine lend the connection of a request to its handler."""
     if not isinstance(engine, Engine):
         kind = type(engine)
@@ -75,12 +72,12 @@ def share(engine: Any, is_async: bool = False) -> EngineDatabase:
 
 
 class EngineDatabase(Database):
-    def __init__(self, engine: Any, is_async: bool) -> None:
+    def __init__(self, engine: Engine, is_async: bool) -> None:
         super().__init__(HOW_TO_INSTALL)
         self.engine = engine
         self.is_async = is_async
-        self.connect_alone = engine.connect
-        engine.connect = self._connect
+        self.connect_alone: Callable[..., Connection] = engine.connect
+        setattr(engine, "connect", self._connect)
         event.listen(engine, "set_connection_execution_options", _check_options)
         if is_async:
             _watch_raw_connections()
@@ -98,14 +95,14 @@ class EngineDatabase(Database):
     def discard_open_work(self) -> None:
         sessions.end_open_sessions(commit=False)
 
-    def _connect(self, **options: Any) -> Any:
+    def _connect(self, **options: Any) -> Connection:
         transaction = _current.get()
         if transaction is None or transaction.engine is not self.engine:
             return self.connect_alone(**options)
         transaction.refuse_if_abandoned()
-        if transaction.is_lent():
+        if transaction.lender.is_lent():
             return transaction.lend_connection()
-        transaction.turns.wait_for_request()
+        transaction.scheduler.wait_for_request()
         return self.connect_alone(**options)
 
 
@@ -113,49 +110,45 @@ class EngineTransaction(Transaction):
     def __init__(self, database: EngineDatabase, log: RequestLog) -> None:
         super().__init__(database.store, log, PREFIX)
         self.engine = database.engine
-        self.turns = TaskTurns() if database.is_async else Turns()
-        self.sessions: dict[Any, asyncio.Task[Any] | None] = {}  # with their tasks, the latest last
-        self.is_autocommit = False  # the engine, and so each connection of the handler
+        self.scheduler = TaskScheduler() if database.is_async else Scheduler()
+        self.lender = Lender(self, self.engine, self.scheduler)
+        # With their tasks, the latest one last.
+        self.sessions: dict[Session, asyncio.Task[Any] | None] = {}
+        self._is_autocommit = False  # the engine, and so each connection of the handler
         self._database = database
         self._connection: Any = None
         self._root: Any = None  # the transaction of that connection
         self._info: dict[Any, Any] = {}  # that listeners of the application have put there
         self._handler_task: asyncio.Task[Any] | None = None
         # The garbage collector must not close a pooled connection in the middle of other work.
-        self._lent: list[tuple[LentConnection, Any]] = []
+        self._pooled: list[object] = []
         self._connect_failure: DatabaseFailure | None = None
 
-    def is_lent(self) -> bool:
-        """Whether the caller can use the connection. A task can outlive the handler."""
-        if self.state is State.DRAINING:
-            return _ending.get() is self or self.turns.has_open_work()
-        return self.state is State.LENT
-
-    def lend_connection(self) -> Any:
+    def lend_connection(self) -> Connection:
         self.is_used = True
-        shared = self.shared or self._connect_for_handler()
-        lent = stand_in_for(shared.driver.dbapi)(self, shared)
+        lent = self.lender.lend(self.guard or self._connect_for_handler(), self._is_autocommit)
         dialect: Any = PoolDialect()
         pooled = NullPool(lambda: lent, reset_on_return=None, dialect=dialect).connect()
         pooled.info.update(self._info)
-        self._lent.append((lent, pooled))
-        lent.user = private.sqlalchemy_connection(self.engine, pooled)
-        return lent.user
+        self._pooled.append(pooled)
+        connection: Connection = private.sqlalchemy_connection(self.engine, pooled)
+        lent.user = connection
+        return connection
 
     def failure_behind(self, error: BaseException | None) -> DatabaseFailure | None:
         if self._connect_failure is not None and self._connect_failure.caused(error):
             return self._connect_failure
         return super().failure_behind(error)
 
-    def _connect_for_handler(self) -> SharedConnection:
+    def _connect_for_handler(self) -> Guard:
         """Without a key, the transaction begins when the handler needs it."""
-        with self.turns.mutex:
+        with self.scheduler.mutex:
             try:
-                self.shared = self.shared or SharedConnection(self._begin(), PREFIX)
+                self.guard = self.guard or Guard(self._begin(), PREFIX)
             except Exception as error:
                 self._connect_failure = DatabaseFailure(error, looks_lost(error))
                 raise
-            return self.shared
+            return self.guard
 
     def _connect(self) -> Driver:
         self._database.release_connection()
@@ -172,7 +165,7 @@ class EngineTransaction(Transaction):
         self._info = pooled.info
         is_postgresql = self._database.vendor == "postgresql"
         if is_postgresql and getattr(pooled.dbapi_connection, "autocommit", False):
-            self.is_autocommit = True
+            self._is_autocommit = True
             self._set_isolation_level(self._connection.default_isolation_level)
         return Driver(pooled.dbapi_connection, pooled.driver_connection, is_postgresql)
 
@@ -193,18 +186,18 @@ class EngineTransaction(Transaction):
             _current.reset(token)
 
     def _take_back(self, is_error: bool) -> None:
-        is_drained = self.turns.drain(self._handler_task, is_error)
+        is_drained = self.scheduler.drain(self._handler_task, is_error)
         has_open_writes = self._end_sessions()
-        with self.turns.mutex:
+        with self.scheduler.mutex:
             self.state = State.CLOSING
-            are_undone = [lent.take_back() for lent, _ in reversed(self._lent)]
+            has_undone_writes = self.lender.take_back()
         if is_error:
             return
         if not is_drained:
             raise Doomed(OPEN_TASK)
         if has_open_writes and self.is_step:
             raise Doomed(OPEN_STEP)
-        if any(are_undone):  # a handler for version 1.2 expects that the request commits them
+        if has_undone_writes:  # a handler for version 1.2 expects that the request commits them
             raise Doomed(OPEN_CONNECTION)
         if has_open_writes:
             self.log.warn(OPEN_SESSION)
@@ -213,18 +206,15 @@ class EngineTransaction(Transaction):
         """Rolls back those that the handler has left open. Returns whether that drops a write."""
         left_open = [session for session in self.sessions if self._is_left_open(session)]
         has_writes = any(session.new or session.deleted for session in left_open)
-        has_writes |= any(lent.has_open_writes() for lent, _ in self._lent)
-        token = _ending.set(self)
-        try:
+        has_writes |= self.lender.has_open_writes()
+        with self.lender.ending_sessions():
             for session in reversed(left_open):
                 with contextlib.suppress(Exception):  # the caller finds a lost connection
                     while session.in_transaction():  # SQLAlchemy 1.4 ends one level at a time
                         session.rollback()
-        finally:
-            _ending.reset(token)
         return has_writes
 
-    def _is_left_open(self, session: Any) -> bool:
+    def _is_left_open(self, session: Session) -> bool:
         """Such as a scoped session. One of a task that still runs is left to that task."""
         task = self.sessions[session]
         is_in_use = task is not None and task is not self._handler_task and not task.done()
@@ -236,16 +226,16 @@ class EngineTransaction(Transaction):
     def _disconnect(self) -> None:
         try:
             if self._connection is not None:
-                with self.turns.mutex:
+                with self.scheduler.mutex:
                     self._give_back()
         finally:
-            self._lent.clear()
+            self._pooled.clear()
             self.sessions.clear()
-            self.turns.end_request()
+            self.lender.end()
 
     def _give_back(self) -> None:
         try:
-            if self.shared is not None and self.shared.driver.is_closed:
+            if self.guard is not None and self.guard.driver.is_closed:
                 self._connection.invalidate()
             else:
                 self._release_locks()
@@ -256,7 +246,7 @@ class EngineTransaction(Transaction):
             self._connection.close()
 
     def _restore_autocommit(self) -> None:
-        if self.is_autocommit:
+        if self._is_autocommit:
             self._connection.connection.dbapi_connection.rollback()
             self._set_isolation_level("AUTOCOMMIT")
 
@@ -272,19 +262,19 @@ def _watch_raw_connections() -> None:
     private.sqlalchemy_before_raw_connection(prepare)
 
 
-def _lent_behind(connection: Any) -> LentConnection | None:
+def _lent_behind(connection: Connection) -> LentConnection | None:
     dbapi = connection.connection.dbapi_connection
     return dbapi if isinstance(dbapi, LentConnection) else None
 
 
-def _check_options(connection: Any, options: Mapping[str, Any]) -> None:
+def _check_options(connection: Connection, options: Mapping[str, Any]) -> None:
     if "isolation_level" in options or "postgresql_readonly" in options:
         lent = _lent_behind(connection)
         if lent is not None:
             lent.check_options(options)
 
 
-def _warn_of_other_connection(connection: Any) -> None:
+def _warn_of_other_connection(connection: Connection) -> None:
     transaction = _current.get()
     if transaction and transaction.state is State.LENT and _lent_behind(connection) is None:
         transaction.log.warn(
@@ -293,11 +283,11 @@ def _warn_of_other_connection(connection: Any) -> None:
         )
 
 
-def _note_session(session: Any, _: object, connection: Any) -> None:
+def _note_session(session: Session, _: object, connection: Connection) -> None:
     if connection.engine not in _databases:
         return
     transaction = _current.get()
-    if transaction is None or not transaction.is_lent():
+    if transaction is None or not transaction.lender.is_lent():
         sessions.note_open_session(session)
         return
     transaction.sessions.pop(session, None)

@@ -8,7 +8,6 @@ import re
 from typing import Any, Callable, Dict, Mapping, Sequence
 
 from pg_idempotency._exchange.messages import Guest, HandlerResponse, KeyedRequest, Response, Route
-from pg_idempotency._transaction.local_state import HAS_DEFERRABLE_CONSTRAINTS
 from pg_idempotency.failure import Doomed, sqlstate_of
 from pg_idempotency.keys import UUID
 
@@ -28,6 +27,9 @@ SELECT extract(epoch FROM coalesce(
     nullif(CAST(current_setting('lock_timeout') AS interval), '0'),
     CAST({schema}.idempotency_setting('wait_timeout') AS interval))),
   {schema}.idempotency_setting('error_url')"""
+# The SQL-only installation has one of its own, which would find the open key.
+IS_DEFERRABLE = "condeferrable AND conname <> 'idempotency_check_completed'"
+HAS_DEFERRABLE_CONSTRAINTS = f"EXISTS (SELECT FROM pg_catalog.pg_constraint WHERE {IS_DEFERRABLE})"
 OPEN = """
 SELECT next, status, CAST(headers AS text), body, CAST(claim AS text), {has_deferrable_constraints},
   extract(epoch FROM CAST(current_setting('idle_in_transaction_session_timeout') AS interval))

@@ -15,7 +15,7 @@ from typing import Any, Callable, ContextManager, Iterator, Mapping, Sequence
 from pg_idempotency import retry
 from pg_idempotency._exchange.turns import Copies
 from pg_idempotency._transaction.driver import Driver
-from pg_idempotency._transaction.guard import LOST_WRITES, SharedConnection
+from pg_idempotency._transaction.guard import Guard
 from pg_idempotency.failure import DatabaseFailure, Doomed, looks_lost
 from pg_idempotency.log import RequestLog
 from pg_idempotency.store import Facts, Members, Reply, Store
@@ -79,7 +79,7 @@ class Transaction(abc.ABC):
     def __init__(self, store: Store, log: RequestLog, prefix: str) -> None:
         self.state = State.NEW
         self.log = log
-        self.shared: SharedConnection | None = None
+        self.guard: Guard | None = None
         self.hooks: list[Hook] = []  # of the ORM
         self.is_used = False  # by the handler
         self.is_undone = False  # an error response has rolled back the handler's work
@@ -118,9 +118,9 @@ class Transaction(abc.ABC):
         self.is_step = "step" in request
         with self._own_statements():
             driver = self._connect()
-            self.shared = SharedConnection(driver, self._prefix)
+            self.guard = Guard(driver, self._prefix)
             reply = self._store.open(self._query, request, previous)
-        self.shared.constraints.exist = reply.has_deferrable_constraints
+        self.guard.expect_deferrable_constraints(reply.has_deferrable_constraints)
         self._idle_deadline = time.monotonic() + (reply.idle_timeout or math.inf)
         return reply
 
@@ -164,19 +164,19 @@ class Transaction(abc.ABC):
             self._settle(is_error)
             if is_error:
                 self._undo()
-            elif self.shared is not None and self.shared.savepoints.has_begun:
-                self.shared.savepoints.release_all()
+            elif self.guard is not None:
+                self.guard.keep_all()
 
     def end_settings(self) -> None:
         """Ends the settings that the handler has made for the request, such as its role."""
-        if self.shared is not None:
-            self.shared.end_settings()
+        if self.guard is not None:
+            self.guard.end_settings()
 
     def commit(self) -> None:
-        if self.shared is None:
+        if self.guard is None:
             return
         with self._own_statements():
-            self.shared.locks.hand_over()
+            self.guard.before_commit()
             self.state = State.COMMITTING
             self._commit()
 
@@ -191,28 +191,23 @@ class Transaction(abc.ABC):
 
     @property
     def doom(self) -> Doomed | None:
-        return self.shared.doom if self.shared else None
+        return self.guard.doom if self.guard else None
 
     def check(self, is_error: bool) -> None:
         """Raises the error that has ended the transaction, even if the handler caught it."""
-        if self.shared is None:
+        if self.guard is None:
             return
-        if self.shared.driver.is_closed:
+        if self.guard.driver.is_closed:
             raise self._loss()
-        if self.shared.doom is not None and not (is_error and self.shared.has_conflict()):
-            raise self.shared.doom
-        if self.shared.savepoints.has_lost_writes and not is_error:
-            raise Doomed(LOST_WRITES)
-        if self.shared.doom_of_success is not None and not is_error:
-            raise self.shared.doom_of_success
+        self.guard.check(is_error)
 
     def failure_behind(self, error: BaseException | None) -> DatabaseFailure | None:
         """The temporary failure of the database that has led to an exception of the handler."""
-        if self.shared is None:
+        if self.guard is None:
             return None
-        if self.shared.driver.is_closed:
+        if self.guard.driver.is_closed:
             return self._loss()
-        for failure in self.shared.failures:
+        for failure in self.guard.failures:
             if failure.caused(error) and retry.decide(failure) is not retry.Decision.ERROR:
                 return failure
         return None
@@ -226,26 +221,25 @@ class Transaction(abc.ABC):
     def _undo(self) -> None:
         self.is_undone = True
         self.hooks.clear()
-        if self.shared is None:
+        if self.guard is None:
             return
-        if self.shared.has_committed_writes(self._is_nested) and not self.shared.has_conflict():
+        if self.guard.has_committed_writes(self._is_nested) and not self.guard.has_conflict():
             self.log.warn(UNDONE_COMMIT)
-        self.shared.savepoints.roll_back_all()
+        self.guard.undo_all()
 
     def _release_locks(self) -> None:
         """Before a rollback. If this raises an error, close the connection."""
-        if self.shared is not None and self.shared.locks.are_kept:
-            self.shared.savepoints.roll_back_all()
-            self.shared.locks.hand_over()
+        if self.guard is not None:
+            self.guard.before_rollback()
 
     def _sqlstates(self) -> list[str]:
-        failures = self.shared.failures if self.shared else []
+        failures = self.guard.failures if self.guard else []
         # The server cannot tell a stale plan by its SQLSTATE. It needs a new attempt as well.
         sqlstates = {"40001" if one.has_stale_plan else one.sqlstate for one in failures}
         return sorted(filter(None, sqlstates))
 
     def _loss(self) -> DatabaseFailure:
-        failures = self.shared.failures if self.shared else []
+        failures = self.guard.failures if self.guard else []
         losses = (failure for failure in failures if failure.is_lost)
         unseen = DatabaseFailure(ConnectionError("the connection is closed"), is_lost=True)
         return self._explained(next(losses, unseen))
@@ -265,7 +259,7 @@ class Transaction(abc.ABC):
         except (Doomed, DatabaseFailure):
             raise
         except Exception as error:
-            is_lost = self.shared.driver.is_closed if self.shared else looks_lost(error)
+            is_lost = self.guard.driver.is_closed if self.guard else looks_lost(error)
             failure = DatabaseFailure(error, is_lost)
             failure.during_commit = self.state is State.COMMITTING
             raise self._explained(failure) from error

@@ -14,11 +14,10 @@ from typing import Any, Callable, ContextManager, Iterator, Mapping, Sequence
 from django.db import connections, router
 
 from pg_idempotency._adapters import private
-from pg_idempotency._transaction.cursor import LentCursor, lend
-from pg_idempotency._transaction.driver import Driver
-from pg_idempotency._transaction.guard import SharedConnection
+from pg_idempotency._transaction.driver import Driver, LentCursor, lend
+from pg_idempotency._transaction.guard import Guard
 from pg_idempotency._transaction.savepoints import Work
-from pg_idempotency._transaction.sql_text import Text
+from pg_idempotency._transaction.sql_text import Text, Writes, either_writes
 from pg_idempotency.log import RequestLog
 from pg_idempotency.transaction import Database, Hook, State, Transaction
 
@@ -87,14 +86,14 @@ class DjangoTransaction(Transaction):
         sql = sql.replace("%", "%%")
         for name in values:
             sql = re.sub(rf"\(:{name}\b", f"(%({name})s", sql)
-        with self._connection.wrap_database_errors, self._shared.driver.dbapi.cursor() as cursor:
+        with self._connection.wrap_database_errors, self._guard.driver.dbapi.cursor() as cursor:
             cursor.execute(sql, values)
             return list(cursor.fetchall())
 
     @contextlib.contextmanager
     def _lending(self) -> Iterator[None]:
         with self._own_statements():
-            self._shared.savepoints.enter(None)  # the view can reach the driver at any time
+            self._guard.enclose_handler()  # the view can reach the driver at any time
         with contextlib.ExitStack() as stack:
             stack.enter_context(private.django_lent(self._connection, self))
             for alias in connections:
@@ -106,10 +105,10 @@ class DjangoTransaction(Transaction):
         self.state = State.CLOSING
         self.roll_back_work()
         if self.needs_rollback and not is_error:
-            self._shared.refuse_success(ROLLBACK_WITHOUT_ATOMIC)
+            self._guard.refuse_success(ROLLBACK_WITHOUT_ATOMIC)
 
     def _commit(self) -> None:
-        driver = self._shared.driver
+        driver = self._guard.driver
         with self._connection.wrap_database_errors:
             if self._is_nested:
                 driver.run([f"RELEASE SAVEPOINT {self._prefix}"])
@@ -145,47 +144,48 @@ class DjangoTransaction(Transaction):
         self._is_autocommit = autocommit
         if not autocommit:
             with self._connection.wrap_database_errors:
-                self._shared.expect_unseen_statements(self._current_work())
+                self._guard.expect_unseen_statements(self._current_work())
 
     def commit_work(self) -> None:
         work, self._work = self._work, None
         if work is not None:
             with self._connection.wrap_database_errors:
-                self._shared.commit(work)
+                self._guard.commit(work)
 
     def roll_back_work(self) -> None:
         work, self._work = self._work, None
         if work is not None:
-            self._shared.roll_back(work)
+            self._guard.roll_back(work)
 
     def set_mark(self) -> str:
         savepoint = f"without_atomic_{len(self._marks)}"
-        self._marks[savepoint] = self._shared.mark()
+        self._marks[savepoint] = self._guard.mark()
         return savepoint
 
     def roll_back_to_mark(self, mark: str) -> None:
         """Django keeps the writes, but a view for version 1.0 expects that they are undone."""
-        if mark in self._marks and self._shared.has_written_since(self._marks[mark]):
-            self._shared.refuse_success(SAVEPOINT_WITHOUT_ATOMIC)
+        if mark in self._marks and self._guard.has_written_since(self._marks[mark]):
+            self._guard.refuse_success(SAVEPOINT_WITHOUT_ATOMIC)
 
     def close_lent(self) -> None:
         if not self._is_autocommit:
-            self._shared.refuse(CONNECTED_AGAIN)
+            self._guard.refuse(CONNECTED_AGAIN)
 
     def connect_again(self) -> None:
-        self._shared.refuse(CONNECTED_AGAIN)
+        self._guard.refuse(CONNECTED_AGAIN)
 
     def add_hook(self, hook: Hook) -> None:
         self.hooks.append(hook)
 
     @property
-    def _shared(self) -> SharedConnection:
-        assert self.shared is not None
-        return self.shared
+    def _guard(self) -> Guard:
+        assert self.guard is not None
+        return self.guard
 
     def _current_work(self) -> Work:
-        self._work = self._work or self._shared.begin()
-        self._work.writes = self._work.writes or None  # the view may use the driver too
+        self._work = self._work or self._guard.begin()
+        # The view may use the driver too.
+        self._work.writes = either_writes(self._work.writes, Writes.MAYBE)
         return self._work
 
     def _statement(self, text: Text) -> ContextManager[str | None]:
@@ -193,16 +193,16 @@ class DjangoTransaction(Transaction):
         if self.state is not State.LENT:  # the cursor has outlived the view
             return contextlib.nullcontext()
         self.is_used = True
-        self._has_written |= bool(text.writes)
+        self._has_written |= text.writes is Writes.YES
         if self._is_autocommit:
-            return self._shared.single_statement(text)
-        return self._shared.statement(self._current_work(), text)
+            return self._guard.single_statement(text)
+        return self._guard.statement(self._current_work(), text)
 
     def _execute_elsewhere(
         self, execute: Callable[..., Any], sql: Any, parameters: Any, many: bool, context: Any
     ) -> Any:
         other = context["connection"]
-        if Text(str(sql)).writes:
+        if Text(str(sql)).writes is Writes.YES:
             self.log.warn(
                 f"wrote to another database, {other.alias}. "
                 "That is outside the transaction of the request."

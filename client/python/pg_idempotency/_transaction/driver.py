@@ -1,11 +1,29 @@
-"""The real connection of a request, through the DB-API and the public interface of its driver."""
+"""The connection of a request through the DB-API and the public interface of its driver.
+
+Driver sends our statements. LentCursor shows those of a handler to the guard before they run.
+"""
 
 from __future__ import annotations
 
-from typing import Any, Sequence
+import contextlib
+import functools
+import sys
+from typing import Any, Callable, ContextManager, Iterator, Optional, Sequence
 
+from pg_idempotency._transaction.sql_text import Text
 from pg_idempotency.failure import sqlstate_of
 
+# Runs a statement without parameters on the connection of the request, and returns its rows.
+Run = Callable[[str], Sequence[Sequence[Any]]]
+# Encloses a statement. It yields the SQL to send in its place, if any.
+Enclose = Callable[[Text], ContextManager[Optional[str]]]
+
+# The first argument of these methods is SQL.
+WITH_SQL = ("execute", "executemany", "copy_expert")
+# These run a statement like this one.
+WITHOUT_SQL = {"callproc": "SELECT f()", "copy_from": "COPY t FROM STDIN", "copy_to": "TABLE t"}
+FETCHES = ("fetchone", "fetchmany", "fetchall", "scroll")
+ROWS_PER_FETCH = 100
 # The values of libpq's PQtransactionStatus.
 IDLE = 0
 IN_ERROR = 3
@@ -67,7 +85,105 @@ class Driver:
         return False
 
 
-def literal(text: str | None) -> str:
-    if text is None:
-        return "NULL"
-    return "E'" + text.replace("\\", "\\\\").replace("'", "''") + "'"
+def is_server_side(cursor: Any) -> bool:
+    """A cursor of psycopg has a name then, and SQLAlchemy marks those for asyncpg."""
+    return bool(getattr(cursor, "name", None) or getattr(cursor, "server_side", False))
+
+
+class LentCursor:
+    _cursor: Any
+    _statement: Enclose
+    _text: Text  # of the last statement
+
+    def __init__(self, cursor: Any, statement: Enclose) -> None:
+        vars(self).update(_cursor=cursor, _statement=statement, _text=Text(""))
+
+    def __getattr__(self, name: str) -> Any:
+        member = getattr(self._cursor, name)
+        if name in WITH_SQL or name in WITHOUT_SQL:
+            return functools.partial(self._run, name)
+        if name == "copy":
+            return self._copy
+        if name == "stream":
+            return self._stream
+        if name in FETCHES and is_server_side(self._cursor):
+            return functools.partial(self._fetch, member)
+        return member
+
+    def __setattr__(self, name: str, value: object) -> None:
+        setattr(self._cursor, name, value)
+
+    def __iter__(self) -> Iterator[Any]:
+        return self._fetched_rows() if is_server_side(self._cursor) else iter(self._cursor)
+
+    def __next__(self) -> Any:
+        return next(self._cursor)
+
+    def __enter__(self) -> LentCursor:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._cursor.close()
+
+    def _run(self, method: str, *arguments: Any, **options: Any) -> Any:
+        sql = WITHOUT_SQL.get(method) or _sql_in(arguments, options)
+        vars(self).update(_text=self._text_of(sql))
+        with self._statement(self._text) as substitute:
+            if substitute is not None and arguments:
+                arguments = (substitute, *arguments[1:])
+            result = getattr(self._cursor, method)(*arguments, **options)
+        return self if result is self._cursor else result
+
+    @contextlib.contextmanager
+    def _copy(self, *arguments: Any, **options: Any) -> Iterator[Any]:
+        with self._statement(self._text_of(_sql_in(arguments, options))):
+            with self._cursor.copy(*arguments, **options) as copy:
+                yield copy
+
+    def _stream(self, *arguments: Any, **options: Any) -> Iterator[Any]:
+        with self._statement(self._text_of(_sql_in(arguments, options))):
+            yield from self._cursor.stream(*arguments, **options)
+
+    def _fetch(self, method: Callable[..., Any], *arguments: Any, **options: Any) -> Any:
+        """The server runs the next part of the query only now."""
+        with self._statement(self._text):
+            return method(*arguments, **options)
+
+    def _fetched_rows(self) -> Iterator[Any]:
+        while rows := self.fetchmany(getattr(self._cursor, "itersize", ROWS_PER_FETCH)):
+            yield from rows
+
+    def _text_of(self, sql: Any) -> Text:
+        """The drivers also take bytes, and statements that are composed of parts."""
+        if hasattr(sql, "as_string"):
+            return Text(sql.as_string(self._cursor))
+        return Text(sql.decode(errors="replace") if isinstance(sql, bytes) else str(sql))
+
+
+def lend(cursor: Any, statement: Enclose) -> LentCursor:
+    """statement encloses each statement, and each fetch from the server."""
+    psycopg2 = sys.modules.get("psycopg2.extensions")
+    if psycopg2 is None or not isinstance(cursor, psycopg2.cursor):
+        return LentCursor(cursor, statement)
+    lent = _also_of_type(psycopg2.cursor)(cursor, statement)
+    psycopg2.cursor.__init__(lent, cursor.connection)
+    return lent
+
+
+@functools.lru_cache(maxsize=None)
+def _also_of_type(native: type) -> type[LentCursor]:
+    """The functions of psycopg 2 in C, such as quote_ident, check the type of a cursor."""
+    hidden = {name for name in vars(native) if not name.startswith("__")}
+
+    def get(self: LentCursor, name: str) -> Any:
+        if name in hidden:
+            return self.__getattr__(name)
+        return object.__getattribute__(self, name)
+
+    return type("LentCursor", (LentCursor, native), {"__getattribute__": get})
+
+
+def _sql_in(arguments: tuple[Any, ...], options: dict[str, Any]) -> Any:
+    if arguments:
+        return arguments[0]
+    return next((options[name] for name in ("query", "sql", "statement") if name in options), "")

@@ -1,19 +1,18 @@
-"""One connection that serves all transactions of a handler, as if each had its own.
+"""Guards the statements of a handler, so that each transaction seems to have its own connection.
 
-Where that is impossible, it dooms the request.
+Where that is impossible, it dooms the request. Nothing else uses the savepoints.
 """
 
 from __future__ import annotations
 
 import contextlib
-from typing import Iterator, NoReturn
+from typing import Iterator, NamedTuple, NoReturn
 
-from pg_idempotency._transaction.driver import Driver
+from pg_idempotency._transaction.driver import Driver, Run
 from pg_idempotency._transaction.local_state import DeferredConstraints, LocalSettings
 from pg_idempotency._transaction.local_state import with_level_of_request
-from pg_idempotency._transaction.locks import AdvisoryLocks
 from pg_idempotency._transaction.savepoints import Savepoints, Work
-from pg_idempotency._transaction.sql_text import Text
+from pg_idempotency._transaction.sql_text import Text, Writes, either_writes
 from pg_idempotency.failure import DatabaseFailure, Doomed, sqlstate_of
 from pg_idempotency.retry import CONFLICTS
 
@@ -22,6 +21,10 @@ PROTECTED_WRITES = 50
 IN_FAILED_TRANSACTION = "25P02"
 NO_SUCH_CURSOR = "34000"
 NOT_IN_A_TRANSACTION = ("25001", "2D000")
+ADVISORY_LOCKS = """
+SELECT CAST(classid AS bigint), CAST(objid AS bigint), objsubid, mode
+FROM pg_locks
+WHERE pid = pg_backend_pid() AND locktype = 'advisory' AND granted"""
 
 CONTROL_AS_SQL = (
     "The handler sent BEGIN, COMMIT or ROLLBACK as SQL, which would end the transaction of the "
@@ -45,8 +48,8 @@ LOST_WRITES = (
     "before you open the second one."
 )
 LOST_CURSOR = (
-    "A rollback has closed a server-side cursor that another session was still reading, because all "
-    "sessions of a request share a transaction. Read its rows before the other session ends."
+    "A rollback has closed a server-side cursor that another session was still reading, because "
+    "all sessions of a request share a transaction. Read its rows before the other session ends."
 )
 SHARED_VIOLATION = (
     "A deferred constraint failed at a commit while another session had uncommitted writes, which "
@@ -54,33 +57,51 @@ SHARED_VIOLATION = (
 )
 
 
-class SharedConnection:
+class Guard:
     """The caller ensures that only one method runs at a time."""
 
     def __init__(self, driver: Driver, prefix: str) -> None:
         self.driver = driver
-        self.savepoints = Savepoints(driver, prefix)
-        self.locks = AdvisoryLocks(driver.rows)
-        self.constraints = DeferredConstraints(driver)
+        self._savepoints = Savepoints(driver, prefix)
+        self._locks = AdvisoryLocks(driver.rows)
+        self._constraints = DeferredConstraints(driver)
         self._settings = LocalSettings(driver)
-        self.open_works: list[Work] = []
+        self._open_works: list[Work] = []
         self.failures: list[DatabaseFailure] = []  # of the handler's statements, caught or not
         self.doom: Doomed | None = None
-        self.doom_of_success: Doomed | None = None  # an error response can still be sent
-        self._committed_writes: list[bool | None] = []
+        self._doom_of_success: Doomed | None = None  # an error response can still be sent
+        self._committed_writes: list[Writes] = []
         self._has_marks = False
         self._single_writes = 0
         self._has_shared = False  # whether two transactions have been open at the same time
 
+    def expect_deferrable_constraints(self, exist: bool) -> None:
+        """Saves the statement that asks for them."""
+        self._constraints.exist = exist
+
+    def enclose_handler(self) -> None:
+        """Sets the outermost savepoint now, and not with the first statement."""
+        self._savepoints.enter(None)
+
     def begin(self) -> Work:
-        self._has_shared |= bool(self.open_works)
-        self.open_works.append(Work())
-        return self.open_works[-1]
+        self._has_shared |= bool(self._open_works)
+        self._open_works.append(Work())
+        return self._open_works[-1]
 
     def expect_unseen_statements(self, work: Work) -> None:
         """The handler can reach the driver, so its savepoint has to be there now."""
         with self.noting_failures():
             self._enter(work, None)
+
+    def is_ready_for(self, work: Work) -> bool:
+        """Whether a transaction can run a statement without one of ours before it."""
+        return self._savepoints.is_innermost(work)
+
+    def expect_unseen_statements_in_ready(self, work: Work) -> None:
+        """For a caller that can send nothing. It has asked is_ready_for()."""
+        work.uses_driver = True
+        work.writes = either_writes(work.writes, Writes.MAYBE)
+        self._savepoints.note_writes(Writes.YES)
 
     @contextlib.contextmanager
     def statement(self, work: Work, text: Text) -> Iterator[str | None]:
@@ -90,18 +111,20 @@ class SharedConnection:
         with self.noting_failures():
             self._enter(work, text)
             try:
-                self.savepoints.note_writes(False if text.writes is False else None)
-                self.locks.before(text.sql)
+                # A statement that fails has written nothing, so only its success makes it certain.
+                expected = Writes.NO if text.writes is Writes.NO else Writes.MAYBE
+                self._savepoints.note_writes(expected)
+                self._locks.before(text.sql)
                 yield self._substitute_for(text)
             except BaseException as error:
                 self._check_cause(work, error)
                 # A handler that stops reading a stream has not interrupted the driver.
                 is_interrupted = not isinstance(error, (Exception, GeneratorExit))
                 if is_interrupted or self.driver.has_failed():
-                    self.savepoints.note_failure(work, text)
+                    self._savepoints.note_failure(work, text)
                 raise
-            self.savepoints.note_success(work, text)
-            self.locks.after()
+            self._savepoints.note_success(work, text)
+            self._locks.after()
             if any(setting.name == "transaction" for setting in text.settings):
                 work.is_read_only = True
 
@@ -110,8 +133,9 @@ class SharedConnection:
         """Encloses a statement in autocommit mode, which is a transaction of its own."""
         if text.begins_transaction or text.ends_transaction:
             self.refuse(CONTROL_AS_SQL)
-        self._single_writes += bool(text.writes)
-        is_protected = not text.writes or self._single_writes <= PROTECTED_WRITES
+        is_write = text.writes is Writes.YES
+        self._single_writes += is_write
+        is_protected = not is_write or self._single_writes <= PROTECTED_WRITES
         work = self.begin()
         work.writes = text.writes
         enclose = self.statement if is_protected else self._unprotected
@@ -149,48 +173,56 @@ class SharedConnection:
         try:
             with self.noting_failures(during_commit=True):
                 self._check_constraints(work)
-                writes = self.savepoints.writes_of(work)
+                writes = self._savepoints.writes_of(work)
                 if self._has_marks:
-                    writes = self.savepoints.has_written_in(work)
+                    writes = Writes.YES if self._savepoints.has_written_in(work) else Writes.NO
         except BaseException as error:
             self.roll_back(work)
             if isinstance(error, Exception):
                 self._look_for_violation_of_others()
             raise
-        self.open_works.remove(work)
+        self._open_works.remove(work)
         self._committed_writes.append(writes)
-        self.savepoints.commit(work)
+        self._savepoints.commit(work)
         with self.noting_failures(), self._controlling():
             if work.is_read_only:  # that lasts as long as its savepoint
-                self.savepoints.enter(None)
+                self._savepoints.enter(None)
             self._settings.after_commit(work)
 
     def roll_back(self, work: Work) -> None:
         """Raises no error of the database. The request learns of one when it ends."""
-        self.open_works.remove(work)
+        self._open_works.remove(work)
         if self.driver.is_closed:
             return
         with contextlib.suppress(Exception), self.noting_failures(), self._controlling():
             if self._settings.differ_for(work):
-                self.savepoints.enter(work)
+                self._savepoints.enter(work)
                 self._settings.pause_others(work)
-            self.savepoints.roll_back(work)
+            self._savepoints.roll_back(work)
             self._settings.after_rollback(work)
 
     def has_committed_writes(self, is_nested: bool) -> bool:
         """Inside of another transaction, the server cannot tell its writes from the handler's."""
-        if True in self._committed_writes:
+        if Writes.YES in self._committed_writes:
             return True
         if is_nested:
             return False
-        is_intact = not self.open_works and not self.driver.has_failed()
-        return None in self._committed_writes and is_intact and self.savepoints.has_written()
+        is_intact = not self._open_works and not self.driver.has_failed()
+        if Writes.MAYBE in self._committed_writes and is_intact:
+            return self._savepoints.has_written()
+        return False
+
+    def has_seen_writes(self, work: Work) -> bool:
+        """Whether the statements of an open transaction show a write. It sends nothing."""
+        if work.has_failed or work.uses_driver:
+            return False
+        return self._savepoints.writes_of(work) is Writes.YES
 
     def has_uncommitted_writes(self, work: Work) -> bool:
         """It may ask the server, but raises no error."""
         try:
             with self.noting_failures():
-                return not work.has_failed and self.savepoints.has_written_in(work)
+                return not work.has_failed and self._savepoints.has_written_in(work)
         except Exception:
             return not self.driver.is_closed  # the request learns of a loss when it ends
 
@@ -200,7 +232,7 @@ class SharedConnection:
         return len(self._committed_writes)
 
     def has_written_since(self, mark: int) -> bool:
-        return any(self._committed_writes[mark:])
+        return Writes.YES in self._committed_writes[mark:]
 
     def has_conflict(self) -> bool:
         """Whether a statement failed that can succeed in another attempt."""
@@ -212,24 +244,54 @@ class SharedConnection:
 
     def refuse_success(self, reason: str) -> None:
         """For a difference that the rollback after an error response would remove."""
-        self.doom_of_success = self.doom_of_success or Doomed(reason)
+        self._doom_of_success = self._doom_of_success or Doomed(reason)
+
+    def check(self, is_error: bool) -> None:
+        """Raises the error that forbids this response, even if the handler has caught it."""
+        gets_another_attempt = is_error and self.has_conflict()
+        if self.doom is not None and not gets_another_attempt:
+            raise self.doom
+        if is_error:  # its rollback removes the other differences
+            return
+        if self._savepoints.has_lost_writes:
+            raise Doomed(LOST_WRITES)
+        if self._doom_of_success is not None:
+            raise self._doom_of_success
+
+    def keep_all(self) -> None:
+        """Fails if the transaction is aborted or has ended, which a COMMIT would not tell."""
+        if self._savepoints.has_begun:
+            self._savepoints.release_all()
+
+    def undo_all(self) -> None:
+        """Rolls back all work of the handler, and keeps the key."""
+        self._savepoints.roll_back_all()
+
+    def before_commit(self) -> None:
+        self._locks.hand_over()
+
+    def before_rollback(self) -> None:
+        """If this raises an error, close the connection, which releases its locks."""
+        if self._locks.are_kept:
+            self._savepoints.roll_back_all()
+            self._locks.hand_over()
 
     def _enter(self, work: Work, text: Text | None) -> None:
         self._check_state()
         self._notice_failure_in_driver()
         with self._controlling():
-            self.savepoints.enter(work)
+            self._savepoints.enter(work)
         if work.uses_driver:
-            self.savepoints.note_writes(True)
+            self._savepoints.note_writes(Writes.YES)
         if not work.has_failed:
             self._settings.before(work, text)
-        elif not self.savepoints.is_aborted:  # we have recovered it, so that others could go on
+        elif not self._savepoints.is_aborted:  # we have recovered it, so that others could go on
             self._settings.before(work, None)
             with contextlib.suppress(Exception):
                 self.driver.raise_error(IN_FAILED_TRANSACTION, "the transaction had failed")
-            self.savepoints.note_failure(work, None)
+            self._savepoints.note_failure(work, None)
         if text is not None:
-            self.constraints.note(work, text)
+            self._constraints.note(work, text)
 
     def _substitute_for(self, text: Text) -> str | None:
         """Two statements mean something else in the transaction of a request."""
@@ -237,16 +299,16 @@ class SharedConnection:
         if not self.driver.is_postgresql or not names & {"constraints", "transaction"}:
             return None
         return text.replacing(
-            lambda statement: self.constraints.without_ours(statement)
+            lambda statement: self._constraints.without_ours(statement)
             or with_level_of_request(self.driver, statement)
         )
 
     def _notice_failure_in_driver(self) -> None:
         """With several open transactions we could not know whose failure it is."""
-        if len(self.open_works) == 1 and not self.savepoints.is_aborted:
-            (work,) = self.open_works
-            if work.uses_driver and self.savepoints.has(work) and self.driver.has_failed():
-                self.savepoints.note_failure(work, None)
+        if len(self._open_works) == 1 and not self._savepoints.is_aborted:
+            (work,) = self._open_works
+            if work.uses_driver and self._savepoints.has(work) and self.driver.has_failed():
+                self._savepoints.note_failure(work, None)
 
     def _check_cause(self, work: Work, error: BaseException) -> None:
         if sqlstate_of(error) == IN_FAILED_TRANSACTION and not work.has_failed:
@@ -256,9 +318,9 @@ class SharedConnection:
 
     def _check_state(self) -> None:
         # An error response undoes all writes anyway, but it must not rest on what a loss has left.
-        if self.savepoints.has_lost_writes:
+        if self._savepoints.has_lost_writes:
             self.doom = self.doom or Doomed(LOST_WRITES)
-        if self.savepoints.has_begun and not self.driver.is_closed:
+        if self._savepoints.has_begun and not self.driver.is_closed:
             if self.driver.has_left_transaction:
                 self.refuse(BROKEN)
 
@@ -267,32 +329,32 @@ class SharedConnection:
         with self.noting_failures():
             self._check_state()
             with self._controlling():
-                self.savepoints.enter(None)
+                self._savepoints.enter(None)
             self._settings.before(work, text)
-            self.locks.before(text.sql)
+            self._locks.before(text.sql)
             try:
                 yield self._substitute_for(text)
             except Exception:
                 if self.driver.has_failed():
                     self.doom = self.doom or Doomed(UNPROTECTED_FAILURE)
                 raise
-            self._committed_writes.append(True)  # no savepoint knows of it
-            self.locks.after()
+            self._committed_writes.append(Writes.YES)  # no savepoint knows of it
+            self._locks.after()
 
     def _check_constraints(self, work: Work) -> None:
-        if not self.constraints.concern(work):
+        if not self._constraints.concern(work):
             return
-        is_unprotected = self._single_writes > PROTECTED_WRITES and not self.savepoints.has(work)
+        is_unprotected = self._single_writes > PROTECTED_WRITES and not self._savepoints.has(work)
         if not is_unprotected:
             self._enter(work, None)
         try:
-            self.constraints.check(work)
+            self._constraints.check(work)
         except Exception as error:
             self._check_cause(work, error)
             if is_unprotected:
                 self.doom = self.doom or Doomed(UNPROTECTED_FAILURE)
             else:
-                self.savepoints.note_failure(work, None)
+                self._savepoints.note_failure(work, None)
             raise
 
     def _look_for_violation_of_others(self) -> None:
@@ -300,10 +362,10 @@ class SharedConnection:
 
         If that also fails without the rows of one, nobody knows whether it could have committed.
         """
-        if all(work.writes is False for work in self.open_works):
+        if not any(work.may_write for work in self._open_works):
             return
         trial = self.begin()
-        trial.writes = None
+        trial.writes = Writes.MAYBE
         try:
             self._check_constraints(trial)
         except Exception:
@@ -317,7 +379,7 @@ class SharedConnection:
         try:
             yield
         except BaseException:
-            reason = LOST_WRITES if self.savepoints.has_lost_writes else BROKEN
+            reason = LOST_WRITES if self._savepoints.has_lost_writes else BROKEN
             self.doom = self.doom or Doomed(reason)
             raise
 
@@ -333,3 +395,68 @@ class SharedConnection:
                 self.failures.append(DatabaseFailure(error, is_lost))
                 self.failures[-1].during_commit = during_commit and is_lost
             raise
+
+
+class Lock(NamedTuple):
+    """An advisory lock, as pg_locks shows it."""
+
+    high: int
+    low: int
+    key_count: int
+    mode: str
+
+    def call(self, function: str) -> str:
+        """Returns the SQL that calls a function such as pg_advisory_lock for this lock."""
+        suffix = "_shared" if self.mode == "ShareLock" else ""
+        if self.key_count == 1:
+            return f"{function}{suffix}({_signed(self.high << 32 | self.low, 64)})"
+        return f"{function}{suffix}({_signed(self.high, 32)}, {_signed(self.low, 32)})"
+
+
+class AdvisoryLocks:
+    """Holds the session-level locks that a handler releases until the request commits.
+
+    The writes that a lock guards are not visible before that. A transaction-level lock is not
+    enough while the handler runs, because a rollback to a savepoint releases it. So the session
+    takes each lock once more.
+    """
+
+    def __init__(self, run: Run) -> None:
+        self._run = run
+        self._kept: set[Lock] = set()
+        self._to_keep: set[Lock] = set()
+
+    @property
+    def are_kept(self) -> bool:
+        return bool(self._kept)
+
+    def before(self, sql: str) -> None:
+        """Call this before each statement of the handler."""
+        self._to_keep = set()
+        sql = sql.lower()
+        if "pg_advisory_unlock" not in sql:
+            return
+        held = {Lock(*row) for row in self._run(ADVISORY_LOCKS)}
+        self._to_keep = held if "pg_advisory_unlock_all" in sql else held - self._kept
+        self._call("pg_advisory_xact_lock", self._to_keep)
+
+    def after(self) -> None:
+        """Call this after the statement has succeeded."""
+        locks, self._to_keep = self._to_keep, set()
+        self._kept |= locks
+        self._call("pg_advisory_lock", locks)
+
+    def hand_over(self) -> None:
+        """Leaves the locks to the transaction, so that they end with it, also behind a pooler."""
+        locks, self._kept = self._kept, set()
+        self._call("pg_try_advisory_xact_lock", locks)
+        self._call("pg_advisory_unlock", locks)
+
+    def _call(self, function: str, locks: set[Lock]) -> None:
+        if locks:
+            rows = (f"(CAST({lock.call(function)} AS text))" for lock in locks)
+            self._run("VALUES " + ", ".join(rows))
+
+
+def _signed(number: int, bits: int) -> int:
+    return number - (1 << bits) if number >> (bits - 1) else number

@@ -7,13 +7,12 @@ from __future__ import annotations
 
 import re
 
-from pg_idempotency._transaction.driver import Driver, literal
+from pg_idempotency._quoting import literal
+from pg_idempotency._transaction.driver import Driver
 from pg_idempotency._transaction.savepoints import Work
 from pg_idempotency._transaction.sql_text import Text
+from pg_idempotency.store import HAS_DEFERRABLE_CONSTRAINTS, IS_DEFERRABLE
 
-# The SQL-only installation has one of its own, which would find the open key.
-IS_DEFERRABLE = "condeferrable AND conname <> 'idempotency_check_completed'"
-HAS_DEFERRABLE_CONSTRAINTS = f"EXISTS (SELECT FROM pg_catalog.pg_constraint WHERE {IS_DEFERRABLE})"
 # The counters of this session are much cheaper than pg_locks. They can include earlier writes.
 IS_WRITTEN = """(
   pg_catalog.current_setting('track_counts') = 'off'
@@ -80,7 +79,7 @@ class DeferredConstraints:
         return f"SET CONSTRAINTS {', '.join(sorted({name for name, _ in rows}))} IMMEDIATE"
 
     def concern(self, work: Work) -> bool:
-        return self.exist is not False and work.writes is not False
+        return self.exist is not False and work.may_write
 
     def check(self, work: Work) -> None:
         """Raises the error of a violation. Afterwards each constraint has its initial mode.

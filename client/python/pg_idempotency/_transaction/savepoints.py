@@ -1,6 +1,6 @@
 """The transactions of a handler, as savepoints on the one connection of the request.
 
-Savepoints are a stack, but sessions can take turns and end in any order. So each savepoint knows
+Savepoints are a stack, but sessions can alternate and end in any order. So each savepoint knows
 its owner, and whether a rollback to it would undo the writes of another one. A commit sends
 nothing: its savepoint is released together with the next one that we set.
 """
@@ -9,20 +9,34 @@ from __future__ import annotations
 
 import dataclasses
 
-from pg_idempotency._transaction.driver import Driver
-from pg_idempotency._transaction.locks import has_written
-from pg_idempotency._transaction.sql_text import SavepointCommand, Text, either_writes
+from pg_idempotency._transaction.driver import Driver, Run
+from pg_idempotency._transaction.sql_text import SavepointCommand, Text, Writes, either_writes
+
+# A savepoint gets a transaction id with its first write, and so does each level around it. A row
+# lock has that effect too, but it does not lock its table for writing.
+WRITE_LOCKS = """
+SELECT count(*) FILTER (WHERE locktype = 'transactionid'),
+       count(*) FILTER (WHERE mode NOT IN ('AccessShareLock', 'RowShareLock')
+                          AND relkind IN ('r', 'p', 'm')
+                          AND NOT starts_with(relname, 'idempotency_keys'))
+FROM pg_locks
+LEFT JOIN pg_class ON pg_class.oid = relation
+WHERE pid = pg_backend_pid()"""
 
 
 @dataclasses.dataclass(eq=False)
 class Work:
     """One transaction of the handler."""
 
-    writes: bool | None = False  # as in Text
+    writes: Writes = Writes.NO
     has_failed: bool = False  # so it can only roll back
     must_commit: bool = False  # another one has released its savepoint
     is_read_only: bool = False  # perhaps, after SET TRANSACTION
     uses_driver: bool = False  # so we do not see all of its statements
+
+    @property
+    def may_write(self) -> bool:
+        return self.writes is not Writes.NO
 
 
 @dataclasses.dataclass(eq=False)
@@ -30,11 +44,12 @@ class Savepoint:
     name: str
     owner: Work | None  # None after the owner has ended
     is_ours: bool = True  # or else the handler has set it
-    writes: bool | None = False  # of its owner
+    writes: Writes = Writes.NO  # of its owner
     has_writes_of_others: bool = False
 
     def holds_work_of_others(self, work: Work) -> bool:
-        is_needed = self.writes is not False or (not self.is_ours and self.owner is not None)
+        is_in_use_by_handler = not self.is_ours and self.owner is not None
+        is_needed = self.writes is not Writes.NO or is_in_use_by_handler
         return self.has_writes_of_others or (self.owner is not work and is_needed)
 
 
@@ -65,7 +80,7 @@ class Savepoints:
             self._push(work)
         self._send()
 
-    def note_writes(self, writes: bool | None) -> None:
+    def note_writes(self, writes: Writes) -> None:
         top = self._stack[-1]
         top.writes = either_writes(top.writes, writes)
 
@@ -90,8 +105,8 @@ class Savepoints:
     def is_innermost(self, work: Work) -> bool:
         return self._stack[-1].owner is work
 
-    def writes_of(self, work: Work) -> bool | None:
-        writes: bool | None = False
+    def writes_of(self, work: Work) -> Writes:
+        writes = Writes.NO
         for savepoint in self._stack:
             if savepoint.owner is work:
                 writes = either_writes(writes, savepoint.writes)
@@ -126,7 +141,6 @@ class Savepoints:
         self._aborted_by = None
 
     def release_all(self) -> None:
-        """Fails if the transaction is aborted or has ended, which a COMMIT would not tell."""
         self._unsent.append(f"RELEASE SAVEPOINT {self._stack[0].name}")
         self._send()
 
@@ -138,8 +152,10 @@ class Savepoints:
     def has_written_in(self, work: Work) -> bool:
         """Like writes_of(), but it asks the server if the statements do not tell."""
         writes = self.writes_of(work)
-        if writes is not None and not (writes and work.uses_driver):
-            return writes
+        if writes is Writes.NO:
+            return False
+        if writes is Writes.YES and not work.uses_driver:  # with the driver, we only assume it
+            return True
         return not self._driver.has_failed() and self.has_written(self._first_of(work))
 
     def _push(self, work: Work | None) -> None:
@@ -169,7 +185,7 @@ class Savepoints:
         quoted = top.name.replace('"', '""')
         self._unsent.append(f'ROLLBACK TO SAVEPOINT "{quoted}"')
         self.has_lost_writes |= top.has_writes_of_others
-        top.writes = False if top.is_ours else None
+        top.writes = Writes.NO if top.is_ours else Writes.MAYBE
         self._aborted_by = None
 
     def _can_release_top(self, work: Work | None) -> bool:
@@ -177,10 +193,10 @@ class Savepoints:
         if top.owner is not None and (top.owner is work or not top.is_ours):
             return False
         is_beside_open_work = any(savepoint.owner for savepoint in self._stack)
-        if top.writes is None and is_beside_open_work:
-            top.writes = self.has_written(len(self._stack) - 1)
+        if top.writes is Writes.MAYBE and is_beside_open_work:
+            top.writes = Writes.YES if self.has_written(len(self._stack) - 1) else Writes.NO
         # A session that has only read needs no savepoint, and so its rollback undoes nothing.
-        return top.owner is None or not top.writes
+        return top.owner is None or top.writes is not Writes.YES
 
     def _merge_top(self) -> None:
         top = self._stack.pop()
@@ -188,7 +204,7 @@ class Savepoints:
         below.has_writes_of_others |= top.has_writes_of_others
         if below.owner is top.owner:
             below.writes = either_writes(below.writes, top.writes)
-        elif top.writes is not False:
+        elif top.writes is not Writes.NO:
             below.has_writes_of_others = True
 
     def _first_of(self, work: Work) -> int:
@@ -206,7 +222,7 @@ class Savepoints:
                 continue
             start = index if savepoint.is_ours else start
             is_aborted = work is self._aborted_by and savepoint is self._stack[-1]
-            if savepoint.writes is not False or is_aborted:
+            if savepoint.writes is not Writes.NO or is_aborted:
                 return start
         return len(self._stack)
 
@@ -233,7 +249,7 @@ class Savepoints:
         else:
             self.has_lost_writes |= self._has_work_of_others(work, index)
             del self._stack[index + 1 :]
-            self._stack[index].writes = None
+            self._stack[index].writes = Writes.MAYBE
 
     def _follow_release(self, work: Work, index: int) -> None:
         """It takes later savepoints along, so their owners can still commit, and nothing else."""
@@ -245,4 +261,10 @@ class Savepoints:
                 top.writes = either_writes(top.writes, savepoint.writes)
             elif savepoint.owner is not None:
                 self.has_lost_writes |= not savepoint.is_ours
-                savepoint.owner.must_commit |= savepoint.writes is not False
+                savepoint.owner.must_commit |= savepoint.writes is not Writes.NO
+
+
+def has_written(run: Run, depth: int) -> bool:
+    """Asks the server whether a savepoint has written. The outermost one has the depth 1."""
+    levels_with_id, written_tables = run(WRITE_LOCKS)[0]
+    return bool(levels_with_id > depth and written_tables > 0)

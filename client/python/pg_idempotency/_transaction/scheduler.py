@@ -1,6 +1,6 @@
-"""Parallel work of one handler takes turns on the connection of its request.
+"""Makes the parallel statements of one handler wait for the one connection of its request.
 
-Turns only make refusals rare. The savepoints notice a lost write in any order of statements.
+That only makes refusals rare. The savepoints notice a lost write in any order of statements.
 """
 
 from __future__ import annotations
@@ -30,14 +30,14 @@ def running_task() -> asyncio.Task[Any] | None:
         return None
 
 
-class Turns:
-    """For an engine that is not asynchronous. Threads take turns for each statement."""
+class Scheduler:
+    """For an engine that is not asynchronous. A thread has the connection for a statement."""
 
     def __init__(self) -> None:
         self.mutex: ContextManager[object] = threading.RLock()
         self._has_ended = threading.Event()
 
-    def wait_for_turn(self, work: Work) -> None:
+    def wait_for_connection(self, work: Work) -> None:
         """Call this before each statement."""
 
     def note_end(self, work: Work) -> None:
@@ -60,8 +60,8 @@ class Turns:
         self._has_ended.set()
 
 
-class TaskTurns(Turns):
-    """For an asynchronous engine. A transaction that has written has the turn until it ends."""
+class TaskScheduler(Scheduler):
+    """For an asynchronous engine. A transaction that has written keeps others waiting."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -70,7 +70,7 @@ class TaskTurns(Turns):
         self._waiting: list[Work] = []
         self._changed = asyncio.Event()
 
-    def wait_for_turn(self, work: Work) -> None:
+    def wait_for_connection(self, work: Work) -> None:
         task = running_task()
         if task is not None and self._tasks.get(work) is not task:
             self._tasks[work] = task
@@ -115,7 +115,7 @@ class TaskTurns(Turns):
 
     def _holders(self) -> list[Work]:
         tasks = self._tasks.items()
-        return [work for work, task in tasks if work.writes is not False and not task.done()]
+        return [work for work, task in tasks if work.may_write and not task.done()]
 
     def _note_change(self) -> None:
         changed, self._changed = self._changed, asyncio.Event()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import enum
 import functools
 import re
 from typing import Callable, Iterator, NamedTuple
@@ -38,6 +39,14 @@ CHANGE = re.compile(r"\b(INSERT|DELETE|MERGE|INTO|PG_NOTIFY)\b|\bUPDATE\b.*\bSET
 HARMLESS = "AND|ANY|AS|CAST|COALESCE|COUNT|EXISTS|FROM|IN|JOIN|MAX|MIN|NOT|ON|OR|SELECT|SUM|WHERE"
 FUNCTION_CALL = re.compile(rf"\b(?!(?:{HARMLESS})\b)\w+\s*\(")
 ROW_LOCK = re.compile(r"\bFOR\s+(UPDATE|SHARE|NO|KEY)\b")
+
+
+class Writes(enum.Enum):
+    """Whether a statement, or all statements of a savepoint, have changed the database."""
+
+    NO = enum.auto()
+    MAYBE = enum.auto()  # only the server knows, or a rollback has something else to undo
+    YES = enum.auto()
 
 
 class SavepointCommand(NamedTuple):
@@ -85,7 +94,7 @@ class Text:
     def only_sets(self) -> bool:
         """Whether it has nothing but statements such as SET LOCAL and SELECT set_config()."""
         are_settings = (SETTING.match(one) or SETTING_QUERY.match(one) for one in self._statements)
-        return all(are_settings) and not self.writes
+        return all(are_settings) and self.writes is not Writes.YES
 
     @property
     def starts_with_rollback_to(self) -> bool:
@@ -126,21 +135,21 @@ class Text:
         return found
 
     @functools.cached_property
-    def writes(self) -> bool | None:
-        """None means that only the server knows, or that a rollback has something else to undo."""
+    def writes(self) -> Writes:
         parts = [part for part in self._statements if not SAVEPOINT_COMMAND.match(part)]
         if any(not QUERY.match(part) or CHANGE.search(part) for part in parts):
-            return True
+            return Writes.YES
         if self.settings or any(FUNCTION_CALL.search(part) for part in parts):
-            return None
-        return False
+            return Writes.MAYBE
+        return Writes.NO
 
 
-def either_writes(first: bool | None, second: bool | None) -> bool | None:
-    """Combines two values of Text.writes."""
-    if first or second:
-        return True
-    return None if None in (first, second) else False
+def either_writes(first: Writes, second: Writes) -> Writes:
+    if Writes.YES in (first, second):
+        return Writes.YES
+    if Writes.MAYBE in (first, second):
+        return Writes.MAYBE
+    return Writes.NO
 
 
 def _pieces_of(sql: str) -> Iterator[Piece]:

@@ -1,0 +1,9 @@
+"""Values in SQL that is sent without parameters."""
+
+from __future__ import annotations
+
+
+def literal(text: str | None) -> str:
+    if text is None:
+        return "NULL"
+    return "E'" + text.replace("\\", "\\\\").replace("'", "''") + "'"
