@@ -2,27 +2,48 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Callable
+from typing import Any, Callable, Protocol
 
-if TYPE_CHECKING:
-    from pg_idempotency.exchange import Exchange
+
+class _Exchange(Protocol):
+    """The part of exchange.py that a handler can reach. Idempotency describes each member."""
+
+    @property
+    def attempt_number(self) -> int:
+        """For attempt."""
+
+    @property
+    def correlation_id(self) -> str:
+        """For correlation_id."""
+
+    def derived_key(self, purpose: str) -> str:
+        """For key()."""
+
+    def step(self, name: str, function: Callable[[], object]) -> object:
+        """For step()."""
+
+    def note_secret(self) -> None:
+        """For one_time_secret()."""
+
+    def add_hook(self, hook: Callable[[], object]) -> None:
+        """For on_commit()."""
 
 
 class Idempotency:
     """The part of a request that its handler can use."""
 
-    def __init__(self, exchange: Exchange) -> None:
+    def __init__(self, exchange: _Exchange) -> None:
         self._exchange = exchange
 
     @property
     def attempt(self) -> int:
         """1 in the first run of the handler, and 2 if it runs again after a conflict."""
-        return self._exchange.attempt.number
+        return self._exchange.attempt_number
 
     @property
     def correlation_id(self) -> str:
         """The header Correlation-Id, or a new UUID. The log and the problem documents have it."""
-        return self._exchange.log.correlation_id
+        return self._exchange.correlation_id
 
     def key(self, purpose: str) -> str:
         """A key for a call to another service, such as key('charge') for a payment provider.
@@ -42,7 +63,7 @@ class Idempotency:
 
     def one_time_secret(self) -> None:
         """The response has a secret that is shown only once. A retry gets a 409 that says so."""
-        self._exchange.attempt.has_secret = True
+        self._exchange.note_secret()
 
     def on_commit(self, function: Callable[[], object]) -> None:
         """Calls a function after the commit, for jobs and emails.
@@ -50,4 +71,4 @@ class Idempotency:
         It never runs for an error, and never twice. After a crash it may not run at all. In a
         step, it runs when that step commits.
         """
-        self._exchange.innermost_attempt().hooks.append(function)
+        self._exchange.add_hook(function)

@@ -13,22 +13,24 @@ from django.conf import settings
 from django.core.exceptions import RequestDataTooBig
 from django.core.handlers.asgi import ASGIHandler
 from django.db import DEFAULT_DB_ALIAS, connections, router, transaction
+from django.http import HttpRequest, HttpResponse
 from django.urls import Resolver404, resolve
 
 from pg_idempotency import Handler
-from pg_idempotency._adapters import django_request, hang_ups, private, wsgi
+from pg_idempotency._adapters import django_request, hang_ups, private
 from pg_idempotency._adapters.django_transaction import DjangoDatabase
 from pg_idempotency._adapters.django_users import user_id_of
-from pg_idempotency._adapters.django_users import (
-    user_of as user_of,
-)  # noqa: F401 (subclasses can call it)
+from pg_idempotency._adapters.django_users import user_of as user_of  # noqa: F401 (for subclasses)
 from pg_idempotency._adapters.django_view import Refused, View, rendered
+from pg_idempotency._exchange import unkeyed
 from pg_idempotency._exchange.messages import SAFE_METHODS, KeyedRequest, Response, Route
 from pg_idempotency._exchange.routes import HEADER, RouteOptions, Routes, checked_header
+from pg_idempotency._exchange.routes import wsgi_bytes_of
 from pg_idempotency._exchange.runner import Runner, run_blocking
 from pg_idempotency._fingerprint.bodies import TooLarge
 from pg_idempotency.exchange import NO_USER, Exchange
 from pg_idempotency.forms import OwnField, idempotency_field
+from pg_idempotency.keys import checked_guest, checked_tenant, checked_user
 from pg_idempotency.log import warn_once
 
 ANONYMOUS = (
@@ -44,8 +46,8 @@ NO_MIDDLEWARE = (
     "IdempotencyMiddleware in MIDDLEWARE."
 )
 
-Principal = Callable[[Any], object]
-Run = Callable[[], Any]  # a view with its arguments
+Principal = Callable[[HttpRequest], object]
+Run = Callable[[], HttpResponse]  # a view with its arguments
 
 _databases: dict[str, DjangoDatabase] = {}  # by alias
 hang_ups.watch_clients(ASGIHandler, HEADER)  # a subclass need not call our __init__
@@ -62,7 +64,7 @@ class IdempotencyMiddleware:
     routes: RouteOptions | None = None  # the default is the setting IDEMPOTENCY_ROUTES
     header: str = HEADER
 
-    def __init__(self, get_response: Callable[[Any], Any]) -> None:
+    def __init__(self, get_response: Callable[[HttpRequest], HttpResponse]) -> None:
         self.get_response = get_response
         self._routes  # an invalid option fails at start-up
         hang_ups.watch_clients(ASGIHandler, checked_header(self.header))
@@ -73,26 +75,26 @@ class IdempotencyMiddleware:
         default = getattr(settings, "IDEMPOTENCY_ROUTES", None)
         return Routes(default if self.routes is None else self.routes)
 
-    def principal(self, request: Any) -> object:
+    def principal(self, request: HttpRequest) -> object:
         """Returns the id of the user that the key belongs to. With None, the key has no effect."""
         user_id = user_id_of(request)
         if user_id is None:
             request.idempotency_view.reason_to_ignore = ANONYMOUS
         return user_id
 
-    def guest(self, request: Any) -> object:
+    def guest(self, request: HttpRequest) -> object:
         """Is called if there is no user. Returns the secret id of the visitor, or None."""
         return None
 
-    def tenant(self, request: Any) -> object:
+    def tenant(self, request: HttpRequest) -> object:
         """Returns an id that separates the keys of equal users, or None."""
         return None
 
-    def location(self, request: Any) -> str | None:
+    def location(self, request: HttpRequest) -> str | None:
         """Returns the header Location for a 201, such as '/orders/{resource_id}', or None."""
         return None
 
-    def __call__(self, request: Any) -> Any:
+    def __call__(self, request: HttpRequest) -> HttpResponse:
         request.idempotency_field = idempotency_field
         if request.method in SAFE_METHODS:
             return self.get_response(request)
@@ -103,15 +105,19 @@ class IdempotencyMiddleware:
         request.resolver_match = match
         if self.using not in _databases:
             _databases.setdefault(self.using, DjangoDatabase(self.using))
-        path = wsgi.bytes_of(django_request.path_of(request))
+        path = wsgi_bytes_of(django_request.path_of(request))
         rules = self._routes.rules_for(request.method, path)
         route = Route.of(f"{request.method} /{match.route}", match.func, rules)
         correlation_id = request.headers.get("Correlation-Id")
-        exchange = Exchange(_databases[self.using], Runner(), route, correlation_id)
+        exchange: Exchange[HttpResponse] = Exchange(
+            _databases[self.using], Runner(), route, correlation_id
+        )
         view = request.idempotency_view = View(request, exchange, self.get_response)
         request.idempotency = exchange.context()
         if rules.exclude:
-            return rendered(run_blocking(exchange.respond_without_transaction(view.run_once)))
+            return rendered(
+                run_blocking(unkeyed.respond_without_transaction(exchange.handling, view.run_once))
+            )
         has_header = self.header in request.headers
         try:
             view.form_keys = django_request.form_keys_of(request, has_header)
@@ -124,7 +130,9 @@ class IdempotencyMiddleware:
         principal = None if is_decorated else self.principal
         return rendered(self._respond(request, view, principal))
 
-    def _claim_later(self, request: Any, principal: Principal, function: Any, run: Run) -> Any:
+    def _claim_later(
+        self, request: HttpRequest, principal: Principal, function: Any, run: Run
+    ) -> HttpResponse:
         """For the decorator. It has an exchange of its own, inside of the one without a key."""
         outer: View = request.idempotency_view
         route = outer.exchange.route
@@ -132,11 +140,11 @@ class IdempotencyMiddleware:
             route = dataclasses.replace(route, in_steps=True)
         is_savepoint = connections[self.using].in_atomic_block and not route.in_steps
         runner = LaterHooks(outer.exchange) if is_savepoint else Runner()
-        exchange = Exchange(
+        exchange: Exchange[HttpResponse] = Exchange(
             _databases[self.using], runner, route, outer.exchange.log.correlation_id
         )
 
-        def get_response(request: Any) -> Any:
+        def get_response(request: HttpRequest) -> HttpResponse:
             view.is_reached = True
             response = run()
             return response.render() if hasattr(response, "render") else response
@@ -161,7 +169,9 @@ class IdempotencyMiddleware:
             outer.claim_later = lambda _, __, run: _run_second_view(exchange, run)
         return run()
 
-    def _respond(self, request: Any, view: View, principal: Principal | None) -> Response:
+    def _respond(
+        self, request: HttpRequest, view: View, principal: Principal | None
+    ) -> Response[HttpResponse]:
         exchange = view.exchange
         try:
             keyed = None if principal is None else self._keyed_request(request, view, principal)
@@ -172,15 +182,20 @@ class IdempotencyMiddleware:
             with contextlib.suppress(OwnField):
                 return view.respond(keyed)
         with connections[self.using].execute_wrapper(view.note_statement):
-            response = run_blocking(exchange.respond_without_transaction(view.run_once))
+            response = run_blocking(
+                unkeyed.respond_without_transaction(exchange.handling, view.run_once)
+            )
         self._warn_of_ignored_key(request, view)
         return response
 
-    def _keyed_request(self, request: Any, view: View, principal: Principal) -> KeyedRequest | None:
+    def _keyed_request(
+        self, request: HttpRequest, view: View, principal: Principal
+    ) -> KeyedRequest | None:
         exchange, header = view.exchange, request.headers.get(self.header)
         if not exchange.route.wants_key(header, view.form_keys):
             return None
-        user = exchange.user_of(principal(request)) or exchange.guest_of(self.guest(request))
+        user = checked_user(principal(request), exchange.log)
+        user = user or checked_guest(self.guest(request), exchange.log)
         if user is None:
             return None
         try:
@@ -188,7 +203,7 @@ class IdempotencyMiddleware:
                 django_request.described(request),
                 exchange.route.rules,
                 user=user,
-                tenant=exchange.tenant_of(self.tenant(request)),
+                tenant=checked_tenant(self.tenant(request), exchange.log),
                 header=header,
                 form_keys=view.form_keys,
                 location=self.location(request),
@@ -198,18 +213,18 @@ class IdempotencyMiddleware:
         except (TooLarge, RequestDataTooBig) as error:
             raise Refused(rendered(exchange.too_large(error))) from error
 
-    def _warn_of_ignored_key(self, request: Any, view: View) -> None:
+    def _warn_of_ignored_key(self, request: HttpRequest, view: View) -> None:
         if view.reason_to_ignore and (self.header in request.headers or any(view.form_keys)):
             view.exchange.log.warn(view.reason_to_ignore)
 
-    def process_view(self, request: Any, function: Any, *arguments: Any) -> None:
+    def process_view(self, request: HttpRequest, function: Any, *arguments: Any) -> None:
         view: View | None = getattr(request, "idempotency_view", None)
         if view is not None:
             view.is_reached = True
             if view.exchange.route.in_steps:
                 transaction.non_atomic_requests(self.using)(function)
 
-    def process_exception(self, request: Any, exception: Exception) -> Any:
+    def process_exception(self, request: HttpRequest, exception: Exception) -> HttpResponse | None:
         view: View | None = getattr(request, "idempotency_view", None)
         return None if view is None else view.note_exception(exception)
 
@@ -225,7 +240,7 @@ def idempotent(principal: Principal) -> Callable[[Handler], Handler]:
         is_async = inspect.iscoroutinefunction(function)
         blocking = cast(Any, async_to_sync)(function) if is_async else function
 
-        def view(request: Any, *arguments: Any, **options: Any) -> Any:
+        def view(request: HttpRequest, *arguments: Any, **options: Any) -> HttpResponse:
             run = functools.partial(blocking, request, *arguments, **options)
             outer: View | None = getattr(request, "idempotency_view", None)
             if outer is not None and outer.claim_later is not None:
@@ -234,7 +249,7 @@ def idempotent(principal: Principal) -> Callable[[Handler], Handler]:
                 warn_once(f"{request.method} {request.path}", NO_MIDDLEWARE)
             return run()
 
-        async def async_view(request: Any, *arguments: Any, **options: Any) -> Any:
+        async def async_view(request: HttpRequest, *arguments: Any, **options: Any) -> HttpResponse:
             if request.method in SAFE_METHODS:
                 return await function(request, *arguments, **options)
             return await cast(Any, sync_to_async)(view)(request, *arguments, **options)
@@ -246,7 +261,7 @@ def idempotent(principal: Principal) -> Callable[[Handler], Handler]:
     return decorate
 
 
-def _run_second_view(exchange: Exchange, run: Run) -> Any:
+def _run_second_view(exchange: Exchange[HttpResponse], run: Run) -> HttpResponse:
     exchange.log.warn(SECOND_VIEW)
     return run()
 
@@ -254,10 +269,10 @@ def _run_second_view(exchange: Exchange, run: Run) -> Any:
 class LaterHooks(Runner):
     """With ATOMIC_REQUESTS, Django commits after the decorator. The middleware runs the hooks."""
 
-    def __init__(self, outer: Exchange) -> None:
+    def __init__(self, outer: Exchange[HttpResponse]) -> None:
         self._outer = outer
 
-    async def call_hook(self, function: Callable[[], Any]) -> None:
+    async def call_hook(self, function: Callable[[], object]) -> None:
         self._outer.attempt.hooks.append(function)
 
 

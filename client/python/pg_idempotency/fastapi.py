@@ -11,6 +11,7 @@ from typing import Any, Callable, Coroutine, Union
 from fastapi import FastAPI, Request, Response, params
 from fastapi.exceptions import RequestValidationError
 from fastapi.routing import APIRoute
+from sqlalchemy.engine import Engine
 from sqlalchemy.ext.asyncio import AsyncEngine, AsyncSession
 from sqlalchemy.orm import sessionmaker
 from starlette.concurrency import run_in_threadpool
@@ -20,18 +21,20 @@ from pg_idempotency._adapters import asgi, hang_ups, private, sessions, threads
 from pg_idempotency._adapters.fastapi_dependency import Dependency
 from pg_idempotency._adapters.fastapi_routing import Endpoint, WrapRoutes
 from pg_idempotency._adapters.loop_runner import LoopRunner
-from pg_idempotency._exchange import messages
+from pg_idempotency._exchange import messages, unkeyed
 from pg_idempotency._exchange.messages import SAFE_METHODS, HandlerResponse, KeyedRequest, WholeBody
 from pg_idempotency._exchange.messages import is_refusal
 from pg_idempotency._exchange.routes import HEADER, RouteOptions, Routes, Rules, checked_header
+from pg_idempotency._exchange.unkeyed import Unchosen, chosen
 from pg_idempotency._fingerprint.bodies import TooLarge
-from pg_idempotency.exchange import NO_USER, Exchange, Unchosen, chosen
+from pg_idempotency.exchange import NO_USER, Exchange
 from pg_idempotency.failure import Doomed
 from pg_idempotency.forms import LATE_FIELD, OwnField
+from pg_idempotency.keys import checked_guest, checked_tenant, checked_user
 from pg_idempotency.log import warn_once
 from pg_idempotency.sqlalchemy import EngineDatabase, share
 
-Source = Union[Callable[[Any], object], params.Depends]  # of a principal or a tenant
+Source = Union[Callable[[Request], object], params.Depends]  # of a principal or a tenant
 OTHER_ROUTE = (
     "got an Idempotency-Key, which has no effect, because this is not a plain route of FastAPI. "
     "Make it one, or give it the rule exclude."
@@ -42,19 +45,19 @@ LARGE_BODY = 2**14  # bytes, whose fingerprint would stall the event loop
 @dataclasses.dataclass(frozen=True)
 class Options:
     database: EngineDatabase
-    principal: Callable[[Any], object] | Dependency
-    location: Callable[[Any], str | None]
+    principal: Callable[[Request], object] | Dependency
+    location: Callable[[Request], str | None]
     transaction_without_key: bool
     routes: Routes
-    guest: Callable[[Any], object] | Dependency
-    tenant: Callable[[Any], object] | Dependency
+    guest: Callable[[Request], object] | Dependency
+    tenant: Callable[[Request], object] | Dependency
     header: str
 
 
 def idempotency(
-    engine: Any,
+    engine: Engine | AsyncEngine,
     principal: Source,
-    location: Callable[[Any], str | None] = lambda request: None,
+    location: Callable[[Request], str | None] = lambda request: None,
     transaction_without_key: bool | Unchosen = Unchosen.TRUE,
     *,
     routes: RouteOptions | None = None,
@@ -90,11 +93,11 @@ def idempotency(
 
 
 def protect(
-    app: Any,
-    engine: Any,
+    app: FastAPI,
+    engine: Engine | AsyncEngine,
     principal: Source,
     *,
-    location: Callable[[Any], str | None] = lambda request: None,
+    location: Callable[[Request], str | None] = lambda request: None,
     transaction_without_key: bool = False,
     routes: RouteOptions | None = None,
     guest: Source = lambda request: None,
@@ -119,19 +122,22 @@ def protect(
 
 
 def _options(
-    engine: Any,
+    engine: Engine | AsyncEngine,
     principal: Source,
-    location: Callable[[Any], str | None],
+    location: Callable[[Request], str | None],
     transaction_without_key: bool | Unchosen,
     routes: RouteOptions | None,
     guest: Source,
     tenant: Source,
     header: str,
 ) -> Options:
-    is_async = isinstance(engine, AsyncEngine)
     hang_ups.watch_clients(FastAPI, checked_header(header))
+    if isinstance(engine, AsyncEngine):
+        database = share(engine.sync_engine, is_async=True)
+    else:
+        database = share(engine)
     return Options(
-        database=share(engine.sync_engine if is_async else engine, is_async),
+        database=database,
         principal=Dependency(principal) if isinstance(principal, params.Depends) else principal,
         location=location,
         transaction_without_key=chosen(transaction_without_key),
@@ -142,7 +148,7 @@ def _options(
     )
 
 
-def _session_maker(engine: Any) -> Any:
+def _session_maker(engine: Engine | AsyncEngine) -> Any:
     if isinstance(engine, AsyncEngine):
         # SQLAlchemy 1.4 has no async_sessionmaker, and the types of 2 allow only that here.
         maker: Any = sessionmaker
@@ -193,7 +199,7 @@ class Call:
         rules = (
             Rules() if is_safe else options.routes.rules_for(request.method, asgi.path_of(request))
         )
-        self._exchange = Exchange(
+        self._exchange: Exchange[Response] = Exchange(
             options.database,
             LoopRunner(options.database.is_async, self._admit),
             messages.Route.of(f"{request.method} {route.path_format}", route.endpoint, rules),
@@ -224,12 +230,12 @@ class Call:
         await self._admit()
         if self._options.transaction_without_key and not is_excluded:
             run = functools.partial(self._run, self._request)
-            return _rendered(await self._exchange.respond_in_transaction(run))
+            return _rendered(await unkeyed.respond_in_transaction(self._exchange.handling, run))
         return await self._run_without_transaction()
 
     async def _admit(self) -> None:
         if self._needs_threads:
-            await self._admission.aclose()  # a request with an own field has had a turn before
+            await self._admission.aclose()  # a request with an own field was admitted before
             is_body_to_come = self._has_body and self._recording is None
             await asgi.admit(self._request, self._admission, is_body_to_come)
 
@@ -248,14 +254,14 @@ class Call:
         self._form_keys = await asgi.form_keys_of(request)
         if not exchange.route.wants_key(header, self._form_keys):
             return None
-        user = exchange.user_of(await self._principal())
-        user = user or exchange.guest_of(await self._ask(self._options.guest))
+        user = checked_user(await self._principal(), exchange.log)
+        user = user or checked_guest(await self._ask(self._options.guest), exchange.log)
         if user is None:
             if header or any(self._form_keys):
                 exchange.log.warn(NO_USER)
             return None
         recording = await self._recorded()
-        tenant = exchange.tenant_of(await self._ask(self._options.tenant))
+        tenant = checked_tenant(await self._ask(self._options.tenant), exchange.log)
         async with asgi.described(request, recording) as described:
             build = functools.partial(
                 KeyedRequest.of,
@@ -285,7 +291,7 @@ class Call:
                 raise
             return None
 
-    async def _ask(self, source: Callable[[Any], object] | Dependency) -> object:
+    async def _ask(self, source: Callable[[Request], object] | Dependency) -> object:
         if not isinstance(source, Dependency):
             result = source(self._request)
             return await result if inspect.isawaitable(result) else result
@@ -306,7 +312,7 @@ class Call:
 
         async def run_hooks(kind: object, error: BaseException | None, traceback: object) -> None:
             if error is None and response is not None and response.status_code < 400:
-                await self._exchange.run_hooks()
+                await self._exchange.handling.run_hooks()
 
         async with contextlib.AsyncExitStack() as own_stack:
             (private.fastapi_stack(self._request) or own_stack).push_async_exit(run_hooks)
@@ -315,10 +321,10 @@ class Call:
         assert response is not None
         return response
 
-    async def _run_again(self) -> HandlerResponse:
+    async def _run_again(self) -> HandlerResponse[Response]:
         return await self._run((await self._recorded()).again())
 
-    async def _run(self, request: Request) -> HandlerResponse:
+    async def _run(self, request: Request) -> HandlerResponse[Response]:
         """Runs the endpoint, and the application's handler for its exception."""
         setattr(request, "idempotency", self._exchange.context())
         sessions.share_open_sessions()
@@ -344,7 +350,7 @@ class Call:
     async def _whole(self, response: Response) -> Response:
         if hasattr(response, "body"):
             return response
-        if self._exchange.request is not None:
+        if self._exchange.is_keyed:
             body = WholeBody(self._exchange.route.action)
             return await asgi.read_stream(response, self._request.scope, body)
         transaction = self._exchange.attempt.transaction
@@ -379,6 +385,5 @@ def _is_coroutine_function(endpoint: Any) -> bool:
     return any(inspect.iscoroutinefunction(function) for function in functions)
 
 
-def _rendered(response: messages.Response) -> Response:
-    rendered: Response = response.render(lambda status: Response(status_code=status), "body")
-    return rendered
+def _rendered(response: messages.Response[Response]) -> Response:
+    return response.render(lambda status: Response(status_code=status), "body")

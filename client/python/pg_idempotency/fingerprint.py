@@ -11,10 +11,9 @@ from typing import BinaryIO, Iterable, Sequence
 
 from pg_idempotency import forms
 from pg_idempotency._fingerprint import bodies
-from pg_idempotency._fingerprint.bodies import Body
+from pg_idempotency._fingerprint.bodies import Body, boundary_of
 from pg_idempotency._fingerprint.canonical_json import canonical
-from pg_idempotency._fingerprint.form_parts import Field, File, Form, boundary_of, read_form
-from pg_idempotency._fingerprint.form_parts import without_boundary
+from pg_idempotency._fingerprint.form_parts import Field, File, Form, read_form, without_boundary
 
 IGNORED_IN_FORMS = (
     "/idempotency_key",
@@ -63,7 +62,7 @@ class Request:
 
 def fingerprints_of(request: Request, ignored_fields: Sequence[str]) -> tuple[str, list[str]]:
     """Returns today's fingerprint, and the others that a stored key of this request can have."""
-    older = _before_version_1_3(request)
+    older = older_fingerprints(request)
     if ignored_fields:
         older.append(fingerprint(request))  # for keys from before that rule
     as_sent = fingerprint(request, ignored_fields)
@@ -107,7 +106,7 @@ def _canonical(body: Body, ignored: Sequence[Sequence[str]] = ()) -> bytes | Non
     return canonical(bytes(body), ignored)
 
 
-def _before_version_1_3(request: Request) -> list[str]:
+def older_fingerprints(request: Request) -> list[str]:
     """The fingerprints that versions 1.2 and 1.0 made, if they can differ from today's.
 
     Both took the bytes of a form. Version 1.2 took a JSON array of the parts for an upload.

@@ -10,9 +10,8 @@ import uuid
 from collections.abc import Iterable, Mapping, Sequence
 from typing import BinaryIO
 
-from pg_idempotency._fingerprint.bodies import PARSED_MAX, Body
-from pg_idempotency._fingerprint.form_parts import MULTIPART, URLENCODED, read_form
-from pg_idempotency._fingerprint.form_parts import read_start_of_form
+from pg_idempotency._fingerprint.bodies import MULTIPART, PARSED_MAX, URLENCODED, Body
+from pg_idempotency._fingerprint.form_parts import read_form, read_start_of_form
 
 FIELD = "idempotency_key"
 TYPES = (URLENCODED, MULTIPART)

@@ -1,8 +1,15 @@
-"""Keys that are made from other values, as the SQL function idempotency_key makes them."""
+"""Keys that are made from other values, as the SQL function idempotency_key makes them.
+
+It also checks the ids of users, guests and tenants, which own the keys.
+"""
+
+from __future__ import annotations
 
 import hashlib
 import re
 import uuid
+
+from pg_idempotency.log import RequestLog
 
 UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.IGNORECASE)
 ADDRESS = re.compile(r" at 0x[0-9a-f]+", re.IGNORECASE)
@@ -32,3 +39,41 @@ def principal_id(user_id: object) -> str:
     """The principal of a user. An id that is not a UUID becomes one."""
     text = str(user_id)
     return text.lower() if UUID.fullmatch(text) else derived_key("user", text)
+
+
+class Guest(str):
+    """Takes the place of a user. It is the hash of a visitor's id, which can be a credential."""
+
+
+def checked_user(principal: object, log: RequestLog) -> str | None:
+    """Takes the result of principal(). Returns None if there is no user."""
+    return _never_empty(_text_of(principal, "principal", "user", log))
+
+
+def checked_guest(guest: object, log: RequestLog) -> Guest | None:
+    """Takes the result of guest(). Returns None if the visitor has no id."""
+    text = _text_of(guest, "guest", "visitor", log)
+    if not text:
+        return None
+    return Guest(hashlib.sha256(text.encode(errors="surrogatepass")).hexdigest())
+
+
+def checked_tenant(tenant: object, log: RequestLog) -> str | None:
+    """Takes the result of tenant(). Returns None if there is no tenant."""
+    return _never_empty(_text_of(tenant, "tenant", "tenant", log))
+
+
+def _text_of(value: object, function: str, noun: str, log: RequestLog) -> str | None:
+    if value is None or value is False:
+        return None
+    if not identifies(value):
+        raise log.doom(
+            f"{function}() returned an object of the type {type(value).__name__}, whose "
+            f"text does not identify a {noun}. Return the id of the {noun}, or None."
+        )
+    return str(value)
+
+
+def _never_empty(text: str | None) -> str | None:
+    """The server takes no empty id."""
+    return derived_key("user", "") if text == "" else text

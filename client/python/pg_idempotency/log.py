@@ -6,6 +6,7 @@ import logging
 import threading
 
 import pg_idempotency
+from pg_idempotency.failure import Doomed
 
 WARNINGS_MAX = 1000
 
@@ -50,6 +51,11 @@ class RequestLog:
 
     def error(self, text: str, error: BaseException | None = None) -> None:
         log_error(self.action, text, self.correlation_id, error)
+
+    def doom(self, reason: str) -> Doomed:
+        """Logs why the request cannot go on, and returns the exception to raise."""
+        self.error(reason)
+        return Doomed(reason)
 
     def report(self, kind: str, status: int | None = None, detail: str | None = None) -> None:
         for observe in pg_idempotency.observers:

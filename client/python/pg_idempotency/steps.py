@@ -1,21 +1,23 @@
-"""The steps of one request. Each is a short keyed transaction whose result is stored."""
+"""Runs a handler in steps. Each step is a short keyed transaction whose result is stored."""
 
 from __future__ import annotations
 
 import contextvars
 import json
-from typing import Any, Callable, ContextManager
+from typing import Callable, Generic
 
-from pg_idempotency._exchange.keyed_transaction import Attempt, KeyedTransaction, Outcome
-from pg_idempotency._exchange.keyed_transaction import Unavailable, run_hooks, unavailable
-from pg_idempotency._exchange.messages import Response
+from pg_idempotency._exchange.handler import Attempt, Ending, Handler, Handling, Outcome
+from pg_idempotency._exchange.handler import Unavailable, failed, run_hooks, unavailable
+from pg_idempotency._exchange.keyed_transaction import KeyedTransaction
+from pg_idempotency._exchange.messages import R, HandlerResponse, OwnResponse, response_in
 from pg_idempotency._exchange.runner import Runner
 from pg_idempotency.failure import Doomed
 from pg_idempotency.log import RequestLog
 from pg_idempotency.store import Facts, Members
-from pg_idempotency.transaction import Database, State
+from pg_idempotency.transaction import State
 
-_running: contextvars.ContextVar[tuple[Steps, Attempt] | None]
+# The step that the caller is in, and the Steps that it belongs to.
+_running: contextvars.ContextVar[tuple[object, Attempt[bytes]] | None]
 _running = contextvars.ContextVar("step", default=None)
 
 
@@ -23,26 +25,43 @@ class Stopped(Exception):
     """A step could not run. The client gets the response that says why, even if you catch this."""
 
 
-class Steps:
-    def __init__(
-        self,
-        database: Database,
-        log: RequestLog,
-        request: Members,
-        before_first_run: Callable[[], Callable[[], bool]],
-        unless_timed_out: Callable[[], ContextManager[None]],
-    ) -> None:
-        self._database = database
-        self._log = log
-        self._request = request
-        self._before_first_run = before_first_run
-        self._unless_timed_out = unless_timed_out
-        self._names: set[str] = set()
-        self.has_effect = False  # a step has committed, now or for an earlier retry
-        self.refusal: Response | None = None
-        self.doom: Doomed | None = None
+class Steps(Generic[R]):
+    """The steps of one request. Between them its handler has no transaction."""
 
-    def running_attempt(self) -> Attempt | None:
+    def __init__(self, handling: Handling[R], request: Members) -> None:
+        self._handling = handling
+        self._database = handling.database
+        self._log = handling.log
+        self._request = request
+        self._names: set[str] = set()
+        self._has_effect = False  # a step has committed, now or for an earlier retry
+        self._doom: Doomed | None = None
+        self.has_begun = False  # the key was free, so the handler has started
+        self.refusal: OwnResponse | None = None
+
+    async def run_handler(self, handler: Handler[R]) -> Outcome[HandlerResponse[R]] | OwnResponse:
+        """Returns a response if the handler was stopped, so that there is nothing to store."""
+        asked = await self._transaction_of_request().ask()
+        if asked.ending is not Ending.FREE:
+            return asked
+        self._release_connection()
+        self._handling.attempt = Attempt(claim=asked.attempt.claim)
+        self.has_begun = True
+        try:
+            response = await handler()
+        except Exception as error:
+            if self._doom is None and self.refusal is None and not isinstance(error, Stopped):
+                raise
+        if self._doom is not None:
+            raise self._doom
+        if self.refusal is not None:
+            return self._handling.for_client(self.refusal)
+        if response.error is not None and _ends_retries(response.status):
+            detail = "The outcome is not known yet. Retry later with the same key."
+            return failed(self._log, 503, "service_unavailable", detail, response.error)
+        return await self._store(response)
+
+    def running_attempt(self) -> Attempt[bytes] | None:
         """That of the step which the caller is in. A task can outlive the step that started it."""
         running = _running.get()
         if running is None or running[0] is not self:
@@ -50,53 +69,73 @@ class Steps:
         attempt = running[1]
         return attempt if attempt.transaction and attempt.transaction.state is State.LENT else None
 
-    async def run(self, name: str, function: Callable[[], Any], runner: Runner) -> Any:
+    async def run(self, name: str, function: Callable[[], object], runner: Runner) -> object:
         self._admit(name)
         log = RequestLog(f"{self._log.action} {name}", self._log.correlation_id)
 
-        async def operation(attempt: Attempt) -> Facts:
+        async def operation(attempt: Attempt[bytes]) -> Facts:
             token = _running.set((self, attempt))
             try:
-                with self._unless_timed_out():
+                with self._handling.unless_timed_out():
                     attempt.result = json.dumps(await runner.call_step(function)).encode()
             finally:
                 _running.reset(token)
             return Facts({}, attempt.result)
 
         members = {**self._request, "step": name}
-        may_run_again = self._before_first_run()
-        transaction = KeyedTransaction(self._database, runner, log, members, may_run_again)
+        may_run_again = self._handling.before_first_run()
+        transaction: KeyedTransaction[bytes] = KeyedTransaction(
+            self._database, runner, log, members, may_run_again
+        )
         try:
             outcome = await transaction.run(operation)
             return await self._result_of(outcome, runner, log)
         except Unavailable as error:
             raise self._stop(log, unavailable(log, error)) from error
         except Doomed as doom:
-            self.doom = self.doom or doom
+            self._doom = self._doom or doom
             raise
         finally:
-            if self._database.has_connection_per_thread:
-                self._database.release_connection()
+            self._release_connection()
+
+    async def _store(self, response: HandlerResponse[R]) -> Outcome[HandlerResponse[R]]:
+        """The response has a transaction of its own."""
+        outside = self._handling.attempt
+
+        async def operation(attempt: Attempt[HandlerResponse[R]]) -> Facts:
+            attempt.hooks, attempt.has_secret = list(outside.hooks), outside.has_secret
+            return self._handling.finish(attempt, response).adding(has_effect=self._has_effect)
+
+        await self._handling.runner.query(self._database.discard_open_work)
+        return await self._transaction_of_request().run(operation)
+
+    def _transaction_of_request(self) -> KeyedTransaction[HandlerResponse[R]]:
+        return KeyedTransaction(self._database, self._handling.runner, self._log, self._request)
+
+    def _release_connection(self) -> None:
+        """The handler must hold none while it waits for another service."""
+        if self._database.has_connection_per_thread:
+            self._database.release_connection()
 
     def _admit(self, name: str) -> None:
         """Raises an error if a step must not run. The handler may have caught an earlier one."""
         if self.refusal is not None:
             raise Stopped(f"The step {name} does not run, because an earlier one could not.")
-        if name in self._names and self.doom is None:
-            self.doom = Doomed(
+        if name in self._names and self._doom is None:
+            self._doom = Doomed(
                 f"The step name {name!r} is used twice, so the second step would get the result of "
                 "the first one. Give each step its own name, for example with the id of its item."
             )
-        if self.doom is not None:
-            raise self.doom
+        if self._doom is not None:
+            raise self._doom
         self._names.add(name)
 
-    async def _result_of(self, outcome: Outcome, runner: Runner, log: RequestLog) -> Any:
-        reply, attempt = outcome
+    async def _result_of(self, outcome: Outcome[bytes], runner: Runner, log: RequestLog) -> object:
+        reply, attempt = outcome.reply, outcome.attempt
         if reply.next == "send":
             log.report("refused", reply.status)
-            raise self._stop(log, reply.response())
-        self.has_effect = True
+            raise self._stop(log, response_in(reply))
+        self._has_effect = True
         outer = self.running_attempt()
         if not outcome.has_committed:
             log.report("replayed", reply.status)
@@ -106,6 +145,11 @@ class Steps:
             await run_hooks(attempt.hooks, runner, log)
         return json.loads(reply.body or attempt.result or b"null")
 
-    def _stop(self, log: RequestLog, refusal: Response) -> Stopped:
+    def _stop(self, log: RequestLog, refusal: OwnResponse) -> Stopped:
         self.refusal = self.refusal or refusal
         return Stopped(f"{log.action} could not run. The client gets the status {refusal.status}.")
+
+
+def _ends_retries(status: int) -> bool:
+    """An exception in steps must not, because the other service may have acted."""
+    return status < 500 and status not in (401, 429)

@@ -4,12 +4,9 @@ from __future__ import annotations
 
 import dataclasses
 import json
-import re
 from typing import Any, Callable, Dict, Mapping, Sequence
 
-from pg_idempotency._exchange.messages import Guest, HandlerResponse, KeyedRequest, Response, Route
 from pg_idempotency.failure import Doomed, sqlstate_of
-from pg_idempotency.keys import UUID
 
 Members = Dict[str, Any]
 # Runs a statement with parameters such as :name, and returns its rows.
@@ -63,10 +60,6 @@ class Reply:
     claim: str | None = None
     has_deferrable_constraints: bool = False
     idle_timeout: float = 0  # seconds, or 0 for no limit
-
-    def response(self) -> Response:
-        assert self.status is not None
-        return Response(self.status, self.headers, self.body or b"")
 
 
 @dataclasses.dataclass(frozen=True)
@@ -131,38 +124,6 @@ class Store:
         return str(schema)
 
 
-def request_members(route: Route, request: KeyedRequest, correlation_id: str) -> Members:
-    members = {
-        "user": request.user,
-        "guest": isinstance(request.user, Guest),
-        "tenant": request.tenant,
-        "action": route.action,
-        "ttl": route.rules.ttl,
-        "fingerprint": request.fingerprint,
-        "older_fingerprints": list(request.older_fingerprints),
-        "key": _passable(request.header or ""),
-        "form_keys": [_passable(key) for key in request.form_keys],
-        "by_script": request.is_form and request.is_by_script,
-        "location": request.location,
-        "correlation_id": correlation_id.replace("\0", "\ufffd"),
-    }
-    return {name: value for name, value in members.items() if value}
-
-
-def response_facts(response: HandlerResponse, has_secret: bool) -> Facts:
-    headers: dict[str, list[str]] = {}
-    for name, value in response.headers:
-        headers.setdefault(name.title(), []).append(value)
-    headers.pop("Set-Cookie", None)  # it is never replayed, and can have a credential
-    if not response.body:
-        headers.pop("Content-Type", None)  # frameworks have a default
-    facts = Facts({"status": response.status}, None if has_secret else response.body or None)
-    if has_secret:
-        location = {"Location": ""} if "Location" in headers else {}
-        return facts.adding(secret=True, headers=location, resource_id=_id_in(response.body))
-    return facts.adding(headers={name: ", ".join(values) for name, values in headers.items()})
-
-
 def _reply_of(
     next_step: str,
     status: int | None,
@@ -177,18 +138,3 @@ def _reply_of(
     return Reply(
         next_step, status, parsed, content, claim, has_deferrable_constraints, float(idle_timeout)
     )
-
-
-def _passable(key: str) -> str:
-    """JSON in PostgreSQL has no NUL. The server refuses the result as it would the original."""
-    return re.sub("[^\x01-\x7f]", "\ufffd", key)
-
-
-def _id_in(body: bytes) -> str | None:
-    """The id of a resource whose response does not go to the database."""
-    try:
-        document = json.loads(body)
-    except (ValueError, RecursionError):
-        return None
-    resource_id = document.get("id") if isinstance(document, dict) else None
-    return resource_id if isinstance(resource_id, str) and UUID.fullmatch(resource_id) else None

@@ -13,7 +13,6 @@ import time
 from typing import Any, Callable, ContextManager, Iterator, Mapping, Sequence
 
 from pg_idempotency import retry
-from pg_idempotency._exchange.turns import Copies
 from pg_idempotency._transaction.driver import Driver
 from pg_idempotency._transaction.guard import Guard
 from pg_idempotency.failure import DatabaseFailure, Doomed, looks_lost
@@ -56,7 +55,6 @@ class Database(abc.ABC):
 
     def __init__(self, how_to_install: str) -> None:
         self.store = Store(how_to_install)
-        self.copies = Copies()
 
     @property
     @abc.abstractmethod

@@ -17,9 +17,9 @@ from pg_idempotency import fingerprint, forms
 from pg_idempotency._adapters import private, threads
 from pg_idempotency._exchange.messages import WholeBody
 from pg_idempotency._fingerprint import bodies
-from pg_idempotency._fingerprint.bodies import Body
-from pg_idempotency._fingerprint.form_parts import MULTIPART, check_fields, check_length, limit_of
-from pg_idempotency._fingerprint.form_parts import media_type_of
+from pg_idempotency._fingerprint.bodies import MULTIPART, Body, check_length, limit_of
+from pg_idempotency._fingerprint.bodies import media_type_of
+from pg_idempotency._fingerprint.form_parts import check_fields
 from pg_idempotency.forms import FIELD, TYPES
 
 
@@ -108,7 +108,7 @@ async def described(request: Request, recording: Recording) -> AsyncIterator[fin
 
 
 async def admit(request: Request, admission: contextlib.AsyncExitStack, has_body: bool) -> None:
-    """Waits for the turn of a request.
+    """Waits until there is a thread for a request.
 
     If FastAPI is going to read a body, that comes first, so a slow client keeps nobody out.
     """

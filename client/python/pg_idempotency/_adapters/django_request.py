@@ -5,18 +5,18 @@ from __future__ import annotations
 import contextlib
 import io
 import sys
-from typing import Any, Callable
+from typing import Callable
 
 from django.conf import settings
 from django.core.exceptions import RequestDataTooBig
-from django.http import QueryDict, UnreadablePostError
+from django.http import HttpRequest, QueryDict, UnreadablePostError
 from django.http.multipartparser import MultiPartParserError
 from django.http.request import RawPostDataException
 
-from pg_idempotency._adapters import private, wsgi
+from pg_idempotency._adapters import private
+from pg_idempotency._exchange.routes import wsgi_path_of
 from pg_idempotency._fingerprint import bodies, form_parts
-from pg_idempotency._fingerprint.bodies import Body
-from pg_idempotency._fingerprint.form_parts import MULTIPART, URLENCODED
+from pg_idempotency._fingerprint.bodies import MULTIPART, URLENCODED, Body
 from pg_idempotency.fingerprint import ParsedForm, Request
 from pg_idempotency.forms import FIELD, TYPES
 
@@ -26,7 +26,7 @@ BODY = "idempotency_body"
 WSGI_INPUT = "idempotency_wsgi_input"
 
 
-def form_keys_of(request: Any, has_header: bool) -> list[str]:
+def form_keys_of(request: HttpRequest, has_header: bool) -> list[str]:
     """Returns the values of the hidden field. Raises TooLarge only for a request with a key."""
     if request.content_type not in TYPES:
         return []
@@ -40,13 +40,13 @@ def form_keys_of(request: Any, has_header: bool) -> list[str]:
     return []
 
 
-def has_unread_field(request: Any) -> bool:
+def has_unread_field(request: HttpRequest) -> bool:
     """Whether the view has read a form with a key that form_keys_of left to it."""
     form = private.django_read_form(request)
     return bool(request.content_type == MULTIPART and form and form.get(FIELD))
 
 
-def described(request: Any) -> Request:
+def described(request: HttpRequest) -> Request:
     """Returns the request for the fingerprint. Raises TooLarge or RequestDataTooBig."""
     request = private.django_plain_request(request)
     _check_length(request)
@@ -66,12 +66,12 @@ def described(request: Any) -> Request:
         content_type=_content_type_of(request),
         body=body,
         form=form,
-        older_path=_wsgi_path_of(request),
+        older_path=_path_in_meta(request),
         content_encoding=request.headers.get("Content-Encoding", ""),
     )
 
 
-def rewind(request: Any) -> None:
+def rewind(request: HttpRequest) -> None:
     """Lets the next reader read the body from its beginning."""
     request = private.django_plain_request(request)
     if hasattr(request, BODY):
@@ -80,33 +80,33 @@ def rewind(request: Any) -> None:
         request.META["wsgi.input"] = getattr(request, WSGI_INPUT).open()
 
 
-def path_of(request: Any) -> str:
+def path_of(request: HttpRequest) -> str:
     """The path as the client sent it."""
     raw_path = getattr(request, "scope", {}).get("raw_path")  # on ASGI
-    return str(raw_path, "latin-1").partition("?")[0] if raw_path else _wsgi_path_of(request)
+    return str(raw_path, "latin-1").partition("?")[0] if raw_path else _path_in_meta(request)
 
 
-def _wsgi_path_of(request: Any) -> str:
-    return wsgi.path_of(request.META, request.get_full_path())
+def _path_in_meta(request: HttpRequest) -> str:
+    return wsgi_path_of(request.META, request.get_full_path())
 
 
-def _content_type_of(request: Any) -> str:
+def _content_type_of(request: HttpRequest) -> str:
     """With its parameters."""
     return str(request.META.get("CONTENT_TYPE", ""))
 
 
-def _length_of(request: Any) -> int | None:
+def _length_of(request: HttpRequest) -> int | None:
     try:
         return int(request.META["CONTENT_LENGTH"])
     except (KeyError, ValueError):
         return None
 
 
-def _limit_of(request: Any) -> int:
-    return form_parts.limit_of(_content_type_of(request))
+def _limit_of(request: HttpRequest) -> int:
+    return bodies.limit_of(_content_type_of(request))
 
 
-def _check_length(request: Any) -> None:
+def _check_length(request: HttpRequest) -> None:
     bodies.check_size(_length_of(request) or 0, _limit_of(request))
 
 
@@ -115,7 +115,7 @@ def _exceeds_limit_of_django(size: int) -> bool:
     return limit is not None and size > limit
 
 
-def _is_long_but_allowed(request: Any) -> bool:
+def _is_long_but_allowed(request: HttpRequest) -> bool:
     """Whether request.body could read more into memory than we want to hold."""
     if private.django_has_read_body(request):
         return False
@@ -123,12 +123,12 @@ def _is_long_but_allowed(request: Any) -> bool:
     return length is None or (length > IN_MEMORY and not _exceeds_limit_of_django(length))
 
 
-def _is_chunked_on_wsgi(request: Any) -> bool:
+def _is_chunked_on_wsgi(request: HttpRequest) -> bool:
     """Django takes such a body for empty, but a view can read it from the server."""
     return _length_of(request) is None and bool(request.META.get("wsgi.input_terminated"))
 
 
-def _keep(request: Any, attribute: str, read: Callable[[int], bytes], limit: int) -> Body:
+def _keep(request: HttpRequest, attribute: str, read: Callable[[int], bytes], limit: int) -> Body:
     """Reads a stream to its end, unless we have done that before."""
     if not hasattr(request, attribute):
         body = Body(limit=limit)
@@ -140,7 +140,7 @@ def _keep(request: Any, attribute: str, read: Callable[[int], bytes], limit: int
     return kept
 
 
-def _body_of(request: Any) -> Body | None:
+def _body_of(request: HttpRequest) -> Body | None:
     """Returns None for an upload whose bytes are gone, or that only Django's parser reads."""
     is_upload = request.content_type == MULTIPART
     is_unread = not private.django_has_read_body(request)
@@ -160,7 +160,7 @@ def _body_of(request: Any) -> Body | None:
     return body
 
 
-def _keys_of_long_form(request: Any, limit: int) -> list[str]:
+def _keys_of_long_form(request: HttpRequest, limit: int) -> list[str]:
     body = _keep(request, BODY, private.django_reader(request), limit)
     if not form_parts.contains(body, FIELD.encode()):
         return []
@@ -168,7 +168,7 @@ def _keys_of_long_form(request: Any, limit: int) -> list[str]:
     return form.values_of(FIELD) if form else []
 
 
-def _may_have_field(request: Any) -> bool:
+def _may_have_field(request: HttpRequest) -> bool:
     try:
         return FIELD.encode() in request.body
     except RawPostDataException:  # another middleware has read the form
@@ -178,7 +178,7 @@ def _may_have_field(request: Any) -> bool:
         return bool(request.content_type == MULTIPART and not is_exempt)
 
 
-def _fields_of(request: Any) -> Any:
+def _fields_of(request: HttpRequest) -> QueryDict:
     """Django reads only the form of a POST, and leaves other methods to the view."""
     if request.method == "POST":
         return request.POST
@@ -190,7 +190,7 @@ def _fields_of(request: Any) -> Any:
         return QueryDict()
 
 
-def _upload_of(request: Any, body: Body | None) -> ParsedForm:
+def _upload_of(request: HttpRequest, body: Body | None) -> ParsedForm:
     if request.method != "POST":
         source = request if body is None else body.open()
         private.django_set_form(request, *request.parse_file_upload(request.META, source))

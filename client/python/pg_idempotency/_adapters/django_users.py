@@ -8,6 +8,7 @@ from typing import Any, cast
 
 from asgiref.sync import async_to_sync
 from django.conf import settings
+from django.http import HttpRequest
 
 from pg_idempotency._adapters import private
 from pg_idempotency._adapters.django_view import Refused
@@ -15,7 +16,7 @@ from pg_idempotency._exchange.messages import is_refusal
 from pg_idempotency.keys import derived_key
 
 
-def user_id_of(request: Any) -> object:
+def user_id_of(request: HttpRequest) -> object:
     """Returns None for an anonymous request."""
     operation = private.ninja_operation(request.resolver_match.func, request.method)
     if operation is None:
@@ -25,7 +26,7 @@ def user_id_of(request: Any) -> object:
     return _ninja_user_id(request, operation)
 
 
-def user_of(request: Any) -> Any:
+def user_of(request: HttpRequest) -> Any:
     """The user of the session, or else that of Django REST framework. There may be none."""
     view, user = request.resolver_match.func, getattr(request, "user", None)
     is_rest_framework = hasattr(getattr(view, "cls", None), "initialize_request")
@@ -45,7 +46,7 @@ def user_of(request: Any) -> Any:
         request.user = user  # the view authenticates again, and a token is not a session
 
 
-def _ninja_user_id(request: Any, operation: Any) -> object:
+def _ninja_user_id(request: HttpRequest, operation: Any) -> object:
     session_user = getattr(request, "user", None)
     try:
         authenticate = private.ninja_authentication(operation, request)

@@ -9,11 +9,12 @@ from typing import Any, Callable, cast
 from asgiref.sync import async_to_sync
 from django.core.exceptions import BadRequest, PermissionDenied, SuspiciousOperation
 from django.db import DatabaseError, InterfaceError
-from django.http import Http404, HttpResponse
+from django.http import Http404, HttpRequest, HttpResponse
 
 from pg_idempotency._adapters import django_request, hang_ups, private
 from pg_idempotency._exchange.messages import HandlerResponse, KeyedRequest, Response, WholeBody
 from pg_idempotency._exchange.runner import run_blocking
+from pg_idempotency._exchange.unkeyed import outcome_unknown
 from pg_idempotency.exchange import Exchange
 from pg_idempotency.failure import DatabaseFailure, looks_lost
 from pg_idempotency.forms import FIELD
@@ -29,14 +30,19 @@ UNREAD_FIELD = (
 class Refused(Exception):
     """The request ended before its view, for example in the middleware for CSRF."""
 
-    def __init__(self, response: Any) -> None:
-        self.response = Response(response.status_code, original=response)
+    def __init__(self, response: HttpResponse) -> None:
+        self.response: Response[HttpResponse] = Response(response.status_code, original=response)
 
 
 class View:
     """Runs the view of one request, and collects what the middleware's hooks learn about it."""
 
-    def __init__(self, request: Any, exchange: Exchange, get_response: Callable[[Any], Any]):
+    def __init__(
+        self,
+        request: HttpRequest,
+        exchange: Exchange[HttpResponse],
+        get_response: Callable[[HttpRequest], HttpResponse],
+    ):
         self.exchange = exchange
         self.form_keys: list[str] = []
         self.is_reached = False
@@ -47,11 +53,11 @@ class View:
         self._exception: Exception | None = None
         self._has_run_statement = False
 
-    def respond(self, keyed: KeyedRequest) -> Response:
+    def respond(self, keyed: KeyedRequest) -> Response[HttpResponse]:
         snapshot = Snapshot(self._request)
         hang_ups.begin_keyed(getattr(self._request, "scope", {}), self.exchange.time_out)
 
-        async def attempt() -> HandlerResponse:
+        async def attempt() -> HandlerResponse[HttpResponse]:
             if self.exchange.attempt.number > 1:
                 snapshot.restore()
             return self._run_keyed()
@@ -64,7 +70,7 @@ class View:
             snapshot.restore_session()  # its changes belong to a run that does not count
         return response
 
-    async def run_once(self) -> HandlerResponse:
+    async def run_once(self) -> HandlerResponse[HttpResponse]:
         response = self._run()
         return HandlerResponse(response, response.status_code)
 
@@ -72,25 +78,25 @@ class View:
         self._has_run_statement = True
         return execute(*arguments)
 
-    def note_exception(self, exception: Exception) -> Any:
+    def note_exception(self, exception: Exception) -> HttpResponse | None:
         """Returns a response if Django must not report the exception as a bug."""
         self._exception = exception
-        if self.exchange.request is not None:
+        if self.exchange.is_keyed:
             return HttpResponse(status=503) if self.exchange.takes_care_of(exception) else None
         is_database_error = isinstance(exception, (DatabaseError, InterfaceError))
         if self._has_run_statement and is_database_error and looks_lost(exception):
             failure = DatabaseFailure(exception, is_lost=True)
-            return rendered(self.exchange.outcome_unknown(failure))
+            return rendered(outcome_unknown(self.exchange.log, failure))
         return None
 
-    def _run(self) -> Any:
+    def _run(self) -> HttpResponse:
         self.is_reached, self._exception = False, None
         response = self._get_response(self._request)
         if not any(self.form_keys) and django_request.has_unread_field(self._request):
             self.exchange.log.warn(UNREAD_FIELD)
         return response
 
-    def _run_keyed(self) -> HandlerResponse:
+    def _run_keyed(self) -> HandlerResponse[HttpResponse]:
         response = self._run()
         if not self.is_reached:
             raise Refused(response)
@@ -113,7 +119,7 @@ class View:
 class Snapshot:
     """The request as it was before its view ran."""
 
-    def __init__(self, request: Any) -> None:
+    def __init__(self, request: HttpRequest) -> None:
         self._request = request
         self._attributes = dict(vars(request))
         self._session = getattr(request, "session", None)
@@ -144,7 +150,7 @@ def _copied(attributes: dict[str, Any]) -> dict[str, Any]:
     }
 
 
-def _save_session(request: Any) -> bool:
+def _save_session(request: HttpRequest) -> bool:
     """Returns whether the view has changed a session that is stored on the server.
 
     Django saves it after our commit. One in the database is saved now too, with the key.
@@ -157,7 +163,7 @@ def _save_session(request: Any) -> bool:
     return not type(session).__module__.endswith(".signed_cookies")
 
 
-def _whole(response: Any, body: WholeBody) -> Any:
+def _whole(response: HttpResponse, body: WholeBody) -> HttpResponse:
     """Reads a streamed response to its end."""
 
     async def read() -> None:
@@ -174,5 +180,5 @@ def _whole(response: Any, body: WholeBody) -> Any:
     return whole
 
 
-def rendered(response: Response) -> Any:
+def rendered(response: Response[HttpResponse]) -> HttpResponse:
     return response.render(lambda status: HttpResponse(status=status), "content")

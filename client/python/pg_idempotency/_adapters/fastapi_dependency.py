@@ -6,7 +6,7 @@ import contextlib
 import uuid
 from typing import Any
 
-from fastapi import Request, Response
+from fastapi import Request, Response, params
 from fastapi.routing import APIRoute
 
 from pg_idempotency._adapters import private
@@ -19,7 +19,7 @@ RESULT = "pg_idempotency.result"  # in the scope
 class Dependency:
     """FastAPI solves it as it would for an endpoint, with overrides and parameters of the path."""
 
-    def __init__(self, depends: Any) -> None:
+    def __init__(self, depends: params.Depends) -> None:
         self._depends = depends
         self._handlers: dict[tuple[Any, str], Endpoint] = {}  # by application and path
 

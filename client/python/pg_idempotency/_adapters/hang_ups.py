@@ -13,7 +13,7 @@ import functools
 from typing import Any, Awaitable, Callable, MutableMapping
 
 from pg_idempotency._exchange.messages import SAFE_METHODS
-from pg_idempotency._fingerprint.form_parts import media_type_of
+from pg_idempotency._fingerprint.bodies import media_type_of
 from pg_idempotency.forms import TYPES
 
 Scope = MutableMapping[str, Any]

@@ -23,7 +23,7 @@ class LoopRunner(Runner):
         self._query: Any = greenlet_spawn if has_async_engine else threads.run_at_once
         self._admit = admit
 
-    def start(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
+    def start(self, coroutine: Coroutine[Any, Any, object]) -> object:
         return coroutine
 
     def for_caller(self) -> Runner:
@@ -42,10 +42,10 @@ class LoopRunner(Runner):
     async def clean_up(self, function: Callable[[], None]) -> None:
         await asyncio.shield(asyncio.ensure_future(self.query(function)))
 
-    async def call_step(self, function: Callable[[], Any]) -> Any:
+    async def call_step(self, function: Callable[[], object]) -> object:
         return await _call(function, threads.run_at_once)  # it has a connection, so it cannot wait
 
-    async def call_hook(self, function: Callable[[], Any]) -> Any:
+    async def call_hook(self, function: Callable[[], object]) -> object:
         return await _call(function, run_in_threadpool)
 
     async def pause(self, seconds: float) -> None:
@@ -55,6 +55,8 @@ class LoopRunner(Runner):
         await asyncio.wait([asyncio.wrap_future(future)], timeout=seconds)
 
 
-async def _call(function: Callable[[], Any], in_thread: Callable[..., Awaitable[Any]]) -> Any:
+async def _call(
+    function: Callable[[], object], in_thread: Callable[..., Awaitable[object]]
+) -> object:
     result = function() if inspect.iscoroutinefunction(function) else await in_thread(function)
     return await result if inspect.isawaitable(result) else result

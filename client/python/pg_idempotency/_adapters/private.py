@@ -1,7 +1,7 @@
 """All uses of names that the frameworks and SQLAlchemy do not document.
 
-tests/versions.sh runs them with the oldest and the newest versions. This file imports none of these
-packages, because an application has only some of them.
+tests/versions.sh runs them with the oldest and the newest versions. It imports these packages only
+for their types, because an application has only some of them.
 """
 
 from __future__ import annotations
@@ -10,7 +10,13 @@ import contextlib
 import functools
 import inspect
 import sys
-from typing import Any, Callable, Iterator, Mapping, Protocol
+from typing import TYPE_CHECKING, Any, Callable, Iterator, Mapping, Protocol
+
+if TYPE_CHECKING:
+    from django.http import HttpRequest, HttpResponse, QueryDict
+    from starlette.datastructures import FormData
+    from starlette.requests import Request
+    from starlette.types import Receive, Send
 
 # Django
 
@@ -134,39 +140,39 @@ def django_is_lent(connection: Any) -> bool:
     return "_commit" in vars(connection)
 
 
-def django_read_form(request: Any) -> Any:
+def django_read_form(request: HttpRequest) -> QueryDict | None:
     """The fields of the form if somebody has read them, or else None."""
     return vars(request).get("_post")
 
 
-def django_set_form(request: Any, fields: Any, files: Any) -> None:
+def django_set_form(request: HttpRequest, fields: Any, files: Any) -> None:
     request._post, request._files = fields, files
 
 
-def django_plain_request(request: Any) -> Any:
+def django_plain_request(request: HttpRequest) -> HttpRequest:
     """Django REST framework wraps it."""
     return getattr(request, "_request", request)
 
 
-def django_has_read_body(request: Any) -> bool:
+def django_has_read_body(request: HttpRequest) -> bool:
     return bool(request._read_started)
 
 
-def django_reader(request: Any) -> Callable[[int], bytes]:
+def django_reader(request: HttpRequest) -> Callable[[int], bytes]:
     """request.read. The AsyncClient of older versions refuses to read more bytes than it has."""
     stream, read = request._stream, request.read
     is_sized = hasattr(stream, "__len__")
     return lambda size: bytes(read(min(size, len(stream)) if is_sized else size))
 
 
-def django_set_stream(request: Any, stream: Any) -> None:
+def django_set_stream(request: HttpRequest, stream: Any) -> None:
     """The view can read it as a body that nobody has touched."""
     request._stream = stream
     if not hasattr(request, "_body"):  # else Django REST framework has to use that
         request._read_started = False
 
 
-def django_move_closers(source: Any, target: Any) -> None:
+def django_move_closers(source: HttpResponse, target: HttpResponse) -> None:
     """response.close() would close the connection too, so the new response closes the files."""
     target._resource_closers = source._resource_closers
 
@@ -269,35 +275,35 @@ class SQLAlchemyAdapter:
 FASTAPI_STACKS = ("fastapi_inner_astack", "fastapi_astack", "fastapi_function_astack")
 
 
-def fastapi_set_stack(request: Any, stack: contextlib.AsyncExitStack) -> None:
+def fastapi_set_stack(request: Request, stack: contextlib.AsyncExitStack) -> None:
     request.scope.update(dict.fromkeys(FASTAPI_STACKS, stack))
 
 
-def fastapi_stack(request: Any) -> contextlib.AsyncExitStack | None:
+def fastapi_stack(request: Request) -> contextlib.AsyncExitStack | None:
     """The stack that ends after the response."""
     return next((request.scope[name] for name in FASTAPI_STACKS if name in request.scope), None)
 
 
-def starlette_read_body(request: Any) -> bytes | None:
+def starlette_read_body(request: Request) -> bytes | None:
     """The body if somebody has read it, or else None. It is empty if they have not kept it."""
     return getattr(request, "_body", b"") if request._stream_consumed else None
 
 
-def starlette_read_form(request: Any) -> Any:
+def starlette_read_form(request: Request) -> FormData | None:
     return getattr(request, "_form", None)
 
 
-def starlette_set_receive(request: Any, receive: Any) -> None:
+def starlette_set_receive(request: Request, receive: Receive) -> None:
     request._receive = receive
 
 
-def starlette_rewind(request: Any, receive: Any) -> None:
+def starlette_rewind(request: Request, receive: Receive) -> None:
     """Makes a request read its body again, unless it has kept it."""
     if not hasattr(request, "_body"):
         request._receive, request._stream_consumed = receive, False
 
 
-def starlette_send(request: Any) -> Any:
+def starlette_send(request: Request) -> Send:
     return request._send
 
 

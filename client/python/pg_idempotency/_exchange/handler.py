@@ -1,24 +1,182 @@
-"""The objects that earlier code has put on a request, such as the user.
+"""The runs of a handler: their attempts, hooks and timeout, and whether there may be another one.
 
-A rollback does not undo their changes, so a second run would add to a balance twice.
+Each way to run a handler builds on this: keyed_transaction.py, steps.py and unkeyed.py.
 """
 
 from __future__ import annotations
 
 import collections
+import contextlib
+import dataclasses
+import enum
 import types
-from typing import Any, Callable, Iterable
+from typing import Any, Awaitable, Callable, Generic, Iterable, Iterator, TypeVar
 
+from pg_idempotency._exchange.messages import R, HandlerResponse, KeyedRequest, OwnResponse, Route
+from pg_idempotency._exchange.messages import as_page, as_problem, problem, response_facts
+from pg_idempotency._exchange.runner import Runner
+from pg_idempotency.failure import DatabaseFailure, Doomed
+from pg_idempotency.log import RequestLog
+from pg_idempotency.store import Facts, Reply
+from pg_idempotency.transaction import Database, Hook, Transaction
+
+TIMED_OUT = "a timeout has responded for the handler, so its writes are rolled back"
 OBJECTS_MAX = 200
 # Other private attributes are caches or services. These lead to the models of Django.
 WATCHED_PRIVATE = ("_wrapped", "_state", "_prefetched_objects_cache")
 NOT_DATA = (type, types.ModuleType, types.FunctionType, types.MethodType)
 
-Roots = Callable[[], Iterable[object]]
+T = TypeVar("T")
+Handler = Callable[[], Awaitable[HandlerResponse[R]]]
+Roots = Callable[[], Iterable[object]]  # the objects that earlier code has put on a request
+
+
+class Unavailable(Exception):
+    """The database is busy or away, and no attempt is left."""
+
+
+@dataclasses.dataclass
+class Attempt(Generic[T]):
+    """One run of a handler or a step."""
+
+    number: int = 1
+    claim: str | None = None
+    transaction: Transaction | None = None
+    hooks: list[Hook] = dataclasses.field(default_factory=list)
+    has_secret: bool = False
+    result: T | None = None  # once the handler or the step has returned
+
+
+class Ending(enum.Enum):
+    """What has become of the key of a request."""
+
+    FREE = enum.auto()  # we have only asked, and the handler may run
+    COMMITTED = enum.auto()  # together with the response of the handler
+    NOT_STORED = enum.auto()  # the client gets the response of the handler, and a retry runs again
+    REPLAYED = enum.auto()
+    REFUSED = enum.auto()
+
+
+@dataclasses.dataclass(frozen=True)
+class Outcome(Generic[T]):
+    reply: Reply  # the last one
+    attempt: Attempt[T]  # the one that counts
+
+    @property
+    def has_committed(self) -> bool:
+        return self.reply.next in ("commit", "committed")
+
+    @property
+    def ending(self) -> Ending:
+        """For a request. The replies for a step differ."""
+        if self.has_committed:
+            return Ending.COMMITTED
+        if self.reply.next == "run":
+            return Ending.FREE
+        if self.reply.status is None:
+            return Ending.NOT_STORED
+        if "Idempotent-Replay" in self.reply.headers:
+            return Ending.REPLAYED
+        return Ending.REFUSED
+
+    @property
+    def result(self) -> T:
+        """Only if the handler has run."""
+        assert self.attempt.result is not None
+        return self.attempt.result
+
+
+class Handling(Generic[R]):
+    """The state of one request that lasts for all runs of its handler."""
+
+    def __init__(self, database: Database, runner: Runner, route: Route, log: RequestLog) -> None:
+        self.database = database
+        self.runner = runner
+        self.route = route
+        self.log = log
+        self.attempt: Attempt[HandlerResponse[R]] = Attempt()  # the latest one
+        self.request: KeyedRequest | None = None  # without a key or a user there is none
+        self.roots: Roots = tuple
+        self._has_timed_out = False
+
+    def time_out(self) -> None:
+        """Makes sure that a running handler commits nothing more."""
+        self._has_timed_out = True
+        if self.attempt.transaction is not None:
+            self.attempt.transaction.abandon()
+
+    @contextlib.contextmanager
+    def unless_timed_out(self) -> Iterator[None]:
+        """Encloses a handler or a step, whose result must not be committed after a timeout."""
+        if not self._has_timed_out:
+            try:
+                yield
+            except Exception:
+                if not self._has_timed_out:
+                    raise
+        if self._has_timed_out:
+            raise Unavailable(TIMED_OUT)
+
+    def is_temporary(self, error: Exception) -> bool:
+        """Whether an exception of the handler comes from a timeout or from a busy database."""
+        if self._has_timed_out and isinstance(error, Doomed):
+            return True
+        transaction = self.attempt.transaction
+        return transaction is not None and transaction.failure_behind(error) is not None
+
+    def before_first_run(self) -> Callable[[], bool]:
+        """Returns a function that says whether the handler, or a step, may run again."""
+        if self.route.rules.single_attempt:
+            return lambda: False
+        return watch(self.roots())
+
+    def finish(self, attempt: Attempt[HandlerResponse[R]], response: HandlerResponse[R]) -> Facts:
+        """Gives an attempt its result. Returns what the server has to know of it."""
+        if response.error_page is not None and response.is_page and not self._is_form:
+            response = as_problem(response, self.log.correlation_id)
+        attempt.result = response
+        has_effect = response.has_effect or bool(attempt.hooks)
+        has_secret = attempt.has_secret or self.route.rules.one_time_secret
+        return response_facts(response, has_secret).adding(has_effect=has_effect)
+
+    def for_client(self, refusal: OwnResponse) -> OwnResponse:
+        """A person who has sent a form gets a page in place of a problem document."""
+        return as_page(refusal) if self._is_form else refusal
+
+    async def run_hooks(self) -> None:
+        await run_hooks(self.attempt.hooks, self.runner, self.log)
+
+    @property
+    def _is_form(self) -> bool:
+        return self.request is not None and self.request.is_form
+
+
+async def run_hooks(hooks: list[Hook], runner: Runner, log: RequestLog) -> None:
+    """A hook can add another one."""
+    while hooks:
+        try:
+            await runner.call_hook(hooks.pop(0))
+        except Exception as error:  # the request has succeeded
+            log.error("a function of on_commit() failed", error)
+
+
+def failed(log: RequestLog, status: int, code: str, detail: str, cause: Exception) -> OwnResponse:
+    log.report("failed", status, str(cause))
+    log.error(
+        f"{code} {cause}", None if isinstance(cause, (Unavailable, DatabaseFailure)) else cause
+    )
+    return problem(status, code, detail, log.correlation_id)
+
+
+def unavailable(log: RequestLog, cause: Exception) -> OwnResponse:
+    return failed(log, 503, "service_unavailable", "The server is busy. Retry later.", cause)
 
 
 def watch(roots: Iterable[object]) -> Callable[[], bool]:
-    """Returns a function that says whether the objects are still as they are now."""
+    """Returns a function that says whether the objects are still as they are now.
+
+    A rollback does not undo their changes, so a second run would add to a balance twice.
+    """
     before: dict[int, tuple[object, dict[object, object]]] = {}
     waiting = collections.deque(roots)
     while waiting and len(before) < OBJECTS_MAX:

@@ -1,55 +1,66 @@
-"""One keyed transaction with its attempts: open, run, close, commit. It does no I/O itself."""
+"""Runs a keyed handler or a step in one transaction: open, run, close, commit.
+
+It tries again after a temporary failure, and does no I/O itself.
+"""
 
 from __future__ import annotations
 
-import dataclasses
-from typing import Any, Awaitable, Callable, NamedTuple
+from typing import Awaitable, Callable, Generic, TypeVar
 
 from pg_idempotency import retry
-from pg_idempotency._exchange.messages import Response, problem
+from pg_idempotency._exchange.handler import Attempt, Handler, Handling, Outcome, Unavailable
+from pg_idempotency._exchange.messages import R, HandlerResponse
 from pg_idempotency._exchange.runner import Runner
 from pg_idempotency.failure import DatabaseFailure
 from pg_idempotency.log import RequestLog
 from pg_idempotency.store import Facts, Members, Reply
-from pg_idempotency.transaction import Database, Hook, Transaction
+from pg_idempotency.transaction import Database, Transaction
+
+NO_STATEMENT = (
+    "ran no statement in its transaction. If it wrote to the database, it used another connection, "
+    "and a retry can write again."
+)
+
+T = TypeVar("T")
+Operation = Callable[[Attempt[T]], Awaitable[Facts]]
 
 
-@dataclasses.dataclass
-class Attempt:
-    """One run of a handler or a step."""
+async def run_handler(
+    handling: Handling[R], members: Members, handler: Handler[R]
+) -> Outcome[HandlerResponse[R]]:
+    """The key, the effect and the response commit together. The caller runs the hooks."""
 
-    number: int = 1
-    claim: str | None = None
-    transaction: Transaction | None = None
-    hooks: list[Hook] = dataclasses.field(default_factory=list)
-    has_secret: bool = False
-    result: Any = None  # of the handler or the step
+    async def operation(attempt: Attempt[HandlerResponse[R]]) -> Facts:
+        handling.attempt = attempt
+        with handling.unless_timed_out():
+            response = await handler()
+        if response.error is not None and handling.is_temporary(response.error):
+            raise response.error  # the framework has made a response of it
+        if _is_success(response) and attempt.transaction and not attempt.transaction.is_used:
+            handling.log.warn(NO_STATEMENT)
+        return handling.finish(attempt, response)
 
-
-class Outcome(NamedTuple):
-    reply: Reply  # the last one
-    attempt: Attempt  # the one that counts
-
-    @property
-    def has_committed(self) -> bool:
-        return self.reply.next in ("commit", "committed")
-
-
-class Unavailable(Exception):
-    """The database is busy or away, and no attempt is left."""
+    transaction: KeyedTransaction[HandlerResponse[R]] = KeyedTransaction(
+        handling.database, handling.runner, handling.log, members, handling.before_first_run()
+    )
+    return await transaction.run(operation)
 
 
-Operation = Callable[[Attempt], Awaitable[Facts]]
+def _is_success(response: HandlerResponse[R]) -> bool:
+    may_be_form_again = response.status == 200 and response.is_page
+    return response.status <= 303 and not may_be_form_again
 
 
-class KeyedTransaction:
+class KeyedTransaction(Generic[T]):
+    """All attempts to commit one key. T is the result of its operation."""
+
     def __init__(
         self,
         database: Database,
         runner: Runner,
         log: RequestLog,
         request: Members,
-        may_run_again: Callable[[], bool],
+        may_run_again: Callable[[], bool] = lambda: True,
     ) -> None:
         self._database = database
         self._runner = runner
@@ -57,10 +68,17 @@ class KeyedTransaction:
         self._request = request
         self._may_run_again = may_run_again
         self._has_run = False
-        self._in_doubt: Attempt | None = None  # its COMMIT had no reply
+        self._in_doubt: Attempt[T] | None = None  # its COMMIT had no reply
 
-    async def run(self, operation: Operation | None) -> Outcome:
-        """Without an operation, it only asks the server. The caller runs the hooks."""
+    async def run(self, operation: Operation[T]) -> Outcome[T]:
+        """Raises Unavailable if no attempt is left. The caller runs the hooks."""
+        return await self._until_outcome(operation)
+
+    async def ask(self) -> Outcome[T]:
+        """Learns whether the key is free, and leaves it so."""
+        return await self._until_outcome(operation=None)
+
+    async def _until_outcome(self, operation: Operation[T] | None) -> Outcome[T]:
         number, has_added_principal = 1, False
         while True:
             try:
@@ -86,7 +104,7 @@ class KeyedTransaction:
     def _may_run(self) -> bool:
         return not self._has_run or self._may_run_again()
 
-    async def _attempt(self, attempt: Attempt, operation: Operation | None) -> Outcome:
+    async def _attempt(self, attempt: Attempt[T], operation: Operation[T] | None) -> Outcome[T]:
         transaction = attempt.transaction = self._database.transaction(self._log)
         previous = self._in_doubt.claim if self._in_doubt else None
         try:
@@ -96,15 +114,17 @@ class KeyedTransaction:
                 await self._runner.query(transaction.commit)
             if opened.next == "committed" and self._in_doubt is not None:
                 return self._stored(opened, self._in_doubt)
-            if opened.next != "run" or operation is None:
+            if opened.next != "run":  # a replay, a refusal, or another attempt
+                return Outcome(opened, attempt)
+            if operation is None:  # the rollback frees the key again
                 return Outcome(opened, attempt)
             return await self._run_and_close(transaction, attempt, operation)
         finally:
             await self._runner.clean_up(transaction.end)
 
     async def _run_and_close(
-        self, transaction: Transaction, attempt: Attempt, operation: Operation
-    ) -> Outcome:
+        self, transaction: Transaction, attempt: Attempt[T], operation: Operation[T]
+    ) -> Outcome[T]:
         if not self._may_run():
             raise Unavailable("the COMMIT was lost, and the handler cannot run again")
         self._has_run = True
@@ -126,14 +146,14 @@ class KeyedTransaction:
             raise
         return self._stored(closed, attempt)
 
-    def _stored(self, reply: Reply, attempt: Attempt) -> Outcome:
+    def _stored(self, reply: Reply, attempt: Attempt[T]) -> Outcome[T]:
         assert attempt.transaction is not None
         attempt.hooks[:0] = attempt.transaction.hooks
         self._log.report("stored", reply.status)
         return Outcome(reply, attempt)
 
 
-async def run_in(transaction: Transaction, function: Callable[[], Awaitable[Any]]) -> Any:
+async def run_in(transaction: Transaction, function: Callable[[], Awaitable[T]]) -> T:
     """Runs code of the application. An exception becomes the temporary failure that caused it."""
     try:
         with transaction.lend():
@@ -151,24 +171,3 @@ def decision_on(failure: DatabaseFailure) -> retry.Decision:
     if decision is retry.Decision.ERROR:
         raise failure.error
     return decision
-
-
-async def run_hooks(hooks: list[Hook], runner: Runner, log: RequestLog) -> None:
-    """A hook can add another one."""
-    while hooks:
-        try:
-            await runner.call_hook(hooks.pop(0))
-        except Exception as error:  # the request has succeeded
-            log.error("a function of on_commit() failed", error)
-
-
-def failed(log: RequestLog, status: int, code: str, detail: str, cause: Exception) -> Response:
-    log.report("failed", status, str(cause))
-    log.error(
-        f"{code} {cause}", None if isinstance(cause, (Unavailable, DatabaseFailure)) else cause
-    )
-    return problem(status, code, detail, log.correlation_id)
-
-
-def unavailable(log: RequestLog, cause: Exception) -> Response:
-    return failed(log, 503, "service_unavailable", "The server is busy. Retry later.", cause)

@@ -1,21 +1,46 @@
-"""Routes, requests and responses as the core sees them, without any web framework."""
+"""Requests and responses without any web framework, and the facts that the server gets of them."""
 
 from __future__ import annotations
 
 import dataclasses
 import http.client
 import json
+import re
 import time
-from typing import Any, Callable, Iterable, Mapping, Sequence
+from typing import Callable, Generic, Iterable, Mapping, NoReturn, Protocol, Sequence, TypeVar
 
 from pg_idempotency import forms
 from pg_idempotency._exchange.routes import Rules
 from pg_idempotency.fingerprint import Request, fingerprints_of
+from pg_idempotency.keys import UUID, Guest
+from pg_idempotency.store import Facts, Members, Reply
 
 SAFE_METHODS = ("GET", "HEAD", "OPTIONS", "TRACE")
 PROBLEM = "application/problem+json"
 STREAM_SIZE = 64 * 1024 * 1024
 STREAM_SECONDS = 30
+
+
+class Headers(Protocol):
+    def __contains__(self, name: str) -> bool:
+        """It ignores the case of the name, as the other methods do."""
+
+    def __setitem__(self, name: str, value: str) -> None:
+        """Replaces all lines of that name."""
+
+    def __delitem__(self, name: str) -> None:
+        """Removes all lines of that name."""
+
+
+class FrameworkResponse(Protocol):
+    """The part that the responses of Django, Flask and Starlette share."""
+
+    @property
+    def headers(self) -> Headers:
+        """We change them in place."""
+
+
+R = TypeVar("R", bound=FrameworkResponse, covariant=True)
 
 
 @dataclasses.dataclass(frozen=True)
@@ -38,10 +63,6 @@ class Route:
     def wants_key(self, header: str | None, form_keys: Sequence[str]) -> bool:
         """Whether a request follows the protocol, if it has a user."""
         return header is not None or any(form_keys) or self.in_steps or self.rules.key_required
-
-
-class Guest(str):
-    """Takes the place of a user. It is the hash of a visitor's id, which can be a credential."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -80,7 +101,7 @@ class KeyedRequest:
             location=location,
             fingerprint=current,
             older_fingerprints=older,
-            is_by_script=forms.is_by_script(headers),
+            is_by_script=any(form_keys) and forms.is_by_script(headers),
             may_have_own_field=allows_own_field and forms.may_be_own_field(form_keys),
         )
 
@@ -91,15 +112,15 @@ class KeyedRequest:
 
     @property
     def identity(self) -> tuple[str | None, str, str | None]:
-        """Copies of a request have the same one."""
+        """A request and its retries have the same one."""
         return self.tenant, self.user, next((key for key in self.form_keys if key), self.header)
 
 
 @dataclasses.dataclass(frozen=True)
-class HandlerResponse:
+class HandlerResponse(Generic[R]):
     """The response of a handler. Without a key, nobody reads its headers and its body."""
 
-    original: Any  # the object of the framework
+    original: R  # the object of the framework
     status: int
     headers: Sequence[tuple[str, str]] = ()
     body: bytes = b""
@@ -112,20 +133,25 @@ class HandlerResponse:
         types = (value for name, value in self.headers if name.lower() == "content-type")
         return "html" in next(types, "")
 
-    def unchanged(self) -> Response:
+    def unchanged(self) -> Response[R]:
         return Response(self.status, original=self.original)
+
+    def committed(self, reply: Reply) -> Response[R]:
+        """Puts the headers and the body of the server on top of the handler's."""
+        body = self.body if reply.body is None else reply.body
+        return Response(self.status, reply.headers, body, self.original)
 
 
 @dataclasses.dataclass(frozen=True)
-class Response:
+class Response(Generic[R]):
     """The response for the client: a new one, or changes to that of the handler."""
 
     status: int
     headers: Mapping[str, str] = dataclasses.field(default_factory=dict)
     body: bytes | None = None  # None keeps that of the original
-    original: Any = None
+    original: R | None = None
 
-    def render(self, create: Callable[[int], Any], body_attribute: str) -> Any:
+    def render(self, create: Callable[[int], R], body_attribute: str) -> R:
         """Returns the object for the framework. create makes an empty one with a status."""
         response = create(self.status) if self.original is None else self.original
         if self.body is not None:
@@ -137,6 +163,16 @@ class Response:
         for name, value in self.headers.items():
             response.headers[name] = value
         return response
+
+
+# A response without one of the handler below it. It suits every framework.
+OwnResponse = Response[NoReturn]
+
+
+def response_in(reply: Reply) -> OwnResponse:
+    """The replay or the refusal that the server has made."""
+    assert reply.status is not None
+    return Response(reply.status, reply.headers, reply.body or b"")
 
 
 def is_refusal(status: int) -> bool:
@@ -153,7 +189,7 @@ def phrase_of(status: int) -> str:
 
 def problem(
     status: int, code: str, detail: str, correlation_id: str, error_url: str = "about:blank"
-) -> Response:
+) -> OwnResponse:
     """A problem document (RFC 9457). error_url is the setting of that name."""
     document = {
         "type": error_url.replace("{code}", code),
@@ -169,7 +205,7 @@ def problem(
     return Response(status, headers, json.dumps(document).encode())
 
 
-def as_problem(page: HandlerResponse, correlation_id: str) -> HandlerResponse:
+def as_problem(page: HandlerResponse[R], correlation_id: str) -> HandlerResponse[R]:
     """Turns an error page of the framework into a problem document, which the server can store."""
     phrase = phrase_of(page.status)
     code = phrase.lower().replace(" ", "_")
@@ -177,6 +213,17 @@ def as_problem(page: HandlerResponse, correlation_id: str) -> HandlerResponse:
     headers = [(name, value) for name, value in page.headers if name.lower() != "content-type"]
     headers.append(("Content-Type", PROBLEM))
     return dataclasses.replace(page, headers=headers, body=document.body or b"")
+
+
+def as_page(refusal: OwnResponse) -> OwnResponse:
+    """Turns a problem document into a page for a person who has sent a form, if there is one."""
+    if "Idempotent-Replay" in refusal.headers:
+        return refusal
+    page = forms.pages.get(json.loads(refusal.body or b"{}").get("code"))
+    if not page:
+        return refusal
+    headers = {**refusal.headers, "Content-Type": "text/html; charset=utf-8"}
+    return dataclasses.replace(refusal, headers=headers, body=str(page).encode())
 
 
 class WholeBody:
@@ -198,3 +245,50 @@ class WholeBody:
 
     def __bytes__(self) -> bytes:
         return bytes(self._content)
+
+
+def request_members(route: Route, request: KeyedRequest, correlation_id: str) -> Members:
+    members = {
+        "user": request.user,
+        "guest": isinstance(request.user, Guest),
+        "tenant": request.tenant,
+        "action": route.action,
+        "ttl": route.rules.ttl,
+        "fingerprint": request.fingerprint,
+        "older_fingerprints": list(request.older_fingerprints),
+        "key": _passable(request.header or ""),
+        "form_keys": [_passable(key) for key in request.form_keys],
+        "by_script": request.is_form and request.is_by_script,
+        "location": request.location,
+        "correlation_id": correlation_id.replace("\0", "\ufffd"),
+    }
+    return {name: value for name, value in members.items() if value}
+
+
+def response_facts(response: HandlerResponse[R], has_secret: bool) -> Facts:
+    headers: dict[str, list[str]] = {}
+    for name, value in response.headers:
+        headers.setdefault(name.title(), []).append(value)
+    headers.pop("Set-Cookie", None)  # it is never replayed, and can have a credential
+    if not response.body:
+        headers.pop("Content-Type", None)  # frameworks have a default
+    facts = Facts({"status": response.status}, None if has_secret else response.body or None)
+    if has_secret:
+        location = {"Location": ""} if "Location" in headers else {}
+        return facts.adding(secret=True, headers=location, resource_id=_id_in(response.body))
+    return facts.adding(headers={name: ", ".join(values) for name, values in headers.items()})
+
+
+def _passable(key: str) -> str:
+    """JSON in PostgreSQL has no NUL. The server refuses the result as it would the original."""
+    return re.sub("[^\x01-\x7f]", "\ufffd", key)
+
+
+def _id_in(body: bytes) -> str | None:
+    """The id of a resource whose response does not go to the database."""
+    try:
+        document = json.loads(body)
+    except (ValueError, RecursionError):
+        return None
+    resource_id = document.get("id") if isinstance(document, dict) else None
+    return resource_id if isinstance(resource_id, str) and UUID.fullmatch(resource_id) else None

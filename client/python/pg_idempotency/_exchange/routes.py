@@ -1,4 +1,7 @@
-"""The options routes and header. docs/packages.md describes the patterns and the rules."""
+"""The path of a request, and the options routes and header.
+
+docs/packages.md describes the patterns and the rules.
+"""
 
 from __future__ import annotations
 
@@ -55,6 +58,16 @@ def checked_header(name: object) -> str:
     if not isinstance(name, str) or not TOKEN.fullmatch(name):
         raise ValueError(f"header must be the name of an HTTP header, not {name!r}.")
     return name
+
+
+def wsgi_path_of(environ: Mapping[str, Any], path: str) -> str:
+    """The path as the client sent it, if the server tells. Else the one that the framework made."""
+    return str(environ.get("RAW_URI") or environ.get("REQUEST_URI") or path).partition("?")[0]
+
+
+def wsgi_bytes_of(path: str) -> bytes:
+    """WSGI has the bytes of a path as Latin-1. Some test clients do not."""
+    return path.encode("latin-1" if max(path, default="") <= "\xff" else "utf-8")
 
 
 class Pattern:

@@ -13,7 +13,7 @@ T = TypeVar("T")
 
 
 class Runner:
-    def start(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
+    def start(self, coroutine: Coroutine[Any, Any, object]) -> object:
         """Returns the result of a coroutine, or an awaitable if the caller can await."""
         return run_blocking(coroutine)
 
@@ -36,10 +36,10 @@ class Runner:
         """Runs a function to its end, even if the request is cancelled."""
         function()
 
-    async def call_step(self, function: Callable[[], Any]) -> Any:
+    async def call_step(self, function: Callable[[], object]) -> object:
         return function()
 
-    async def call_hook(self, function: Callable[[], Any]) -> Any:
+    async def call_hook(self, function: Callable[[], object]) -> object:
         return function()
 
     async def pause(self, seconds: float) -> None:

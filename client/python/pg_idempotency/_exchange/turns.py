@@ -1,4 +1,4 @@
-"""Copies of a request that runs in this process take turns, and wait without a connection."""
+"""Concurrent retries of a request that runs in this process wait here, without a connection."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Hashable
 from pg_idempotency._exchange.runner import Runner
 
 
-class Copies:
+class Turns:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._running: dict[Hashable, Future[None]] = {}

@@ -1,12 +1,17 @@
-"""The body of a keyed request. A long one is kept in a temporary file, and read in pieces."""
+"""The body of a keyed request, with its media type, its encoding and its limits.
+
+A long one is kept in a temporary file, and read in pieces.
+"""
 
 from __future__ import annotations
 
+import contextlib
 import io
+import re
 import tempfile
 import threading
 import zlib
-from typing import IO, Any, BinaryIO, Callable, Iterable, Iterator
+from typing import IO, Any, BinaryIO, Callable, Iterable, Iterator, Protocol
 
 PIECE = 2**16
 IN_MEMORY = 2**20  # bytes, after which a body moves to its file
@@ -17,10 +22,20 @@ WINDOW_BITS = {
     "x-gzip": 16 + zlib.MAX_WBITS,
     "deflate": zlib.MAX_WBITS,
 }
+URLENCODED = "application/x-www-form-urlencoded"
+MULTIPART = "multipart/form-data"
+BLANKS = b" \t"
+PARAMETER = re.compile(rb";([^;=]*)=[ \t]*([^;]*)")
+QUOTED = re.compile(rb'"((?:[^"\\]|\\["\\]|\\(?!["\\]))*)"')
 
 
 class TooLarge(Exception):
     """The request gets a 413 with this text."""
+
+
+class Closable(Protocol):
+    def close(self) -> None:
+        """Frees its resources."""
 
 
 class Body:
@@ -64,7 +79,7 @@ class Body:
         if self._is_on_disk:
             self._file.close()
 
-    def close_with(self, request: Any) -> None:
+    def close_with(self, request: Closable) -> None:
         """Django and Flask close their request at its end."""
         close_request = request.close
 
@@ -72,7 +87,7 @@ class Body:
             self.close()
             close_request()
 
-        request.close = close
+        setattr(request, "close", close)
 
     def __bytes__(self) -> bytes:
         return self.read_at(0, self.size)
@@ -97,6 +112,43 @@ class Reader(io.RawIOBase):
 
 def pieces_from(read: Callable[[int], bytes]) -> Iterator[bytes]:
     return iter(lambda: read(PIECE), b"")
+
+
+def media_type_of(content_type: str) -> str:
+    return content_type.partition(";")[0].strip(" \t").lower()
+
+
+def boundary_of(content_type: str) -> bytes:
+    """Empty if the type is not multipart."""
+    if not media_type_of(content_type).startswith("multipart/"):
+        return b""
+    return parameters_of(content_type.encode("latin-1", "replace")).get(b"boundary", b"")
+
+
+def parameters_of(header: bytes) -> dict[bytes, bytes]:
+    """The first one of a name counts. A quote that does not end stops the search."""
+    parameters: dict[bytes, bytes] = {}
+    position = 0
+    while start := PARAMETER.search(header, position):
+        value, position = start[2].strip(BLANKS), start.end()
+        if value.startswith(b'"'):
+            quoted = QUOTED.match(header, start.start(2))
+            if quoted is None:
+                break
+            value, position = re.sub(rb'\\(["\\])', rb"\1", quoted[1]), quoted.end()
+        parameters.setdefault(start[1].strip(BLANKS).lower(), value)
+    return parameters
+
+
+def limit_of(content_type: str) -> int:
+    """The number of bytes that the body of a keyed request can have."""
+    return PARSED_MAX if media_type_of(content_type) == URLENCODED else BODY_MAX
+
+
+def check_length(content_type: str, content_length: str | None) -> None:
+    """Raises TooLarge before anybody reads such a body."""
+    with contextlib.suppress(ValueError):  # the body is counted as well
+        check_size(int(content_length or 0), limit_of(content_type))
 
 
 def check_size(size: int, limit: int) -> None:

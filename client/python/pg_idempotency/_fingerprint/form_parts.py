@@ -5,18 +5,12 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import itertools
-import re
 from typing import Iterable, Iterator, NamedTuple
 from urllib.parse import unquote_to_bytes
 
 from pg_idempotency._fingerprint import bodies
-from pg_idempotency._fingerprint.bodies import Body, TooLarge
-
-URLENCODED = "application/x-www-form-urlencoded"
-MULTIPART = "multipart/form-data"
-BLANKS = b" \t"
-PARAMETER = re.compile(rb";([^;=]*)=[ \t]*([^;]*)")
-QUOTED = re.compile(rb'"((?:[^"\\]|\\["\\]|\\(?!["\\]))*)"')
+from pg_idempotency._fingerprint.bodies import BLANKS, MULTIPART, URLENCODED, Body, TooLarge
+from pg_idempotency._fingerprint.bodies import boundary_of, media_type_of, parameters_of
 
 
 class Field(NamedTuple):
@@ -69,28 +63,6 @@ class Splitter:
         """Yields all text after the latest section, with its delimiters."""
         yield self._buffer
         yield from self._pieces
-
-
-def media_type_of(content_type: str) -> str:
-    return content_type.partition(";")[0].strip(" \t").lower()
-
-
-def boundary_of(content_type: str) -> bytes:
-    """Empty if the type is not multipart."""
-    if not media_type_of(content_type).startswith("multipart/"):
-        return b""
-    return _parameters_of(content_type.encode("latin-1", "replace")).get(b"boundary", b"")
-
-
-def limit_of(content_type: str) -> int:
-    """The number of bytes that the body of a keyed request can have."""
-    return bodies.PARSED_MAX if media_type_of(content_type) == URLENCODED else bodies.BODY_MAX
-
-
-def check_length(content_type: str, content_length: str | None) -> None:
-    """Raises TooLarge before anybody reads such a body."""
-    with contextlib.suppress(ValueError):  # the body is counted as well
-        bodies.check_size(int(content_length or 0), limit_of(content_type))
 
 
 def check_fields(content_type: str, body: Body) -> None:
@@ -221,7 +193,7 @@ def _disposition_in(head: bytes) -> dict[bytes, bytes]:
     for line in lines:
         name, _, value = line.partition(b":")
         if name.strip(BLANKS).lower() == b"content-disposition":
-            return _parameters_of(value)
+            return parameters_of(value)
     return {}
 
 
@@ -231,18 +203,3 @@ def _file_name_in(disposition: dict[bytes, bytes]) -> bytes | None:
         return disposition.get(b"filename")
     has_charset = extended.count(b"'") >= 2
     return unquote_to_bytes(extended.split(b"'", 2)[2] if has_charset else extended)
-
-
-def _parameters_of(header: bytes) -> dict[bytes, bytes]:
-    """The first one of a name counts. A quote that does not end stops the search."""
-    parameters: dict[bytes, bytes] = {}
-    position = 0
-    while start := PARAMETER.search(header, position):
-        value, position = start[2].strip(BLANKS), start.end()
-        if value.startswith(b'"'):
-            quoted = QUOTED.match(header, start.start(2))
-            if quoted is None:
-                break
-            value, position = re.sub(rb'\\(["\\])', rb"\1", quoted[1]), quoted.end()
-        parameters.setdefault(start[1].strip(BLANKS).lower(), value)
-    return parameters

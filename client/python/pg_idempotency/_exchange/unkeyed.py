@@ -1,0 +1,73 @@
+"""Runs the handler of a request without a key, exactly once."""
+
+from __future__ import annotations
+
+import enum
+
+from pg_idempotency._exchange.handler import Handler, Handling, failed, unavailable
+from pg_idempotency._exchange.keyed_transaction import decision_on, run_in
+from pg_idempotency._exchange.messages import R, OwnResponse, Response
+from pg_idempotency.failure import DatabaseFailure, Doomed
+from pg_idempotency.log import RequestLog, warn_once
+
+TRANSACTION_BY_DEFAULT = (
+    "runs requests without a key in one transaction too, so an error response rolls back all their "
+    "writes, even a count of failed logins. Pass transaction_without_key=False to leave them alone, "
+    "or transaction_without_key=True to keep this without a warning."
+)
+
+
+class Unchosen(enum.Enum):
+    """The default of transaction_without_key in idempotency()."""
+
+    TRUE = enum.auto()
+
+
+def chosen(transaction_without_key: bool | Unchosen) -> bool:
+    """Warns if the user has left that option to its default."""
+    if transaction_without_key is Unchosen.TRUE:
+        warn_once("idempotency()", TRANSACTION_BY_DEFAULT)
+    return bool(transaction_without_key)
+
+
+async def respond_without_transaction(handling: Handling[R], handler: Handler[R]) -> Response[R]:
+    """We run no statement."""
+    response = await handler()
+    if response.status < 400:
+        await handling.run_hooks()
+    return response.unchanged()
+
+
+async def respond_in_transaction(handling: Handling[R], handler: Handler[R]) -> Response[R]:
+    """For transaction_without_key. An error response rolls back."""
+    database, runner, log = handling.database, handling.runner, handling.log
+    transaction = handling.attempt.transaction = database.transaction(log)
+    try:
+        await runner.begin(database.release_connection)
+        response = await run_in(transaction, handler)
+        is_error = response.status >= 400
+        await runner.query(lambda: transaction.close_without_key(is_error))
+        if not is_error:
+            await runner.query(transaction.commit)
+    except DatabaseFailure as failure:
+        decision_on(failure)
+        if failure.is_lost and failure.during_commit:
+            log.report("in_doubt")
+            return outcome_unknown(log, failure)
+        return unavailable(log, failure)
+    except Doomed as error:
+        log.error(str(error))
+        raise
+    finally:
+        await runner.clean_up(transaction.end)
+    if not is_error:
+        await handling.run_hooks()
+    return response.unchanged()
+
+
+def outcome_unknown(log: RequestLog, failure: DatabaseFailure) -> OwnResponse:
+    detail = (
+        "The connection to the database was lost. "
+        "Check whether the request took effect before you send it again."
+    )
+    return failed(log, 500, "outcome_unknown", detail, failure)
