@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Any, Callable, NamedTuple, TypeVar
 
+from pg_idempotency._old_paths import keep_old_paths
 from pg_idempotency.context import Idempotency
 from pg_idempotency.installation import install
 
@@ -40,3 +41,5 @@ def in_steps(handler: Handler) -> Handler:
 
 # Functions that get each Event. They run in the thread of the request, so they must be quick.
 observers: list[Callable[[Event], object]] = []
+
+keep_old_paths()

@@ -21,6 +21,7 @@ from pg_idempotency._exchange.messages import R, HandlerResponse, KeyedRequest, 
 from pg_idempotency._exchange.messages import Response, Route, problem, request_members, response_in
 from pg_idempotency._exchange.runner import Runner
 from pg_idempotency._exchange.turns import Turns
+from pg_idempotency._old_paths import keep_old_names
 from pg_idempotency.context import Idempotency
 from pg_idempotency.failure import Doomed
 from pg_idempotency.keys import derived_key
@@ -212,3 +213,6 @@ class Exchange(Generic[R]):
         else:
             reason = "step() needs a handler with the decorator in_steps."
         return RuntimeError(f"{self.route.action}: {reason}")
+
+
+keep_old_names(__name__)

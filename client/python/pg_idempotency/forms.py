@@ -12,6 +12,7 @@ from typing import BinaryIO
 
 from pg_idempotency._fingerprint.bodies import MULTIPART, PARSED_MAX, URLENCODED, Body
 from pg_idempotency._fingerprint.form_parts import read_form, read_start_of_form
+from pg_idempotency._old_paths import keep_old_names
 
 FIELD = "idempotency_key"
 TYPES = (URLENCODED, MULTIPART)
@@ -112,3 +113,6 @@ def hash_of(content: BinaryIO) -> str:
         digest.update(piece)
     content.seek(0)
     return digest.hexdigest()
+
+
+keep_old_names(__name__)

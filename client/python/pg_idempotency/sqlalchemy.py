@@ -21,6 +21,7 @@ from sqlalchemy.pool import NullPool
 
 from pg_idempotency._adapters import private, sessions
 from pg_idempotency._adapters.lent import Lender, LentConnection, PoolDialect
+from pg_idempotency._old_paths import keep_old_names
 from pg_idempotency._transaction.driver import Driver
 from pg_idempotency._transaction.guard import Guard
 from pg_idempotency._transaction.scheduler import Scheduler, TaskScheduler, running_task
@@ -296,3 +297,6 @@ def _note_session(session: Session, _: object, connection: Connection) -> None:
 
 event.listen(Engine, "begin", _warn_of_other_connection)
 event.listen(Session, "after_begin", _note_session)
+
+
+keep_old_names(__name__)

@@ -6,6 +6,7 @@ import dataclasses
 import json
 from typing import Any, Callable, Dict, Mapping, Sequence
 
+from pg_idempotency._old_paths import keep_old_names
 from pg_idempotency.failure import Doomed, sqlstate_of
 
 Members = Dict[str, Any]
@@ -138,3 +139,6 @@ def _reply_of(
     return Reply(
         next_step, status, parsed, content, claim, has_deferrable_constraints, float(idle_timeout)
     )
+
+
+keep_old_names(__name__)

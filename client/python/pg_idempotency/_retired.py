@@ -1,0 +1,41 @@
+"""Names of version 1.3 that the package no longer uses. Only _old_paths.py leads here."""
+
+from __future__ import annotations
+
+import io
+from typing import TYPE_CHECKING, Any, BinaryIO
+
+if TYPE_CHECKING:
+    from starlette.requests import Request
+    from starlette.types import Message
+
+WAIT_TIMEOUT = """
+SELECT extract(epoch FROM CAST({schema}.idempotency_setting('wait_timeout') AS interval))"""
+
+
+class Rewound(io.RawIOBase):
+    """A body whose first bytes were read, as it was before that."""
+
+    def __init__(self, start: bytes, rest: BinaryIO) -> None:
+        self.start, self.rest = start, rest
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        piece = self.start[: len(buffer)] or self.rest.read(len(buffer))
+        self.start = self.start[len(buffer) :]
+        buffer[: len(piece)] = piece
+        return len(piece)
+
+
+def again(request: Request, body: bytes) -> Request:
+    """The same request, with its body from the beginning."""
+    from starlette.requests import Request  # only a project of FastAPI has it
+
+    messages = [{"type": "http.request", "body": body, "more_body": False}]
+
+    async def receive() -> Message:
+        return messages.pop() if messages else await request.receive()
+
+    return Request(request.scope, receive)
