@@ -27,10 +27,11 @@ SAVEPOINT_COMMAND = re.compile(r"(SAVEPOINT|RELEASE|ROLLBACK)\b.*?(\S+)\Z", re.D
 QUOTED_NAME = "QUOTED_NAME_"
 SETTING = re.compile(r"(?:RE)?SET\s+(LOCAL\s+|SESSION\s+)?(TIME\s+ZONE|[\w$]+(?:\s*\.\s*[\w$]+)*)")
 SETTING_ALIASES = {"schema": "search_path", "names": "client_encoding"}
-SET_CONFIG = re.compile(
-    r"set_config\s*\(\s*(?:'([\w.]+)')?((?:(?!set_config)[^;])*?,\s*false\s*\))?", re.IGNORECASE
-)
-SETTING_QUERY = re.compile(r"SELECT\s+(\*\s*FROM\s+)?(PG_CATALOG\s*\.\s*)?SET_CONFIG\s*\(")
+SET_CONFIG = re.compile(r"set_config\s*\(\s*(?:(?='([\w.]+)'))?", re.IGNORECASE)
+FALSE = ("false", "'false'", "'f'", "'no'", "'n'", "'off'", "'0'")
+SETTING_CALL = re.compile(r"(\*\s*FROM\s+)?(PG_CATALOG\s*\.\s*)?SET_CONFIG\s*\(")
+FROM_AFTER_CALL = re.compile(r"\)[^()]*\bFROM\b")
+PUNCTUATION = re.compile(r"([(),])")
 QUERY = re.compile(
     r"[(\s]*(SELECT|WITH|VALUES|TABLE|SHOW|SET|RESET|EXPLAIN|BEGIN|DECLARE|FETCH|CLOSE)\b"
 )
@@ -93,7 +94,9 @@ class Text:
     @property
     def only_sets(self) -> bool:
         """Whether it has nothing but statements such as SET LOCAL and SELECT set_config()."""
-        are_settings = (SETTING.match(one) or SETTING_QUERY.match(one) for one in self._statements)
+        are_settings = (
+            SETTING.match(one) or _selects_only_settings(one) for one in self._statements
+        )
         return all(are_settings) and self.writes is not Writes.YES
 
     @property
@@ -128,10 +131,11 @@ class Text:
         matches = (SETTING.match(statement) for statement in self._statements)
         found = [_setting_of(match) for match in matches if match]
         if any("SET_CONFIG" in statement for statement in self._statements):
-            for name, is_for_session in SET_CONFIG.findall(self.sql):
+            for call in SET_CONFIG.finditer(self.sql):
                 # If the name is a parameter, assume one of those that decide where a write goes.
-                names = [name.lower()] if name else ["role", "search_path"]
-                found += [Setting(name, not is_for_session) for name in names]
+                names = [call[1].lower()] if call[1] else ["role", "search_path"]
+                is_local = _items_of(self.sql[call.end() :])[-1].lower() not in FALSE
+                found += [Setting(name, is_local) for name in names]
         return found
 
     @functools.cached_property
@@ -150,6 +154,41 @@ def either_writes(first: Writes, second: Writes) -> Writes:
     if Writes.MAYBE in (first, second):
         return Writes.MAYBE
     return Writes.NO
+
+
+def _selects_only_settings(statement: str) -> bool:
+    """Whether each column is a call of set_config(). Its arguments can come from a table."""
+    if not statement.startswith("SELECT"):
+        return False
+    for column in _items_of(statement[len("SELECT") :]):
+        if not SETTING_CALL.match(column):
+            return False
+        if FROM_AFTER_CALL.search(column):  # the other items are tables
+            break
+    return True
+
+
+def _items_of(sql: str) -> list[str]:
+    """Splits a list at its own commas. It ends with a parenthesis that it has not opened."""
+    items, depth = [""], 0
+    for token in _tokens_of(sql):
+        depth += {"(": 1, ")": -1}.get(token, 0)
+        if depth < 0:
+            break
+        if token == "," and depth == 0:
+            items.append("")
+        else:
+            items[-1] += token
+    return [item.strip() for item in items]
+
+
+def _tokens_of(sql: str) -> Iterator[str]:
+    """Each parenthesis and comma outside of quotes, and the text between them without comments."""
+    for piece in _pieces_of(sql):
+        if piece.source == piece.code:
+            yield from PUNCTUATION.split(piece.source)
+        else:
+            yield " " if piece.code.isspace() else piece.source
 
 
 def _pieces_of(sql: str) -> Iterator[Piece]:

@@ -1,0 +1,120 @@
+"""The package follows the shared vectors for keys, local state, responses and the log."""
+import json
+import pathlib
+
+import pytest
+
+from pg_idempotency import forms, keys
+from pg_idempotency._exchange.messages import HandlerResponse, KeyedRequest, Route, as_page, problem
+from pg_idempotency._exchange.messages import request_members, response_facts
+from pg_idempotency._exchange.routes import Rules
+from pg_idempotency._transaction.guard import AdvisoryLocks
+from pg_idempotency._transaction.sql_text import Text
+from pg_idempotency.fingerprint import Request
+from pg_idempotency.log import RequestLog, printable
+
+VECTORS = pathlib.Path(__file__).resolve().parents[3] / "tests/vectors"
+LOG = RequestLog("POST /orders", "a correlation id")
+
+
+@pytest.fixture(autouse=True)
+def empty_tables():
+    """These tests need no server."""
+
+
+def each(file, member):
+    vectors = json.loads((VECTORS / f"{file}.json").read_text(encoding="utf-8"))[member]
+    names = [vector.get("name") or vector["code"] for vector in vectors]
+    return pytest.mark.parametrize("vector", vectors, ids=names)
+
+
+@each("keys", "derived")
+def test_derived_key(vector):
+    assert keys.derived_key(*vector["parts"]) == vector["key"]
+
+
+@each("keys", "users")
+def test_user(vector):
+    assert keys.checked_user(vector["id"], LOG) == vector["user"]
+    assert keys.checked_tenant(vector["tenant"], LOG) == vector["tenant"]
+    if vector["tenant"] is None:  # with one, only the server makes the principal
+        assert keys.principal_id(vector["id"]) == vector["principal"]
+
+
+@each("keys", "guests")
+def test_guest(vector):
+    assert keys.checked_guest(vector["id"], LOG) == vector["user"]
+
+
+@each("keys", "headers")
+def test_key_of_a_header(vector):
+    request = KeyedRequest.of(
+        Request("POST", "/orders"),
+        Rules(),
+        user="someone",
+        tenant=None,
+        header=vector["header"],
+        form_keys=[],
+        location=None,
+        headers={},
+    )
+    assert request_members(Route(LOG.action), request, "id").get("key", "") == vector["key"]
+
+
+@each("local_state", "settings")
+def test_settings_of_a_text(vector):
+    text = Text(vector["sql"])
+    assert [name for name, is_local in text.settings if is_local] == vector["local"]
+    assert text.only_sets == vector["only_sets"]
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "SELECT set_config('app.a', coalesce(%s, 'f'), true)",
+        "SELECT set_config('app.a', ', false)', true)",
+        "SELECT set_config('app.a', name, true) FROM tenants, regions WHERE id IN (1, 2)",
+    ],
+)
+def test_only_the_calls_and_their_third_argument_count(sql):
+    assert (Text(sql).settings, Text(sql).only_sets) == ([("app.a", True)], True)
+
+
+@each("local_state", "locks")
+def test_release_of_an_advisory_lock_is_seen(vector):
+    """The package asks the server for the locks then, so it does not look for their beginning."""
+    sent = []
+    AdvisoryLocks(lambda sql: sent.append(sql) or []).before(vector["sql"])
+    assert bool(sent) == vector["releases"]
+
+
+@each("responses", "problems")
+def test_problem(vector):
+    response = problem(vector["status"], vector["code"], "A detail.", "id")
+    assert json.loads(response.body)["title"] == vector["title"]
+    assert response.headers.get("Retry-After") == vector["retry_after"]
+
+
+@each("responses", "pages")
+def test_page(vector):
+    refusal = problem(409, vector["code"], "A detail.", "id")
+    if vector["heading"] is None:
+        assert as_page(refusal) == refusal and vector["code"] not in forms.pages
+    else:
+        assert f"<h1>{vector['heading']}</h1>" in as_page(refusal).body.decode()
+
+
+@each("responses", "secrets")
+def test_secret_does_not_reach_the_server(vector):
+    response = HandlerResponse(None, 201, list(vector["headers"].items()), vector["body"].encode())
+    facts = response_facts(response, has_secret=True)
+    headers = {name.lower(): value for name, value in facts.members.get("headers", {}).items()}
+    assert (headers, facts.body) == (vector["passed_headers"], None)
+    assert facts.members.get("resource_id") == vector["resource_id"]
+
+
+@each("log_text", "texts")
+def test_text_in_the_log(vector):
+    line = printable(vector["text"])
+    assert [text for text in vector["kept"] if text not in line] == []
+    assert [text for text in vector["escaped"] if text in line] == []
