@@ -47,7 +47,7 @@ def looks_lost(error: BaseException) -> bool:
     if sqlstate:
         return sqlstate.startswith(("08", "57P", "25P03"))
     kinds = {kind.__name__ for kind in type(error).__mro__}  # each driver has its own classes
-    is_closed = "InterfaceError" in kinds and "closed" in str(error)
+    is_closed = "InterfaceError" in kinds and any(map(_is_closed, _causes_of(error)))
     return is_closed or "OSError" in kinds or "OperationalError" in kinds
 
 
@@ -56,6 +56,13 @@ def _causes_of(error: BaseException | None) -> Iterator[BaseException]:
     while error is not None:
         yield error
         error = error.__cause__
+
+
+def _is_closed(error: BaseException) -> bool:
+    """psycopg 2 has its InterfaceError for what is closed. SQLAlchemy knows of other drivers."""
+    if getattr(error, "connection_invalidated", False):
+        return True
+    return (type(error).__module__, type(error).__name__) == ("psycopg2", "InterfaceError")
 
 
 def _is_stale_plan(error: BaseException) -> bool:
