@@ -53,12 +53,8 @@ class Route:
 
     @classmethod
     def of(cls, action: str, handler: object, rules: Rules) -> Route:
-        """Reads the marks on a handler. The action is the default, from the method and the path."""
-        return cls(
-            action=getattr(handler, "idempotency_action", action),
-            in_steps=getattr(handler, "in_steps", False),
-            rules=rules,
-        )
+        """Reads the mark of the decorator in_steps."""
+        return cls(action, getattr(handler, "in_steps", False), rules)
 
     def wants_key(self, header: str | None, form_keys: Sequence[str]) -> bool:
         """Whether a request follows the protocol, if it has a user."""
