@@ -1,28 +1,29 @@
 #!/usr/bin/env bash
 # Checks all files in Python with flake8, the format of the package with black, and the package and the programs that judge it with mypy. Prints a line per check.
-# Each check also has to find planted faults. Called by make lint and tests/run.sh.
+# Their options are in .flake8, client/python/pyproject.toml and mypy.ini. Each check also has to find planted faults.
+# Called by make lint and tests/run.sh.
 . "$(dirname "$0")/lib.sh"
 
 package='^client/python/pg_idempotency/.*\.py$'
 # The applications in tests/conformance/apps and the tests of the package are not typed, because their frameworks are not.
 typed="$package"'|^tests/(histories|conformance/protocol)/.*\.py$|^tests/(conformance|docs)/[^/]*\.py$'
-older_files_like() { files_like "$1" | grep -xFf tests/static/older_files; } # PATTERN
 
 # A check chooses its files itself. It prints what it finds, or fails.
 on_each() { xargs --delimiter='\n' "$@"; }
-# E402: Django needs its settings before some imports. E203: black puts spaces into slices.
-style() { new_files_like '\.py$' | on_each flake8 --max-line-length 170 --extend-ignore E402,E203; }
-errors_in_older_files() { older_files_like '\.py$' | on_each flake8 --select E9,F; }
-format() { files_like "$package" | on_each black --quiet --check --diff --line-length 100; }
-types() { new_files_like "$typed" | on_each mypy --strict --follow-imports silent --ignore-missing-imports --no-error-summary --cache-dir "$work/cache"; }
+style() { files_like '\.py$' | on_each flake8; }
+only_older_files_are_excused() { diff <(grep '\.py$' tests/static/older_files) <(sed -n 's/^ \+\(.*\):.*/\1/p' .flake8); }
+format() { files_like "$package" | on_each black --quiet --check --diff; }
+types() { new_files_like "$typed" | on_each mypy; }
 
 # All checks run in a copy, so that faults can be planted there.
 mkdir "$work/copy"
 { files_like '\.py$|(^|/)(\.flake8|setup\.cfg|mypy\.ini|pyproject\.toml)$' && echo tests/static/older_files; } | on_each cp --parents --target-directory="$work/copy"
 in_copy() { (cd "$work/copy" && "$@"); }
-checks=(style errors_in_older_files format types)
+checks=(style only_older_files_are_excused format types)
 for check in "${checks[@]}"; do test_that "$check" finds_nothing in_copy "$check"; done
 
+# From here on the checks get only the files with a fault.
+: >"$work/files"
 plant() { # FILE TEXT: adds the text to a file, which may be new
   mkdir -p "$(dirname "$work/copy/$1")"
   printf '%b\n' "$2" >>"$work/copy/$1"
@@ -35,6 +36,7 @@ plant docs/site/planted.py 'print(missing)'
 for folder in conformance docs histories; do plant "tests/$folder/planted_in_$folder.py" 'number: int = "one"'; done
 plant "$known" "\n\ndef planted() -> None:\n    printable(200, missing)\n    warn_once(1, 'text')"
 plant tests/bench/run.py 'print(missing)'
+plant .flake8 '    docs/site/planted.py:E1'
 for check in "${checks[@]}"; do in_copy "$check" >"$work/$check" 2>&1 && not_ok "$check fails if there is a fault"; done
 
 finds() { # CHECK FAULT PATTERN
@@ -44,7 +46,8 @@ finds style 'an unused import in a new file of the package' "^$new:.* F401 "
 finds style 'a missing space in a new test' '/test_planted.py:.* E225 '
 finds style 'an undefined name in another folder' '^docs/site/planted.py:.* F821 '
 finds style 'an undefined name in the package' "^$known:.* F821 "
-finds errors_in_older_files 'an undefined name in a program' '^tests/bench/run.py:.* F821 '
+finds style 'an undefined name in an older program' '^tests/bench/run.py:.* F821 '
+finds only_older_files_are_excused 'a new file in .flake8' '^> docs/site/planted.py'
 finds types 'a function without types in a new file of the package' "^$new:.*\[no-untyped-def\]"
 finds types 'a wrong argument in a new file of the package' "^$new:.*\[arg-type\]"
 for folder in conformance docs histories; do finds types "a wrong type in tests/$folder" "/planted_in_$folder.py:.*\[assignment\]"; done
@@ -57,4 +60,4 @@ fails() { ! finds_nothing "$@"; }
 printf '[flake8]\nmax-complexity = many\n' >"$work/copy/.flake8"
 printf '[mypy]\nplugins = missing_plugin\n' >"$work/copy/mypy.ini"
 printf '[tool.black\n' >"$work/copy/client/python/pyproject.toml"
-for check in "${checks[@]}"; do test_that "$check fails if its tool crashes" fails in_copy "$check"; done
+for check in style format types; do test_that "$check fails if its tool crashes" fails in_copy "$check"; done
