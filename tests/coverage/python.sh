@@ -5,7 +5,7 @@
 
 tests/support/packages.sh python3-coverage
 minimum=90
-export COVERAGE_FILE=$work/coverage
+export COVERAGE_FILE=$work/coverage COMBINATIONS=all
 coverage() { env --chdir=client/python /usr/bin/python3 -m coverage "$@"; }
 
 # SQLAlchemy waits for asyncpg in greenlets.
