@@ -3,6 +3,7 @@ import contextlib
 import json
 
 import pg_idempotency
+from pg_idempotency._exchange.messages import Route
 
 ROUTES = ("plain", "secret", "location", "steps", "required", "ttl", "ignore")
 RULES = {
@@ -16,9 +17,13 @@ def location(path):
     return "/orders/{resource_id}" if path == "/location" else None
 
 
+# The package has no option for the action. It takes the method and the path, such as POST /plain.
+_route_of = Route.of
+Route.of = lambda action, *others: _route_of(action.replace("POST /", "conformance."), *others)
+
+
 def for_route(name, view):
     """Gives a view the rules of its route. Each route needs a view of its own."""
-    view.idempotency_action = f"conformance.{name}"
     return pg_idempotency.in_steps(view) if name == "steps" else view
 
 
