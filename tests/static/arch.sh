@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Holds the architecture: which part may include what. Prints a line per rule.
+# Holds the architecture: which part may include what, and which layer may import which. Prints a line per rule.
 # Called by make arch and tests/run.sh.
 . "$(dirname "$0")/../support/lib.sh"
 
@@ -58,3 +58,29 @@ breaks server_headers_only_in_pg extension/a.cpp '<utils/builtins.h>'
 breaks public_headers_are_self_contained client/include/a.hpp '"attempts.hpp"'
 breaks sql_is_not_joined_from_values client/src/a.cpp '"SELECT " + name'
 breaks sql_is_not_joined_from_values extension/a.cpp 'sql + " WHERE key = "'
+
+# The layers inside of each part.
+for part in extension cpp node python ruby; do
+  test_that "$part: imports go down, and form no cycle" finds_nothing tests/static/layers.py "$part"
+done
+
+copy=$work/copy
+mkdir "$copy"
+tests/support/files.sh | grep -E '^(extension|client)/' | tar --create --files-from=- | tar --extract --directory="$copy"
+layers_see() { # PART FINDING FILE LINES: with these lines at the end of a file, which may be new
+  mkdir -p "$(dirname "$copy/$3")"
+  printf '%b\n' "$4" >>"$copy/$3"
+  test_that "$1: the check sees $2" ends_with 0 "$2" tests/static/layers.py "$1" "$copy"
+  if [ -e "$3" ]; then cp "$3" "$copy/$3"; else rm "$copy/$3"; fi
+}
+package=client/python/pg_idempotency
+layers_see extension 'begin.cpp (keys) imports http/ending.hpp' extension/begin.cpp '#include "http/ending.hpp"'
+layers_see extension 'pg/spi.cpp (pg) imports settings.hpp' extension/pg/spi.cpp '#include "settings.hpp"'
+layers_see cpp 'store.cpp (protocol) imports libpq/pipeline.hpp' client/src/store.cpp '#include "libpq/pipeline.hpp"'
+layers_see node 'transaction/pool.js (transaction) imports store.js' client/node/transaction/pool.js "require('../store.js');"
+layers_see node 'cycle: .*exchange/route.js' client/node/exchange/route.js "require('../exchange');"
+layers_see node 'helpers/new.js has no layer' client/node/helpers/new.js ''
+layers_see python 'log.py (base) imports flask.py' $package/log.py 'def later():\n    import pg_idempotency.flask'
+layers_see python 'log.py (base) imports exchange.py' $package/log.py 'if TYPE_CHECKING:\n    from . import exchange'
+layers_see python 'cycle: .*store.py' $package/store.py 'from pg_idempotency.exchange import Exchange'
+layers_see ruby 'log.rb (base) imports store.rb' client/ruby/lib/pg_idempotency/log.rb "require 'pg_idempotency/store'"
