@@ -250,7 +250,7 @@ statements_make_sense "${package_pages[@]}"
 # The commands of CONTRIBUTING.md that run one test.
 while IFS= read -r line; do
   test_that "one test: $line" ends_with 0 '^ok \|\.\.\. ok \|\[       OK \]\| passed' bash -c "${line/#build/$build}"
-done < <(sed -n '/^## Where a new test goes/,/^## [A-V]/s/^|.*| `\(.*\)` |$/\1/p' CONTRIBUTING.md)
+done < <(sed -n '/^## Where a new test goes/,/^## Suites/s/^|.*| `\(.*\)` |$/\1/p' CONTRIBUTING.md)
 
 # The suite libpqxx applies the diff of the guide.
 first_diff() { awk '/^```/ { inside = $0 == "```diff" && !seen++; next } inside' "$1"; } # PAGE
