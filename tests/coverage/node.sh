@@ -3,6 +3,7 @@
 # under 90 percent. Called by tests/run.sh.
 . "$(dirname "$0")/../../client/node/test/prepare.sh"
 
+export COMBINATIONS=all
 minimum=90
 
 npm install --silent --no-audit --no-fund --ignore-scripts --prefix "$work/c8" c8@10.1.3

@@ -4,6 +4,7 @@
 . "$(dirname "$0")/../support/lib.sh"
 
 tests/support/packages.sh ruby-simplecov
+export COMBINATIONS=all
 minimum=90
 
 COVERAGE_FOLDER=$work/coverage test_that 'the tests of the gem' ruby -r ./client/ruby/test/support/coverage client/ruby/test/all.rb
