@@ -107,8 +107,9 @@ lint: deps
 lint arch: ## check scripts and texts, or which part includes which
 	@tests/run.sh $@
 
-format: ## format the C++ sources
-	@tests/support/files.sh | grep -E '\.(cpp|hpp)$$' | grep -v '^tests/released/' | xargs clang-format -i
+format: PACKAGES = black clang-format nodejs npm rubocop shfmt
+format: deps ## format C++, JavaScript, Python, Ruby and the shell scripts
+	@tests/static/format.sh
 
 # Copies, because neither a gem nor a checkout on Windows can have a link.
 schemas = client/node/schema.sql client/python/pg_idempotency/schema.sql client/ruby/schema.sql

@@ -3,7 +3,10 @@
 # Called by tests/run.sh, as root. Tests what is committed.
 . "$(dirname "$0")/../support/lib.sh"
 
-[ "$(id -u)" = 0 ] || { echo 'this suite makes a chroot, which takes root; run: sudo make check-drogon' >&2; exit 2; }
+[ "$(id -u)" = 0 ] || {
+  echo 'this suite makes a chroot, which takes root; run: sudo make check-drogon' >&2
+  exit 2
+}
 packages=cmake,g++,make,patch,pkg-config,libdrogon-dev,libjsoncpp-dev,libpq-dev,libssl-dev,nlohmann-json3-dev
 packages+=,locales,postgresql-17,postgresql-server-dev-17,python3-psycopg
 folder=$work/trixie

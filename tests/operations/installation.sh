@@ -12,7 +12,7 @@ next_database() { # STATEMENT...: the application has run them
 }
 migrate() { migrations/migrate "$1" "dbname=$database" "${@:2}"; }
 given() { migrate "$@" >"$work/given" 2>&1 || cat "$work/given"; }
-prints() { diff <(echo "$1") <("${@:2}" 2>&1); }                    # TEXT COMMAND...
+prints() { diff <(echo "$1") <("${@:2}" 2>&1); } # TEXT COMMAND...
 uninstall() { while migrate down >/dev/null 2>&1; do :; done; }
 run_script() { psql --no-psqlrc --quiet --dbname "$database" --file "$work/schema.sql"; }
 

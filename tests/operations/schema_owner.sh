@@ -24,7 +24,7 @@ install() { # extension|portable [FOLDER]
     END \$\$"
 }
 as() { sql "dbname=$database user=$1" "${@:2}"; } # ROLE STATEMENT...
-plant() { # TABLE COLUMNS
+plant() {                                         # TABLE COLUMNS
   as shop "CREATE TABLE $1 ($2)" "CREATE INDEX ON $1 ((1)) WHERE own.report()" \
     "CREATE TRIGGER report AFTER INSERT OR DELETE ON $1 EXECUTE FUNCTION own.on_write()" 2>/dev/null
 }

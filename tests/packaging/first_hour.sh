@@ -4,7 +4,10 @@
 # Called by tests/run.sh, as root: first_hour.sh [RELEASE]
 . "$(dirname "$0")/../support/lib.sh"
 
-[ "$(id -u)" = 0 ] || { echo 'this suite makes a chroot, which takes root; run: sudo make check-first_hour' >&2; exit 2; }
+[ "$(id -u)" = 0 ] || {
+  echo 'this suite makes a chroot, which takes root; run: sudo make check-first_hour' >&2
+  exit 2
+}
 # shellcheck disable=SC1091
 release=${1:-$(. /etc/os-release && echo "$VERSION_CODENAME")}
 machine=$work/m

@@ -23,7 +23,7 @@ compiles() { # NAME PACKAGE ARGUMENT...: into $work/program
   flags=$(PKG_CONFIG_PATH=$work/$1/lib/pkgconfig pkg-config --cflags --libs "$2") && $CXX -std=c++20 "${@:3}" -o "$work/program" $flags
 }
 with_pkg_config() { compiles "$@" && LD_LIBRARY_PATH=$work/$1/lib "$work/program"; } # NAME PACKAGE SOURCE
-protocol_with_pkg_config() { # NAME: pkg-config knows of nothing but OpenSSL
+protocol_with_pkg_config() {                                                         # NAME: pkg-config knows of nothing but OpenSSL
   mkdir -p "$work/openssl" && cp "$(pkg-config --variable pcfiledir libcrypto)/libcrypto.pc" "$work/openssl" &&
     PKG_CONFIG_LIBDIR=$work/openssl with_pkg_config "$1" idempotency-protocol tests/packaging/protocol/main.cpp && ! ldd "$work/program" | grep libpq
 }

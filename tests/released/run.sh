@@ -11,7 +11,7 @@ catalog() { # FOLDER DATABASE
   sql "$2" "$(cat "$released/catalog.sql")" >"$work/catalog"
   ! grep -vxFf "$work/catalog" "$1/catalog.out"
 }
-regress() { # FOLDER DATABASE TEST
+regress() {                    # FOLDER DATABASE TEST
   local style=postgres_verbose # as pg_regress sets it
   [ "$1" != "$released" ] || style=postgres
   PG_ABS_SRCDIR=$1/tests/regress PGDATABASE=$2 PGTZ=PST8PDT PGDATESTYLE='Postgres, MDY' PGOPTIONS="-c intervalstyle=$style" \

@@ -4,7 +4,7 @@
 
 # The programs of released versions stay as they were.
 tests/support/files.sh | grep -v '^tests/released/[0-9]' >"$work/files"
-files_like() { grep -E "$1" "$work/files"; }                                   # PATTERN
+files_like() { grep -E "$1" "$work/files"; }                                # PATTERN
 new_files_like() { files_like "$1" | grep -vxFf tests/static/older_files; } # PATTERN
 
 scripts_among() { grep -lE '^#!/usr/bin/env bash|^# shellcheck shell=bash' "$@"; } # FILE...

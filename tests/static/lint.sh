@@ -39,7 +39,7 @@ sql_fits_100_columns() { forbids -E '^.{101}' "$@"; }
 cpp_format() { clang-format --style=file:.clang-format --dry-run --Werror "$@"; }
 
 finds_fault() { ! finds_nothing "$1" "$2" && grep -F "$2" "$work/findings"; } # RULE FILE
-holds() { # RULE NAME-OF-A-BAD-FILE ITS-TEXT FILE...
+holds() {                                                                     # RULE NAME-OF-A-BAD-FILE ITS-TEXT FILE...
   test_that "$1" finds_nothing "$1" "${@:4}"
   printf '%b\n' "$3" >"$work/$2"
   test_that "$1 finds a fault" finds_fault "$1" "$work/$2"

@@ -26,7 +26,7 @@ for check in style signature_is_valid signature_fits_the_code; do test_that "$ch
 
 plant() { printf '%b\n' "$2" >>"$work/copy/$1"; } # FILE TEXT: adds the text to a file, which may be new
 change() { sed -i "$2" "$work/copy/$1"; }         # FILE SED-SCRIPT
-run_with_faults() { # CHECK
+run_with_faults() {                               # CHECK
   if finds_nothing in_copy "$1" >"$work/$1"; then not_ok "$1 fails if there is a fault"; fi
 }
 finds() { # CHECK FAULT PATTERN

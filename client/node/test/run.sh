@@ -17,7 +17,7 @@ for argument in "$@"; do
     *) options+=("$argument") ;;
   esac
 done
-[ ${#files[@]} != 0 ] || files=("$tests"/*.test.m[jt]s)
+[ ${#files[@]} != 0 ] || files=("$tests"/*.test.{mjs,mts})
 [[ ${files[*]} != *.mts* ]] || compile_tests
 
 if [[ ${options[*]} != *--test-reporter* ]]; then

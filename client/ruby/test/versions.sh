@@ -5,7 +5,10 @@
 #   versions.sh [RELEASE:INSTALLATION...]   the default is trixie:extension forky:portable
 . "$(dirname "$0")/../../../tests/support/lib.sh"
 
-[ "$(id -u)" = 0 ] || { echo 'this suite makes chroots, which takes root' >&2; exit 2; }
+[ "$(id -u)" = 0 ] || {
+  echo 'this suite makes chroots, which takes root' >&2
+  exit 2
+}
 packages=postgresql-client,puma,ruby-actionpack,ruby-activerecord,ruby-activestorage,ruby-minitest,ruby-pg,ruby-rack-timeout,ruby-railties
 
 passes_in() { # RELEASE INSTALLATION

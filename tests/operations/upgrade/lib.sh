@@ -36,7 +36,7 @@ replays() { # DATABASE
 TEXT
 }
 begins() { is started "$1" BEGIN "${@:2}" "$begin" ROLLBACK; } # DATABASE STATEMENT...
-update() { # DATABASE
+update() {                                                     # DATABASE
   migrations/migrate up "dbname=$1" && is "$version" "$1" 'SELECT idempotency_version()' && [ "$(migrations/migrate up "dbname=$1")" = 'nothing to do' ]
 }
 
@@ -57,7 +57,7 @@ is_like() { # FRESH-DATABASE DATABASE
 # Formats 2 and 3: three services store redirects, forms, uploads, and requests in steps. Those of 1.3 also have tenants, guests and binary bodies.
 . tests/released/1.3/stored/requests.sh
 create_effects() { sql "$1" 'CREATE TABLE effects (id serial PRIMARY KEY, name text)'; } # DATABASE
-use_packages() { # FOLDER: has the folders node, python and ruby
+use_packages() {                                                                         # FOLDER: has the folders node, python and ruby
   rm -rf "$work/node" && mkdir "$work/node"
   npm install --silent --no-audit --no-fund --install-links --prefix "$work/node" express@5 multer@2 pg "$1/node"
   export PYTHONPATH=$1/python RUBYLIB=$1/ruby/lib PYTHONDONTWRITEBYTECODE=1
