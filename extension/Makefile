@@ -7,13 +7,14 @@ update = pg_idempotency--1.3--1.4.sql
 DATA = $(filter-out ../sql/$(update), $(wildcard ../sql/pg_idempotency--*.sql))
 DATA_built = pg_idempotency--$(version).sql $(update)
 core = canonical_json.o canonical_json_parser.o canonical_number.o fingerprint.o key.o uuid.o
-http = open.o close.o protocol.o members.o refusals.o ending.o effect.o http_response.o principals.o rest_of_message.o
-OBJS = module.o settings.o begin.o complete.o request.o fingerprint.o cleanup.o key_table.o direct_write.o labels.o started_keys.o \
+http = open.o close.o protocol.o members.o refusals.o ending.o effect.o http_response.o principals.o rest_of_message.o \
+       own_commits.o cookies.o
+OBJS = module.o settings.o begin.o complete.o mark.o request.o fingerprint.o cleanup.o key_table.o direct_write.o labels.o started_keys.o \
        $(addprefix http/, $(http)) pg/boundary.o pg/arguments.o pg/spi.o $(addprefix ../client/core/, $(core))
 
-REGRESS = setup claims request responses protocol users steps drafts late_retries effects find settings fingerprint commit_guard rest_of_message arguments odd_input maintenance privileges search_path extension direct_write table_owner partitions
+REGRESS = setup claims request responses protocol users steps drafts own_commits cookies late_retries effects find settings fingerprint commit_guard rest_of_message arguments odd_input maintenance privileges search_path extension direct_write table_owner partitions
 REGRESS_OPTS = --inputdir=../tests/regress
-ISOLATION = waits protocol drafts serializable late_rows principal waiting cleanup maintenance partitions
+ISOLATION = waits protocol drafts own_commits serializable late_rows principal waiting cleanup maintenance partitions
 ISOLATION_OPTS = --inputdir=../tests/isolation --use-existing
 
 PG_CONFIG ?= pg_config
@@ -42,14 +43,15 @@ PGXS := $(shell $(PG_CONFIG) --pgxs)
 include $(PGXS)
 
 # After PGXS, whose first target is the one that make without a name builds.
-pg_idempotency--$(version).sql: ../sql/pg_idempotency.sql ../sql/partitions.sql ../sql/shared.sql ../sql/install.sql ../sql/labels.sql
+released = ../sql/partitions.sql ../sql/shared.sql ../sql/install.sql
+new = ../sql/labels.sql ../sql/own_commits.sql ../sql/cookies.sql
+pg_idempotency--$(version).sql: ../sql/pg_idempotency.sql $(released) $(new)
 	cat $^ >$@
 # An update replaces the released objects in place, and leaves their grants as the operator has set them.
-released = ../sql/partitions.sql ../sql/shared.sql ../sql/install.sql
-$(update): ../sql/$(update) $(released) ../sql/labels.sql
+$(update): ../sql/$(update) $(released) $(new)
 	cp $< $@
 	sed -E 's/^CREATE (FUNCTION|VIEW) /CREATE OR REPLACE \1 /; /^GRANT .*;$$/d; /^GRANT /,/;$$/d' $(released) >>$@
-	cat ../sql/labels.sql >>$@
+	cat $(new) >>$@
 
 settings.o: override CPPFLAGS += -DIDEMPOTENCY_VERSION='"$(version)"'
 settings.o: ../sql/pg_idempotency.control

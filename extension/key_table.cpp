@@ -267,11 +267,15 @@ const char* schema_of(Oid function) {
 }
 
 bool has_sql_of(const std::string& version) {
-    return pg::execute(
-               "SELECT FROM pg_catalog.pg_extension WHERE extname OPERATOR(pg_catalog.=) 'pg_idempotency'"
-               " AND pg_catalog.string_to_array(extversion, '.')::pg_catalog.int4[]"
-               " OPERATOR(pg_catalog.>=) pg_catalog.string_to_array($1, '.')::pg_catalog.int4[]",
-               {version}) > 0;
+    static pg::Statement statement(
+        "SELECT FROM %s.pg_extension WHERE extname OPERATOR(pg_catalog.=) 'pg_idempotency'"
+        " AND pg_catalog.string_to_array(extversion, '.')::pg_catalog.int4[]"
+        " OPERATOR(pg_catalog.>=) pg_catalog.string_to_array($1, '.')::pg_catalog.int4[]");
+    return statement.execute("pg_catalog", {version}, pg::Sees::now) > 0;
+}
+
+pg::Parameter keys_parameter(const char* schema) {
+    return {REGCLASSOID, ObjectIdGetDatum(pg::call([&] { return keys_of(schema); }))};
 }
 
 std::string hint_to_install(const char* schema) {

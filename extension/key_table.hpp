@@ -26,6 +26,9 @@ namespace idempotency {
 /// @return InvalidOid if there is none
 [[nodiscard]] Oid keys_of(const char* schema);
 
+/// The table, for a function in SQL that both installations share.
+[[nodiscard]] pg::Parameter keys_parameter(const char* schema);
+
 /// Finds the table idempotency_keys and locks it as a statement that writes does. May raise a server error.
 /// @return InvalidOid if there is none
 [[nodiscard]] Oid lock_keys(const char* schema);

@@ -13,18 +13,14 @@ constexpr int tries_max = 100;
 /// Before the update of the SQL objects, no row has a label. Needs a connection to SPI.
 bool has_functions() { return has_sql_of("1.4"); }
 
-pg::Parameter keys_in(const char* schema) {
-    return {REGCLASSOID, ObjectIdGetDatum(pg::call([&] { return keys_of(schema); }))};
-}
-
 bool is_of_other_kind(const char* schema, const Uuid& principal_id, const Uuid& key, std::optional<Datum> action,
                       bool is_step) {
     static pg::Statement statement("SELECT WHERE %s.idempotency_is_of_other_kind($1, $2, $3, $4, $5)");
     const pg::Spi spi;
     return has_functions() &&
-           statement.execute(schema,
-                             {keys_in(schema), principal_id, key, {TEXTOID, action}, {BOOLOID, BoolGetDatum(is_step)}},
-                             pg::Sees::now) > 0;
+           statement.execute(
+               schema, {keys_parameter(schema), principal_id, key, {TEXTOID, action}, {BOOLOID, BoolGetDatum(is_step)}},
+               pg::Sees::now) > 0;
 }
 
 struct Taken {
@@ -36,9 +32,9 @@ Taken take_draft(const char* schema, const Request& request) {
     static pg::Statement statement("SELECT draft FROM %s.idempotency_take_draft($1, $2, $3, $4) WHERE was_draft");
     const pg::Spi spi;
     if (!has_functions() ||
-        statement.execute(schema,
-                          {keys_in(schema), request.principal_id, request.key, {BYTEAOID, request.request_sha256}},
-                          pg::Sees::now) == 0) {
+        statement.execute(
+            schema, {keys_parameter(schema), request.principal_id, request.key, {BYTEAOID, request.request_sha256}},
+            pg::Sees::now) == 0) {
         return {};
     }
     const std::optional<Datum> draft = pg::column(1);
@@ -85,7 +81,7 @@ void end_form(const char* schema, const Uuid& principal_id, const Uuid& key, con
     const std::optional<Datum> draft =
         success.replaced_draft ? std::optional(pg::text_datum(*success.replaced_draft)) : std::nullopt;
     statement.execute(schema,
-                      {keys_in(schema),
+                      {keys_parameter(schema),
                        principal_id,
                        key,
                        {INT4OID, Int32GetDatum(success.status)},

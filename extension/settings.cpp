@@ -137,6 +137,14 @@ Setting wait{
     a_duration,
     "How long a retry waits for the first request if lock_timeout is 0.",
     "A duration. After this time idempotency_begin raises IK001. idempotency_cleanup keeps expired keys for the same time."};
+Setting takeover{
+    "idempotency.takeover_after",
+    "5min",
+    read_seconds,
+    seconds_max,
+    a_duration,
+    "How long a handler with own commits counts as running.",
+    "A duration. After this time a retry takes its key over, or gets outcome_unknown if the handler has written."};
 Setting interval{"idempotency.cleanup_interval",
                  "5min",
                  read_seconds,
@@ -192,7 +200,8 @@ Setting late{"idempotency.refuse_late_retries",
              "on or off",
              "Refuses an unknown UUIDv7 that is older than its ttl.",
              "on or off. Such a key may have been forgotten, and its request would run again."};
-Setting* const all[] = {&ttl, &format, &wait, &interval, &batch_size, &partition, &limit, &reuse, &url, &jsonb, &late};
+Setting* const all[] = {&ttl,       &format, &wait,  &takeover, &interval, &batch_size,
+                        &partition, &limit,  &reuse, &url,      &jsonb,    &late};
 
 /// @param value gets the form that SQL can cast
 std::optional<std::int64_t> read(const Setting& setting, std::string& value) {
@@ -285,6 +294,7 @@ void define() {
     define_one<ttl>();
     define_one<format>();
     define_one<wait>();
+    define_one<takeover>();
     define_one<interval>();
     define_one<batch_size>();
     define_one<partition>();
@@ -303,6 +313,7 @@ void define() {
 std::int64_t key_ttl() { return value_of(ttl); }
 KeyFormat key_format() { return static_cast<KeyFormat>(value_of(format) - 1); }
 int wait_timeout() { return static_cast<int>((value_of(wait) + 999) / 1000); }
+std::int64_t takeover_after() { return value_of(takeover); }
 int cleanup_batch_size() { return static_cast<int>(value_of(batch_size)); }
 std::int64_t response_limit() { return value_of(limit); }
 std::int64_t jsonb_limit() { return value_of(jsonb); }

@@ -19,6 +19,7 @@ void define();
 [[nodiscard]] std::int64_t key_ttl();  ///< microseconds: life of a key
 [[nodiscard]] KeyFormat key_format();  ///< which values the header may have
 [[nodiscard]] int wait_timeout();  ///< milliseconds: how long a retry waits for the first request if lock_timeout is 0
+[[nodiscard]] std::int64_t takeover_after();  ///< microseconds: how long an attempt with own commits can be silent
 [[nodiscard]] int cleanup_batch_size();       ///< keys that the cleanup deletes in one transaction
 [[nodiscard]] std::int64_t response_limit();  ///< bytes of a response that is stored
 [[nodiscard]] std::int64_t jsonb_limit();     ///< bytes of a JSON response that is stored as jsonb

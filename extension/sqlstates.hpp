@@ -18,5 +18,6 @@ inline constexpr int status_not_final = encode(sqlstate::status_not_final);
 inline constexpr int table_not_expected = encode(sqlstate::table_not_expected);
 inline constexpr int key_out_of_time = encode(sqlstate::key_out_of_time);
 inline constexpr int effect_mismatch = encode(sqlstate::effect_mismatch);
+inline constexpr int attempt_replaced = encode(sqlstate::attempt_replaced);
 
 }  // namespace idempotency::sqlstates

@@ -1,7 +1,31 @@
 -- From version 1.3 to 1.4. The released functions keep their names, arguments, results, owners,
--- grants and C symbols. The build appends the functions of partitions.sql, shared.sql, install.sql
--- and labels.sql.
+-- grants and C symbols. The build appends the functions of the files that both installations share,
+-- and of partitions.sql.
 \echo Use "ALTER EXTENSION pg_idempotency UPDATE" to load this file. \quit
+
+CREATE FUNCTION idempotency_mark(
+  principal_id uuid,
+  key uuid,
+  attempt uuid,
+  always boolean DEFAULT false
+)
+RETURNS boolean
+LANGUAGE c AS 'MODULE_PATHNAME', 'idempotency_mark';
+
+COMMENT ON FUNCTION idempotency_mark IS
+'Notes in the key of an attempt with own commits that its handler has written, if the calling '
+'transaction has, or always. Returns whether it has marked. Raises IK008 if the key no longer '
+'belongs to this attempt.';
+
+GRANT EXECUTE ON FUNCTION idempotency_mark TO PUBLIC;
+
+COMMENT ON FUNCTION idempotency_open IS
+'Begins an HTTP request or one of its steps. request has the user, the key, the action and the '
+'fingerprint. next says what to do: run, send, skip, wait, committed or commit_and_again.';
+
+COMMENT ON FUNCTION idempotency_close IS
+'Ends what idempotency_open has begun. response has the status and the headers of the handler. '
+'next says what to do: commit, undo, send or again. With own commits: stored, send or watch.';
 
 -- These differ from 1.3 only in their layout. An updated database has the same text as a new one.
 

@@ -88,7 +88,7 @@ LANGUAGE c AS 'MODULE_PATHNAME', 'idempotency_open';
 
 COMMENT ON FUNCTION idempotency_open IS
 'Begins an HTTP request or one of its steps. request has the user, the key, the action and the '
-'fingerprint. next says what to do: run, send, skip, committed or commit_and_again.';
+'fingerprint. next says what to do: run, send, skip, wait, committed or commit_and_again.';
 
 CREATE FUNCTION idempotency_close(
   claim json,
@@ -104,7 +104,21 @@ LANGUAGE c AS 'MODULE_PATHNAME', 'idempotency_close';
 
 COMMENT ON FUNCTION idempotency_close IS
 'Ends what idempotency_open has begun. response has the status and the headers of the handler. '
-'next says what to do: commit, undo, send or again.';
+'next says what to do: commit, undo, send or again. With own commits: stored, send or watch.';
+
+CREATE FUNCTION idempotency_mark(
+  principal_id uuid,
+  key uuid,
+  attempt uuid,
+  always boolean DEFAULT false
+)
+RETURNS boolean
+LANGUAGE c AS 'MODULE_PATHNAME', 'idempotency_mark';
+
+COMMENT ON FUNCTION idempotency_mark IS
+'Notes in the key of an attempt with own commits that its handler has written, if the calling '
+'transaction has, or always. Returns whether it has marked. Raises IK008 if the key no longer '
+'belongs to this attempt.';
 
 -- The older functions for HTTP.
 
@@ -422,8 +436,8 @@ COMMENT ON FUNCTION idempotency_stats IS
 'up to 10,000) and since when, and their size.';
 
 -- The build appends partitions.sql, which has a step of the cleanup, shared.sql, which has the view
--- idempotency_waiting and inner functions, install.sql, which has idempotency_install, and
--- labels.sql.
+-- idempotency_waiting and inner functions, install.sql, which has idempotency_install,
+-- labels.sql, own_commits.sql and cookies.sql.
 
 -- Privileges. idempotency_install grants the first two lists to idempotency_app and
 -- idempotency_worker.
@@ -442,3 +456,6 @@ GRANT EXECUTE ON FUNCTION
   idempotency_close, idempotency_end_with_headers, idempotency_find_request,
   idempotency_key_of_header
 TO PUBLIC;
+
+-- A handler can change its role, so the id of its attempt is the permission.
+GRANT EXECUTE ON FUNCTION idempotency_mark TO PUBLIC;

@@ -1,6 +1,6 @@
 -- The functions of pg_idempotency in PL/pgSQL, for servers on which nobody can install an extension. They have the same names, arguments and results,
 -- and use the same table. `migrations/migrate portable` installs them, as the owner of the database. docs/operating.md lists the differences.
--- This file has the keys and the settings. The folder portable, shared.sql and labels.sql have the rest.
+-- This file has the keys and the settings. The folder portable and the files that both installations share have the rest.
 --
 -- The owner of the schema can rename it, and replace anything in it. So a function with SECURITY DEFINER calls none of ours, and touches a table only if
 -- that table's owner has the privileges of the function anyway. Even a read can run code of that owner.
@@ -47,7 +47,7 @@ CREATE FUNCTION @extschema@.idempotency_read_setting(name text) RETURNS text LAN
 DECLARE
   setting text := 'idempotency.' || name;
   defaults jsonb := '{"key_ttl": "1d", "key_format": "uuidv7", "wait_timeout": "10s", "cleanup_interval": "5min", "cleanup_batch_size": "1000", "response_limit": "64MB",
-    "reuse_status": "422", "error_url": "about:blank", "jsonb_limit": "off", "refuse_late_retries": "off"}';
+    "reuse_status": "422", "error_url": "about:blank", "jsonb_limit": "off", "refuse_late_retries": "off", "takeover_after": "5min"}';
   value text := nullif(current_setting(setting, true), '');
   is_valid boolean;
 BEGIN
@@ -156,7 +156,7 @@ $$;
 
 -- Claims a key. The primary key of the table is the lock: if another transaction is using the key, the INSERT waits until that one ends.
 -- A row in progress has the status 0. Nobody can commit it, so a transaction that sees one has started that key itself. A row with the status 102 belongs
--- to a request that has steps, but no response yet.
+-- to a request that has steps, but no response yet. own_commits.sql describes 100 and 101.
 --
 -- Besides the outcomes of idempotency_begin there are too_old and too_new, by the time in dated_key. For HTTP there are waited and unknown_principal, in
 -- place of errors. PL/pgSQL prepares each expression again in each transaction, so a new key passes few of them.
@@ -416,7 +416,8 @@ BEGIN
       DETAIL = 'The table has a new owner, or the schema a new name.', HINT = 'Run migrations/migrate up as a superuser, or as a member of both roles.';
   END IF;
   place := currtid2('@extschema@.idempotency_keys', NEW.ctid); -- of the newest version of the row; see idempotency_place
-  PERFORM FROM @extschema@.idempotency_keys AS k WHERE k.ctid = place AND k.state = 'in_progress';
+  PERFORM FROM @extschema@.idempotency_keys AS k WHERE k.ctid = place AND k.state = 'in_progress'
+  AND coalesce(k.response_status, 0) NOT IN (100, 101); -- those of an attempt with own commits
   IF FOUND THEN
     RAISE SQLSTATE 'IK002' USING MESSAGE = 'an idempotency key is still in progress', DETAIL = 'This transaction started a key and did not complete it.',
       HINT = 'Call idempotency_complete or idempotency_end_request before COMMIT, or ROLLBACK.';

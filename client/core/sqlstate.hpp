@@ -20,5 +20,7 @@ inline constexpr std::string_view table_not_expected = "IK005";
 inline constexpr std::string_view key_out_of_time = "IK006";
 /// A success whose effect was rolled back, or an error whose effect was not.
 inline constexpr std::string_view effect_mismatch = "IK007";
+/// An attempt with own commits wants to commit, but a retry has taken its key over.
+inline constexpr std::string_view attempt_replaced = "IK008";
 
 }  // namespace idempotency::sqlstate

@@ -63,7 +63,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.4';
-SET LOCAL idempotency_migrate.portable_hash = 'dc9ba72e5bcda62fce1b76d35c4d1d1e9c90eef61323a944f2e9642d89f11e1a';
+SET LOCAL idempotency_migrate.portable_hash = 'a4881263009d3b428dbd018cf2bd984be4828f634d445772f0433cb3ddcf743b';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are no members of the extension, so dumps have
@@ -360,7 +360,7 @@ TO PUBLIC;
 SELECT @extschema@.idempotency_install_tables('@extschema@');
 -- The functions of pg_idempotency in PL/pgSQL, for servers on which nobody can install an extension. They have the same names, arguments and results,
 -- and use the same table. `migrations/migrate portable` installs them, as the owner of the database. docs/operating.md lists the differences.
--- This file has the keys and the settings. The folder portable, shared.sql and labels.sql have the rest.
+-- This file has the keys and the settings. The folder portable and the files that both installations share have the rest.
 --
 -- The owner of the schema can rename it, and replace anything in it. So a function with SECURITY DEFINER calls none of ours, and touches a table only if
 -- that table's owner has the privileges of the function anyway. Even a read can run code of that owner.
@@ -407,7 +407,7 @@ CREATE OR REPLACE FUNCTION @extschema@.idempotency_read_setting(name text) RETUR
 DECLARE
   setting text := 'idempotency.' || name;
   defaults jsonb := '{"key_ttl": "1d", "key_format": "uuidv7", "wait_timeout": "10s", "cleanup_interval": "5min", "cleanup_batch_size": "1000", "response_limit": "64MB",
-    "reuse_status": "422", "error_url": "about:blank", "jsonb_limit": "off", "refuse_late_retries": "off"}';
+    "reuse_status": "422", "error_url": "about:blank", "jsonb_limit": "off", "refuse_late_retries": "off", "takeover_after": "5min"}';
   value text := nullif(current_setting(setting, true), '');
   is_valid boolean;
 BEGIN
@@ -516,7 +516,7 @@ $$;
 
 -- Claims a key. The primary key of the table is the lock: if another transaction is using the key, the INSERT waits until that one ends.
 -- A row in progress has the status 0. Nobody can commit it, so a transaction that sees one has started that key itself. A row with the status 102 belongs
--- to a request that has steps, but no response yet.
+-- to a request that has steps, but no response yet. own_commits.sql describes 100 and 101.
 --
 -- Besides the outcomes of idempotency_begin there are too_old and too_new, by the time in dated_key. For HTTP there are waited and unknown_principal, in
 -- place of errors. PL/pgSQL prepares each expression again in each transaction, so a new key passes few of them.
@@ -776,7 +776,8 @@ BEGIN
       DETAIL = 'The table has a new owner, or the schema a new name.', HINT = 'Run migrations/migrate up as a superuser, or as a member of both roles.';
   END IF;
   place := currtid2('@extschema@.idempotency_keys', NEW.ctid); -- of the newest version of the row; see idempotency_place
-  PERFORM FROM @extschema@.idempotency_keys AS k WHERE k.ctid = place AND k.state = 'in_progress';
+  PERFORM FROM @extschema@.idempotency_keys AS k WHERE k.ctid = place AND k.state = 'in_progress'
+  AND coalesce(k.response_status, 0) NOT IN (100, 101); -- those of an attempt with own commits
   IF FOUND THEN
     RAISE SQLSTATE 'IK002' USING MESSAGE = 'an idempotency key is still in progress', DETAIL = 'This transaction started a key and did not complete it.',
       HINT = 'Call idempotency_complete or idempotency_end_request before COMMIT, or ROLLBACK.';
@@ -904,6 +905,7 @@ BEGIN
   END IF;
 
   IF claim ? 'is_form'
+    OR response @> '{"temporary": true}'
     OR NOT @extschema@.idempotency_is_final_error(status, given, response @> '{"secret": true}')
     -- After a temporary error, a later retry can succeed.
     OR EXISTS (
@@ -974,6 +976,15 @@ BEGIN
     given := jsonb_strip_nulls(jsonb_build_object('Location', given -> 'Location'));
     body := NULL;
   END IF;
+  BEGIN
+    content := convert_from(body, 'UTF8');
+  EXCEPTION WHEN data_exception THEN
+    NULL; -- it is binary
+  END;
+  IF opened ? 'attempt' THEN
+    RETURN @extschema@.idempotency_close_attempt(opened, response, status, given,
+      nullif(content, ''), CASE WHEN content IS NULL THEN body END);
+  END IF;
 
   IF NOT @extschema@.idempotency_succeeds(status, given) THEN
     step := @extschema@.idempotency_after_error(principal, id, status, given, response, opened);
@@ -1005,11 +1016,6 @@ BEGIN
     concerns_drafts := has_effect IS NOT NULL OR status < 300 AND opened ? 'by_script';
   END IF;
 
-  BEGIN
-    content := convert_from(body, 'UTF8');
-  EXCEPTION WHEN data_exception THEN
-    NULL; -- it is binary
-  END;
   ending := @extschema@.idempotency_end(principal, id, status,
     nullif(content, ''), CASE WHEN content IS NULL THEN body END, given, is_secret,
     has_effect IS TRUE OR opened ? 'has_steps' OR response @> '{"has_effect": true}',
@@ -1018,6 +1024,9 @@ BEGIN
     RETURN ('send', NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
   ELSIF is_secret AND given ? 'Location' THEN
     ending.headers := ending.headers::jsonb - 'Location';
+  ELSIF response ? 'cookies' THEN
+    PERFORM @extschema@.idempotency_store_cookies(
+      '@extschema@.idempotency_keys', principal, id, ending.headers, response);
   END IF;
   IF concerns_drafts THEN
     PERFORM @extschema@.idempotency_end_form('@extschema@.idempotency_keys', principal, id, status,
@@ -1051,7 +1060,14 @@ BEGIN
     "undone": "true or false",
     "secret": "true or false",
     "resource_id": "a string",
-    "has_effect": "true or false"}');
+    "has_effect": "true or false",
+    "temporary": "true or false",
+    "incomplete": "true or false",
+    "cookies": "an array of strings"}');
+  IF NOT claim ? 'attempt' AND response @> '{"incomplete": true}' THEN
+    PERFORM @extschema@.idempotency_refuse_member(
+      'response', 'incomplete', 'left out in one transaction');
+  END IF;
   IF NOT claim ? 'step_key' AND response ->> 'status' IS NULL THEN
     PERFORM @extschema@.idempotency_miss_member('response', 'status');
   ELSIF NOT claim ? 'step_key'
@@ -1238,9 +1254,9 @@ BEGIN
 END
 $$;
 
--- Completes the key with the response, or gives it back, or leaves it in progress if the response
--- is not final. id is NULL for a request without a key. given has the headers of the handler.
--- Without them, the response is JSON. The body is text or binary, and never empty.
+-- Completes the key with a final response, or gives it back. id is NULL for a request without a
+-- key. given has the headers of the handler. Without them, the response is JSON. The body is text
+-- or binary, and never empty.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_end(
   principal uuid, id uuid, status integer, body text, binary_body bytea, given jsonb,
   is_secret boolean, has_effect boolean, resource_id uuid, location text)
@@ -1254,11 +1270,6 @@ DECLARE
   is_plain boolean;
   whole jsonb;
 BEGIN
-  IF NOT is_success THEN
-    IF id IS NOT NULL AND NOT @extschema@.idempotency_is_final_error(status, given, is_secret) THEN
-      RETURN (false, '{}', NULL, NULL)::@extschema@.idempotency_ending;
-    END IF;
-  END IF;
   IF id IS NOT NULL
     AND coalesce(octet_length(body), length(binary_body), 0)
       > pg_size_bytes(@extschema@.idempotency_setting('response_limit'))
@@ -1799,14 +1810,20 @@ RETURNS @extschema@.idempotency_end_result
 LANGUAGE plpgsql
 AS $$
 DECLARE
+  id uuid;
   ending @extschema@.idempotency_ending;
 BEGIN
   IF status IS NULL THEN
     PERFORM @extschema@.idempotency_require('status', NULL);
   END IF;
-  ending := @extschema@.idempotency_end(
-    principal_id,
-    CASE WHEN principal_id IS NOT NULL THEN @extschema@.idempotency_key_of_header(key) END,
+  id := CASE WHEN principal_id IS NOT NULL THEN @extschema@.idempotency_key_of_header(key) END;
+  IF id IS NOT NULL
+    AND NOT @extschema@.idempotency_succeeds(status, given)
+    AND NOT @extschema@.idempotency_is_final_error(status, given, one_time_secret)
+  THEN
+    RETURN (false, '{}'::json, nullif(body, ''));
+  END IF;
+  ending := @extschema@.idempotency_end(principal_id, id,
     status, nullif(body, ''), NULL, given, one_time_secret, false, resource_id, location);
   RETURN (ending.stored, ending.headers, coalesce(ending.new_body, nullif(body, '')));
 END
@@ -2104,20 +2121,22 @@ BEGIN
   -- After a failover, another transaction can have the number of the caller's.
   IF claim.outcome = 'replay' AND claim.created_at = (previous ->> 'created_at')::timestamptz THEN
     IF pg_xact_status((previous ->> 'xid')::xid8) = 'committed' THEN
-      response := (
-        claim.response_status,
-        @extschema@.idempotency_headers(
-          claim.response_status, NULL, claim.resource_id, location, false),
-        NULL,
-        NULL);
       RETURN @extschema@.idempotency_with_response('committed',
-        coalesce(@extschema@.idempotency_restore(claim, location, false), response));
+        @extschema@.idempotency_first_response(claim, location));
     END IF;
   END IF;
 
   response := @extschema@.idempotency_response(claim, location, request ->> 'correlation_id');
+  IF claim.outcome = 'replay' AND request -> 'replay_cookies' = 'true' THEN
+    response.headers := @extschema@.idempotency_with_cookies(
+      response.headers, claim.response_status, claim.response_body);
+  END IF;
   RETURN @extschema@.idempotency_with_response(
-    CASE WHEN request ->> 'step' IS NOT NULL AND response.status = 200 THEN 'skip' ELSE 'send' END,
+    CASE
+      WHEN request ->> 'step' IS NOT NULL AND response.status = 200 THEN 'skip'
+      WHEN request ->> 'attempt' IS NOT NULL AND claim.outcome = 'in_progress' THEN 'wait'
+      ELSE 'send'
+    END,
     response);
 END
 $$;
@@ -2135,6 +2154,8 @@ DECLARE
   given_key text;
   key uuid;
   step_key uuid;
+  attempt uuid;
+  meeting record;
   action text;
   fingerprint bytea;
   older bytea[];
@@ -2164,12 +2185,15 @@ BEGIN
       "tenant": "a string",
       "ttl": "a string",
       "step": "a string",
+      "attempt": "a string",
       "form_keys": "an array of strings",
       "older_fingerprints": "an array of strings",
       "create_principal": "true or false",
       "guest": "true or false",
+      "replay_cookies": "true or false",
       "by_script": "true or false"}');
     form_key := @extschema@.idempotency_form_key(request -> 'form_keys');
+    attempt := @extschema@.idempotency_attempt_of(request);
     IF request -> 'guest' = 'true' THEN
       guest := coalesce(
         nullif(user_id, ''),
@@ -2237,6 +2261,17 @@ BEGIN
     EXIT WHEN claim.outcome <> 'reuse';
   END LOOP;
   IF claim.outcome <> 'started' THEN
+    IF claim.outcome = 'in_progress' THEN
+      meeting := @extschema@.idempotency_meet_attempt('@extschema@.idempotency_keys', principal,
+        coalesce(step_key, key), fingerprint, attempt, @extschema@.idempotency_takeover_seconds());
+      IF meeting.verdict = 'free' THEN
+        claim := @extschema@.idempotency_claim(principal, coalesce(step_key, key), action,
+          fingerprint, (request ->> 'ttl')::interval, NULL, true, key);
+      ELSIF meeting.verdict <> 'running' THEN
+        RETURN @extschema@.idempotency_after_attempt(
+          meeting.verdict, meeting.first_status, request ->> 'correlation_id');
+      END IF;
+    END IF;
     IF claim.outcome = 'reuse' AND form_key IS NOT NULL AND step_key IS NULL THEN
       over_draft := @extschema@.idempotency_claim_over_draft(
         principal, key, action, fingerprint, (request ->> 'ttl')::interval);
@@ -2258,9 +2293,13 @@ BEGIN
   -- xid and created_at tell this claim from every other one.
   opened := format('{"principal_id": "%s", "key": "%s", "xid": "%s", "created_at": %s}',
     principal, key, pg_current_xact_id(), to_json(claim.created_at));
-  IF request ?| '{location,step,form_keys}' OR claim.has_steps THEN
+  IF request ?| '{location,step,form_keys,attempt}' OR claim.has_steps THEN
     opened := opened::jsonb || @extschema@.idempotency_passed_on(
       request, step_key, form_key IS NOT NULL, claim.has_steps, replaced_draft);
+    IF attempt IS NOT NULL THEN
+      opened := opened::jsonb
+        || @extschema@.idempotency_open_attempt(principal, key, attempt, request);
+    END IF;
   END IF;
   RETURN ('run', NULL, NULL, NULL, opened::json)::@extschema@.idempotency_next;
 END
@@ -2302,6 +2341,197 @@ GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_passed_on
 TO PUBLIC;
 REVOKE ALL ON FUNCTION @extschema@.idempotency_add_own_principal FROM PUBLIC;
+-- Own commits in PL/pgSQL: the mark, and the ways from idempotency_open and idempotency_close to
+-- the rules in sql/own_commits.sql.
+
+-- Every role can call it, because a handler can change its role. The id of the attempt is the
+-- permission. A scan of a small table would make SERIALIZABLE transactions conflict.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_mark(
+  principal_id uuid, key uuid, attempt uuid, always boolean DEFAULT false)
+RETURNS boolean
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
+SET search_path = pg_catalog, pg_temp
+SET enable_seqscan = off
+AS $$
+DECLARE
+  missing text := CASE
+    WHEN principal_id IS NULL THEN 'principal_id'
+    WHEN key IS NULL THEN 'key'
+    WHEN attempt IS NULL THEN 'attempt'
+  END;
+BEGIN
+  IF missing IS NOT NULL THEN
+    RAISE null_value_not_allowed USING
+      MESSAGE = missing || ' must not be null',
+      DETAIL = format('The function needs a value for the argument "%s".', missing),
+      HINT = format('Pass a value, for example by name: %s => ...', missing);
+  ELSIF always IS NOT TRUE AND pg_current_xact_id_if_assigned() IS NULL THEN
+    RETURN false;
+  END IF;
+
+  PERFORM FROM pg_class
+  WHERE oid = to_regclass('@extschema@.idempotency_keys')
+  AND pg_get_userbyid(relowner) = CURRENT_USER;
+  IF NOT FOUND THEN
+    RAISE insufficient_privilege USING
+      MESSAGE = 'the functions of pg_idempotency do not belong to '
+        'the owner of the table idempotency_keys',
+      HINT = 'Run migrations/migrate up as a superuser, or as a member of both roles.';
+  END IF;
+
+  UPDATE @extschema@.idempotency_keys AS k
+  SET response_status = 101, expires_at = (k.response_body ->> 'keep_until')::timestamptz
+  WHERE k.principal_id = $1 AND k.key = $2 AND k.resource_id = attempt
+  AND k.state = 'in_progress' AND k.response_status = 100;
+  IF NOT FOUND THEN
+    PERFORM FROM @extschema@.idempotency_keys AS k
+    WHERE k.principal_id = $1 AND k.key = $2 AND k.resource_id = attempt
+    AND k.state = 'in_progress' AND k.response_status = 101;
+  END IF;
+  IF NOT FOUND THEN
+    RAISE SQLSTATE 'IK008' USING
+      MESSAGE = 'this attempt no longer holds its idempotency key',
+      DETAIL = 'A retry has taken the key over, or the request has ended.',
+      HINT = 'Roll back. If the handler is only slow, set idempotency.takeover_after higher.';
+  END IF;
+  RETURN true;
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_takeover_seconds()
+RETURNS integer
+LANGUAGE plpgsql
+AS $$
+BEGIN
+  RETURN ceil(extract(epoch FROM @extschema@.idempotency_setting('takeover_after')::interval));
+END
+$$;
+
+-- The member attempt of a request, or NULL.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_attempt_of(request jsonb)
+RETURNS uuid
+LANGUAGE plpgsql
+AS $$
+DECLARE
+  attempt text := request ->> 'attempt';
+BEGIN
+  IF NOT @extschema@.idempotency_is_uuid(attempt) THEN
+    PERFORM @extschema@.idempotency_refuse_member('request', 'attempt', 'a UUID');
+  ELSIF attempt IS NOT NULL AND request ->> 'step' IS NOT NULL THEN
+    PERFORM @extschema@.idempotency_refuse_member('request', 'attempt', 'left out for a step');
+  END IF;
+  RETURN attempt;
+END
+$$;
+
+-- Gives a key that was just claimed to an attempt. Returns the further members of its claim.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_open_attempt(
+  principal uuid, id uuid, attempt uuid, request jsonb)
+RETURNS jsonb
+LANGUAGE plpgsql
+AS $$
+DECLARE
+  seconds integer := @extschema@.idempotency_takeover_seconds();
+BEGIN
+  PERFORM @extschema@.idempotency_begin_attempt(
+    '@extschema@.idempotency_keys', principal, id, attempt, seconds);
+  RETURN jsonb_strip_nulls(jsonb_build_object(
+    'attempt', attempt,
+    'takeover_seconds', seconds,
+    'correlation_id', request -> 'correlation_id'));
+END
+$$;
+
+-- The next step of a request that has met an attempt which has written and ended.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_after_attempt(
+  verdict text, first_status integer, correlation_id text)
+RETURNS @extschema@.idempotency_next
+LANGUAGE plpgsql
+AS $$
+DECLARE
+  problem @extschema@.idempotency_http_response := @extschema@.idempotency_problem(
+    CASE verdict WHEN 'reuse' THEN 'idempotency_key_reuse' ELSE verdict END, correlation_id);
+BEGIN
+  IF verdict <> 'reuse' AND first_status IS NOT NULL THEN
+    problem.body := format('%s,"first_status":%s}', left(problem.body, -1), first_status);
+  END IF;
+  RETURN @extschema@.idempotency_with_response('send', problem);
+END
+$$;
+
+-- Ends an attempt with own commits. The arguments are those of idempotency_close, as it has read
+-- them.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_close_attempt(
+  claim jsonb, response jsonb, status integer, given jsonb, body text, binary_body bytea)
+RETURNS @extschema@.idempotency_next
+LANGUAGE plpgsql
+AS $$
+DECLARE
+  keys regclass := '@extschema@.idempotency_keys';
+  principal uuid := claim ->> 'principal_id';
+  id uuid := claim ->> 'key';
+  is_secret boolean := response @> '{"secret": true}';
+  is_success boolean := @extschema@.idempotency_succeeds(status, given);
+  kind text := CASE
+    WHEN is_success AND (status >= 300 OR @extschema@.idempotency_is_page(given)) THEN 'page'
+    WHEN is_success THEN 'success'
+    WHEN @extschema@.idempotency_is_final_error(status, given, is_secret) THEN 'final_error'
+    ELSE 'other'
+  END;
+  can_be_stored boolean := status >= 200
+    AND (is_success OR NOT is_secret)
+    AND NOT response @> '{"incomplete": true}'
+    AND coalesce(octet_length(body), length(binary_body), 0)
+      <= pg_size_bytes(@extschema@.idempotency_setting('response_limit'));
+  ended record;
+  ending @extschema@.idempotency_ending;
+  stored @extschema@.idempotency_claim_result;
+BEGIN
+  PERFORM set_config('app.principal', principal::text, true);
+  ended := @extschema@.idempotency_end_attempt(keys, claim, response, kind, can_be_stored);
+  IF ended.verdict = 'replaced' THEN
+    RETURN @extschema@.idempotency_with_response('watch',
+      @extschema@.idempotency_problem('request_in_progress', claim ->> 'correlation_id'));
+  ELSIF ended.verdict = 'stored_before' THEN
+    SELECT k.response_status, k.response_body, k.resource_id
+    INTO stored.response_status, stored.response_body, stored.resource_id
+    FROM @extschema@.idempotency_keys AS k
+    WHERE k.principal_id = principal AND k.key = id;
+    RETURN @extschema@.idempotency_with_response('stored',
+      @extschema@.idempotency_first_response(stored, claim ->> 'location'));
+  ELSIF ended.verdict <> 'store' THEN
+    RETURN (ended.verdict, NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
+  END IF;
+
+  ending := @extschema@.idempotency_end(principal, id, status, body, binary_body, given, is_secret,
+    true, (response ->> 'resource_id')::uuid, claim ->> 'location');
+  IF NOT ending.stored THEN -- it passes on the request_in_progress of another service
+    ended := @extschema@.idempotency_end_attempt(
+      keys, claim, response || jsonb_build_object('has_effect', ended.is_marked), kind, false);
+    RETURN (ended.verdict, NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
+  ELSIF is_secret AND given ? 'Location' THEN
+    ending.headers := ending.headers::jsonb - 'Location';
+  ELSIF response ? 'cookies' THEN
+    PERFORM @extschema@.idempotency_store_cookies(keys, principal, id, ending.headers, response);
+  END IF;
+  IF claim ? 'is_form' AND is_success THEN
+    PERFORM @extschema@.idempotency_end_form(keys, principal, id, status,
+      claim ? 'by_script', ended.is_marked, claim ->> 'replaced_draft');
+  END IF;
+  RETURN (
+    'stored', status, ending.headers, convert_to(ending.new_body, 'UTF8'), NULL
+  )::@extschema@.idempotency_next;
+END
+$$;
+
+GRANT EXECUTE ON FUNCTION
+  @extschema@.idempotency_mark,
+  @extschema@.idempotency_takeover_seconds,
+  @extschema@.idempotency_attempt_of,
+  @extschema@.idempotency_open_attempt,
+  @extschema@.idempotency_after_attempt,
+  @extschema@.idempotency_close_attempt
+TO PUBLIC;
 -- The parts that idempotency_open and idempotency_close share: the checks of their arguments, and
 -- their result. docs/protocol.md describes both functions.
 
@@ -2464,6 +2694,16 @@ BEGIN
       title := 'Conflict';
       detail := 'The first request with this Idempotency-Key is still running. '
         'Retry later with the same key.';
+    WHEN 'outcome_unknown' THEN
+      status := 409;
+      title := 'Conflict';
+      detail := 'The first request with this Idempotency-Key has changed data, and did not finish. '
+        'Check its result before you send a new key.';
+    WHEN 'response_not_kept' THEN
+      status := 409;
+      title := 'Conflict';
+      detail := 'The first request with this Idempotency-Key has finished, '
+        'but its response could not be stored. Its status is in first_status.';
     WHEN 'conflict' THEN
       status := 409;
       title := 'Conflict';
@@ -2568,6 +2808,24 @@ BEGIN
 END
 $$;
 
+-- A stored response as its first request sent it. Of a one-time secret, it has only our headers.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_first_response(
+  claim @extschema@.idempotency_claim_result, location text)
+RETURNS @extschema@.idempotency_http_response
+LANGUAGE plpgsql
+AS $$
+DECLARE
+  without_secret @extschema@.idempotency_http_response := (
+    claim.response_status,
+    @extschema@.idempotency_headers(
+      claim.response_status, NULL, claim.resource_id, location, false),
+    NULL,
+    NULL);
+BEGIN
+  RETURN coalesce(@extschema@.idempotency_restore(claim, location, false), without_secret);
+END
+$$;
+
 -- The response to a request whose key was not started.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_response(
   claim @extschema@.idempotency_claim_result, location text, correlation_id text)
@@ -2594,6 +2852,7 @@ GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_problem,
   @extschema@.idempotency_headers,
   @extschema@.idempotency_restore,
+  @extschema@.idempotency_first_response,
   @extschema@.idempotency_response
 TO PUBLIC;
 -- The SQL that is the same in the extension and in the SQL-only installation. The server, or
@@ -2871,6 +3130,316 @@ GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_take_draft,
   @extschema@.idempotency_end_form
 TO PUBLIC;
+-- The keys of handlers that keep their own commits. docs/protocol.md has the rules.
+--
+-- Such a key is committed while it is in progress. The table cannot get another column, so its row
+-- uses those that are empty until there is a response:
+--
+--   resource_id      the random id of the attempt that holds the key
+--   response_status  100 at first, and 101 once the handler has committed a write: the mark
+--   response_body    expires_at    when a stored response will expire, by its ttl
+--                    keep_until    how long the row stays if it gets none
+--                    first_status  of a response that was not stored; the attempt has ended then
+--
+-- Both installations call these functions, with the privileges of their own caller. Each has its
+-- own idempotency_mark, which needs the privileges of the table's owner.
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_begin_attempt(
+  keys regclass, principal uuid, id uuid, attempt uuid, takeover_seconds integer)
+RETURNS void
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  -- However short the ttl is, neither a retry nor the cleanup may take a running attempt for gone.
+  EXECUTE format($query$
+    UPDATE %s
+    SET resource_id = $3, response_status = 100, expires_at = greatest(expires_at, $4),
+      response_body = jsonb_build_object(
+        'expires_at', expires_at, 'keep_until', greatest(expires_at, $4))
+    WHERE principal_id = $1 AND key = $2$query$, keys)
+  USING principal, id, attempt,
+    clock_timestamp() + make_interval(hours => 24, secs => takeover_seconds);
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_begin_attempt IS
+'Part of idempotency_open: gives a key that was just claimed to an attempt with own commits.';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_meet_attempt(
+  keys regclass, principal uuid, id uuid, fingerprint bytea, attempt uuid, takeover_seconds integer,
+  OUT verdict text, OUT first_status integer)
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  holder record;
+  is_silent boolean;
+  is_locked boolean;
+BEGIN
+  verdict := 'running';
+  EXECUTE format($query$
+    SELECT resource_id AS attempt, response_status = 101 AS is_marked, request_sha256, created_at,
+      (response_body ->> 'first_status')::integer AS first_status
+    FROM %s
+    WHERE principal_id = $1 AND key = $2
+    AND state = 'in_progress' AND response_status IN (100, 101)$query$, keys)
+  INTO holder
+  USING principal, id;
+  IF holder.attempt IS NULL THEN
+    RETURN; -- it has ended just now, or the row is not that of an attempt
+  END IF;
+  first_status := holder.first_status;
+  is_silent := holder.created_at + make_interval(secs => takeover_seconds) <= clock_timestamp();
+
+  IF holder.is_marked THEN
+    verdict := CASE
+      WHEN first_status IS NULL AND NOT is_silent THEN 'running'
+      WHEN holder.request_sha256 <> fingerprint THEN 'reuse'
+      WHEN first_status < 500 THEN 'response_not_kept'
+      ELSE 'outcome_unknown'
+    END;
+    RETURN;
+  END IF;
+
+  -- Any request can follow a failure. Only one with own commits follows a silent attempt, or its
+  -- own claim whose reply was lost.
+  IF first_status IS NULL AND (attempt IS NULL OR NOT is_silent AND attempt <> holder.attempt) THEN
+    RETURN;
+  END IF;
+
+  -- A mark that is about to commit holds this lock, and so does a retry that was faster.
+  EXECUTE format($query$
+    SELECT true
+    FROM %s
+    WHERE principal_id = $1 AND key = $2 AND resource_id = $3
+    AND state = 'in_progress' AND response_status = 100
+    FOR UPDATE SKIP LOCKED$query$, keys)
+  INTO is_locked
+  USING principal, id, holder.attempt;
+  IF is_locked THEN
+    EXECUTE format('DELETE FROM %s WHERE principal_id = $1 AND key = $2', keys) USING principal, id;
+    verdict := 'free';
+  END IF;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_meet_attempt IS
+'Part of idempotency_open, for a key in progress: says whether its attempt is running or has '
+'ended, and frees the key if that attempt has committed nothing and a retry can take over.';
+
+-- kind says what one transaction would do with the response:
+--
+--   success       store it
+--   page          store it if it has an effect; a redirect is one too
+--   final_error   store it, except for a form
+--   other         leave the key free
+--
+-- The verdict is the reply of idempotency_close, send or watch, or else one of these:
+--
+--   store           the row is that of a key that this transaction has started, so store it there
+--   stored_before   an earlier call has stored it, whose reply was lost
+--   replaced        a retry has the key, so this attempt cannot have succeeded
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_end_attempt(
+  keys regclass, claim jsonb, response jsonb, kind text, can_be_stored boolean,
+  OUT verdict text, OUT is_marked boolean)
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  principal uuid := claim ->> 'principal_id';
+  id uuid := claim ->> 'key';
+  status integer := response ->> 'status';
+  is_temporary boolean := status IN (401, 428, 429)
+    OR status >= 400 AND response @> '{"temporary": true}';
+  -- The handler may have hidden it in any response, as GraphQL does.
+  had_temporary_error boolean := response @? '$.sqlstates[*] ? (
+    @ like_regex "^(40001|40P01|55P03|25006|IK001|08...|53...|57...)$")';
+  of_key text := 'principal_id = $1 AND key = $2';
+  is_stored boolean;
+BEGIN
+  -- This waits for a mark that is about to commit.
+  EXECUTE format($query$
+    SELECT response_status = 101
+    FROM %s
+    WHERE %s AND resource_id = $3 AND state = 'in_progress'
+    FOR UPDATE$query$, keys, of_key)
+  INTO is_marked
+  USING principal, id, (claim ->> 'attempt')::uuid;
+
+  IF is_marked IS NULL THEN
+    EXECUTE format(
+      'SELECT state = ''completed'' FROM %s WHERE %s AND created_at = $3', keys, of_key)
+    INTO is_stored
+    USING principal, id, (claim ->> 'created_at')::timestamptz;
+    verdict := CASE
+      WHEN is_stored THEN 'stored_before'
+      WHEN is_temporary THEN 'send'
+      WHEN status < 400 THEN 'replaced'
+      ELSE 'watch'
+    END;
+    RETURN;
+  END IF;
+
+  is_marked := is_marked OR response @> '{"has_effect": true}' OR claim ? 'has_steps';
+  verdict := CASE
+    WHEN is_temporary THEN 'free'
+    WHEN is_marked AND status < 500 AND can_be_stored THEN 'store'
+    WHEN is_marked THEN 'send'
+    WHEN had_temporary_error OR status >= 500 THEN 'watch'
+    WHEN kind = 'success' AND can_be_stored THEN 'store'
+    WHEN kind = 'final_error' AND can_be_stored AND NOT claim ? 'is_form' THEN 'store'
+    WHEN status < 400 OR claim ? 'replaced_draft' THEN 'free'
+    ELSE 'watch'
+  END;
+
+  IF verdict = 'store' THEN
+    -- If the handler has outlived the ttl, the life of its key starts now.
+    EXECUTE format($query$
+      UPDATE %s
+      SET response_status = 0, expires_at = (
+        SELECT CASE WHEN by_ttl > $3 THEN by_ttl ELSE $3 + (by_ttl - created_at) END
+        FROM CAST(response_body ->> 'expires_at' AS timestamptz) AS by_ttl)
+      WHERE %s$query$, keys, of_key)
+    USING principal, id, clock_timestamp();
+  ELSIF verdict <> 'free' THEN
+    -- A key without a mark is free, but its row stays for a late write of the handler.
+    EXECUTE format($query$
+      UPDATE %s
+      SET response_status = CASE WHEN $3 THEN 101 ELSE 100 END,
+        response_body = response_body || jsonb_build_object('first_status', $4),
+        expires_at = CASE WHEN $3 THEN (response_body ->> 'keep_until')::timestamptz ELSE $5 END
+      WHERE %s$query$, keys, of_key)
+    USING principal, id, is_marked, status,
+      clock_timestamp() + make_interval(secs => (claim ->> 'takeover_seconds')::integer);
+  ELSIF claim ? 'replaced_draft' AND NOT is_marked THEN
+    EXECUTE format('SELECT %s.idempotency_end_form($1, $2, $3, $4, false, false, $5)',
+      (SELECT relnamespace::regnamespace FROM pg_class WHERE oid = keys))
+    USING keys, principal, id, status, claim ->> 'replaced_draft';
+    verdict := 'send';
+  ELSE
+    EXECUTE format('DELETE FROM %s WHERE %s', keys, of_key) USING principal, id;
+    verdict := 'send';
+  END IF;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_end_attempt IS
+'Part of idempotency_close: decides what becomes of the key of an attempt with own commits.';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_unknown_outcomes()
+RETURNS TABLE (
+  principal_id uuid, key uuid, action text, created_at timestamptz, first_status integer)
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  -- The schema of the extension can be renamed, and the name in this text stays.
+  home regnamespace := coalesce(
+    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
+    to_regnamespace('@extschema@'));
+BEGIN
+  RETURN QUERY EXECUTE format($query$
+    SELECT principal_id, key, action, created_at, first_status
+    FROM %1$s.idempotency_keys, CAST(response_body ->> 'first_status' AS integer) AS first_status
+    WHERE state = 'in_progress' AND response_status = 101
+    AND coalesce(first_status >= 500, created_at <= $1 - (
+      SELECT %1$s.idempotency_setting('takeover_after')::interval))
+    ORDER BY created_at$query$, home)
+  USING clock_timestamp();
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_unknown_outcomes IS
+'The keys whose handler has committed a write of its own, and has then failed or gone silent. '
+'Their retries get outcome_unknown. first_status is null if there was no response. It reads the '
+'whole table.';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_release(principal_id uuid, key uuid)
+RETURNS boolean
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  home regnamespace := coalesce(
+    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
+    to_regnamespace('@extschema@'));
+  deleted bigint;
+BEGIN
+  EXECUTE format($query$
+    DELETE FROM %1$s.idempotency_keys
+    WHERE principal_id = $1 AND key = $2 AND state = 'in_progress' AND response_status = 101
+    AND coalesce((response_body ->> 'first_status')::integer >= 500,
+      created_at <= $3 - %1$s.idempotency_setting('takeover_after')::interval)$query$, home)
+  USING principal_id, key, clock_timestamp();
+  GET DIAGNOSTICS deleted = ROW_COUNT;
+  RETURN deleted > 0;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_release IS
+'Frees a key that idempotency_unknown_outcomes lists, so that its retry runs the handler again. '
+'Undo the writes of the first request before. Returns false for any other key.';
+
+-- They need the privileges of their caller on the table.
+GRANT EXECUTE ON FUNCTION
+  @extschema@.idempotency_begin_attempt,
+  @extschema@.idempotency_meet_attempt,
+  @extschema@.idempotency_end_attempt,
+  @extschema@.idempotency_unknown_outcomes,
+  @extschema@.idempotency_release
+TO PUBLIC;
+-- The cookies that a route has named for its retries. They stand in the member "cookies" of a whole
+-- response, apart from its headers, so only a library that asks for them gets them.
+--
+-- Both installations call these functions, with the privileges of their own caller.
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_store_cookies(
+  keys regclass, principal uuid, id uuid, headers json, response jsonb)
+RETURNS void
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  IF response #> '{cookies,0}' IS NULL OR response @> '{"secret": true}' THEN
+    RETURN;
+  END IF;
+  -- A positive status belongs to plain JSON, which has no place for them.
+  EXECUTE format($query$
+    UPDATE %s
+    SET response_status = -abs(response_status),
+      response_body = jsonb_build_object('cookies', $4) || CASE
+        WHEN response_status < 0 THEN response_body
+        ELSE jsonb_strip_nulls(jsonb_build_object('headers', $3, 'body', response_body::text))
+      END
+    WHERE principal_id = $1 AND key = $2$query$, keys)
+  USING principal, id, headers, response -> 'cookies';
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_store_cookies IS
+'Part of idempotency_close: adds the named cookies to the response that it has just stored.';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_with_cookies(
+  headers json, response_status integer, response_body jsonb)
+RETURNS json
+LANGUAGE sql IMMUTABLE PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT CASE
+    WHEN response_status < 0 AND jsonb_typeof(response_body -> 'cookies') = 'array'
+    THEN (headers::jsonb || jsonb_build_object('Set-Cookie', response_body -> 'cookies'))::json
+    ELSE headers
+  END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_with_cookies IS
+'Part of idempotency_open: the headers of a replay, with the cookies of its stored response.';
+
+GRANT EXECUTE ON FUNCTION
+  @extschema@.idempotency_store_cookies,
+  @extschema@.idempotency_with_cookies
+TO PUBLIC;
 $portable$;
 -- The objects of the SQL-only installations 1.0 and 1.2, which had no list of their own. This file
 -- never grows. Each name lacks its prefix idempotency_.
@@ -3093,8 +3662,8 @@ DECLARE
     AND current_setting('idempotency_migrate.wanted', true) IS NOT DISTINCT FROM 'portable';
   -- Programs use these, so they are replaced in place. Each name lacks its prefix idempotency_.
   released text[] := '{begin, begin_request, cleanup, close, complete, configure, end_request,
-    end_with_headers, find_request, fingerprint, install, key, key_of_header, open, save_final,
-    schedule_cleanup, setting, stats, version, waiting,
+    end_with_headers, find_request, fingerprint, install, key, key_of_header, mark, open, release,
+    save_final, schedule_cleanup, setting, stats, unknown_outcomes, version, waiting,
     begin_result, claim_result, end_result, ending, http_response, next}';
   before json := current_setting('idempotency_migrate.before');
   statement text;

@@ -14,14 +14,16 @@ INTRODUCTION = """You can name the arguments: `key => '...'`. The [README](../RE
 TASKS = {
     "Run an operation once": "begin complete save_final",
     "Serve HTTP requests": "open close find_request",
+    "Keep own commits": "mark unknown_outcomes release",
     "Make keys and fingerprints": "key key_of_header fingerprint",
     "Install and configure": "install version configure setting",
     "Clean up and monitor": "cleanup schedule_cleanup stats",
 }
 OLDER = "begin_request end_request end_with_headers"
 INTERNAL = (
-    "add_principal adds_as_owner end_form install_grants install_roles install_tables"
-    " install_warnings is_of_other_kind may_have_written own_principals take_draft"
+    "add_principal adds_as_owner begin_attempt end_attempt end_form install_grants install_roles"
+    " install_tables install_warnings is_of_other_kind may_have_written meet_attempt own_principals"
+    " store_cookies take_draft with_cookies"
 )
 
 

@@ -4,11 +4,13 @@
 #include <vector>
 
 #include "complete.hpp"
+#include "http/cookies.hpp"
 #include "http/effect.hpp"
 #include "http/ending.hpp"
 #include "labels.hpp"
 #include "pg/encoding.hpp"
 #include "pg/subtransaction.hpp"
+#include "http/own_commits.hpp"
 #include "http/protocol.hpp"
 #include "http/refusals.hpp"
 #include "http/rest_of_message.hpp"
@@ -19,9 +21,10 @@ namespace {
 
 using enum Members::Kind;
 
-constexpr Members::Known response_members[] = {{"status", number},     {"headers", object}, {"sqlstates", strings},
-                                               {"undone", boolean},    {"secret", boolean}, {"resource_id", string},
-                                               {"has_effect", boolean}};
+constexpr Members::Known response_members[] = {{"status", number},      {"headers", object},    {"sqlstates", strings},
+                                               {"undone", boolean},     {"secret", boolean},    {"resource_id", string},
+                                               {"has_effect", boolean}, {"temporary", boolean}, {"incomplete", boolean},
+                                               {"cookies", strings}};
 
 /// A new attempt can succeed at once.
 bool is_conflict(std::string_view sqlstate) {
@@ -130,7 +133,7 @@ public:
         if (given.status / 100 == 3) {
             require_no_effect(given.status);
         }
-        if (!given.may_be_final()) {
+        if (!given.may_be_final() || response_.boolean("temporary")) {
             return {"send"};
         }
         if (claim_.boolean("is_form")) {
@@ -159,6 +162,7 @@ private:
         if (!end.commits) {
             return {"send"};
         }
+        cookies::store(schema_of(function_), principal_id_, key_, end.headers, response_);
         if (form) {
             labels::end_form(schema_of(function_), principal_id_, key_, *form);
         }
@@ -241,6 +245,13 @@ Next close(FunctionCallInfo fcinfo) {
     const Members claim = claim_argument(arguments, 0, "claim");
     const Members response("response", arguments.is_null(1) ? std::nullopt : std::optional(arguments.datum(1)),
                            response_members);
+    if (claim.string("attempt")) {
+        return own_commits::close_attempt(fcinfo->flinfo->fn_oid, claim, response,
+                                          handler_response(claim, response, arguments));
+    }
+    if (response.boolean("incomplete")) {
+        response.refuse("incomplete", "left out in one transaction");
+    }
     if (!claim.string("step_key")) {
         const HandlerResponse given = handler_response(claim, response, arguments);
         return Closing(fcinfo->flinfo->fn_oid, claim, response).after_handler(given);

@@ -19,11 +19,6 @@ std::string_view type_of(const HandlerResponse& given) {
     return found != given.headers->end() ? std::string_view(found->second) : std::string_view();
 }
 
-bool is_page(const HandlerResponse& given) {
-    const std::string_view type = type_of(given);
-    return type.starts_with("text/html") || type.starts_with("application/xhtml");
-}
-
 bool may_be_json(const HandlerResponse& given) {
     const std::string_view type = type_of(given);
     return !given.is_binary && (type.empty() || type.find("json") != std::string_view::npos);
@@ -69,14 +64,9 @@ Sent sent_with(const HandlerResponse& given, const Response& response) {
     return {headers_of(response, given.location, *given.headers).text(), false};
 }
 
-/// An operation passes on the problem of another service, whose request is still running. This one has no final response yet either.
-bool passes_on_request_in_progress(const Response& response) {
-    return response.status == 409 && string_member(response.body, "code") == "request_in_progress";
-}
-
 /// A page or a redirect without an effect leaves the key free, so that a corrected form can use it.
 bool leaves_key_free(Oid function, const Uuid& principal_id, const Uuid& key, const HandlerResponse& given) {
-    if (given.has_effect || !(given.is_redirect || is_page(given))) {
+    if (given.has_effect || !(given.is_redirect || given.is_page())) {
         return false;
     }
     const StartedRow& started = started_row(principal_id, key);
@@ -88,9 +78,18 @@ bool leaves_key_free(Oid function, const Uuid& principal_id, const Uuid& key, co
 
 bool HandlerResponse::succeeds() const { return is_success(status) || is_redirect; }
 
+bool HandlerResponse::is_page() const {
+    const std::string_view type = type_of(*this);
+    return type.starts_with("text/html") || type.starts_with("application/xhtml");
+}
+
+bool HandlerResponse::passes_on_request_in_progress() const {
+    return status == 409 && string_member(parse(*this, false).body, "code") == "request_in_progress";
+}
+
 // An error page leaves nothing behind, so the corrected form can use the key. Nor does an error with a secret.
 bool HandlerResponse::may_be_final() const {
-    return succeeds() || (is_final_error(status) && !is_page(*this) && !is_secret);
+    return succeeds() || is_final_anyway || (is_final_error(status) && !is_page() && !is_secret);
 }
 
 bool is_redirect(int status, const Headers& headers) {
@@ -108,7 +107,7 @@ End end_request(Oid function, const Uuid& principal_id, const Uuid& key, const H
     check_size(body_of(given).size());
     const Response response = parse(given, !given.headers);
     Sent sent = sent_with(given, response);
-    End end{!passes_on_request_in_progress(response), std::move(sent.headers), {}};
+    End end{!given.passes_on_request_in_progress(), std::move(sent.headers), {}};
     if (!end.commits) {
         return end;
     }

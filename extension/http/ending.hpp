@@ -18,12 +18,16 @@ struct HandlerResponse {
     bool is_binary = false;
     bool is_redirect = false;  ///< see is_redirect()
     bool is_secret = false;
-    bool has_effect = false;  ///< outside of this transaction
+    bool has_effect = false;       ///< outside of this transaction
+    bool is_final_anyway = false;  ///< whatever its status is, because its handler has committed a write
     std::optional<Uuid> resource_id;
     std::string_view location;  ///< of a 201, with {resource_id}
 
     /// Whether its effect commits.
     [[nodiscard]] bool succeeds() const;
+    [[nodiscard]] bool is_page() const;
+    /// Whether it is the problem of another service, whose request is still running. This one has no final response yet either.
+    [[nodiscard]] bool passes_on_request_in_progress() const;
     /// False if it leaves the key free, whatever its body says.
     [[nodiscard]] bool may_be_final() const;
 };

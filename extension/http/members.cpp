@@ -56,13 +56,14 @@ constexpr const char* see_protocol = "docs/protocol.md lists the members.";
 }  // namespace
 
 Members::Members(const char* argument, std::optional<Datum> object, std::span<const Known> known)
-    : argument_(argument), known_(known) {
-    Jsonb* const document = object ? pg::make([&] { return DatumGetJsonbP(*object); }) : nullptr;
-    if (document == nullptr || !JB_ROOT_IS_OBJECT(document)) {
+    : argument_(argument),
+      known_(known),
+      document_(object ? pg::make([&] { return DatumGetJsonbP(*object); }) : nullptr) {
+    if (document_ == nullptr || !JB_ROOT_IS_OBJECT(document_)) {
         pg::fail(ERRCODE_INVALID_PARAMETER_VALUE, argument_ + " must be a JSON object", {}, see_protocol);
     }
     std::string_view name;
-    walk(&document->root, [&](JsonbIteratorToken token, const JsonbValue& value) {
+    walk(&document_->root, [&](JsonbIteratorToken token, const JsonbValue& value) {
         if (token == WJB_KEY) {
             name = string_of(value);
         } else if (token == WJB_VALUE && value.type != jbvNull) {

@@ -39,6 +39,8 @@ public:
     [[nodiscard]] bool boolean(std::string_view name, bool otherwise = false) const;
     [[nodiscard]] JsonbContainer* object(std::string_view name) const;  ///< or null
 
+    [[nodiscard]] Datum datum() const noexcept { return PointerGetDatum(document_); }  ///< jsonb, of all members
+
     /// @param expected such as "a string"
     [[noreturn]] void refuse(std::string_view name, std::string_view expected) const;
     [[noreturn]] void miss(std::string_view name) const;
@@ -49,6 +51,7 @@ private:
 
     std::string argument_;
     std::span<const Known> known_;
+    Jsonb* document_;
     std::array<std::optional<JsonbValue>, 16> values_;  ///< in the order of known_
 };
 

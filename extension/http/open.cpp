@@ -7,6 +7,8 @@
 #include "labels.hpp"
 #include "pg/encoding.hpp"
 #include "pg/subtransaction.hpp"
+#include "http/cookies.hpp"
+#include "http/own_commits.hpp"
 #include "http/principals.hpp"
 #include "http/protocol.hpp"
 #include "http/refusals.hpp"
@@ -28,10 +30,12 @@ constexpr Members::Known request_members[] = {{"user", string},
                                               {"tenant", string},
                                               {"ttl", string},
                                               {"step", string},
+                                              {"attempt", string},
                                               {"form_keys", strings},
                                               {"older_fingerprints", strings},
                                               {"create_principal", boolean},
                                               {"by_script", boolean},
+                                              {"replay_cookies", boolean},
                                               {"guest", boolean}};
 
 /// Visitors come and go, so they share one principal, and leave nothing behind but keys that expire.
@@ -63,15 +67,6 @@ Uuid principal_of(const Members& request) {
     const std::string id = uuid ? uuid->to_string() : std::string(user);
     const std::string_view parts[] = {"user", pg::utf8_of(*tenant), id};
     return derived_key(parts);
-}
-
-/// Policies of row-level security can use it.
-void announce(const Uuid& principal_id) {
-    const std::string text = principal_id.to_string();
-    pg::call([&] {
-        (void)set_config_option("app.principal", text.c_str(), PGC_USERSET, PGC_S_SESSION, GUC_ACTION_LOCAL, true, 0,
-                                false);
-    });
 }
 
 /// The key as the client sent it.
@@ -110,9 +105,16 @@ public:
           is_form_(given.is_form),
           could_be_step_(labels::could_be_step(key, given.value)),
           step_(members.string("step")),
+          attempt_(members.uuid("attempt")),
           request_(request_of(members, principal_id, key)) {
         for (const std::string_view digits : members.strings("older_fingerprints")) {
             older_fingerprints_.push_back(fingerprint_of(members, "older_fingerprints", digits));
+        }
+        if (attempt_ && step_) {
+            members.refuse("attempt", "left out for a step");
+        }
+        if (attempt_ || members.boolean("replay_cookies")) {
+            require_new_functions(attempt_ ? "attempt" : "replay_cookies");
         }
         if (step_) {
             request_.key = key_of_step(principal_id, key, *step_);
@@ -124,7 +126,9 @@ public:
 
     [[nodiscard]] Next next(const std::optional<Members>& previous) const {
         try {
-            return next_after(pg::in_subtransaction([&] { return claim_key(); }), previous);
+            const Found found = pg::in_subtransaction([&] { return claim_or_take_over(); });
+            return found.claimed.claim.outcome == Outcome::in_progress ? next_after(found.meeting)
+                                                                       : next_after(found.claimed, previous);
         } catch (const pg::ServerError& error) {
             if (error.sqlstate() == sqlstates::request_in_progress) {
                 return with_response("send", request_in_progress(correlation_id()));
@@ -140,6 +144,25 @@ public:
     }
 
 private:
+    struct Found {
+        labels::FormClaim claimed;
+        own_commits::Meeting meeting = {};  ///< only for a key in progress
+    };
+
+    [[nodiscard]] Found claim_or_take_over() const {
+        Found found{claim_key()};
+        if (found.claimed.claim.outcome == Outcome::in_progress) {
+            found.meeting = own_commits::meet_attempt(schema_of(function_), request_, attempt_);
+        }
+        if (found.meeting.verdict == own_commits::Meeting::Verdict::free) {
+            found = {claim_key()};
+        }
+        if (attempt_ && found.claimed.claim.outcome == Outcome::started) {
+            own_commits::begin_attempt(schema_of(function_), request_, *attempt_);
+        }
+        return found;
+    }
+
     [[nodiscard]] labels::FormClaim claim_key() const {
         const KeyTable table(function_);
         Claim result = claim(table, request_);
@@ -174,8 +197,27 @@ private:
         if (claim.outcome == Outcome::replay && previous && has_committed(*previous, claim.created_at)) {
             return with_response("committed", first_response(claim.response, location()));
         }
-        const HttpResponse response = *response_to(claim, location(), correlation_id());
+        HttpResponse response = *response_to(claim, location(), correlation_id());
+        if (claim.outcome == Outcome::replay && members_.boolean("replay_cookies")) {
+            response.headers = cookies::add_to(schema_of(function_), response.headers, claim.response);
+        }
         return with_response(step_ && response.status == 200 ? "skip" : "send", response);
+    }
+
+    [[nodiscard]] Next next_after(const own_commits::Meeting& meeting) const {
+        using enum own_commits::Meeting::Verdict;
+        switch (meeting.verdict) {
+            case reuse:
+                return with_response("send", key_reuse(correlation_id()));
+            case response_not_kept:
+                return with_response("send", idempotency::response_not_kept(meeting.first_status, correlation_id()));
+            case outcome_unknown:
+                return with_response("send", idempotency::outcome_unknown(meeting.first_status, correlation_id()));
+            case running:
+            case free:
+                break;
+        }
+        return with_response(attempt_ ? "wait" : "send", request_in_progress(correlation_id()));
     }
 
     /// Whether the stored response is that of an earlier attempt of the caller. After a failover, another transaction can have its number.
@@ -212,6 +254,11 @@ private:
                 pass_on(name);
             }
         }
+        if (attempt_) {
+            text.add("attempt", attempt_->to_string())
+                .add("\"takeover_seconds\":" + std::to_string(own_commits::takeover_seconds()));
+            pass_on("correlation_id");
+        }
         if (replaced_draft) {
             text.add("replaced_draft", *replaced_draft);
         }
@@ -230,7 +277,8 @@ private:
     bool is_form_;
     bool could_be_step_;  ///< by the key that the client has sent
     std::optional<std::string_view> step_;
-    Request request_;  ///< for the key of the step, if it is one
+    std::optional<Uuid> attempt_;  ///< only with own commits
+    Request request_;              ///< for the key of the step, if it is one
     std::vector<Datum> older_fingerprints_;
 };
 
@@ -245,18 +293,19 @@ Next open(FunctionCallInfo fcinfo) {
     const GivenKey given = given_key(request);
     const std::optional<Uuid> key = parse_key(given.value, settings::key_format());
     if (!key) {
+        rest_of_message::expect_handler(false);
         return with_response("send", invalid_key(schema_of(fcinfo->flinfo->fn_oid), given.value,
                                                  request.string("correlation_id").value_or("")));
     }
     const Uuid own_key = request.boolean("guest") ? key_of_guest(request.required_string("user"), *key) : *key;
-    return Opening(fcinfo->flinfo->fn_oid, request, principal_id, own_key, given).next(previous);
+    Next next = Opening(fcinfo->flinfo->fn_oid, request, principal_id, own_key, given).next(previous);
+    rest_of_message::expect_handler(next.name == "run" && !request.string("attempt"));
+    return next;
 }
 
 }  // namespace
 }  // namespace idempotency::protocol
 
 PG_ENTRY(idempotency_open, RECORDOID, JSONBOID, JSONOID) {
-    const idempotency::protocol::Next next = idempotency::protocol::open(fcinfo);
-    idempotency::rest_of_message::expect_handler(next.name == "run");
-    return idempotency::protocol::row_of(next);
+    return idempotency::protocol::row_of(idempotency::protocol::open(fcinfo));
 }

@@ -22,6 +22,9 @@ constexpr Members::Known claim_members[] = {{"principal_id", string},
                                             // Together they tell this claim from every other one.
                                             {"xid", string},
                                             {"created_at", string},
+                                            // Only with own commits.
+                                            {"attempt", string},
+                                            {"takeover_seconds", number},
                                             // Only of a step. Its end binds the key of the request.
                                             {"step_key", string},
                                             {"action", string},
@@ -59,6 +62,23 @@ Datum row_of(const Next& next) {
 Next with_response(std::string_view name, const HttpResponse& response) {
     const bool is_text = response.body && !response.is_binary;
     return {name, response.status, response.headers, is_text ? pg::to_utf8(*response.body) : response.body};
+}
+
+void announce(const Uuid& principal_id) {
+    const std::string text = principal_id.to_string();
+    pg::call([&] {
+        (void)set_config_option("app.principal", text.c_str(), PGC_USERSET, PGC_S_SESSION, GUC_ACTION_LOCAL, true, 0,
+                                false);
+    });
+}
+
+void require_new_functions(std::string_view member) {
+    const pg::Spi spi;
+    if (!has_sql_of("1.4")) {
+        pg::fail(ERRCODE_INVALID_PARAMETER_VALUE, "the member \"" + std::string(member) + "\" needs version 1.4",
+                 "The library may be newer than the functions in this database.",
+                 "Run: ALTER EXTENSION pg_idempotency UPDATE;");
+    }
 }
 
 Members claim_argument(const pg::Arguments& arguments, int index, const char* argument) {

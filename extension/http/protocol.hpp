@@ -26,6 +26,13 @@ struct Next {
 /// @param name of the next step
 [[nodiscard]] Next with_response(std::string_view name, const HttpResponse& response);
 
+/// Sets app.principal for this transaction. Policies of row-level security can use it.
+void announce(const Uuid& principal_id);
+
+/// @param member that needs the functions of version 1.4
+/// @throws pg::ServerError 22023 if the library is newer than the SQL objects of this database
+void require_new_functions(std::string_view member);
+
 /// Reads the claim that idempotency_open has returned.
 /// @param argument its name in errors
 [[nodiscard]] Members claim_argument(const pg::Arguments& arguments, int index, const char* argument);

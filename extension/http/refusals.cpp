@@ -48,6 +48,10 @@ std::string hint_for(const char* schema, std::string_view value) {
     return object.substr(1, object.size() - 2);
 }
 
+std::string member_for(std::optional<int> first_status) {
+    return first_status ? "\"first_status\":" + std::to_string(*first_status) : "";
+}
+
 }  // namespace
 
 HttpResponse invalid_key(const char* schema, std::string_view value, std::string_view correlation_id) {
@@ -76,6 +80,22 @@ HttpResponse request_in_progress(std::string_view correlation_id) {
 
 HttpResponse unknown_principal(std::string_view correlation_id) {
     return response_of({401, "Unauthorized", "unknown_principal", "The principal of this request does not exist."},
+                       correlation_id);
+}
+
+HttpResponse outcome_unknown(std::optional<int> first_status, std::string_view correlation_id) {
+    return response_of({409, "Conflict", "outcome_unknown",
+                        "The first request with this Idempotency-Key has changed data, and did not finish. "
+                        "Check its result before you send a new key.",
+                        member_for(first_status)},
+                       correlation_id);
+}
+
+HttpResponse response_not_kept(std::optional<int> first_status, std::string_view correlation_id) {
+    return response_of({409, "Conflict", "response_not_kept",
+                        "The first request with this Idempotency-Key has finished, but its response could not be "
+                        "stored. Its status is in first_status.",
+                        member_for(first_status)},
                        correlation_id);
 }
 

@@ -17,6 +17,10 @@ namespace idempotency {
 [[nodiscard]] HttpResponse request_in_progress(std::string_view correlation_id);
 [[nodiscard]] HttpResponse unknown_principal(std::string_view correlation_id);
 
+// The first request has committed a write of its own, and there is no response to replay.
+[[nodiscard]] HttpResponse outcome_unknown(std::optional<int> first_status, std::string_view correlation_id);
+[[nodiscard]] HttpResponse response_not_kept(std::optional<int> first_status, std::string_view correlation_id);
+
 /// @return nothing to run the operation
 [[nodiscard]] std::optional<HttpResponse> response_to(const Claim& claim, std::string_view location,
                                                       std::string_view correlation_id);

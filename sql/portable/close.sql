@@ -93,6 +93,7 @@ BEGIN
   END IF;
 
   IF claim ? 'is_form'
+    OR response @> '{"temporary": true}'
     OR NOT @extschema@.idempotency_is_final_error(status, given, response @> '{"secret": true}')
     -- After a temporary error, a later retry can succeed.
     OR EXISTS (
@@ -163,6 +164,15 @@ BEGIN
     given := jsonb_strip_nulls(jsonb_build_object('Location', given -> 'Location'));
     body := NULL;
   END IF;
+  BEGIN
+    content := convert_from(body, 'UTF8');
+  EXCEPTION WHEN data_exception THEN
+    NULL; -- it is binary
+  END;
+  IF opened ? 'attempt' THEN
+    RETURN @extschema@.idempotency_close_attempt(opened, response, status, given,
+      nullif(content, ''), CASE WHEN content IS NULL THEN body END);
+  END IF;
 
   IF NOT @extschema@.idempotency_succeeds(status, given) THEN
     step := @extschema@.idempotency_after_error(principal, id, status, given, response, opened);
@@ -194,11 +204,6 @@ BEGIN
     concerns_drafts := has_effect IS NOT NULL OR status < 300 AND opened ? 'by_script';
   END IF;
 
-  BEGIN
-    content := convert_from(body, 'UTF8');
-  EXCEPTION WHEN data_exception THEN
-    NULL; -- it is binary
-  END;
   ending := @extschema@.idempotency_end(principal, id, status,
     nullif(content, ''), CASE WHEN content IS NULL THEN body END, given, is_secret,
     has_effect IS TRUE OR opened ? 'has_steps' OR response @> '{"has_effect": true}',
@@ -207,6 +212,9 @@ BEGIN
     RETURN ('send', NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
   ELSIF is_secret AND given ? 'Location' THEN
     ending.headers := ending.headers::jsonb - 'Location';
+  ELSIF response ? 'cookies' THEN
+    PERFORM @extschema@.idempotency_store_cookies(
+      '@extschema@.idempotency_keys', principal, id, ending.headers, response);
   END IF;
   IF concerns_drafts THEN
     PERFORM @extschema@.idempotency_end_form('@extschema@.idempotency_keys', principal, id, status,
@@ -240,7 +248,14 @@ BEGIN
     "undone": "true or false",
     "secret": "true or false",
     "resource_id": "a string",
-    "has_effect": "true or false"}');
+    "has_effect": "true or false",
+    "temporary": "true or false",
+    "incomplete": "true or false",
+    "cookies": "an array of strings"}');
+  IF NOT claim ? 'attempt' AND response @> '{"incomplete": true}' THEN
+    PERFORM @extschema@.idempotency_refuse_member(
+      'response', 'incomplete', 'left out in one transaction');
+  END IF;
   IF NOT claim ? 'step_key' AND response ->> 'status' IS NULL THEN
     PERFORM @extschema@.idempotency_miss_member('response', 'status');
   ELSIF NOT claim ? 'step_key'

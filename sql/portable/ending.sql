@@ -163,9 +163,9 @@ BEGIN
 END
 $$;
 
--- Completes the key with the response, or gives it back, or leaves it in progress if the response
--- is not final. id is NULL for a request without a key. given has the headers of the handler.
--- Without them, the response is JSON. The body is text or binary, and never empty.
+-- Completes the key with a final response, or gives it back. id is NULL for a request without a
+-- key. given has the headers of the handler. Without them, the response is JSON. The body is text
+-- or binary, and never empty.
 CREATE FUNCTION @extschema@.idempotency_end(
   principal uuid, id uuid, status integer, body text, binary_body bytea, given jsonb,
   is_secret boolean, has_effect boolean, resource_id uuid, location text)
@@ -179,11 +179,6 @@ DECLARE
   is_plain boolean;
   whole jsonb;
 BEGIN
-  IF NOT is_success THEN
-    IF id IS NOT NULL AND NOT @extschema@.idempotency_is_final_error(status, given, is_secret) THEN
-      RETURN (false, '{}', NULL, NULL)::@extschema@.idempotency_ending;
-    END IF;
-  END IF;
   IF id IS NOT NULL
     AND coalesce(octet_length(body), length(binary_body), 0)
       > pg_size_bytes(@extschema@.idempotency_setting('response_limit'))

@@ -276,14 +276,20 @@ RETURNS @extschema@.idempotency_end_result
 LANGUAGE plpgsql
 AS $$
 DECLARE
+  id uuid;
   ending @extschema@.idempotency_ending;
 BEGIN
   IF status IS NULL THEN
     PERFORM @extschema@.idempotency_require('status', NULL);
   END IF;
-  ending := @extschema@.idempotency_end(
-    principal_id,
-    CASE WHEN principal_id IS NOT NULL THEN @extschema@.idempotency_key_of_header(key) END,
+  id := CASE WHEN principal_id IS NOT NULL THEN @extschema@.idempotency_key_of_header(key) END;
+  IF id IS NOT NULL
+    AND NOT @extschema@.idempotency_succeeds(status, given)
+    AND NOT @extschema@.idempotency_is_final_error(status, given, one_time_secret)
+  THEN
+    RETURN (false, '{}'::json, nullif(body, ''));
+  END IF;
+  ending := @extschema@.idempotency_end(principal_id, id,
     status, nullif(body, ''), NULL, given, one_time_secret, false, resource_id, location);
   RETURN (ending.stored, ending.headers, coalesce(ending.new_body, nullif(body, '')));
 END

@@ -99,20 +99,22 @@ BEGIN
   -- After a failover, another transaction can have the number of the caller's.
   IF claim.outcome = 'replay' AND claim.created_at = (previous ->> 'created_at')::timestamptz THEN
     IF pg_xact_status((previous ->> 'xid')::xid8) = 'committed' THEN
-      response := (
-        claim.response_status,
-        @extschema@.idempotency_headers(
-          claim.response_status, NULL, claim.resource_id, location, false),
-        NULL,
-        NULL);
       RETURN @extschema@.idempotency_with_response('committed',
-        coalesce(@extschema@.idempotency_restore(claim, location, false), response));
+        @extschema@.idempotency_first_response(claim, location));
     END IF;
   END IF;
 
   response := @extschema@.idempotency_response(claim, location, request ->> 'correlation_id');
+  IF claim.outcome = 'replay' AND request -> 'replay_cookies' = 'true' THEN
+    response.headers := @extschema@.idempotency_with_cookies(
+      response.headers, claim.response_status, claim.response_body);
+  END IF;
   RETURN @extschema@.idempotency_with_response(
-    CASE WHEN request ->> 'step' IS NOT NULL AND response.status = 200 THEN 'skip' ELSE 'send' END,
+    CASE
+      WHEN request ->> 'step' IS NOT NULL AND response.status = 200 THEN 'skip'
+      WHEN request ->> 'attempt' IS NOT NULL AND claim.outcome = 'in_progress' THEN 'wait'
+      ELSE 'send'
+    END,
     response);
 END
 $$;
@@ -130,6 +132,8 @@ DECLARE
   given_key text;
   key uuid;
   step_key uuid;
+  attempt uuid;
+  meeting record;
   action text;
   fingerprint bytea;
   older bytea[];
@@ -159,12 +163,15 @@ BEGIN
       "tenant": "a string",
       "ttl": "a string",
       "step": "a string",
+      "attempt": "a string",
       "form_keys": "an array of strings",
       "older_fingerprints": "an array of strings",
       "create_principal": "true or false",
       "guest": "true or false",
+      "replay_cookies": "true or false",
       "by_script": "true or false"}');
     form_key := @extschema@.idempotency_form_key(request -> 'form_keys');
+    attempt := @extschema@.idempotency_attempt_of(request);
     IF request -> 'guest' = 'true' THEN
       guest := coalesce(
         nullif(user_id, ''),
@@ -232,6 +239,17 @@ BEGIN
     EXIT WHEN claim.outcome <> 'reuse';
   END LOOP;
   IF claim.outcome <> 'started' THEN
+    IF claim.outcome = 'in_progress' THEN
+      meeting := @extschema@.idempotency_meet_attempt('@extschema@.idempotency_keys', principal,
+        coalesce(step_key, key), fingerprint, attempt, @extschema@.idempotency_takeover_seconds());
+      IF meeting.verdict = 'free' THEN
+        claim := @extschema@.idempotency_claim(principal, coalesce(step_key, key), action,
+          fingerprint, (request ->> 'ttl')::interval, NULL, true, key);
+      ELSIF meeting.verdict <> 'running' THEN
+        RETURN @extschema@.idempotency_after_attempt(
+          meeting.verdict, meeting.first_status, request ->> 'correlation_id');
+      END IF;
+    END IF;
     IF claim.outcome = 'reuse' AND form_key IS NOT NULL AND step_key IS NULL THEN
       over_draft := @extschema@.idempotency_claim_over_draft(
         principal, key, action, fingerprint, (request ->> 'ttl')::interval);
@@ -253,9 +271,13 @@ BEGIN
   -- xid and created_at tell this claim from every other one.
   opened := format('{"principal_id": "%s", "key": "%s", "xid": "%s", "created_at": %s}',
     principal, key, pg_current_xact_id(), to_json(claim.created_at));
-  IF request ?| '{location,step,form_keys}' OR claim.has_steps THEN
+  IF request ?| '{location,step,form_keys,attempt}' OR claim.has_steps THEN
     opened := opened::jsonb || @extschema@.idempotency_passed_on(
       request, step_key, form_key IS NOT NULL, claim.has_steps, replaced_draft);
+    IF attempt IS NOT NULL THEN
+      opened := opened::jsonb
+        || @extschema@.idempotency_open_attempt(principal, key, attempt, request);
+    END IF;
   END IF;
   RETURN ('run', NULL, NULL, NULL, opened::json)::@extschema@.idempotency_next;
 END

@@ -66,6 +66,16 @@ BEGIN
       title := 'Conflict';
       detail := 'The first request with this Idempotency-Key is still running. '
         'Retry later with the same key.';
+    WHEN 'outcome_unknown' THEN
+      status := 409;
+      title := 'Conflict';
+      detail := 'The first request with this Idempotency-Key has changed data, and did not finish. '
+        'Check its result before you send a new key.';
+    WHEN 'response_not_kept' THEN
+      status := 409;
+      title := 'Conflict';
+      detail := 'The first request with this Idempotency-Key has finished, '
+        'but its response could not be stored. Its status is in first_status.';
     WHEN 'conflict' THEN
       status := 409;
       title := 'Conflict';
@@ -170,6 +180,24 @@ BEGIN
 END
 $$;
 
+-- A stored response as its first request sent it. Of a one-time secret, it has only our headers.
+CREATE FUNCTION @extschema@.idempotency_first_response(
+  claim @extschema@.idempotency_claim_result, location text)
+RETURNS @extschema@.idempotency_http_response
+LANGUAGE plpgsql
+AS $$
+DECLARE
+  without_secret @extschema@.idempotency_http_response := (
+    claim.response_status,
+    @extschema@.idempotency_headers(
+      claim.response_status, NULL, claim.resource_id, location, false),
+    NULL,
+    NULL);
+BEGIN
+  RETURN coalesce(@extschema@.idempotency_restore(claim, location, false), without_secret);
+END
+$$;
+
 -- The response to a request whose key was not started.
 CREATE FUNCTION @extschema@.idempotency_response(
   claim @extschema@.idempotency_claim_result, location text, correlation_id text)
@@ -196,5 +224,6 @@ GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_problem,
   @extschema@.idempotency_headers,
   @extschema@.idempotency_restore,
+  @extschema@.idempotency_first_response,
   @extschema@.idempotency_response
 TO PUBLIC;

@@ -36,3 +36,27 @@ $$;
 CREATE FUNCTION close_with(status integer) RETURNS text LANGUAGE sql AS $$
   SELECT close(jsonb_build_object('status', status, 'undone', status >= 400), '"done"')
 $$;
+
+-- Own commits. Attempts have numbers too, and the session remembers the claim of each.
+CREATE FUNCTION attempt(n integer, number integer, more jsonb DEFAULT '{}', word text DEFAULT 'x') RETURNS text LANGUAGE plpgsql AS $$
+DECLARE
+  result text := open(n, jsonb_build_object('attempt', key(number)) || more, word);
+BEGIN
+  PERFORM set_config('test.claim_' || number, current_setting('test.claim'), false) WHERE result = 'run';
+  RETURN result;
+END
+$$;
+
+CREATE FUNCTION mark(n integer, number integer, always boolean DEFAULT true) RETURNS text LANGUAGE sql AS $$
+  SELECT CASE WHEN idempotency_mark('00000000-0000-7000-8000-000000000001', key(n), key(number), always) THEN 'marked' ELSE 'no write' END
+$$;
+
+CREATE FUNCTION end_attempt(number integer, status integer, more jsonb DEFAULT '{}', body bytea DEFAULT '"done"') RETURNS text LANGUAGE sql AS $$
+  SELECT shown(next, status, headers, body)
+  FROM idempotency_close(current_setting('test.claim_' || number)::json, jsonb_build_object('status', $2) || more, $4)
+$$;
+
+-- As if the attempt had been silent for longer than idempotency.takeover_after.
+CREATE FUNCTION age(n integer) RETURNS text LANGUAGE sql AS $$
+  UPDATE idempotency_keys SET created_at = created_at - interval '6 minutes' WHERE key = key(n) RETURNING 'silent'
+$$;

@@ -1,0 +1,155 @@
+// Calls the functions of sql/own_commits.sql, and stores the response of an attempt.
+// Called by open and close.
+#include "http/own_commits.hpp"
+
+#include <algorithm>
+#include <string>
+
+#include "http/cookies.hpp"
+#include "http/refusals.hpp"
+#include "labels.hpp"
+#include "settings.hpp"
+#include "started_keys.hpp"
+
+namespace idempotency::own_commits {
+namespace {
+
+using protocol::Next;
+using protocol::with_response;
+
+/// By Meeting::Verdict.
+constexpr std::string_view meeting_verdicts[] = {"running", "free", "reuse", "response_not_kept", "outcome_unknown"};
+
+std::string text_in(int column) {
+    const Datum value = pg::column(column).value();
+    return pg::call([&] { return TextDatumGetCString(value); });
+}
+
+/// What one transaction would do with a response. idempotency_end_attempt explains the words.
+std::string kind_of(const HandlerResponse& given) {
+    if (given.succeeds()) {
+        return given.is_redirect || given.is_page() ? "page" : "success";
+    }
+    return given.may_be_final() ? "final_error" : "other";
+}
+
+/// One call of idempotency_close for an attempt.
+class Closing {
+public:
+    Closing(Oid function, const Members& claim, const Members& response, HandlerResponse given)
+        : function_(function),
+          schema_(schema_of(function)),
+          claim_(claim),
+          response_(response),
+          given_(std::move(given)),
+          principal_id_(claim.required_uuid("principal_id")),
+          key_(claim.required_uuid("key")) {}
+
+    [[nodiscard]] Next next() const {
+        protocol::announce(principal_id_);
+        const Ended ended = end_attempt(can_be_stored());
+        if (ended.verdict == "store") {
+            return store(ended.is_marked);
+        }
+        if (ended.verdict == "stored_before") {
+            const StoredKey row = KeyTable(function_).find(principal_id_, key_, std::nullopt).value();
+            return with_response("stored", first_response(row.response, claim_.string("location").value_or("")));
+        }
+        if (ended.verdict == "replaced") {
+            return with_response("watch", request_in_progress(claim_.string("correlation_id").value_or("")));
+        }
+        return {ended.verdict == "send" ? "send" : "watch"};
+    }
+
+private:
+    struct Ended {
+        std::string verdict;
+        bool is_marked;
+    };
+
+    [[nodiscard]] bool can_be_stored() const {
+        const std::size_t bytes = given_.body ? pg::bytes_of(*given_.body).size() : 0;
+        return given_.status >= 200 && (given_.succeeds() || !given_.is_secret) && !response_.boolean("incomplete") &&
+               static_cast<std::int64_t>(bytes) <= settings::response_limit() &&
+               !given_.passes_on_request_in_progress();
+    }
+
+    [[nodiscard]] Ended end_attempt(bool can_be_stored) const {
+        static pg::Statement statement("SELECT * FROM %s.idempotency_end_attempt($1, $2, $3, $4, $5)");
+        const pg::Spi spi;
+        statement.execute(schema_,
+                          {keys_parameter(schema_),
+                           {JSONBOID, claim_.datum()},
+                           {JSONBOID, response_.datum()},
+                           kind_of(given_),
+                           {BOOLOID, BoolGetDatum(can_be_stored)}},
+                          pg::Sees::now);
+        return {text_in(1), DatumGetBool(pg::column(2).value_or(BoolGetDatum(false)))};
+    }
+
+    /// From here on the key is as if this transaction had started it.
+    [[nodiscard]] Next store(bool is_marked) const {
+        started_keys::add(principal_id_, key_, {.expires_at = DT_NOEND});
+        HandlerResponse final_response = given_;
+        final_response.has_effect = true;
+        final_response.is_final_anyway = true;
+        const End end = end_request(function_, principal_id_, key_, final_response);
+        cookies::store(schema_, principal_id_, key_, end.headers, response_);
+        if (claim_.boolean("is_form") && given_.succeeds()) {
+            labels::end_form(schema_, principal_id_, key_,
+                             {given_.status, claim_.boolean("by_script"), is_marked, claim_.string("replaced_draft")});
+        }
+        return with_response("stored", {given_.status, end.headers, end.new_body});
+    }
+
+    Oid function_;
+    const char* schema_;
+    const Members& claim_;
+    const Members& response_;
+    HandlerResponse given_;
+    Uuid principal_id_;
+    Uuid key_;
+};
+
+}  // namespace
+
+int takeover_seconds() { return static_cast<int>((settings::takeover_after() + USECS_PER_SEC - 1) / USECS_PER_SEC); }
+
+void begin_attempt(const char* schema, const Request& request, const Uuid& attempt) {
+    static pg::Statement statement("SELECT %s.idempotency_begin_attempt($1, $2, $3, $4, $5)");
+    const pg::Spi spi;
+    statement.execute(schema,
+                      {keys_parameter(schema),
+                       request.principal_id,
+                       request.key,
+                       attempt,
+                       {INT4OID, Int32GetDatum(takeover_seconds())}},
+                      pg::Sees::now);
+    started_keys::complete(request.principal_id, request.key);
+}
+
+Meeting meet_attempt(const char* schema, const Request& request, const std::optional<Uuid>& attempt) {
+    static pg::Statement statement("SELECT * FROM %s.idempotency_meet_attempt($1, $2, $3, $4, $5, $6)");
+    const pg::Spi spi;
+    if (!has_sql_of("1.4")) {
+        return {};  // there are no attempts before the update of the SQL objects
+    }
+    statement.execute(schema,
+                      {keys_parameter(schema),
+                       request.principal_id,
+                       request.key,
+                       {BYTEAOID, request.request_sha256},
+                       attempt,
+                       {INT4OID, Int32GetDatum(takeover_seconds())}},
+                      pg::Sees::now);
+    const auto verdict = std::ranges::find(meeting_verdicts, text_in(1)) - meeting_verdicts;
+    const std::optional<Datum> first_status = pg::column(2);
+    return {static_cast<Meeting::Verdict>(verdict),
+            first_status ? std::optional(DatumGetInt32(*first_status)) : std::nullopt};
+}
+
+Next close_attempt(Oid function, const Members& claim, const Members& response, HandlerResponse given) {
+    return Closing(function, claim, response, std::move(given)).next();
+}
+
+}  // namespace idempotency::own_commits

@@ -1,0 +1,39 @@
+// The keys of handlers that keep their own commits. sql/own_commits.sql has the rules.
+// Used by open and close.
+#pragma once
+
+#include <optional>
+
+#include "http/ending.hpp"
+#include "http/protocol.hpp"
+
+namespace idempotency::own_commits {
+
+/// After so long, a retry can take the key over from an attempt that has committed nothing.
+[[nodiscard]] int takeover_seconds();
+
+/// Gives a key that this transaction has just started to an attempt. The transaction can commit from then on.
+void begin_attempt(const char* schema, const Request& request, const Uuid& attempt);
+
+/// What a request learns from a key in progress.
+struct Meeting {
+    enum class Verdict {
+        running,            ///< or not an attempt with own commits
+        free,               ///< the row is deleted, so claim the key again
+        reuse,              ///< it has ended, and was another request
+        response_not_kept,  ///< it has written, and its response could not be stored
+        outcome_unknown,    ///< it has written, and then failed or gone silent
+    };
+
+    Verdict verdict = Verdict::running;
+    std::optional<int> first_status = {};
+};
+
+/// @param attempt of the new request, if it has own commits
+[[nodiscard]] Meeting meet_attempt(const char* schema, const Request& request, const std::optional<Uuid>& attempt);
+
+/// Stores the response of an attempt, frees its key, or notes that it has ended. The arguments are those of idempotency_close.
+[[nodiscard]] protocol::Next close_attempt(Oid function, const Members& claim, const Members& response,
+                                           HandlerResponse given);
+
+}  // namespace idempotency::own_commits

@@ -1,0 +1,51 @@
+-- The cookies that a route has named for its retries. They stand in the member "cookies" of a whole
+-- response, apart from its headers, so only a library that asks for them gets them.
+--
+-- Both installations call these functions, with the privileges of their own caller.
+
+CREATE FUNCTION @extschema@.idempotency_store_cookies(
+  keys regclass, principal uuid, id uuid, headers json, response jsonb)
+RETURNS void
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  IF response #> '{cookies,0}' IS NULL OR response @> '{"secret": true}' THEN
+    RETURN;
+  END IF;
+  -- A positive status belongs to plain JSON, which has no place for them.
+  EXECUTE format($query$
+    UPDATE %s
+    SET response_status = -abs(response_status),
+      response_body = jsonb_build_object('cookies', $4) || CASE
+        WHEN response_status < 0 THEN response_body
+        ELSE jsonb_strip_nulls(jsonb_build_object('headers', $3, 'body', response_body::text))
+      END
+    WHERE principal_id = $1 AND key = $2$query$, keys)
+  USING principal, id, headers, response -> 'cookies';
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_store_cookies IS
+'Part of idempotency_close: adds the named cookies to the response that it has just stored.';
+
+CREATE FUNCTION @extschema@.idempotency_with_cookies(
+  headers json, response_status integer, response_body jsonb)
+RETURNS json
+LANGUAGE sql IMMUTABLE PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT CASE
+    WHEN response_status < 0 AND jsonb_typeof(response_body -> 'cookies') = 'array'
+    THEN (headers::jsonb || jsonb_build_object('Set-Cookie', response_body -> 'cookies'))::json
+    ELSE headers
+  END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_with_cookies IS
+'Part of idempotency_open: the headers of a replay, with the cookies of its stored response.';
+
+GRANT EXECUTE ON FUNCTION
+  @extschema@.idempotency_store_cookies,
+  @extschema@.idempotency_with_cookies
+TO PUBLIC;

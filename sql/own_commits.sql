@@ -1,0 +1,259 @@
+-- The keys of handlers that keep their own commits. docs/protocol.md has the rules.
+--
+-- Such a key is committed while it is in progress. The table cannot get another column, so its row
+-- uses those that are empty until there is a response:
+--
+--   resource_id      the random id of the attempt that holds the key
+--   response_status  100 at first, and 101 once the handler has committed a write: the mark
+--   response_body    expires_at    when a stored response will expire, by its ttl
+--                    keep_until    how long the row stays if it gets none
+--                    first_status  of a response that was not stored; the attempt has ended then
+--
+-- Both installations call these functions, with the privileges of their own caller. Each has its
+-- own idempotency_mark, which needs the privileges of the table's owner.
+
+CREATE FUNCTION @extschema@.idempotency_begin_attempt(
+  keys regclass, principal uuid, id uuid, attempt uuid, takeover_seconds integer)
+RETURNS void
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  -- However short the ttl is, neither a retry nor the cleanup may take a running attempt for gone.
+  EXECUTE format($query$
+    UPDATE %s
+    SET resource_id = $3, response_status = 100, expires_at = greatest(expires_at, $4),
+      response_body = jsonb_build_object(
+        'expires_at', expires_at, 'keep_until', greatest(expires_at, $4))
+    WHERE principal_id = $1 AND key = $2$query$, keys)
+  USING principal, id, attempt,
+    clock_timestamp() + make_interval(hours => 24, secs => takeover_seconds);
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_begin_attempt IS
+'Part of idempotency_open: gives a key that was just claimed to an attempt with own commits.';
+
+CREATE FUNCTION @extschema@.idempotency_meet_attempt(
+  keys regclass, principal uuid, id uuid, fingerprint bytea, attempt uuid, takeover_seconds integer,
+  OUT verdict text, OUT first_status integer)
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  holder record;
+  is_silent boolean;
+  is_locked boolean;
+BEGIN
+  verdict := 'running';
+  EXECUTE format($query$
+    SELECT resource_id AS attempt, response_status = 101 AS is_marked, request_sha256, created_at,
+      (response_body ->> 'first_status')::integer AS first_status
+    FROM %s
+    WHERE principal_id = $1 AND key = $2
+    AND state = 'in_progress' AND response_status IN (100, 101)$query$, keys)
+  INTO holder
+  USING principal, id;
+  IF holder.attempt IS NULL THEN
+    RETURN; -- it has ended just now, or the row is not that of an attempt
+  END IF;
+  first_status := holder.first_status;
+  is_silent := holder.created_at + make_interval(secs => takeover_seconds) <= clock_timestamp();
+
+  IF holder.is_marked THEN
+    verdict := CASE
+      WHEN first_status IS NULL AND NOT is_silent THEN 'running'
+      WHEN holder.request_sha256 <> fingerprint THEN 'reuse'
+      WHEN first_status < 500 THEN 'response_not_kept'
+      ELSE 'outcome_unknown'
+    END;
+    RETURN;
+  END IF;
+
+  -- Any request can follow a failure. Only one with own commits follows a silent attempt, or its
+  -- own claim whose reply was lost.
+  IF first_status IS NULL AND (attempt IS NULL OR NOT is_silent AND attempt <> holder.attempt) THEN
+    RETURN;
+  END IF;
+
+  -- A mark that is about to commit holds this lock, and so does a retry that was faster.
+  EXECUTE format($query$
+    SELECT true
+    FROM %s
+    WHERE principal_id = $1 AND key = $2 AND resource_id = $3
+    AND state = 'in_progress' AND response_status = 100
+    FOR UPDATE SKIP LOCKED$query$, keys)
+  INTO is_locked
+  USING principal, id, holder.attempt;
+  IF is_locked THEN
+    EXECUTE format('DELETE FROM %s WHERE principal_id = $1 AND key = $2', keys) USING principal, id;
+    verdict := 'free';
+  END IF;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_meet_attempt IS
+'Part of idempotency_open, for a key in progress: says whether its attempt is running or has '
+'ended, and frees the key if that attempt has committed nothing and a retry can take over.';
+
+-- kind says what one transaction would do with the response:
+--
+--   success       store it
+--   page          store it if it has an effect; a redirect is one too
+--   final_error   store it, except for a form
+--   other         leave the key free
+--
+-- The verdict is the reply of idempotency_close, send or watch, or else one of these:
+--
+--   store           the row is that of a key that this transaction has started, so store it there
+--   stored_before   an earlier call has stored it, whose reply was lost
+--   replaced        a retry has the key, so this attempt cannot have succeeded
+CREATE FUNCTION @extschema@.idempotency_end_attempt(
+  keys regclass, claim jsonb, response jsonb, kind text, can_be_stored boolean,
+  OUT verdict text, OUT is_marked boolean)
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  principal uuid := claim ->> 'principal_id';
+  id uuid := claim ->> 'key';
+  status integer := response ->> 'status';
+  is_temporary boolean := status IN (401, 428, 429)
+    OR status >= 400 AND response @> '{"temporary": true}';
+  -- The handler may have hidden it in any response, as GraphQL does.
+  had_temporary_error boolean := response @? '$.sqlstates[*] ? (
+    @ like_regex "^(40001|40P01|55P03|25006|IK001|08...|53...|57...)$")';
+  of_key text := 'principal_id = $1 AND key = $2';
+  is_stored boolean;
+BEGIN
+  -- This waits for a mark that is about to commit.
+  EXECUTE format($query$
+    SELECT response_status = 101
+    FROM %s
+    WHERE %s AND resource_id = $3 AND state = 'in_progress'
+    FOR UPDATE$query$, keys, of_key)
+  INTO is_marked
+  USING principal, id, (claim ->> 'attempt')::uuid;
+
+  IF is_marked IS NULL THEN
+    EXECUTE format(
+      'SELECT state = ''completed'' FROM %s WHERE %s AND created_at = $3', keys, of_key)
+    INTO is_stored
+    USING principal, id, (claim ->> 'created_at')::timestamptz;
+    verdict := CASE
+      WHEN is_stored THEN 'stored_before'
+      WHEN is_temporary THEN 'send'
+      WHEN status < 400 THEN 'replaced'
+      ELSE 'watch'
+    END;
+    RETURN;
+  END IF;
+
+  is_marked := is_marked OR response @> '{"has_effect": true}' OR claim ? 'has_steps';
+  verdict := CASE
+    WHEN is_temporary THEN 'free'
+    WHEN is_marked AND status < 500 AND can_be_stored THEN 'store'
+    WHEN is_marked THEN 'send'
+    WHEN had_temporary_error OR status >= 500 THEN 'watch'
+    WHEN kind = 'success' AND can_be_stored THEN 'store'
+    WHEN kind = 'final_error' AND can_be_stored AND NOT claim ? 'is_form' THEN 'store'
+    WHEN status < 400 OR claim ? 'replaced_draft' THEN 'free'
+    ELSE 'watch'
+  END;
+
+  IF verdict = 'store' THEN
+    -- If the handler has outlived the ttl, the life of its key starts now.
+    EXECUTE format($query$
+      UPDATE %s
+      SET response_status = 0, expires_at = (
+        SELECT CASE WHEN by_ttl > $3 THEN by_ttl ELSE $3 + (by_ttl - created_at) END
+        FROM CAST(response_body ->> 'expires_at' AS timestamptz) AS by_ttl)
+      WHERE %s$query$, keys, of_key)
+    USING principal, id, clock_timestamp();
+  ELSIF verdict <> 'free' THEN
+    -- A key without a mark is free, but its row stays for a late write of the handler.
+    EXECUTE format($query$
+      UPDATE %s
+      SET response_status = CASE WHEN $3 THEN 101 ELSE 100 END,
+        response_body = response_body || jsonb_build_object('first_status', $4),
+        expires_at = CASE WHEN $3 THEN (response_body ->> 'keep_until')::timestamptz ELSE $5 END
+      WHERE %s$query$, keys, of_key)
+    USING principal, id, is_marked, status,
+      clock_timestamp() + make_interval(secs => (claim ->> 'takeover_seconds')::integer);
+  ELSIF claim ? 'replaced_draft' AND NOT is_marked THEN
+    EXECUTE format('SELECT %s.idempotency_end_form($1, $2, $3, $4, false, false, $5)',
+      (SELECT relnamespace::regnamespace FROM pg_class WHERE oid = keys))
+    USING keys, principal, id, status, claim ->> 'replaced_draft';
+    verdict := 'send';
+  ELSE
+    EXECUTE format('DELETE FROM %s WHERE %s', keys, of_key) USING principal, id;
+    verdict := 'send';
+  END IF;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_end_attempt IS
+'Part of idempotency_close: decides what becomes of the key of an attempt with own commits.';
+
+CREATE FUNCTION @extschema@.idempotency_unknown_outcomes()
+RETURNS TABLE (
+  principal_id uuid, key uuid, action text, created_at timestamptz, first_status integer)
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  -- The schema of the extension can be renamed, and the name in this text stays.
+  home regnamespace := coalesce(
+    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
+    to_regnamespace('@extschema@'));
+BEGIN
+  RETURN QUERY EXECUTE format($query$
+    SELECT principal_id, key, action, created_at, first_status
+    FROM %1$s.idempotency_keys, CAST(response_body ->> 'first_status' AS integer) AS first_status
+    WHERE state = 'in_progress' AND response_status = 101
+    AND coalesce(first_status >= 500, created_at <= $1 - (
+      SELECT %1$s.idempotency_setting('takeover_after')::interval))
+    ORDER BY created_at$query$, home)
+  USING clock_timestamp();
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_unknown_outcomes IS
+'The keys whose handler has committed a write of its own, and has then failed or gone silent. '
+'Their retries get outcome_unknown. first_status is null if there was no response. It reads the '
+'whole table.';
+
+CREATE FUNCTION @extschema@.idempotency_release(principal_id uuid, key uuid)
+RETURNS boolean
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  home regnamespace := coalesce(
+    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
+    to_regnamespace('@extschema@'));
+  deleted bigint;
+BEGIN
+  EXECUTE format($query$
+    DELETE FROM %1$s.idempotency_keys
+    WHERE principal_id = $1 AND key = $2 AND state = 'in_progress' AND response_status = 101
+    AND coalesce((response_body ->> 'first_status')::integer >= 500,
+      created_at <= $3 - %1$s.idempotency_setting('takeover_after')::interval)$query$, home)
+  USING principal_id, key, clock_timestamp();
+  GET DIAGNOSTICS deleted = ROW_COUNT;
+  RETURN deleted > 0;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_release IS
+'Frees a key that idempotency_unknown_outcomes lists, so that its retry runs the handler again. '
+'Undo the writes of the first request before. Returns false for any other key.';
+
+-- They need the privileges of their caller on the table.
+GRANT EXECUTE ON FUNCTION
+  @extschema@.idempotency_begin_attempt,
+  @extschema@.idempotency_meet_attempt,
+  @extschema@.idempotency_end_attempt,
+  @extschema@.idempotency_unknown_outcomes,
+  @extschema@.idempotency_release
+TO PUBLIC;

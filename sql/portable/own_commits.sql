@@ -1,0 +1,191 @@
+-- Own commits in PL/pgSQL: the mark, and the ways from idempotency_open and idempotency_close to
+-- the rules in sql/own_commits.sql.
+
+-- Every role can call it, because a handler can change its role. The id of the attempt is the
+-- permission. A scan of a small table would make SERIALIZABLE transactions conflict.
+CREATE FUNCTION @extschema@.idempotency_mark(
+  principal_id uuid, key uuid, attempt uuid, always boolean DEFAULT false)
+RETURNS boolean
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
+SET search_path = pg_catalog, pg_temp
+SET enable_seqscan = off
+AS $$
+DECLARE
+  missing text := CASE
+    WHEN principal_id IS NULL THEN 'principal_id'
+    WHEN key IS NULL THEN 'key'
+    WHEN attempt IS NULL THEN 'attempt'
+  END;
+BEGIN
+  IF missing IS NOT NULL THEN
+    RAISE null_value_not_allowed USING
+      MESSAGE = missing || ' must not be null',
+      DETAIL = format('The function needs a value for the argument "%s".', missing),
+      HINT = format('Pass a value, for example by name: %s => ...', missing);
+  ELSIF always IS NOT TRUE AND pg_current_xact_id_if_assigned() IS NULL THEN
+    RETURN false;
+  END IF;
+
+  PERFORM FROM pg_class
+  WHERE oid = to_regclass('@extschema@.idempotency_keys')
+  AND pg_get_userbyid(relowner) = CURRENT_USER;
+  IF NOT FOUND THEN
+    RAISE insufficient_privilege USING
+      MESSAGE = 'the functions of pg_idempotency do not belong to '
+        'the owner of the table idempotency_keys',
+      HINT = 'Run migrations/migrate up as a superuser, or as a member of both roles.';
+  END IF;
+
+  UPDATE @extschema@.idempotency_keys AS k
+  SET response_status = 101, expires_at = (k.response_body ->> 'keep_until')::timestamptz
+  WHERE k.principal_id = $1 AND k.key = $2 AND k.resource_id = attempt
+  AND k.state = 'in_progress' AND k.response_status = 100;
+  IF NOT FOUND THEN
+    PERFORM FROM @extschema@.idempotency_keys AS k
+    WHERE k.principal_id = $1 AND k.key = $2 AND k.resource_id = attempt
+    AND k.state = 'in_progress' AND k.response_status = 101;
+  END IF;
+  IF NOT FOUND THEN
+    RAISE SQLSTATE 'IK008' USING
+      MESSAGE = 'this attempt no longer holds its idempotency key',
+      DETAIL = 'A retry has taken the key over, or the request has ended.',
+      HINT = 'Roll back. If the handler is only slow, set idempotency.takeover_after higher.';
+  END IF;
+  RETURN true;
+END
+$$;
+
+CREATE FUNCTION @extschema@.idempotency_takeover_seconds()
+RETURNS integer
+LANGUAGE plpgsql
+AS $$
+BEGIN
+  RETURN ceil(extract(epoch FROM @extschema@.idempotency_setting('takeover_after')::interval));
+END
+$$;
+
+-- The member attempt of a request, or NULL.
+CREATE FUNCTION @extschema@.idempotency_attempt_of(request jsonb)
+RETURNS uuid
+LANGUAGE plpgsql
+AS $$
+DECLARE
+  attempt text := request ->> 'attempt';
+BEGIN
+  IF NOT @extschema@.idempotency_is_uuid(attempt) THEN
+    PERFORM @extschema@.idempotency_refuse_member('request', 'attempt', 'a UUID');
+  ELSIF attempt IS NOT NULL AND request ->> 'step' IS NOT NULL THEN
+    PERFORM @extschema@.idempotency_refuse_member('request', 'attempt', 'left out for a step');
+  END IF;
+  RETURN attempt;
+END
+$$;
+
+-- Gives a key that was just claimed to an attempt. Returns the further members of its claim.
+CREATE FUNCTION @extschema@.idempotency_open_attempt(
+  principal uuid, id uuid, attempt uuid, request jsonb)
+RETURNS jsonb
+LANGUAGE plpgsql
+AS $$
+DECLARE
+  seconds integer := @extschema@.idempotency_takeover_seconds();
+BEGIN
+  PERFORM @extschema@.idempotency_begin_attempt(
+    '@extschema@.idempotency_keys', principal, id, attempt, seconds);
+  RETURN jsonb_strip_nulls(jsonb_build_object(
+    'attempt', attempt,
+    'takeover_seconds', seconds,
+    'correlation_id', request -> 'correlation_id'));
+END
+$$;
+
+-- The next step of a request that has met an attempt which has written and ended.
+CREATE FUNCTION @extschema@.idempotency_after_attempt(
+  verdict text, first_status integer, correlation_id text)
+RETURNS @extschema@.idempotency_next
+LANGUAGE plpgsql
+AS $$
+DECLARE
+  problem @extschema@.idempotency_http_response := @extschema@.idempotency_problem(
+    CASE verdict WHEN 'reuse' THEN 'idempotency_key_reuse' ELSE verdict END, correlation_id);
+BEGIN
+  IF verdict <> 'reuse' AND first_status IS NOT NULL THEN
+    problem.body := format('%s,"first_status":%s}', left(problem.body, -1), first_status);
+  END IF;
+  RETURN @extschema@.idempotency_with_response('send', problem);
+END
+$$;
+
+-- Ends an attempt with own commits. The arguments are those of idempotency_close, as it has read
+-- them.
+CREATE FUNCTION @extschema@.idempotency_close_attempt(
+  claim jsonb, response jsonb, status integer, given jsonb, body text, binary_body bytea)
+RETURNS @extschema@.idempotency_next
+LANGUAGE plpgsql
+AS $$
+DECLARE
+  keys regclass := '@extschema@.idempotency_keys';
+  principal uuid := claim ->> 'principal_id';
+  id uuid := claim ->> 'key';
+  is_secret boolean := response @> '{"secret": true}';
+  is_success boolean := @extschema@.idempotency_succeeds(status, given);
+  kind text := CASE
+    WHEN is_success AND (status >= 300 OR @extschema@.idempotency_is_page(given)) THEN 'page'
+    WHEN is_success THEN 'success'
+    WHEN @extschema@.idempotency_is_final_error(status, given, is_secret) THEN 'final_error'
+    ELSE 'other'
+  END;
+  can_be_stored boolean := status >= 200
+    AND (is_success OR NOT is_secret)
+    AND NOT response @> '{"incomplete": true}'
+    AND coalesce(octet_length(body), length(binary_body), 0)
+      <= pg_size_bytes(@extschema@.idempotency_setting('response_limit'));
+  ended record;
+  ending @extschema@.idempotency_ending;
+  stored @extschema@.idempotency_claim_result;
+BEGIN
+  PERFORM set_config('app.principal', principal::text, true);
+  ended := @extschema@.idempotency_end_attempt(keys, claim, response, kind, can_be_stored);
+  IF ended.verdict = 'replaced' THEN
+    RETURN @extschema@.idempotency_with_response('watch',
+      @extschema@.idempotency_problem('request_in_progress', claim ->> 'correlation_id'));
+  ELSIF ended.verdict = 'stored_before' THEN
+    SELECT k.response_status, k.response_body, k.resource_id
+    INTO stored.response_status, stored.response_body, stored.resource_id
+    FROM @extschema@.idempotency_keys AS k
+    WHERE k.principal_id = principal AND k.key = id;
+    RETURN @extschema@.idempotency_with_response('stored',
+      @extschema@.idempotency_first_response(stored, claim ->> 'location'));
+  ELSIF ended.verdict <> 'store' THEN
+    RETURN (ended.verdict, NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
+  END IF;
+
+  ending := @extschema@.idempotency_end(principal, id, status, body, binary_body, given, is_secret,
+    true, (response ->> 'resource_id')::uuid, claim ->> 'location');
+  IF NOT ending.stored THEN -- it passes on the request_in_progress of another service
+    ended := @extschema@.idempotency_end_attempt(
+      keys, claim, response || jsonb_build_object('has_effect', ended.is_marked), kind, false);
+    RETURN (ended.verdict, NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
+  ELSIF is_secret AND given ? 'Location' THEN
+    ending.headers := ending.headers::jsonb - 'Location';
+  ELSIF response ? 'cookies' THEN
+    PERFORM @extschema@.idempotency_store_cookies(keys, principal, id, ending.headers, response);
+  END IF;
+  IF claim ? 'is_form' AND is_success THEN
+    PERFORM @extschema@.idempotency_end_form(keys, principal, id, status,
+      claim ? 'by_script', ended.is_marked, claim ->> 'replaced_draft');
+  END IF;
+  RETURN (
+    'stored', status, ending.headers, convert_to(ending.new_body, 'UTF8'), NULL
+  )::@extschema@.idempotency_next;
+END
+$$;
+
+GRANT EXECUTE ON FUNCTION
+  @extschema@.idempotency_mark,
+  @extschema@.idempotency_takeover_seconds,
+  @extschema@.idempotency_attempt_of,
+  @extschema@.idempotency_open_attempt,
+  @extschema@.idempotency_after_attempt,
+  @extschema@.idempotency_close_attempt
+TO PUBLIC;
