@@ -25,6 +25,10 @@ struct Request {
 /// The status in the row of a request that has steps, but no response yet. HTTP calls it Processing.
 inline constexpr std::int16_t status_in_steps = 102;
 
+/// The statuses in the row of an attempt with own commits, before and after its first write.
+inline constexpr std::int16_t status_unmarked = 100;
+inline constexpr std::int16_t status_marked = 101;
+
 /// The final response to a request.
 struct Response {
     std::int16_t status = 0;
@@ -36,6 +40,7 @@ struct Response {
 struct StoredKey {
     bool completed = false;
     bool same_request = false;  ///< has the same fingerprint
+    bool is_attempt = false;    ///< in progress, and committed by a handler with own commits
     Response response;          ///< only when completed
     TimestampTz created_at = 0;
     TimestampTz expires_at = 0;

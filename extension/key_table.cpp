@@ -197,11 +197,12 @@ std::optional<StoredKey> KeyTable::find(const Uuid& principal_id, const Uuid& ke
     if (run(statement, {principal_id, key, {BYTEAOID, request_sha256}}, sees) == 0) {
         return std::nullopt;
     }
-    StoredKey found{is_true(1), is_true(2), {}, time_in(6), time_in(7)};
+    const std::int16_t status = DatumGetInt16(pg::column(3).value_or(Int16GetDatum(0)));
+    StoredKey found{is_true(1), is_true(2), false, {}, time_in(6), time_in(7)};
+    found.is_attempt = !found.completed && (status == status_unmarked || status == status_marked);
     if (found.completed) {
         const std::optional<Datum> resource_id = pg::column(5);
-        found.response = {DatumGetInt16(pg::column(3).value_or(Int16GetDatum(0))), body_in(4),
-                          resource_id ? std::optional(pg::uuid_of(*resource_id)) : std::nullopt};
+        found.response = {status, body_in(4), resource_id ? std::optional(pg::uuid_of(*resource_id)) : std::nullopt};
     }
     return found;
 }

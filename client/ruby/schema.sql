@@ -63,7 +63,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.4';
-SET LOCAL idempotency_migrate.portable_hash = 'a4881263009d3b428dbd018cf2bd984be4828f634d445772f0433cb3ddcf743b';
+SET LOCAL idempotency_migrate.portable_hash = '05b4cef55824a1421e61c4d9f0ab3c8a5a2c9d4c619b398b4faa12eb5db2dfa3';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are no members of the extension, so dumps have
@@ -1783,7 +1783,12 @@ BEGIN
       SELECT p.status, p.headers, p.body INTO status, headers, body
       FROM @extschema@.idempotency_problem('unknown_principal', correlation_id) AS p;
     END IF;
-  ELSIF stored.state = 'completed' AND stored.expires_at > coalesce(at, clock_timestamp()) THEN
+  ELSIF stored.expires_at <= coalesce(at, clock_timestamp()) THEN
+    RETURN;
+  ELSIF stored.state = 'in_progress' AND stored.response_status IN (100, 101) THEN -- own commits
+    SELECT p.status, p.headers, p.body INTO status, headers, body
+    FROM @extschema@.idempotency_problem('request_in_progress', correlation_id) AS p;
+  ELSIF stored.state = 'completed' THEN
     claim := (
       CASE WHEN stored.request_sha256 <> request_sha256 THEN 'reuse' ELSE 'replay' END,
       stored.response_status, stored.response_body, stored.resource_id, NULL, NULL, NULL);
@@ -2371,7 +2376,7 @@ BEGIN
 
   PERFORM FROM pg_class
   WHERE oid = to_regclass('@extschema@.idempotency_keys')
-  AND pg_get_userbyid(relowner) = CURRENT_USER;
+  AND pg_has_role(relowner, CURRENT_USER, 'MEMBER');
   IF NOT FOUND THEN
     RAISE insufficient_privilege USING
       MESSAGE = 'the functions of pg_idempotency do not belong to '

@@ -249,7 +249,12 @@ BEGIN
       SELECT p.status, p.headers, p.body INTO status, headers, body
       FROM @extschema@.idempotency_problem('unknown_principal', correlation_id) AS p;
     END IF;
-  ELSIF stored.state = 'completed' AND stored.expires_at > coalesce(at, clock_timestamp()) THEN
+  ELSIF stored.expires_at <= coalesce(at, clock_timestamp()) THEN
+    RETURN;
+  ELSIF stored.state = 'in_progress' AND stored.response_status IN (100, 101) THEN -- own commits
+    SELECT p.status, p.headers, p.body INTO status, headers, body
+    FROM @extschema@.idempotency_problem('request_in_progress', correlation_id) AS p;
+  ELSIF stored.state = 'completed' THEN
     claim := (
       CASE WHEN stored.request_sha256 <> request_sha256 THEN 'reuse' ELSE 'replay' END,
       stored.response_status, stored.response_body, stored.resource_id, NULL, NULL, NULL);

@@ -28,7 +28,7 @@ BEGIN
 
   PERFORM FROM pg_class
   WHERE oid = to_regclass('@extschema@.idempotency_keys')
-  AND pg_get_userbyid(relowner) = CURRENT_USER;
+  AND pg_has_role(relowner, CURRENT_USER, 'MEMBER');
   IF NOT FOUND THEN
     RAISE insufficient_privilege USING
       MESSAGE = 'the functions of pg_idempotency do not belong to '

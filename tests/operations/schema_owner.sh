@@ -60,6 +60,15 @@ test_that 'extension: a new principal, after another schema has got the name of 
   gains_nothing '^commit_and_again$' as shop "SELECT next FROM installed.idempotency_open($request)"
 test_that 'extension: that principal is in our table' is 1 "$database" 'SELECT count(*) FROM installed.principals'
 
+attempt="(principal_id, key, action, request_sha256, state, response_status, resource_id, response_body)
+  VALUES ($id, $id, 'a', '', 'in_progress', 100, $id, '{\"keep_until\": \"2100-01-01\"}')"
+install extension
+as shop 'DROP TABLE idempotency_keys'
+plant idempotency_keys "$columns"
+as shop "INSERT INTO idempotency_keys $attempt" 2>/dev/null
+test_that 'extension: the mark of a superuser, in a table of the shop' \
+  gains_nothing '^t$' sql "$database" "SELECT idempotency_mark($id, $id, $id, true)"
+
 install extension migrations/partitioned
 as shop 'DROP TABLE idempotency_keys_default'
 plant idempotency_keys_default "$columns"
@@ -127,6 +136,8 @@ test_that 'SQL-only: the search for a principal, in a swapped schema' \
   gains_nothing '^t$' as shop "SELECT installed.idempotency_has_principal($id)"
 test_that 'SQL-only: the cleanup, in a swapped schema' \
   gains_nothing 42501 as shop 'SELECT installed.idempotency_delete_expired(1)'
+test_that 'SQL-only: the mark, in a swapped schema' \
+  gains_nothing 42501 as shop "SELECT installed.idempotency_mark($id, $id, $id, true)"
 in_progress="(principal_id, key, action, request_sha256, response_status, expires_at) VALUES ($id, $id, 'a', '', 0, now())"
 test_that 'SQL-only: the check before COMMIT, in a swapped schema' \
   gains_nothing 42501 as shop "INSERT INTO installed.idempotency_keys $in_progress"

@@ -19,6 +19,16 @@ install_this_version() { make -s -C extension DESTDIR="$cluster/root" install >/
 # The packages of 1.3 make this call.
 open_and_close="SELECT closed.next FROM idempotency_open($(request_of "$principal")) AS opened, idempotency_close(opened.claim, '{\"status\": 204}') AS closed"
 
+# Turns every key into that of a handler with own commits which has written, and sends all requests again.
+leaves_attempts_alone() { # DATABASE FIRST-STATUS-OR-NULL
+  local effects
+  effects=$(sql "$1" 'SELECT count(*) FROM effects')
+  sql "$1" "UPDATE idempotency_keys SET state = 'in_progress', response_status = 101, resource_id = gen_random_uuid(),
+    response_body = jsonb_build_object('first_status', $2), created_at = now()"
+  with_each_service "$1" "requests_$release" up >"$work/refusals"
+  ! grep -vE '^[^ ]+ [^ ]+ (409|422) ' "$work/refusals" && is "$effects" "$1" 'SELECT count(*) FROM effects'
+}
+
 before_1_0=99940bd
 declare -A services_of=([2a03edb]=1.3 [19745f7]=1.2)
 [ $# != 0 ] || set -- 2a03edb 19745f7 66b7b13 $before_1_0
@@ -63,6 +73,10 @@ for commit in "$@"; do
       test_that "$commit, $database: a function that has changed is refused, and the hint says what to type" refuses 'Run migrations/migrate up' "$database" \
         "SELECT idempotency_save_final($principal, '$(key 8)', 'a', sha256('x'), 422, '1')"
     fi
+    if [ "$services" = 1.3 ]; then
+      test_that "$commit, $database: own commits say what to type" refuses 'ALTER EXTENSION pg_idempotency UPDATE' "$database" \
+        "SELECT idempotency_open($(request_of "$principal") || jsonb_build_object('attempt', gen_random_uuid()))"
+    fi
     test_that "$commit, $database: migrate up" update "$database"
     test_that "$commit, $database: every key replays the same response" replays "$database"
     test_that "$commit, $database: the application may go on" begins "$database" 'SET ROLE idempotency_app'
@@ -72,6 +86,8 @@ for commit in "$@"; do
   if [ -n "$services" ]; then
     test_that "$commit, portable: migrate up" update portable
     test_that "$commit: its packages work with the new database" goes_on partitioned "$work/first-partitioned"
+    test_that "$commit: they run no handler beside own commits" leaves_attempts_alone partitioned NULL
+    test_that "$commit: nor after an unknown outcome" leaves_attempts_alone partitioned 500
     use_packages "$PWD/client"
     for database in plain portable; do
       test_that "$commit, $database: redirects, forms and uploads replay, and steps go on" goes_on "$database" "$work/first-$database"

@@ -8,6 +8,7 @@ SELECT attempt(1, 11, '{"location": "/orders/{resource_id}"}');
 SELECT current_setting('test.claim')::jsonb - '{xid,created_at}'::text[];
 SELECT attempt(1, 12), attempt(1, 12, word => 'y'), open(1), start(1), refuse(1, 400);
 SELECT status FROM idempotency_begin_request('00000000-0000-7000-8000-000000000001', key(1)::text, 'orders.create', sha256('x'));
+SELECT status FROM idempotency_find_request('00000000-0000-7000-8000-000000000001', key(1)::text);
 SELECT try($$SELECT finish(1)$$);
 -- Only a transaction that has written marks, and a rollback takes the mark along.
 SELECT mark(1, 11, false);
@@ -88,9 +89,11 @@ DELETE FROM idempotency_keys;
 -- A running attempt outlives a short ttl and the cleanup. Its response then lives for the ttl.
 SELECT attempt(1, 11, '{"ttl": "1 microsecond"}');
 SET idempotency.wait_timeout = 1;
+SET client_min_messages = warning;
 SELECT pg_sleep(0.002);
 CALL idempotency_cleanup();
 RESET idempotency.wait_timeout;
+RESET client_min_messages;
 SELECT attempt(1, 12), mark(1, 11), end_attempt(11, 200);
 SELECT expires_at < now() + '1 hour' FROM idempotency_keys;
 -- A longer ttl holds for an unknown outcome too.
