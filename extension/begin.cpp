@@ -49,7 +49,9 @@ Claim start(const KeyTable& table, const Request& request, const StartedRow& row
         table.remove_expired({request.principal_id, request.key, {}, {}, DT_NOEND});
         return {request.is_too_new ? Outcome::too_new : Outcome::too_old, {}, std::nullopt};
     }
-    started_keys::add(request.principal_id, request.key, row);
+    if (!row.is_attempt) {  // which commits in progress
+        started_keys::add(request.principal_id, request.key, row);
+    }
     return {Outcome::started, {}, request.expires_at, request.called_at, has_steps};
 }
 

@@ -10,6 +10,12 @@
 
 namespace idempotency {
 
+/// One run of a handler that keeps its own commits. sql/own_commits.sql describes its row.
+struct Attempt {
+    Uuid id;
+    TimestampTz keep_until;  ///< of its row, if it gets no response
+};
+
 /// A request that asks for its key.
 struct Request {
     Uuid principal_id;
@@ -20,6 +26,7 @@ struct Request {
     TimestampTz expires_at = 0;
     TimestampTz deadline = DT_NOEND;  ///< from then on its key may have been forgotten, so an unknown one is refused
     bool is_too_new = false;          ///< the time in its key is too far ahead
+    std::optional<Attempt> attempt = {};  ///< only with own commits
 };
 
 /// The status in the row of a request that has steps, but no response yet. HTTP calls it Processing.
@@ -56,13 +63,23 @@ struct StartedRow {
     TimestampTz expires_at = 0;
     CommandId next_command = 0;                ///< the number of the next command that writes
     TransactionId xid = InvalidTransactionId;  ///< of the (sub)transaction that inserted it
+    bool is_attempt = false;                   ///< it was committed with a later expiry than expires_at
 
     /// A request may outlive its ttl. The life of its key then starts now, so that a retry still finds the response.
-    /// @return nothing if the key has not expired
+    /// @return nothing if the row has the right time
     [[nodiscard]] std::optional<TimestampTz> new_end() const {
         const TimestampTz now = GetCurrentTimestamp();
-        return expires_at <= now ? std::optional(now + (expires_at - called_at)) : std::nullopt;
+        if (expires_at <= now) {
+            return now + (expires_at - called_at);
+        }
+        return is_attempt ? std::optional(expires_at) : std::nullopt;
     }
+};
+
+/// The row of an attempt that this transaction has locked.
+struct LockedAttempt {
+    bool has_mark;
+    StartedRow row;
 };
 
 }  // namespace idempotency

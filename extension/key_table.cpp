@@ -150,7 +150,26 @@ std::uint64_t KeyTable::run(pg::Statement& statement, pg::Parameters parameters,
     return run_explained(schema_, [&] { return statement.execute(schema_, parameters, sees); });
 }
 
+bool KeyTable::insert_attempt(const Request& request, const Attempt& attempt) const {
+    static pg::Statement statement(
+        "INSERT INTO %s.idempotency_keys (principal_id, key, action, request_sha256, created_at, expires_at,"
+        " resource_id, response_status, response_body)"
+        " VALUES ($1, $2, $3, $4, $5, $6, $7, 100, pg_catalog.jsonb_build_object('keep_until', $6, 'expires_at', $8))"
+        " ON CONFLICT (principal_id, key) DO NOTHING");
+    return run(statement, {request.principal_id,
+                           request.key,
+                           {TEXTOID, request.action},
+                           {BYTEAOID, request.request_sha256},
+                           {TIMESTAMPTZOID, TimestampTzGetDatum(request.called_at)},
+                           {TIMESTAMPTZOID, TimestampTzGetDatum(attempt.keep_until)},
+                           attempt.id,
+                           {TIMESTAMPTZOID, TimestampTzGetDatum(request.expires_at)}}) > 0;
+}
+
 std::optional<StartedRow> KeyTable::insert(const Request& request) const {
+    if (request.attempt) {
+        return insert_attempt(request, *request.attempt) ? std::optional(StartedRow{.is_attempt = true}) : std::nullopt;
+    }
     static const std::string sql =
         "INSERT INTO %s.idempotency_keys (principal_id, key, action, request_sha256, created_at, expires_at)"
         " VALUES ($1, $2, $3, $4, $5, $6) ON CONFLICT (principal_id, key) DO NOTHING";
@@ -234,6 +253,21 @@ void KeyTable::remove_in_steps(const Request& request) const {
                     request.key,
                     {INT2OID, Int16GetDatum(status_in_steps)},
                     {BYTEAOID, request.request_sha256}});
+}
+
+std::optional<LockedAttempt> KeyTable::lock_attempt(const Uuid& principal_id, const Uuid& key,
+                                                    const Uuid& attempt) const {
+    static pg::Statement statement(
+        "SELECT response_status::pg_catalog.int2 OPERATOR(pg_catalog.=) 101, created_at::pg_catalog.timestamptz,"
+        " (response_body::pg_catalog.jsonb OPERATOR(pg_catalog.->>) 'expires_at')::pg_catalog.timestamptz"
+        " FROM %s.idempotency_keys"
+        " WHERE principal_id OPERATOR(pg_catalog.=) $1 AND key OPERATOR(pg_catalog.=) $2"
+        " AND resource_id OPERATOR(pg_catalog.=) $3 AND state::pg_catalog.text OPERATOR(pg_catalog.=) 'in_progress'"
+        " FOR UPDATE");
+    if (run(statement, {principal_id, key, attempt}) == 0) {
+        return std::nullopt;
+    }
+    return LockedAttempt{is_true(1), {.called_at = time_in(2), .expires_at = time_in(3), .is_attempt = true}};
 }
 
 bool KeyTable::complete(const StartedRow& started, const Uuid& principal_id, const Uuid& key,

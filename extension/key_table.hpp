@@ -63,12 +63,18 @@ public:
     /// @throws pg::ServerError IK001 if the wait for another transaction reached its limit
     void remove_in_steps(const Request& request) const;
 
+    /// Locks the row of an attempt. This waits for a mark that is about to commit.
+    /// @return nothing if the key no longer belongs to it
+    [[nodiscard]] std::optional<LockedAttempt> lock_attempt(const Uuid& principal_id, const Uuid& key,
+                                                            const Uuid& attempt) const;
+
     /// Completes a key in progress.
     /// @return whether there was one
     [[nodiscard]] bool complete(const StartedRow& started, const Uuid& principal_id, const Uuid& key,
                                 const Response& response) const;
 
 private:
+    [[nodiscard]] bool insert_attempt(const Request& request, const Attempt& attempt) const;
     std::uint64_t run(pg::Statement& statement, pg::Parameters parameters, pg::Sees sees = pg::Sees::now) const;
 
     mutable std::optional<pg::Spi> spi_;  ///< opened by the first statement

@@ -1,6 +1,4 @@
 // idempotency_mark: notes in the key of an attempt with own commits that its handler has written. sql/own_commits.sql describes the row.
-#include <string>
-
 #include "key_table.hpp"
 #include "pg/as_owner.hpp"
 #include "sqlstates.hpp"
@@ -9,19 +7,19 @@ namespace idempotency {
 namespace {
 
 struct LockedTable {
-    const char* name = nullptr;
+    const char* schema = nullptr;  ///< by its present name
     Oid owner = InvalidOid;
 };
 
 /// May raise a server error.
-/// @return no name if there is no such table
+/// @return no schema if there is no such table
 LockedTable lock_table(const char* schema) {
     const Oid keys = lock_keys(schema);
     if (!OidIsValid(keys)) {
         return {};
     }
     Relation table = table_open(keys, NoLock);
-    const LockedTable locked{pg::name_of(table), table->rd_rel->relowner};
+    const LockedTable locked{get_namespace_name(RelationGetNamespace(table)), table->rd_rel->relowner};
     table_close(table, NoLock);
     return locked;
 }
@@ -29,21 +27,20 @@ LockedTable lock_table(const char* schema) {
 /// It works for every role, because a handler can change its role. The id of the attempt is the permission.
 /// @return false if the key does not belong to this attempt
 bool mark(const LockedTable& table, pg::Parameters key_and_attempt) {
-    const std::string of_attempt =
-        " WHERE principal_id = $1 AND key = $2 AND resource_id = $3 AND state = 'in_progress' AND response_status = ";
+    static pg::Statement first_mark(
+        "UPDATE %s.idempotency_keys SET response_status = 101, expires_at = (response_body ->> 'keep_until')::timestamptz"
+        " WHERE principal_id = $1 AND key = $2 AND resource_id = $3 AND state = 'in_progress' AND response_status = 100");
+    static pg::Statement earlier_mark(
+        "SELECT FROM %s.idempotency_keys"
+        " WHERE principal_id = $1 AND key = $2 AND resource_id = $3 AND state = 'in_progress' AND response_status = 101");
     const pg::Spi spi;
     const pg::AsOwner as_owner(table.owner, SECURITY_NOFORCE_RLS);
     // A scan of a small table would make SERIALIZABLE transactions conflict with the requests of other keys.
     pg::call([] {
         (void)set_config_option("enable_seqscan", "off", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
     });
-    const std::string name = table.name;
-    const std::string changes =
-        " SET response_status = 101, expires_at = (response_body ->> 'keep_until')::timestamptz";
-    if (pg::execute("UPDATE " + name + changes + of_attempt + "100", key_and_attempt) > 0) {
-        return true;
-    }
-    return pg::execute("SELECT FROM " + name + of_attempt + "101", key_and_attempt) > 0;
+    return first_mark.execute(table.schema, key_and_attempt, pg::Sees::now) > 0 ||
+           earlier_mark.execute(table.schema, key_and_attempt, pg::Sees::now) > 0;
 }
 
 }  // namespace
@@ -61,7 +58,7 @@ PG_ENTRY(idempotency_mark, BOOLOID, UUIDOID, UUIDOID, UUIDOID, BOOLOID) {
     }
     const char* const schema = schema_of(fcinfo->flinfo->fn_oid);
     const LockedTable table = pg::call([&] { return lock_table(schema); });
-    if (table.name == nullptr) {
+    if (table.schema == nullptr) {
         pg::fail(sqlstates::table_not_expected, "table idempotency_keys is missing", {}, hint_to_install(schema));
     }
     if (!mark(table, {principal_id, key, attempt})) {

@@ -9,30 +9,12 @@
 --                    keep_until    how long the row stays if it gets none
 --                    first_status  of a response that was not stored; the attempt has ended then
 --
--- Both installations call these functions, with the privileges of their own caller. Each has its
--- own idempotency_mark, which needs the privileges of the table's owner.
-
-CREATE FUNCTION @extschema@.idempotency_begin_attempt(
-  keys regclass, principal uuid, id uuid, attempt uuid, takeover_seconds integer)
-RETURNS void
-LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
-SET search_path = pg_catalog, pg_temp
-AS $$
-BEGIN
-  -- However short the ttl is, neither a retry nor the cleanup may take a running attempt for gone.
-  EXECUTE format($query$
-    UPDATE %s
-    SET resource_id = $3, response_status = 100, expires_at = greatest(expires_at, $4),
-      response_body = jsonb_build_object(
-        'expires_at', expires_at, 'keep_until', greatest(expires_at, $4))
-    WHERE principal_id = $1 AND key = $2$query$, keys)
-  USING principal, id, attempt,
-    clock_timestamp() + make_interval(hours => 24, secs => takeover_seconds);
-END
-$$;
-
-COMMENT ON FUNCTION @extschema@.idempotency_begin_attempt IS
-'Part of idempotency_open: gives a key that was just claimed to an attempt with own commits.';
+-- However short the ttl is, neither a retry nor the cleanup may take a running attempt for gone. So
+-- keep_until is at least a day after the time of a takeover, and the row begins with that expiry.
+--
+-- Both installations call these functions, with the privileges of their own caller. Their
+-- statements are planned in each call, so each installation has those of the usual request itself:
+-- the claim, the mark, and the storing of the response.
 
 CREATE FUNCTION @extschema@.idempotency_meet_attempt(
   keys regclass, principal uuid, id uuid, fingerprint bytea, attempt uuid, takeover_seconds integer,
@@ -96,7 +78,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_meet_attempt IS
 'Part of idempotency_open, for a key in progress: says whether its attempt is running or has '
 'ended, and frees the key if that attempt has committed nothing and a retry can take over.';
 
--- kind says what one transaction would do with the response:
+-- The caller has locked the row of the attempt, and has_mark is null if there is none. kind says
+-- what one transaction would do with the response:
 --
 --   success       store it
 --   page          store it if it has an effect; a redirect is one too
@@ -105,13 +88,13 @@ COMMENT ON FUNCTION @extschema@.idempotency_meet_attempt IS
 --
 -- The verdict is the reply of idempotency_close, send or watch, or else one of these:
 --
---   store           the row is that of a key that this transaction has started, so store it there
+--   store           store it in that row
 --   stored_before   an earlier call has stored it, whose reply was lost
 --   replaced        a retry has the key, so this attempt cannot have succeeded
 CREATE FUNCTION @extschema@.idempotency_end_attempt(
-  keys regclass, claim jsonb, response jsonb, kind text, can_be_stored boolean,
-  OUT verdict text, OUT is_marked boolean)
-LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+  keys regclass, claim jsonb, response jsonb, kind text, can_be_stored boolean, has_mark boolean)
+RETURNS text
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
@@ -124,32 +107,23 @@ DECLARE
   had_temporary_error boolean := response @? '$.sqlstates[*] ? (
     @ like_regex "^(40001|40P01|55P03|25006|IK001|08...|53...|57...)$")';
   of_key text := 'principal_id = $1 AND key = $2';
+  is_marked boolean := has_mark OR response @> '{"has_effect": true}' OR claim ? 'has_steps';
   is_stored boolean;
+  verdict text;
 BEGIN
-  -- This waits for a mark that is about to commit.
-  EXECUTE format($query$
-    SELECT response_status = 101
-    FROM %s
-    WHERE %s AND resource_id = $3 AND state = 'in_progress'
-    FOR UPDATE$query$, keys, of_key)
-  INTO is_marked
-  USING principal, id, (claim ->> 'attempt')::uuid;
-
-  IF is_marked IS NULL THEN
+  IF has_mark IS NULL THEN
     EXECUTE format(
       'SELECT state = ''completed'' FROM %s WHERE %s AND created_at = $3', keys, of_key)
     INTO is_stored
     USING principal, id, (claim ->> 'created_at')::timestamptz;
-    verdict := CASE
+    RETURN CASE
       WHEN is_stored THEN 'stored_before'
       WHEN is_temporary THEN 'send'
       WHEN status < 400 THEN 'replaced'
       ELSE 'watch'
     END;
-    RETURN;
   END IF;
 
-  is_marked := is_marked OR response @> '{"has_effect": true}' OR claim ? 'has_steps';
   verdict := CASE
     WHEN is_temporary THEN 'free'
     WHEN is_marked AND status < 500 AND can_be_stored THEN 'store'
@@ -162,14 +136,7 @@ BEGIN
   END;
 
   IF verdict = 'store' THEN
-    -- If the handler has outlived the ttl, the life of its key starts now.
-    EXECUTE format($query$
-      UPDATE %s
-      SET response_status = 0, expires_at = (
-        SELECT CASE WHEN by_ttl > $3 THEN by_ttl ELSE $3 + (by_ttl - created_at) END
-        FROM CAST(response_body ->> 'expires_at' AS timestamptz) AS by_ttl)
-      WHERE %s$query$, keys, of_key)
-    USING principal, id, clock_timestamp();
+    RETURN verdict;
   ELSIF verdict <> 'free' THEN
     -- A key without a mark is free, but its row stays for a late write of the handler.
     EXECUTE format($query$
@@ -189,6 +156,7 @@ BEGIN
     EXECUTE format('DELETE FROM %s WHERE %s', keys, of_key) USING principal, id;
     verdict := 'send';
   END IF;
+  RETURN verdict;
 END
 $$;
 
@@ -251,7 +219,6 @@ COMMENT ON FUNCTION @extschema@.idempotency_release IS
 
 -- They need the privileges of their caller on the table.
 GRANT EXECUTE ON FUNCTION
-  @extschema@.idempotency_begin_attempt,
   @extschema@.idempotency_meet_attempt,
   @extschema@.idempotency_end_attempt,
   @extschema@.idempotency_unknown_outcomes,

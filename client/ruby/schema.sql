@@ -63,7 +63,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.4';
-SET LOCAL idempotency_migrate.portable_hash = '05b4cef55824a1421e61c4d9f0ab3c8a5a2c9d4c619b398b4faa12eb5db2dfa3';
+SET LOCAL idempotency_migrate.portable_hash = 'deb3bebc14b1b911a150f81cc2f6dc47cac837f9a6578424f828218568f62cab';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are no members of the extension, so dumps have
@@ -2437,9 +2437,13 @@ LANGUAGE plpgsql
 AS $$
 DECLARE
   seconds integer := @extschema@.idempotency_takeover_seconds();
+  at_least timestamptz := clock_timestamp() + make_interval(hours => 24, secs => seconds);
 BEGIN
-  PERFORM @extschema@.idempotency_begin_attempt(
-    '@extschema@.idempotency_keys', principal, id, attempt, seconds);
+  UPDATE @extschema@.idempotency_keys AS k
+  SET resource_id = attempt, response_status = 100, expires_at = greatest(k.expires_at, at_least),
+    response_body = jsonb_build_object(
+      'expires_at', k.expires_at, 'keep_until', greatest(k.expires_at, at_least))
+  WHERE k.principal_id = principal AND k.key = id;
   RETURN jsonb_strip_nulls(jsonb_build_object(
     'attempt', attempt,
     'takeover_seconds', seconds,
@@ -2488,32 +2492,46 @@ DECLARE
     AND NOT response @> '{"incomplete": true}'
     AND coalesce(octet_length(body), length(binary_body), 0)
       <= pg_size_bytes(@extschema@.idempotency_setting('response_limit'));
-  ended record;
+  has_mark boolean;
+  verdict text;
+  place tid;
   ending @extschema@.idempotency_ending;
   stored @extschema@.idempotency_claim_result;
 BEGIN
   PERFORM set_config('app.principal', principal::text, true);
-  ended := @extschema@.idempotency_end_attempt(keys, claim, response, kind, can_be_stored);
-  IF ended.verdict = 'replaced' THEN
+  -- This waits for a mark that is about to commit.
+  SELECT k.response_status = 101 INTO has_mark
+  FROM @extschema@.idempotency_keys AS k
+  WHERE k.principal_id = principal AND k.key = id
+  AND k.resource_id = (claim ->> 'attempt')::uuid AND k.state = 'in_progress'
+  FOR UPDATE;
+  verdict := @extschema@.idempotency_end_attempt(
+    keys, claim, response, kind, can_be_stored, has_mark);
+  IF verdict = 'replaced' THEN
     RETURN @extschema@.idempotency_with_response('watch',
       @extschema@.idempotency_problem('request_in_progress', claim ->> 'correlation_id'));
-  ELSIF ended.verdict = 'stored_before' THEN
+  ELSIF verdict = 'stored_before' THEN
     SELECT k.response_status, k.response_body, k.resource_id
     INTO stored.response_status, stored.response_body, stored.resource_id
     FROM @extschema@.idempotency_keys AS k
     WHERE k.principal_id = principal AND k.key = id;
     RETURN @extschema@.idempotency_with_response('stored',
       @extschema@.idempotency_first_response(stored, claim ->> 'location'));
-  ELSIF ended.verdict <> 'store' THEN
-    RETURN (ended.verdict, NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
+  ELSIF verdict <> 'store' THEN
+    RETURN (verdict, NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
   END IF;
 
+  -- From here on the key is as if this transaction had started it.
+  UPDATE @extschema@.idempotency_keys AS k
+  SET response_status = 0, expires_at = (k.response_body ->> 'expires_at')::timestamptz
+  WHERE k.principal_id = principal AND k.key = id
+  RETURNING k.ctid INTO place;
+  PERFORM set_config('idempotency_claim.place', place::text, true);
   ending := @extschema@.idempotency_end(principal, id, status, body, binary_body, given, is_secret,
     true, (response ->> 'resource_id')::uuid, claim ->> 'location');
   IF NOT ending.stored THEN -- it passes on the request_in_progress of another service
-    ended := @extschema@.idempotency_end_attempt(
-      keys, claim, response || jsonb_build_object('has_effect', ended.is_marked), kind, false);
-    RETURN (ended.verdict, NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
+    verdict := @extschema@.idempotency_end_attempt(keys, claim, response, kind, false, has_mark);
+    RETURN (verdict, NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
   ELSIF is_secret AND given ? 'Location' THEN
     ending.headers := ending.headers::jsonb - 'Location';
   ELSIF response ? 'cookies' THEN
@@ -2521,7 +2539,8 @@ BEGIN
   END IF;
   IF claim ? 'is_form' AND is_success THEN
     PERFORM @extschema@.idempotency_end_form(keys, principal, id, status,
-      claim ? 'by_script', ended.is_marked, claim ->> 'replaced_draft');
+      claim ? 'by_script', has_mark OR response @> '{"has_effect": true}' OR claim ? 'has_steps',
+      claim ->> 'replaced_draft');
   END IF;
   RETURN (
     'stored', status, ending.headers, convert_to(ending.new_body, 'UTF8'), NULL
@@ -3146,30 +3165,12 @@ TO PUBLIC;
 --                    keep_until    how long the row stays if it gets none
 --                    first_status  of a response that was not stored; the attempt has ended then
 --
--- Both installations call these functions, with the privileges of their own caller. Each has its
--- own idempotency_mark, which needs the privileges of the table's owner.
-
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_begin_attempt(
-  keys regclass, principal uuid, id uuid, attempt uuid, takeover_seconds integer)
-RETURNS void
-LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
-SET search_path = pg_catalog, pg_temp
-AS $$
-BEGIN
-  -- However short the ttl is, neither a retry nor the cleanup may take a running attempt for gone.
-  EXECUTE format($query$
-    UPDATE %s
-    SET resource_id = $3, response_status = 100, expires_at = greatest(expires_at, $4),
-      response_body = jsonb_build_object(
-        'expires_at', expires_at, 'keep_until', greatest(expires_at, $4))
-    WHERE principal_id = $1 AND key = $2$query$, keys)
-  USING principal, id, attempt,
-    clock_timestamp() + make_interval(hours => 24, secs => takeover_seconds);
-END
-$$;
-
-COMMENT ON FUNCTION @extschema@.idempotency_begin_attempt IS
-'Part of idempotency_open: gives a key that was just claimed to an attempt with own commits.';
+-- However short the ttl is, neither a retry nor the cleanup may take a running attempt for gone. So
+-- keep_until is at least a day after the time of a takeover, and the row begins with that expiry.
+--
+-- Both installations call these functions, with the privileges of their own caller. Their
+-- statements are planned in each call, so each installation has those of the usual request itself:
+-- the claim, the mark, and the storing of the response.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_meet_attempt(
   keys regclass, principal uuid, id uuid, fingerprint bytea, attempt uuid, takeover_seconds integer,
@@ -3233,7 +3234,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_meet_attempt IS
 'Part of idempotency_open, for a key in progress: says whether its attempt is running or has '
 'ended, and frees the key if that attempt has committed nothing and a retry can take over.';
 
--- kind says what one transaction would do with the response:
+-- The caller has locked the row of the attempt, and has_mark is null if there is none. kind says
+-- what one transaction would do with the response:
 --
 --   success       store it
 --   page          store it if it has an effect; a redirect is one too
@@ -3242,13 +3244,13 @@ COMMENT ON FUNCTION @extschema@.idempotency_meet_attempt IS
 --
 -- The verdict is the reply of idempotency_close, send or watch, or else one of these:
 --
---   store           the row is that of a key that this transaction has started, so store it there
+--   store           store it in that row
 --   stored_before   an earlier call has stored it, whose reply was lost
 --   replaced        a retry has the key, so this attempt cannot have succeeded
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_end_attempt(
-  keys regclass, claim jsonb, response jsonb, kind text, can_be_stored boolean,
-  OUT verdict text, OUT is_marked boolean)
-LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+  keys regclass, claim jsonb, response jsonb, kind text, can_be_stored boolean, has_mark boolean)
+RETURNS text
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
@@ -3261,32 +3263,23 @@ DECLARE
   had_temporary_error boolean := response @? '$.sqlstates[*] ? (
     @ like_regex "^(40001|40P01|55P03|25006|IK001|08...|53...|57...)$")';
   of_key text := 'principal_id = $1 AND key = $2';
+  is_marked boolean := has_mark OR response @> '{"has_effect": true}' OR claim ? 'has_steps';
   is_stored boolean;
+  verdict text;
 BEGIN
-  -- This waits for a mark that is about to commit.
-  EXECUTE format($query$
-    SELECT response_status = 101
-    FROM %s
-    WHERE %s AND resource_id = $3 AND state = 'in_progress'
-    FOR UPDATE$query$, keys, of_key)
-  INTO is_marked
-  USING principal, id, (claim ->> 'attempt')::uuid;
-
-  IF is_marked IS NULL THEN
+  IF has_mark IS NULL THEN
     EXECUTE format(
       'SELECT state = ''completed'' FROM %s WHERE %s AND created_at = $3', keys, of_key)
     INTO is_stored
     USING principal, id, (claim ->> 'created_at')::timestamptz;
-    verdict := CASE
+    RETURN CASE
       WHEN is_stored THEN 'stored_before'
       WHEN is_temporary THEN 'send'
       WHEN status < 400 THEN 'replaced'
       ELSE 'watch'
     END;
-    RETURN;
   END IF;
 
-  is_marked := is_marked OR response @> '{"has_effect": true}' OR claim ? 'has_steps';
   verdict := CASE
     WHEN is_temporary THEN 'free'
     WHEN is_marked AND status < 500 AND can_be_stored THEN 'store'
@@ -3299,14 +3292,7 @@ BEGIN
   END;
 
   IF verdict = 'store' THEN
-    -- If the handler has outlived the ttl, the life of its key starts now.
-    EXECUTE format($query$
-      UPDATE %s
-      SET response_status = 0, expires_at = (
-        SELECT CASE WHEN by_ttl > $3 THEN by_ttl ELSE $3 + (by_ttl - created_at) END
-        FROM CAST(response_body ->> 'expires_at' AS timestamptz) AS by_ttl)
-      WHERE %s$query$, keys, of_key)
-    USING principal, id, clock_timestamp();
+    RETURN verdict;
   ELSIF verdict <> 'free' THEN
     -- A key without a mark is free, but its row stays for a late write of the handler.
     EXECUTE format($query$
@@ -3326,6 +3312,7 @@ BEGIN
     EXECUTE format('DELETE FROM %s WHERE %s', keys, of_key) USING principal, id;
     verdict := 'send';
   END IF;
+  RETURN verdict;
 END
 $$;
 
@@ -3388,7 +3375,6 @@ COMMENT ON FUNCTION @extschema@.idempotency_release IS
 
 -- They need the privileges of their caller on the table.
 GRANT EXECUTE ON FUNCTION
-  @extschema@.idempotency_begin_attempt,
   @extschema@.idempotency_meet_attempt,
   @extschema@.idempotency_end_attempt,
   @extschema@.idempotency_unknown_outcomes,

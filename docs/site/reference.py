@@ -21,7 +21,7 @@ TASKS = {
 }
 OLDER = "begin_request end_request end_with_headers"
 INTERNAL = (
-    "add_principal adds_as_owner begin_attempt end_attempt end_form install_grants install_roles"
+    "add_principal adds_as_owner end_attempt end_form install_grants install_roles"
     " install_tables install_warnings is_of_other_kind may_have_written meet_attempt own_principals"
     " store_cookies take_draft with_cookies"
 )

@@ -105,16 +105,19 @@ public:
           is_form_(given.is_form),
           could_be_step_(labels::could_be_step(key, given.value)),
           step_(members.string("step")),
-          attempt_(members.uuid("attempt")),
           request_(request_of(members, principal_id, key)) {
         for (const std::string_view digits : members.strings("older_fingerprints")) {
             older_fingerprints_.push_back(fingerprint_of(members, "older_fingerprints", digits));
         }
-        if (attempt_ && step_) {
-            members.refuse("attempt", "left out for a step");
+        if (const std::optional<Uuid> attempt = members.uuid("attempt")) {
+            if (step_) {
+                members.refuse("attempt", "left out for a step");
+            }
+            require_new_functions("attempt");
+            request_.attempt = own_commits::attempt_of(request_, *attempt);
         }
-        if (attempt_ || members.boolean("replay_cookies")) {
-            require_new_functions(attempt_ ? "attempt" : "replay_cookies");
+        if (members.boolean("replay_cookies")) {
+            require_new_functions("replay_cookies");
         }
         if (step_) {
             request_.key = key_of_step(principal_id, key, *step_);
@@ -152,13 +155,10 @@ private:
     [[nodiscard]] Found claim_or_take_over() const {
         Found found{claim_key()};
         if (found.claimed.claim.outcome == Outcome::in_progress) {
-            found.meeting = own_commits::meet_attempt(schema_of(function_), request_, attempt_);
+            found.meeting = own_commits::meet_attempt(schema_of(function_), request_);
         }
         if (found.meeting.verdict == own_commits::Meeting::Verdict::free) {
             found = {claim_key()};
-        }
-        if (attempt_ && found.claimed.claim.outcome == Outcome::started) {
-            own_commits::begin_attempt(schema_of(function_), request_, *attempt_);
         }
         return found;
     }
@@ -217,7 +217,7 @@ private:
             case free:
                 break;
         }
-        return with_response(attempt_ ? "wait" : "send", request_in_progress(correlation_id()));
+        return with_response(request_.attempt ? "wait" : "send", request_in_progress(correlation_id()));
     }
 
     /// Whether the stored response is that of an earlier attempt of the caller. After a failover, another transaction can have its number.
@@ -254,8 +254,8 @@ private:
                 pass_on(name);
             }
         }
-        if (attempt_) {
-            text.add("attempt", attempt_->to_string())
+        if (request_.attempt) {
+            text.add("attempt", request_.attempt->id.to_string())
                 .add("\"takeover_seconds\":" + std::to_string(own_commits::takeover_seconds()));
             pass_on("correlation_id");
         }
@@ -277,8 +277,7 @@ private:
     bool is_form_;
     bool could_be_step_;  ///< by the key that the client has sent
     std::optional<std::string_view> step_;
-    std::optional<Uuid> attempt_;  ///< only with own commits
-    Request request_;              ///< for the key of the step, if it is one
+    Request request_;  ///< for the key of the step, if it is one
     std::vector<Datum> older_fingerprints_;
 };
 

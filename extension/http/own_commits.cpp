@@ -47,26 +47,23 @@ public:
 
     [[nodiscard]] Next next() const {
         protocol::announce(principal_id_);
-        const Ended ended = end_attempt(can_be_stored());
-        if (ended.verdict == "store") {
-            return store(ended.is_marked);
+        const std::optional<LockedAttempt> locked =
+            KeyTable(function_).lock_attempt(principal_id_, key_, claim_.required_uuid("attempt"));
+        const std::string verdict = end_attempt(locked);
+        if (verdict == "store") {
+            return store(locked.value());
         }
-        if (ended.verdict == "stored_before") {
+        if (verdict == "stored_before") {
             const StoredKey row = KeyTable(function_).find(principal_id_, key_, std::nullopt).value();
             return with_response("stored", first_response(row.response, claim_.string("location").value_or("")));
         }
-        if (ended.verdict == "replaced") {
+        if (verdict == "replaced") {
             return with_response("watch", request_in_progress(claim_.string("correlation_id").value_or("")));
         }
-        return {ended.verdict == "send" ? "send" : "watch"};
+        return {verdict == "send" ? "send" : "watch"};
     }
 
 private:
-    struct Ended {
-        std::string verdict;
-        bool is_marked;
-    };
-
     [[nodiscard]] bool can_be_stored() const {
         const std::size_t bytes = given_.body ? pg::bytes_of(*given_.body).size() : 0;
         return given_.status >= 200 && (given_.succeeds() || !given_.is_secret) && !response_.boolean("incomplete") &&
@@ -74,22 +71,23 @@ private:
                !given_.passes_on_request_in_progress();
     }
 
-    [[nodiscard]] Ended end_attempt(bool can_be_stored) const {
-        static pg::Statement statement("SELECT * FROM %s.idempotency_end_attempt($1, $2, $3, $4, $5)");
+    [[nodiscard]] std::string end_attempt(const std::optional<LockedAttempt>& locked) const {
+        static pg::Statement statement("SELECT %s.idempotency_end_attempt($1, $2, $3, $4, $5, $6)");
         const pg::Spi spi;
         statement.execute(schema_,
                           {keys_parameter(schema_),
                            {JSONBOID, claim_.datum()},
                            {JSONBOID, response_.datum()},
                            kind_of(given_),
-                           {BOOLOID, BoolGetDatum(can_be_stored)}},
+                           {BOOLOID, BoolGetDatum(can_be_stored())},
+                           {BOOLOID, locked ? std::optional(BoolGetDatum(locked->has_mark)) : std::nullopt}},
                           pg::Sees::now);
-        return {text_in(1), DatumGetBool(pg::column(2).value_or(BoolGetDatum(false)))};
+        return text_in(1);
     }
 
     /// From here on the key is as if this transaction had started it.
-    [[nodiscard]] Next store(bool is_marked) const {
-        started_keys::add(principal_id_, key_, {.expires_at = DT_NOEND});
+    [[nodiscard]] Next store(const LockedAttempt& locked) const {
+        started_keys::add(principal_id_, key_, locked.row);
         HandlerResponse final_response = given_;
         final_response.has_effect = true;
         final_response.is_final_anyway = true;
@@ -97,7 +95,8 @@ private:
         cookies::store(schema_, principal_id_, key_, end.headers, response_);
         if (claim_.boolean("is_form") && given_.succeeds()) {
             labels::end_form(schema_, principal_id_, key_,
-                             {given_.status, claim_.boolean("by_script"), is_marked, claim_.string("replaced_draft")});
+                             {given_.status, claim_.boolean("by_script"), locked.has_mark || given_.has_effect,
+                              claim_.string("replaced_draft")});
         }
         return with_response("stored", {given_.status, end.headers, end.new_body});
     }
@@ -115,20 +114,11 @@ private:
 
 int takeover_seconds() { return static_cast<int>((settings::takeover_after() + USECS_PER_SEC - 1) / USECS_PER_SEC); }
 
-void begin_attempt(const char* schema, const Request& request, const Uuid& attempt) {
-    static pg::Statement statement("SELECT %s.idempotency_begin_attempt($1, $2, $3, $4, $5)");
-    const pg::Spi spi;
-    statement.execute(schema,
-                      {keys_parameter(schema),
-                       request.principal_id,
-                       request.key,
-                       attempt,
-                       {INT4OID, Int32GetDatum(takeover_seconds())}},
-                      pg::Sees::now);
-    started_keys::complete(request.principal_id, request.key);
+Attempt attempt_of(const Request& request, const Uuid& id) {
+    return {id, std::max(request.expires_at, request.called_at + settings::takeover_after() + USECS_PER_DAY)};
 }
 
-Meeting meet_attempt(const char* schema, const Request& request, const std::optional<Uuid>& attempt) {
+Meeting meet_attempt(const char* schema, const Request& request) {
     static pg::Statement statement("SELECT * FROM %s.idempotency_meet_attempt($1, $2, $3, $4, $5, $6)");
     const pg::Spi spi;
     if (!has_sql_of("1.4")) {
@@ -139,7 +129,7 @@ Meeting meet_attempt(const char* schema, const Request& request, const std::opti
                        request.principal_id,
                        request.key,
                        {BYTEAOID, request.request_sha256},
-                       attempt,
+                       request.attempt ? std::optional(request.attempt->id) : std::nullopt,
                        {INT4OID, Int32GetDatum(takeover_seconds())}},
                       pg::Sees::now);
     const auto verdict = std::ranges::find(meeting_verdicts, text_in(1)) - meeting_verdicts;

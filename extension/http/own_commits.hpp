@@ -12,8 +12,8 @@ namespace idempotency::own_commits {
 /// After so long, a retry can take the key over from an attempt that has committed nothing.
 [[nodiscard]] int takeover_seconds();
 
-/// Gives a key that this transaction has just started to an attempt. The transaction can commit from then on.
-void begin_attempt(const char* schema, const Request& request, const Uuid& attempt);
+/// The attempt for a request that has its times.
+[[nodiscard]] Attempt attempt_of(const Request& request, const Uuid& id);
 
 /// What a request learns from a key in progress.
 struct Meeting {
@@ -29,8 +29,7 @@ struct Meeting {
     std::optional<int> first_status = {};
 };
 
-/// @param attempt of the new request, if it has own commits
-[[nodiscard]] Meeting meet_attempt(const char* schema, const Request& request, const std::optional<Uuid>& attempt);
+[[nodiscard]] Meeting meet_attempt(const char* schema, const Request& request);
 
 /// Stores the response of an attempt, frees its key, or notes that it has ended. The arguments are those of idempotency_close.
 [[nodiscard]] protocol::Next close_attempt(Oid function, const Members& claim, const Members& response,

@@ -18,9 +18,9 @@ struct Arrays {
         }
     }
 
-    std::array<Oid, 7> types{};
-    std::array<Datum, 7> values{};
-    std::array<char, 7> nulls{};
+    std::array<Oid, 8> types{};
+    std::array<Datum, 8> values{};
+    std::array<char, 8> nulls{};
     int count = 0;
 };
 

@@ -89,9 +89,13 @@ LANGUAGE plpgsql
 AS $$
 DECLARE
   seconds integer := @extschema@.idempotency_takeover_seconds();
+  at_least timestamptz := clock_timestamp() + make_interval(hours => 24, secs => seconds);
 BEGIN
-  PERFORM @extschema@.idempotency_begin_attempt(
-    '@extschema@.idempotency_keys', principal, id, attempt, seconds);
+  UPDATE @extschema@.idempotency_keys AS k
+  SET resource_id = attempt, response_status = 100, expires_at = greatest(k.expires_at, at_least),
+    response_body = jsonb_build_object(
+      'expires_at', k.expires_at, 'keep_until', greatest(k.expires_at, at_least))
+  WHERE k.principal_id = principal AND k.key = id;
   RETURN jsonb_strip_nulls(jsonb_build_object(
     'attempt', attempt,
     'takeover_seconds', seconds,
@@ -140,32 +144,46 @@ DECLARE
     AND NOT response @> '{"incomplete": true}'
     AND coalesce(octet_length(body), length(binary_body), 0)
       <= pg_size_bytes(@extschema@.idempotency_setting('response_limit'));
-  ended record;
+  has_mark boolean;
+  verdict text;
+  place tid;
   ending @extschema@.idempotency_ending;
   stored @extschema@.idempotency_claim_result;
 BEGIN
   PERFORM set_config('app.principal', principal::text, true);
-  ended := @extschema@.idempotency_end_attempt(keys, claim, response, kind, can_be_stored);
-  IF ended.verdict = 'replaced' THEN
+  -- This waits for a mark that is about to commit.
+  SELECT k.response_status = 101 INTO has_mark
+  FROM @extschema@.idempotency_keys AS k
+  WHERE k.principal_id = principal AND k.key = id
+  AND k.resource_id = (claim ->> 'attempt')::uuid AND k.state = 'in_progress'
+  FOR UPDATE;
+  verdict := @extschema@.idempotency_end_attempt(
+    keys, claim, response, kind, can_be_stored, has_mark);
+  IF verdict = 'replaced' THEN
     RETURN @extschema@.idempotency_with_response('watch',
       @extschema@.idempotency_problem('request_in_progress', claim ->> 'correlation_id'));
-  ELSIF ended.verdict = 'stored_before' THEN
+  ELSIF verdict = 'stored_before' THEN
     SELECT k.response_status, k.response_body, k.resource_id
     INTO stored.response_status, stored.response_body, stored.resource_id
     FROM @extschema@.idempotency_keys AS k
     WHERE k.principal_id = principal AND k.key = id;
     RETURN @extschema@.idempotency_with_response('stored',
       @extschema@.idempotency_first_response(stored, claim ->> 'location'));
-  ELSIF ended.verdict <> 'store' THEN
-    RETURN (ended.verdict, NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
+  ELSIF verdict <> 'store' THEN
+    RETURN (verdict, NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
   END IF;
 
+  -- From here on the key is as if this transaction had started it.
+  UPDATE @extschema@.idempotency_keys AS k
+  SET response_status = 0, expires_at = (k.response_body ->> 'expires_at')::timestamptz
+  WHERE k.principal_id = principal AND k.key = id
+  RETURNING k.ctid INTO place;
+  PERFORM set_config('idempotency_claim.place', place::text, true);
   ending := @extschema@.idempotency_end(principal, id, status, body, binary_body, given, is_secret,
     true, (response ->> 'resource_id')::uuid, claim ->> 'location');
   IF NOT ending.stored THEN -- it passes on the request_in_progress of another service
-    ended := @extschema@.idempotency_end_attempt(
-      keys, claim, response || jsonb_build_object('has_effect', ended.is_marked), kind, false);
-    RETURN (ended.verdict, NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
+    verdict := @extschema@.idempotency_end_attempt(keys, claim, response, kind, false, has_mark);
+    RETURN (verdict, NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
   ELSIF is_secret AND given ? 'Location' THEN
     ending.headers := ending.headers::jsonb - 'Location';
   ELSIF response ? 'cookies' THEN
@@ -173,7 +191,8 @@ BEGIN
   END IF;
   IF claim ? 'is_form' AND is_success THEN
     PERFORM @extschema@.idempotency_end_form(keys, principal, id, status,
-      claim ? 'by_script', ended.is_marked, claim ->> 'replaced_draft');
+      claim ? 'by_script', has_mark OR response @> '{"has_effect": true}' OR claim ? 'has_steps',
+      claim ->> 'replaced_draft');
   END IF;
   RETURN (
     'stored', status, ending.headers, convert_to(ending.new_body, 'UTF8'), NULL

@@ -59,21 +59,39 @@ def by_hand(connection: Connection, request: Request) -> None:
     round_trip(connection, (update, [request.response.decode(), *ids]), "COMMIT")
 
 
-def by_protocol(connection: Connection, request: Request) -> None:
-    """The statements of docs/protocol.md. The library has computed the fingerprint."""
-    facts = {
+def facts_of(request: Request) -> dict[str, str]:
+    """The library has computed the fingerprint."""
+    return {
         "user": str(request.principal),
         "key": str(request.key),
         "action": "orders.create",
         "fingerprint": hashlib.sha256(request.body).hexdigest(),
     }
-    opening = (ROW_OF.format("idempotency_open(%s)"), [json.dumps(facts)])
+
+
+def by_protocol(connection: Connection, request: Request) -> None:
+    """The statements of docs/protocol.md."""
+    opening = (ROW_OF.format("idempotency_open(%s)"), [json.dumps(facts_of(request))])
     _, opened, _ = round_trip(connection, "BEGIN", opening, "SAVEPOINT operation")
     claim = json.dumps(opened.fetchone()[-1], separators=(",", ":"))
     round_trip(connection, INSERT)
     values = [claim, json.dumps({"status": 201, "headers": HEADERS}), request.response]
     closing = (ROW_OF.format("idempotency_close(%s, %s, %b)"), values)
     round_trip(connection, closing, "COMMIT")
+
+
+def with_own_commits(connection: Connection, request: Request) -> None:
+    """The statements of docs/protocol.md for a handler that keeps its own commits."""
+    attempt = uuid.uuid4()
+    facts = json.dumps({**facts_of(request), "attempt": str(attempt)})
+    (opened,) = round_trip(connection, (ROW_OF.format("idempotency_open(%s)"), [facts]))
+    claim = json.dumps(opened.fetchone()[-1], separators=(",", ":"))
+    round_trip(connection, "BEGIN")
+    round_trip(connection, INSERT)
+    mark = ("SELECT idempotency_mark(%s, %s, %s)", [request.principal, request.key, attempt])
+    round_trip(connection, "SET CONSTRAINTS ALL IMMEDIATE", "SAVEPOINT idempotency_mark", mark, "COMMIT")
+    values = [claim, json.dumps({"status": 201, "headers": HEADERS}), request.response]
+    round_trip(connection, (ROW_OF.format("idempotency_close(%s, %s, %b)"), values))
 
 
 def by_older_functions(connection: Connection, request: Request) -> None:
@@ -107,6 +125,7 @@ WAYS = [
     Way("protocol, request of 2 KB", by_protocol, request_bytes=2_000),
     Way("protocol, response of 60 KB", by_protocol, response_bytes=60_000),
     Way("the same with `jsonb_limit = 8kB`", by_protocol, 1, 60_000, "-c idempotency.jsonb_limit=8kB"),
+    Way("own commits", with_own_commits),
     Way("older functions", by_older_functions),
     Way("older functions, request of 2 KB", by_older_functions, request_bytes=2_000),
 ]
@@ -157,7 +176,7 @@ def main() -> None:
         if re.search(pattern, way.name):
             extension = portable = count(way, "extension", prefix, requests)
             # SQL by hand would pay for the trigger of the SQL-only installation.
-            if way.send in (by_protocol, by_older_functions):
+            if way.send not in (without_key, by_hand):
                 portable = count(way, "portable", prefix, requests)
             print(f"| {way.name} | {extension / 1000:,.0f} | {portable / 1000:,.0f} |", flush=True)
 
