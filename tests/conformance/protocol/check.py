@@ -13,7 +13,7 @@ import traceback
 import urllib.parse
 
 import psycopg
-from rules import FEATURES, RULES
+from rules import FEATURES, FEATURES_ON_REQUEST, RULES
 from trial import Connection, Failure, Target, Trial
 
 PARTS = ["opening", "guests", "requests", "closing", "transaction", "errors", "accidents", "steps"]
@@ -45,6 +45,15 @@ def make_parser() -> argparse.ArgumentParser:
     parser.add_argument("url", type=http_url, help="the URL of the service")
     parser.add_argument("conninfo", help="the connection string of its test database")
     parser.add_argument("tests", nargs="*", default=[], help="the tests to run (default: all)")
+    parser.add_argument(
+        "--with",
+        dest="offered",
+        type=features,
+        action="extend",
+        default=[],
+        metavar="FEATURE,...",
+        help=f"features that are tested only on request: {', '.join(FEATURES_ON_REQUEST)}",
+    )
     parser.add_argument(
         "--without",
         type=features,
@@ -105,10 +114,11 @@ def main() -> int:
         parser.error(f"cannot use the database: {error}")
     target.rival.autocommit = False
 
+    lacking = set(FEATURES_ON_REQUEST).difference(arguments.offered).union(arguments.without)
     results = []
     names = arguments.tests or list(RULES)
     for name in names:
-        if missing := RULES[name].needs.intersection(arguments.without):
+        if missing := RULES[name].needs & lacking:
             print(f"# not offered: {name} (needs {', '.join(sorted(missing))})")
         else:
             results.append(passes(name, target))

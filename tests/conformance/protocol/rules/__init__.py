@@ -10,6 +10,9 @@ Test = Callable[[Trial], None]
 FEATURES = """catch causes command_tags correlation_id create_principal derived_keys form_keys
     guests has_effect hooks ignored_fields location older_fingerprints optional_key proxy queries
     required_key resource_id secrets steps tenant transactions ttl uploads""".split()
+# These came with version 1.4. A service that was written before has none of their routes.
+FEATURES_ON_REQUEST = ["own_commits", "replay_cookies", "temporary_statuses"]
+FEATURES += FEATURES_ON_REQUEST
 
 
 @dataclass(frozen=True)
