@@ -14,7 +14,7 @@ import law
 from bed import DATABASE, running
 from check import PARTS
 from client import Response
-from rules import RULES
+from rules import FEATURES_ON_REQUEST, RULES
 from trial import POOL_SIZE, Target, Trial, expect, expect_fresh, expect_replay
 
 Test = tuple[str, Callable[[], None]]
@@ -27,6 +27,7 @@ WITHOUT = {
     "older_fingerprints",
     "has_effect",
     "command_tags",
+    *FEATURES_ON_REQUEST,
 }
 # These rules need an SQLSTATE, or the second of two header lines. Drogon drops both.
 # behaviour.py tests what happens instead.
@@ -42,6 +43,11 @@ IMPOSSIBLE = {
     "two_header_lines_get_400",
     "victim_of_a_deadlock_runs_again",
     "wrapped_conflict_runs_again",
+}
+# The driver checks deferred constraints only at the real commit, as docs/drogon.md says.
+IMPOSSIBLE |= {
+    "constraint_is_deferred_again_in_the_next_transaction",
+    "deferred_constraint_is_checked_where_the_handler_commits",
 }
 # After these, Drogon 1.9.0 aborts at its next reconnect, even without this library. So each gets its own process.
 LOSE_A_CONNECTION = [

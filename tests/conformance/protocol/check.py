@@ -17,6 +17,7 @@ from rules import FEATURES, FEATURES_ON_REQUEST, RULES
 from trial import Connection, Failure, Target, Trial
 
 PARTS = ["opening", "guests", "requests", "closing", "transaction", "errors", "accidents", "steps"]
+PARTS += ["savepoints", "own_commits", "mark", "listed"]
 
 
 def http_url(text: str) -> urllib.parse.SplitResult:

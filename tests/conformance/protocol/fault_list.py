@@ -8,6 +8,10 @@ class Fault(NamedTuple):
     wrong: str
 
 
+# The handler fails if its client has closed the connection.
+STOP_AT_HANG_UP = """route, lambda session: [script.respond(session)][
+    bool(__import__("select").select([self.connection], [], [], 0)[0])])"""
+
 FAULTS = [
     # Open
     Fault(
@@ -36,8 +40,8 @@ FAULTS = [
     Fault("hidden_field_of_an_upload_is_a_key", 'media_type == "multipart/form-data"', "False"),
     Fault(
         "derived_key_comes_from_the_claim",
-        'claim["principal_id"], claim["key"]',
-        'claim["key"], claim["principal_id"]',
+        'claim["principal_id"], claim["key"], purpose',
+        'claim["key"], claim["principal_id"], purpose',
     ),
     Fault(
         "new_user_does_not_wait_for_the_first_request",
@@ -88,7 +92,7 @@ FAULTS = [
     ),
     Fault("only_the_first_response_has_cookies", "kept | on_top", "on_top"),
     Fault("location_is_made_from_the_id_in_the_body", "kept | on_top", "response.headers"),
-    Fault("headers_are_replayed", '{"headers": response.headers}', "{}"),
+    Fault("headers_are_replayed", '{"headers": headers}', "{}"),
     Fault(
         "binary_body_is_replayed",
         'reply.body or b""',
@@ -104,17 +108,17 @@ FAULTS = [
         "responses[-1] if reply.status is None",
         "Response(responses[-1].status) if reply.status is None",
     ),
-    Fault("conflict_behind_an_error_response_runs_again", "= attempt.sqlstates", "= []"),
+    Fault("conflict_behind_an_error_response_runs_again", "= shared.sqlstates", "= []"),
     Fault("again_counts_as_an_attempt", 'outcome.reply.next == "commit_and_again" and ', ""),
-    Fault("caught_error_can_become_a_final_error", "!= TransactionStatus.INERROR", "is not None"),
+    Fault("caught_error_can_become_a_final_error", "ROLLBACK TO {name}; RELEASE {name}", "SELECT"),
     Fault("handler_can_name_the_resource", "response.resource_id", "None"),
     Fault("page_after_an_outside_effect_is_replayed", "route.has_effect", "False"),
     Fault("secret_is_shown_once", '"secret": True', '"secret": False'),
     # The eight rules
     Fault(
         "inner_transaction_commits_with_the_request",
-        'with attempt.connection.transaction(force_rollback=do == "rollback"):',
-        "with self._store.connection() as other:\n                    attempt = Attempt(other, {})",
+        "with database.transaction() as inner:\n                    return",
+        "with Pool(self._store).transaction() as inner:\n                    return",
     ),
     Fault(
         "handler_cannot_hit_the_savepoint_of_the_library",
@@ -122,7 +126,7 @@ FAULTS = [
         '"operation"',
     ),
     Fault(
-        "failed_commit_gets_500_without_the_headers_of_the_handler",
+        "failure_of_the_real_commit_gets_500",
         'raise RuntimeError("something wrote after idempotency_close") from None',
         "raise\n    except psycopg.IntegrityError:\n        return",
     ),
@@ -146,18 +150,20 @@ FAULTS = [
     ),
     Fault(
         "hook_runs_after_the_commit",
-        "attempt.hooks.append(lambda: self._execute_alone(text))",
+        "session.hooks.append(lambda: self._execute_alone(text))",
         "self._execute_alone(text)",
     ),
     Fault(
-        "hook_runs_once_after_a_conflict_and_a_retry", "in outcome.hooks", "in outcome.hooks * 2"
+        "hook_runs_once_after_a_conflict_and_a_retry",
+        "run_hooks(outcome.hooks)",
+        "run_hooks(outcome.hooks * 2)",
     ),
-    Fault("hook_of_a_final_error_is_dropped", "attempt.hooks.clear()", "pass"),
+    Fault("hook_of_a_final_error_is_dropped", "session.hooks.clear()", "pass"),
     Fault("error_of_a_hook_changes_nothing", 'logging.exception("a hook has failed")', "raise"),
     Fault(
         "hook_can_use_the_last_connection_of_the_pool",
-        "                hook()",
-        "                with self._store.connection():\n                    hook()",
+        "run_hooks(outcome.hooks)",
+        "with self._store.connection():\n            run_hooks(outcome.hooks)",
     ),
     Fault(
         "copies_leave_the_pool_to_others_until_they_get_409",
@@ -206,4 +212,140 @@ FAULTS = [
         'raise RuntimeError(f"the action {do} is not possible here")',
         "pass",
     ),
+    # The law of one transaction
+    Fault("rollback_as_text_loses_no_write", "if controls_transaction(statement):", "if False:"),
+    Fault("caught_rollback_as_text_loses_no_write", "ROLLBACK(?! ", "NOTHING(?! "),
+    Fault("rollback_behind_comments_loses_no_write", "if depth == 0:", 'if mark[0] == "*/":'),
+    Fault("rollback_behind_a_statement_loses_no_write", 'code.split(";")', 'code.split(";")[:1]'),
+    Fault(
+        "commit_as_text_is_not_undone_in_silence",
+        "if controls_transaction(statement):",
+        "if statement == 'COMMIT':\n            return self._connection.execute('SELECT')\n        if False:",
+    ),
+    Fault("transaction_control_in_a_string_is_only_a_string", "    | '[^']*'\n", ""),
+    Fault("set_local_ends_where_the_handler_commits", "settings.end()", "pass"),
+    Fault("local_set_config_ends_where_the_handler_commits", '== "true")', '== "on")'),
+    Fault(
+        "deferred_constraint_is_checked_where_the_handler_commits", "if constraints:", "if False:"
+    ),
+    Fault(
+        "deferred_constraint_is_checked_after_a_single_statement", "if constraints:", "if False:"
+    ),
+    Fault("constraint_is_deferred_again_in_the_next_transaction", "if deferred:", "if False:"),
+    Fault("caught_commit_of_a_procedure_loses_no_write", '"2D000", ', ""),
+    Fault("caught_commit_of_a_procedure_loses_no_write", "if self._doom is not None:", "if False:"),
+    Fault("released_advisory_lock_is_held_until_the_commit", '"pg_advisory_unlock" in', '"?" in'),
+    Fault("rollback_does_not_take_other_work_along", "if self._is_in_transaction:", "if False:"),
+    Fault("late_work_gets_a_connection_of_its_own", "self._has_responded = True", "pass"),
+    Fault("handler_runs_to_its_end_after_a_hang_up", "route, script.respond)", STOP_AT_HANG_UP),
+    # Own commits: the claim and the end
+    Fault(
+        "own_retry_gets_the_stored_response",
+        "committed_response(response, closed) if",
+        "response if",
+    ),
+    Fault(
+        "own_request_of_a_new_user_runs", "added_principals <= MAX_ATTEMPTS", "not added_principals"
+    ),
+    Fault(
+        "own_handlers_have_the_whole_pool",
+        "response = handler(session)\n        except",
+        "with self._store.connection():\n                response = handler(session)\n        except",
+    ),
+    Fault(
+        "own_retry_gets_409_until_it_can_take_over",
+        " and time.monotonic() < deadline:\n                time",
+        ":\n                time",
+    ),
+    Fault(
+        "own_handler_commits_nothing_after_a_takeover",
+        "if self._is_watching:  # otherwise",
+        "if False:  # otherwise",
+    ),
+    Fault("own_success_is_not_sent_after_a_takeover", "if closed.status is None", "if True"),
+    Fault("own_handler_runs_to_its_end_after_a_hang_up", "route, script.respond)", STOP_AT_HANG_UP),
+    Fault(
+        "own_exception_before_a_write_frees_the_key",
+        'response = problem(500, "internal_error")\n        hooks',
+        "raise\n        hooks",
+    ),
+    Fault(
+        "own_handler_does_not_run_again_after_a_conflict",
+        "response = handler(session)\n        except",
+        "response = _with_attempts(lambda: handler(session))\n        except",
+    ),
+    Fault("own_conflict_behind_a_200_is_not_stored", "watcher.sqlstates", "[]"),
+    Fault("own_hook_is_an_effect_and_runs_once", "bool(hooks)", "False"),
+    Fault("own_hook_of_an_error_response_is_dropped", " if response.status < 400 else []", ""),
+    Fault(
+        "own_secret_is_shown_once_and_stays_out_of_the_database",
+        "response_members(response, self._route)",
+        'response_members(response, Route(""))',
+    ),
+    Fault(
+        "own_lost_reply_to_the_claim_does_not_block_the_key",
+        "self._request, previous=None",
+        'self._request | {"attempt": str(uuid.uuid4())}, previous=None',
+    ),
+    Fault("own_response_is_stored_when_the_database_is_back", "_in_background(close)", "pass"),
+    # The law of own commits
+    Fault("own_commit_marks", "return self._commit(connection)", "return connection.execute(text)"),
+    Fault("own_single_write_marks", "SAVEPOINT|RELEASE|SET", "INSERT|SAVEPOINT|RELEASE|SET"),
+    Fault("own_write_in_a_select_marks", "SAVEPOINT|RELEASE|SET", "SELECT|SAVEPOINT|RELEASE|SET"),
+    Fault(
+        "own_write_in_a_block_marks",
+        "self.mark_first()\n        return connection",
+        "return connection",
+    ),
+    Fault("own_procedure_can_commit", "(SELECT|INSERT", "(DO|SELECT|INSERT"),
+    Fault("own_second_statement_of_a_text_marks", "if len(statements) != 1:", "if False:"),
+    Fault("own_commit_as_text_marks", "not controls_transaction(text)", 'text != "COMMIT"'),
+    Fault(
+        "own_commit_and_chain_marks", "(BEGIN|START|ROLLBACK|", "(COMMIT AND|BEGIN|START|ROLLBACK|"
+    ),
+    Fault("own_commit_after_a_read_marks", "if has_marked:", "if True:"),
+    Fault(
+        "own_failed_commit_does_not_end_the_watch",
+        'result = connection.execute("COMMIT")',
+        'has_marked and self.stop()\n        result = connection.execute("COMMIT")',
+    ),
+    Fault(
+        "own_read_only_after_a_write_marks", "if connection.closed:\n                raise", "raise"
+    ),
+    Fault(
+        "own_read_only_after_a_write_marks",
+        "connection.execute(HAS_WRITTEN).fetchall()[0][0]",
+        "False",
+    ),
+    Fault("own_reads_and_rollbacks_do_not_mark", "always=False", "always=True"),
+    Fault(
+        "own_mark_is_undone_with_a_failed_commit",
+        "return self._commit(connection)",
+        "return self._send_after_mark(connection, text)",
+    ),
+    Fault("own_notification_marks", "NOTIFY|PG_NOTIFY", "NOTIFY"),
+    Fault("own_mark_effect_survives_a_rollback", ", watcher.mark_first)", ")"),
+    Fault(
+        "own_marks_need_no_free_connection_of_the_pool",
+        "self._lend(self._spare)",
+        "self.connection()",
+    ),
+    Fault("own_late_write_after_a_success_commits", "        watcher.stop()\n", ""),
+    Fault("own_late_write_after_a_failure_marks", 'claim["takeover_seconds"]', "0"),
+    Fault("own_late_write_after_a_retry_is_refused", 'claim["takeover_seconds"]', "0"),
+    # Rules that are lists
+    Fault("listed_4xx_frees_the_key", "status in route.temporary_statuses", "status in ()"),
+    Fault("own_listed_5xx_frees_the_key", "status in route.temporary_statuses", "status == 423"),
+    Fault(
+        "status_that_is_not_listed_is_stored",
+        "response.status in route.temporary",
+        "response.status >= 400 and route.temporary",
+    ),
+    Fault("retry_gets_only_the_named_cookies", "        **cookies,\n", ""),
+    Fault(
+        "own_retry_gets_only_the_named_cookies",
+        'cookie.split("=")[0].strip() in route.replay_cookies',
+        "cookie.startswith(route.replay_cookies)",
+    ),
+    Fault("other_cookies_stay_out_of_the_database", ' if n.lower() != "set-cookie"}', "}"),
 ]

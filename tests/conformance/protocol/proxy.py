@@ -14,6 +14,9 @@ FORBIDDEN = b"ConformanceForbiddenWord"
 # A notice with one of these texts decides what happens to the reply to the next COMMIT.
 LOSE_REPLY = b"conformance: lose the reply to COMMIT"
 REPLY_ROLLBACK = b"conformance: reply ROLLBACK to COMMIT"
+# After this one, the connection is cut when its transaction has ended, with or without a COMMIT.
+LOSE_END = b"conformance: lose the end of the transaction"
+ACCIDENTS = [LOSE_REPLY, REPLY_ROLLBACK, LOSE_END]
 
 # In base64 the word has three spellings, depending on its offset.
 SPELLINGS = [FORBIDDEN, FORBIDDEN.hex().encode(), FORBIDDEN.hex().upper().encode()]
@@ -43,7 +46,7 @@ async def pass_replies(server: asyncio.StreamReader, service: asyncio.StreamWrit
     notice = b""
     while kind := await server.read(1):
         payload = await read_payload(server)
-        if kind == b"N" and (LOSE_REPLY in payload or REPLY_ROLLBACK in payload):
+        if kind == b"N" and any(accident in payload for accident in ACCIDENTS):
             notice = payload
             continue
         if (kind, payload) == (b"C", b"COMMIT\0"):
@@ -52,6 +55,8 @@ async def pass_replies(server: asyncio.StreamReader, service: asyncio.StreamWrit
             if REPLY_ROLLBACK in notice:
                 payload = b"ROLLBACK\0"
         if (kind, payload) == (b"Z", b"I"):  # the transaction has ended
+            if LOSE_END in notice:
+                return
             notice = b""
         await write_message(service, kind, payload)
 

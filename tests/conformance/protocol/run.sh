@@ -8,6 +8,7 @@
 . "$(dirname "$0")/../../support/lib.sh"
 here=tests/conformance/protocol
 export PYTHONPATH=tests/vectors PYTHONDONTWRITEBYTECODE=1
+on_request=own_commits,temporary_statuses,replay_cookies,side_work,late_work
 
 case ${1:-default} in
   default | extension | portable | faults) ;;
@@ -28,7 +29,7 @@ prepare() { # extension|portable: a database of that name. Sets $proxied for the
 conforms() { # extension|portable [TEST...]: leaves the service running
   prepare "$1"
   start_http_server "$here/reference/service.py" "$proxied"
-  "$here/check.py" "$url" "dbname=$1" "${@:2}" | sed -E "s/^(not )?ok /&$1: /" ||
+  "$here/check.py" "$url" "dbname=$1" --with "$on_request" "${@:2}" | sed -E "s/^(not )?ok /&$1: /" ||
     { failed=1 && tail -n 40 "$work/server"; }
 }
 check() { "$here/check.py" "$url" dbname=portable "$@"; }
@@ -44,6 +45,8 @@ case ${1:-default} in
     conforms portable
     test_that 'a feature that is left out is listed' \
       ends_with 0 '^# not offered: secret_is_shown_once (needs secrets)' check --without steps,secrets secret_is_shown_once
+    test_that 'own commits are tested only on request' \
+      ends_with 0 '^# not offered: own_commit_marks (needs own_commits)' check own_commit_marks
     test_that 'an unknown feature is refused' ends_with 2 'magic is not one of' check --without magic
     test_that 'an unknown test is refused' ends_with 2 'there is no test magic' check magic
     test_that 'a wrong URL is refused' ends_with 2 'is not a URL' "$here/check.py" ftp://127.0.0.1 dbname=portable

@@ -57,6 +57,18 @@ def step(name: str, *actions: Action) -> Action:
     return action("step", name, *actions)
 
 
+def commit(*actions: Action) -> Action:
+    return action("commit", "", *actions)
+
+
+def rollback(*actions: Action) -> Action:
+    return action("rollback", "", *actions)
+
+
+def later(*actions: Action) -> Action:
+    return action("later", "", *actions)
+
+
 def at_commit(statement: str) -> Action:
     return sql(f"INSERT INTO conformance.at_commit VALUES ({quote(statement)})")
 

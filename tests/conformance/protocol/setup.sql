@@ -39,6 +39,14 @@ END $$;
 CREATE CONSTRAINT TRIGGER run_statement AFTER INSERT ON conformance.at_commit
 DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION conformance.run_statement();
 
+-- For a trigger that check.py puts on the table of keys during one test.
+CREATE FUNCTION conformance.run_argument() RETURNS trigger
+LANGUAGE plpgsql AS $$
+BEGIN
+  EXECUTE TG_ARGV[0];
+  RETURN NULL;
+END $$;
+
 -- One principal is deleted whenever it is added, so open says commit_and_again each time.
 CREATE FUNCTION conformance.delete_principal() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path FROM CURRENT AS $$

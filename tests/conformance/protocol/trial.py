@@ -7,12 +7,12 @@ import urllib.parse
 import uuid
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Literal
 
 import psycopg
 from client import Call, Request, Response
 from proxy import FORBIDDEN
-from script import ORDER, Headers, hook, script, sql
+from script import GATE, ORDER, Headers, hook, quote, script, sql, write
 
 Connection = psycopg.Connection[tuple[Any, ...]]
 
@@ -139,6 +139,11 @@ class Trial:
     def effects(self) -> list[str]:
         return list(self.value("SELECT ARRAY(SELECT name FROM conformance.effects ORDER BY 1)"))
 
+    def take_effects(self) -> list[str]:
+        effects = self.effects()
+        self._target.database.execute("DELETE FROM conformance.effects")
+        return effects
+
     def expect_effects(self, *names: str) -> None:
         expect(self.effects(), sorted(names), "committed effects")
 
@@ -149,9 +154,23 @@ class Trial:
         self.wait_until(lambda: expected <= set(self.effects()), f"the effects {expected}")
         self.expect_effects("later", *names)
 
-    def expect_attempts(self, count: int) -> None:
+    def attempts(self) -> int:
         query = "SELECT last_value - (NOT is_called)::integer FROM conformance.attempts"
-        expect(self.value(query), count, "attempts")
+        return int(self.value(query))
+
+    def expect_attempts(self, count: int) -> None:
+        expect(self.attempts(), count, "attempts")
+
+    def expect_replay_after_hang_up(self, route: str) -> None:
+        with self.closed_gate():
+            call = self.start(script(write("before"), GATE, write("after")), route)
+            self.wait_at_gate()
+            call.close()
+            # Meanwhile the service can notice that its client is gone.
+            expect_fresh(self.post(script(), route, key=new_key()))
+        retry = self.start(ORDER, route).final_response()
+        expect((retry.status, retry.is_replay), (201, True), f"status, replay of {retry}")
+        self.expect_effects("before", "after")
 
     def expect_nothing_committed(self) -> None:
         self.expect_effects()
@@ -181,6 +200,20 @@ class Trial:
             yield
         finally:
             self.value("SELECT pg_advisory_unlock(%s)", GATE_LOCK)
+
+    @contextlib.contextmanager
+    def trigger_on_key(self, moment: Literal["claim", "close"], statement: str) -> Iterator[None]:
+        """Runs the statement in each transaction that claims the test's key, or stores it."""
+        event, state = ("INSERT", "in_progress") if moment == "claim" else ("UPDATE", "completed")
+        self._target.database.execute(
+            f"""CREATE TRIGGER conformance AFTER {event} ON idempotency_keys FOR EACH ROW
+                WHEN (NEW.key = '{self.key}' AND NEW.state = '{state}')
+                EXECUTE FUNCTION conformance.run_argument({quote(statement)})"""
+        )
+        try:
+            yield
+        finally:
+            self._target.database.execute("DROP TRIGGER conformance ON idempotency_keys")
 
     def wait_at_gate(self, handlers: int = 1) -> None:
         self.wait_until(lambda: self.waiting("advisory") >= handlers, f"{handlers} at the gate")

@@ -13,8 +13,11 @@ from typing import Any
 from decisions import is_unavailable
 from messages import Request, Response, Route
 from messages import committed_response, problem, request_members, response_members, response_of
+from own_commits import OwnCommits
+from pool import Pool
+from session import Session, run_hooks
 from store import Members, Store
-from transaction import Attempt, KeyedTransaction, commit
+from transaction import KeyedTransaction
 
 
 class Steps:
@@ -26,7 +29,7 @@ class Steps:
         self._store = store
         self._request = request
 
-    def run(self, name: str, step: Callable[[Attempt], Any]) -> Any:
+    def run(self, name: str, step: Callable[[Session], Any]) -> Any:
         if name in self.names:
             logging.error("the step %s is used twice", name)
             self.refusal = self.refusal or problem(500, "internal_error")
@@ -35,9 +38,9 @@ class Steps:
         self.names.add(name)
         result = b""
 
-        def work(attempt: Attempt) -> tuple[Members, bytes]:
+        def work(session: Session) -> tuple[Members, bytes]:
             nonlocal result
-            result = json.dumps(step(attempt)).encode()
+            result = json.dumps(step(session)).encode()
             return {}, result
 
         reply = KeyedTransaction(self._store, self._request | {"step": name}, work).run()
@@ -47,8 +50,8 @@ class Steps:
         return json.loads(result if reply.body is None else reply.body)
 
 
-# A handler gets its transaction. On a route in steps it has none, and gets them only in its steps.
-Handler = Callable[[Attempt | Steps], Response]
+# On a route in steps, a handler gets a session only in each step.
+Handler = Callable[[Session | Steps], Response]
 
 
 @dataclass
@@ -70,6 +73,8 @@ class Library:
             has_key = members["key"] is not None or any(members["form_keys"])
             if members["user"] is None or not (has_key or route.is_key_required):
                 return self._without_key(handler)
+            if not route.is_atomic:
+                return OwnCommits(self.store, members, route).respond(handler)
             return self._in_turn(members, route, handler)
         except Exception as error:
             logging.exception("%s has failed", route.action)
@@ -78,11 +83,10 @@ class Library:
             return problem(500, "internal_error")
 
     def _without_key(self, handler: Handler) -> Response:
-        """Stands in for the transaction that an application has without the library."""
-        with self.store.connection() as connection:
-            connection.execute("BEGIN")
-            response = handler(Attempt(connection, {}))
-            commit(connection)
+        session = Session(Pool(self.store), {})
+        response = handler(session)
+        if response.status < 400:
+            run_hooks(session.hooks)
         return response
 
     def _in_turn(self, request: Members, route: Route, handler: Handler) -> Response:
@@ -118,8 +122,8 @@ class Library:
     ) -> Response:
         responses: list[Response] = []
 
-        def work(attempt: Attempt) -> tuple[Members, bytes | None]:
-            responses.append(handler(attempt))
+        def work(session: Session) -> tuple[Members, bytes | None]:
+            responses.append(handler(session))
             members, body = response_members(responses[-1], route)
             return members | {"has_effect": has_effect or route.has_effect}, body
 

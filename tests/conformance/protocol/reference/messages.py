@@ -12,6 +12,7 @@ from store import Headers, Members, Reply
 @dataclass(frozen=True)
 class Route:
     action: str
+    is_atomic: bool = True
     is_key_required: bool = False
     has_secret: bool = False
     has_steps: bool = False
@@ -21,6 +22,8 @@ class Route:
     location: str | None = None
     ignore: tuple[str, ...] = ()
     older_fingerprints: tuple[str, ...] = ()
+    temporary_statuses: tuple[int, ...] = ()
+    replay_cookies: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -109,8 +112,11 @@ def sender_members(request: Request) -> Members:
 
 
 def request_members(request: Request, route: Route) -> Members:
+    # A database of version 1.3 would refuse this member, even with the value false.
+    cookies = {"replay_cookies": True} if route.replay_cookies else {}
     return {
         **sender_members(request),
+        **cookies,
         "action": route.action,
         "fingerprint": fingerprint(request, route),
         "key": passable(",".join(request.key_lines)) if request.key_lines else None,
@@ -125,10 +131,23 @@ def request_members(request: Request, route: Route) -> Members:
     }
 
 
+def named_cookies(response: Response, route: Route) -> list[str]:
+    cookies: list[str] = []
+    for name, values in response.headers.items():
+        if name.lower() == "set-cookie":
+            cookies += [values] if isinstance(values, str) else values
+    return [cookie for cookie in cookies if cookie.split("=")[0].strip() in route.replay_cookies]
+
+
 def response_members(response: Response, route: Route) -> tuple[Members, bytes | None]:
     """Returns the arguments response and body of close."""
     members: Members = {"status": response.status, "resource_id": response.resource_id}
+    if response.status in route.temporary_statuses:
+        members["temporary"] = True
     if not route.has_secret:
-        return members | {"headers": response.headers}, response.body
+        if cookies := named_cookies(response, route):
+            members["cookies"] = cookies
+        headers = {n: value for n, value in response.headers.items() if n.lower() != "set-cookie"}
+        return members | {"headers": headers}, response.body
     location = {name: "" for name in response.headers if name.lower() == "location"}
     return members | {"headers": location, "secret": True}, None

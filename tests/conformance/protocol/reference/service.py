@@ -3,15 +3,19 @@
 import argparse
 import contextlib
 import json
+import threading
+from dataclasses import dataclass
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
 import psycopg
 from library import Library, Steps
 from messages import Request, Response, Route
+from pool import Pool
+from session import Database, Session
 from store import Headers, Store
-from transaction import Attempt
 
+LISTS: dict[str, Any] = {"temporary_statuses": (423, 503), "replay_cookies": ("basket", "theme")}
 ROUTES = {
     "/plain": Route("conformance.plain"),
     "/required": Route("conformance.required", is_key_required=True),
@@ -23,7 +27,26 @@ ROUTES = {
     "/older": Route("conformance.older", older_fingerprints=("0" * 64,)),
     "/outside": Route("conformance.outside", has_effect=True),
     "/steps": Route("conformance.steps", has_steps=True),
+    "/listed": Route("conformance.listed", **LISTS),
+    "/own": Route("conformance.own", is_atomic=False, **LISTS),
+    "/own_secret": Route("conformance.own_secret", is_atomic=False, has_secret=True),
 }
+
+
+class RollBack(Exception):
+    """Ends a transaction of the handler."""
+
+
+@dataclass(frozen=True)
+class Place:
+    """Where an action runs: on the pool of a session, or in one of its transactions."""
+
+    session: Session
+    database: Database
+
+
+def place_of(context: Session | Steps) -> Place | Steps:
+    return Place(context, context.pool) if isinstance(context, Session) else context
 
 
 class Script:
@@ -33,9 +56,10 @@ class Script:
         self._store = store
         self._script = json.loads(script)
         self._body = body
+        self.late_work: list[threading.Thread] = []
 
-    def respond(self, context: Attempt | Steps) -> Response:
-        results = self._run_all(context, self._script["actions"])
+    def respond(self, context: Session | Steps) -> Response:
+        results = self._run_all(place_of(context), self._script["actions"])
         values: dict[str, list[str]] = {}
         for name, value in self._script["headers"]:
             values.setdefault(name, []).append(value)
@@ -44,37 +68,49 @@ class Script:
         content = json.dumps(results).encode() if body is None else bytes.fromhex(body)
         return Response(self._script["status"], headers, content, self._script["resource_id"])
 
-    def _run_all(self, context: Attempt | Steps, actions: list[Any]) -> list[str]:
-        return [result for action in actions for result in self._run(context, **action)]
+    def _run_all(self, place: Place | Steps, actions: list[Any]) -> list[str]:
+        return [result for action in actions for result in self._run(place, **action)]
 
-    def _run(self, context: Attempt | Steps, do: str, text: str, actions: list[Any]) -> list[str]:
-        match do, context:
-            case "sql", Attempt() as attempt:
-                attempt.execute(text)
-            case "query", Attempt() as attempt:
-                return [str(attempt.execute(text).fetchall()[0][0])]
-            case "catch", Attempt() as attempt:
-                with contextlib.suppress(psycopg.Error):
-                    attempt.execute(text)
-            case "wrap", Attempt() as attempt:
+    def _run(self, place: Place | Steps, do: str, text: str, actions: list[Any]) -> list[str]:
+        match do, place:
+            case "sql", Place(_, database):
+                database.execute(text)
+            case "query", Place(_, database):
+                return [str(database.execute(text).fetchall()[0][0])]
+            case "catch", Place(_, database):
+                with contextlib.suppress(Exception):
+                    database.execute(text)
+            case "wrap", Place(_, database):
                 try:
-                    attempt.execute(text)
+                    database.execute(text)
                 except psycopg.Error as error:
                     raise RuntimeError("wrapped") from error
-            case "commit" | "rollback", Attempt() as attempt:
-                with attempt.connection.transaction(force_rollback=do == "rollback"):
-                    self._run_all(attempt, actions)
-            case "hook", Attempt() as attempt:
-                attempt.hooks.append(lambda: self._execute_alone(text))
-            case "key", Attempt() as attempt:
-                return [self._store.derived_key(attempt.connection, attempt.claim, text)]
+            case "commit", Place(session, database):
+                with database.transaction() as inner:
+                    return self._run_all(Place(session, inner), actions)
+            case "rollback", Place(session, database):
+                with contextlib.suppress(RollBack), database.transaction() as inner:
+                    self._run_all(Place(session, inner), actions)
+                    raise RollBack()
+            case "beside", Place(session, _):
+                session.pool.execute(text)
+            case "later", Place(session, _):
+                arguments = [place_of(session), actions]
+                self.late_work.append(threading.Thread(target=self._run_all, args=arguments))
+            case "hook", Place(session, _):
+                session.hooks.append(lambda: self._execute_alone(text))
+            case "key", Place(session, database):
+                query = self._store.derived_key_query(session.claim, text)
+                return [database.execute(query).fetchall()[0][0]]
+            case "mark", Place(session, _):
+                session.mark_effect()
             case "take", _:
                 return [json.loads(self._body).pop(text)]
             case "step", Steps() as steps:
-                return list(steps.run(text, lambda attempt: self._run_all(attempt, actions)))
+                return list(steps.run(text, lambda step: self._run_all(place_of(step), actions)))
             case "ignore", _:
                 with contextlib.suppress(Exception):
-                    self._run_all(context, actions)
+                    self._run_all(place, actions)
             case "throw", _:
                 raise RuntimeError("planned")
             case _:
@@ -82,8 +118,7 @@ class Script:
         return []
 
     def _execute_alone(self, statement: str) -> None:
-        with self._store.connection() as connection:
-            connection.execute(statement)
+        Pool(self._store).execute(statement)
 
 
 class Server(ThreadingHTTPServer):
@@ -113,6 +148,8 @@ class Exchange(BaseHTTPRequestHandler):
         library = self.server.library
         script = Script(library.store, self.headers["Script"], request.body)
         self._send(library.handle(request, route, script.respond))
+        for thread in script.late_work:
+            thread.start()
 
     def _send(self, response: Response) -> None:
         self.send_response_only(response.status)

@@ -7,10 +7,12 @@ from dataclasses import dataclass
 from typing import Any
 
 import psycopg
+from psycopg.sql import quote
 
 Connection = psycopg.Connection[tuple[Any, ...]]
 Headers = dict[str, str | list[str]]
 Members = dict[str, Any]
+Slots = queue.LifoQueue[Connection | None]  # None stands for one that is not connected yet
 
 FIND_SCHEMA = """
 SELECT pronamespace::regnamespace AS schema
@@ -32,12 +34,19 @@ class Reply:
     claim: Members | None
 
 
+def new_slots(count: int) -> Slots:
+    slots: Slots = queue.LifoQueue()
+    for _ in range(count):
+        slots.put(None)
+    return slots
+
+
 class Store:
     def __init__(self, conninfo: str, pool_size: int) -> None:
         self._conninfo = conninfo
-        self._pool: queue.LifoQueue[Connection | None] = queue.LifoQueue()
-        for _ in range(pool_size):
-            self._pool.put(None)
+        self._pool = new_slots(pool_size)
+        # Handlers can hold the whole pool while each of them waits for a mark.
+        self._spare = new_slots(1)
         with self.connection() as connection:
             found = connection.execute(FIND_SCHEMA).fetchone()
             if found is None:
@@ -49,10 +58,13 @@ class Store:
             [(wait_timeout,)] = connection.execute(query).fetchall()
             self.wait_timeout: float = wait_timeout.total_seconds()
 
-    @contextlib.contextmanager
-    def connection(self) -> Iterator[Connection]:
+    def connection(self) -> contextlib.AbstractContextManager[Connection]:
         """Lends a connection. At the end it rolls back a transaction that is still open."""
-        connection = self._pool.get()
+        return self._lend(self._pool)
+
+    @contextlib.contextmanager
+    def _lend(self, slots: Slots) -> Iterator[Connection]:
+        connection = slots.get()
         try:
             if connection is None or connection.closed:
                 connection = psycopg.connect(
@@ -63,7 +75,7 @@ class Store:
             if connection is not None:
                 with contextlib.suppress(psycopg.OperationalError):  # it is lost, and so closed
                     connection.rollback()
-            self._pool.put(connection)
+            slots.put(connection)
 
     def open(self, connection: Connection, request: Members, previous: Members | None) -> Reply:
         call = f"SELECT * FROM {self._prefix}idempotency_open(%s, %s)"
@@ -77,7 +89,15 @@ class Store:
         arguments = [json.dumps(claim), json.dumps(response), body]
         return Reply(*connection.execute(call, arguments).fetchall()[0])
 
-    def derived_key(self, connection: Connection, claim: Members, purpose: str) -> str:
-        call = f"SELECT {self._prefix}idempotency_key(%s, %s, %s)::text"
-        arguments = [claim["principal_id"], claim["key"], purpose]
-        return str(connection.execute(call, arguments).fetchall()[0][0])
+    def mark(self, connection: Connection, claim: Members, always: bool) -> bool:
+        call = f"SELECT {self._prefix}idempotency_mark(%s, %s, %s, %s)"
+        arguments = [claim["principal_id"], claim["key"], claim["attempt"], always]
+        return bool(connection.execute(call, arguments).fetchall()[0][0])
+
+    def mark_alone(self, claim: Members) -> None:
+        with self._lend(self._spare) as connection:
+            self.mark(connection, claim, always=True)
+
+    def derived_key_query(self, claim: Members, purpose: str) -> str:
+        parts = (claim["principal_id"], claim["key"], purpose)
+        return f"SELECT {self._prefix}idempotency_key({', '.join(map(quote, parts))})::text"

@@ -1,38 +1,18 @@
 """One keyed transaction of the reference library, with its attempts: open, run, close, commit."""
-import logging
-import secrets
+import contextlib
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
 import psycopg
 from decisions import MAX_ATTEMPTS, Exhausted, runs_again
-from psycopg.pq import TransactionStatus
+from pool import Pool
+from savepoints import SharedConnection, savepoint_name
+from session import Hook, Session, run_hooks
 from store import Connection, Members, Reply, Store
 
-Hook = Callable[[], None]
-
-
-@dataclass
-class Attempt:
-    """The transaction as a handler sees it."""
-
-    connection: Connection
-    claim: Members
-    sqlstates: list[str] = field(default_factory=list)
-    hooks: list[Hook] = field(default_factory=list)
-
-    def execute(self, statement: str) -> psycopg.Cursor[tuple[object, ...]]:
-        try:
-            return self.connection.execute(statement)
-        except psycopg.Error as error:
-            if error.sqlstate:
-                self.sqlstates.append(error.sqlstate)
-            raise
-
-
 # Runs the handler, and returns the arguments response and body of close.
-Work = Callable[[Attempt], tuple[Members, bytes | None]]
+Work = Callable[[Session], tuple[Members, bytes | None]]
 
 
 @dataclass(frozen=True)
@@ -53,11 +33,7 @@ class KeyedTransaction:
     def run(self) -> Reply:
         """Returns the last reply, after the hooks have run. Raises the error that ends it."""
         outcome = self._attempts()
-        for hook in outcome.hooks:
-            try:
-                hook()
-            except Exception:
-                logging.exception("a hook has failed")
+        run_hooks(outcome.hooks)
         return outcome.reply
 
     def _attempts(self) -> Outcome:
@@ -92,32 +68,37 @@ class KeyedTransaction:
             return Outcome(opened)
 
         assert opened.claim is not None
-        attempt = Attempt(connection, opened.claim)
-        closed = self._run_and_close(attempt, self._work)
-        if closed.next != "commit":
-            return Outcome(closed)
+        with contextlib.closing(SharedConnection(connection, Pool(self._store))) as shared:
+            session = Session(shared, opened.claim)
+            closed = self._run_and_close(connection, shared, session)
+            if closed.next != "commit":
+                return Outcome(closed)
 
-        outcome = Outcome(closed, attempt.hooks)
-        try:
-            commit(connection)
-        except psycopg.OperationalError:
-            self._previous, self._in_doubt = attempt.claim, outcome
-            raise
-        return outcome
+            outcome = Outcome(closed, session.hooks)
+            try:
+                commit(connection)
+            except psycopg.OperationalError:
+                self._previous, self._in_doubt = session.claim, outcome
+                raise
+            return outcome
 
-    def _run_and_close(self, attempt: Attempt, work: Work) -> Reply:
-        connection = attempt.connection
-        savepoint = f"idempotency_{secrets.token_hex(8)}"
+    def _run_and_close(
+        self, connection: Connection, shared: SharedConnection, session: Session
+    ) -> Reply:
+        assert self._work is not None
+        savepoint = savepoint_name()
         connection.execute(f"SAVEPOINT {savepoint}")
-        response, body = work(attempt)
-        response["sqlstates"] = attempt.sqlstates
-        if connection.info.transaction_status != TransactionStatus.INERROR:
-            closed = self._store.close(connection, attempt.claim, response, body)
-            if closed.next != "undo":
-                return closed
+        try:
+            response, body = self._work(session)
+        finally:
+            shared.finish()
+        response["sqlstates"] = shared.sqlstates
+        closed = self._store.close(connection, session.claim, response, body)
+        if closed.next != "undo":
+            return closed
         connection.execute(f"ROLLBACK TO {savepoint}")
-        attempt.hooks.clear()
-        return self._store.close(connection, attempt.claim, response | {"undone": True}, body)
+        session.hooks.clear()
+        return self._store.close(connection, session.claim, response | {"undone": True}, body)
 
 
 def commit(connection: Connection) -> None:

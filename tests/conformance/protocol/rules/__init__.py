@@ -11,7 +11,7 @@ FEATURES = """catch causes command_tags correlation_id create_principal derived_
     guests has_effect hooks ignored_fields location older_fingerprints optional_key proxy queries
     required_key resource_id secrets steps tenant transactions ttl uploads""".split()
 # These came with version 1.4. A service that was written before has none of their routes.
-FEATURES_ON_REQUEST = ["own_commits", "replay_cookies", "temporary_statuses"]
+FEATURES_ON_REQUEST = "late_work own_commits replay_cookies side_work temporary_statuses".split()
 FEATURES += FEATURES_ON_REQUEST
 
 
