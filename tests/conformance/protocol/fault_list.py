@@ -12,6 +12,12 @@ class Fault(NamedTuple):
 STOP_AT_HANG_UP = """route, lambda session: [script.respond(session)][
     bool(__import__("select").select([self.connection], [], [], 0)[0])])"""
 
+# A statement outside of the handler's transactions goes straight to the connection.
+SEND_UNREAD = (
+    "with self._own_transaction(keeps_settings=only_sets(statement)) as transaction:",
+    "with contextlib.nullcontext(self._connection) as transaction:",
+)
+
 FAULTS = [
     # Open
     Fault(
@@ -213,10 +219,10 @@ FAULTS = [
         "pass",
     ),
     # The law of one transaction
-    Fault("rollback_as_text_loses_no_write", "if controls_transaction(statement):", "if False:"),
-    Fault("caught_rollback_as_text_loses_no_write", "ROLLBACK(?! ", "NOTHING(?! "),
-    Fault("rollback_behind_comments_loses_no_write", "if depth == 0:", 'if mark[0] == "*/":'),
-    Fault("rollback_behind_a_statement_loses_no_write", 'code.split(";")', 'code.split(";")[:1]'),
+    Fault("rollback_as_text_loses_no_write", *SEND_UNREAD),
+    Fault("caught_rollback_as_text_loses_no_write", *SEND_UNREAD),
+    Fault("rollback_behind_comments_loses_no_write", *SEND_UNREAD),
+    Fault("rollback_behind_a_statement_loses_no_write", *SEND_UNREAD),
     Fault(
         "commit_as_text_is_not_undone_in_silence",
         "if controls_transaction(statement):",

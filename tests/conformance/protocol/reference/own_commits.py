@@ -109,8 +109,10 @@ def _in_background(call: Callable[[], object]) -> None:
 
     def insist() -> None:
         deadline = time.monotonic() + BACKGROUND_SECONDS
+        pause = 10 * PAUSE_SECONDS
         while time.monotonic() < deadline:
-            time.sleep(10 * PAUSE_SECONDS)
+            time.sleep(pause)
+            pause *= 2  # during an outage, each request leaves such a thread behind
             try:
                 call()
                 return

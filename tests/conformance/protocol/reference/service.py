@@ -15,7 +15,10 @@ from pool import Pool
 from session import Database, Session
 from store import Headers, Store
 
-LISTS: dict[str, Any] = {"temporary_statuses": (423, 503), "replay_cookies": ("basket", "theme")}
+LISTS: dict[str, Any] = {
+    "temporary_statuses": (410, 423, 503),
+    "replay_cookies": ("basket", "theme"),
+}
 ROUTES = {
     "/plain": Route("conformance.plain"),
     "/required": Route("conformance.required", is_key_required=True),

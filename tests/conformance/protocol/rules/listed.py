@@ -21,6 +21,8 @@ def cookies_of(response: Response) -> list[str]:
 
 def add_rules(prefix: str, route: str, *needs: str) -> None:
     kept_writes = ["first"] if route == "/own" else []
+    # Without the rule, the route would store this status.
+    listed = 423 if route == "/own" else 410
 
     def frees_the_key(t: Trial, status: int) -> None:
         expect_fresh(t.post(script(write("first"), status=status), route), status)
@@ -29,7 +31,7 @@ def add_rules(prefix: str, route: str, *needs: str) -> None:
 
     @rule("temporary_statuses", *needs, name=f"{prefix}listed_4xx_frees_the_key")
     def client_error(t: Trial) -> None:
-        frees_the_key(t, 423)
+        frees_the_key(t, listed)
 
     @rule("temporary_statuses", *needs, name=f"{prefix}listed_5xx_frees_the_key")
     def server_error(t: Trial) -> None:
