@@ -2,6 +2,7 @@
 """Judges what clients saw: judge.py FILE... Each line of a file is a request or, at the end, the effects of a key. docs/histories.md describes them.
 
 The rule: a key is unused, or it has the response of its first request. Its effect is in the table once, if and only if that response is a success.
+With own commits, an error can follow the effect. The key then has it once, and never becomes free again. A key without an effect has no unknown outcome.
 A history is right if one request of each key can have been the first, so that all responses of the key make sense. Otherwise the smallest part of the
 history that cannot be right is printed, and the exit status is 1."""
 import argparse
@@ -15,13 +16,19 @@ Line = dict[str, Any]
 ID = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")  # of an order, in a success
 
 
+def problem_of(request: Line) -> Line:
+    return {"code": "", "detail": "", **(json.loads(request["response"]) if request["response"].startswith("{") else {})}
+
+
 def meaning(request: Line) -> str:
-    """The meaning of a response for its client: final, reused, failed, unchanged or unknown."""
+    """The meaning of a response for its client: final, reused, spent, failed, unchanged or unknown."""
     if request["status"] is None:
         return "unknown"  # the request may have taken effect, or may do so later
     if request["status"] < 400:
         return "final"
-    problem = {"code": "", "detail": "", **(json.loads(request["response"]) if request["response"].startswith("{") else {})}
+    problem = problem_of(request)
+    if problem["code"] == "outcome_unknown" and request.get("own_commits"):
+        return "spent"
     if problem["code"] == "idempotency_key_reuse":
         return "reused"
     if problem["code"] == "request_in_progress" or "Nothing was changed" in problem["detail"]:
@@ -54,8 +61,41 @@ def can_be_right(requests: list[Line], effects: Optional[list[str]], first: Opti
     return all(earliest <= request["received"] for request in seen["final"]) and all(bound <= request["received"] for request in seen["reused"])
 
 
+def follows_a_write(request: Line) -> bool:
+    """Whether this response is that of a handler with own commits whose order has committed."""
+    return request["status"] is not None and (request["status"] < 400 or problem_of(request)["code"] == "demo_status_after_write")
+
+
+def is_right_with_own_commits(requests: list[Line], effects: Optional[list[str]]) -> bool:
+    """An error without a write proves nothing unless it is replayed, because a retry may have taken the key over meanwhile."""
+    replays = [request for request in requests if request["status"] is not None and request["replay"]]
+    writers = [request for request in requests if follows_a_write(request) and not request["replay"]]
+    spent = [request for request in requests if meaning(request) == "spent"]
+    if len(writers) > 1 or len({(request["status"], request["response"]) for request in writers + replays}) > 1:
+        return False
+    if any(request["received"] < writer["sent"] for writer in writers for request in replays + spent):
+        return False
+
+    bodies = {request["body"] for request in writers + replays + spent}  # of the request that has the key for good
+    if len(bodies) > 1 or any(request["body"] in bodies for request in requests if meaning(request) == "reused"):
+        return False
+    has_effect = bool(spent) or any(map(follows_a_write, writers + replays))
+    is_refused = not all(map(follows_a_write, replays))
+    if effects is None:
+        return not (has_effect and is_refused)
+    if not effects:
+        return not has_effect
+    if len(effects) > 1 or is_refused:
+        return False
+    if any(request["status"] < 400 and ID.findall(request["response"]) != effects for request in writers + replays):
+        return False
+    return bool(writers) or any(meaning(request) == "unknown" for request in requests)
+
+
 def is_right(requests: list[Line], effects: Optional[list[str]]) -> bool:
     """Whether there is an order in which all responses of a key make sense."""
+    if any(request.get("own_commits") for request in requests):
+        return is_right_with_own_commits(requests, effects)
     firsts = [request for request in requests if meaning(request) == "final" and not request["replay"]]
     # If a service loses the response to its COMMIT, it asks again, and its client gets a replay.
     candidates = firsts or [request for request in requests if meaning(request) in ("final", "unknown")]

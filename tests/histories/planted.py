@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Plants ten faults into a history that is right, one at a time, and shows that the judge finds each one: planted.py FILE"""
+"""Plants faults into a history that is right, one at a time, and shows that the judge finds each one: planted.py FILE"""
 import copy
 import json
 import sys
@@ -66,17 +66,28 @@ def handler_that_ran_again(history: History) -> None:
     history.insert(0, {**history[0], "sent": late, "received": late + 1, "status": 500, "response": '{"code": "demo_status", "detail": ""}'})
 
 
+def write_that_ran_again(history: History) -> None:
+    history.insert(0, {**history[0], "status": 500, "response": '{"code": "demo_status_after_write"}', "replay": False})
+
+
+def unknown_outcome_without_a_write(history: History) -> None:
+    history[:-1] = [{**history[0], "status": 409, "response": '{"code": "outcome_unknown"}', "replay": False}]
+    lost_effect(history)
+
+
 FAULTS: list[tuple[Callable[[History], None], bool]] = [  # with whether the key needs a success
     (second_effect, True), (lost_effect, True), (effect_of_a_refusal, False), (replay_of_another_response, True), (replay_with_another_status, True),
     (second_first_response, True), (success_for_another_body, True), (refusal_of_the_same_body, True), (replay_before_the_first_request, True),
     (handler_that_ran_again, True)]
+FAULTS_OF_OWN_COMMITS = [*FAULTS[:-1], (write_that_ran_again, True), (unknown_outcome_without_a_write, True)]
 
 
 def fitting(histories: list[History], needs_success: bool) -> Optional[History]:
     """A key with a first response, a replay of it, and an effect if it needs one."""
     for history in histories:
         seen = {is_replay(line) for line in finals(history)}
-        if seen == {True, False} and bool(history[-1]["effects"]) == needs_success:
+        has_one_response = len({line["response"] for line in finals(history)}) == 1
+        if seen == {True, False} and has_one_response and bool(history[-1]["effects"]) == needs_success:
             return history
     return None
 
@@ -88,9 +99,10 @@ def main() -> None:
     for line in lines:
         by_key.setdefault(line["key"], []).append(line)
     failed = False
-    for plant, needs_success in FAULTS:
+    has_own_commits = "own_commits" in lines[0]
+    for plant, needs_success in FAULTS_OF_OWN_COMMITS if has_own_commits else FAULTS:
         history = copy.deepcopy(fitting(list(by_key.values()), needs_success))
-        name = plant.__name__.replace("_", " ")
+        name = plant.__name__.replace("_", " ") + (" with own commits" if has_own_commits else "")
         if history is None:
             print(f"not ok {name}: no key of this history can have it")
             failed = True

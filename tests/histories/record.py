@@ -1,9 +1,10 @@
 #!/usr/bin/python3
-"""Records what clients see while everything around them fails: record.py FILE SECONDS FOLDER [COMMAND...]
+"""Records what clients see while everything around them fails: record.py [--own-commits] FILE SECONDS FOLDER [COMMAND...]
 
 Twelve clients share keys. Some send other bodies, hang up, or come back later. At the same time sessions are ended, the service is killed, PostgreSQL crashes,
 its standby is promoted, and tables are vacuumed. It goes on for SECONDS, and until each of these has happened. FOLDER/db is a link to the cluster that is the
-primary. COMMAND starts a service of the conformance program. Without one, the clients call the SQL functions. Called by tests/histories/run.sh."""
+primary. COMMAND starts a service of the conformance program. Without one, the clients call the SQL functions.
+With --own-commits, the service runs twice, and a retry in one process takes a key over from a slow handler in the other. Called by tests/histories/run.sh."""
 import collections
 import http.client
 import itertools
@@ -18,15 +19,17 @@ import sys
 import threading
 import time
 import uuid
-from typing import Any, Callable, Optional
+from typing import Any, Callable, Optional, Sequence
 
 import psycopg
-from handlers import PRINCIPAL, is_in_steps, script_for
+from handlers import GATE_LOCK, PRINCIPAL, is_in_steps, script_for, script_with_own_commits
 
 CLIENTS = 12
 PATH = "/api/v1/orders"
 # Most handlers succeed. The others take some time, refuse or fail after their write, or have a conflict that will pass.
 BEHAVIOURS = [""] * 12 + ["sleep=10", "sleep=50", "status=409", "status=409", "status=500", "error=once"]
+# With own commits, a handler can also refuse before its write, or lose the reply to its own COMMIT.
+OWN_BEHAVIOURS = BEHAVIOURS + ["refuse=409"] * 4 + ["refuse=500"] * 2 + ["cut"]
 
 Response = tuple[Optional[int], str, bool]  # the status, the body, and whether it is a replay
 Send = Callable[[str, str, str, float], Optional[Response]]
@@ -88,8 +91,8 @@ class SqlClient:
 class Service:
     """The process that clients send their requests to. It can be killed and started again."""
 
-    def __init__(self, command: list[str], log: pathlib.Path) -> None:
-        self.command, self.log = command, log
+    def __init__(self, command: list[str], log: pathlib.Path, has_own_commits: bool) -> None:
+        self.command, self.log, self.has_own_commits = command, log, has_own_commits
         self.start()
 
     def start(self) -> None:
@@ -107,13 +110,17 @@ class Service:
 
     def send(self, key: str, body: str, behaviour: str, patience: float) -> Optional[Response]:
         connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=patience)
-        headers = {"User": PRINCIPAL, "Content-Type": "application/json", "Idempotency-Key": key, "Script": script_for(key, behaviour)}
+        if self.has_own_commits:
+            route, handler = "/own", script_with_own_commits(key, behaviour)
+        else:
+            route, handler = "/steps" if is_in_steps(key) else "/plain", script_for(key, behaviour)
+        headers = {"User": PRINCIPAL, "Content-Type": "application/json", "Idempotency-Key": key, "Script": handler}
         try:
             connection.connect()
         except OSError:
             return None
         try:
-            connection.request("POST", "/steps" if is_in_steps(key) else "/plain", body, headers)
+            connection.request("POST", route, body, headers)
             response = connection.getresponse()
             return response.status, response.read().decode(), response.getheader("Idempotent-Replay") == "true"
         except (OSError, http.client.HTTPException):
@@ -125,8 +132,8 @@ class Service:
 class Recorder:
     """Clients that send requests until they are stopped, and the file with what they saw."""
 
-    def __init__(self, file: Any, senders: list[Send], has_steps: bool) -> None:
-        self.file, self.has_steps = file, has_steps
+    def __init__(self, file: Any, senders: Sequence[Send], has_steps: bool, has_own_commits: bool) -> None:
+        self.file, self.has_steps, self.has_own_commits = file, has_steps, has_own_commits
         self.lock, self.is_over = threading.Condition(), False
         self.keys = [self.new_key() for _ in range(CLIENTS // 2)]
         self.old_keys: collections.deque[str] = collections.deque(maxlen=200)
@@ -149,23 +156,31 @@ class Recorder:
         return self.keys[place]
 
     def client(self, send: Send) -> None:
+        behaviours = OWN_BEHAVIOURS if self.has_own_commits else BEHAVIOURS
         while not self.is_over:
-            key = self.choose_key()
-            body = json.dumps({"sku": key, "quantity": random.choice([1, 1, 1, 1, 1, 1, 2])})
-            sent = time.monotonic()
-            response = send(key, body, random.choice(BEHAVIOURS), random.choice([0.02, 0.2, *[60] * 10]))
-            received = time.monotonic()
-            if response is None:
+            quantity, patience = random.choice([1, 1, 1, 1, 1, 1, 2]), random.choice([0.02, 0.2, *[60] * 10])
+            if self.request(send, self.choose_key(), random.choice(behaviours), quantity, patience) is None:
                 time.sleep(0.05)  # the service starts again
-                continue
-            status, text, is_replay = response
-            line = {"key": key, "sent": sent, "received": received, "body": body, "status": status, "response": text, "replay": is_replay}
-            if self.has_steps and is_in_steps(key):
-                line["steps"] = True
-            with self.lock:
-                self.file.write(json.dumps(line) + "\n")
-                self.seen["replay" if is_replay else str(status or "no response")] += 1
-                self.lock.notify_all()
+
+    def request(self, send: Send, key: str, behaviour: str, quantity: int = 1, patience: float = 60) -> Optional[Response]:
+        """Sends a request, and adds it to the history."""
+        body = json.dumps({"sku": key, "quantity": quantity})
+        sent = time.monotonic()
+        response = send(key, body, behaviour, patience)
+        received = time.monotonic()
+        if response is None:
+            return None
+        status, text, is_replay = response
+        line = {"key": key, "sent": sent, "received": received, "body": body, "status": status, "response": text, "replay": is_replay}
+        if self.has_steps and is_in_steps(key):
+            line["steps"] = True
+        if self.has_own_commits:
+            line["own_commits"] = True
+        with self.lock:
+            self.file.write(json.dumps(line) + "\n")
+            self.seen["replay" if is_replay else str(status or "no response")] += 1
+            self.lock.notify_all()
+        return response
 
     def wait_for(self, requests: int) -> None:
         with self.lock:
@@ -239,13 +254,34 @@ class Database:
             return {sku: ids for sku, ids in connection.execute("SELECT sku, array_agg(id::text) FROM orders GROUP BY sku")}
 
 
+def take_over(recorder: Recorder, database: Database, slow: Service, other: Service) -> None:
+    """Holds a handler before its write until a retry in the other process has succeeded. Then lets it go on."""
+    with psycopg.connect(database.conninfo, autocommit=True) as gate:
+        gate.execute("SELECT pg_advisory_lock(%s)", [GATE_LOCK])
+        handler = threading.Thread()
+        while not gate.execute("SELECT FROM pg_locks WHERE locktype = 'advisory' AND objid = %s AND NOT granted", [GATE_LOCK]).rowcount:
+            if not handler.is_alive():  # it can fail on a connection that was lost earlier
+                key = recorder.new_key()
+                handler = threading.Thread(target=recorder.request, args=[slow.send, key, "gate"], daemon=True)
+                handler.start()
+            time.sleep(0.02)
+        while handler.is_alive() and (recorder.request(other.send, key, "") or NO_RESPONSE)[0] != 201:
+            time.sleep(0.05)
+        if not handler.is_alive():
+            sys.exit("no retry has taken the key over")
+    handler.join()
+
+
 def main() -> None:
-    if len(sys.argv) < 4:
-        print("usage: record.py FILE SECONDS FOLDER [COMMAND...]", file=sys.stderr)
+    has_own_commits = sys.argv[1:2] == ["--own-commits"]
+    arguments = sys.argv[2:] if has_own_commits else sys.argv[1:]
+    if len(arguments) < (4 if has_own_commits else 3):
+        print("usage: record.py [--own-commits] FILE SECONDS FOLDER [COMMAND...]", file=sys.stderr)
         sys.exit(2)
-    name, seconds, folder, *command = sys.argv[1:]
+    name, seconds, folder, *command = arguments
     database = Database(pathlib.Path(folder))
-    service = Service(command, pathlib.Path(folder, "service.log")) if command else None
+    logs = ["service.log", "other_service.log"] if has_own_commits else ["service.log"]
+    services = [Service(command, pathlib.Path(folder, log), has_own_commits) for log in logs if command]
     faults: collections.Counter[str] = collections.Counter()
 
     def strike(fault: str, action: Callable[[], None]) -> None:
@@ -253,21 +289,24 @@ def main() -> None:
         faults[fault] += 1
 
     def restart() -> None:
-        if service:
-            service.kill()
-            service.start()
+        service = random.choice(services)
+        service.kill()
+        service.start()
 
     with open(name, "w", encoding="utf-8") as file:
         end = time.monotonic() + float(seconds)
         clients = [SqlClient(database.conninfo) for _ in range(CLIENTS)]
-        recorder = Recorder(file, [service.send if service else client.send for client in clients], has_steps=bool(service))
+        senders = [services[number % len(services)].send if services else client.send for number, client in enumerate(clients)]
+        recorder = Recorder(file, senders, has_steps=bool(services) and not has_own_commits, has_own_commits=has_own_commits)
         while not faults["promoted standbys"] or time.monotonic() < end:
-            for _ in range(4):
+            if has_own_commits:
+                strike("takeovers from a running handler", lambda: take_over(recorder, database, *services))
+            for _ in range(2 if has_own_commits else 4):  # two services take longer
                 for _ in range(10):
-                    recorder.wait_for(20)
+                    recorder.wait_for(10 if has_own_commits else 20)
                     strike("ended sessions", database.end_session)
                 strike("vacuums", database.vacuum)
-                if service:
+                if services:
                     strike("killed services", restart)
             strike("crashes of PostgreSQL", database.crash)
             recorder.wait_for(100)
@@ -275,7 +314,7 @@ def main() -> None:
         recorder.stop()
         for client in clients:
             client.close()
-        if service:
+        for service in services:
             service.kill()
         effects = database.effects()
         file.flush()

@@ -6,10 +6,10 @@
 
 histories=$(realpath -m "${HISTORIES:-$work/histories}")
 mkdir -p "$histories"
-export PYTHONDONTWRITEBYTECODE=1 PYTHONPATH=$python_apps:tests/conformance/protocol PGPORT=5432 PGUSER=postgres PGDATABASE=postgres
+export PYTHONDONTWRITEBYTECODE=1 PYTHONPATH=$python_apps:tests/conformance/protocol:tests/vectors PGPORT=5432 PGUSER=postgres PGDATABASE=postgres
 
-history() { # WAY [COMMAND...]: on servers of its own
-  local folder=$work/$1 conninfo
+record() { # WAY [COMMAND...]: on servers of its own
+  local folder=$work/$1 conninfo command=("${@:2}") options=() proxy='' port cluster
   mkdir "$folder"
   chmod 755 "$folder"
   conninfo=$(tests/support/cluster.sh start "$folder/p" -c shared_buffers=64MB)
@@ -17,11 +17,28 @@ history() { # WAY [COMMAND...]: on servers of its own
   if [ "$1" = portable ]; then migrations/migrate portable "$conninfo"; else migrations/migrate up "$conninfo"; fi >/dev/null
   psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname "$conninfo" --file client/examples/orders/schema.sql \
     --command "INSERT INTO principals VALUES ('01890a5d-ac96-7b7c-8f89-37c3d0a6c0aa')"
-  PGHOST=$folder/db /usr/bin/python3 tests/histories/record.py "$histories/$1.jsonl" "${HISTORIES_SECONDS:-1}" "$folder" "${@:2}" |
+  if [[ $1 == own_* ]]; then
+    # The proxy cuts connections when a handler asks for that. It complains whenever the server is down.
+    sql "$conninfo" "SELECT idempotency_configure('takeover_after', '1s'), idempotency_configure('wait_timeout', '200ms')" >/dev/null
+    PGHOST=$folder/db start_protocol_proxy 2>"$folder/proxy.log"
+    proxy=$! command=(env PGHOST=127.0.0.1 PGPORT="$port" "${command[@]}") options=(--own-commits)
+  fi
+  PGHOST=$folder/db /usr/bin/python3 tests/histories/record.py "${options[@]}" "$histories/$1.jsonl" "${HISTORIES_SECONDS:-1}" "$folder" "${command[@]}" |
     tee "$histories/$1.txt" || not_ok "$1 was recorded"
-  test_that "$1: no key has two effects, and all responses make sense" tests/histories/judge.py "$histories/$1.jsonl"
-  local cluster
+  [ -z "$proxy" ] || kill "$proxy"
   for cluster in "$folder"/*/bindir; do [ ! -e "$cluster" ] || tests/support/cluster.sh stop "${cluster%/bindir}" || not_ok 'no crash in the server log'; done
+}
+history() { # WAY [COMMAND...]
+  record "$@"
+  test_that "$1: no key has two effects, and all responses make sense" tests/histories/judge.py "$histories/$1.jsonl"
+  if [[ $1 == own_* ]]; then with_own_commits=$1; else in_one_transaction=$1; fi
+}
+# The reference library with a watcher that commits without the mark.
+broken_history() {
+  cp -r "$reference" "$work/broken"
+  sed -i 's/has_marked = self._mark_in(connection)/has_marked = False/' "$work/broken/watcher.py"
+  histories=$work record own_broken "$work/broken/service.py" ''
+  test_that 'a library without the mark is found' ends_with 1 '^not ok' tests/histories/judge.py "$work/own_broken.jsonl"
 }
 
 in_node() { # WAY SERVICE
@@ -30,8 +47,10 @@ in_node() { # WAY SERVICE
 }
 in_python() { history "$1" gunicorn --bind 127.0.0.1:0 "${@:3}" "protocol_$2:app"; } # WAY FRAMEWORK OPTION...
 
-every_way='sql portable cpp node python rails libpqxx fastify hono django fastapi'
-if all_combinations; then ways=${WAYS:-all}; else ways=${WAYS:-cpp}; fi
+reference=tests/conformance/protocol/reference
+every_way='sql portable cpp node python rails libpqxx fastify hono django fastapi own_reference own_broken'
+if all_combinations; then ways=${WAYS:-all}; else ways=${WAYS:-cpp own_reference}; fi
+in_one_transaction='' with_own_commits=''
 for way in ${ways/#all/$every_way}; do
   case $way in
     sql | portable) history "$way" ;;
@@ -47,11 +66,12 @@ for way in ${ways/#all/$every_way}; do
       history rails env RUBYLIB=client/ruby/lib DATABASE_URL='postgresql:///postgres?pool=64' \
         puma --bind tcp://127.0.0.1:0 --threads 64 "$apps/rails/protocol_rails.ru"
       ;;
+    own_reference) history own_reference "$reference/service.py" '' ;;
+    own_broken) broken_history ;;
     *) echo "there is no client $way: $every_way, or all" >&2 && exit 2 ;;
   esac
 done
-one=$(find "$histories" -name '*.jsonl' | sort | sed -n 1p)
-tests/histories/planted.py "$one" || failed=1
+for way in $in_one_transaction $with_own_commits; do tests/histories/planted.py "$histories/$way.jsonl" || failed=1; done
 
 # A file that proves nothing must not pass.
 judge_says() { ends_with "$1" "$2" tests/histories/judge.py <(printf '%s' "$3"); } # STATUS PATTERN HISTORY
