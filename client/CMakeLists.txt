@@ -174,8 +174,9 @@ if(IDEMPOTENCY_TOOLS)
   # make demo goes without Boost, which takes long to install.
   find_path(BEAST_HEADERS boost/beast.hpp)
   if(BEAST_HEADERS)
-    add_executable(idempotency-verify tools/idempotency_verify.cpp tools/verify/application.cpp tools/verify/proxy.cpp tools/verify/report.cpp
-      tools/verify/trials.cpp tools/verify/verdict.cpp tools/verify/watch.cpp)
+    add_executable(idempotency-verify tools/idempotency_verify.cpp tools/verify/application.cpp tools/verify/cautions.cpp tools/verify/form.cpp
+      tools/verify/observation.cpp tools/verify/proxy.cpp tools/verify/reception.cpp tools/verify/report.cpp tools/verify/trials.cpp
+      tools/verify/verdict.cpp tools/verify/watch.cpp)
     target_compile_definitions(idempotency-verify PRIVATE IDEMPOTENCY_VERSION="${PROJECT_VERSION}")
     target_compile_options(idempotency-verify PRIVATE -O0) # it waits for the application, and builds in half the time
     target_include_directories(idempotency-verify SYSTEM PRIVATE ${BEAST_HEADERS})

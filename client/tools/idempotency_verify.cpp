@@ -44,6 +44,10 @@ void add_options(CLI::App& app, Arguments& arguments) {
     app.add_option("--ignore-route", arguments.trials.ignored_routes,
                    "a route as the report names it, to send once and not check; you can use this option several times")
         ->allow_extra_args(false);
+    app.add_option("--expect-status", arguments.trials.expected_statuses,
+                   "a status that your tests provoke on purpose; you can use this option several times")
+        ->check(CLI::Range(200, 499).description("200 to 499"))
+        ->allow_extra_args(false);
     app.add_option("--header", arguments.trials.header, "the header that carries the key")->capture_default_str();
     app.add_option("--timeout", arguments.timeout, "seconds that the application may take for a write")
         ->check(CLI::Range(1, 86400).description("SECONDS"))
@@ -52,15 +56,16 @@ void add_options(CLI::App& app, Arguments& arguments) {
     app.set_version_flag("--version", "idempotency-verify " IDEMPOTENCY_VERSION);
     app.footer(
         "Send your tests to the address that it prints. Ctrl+C or SIGTERM ends it with the report.\n"
-        "Exit status: 0 all writes are protected, 1 one is not or there was none, 2 wrong arguments, 3 the database or "
-        "the port cannot be used.");
+        "Exit status: 0 all writes are protected, 1 one is not, there was none or most were turned away, 2 wrong "
+        "arguments, 3 the database or the port cannot be used.");
 }
 
 /// Serves until a signal comes. The triggers are removed also after an error.
 void serve(verify::Proxy& proxy, verify::Watch& watch, verify::Trials& trials) {
     try {
         watch.reset();
-        std::cerr << "idempotency-verify: listening on http://127.0.0.1:" << proxy.port() << "\n";
+        // In one write, so that a program never reads the address without its port.
+        std::cerr << "idempotency-verify: listening on http://127.0.0.1:" + std::to_string(proxy.port()) + "\n";
         proxy.run([&](const verify::Request& request) { return trials.run(request); });
     } catch (const std::exception&) {
         watch.remove();
@@ -74,10 +79,14 @@ int run(const Arguments& arguments, const verify::Application& application) {
     verify::Report report;
     verify::Trials trials(application, watch, report, arguments.trials);
     serve(proxy, watch, trials);
-    arguments.json ? report.write_json(std::cout, watch.unwatched()) : report.write_text(std::cout, watch.unwatched());
+    const verify::Gaps gaps = watch.gaps();
+    arguments.json ? report.write_json(std::cout, gaps) : report.write_text(std::cout, gaps);
     std::cout.flush();
     try {
-        watch.remove();
+        if (watch.remove() == verify::Removal::keys_are_locked) {
+            std::cerr << "idempotency-verify: a request is still running, so the trigger on the keys stays.\n"
+                         "The next start removes it, and so does: DROP SCHEMA idempotency_verify CASCADE\n";
+        }
     } catch (const std::exception& error) {
         std::cerr << "idempotency-verify: its triggers are still in the database: " << error.what()
                   << "\nThe next start removes them, and so does: DROP SCHEMA idempotency_verify CASCADE\n";

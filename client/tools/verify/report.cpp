@@ -17,28 +17,64 @@ struct Wording {
 };
 
 /// In the order of Verdict.
-constexpr std::array<Wording, 7> wordings{{
+constexpr std::array<Wording, 10> wordings{{
     {"ran twice",
      "The key had no effect. Add the middleware to this route, and let principal or guest say who sends the request."},
     {"wrote outside",
      "These tables changed outside of the transaction of the key. Use the connection of the request. If a background "
      "job or a hook writes them, pass --ignore-table."},
+    {"not marked",
+     "These tables changed before the key had its mark, so a retry after a failure repeats that write. Use a "
+     "connection that the library watches, or call mark_effect() before the write. If a background job writes them, "
+     "pass --ignore-table."},
     {"replay differs",
      "Something changes the response or refuses the retry before the key is read. Move that code into the handler. If "
      "a header is new in each response, pass --ignore-header. If the request ends its own session, pass "
      "--ignore-route."},
+    {"no form key",
+     "This form has no hidden field idempotency_key, so a double click in a browser writes twice. Add the field. If a "
+     "script sends the form with the header, let your tests send that header too."},
     {"refused",
      "The request failed. If it works without a key, the log of the application has the reason and the remedy."},
     {"not checked", "Check the address of the application and the connection to the database, or raise --timeout."},
     {"wrote nothing", ""},
+    {"runs again", ""},
     {"protected", ""},
 }};
+
+/// In the order of Caution.
+constexpr std::array<Wording, 6> warning_wordings{{
+    {"several commits",
+     "One transaction delays these commits until the response. If a lock, an event, a cache or another request relies "
+     "on one of them, the route needs atomic: false."},
+    {"commit behind an error",
+     "One transaction rolls back such a write, for example a count of failed logins. The route needs atomic: false."},
+    {"rolled back by an error",
+     "One transaction has not kept this write. If the handler commits it on purpose, as with a count of failed logins, "
+     "the route needs atomic: false."},
+    {"response not kept",
+     "The retry did not run, but it got a 409 in place of the response. Send a shorter response, or raise "
+     "idempotency.response_limit."},
+    {"key added to a form",
+     "The form had no key, so this proxy added the header. Your clients have to send it, or the hidden field "
+     "idempotency_key."},
+    {"session changed twice",
+     "The retry ran, and changed only the session. If that has a basket or a counter, add the middleware to this "
+     "route, and let principal or guest say who sends the request."},
+}};
+
+constexpr const char* notice =
+    "A protected route does not repeat its rows in a retry. This test cannot call a route safe.";
 
 constexpr std::array blind_spots{
     "routes that got no request, and writes in a GET",
     "effects outside of this database, such as emails, payments and jobs in Redis",
     "writes that commit after the retry has ended",
     "conflicts between different requests, because one write runs at a time",
+    "locks, which one transaction holds longer in the database, and outlasts in Redis or in the process",
+    "events and jobs that leave before one transaction commits",
+    "caches that are purged or filled before one transaction commits",
+    "requests without a key, because this proxy adds one",
 };
 
 constexpr const char* no_write =
@@ -46,6 +82,7 @@ constexpr const char* no_write =
     "database.";
 
 const Wording& wording_of(Verdict verdict) { return wordings.at(static_cast<std::size_t>(verdict)); }
+const Wording& wording_of(Caution caution) { return warning_wordings.at(static_cast<std::size_t>(caution)); }
 
 std::string listed(const std::set<std::string>& names) {
     std::string text;
@@ -53,6 +90,12 @@ std::string listed(const std::set<std::string>& names) {
         text += (text.empty() ? "" : ", ") + name;
     }
     return text;
+}
+
+void write_line(std::ostream& out, const char* label, int writes, const std::string& route,
+                const std::string& details) {
+    out << std::left << std::setw(15) << label << std::right << std::setw(4) << writes << ' ' << route
+        << (details.empty() ? "" : ": ") << details << '\n';
 }
 
 /// Such as orders, line-items, addItem, export.csv or v2. Random text rarely has this form.
@@ -88,40 +131,94 @@ std::string route_of(const Request& request) {
     return text_of(request.method_string()) + " " + (route.empty() ? "/" : route) + mutation_of(request);
 }
 
-void Report::add(const std::string& route, const Finding& finding) {
+void Report::add(const std::string& route, const Finding& finding, std::optional<unsigned> status) {
     Line& line = lines_[{finding.verdict, route}];
     ++line.writes;
     line.details.insert(finding.details.begin(), finding.details.end());
+    if (status) {
+        line.statuses.insert(*status);
+    }
 }
 
-bool Report::has_passed() const { return faults() == 0 && count(Verdict::is_protected) > 0; }
+void Report::warn(const std::string& route, const Cautions& cautions) {
+    for (const auto& [caution, tables] : cautions) {
+        Line& line = warnings_[{caution, route}];
+        ++line.writes;
+        line.details.insert(tables.begin(), tables.end());
+    }
+}
 
-void Report::write_text(std::ostream& out, const Tables& unwatched) const {
+bool Report::has_passed() const { return faults() == 0 && doubt().empty(); }
+
+/// Says why the run proves too little, or is empty.
+std::string Report::doubt() const {
+    if (receptions_.are_mostly_turned_away()) {
+        return "The application turned away " + std::to_string(receptions_.turned_away()) + " of " +
+               std::to_string(receptions_.total()) +
+               " requests, so they checked nothing. A retry may have ended the login of your tests: pass "
+               "--ignore-route for that route. If your tests provoke a status on purpose, pass --expect-status.";
+    }
+    if (faults() > 0 || count(Verdict::is_protected) > 0) {
+        return "";
+    }
+    return count(Verdict::runs_again) > 0 ? "No request was protected. Send one that succeeds." : no_write;
+}
+
+void Report::write_text(std::ostream& out, const Gaps& gaps) const {
     out << count(Verdict::is_protected) << " protected, " << faults() << " with a fault, "
-        << count(Verdict::wrote_nothing) << " wrote nothing\n";
+        << count(Verdict::wrote_nothing) << " wrote nothing";
+    if (count(Verdict::runs_again) > 0) {
+        out << ", " << count(Verdict::runs_again) << " asked to run again";
+    }
+    out << '\n';
+    write_verdicts(out);
+    write_warnings(out);
+    if (!doubt().empty()) {
+        out << doubt() << '\n';
+    }
+    out << notice << "\nThis test cannot see:\n";
+    for (const char* spot : blind_spots) {
+        out << "    " << spot << '\n';
+    }
+    if (!gaps.unwatched.empty()) {
+        out << "    tables on which this role may not create a trigger: " << listed(gaps.unwatched) << '\n';
+    }
+    if (!gaps.unattributed.empty()) {
+        out << "    the cause of changes between the checked requests, in: " << listed(gaps.unattributed) << '\n';
+    }
+}
+
+void Report::write_verdicts(std::ostream& out) const {
     for (auto entry = lines_.begin(); entry != lines_.end();) {
         const auto& [key, line] = *entry++;
         const auto& [verdict, route] = key;
-        out << std::left << std::setw(15) << wording_of(verdict).name << std::right << std::setw(4) << line.writes
-            << ' ' << route << (line.details.empty() ? "" : ": ") << listed(line.details) << '\n';
+        std::set<std::string> details = line.details;
+        if (verdict == Verdict::wrote_nothing || verdict == Verdict::runs_again) {  // the status is their reason
+            for (const unsigned status : line.statuses) {
+                details.insert("status " + std::to_string(status));
+            }
+        }
+        write_line(out, wording_of(verdict).name, line.writes, route, listed(details));
         const bool is_last_of_verdict = entry == lines_.end() || entry->first.first != verdict;
         if (is_last_of_verdict && is_fault(verdict)) {
             out << "    " << wording_of(verdict).remedy << '\n';
         }
     }
-    if (faults() == 0 && !has_passed()) {
-        out << no_write << '\n';
-    }
-    out << "This test cannot see:\n";
-    for (const char* spot : blind_spots) {
-        out << "    " << spot << '\n';
-    }
-    if (!unwatched.empty()) {
-        out << "    tables on which this role may not create a trigger: " << listed(unwatched) << '\n';
+}
+
+void Report::write_warnings(std::ostream& out) const {
+    for (auto entry = warnings_.begin(); entry != warnings_.end();) {
+        const auto& [key, line] = *entry++;
+        const auto& [caution, route] = key;
+        const std::string tables = line.details.empty() ? "" : " in " + listed(line.details);
+        write_line(out, "warning", line.writes, route, wording_of(caution).name + tables);
+        if (entry == warnings_.end() || entry->first.first != caution) {
+            out << "    " << wording_of(caution).remedy << '\n';
+        }
     }
 }
 
-void Report::write_json(std::ostream& out, const Tables& unwatched) const {
+void Report::write_json(std::ostream& out, const Gaps& gaps) const {
     nlohmann::ordered_json routes = nlohmann::ordered_json::array();
     for (const auto& [key, line] : lines_) {
         const Wording& wording = wording_of(key.first);
@@ -129,10 +226,27 @@ void Report::write_json(std::ostream& out, const Tables& unwatched) const {
                           {"verdict", wording.name},
                           {"writes", line.writes},
                           {"details", line.details},
+                          {"statuses", line.statuses},
                           {"remedy", wording.remedy}});
     }
-    const nlohmann::ordered_json report{
-        {"passed", has_passed()}, {"routes", routes}, {"unwatched_tables", unwatched}, {"cannot_see", blind_spots}};
+    nlohmann::ordered_json warnings = nlohmann::ordered_json::array();
+    for (const auto& [key, line] : warnings_) {
+        const Wording& wording = wording_of(key.first);
+        warnings.push_back({{"route", key.second},
+                            {"warning", wording.name},
+                            {"writes", line.writes},
+                            {"details", line.details},
+                            {"remedy", wording.remedy}});
+    }
+    const nlohmann::ordered_json report{{"passed", has_passed()},
+                                        {"routes", routes},
+                                        {"warnings", warnings},
+                                        {"turned_away", receptions_.turned_away()},
+                                        {"doubt", doubt()},
+                                        {"unwatched_tables", gaps.unwatched},
+                                        {"unattributed_tables", gaps.unattributed},
+                                        {"notice", notice},
+                                        {"cannot_see", blind_spots}};
     out << report.dump(2, ' ', false, nlohmann::json::error_handler_t::replace) << '\n';
 }
 

@@ -37,16 +37,21 @@ Response Trials::run(Request request) {
     if (std::ranges::count(options_.ignored_routes, route) > 0) {
         return application_.send(request);
     }
-    if (request.count(options_.header) == 0) {
+    // A header would hide it if the application does not read the field.
+    const bool supplies_key = request.count(options_.header) == 0 && !has_key_field(request);
+    if (supplies_key) {
         request.set(options_.header, new_key());
     }
     request.erase(http::field::accept_encoding);  // the same body can have different compressed bytes
     try {
-        const Observation observation = observe(request);
-        report_.add(route, judge(observation, options_.ignored_headers));
-        return observation.original();
+        Observation seen = observe(request);
+        seen.form_key = form_key_of(request, seen.original(), supplies_key);
+        report_.add(route, judge(seen, options_.ignored_headers), seen.original().result_int());
+        report_.warn(route, cautions_about(seen));
+        report_.note_reception(route, reception_of(seen, options_.expected_statuses));
+        return seen.original();
     } catch (const std::exception& error) {
-        report_.add(route, {Verdict::not_checked, {error.what()}});
+        report_.add(route, {Verdict::not_checked, {error.what()}}, std::nullopt);
         throw;
     }
 }

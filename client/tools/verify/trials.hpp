@@ -16,6 +16,7 @@ struct TrialOptions {
     int copies = 1;  ///< that are sent at the same time, before the retry
     std::vector<std::string> ignored_headers;
     std::vector<std::string> ignored_routes;  ///< as the report names them
+    std::vector<unsigned> expected_statuses;  ///< that the tests provoke on purpose
 };
 
 class Trials {

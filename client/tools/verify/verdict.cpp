@@ -2,39 +2,10 @@
 #include "verdict.hpp"
 
 #include <algorithm>
-#include <nlohmann/json.hpp>
 #include <regex>
 
 namespace verify {
 namespace {
-
-/// A member of the response's problem document (RFC 9457), or an empty text.
-std::string problem_member(const Response& response, const char* name) {
-    const nlohmann::json problem = nlohmann::json::parse(response.body(), nullptr, false);
-    const bool has_member = response.result_int() >= 400 && problem.contains(name) && problem[name].is_string();
-    return has_member ? problem[name].get<std::string>() : "";
-}
-
-/// It stands for a replay, and differs by design.
-bool withholds_secret(const Response& response) { return problem_member(response, "reason") == "one_time_secret"; }
-
-bool is_replay(const Response& response) { return response.count("Idempotent-Replay") > 0; }
-
-/// Whether it may come from the handler, and not from a look at the key.
-bool is_run(const Response& response) {
-    const std::string code = problem_member(response, "code");
-    return !is_replay(response) && !withholds_secret(response) && code != "request_in_progress" &&
-           code != "idempotency_key_reuse";
-}
-
-/// Tests send bad requests on purpose, so most 4xx are no fault.
-bool is_refusal(const Response& response) {
-    const std::string code = problem_member(response, "code");
-    const bool is_about_key =
-        code == "validation_failed" && problem_member(response, "detail").find("Idempotency-Key") != std::string::npos;
-    return response.result_int() >= 500 || is_about_key || code == "unknown_principal" ||
-           code.starts_with("idempotency_key_");
-}
 
 /// These headers describe one message, and the protocol or the server around it does not replay them.
 bool may_differ(boost::beast::string_view name, const std::vector<std::string>& ignored_headers) {
@@ -75,59 +46,77 @@ std::set<std::string> differences(const Response& original, const Response& retr
     return found;
 }
 
-Tables joined(Tables first, const Tables& second) {
-    first.insert(second.begin(), second.end());
-    return first;
+bool has_retry_written(const Observation& seen) {
+    // With own commits, the first run can go on writing after its response.
+    return !seen.during_retry.keyed.empty() || (!seen.during_retry.marked.empty() && is_run(seen.retry()));
 }
 
 bool has_run_twice(const Observation& seen) {
-    if (!seen.during_retry.keyed.empty() && seen.original().result_int() < 500) {  // a retry finishes failed steps
+    if (has_retry_written(seen) && seen.original().result_int() < 500) {  // a retry finishes failed steps
         return true;
     }
-    const auto is_successful_run = [](const Response& one) { return is_run(one) && one.result_int() < 400; };
     // A retry can end before its key is read, as after a request that has deleted its own token. So it counts only
     // if a write had no key.
-    const bool has_unkeyed_write = !seen.before_retry.outside.empty() || !seen.during_retry.outside.empty();
-    return has_unkeyed_write ? std::ranges::count_if(seen.responses, is_run) > 1
-                             : std::count_if(seen.responses.begin(), seen.responses.end() - 1, is_successful_run) > 1;
+    if (!seen.outside().empty()) {
+        return std::ranges::count_if(seen.responses, is_run) > 1;
+    }
+    return std::ranges::count_if(seen.copies(), is_successful_run) > 1;
+}
+
+/// The handler has written, and has asked for the retry with a temporary status. That counts a failed login.
+bool has_asked_for_retry(const Observation& seen) {
+    return seen.during_retry.has_freed_mark && !is_refusal(seen.original()) &&
+           std::ranges::count_if(seen.responses, is_successful_run) <= 1;
+}
+
+std::set<std::string> differences_of_replays(const Observation& seen, const std::vector<std::string>& ignored_headers) {
+    const bool has_written = !seen.written().empty();
+    std::set<std::string> different;
+    for (const Response& response : seen.responses) {
+        // A copy may get a 409 while the first one runs, and a request without an effect may run again.
+        const bool must_be_equal = is_replay(response) || (&response == &seen.retry() && has_written);
+        if (must_be_equal && !withholds_secret(response) && !was_not_kept(response)) {
+            different.merge(differences(seen.original(), response, ignored_headers));
+        }
+    }
+    if (has_written && is_run(seen.retry())) {
+        different.insert("not a replay");
+    }
+    return different;
 }
 
 }  // namespace
 
-const Response& Observation::original() const {
-    const auto rank = [](const Response& one) { return !is_run(one) ? 2 : one.result_int() >= 400 ? 1 : 0; };
-    return *std::ranges::min_element(responses.begin(), responses.end() - 1, {}, rank);
-}
-
 Finding judge(const Observation& seen, const std::vector<std::string>& ignored_headers) {
-    const Response& original = seen.original();
-    const Tables outside = joined(seen.before_retry.outside, seen.during_retry.outside);
-    const Tables written = joined(outside, joined(seen.before_retry.keyed, seen.during_retry.keyed));
+    const Tables written = seen.written();
+    const Tables outside = seen.outside();
+    if (seen.has_own_commits() && !outside.empty()) {
+        return {Verdict::not_marked, outside};
+    }
+    if (!written.empty() && has_asked_for_retry(seen)) {
+        return {Verdict::runs_again, written};
+    }
     if (!written.empty() && has_run_twice(seen)) {
         return {Verdict::ran_twice, written};
     }
     if (!outside.empty()) {
         return {Verdict::wrote_outside, outside};
     }
-    if (is_refusal(original)) {
-        return {Verdict::refused, {"status " + std::to_string(original.result_int())}};
+    if (is_refusal(seen.original())) {
+        return {Verdict::refused, {"status " + std::to_string(seen.original().result_int())}};
     }
-    std::set<std::string> different;
-    for (const Response& response : seen.responses) {
-        const bool is_retry = &response == &seen.responses.back();
-        // A copy may get a 409 while the first one runs, and a request without an effect may run again.
-        const bool must_be_equal = is_replay(response) || (is_retry && !written.empty());
-        if (must_be_equal && !withholds_secret(response)) {
-            different.merge(differences(original, response, ignored_headers));
-        }
-    }
-    if (!written.empty() && is_run(seen.responses.back())) {
-        different.insert("not a replay");
-    }
-    if (!different.empty()) {
+    if (const std::set<std::string> different = differences_of_replays(seen, ignored_headers); !different.empty()) {
         return {Verdict::replay_differs, different};
     }
-    return {written.empty() ? Verdict::wrote_nothing : Verdict::is_protected, {}};
+    if (written.empty()) {
+        return has_graphql_errors(seen.original()) ? Finding{Verdict::wrote_nothing, {"errors in the body"}}
+                                                   : Finding{Verdict::wrote_nothing, {}};
+    }
+    if (seen.form_key == FormKey::missing_in_browser) {
+        return {Verdict::no_form_key, written};
+    }
+    return seen.has_own_commits() ? Finding{Verdict::is_protected, {"own commits"}}
+                                  : Finding{Verdict::is_protected, {}};
 }
 
 }  // namespace verify

@@ -1,8 +1,10 @@
 // Sees which tables the application changes.
 #include "watch.hpp"
 
+#include <algorithm>
 #include <nlohmann/json.hpp>
 #include <optional>
+#include <stdexcept>
 
 namespace verify {
 namespace {
@@ -16,39 +18,71 @@ BEGIN
   END IF;
 END $$)";
 
+/// A request that hangs in its transaction keeps us from dropping the trigger on the keys. All others still have to go.
 constexpr std::string_view remove_sql = R"(
 DO $$
 BEGIN
   IF obj_description(to_regnamespace('idempotency_verify'), 'pg_namespace') = 'idempotency-verify removes this schema.' THEN
-    DROP SCHEMA idempotency_verify CASCADE;
+    BEGIN
+      DROP SCHEMA idempotency_verify CASCADE;
+    EXCEPTION WHEN lock_not_available THEN
+      DROP FUNCTION IF EXISTS idempotency_verify.note() CASCADE;
+    END;
   ELSIF to_regnamespace('idempotency_verify') IS NOT NULL THEN
     RAISE duplicate_schema USING MESSAGE = 'this database has a schema idempotency_verify of its own; rename it';
   END IF;
 END $$)";
 
-/// No transaction can commit a key in progress. So a trigger that sees one runs in the transaction that has claimed it.
-/// A trigger on the table of keys would tell that too, but it would change how the extension writes.
+/// Only a key with own commits is committed in progress, and it has the status 100 or 101 (sql/own_commits.sql). So a
+/// trigger that sees another key in progress runs in the transaction that has claimed it.
+/// All but note() can be left from the last run.
 constexpr std::string_view install_sql = R"(
 DO $$
 BEGIN
-  IF to_regnamespace('idempotency_verify') IS NOT NULL THEN
+  IF to_regprocedure('idempotency_verify.note()') IS NOT NULL THEN
     RETURN;
   END IF;
-  CREATE SCHEMA idempotency_verify;
+  CREATE SCHEMA IF NOT EXISTS idempotency_verify;
   COMMENT ON SCHEMA idempotency_verify IS 'idempotency-verify removes this schema.';
-  CREATE TABLE idempotency_verify.changes (name text, transaction xid8, has_key boolean);
+  CREATE TABLE IF NOT EXISTS idempotency_verify.trial AS SELECT clock_timestamp() AS began;
+  CREATE TABLE IF NOT EXISTS idempotency_verify.changes (
+    name text, is_session boolean, transaction xid8, savepoint text, statement timestamptz,
+    has_key boolean, has_attempt boolean);
+  CREATE TABLE IF NOT EXISTS idempotency_verify.marks (transaction xid8, snapshot pg_snapshot, is_freed boolean);
+  -- It holds the oid of a table, because a rollback does not undo the change of a sequence.
+  CREATE SEQUENCE IF NOT EXISTS idempotency_verify.last_keyed_write MINVALUE 0;
 
-  CREATE FUNCTION idempotency_verify.key_tables() RETURNS SETOF regclass LANGUAGE sql STABLE AS $function$
+  CREATE OR REPLACE FUNCTION idempotency_verify.key_tables() RETURNS SETOF regclass
+  LANGUAGE sql STABLE AS $function$
     SELECT oid FROM pg_class
     WHERE relname = 'idempotency_keys' AND relkind IN ('r', 'p')
     AND relnamespace IN (SELECT pronamespace FROM pg_proc WHERE proname = 'idempotency_begin')
   $function$;
 
-  CREATE FUNCTION idempotency_verify.note() RETURNS trigger
+  CREATE OR REPLACE FUNCTION idempotency_verify.keys_without_trigger() RETURNS SETOF regclass
+  LANGUAGE sql STABLE AS $function$
+    SELECT oid FROM pg_class
+    WHERE oid IN (SELECT idempotency_verify.key_tables())
+    AND relnamespace IN (SELECT pronamespace FROM pg_proc WHERE proname = 'idempotency_mark')
+    AND oid NOT IN (SELECT tgrelid FROM pg_trigger WHERE tgname = 'idempotency_verify_marks')
+  $function$;
+
+  -- A transaction holds a lock on its own id, and on that of each open savepoint. The first savepoint is the library's,
+  -- around the whole handler. The second one stands for a transaction or a single statement of the handler.
+  CREATE OR REPLACE FUNCTION idempotency_verify.savepoint_of_handler() RETURNS text LANGUAGE sql AS $function$
+    SELECT transactionid::text FROM pg_locks
+    WHERE pid = pg_backend_pid() AND locktype = 'transactionid' AND mode = 'ExclusiveLock'
+    ORDER BY age(transactionid) DESC
+    OFFSET 2 LIMIT 1
+  $function$;
+
+  CREATE OR REPLACE FUNCTION idempotency_verify.note() RETURNS trigger
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   DECLARE
+    is_session boolean := TG_ARGV[0];
     keys regclass;
-    has_key boolean := false;
+    has_key boolean;
+    has_attempt boolean;
   BEGIN
     IF TG_OP = 'UPDATE' THEN
       IF OLD *= NEW THEN -- this compares bytes, so it calls no function of the application
@@ -56,14 +90,62 @@ BEGIN
       END IF;
     END IF;
     FOR keys IN SELECT idempotency_verify.key_tables() LOOP
-      EXECUTE format('SELECT EXISTS (SELECT FROM %s WHERE state = ''in_progress'')', keys) INTO has_key;
-      EXIT WHEN has_key;
+      EXECUTE format($query$
+        SELECT bool_or(NOT is_attempt), bool_or(is_attempt AND created_at >= began)
+        FROM %s, coalesce(response_status IN (100, 101), false) AS is_attempt, idempotency_verify.trial
+        WHERE state = 'in_progress'$query$, keys)
+      INTO has_key, has_attempt;
+      EXIT WHEN has_key OR has_attempt;
     END LOOP;
+    IF has_key AND NOT is_session THEN
+      PERFORM setval('idempotency_verify.last_keyed_write', TG_RELID::bigint);
+    END IF;
     INSERT INTO idempotency_verify.changes
-    VALUES (format('%I.%I', TG_TABLE_SCHEMA, TG_TABLE_NAME), pg_current_xact_id(), has_key);
+    VALUES (format('%I.%I', TG_TABLE_SCHEMA, TG_TABLE_NAME), is_session, pg_current_xact_id(),
+      CASE WHEN has_key THEN idempotency_verify.savepoint_of_handler() END, statement_timestamp(),
+      has_key IS TRUE, has_attempt IS TRUE);
+    RETURN NULL;
+  END $function$;
+
+  -- A stored response keeps a retry from running as a mark does, so each change from the status 100 counts.
+  -- idempotency_mark turns enable_seqscan off, and with that cost the server would compile our query.
+  CREATE OR REPLACE FUNCTION idempotency_verify.note_mark() RETURNS trigger
+  LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $function$
+  BEGIN
+    IF OLD.created_at < (SELECT began FROM idempotency_verify.trial) THEN
+      RETURN NULL; -- the key of an earlier request
+    END IF;
+    IF TG_OP = 'UPDATE' AND OLD.response_status = 100 AND NEW.response_status <> 100 THEN
+      INSERT INTO idempotency_verify.marks VALUES (pg_current_xact_id(), pg_current_snapshot(), false);
+    ELSIF TG_OP = 'DELETE' AND OLD.response_status = 101 THEN
+      INSERT INTO idempotency_verify.marks VALUES (NULL, NULL, true);
+    END IF;
     RETURN NULL;
   END $function$;
 END $$)";
+
+/// One transaction needs no trigger on the keys, so we go on if our role or the kind of table does not allow it.
+constexpr std::string_view watch_marks_sql = R"(
+DO $$
+DECLARE
+  keys regclass;
+BEGIN
+  FOR keys IN SELECT idempotency_verify.keys_without_trigger() LOOP
+    BEGIN
+      EXECUTE format($query$
+        CREATE TRIGGER idempotency_verify_marks AFTER UPDATE OR DELETE ON %s
+        FOR EACH ROW WHEN (OLD.state = 'in_progress' AND OLD.response_status IN (100, 101))
+        EXECUTE FUNCTION idempotency_verify.note_mark()$query$, keys);
+    EXCEPTION WHEN OTHERS THEN
+      NULL; -- take() says so if it meets own commits
+    END;
+  END LOOP;
+END $$)";
+
+constexpr std::string_view begin_trial_sql = R"(
+WITH forgotten AS (DELETE FROM idempotency_verify.marks)
+UPDATE idempotency_verify.trial SET began = clock_timestamp()
+RETURNING setval('idempotency_verify.last_keyed_write', 0))";
 
 /// Fails now, and not in the statements of the application, if our role cannot read the keys.
 constexpr std::string_view check_keys_sql = R"(
@@ -77,15 +159,18 @@ BEGIN
 END $$)";
 
 /// The tables of the application that lack our triggers, and the statement that adds them. $1 has the ignored names.
+/// The columns tell a store of sessions: that of Django, or one of express-session. Its name can be anything.
 constexpr std::string_view new_tables_sql = R"(
 SELECT name, has_table_privilege(c.oid, 'TRIGGER') AND has_schema_privilege(n.oid, 'USAGE'),
   format('CREATE OR REPLACE TRIGGER idempotency_verify_rows AFTER INSERT OR UPDATE OR DELETE ON %s
-    FOR EACH ROW EXECUTE FUNCTION idempotency_verify.note()', name),
+    FOR EACH ROW EXECUTE FUNCTION idempotency_verify.note(%L)', name, is_session),
   format('CREATE OR REPLACE TRIGGER idempotency_verify_truncate AFTER TRUNCATE ON %s
-    EXECUTE FUNCTION idempotency_verify.note()', name)
+    EXECUTE FUNCTION idempotency_verify.note(%L)', name, is_session)
 FROM pg_class AS c
 JOIN pg_namespace AS n ON n.oid = relnamespace,
-format('%I.%I', nspname, relname) AS name
+format('%I.%I', nspname, relname) AS name,
+LATERAL (SELECT array_agg(attname::text) AS columns FROM pg_attribute WHERE attrelid = c.oid) AS a,
+LATERAL (SELECT columns @> '{session_key, session_data, expire_date}' OR columns @> '{sid, sess}' AS is_session) AS s
 WHERE relkind = 'r'
 AND nspname !~ '^(pg_|(information_schema|idempotency_verify)$)'
 AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND tgname = 'idempotency_verify_truncate')
@@ -98,10 +183,45 @@ AND NOT EXISTS (
   SELECT FROM json_array_elements_text($1) AS ignored, replace(replace(ignored, '_', '\_'), '*', '%') AS pattern
   WHERE relname LIKE pattern OR nspname || '.' || relname LIKE pattern))";
 
-/// A deferred trigger writes after the key is completed, so all rows of a transaction count together.
+/// A row per transaction and table. A deferred trigger writes after the key is completed, so all rows of a transaction
+/// count together. A transaction is marked unless it had committed when the mark was set. An exception block in a
+/// function has a savepoint too, so there are never more inner commits than statements.
 constexpr std::string_view take_sql = R"(
-WITH taken AS (DELETE FROM idempotency_verify.changes RETURNING *)
-SELECT DISTINCT name, bool_or(has_key) OVER (PARTITION BY transaction) FROM taken)";
+WITH taken AS (DELETE FROM idempotency_verify.changes RETURNING *),
+transactions AS (
+  SELECT transaction, bool_or(has_key) AS is_keyed, bool_or(has_attempt) AS has_attempt,
+    least(count(DISTINCT coalesce(savepoint, 'none')) FILTER (WHERE has_key AND NOT is_session),
+      count(DISTINCT statement) FILTER (WHERE has_key AND NOT is_session)) AS inner_commits
+  FROM taken
+  GROUP BY transaction)
+SELECT name, is_session, transaction, is_keyed, has_attempt, inner_commits,
+  EXISTS (
+    SELECT FROM idempotency_verify.marks AS mark
+    WHERE mark.transaction = t.transaction OR NOT pg_visible_in_snapshot(t.transaction, mark.snapshot)) AS is_marked
+FROM transactions AS t
+JOIN (SELECT DISTINCT name, is_session, transaction FROM taken) AS tables USING (transaction))";
+
+constexpr std::string_view trial_sql = R"(
+SELECT EXISTS (SELECT FROM idempotency_verify.marks) AS has_mark,
+  EXISTS (SELECT FROM idempotency_verify.marks WHERE is_freed) AS has_freed_mark,
+  (SELECT min(keys::text) FROM idempotency_verify.keys_without_trigger() AS keys) AS unwatched_keys,
+  coalesce((SELECT oid::regclass::text FROM pg_class WHERE oid = last_value::oid), '') AS last_keyed_write
+FROM idempotency_verify.last_keyed_write)";
+
+constexpr std::string_view drop_changes_sql = R"(
+WITH dropped AS (DELETE FROM idempotency_verify.changes RETURNING *)
+SELECT DISTINCT name FROM dropped WHERE NOT is_session)";
+
+/// @param row of take_sql
+Tables& tables_for(const idempotency::Row& row, Changes& changes) {
+    if (row["is_keyed"].as<bool>()) {
+        return changes.keyed;
+    }
+    if (row["is_marked"].as<bool>()) {
+        return changes.marked;
+    }
+    return row["is_session"].as<bool>() ? changes.sessions : changes.outside;
+}
 
 }  // namespace
 
@@ -114,32 +234,72 @@ Watch::Watch(const std::string& conninfo, const std::vector<std::string>& ignore
 void Watch::reset() {
     run(install_sql);
     run(check_keys_sql);
+    run(watch_marks_sql);
     // Each table has a transaction of its own, so that we never hold one lock while we wait for another.
     for (const idempotency::Row& table : run(new_tables_sql, {ignored_})) {
         if (table[1].as<bool>()) {
             run(table[2].text());
             run(table[3].text());
         } else {
-            unwatched_.insert(table[0].as<std::string>());
+            gaps_.unwatched.insert(table[0].as<std::string>());
         }
     }
-    run(take_sql);
+    drop_changes();
+    run(begin_trial_sql);
 }
 
 Changes Watch::take() {
     Changes changes;
+    std::set<std::string> transactions;
     for (const idempotency::Row& row : run(take_sql)) {
-        (row[1].as<bool>() ? changes.keyed : changes.outside).insert(row[0].as<std::string>());
+        tables_for(row, changes).insert(row["name"].as<std::string>());
+        changes.has_own_commits |= row["has_attempt"].as<bool>();
+        if (row["is_keyed"].as<bool>()) {
+            changes.inner_commits = std::max(changes.inner_commits, row["inner_commits"].as<int>());
+        } else if (!row["is_session"].as<bool>()) {
+            transactions.insert(row["transaction"].as<std::string>());
+        }
+    }
+    changes.commits = static_cast<int>(transactions.size());
+
+    const idempotency::Rows rows = run(trial_sql);
+    const idempotency::Row trial = rows[0];
+    changes.has_own_commits |= trial["has_mark"].as<bool>();
+    changes.has_freed_mark = trial["has_freed_mark"].as<bool>();
+    changes.last_keyed_write = trial["last_keyed_write"].as<std::string>();
+    if (changes.has_own_commits && !trial["unwatched_keys"].is_null()) {
+        throw std::runtime_error("to check own commits, this role has to be able to create a trigger on " +
+                                 trial["unwatched_keys"].as<std::string>());
     }
     return changes;
 }
 
-void Watch::remove() { run(remove_sql); }
+Gaps Watch::gaps() {
+    try {
+        drop_changes();
+    } catch (const idempotency::Error&) {
+        // The tests have dropped our schema, or the database is gone. remove() reports the latter.
+    }
+    return gaps_;
+}
+
+void Watch::drop_changes() {
+    for (const idempotency::Row& row : run(drop_changes_sql)) {
+        gaps_.unattributed.insert(row["name"].as<std::string>());
+    }
+}
+
+Removal Watch::remove() {
+    run(remove_sql);
+    const bool is_gone = run("SELECT to_regnamespace('idempotency_verify') IS NULL")[0][0].as<bool>();
+    return is_gone ? Removal::complete : Removal::keys_are_locked;
+}
 
 idempotency::Rows Watch::run(std::string_view sql, const std::vector<idempotency::Parameter>& parameters) {
     std::optional<idempotency::Rows> rows;
     pool_.run([&](idempotency::Transaction& transaction) {
         transaction.queue("SET LOCAL search_path = pg_catalog, pg_temp");
+        transaction.queue("SET LOCAL jit = off");  // compiling would take longer than any of these queries
         transaction.queue("SET LOCAL client_min_messages = warning");
         rows = transaction.execute(sql, parameters);
     });

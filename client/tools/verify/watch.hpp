@@ -12,12 +12,32 @@ namespace verify {
 
 using Tables = std::set<std::string>;
 
-/// The tables in which rows were committed.
+/// The rows that were committed in some period, by their tables.
 struct Changes {
-    Tables keyed;    ///< by a transaction that had claimed a key
-    Tables outside;  ///< by any other one
+    Tables keyed;     ///< by a transaction that had claimed a key
+    Tables marked;    ///< with or after the mark of a key with own commits, or after its response was stored
+    Tables outside;   ///< in any other way
+    Tables sessions;  ///< as outside, in a store of sessions. A framework saves those around each handler.
 
-    [[nodiscard]] bool empty() const noexcept { return keyed.empty() && outside.empty(); }
+    int commits = 0;        ///< the transactions of marked and outside, apart from sessions
+    int inner_commits = 0;  ///< of the handler, which one transaction of a key has turned into savepoints
+
+    /// The table that a transaction with a key has written last, even if it has rolled back. It can be empty.
+    std::string last_keyed_write;
+
+    bool has_own_commits = false;  ///< a key was claimed for a handler with own commits
+    bool has_freed_mark = false;   ///< such a key was deleted although it had its mark
+};
+
+/// The limits of a run that are particular to its database.
+struct Gaps {
+    Tables unwatched;     ///< our role may not create a trigger on them
+    Tables unattributed;  ///< they have changed while no request was being checked
+};
+
+enum class Removal {
+    complete,
+    keys_are_locked  ///< the schema and the trigger on the keys are still there
 };
 
 /// All functions throw idempotency::Error if the database refuses.
@@ -27,24 +47,26 @@ public:
     /// @param ignored names of tables, in which * stands for any text
     Watch(const std::string& conninfo, const std::vector<std::string>& ignored);
 
-    /// Forgets all changes so far, and watches the tables that are new. Tests may have built the schema again.
+    /// Starts a trial, and watches the tables that are new. Tests may have built the schema again.
     void reset();
 
     /// The changes since the last call of this function or of reset().
+    /// @throws std::runtime_error also if they are own commits, and we could not watch the marks
     [[nodiscard]] Changes take();
 
-    /// Removes the triggers and the schema.
-    void remove();
+    /// Call it after the last trial. It does not throw, so a lost database does not cost the report.
+    [[nodiscard]] Gaps gaps();
 
-    /// The tables on which our role may not create a trigger.
-    [[nodiscard]] const Tables& unwatched() const noexcept { return unwatched_; }
+    /// Removes the triggers and the schema.
+    Removal remove();
 
 private:
+    void drop_changes();
     idempotency::Rows run(std::string_view sql, const std::vector<idempotency::Parameter>& parameters = {});
 
     idempotency::Pool pool_;
     std::string ignored_;  ///< as a JSON array
-    Tables unwatched_;
+    Gaps gaps_;
 };
 
 }  // namespace verify

@@ -13,7 +13,9 @@ CREATE TABLE orders (note text);
 CREATE TABLE audit (note text);
 CREATE TABLE job_queue (note text);
 CREATE TABLE users (name text PRIMARY KEY, data json);
-GRANT ALL ON orders, audit, job_queue, users TO service"""
+CREATE TABLE web_sessions (sid text, sess json);
+CREATE TABLE sessions (speaker text);
+GRANT ALL ON orders, audit, job_queue, users, web_sessions, sessions TO service"""
 
 
 def principal(request):
@@ -79,6 +81,26 @@ def create_app(url):
         responses[key] = write(engine)[0]
         return responses[key], 201
 
+    def one_commit():
+        with engine.begin() as connection:
+            connection.execute(sqlalchemy.text("INSERT INTO orders VALUES ('first')"))
+            for _ in range(2):
+                with connection.begin_nested():
+                    connection.execute(sqlalchemy.text("INSERT INTO audit VALUES ('nested')"))
+        return {}, 201
+
+    def exception_blocks():
+        block = "BEGIN INSERT INTO orders VALUES ('written'); EXCEPTION WHEN unique_violation THEN NULL; END;"
+        execute(f"DO $$ BEGIN {block * 2} END $$")
+        return {}, 201
+
+    def respond(status):
+        """The query says whether this request gets through."""
+        if "good" in flask.request.args:
+            return write(engine)
+        body = {"errors": [{"message": "not signed in"}]} if status == 200 else {}
+        return body, status, {"Location": "/login"}
+
     def upload():
         write(engine)
         return {"sha256": hashlib.sha256(flask.request.get_data()).hexdigest()}
@@ -99,6 +121,16 @@ def create_app(url):
     route("/search", lambda: {"found": 0})
     route("/invalid", lambda: ({"code": "out_of_stock"}, 422))
     route("/hanging", lambda: {"ended": app.ended.wait()})
+    route("/status/<int:status>", respond)
+    route("/with-table/<name>", lambda name: write(other, name) and write(engine))
+    route("/form/redirect", lambda: write(engine) and flask.redirect("/orders", 303))
+    route("/form/page", lambda: write(engine) and "<p>Thank you</p>")
+    route("/guest/form", lambda: write(engine) and flask.redirect("/orders", 303))
+    for prefix in "", "/guest":
+        route(f"{prefix}/checkout", lambda: write(engine) and write(engine))
+        route(f"{prefix}/one-commit", one_commit)
+        route(f"{prefix}/exception-blocks", exception_blocks)
+        route(f"{prefix}/login", lambda: write(engine, "audit") and ({}, 401))
     route("/tokens", with_secret)
     route("/steps", steps)
     route("/guest/sign-up", sign_up)

@@ -1,90 +1,20 @@
 """idempotency-verify, between a client and the service of service.py."""
-import contextlib
 import hashlib
 import json
-import os
 import pathlib
 import re
 import shlex
 import signal
 import socket
 import subprocess
-import threading
 
-import psycopg2
 import pytest
 import requests
-import service
-import werkzeug.serving
+from tool import FLAG, TOOL, Proxy, sql, verdicts_of
 
-TOOL = os.environ["VERIFY"]
-FLAG = "--database-is-for-tests"
 MANUAL = (pathlib.Path(__file__).parents[3] / "docs/verify.md").read_text()
 OUR_OBJECTS = """SELECT (SELECT count(*) FROM pg_namespace WHERE nspname = 'idempotency_verify')
   + (SELECT count(*) FROM pg_trigger WHERE tgname LIKE 'idempotency\\_verify%')"""
-
-
-def sql(statement):
-    with contextlib.closing(psycopg2.connect("")) as connection, connection, connection.cursor() as cursor:
-        cursor.execute(statement)
-        return cursor.fetchone()[0] if cursor.description else None
-
-
-@pytest.fixture
-def installation():
-    return "extension"
-
-
-@pytest.fixture
-def app(installation, monkeypatch):
-    monkeypatch.setenv("PGDATABASE", installation)
-    sql("DROP TABLE IF EXISTS orders, audit, job_queue, users, later")
-    sql(service.TABLES)
-    app = service.create_app(f"postgresql+psycopg2://service@/{installation}")
-    server = werkzeug.serving.make_server("127.0.0.1", 0, app, threaded=True)
-    threading.Thread(target=server.serve_forever, args=[0.01]).start()
-    app.url = f"http://127.0.0.1:{server.port}"
-    yield app
-    app.ended.set()
-    server.shutdown()
-
-
-class Proxy:
-    def __init__(self, arguments):
-        self.process = subprocess.Popen([TOOL, *arguments], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
-        line = self.process.stderr.readline()
-        assert "listening on http://127.0.0.1:" in line
-        self.url = line.split()[-1]
-
-    def post(self, path, **options):
-        return requests.post(self.url + path, allow_redirects=False, **options)
-
-    def stop(self, number=signal.SIGINT):
-        """Returns the exit status and all further output."""
-        self.process.send_signal(number)
-        out, errors = self.process.communicate()
-        assert "Sanitizer" not in errors and "runtime error" not in errors
-        return self.process.returncode, out + errors
-
-    def verdicts(self):
-        status, out = self.stop()
-        report = json.loads(out)
-        assert status == (0 if report["passed"] else 1)
-        return [(line["route"], line["verdict"], line["details"]) for line in report["routes"]]
-
-
-@pytest.fixture
-def start(app):
-    proxies = []
-
-    def start(*options, url=app.url):
-        proxies.append(Proxy([FLAG, *options, url]))
-        return proxies[-1]
-
-    yield start
-    for proxy in proxies:
-        if proxy.process.poll() is None:
-            proxy.stop()
 
 
 def run(*arguments):
@@ -230,10 +160,20 @@ def test_run_without_a_write_does_not_pass(start):
     assert status == 1 and "No request changed a table" in out
 
 
-def test_application_that_hangs_is_not_checked(start):
+def test_application_that_hangs_is_not_checked(start, app):
     proxy = start("--json", "--timeout", "1")
     assert proxy.post("/hanging").status_code == 502
-    assert [line[:2] for line in proxy.verdicts()] == [("POST /hanging", "not checked")]
+    status, out = proxy.stop()
+    report, end = json.JSONDecoder().raw_decode(out)
+    assert (status, [line[:2] for line in verdicts_of(report)]) == (1, [("POST /hanging", "not checked")])
+
+    # The request has a lock on the keys. That leaves their trigger, and does not hold up the next run.
+    assert "the trigger on the keys stays" in out[end:] and sql(OUR_OBJECTS) == 2
+    proxy = start("--json")
+    proxy.post("/orders")
+    app.ended.set()
+    assert proxy.verdicts() == [("POST /orders", "protected", [])]
+    assert sql(OUR_OBJECTS) == 0
 
 
 def test_application_that_is_down_gives_a_502(start):
@@ -256,7 +196,7 @@ def test_next_start_removes_the_triggers_of_a_killed_run(start):
     while sql("SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'"):
         pass  # the server ends that session
     proxy = start("--ignore-table", "*")
-    assert sql(OUR_OBJECTS) == 1
+    assert sql(OUR_OBJECTS) == 2  # the schema, and the trigger on the keys
     proxy.stop()
     assert sql(OUR_OBJECTS) == 0
 
@@ -285,6 +225,6 @@ def test_manual_shows_a_real_report(app):
     command, report = re.search(r"```console\n\$ idempotency-verify (.*?)\n.*?\^C\n(.*?)```", MANUAL, re.DOTALL).groups()
     ours = {"dbname=shop_test": "", "8001": "0", "http://127.0.0.1:8000": app.url}
     proxy = Proxy([ours.get(word, word) for word in shlex.split(command)])
-    for path in "/guest/sign-up", "/audited", "/orders", "/orders", "/orders/7/lines", "/search":
+    for path in "/guest/sign-up", "/audited", "/orders", "/orders", "/orders/7/lines", "/search", "/checkout":
         proxy.post(path)
     assert proxy.stop() == (1, report)

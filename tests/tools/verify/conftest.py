@@ -1,0 +1,58 @@
+"""The services under test, and the proxy in front of them."""
+import threading
+
+import django_service
+import pytest
+import service
+import werkzeug.serving
+from tool import FLAG, Proxy, sql
+
+
+@pytest.fixture
+def installation():
+    return "extension"
+
+
+@pytest.fixture
+def serve(installation, monkeypatch):
+    """Makes new tables. The function starts a WSGI application, and returns its address."""
+    monkeypatch.setenv("PGDATABASE", installation)
+    sql("DROP TABLE IF EXISTS orders, audit, job_queue, users, web_sessions, sessions, later")
+    sql(service.TABLES)
+    servers = []
+
+    def serve(application):
+        servers.append(werkzeug.serving.make_server("127.0.0.1", 0, application, threaded=True))
+        threading.Thread(target=servers[-1].serve_forever, args=[0.01]).start()
+        return f"http://127.0.0.1:{servers[-1].port}"
+
+    yield serve
+    for server in servers:
+        server.shutdown()
+
+
+@pytest.fixture
+def app(serve, installation):
+    app = service.create_app(f"postgresql+psycopg2://service@/{installation}")
+    app.url = serve(app)
+    yield app
+    app.ended.set()
+
+
+@pytest.fixture
+def start(app):
+    proxies = []
+
+    def start(*options, url=app.url):
+        proxies.append(Proxy([FLAG, *options, url]))
+        return proxies[-1]
+
+    yield start
+    for proxy in proxies:
+        if proxy.process.poll() is None:
+            proxy.stop()
+
+
+@pytest.fixture
+def django_proxy(serve, start):
+    return start("--json", url=serve(django_service.create_app()))
