@@ -7,7 +7,7 @@ const { ALWAYS_NOTED, LocalState } = require('./transaction/local_state.js');
 const { HOLD_LOCKS } = require('./transaction/savepoints.js');
 const { Scheduler } = require('./transaction/scheduler.js');
 const { GUARDED_WRITES_MAX, StatementSavepoint } = require('./transaction/session.js');
-const { changesIn, locksAfter, releasesLock, takesLock } = require('./transaction/sql_text.js');
+const { changesIn, locksAfter, releasesLock, takesLock } = require('./postgres/sql_text.js');
 
 module.exports = {
   // attempts.js

@@ -2,7 +2,7 @@
 // The calls of the SQL functions. The library reports facts, and the server says what to do next.
 // docs/protocol.md of pg_idempotency describes their arguments and replies.
 
-/** @typedef {import('./transaction/driver.js').Row} Row */
+/** @typedef {import('./postgres/driver.js').Row} Row */
 /** @typedef {import('./transaction.js').Transaction} Transaction */
 /** @typedef {import('./http/messages.js').Headers} Headers */
 /**
@@ -130,7 +130,7 @@ class Store {
     const values = [claim, JSON.stringify({ ...response, undone }), body ?? null];
     /** @type {Row} */
     let row = [];
-    /** @type {import('./transaction/driver.js').Statement} */
+    /** @type {import('./postgres/driver.js').Statement} */
     const statement = { name: 'idempotency_close', text, values, onRow: (one) => (row = one) };
     try {
       // COMMIT shares the round trip of a success. The server refuses it if it has not asked for it.

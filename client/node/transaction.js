@@ -4,16 +4,16 @@
 const { AsyncLocalStorage } = require('node:async_hooks');
 const { Connection } = require('./transaction/connection.js');
 const { RunningCursor } = require('./transaction/cursor.js');
-const { isCursor } = require('./transaction/driver.js');
+const { isCursor } = require('./postgres/driver.js');
 const { Guard, statementsOf } = require('./transaction/guard.js');
 const { Link, OVER } = require('./transaction/link.js');
 const { Savepoints } = require('./transaction/savepoints.js');
 const { Scheduler } = require('./transaction/scheduler.js');
 const { Session } = require('./transaction/session.js');
-const { withResolvers, within } = require('./transaction/waiting.js');
+const { withResolvers, within } = require('./waiting.js');
 
-/** @typedef {import('./transaction/driver.js').Statement} Statement */
-/** @typedef {import('./transaction/driver.js').Query} Query */
+/** @typedef {import('./postgres/driver.js').Statement} Statement */
+/** @typedef {import('./postgres/driver.js').Query} Query */
 /** @typedef {keyof typeof QUERIES} State */
 
 /**

@@ -81,8 +81,9 @@ PARTS = {
             "exchange": "exchange exchange/* steps store",
             "http": "http/*",
             "transaction": "transaction transaction/*",
+            "postgres": "postgres/*",
             "fingerprint": "fingerprint fingerprint/*",
-            "base": "key log retry",
+            "base": "key log retry waiting",
         },
     ),
     "python": Part(

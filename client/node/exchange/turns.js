@@ -1,7 +1,7 @@
 'use strict';
 // Concurrent retries of a request that runs in this process wait here for their turn. They hold no
 // connection meanwhile, so they leave the pool to others.
-const { Queue } = require('../transaction/waiting.js');
+const { Queue } = require('../waiting.js');
 
 class Turns {
   /** @type {Map<string, Queue>} One for each key that is in use. */

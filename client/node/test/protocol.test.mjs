@@ -4,7 +4,7 @@ import { readFile } from 'node:fs/promises';
 import { test } from 'node:test';
 import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
-import { statementsWithControl } from 'pg-idempotency/transaction/sql_text.js';
+import { statementsWithControl } from 'pg-idempotency/postgres/sql_text.js';
 import retry from 'pg-idempotency/retry.js';
 import { serveIn, someEntries } from './entries.mjs';
 import { newEvent, newRows, recordWire } from './rows.mjs';

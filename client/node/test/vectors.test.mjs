@@ -6,12 +6,7 @@ import { factsOf, problem } from 'pg-idempotency/exchange/responses.js';
 import { formPages } from 'pg-idempotency/http/form.js';
 import { derivedKey, guestOf, passable, principalOf, textOfId } from 'pg-idempotency/key.js';
 import { printable } from 'pg-idempotency/log.js';
-import {
-  changesIn,
-  onlySets,
-  releasesLock,
-  takesLock,
-} from 'pg-idempotency/transaction/sql_text.js';
+import { changesIn, onlySets, releasesLock, takesLock } from 'pg-idempotency/postgres/sql_text.js';
 
 /** Makes a test for each vector of a list in tests/vectors. */
 function testEach(file, list, check) {

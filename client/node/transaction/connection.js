@@ -1,10 +1,10 @@
 'use strict';
 // The connection of a request, and the facts that the server reports about its transaction.
 const { LOST, isSqlstate } = require('../retry.js');
-const { Driver, canFollow, isDriverTimeout } = require('./driver.js');
+const { Driver, canFollow, isDriverTimeout } = require('../postgres/driver.js');
 
-/** @typedef {import('./driver.js').Statement} Statement */
-/** @typedef {import('./driver.js').Query} Query */
+/** @typedef {import('../postgres/driver.js').Statement} Statement */
+/** @typedef {import('../postgres/driver.js').Query} Query */
 /** @typedef {{ client: any, release: (discards: any) => void }} Loan */
 
 // After these errors the server ends the session.

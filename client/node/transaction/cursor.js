@@ -1,10 +1,10 @@
 'use strict';
 // A cursor or a COPY of the handler. It keeps the connection until it ends.
-const { failCursor, watchCursor } = require('./driver.js');
+const { failCursor, watchCursor } = require('../postgres/driver.js');
 const { reasons } = require('./session.js');
-const { withResolvers, within } = require('./waiting.js');
+const { withResolvers, within } = require('../waiting.js');
 
-/** @typedef {import('./driver.js').Query} Query */
+/** @typedef {import('../postgres/driver.js').Query} Query */
 /**
  * @typedef {object} Surroundings
  * @property {() => boolean} isUnwanted whether the handler has released its client, or has failed

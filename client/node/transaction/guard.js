@@ -1,7 +1,7 @@
 'use strict';
 // Guards the statements of a handler, so that they have the effect that they would have on
 // connections of their own. If the effect would differ, the request fails.
-const { isCursor, textOf } = require('./driver.js');
+const { isCursor, textOf } = require('../postgres/driver.js');
 const { ALWAYS_NOTED, CHECK_DEFERRED, LocalState } = require('./local_state.js');
 const { HOLD_LOCKS, outsideOfTransaction } = require('./savepoints.js');
 const { reasons } = require('./session.js');
@@ -13,10 +13,10 @@ const {
   releasesLock,
   statementsWithControl,
   takesLock,
-} = require('./sql_text.js');
+} = require('../postgres/sql_text.js');
 
-/** @typedef {import('./sql_text.js').Control} Control */
-/** @typedef {import('./driver.js').Query} Query */
+/** @typedef {import('../postgres/sql_text.js').Control} Control */
+/** @typedef {import('../postgres/driver.js').Query} Query */
 /** @typedef {{ text: string, query: Query, control?: Control }} Statement one of the handler */
 /** @typedef {(link: object, before: string[], query: Query) => Promise<any>} Send */
 

@@ -3,8 +3,8 @@
 // request. Later ones wait for the commit, and get a connection of their own.
 const { callbackify } = require('node:util');
 const { refuseCursor } = require('./cursor.js');
-const { isCursor, textOf } = require('./driver.js');
-const { locksAfter } = require('./sql_text.js');
+const { isCursor, textOf } = require('../postgres/driver.js');
+const { locksAfter } = require('../postgres/sql_text.js');
 
 /** @typedef {import('./connection.js').Loan} Loan */
 

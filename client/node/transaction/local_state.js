@@ -2,8 +2,8 @@
 // SET LOCAL ends with a COMMIT, and deferred constraints are checked there. The release of a
 // savepoint does neither, so this file does both where the handler would have committed.
 
-/** @typedef {import('./driver.js').Statement} Statement */
-/** @typedef {import('./sql_text.js').Change} Change */
+/** @typedef {import('../postgres/driver.js').Statement} Statement */
+/** @typedef {import('../postgres/sql_text.js').Change} Change */
 
 // These settings decide whether the session may change the others.
 const FIRST = ['session_authorization', 'role'];
@@ -122,7 +122,7 @@ class DeferredConstraints {
    */
   refresh() {
     if (performance.now() - this.#askedAt < FRESH_FOR) return [];
-    const onRow = (/** @type {import('./driver.js').Row} */ [exist]) => {
+    const onRow = (/** @type {import('../postgres/driver.js').Row} */ [exist]) => {
       this.exist = exist === 't';
       this.#askedAt = performance.now();
     };

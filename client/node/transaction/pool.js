@@ -3,7 +3,7 @@
 const { current, isInside } = require('../transaction.js');
 const { member, queryFunction } = require('./link.js');
 const { DeferredConstraints } = require('./local_state.js');
-const { Queue } = require('./waiting.js');
+const { Queue } = require('../waiting.js');
 
 /** @typedef {import('pg').Pool} Pool */
 /** @typedef {import('../transaction.js').Transaction} Transaction */

@@ -4,7 +4,7 @@
 const { ALWAYS_NOTED, CHECK_DEFERRED, LocalState } = require('./local_state.js');
 const { reasons } = require('./session.js');
 
-/** @typedef {import('./sql_text.js').Control} Control */
+/** @typedef {import('../postgres/sql_text.js').Control} Control */
 /**
  * An open transaction of the handler.
  * @typedef {object} Owner

@@ -3,7 +3,7 @@
 const { asStatements } = require('./connection.js');
 const { LocalState } = require('./local_state.js');
 
-/** @typedef {import('./driver.js').Statement} Statement */
+/** @typedef {import('../postgres/driver.js').Statement} Statement */
 
 // After 64 savepoints that have written, other sessions of the server slow down.
 const GUARDED_WRITES_MAX = 50;
