@@ -3,6 +3,7 @@
 const { Context } = require('./exchange/context.js');
 const { Handler } = require('./exchange/handler.js');
 const { KeyedRequest } = require('./exchange/keyed_transaction.js');
+const { OwnCommitsRequest } = require('./exchange/own_commits.js');
 const { contentTooLarge, problem, unavailable } = require('./exchange/responses.js');
 const { Route } = require('./exchange/route.js');
 const { respondWithoutKey } = require('./exchange/unkeyed.js');
@@ -11,16 +12,22 @@ const { isByScript, keysInForm, readable } = require('./http/form.js');
 const { ContentTooLarge } = require('./http/spool.js');
 const { guestOf, passable, principalOf, principalOfGuests, textOfId } = require('./key.js');
 const { Unavailable } = require('./retry.js');
+const { scope } = require('./scope.js');
+const { isInside } = require('./transaction.js');
 
 /** @typedef {import('./exchange/handler.js').Result} Result */
 /** @typedef {import('./http/messages.js').Request} Request */
 /** @typedef {Required<Omit<import('./index.js').Options, 'isolationLevel' | 'routes'>>} Options */
+/** @typedef {import('./exchange/turns.js').Turn} Turn */
 /**
  * All requests of one idempotency() share this.
  * @typedef {object} Shared
  * @property {Options} options with the name of the header in lower case
  * @property {import('./exchange/route.js').RuleFinder} rulesFor
+ * @property {boolean} asksWithoutKey whether principal() is called for each request that writes
  * @property {import('./transaction/pool.js').Database} database
+ * @property {import('./own_commits/short_transactions.js').ShortTransactions} shortTransactions
+ * @property {import('./waiting.js').Running} running
  * @property {import('./store.js').Store} store
  * @property {import('./exchange/turns.js').Turns} turns
  */
@@ -62,6 +69,19 @@ async function senderOf(options, request, route) {
   return guest === undefined ? {} : { user: guest, tenant: await ask('tenant'), guest: true };
 }
 
+/**
+ * Whether we do not even ask who sends a request.
+ * @param {Shared} shared
+ * @param {Request} request
+ * @param {import('./index.js').Rules} rules
+ */
+function ignores({ options, asksWithoutKey }, request, rules) {
+  if (rules.exclude) return true;
+  const hasKey = request.headers[options.header] !== undefined || keysInForm(request).length > 0;
+  if (hasKey || (rules.keyRequired ?? options.keyRequired)) return false;
+  return !(rules.atomic ?? options.atomic) || !asksWithoutKey;
+}
+
 class Exchange {
   #shared;
   #request;
@@ -79,8 +99,10 @@ class Exchange {
    * @param {Request} request of Express or Fastify, or one that looks like it
    */
   static async begin(shared, request) {
-    const route = new Route(shared, request);
-    const sender = route.rules.exclude ? {} : await senderOf(shared.options, request, route);
+    const rules = await shared.rulesFor(request);
+    const isIgnored = ignores(shared, request, rules);
+    const route = new Route(shared.options, request, { rules, isIgnored });
+    const sender = isIgnored ? {} : await senderOf(shared.options, request, route);
     return new Exchange(shared, request, { route, sender });
   }
 
@@ -107,10 +129,29 @@ class Exchange {
     return this.#identity !== undefined;
   }
 
-  /** If not, the adapter calls the handler itself, and then endWithoutTransaction(). */
-  get needsTransaction() {
-    if (this.#route.rules.exclude) return false;
-    return this.isKeyed || this.#shared.options.transactionWithoutKey;
+  /** Whether the handler keeps its own commits, and has a key. */
+  get hasOwnCommits() {
+    return this.isKeyed && !this.#isAtomic;
+  }
+
+  /** If so, the adapter calls the handler itself with inScope(), and then endWithoutTransaction(). */
+  get isLeftAlone() {
+    if (this.isKeyed) return false;
+    if (this.#route.rules.exclude || !this.#isAtomic) return true;
+    return !this.#shared.options.transactionWithoutKey;
+  }
+
+  get #isAtomic() {
+    return this.#route.rules.atomic ?? this.#shared.options.atomic;
+  }
+
+  /**
+   * Calls a function in which current() finds this request.
+   * @template Value
+   * @param {() => Value} call
+   */
+  inScope(call) {
+    return scope.run({ idempotency: this.#context.idempotency }, call);
   }
 
   /**
@@ -135,7 +176,17 @@ class Exchange {
    * @param {import('./exchange/handler.js').Adapter} adapter
    * @returns {Promise<Result>}
    */
-  async respond(adapter) {
+  respond(adapter) {
+    const responding = this.inScope(() => this.#respond(adapter));
+    this.#shared.running.add(responding);
+    return responding;
+  }
+
+  /**
+   * @param {import('./exchange/handler.js').Adapter} adapter
+   * @returns {Promise<Result>}
+   */
+  async #respond(adapter) {
     const request = this.#request;
     const route = this.#route;
     const handler = new Handler(adapter, route, { request, isKeyed: this.isKeyed });
@@ -164,13 +215,14 @@ class Exchange {
     const { turns, store } = this.#shared;
     const key = identity.form_keys?.[0] ?? identity.key;
     const name = JSON.stringify([this.#principal, identity.guest && identity.user, key]);
-    if (!(await turns.take(name, store.waitTimeout))) {
+    const turn = await turns.take(name, store.waitTimeout);
+    if (turn === 'timeout') {
       return problem(this.#route, 'request_in_progress', { errorUrl: store.errorUrl });
     }
     try {
-      return await this.#respondWithKey(parts, identity);
+      return await this.#respondWithKey(parts, identity, turn);
     } finally {
-      turns.leave(name);
+      turn.end();
     }
   }
 
@@ -178,14 +230,16 @@ class Exchange {
    * Throws the errors that the application's error handler has to respond to.
    * @param {Parts} parts
    * @param {Identity} identity
+   * @param {Turn} turn
    */
-  async #respondWithKey(parts, identity) {
+  async #respondWithKey(parts, identity, turn) {
     const { request, route } = parts;
     const isStream = hasStream(request); // before the fingerprint reads it
     try {
       const fingerprints = await fingerprintsOf(request, [...(route.rules.ignoredFields ?? [])]);
-      const body = { isStream, snapshot: snapshotOf(request) };
       const opening = { ...identity, ...route.members, ...fingerprints };
+      if (this.hasOwnCommits) return await new OwnCommitsRequest(parts, opening).respond(turn);
+      const body = { isStream, snapshot: snapshotOf(request) };
       return await new KeyedRequest(parts, opening, body).respond();
     } catch (error) {
       if (error instanceof Unavailable) return unavailable(route, error);
@@ -226,4 +280,7 @@ class Exchange {
  */
 const isWrite = ({ method }) => !['GET', 'HEAD', 'OPTIONS', 'TRACE'].includes(method);
 
-module.exports = { Exchange, isWrite };
+/** Whether this code runs in a handler that another wrapper protects already. */
+const isProtected = () => isInside() || scope.getStore()?.attempt?.hasResponded === false;
+
+module.exports = { Exchange, isProtected, isWrite };

@@ -1,8 +1,9 @@
 'use strict';
-// Express: a handler or a router runs in the transaction of its request.
-const { Exchange, isWrite } = require('./exchange.js');
+// Express: protects a handler, a router, or all that follows a middleware.
+const { Exchange, isProtected, isWrite } = require('./exchange.js');
 const { HeldResponse, afterEnd, isTimeoutError } = require('./http/held.js');
-const { current, isInside } = require('./transaction.js');
+const { RecordedResponse } = require('./http/recorded.js');
+const { current } = require('./transaction.js');
 
 /** @typedef {import('./exchange.js').Shared} Shared */
 /** @typedef {import('./http/messages.js').ExpressRequest} Request */
@@ -18,11 +19,15 @@ const { current, isInside } = require('./transaction.js');
 async function handle(shared, handler, [request, response, next]) {
   const { url, baseUrl, params } = request;
   const exchange = await Exchange.begin(shared, request);
-  if (!exchange.needsTransaction) {
+  if (exchange.isLeftAlone) {
     afterEnd(response, (status) => exchange.endWithoutTransaction(status));
-    return handler ? handler(request, response, next) : next();
+    return exchange.inScope(() => (handler ? handler(request, response, next) : next()));
   }
-  const held = new HeldResponse(response, exchange.isKeyed);
+  const held = exchange.hasOwnCommits
+    ? new RecordedResponse(response)
+    : new HeldResponse(response, exchange.isKeyed);
+  // With own commits, Express goes on after a response as it would without a key.
+  const isOver = () => held instanceof RecordedResponse && held.isGiven;
   const final = await exchange.respond({
     held,
     runsOnce: !handler,
@@ -32,11 +37,14 @@ async function handle(shared, handler, [request, response, next]) {
       const transaction = current.getStore();
       /** @type {Next} */
       const done = (error) => {
+        if (isOver()) return next(error);
         if (!error || error === 'route' || error === 'router') return resolve();
         if (isTimeoutError(error)) transaction?.interrupt();
         return reject(error);
       };
-      handler(request, response, done)?.then?.(undefined, reject);
+      handler(request, response, done)?.then?.(undefined, (/** @type {unknown} */ error) =>
+        isOver() ? next(error) : reject(error),
+      );
     },
     fail: next,
     pass: () => next(),
@@ -53,7 +61,7 @@ async function handle(shared, handler, [request, response, next]) {
  * @returns {(handler: Middleware) => Middleware}
  */
 const expressWrapper = (shared) => (handler) => (request, response, next) => {
-  if (isInside() || !isWrite(request)) return handler(request, response, next);
+  if (isProtected() || !isWrite(request)) return handler(request, response, next);
   return handle(shared, handler, [request, response, next]).catch(next);
 };
 
@@ -97,7 +105,7 @@ function routesWrapper(idempotent) {
  * @returns {Middleware}
  */
 const expressMiddleware = (shared) => (request, response, next) => {
-  if (isInside() || !isWrite(request)) return next();
+  if (isProtected() || !isWrite(request)) return next();
   return handle(shared, undefined, [request, response, next]).catch(next);
 };
 

@@ -1,7 +1,8 @@
 'use strict';
-// Fastify: the handler of each route that writes runs in a transaction, and the hook onSend holds
-// back its response.
-const { Exchange, isWrite } = require('./exchange.js');
+// Fastify: wraps the handler of each route that writes, and holds back its response in the hook
+// onSend.
+const { Readable } = require('node:stream');
+const { Exchange, isProtected, isWrite } = require('./exchange.js');
 const {
   BODY_MAX,
   HeldResponse,
@@ -10,16 +11,18 @@ const {
   afterEnd,
   canBeTimeout,
   isTimeoutResponse,
+  withEarlierCookies,
 } = require('./http/held.js');
+const { RecordedResponse, recordStream } = require('./http/recorded.js');
 const { warn } = require('./log.js');
-const { current, isInside, isStale } = require('./transaction.js');
+const { current, isStale } = require('./transaction.js');
 
 /** @typedef {import('./exchange.js').Shared} Shared */
 /** @typedef {import('./http/messages.js').FastifyReply} Reply */
 /** @typedef {import('./http/messages.js').FastifyRequest} Request */
 /** @typedef {import('./http/messages.js').Response} Response */
 /** @typedef {(error: null, payload: unknown) => void} Send the callback of onSend */
-/** @typedef {(request: Request, reply: Reply, done: () => void) => void} Hook */
+/** @typedef {(request: Request, reply: Reply, done: (error?: unknown) => void) => void} Hook */
 /** @typedef {(this: unknown, request: Request, reply: Reply) => unknown} RouteHandler */
 
 const OLDER_ROUTE =
@@ -67,6 +70,7 @@ function unpacked(reply, payload) {
 class HeldReply {
   #reply;
   #isKeyed;
+  #hasOwnCommits;
   #before;
   #raw;
   /** @type {import('./http/held.js').Settlers | undefined} */
@@ -80,13 +84,16 @@ class HeldReply {
 
   /**
    * @param {Reply} reply
-   * @param {boolean} isKeyed
+   * @param {Exchange} exchange
    */
-  constructor(reply, isKeyed) {
+  constructor(reply, { isKeyed, hasOwnCommits }) {
     this.#reply = reply;
     this.#isKeyed = isKeyed;
+    this.#hasOwnCommits = hasOwnCommits;
     this.#before = { statusCode: reply.statusCode, headers: reply.getHeaders() };
-    this.#raw = new HeldResponse(reply.raw, isKeyed);
+    this.#raw = hasOwnCommits
+      ? new RecordedResponse(reply.raw)
+      : new HeldResponse(reply.raw, isKeyed);
   }
 
   get isGiven() {
@@ -124,6 +131,8 @@ class HeldReply {
    */
   give(payload, send) {
     if (isStale()) return;
+    // The first response counts. With own commits, the handler goes on after that of a timeout.
+    if (this.#hasOwnCommits && this.isGiven) return;
     const reply = this.#reply;
     const body = unpacked(reply, payload);
     if (!this.#settle) {
@@ -134,7 +143,7 @@ class HeldReply {
     const { resolve, reject } = this.#settle;
     if (!this.isGiven && isTimeoutResponse(transaction, reply.statusCode)) transaction?.interrupt();
     this.#way = send;
-    this.#responseWith(body).then(resolve, (error) => {
+    this.#responseWith(body, send).then(resolve, (error) => {
       transaction?.interrupt(); // the source of the stream may go on
       reject(error);
     });
@@ -146,21 +155,30 @@ class HeldReply {
    */
   #keepEarly(payload, send) {
     this.#way = send;
-    this.#early = this.#responseWith(payload);
+    this.#early = this.#responseWith(payload, send);
     this.#early.catch(() => (this.#early = undefined));
   }
 
   /**
    * @param {any} payload
+   * @param {Send} send
    * @returns {Promise<Response>}
    */
-  async #responseWith(payload) {
+  async #responseWith(payload, send) {
     const status = this.#reply.statusCode;
     const headers = addedHeaders(this.#reply.getHeaders(), this.#before.headers);
     const isWhole = !payload || typeof payload === 'string' || Buffer.isBuffer(payload);
-    if (this.#raw.hasBegun) throw new Error(STREAMED);
+    if (this.#raw.hasBegun && !this.#hasOwnCommits) throw new Error(STREAMED);
     if (isWhole) return { status, headers, body: payload || undefined };
     if (!this.#isKeyed) return { status, headers, body: payload, isStream: true };
+    if (this.#hasOwnCommits) {
+      const source = payload.pipe ? payload : Readable.fromWeb(payload);
+      const content = await recordStream(source, headers['content-type'], (stream) => {
+        this.#raw.release();
+        send(null, stream);
+      });
+      return { status, headers, ...content };
+    }
     if (/event-stream/.test(String(headers['content-type']))) {
       payload.destroy?.();
       throw new Error(STREAMED);
@@ -174,10 +192,14 @@ class HeldReply {
       this.#raw.send(final);
       return;
     }
+    if (final.isSent) return;
     this.#raw.release();
+    const headers = final.isOurs
+      ? withEarlierCookies(final.headers, this.#before.headers)
+      : final.headers;
     // Fastify would add a cookie to those that it has.
-    for (const name of Object.keys(final.headers)) this.#reply.removeHeader(name);
-    this.#reply.code(final.status).headers(final.headers);
+    for (const name of Object.keys(headers)) this.#reply.removeHeader(name);
+    this.#reply.code(final.status).headers(headers);
     // The server may have written the body in another way.
     if (!final.isStream) this.#reply.removeHeader('content-length');
     this.#way?.(null, final.body ?? null);
@@ -213,12 +235,12 @@ async function handle(shared, reply, handler) {
     if (payload !== undefined || (isPromise && !hasReplied)) reply.send(payload);
   };
   const exchange = await Exchange.begin(shared, reply.request);
-  if (!exchange.needsTransaction) {
+  if (exchange.isLeftAlone) {
     afterEnd(reply.raw, (status) => exchange.endWithoutTransaction(status));
-    await callHandler();
+    await exchange.inScope(callHandler);
     return;
   }
-  const held = new HeldReply(reply, exchange.isKeyed);
+  const held = new HeldReply(reply, exchange);
   heldReplies.set(reply, held);
   const final = await exchange.respond({
     held,
@@ -238,7 +260,7 @@ async function handle(shared, reply, handler) {
 function wrap(shared, handler) {
   return function keyed(request, reply) {
     const call = () => handler.call(this, request, reply);
-    if (isInside() || !isWrite(request)) return call();
+    if (isProtected() || !isWrite(request)) return call();
     handle(shared, reply, call).catch((error) => reply.send(error));
     return undefined; // the response comes from reply.send()
   };
@@ -259,9 +281,14 @@ function fastifyPlugin(shared) {
     const warnOfOlderRoute = (request, reply, done) => {
       const { method, url } = request.routeOptions;
       const hasKey = request.headers[shared.options.header] && isWrite(request);
-      if (hasKey && !wrapped.has(url) && !shared.rulesFor(request).exclude)
-        warn(`${method} ${url}`, OLDER_ROUTE);
-      done();
+      if (!hasKey || wrapped.has(url)) {
+        done();
+        return;
+      }
+      Promise.resolve(shared.rulesFor(request)).then(({ exclude }) => {
+        if (!exclude) warn(`${method} ${url}`, OLDER_ROUTE);
+        done();
+      }, done);
     };
     instance.decorateRequest('idempotency', null);
     instance.addHook('preHandler', warnOfOlderRoute);

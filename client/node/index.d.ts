@@ -1,13 +1,33 @@
 // The header Idempotency-Key for Express, Fastify, NestJS, Next.js, Hono and others, and tools for
 // AI agents.
 
+/**
+ * Protects the handlers of an application that has its pool already: app.use(protect(pool, options)).
+ * It takes a pg.Pool or Knex, which your code goes on using. Requests without a key are left alone.
+ * With the option atomic: false it takes an array too, whose first pool has the keys.
+ */
+export function protect(
+  pool: object | readonly object[],
+  options: Options,
+): Wrappers['middleware'] & Wrappers;
+
 /** Runs your handlers in one transaction with their Idempotency-Key. The pool is a pg.Pool. */
 export function idempotency<Pool extends object>(
   pool: Pool,
   options: Options,
-): {
+): Wrappers & {
   /** Use this pool in your handlers and your ORM. */
   pool: Pool;
+};
+
+/**
+ * request.idempotency of the request that this code belongs to, such as for the hooks of an event
+ * bus. It returns nothing outside of a protected request that writes.
+ */
+export function current(): Idempotency | undefined;
+
+/** The ways to protect handlers. */
+export interface Wrappers {
   /** Protects all that follows it in Express, such as a GraphQL server. That runs only once. */
   middleware(request: any, response: any, next: (error?: any) => void): void;
   /** Wraps a handler or a router of Express: app.use('/api/v1', idempotent(api)). */
@@ -38,7 +58,12 @@ export function idempotency<Pool extends object>(
   fastify(instance: any): Promise<void>;
   /** An interceptor for NestJS on Express: app.useGlobalInterceptors(interceptor). */
   interceptor: { intercept(context: any, next: any): Promise<any> };
-};
+  /**
+   * For a graceful shutdown: resolves when the running handlers have responded and their keys are
+   * closed, also if their clients have gone. Call it after server.close(), and before pool.end().
+   */
+  drain(): Promise<void>;
+}
 
 /**
  * Installs or updates the functions and tables: the extension if the server has it and the role may
@@ -107,9 +132,12 @@ export interface Options {
   header?: string;
   /**
    * Rules by pattern, such as { 'POST /orders/:id': { keyRequired: true } }. All matching patterns
-   * apply in their order. A wrong pattern or rule throws at once.
+   * apply in their order. A wrong pattern or rule throws at once. A function of the request can
+   * return the rules instead.
    */
-  routes?: Record<string, Rules>;
+  routes?: Record<string, Rules> | RuleFunction;
+  /** The rule atomic for all routes that do not have it. The default is true. */
+  atomic?: boolean;
   /** The name of the operation in the table and in events. The default is the method and path. */
   action?(request: any): string;
   /**
@@ -130,6 +158,7 @@ export interface Options {
    * Whether a write request without an Idempotency-Key runs in a transaction too, which begins with
    * its first statement and rolls back if the response is an error. The default is true, which
    * also rolls back a count of failed logins. So the log warns at the start unless you set it.
+   * In protect() the default is false. It does not apply to routes with own commits.
    */
   transactionWithoutKey?: boolean;
   /**
@@ -143,7 +172,22 @@ export interface Options {
   onEvent?(event: Event): void;
 }
 
+/** It gets the same arguments as principal(), but runs before it, and also without a key. */
+export type RuleFunction = (
+  request: any,
+  context?: any,
+) => Rules | undefined | Promise<Rules | undefined>;
+
 export interface Rules {
+  /**
+   * With true, the key, the effect and the response commit in one transaction. With false, the
+   * handler keeps its own commits, and no retry repeats a write that it has committed.
+   */
+  atomic?: boolean;
+  /** Statuses from 400 to 599 that are not stored, so that the retry runs, such as [409]. */
+  temporaryStatuses?: readonly number[];
+  /** The names of the cookies that are stored with a response, and that a retry gets too. */
+  replayCookies?: readonly string[];
   /** The package leaves the request alone: no key, no transaction, and no call of principal(). */
   exclude?: boolean;
   /** Whether a request of a user without a key gets a 400. It overrides the option. */
@@ -212,9 +256,16 @@ export interface Idempotency {
   oneTimeSecret(): void;
   /**
    * Calls a function after the commit, for jobs and emails. It is not called if the request is
-   * refused, and never twice. In a step, it follows that step's commit.
+   * refused, and never twice. In a step, it follows that step's commit. With own commits, it follows
+   * a response below 400.
    */
   onCommit(call: () => unknown): void;
+  /**
+   * With own commits: await this before an effect outside of your pool, such as a payment. After a
+   * failure, a retry is then told that the outcome is unknown, and does not run. It rejects if a
+   * retry has taken the key over. Without a key, or in one transaction, it does nothing.
+   */
+  markEffect(): Promise<void>;
   /** 1, and one more each time that the database asks for a new attempt. */
   readonly attempt: number;
 }

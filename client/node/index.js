@@ -1,6 +1,7 @@
 'use strict';
 // The functions of this package. See README.md and index.d.ts.
-const { ruleFinder } = require('./exchange/route.js');
+const { adopt } = require('./adopt.js');
+const { isToken, ruleFinder, ruleFunction } = require('./exchange/route.js');
 const { Turns } = require('./exchange/turns.js');
 const { expressMiddleware, expressWrapper, routesWrapper } = require('./express.js');
 const { fastifyPlugin } = require('./fastify.js');
@@ -16,10 +17,14 @@ const {
   mikroOrmOptions,
   typeOrmOptions,
 } = require('./orms.js');
+const { ShortTransactions } = require('./own_commits/short_transactions.js');
+const { watchPool } = require('./own_commits/watch.js');
+const { current } = require('./scope.js');
 const { stepsWrapper } = require('./steps.js');
 const { Store } = require('./store.js');
 const { toolWrapper } = require('./tool.js');
 const { ambient, checkPool, databaseOf, poolsWithMemory } = require('./transaction/pool.js');
+const { Running } = require('./waiting.js');
 const { webWrapper } = require('./web.js');
 
 const UNCHOSEN_DEFAULT =
@@ -32,6 +37,7 @@ const defaults = {
   action({ method, originalUrl, url, routeOptions }) {
     return `${method} ${routeOptions?.url ?? pathOf(originalUrl ?? new URL(url).pathname)}`;
   },
+  atomic: true,
   correlationId({ headers }) {
     return typeof headers.get === 'function'
       ? headers.get('correlation-id')
@@ -53,21 +59,70 @@ const defaults = {
  */
 function optionsOf(given) {
   const {
+    atomic = defaults.atomic,
     header = 'Idempotency-Key',
     guest = () => undefined,
     tenant = () => undefined,
   } = given ?? {};
-  if (typeof header !== 'string' || !/^[\w!#$%&'*+.^`|~-]+$/.test(header))
+  if (!isToken(header))
     throw new TypeError(
       "pg-idempotency: the option header has to be a name, such as 'Request-Id'.",
     );
+  if (typeof atomic !== 'boolean')
+    throw new TypeError('pg-idempotency: the option atomic has to be true or false.');
   for (const [name, value] of Object.entries({ guest, tenant })) {
     if (typeof value !== 'function')
       throw new TypeError(
         `pg-idempotency: the option ${name} has to be a function of the request.`,
       );
   }
-  return { ...defaults, ...given, header: header.toLowerCase(), guest, tenant };
+  return { ...defaults, ...given, atomic, header: header.toLowerCase(), guest, tenant };
+}
+
+/**
+ * The functions that idempotency() and protect() have in common.
+ * @param {import('pg').Pool} pool
+ * @param {import('./index.js').Options} given
+ * @param {{ asksWithoutKey: boolean }} manner
+ */
+function wrappersOf(pool, given, { asksWithoutKey }) {
+  const routes = given?.routes ?? {};
+  const ownRulesFor = typeof routes === 'function' ? ruleFunction(routes) : ruleFinder(routes);
+  /** @type {import('./exchange.js').Shared} */
+  const shared = {
+    options: optionsOf(given),
+    rulesFor: async (request) => ({
+      singleAttempt: poolsWithMemory.has(pool),
+      ...(await ownRulesFor(request)),
+    }),
+    asksWithoutKey,
+    database: databaseOf(pool, given?.isolationLevel),
+    shortTransactions: new ShortTransactions(pool),
+    running: new Running(),
+    store: new Store(),
+    turns: new Turns(),
+  };
+  /** @type {(rules: import('./index.js').Rules) => import('./exchange.js').Shared} */
+  const overriding = (rules) => ({
+    ...shared,
+    rulesFor: async (request) => ({ ...(await shared.rulesFor(request)), ...rules }),
+  });
+  const idempotent = expressWrapper(shared);
+  return {
+    idempotent,
+    middleware: expressMiddleware(shared),
+    idempotentRoutes: routesWrapper(idempotent),
+    keyed: webWrapper(shared),
+    // Each step is one transaction, whatever the option and the rules say.
+    inSteps: stepsWrapper(
+      expressWrapper(overriding({ atomic: true })),
+      webWrapper(overriding({ atomic: true, keyRequired: true })),
+    ),
+    idempotentTool: toolWrapper(shared),
+    fastify: fastifyPlugin(shared),
+    interceptor: nestInterceptor(shared),
+    drain: () => shared.running.drain(),
+  };
 }
 
 /**
@@ -76,47 +131,50 @@ function optionsOf(given) {
  */
 function idempotency(pool, given) {
   checkPool(pool);
-  const ownRulesFor = ruleFinder(given?.routes ?? {});
-  /** @type {import('./exchange/route.js').RuleFinder} */
-  const rulesFor = (request) => ({
-    singleAttempt: poolsWithMemory.has(pool),
-    ...ownRulesFor(request),
-  });
-  /** @type {import('./exchange.js').Shared} */
-  const shared = {
-    options: optionsOf(given),
-    rulesFor,
-    database: databaseOf(pool, given?.isolationLevel),
-    store: new Store(),
-    turns: new Turns(),
-  };
-  if (!Object.hasOwn(given ?? {}, 'transactionWithoutKey')) warn('idempotency()', UNCHOSEN_DEFAULT);
-  const idempotent = expressWrapper(shared);
-  const keyedForSteps = webWrapper({
-    ...shared,
-    rulesFor: (request) => ({ ...rulesFor(request), keyRequired: true }),
-  });
-  return {
-    pool: ambient(pool),
-    idempotent,
-    middleware: expressMiddleware(shared),
-    idempotentRoutes: routesWrapper(idempotent),
-    keyed: webWrapper(shared),
-    inSteps: stepsWrapper(idempotent, keyedForSteps),
-    idempotentTool: toolWrapper(shared),
-    fastify: fastifyPlugin(shared),
-    interceptor: nestInterceptor(shared),
-  };
+  const wrappers = wrappersOf(pool, given, { asksWithoutKey: true });
+  const hasChosen = Object.hasOwn(given ?? {}, 'transactionWithoutKey') || given?.atomic === false;
+  if (!hasChosen) warn('idempotency()', UNCHOSEN_DEFAULT);
+  watchPool(pool);
+  return { pool: ambient(pool), ...wrappers };
+}
+
+/**
+ * @param {unknown} pools a pool or a Knex of the application, or an array of them
+ * @param {import('./index.js').Options} given
+ */
+function protect(pools, given) {
+  if (typeof given?.principal !== 'function') {
+    throw new TypeError(
+      'pg-idempotency: protect() needs the option principal, such as (req) => req.user?.id.',
+    );
+  }
+  const [first, ...others] = [pools].flat();
+  if (others.length > 0 && given.atomic !== false) {
+    throw new TypeError(
+      'pg-idempotency: one transaction cannot span several pools. Set the option atomic to false.',
+    );
+  }
+  const pool = adopt(first);
+  others.forEach(adopt);
+  const { transactionWithoutKey = false } = given;
+  const wrappers = wrappersOf(
+    pool,
+    { ...given, transactionWithoutKey },
+    { asksWithoutKey: transactionWithoutKey },
+  );
+  return Object.assign(wrappers.middleware, wrappers);
 }
 
 module.exports = {
   connectKnex,
   connectPrisma,
   connectSequelize,
+  current,
   formPages,
   idempotency,
   idempotencyField,
   install,
   mikroOrmOptions,
+  protect,
   typeOrmOptions,
 };

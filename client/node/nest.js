@@ -1,10 +1,10 @@
 'use strict';
 // An interceptor for NestJS on Express.
 const { AsyncResource } = require('node:async_hooks');
-const { Exchange, isWrite } = require('./exchange.js');
-const { HeldResponse, afterEnd, isInTimer } = require('./http/held.js');
+const { Exchange, isProtected, isWrite } = require('./exchange.js');
+const { HeldResponse, afterEnd, isInTimer, mute } = require('./http/held.js');
+const { RecordedResponse } = require('./http/recorded.js');
 const { warn } = require('./log.js');
-const { isInside } = require('./transaction.js');
 
 /** @typedef {import('./exchange.js').Shared} Shared */
 /** @typedef {import('./http/messages.js').NodeResponse} NodeResponse */
@@ -63,18 +63,21 @@ class Interception {
  */
 async function handle(shared, { args: [request, response, next], handler, interception }) {
   const exchange = await Exchange.begin(shared, request);
-  if (!exchange.needsTransaction) {
+  if (exchange.isLeftAlone) {
     afterEnd(response, (status) => exchange.endWithoutTransaction(status));
-    interception.resolve(handler.handle());
+    interception.resolve(exchange.inScope(() => bound(handler.handle(), () => {})));
     return;
   }
-  const held = new HeldResponse(response, exchange.isKeyed);
+  const held = exchange.hasOwnCommits
+    ? new RecordedResponse(response)
+    : new HeldResponse(response, exchange.isKeyed);
+  const onError = () => held instanceof HeldResponse && held.expectErrorOfHandler();
   const final = await exchange.respond({
     held,
     run() {
       // Nest has made a response for an earlier attempt, so the whole route runs again.
       if (!interception.isPending) request.route.dispatch(request, response, next);
-      else interception.resolve(bound(handler.handle(), () => held.expectErrorOfHandler()));
+      else interception.resolve(bound(handler.handle(), onError));
     },
     fail: interception.fail,
     skip: (ours, done) => done(),
@@ -82,7 +85,7 @@ async function handle(shared, { args: [request, response, next], handler, interc
   if (final !== 'passed') held.send(final);
   if (!interception.isPending) return;
   // Nest goes on as if the handler had returned nothing, so other interceptors can end their work.
-  held.mute();
+  mute(response);
   interception.resolve([undefined]);
 }
 
@@ -91,11 +94,11 @@ async function handle(shared, { args: [request, response, next], handler, interc
  * @param {Shared} shared
  * @param {any[]} args of the resolver
  */
-function warnOfMutation(shared, [, , context, info]) {
-  if (info?.operation?.operation !== 'mutation' || isInside()) return;
+async function warnOfMutation(shared, [, , context, info]) {
+  if (info?.operation?.operation !== 'mutation' || isProtected()) return;
   const request = context?.req;
   const isServed =
-    request?.idempotency || (request?.originalUrl && shared.rulesFor(request).exclude);
+    request?.idempotency || (request?.originalUrl && (await shared.rulesFor(request)).exclude);
   if (!isServed) warn('GraphQL', MUTATION);
 }
 
@@ -108,8 +111,9 @@ const nestInterceptor = (shared) => ({
   intercept(execution, handler) {
     const args = execution.getArgs();
     const [request, response, next] = args;
-    if (execution.getType() === 'graphql') warnOfMutation(shared, args);
-    if (execution.getType() !== 'http' || isInside() || !isWrite(request)) return handler.handle();
+    if (execution.getType() === 'graphql') warnOfMutation(shared, args).catch(console.error);
+    if (execution.getType() !== 'http' || isProtected() || !isWrite(request))
+      return handler.handle();
     if (typeof response.on !== 'function') {
       throw new TypeError(
         'pg-idempotency: this interceptor is for NestJS on Express. On Fastify, call ' +

@@ -6,7 +6,9 @@ const { setTimeout: sleep } = require('node:timers/promises');
 /** @typedef {'again' | 'unavailable' | 'fail'} Decision */
 
 const ATTEMPTS = 4;
+const NO_CONNECTION = '08001';
 const LOST = '08006';
+const TIMEOUT = '57014';
 const CAUSES_MAX = 10;
 
 // Another transaction was in the way, or the session has ended. A new attempt starts afresh.
@@ -56,6 +58,18 @@ function decide(sqlstate = '') {
 }
 
 /**
+ * For an error of a statement of ours.
+ * @param {any} error
+ * @returns {Decision}
+ */
+function decideOn(error) {
+  if (error instanceof Unavailable) return 'unavailable';
+  // The server has lost a statement that we have prepared, and the next attempt prepares it again.
+  if (error.isStale) return 'again';
+  return decide(isSqlstate(error.code) ? error.code : undefined);
+}
+
+/**
  * Some ORMs hide the error of the database, so the last one on the connection counts too.
  * @param {unknown} error that has ended an attempt
  * @param {{ isLost: boolean, sqlstate: string | undefined }} connection
@@ -74,9 +88,12 @@ const pauseAfter = (attempt) => sleep(Math.random() * 20 * attempt);
 module.exports = {
   ATTEMPTS,
   LOST,
+  NO_CONNECTION,
+  TIMEOUT,
   Unavailable,
   decide,
   decideAfter,
+  decideOn,
   isSqlstate,
   pauseAfter,
   sqlstateOf, // only because version 1.3 exported it

@@ -4,6 +4,9 @@
 
 /** @typedef {import('./postgres/driver.js').Row} Row */
 /** @typedef {import('./transaction.js').Transaction} Transaction */
+/** @typedef {import('./own_commits/short_transactions.js').ShortTransactions} ShortTransactions */
+/** @typedef {import('./postgres/driver.js').Statement} Statement */
+/** @typedef {{ run(statements: Statement[]): Promise<Row[]> }} Runner */
 /** @typedef {import('./http/messages.js').Headers} Headers */
 /**
  * The argument "request" of idempotency_open.
@@ -22,6 +25,8 @@
  * @property {string} [correlation_id]
  * @property {boolean} [create_principal]
  * @property {string} [step]
+ * @property {string} [attempt] only with own commits
+ * @property {boolean} [replay_cookies]
  */
 /**
  * The argument "response" of idempotency_close.
@@ -32,10 +37,14 @@
  * @property {boolean} [secret]
  * @property {string} [resource_id]
  * @property {boolean} [has_effect]
+ * @property {boolean} [temporary]
+ * @property {string[]} [cookies]
+ * @property {boolean} [incomplete] only with own commits
  */
 /**
  * @typedef {object} Reply
- * @property {'run' | 'send' | 'skip' | 'commit' | 'committed' | 'again' | 'commit_and_again'} next
+ * @property {'run' | 'send' | 'skip' | 'commit' | 'committed' | 'again' | 'commit_and_again'
+ *   | 'wait' | 'stored' | 'watch'} next
  * @property {number} [status]
  * @property {Headers} headers
  * @property {Buffer} [body]
@@ -48,6 +57,8 @@ const FIND_SCHEMA = `SELECT pronamespace::regnamespace
   ORDER BY pg_catalog.pg_function_is_visible(oid) DESC,
     pronamespace::regnamespace::text = 'idempotency' DESC
   LIMIT 1`;
+const HAS_OWN_COMMITS = `SELECT count(*) FROM pg_catalog.pg_proc
+  WHERE proname = 'idempotency_mark' AND pronamespace = $1::regnamespace`;
 const REPLY = "next, status, headers, pg_catalog.encode(body, 'base64'), claim";
 
 const REMEDY = 'Run: npx pg-idempotency install, or call install() in a migration.';
@@ -55,11 +66,14 @@ const NO_FUNCTIONS = 'the functions in this database are missing, or older than 
 // The function, or its schema, does not exist.
 const IS_GONE = ['42883', '3F000'];
 const NO_TABLE = 'IK005';
+const INVALID_ARGUMENT = '22023';
 const NOT_CLOSED = 'IK002';
 const READ_ONLY = '25006';
 
 /** @param {string} schema quoted */
 const textsFor = (schema) => ({
+  schema,
+  mark: `${schema}.idempotency_mark`,
   open: `SELECT ${REPLY}, pg_catalog.pg_backend_pid() FROM ${schema}.idempotency_open($1, $2)`,
   close: `SELECT ${REPLY} FROM ${schema}.idempotency_close($1, $2, $3)`,
   settings: `SELECT 1000 * extract(epoch FROM coalesce(
@@ -92,6 +106,8 @@ const installationError = (fault, cause) =>
 class Store {
   /** @type {ReturnType<typeof textsFor> | undefined} */
   #texts;
+  /** The name of idempotency_mark in the schema of the last claim. */
+  #mark = '';
 
   /** The milliseconds for which a concurrent retry waits. The first request reads the setting. */
   waitTimeout = 10_000;
@@ -106,16 +122,13 @@ class Store {
    */
   async open(transaction, request, previous) {
     try {
-      const text = (this.#texts ?? (await this.#findFunctions(transaction))).open;
+      const text = (this.#texts ?? (await this.#findFunctions(transaction.connection))).open;
       const values = [JSON.stringify(request), previous ?? null];
       const row = await transaction.open({ name: 'idempotency_open', text, values });
       transaction.connection.driver.allowPrepared(Number(row.at(-1)));
       return replyOf(row);
     } catch (/** @type {any} */ error) {
-      if (error.code === NO_TABLE) throw installationError(error.message, error);
-      if (!IS_GONE.includes(error.code)) throw error;
-      this.#texts = undefined; // the next request looks for them again
-      throw installationError(NO_FUNCTIONS, error);
+      throw this.#explained(error);
     }
   }
 
@@ -125,12 +138,12 @@ class Store {
    * @param {{ claim: string, response: Closing, body?: Buffer }} closing
    */
   async close(transaction, { claim, response, body }) {
-    const text = (this.#texts ?? (await this.#findFunctions(transaction))).close;
+    const text = (this.#texts ?? (await this.#findFunctions(transaction.connection))).close;
     const undone = undoes(response) || undefined;
     const values = [claim, JSON.stringify({ ...response, undone }), body ?? null];
     /** @type {Row} */
     let row = [];
-    /** @type {import('./postgres/driver.js').Statement} */
+    /** @type {Statement} */
     const statement = { name: 'idempotency_close', text, values, onRow: (one) => (row = one) };
     try {
       // COMMIT shares the round trip of a success. The server refuses it if it has not asked for it.
@@ -149,8 +162,61 @@ class Store {
     return replyOf(row);
   }
 
-  /** @param {Transaction} transaction */
-  async #findFunctions({ connection }) {
+  /**
+   * Claims the key for an attempt with own commits, and commits that.
+   * @param {ShortTransactions} transactions
+   * @param {Opening} request
+   */
+  async claim(transactions, request) {
+    const texts = this.#texts ?? (await this.#findFunctions(transactions));
+    const values = [JSON.stringify(request), null];
+    try {
+      const [row] = await transactions.run(
+        [{ name: 'idempotency_open', text: texts.open, values }],
+        (driver, [first]) => driver.allowPrepared(Number(first.at(-1))),
+      );
+      this.#mark = texts.mark;
+      return replyOf(row);
+    } catch (/** @type {any} */ error) {
+      if (error.code !== INVALID_ARGUMENT) throw this.#explained(error);
+      const [[count]] = await transactions.run([{ text: HAS_OWN_COMMITS, values: [texts.schema] }]);
+      throw count === '0' ? installationError(NO_FUNCTIONS, error) : error;
+    }
+  }
+
+  /**
+   * Returns the function that writes a call of idempotency_mark. That has no parameters, because it
+   * shares a text with COMMIT.
+   * @param {string} claim that claim() has returned
+   */
+  markCallOf(claim) {
+    const { principal_id: principal, key, attempt } = JSON.parse(claim);
+    const start = `${this.#mark}('${principal}', '${key}', '${attempt}'`;
+    return (/** @type {boolean} */ always) => `${start}, ${always})`;
+  }
+
+  /**
+   * Reports the response of a handler with own commits, and commits that.
+   * @param {ShortTransactions} transactions
+   * @param {{ claim: string, response: Closing, body?: Buffer }} closing
+   */
+  async closeAttempt(transactions, { claim, response, body }) {
+    const text = (this.#texts ?? (await this.#findFunctions(transactions))).close;
+    const values = [claim, JSON.stringify(response), body ?? null];
+    const [row] = await transactions.run([{ name: 'idempotency_close', text, values }]);
+    return replyOf(row);
+  }
+
+  /** @param {any} error of idempotency_open */
+  #explained(error) {
+    if (error.code === NO_TABLE) return installationError(error.message, error);
+    if (!IS_GONE.includes(error.code)) return error;
+    this.#texts = undefined; // the next request looks for them again
+    return installationError(NO_FUNCTIONS, error);
+  }
+
+  /** @param {Runner} connection */
+  async #findFunctions(connection) {
     const [[schema]] = await connection.run([{ text: FIND_SCHEMA }]);
     if (!schema) throw installationError(NO_FUNCTIONS);
     const texts = textsFor(schema);

@@ -56,7 +56,8 @@ class Transaction {
    * @param {import('./transaction/pool.js').Database} database
    * @param {Statement[]} [first] statements that follow BEGIN
    */
-  constructor({ take, begin, deferred }, first = []) {
+  constructor({ pool, take, begin, deferred }, first = []) {
+    this.pool = pool;
     const start = [{ text: begin }, ...first, ...deferred.refresh()];
     this.connection = new Connection(() => current.run(undefined, take), start);
     const session = new Session(this.connection);
@@ -85,6 +86,11 @@ class Transaction {
   /** Whether the handler has finished, so that its queries get connections of their own. */
   get isLeft() {
     return this.queries === 'wait' || this.queries === 'pool';
+  }
+
+  /** Whether a transaction of the handler has waited in vain for the end of another one. */
+  get hasWaitedForTimer() {
+    return this.#scheduler.hasWaitedForTimer;
   }
 
   /** Whether it cannot commit before the handler has ended a transaction, a cursor or a query. */

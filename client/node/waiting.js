@@ -12,8 +12,10 @@ function withResolvers() {
 
 /**
  * Resolves with false after some milliseconds, or earlier with the result of the event.
+ * @template Result
  * @param {number} milliseconds
- * @param {Promise<unknown>} event
+ * @param {Promise<Result>} event
+ * @returns {Promise<Result | false>}
  */
 function within(milliseconds, event) {
   /** @type {NodeJS.Timeout} */
@@ -66,4 +68,25 @@ class Queue {
   }
 }
 
-module.exports = { Queue, withResolvers, within };
+/** The work that a graceful shutdown waits for. */
+class Running {
+  /** @type {Set<Promise<unknown>>} */
+  #promises = new Set();
+
+  /** @param {Promise<unknown>} promise */
+  add(promise) {
+    const remove = () => this.#promises.delete(promise);
+    this.#promises.add(promise);
+    promise.then(remove, remove);
+  }
+
+  /** Also waits for work that begins meanwhile. */
+  async drain() {
+    while (this.#promises.size > 0) {
+      await Promise.allSettled(this.#promises);
+      await new Promise(setImmediate); // an adapter sends the response after its exchange
+    }
+  }
+}
+
+module.exports = { Queue, Running, withResolvers, within };

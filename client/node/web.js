@@ -1,10 +1,12 @@
 'use strict';
 // Handlers that take a Request and return a Response, as in Next.js, Hono, Remix and SvelteKit.
-const { Exchange, isWrite } = require('./exchange.js');
+const { Readable } = require('node:stream');
+const { Exchange, isProtected, isWrite } = require('./exchange.js');
 const { BODY_MAX, STREAM_PATIENCE, isTimeoutResult } = require('./http/held.js');
+const { recordStream } = require('./http/recorded.js');
 const { RequestBody, likeExpress, requestOf } = require('./http/web_request.js');
 const { printable, warn } = require('./log.js');
-const { current, isInside } = require('./transaction.js');
+const { current } = require('./transaction.js');
 
 /** @typedef {import('./exchange.js').Shared} Shared */
 /** @typedef {import('./http/messages.js').Response} Given */
@@ -85,24 +87,56 @@ async function collected({ body, headers }) {
 }
 
 /**
- * The response of a handler for an exchange.
+ * Readable.toWeb() of Node 18 and 20 can throw where nothing catches it, after a cancel().
+ * @param {Readable} stream
+ */
+function webStreamOf(stream) {
+  const chunks = stream[Symbol.asyncIterator]();
+  return new ReadableStream({
+    async pull(controller) {
+      const { done, value } = await chunks.next();
+      if (done) controller.close();
+      else controller.enqueue(value);
+    },
+    cancel: () => void stream.destroy(),
+  });
+}
+
+/**
+ * Throws unless a handler has returned a Response.
  * @param {unknown} response
+ * @param {() => string} action
+ */
+function checked(response, action) {
+  if (isResponse(response)) return response;
+  throw new TypeError(
+    `pg-idempotency: ${action()} returned no Response. For form actions, put keyed() into ` +
+      'the hook handle of SvelteKit or a middleware of React Router, as the README shows.',
+  );
+}
+
+/** @param {Response} response */
+function headersOf(response) {
+  /** @type {Given['headers']} */
+  const headers = Object.fromEntries(response.headers);
+  // Only this header can occur several times.
+  const cookies = [...response.headers].filter(([name]) => name === 'set-cookie');
+  if (cookies.length > 0) headers['set-cookie'] = cookies.map(([, value]) => value);
+  return headers;
+}
+
+/**
+ * The response of a handler in one transaction, for its exchange.
+ * @param {Response} response
  * @param {{ isKeyed: boolean, action: () => string }} request
  * @returns {Promise<Given>}
  */
 async function givenBy(response, { isKeyed, action }) {
-  if (!isResponse(response)) {
-    throw new TypeError(
-      `pg-idempotency: ${action()} returned no Response. For form actions, put keyed() into ` +
-        'the hook handle of SvelteKit or a middleware of React Router, as the README shows.',
-    );
-  }
   const { status } = response;
-  const headers = Object.fromEntries(response.headers);
-  delete headers['set-cookie']; // there can be several, and they are not stored
+  const headers = headersOf(response);
   if (!isKeyed) {
     // Only JSON is read, because its members can become headers.
-    const isJson = /^application\/json *(;|$)/.test(headers['content-type']);
+    const isJson = /^application\/json *(;|$)/.test(String(headers['content-type']));
     if (!isJson) return { status, headers, isStream: true };
     return { status, headers, body: Buffer.from(await response.arrayBuffer()) };
   }
@@ -111,7 +145,7 @@ async function givenBy(response, { isKeyed, action }) {
   current.getStore()?.interrupt();
   throw new Error(
     `pg-idempotency: ${action()} responds with a stream, and retries could not get it. ` +
-      'Do not wrap this handler in keyed().',
+      'Give its route the rule atomic: false, or do not wrap it in keyed().',
   );
 }
 
@@ -121,8 +155,10 @@ async function givenBy(response, { isKeyed, action }) {
  */
 function responseOf(final, own) {
   const headers = new Headers(final.isOurs ? {} : own?.headers);
-  for (const [name, values] of Object.entries(final.headers))
-    headers.set(name, [values].flat().join(', '));
+  for (const [name, values] of Object.entries(final.headers)) {
+    headers.delete(name);
+    for (const value of [values].flat()) headers.append(name, value);
+  }
   if (final.isStream) return new Response(own?.body, { status: final.status, headers });
   headers.delete('Content-Length'); // the server may have written the body in another way
   return new Response(final.body?.length ? final.body : null, { status: final.status, headers });
@@ -135,7 +171,7 @@ function responseOf(final, own) {
  */
 async function withoutTransaction(exchange, call) {
   try {
-    const response = await call();
+    const response = await exchange.inScope(call);
     exchange.endWithoutTransaction(isResponse(response) ? response.status : 200);
     return response;
   } catch (error) {
@@ -145,11 +181,11 @@ async function withoutTransaction(exchange, call) {
 }
 
 /**
- * The framework gets an error of the handler after the rollback, so it is never stored.
+ * The framework gets an error of the handler after the end of the exchange, so it is never stored.
  * @param {Exchange} exchange
  * @param {(attempt: number) => Promise<{ own: Response, given: Given }>} run
  */
-async function inTransaction(exchange, run) {
+async function respond(exchange, run) {
   let attempts = 0;
   /** @type {Response | undefined} */
   let own;
@@ -188,6 +224,29 @@ async function inTransaction(exchange, run) {
 }
 
 /**
+ * A stream is returned while it is still being recorded.
+ * @param {Exchange} exchange
+ * @param {() => Promise<Response>} run
+ * @returns {Promise<Response>}
+ */
+function withOwnCommits(exchange, run) {
+  return new Promise((resolve, reject) => {
+    const record = async () => {
+      const own = await run();
+      const { status, statusText } = own;
+      const headers = headersOf(own);
+      if (!own.body) return { own, given: { status, headers } };
+      const source = Readable.fromWeb(own.body);
+      const content = await recordStream(source, headers['content-type'], (stream) =>
+        resolve(new Response(webStreamOf(stream), { status, statusText, headers: own.headers })),
+      );
+      return { own, given: { status, headers, ...content } };
+    };
+    respond(exchange, record).then(resolve, reject);
+  });
+}
+
+/**
  * @param {Shared} shared whose options get the member "asked" of a request
  * @param {{ request: Request, body: RequestBody, first: any, call: () => Promise<any> }} handler
  */
@@ -195,7 +254,7 @@ async function handle(shared, { request, body, first, call }) {
   /** @type {import('./http/messages.js').Request} */
   const seen = { ...likeExpress(request), asked: [request, first] };
   const action = () => printable(shared.options.action(seen));
-  const mayHaveField = body.isForm && !shared.rulesFor(seen).exclude;
+  const mayHaveField = body.isForm && !(await shared.rulesFor(seen)).exclude;
   if (mayHaveField && body.isGone) warn(action(), FORM_WAS_READ);
   else if (mayHaveField) seen.body = await body.fields(request.headers.has(shared.options.header));
 
@@ -204,10 +263,12 @@ async function handle(shared, { request, body, first, call }) {
   const { isKeyed } = exchange;
   if (isKeyed) seen.rawBody = await body.content();
   if (body.refusal) return responseOf(exchange.refuseBody(body.refusal), undefined);
-  if (!exchange.needsTransaction) return withoutTransaction(exchange, call);
-  return inTransaction(exchange, async (attempt) => {
+  if (exchange.isLeftAlone) return withoutTransaction(exchange, call);
+  const run = async () => checked(await call().catch(redirectOf), action);
+  if (exchange.hasOwnCommits) return withOwnCommits(exchange, run);
+  return respond(exchange, async (attempt) => {
     if (attempt > 1) body.rewind();
-    const own = await call().catch(redirectOf);
+    const own = await run();
     return { own, given: await givenBy(own, { isKeyed, action }) };
   });
 }
@@ -238,7 +299,7 @@ function webWrapper(shared) {
         );
       }
       const call = async () => handler.apply(this, args);
-      if (isInside() || !isWrite(request)) return call();
+      if (isProtected() || !isWrite(request)) return call();
       const body = new RequestBody(request, first.req);
       return handle(own, { request, body, first, call }).finally(() => body.close());
     };

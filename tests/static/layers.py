@@ -77,13 +77,14 @@ PARTS = {
         (".js",),
         node_imports,
         {
-            "adapters": "index express fastify nest web tool mcp orms install command renamed",
+            "adapters": "index express fastify nest web tool mcp orms adopt install command renamed",
             "exchange": "exchange exchange/* steps store",
             "http": "http/*",
             "transaction": "transaction transaction/*",
+            "own_commits": "own_commits/*",
             "postgres": "postgres/*",
             "fingerprint": "fingerprint fingerprint/*",
-            "base": "key log retry waiting",
+            "base": "key log retry scope waiting",
         },
     ),
     "python": Part(

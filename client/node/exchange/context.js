@@ -35,10 +35,16 @@ class Hooks {
     else this.#calls.push(call);
   }
 
-  /** Calls each hook once, including those that a hook adds. It does not wait for them. */
+  /**
+   * Calls each hook once, including those that a hook adds. None waits for another one. Resolves
+   * when they all have ended.
+   */
   run() {
-    for (let call = this.#calls.shift(); call; call = this.#calls.shift()) this.#call(call);
+    const running = [];
+    for (let call = this.#calls.shift(); call; call = this.#calls.shift())
+      running.push(this.#call(call));
     this.#hasRun = true;
+    return Promise.all(running);
   }
 
   /** @param {() => unknown} call */
@@ -64,7 +70,9 @@ class Context {
   hasSecret = false;
   /** @type {Steps | undefined} */
   steps;
-  /** @type {() => Promise<void>} The exchange replaces it if the request has a transaction. */
+  /** @type {() => Promise<void>} The exchange replaces it if the request has own commits. */
+  markEffect = async () => {};
+  /** @type {() => Promise<void>} The exchange replaces it, unless it leaves the request alone. */
   beginSteps = async () => {
     if (this.#route.rules.exclude)
       throw this.#route.logged(
@@ -96,6 +104,7 @@ class Context {
     const idempotency = {
       attempt: 0,
       key: (/** @type {string} */ purpose) => this.#key(`${purpose}`),
+      markEffect: () => this.markEffect(),
       onCommit: (/** @type {() => unknown} */ call) => this.#currentHooks.add(call),
       oneTimeSecret: () => void (this.hasSecret = true),
       /** @type {Idempotency['step']} */
@@ -107,7 +116,7 @@ class Context {
 
   /**
    * Before each run of the handler.
-   * @param {Transaction} transaction
+   * @param {Transaction | undefined} transaction none with own commits
    * @param {string} [claim] from idempotency_open
    */
   beginAttempt(transaction, claim) {

@@ -2,6 +2,7 @@
 // The handler of the application, as an adapter offers it: how to start it, how to get its response
 // before the client does, and whether it may run again.
 const { EventEmitter } = require('node:events');
+const { PATIENCE_WITH_KEY } = require('../http/held.js');
 
 /** @typedef {import('../http/messages.js').Request} Request */
 /** @typedef {import('../http/messages.js').Response} Response */
@@ -21,9 +22,11 @@ const { EventEmitter } = require('node:events');
  *   calls its error handler only once.
  */
 
-// A client with a key hangs up in order to retry, so its handler gets the time that a bank needs.
-const PATIENCE_WITH_KEY = 300_000;
 const PATIENCE_WITHOUT_KEY = 30_000;
+
+const INNER_TRANSACTION =
+  'began a transaction while it had another one open, and lost a second waiting for that one. ' +
+  'Pass the outer transaction on, or give the route the rule atomic: false.';
 
 const OBJECTS_MAX = 200;
 // The package restores these, or they belong to the framework.
@@ -149,6 +152,26 @@ class Handler {
     } catch (error) {
       transaction.stop();
       throw error;
+    } finally {
+      if (transaction.hasWaitedForTimer) this.#route.warn(INNER_TRANSACTION);
+    }
+  }
+
+  /**
+   * Runs the handler without a transaction, until it or the error handler has responded.
+   * @param {() => boolean} isUsed whether it has done any work
+   * @returns {Promise<Result>}
+   */
+  async respondUntouched(isUsed) {
+    const { held, run, pass } = this.#adapter;
+    try {
+      const response = await held.next(run);
+      if (response) return response;
+      if (!isUsed() || !pass) return 'passed';
+      // The next handler responds to this work.
+      return (await held.next(pass)) ?? 'passed';
+    } catch (error) {
+      return this.respondToError(error);
     }
   }
 

@@ -7,11 +7,13 @@ const { undoes } = require('../store.js');
 const { Transaction, current } = require('../transaction.js');
 const {
   factsOf,
+  hidesException,
   isGraphqlFailure,
   responseIfDoomed,
   responseOfServer,
   storedResponse,
   warnIfIdle,
+  warnOfLostCookie,
   warnOfUndoneCommit,
 } = require('./responses.js');
 
@@ -56,12 +58,6 @@ const ROLLED_BACK = { next: 'send', headers: {} };
 
 /** @param {Reply} reply */
 const isCommitted = ({ next }) => next === 'commit' || next === 'committed';
-
-/**
- * An exception rolls back, even if the error handler responds with a page or a redirect.
- * @param {Response} response
- */
-const hidesException = ({ followsException, status }) => Boolean(followsException) && status < 400;
 
 class KeyedRequest {
   #parts;
@@ -193,8 +189,13 @@ class KeyedRequest {
    * @returns {Ending}
    */
   #ending({ sqlstates, hasEffect }) {
-    const { hasSecret, hooks } = this.#parts.context;
-    const { response, body } = factsOf(/** @type {Response} */ (this.#result), hasSecret);
+    const { route, context } = this.#parts;
+    const { hasSecret, hooks } = context;
+    const { response, body } = factsOf(
+      /** @type {Response} */ (this.#result),
+      hasSecret,
+      route.rules,
+    );
     if (sqlstates.length > 0) response.sqlstates = sqlstates;
     if (hasEffect || !hooks.isEmpty) response.has_effect = true;
     return { response, body, hooks };
@@ -213,6 +214,7 @@ class KeyedRequest {
     // The handler has no response of its own that an event could report.
     if (result === 'passed' || result.isOurs) return result;
     route.report(isStored ? 'stored' : 'not_stored', { status: result.status });
+    if (isStored && this.#opening.guest) warnOfLostCookie(route, result);
     return isStored ? storedResponse(result, reply, context.hasSecret) : result;
   }
 

@@ -90,36 +90,64 @@ function documentOf({ body = '' }) {
 }
 
 /**
- * The arguments of idempotency_close. The server may log them, so a secret stays here.
+ * The values of the headers Set-Cookie.
+ * @param {Response} response
+ */
+const cookiesOf = ({ headers }) => [headers['set-cookie'] ?? []].flat();
+
+/** @param {Headers} headers */
+function withoutCookies(headers) {
+  const others = Object.entries(headers).filter(([name]) => name.toLowerCase() !== 'set-cookie');
+  return Object.fromEntries(others);
+}
+
+/**
+ * The arguments of idempotency_close. The server may log them, so a secret stays here, and so does
+ * each cookie that the route does not name.
  * @param {Response} response
  * @param {boolean} hasSecret
+ * @param {import('../index.js').Rules} [rules]
  * @returns {{ response: import('../store.js').Closing, body?: Buffer }}
  */
-function factsOf(response, hasSecret) {
+function factsOf(response, hasSecret, { temporaryStatuses, replayCookies } = {}) {
   const { status, headers, body } = response;
-  if (!hasSecret) {
-    return { response: { status, headers }, body: body?.length ? Buffer.from(body) : undefined };
+  const temporary = temporaryStatuses?.includes(status) || undefined;
+  if (hasSecret) {
+    const id = documentOf(response)?.id;
+    /** @type {Headers} */
+    const shown = headers.location ? { location: '' } : {};
+    const resource = isUuid(id) ? id : undefined;
+    return { response: { status, temporary, headers: shown, secret: true, resource_id: resource } };
   }
-  const id = documentOf(response)?.id;
-  /** @type {Headers} */
-  const shown = headers.location ? { location: '' } : {};
+  const named = cookiesOf(response).filter((cookie) =>
+    replayCookies?.includes(cookie.split('=')[0].trim()),
+  );
+  const cookies = named.length > 0 ? named : undefined;
   return {
-    response: { status, headers: shown, secret: true, resource_id: isUuid(id) ? id : undefined },
+    response: { status, temporary, headers: withoutCookies(headers), cookies },
+    body: body?.length ? Buffer.from(body) : undefined,
   };
 }
 
 /**
- * The response of the handler as the server has stored it.
+ * The response of the handler as the server has stored it. It keeps all of its own cookies.
  * @param {Response} response
  * @param {Reply} reply
  * @param {boolean} hasSecret then the server has not seen the headers, and cannot replace them
  * @returns {Response}
  */
 function storedResponse({ status, headers, body }, reply, hasSecret) {
-  if (!hasSecret) return { status, headers: reply.headers, body: reply.body ?? body };
+  if (!hasSecret)
+    return { status, headers: withoutCookies(reply.headers), body: reply.body ?? body };
   const added = Object.entries(reply.headers).filter(([name]) => !(name.toLowerCase() in headers));
   return { status, headers: Object.fromEntries(added), body };
 }
+
+/**
+ * An exception is a failure, even if the error handler responds with a page or a redirect.
+ * @param {Response} response
+ */
+const hidesException = ({ followsException, status }) => Boolean(followsException) && status < 400;
 
 /**
  * The headers that the server would add if the request had a key.
@@ -177,7 +205,20 @@ function warnOfUndoneCommit(route, session) {
   if (!session.hasCommittedWrite || session.failure) return;
   route.warn(
     'has committed a write and then responded with an error, which rolls that write back too. ' +
-      'If it has to stay, write it on another pool.',
+      'If it has to stay, give the route the rule atomic: false.',
+  );
+}
+
+/**
+ * After the stored response of a guest, whose basket may exist only in that cookie.
+ * @param {Route} route
+ * @param {Response} response
+ */
+function warnOfLostCookie(route, response) {
+  if (route.rules.replayCookies || cookiesOf(response).length === 0) return;
+  route.warn(
+    'sets a cookie for a guest, and a retry does not get it. Name it in the rule replayCookies, ' +
+      'or set that rule to [] if no retry needs it.',
   );
 }
 
@@ -199,6 +240,7 @@ module.exports = {
   contentTooLarge,
   factsOf,
   headersWithoutKey,
+  hidesException,
   isGraphqlFailure,
   isPageWithForm,
   problem,
@@ -207,5 +249,6 @@ module.exports = {
   storedResponse,
   unavailable,
   warnIfIdle,
+  warnOfLostCookie,
   warnOfUndoneCommit,
 };

@@ -8,7 +8,8 @@ const { printable, warn } = require('../log.js');
 /** @typedef {import('../http/messages.js').Request} Request */
 /** @typedef {import('../index.js').Event} Event */
 /** @typedef {import('../index.js').Rules} Rules */
-/** @typedef {(request: { method: string, originalUrl: string }) => Rules} RuleFinder */
+/** @typedef {(request: { method: string, originalUrl: string }) => Rules} PatternFinder */
+/** @typedef {(request: Request) => Rules | Promise<Rules>} RuleFinder */
 /** @typedef {{ fits: (value: unknown) => boolean, form: string }} Type */
 /** @typedef {(method: string, segments: string[]) => boolean} Matcher */
 
@@ -50,6 +51,15 @@ function matcherOf(pattern) {
     wanted.every((part, index) => part === undefined || part === segments[index]);
 }
 
+/** @param {any} value */
+const isErrorStatus = (value) => Number.isInteger(value) && value >= 400 && value <= 599;
+
+/**
+ * Whether it can be the name of a header or of a cookie.
+ * @param {unknown} value
+ */
+const isToken = (value) => typeof value === 'string' && /^[\w!#$%&'*+.^`|~-]+$/.test(value);
+
 /** @type {Type} */
 const FLAG = { fits: (value) => typeof value === 'boolean', form: 'true or false' };
 /** @type {Record<string, Type>} */
@@ -66,39 +76,85 @@ const TYPES = {
     form: "an array of JSON Pointers to fields, such as ['/card/cipher']",
   },
   singleAttempt: FLAG,
+  atomic: FLAG,
+  temporaryStatuses: {
+    fits: (value) => Array.isArray(value) && value.every(isErrorStatus),
+    form: 'an array of statuses from 400 to 599, such as [409]',
+  },
+  replayCookies: {
+    fits: (value) => Array.isArray(value) && value.every(isToken),
+    form: "an array of names of cookies, such as ['basket']",
+  },
 };
 
 /** @param {unknown} value */
 const isRecord = (value) => Object.prototype.toString.call(value) === '[object Object]';
 
 /**
+ * @param {string} owner of the rules
+ * @param {string} fault
+ */
+function ruleError(owner, fault) {
+  const known = Object.keys(TYPES).join(', ');
+  return new TypeError(`pg-idempotency: ${owner} ${fault}. The rules are ${known}.`);
+}
+
+/**
+ * @param {string} owner
+ * @param {Rules} given
+ * @returns {Rules}
+ */
+function checkedRules(owner, given) {
+  if (!isRecord(given)) throw ruleError(owner, 'needs an object with rules');
+  const rules = Object.entries(given).filter(([, value]) => value !== undefined);
+  for (const [name, value] of rules) {
+    if (!Object.hasOwn(TYPES, name)) throw ruleError(owner, `has the unknown rule ${name}`);
+    if (!TYPES[name].fits(value)) throw ruleError(owner, `needs ${name} to be ${TYPES[name].form}`);
+  }
+  return Object.fromEntries(rules);
+}
+
+/**
  * @param {string} pattern
  * @param {Rules} given
  */
 function checked(pattern, given) {
-  const known = Object.keys(TYPES).join(', ');
-  const error = (/** @type {string} */ fault) =>
-    new TypeError(`pg-idempotency: the route "${pattern}" ${fault}. The rules are ${known}.`);
+  const owner = `the route "${pattern}"`;
   const matches = matcherOf(pattern);
-  if (!matches) throw error("is not a pattern. Write it as in 'POST /orders/*' or '/hooks/**'");
-  if (!isRecord(given)) throw error('needs an object with rules');
-  const rules = Object.entries(given).filter(([, value]) => value !== undefined);
-  for (const [name, value] of rules) {
-    if (!Object.hasOwn(TYPES, name)) throw error(`has the unknown rule ${name}`);
-    if (!TYPES[name].fits(value)) throw error(`needs ${name} to be ${TYPES[name].form}`);
-  }
-  return { matches, rules: Object.fromEntries(rules) };
+  if (!matches)
+    throw ruleError(owner, "is not a pattern. Write it as in 'POST /orders/*' or '/hooks/**'");
+  return { matches, rules: checkedRules(owner, given) };
+}
+
+/**
+ * Asks a function of the application, once per request. Rejects if a rule is wrong.
+ * @param {import('../index.js').RuleFunction} routes
+ * @returns {RuleFinder}
+ */
+function ruleFunction(routes) {
+  /** @type {WeakMap<Request, Promise<Rules>>} */
+  const known = new WeakMap();
+  const ask = async (/** @type {Request} */ request) => {
+    const given = await (request.asked ? routes(...request.asked) : routes(request));
+    return checkedRules('the result of the function routes', given ?? {});
+  };
+  return (request) => {
+    const rules = known.get(request) ?? ask(request);
+    known.set(request, rules);
+    return rules;
+  };
 }
 
 /**
  * Throws if a pattern or a rule is wrong.
  * @param {Record<string, Rules>} routes
- * @returns {RuleFinder}
+ * @returns {PatternFinder}
  */
 function ruleFinder(routes) {
   if (!isRecord(routes)) {
     throw new TypeError(
-      "pg-idempotency: the option routes has to be an object, such as { '/hooks/**': { exclude: true } }.",
+      "pg-idempotency: the option routes has to be an object, such as { '/hooks/**': { exclude: true } }, " +
+        'or a function of the request.',
     );
   }
   const all = Object.entries(routes).map(([pattern, rules]) => checked(pattern, rules));
@@ -117,15 +173,16 @@ class Route {
   #lastLogged;
 
   /**
-   * @param {import('../exchange.js').Shared} shared
+   * @param {import('../exchange.js').Options} options
    * @param {Request} request
+   * @param {{ rules: Rules, isIgnored: boolean }} facts
    */
-  constructor({ options, rulesFor }, request) {
+  constructor(options, request, { rules, isIgnored }) {
     this.#options = options;
     this.#request = request;
-    this.rules = rulesFor(request);
-    // The option may need a user, which an excluded request does not have.
-    this.action = this.rules.exclude ? this.#methodAndPath : options.action(request);
+    this.rules = rules;
+    // The option may need a user, which an ignored request does not have.
+    this.action = isIgnored ? this.#methodAndPath : options.action(request);
   }
 
   get #methodAndPath() {
@@ -148,6 +205,7 @@ class Route {
       location: textOf(this.location),
       correlation_id: textOf(this.correlationId),
       ttl: this.rules.ttl,
+      replay_cookies: this.rules.replayCookies?.length ? true : undefined,
       create_principal: this.#options.createPrincipals ? undefined : false,
     };
   }
@@ -201,4 +259,4 @@ class Route {
   }
 }
 
-module.exports = { Route, matcherOf, ruleFinder, segmentsOf };
+module.exports = { Route, isToken, matcherOf, ruleFinder, ruleFunction, segmentsOf };

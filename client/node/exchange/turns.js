@@ -3,29 +3,35 @@
 // connection meanwhile, so they leave the pool to others.
 const { Queue } = require('../waiting.js');
 
+/**
+ * @typedef {object} Turn
+ * @property {number} since the time at which its request began to wait
+ * @property {() => void} end lets the next request go on. Further calls do nothing.
+ */
+
 class Turns {
   /** @type {Map<string, Queue>} One for each key that is in use. */
   #queues = new Map();
 
   /**
-   * Resolves with true when it is the caller's turn, or with false after the time limit.
+   * Resolves when it is the caller's turn, or after the time limit.
    * @param {string} name of a key and its owner
    * @param {number} milliseconds
+   * @returns {Promise<Turn | 'timeout'>}
    */
-  take(name, milliseconds) {
+  async take(name, milliseconds) {
+    const since = performance.now();
     const queue = this.#queues.get(name) ?? new Queue(1);
     this.#queues.set(name, queue);
-    return queue.enter(milliseconds);
-  }
-
-  /**
-   * Ends a turn that take() has given.
-   * @param {string} name
-   */
-  leave(name) {
-    const queue = this.#queues.get(name);
-    queue?.leave();
-    if (queue?.isEmpty) this.#queues.delete(name);
+    if (!(await queue.enter(milliseconds))) return 'timeout';
+    let hasEnded = false;
+    const end = () => {
+      if (hasEnded) return;
+      hasEnded = true;
+      queue.leave();
+      if (queue.isEmpty) this.#queues.delete(name);
+    };
+    return { since, end };
   }
 }
 

@@ -12,12 +12,14 @@ const { executionAsyncResource } = require('node:async_hooks');
 const BODY_MAX = 64 * 1024 * 1024;
 /** The milliseconds for which a request with a key waits for the end of a stream. */
 const STREAM_PATIENCE = 10_000;
+// A client with a key hangs up in order to retry, so its handler gets the time that a bank needs.
+const PATIENCE_WITH_KEY = 300_000;
 // Without a key, a stream pauses after this size until the commit. It is above the high-water mark
 // of a socket, so the event "drain" follows.
 const PAUSE_SIZE = 1024 * 1024;
 const STREAMED =
   'pg-idempotency: this response is a stream, and retries could not get it. ' +
-  'Keep this route out of idempotency.';
+  'Give this route the rule atomic: false, or keep it out of idempotency.';
 
 // After a timeout the handler still runs. Its key is free, so the retry would repeat all that it
 // commits from then on. The next five functions tell the response of a timeout from the handler's.
@@ -84,6 +86,60 @@ function addedHeaders(headers, before) {
 }
 
 /**
+ * The headers of a replay, whose cookies must not displace those that earlier middleware has set.
+ * @param {Headers} headers
+ * @param {Record<string, unknown>} before
+ * @returns {Headers}
+ */
+function withEarlierCookies(headers, before) {
+  const earlier = before['set-cookie'];
+  if (!earlier || !headers['Set-Cookie']) return headers;
+  return { ...headers, 'Set-Cookie': [earlier, headers['Set-Cookie']].flat().map(String) };
+}
+
+/**
+ * @param {NodeResponse} response
+ * @param {import('node:http').OutgoingHttpHeaders} headers
+ */
+function setHeaders(response, headers) {
+  for (const [name, value] of Object.entries(headers))
+    response.setHeader(name, /** @type {string | number | string[]} */ (value));
+}
+
+/**
+ * Takes the arguments of writeHead(), and sends nothing.
+ * @param {NodeResponse} response
+ * @param {number} status
+ * @param {any[]} rest a reason, the headers, or both
+ */
+function applyHead(response, status, rest) {
+  const headers = rest.at(-1);
+  response.statusCode = status;
+  if (Array.isArray(headers)) {
+    // A name can occur several times, as Set-Cookie does.
+    const names = headers.filter((name, index) => index % 2 === 0);
+    for (const name of names) response.removeHeader(name);
+    for (const [index, name] of names.entries()) {
+      const [earlier, value] = [response.getHeader(name), headers[2 * index + 1]];
+      response.setHeader(name, earlier === undefined ? value : [earlier, value].flat());
+    }
+  } else if (typeof headers === 'object' && headers !== null) {
+    setHeaders(response, headers);
+  }
+}
+
+/**
+ * After the response was sent: anything else that is done to it has no effect, and is no error.
+ * @param {NodeResponse} response
+ */
+function mute(response) {
+  for (const name of ['setHeader', 'removeHeader', 'writeHead', 'flushHeaders', 'end']) {
+    Object.assign(response, { [name]: () => response });
+  }
+  response.write = () => true;
+}
+
+/**
  * Calls a function when the handler has ended a response that is not held back. The event "finish"
  * does not come if the client has gone.
  * @param {NodeResponse} response
@@ -102,9 +158,9 @@ function afterEnd(response, call) {
  * Hides from the handler that its client has gone. pipe() and pipeline() would stop before the end
  * of the response, and the retry could not get it. Returns the function that ends this.
  * @param {NodeResponse} response
- * @param {(error: unknown) => void} onDestroyed called if the handler itself destroys the response
+ * @param {() => void} onClose also called if the handler itself destroys the response
  */
-function hideHangUp(response, onDestroyed) {
+function hideHangUp(response, onClose) {
   const { emit } = response;
   let isHiding = true;
   /** @type {object | undefined} The members from which streams learn that it has closed. */
@@ -113,7 +169,7 @@ function hideHangUp(response, onDestroyed) {
     if (event !== 'close' || !isHiding) return emit.call(response, event, ...args);
     hidden = { destroyed: response.destroyed, _closed: response._closed };
     Object.assign(response, { destroyed: false, _closed: false });
-    if (response.errored) onDestroyed(response.errored);
+    onClose();
     return true;
   };
   return () => {
@@ -160,7 +216,7 @@ class HeldResponse {
     this.#isKeyed = isKeyed;
     this.#original = { end, write, writeHead, flushHeaders };
     this.#before = { statusCode: response.statusCode, headers: response.getHeaders() };
-    if (isKeyed) this.#showHangUp = hideHangUp(response, (error) => this.#interrupt(error));
+    if (isKeyed) this.#showHangUp = hideHangUp(response, () => this.#onClose());
     this.#hold();
   }
 
@@ -196,7 +252,7 @@ class HeldResponse {
     this.#size = 0;
     this.#hold(); // middleware of the first response, such as a session, ends a response only once
     for (const name of response.getHeaderNames()) response.removeHeader(name);
-    this.#setHeaders(this.#before.headers);
+    setHeaders(response, this.#before.headers);
     response.statusCode = this.#before.statusCode;
   }
 
@@ -212,10 +268,10 @@ class HeldResponse {
    * Sends the response. If the handler has begun a stream, that goes on.
    * @param {Response} final
    */
-  send({ status, headers, body, isStream }) {
+  send({ status, headers, body, isStream, isOurs }) {
     const response = this.#response;
     response.statusCode = status;
-    this.#setHeaders(headers);
+    setHeaders(response, isOurs ? withEarlierCookies(headers, this.#before.headers) : headers);
     if (isStream) {
       this.#sendStream();
       return;
@@ -242,15 +298,6 @@ class HeldResponse {
     else if (chunks.length === 0) flushHeaders.call(response);
   }
 
-  /** After send(): anything else that is done to the response has no effect, and is no error. */
-  mute() {
-    const response = this.#response;
-    for (const name of ['setHeader', 'removeHeader', 'writeHead', 'flushHeaders', 'end']) {
-      Object.assign(response, { [name]: () => response });
-    }
-    response.write = () => true;
-  }
-
   #hold() {
     const response = this.#response;
     response.write = this.#write.bind(this);
@@ -266,15 +313,8 @@ class HeldResponse {
   #writeHead(status, ...rest) {
     const response = this.#response;
     if (this.#isReleased) return this.#original.writeHead.call(response, status, ...rest);
-    const headers = rest.at(-1);
     this.#isTimeout ||= isTimeoutResponse(this.#transaction, status);
-    response.statusCode = status;
-    if (Array.isArray(headers)) {
-      for (let index = 0; index < headers.length; index += 2)
-        response.setHeader(headers[index], headers[index + 1]);
-    } else if (typeof headers === 'object' && headers !== null) {
-      this.#setHeaders(headers);
-    }
+    applyHead(response, status, rest);
     return response;
   }
 
@@ -317,6 +357,11 @@ class HeldResponse {
   #stopStreamTimer() {
     clearTimeout(this.#streamTimer);
     this.#streamTimer = undefined;
+  }
+
+  #onClose() {
+    const { errored } = this.#response;
+    if (errored) this.#interrupt(errored); // the handler has destroyed it
   }
 
   #refuseStream() {
@@ -381,24 +426,25 @@ class HeldResponse {
     this.#chunks.push(hasEncoding ? Buffer.from(chunk, encoding) : chunk);
     this.#size += Buffer.byteLength(chunk);
   }
-
-  /** @param {import('node:http').OutgoingHttpHeaders} headers */
-  #setHeaders(headers) {
-    for (const [name, value] of Object.entries(headers))
-      this.#response.setHeader(name, /** @type {string | number | string[]} */ (value));
-  }
 }
 
 module.exports = {
   BODY_MAX,
   HeldResponse,
+  PATIENCE_WITH_KEY,
   STREAMED,
   STREAM_PATIENCE,
   addedHeaders,
   afterEnd,
+  applyHead,
   canBeTimeout,
+  hideHangUp,
+  isETagOfExpress,
   isInTimer,
   isTimeoutError,
   isTimeoutResponse,
   isTimeoutResult,
+  mute,
+  setHeaders,
+  withEarlierCookies,
 };

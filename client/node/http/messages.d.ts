@@ -12,6 +12,10 @@ export interface Response {
   body?: Buffer | string;
   /** It has begun, and the rest follows. Only without a key. */
   isStream?: boolean;
+  /** It is a stream that the client has got already. Only with own commits. */
+  isSent?: boolean;
+  /** That stream has broken off, or is too long to be stored. */
+  isIncomplete?: boolean;
   /** It takes the place of the handler's, with none of its headers. */
   isOurs?: boolean;
   /** The error handler of the application has made it. */

@@ -19,11 +19,46 @@
  * @property {(status: string) => void} onReady the state of the transaction: I, T or E
  */
 /** @typedef {any[]} Query the arguments of client.query(), without a callback */
+/** @typedef {'idle' | 'open' | 'failed'} Status of the transaction on a connection */
+/**
+ * @typedef {object} Shape
+ * @property {string | undefined} text
+ * @property {boolean} isPlain whether it gets all of its rows in one round trip
+ */
+/**
+ * @typedef {object} Outcome
+ * @property {string[]} tags of our commands that have succeeded
+ * @property {any} [result] as the driver makes it
+ * @property {any} [error]
+ */
+
+/** @type {Record<string, Status>} */
+const STATUSES = { I: 'idle', T: 'open', E: 'failed' };
 
 // Our statements may wait for a slow one of the application, so its query_timeout is not for them.
 const NO_TIMEOUT = 2 ** 31 - 1;
 // Several statements, or a COPY.
 const NEEDS_SIMPLE_PROTOCOL = /;\s*\S|\bfrom\s+stdin\b/i;
+
+/**
+ * @param {any} connection
+ * @param {string[]} commands
+ */
+function sendCommands(connection, commands) {
+  for (const text of commands) {
+    connection.parse({ text });
+    connection.bind();
+    connection.execute();
+  }
+}
+
+/** @param {any} client */
+function connectionOf({ connection }) {
+  if (connection) return connection;
+  throw new TypeError(
+    'pg-idempotency: pg.native does not work here. Use new pg.Pool() of the same package.',
+  );
+}
 
 /** Statements of ours that share a round trip. client.query() takes it, as it takes a cursor. */
 class Batch {
@@ -125,11 +160,7 @@ function followingQueryClass(Query) {
     /** @param {any} connection */
     submit(connection) {
       connection.stream.cork?.();
-      for (const text of this.#commands) {
-        connection.parse({ text });
-        connection.bind();
-        connection.execute();
-      }
+      sendCommands(connection, this.#commands);
       const error = super.submit(connection);
       connection.stream.uncork?.();
       return error;
@@ -143,8 +174,83 @@ function followingQueryClass(Query) {
   };
 }
 
+/**
+ * Makes the class for a query of the handler that commands of ours follow in one round trip.
+ * @param {any} Query the class of the application's copy of the driver
+ */
+function leadingQueryClass(Query) {
+  return class extends Query {
+    #commands;
+    /** @type {any} The connection as the driver's own methods get it. */
+    #connection;
+    #isComplete = false;
+
+    /** @type {string[]} */
+    tags = [];
+
+    /**
+     * @param {Query} query
+     * @param {string} text that of the query, also if it only names a prepared statement
+     * @param {string[]} commands
+     */
+    constructor(query, text, commands) {
+      super(...query);
+      this.#commands = commands;
+      this.text = text;
+      this.query_timeout = query[0].query_timeout;
+    }
+
+    get result() {
+      return this._result;
+    }
+
+    /** @param {any} connection */
+    submit(connection) {
+      // The simple protocol, which this query would have used, has no binary results.
+      if (!super.requiresPreparation()) this.binary = false;
+      this.requiresPreparation = () => true;
+      // Versions of the driver send Sync at different times. Here it has to follow our commands.
+      this.#connection = Object.assign(Object.create(connection), {
+        sync() {},
+        flush() {},
+        execute: (/** @type {unknown} */ portal) => {
+          connection.execute(portal);
+          sendCommands(connection, this.#commands);
+        },
+      });
+      connection.stream.cork?.();
+      const error = super.submit(this.#connection);
+      if (!error) connection.sync();
+      connection.stream.uncork?.();
+      return error;
+    }
+
+    /** @param {unknown} message */
+    handleDataRow(message) {
+      if (!this.#isComplete) super.handleDataRow(message);
+    }
+
+    /** @param {{ text: string }} message */
+    handleCommandComplete(message) {
+      if (this.#isComplete) this.tags.push(message.text);
+      else super.handleCommandComplete(message, this.#connection);
+      this.#isComplete = true;
+    }
+
+    /**
+     * @param {unknown} error
+     * @param {unknown} connection
+     */
+    handleError(error, connection) {
+      super.handleError(error, this.#connection ?? connection);
+    }
+  };
+}
+
 /** @type {WeakMap<object, ReturnType<typeof followingQueryClass>>} */
 const followingClasses = new WeakMap();
+/** @type {WeakMap<object, ReturnType<typeof leadingQueryClass>>} */
+const leadingClasses = new WeakMap();
 /** @type {WeakMap<object, Driver>} */
 const drivers = new WeakMap();
 
@@ -165,12 +271,7 @@ class Driver {
 
   /** @param {any} client */
   constructor(client) {
-    const { connection } = client;
-    if (!connection) {
-      throw new TypeError(
-        'pg-idempotency: pg.native does not work here. Use new pg.Pool() of the same package.',
-      );
-    }
+    const connection = connectionOf(client);
     this.client = client;
     client.on('error', (/** @type {unknown} */ error) => this.#observer?.onLoss(error));
     connection.on('errorMessage', (/** @type {unknown} */ error) => this.#observer?.onError(error));
@@ -182,7 +283,7 @@ class Driver {
     );
   }
 
-  /** @param {Observer} observer */
+  /** @param {Observer} [observer] */
   attach(observer) {
     this.#observer = observer;
     this.#hadPipeline = this.client.pipeline;
@@ -251,6 +352,115 @@ class Driver {
   }
 }
 
+/** A client that the handler has borrowed, and on which we add commands to its queries. */
+class Wire {
+  #client;
+  #send;
+  /** @type {Status | undefined} */
+  #status;
+
+  /**
+   * @param {any} client
+   * @param {(...args: any[]) => any} send its own query()
+   */
+  constructor(client, send) {
+    this.#client = client;
+    this.#send = send;
+    connectionOf(client).prependListener(
+      'readyForQuery',
+      (/** @type {{ status: string }} */ { status }) => (this.#status = STATUSES[status]),
+    );
+  }
+
+  /** It is unknown while a query runs, and for a moment after an error. */
+  get status() {
+    return this.#client.readyForQuery ? this.#status : undefined;
+  }
+
+  get isLost() {
+    return !this.#client._queryable;
+  }
+
+  /** Waits for the queries that the client has, with an empty one. */
+  async askStatus() {
+    await this.#send({ text: '' });
+    return /** @type {Status} */ (this.#status);
+  }
+
+  /**
+   * @param {Query} query
+   * @returns {Shape}
+   */
+  shapeOf([first]) {
+    const prepared = first.name && this.#client.connection.parsedStatements[first.name];
+    const text = first.text ?? first.cursor?.text ?? prepared ?? first;
+    return {
+      text: typeof text === 'string' ? text : undefined,
+      isPlain: !isCursor(first) && !first.rows,
+    };
+  }
+
+  /**
+   * Runs commands in one round trip. The result is that of the last one.
+   * @param {string[]} commands
+   * @returns {Promise<Outcome>}
+   */
+  async run(commands) {
+    const { connection } = this.#client;
+    /** @type {string[]} */
+    const tags = [];
+    const record = (/** @type {{ text: string }} */ { text }) => tags.push(text);
+    connection.on('commandComplete', record);
+    try {
+      return { tags, result: [await this.#send(commands.join('; '))].flat().at(-1) };
+    } catch (error) {
+      return { tags, error };
+    } finally {
+      connection.off('commandComplete', record);
+    }
+  }
+
+  /**
+   * Runs a plain query and then commands, in one round trip. The result is that of the query.
+   * @param {Query} query
+   * @param {string[]} commands
+   * @returns {Promise<Outcome>}
+   */
+  runAfter(query, commands) {
+    const { Query } = this.#client.constructor;
+    const Leading = leadingClasses.get(Query) ?? leadingQueryClass(Query);
+    leadingClasses.set(Query, Leading);
+    const leading = new Leading(query, this.shapeOf(query).text ?? '', commands);
+    return new Promise((resolve) => {
+      this.#send(leading, (/** @type {unknown} */ error) =>
+        resolve({ tags: leading.tags, result: leading.result, error }),
+      );
+    });
+  }
+}
+
+/**
+ * Takes the callback out of the arguments of client.query(), in which it has three places.
+ * @param {any[]} args
+ * @returns {{ query: Query, callback?: (...args: unknown[]) => void }}
+ */
+function withoutCallback([first, second, third]) {
+  const isSecond = typeof second === 'function';
+  const values = isSecond ? undefined : second;
+  const callback = third ?? (isSecond ? second : first?.callback);
+  if (typeof callback !== 'function') return { query: [first, values, third] };
+  if (!first?.callback) return { query: [first, values], callback };
+  // The text and the values can be getters of a class.
+  const config = { ...first, text: first.text, values: first.values, callback: undefined };
+  return { query: [config, values], callback };
+}
+
+/**
+ * A client as this pool would make it.
+ * @param {any} pool
+ */
+const newClientOf = (pool) => new pool.Client(pool.options);
+
 /**
  * Whether a query can share its round trip. The client would take the reply to our commands for
  * that to a named statement, and it refuses some queries before it sends them.
@@ -312,4 +522,15 @@ function watchCursor(cursor, { onSuspended, onEnd }) {
 /** @param {any} error of a query */
 const isDriverTimeout = (error) => error.message === 'Query read timeout';
 
-module.exports = { Driver, canFollow, failCursor, isCursor, isDriverTimeout, textOf, watchCursor };
+module.exports = {
+  Driver,
+  Wire,
+  canFollow,
+  failCursor,
+  isCursor,
+  isDriverTimeout,
+  newClientOf,
+  textOf,
+  watchCursor,
+  withoutCallback,
+};

@@ -9,6 +9,7 @@
  * @property {string} [name] of the savepoint
  */
 /** @typedef {{ text: string, control?: Control }} Statement */
+/** @typedef {{ word: string, control?: Control['command'] }} Command with its first word */
 /** @typedef {{ name: string, isLocal: boolean }} Change of a setting */
 /** @typedef {{ name: string, flag: string, index: number }} Mention a change as it is written */
 
@@ -166,6 +167,23 @@ function statementsWithControl(text) {
 }
 
 /**
+ * The commands of all statements in a text.
+ * @param {string} text
+ * @returns {Command[]}
+ */
+function commandsOf(text) {
+  // Most texts are one statement, which can be long. Its first word says enough.
+  const word = /^\s*([a-z]+)\s/i.exec(text)?.[1];
+  if (word && !IS_FIRST_WORD.test(word) && !text.includes(';'))
+    return [{ word: word.toLowerCase() }];
+
+  return split(text).map(({ tokens }) => ({
+    word: tokens.find((token) => token !== '(')?.toLowerCase() ?? '',
+    control: controlOf(tokens)?.command,
+  }));
+}
+
+/**
  * Whether a statement is SET, or a SELECT whose columns are all calls of set_config().
  * @param {string[]} tokens
  */
@@ -308,6 +326,7 @@ const notifies = (text) => NOTIFY.test(text);
 
 module.exports = {
   changesIn,
+  commandsOf,
   locksAfter,
   maySetLocal,
   notifies,

@@ -103,7 +103,7 @@ for (const [kind, [statements, count]] of Object.entries(failedLogins)) {
     const action = ({ headers }) => `${kind} ${'idempotency-key' in headers}`;
     const { send } = await serveIn('Express', handler, { action });
     for (const key of [newKey(), newKey(), undefined, undefined]) await send(key);
-    const found = warnings.filter((text) => /rolls that write back.*another pool/.test(text));
+    const found = warnings.filter((text) => /rolls that write back.*atomic: false/.test(text));
     assert.equal(found.length, 2 * count);
   });
 }

@@ -240,7 +240,7 @@ test('the functions are found without the search path', async () => {
 test('the programs in README.md run, and a retry gets the first response', async () => {
   const readme = await readFile('client/node/README.md', 'utf8');
   const programs = Array.from(readme.matchAll(/```js\n(.*?)```/gs), ([, program]) => program);
-  assert.equal(programs[0], await readFile('client/examples/hello.mjs', 'utf8'));
+  assert.equal(programs[1], await readFile('client/examples/hello.mjs', 'utf8'));
   const shop = new pg.Client({ database: 'shop' });
   await shop.connect();
   await shop.query('CREATE TABLE payments (id uuid PRIMARY KEY, amount integer, charge text)');
@@ -254,7 +254,16 @@ test('the programs in README.md run, and a retry gets the first response', async
     ${part.replace('/payments', '/orders')}
     express().use(express.json(), idempotent(api)).listen(8080, '127.0.0.1');`;
   const served = (route) => `${route} (await import('@hono/node-server')).serve({ fetch: POST, hostname: '127.0.0.1', port: 8080 });`;
-  const complete = (one) => (one.includes('export const POST') ? served(one) : one.includes('import ') ? one : wholeOf(one));
+  const appWith = (part) => `import express from 'express';
+    import pg from 'pg';
+    const pool = new pg.Pool({ database: 'shop' });
+    const bank = { charge: async () => ({ id: 'ch_1' }) };
+    const app = express().use(express.json(), (req, res, next) => next(void (req.user = { id: 42 })));
+    ${part.replace('/payments', '/orders')}
+    app.post('/orders', async (req, res) => res.json((await pool.query("INSERT INTO orders VALUES ('A', 1)")).rowCount));
+    const server = app.listen(8080, '127.0.0.1');
+    if (typeof shutDown === 'function') process.on('SIGTERM', () => shutDown(server));`;
+  const complete = (one) => (one.includes('protect(') ? appWith(one) : one.includes('export const POST') ? served(one) : one.includes('import ') ? one : wholeOf(one));
   for (const program of programs.filter((one) => !/idempotentTool|idempotencyField|^const routes/.test(one)).map(complete)) { // tool.test.mts, routes.test.mjs and tests/conformance/forms.sh have the others
     const free = createServer().listen(0, '127.0.0.1');
     await once(free, 'listening');
@@ -268,8 +277,10 @@ test('the programs in README.md run, and a retry gets the first response', async
     let first;
     while (!first && service.exitCode === null) first = await send().catch(() => pause(50));
     const retry = await send();
+    const exit = once(service, 'exit');
     service.kill();
     assert.equal(retry.headers.get('idempotent-replay'), 'true');
     assert.equal(await retry.text(), await first.text());
+    await exit;
   }
 });

@@ -141,6 +141,7 @@ test('a handler sees only the documented members of request.idempotency', async 
   assert.deepEqual((await send()).json.names, [
     'attempt',
     'key',
+    'markEffect',
     'onCommit',
     'oneTimeSecret',
     'step',

@@ -1,6 +1,6 @@
 'use strict';
 // The connection of a request, and the facts that the server reports about its transaction.
-const { LOST, isSqlstate } = require('../retry.js');
+const { LOST, TIMEOUT, isSqlstate } = require('../retry.js');
 const { Driver, canFollow, isDriverTimeout } = require('../postgres/driver.js');
 
 /** @typedef {import('../postgres/driver.js').Statement} Statement */
@@ -10,7 +10,6 @@ const { Driver, canFollow, isDriverTimeout } = require('../postgres/driver.js');
 // After these errors the server ends the session.
 const ENDS_SESSION = /^(08006|57P|25P03|25P04)/;
 const CONFLICT = '40001';
-const TIMEOUT = '57014';
 
 /** @param {string[]} commands */
 const asStatements = (commands) => commands.map((text) => ({ text }));

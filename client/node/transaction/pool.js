@@ -10,6 +10,7 @@ const { Queue } = require('../waiting.js');
 /**
  * Each transaction needs this.
  * @typedef {object} Database
+ * @property {Pool} pool
  * @property {() => Promise<import('./connection.js').Loan>} take
  * @property {string} begin
  * @property {DeferredConstraints} deferred
@@ -61,15 +62,22 @@ function lenderOf(pool) {
  */
 function databaseOf(pool, isolationLevel) {
   const begin = isolationLevel ? `BEGIN ISOLATION LEVEL ${isolationLevel}` : 'BEGIN';
-  return { take: lenderOf(pool), begin, deferred: new DeferredConstraints() };
+  return { pool, take: lenderOf(pool), begin, deferred: new DeferredConstraints() };
 }
 
 /**
- * Throws unless it is a pool of node-postgres, or one that works like it.
+ * Whether it is a pool of node-postgres, or one that works like it.
+ * @param {any} pool
+ */
+const isPool = (pool) =>
+  typeof pool?.connect === 'function' && typeof pool.on === 'function' && Boolean(pool.options);
+
+/**
+ * Throws unless it is a pool.
  * @param {any} pool
  */
 function checkPool(pool) {
-  if (typeof pool?.connect === 'function' && typeof pool.on === 'function' && pool.options) return;
+  if (isPool(pool)) return;
   const isPostgresJs = typeof pool === 'function' && typeof pool.unsafe === 'function';
   const given = isPostgresJs ? 'postgres.js' : (pool?.constructor?.name ?? pool);
   throw new TypeError(
@@ -175,7 +183,9 @@ module.exports = {
   ambient,
   checkPool,
   databaseOf,
+  isPool,
   originalOf,
+  originals,
   poolsOfConnectedPrisma,
   poolsWithMemory,
 };

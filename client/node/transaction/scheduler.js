@@ -33,6 +33,8 @@ class Scheduler {
   #stopTimer;
   #lastUse = 0;
 
+  hasWaitedForTimer = false;
+
   /** @param {Rules} rules */
   constructor(rules) {
     this.#rules = rules;
@@ -94,7 +96,10 @@ class Scheduler {
       const timer = setImmediate(() => this.#start(single));
       this.#stopTimer = () => clearImmediate(timer);
     } else {
-      const timer = setTimeout(() => this.#start(this.#waiting[0]), TRANSACTION_PATIENCE);
+      const timer = setTimeout(() => {
+        this.hasWaitedForTimer = true;
+        this.#start(this.#waiting[0]);
+      }, TRANSACTION_PATIENCE);
       this.#stopTimer = () => clearTimeout(timer);
     }
   }

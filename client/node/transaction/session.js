@@ -12,6 +12,8 @@ const GUARDED_WRITES_MAX = 50;
 const COUNT_WRITERS = `SELECT count(*) FROM pg_catalog.pg_locks
   WHERE locktype = 'transactionid' AND pid = pg_catalog.pg_backend_pid()`;
 
+const OWN_COMMITS = 'With the rule atomic: false, a handler has no such limit.';
+
 /** Why a request cannot have the effect that it would have without this package. */
 const reasons = {
   lostWork:
@@ -23,7 +25,7 @@ const reasons = {
     'Put the writes into a transaction.',
   unknownControl:
     'the handler controls its transaction in a way that cannot become a savepoint. ' +
-    'Send plain BEGIN, COMMIT and ROLLBACK, or keep this route out of idempotency.',
+    'Send plain BEGIN, COMMIT and ROLLBACK.',
   deferredBeside:
     'a deferred constraint has failed beside an open transaction of the handler, and either can ' +
     'be the cause. Write before or after that transaction, or on its client.',
@@ -137,7 +139,7 @@ class Session {
    * @param {unknown} reason a message or an error
    */
   doom(reason) {
-    this.fail(reason);
+    this.fail(typeof reason === 'string' ? `${reason} ${OWN_COMMITS}` : reason);
     this.isDoomed = true;
     return this.failure;
   }

@@ -1,0 +1,275 @@
+'use strict';
+// Runs a keyed handler that keeps its own commits: claims the key, lets the handler run without a
+// connection of ours, and closes the key with its response.
+const { randomUUID } = require('node:crypto');
+const { setTimeout: sleep } = require('node:timers/promises');
+const { Attempt } = require('../own_commits/attempt.js');
+const { ATTEMPTS, Unavailable, decideOn, pauseAfter } = require('../retry.js');
+const { scope } = require('../scope.js');
+const { within } = require('../waiting.js');
+const {
+  factsOf,
+  hidesException,
+  responseOfServer,
+  storedResponse,
+  warnOfLostCookie,
+} = require('./responses.js');
+
+/** @typedef {import('../http/messages.js').Response} Response */
+/** @typedef {import('../store.js').Reply} Reply */
+/** @typedef {import('./handler.js').Result} Result */
+/** @typedef {{ response: import('../store.js').Closing, body?: Buffer }} Facts */
+
+const FIRST_PAUSE = 10;
+const PAUSE_MAX = 250;
+/** The milliseconds for which the response of the handler waits for the close. */
+const CLOSE_PATIENCE = 3000;
+/** The milliseconds for which a call is repeated while the database is gone. */
+const OUTAGE_MAX = 60_000;
+const OUTAGE_PAUSE_MAX = 2000;
+
+const IN_STEPS =
+  'runs in steps, which cannot be combined with own commits. Give this route the rule atomic: true.';
+
+/** @type {Facts} It frees a key that has no mark. */
+const NOT_RUN = { response: { status: 503 } };
+/** @type {Facts} */
+const EXCEPTION = { response: { status: 500 } };
+
+class OwnCommitsRequest {
+  #parts;
+  #opening;
+  /** Whether the server may have committed a claim whose reply we have not got. */
+  #isInDoubt = false;
+
+  /**
+   * @param {import('../exchange.js').Parts} parts
+   * @param {import('../store.js').Opening} opening
+   */
+  constructor(parts, opening) {
+    this.#parts = parts;
+    this.#opening = { ...opening, attempt: randomUUID() };
+  }
+
+  /**
+   * Throws Unavailable, or an error that the application's error handler has to respond to.
+   * @param {import('./turns.js').Turn} turn
+   * @returns {Promise<Result>}
+   */
+  async respond(turn) {
+    const { shared, route } = this.#parts;
+    let reply;
+    try {
+      reply = await this.#claim(turn.since);
+    } catch (error) {
+      if (this.#isInDoubt) shared.running.add(this.#freeLostClaim());
+      throw decideOn(error) === 'fail' ? error : new Unavailable({ cause: error });
+    }
+    // From here on the server keeps retries away, and it decides when one may take the key over.
+    turn.end();
+    if (reply.next !== 'run' || !reply.claim) return responseOfServer(route, reply);
+    return this.#run(reply.claim);
+  }
+
+  /**
+   * Waits without a connection while another attempt has the key.
+   * @param {number} since the time at which this request began to wait
+   */
+  async #claim(since) {
+    const { store } = this.#parts.shared;
+    for (let pause = FIRST_PAUSE; ; pause = Math.min(2 * pause, PAUSE_MAX)) {
+      const reply = await this.#withAttempts(() => this.#open());
+      const timeLeft = since + store.waitTimeout - performance.now();
+      if (reply.next !== 'wait' || timeLeft <= 0) return reply;
+      await sleep(Math.min(pause, timeLeft));
+    }
+  }
+
+  async #open() {
+    const { store, shortTransactions } = this.#parts.shared;
+    try {
+      for (let count = 0; count < ATTEMPTS; count++) {
+        const reply = await store.claim(shortTransactions, this.#opening);
+        if (reply.next !== 'commit_and_again') return reply;
+      }
+    } catch (error) {
+      this.#isInDoubt ||= decideOn(error) === 'again';
+      throw error;
+    }
+    throw new Unavailable({ isExhausted: true });
+  }
+
+  /** The client gets a 503, and its retry must not wait for a handler that never ran. */
+  async #freeLostClaim() {
+    try {
+      const { next, claim } = await this.#throughOutage(() => this.#open());
+      if (next === 'run' && claim) await this.#report(claim, NOT_RUN);
+    } catch (error) {
+      this.#parts.route.logged(error);
+    }
+  }
+
+  /**
+   * @param {string} claim
+   * @returns {Promise<Result>}
+   */
+  async #run(claim) {
+    const { shared, route, context, handler } = this.#parts;
+    const attempt = this.#attemptOf(claim);
+    route.report('started');
+    context.beginAttempt(undefined, claim);
+    context.markEffect = () => attempt.markAlone();
+    context.beginSteps = () => Promise.reject(route.logged(route.error(IN_STEPS)));
+
+    const own = { idempotency: context.idempotency, attempt };
+    const isUsed = () => attempt.isUsed || !context.hooks.isEmpty;
+    const result = await scope.run(own, () => handler.respondUntouched(isUsed));
+
+    const closing = this.#close(attempt, claim, this.#factsOf(result, attempt));
+    shared.running.add(closing.then((reply) => this.#runHooks(reply, result)));
+    const closingInTime = within(CLOSE_PATIENCE, closing);
+    attempt.onResponse(closingInTime);
+    return this.#responseTo(result, (await closingInTime) || 'no_reply');
+  }
+
+  /** @param {string} claim */
+  #attemptOf(claim) {
+    const { store, shortTransactions } = this.#parts.shared;
+    const call = store.markCallOf(claim);
+    const alone = () => shortTransactions.runBesideHandler([{ text: `SELECT ${call(true)}` }]);
+    return new Attempt({ call, alone: () => this.#withAttempts(alone) });
+  }
+
+  /**
+   * @param {Result} result
+   * @param {Attempt} attempt
+   * @returns {Facts}
+   */
+  #factsOf(result, attempt) {
+    const { route, context } = this.#parts;
+    if (result === 'passed') return NOT_RUN;
+    if (hidesException(result)) return EXCEPTION;
+    const { response, body } = factsOf(result, context.hasSecret, route.rules);
+    if (result.isIncomplete) response.incomplete = true;
+    if (attempt.sqlstates.size > 0) response.sqlstates = [...attempt.sqlstates];
+    if (result.status < 400 && !context.hooks.isEmpty) response.has_effect = true;
+    return { response, body };
+  }
+
+  /**
+   * @param {Attempt} attempt
+   * @param {string} claim
+   * @param {Facts} facts
+   * @returns {Promise<Reply | 'no_reply'>}
+   */
+  async #close(attempt, claim, facts) {
+    /** @type {Reply | 'no_reply'} */
+    let reply = 'no_reply';
+    try {
+      reply = await this.#report(claim, facts);
+    } catch (error) {
+      this.#parts.route.logged(error);
+    }
+    if (isFinal(reply)) attempt.stopWatching();
+    else attempt.watchOnlyFor(JSON.parse(claim).takeover_seconds);
+    return reply;
+  }
+
+  /**
+   * @param {string} claim
+   * @param {Facts} facts
+   */
+  async #report(claim, facts) {
+    const { store, shortTransactions } = this.#parts.shared;
+    const send = (/** @type {Facts} */ sent) =>
+      this.#throughOutage(() => store.closeAttempt(shortTransactions, { claim, ...sent }));
+    try {
+      return await send(facts);
+    } catch (error) {
+      if (decideOn(error) !== 'fail') throw error;
+      // The server cannot take this response. Retries should at least learn its status.
+      this.#parts.route.logged(error);
+      const { status, temporary } = facts.response;
+      return send({ response: { status, temporary, incomplete: true } });
+    }
+  }
+
+  /**
+   * @param {Reply | 'no_reply'} reply
+   * @param {Result} result
+   */
+  async #runHooks(reply, result) {
+    if (!isFinal(reply) || result === 'passed' || result.status >= 400) return;
+    await this.#parts.context.hooks.run();
+  }
+
+  /**
+   * @param {Result} result
+   * @param {Reply | 'no_reply'} reply
+   * @returns {Result}
+   */
+  #responseTo(result, reply) {
+    const { route, context } = this.#parts;
+    if (result === 'passed') return result;
+    const { status, isSent } = result;
+    if (reply === 'no_reply') {
+      route.report('in_doubt', { status });
+      return result;
+    }
+    if (reply.next === 'stored') {
+      route.report('stored', { status });
+      if (this.#opening.guest) warnOfLostCookie(route, result);
+      return isSent ? result : storedResponse(result, reply, context.hasSecret);
+    }
+    const isReplaced = reply.next === 'watch' && reply.status !== undefined && !isSent;
+    if (isReplaced) return responseOfServer(route, reply);
+    route.report('not_stored', { status });
+    return result;
+  }
+
+  /**
+   * Repeats a call a few times, while somebody waits for it.
+   * @template Value
+   * @param {() => Promise<Value>} call
+   */
+  async #withAttempts(call) {
+    for (let failures = 1; ; failures++) {
+      try {
+        return await call();
+      } catch (error) {
+        if (decideOn(error) !== 'again' || failures === ATTEMPTS) throw error;
+        this.#parts.route.report('retried', { error });
+        await pauseAfter(failures);
+      }
+    }
+  }
+
+  /**
+   * Repeats a call until the database is back.
+   * @template Value
+   * @param {() => Promise<Value>} call
+   */
+  async #throughOutage(call) {
+    const { shortTransactions } = this.#parts.shared;
+    const end = performance.now() + OUTAGE_MAX;
+    for (let pause = FIRST_PAUSE; ; pause = Math.min(2 * pause, OUTAGE_PAUSE_MAX)) {
+      try {
+        return await call();
+      } catch (error) {
+        const isInVain = decideOn(error) === 'fail' || shortTransactions.hasEnded;
+        if (isInVain || performance.now() > end) throw error;
+        await sleep(pause);
+      }
+    }
+  }
+}
+
+/**
+ * Whether the key needs no mark any more, whatever the handler still writes.
+ * @param {Reply | 'no_reply'} reply to the close
+ */
+function isFinal(reply) {
+  return reply !== 'no_reply' && reply.next !== 'watch';
+}
+
+module.exports = { OwnCommitsRequest };

@@ -1,0 +1,76 @@
+'use strict';
+// One run of a handler with own commits. Its connections are watched until its key has the mark,
+// which tells retries that it has committed a write.
+
+/**
+ * @typedef {object} Mark
+ * @property {(always: boolean) => string} call the SQL expression that marks in a transaction
+ * @property {() => Promise<unknown>} alone marks in a transaction of its own
+ */
+
+class Attempt {
+  #mark;
+  #watchedUntil = Infinity;
+  /** @type {Promise<unknown> | undefined} */
+  #marking;
+  /** @type {Promise<unknown> | undefined} It exists once the handler has responded. */
+  #closing;
+
+  /** Whether the handler has sent a statement, or has announced an effect. */
+  isUsed = false;
+  /** @type {Set<string>} Those of the statements that have failed while it was watched. */
+  sqlstates = new Set();
+
+  /** @param {Mark} mark */
+  constructor(mark) {
+    this.#mark = mark;
+  }
+
+  get isWatched() {
+    return performance.now() < this.#watchedUntil;
+  }
+
+  get hasResponded() {
+    return this.#closing !== undefined;
+  }
+
+  /** @param {boolean} always even if the transaction has not written */
+  markCall(always) {
+    return this.#mark.call(always);
+  }
+
+  /** The mark has committed, or the server no longer needs it. */
+  stopWatching() {
+    this.#watchedUntil = -Infinity;
+  }
+
+  /**
+   * The request has failed, but its handler may still write.
+   * @param {number} seconds
+   */
+  watchOnlyFor(seconds) {
+    this.#watchedUntil = Math.min(this.#watchedUntil, performance.now() + seconds * 1000);
+  }
+
+  /** @param {Promise<unknown>} closing resolves when the server has replied, or has taken too long */
+  onResponse(closing) {
+    this.#closing = closing;
+  }
+
+  /** Marks in a transaction of its own. If this throws, the effect must not happen. */
+  async markAlone() {
+    if (!this.isWatched) return;
+    this.isUsed = true;
+    this.#marking ??= this.#mark.alone().finally(() => (this.#marking = undefined));
+    try {
+      await this.#marking;
+      this.stopWatching();
+    } catch (error) {
+      // The key may have been closed a moment ago. Work after the response needs no mark then.
+      await this.#closing;
+      if (this.isWatched) throw error;
+    }
+  }
+}
+
+module.exports = { Attempt };

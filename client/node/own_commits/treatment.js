@@ -1,0 +1,53 @@
+'use strict';
+// Decides from the text of a handler's query how the mark gets into its commit.
+const { commandsOf, notifies } = require('../postgres/sql_text.js');
+
+/**
+ * - untouched: it commits no write.
+ * - commit: it is the COMMIT of a transaction, and the mark goes before it.
+ * - wrap: it would commit by itself, so it gets a transaction that ends with the mark.
+ * - mark_first: it may commit where we cannot add anything.
+ * @typedef {'untouched' | 'commit' | 'wrap' | 'mark_first'} Treatment
+ */
+/** @typedef {import('../postgres/sql_text.js').Command} Command */
+
+// These work in a transaction as they do outside of one.
+const CAN_BE_WRAPPED = /^(select|insert|update|delete|merge|with|values|table|execute|explain)$/;
+// These change only the session.
+const NEVER_WRITES =
+  /^(set|reset|show|discard|lock|listen|unlisten|prepare|deallocate|fetch|move|close)$/;
+
+/**
+ * @param {Command[]} commands of one text
+ * @param {boolean} isInTransaction before the first one
+ */
+function mayCommitWrite(commands, isInTransaction) {
+  let isOpen = isInTransaction;
+  for (const { word, control } of commands) {
+    if (control === 'unknown') return true;
+    if (control === 'COMMIT' && isOpen) return true;
+    if (control === 'BEGIN') isOpen = true;
+    if (control === 'ROLLBACK') isOpen = false;
+    if (!control && !isOpen && !NEVER_WRITES.test(word)) return true;
+  }
+  return false;
+}
+
+/**
+ * @param {import('../postgres/driver.js').Shape} query
+ * @param {import('../postgres/driver.js').Status} status of the connection
+ * @returns {Treatment}
+ */
+function treatmentOf({ text, isPlain }, status) {
+  if (text === undefined) return 'mark_first';
+  const commands = commandsOf(text);
+  if (!mayCommitWrite(commands, status !== 'idle')) return 'untouched';
+  if (commands.length > 1 || !isPlain) return 'mark_first';
+
+  const [{ word, control }] = commands;
+  // The COMMIT of a transaction that has failed is a rollback.
+  if (control === 'COMMIT') return status === 'failed' ? 'untouched' : 'commit';
+  return CAN_BE_WRAPPED.test(word) && !notifies(text) ? 'wrap' : 'mark_first';
+}
+
+module.exports = { treatmentOf };

@@ -1,0 +1,261 @@
+'use strict';
+// Watches the clients of a pool, and adds the mark to each commit of a handler until one has written.
+// All other queries pass through.
+const {
+  Wire,
+  failCursor,
+  isCursor,
+  isDriverTimeout,
+  withoutCallback,
+} = require('../postgres/driver.js');
+const { notifies } = require('../postgres/sql_text.js');
+const { LOST, NO_CONNECTION, TIMEOUT, isSqlstate } = require('../retry.js');
+const { inThisRequest, scope } = require('../scope.js');
+const { treatmentOf } = require('./treatment.js');
+
+/** @typedef {import('./attempt.js').Attempt} Attempt */
+/** @typedef {import('../postgres/driver.js').Query} Query */
+
+// A deferred constraint can wait for a parallel transaction of the handler, which must not wait for
+// our mark meanwhile. So the mark is the last lock that a transaction takes.
+const BEFORE_MARK = ['SET CONSTRAINTS ALL IMMEDIATE', 'SAVEPOINT idempotency_mark'];
+const UNDO_MARK_AND_ASK = `ROLLBACK TO idempotency_mark;
+  SELECT WHERE pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL`;
+// The answer to "SELECT WHERE" is its command tag, which no type parser of the application changes.
+const YES = 'SELECT 1';
+
+const ignore = () => {};
+
+/** @param {Attempt | undefined} attempt */
+const ifWatched = (attempt) => (attempt?.isWatched ? attempt : undefined);
+
+class WatchedClient {
+  #client;
+  /** @type {(...args: any[]) => any} the client's own query() */
+  #send;
+  /** @type {Wire | undefined} */
+  #ownWire;
+  /** A query can take several round trips, and no other one may come between them. */
+  #pending = 0;
+  /** @type {Promise<unknown>} */
+  #last = Promise.resolve();
+  /** A notification is an effect, but the server does not count it as a write. */
+  #hasNotified = false;
+
+  /** @type {Attempt | undefined} The one that has taken it from the pool. */
+  borrower;
+
+  /** @param {any} client */
+  constructor(client) {
+    this.#client = client;
+    this.#send = client.query.bind(client);
+    client.query = (/** @type {any[]} */ ...args) => this.#query(args);
+  }
+
+  get #wire() {
+    return (this.#ownWire ??= new Wire(this.#client, this.#send));
+  }
+
+  /**
+   * Has all forms of the driver's query(): with a promise, a callback or a cursor.
+   * @param {any[]} args
+   */
+  #query(args) {
+    const [first] = args;
+    // The borrower also covers code that has lost its context, such as a listener of an event.
+    const caller = ifWatched(scope.getStore()?.attempt);
+    const attempt = ifWatched(this.borrower) ?? caller;
+    const isLeftAlone = (!attempt && this.#pending === 0) || first === undefined || first === null;
+
+    if (isCursor(first)) {
+      if (isLeftAlone) return this.#send(...args);
+      this.#enqueue(args, attempt, caller).catch((error) => failCursor(args, error));
+      return first;
+    }
+    const { query, callback } = withoutCallback(args);
+    if (!callback) return isLeftAlone ? this.#send(...args) : this.#enqueue(query, attempt, caller);
+    if (isLeftAlone) return this.#send(query[0], query[1], inThisRequest(callback));
+    this.#enqueue(query, attempt, caller).then(
+      (result) => process.nextTick(callback, null, result),
+      (error) => process.nextTick(callback, error),
+    );
+    return undefined;
+  }
+
+  /**
+   * @param {Query} query
+   * @param {Attempt | undefined} attempt the one to which it belongs
+   * @param {Attempt | undefined} caller the one that sends it
+   */
+  #enqueue(query, attempt, caller) {
+    const run = async () => {
+      try {
+        // Two requests share this client, and the mark of only one goes into its commits.
+        if (caller && caller !== attempt) await caller.markAlone();
+        return await (attempt?.isWatched ? this.#run(query, attempt) : this.#send(...query));
+      } catch (error) {
+        const sqlstate = this.#sqlstateOf(error);
+        if (sqlstate) attempt?.sqlstates.add(sqlstate);
+        throw error;
+      } finally {
+        this.#pending--;
+      }
+    };
+    const result = this.#pending++ === 0 ? run() : this.#last.then(run);
+    this.#last = result.catch(ignore);
+    return result;
+  }
+
+  /**
+   * @param {Query} query
+   * @param {Attempt} attempt
+   */
+  async #run(query, attempt) {
+    const wire = this.#wire;
+    const status = wire.status ?? (await wire.askStatus());
+    const shape = wire.shapeOf(query);
+    attempt.isUsed = true;
+    if (status === 'idle') this.#hasNotified = false;
+
+    switch (treatmentOf(shape, status)) {
+      case 'commit':
+        return this.#commit(attempt);
+      case 'wrap':
+        return this.#commit(attempt, query);
+      case 'mark_first':
+        await this.#markFirst(attempt, status);
+        return this.#send(...query);
+      case 'untouched':
+        this.#hasNotified ||= notifies(shape.text ?? '');
+        return this.#send(...query);
+    }
+  }
+
+  /**
+   * Marks and commits in one round trip.
+   * @param {Attempt} attempt
+   * @param {Query} [query] a statement outside of a transaction, which shares that round trip
+   */
+  async #commit(attempt, query) {
+    const mark = `SELECT WHERE ${attempt.markCall(this.#hasNotified)}`;
+    const commands = [...BEFORE_MARK, mark, 'COMMIT'];
+    // BEGIN takes the statement before it into the transaction. If that fails, none is left open.
+    const { result, tags, error } = await (query
+      ? this.#wire.runAfter(query, ['BEGIN', ...commands])
+      : this.#wire.run(commands));
+
+    if (tags.at(-1) === 'COMMIT' && tags.at(-2) === YES) attempt.stopWatching();
+    if (!error) return result;
+    // The server is still at work, and the handler has asked not to wait for it.
+    if (isDriverTimeout(error)) throw error;
+    const hasStatementFailed = query && tags.length === 0;
+    if (hasStatementFailed) throw error;
+    const hasMarkFailed = tags.at(-1) === 'SAVEPOINT';
+    if (!hasMarkFailed) return this.#rollBackAndThrow(error);
+
+    const committed = await this.#commitWithOutsideMark(attempt, error);
+    return query ? result : committed;
+  }
+
+  /**
+   * The mark cannot be made in this transaction. That may be read-only, have a role without
+   * privileges, a snapshot that is too old, or another database.
+   * @param {Attempt} attempt
+   * @param {unknown} errorOfMark
+   */
+  async #commitWithOutsideMark(attempt, errorOfMark) {
+    const { tags, error } = await this.#wire.run([UNDO_MARK_AND_ASK]);
+    if (error) return this.#rollBackAndThrow(errorOfMark);
+    if (tags.at(-1) === YES || this.#hasNotified)
+      await attempt.markAlone().catch((refusal) => this.#rollBackAndThrow(refusal));
+    return this.#send('COMMIT');
+  }
+
+  /**
+   * @param {Attempt} attempt
+   * @param {import('../postgres/driver.js').Status} status
+   */
+  async #markFirst(attempt, status) {
+    if (status === 'idle') {
+      // This connection saves us a second one, unless its role or its settings are in the way.
+      const { error } = await this.#wire.run([`SELECT WHERE ${attempt.markCall(true)}`]);
+      if (!error) attempt.stopWatching();
+    }
+    await attempt.markAlone().catch((refusal) => this.#rollBackAndThrow(refusal));
+  }
+
+  /**
+   * A commit that fails leaves no transaction open.
+   * @param {unknown} error
+   * @returns {Promise<never>}
+   */
+  async #rollBackAndThrow(error) {
+    const status = await this.#wire.askStatus().catch(() => 'lost');
+    if (status === 'open' || status === 'failed') await this.#wire.run(['ROLLBACK']);
+    throw error;
+  }
+
+  /** @param {any} error of a query */
+  #sqlstateOf(error) {
+    if (isSqlstate(error?.code)) return String(error.code);
+    if (error && isDriverTimeout(error)) return TIMEOUT;
+    return this.#ownWire?.isLost ? LOST : undefined;
+  }
+}
+
+/** @type {WeakMap<object, WatchedClient>} */
+const watchedClients = new WeakMap();
+/** @type {WeakSet<object>} */
+const watchedPools = new WeakSet();
+
+/**
+ * Notes what an attempt has got from a pool: a client or an error.
+ * @param {Attempt | undefined} attempt
+ * @param {{ client?: object, error?: any }} outcome
+ */
+function onConnect(attempt, { client, error }) {
+  if (!client) {
+    attempt?.sqlstates.add(isSqlstate(error?.code) ? error.code : NO_CONNECTION);
+    return;
+  }
+  const watched = watchedClients.get(client) ?? new WatchedClient(client);
+  watchedClients.set(client, watched);
+  watched.borrower = attempt;
+}
+
+/**
+ * Watches each client that this pool lends from now on. Its query() borrows through connect() too.
+ * @param {import('pg').Pool} pool
+ */
+function watchPool(pool) {
+  if (watchedPools.has(pool)) return;
+  watchedPools.add(pool);
+  /** @type {(done?: unknown) => any} */
+  const take = pool.connect.bind(pool);
+
+  /** @param {(error: unknown, client?: object, release?: unknown) => void} [done] */
+  function connect(done) {
+    const attempt = scope.getStore()?.attempt;
+    if (done) {
+      return take(
+        inThisRequest((error, client, release) => {
+          onConnect(attempt, { client, error });
+          done(error, client, release);
+        }),
+      );
+    }
+    return take().then(
+      (/** @type {object} */ client) => {
+        onConnect(attempt, { client });
+        return client;
+      },
+      (/** @type {unknown} */ error) => {
+        onConnect(attempt, { error });
+        throw error;
+      },
+    );
+  }
+  Object.assign(pool, { connect });
+}
+
+module.exports = { watchPool };

@@ -1,0 +1,339 @@
+// Own commits: what a retry gets after each kind of failure.
+import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
+import { test } from 'node:test';
+import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises';
+import { age, inTransaction, loseReply, newPool, service, signal } from './own_commits.mjs';
+import { newKey, sqlRow } from './support.mjs';
+
+const pool = newPool();
+const raise = (code) => `DO $$BEGIN RAISE SQLSTATE '${code}'; END$$`;
+const page = (status) =>
+  new Response('<p>No', { status, headers: { 'Content-Type': 'text/html' } });
+
+/** A pool whose database can go away: it refuses new connections then. */
+function poolWithOutage() {
+  const own = newPool();
+  const connect = own.connect.bind(own);
+  const outage = { isOn: false, pool: own };
+  own.connect = (done) => {
+    if (!outage.isOn) return connect(done);
+    const error = Object.assign(new Error('connect ECONNREFUSED'), { code: 'ECONNREFUSED' });
+    return done ? process.nextTick(done, error) : Promise.reject(error);
+  };
+  return outage;
+}
+
+// For each first response: what the retry gets if the handler has not written, and if it has.
+const RESPONSES = [
+  ['201', () => 201, '201 replay', '201 replay'],
+  ['a final 409', () => 409, '409 replay', '409 replay'],
+  ['401', () => 401, '202', '202'],
+  ['429', () => 429, '202', '202'],
+  ['402', () => 402, '202', '402 replay'],
+  ['an HTML 400', () => page(400), '202', '400 replay'],
+  ['a page', () => page(200), '202', '200 replay'],
+  ['503', () => 503, '202', '409 outcome_unknown'],
+  ['an exception', () => Promise.reject(new Error('planned')), '202', '409 outcome_unknown'],
+];
+
+for (const [name, respond, ...expected] of RESPONSES) {
+  test(`after ${name}, the retry gets ${expected.join(', or after a write ')}`, async () => {
+    const retries = [];
+    for (const writes of [false, true]) {
+      const { send, rows } = service(
+        async ({ run, write }) => {
+          if (run > 1) return 202;
+          if (writes) await write();
+          return respond();
+        },
+        { pool },
+      );
+      await send();
+      assert.equal(await rows(), Number(writes));
+      retries.push(await send());
+    }
+    assert.deepEqual(retries, expected);
+  });
+}
+
+for (const status of [500, 200]) {
+  test(`after a deadlock that is reported as ${status}, the retry runs`, async () => {
+    const { send, rows } = service(
+      ({ run, write }) => {
+        const work = (client) =>
+          write(client).then(() => run === 1 && client.query(raise('40P01')));
+        return inTransaction(pool, work).catch(() => status);
+      },
+      { pool },
+    );
+    assert.deepEqual(
+      [await send(), await send(), await send(), await rows()],
+      [`${status}`, '201', '201 replay', 1],
+    );
+  });
+
+  test(`after an outage of the handler's pool that is reported as ${status}, the retry runs`, async () => {
+    const outage = poolWithOutage();
+    const { send, rows } = service(({ write }) => write(outage.pool).catch(() => status), {
+      pool,
+      pools: [pool, outage.pool],
+    });
+    outage.isOn = true;
+    assert.equal(await send(), `${status}`);
+    outage.isOn = false;
+    assert.deepEqual([await send(), await rows()], ['201', 1]);
+  });
+}
+
+test('without a database the handler does not run, and the retry does', async () => {
+  const outage = poolWithOutage();
+  const { send, runs } = service(({ write }) => write(), { pool: outage.pool });
+  outage.isOn = true;
+  assert.deepEqual([await send(), runs()], ['503 service_unavailable', 0]);
+  outage.isOn = false;
+  assert.equal(await send(), '201');
+});
+
+const LOST_REPLIES = { claim: /takeover_seconds/, close: /stored/ };
+for (const [call, pattern] of Object.entries(LOST_REPLIES)) {
+  test(`if the reply to the ${call} is lost, the handler and its hook run once`, async () => {
+    const lossy = newPool();
+    const wasLost = loseReply(lossy, pattern);
+    let hooks = 0;
+    const { send, rows } = service(({ write, onCommit }) => write(onCommit(() => hooks++)), {
+      pool: lossy,
+    });
+    assert.deepEqual(
+      [await send(), await send(), await rows(), hooks, wasLost()],
+      ['201', '201 replay', 1, 1, true],
+    );
+  });
+}
+
+test('if all replies to the claim are lost, the key is freed after the 503', async () => {
+  const lossy = newPool();
+  loseReply(lossy, LOST_REPLIES.claim, 4);
+  const { send, drain, runs } = service(({ write }) => write(), { pool: lossy });
+  assert.equal(await send(), '503 service_unavailable');
+  await drain();
+  assert.deepEqual([await send(), runs()], ['201', 1]);
+});
+
+test("if the reply to the handler's commit is lost, the retry does not repeat its write", async () => {
+  const lossy = newPool();
+  loseReply(lossy, /INSERT 0 1/);
+  const { send, rows } = service(({ write }) => write(), { pool: lossy });
+  assert.deepEqual([await send(), await send(), await rows()], ['500', '409 outcome_unknown', 1]);
+});
+
+test('if the database is lost before the close, the client gets its response, and later a replay', async () => {
+  const outage = poolWithOutage();
+  let hooks = 0;
+  const { send, drain, rows } = service(
+    async ({ write, onCommit }) => {
+      await write();
+      onCommit(() => hooks++);
+      outage.isOn = true;
+    },
+    { pool: outage.pool },
+  );
+  assert.deepEqual([await send(), hooks], ['201', 0]);
+  outage.isOn = false;
+  await drain();
+  assert.deepEqual([await send(), await rows(), hooks], ['201 replay', 1, 1]);
+});
+
+/** Its first run waits between two parts. */
+function slowService(before, after, options) {
+  const [started, goOn] = [signal(), signal()];
+  const made = service(
+    async (context) => {
+      if (context.run > 1) return context.write();
+      await before(context);
+      started.resolve();
+      await goOn;
+      return after(context);
+    },
+    { pool: newPool({ options: '-c lock_timeout=50' }), ...options },
+  );
+  return { ...made, started, goOn: goOn.resolve };
+}
+
+const nothing = () => {};
+const writing = ({ write }) => write();
+
+test('concurrent retries wait without a connection, and get the first response', async () => {
+  const { send, started, goOn, rows } = slowService(nothing, writing, {
+    pool: newPool({ max: 1 }),
+  });
+  const all = Array.from({ length: 10 }, () => send());
+  await started;
+  assert.equal(await send({ 'Idempotency-Key': newKey() }), '201');
+  goOn();
+  assert.deepEqual((await Promise.all(all)).sort(), ['201', ...Array(9).fill('201 replay')]);
+  assert.equal(await rows(), 2);
+});
+
+test('a key outlives a ttl that ends while its handler runs', async () => {
+  const { send, started, goOn, rows } = slowService(writing, nothing, {
+    routes: { '/': { ttl: '1 millisecond' } },
+  });
+  const first = send();
+  await started;
+  await pause(5);
+  assert.equal(await send(), '409 request_in_progress');
+  goOn();
+  assert.deepEqual([await first, await rows()], ['201', 1]);
+});
+
+const LATE_EFFECTS = {
+  'a statement': writing,
+  'a transaction': (context) => inTransaction(context.pool, context.write),
+  'a text with COMMIT': ({ pool: own, name }) =>
+    own.query(`BEGIN; INSERT INTO effects VALUES ('${name}'); COMMIT`),
+  'markEffect()': ({ markEffect }) => markEffect(),
+};
+for (const [name, effect] of Object.entries(LATE_EFFECTS)) {
+  test(`after a retry has taken over from a slow handler, ${name} gets IK008`, async () => {
+    const { send, key, started, goOn, rows, errors } = slowService(nothing, effect);
+    const first = send();
+    await started;
+    await age(key);
+    assert.equal(await send(), '201');
+    goOn();
+    await first;
+    assert.deepEqual([errors[0].code, await send(), await rows()], ['IK008', '201 replay', 1]);
+  });
+}
+
+test('no retry takes over from a slow handler that has written', async () => {
+  const { send, key, started, goOn, rows } = slowService(writing, nothing);
+  const first = send();
+  await started;
+  await age(key);
+  assert.equal(await send(), '409 outcome_unknown');
+  goOn();
+  assert.deepEqual([await first, await send(), await rows()], ['201', '201 replay', 1]);
+});
+
+/** Its first run responds with this status, and writes when it is told to. */
+function lateWriter(status) {
+  const goOn = signal();
+  let late;
+  const made = service(
+    ({ run, write }) => {
+      if (run > 1) return write();
+      late = goOn
+        .then(() => write())
+        .then(
+          () => 'written',
+          ({ code }) => code,
+        );
+      return status;
+    },
+    { pool },
+  );
+  return { ...made, writeLate: () => goOn.resolve() ?? late };
+}
+
+test('after a timeout, a late write keeps the retry from running', async () => {
+  const { send, writeLate, rows } = lateWriter(503);
+  assert.deepEqual(
+    [await send(), await writeLate(), await send(), await rows()],
+    ['503', 'written', '409 outcome_unknown', 1],
+  );
+});
+
+test('after a timeout and its retry, a late write is refused', async () => {
+  const { send, writeLate, rows } = lateWriter(503);
+  assert.deepEqual(
+    [await send(), await send(), await writeLate(), await rows()],
+    ['503', '201', 'IK008', 1],
+  );
+});
+
+for (const status of [202, 400, 401]) {
+  test(`work after a ${status} commits`, async () => {
+    const { send, writeLate } = lateWriter(status);
+    assert.deepEqual([await send(), await writeLate()], [`${status}`, 'written']);
+  });
+}
+
+test('work that races with the close commits', async () => {
+  const late = [];
+  const { send, rows } = service(
+    ({ write, run }) => void late.push(pause(run % 4).then(() => write())),
+    { pool },
+  );
+  for (let count = 0; count < 12; count++) await send({ 'Idempotency-Key': newKey() });
+  await Promise.all(late);
+  assert.equal(await rows(), 12);
+});
+
+test('hooks follow a success, and count as an effect of a page', async () => {
+  const hooks = [];
+  for (const status of [200, 400, 500]) {
+    const { send } = service(({ onCommit }) => onCommit(() => hooks.push(status)) ?? page(status), {
+      pool,
+    });
+    await send();
+    await send();
+  }
+  assert.deepEqual(hooks, [200]);
+});
+
+test('a derived key is that of one transaction, in each attempt', async () => {
+  const keys = new Set();
+  const headers = { 'Idempotency-Key': newKey() };
+  for (const atomic of [true, false, false])
+    await service(({ key }) => keys.add(key('charge')) && 503, { pool, atomic }).send(headers);
+  assert.equal(keys.size, 1);
+});
+
+test('a one-time secret is not stored, and its handler runs once', async () => {
+  const { send, key, rows } = service(
+    async ({ write, oneTimeSecret }) => {
+      await write(oneTimeSecret());
+      return Response.json({ token: 'hush' }, { status: 201 });
+    },
+    { pool },
+  );
+  assert.deepEqual([await send(), (await send()).slice(0, 3), await rows()], ['201', '409', 1]);
+  assert.doesNotMatch(
+    (await sqlRow('SELECT k::text FROM idempotency_keys k WHERE key = $1', key)).k,
+    /hush/,
+  );
+});
+
+test('drain() waits for a running handler, its close and its hook', async () => {
+  const events = [];
+  const hook = () => pause(10).then(() => events.push('hook'));
+  const { send, drain, started, goOn } = slowService(nothing, ({ onCommit }) => onCommit(hook));
+  const first = send();
+  await started;
+  const drained = drain().then(() => events.push('drained'));
+  await nextTurn();
+  goOn();
+  await drained;
+  assert.deepEqual([events, await first], [['hook', 'drained'], '201']);
+});
+
+test('a database of version 1.3 says what to type before the handler runs, and serves one transaction', async () => {
+  await sqlRow('CREATE DATABASE older_than_own_commits');
+  const older = newPool({ database: 'older_than_own_commits' });
+  execFileSync(
+    'psql',
+    [
+      '--no-psqlrc',
+      '--file',
+      'tests/released/1.3/client/node/schema.sql',
+      'older_than_own_commits',
+    ],
+    { stdio: 'ignore' },
+  );
+  const { send, errors, runs } = service(nothing, { pool: older });
+  assert.deepEqual([await send(), runs()], ['500', 0]);
+  assert.match(errors[0].message, /older than this package. Run: npx pg-idempotency install/);
+  assert.equal(await service(nothing, { pool: older, atomic: true }).send(), '201');
+});
