@@ -5,6 +5,7 @@ import { idempotency } from 'pg-idempotency';
 // The package leaves one connection of its pool to others, so requests get four.
 const original = new pg.Pool({ max: 5 });
 
+const LISTED = { temporaryStatuses: [423, 503], replayCookies: ['basket', 'theme'] };
 const OPTIONS = {
   plain: {},
   required: { routes: { 'POST /required': { keyRequired: true } } },
@@ -14,6 +15,9 @@ const OPTIONS = {
   ttl: { routes: { '/ttl': { ttl: '30 days' } } },
   ignore: { routes: { '/ignore': { ignoredFields: ['/sent_at'] } } },
   steps: {},
+  listed: { routes: { '/listed': LISTED } },
+  own: { routes: { '/own': { ...LISTED, atomic: false } } },
+  own_secret: { atomic: false },
 };
 
 /**
@@ -44,6 +48,9 @@ async function inTransaction(pool, end, work) {
     const results = await work(client);
     await client.query(end);
     return results;
+  } catch (error) {
+    await client.query('ROLLBACK').catch(ignore);
+    throw error;
   } finally {
     client.release();
   }
@@ -76,6 +83,9 @@ const ACTIONS = {
   key: (text, { own }) => [own.key(text)],
   step: (text, { own }, inner) => own.step(text, inner),
   ignore: (text, place, inner) => inner().catch(ignore),
+  mark: (text, { own }) => own.markEffect(),
+  beside: (text, { pool }) => pool.query(text).then(ignore),
+  later: (text, { responded }, inner) => void responded.then(() => inner()).catch(ignore),
 };
 
 async function runAll(actions, place) {
@@ -90,13 +100,13 @@ async function runAll(actions, place) {
 /**
  * Does what the header Script says. Resolves with the status, the pairs of headers, and the body.
  * @param {ReturnType<typeof routesWith>[number]} route
- * @param {{ script: string, own: object, json: () => unknown }} request
+ * @param {{ script: string, own: object, json: () => unknown, responded: Promise<unknown> }} request
  */
-export async function runScript({ name, pool }, { script, own, json }) {
+export async function runScript({ name, pool }, { script, own, json, responded }) {
   const { actions, status, headers, body } = JSON.parse(script);
-  if (name === 'secret') own.oneTimeSecret();
+  if (name.endsWith('secret')) own.oneTimeSecret();
   const rest = name === 'steps' ? actions.slice(leadingStatements(actions).length) : actions;
-  const results = await runAll(rest, { pool, database: pool, own, json });
+  const results = await runAll(rest, { pool, database: pool, own, json, responded });
   return {
     status,
     headers,

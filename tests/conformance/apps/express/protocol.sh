@@ -12,6 +12,7 @@ export PYTHONPATH=tests/vectors PYTHONDONTWRITEBYTECODE=1
 
 # The package has no options for these.
 without=older_fingerprints,has_effect,resource_id
+with=own_commits,temporary_statuses,replay_cookies,side_work,late_work
 declare -A services=(
   [express]=express/protocol_express.mjs
   [fastify]=fastify/protocol_fastify.mjs
@@ -21,7 +22,8 @@ declare -A services=(
 conforms() { # FRAMEWORK [TEST...]
   start_http_server env PGHOST=127.0.0.1 PGPORT="$port" PGUSER=service PGDATABASE=test \
     node "$work/apps/${services[$1]}"
-  "$here/check.py" "$url" dbname=test --without "$without" "${@:2}" | sed -E "s/^(not )?ok /&$1: /" ||
+  "$here/check.py" "$url" dbname=test --with "$with" --without "$without" "${@:2}" |
+    sed -E "s/^(not )?ok /&$1: /" ||
     { failed=1 && tail -n 40 "$work/server"; }
   kill "$server"
   wait "$server" || true

@@ -1,4 +1,5 @@
 // The conformance service on Express. protocol.sh starts it.
+import { once } from 'node:events';
 import multer from 'multer';
 import {
   groupHeaders,
@@ -18,7 +19,12 @@ app.use(
 
 for (const route of routesWith((req) => req.headers.user)) {
   const respond = async (req, res) => {
-    const request = { script: req.headers.script, own: req.idempotency, json: () => req.body };
+    const request = {
+      script: req.headers.script,
+      own: req.idempotency,
+      json: () => req.body,
+      responded: once(res, 'close'),
+    };
     const { status, headers, body } = await runScript(route, request);
     res.writeHead(status, groupHeaders(headers)).end(body);
   };

@@ -1,4 +1,5 @@
 // The conformance service on Fastify. ../express/protocol.sh starts it.
+import { once } from 'node:events';
 import { parse } from 'node:querystring';
 import multipart from '@fastify/multipart';
 import Fastify from 'fastify';
@@ -22,6 +23,7 @@ for (const route of routesWith((request) => request.headers.user)) {
       script: request.headers.script,
       own: request.idempotency,
       json: () => request.body,
+      responded: once(reply.raw, 'close'),
     };
     const { status, headers, body } = await runScript(route, given);
     return reply

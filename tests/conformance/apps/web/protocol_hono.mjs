@@ -1,4 +1,5 @@
 // The conformance service on keyed() and Hono. ../express/protocol.sh starts it.
+import { once } from 'node:events';
 import { serve } from '@hono/node-server';
 import { Hono } from 'hono';
 import { routesWith, runBeforeSteps, runScript } from '../common/protocol_handler.mjs';
@@ -11,6 +12,7 @@ for (const route of routesWith((request) => request.headers.get('user'))) {
       script: c.req.header('script'),
       own: c.req.raw.idempotency,
       json: () => c.req.json(),
+      responded: once(c.env.outgoing, 'close'),
     };
     const { status, headers, body } = await runScript(route, request);
     return new Response(body.length > 0 ? body : null, { status, headers });
