@@ -4,6 +4,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 import { isDeepStrictEqual as isSame } from 'node:util';
 import { Planned, Run } from './interpreter.mjs';
 import { uses } from './programs.mjs';
+import { READ, TAKE } from './tables.mjs';
 
 /** @typedef {{ kind: 'same' | 'refused' | 'different', reason?: string, facts?: unknown }} Verdict */
 
@@ -21,18 +22,6 @@ export const LIMITS = [
   },
   { error: /has failed after 50 writes/, needs: 'many writes', readme: 'after 50 writes' },
 ];
-
-const ROWS = `SELECT coalesce(array_agg(row ORDER BY row), '{}') AS rows FROM (
-  SELECT concat_ws(' ', name, 'public', author, flag) FROM one UNION ALL
-  SELECT concat_ws(' ', name, 'other', author, flag) FROM two) AS all_rows (row)`;
-const READ = {
-  name: 'read',
-  text: `WITH one AS (TABLE public.rows), two AS (TABLE other.rows) ${ROWS}`,
-};
-const TAKE = {
-  name: 'take',
-  text: `WITH one AS (DELETE FROM public.rows RETURNING *), two AS (DELETE FROM other.rows RETURNING *) ${ROWS}`,
-};
 
 const newKey = () => `01890a5d-ac96-7${randomUUID().slice(15)}`;
 const rowsIn = async ({ observer }, query) => (await observer.query(query)).rows[0].rows;

@@ -7,6 +7,7 @@ import { LIMITS, judge } from './judge.mjs';
 import * as orms from './orms.mjs';
 import { pg } from './pg.mjs';
 import { programsFor, uses } from './programs.mjs';
+import { tablesWith } from './tables.mjs';
 
 const {
   RANDOM_HANDLERS = '600',
@@ -20,14 +21,6 @@ const { setTimeout: start } = globalThis;
 globalThis.setTimeout = (call, time, ...rest) => start(call, time === 1000 ? 20 : time, ...rest);
 process.removeAllListeners('warning');
 console.warn = () => {}; // Sequelize reports each rollback that fails
-
-const tablesWith = (constraint) => `SET client_min_messages = warning;
-  CREATE UNLOGGED TABLE rows (name text, id integer UNIQUE, parent integer ${constraint},
-    author text DEFAULT current_user, flag text DEFAULT nullif(current_setting('app.flag', true), ''));
-  CREATE SCHEMA other;
-  CREATE UNLOGGED TABLE other.rows (LIKE public.rows INCLUDING DEFAULTS);
-  GRANT USAGE ON SCHEMA other TO PUBLIC;
-  GRANT ALL ON rows, other.rows TO PUBLIC`;
 
 /** Behind the package, SET LOCAL on the pool lasts for the request. This pool gets that effect too. */
 function settingsFor(pool) {

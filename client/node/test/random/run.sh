@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
-# Runs random handlers without the Node package and behind it. Called by tests/run.sh.
+# Runs random handlers without the Node package and behind it, in one transaction and with own
+# commits. Called by tests/run.sh.
 #
 #   run.sh        on pg, Drizzle, Kysely and Knex
 #   run.sh all    also on TypeORM, Sequelize, MikroORM and Prisma, which it installs
 #
-# RANDOM_HANDLERS    the number of programs, for all drivers together
+# RANDOM_HANDLERS    the number of programs, for all drivers together and for each guarantee
 # RANDOM_SEED        an integer
 # RANDOM_DRIVERS     such as pg,pg,knex. Each entry gets the same share.
 # RANDOM_KEEP_GOING  counts all differences, in place of shrinking the first one
@@ -34,4 +35,6 @@ fi
 start_server -c log_min_error_statement=fatal -c autovacuum_naptime=2s
 new_database usual migrations
 new_database deferring migrations
+new_database own_commits migrations
 node "$tests/random/main.mjs" || failed=1
+node "$tests/random/own_commits.mjs" || failed=1
