@@ -6,7 +6,7 @@ import { Client } from '@modelcontextprotocol/sdk/client/index.js';
 import { InMemoryTransport } from '@modelcontextprotocol/sdk/inMemory.js';
 import { McpServer } from '@modelcontextprotocol/sdk/server/mcp.js';
 import pg from 'pg';
-import { idempotency, type Idempotency } from 'pg-idempotency';
+import { current, idempotency, protect, type Idempotency, type Rules } from 'pg-idempotency';
 import { z } from 'zod';
 import { effects, insert, newKey, principal, sqlRow } from './support.mjs';
 
@@ -134,6 +134,28 @@ test('a result that does not fit outputSchema rolls back', async () => {
     ...(await order(pool, name)), structuredContent: { id } }));
   assert.deepEqual([(await call({ id: '7' }, name)).isError, await effects(name)], [true, 0]);
   assert.deepEqual([(await call({ id: 7 }, name)).structuredContent, await effects(name)], [{ id: 7 }, 1]);
+});
+
+test('with own commits, a tool that fails after its write does not run again', async () => {
+  const call = await connect({ atomic: false, after: (result) => ({ ...result, isError: true }) });
+  const name = newKey();
+  const [first, second] = [await call({ name }, 'run'), await call({ name }, 'run')];
+  assert.notEqual(second.error, first.error);
+  assert.equal(await effects(name), 1);
+});
+
+test('protect(), current() and the rules for own commits have types', async (t) => {
+  const own = new pg.Pool();
+  t.after(() => own.end());
+  const rules: Rules = { atomic: false, temporaryStatuses: [409], replayCookies: ['basket'] };
+  const { keyed, drain } = protect([own], { principal: () => principal, atomic: false, routes: async () => rules });
+  const POST = keyed(async (request: Request) => {
+    await current()?.markEffect();
+    return Response.json(current() === request.idempotency);
+  });
+  const response = await POST(new Request('http://shop.test/', { method: 'POST', headers: { 'Idempotency-Key': newKey() } }));
+  await drain();
+  assert.equal(await response.text(), 'true');
 });
 
 test('the tool in README.md runs once', async () => {

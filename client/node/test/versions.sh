@@ -38,6 +38,6 @@ for age in ${1:-oldest newest}; do
     env NODE_PACKAGES="${frameworks[$age]}" tests/conformance/apps/express/protocol.sh
   test_that "$age: the package with ${others[$age]}" \
     env NODE_PACKAGES="${others[$age]}" client/node/test/run.sh \
-    {savepoints,commits,hooks,forms}.test.mjs tool.test.mts
+    {savepoints,commits,hooks,forms,own_commits_mark}.test.mjs tool.test.mts
   test_that "$age: Next.js ${next[$age]}" next_keeps_contract "${next[$age]}"
 done
