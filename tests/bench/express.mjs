@@ -11,7 +11,7 @@ import express from 'express';
 import others from 'express-idempotency';
 import RedisAdapter from 'express-idempotency-redis-adapter';
 import pg from 'pg';
-import { idempotency } from 'pg-idempotency';
+import { idempotency, protect } from 'pg-idempotency';
 
 const [socket, redisPid, seconds, wayToServe] = process.argv.slice(2);
 const connections = 8;
@@ -47,6 +47,7 @@ async function serve(way) {
       const { pool, idempotent } = idempotency(plain, { principal: () => 'the only user' });
       return [idempotent(create(pool))];
     },
+    'pg-idempotency, own commits': () => [protect(plain, { principal: () => 'the only user', atomic: false }), create(plain)],
   };
   const app = express().use(express.json()).post('/orders', ...await handlers[way]());
   const server = app.listen(0, '127.0.0.1');
@@ -79,7 +80,7 @@ async function measure() {
     const others = [redisPid, ...rows.map((row) => row.pid)].map((pid) => Number(readFileSync(`/proc/${pid}/schedstat`, 'utf8').split(' ')[0]) / 1000);
     return others.reduce((sum, one) => sum + one, user + system);
   };
-  const ways = await Promise.all(['no key', 'no key, in a transaction', 'pg-idempotency', 'express-idempotency, Redis'].map(start));
+  const ways = await Promise.all(['no key', 'no key, in a transaction', 'pg-idempotency', 'pg-idempotency, own commits', 'express-idempotency, Redis'].map(start));
   for (const end = Date.now() + seconds * 1000; Date.now() < end;) {
     for (const { way, service, port, costs } of ways) {
       const before = await cpu(service);
