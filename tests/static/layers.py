@@ -110,11 +110,13 @@ PARTS = {
             "exchange": "exchange options routes pattern keyed_transaction handler steps context "
             "timeouts earlier_records",
             "transaction": "transaction guard local_state transaction_modes advisory_locks hooks "
-            "outside_writes lease",
-            "store": "store turns retry driver installation",
+            "outside_writes",
+            "own_commits": "own_commits own_commits/*",
+            "store": "store turns retry driver installation lease",
             "http": "request response form",
             "fingerprint": "fingerprint fingerprint/* older_fingerprint",
-            "base": "log events limits compat compat/attachments sql_text failure keys errors",
+            "base": "log events limits compat compat/attachments compat/own_commits current "
+            "sql_text failure keys errors",
         },
     ),
 }

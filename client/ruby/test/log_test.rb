@@ -51,7 +51,12 @@ class LogTest < RequestTest
 
   def test_an_error_response_that_undoes_a_commit_gets_a_warning
     post { add('a') && head(:unauthorized) }
-    assert_match(/items#create .* rolled back a write .* another connection/, log)
+    assert_match(/items#create .* rolled back a write .* atomic: false.* another connection/, log)
+  end
+
+  def test_a_limit_of_one_transaction_names_own_commits
+    post { sql('COMMIT') }
+    assert_match(/controls a transaction with SQL.* atomic: false/, log)
   end
 
   def test_an_error_response_that_undoes_no_commit_gets_no_warning

@@ -9,14 +9,14 @@
   echo 'this suite makes chroots, which takes root' >&2
   exit 2
 }
-packages=postgresql-client,puma,ruby-actionpack,ruby-activerecord,ruby-activestorage,ruby-minitest,ruby-pg,ruby-rack-timeout,ruby-railties
+packages=pgbouncer,postgresql-client,puma,ruby-actionpack,ruby-activerecord,ruby-activestorage,ruby-minitest,ruby-pg,ruby-rack-timeout,ruby-railties
 
 passes_in() { # RELEASE INSTALLATION
   local folder=$work/$1
   tests/support/chroot.sh make "$folder" "$1" "$packages" >"$work/made" 2>&1 ||
     { cat "$work/made" && exit 1; }
   mkdir "$folder/src"
-  cp -rL --parents client/ruby migrations sql tests/vectors tests/released/1.2/stored "$folder/src"
+  cp -rL --parents client/ruby migrations sql tests/support/pgbouncer.sh tests/vectors tests/released/1.2/stored "$folder/src"
   install --directory --mode 1777 "$folder/socket"
   start_server -c "unix_socket_directories=$work/c,$folder/socket"
 

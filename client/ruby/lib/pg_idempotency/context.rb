@@ -1,4 +1,5 @@
 # The object that handlers find as request.idempotency.
+require 'pg_idempotency/errors'
 require 'pg_idempotency/hooks'
 require 'pg_idempotency/keys'
 
@@ -7,15 +8,18 @@ class PgIdempotency
   class Context
     # Thrown by a handler that cannot run without a key.
     NEEDS_KEY = Object.new
+    STEPS_WITH_OWN_COMMITS = 'A controller in steps cannot have atomic: false. Give its route the ' \
+                             'rule atomic: true.'.freeze
 
     # 1, and one more each time that the handler runs again. It is 0 without a key.
     attr_reader :attempt
 
-    def initialize(options, claim: nil, attempt: 0, steps: nil, on_secret: nil)
+    def initialize(options, claim: nil, attempt: 0, steps: nil, own_commits: nil, on_secret: nil)
       @options = options
       @claim = claim
       @attempt = attempt
       @steps = steps
+      @own_commits = own_commits
       @on_secret = on_secret
       @in_steps = false
     end
@@ -38,13 +42,22 @@ class PgIdempotency
     def on_commit(&block)
       raise ArgumentError, 'on_commit needs a block' unless block
 
-      Hooks.add(@options.pool, block)
+      Hooks.add(@options.pool, @own_commits ? -> { @own_commits.add_hook(block) } : block)
+      nil
+    end
+
+    # With own commits, call it before an effect that the gem cannot see, such as a call to a bank.
+    # A retry after a failure then does not run. It does nothing in other requests.
+    def mark_effect
+      @own_commits&.mark
       nil
     end
 
     # Allows steps. A request without a key ends here, with a 400.
     def in_steps
       throw NEEDS_KEY unless @claim
+      raise Refused, STEPS_WITH_OWN_COMMITS if @own_commits
+
       @in_steps = true
       nil
     end

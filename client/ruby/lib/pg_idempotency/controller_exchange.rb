@@ -35,6 +35,7 @@ class PgIdempotency
       refuse(CLAIMED) if claimed?
       response = exchange
       return if response == :rendered
+      return stream(*response) if response.is_a?(Array)
 
       respond_with(response)
       # The next callback sees the response and halts, so Rails skips each after_action above ours.
@@ -106,9 +107,20 @@ class PgIdempotency
     def respond_with(response)
       status, headers, body = response.to_a
       clear_response(response.from_handler? ? {} : @headers)
+      fill_response(status, headers, body.first)
+    end
+
+    # With own commits, the key is closed at the end of this body.
+    def stream(status, headers, body)
+      clear_response({})
+      fill_response(status, headers, body)
+      @rest.call unless @has_returned
+    end
+
+    def fill_response(status, headers, body)
       @controller.status = status
       headers.each { |name, value| @controller.response.set_header(name, value) }
-      @controller.response_body = body.first
+      @controller.response_body = body
     end
 
     # With Live, another thread waits for the response that the controller has now.

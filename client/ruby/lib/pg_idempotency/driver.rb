@@ -7,6 +7,11 @@ class PgIdempotency
     BINARY = 1
     PREPARED_TEXTS_MAX = 2000
     FIND_PREPARED = 'SELECT statement FROM pg_catalog.pg_prepared_statements WHERE name = $1'.freeze
+    # A savepoint gets an id when it writes, and has a lock on it until it ends.
+    WRITERS = <<~SQL.freeze
+      SELECT transactionid::text FROM pg_catalog.pg_locks
+      WHERE locktype = 'transactionid' AND pid = pg_catalog.pg_backend_pid()
+    SQL
 
     # Extends a PG::Connection. All statements pass it, also those on raw_connection.
     module Watched
@@ -67,6 +72,21 @@ class PgIdempotency
     def failed? = @raw.transaction_status == PG::PQTRANS_INERROR
     def busy? = @raw.transaction_status == PG::PQTRANS_ACTIVE
     def pipeline? = pipelines? && @raw.pipeline_status != PG::PQ_PIPELINE_OFF
+    def lost? = @raw.finished? || @raw.status != PG::CONNECTION_OK
+
+    def server_version = @raw.server_version
+
+    # Connections with the same value reach the same database.
+    def database = [@raw.host, @raw.port, @raw.db]
+
+    # The ids of the transaction and of its open savepoints, if they have written.
+    def writers = column(WRITERS)
+
+    # Ends the statement that is running.
+    def cancel
+      @raw.cancel
+      @raw.discard_results
+    end
 
     # Waits for a statement whose result nobody has read.
     def discard_results = busy? && @raw.discard_results
@@ -75,6 +95,19 @@ class PgIdempotency
 
     # Sends statements without parameters as one text.
     def run(*texts) = @raw.exec(texts.join('; '))
+
+    # Like run, but returns all results. If a statement fails, its error is the last of them.
+    def results(*texts)
+      @raw.send_query(texts.join('; '))
+      results = []
+      while (result = @raw.get_result)
+        results << result
+      end
+      results
+    rescue PG::Error
+      results&.each(&:check) # the server may have said why it ends the session
+      raise
+    end
 
     # Returns the first column, which has to be text.
     def column(text, *values)
@@ -86,7 +119,7 @@ class PgIdempotency
     def prepared_text(name)
       texts = @raw.idempotency_texts
       texts.clear if texts.size > PREPARED_TEXTS_MAX
-      texts[name] ||= (value(FIND_PREPARED, name) if healthy?)
+      texts[name] ||= (value(FIND_PREPARED, name) if healthy? || idle?)
     end
 
     # Sends texts and Statements in one round trip, and yields each result. Raises the first error.

@@ -5,6 +5,7 @@ require 'pg_idempotency/handler'
 require 'pg_idempotency/keyed_transaction'
 require 'pg_idempotency/lease'
 require 'pg_idempotency/log'
+require 'pg_idempotency/own_commits'
 require 'pg_idempotency/request'
 require 'pg_idempotency/response'
 
@@ -42,6 +43,8 @@ class PgIdempotency
 
     def route = @log.route
 
+    def atomic? = @rules.atomic.nil? ? @options.atomic : @rules.atomic
+
     def excluded
       catch(Context::NEEDS_KEY) { return @app.call(@env) }
       raise Refused, "#{route} runs in steps, so it cannot have the rule exclude."
@@ -70,18 +73,42 @@ class PgIdempotency
       @log.warn("got an #{@options.header}, which has no effect, because principal returned nil.") if @request.key?
       response
     rescue StandardError => e
-      raise unless Failure.of(e)&.lost?
+      raise unless atomic? && Failure.of(e)&.lost?
 
       problem(:outcome_unknown, e)
     end
 
-    def with_key(user)
+    def with_key(user) = atomic? ? in_one_transaction(user) : with_own_commits(user)
+
+    def in_one_transaction(user)
+      or_problem(user) do |store, members|
+        keyed = KeyedTransaction.new(store, @lease, members, @events, @log, single_attempt: @rules.single_attempt)
+        turn = members.values_at(:tenant, :guest, :user, :key, :form_keys)
+        store.turns.take(turn) { response_to(keyed.run_handler(handler)) }
+      end
+    end
+
+    # An exception of the handler goes on as it would without a key, so only the claim is rescued.
+    def with_own_commits(user)
+      own_commits = nil
+      problem = or_problem(user) do |store, members|
+        Retry.new.run { store.check_version(@lease, @log) }
+        own_commits = OwnCommits.new(store, @lease, handler, @events, @log)
+        own_commits.claim(members)
+        nil
+      end
+      return problem if problem
+
+      outcome = own_commits.respond
+      outcome.kind == :replaced ? in_place_of_handler(outcome.response) : outcome.response
+    end
+
+    # Yields the Store and the members for idempotency_open. Makes a response of some errors.
+    def or_problem(user)
       action = @options.action&.call(@env) || @request.default_action
       @events = Events.new(action.to_s, @options.on_event, @log)
       store = Retry.new.run { Store.of(@lease, @log) }
-      members = members_for(user)
-      turn = members.values_at(:tenant, :guest, :user, :key, :form_keys)
-      store.turns.take(turn) { response_to(in_one_transaction(store, members)) }
+      yield store, members_for(user)
     rescue Turns::TimedOut
       refusal(:request_in_progress, store)
     rescue TooLarge
@@ -90,11 +117,7 @@ class PgIdempotency
       after_error(e)
     end
 
-    def in_one_transaction(store, members)
-      handler = Handler.new(@app, @request, @options, @rules, @log)
-      keyed = KeyedTransaction.new(store, @lease, members, @events, @log, single_attempt: @rules.single_attempt)
-      keyed.run_handler(handler)
-    end
+    def handler = @handler ||= Handler.new(@app, @request, @options, @rules, @log)
 
     def response_to(outcome)
       case outcome.kind

@@ -1,5 +1,6 @@
 # Calls the application for a keyed request. It knows nothing about transactions.
 require 'pg_idempotency/context'
+require 'pg_idempotency/current'
 require 'pg_idempotency/response'
 require 'pg_idempotency/timeouts'
 
@@ -16,24 +17,44 @@ class PgIdempotency
       @rules = rules
       @log = log
       @has_secret = false
+      @current = nil
     end
 
     # Restores the request as the client sent it, and gives it a new request.idempotency.
-    def prepare(claim:, attempt:, steps:)
+    def prepare(claim:, attempt:, steps: nil, own_commits: nil)
       @request.reset
       @has_secret = @rules.one_time_secret
       on_secret = -> { @has_secret = true }
-      @env['idempotency'] = Context.new(@options, claim: claim, attempt: attempt, steps: steps, on_secret: on_secret)
+      context = Context.new(@options, claim: claim, attempt: attempt, steps: steps,
+                                      own_commits: own_commits, on_secret: on_secret)
+      @env['idempotency'] = context
+      @current = Current::Request.new(context, own_commits)
     end
 
     # Returns the whole Response.
     def run
-      response = Timeouts.watch(@env, @log) { Response.read(*@app.call(@env), log: @log) }
-      response.secret = @has_secret
-      response
+      response = in_request do
+        Timeouts.watch(@env, @log) { Response.read(*@app.call(@env), log: @log) }
+      end
+      with_rules(response)
     end
+
+    # Returns the status, the headers and the body, which is not yet read.
+    def call = in_request { @app.call(@env) }
+
+    # The block runs code of the handler.
+    def in_request(&block) = Current.with(@current, &block)
+
+    def response_of(status, headers, bytes) = with_rules(Response.of_handler(status, headers, bytes))
 
     # Errors show it, and the environment has secrets.
     def inspect = "#<#{self.class} #{@log.route}>"
+
+    private
+
+    def with_rules(response)
+      response.secret = @has_secret
+      response
+    end
   end
 end

@@ -9,7 +9,7 @@ require 'pg_idempotency/transaction'
 class PgIdempotency
   class KeyedTransaction
     UNDONE = 'ended with an error, which rolled back a write that it had committed. To keep ' \
-             'such a write, make it on another connection.'.freeze
+             'such a write, give the route the rule atomic: false, or make it on another connection.'.freeze
     NO_STATEMENT = 'ran no statement in its transaction. If it wrote to the database, it used ' \
                    'another connection, and a retry can write again.'.freeze
     IDLED = 'lost its connection, because it waited for something else for longer than ' \

@@ -25,7 +25,13 @@ class PgIdempotency
       step_in_thread: 'began a step in another thread. Run one step after the other.',
       step_twice: 'used the name of a step twice. In a loop, add the id of the item to the name.'
     }.freeze
+    # A handler with own commits can do these things.
+    OF_ONE_TRANSACTION = %i[control ended failed isolation no_transaction late_violation].freeze
+    OWN_COMMITS = 'Or give the route the rule atomic: false.'.freeze
 
-    def self.error(limit, log) = Refused.new("#{log.route} #{TEXTS.fetch(limit)}")
+    def self.error(limit, log)
+      remedy = OWN_COMMITS if OF_ONE_TRANSACTION.include?(limit)
+      Refused.new([log.route, TEXTS.fetch(limit), *remedy].join(' '))
+    end
   end
 end

@@ -1,7 +1,9 @@
 # Warns if a handler writes in another thread or to another database.
+require 'pg_idempotency/current'
+
 class PgIdempotency
   # The threads that a handler starts belong to its group.
-  class OutsideWrites < ThreadGroup
+  class OutsideWrites < Current::Group
     READS = /\A\s*(SELECT|BEGIN|COMMIT|ROLLBACK|SAVEPOINT|RELEASE|SHOW|SET)\b/i
     WARNING = 'wrote to another database or in another thread, which is outside the transaction ' \
               'of the request. Write there in after_commit, or name the database in ' \

@@ -56,7 +56,8 @@ class PgIdempotency
         return unless @is_over_limit
 
         raise TypeError, "#{@log.route}: the response is a stream that does not end, so a retry " \
-                         'could not get it. Send it in a GET, or ignore the key of this route.'
+                         'could not get it. Send it in a GET, or give the route the rule ' \
+                         'atomic: false or exclude.'
       end
 
       private
@@ -68,12 +69,16 @@ class PgIdempotency
       buffer = Buffer.new(log)
       body.respond_to?(:each) ? body.each { |part| buffer.write(part) } : body.call(buffer)
       buffer.check_limit
-      response = new(status.to_i, headers.to_h, buffer.string, from_handler: true)
-      # Rails gives "head :ok" the type of a page.
-      BODY_HEADERS.each { |name| response.headers.delete(name) } if buffer.string.empty?
-      response
+      of_handler(status, headers, buffer.string)
     ensure
       body.close if body.respond_to?(:close)
+    end
+
+    def self.of_handler(status, headers, bytes)
+      response = new(status.to_i, headers.to_h, bytes, from_handler: true)
+      # Rails gives "head :ok" the type of a page.
+      BODY_HEADERS.each { |name| response.headers.delete(name) } if bytes.empty?
+      response
     end
 
     def self.of(reply) = new(reply.status, {}, ''.b).amend(reply)
@@ -88,8 +93,11 @@ class PgIdempotency
 
     attr_reader :status, :headers
 
-    # Whether it has a one-time secret, and whether its handler had steps.
+    # Whether it has a one-time secret, and whether its handler had steps or hooks.
     attr_writer :secret, :effect
+
+    # Whether a retry has to run the handler again, and whether the body cannot be stored.
+    attr_writer :temporary, :incomplete
 
     def initialize(status, headers, body, from_handler: false)
       @from_handler = from_handler
@@ -98,9 +106,12 @@ class PgIdempotency
       @body = body
       @secret = false
       @effect = false
+      @temporary = false
+      @incomplete = false
     end
 
     def from_handler? = @from_handler
+    def size = @body.bytesize
     def error? = status >= 400
 
     # No route has matched, so another application may get the request.
@@ -109,11 +120,12 @@ class PgIdempotency
     # The argument response of idempotency_close.
     def facts
       facts = @secret ? facts_without_secret : { headers: header_lists }
-      facts.merge(status: status, has_effect: @effect || nil).compact
+      flags = { has_effect: @effect, temporary: @temporary, incomplete: @incomplete }
+      facts.merge(flags.select { |_name, is_set| is_set }, { status: status }).compact
     end
 
     # The argument body.
-    def content = @secret ? nil : @body
+    def content = @secret || @incomplete ? nil : @body
 
     # Puts the headers and the body of the server on top of ours.
     def amend(reply)

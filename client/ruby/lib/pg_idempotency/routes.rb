@@ -6,7 +6,7 @@ require 'pg_idempotency/pattern'
 class PgIdempotency
   class Routes
     Rules = Struct.new(:exclude, :key_required, :ttl, :one_time_secret, :ignored_fields,
-                       :single_attempt, keyword_init: true)
+                       :single_attempt, :atomic, keyword_init: true)
     FORMAT = /(?<=.)\.[^.]+\z/
 
     # Raises an ArgumentError that names the pattern.

@@ -17,13 +17,19 @@ class PgIdempotency
         pronamespace::regnamespace::text = 'idempotency' DESC
       LIMIT 1
     SQL
+    FIND_MARK = <<~SQL.freeze
+      SELECT proname::text
+      FROM pg_catalog.pg_proc
+      WHERE proname = 'idempotency_mark' AND pronamespace = $1::regnamespace
+    SQL
     REPLY = 'SELECT next, status::text, headers::text, body, claim::text'.freeze
     FIRST_USE = Mutex.new
 
-    Claim = Struct.new(:json, :principal_id, :key, keyword_init: true) do
+    Claim = Struct.new(:json, :principal_id, :key, :attempt, :takeover_seconds, keyword_init: true) do
       def self.parse(json)
         members = JSON.parse(json)
-        new(json: json, principal_id: members['principal_id'], key: members['key'])
+        new(json: json, principal_id: members['principal_id'], key: members['key'],
+            attempt: members['attempt'], takeover_seconds: members['takeover_seconds'])
       end
     end
 
@@ -65,6 +71,16 @@ class PgIdempotency
           #{@schema}.idempotency_setting('wait_timeout')::interval))::text
       SQL
       @error_url = driver.value("SELECT #{@schema}.idempotency_setting('error_url')")
+      @is_current = false
+    end
+
+    # Raises an error that says what to do if the database is older than version 1.4. It asks until
+    # the answer is yes, so an update needs no restart.
+    def check_version(lease, log)
+      @is_current ||= !lease.driver(log).value(FIND_MARK, @schema).nil?
+      raise MISSING unless @is_current
+    ensure
+      lease.release
     end
 
     def open(request, previous)
@@ -75,6 +91,12 @@ class PgIdempotency
     def close(claim, response, body)
       Driver::Statement.new("#{REPLY} FROM #{@schema}.idempotency_close($1, $2, $3)",
                             [claim.json, JSON.generate(response), { value: body, format: 1 }])
+    end
+
+    # It has no parameters, so that it can travel with the COMMIT of a handler.
+    def mark_text(claim, always: false)
+      ids = [claim.principal_id, claim.key, claim.attempt].map { |uuid| "'#{uuid}'" }
+      "SELECT #{@schema}.idempotency_mark(#{ids.join(', ')}, #{always})"
     end
   end
 end

@@ -27,11 +27,7 @@ class PgIdempotency
     RESTORE_ROLE = "SELECT pg_catalog.set_config('role', $1, true)".freeze
     LATE_WRITE = 'committed nothing: something wrote after its response was stored.'.freeze
     SECONDS = { 'ms' => 0.001, 's' => 1, 'min' => 60, 'h' => 3600, 'd' => 86_400 }.freeze
-    # A savepoint gets an id when it writes, and has a lock on it until it ends.
-    WRITERS = <<~SQL.freeze
-      SELECT transactionid::text FROM pg_catalog.pg_locks
-      WHERE locktype = 'transactionid' AND pid = pg_catalog.pg_backend_pid()
-    SQL
+    WRITERS = Driver::WRITERS # its name in version 1.3
 
     # The facts about the session when the request began.
     Session = Struct.new(:role, :isolation, :idle_limit, :defers, keyword_init: true)
@@ -167,9 +163,9 @@ class PgIdempotency
       return false unless @guard.used?
 
       @guard.unwatched do
-        writers = @driver.column(WRITERS)
+        writers = @driver.writers
         @driver.run("ROLLBACK TO #{savepoint(:handler)}")
-        (writers - @driver.column(WRITERS)).any?
+        (writers - @driver.writers).any?
       end
     end
 

@@ -23,14 +23,17 @@ class PgIdempotency
       @mutex.synchronize { @running.delete(name).broadcast if @running[name].equal?(condition) }
     end
 
+    # The monotonic time at which a retry that begins to wait now gives up. It can be nil.
+    def deadline = @seconds && (now + @seconds)
+
     private
 
     def now = Process.clock_gettime(Process::CLOCK_MONOTONIC)
 
     def wait_for(name)
-      deadline = @seconds && (now + @seconds)
+      limit = deadline
       while @running.key?(name)
-        seconds_left = deadline && (deadline - now)
+        seconds_left = limit && (limit - now)
         raise TimedOut if seconds_left&.negative?
 
         @running[name].wait(@mutex, seconds_left)

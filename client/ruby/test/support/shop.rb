@@ -23,7 +23,7 @@ class Shop < Rails::Application
   config.active_storage.draw_routes = false
   config.active_storage.service = :disk
   config.active_storage.service_configurations = { 'disk' => { 'service' => 'Disk', 'root' => FILES } }
-  config.middleware.use PgIdempotency, principal: ->(env) { env['test.user'] }
+  config.middleware.use PgIdempotency, principal: ->(env) { env['test.user'] }, routes: { '/own/**' => { atomic: false } }
 end
 
 class Item < ActiveRecord::Base
@@ -71,6 +71,8 @@ Minitest.after_run { FileUtils.remove_entry(Shop::FILES) }
 Shop.initialize!
 Shop.routes.draw do
   match 'items(/:id)', to: 'items#create', via: %i[get post]
+  post 'own', to: 'items#create'
+  post 'own/payments', to: 'payments#create'
   post 'payments', to: 'payments#create'
   post ':stored', to: 'items#create', constraints: { stored: /redirect|form|upload/ }
 end

@@ -1,0 +1,66 @@
+# Finds the request that the running code works for.
+class PgIdempotency
+  # The threads and fibers that a handler starts work for its request too.
+  module Current
+    # context is request.idempotency. attempt is nil unless the request has own commits and a key.
+    Request = Struct.new(:context, :attempt)
+
+    # From Ruby 3.2 on, a new thread or fiber inherits the storage of its parent.
+    module InFiberStorage
+      def request = Fiber[:pg_idempotency]
+
+      def with(request)
+        previous = Fiber[:pg_idempotency]
+        Fiber[:pg_idempotency] = request
+        yield
+      ensure
+        Fiber[:pg_idempotency] = previous
+      end
+    end
+
+    # Before that, a new thread inherits only the group of its parent.
+    class Group < ThreadGroup
+      attr_reader :request
+
+      def initialize(request = Current.request)
+        super()
+        @request = request
+      end
+    end
+
+    module InThreadGroup
+      def request
+        own = Thread.current[:pg_idempotency]
+        return own.first if own
+
+        group = Thread.current.group
+        group.request if group.is_a?(Group)
+      end
+
+      def with(request, &block)
+        previous = Thread.current[:pg_idempotency]
+        Thread.current[:pg_idempotency] = [request]
+        in_group(request, &block)
+      ensure
+        Thread.current[:pg_idempotency] = previous
+      end
+
+      private
+
+      def in_group(request)
+        previous = Thread.current.group
+        return yield if previous.enclosed? # no thread can leave it
+        return yield if Fiber.scheduler # the fibers of this thread serve different requests
+
+        begin
+          Group.new(request).add(Thread.current)
+          yield
+        ensure
+          previous.add(Thread.current)
+        end
+      end
+    end
+
+    extend(Fiber.respond_to?(:[]) ? InFiberStorage : InThreadGroup)
+  end
+end

@@ -1,0 +1,163 @@
+# The protocol of docs/protocol.md for a request with own commits: claim the key, run the handler
+# untouched, and close the key. The server says what comes next.
+require 'pg_idempotency/own_commits/attempt'
+require 'pg_idempotency/own_commits/background'
+require 'pg_idempotency/own_commits/claims'
+require 'pg_idempotency/own_commits/effects'
+require 'pg_idempotency/own_commits/stream'
+require 'pg_idempotency/own_commits/watcher'
+require 'pg_idempotency/response'
+require 'pg_idempotency/retry'
+
+class PgIdempotency
+  class OwnCommits
+    NOT_CLOSED = 'could not close its key, so a retry may not get this response.'.freeze
+    FIRST_USE = Mutex.new
+
+    # kind is :responded with the response of the handler, or :replaced with one of the server.
+    Outcome = Struct.new(:kind, :response)
+
+    # Other gems wrap the same methods with alias_method, which fails after a prepend. So this
+    # waits for the first request, and an application without own commits never gets these wrappers.
+    def self.install
+      FIRST_USE.synchronize do
+        next if PG::Connection < Watcher
+
+        Effects.install
+        PG::Connection.prepend(Watcher)
+      end
+    end
+
+    def initialize(store, lease, handler, events, log)
+      @store = store
+      @lease = lease
+      @handler = handler
+      @events = events
+      @log = log
+      @reply = nil # of idempotency_open
+      @attempt = nil
+      @status_without_response = 500
+    end
+
+    # request has the members for idempotency_open. Raises Turns::TimedOut if another attempt keeps
+    # the key for too long.
+    def claim(request)
+      OwnCommits.install
+      claims = Claims.new(@store, @lease, @events, @log)
+      @reply, key = Watcher.unwatched { claims.open(request) }
+      @attempt = Attempt.new(key, @events, @log) if key
+    end
+
+    # Call it after claim. Returns an Outcome, or raises the exception of the handler.
+    def respond
+      return run_handler if @attempt
+
+      @events.report(@reply.replay? ? :replayed : :refused, status: @reply.status)
+      Outcome.new(:replaced, Response.of(@reply))
+    end
+
+    private
+
+    def run_handler
+      is_reported = false
+      outcome = unless_warden_throws { call_handler }
+      is_reported = true
+      outcome.response.is_a?(Response) ? close_with(outcome.response) : outcome
+    rescue StandardError => e
+      raise if is_reported
+
+      is_reported = true
+      after_exception(e)
+    ensure
+      close({ status: @status_without_response }) unless is_reported # a timeout, or a throw
+    end
+
+    # Devise leaves a controller in this way after a failed login, and responds with a 401.
+    def unless_warden_throws
+      thrown = catch(:warden) { return yield }
+      @status_without_response = 401
+      throw :warden, thrown
+    end
+
+    def call_handler
+      @handler.prepare(claim: @reply.claim, attempt: 1, own_commits: @attempt)
+      @events.report(:started)
+      status, headers, body = @handler.call
+      stream = Stream.new(body, @handler)
+      return streamed(status, headers, stream) unless stream.hold_back?(status, headers)
+
+      Outcome.new(:responded, @handler.response_of(status, headers, stream.read))
+    end
+
+    # The client has the status and the headers before the key is closed.
+    def streamed(status, headers, stream)
+      own_headers = headers.to_h.dup # later middleware changes them
+      stream.on_end do |bytes|
+        response = @handler.response_of(status, own_headers, bytes || ''.b)
+        response.incomplete = bytes.nil?
+        close_with(response)
+      end
+      Outcome.new(:responded, [status, headers, stream])
+    end
+
+    def close_with(response)
+      response.incomplete = true if response.size > Response::Buffer::SIZE_MAX
+      response.temporary = true if response.unrouted? && response.error?
+      response.effect = true if @attempt.hooks? && !response.error?
+      reply = close(response.facts, response.content)
+      return Outcome.new(:responded, response) if reply.nil?
+      return Outcome.new(:replaced, Response.of(reply)) if replaces?(reply)
+
+      Outcome.new(:responded, reply.next == 'stored' ? response.amend(reply) : response)
+    end
+
+    # If a retry has taken the key over, the exception is most likely the refusal of the mark.
+    def after_exception(error)
+      reply = close({ status: 500 })
+      @events.report(:failed, status: 500, error: error)
+      raise error unless reply && replaces?(reply)
+
+      @log.error("#{error.class}: #{error.message}")
+      Outcome.new(:replaced, Response.of(reply))
+    end
+
+    def replaces?(reply) = reply.next == 'watch' && !reply.status.nil?
+
+    # Returns the reply, or nil if there is none yet.
+    def close(facts, body = nil)
+      reply = Retry.new.run { @attempt.close(facts, body) }
+      after_close(reply, facts)
+      reply
+    rescue StandardError => e
+      after_failed_close(e, facts, body)
+      nil
+    end
+
+    def after_failed_close(error, facts, body)
+      return give_up(error) unless Retry.unavailable?(error) && @attempt.outlives_connection?
+
+      @events.report(:in_doubt, error: error)
+      Background.keep_trying(on_failure: method(:give_up)) do
+        after_close(@attempt.close(facts, body), facts)
+      end
+    end
+
+    def give_up(error)
+      @log.error("#{NOT_CLOSED} #{error.class}: #{error.message}")
+      @events.report(:failed, error: error)
+      @attempt.abandon
+    end
+
+    def after_close(reply, facts)
+      release_connection
+      @events.report(reply.next == 'stored' ? :stored : :not_stored, status: facts[:status])
+      reply.next == 'watch' || facts[:status] >= 400 ? @attempt.drop_hooks : @attempt.run_hooks
+      release_connection # a hook can take one
+    end
+
+    # Rails does not put a connection with an open transaction back either.
+    def release_connection
+      @lease.release if @lease.open_transactions.zero?
+    end
+  end
+end

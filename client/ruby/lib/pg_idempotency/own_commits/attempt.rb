@@ -1,0 +1,112 @@
+# One run of a handler with own commits. All threads that work for the request share it.
+require 'pg_idempotency/current'
+require 'pg_idempotency/failure'
+
+class PgIdempotency
+  class OwnCommits
+    class Attempt
+      LOST_CONNECTION = '08006'.freeze
+      HOOKS_LOST = 'did not run its hooks.'.freeze
+
+      # The attempt of the running code, if its effects still need a mark.
+      def self.watching
+        attempt = Current.request&.attempt
+        attempt if attempt&.watching?
+      end
+
+      # A CommittedKey or an EnclosedKey.
+      attr_reader :key
+
+      def initialize(key, events, log)
+        @key = key
+        @events = events
+        @log = log
+        @watch_until = Float::INFINITY
+        @sqlstates = []
+        @hooks = []
+        @hooks_state = :waiting # then :due or :dropped
+        @state_lock = Mutex.new
+        @close_lock = Mutex.new
+      end
+
+      def watching? = now < @watch_until
+      def outlives_connection? = @key.committed?
+
+      # A mark has committed, or the key is closed for good.
+      def stop_watching = watch_for(-Float::INFINITY)
+
+      # Marks the key in a transaction of its own. Raises IK008 if a retry has taken it over.
+      def mark
+        return unless watching?
+
+        @key.mark
+        stop_watching
+      rescue StandardError
+        # The key may have been closed a moment ago, and then this work needs no mark.
+        raise if @close_lock.synchronize { watching? }
+      end
+
+      # A statement of the handler has failed.
+      def note(error)
+        failure = Failure.of(error) or return
+        sqlstate = failure.sqlstate || (LOST_CONNECTION if failure.lost?)
+        @state_lock.synchronize { @sqlstates |= [sqlstate].compact }
+      end
+
+      # Calls idempotency_close, and returns its reply.
+      def close(facts, body)
+        facts = facts.merge(sqlstates: @sqlstates) if @sqlstates.any?
+        @close_lock.synchronize do
+          reply = @key.close(facts, body)
+          reply.next == 'watch' ? watch_for(@key.claim.takeover_seconds) : stop_watching
+          reply
+        end
+      end
+
+      # Nobody will close the key.
+      def abandon
+        watch_for(@key.claim.takeover_seconds)
+        @log.error(HOOKS_LOST) if hooks?
+        drop_hooks
+      end
+
+      def hooks? = @hooks.any?
+
+      # Work that goes on after the response can add one too.
+      def add_hook(hook)
+        is_due = @state_lock.synchronize do
+          @hooks << hook if @hooks_state == :waiting
+          @hooks_state == :due
+        end
+        run(hook) if is_due
+      end
+
+      def run_hooks = take_hooks(:due).each { |hook| run(hook) }
+      def drop_hooks = take_hooks(:dropped)
+
+      def inspect = "#<#{self.class}>"
+
+      private
+
+      def now = Process.clock_gettime(Process::CLOCK_MONOTONIC)
+
+      def watch_for(seconds)
+        @state_lock.synchronize { @watch_until = [@watch_until, now + seconds].min }
+      end
+
+      def take_hooks(state)
+        @state_lock.synchronize do
+          @hooks_state = state
+          @hooks.slice!(0..)
+        end
+      end
+
+      def run(hook)
+        hook.call
+      rescue StandardError, ScriptError => e
+        @log.error("on_commit failed. #{e.class}: #{e.message} (#{e.backtrace&.first})")
+        @events.report(:failed, error: e)
+      end
+    end
+  end
+end

@@ -1,0 +1,46 @@
+# Repeats a call after the response has left, while the database is away.
+require 'concurrent'
+require 'pg_idempotency/current'
+require 'pg_idempotency/retry'
+
+class PgIdempotency
+  class OwnCommits
+    module Background
+      SECONDS = 60
+      FIRST_PAUSE_SECONDS = 0.05
+      LONGEST_PAUSE_SECONDS = 2
+      THREADS = Concurrent::Set.new
+
+      class << self
+        # Runs the block in a thread until it succeeds. Otherwise on_failure gets its last error.
+        def keep_trying(on_failure:, &call)
+          wait_at_exit
+          THREADS.delete_if { |thread| !thread.alive? }
+          THREADS << Current.with(nil) { Thread.new { repeat(on_failure, &call) } }
+        end
+
+        def wait = THREADS.to_a.each(&:join)
+
+        private
+
+        def now = Process.clock_gettime(Process::CLOCK_MONOTONIC)
+
+        # The server waits for running requests, but does not know these threads.
+        def wait_at_exit = @wait_at_exit ||= at_exit { wait }
+
+        def repeat(on_failure)
+          deadline = now + SECONDS
+          pause = FIRST_PAUSE_SECONDS
+          begin
+            sleep(pause)
+            yield
+          rescue StandardError => e
+            pause = [pause * 2, LONGEST_PAUSE_SECONDS].min
+            retry if now < deadline && (Retry.unavailable?(e) || Retry.new.temporary?(e))
+            on_failure.call(e)
+          end
+        end
+      end
+    end
+  end
+end

@@ -1,0 +1,99 @@
+# Claims the key of a request with own commits, and waits while another attempt has it.
+require 'securerandom'
+require 'pg_idempotency/own_commits/background'
+require 'pg_idempotency/own_commits/committed_key'
+require 'pg_idempotency/own_commits/connections'
+require 'pg_idempotency/own_commits/enclosed_key'
+require 'pg_idempotency/retry'
+require 'pg_idempotency/turns'
+
+class PgIdempotency
+  class OwnCommits
+    class Claims
+      FIRST_PAUSE_SECONDS = 0.02
+      LONGEST_PAUSE_SECONDS = 0.25
+      NOT_RELEASED = 'may have claimed its key, and could not release it.'.freeze
+
+      def initialize(store, lease, events, log)
+        @store = store
+        @lease = lease
+        @events = events
+        @log = log
+        @connections = Connections.new(lease.pool)
+        @retry = Retry.new
+        @pause = FIRST_PAUSE_SECONDS
+        @deadline = store.turns.deadline
+        @is_in_doubt = false # whether the key may be ours, although we have no reply that says so
+      end
+
+      # Returns the last reply of idempotency_open, and the key if the handler has to run.
+      def open(request)
+        statement = @store.open(request.merge(attempt: SecureRandom.uuid), nil)
+        loop do
+          reply, key = open_with_attempts(statement)
+          case reply.next
+          when 'commit_and_again' then @retry.after_new_principal
+          when 'wait' then wait
+          else return [reply, key]
+          end
+        end
+      ensure
+        release_later(statement) if @is_in_doubt
+      end
+
+      private
+
+      def now = Process.clock_gettime(Process::CLOCK_MONOTONIC)
+
+      def open_with_attempts(statement)
+        driver = @lease.driver(@log)
+        driver.healthy? ? open_enclosed(driver, statement) : open_and_commit(driver, statement)
+      rescue StandardError => e
+        raise unless @retry.temporary?(e)
+
+        @retry.pause
+        @events.report(:retried, error: e)
+        retry
+      ensure
+        @lease.release
+      end
+
+      def open_and_commit(driver, statement)
+        was_in_doubt = @is_in_doubt
+        @is_in_doubt = true
+        adapter = @lease.connection
+        reply = Store::Reply.of(Connections.commit(adapter, driver, statement))
+        @is_in_doubt = false
+        return [reply, nil] unless reply.next == 'run'
+
+        [reply, CommittedKey.new(reply.claim, @store, @connections, driver.database)]
+      rescue PG::Error => e
+        Failure.of(e).lost? ? Compat.discard(adapter) : @is_in_doubt = was_in_doubt
+        raise
+      end
+
+      def open_enclosed(driver, statement)
+        reply = Store::Reply.of(EnclosedKey.in_savepoint(driver, statement))
+        [reply, (EnclosedKey.new(reply.claim, @store, driver) if reply.next == 'run')]
+      end
+
+      def wait
+        raise Turns::TimedOut if @deadline && now >= @deadline
+
+        sleep(@pause)
+        @pause = [@pause * 2, LONGEST_PAUSE_SECONDS].min
+      end
+
+      # Otherwise retries would wait for a handler that has never started.
+      def release_later(statement)
+        on_failure = ->(error) { @log.error("#{NOT_RELEASED} #{error.class}: #{error.message}") }
+        Background.keep_trying(on_failure: on_failure) do
+          reply = Store::Reply.of(@connections.commit(statement))
+          next unless reply.next == 'run'
+
+          @connections.commit(@store.close(reply.claim, { status: 503 }, nil))
+        end
+      end
+    end
+  end
+end

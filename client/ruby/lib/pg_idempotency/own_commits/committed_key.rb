@@ -1,0 +1,30 @@
+# A key whose claim has committed, so that every connection to its database can mark it.
+require 'pg_idempotency/own_commits/watcher'
+require 'pg_idempotency/store'
+
+class PgIdempotency
+  class OwnCommits
+    class CommittedKey
+      attr_reader :claim
+
+      def initialize(claim, store, connections, database)
+        @claim = claim
+        @store = store
+        @connections = connections
+        @database = database
+      end
+
+      def committed? = true
+
+      # The SQL that marks the key if its transaction has written. It is nil for another database.
+      def mark_text(driver) = (@store.mark_text(claim) if driver.database == @database)
+
+      def mark = commit(@store.mark_text(claim, always: true))
+      def close(facts, body) = Store::Reply.of(commit(@store.close(claim, facts, body)))
+
+      private
+
+      def commit(statement) = Watcher.unwatched { @connections.commit(statement) }
+    end
+  end
+end

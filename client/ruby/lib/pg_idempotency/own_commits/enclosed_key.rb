@@ -1,0 +1,55 @@
+# A key that is claimed inside of a transaction of the application, such as that around a test.
+require 'pg_idempotency/own_commits/watcher'
+require 'pg_idempotency/store'
+
+class PgIdempotency
+  class OwnCommits
+    # It commits with that transaction, and no other connection can see it before. So its mark
+    # waits for the close.
+    class EnclosedKey
+      # Returns the row of the statement. Its error does not end the transaction around it.
+      def self.in_savepoint(driver, statement)
+        rows = []
+        driver.batch('SAVEPOINT idempotency_call', statement, 'RELEASE idempotency_call') do |result|
+          rows.concat(result.to_a)
+        end
+        rows.first
+      rescue PG::Error => e
+        is_ours = driver.failed? && !e.is_a?(PG::InFailedSqlTransaction)
+        driver.run('ROLLBACK TO idempotency_call', 'RELEASE idempotency_call') if is_ours
+        raise
+      end
+
+      attr_reader :claim
+
+      # The savepoint gets an id as soon as the handler writes.
+      def initialize(claim, store, driver)
+        @claim = claim
+        @store = store
+        @driver = driver
+        @is_marked = false
+        @writers = driver.writers
+        driver.run('SAVEPOINT idempotency_handler')
+      end
+
+      def committed? = false
+      def mark_text(_driver) = nil
+
+      def mark
+        @is_marked = true
+      end
+
+      def close(facts, body)
+        Watcher.unwatched do
+          call(@store.mark_text(claim, always: true)) if @is_marked || handler_wrote?
+          Store::Reply.of(call(@store.close(claim, facts, body)))
+        end
+      end
+
+      private
+
+      def handler_wrote? = (@driver.writers - @writers).any?
+      def call(statement) = EnclosedKey.in_savepoint(@driver, statement)
+    end
+  end
+end

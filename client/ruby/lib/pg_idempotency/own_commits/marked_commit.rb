@@ -1,0 +1,74 @@
+# Commits a transaction of the handler, and marks the key if that transaction has written.
+require 'pg_idempotency/driver'
+
+class PgIdempotency
+  class OwnCommits
+    class MarkedCommit
+      # A deferred trigger can write, or wait for a lock. The mark has to come after both.
+      CHECK = 'SET CONSTRAINTS ALL IMMEDIATE'.freeze
+      SAVEPOINT = 'SAVEPOINT idempotency_mark'.freeze
+      HAS_WRITTEN = 'SELECT pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL'.freeze
+      SERVER_VERSION_MIN = 130_000 # for that function
+      MARK_POSITION = 2
+
+      def initialize(driver, attempt)
+        @driver = driver
+        @attempt = attempt
+      end
+
+      # Another database of the application can be older than ours.
+      def possible? = @driver.server_version >= SERVER_VERSION_MIN
+
+      # Runs the statement of the block in a transaction, and returns its result.
+      def around
+        or_roll_back do
+          @driver.run('BEGIN')
+          yield.tap { commit('COMMIT') }
+        end
+      end
+
+      # text is the COMMIT of the handler. Returns its result.
+      def in_place_of(text) = or_roll_back { commit(text) }
+
+      private
+
+      def commit(text)
+        mark = @attempt.key.mark_text(@driver)
+        return mark_apart_and_commit(CHECK, text) unless mark
+
+        results = @driver.results(CHECK, SAVEPOINT, mark, text)
+        return mark_apart_and_commit("ROLLBACK TO #{SAVEPOINT}", text) if mark_failed?(results)
+
+        results.each(&:check)
+        @attempt.stop_watching if true?(results[MARK_POSITION])
+        results.last
+      end
+
+      # The reason can be a role without privileges, a read-only transaction, a serialization
+      # failure, or a takeover. Only the last one also fails on another connection.
+      def mark_failed?(results) = results.size == MARK_POSITION + 1 && @driver.failed?
+
+      def mark_apart_and_commit(preparation, text)
+        @attempt.mark if true?(@driver.run(preparation, HAS_WRITTEN))
+        @driver.run(text)
+      end
+
+      def true?(result) = result.map_types!(Driver::STRINGS).getvalue(0, 0) == 't'
+
+      # A COMMIT that fails leaves no transaction open. Nor must a timeout.
+      def or_roll_back
+        is_done = false
+        yield.tap { is_done = true }
+      ensure
+        roll_back unless is_done
+      end
+
+      def roll_back
+        @driver.cancel if @driver.busy?
+        @driver.run('ROLLBACK') unless @driver.idle? || @driver.lost?
+      rescue PG::Error
+        nil # the first error says more
+      end
+    end
+  end
+end

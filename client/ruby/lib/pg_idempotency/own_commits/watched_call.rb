@@ -1,0 +1,85 @@
+# Decides how one call of the gem pg gets its mark.
+require 'pg_idempotency/compat/own_commits'
+require 'pg_idempotency/driver'
+require 'pg_idempotency/own_commits/marked_commit'
+require 'pg_idempotency/own_commits/statement_kind'
+
+class PgIdempotency
+  class OwnCommits
+    class WatchedCall
+      # The block makes the call as the handler has made it.
+      def initialize(raw, attempt, &original)
+        @driver = Driver.new(raw)
+        @attempt = attempt
+        @original = original
+      end
+
+      def noting_errors
+        yield
+      rescue PG::Error => e
+        @attempt.note(e)
+        raise
+      end
+
+      def untouched = @original.call
+
+      # The call sends this text, and waits for its result.
+      def run(text)
+        return untouched if @driver.lost? || @driver.pipeline? # it fails
+
+        @driver.discard_results # as the call would
+        kind = kind_of(text)
+        @driver.idle? ? run_alone(kind) : run_in_transaction(kind, text)
+      end
+
+      # The call only sends this text, so nothing of ours can follow it.
+      def start(text)
+        kind = kind_of(text)
+        return untouched if kind == :harmless
+        return untouched if in_transaction? && %i[query utility].include?(kind)
+
+        mark_first
+      end
+
+      # Any statement of ours would replace a prepared statement without a name.
+      def prepare(name) = name.to_s.empty? ? mark_first : untouched
+
+      def write_large_object = in_transaction? ? untouched : mark_first
+
+      # Returns nil if it is unknown.
+      def prepared_text(name)
+        return if @driver.pipeline? || @driver.lost?
+
+        # PgBouncer has other names for them, and a failed transaction cannot look for them.
+        @driver.prepared_text(name.to_s) || Compat::OwnCommits.stand_in_for_prepared(name.to_s)
+      end
+
+      private
+
+      def in_transaction? = !@driver.pipeline? && (@driver.healthy? || @driver.failed?)
+      def kind_of(text) = text.respond_to?(:to_str) ? StatementKind.of(text.to_str) : :opaque
+      def marked_commit = MarkedCommit.new(@driver, @attempt)
+
+      def run_alone(kind)
+        case kind
+        when :harmless, :commit then untouched
+        when :query then marked_commit.possible? ? marked_commit.around(&@original) : mark_first
+        else mark_first
+        end
+      end
+
+      def run_in_transaction(kind, text)
+        return mark_first if kind == :opaque
+        return untouched unless kind == :commit
+        return untouched if @driver.failed? # that COMMIT rolls back
+
+        marked_commit.possible? ? marked_commit.in_place_of(text.to_str) : mark_first
+      end
+
+      def mark_first
+        @attempt.mark
+        untouched
+      end
+    end
+  end
+end

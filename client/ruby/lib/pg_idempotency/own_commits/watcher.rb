@@ -1,0 +1,57 @@
+# Shows each call of the gem pg to the attempt that it works for, until that has its mark.
+require 'pg_idempotency/own_commits/attempt'
+require 'pg_idempotency/own_commits/watched_call'
+
+class PgIdempotency
+  class OwnCommits
+    # Prepended to PG::Connection. So it sees all pools and roles, raw_connection, and connections
+    # that Active Record does not know.
+    module Watcher
+      UNWATCHED = :pg_idempotency_unwatched
+
+      # The block sends statements of our own.
+      def self.unwatched
+        previous = Thread.current[UNWATCHED]
+        Thread.current[UNWATCHED] = true
+        yield
+      ensure
+        Thread.current[UNWATCHED] = previous
+      end
+
+      # The gem pg clears a result after the block, and returns the value of the block.
+      def self.pass_on(result)
+        yield result
+      ensure
+        result.clear
+      end
+
+      # The wrapper gets a WatchedCall and the arguments of the handler.
+      def self.wrap(*names, &wrapper)
+        names.select { |name| PG::Connection.method_defined?(name) }.each do |name|
+          define_method(name) do |*arguments, &block|
+            attempt = Attempt.watching
+            return super(*arguments, &block) if attempt.nil? || Thread.current[UNWATCHED]
+
+            call = WatchedCall.new(self, attempt) { super(*arguments, &nil) }
+            result = Watcher.unwatched { call.noting_errors { wrapper.call(call, *arguments) } }
+            block && result.is_a?(PG::Result) ? Watcher.pass_on(result, &block) : result
+          end
+        end
+      end
+
+      wrap(:exec, :query, :async_exec, :async_query, :sync_exec,
+           :exec_params, :async_exec_params, :sync_exec_params) { |call, text| call.run(text) }
+      wrap(:exec_prepared, :async_exec_prepared, :sync_exec_prepared) do |call, name|
+        call.run(call.prepared_text(name))
+      end
+
+      wrap(:send_query, :send_query_params) { |call, text| call.start(text) }
+      wrap(:send_query_prepared) { |call, name| call.start(call.prepared_text(name)) }
+      wrap(:get_last_result) { |call| call.untouched } # rubocop:disable Style/SymbolProc
+
+      wrap(:prepare, :async_prepare, :sync_prepare, :send_prepare) { |call, name| call.prepare(name) }
+      wrap(:lo_creat, :locreat, :lo_create, :locreate, :lo_import, :loimport,
+           :lo_unlink, :lounlink) { |call, *| call.write_large_object }
+    end
+  end
+end

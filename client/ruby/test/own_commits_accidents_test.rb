@@ -1,0 +1,102 @@
+# Own commits while connections are cut, the database is away, or the process ends.
+require_relative 'support/own_commits'
+
+class OwnCommitsAccidentsTest < OwnCommitsCase
+  CLAIM = /idempotency_open\(/n
+  CLOSE = /idempotency_close\(/n
+  MARK = /idempotency_mark\(/n
+
+  %i[request reply].each do |loss|
+    { claim: CLAIM, close: CLOSE }.each do |call, text|
+      define_method("test_a_lost_#{loss}_of_the_#{call}_changes_nothing") do
+        with_known_user do |proxy|
+          proxy.lose(loss) { |bytes| text.match?(bytes) }
+          first = own { add('a') && request.idempotency.on_commit { add('hook') } }
+          assert_outcome(201, %w[a hook], first)
+          assert_equal [false, :replayed], [proxy.disarm, retried]
+        end
+      end
+    end
+  end
+
+  def test_a_commit_that_does_not_arrive_leaves_the_key_free
+    with_known_user do |proxy|
+      proxy.lose(:request) { |bytes| MARK.match?(bytes) }
+      assert_outcome(500, [], own { add('a') })
+      assert_equal :ran, retried
+    end
+  end
+
+  def test_a_commit_without_a_reply_has_its_mark
+    with_known_user do |proxy|
+      proxy.lose(:reply) { |bytes| MARK.match?(bytes) }
+      assert_outcome(500, %w[a], own { add('a') })
+      assert_equal :outcome_unknown, retried
+    end
+  end
+
+  def test_a_claim_whose_handler_never_ran_is_released
+    with_known_user do |proxy|
+      proxy.lose(:reply, then_down: true) { |bytes| CLAIM.match?(bytes) }
+      assert_outcome(503, [], own { add('a') })
+      come_back(proxy)
+      assert_equal :ran, retried
+    end
+  end
+
+  def test_after_an_outage_before_the_first_write_the_retry_runs
+    with_known_user do |proxy|
+      assert_outcome(500, [], own { proxy.go_down && add('a') })
+      come_back(proxy)
+      assert_equal :ran, retried
+    end
+  end
+
+  def test_the_response_is_sent_at_once_and_stored_when_the_database_is_back
+    with_known_user do |proxy|
+      hooks = []
+      assert_outcome(201, %w[a], own { add('a') && proxy.go_down && request.idempotency.on_commit { hooks << :ran } })
+      assert_empty hooks
+      come_back(proxy)
+      assert_equal [:replayed, %i[ran]], [retried, hooks]
+    end
+  end
+
+  def test_a_process_waits_for_its_closes_before_it_exits
+    program = <<~RUBY
+      require 'logger'
+      require 'active_record'
+      require 'pg_idempotency/own_commits/background'
+      PgIdempotency::OwnCommits::Background.keep_trying(on_failure: nil) { print 'closed' }
+    RUBY
+    assert_equal 'closed', Server.run(RbConfig.ruby, '-Iclient/ruby/lib', '-e', program)
+  end
+
+  def test_a_database_of_version_1_3_says_what_to_type
+    Server.create_database('before_own_commits', migrate: false)
+    ActiveRecord::Base.establish_connection('postgresql:///before_own_commits')
+    Item.connection.execute("CREATE EXTENSION pg_idempotency VERSION '1.3'")
+    error = assert_raises(RuntimeError) { own(app: routes_with(atomic: false)) { raise 'it ran' } }
+    assert_includes error.message, 'rails generate pg_idempotency:install'
+    Server.run('migrations/migrate', 'up', 'dbname=before_own_commits')
+    assert_equal :ran, retried
+  ensure
+    ActiveRecord::Base.establish_connection(ENV.fetch('DATABASE_URL'))
+  end
+
+  private
+
+  # The first request of a user opens twice.
+  def with_known_user
+    with_proxy do |proxy|
+      own(key: new_key) { head :unauthorized }
+      yield proxy
+    end
+  end
+
+  def come_back(proxy)
+    proxy.is_down = false
+    background.wait
+    Item.connection_pool.disconnect!
+  end
+end
