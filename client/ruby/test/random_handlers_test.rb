@@ -16,7 +16,7 @@ class RandomHandlersTest < RequestTest
   SEED = Integer(ENV.fetch('RANDOM_SEED', 1))
 
   def teardown
-    OBSERVER.exec('DROP TABLE things, notes, elsewhere; DROP ROLE clerk')
+    OBSERVER.exec('DROP TABLE things, notes, elsewhere; DROP ROLE clerk; DEALLOCATE ALL')
     Item.connection_pool.disconnect!
   end
 
