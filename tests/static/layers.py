@@ -113,7 +113,7 @@ PARTS = {
             "outside_writes",
             "own_commits": "own_commits own_commits/*",
             "store": "store turns retry driver installation lease",
-            "http": "request response form",
+            "http": "request response form cookies",
             "fingerprint": "fingerprint fingerprint/* older_fingerprint",
             "base": "log events limits compat compat/attachments compat/own_commits current "
             "sql_text failure keys errors",

@@ -13,8 +13,8 @@ require 'pg_idempotency/rails'
 #
 #   config.middleware.use PgIdempotency, principal: ->(env) { env['warden'].user&.id }
 #
-# It runs a request with a key in one transaction, which also holds the key and the response. Other
-# requests run as they would without it.
+# It runs a request with a key in one transaction, which also holds the key and the response. With
+# atomic: false, the request keeps its own commits. Other requests run as they would without it.
 class PgIdempotency
   SAFE_METHODS = %w[GET HEAD OPTIONS TRACE].freeze
 
@@ -26,6 +26,11 @@ class PgIdempotency
     Installation.run(connection, schema)
     nil
   end
+
+  # request.idempotency, for code without the request at hand. It is nil outside of a write request.
+  #
+  #   PgIdempotency.current&.mark_effect
+  def self.current = Current.request&.context
 
   # principal gets the Rack environment, and returns the id of the user that the key belongs to.
   # The README has the other options, and sig/pg_idempotency.rbs their types.

@@ -98,6 +98,13 @@ class OwnCommitsMarksTest < OwnCommitsCase
     end
   end
 
+  { without_a_key: ['/items', false], in_one_transaction: ['/items', true], with_own_commits: ['/own', true] }.each do |name, (path, has_key)|
+    define_method("test_a_request_#{name}_that_the_handler_sends_marks") do
+      send_inner = -> { post(path, key: (new_key if has_key)) { add('a') } }
+      assert_equal [:outcome_unknown, %w[a]], [retry_after_failure { send_inner.call }, items]
+    end
+  end
+
   def test_a_thread_of_a_pool_works_for_the_request_that_gives_it_a_task
     pool = Concurrent::FixedThreadPool.new(1)
     in_pool = ->(&task) { Concurrent::Future.execute(executor: pool) { Item.connection_pool.with_connection(&task) }.value! }

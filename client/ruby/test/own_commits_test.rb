@@ -81,7 +81,7 @@ class OwnCommitsTest < OwnCommitsCase
   end
 
   def test_a_slow_handler_commits_nothing_after_a_takeover
-    take_over = -> { let_time_pass && in_thread { own { add('retry') } }.value }
+    take_over = method(:take_over)
     response = own { take_over.call && add('slow') }
     assert_outcome(500, %w[retry], response)
     assert_includes log, 'no longer holds its idempotency key'
@@ -89,7 +89,7 @@ class OwnCommitsTest < OwnCommitsCase
   end
 
   def test_a_slow_handler_that_hides_the_takeover_has_no_success
-    take_over = -> { let_time_pass && in_thread { own { add('retry') } }.value }
+    take_over = method(:take_over)
     response = own { take_over.call && ignoring { add('slow') } }
     assert_equal ['request_in_progress', %w[retry]], [code_of(response), items]
   end

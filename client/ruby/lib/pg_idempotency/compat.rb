@@ -53,6 +53,27 @@ class PgIdempotency
       -> { lists.zip(copies) { |list, copy| list.replace(copy) } }
     end
 
+    # The values of Set-Cookie that Rails will add for its cookie jar.
+    def cookies_of_jar(env)
+      jar = env['action_dispatch.cookies'] or return
+      response = Rack::Response.new
+      jar.instance_variable_get(:@set_cookies).each { |name, options| response.set_cookie(name, options) }
+      jar.instance_variable_get(:@delete_cookies).each { |name, options| response.delete_cookie(name, options) }
+      response.headers['Set-Cookie']
+    end
+
+    def session_cookie_name(env) = session_store(env)&.key
+    def session_store(env) = env['rack.session']&.instance_variable_get(:@by)
+
+    # Puts the cookie of the session into the jar, as its middleware will do again later. A session
+    # that is renewed would get two ids.
+    def write_session_cookie(env)
+      options = env['rack.session.options']
+      return if options[:renew] || options[:drop] || env['action_dispatch.cookies']&.committed?
+
+      session_store(env).commit_session(ActionDispatch::Request.new(env), Rack::Response.new)
+    end
+
     # Such as "orders#create". Rails knows it after it has called the controller.
     def controller_action(env)
       names = env[PATH_PARAMETERS]&.values_at(:controller, :action)

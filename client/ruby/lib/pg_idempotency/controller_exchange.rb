@@ -20,7 +20,7 @@ class PgIdempotency
       @request = controller.request
       @env = @request.env
       @options = options.dup
-      %i[principal guest tenant action].each { |name| @options[name] = in_controller(options[name]) }
+      %i[principal guest tenant action routes].each { |name| @options[name] = in_controller(options[name]) }
       @rest = rest
       @path_parameters = @request.path_parameters.deep_dup
       @headers = controller.response.headers.to_hash.deep_dup

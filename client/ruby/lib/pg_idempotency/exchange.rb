@@ -1,5 +1,6 @@
 # One request: finds its key and its user, waits for its turn, and makes a response of the outcome.
 require 'pg_idempotency/context'
+require 'pg_idempotency/current'
 require 'pg_idempotency/events'
 require 'pg_idempotency/handler'
 require 'pg_idempotency/keyed_transaction'
@@ -19,10 +20,10 @@ class PgIdempotency
       @options = options
       @log = Log.new(env)
       @request = Request.new(env, options.header)
-      @rules = options.routes.rules_for(env['REQUEST_METHOD'], @request.path)
+      @rules = find_rules
       @lease = nil
       @events = nil
-      env['idempotency'] = Context.new(options)
+      @context_without_key = env['idempotency'] = Context.new(options)
     end
 
     # Returns a Response, or that of the application as it is.
@@ -43,10 +44,22 @@ class PgIdempotency
 
     def route = @log.route
 
+    def find_rules
+      routes = @options.routes
+      return routes.rules_for(@env['REQUEST_METHOD'], @request.path) if routes.is_a?(Routes)
+
+      Routes.rules_of(@request.lend_input { routes.call(@env) })
+    end
+
+    # A handler with own commits can send this request, and these writes are then its own.
+    def call_without_key
+      Current.with(Current::Request.new(@context_without_key, Current.request&.attempt)) { @app.call(@env) }
+    end
+
     def atomic? = @rules.atomic.nil? ? @options.atomic : @rules.atomic
 
     def excluded
-      catch(Context::NEEDS_KEY) { return @app.call(@env) }
+      catch(Context::NEEDS_KEY) { return call_without_key }
       raise Refused, "#{route} runs in steps, so it cannot have the rule exclude."
     end
 
@@ -69,7 +82,7 @@ class PgIdempotency
     end
 
     def without_key
-      response = @app.call(@env)
+      response = call_without_key
       @log.warn("got an #{@options.header}, which has no effect, because principal returned nil.") if @request.key?
       response
     rescue StandardError => e
@@ -84,7 +97,7 @@ class PgIdempotency
       or_problem(user) do |store, members|
         keyed = KeyedTransaction.new(store, @lease, members, @events, @log, single_attempt: @rules.single_attempt)
         turn = members.values_at(:tenant, :guest, :user, :key, :form_keys)
-        store.turns.take(turn) { response_to(keyed.run_handler(handler)) }
+        store.turns.take(turn) { run_in(keyed, handler_for(user)) }
       end
     end
 
@@ -92,8 +105,7 @@ class PgIdempotency
     def with_own_commits(user)
       own_commits = nil
       problem = or_problem(user) do |store, members|
-        Retry.new.run { store.check_version(@lease, @log) }
-        own_commits = OwnCommits.new(store, @lease, handler, @events, @log)
+        own_commits = OwnCommits.new(store, @lease, handler_for(user), @events, @log)
         own_commits.claim(members)
         nil
       end
@@ -108,6 +120,7 @@ class PgIdempotency
       action = @options.action&.call(@env) || @request.default_action
       @events = Events.new(action.to_s, @options.on_event, @log)
       store = Retry.new.run { Store.of(@lease, @log) }
+      Retry.new.run { store.check_version(@lease, @log) } if needs_current_version?
       yield store, members_for(user)
     rescue Turns::TimedOut
       refusal(:request_in_progress, store)
@@ -117,11 +130,16 @@ class PgIdempotency
       after_error(e)
     end
 
-    def handler = @handler ||= Handler.new(@app, @request, @options, @rules, @log)
+    def needs_current_version? = !atomic? || @rules.temporary_statuses.present? || @rules.replay_cookies.present?
 
-    def response_to(outcome)
+    def handler_for(user) = Handler.new(@app, @request, @options, @rules, @log, for_guest: user.key?(:guest))
+
+    def run_in(keyed, handler)
+      outcome = keyed.run_handler(handler)
       case outcome.kind
-      when :committed, :found_committed then outcome.result.amend(outcome.reply)
+      when :committed, :found_committed
+        handler.stored(outcome.result)
+        outcome.result.amend(outcome.reply)
       when :not_stored then outcome.result
       when :replaced then in_place_of_handler(Response.of(outcome.reply))
       end
@@ -138,6 +156,7 @@ class PgIdempotency
         **user,
         tenant: id_from(:tenant, 'tenant')&.then { |tenant| Keys.user(tenant) },
         ttl: @rules.ttl,
+        replay_cookies: (true if @rules.replay_cookies.present?),
         action: Request.text(@events.action),
         create_principal: (false unless @options.create_principals)
       ).compact

@@ -1,5 +1,6 @@
 # Calls the application for a keyed request. It knows nothing about transactions.
 require 'pg_idempotency/context'
+require 'pg_idempotency/cookies'
 require 'pg_idempotency/current'
 require 'pg_idempotency/response'
 require 'pg_idempotency/timeouts'
@@ -7,15 +8,19 @@ require 'pg_idempotency/timeouts'
 class PgIdempotency
   # It can run more than once. Call prepare before each run.
   class Handler
+    GUEST_COOKIE = 'sets a cookie for a guest, which a retry does not get. If the guest needs it, ' \
+                   'name it in the rule replay_cookies.'.freeze
+
     attr_reader :env
 
-    def initialize(app, request, options, rules, log)
+    def initialize(app, request, options, rules, log, for_guest: false)
       @app = app
       @request = request
       @env = request.env
       @options = options
       @rules = rules
       @log = log
+      @for_guest = for_guest
       @has_secret = false
       @current = nil
     end
@@ -47,6 +52,13 @@ class PgIdempotency
 
     def response_of(status, headers, bytes) = with_rules(Response.of_handler(status, headers, bytes))
 
+    # Call it when the server has stored this response.
+    def stored(response)
+      return if !@for_guest || @rules.replay_cookies
+
+      @log.warn(GUEST_COOKIE) if Cookies.all(@env, response).any? || @request.session_changed?
+    end
+
     # Errors show it, and the environment has secrets.
     def inspect = "#<#{self.class} #{@log.route}>"
 
@@ -54,6 +66,8 @@ class PgIdempotency
 
     def with_rules(response)
       response.secret = @has_secret
+      response.temporary = true if @rules.temporary_statuses&.include?(response.status)
+      response.cookies = Cookies.named(@rules.replay_cookies, @env, response) if @rules.replay_cookies.present?
       response
     end
   end

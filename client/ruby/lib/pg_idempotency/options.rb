@@ -11,7 +11,7 @@ class PgIdempotency
       raise ArgumentError, 'atomic has to be true or false' unless [true, false].include?(atomic)
 
       new(principal: principal, guest: guest, tenant: tenant, connection_class: connection_class, create_principals: create_principals,
-          action: action, on_event: on_event, routes: Routes.new(routes), header: header, atomic: atomic)
+          action: action, on_event: on_event, routes: routes.respond_to?(:call) ? routes : Routes.new(routes), header: header, atomic: atomic)
     end
 
     def pool = Object.const_get(connection_class.to_s).connection_pool

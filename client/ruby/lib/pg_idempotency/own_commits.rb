@@ -80,6 +80,7 @@ class PgIdempotency
     end
 
     def call_handler
+      Attempt.watching&.mark # a handler has sent this request, and will not see its writes
       @handler.prepare(claim: @reply.claim, attempt: 1, own_commits: @attempt)
       @events.report(:started)
       status, headers, body = @handler.call
@@ -107,8 +108,10 @@ class PgIdempotency
       reply = close(response.facts, response.content)
       return Outcome.new(:responded, response) if reply.nil?
       return Outcome.new(:replaced, Response.of(reply)) if replaces?(reply)
+      return Outcome.new(:responded, response) unless reply.next == 'stored'
 
-      Outcome.new(:responded, reply.next == 'stored' ? response.amend(reply) : response)
+      @handler.stored(response)
+      Outcome.new(:responded, response.amend(reply))
     end
 
     # If a retry has taken the key over, the exception is most likely the refusal of the mark.

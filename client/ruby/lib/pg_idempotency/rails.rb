@@ -28,7 +28,7 @@ class PgIdempotency
   # Extends the classes of controllers.
   module Controller
     # Claims the key here, so put it after the callbacks that authenticate. It takes the options of
-    # the middleware, and principal, guest, tenant and action run in the controller:
+    # the middleware, and its functions except for on_event run in the controller:
     #
     #   idempotent principal: -> { current_user&.id }
     def idempotent(principal:, **options)

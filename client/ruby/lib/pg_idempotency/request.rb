@@ -73,6 +73,16 @@ class PgIdempotency
       @original = @env.dup
     end
 
+    def session_changed? = @env['rack.session']&.to_hash != @session
+
+    # The block can read the body, and the next reader still gets all of it.
+    def lend_input
+      input
+      yield
+    ensure
+      @env['rack.input'].try(:rewind)
+    end
+
     # The response does not come from the handler. Its cookie could replace that of the first one.
     def forget_handler
       restore if @original

@@ -99,6 +99,9 @@ class PgIdempotency
     # Whether a retry has to run the handler again, and whether the body cannot be stored.
     attr_writer :temporary, :incomplete
 
+    # The values of Set-Cookie that a retry gets.
+    attr_writer :cookies
+
     def initialize(status, headers, body, from_handler: false)
       @from_handler = from_handler
       @status = status
@@ -108,6 +111,7 @@ class PgIdempotency
       @effect = false
       @temporary = false
       @incomplete = false
+      @cookies = []
     end
 
     def from_handler? = @from_handler
@@ -119,7 +123,7 @@ class PgIdempotency
 
     # The argument response of idempotency_close.
     def facts
-      facts = @secret ? facts_without_secret : { headers: header_lists }
+      facts = @secret ? facts_without_secret : { headers: header_lists, cookies: @cookies.presence }
       flags = { has_effect: @effect, temporary: @temporary, incomplete: @incomplete }
       facts.merge(flags.select { |_name, is_set| is_set }, { status: status }).compact
     end
@@ -153,9 +157,9 @@ class PgIdempotency
 
     private
 
-    # Rack has several headers of one name as lines or as an array.
+    # Rack has several headers of one name as lines or as an array. A cookie can be a credential.
     def header_lists
-      headers.transform_values do |value|
+      headers.reject { |name, _value| name.casecmp?('Set-Cookie') }.transform_values do |value|
         Array(value).flat_map { |text| Request.text(text).split("\n") }
       end
     end

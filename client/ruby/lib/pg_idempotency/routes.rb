@@ -6,12 +6,17 @@ require 'pg_idempotency/pattern'
 class PgIdempotency
   class Routes
     Rules = Struct.new(:exclude, :key_required, :ttl, :one_time_secret, :ignored_fields,
-                       :single_attempt, :atomic, keyword_init: true)
+                       :single_attempt, :atomic, :temporary_statuses, :replay_cookies,
+                       keyword_init: true)
     FORMAT = /(?<=.)\.[^.]+\z/
+    ERROR_STATUSES = (400..599).freeze
+
+    # Checks the value of a function in the option routes, and returns its Rules.
+    def self.rules_of(value) = new({ '/**' => value || {} }).rules_for('POST', '/')
 
     # Raises an ArgumentError that names the pattern.
     def initialize(routes)
-      raise ArgumentError, 'routes has to be a hash from patterns to rules' unless routes.is_a?(Hash)
+      raise ArgumentError, 'routes has to be a hash from patterns to rules, or a function' unless routes.is_a?(Hash)
 
       @routes = routes.map do |pattern, rules|
         [Pattern.new(pattern), checked(rules)]
@@ -45,6 +50,8 @@ class PgIdempotency
       case name
       when :ttl then interval(value)
       when :ignored_fields then pointers(value)
+      when :temporary_statuses then statuses(value)
+      when :replay_cookies then cookie_names(value)
       when *Rules.members then boolean(name, value)
       else raise ArgumentError, "#{name} is not a rule"
       end
@@ -59,6 +66,18 @@ class PgIdempotency
       return value if value.is_a?(String) && !value.strip.empty?
 
       raise ArgumentError, 'ttl has to be a positive duration, or a text such as "30 days"'
+    end
+
+    def statuses(value)
+      return value if value.is_a?(Array) && value.all?(Integer) && value.all?(ERROR_STATUSES)
+
+      raise ArgumentError, 'temporary_statuses has to be an array of numbers from 400 to 599'
+    end
+
+    def cookie_names(value)
+      return value if value.is_a?(Array) && value.all?(String) && value.none?(&:empty?)
+
+      raise ArgumentError, 'replay_cookies has to be an array of strings that are not empty'
     end
 
     def pointers(value)

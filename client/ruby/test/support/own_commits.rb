@@ -43,10 +43,12 @@ class OwnCommitsCase < RequestTest
     end
   end
 
-  # The time after which a retry takes the key over has passed. This write is not the handler's.
-  def let_time_pass
+  # Lets the time pass after which a retry takes the key over, and sends one. Neither is work of the
+  # handler that calls it.
+  def take_over
     PgIdempotency::Current.with(nil) do
       OBSERVER.exec("UPDATE idempotency_keys SET created_at = created_at - interval '6 minutes'")
+      in_thread { own { add('retry') } }.value
     end
   end
 
