@@ -64,6 +64,7 @@ class OwnCommitsMarksTest < OwnCommitsCase
     a_write_to_another_database: proc { Second.create!(name: 'a') },
     a_job: proc { Job.perform_later },
     a_later_job: proc { Job.set(wait: 5).perform_later },
+    an_email: proc { ActiveSupport::Notifications.instrument('deliver.action_mailer') { nil } },
     a_callback_without_a_write: proc { Item.first.save! } }.each do |name, handler|
     define_method("test_#{name}_marks") do
       OBSERVER.exec("INSERT INTO items (name) VALUES ('old')")
@@ -131,6 +132,13 @@ class OwnCommitsMarksTest < OwnCommitsCase
     with_database(pool: 1) do
       assert_equal(:outcome_unknown, retry_after_failure { Item.transaction { Item.count && request.idempotency.mark_effect } })
     end
+  end
+
+  def test_the_mark_of_an_effect_survives_a_rollback
+    outcome = retry_after_failure do
+      Item.transaction { Item.count && (request.idempotency.mark_effect || raise(ActiveRecord::Rollback)) }
+    end
+    assert_equal :outcome_unknown, outcome
   end
 
   def test_a_role_that_the_handler_leaves_behind_does_not_stop_the_close

@@ -36,6 +36,10 @@ class OwnCommitsStreamsTest < OwnCommitsCase
     assert_equal ['response_not_kept', 200], JSON.parse(replay).values_at('code', 'first_status')
   end
 
+  def test_each_without_a_block_is_an_enumerator
+    assert_equal [%w[one], 'one'], [respond(EVENTS) { |parts| parts << 'one' }.each.to_a, replay]
+  end
+
   def test_json_waits_for_the_close
     body = respond({ 'content-type' => 'application/json' }) { |parts| parts << '{"b":1,' << '"a":2}' }
     assert_equal replay, body.join

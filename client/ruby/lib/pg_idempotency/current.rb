@@ -20,10 +20,19 @@ class PgIdempotency
 
     # Before that, a new thread inherits only the group of its parent.
     class Group < ThreadGroup
-      attr_reader :request
+      # outer is the group that its first thread was in before.
+      attr_reader :request, :outer
+
+      # The group of this class that the thread is in, also through other groups. It can be nil.
+      def self.nearest
+        group = Thread.current.group
+        group = group.outer while group.is_a?(Group) && !group.is_a?(self)
+        group if group.is_a?(self)
+      end
 
       def initialize(request = Current.request)
         super()
+        @outer = Thread.current.group
         @request = request
       end
     end
@@ -31,10 +40,7 @@ class PgIdempotency
     module InThreadGroup
       def request
         own = Thread.current[:pg_idempotency]
-        return own.first if own
-
-        group = Thread.current.group
-        group.request if group.is_a?(Group)
+        own ? own.first : Group.nearest&.request
       end
 
       def with(request, &block)

@@ -29,8 +29,7 @@ class PgIdempotency
     end
 
     ActiveSupport::Notifications.subscribe('sql.active_record') do |*, event|
-      group = Thread.current.group
-      group.see(event[:sql].to_s, event[:connection]) if group.is_a?(OutsideWrites)
+      OutsideWrites.nearest&.see(event[:sql].to_s, event[:connection])
     end
   end
 end

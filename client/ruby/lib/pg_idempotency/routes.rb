@@ -9,7 +9,7 @@ class PgIdempotency
                        :single_attempt, :atomic, :temporary_statuses, :replay_cookies,
                        keyword_init: true)
     FORMAT = /(?<=.)\.[^.]+\z/
-    ERROR_STATUSES = (400..599).freeze
+    ERROR_STATUSES = (400..599)
 
     # Checks the value of a function in the option routes, and returns its Rules.
     def self.rules_of(value) = new({ '/**' => value || {} }).rules_for('POST', '/')

@@ -52,6 +52,7 @@ class PgIdempotency
 
       # The handler goes on if the client hangs up, so that a retry gets the whole response.
       def each(&client)
+        return to_enum unless client
         return if @has_begun
 
         @has_begun = true
