@@ -14,5 +14,5 @@ start_protocol_server test "$installation"
 export RUBYLIB=client/ruby/lib
 export DATABASE_URL="postgresql://service@127.0.0.1:$port/test?pool=4&checkout_timeout=60"
 start_http_server puma --bind tcp://127.0.0.1:0 --threads 64 "$apps/rails/protocol_rails.ru"
-"$protocol/check.py" "$url" dbname=test --without "$missing" "${@:2}" ||
+"$protocol/check.py" "$url" dbname=test --without "$missing" --with own_commits,temporary_statuses,replay_cookies "${@:2}" ||
   { failed=1 && tail -n 40 "$work/server"; }

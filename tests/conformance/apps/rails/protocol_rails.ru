@@ -10,12 +10,14 @@ require 'pg_idempotency'
 
 # Some options belong to the middleware, so their routes have one of their own.
 class Routes
+  LISTED = { temporary_statuses: [410, 423, 503], replay_cookies: %w[basket theme] }.freeze
   OPTIONS = {
     principal: ->(env) { env['HTTP_USER'] },
     guest: ->(env) { env['HTTP_GUEST'] },
     tenant: ->(env) { env['HTTP_TENANT'] },
     action: ->(env) { "conformance.#{env['PATH_INFO'].delete_prefix('/')}" },
-    routes: { '/required' => { key_required: true }, '/ttl' => { ttl: '30 days' }, '/ignore' => { ignored_fields: ['/sent_at'] } }
+    routes: { '/required' => { key_required: true }, '/ttl' => { ttl: '30 days' }, '/ignore' => { ignored_fields: ['/sent_at'] },
+              '/listed' => LISTED, '/own' => { atomic: false, **LISTED }, '/own_secret' => { atomic: false } }
   }.freeze
 
   def initialize(app)
@@ -58,6 +60,7 @@ class Script
   def do_take(action) = @request.request_parameters.delete(action['text'])
   def do_commit(action) = ActiveRecord::Base.transaction { run(action['actions']) }
   def do_hook(action) = @idempotency.on_commit { execute(action['text']) }
+  def do_mark(_action) = @idempotency.mark_effect
   def do_key(action) = @idempotency.key(action['text'])
   def do_step(action) = @idempotency.step(action['text']) { run(action['actions']) }
 
@@ -90,7 +93,7 @@ end
 # An endpoint of Rack, since a controller would refuse a body that Rails cannot parse.
 ENDPOINT = lambda do |env|
   request = ActionDispatch::Request.new(env)
-  request.idempotency.one_time_secret if request.path == '/secret'
+  request.idempotency.one_time_secret if request.path.end_with?('secret')
   request.idempotency.in_steps if request.path == '/steps'
   script = JSON.parse(request.headers['Script'])
   results = Script.new(request).run(script['actions'])
@@ -103,7 +106,7 @@ end
 
 Conformance.initialize!
 Conformance.routes.draw do
-  %w[plain required secret ttl known ignore steps].each { |route| post route, to: ENDPOINT }
+  %w[plain required secret ttl known ignore steps listed own own_secret].each { |route| post route, to: ENDPOINT }
 end
 
 run Conformance
