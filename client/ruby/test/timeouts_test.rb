@@ -91,7 +91,7 @@ class TimeoutsTest < RequestTest
     key = new_key
     item = nil
     with_commits_held do |wait_for_commit|
-      request = Thread.new { post(key: key, app: keyed(Shop.routes)) { item = add('a') } }
+      request = Thread.new { post(key: key, app: keyed(Shop.routes)) { Item.find_by(name: 'prepared') || (item = add('a')) } }
       request.report_on_exception = false
       wait_for_commit.call
       request.raise(Timeout::Error)

@@ -38,7 +38,12 @@ class PgIdempotency
       !guard.nil? && !guard.in_transaction?
     end
 
-    def discard(adapter) = adapter.throw_away!
+    # Before Rails 7.1, throw_away! first sends DEALLOCATE, which waits for a running statement.
+    def discard(adapter)
+      raw = adapter.instance_variable_get(:@connection)
+      raw.close if raw.is_a?(PG::Connection) && !raw.finished?
+      adapter.throw_away!
+    end
 
     # The fields of a form that an earlier middleware has read.
     def parsed_form(env) = env['rack.request.form_hash']
