@@ -96,6 +96,7 @@ PARTS = {
             "exchange": "exchange steps _exchange/*",
             "transaction": "transaction _transaction/*",
             "store": "store retry",
+            "sql": "_sql/*",
             "fingerprint": "fingerprint forms _fingerprint/*",
             "base": "__init__ context failure installation keys log _old_paths _quoting _retired",
         },

@@ -13,7 +13,7 @@ import time
 from typing import Any, Callable, ContextManager, Iterator, Mapping, Sequence
 
 from pg_idempotency import retry
-from pg_idempotency._transaction.driver import Driver
+from pg_idempotency._sql.driver import Driver
 from pg_idempotency._transaction.guard import Guard
 from pg_idempotency.failure import DatabaseFailure, Doomed, looks_lost
 from pg_idempotency.log import RequestLog

@@ -4,7 +4,7 @@ import pathlib
 
 import pytest
 
-from pg_idempotency._transaction.sql_text import Text
+from pg_idempotency._sql.sql_text import Text
 
 VECTORS = pathlib.Path(__file__).resolve().parents[3] / "tests/vectors/sql_text.json"
 TEXTS = json.loads(VECTORS.read_text())["texts"]

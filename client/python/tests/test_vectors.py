@@ -9,7 +9,7 @@ from pg_idempotency._exchange.messages import HandlerResponse, KeyedRequest, Rou
 from pg_idempotency._exchange.messages import request_members, response_facts
 from pg_idempotency._exchange.routes import Rules
 from pg_idempotency._transaction.guard import AdvisoryLocks
-from pg_idempotency._transaction.sql_text import Text
+from pg_idempotency._sql.sql_text import Text
 from pg_idempotency.fingerprint import Request
 from pg_idempotency.log import RequestLog, printable
 

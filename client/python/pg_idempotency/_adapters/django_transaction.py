@@ -14,10 +14,10 @@ from typing import Any, Callable, ContextManager, Iterator, Mapping, Sequence
 from django.db import connections, router
 
 from pg_idempotency._adapters import private
-from pg_idempotency._transaction.driver import Driver, LentCursor, lend
+from pg_idempotency._sql.driver import Driver, LentCursor, lend
+from pg_idempotency._sql.sql_text import Text, Writes, either_writes
 from pg_idempotency._transaction.guard import Guard
 from pg_idempotency._transaction.savepoints import Work
-from pg_idempotency._transaction.sql_text import Text, Writes, either_writes
 from pg_idempotency.log import RequestLog
 from pg_idempotency.transaction import Database, Hook, State, Transaction
 

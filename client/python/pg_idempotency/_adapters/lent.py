@@ -12,11 +12,11 @@ import sys
 from typing import TYPE_CHECKING, Any, Callable, Iterator, Mapping
 
 from pg_idempotency._adapters import private
-from pg_idempotency._transaction.driver import is_server_side, lend
+from pg_idempotency._sql.driver import is_server_side, lend
+from pg_idempotency._sql.sql_text import Text, Writes, either_writes
 from pg_idempotency._transaction.guard import Guard
 from pg_idempotency._transaction.local_state import ISOLATION_LEVELS, is_stricter, isolation_level
 from pg_idempotency._transaction.savepoints import Work
-from pg_idempotency._transaction.sql_text import Text, Writes, either_writes
 from pg_idempotency.failure import Doomed
 from pg_idempotency.transaction import State, Transaction
 

@@ -8,11 +8,11 @@ from __future__ import annotations
 import contextlib
 from typing import Iterator, NamedTuple, NoReturn
 
-from pg_idempotency._transaction.driver import Driver, Run
+from pg_idempotency._sql.driver import Driver, Run
+from pg_idempotency._sql.sql_text import Text, Writes, either_writes
 from pg_idempotency._transaction.local_state import DeferredConstraints, LocalSettings
 from pg_idempotency._transaction.local_state import with_level_of_request
 from pg_idempotency._transaction.savepoints import Savepoints, Work
-from pg_idempotency._transaction.sql_text import Text, Writes, either_writes
 from pg_idempotency.failure import DatabaseFailure, Doomed, sqlstate_of
 from pg_idempotency.retry import CONFLICTS
 

@@ -8,9 +8,9 @@ from __future__ import annotations
 import re
 
 from pg_idempotency._quoting import literal
-from pg_idempotency._transaction.driver import Driver
+from pg_idempotency._sql.driver import Driver
+from pg_idempotency._sql.sql_text import Text
 from pg_idempotency._transaction.savepoints import Work
-from pg_idempotency._transaction.sql_text import Text
 from pg_idempotency.store import HAS_DEFERRABLE_CONSTRAINTS, IS_DEFERRABLE
 
 # The counters of this session are much cheaper than pg_locks. They can include earlier writes.

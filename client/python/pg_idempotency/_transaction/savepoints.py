@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import dataclasses
 
-from pg_idempotency._transaction.driver import Driver, Run
-from pg_idempotency._transaction.sql_text import SavepointCommand, Text, Writes, either_writes
+from pg_idempotency._sql.driver import Driver, Run
+from pg_idempotency._sql.sql_text import SavepointCommand, Text, Writes, either_writes
 
 # A savepoint gets a transaction id with its first write, and so does each level around it. A row
 # lock has that effect too, but it does not lock its table for writing.

@@ -10,7 +10,7 @@ import functools
 import sys
 from typing import Any, Callable, ContextManager, Iterator, Optional, Sequence
 
-from pg_idempotency._transaction.sql_text import Text
+from pg_idempotency._sql.sql_text import Text
 from pg_idempotency.failure import sqlstate_of
 
 # Runs a statement without parameters on the connection of the request, and returns its rows.

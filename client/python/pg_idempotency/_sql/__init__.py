@@ -1,0 +1,1 @@
+"""The SQL of a handler and the connections of drivers, which both guarantees need."""
