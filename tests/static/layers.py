@@ -93,7 +93,7 @@ PARTS = {
         python_imports,
         {
             "adapters": "django fastapi flask sqlalchemy apps models _adapters/*",
-            "exchange": "exchange steps _exchange/*",
+            "exchange": "exchange steps _exchange/* _own_commits/*",
             "transaction": "transaction _transaction/*",
             "store": "store retry",
             "sql": "_sql/*",

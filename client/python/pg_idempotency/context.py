@@ -28,6 +28,9 @@ class _Exchange(Protocol):
     def add_hook(self, hook: Callable[[], object]) -> None:
         """For on_commit()."""
 
+    def mark_effect(self) -> object:
+        """For mark_effect()."""
+
 
 class Idempotency:
     """The part of a request that its handler can use."""
@@ -60,6 +63,15 @@ class Idempotency:
         FastAPI, await the step. Its function can be a coroutine too.
         """
         return self._exchange.step(name, function)
+
+    def mark_effect(self) -> Any:
+        """With own commits, call it before an effect that the package cannot see, such as a charge.
+
+        A retry then never runs the handler again. If one has taken the key over, it raises the
+        error IK008 of the database. It does nothing without a key or in one transaction. In a
+        coroutine of FastAPI, await it.
+        """
+        return self._exchange.mark_effect()
 
     def one_time_secret(self) -> None:
         """The response has a secret that is shown only once. A retry gets a 409 that says so."""

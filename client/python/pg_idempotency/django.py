@@ -18,6 +18,7 @@ from django.urls import Resolver404, resolve
 
 from pg_idempotency import Handler
 from pg_idempotency._adapters import django_request, hang_ups, private
+from pg_idempotency._adapters.django_own_commits import DjangoConnections
 from pg_idempotency._adapters.django_transaction import DjangoDatabase
 from pg_idempotency._adapters.django_users import user_id_of
 from pg_idempotency._adapters.django_users import user_of as user_of  # noqa: F401 (for subclasses)
@@ -56,12 +57,14 @@ hang_ups.watch_clients(ASGIHandler, HEADER)  # a subclass need not call our __in
 class IdempotencyMiddleware:
     """Runs a request with a key in one transaction, which also holds the key and the response.
 
+    With atomic = False, or the rule of that name, its view keeps its own commits instead.
     Requests without a key run as they would without this class: ATOMIC_REQUESTS and atomic()
     decide about their transactions.
     """
 
     using: str = DEFAULT_DB_ALIAS
     routes: RouteOptions | None = None  # the default is the setting IDEMPOTENCY_ROUTES
+    atomic: bool | None = None  # the default is the setting IDEMPOTENCY_ATOMIC, or else True
     header: str = HEADER
 
     def __init__(self, get_response: Callable[[HttpRequest], HttpResponse]) -> None:
@@ -72,8 +75,12 @@ class IdempotencyMiddleware:
     @functools.cached_property
     def _routes(self) -> Routes:
         """A subclass need not call our __init__."""
-        default = getattr(settings, "IDEMPOTENCY_ROUTES", None)
-        return Routes(default if self.routes is None else self.routes)
+        routes = getattr(settings, "IDEMPOTENCY_ROUTES", None)
+        atomic = getattr(settings, "IDEMPOTENCY_ATOMIC", True)
+        return Routes(
+            routes if self.routes is None else self.routes,
+            atomic if self.atomic is None else self.atomic,
+        )
 
     def principal(self, request: HttpRequest) -> object:
         """Returns the id of the user that the key belongs to. With None, the key has no effect."""
@@ -110,7 +117,7 @@ class IdempotencyMiddleware:
         route = Route.of(f"{request.method} /{match.route}", match.func, rules)
         correlation_id = request.headers.get("Correlation-Id")
         exchange: Exchange[HttpResponse] = Exchange(
-            _databases[self.using], Runner(), route, correlation_id
+            _databases[self.using], Runner(), route, correlation_id, DjangoConnections(self.using)
         )
         view = request.idempotency_view = View(request, exchange, self.get_response)
         request.idempotency = exchange.context()
@@ -141,7 +148,11 @@ class IdempotencyMiddleware:
         is_savepoint = connections[self.using].in_atomic_block and not route.in_steps
         runner = LaterHooks(outer.exchange) if is_savepoint else Runner()
         exchange: Exchange[HttpResponse] = Exchange(
-            _databases[self.using], runner, route, outer.exchange.log.correlation_id
+            _databases[self.using],
+            runner,
+            route,
+            outer.exchange.correlation_id,
+            DjangoConnections(self.using),
         )
 
         def get_response(request: HttpRequest) -> HttpResponse:
@@ -181,7 +192,9 @@ class IdempotencyMiddleware:
             view.claim_later = None
             with contextlib.suppress(OwnField):
                 return view.respond(keyed)
-        with connections[self.using].execute_wrapper(view.note_statement):
+        with contextlib.ExitStack() as stack:
+            if exchange.route.rules.atomic:
+                stack.enter_context(connections[self.using].execute_wrapper(view.note_statement))
             response = run_blocking(
                 unkeyed.respond_without_transaction(exchange.handling, view.run_once)
             )

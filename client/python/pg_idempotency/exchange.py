@@ -22,6 +22,8 @@ from pg_idempotency._exchange.messages import Response, Route, problem, request_
 from pg_idempotency._exchange.runner import Runner
 from pg_idempotency._exchange.turns import Turns
 from pg_idempotency._old_paths import keep_old_names
+from pg_idempotency._own_commits.connections import Connections
+from pg_idempotency._own_commits.exchange import ENCLOSED, OwnCommits
 from pg_idempotency.context import Idempotency
 from pg_idempotency.failure import Doomed
 from pg_idempotency.keys import derived_key
@@ -42,15 +44,23 @@ class Exchange(Generic[R]):
     """An adapter makes one for each request. R is the response of its framework."""
 
     def __init__(
-        self, database: Database, runner: Runner, route: Route, correlation_id: str | None
+        self,
+        database: Database,
+        runner: Runner,
+        route: Route,
+        correlation_id: str | None,
+        connections: Connections | None = None,
     ) -> None:
+        """Only a route with own commits needs connections."""
         self.route = route
         self.log = RequestLog(route.action, correlation_id or str(uuid.uuid4()))
         self.log.has_warnings = not route.rules.exclude
         self.handling: Handling[R] = Handling(database, runner, route, self.log)
         self._database = database
         self._runner = runner
+        self._connections = connections
         self._steps: Steps[R] | None = None
+        self._own_commits: OwnCommits[R] | None = None
         self._is_responding = False
         if route.in_steps and route.rules.exclude:
             raise self.log.doom(
@@ -65,6 +75,11 @@ class Exchange(Generic[R]):
     @property
     def is_keyed(self) -> bool:
         return self.handling.request is not None
+
+    @property
+    def has_own_commits(self) -> bool:
+        """Whether a keyed handler is running with them."""
+        return self._own_commits is not None
 
     async def respond(
         self, request: KeyedRequest, handler: Handler[R], roots: Roots
@@ -139,6 +154,12 @@ class Exchange(Generic[R]):
         if self.route.in_steps:
             self._steps = Steps(self.handling, members)
             return await self._steps.run_handler(handler)
+        if not self.route.rules.atomic:
+            assert self._connections is not None
+            if not self._connections.is_enclosed():
+                self._own_commits = OwnCommits(self.handling, self._connections, members)
+                return await self._own_commits.run_handler(handler)
+            self.log.warn(ENCLOSED)
         return await keyed_transaction.run_handler(self.handling, members, handler)
 
     async def _response_to(
@@ -150,6 +171,8 @@ class Exchange(Generic[R]):
             await self.handling.run_hooks()
             return outcome.result.committed(reply)
         if ending is Ending.NOT_STORED:
+            if outcome.runs_hooks:
+                await self.handling.run_hooks()
             return outcome.result.unchanged()
         if ending is Ending.REPLAYED:
             self.log.report("replayed", reply.status)
@@ -167,7 +190,7 @@ class Exchange(Generic[R]):
     def _without_field(self, request: KeyedRequest) -> KeyedRequest:
         self.log.warn(forms.OWN_FIELD)
         if not self.route.wants_key(request.header, form_keys=()):
-            self.handling.request = None
+            self.handling.request = self._own_commits = None
             raise forms.OwnField
         self.handling.request = dataclasses.replace(request, form_keys=(), may_have_own_field=False)
         return self.handling.request
@@ -198,6 +221,10 @@ class Exchange(Generic[R]):
             raise self._steps_error()
         runner = self._runner.for_caller()
         return runner.start(self._steps.run(str(name), function, runner))
+
+    def mark_effect(self) -> object:
+        watcher = self._own_commits.watcher if self._own_commits else None
+        return self._runner.query_for_caller(watcher.mark_first if watcher else lambda: None)
 
     def note_secret(self) -> None:
         self.attempt.has_secret = True

@@ -21,6 +21,7 @@ from pg_idempotency._adapters import asgi, hang_ups, private, sessions, threads
 from pg_idempotency._adapters.fastapi_dependency import Dependency
 from pg_idempotency._adapters.fastapi_routing import Endpoint, WrapRoutes
 from pg_idempotency._adapters.loop_runner import LoopRunner
+from pg_idempotency._adapters.sqlalchemy_own_commits import EngineConnections
 from pg_idempotency._exchange import messages, unkeyed
 from pg_idempotency._exchange.messages import SAFE_METHODS, HandlerResponse, KeyedRequest, WholeBody
 from pg_idempotency._exchange.messages import is_refusal
@@ -45,6 +46,7 @@ LARGE_BODY = 2**14  # bytes, whose fingerprint would stall the event loop
 @dataclasses.dataclass(frozen=True)
 class Options:
     database: EngineDatabase
+    connections: EngineConnections
     principal: Callable[[Request], object] | Dependency
     location: Callable[[Request], str | None]
     transaction_without_key: bool
@@ -64,6 +66,7 @@ def idempotency(
     guest: Source = lambda request: None,
     tenant: Source = lambda request: None,
     header: str = HEADER,
+    atomic: bool = True,
 ) -> tuple[Any, type[APIRoute]]:
     """Returns a session maker and a route class.
 
@@ -78,9 +81,11 @@ def idempotency(
     returns an id that separates the keys of equal users, or None. header replaces the name
     Idempotency-Key. An invalid pattern, rule or name raises ValueError. guest(request) is called if
     there is no user, and returns the secret id of the visitor, or None.
+
+    With atomic=False, endpoints keep their own commits, unless a rule of that name says otherwise.
     """
     options = _options(
-        engine, principal, location, transaction_without_key, routes, guest, tenant, header
+        engine, principal, location, transaction_without_key, routes, guest, tenant, header, atomic
     )
 
     class Route(APIRoute):
@@ -103,6 +108,7 @@ def protect(
     guest: Source = lambda request: None,
     tenant: Source = lambda request: None,
     header: str = HEADER,
+    atomic: bool = True,
 ) -> Any:
     """Makes all routes of an application follow the header, also those of included routers.
 
@@ -114,7 +120,7 @@ def protect(
     the key has no effect.
     """
     options = _options(
-        engine, principal, location, transaction_without_key, routes, guest, tenant, header
+        engine, principal, location, transaction_without_key, routes, guest, tenant, header, atomic
     )
     wrap, on_miss = functools.partial(_wrapped, options), functools.partial(_warn_of_miss, options)
     app.add_middleware(WrapRoutes, wrap=wrap, on_miss=on_miss)
@@ -130,6 +136,7 @@ def _options(
     guest: Source,
     tenant: Source,
     header: str,
+    atomic: bool,
 ) -> Options:
     hang_ups.watch_clients(FastAPI, checked_header(header))
     if isinstance(engine, AsyncEngine):
@@ -138,10 +145,11 @@ def _options(
         database = share(engine)
     return Options(
         database=database,
+        connections=EngineConnections.of(database.engine, database.is_async),
         principal=Dependency(principal) if isinstance(principal, params.Depends) else principal,
         location=location,
-        transaction_without_key=chosen(transaction_without_key),
-        routes=Routes(routes),
+        transaction_without_key=chosen(transaction_without_key, atomic),
+        routes=Routes(routes, atomic),
         guest=Dependency(guest) if isinstance(guest, params.Depends) else guest,
         tenant=Dependency(tenant) if isinstance(tenant, params.Depends) else tenant,
         header=header,
@@ -204,6 +212,7 @@ class Call:
             LoopRunner(options.database.is_async, self._admit),
             messages.Route.of(f"{request.method} {route.path_format}", route.endpoint, rules),
             request.headers.get("Correlation-Id"),
+            options.connections,
         )
 
     async def respond(self) -> Response:
@@ -228,7 +237,8 @@ class Call:
             with contextlib.suppress(OwnField):
                 return _rendered(await self._exchange.respond(keyed, self._run_again, roots))
         await self._admit()
-        if self._options.transaction_without_key and not is_excluded:
+        is_left_alone = is_excluded or not self._exchange.route.rules.atomic
+        if self._options.transaction_without_key and not is_left_alone:
             run = functools.partial(self._run, self._request)
             return _rendered(await unkeyed.respond_in_transaction(self._exchange.handling, run))
         return await self._run_without_transaction()
@@ -336,7 +346,12 @@ class Call:
             if not isinstance(exception, (HTTPException, RequestValidationError)):
                 error = exception
         headers, body = response.headers.items(), bytes(response.body)
-        return HandlerResponse(response, response.status_code, headers, body, error)
+        result = HandlerResponse(response, response.status_code, headers, body, error)
+        if not self._exchange.has_own_commits:
+            return result
+        has_tasks = bool(getattr(response.background, "tasks", response.background))
+        is_sent = isinstance(response, asgi.StreamEnd)
+        return dataclasses.replace(result, has_effect=has_tasks, is_incomplete=is_sent)
 
     async def _run_with_dependencies(self, request: Request) -> Response:
         """Dependencies that yield end before the transaction does."""
@@ -350,6 +365,8 @@ class Call:
     async def _whole(self, response: Response) -> Response:
         if hasattr(response, "body"):
             return response
+        if self._exchange.has_own_commits:
+            return await asgi.read_or_send_stream(response, self._request)
         if self._exchange.is_keyed:
             body = WholeBody(self._exchange.route.action)
             return await asgi.read_stream(response, self._request.scope, body)

@@ -23,7 +23,7 @@ from pg_idempotency._adapters import private, sessions
 from pg_idempotency._adapters.lent import Lender, LentConnection, PoolDialect
 from pg_idempotency._old_paths import keep_old_names
 from pg_idempotency._sql.driver import Driver
-from pg_idempotency._transaction.guard import Guard
+from pg_idempotency._transaction.guard import Guard, unservable
 from pg_idempotency._transaction.scheduler import Scheduler, TaskScheduler, running_task
 from pg_idempotency.failure import DatabaseFailure, Doomed, looks_lost
 from pg_idempotency.log import RequestLog
@@ -195,7 +195,7 @@ class EngineTransaction(Transaction):
         if is_error:
             return
         if not is_drained:
-            raise Doomed(OPEN_TASK)
+            raise unservable(OPEN_TASK)
         if has_open_writes and self.is_step:
             raise Doomed(OPEN_STEP)
         if has_undone_writes:  # a handler for version 1.2 expects that the request commits them

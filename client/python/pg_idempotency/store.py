@@ -1,12 +1,14 @@
-"""The calls of idempotency_open and idempotency_close. docs/protocol.md describes both."""
+"""The calls of idempotency_open, idempotency_mark and idempotency_close. See docs/protocol.md."""
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import json
-from typing import Any, Callable, Dict, Mapping, Sequence
+from typing import Any, Callable, Dict, Iterator, Mapping, Sequence
 
 from pg_idempotency._old_paths import keep_old_names
+from pg_idempotency._quoting import literal
 from pg_idempotency.failure import Doomed, sqlstate_of
 
 Members = Dict[str, Any]
@@ -33,6 +35,12 @@ SELECT next, status, CAST(headers AS text), body, CAST(claim AS text), {has_defe
   extract(epoch FROM CAST(current_setting('idle_in_transaction_session_timeout') AS interval))
 FROM {schema}.idempotency_open(
   CAST(CAST(:request AS text) AS jsonb), CAST(CAST(:previous AS text) AS json))"""
+CLAIM = """
+SELECT next, status, CAST(headers AS text), body, CAST(claim AS text)
+FROM {schema}.idempotency_open(CAST(CAST(:request AS text) AS jsonb))"""
+FIND_MARK = """
+SELECT 1 FROM pg_catalog.pg_proc
+WHERE proname = 'idempotency_mark' AND pronamespace = CAST(CAST(:schema AS text) AS regnamespace)"""
 CLOSE = """
 SELECT next, status, CAST(headers AS text), body
 FROM {schema}.idempotency_close(
@@ -46,7 +54,7 @@ NOT_INSTALLED = (
 )
 REDIRECT_AFTER_WRITE = (
     "The handler wrote to the database and responded with a redirect that cannot be committed with "
-    "a key. Redirect with 303 and a Location."
+    "a key. Redirect with 303 and a Location, or give the route the rule atomic: False."
 )
 
 
@@ -56,7 +64,7 @@ class Reply:
 
     next: str
     status: int | None
-    headers: Mapping[str, str]
+    headers: Mapping[str, Any]  # Set-Cookie has a list
     body: bytes | None
     claim: str | None = None
     has_deferrable_constraints: bool = False
@@ -80,27 +88,52 @@ class Facts:
         return Facts({**self.members, **given}, self.body)
 
 
+@dataclasses.dataclass(frozen=True)
+class Marks:
+    """The queries that mark one attempt. They have no parameters, and return a row if they mark."""
+
+    if_written: str
+    always: str
+
+
 class Store:
     """The functions in one database. The first request finds their schema."""
 
     def __init__(self, how_to_install: str) -> None:
         self._not_installed = f"{NOT_INSTALLED} {how_to_install}"
         self._schema: str | None = None
+        self._has_own_commits = False
         self.wait_timeout = 10.0  # seconds that a concurrent retry waits in the server
         self.error_url = "about:blank"
 
     def open(self, query: Query, request: Members, previous: str | None) -> Reply:
-        try:
+        with self._needing_installation():
             statement = OPEN.format(
                 schema=self._schema_of(query), has_deferrable_constraints=HAS_DEFERRABLE_CONSTRAINTS
             )
             rows = query(statement, {"request": json.dumps(request), "previous": previous})
-        except Exception as error:
-            if sqlstate_of(error) not in MISSING_OBJECT:
-                raise
-            self._schema = None  # they may come back in another one
-            raise Doomed(self._not_installed) from error
         return _reply_of(*rows[0])
+
+    def check_own_commits(self, query: Query) -> None:
+        """Raises Doomed if the database is older than 1.4."""
+        if self._has_own_commits:
+            return
+        with self._needing_installation():
+            self._has_own_commits = bool(query(FIND_MARK, {"schema": self._schema_of(query)}))
+        if not self._has_own_commits:
+            raise Doomed(self._not_installed)
+
+    def claim(self, query: Query, request: Members) -> Reply:
+        """Opens a request with own commits."""
+        with self._needing_installation():
+            statement = CLAIM.format(schema=self._schema_of(query))
+            return _reply_of(*query(statement, {"request": json.dumps(request)})[0])
+
+    def marks_of(self, claim: str) -> Marks:
+        members = json.loads(claim)
+        ids = ", ".join(literal(members[name]) for name in ("principal_id", "key", "attempt"))
+        call = f"SELECT 1 WHERE {self._schema}.idempotency_mark({ids}"
+        return Marks(if_written=f"{call})", always=f"{call}, true)")
 
     def close(self, query: Query, claim: str, facts: Facts) -> Reply:
         statement = CLOSE.format(schema=self._schema_of(query))
@@ -111,6 +144,16 @@ class Store:
             if sqlstate_of(error) == "IK004":
                 raise Doomed(REDIRECT_AFTER_WRITE) from error
             raise
+
+    @contextlib.contextmanager
+    def _needing_installation(self) -> Iterator[None]:
+        try:
+            yield
+        except Exception as error:
+            if sqlstate_of(error) not in MISSING_OBJECT:
+                raise
+            self._schema, self._has_own_commits = None, False  # they may come back in another one
+            raise Doomed(self._not_installed) from error
 
     def _schema_of(self, query: Query) -> str:
         schema = self._schema

@@ -23,8 +23,8 @@ Hook = Callable[[], object]
 
 UNDONE_COMMIT = (
     "responded with an error, which rolled back writes that the handler had committed. To keep "
-    "such a row, such as a failed login, write it on another connection: a second engine in "
-    "SQLAlchemy, or a second alias in Django."
+    "such a row, such as a failed login, give the route the rule atomic: False, or write it on "
+    "another connection: a second engine in SQLAlchemy, or a second alias in Django."
 )
 ABANDONED = (
     "A timeout has responded for the handler, so it cannot use the database any more. Raise that "

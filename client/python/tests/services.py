@@ -56,6 +56,7 @@ class Context:
         self.idempotency = request.idempotency
         self.on_commit = request.idempotency.on_commit
         self.execute = service.execute
+        self.mark_effect = lambda: service.mark_effect(request.idempotency)
         self.step = lambda name, function: service.step(request.idempotency, name, function)
 
     def write(self, name):
@@ -85,6 +86,9 @@ class Service:
 
     def step(self, idempotency, name, function):
         return idempotency.step(name, function)
+
+    def mark_effect(self, idempotency):
+        idempotency.mark_effect()
 
     def post(self, key=True, body=b"{}", media_type=JSON, name="a", headers=None, method="POST"):
         """The key is a text, True for a new one, or False for none."""
@@ -302,6 +306,9 @@ class AsyncFastAPI(FastAPI):
 
     def step(self, idempotency, name, function):
         return await_only(idempotency.step(name, lambda: greenlet_spawn(function)))
+
+    def mark_effect(self, idempotency):
+        await_only(idempotency.mark_effect())
 
 
 async def parts_of(body):

@@ -20,6 +20,7 @@ from pg_idempotency._fingerprint import bodies
 from pg_idempotency._fingerprint.bodies import MULTIPART, Body, check_length, limit_of
 from pg_idempotency._fingerprint.bodies import media_type_of
 from pg_idempotency._fingerprint.form_parts import check_fields
+from pg_idempotency._own_commits.streams import StreamStart
 from pg_idempotency.forms import FIELD, TYPES
 
 
@@ -137,12 +138,59 @@ async def read_stream(response: Response, scope: Scope, body: WholeBody) -> Resp
             start.update(message)
         body.add([message.get("body", b"")])
 
-    async def receive_nothing() -> Message:
-        return await asyncio.Future()
-
     background, response.background = response.background, None
-    await response({**scope, "extensions": {}}, receive_nothing, keep)
-    whole = Response(bytes(body), start["status"], background=background)
+    await response({**scope, "extensions": {}}, _receive_nothing, keep)
+    return _whole(start, bytes(body), background)
+
+
+async def read_or_send_stream(response: Response, request: Request) -> Response:
+    """The same, but one that is too long or breaks off goes to the client. Its end is left."""
+    head: Message = {"status": response.status_code, "headers": []}
+    start = StreamStart(response.headers.get("Content-Type", ""))
+    end = StreamEnd(status_code=response.status_code, background=response.background)
+    send, is_sending = private.starlette_send(request), asyncio.Event()
+
+    async def begin_sending() -> None:
+        is_sending.set()
+        await send(head)
+        await send({"type": "http.response.body", "body": b"".join(start.parts), "more_body": True})
+
+    async def keep_or_send(message: Message) -> None:
+        if message["type"] == "http.response.start":
+            head.update(message)
+            end.status_code = message["status"]
+        elif not is_sending.is_set():
+            start.add(message.get("body", b""))
+            if message.get("more_body") and not start.has_room:
+                await begin_sending()
+        elif message.get("more_body"):
+            await send(message)
+        else:
+            end.message = message
+
+    async def receive() -> Message:
+        """A stream without an end stops when its client hangs up."""
+        await is_sending.wait()
+        return await request.receive()
+
+    response.background = None
+    try:
+        await response({**request.scope, "extensions": {}}, receive, keep_or_send)
+    except Exception as error:
+        if "type" not in head:  # it has no status yet, so it becomes a 500
+            raise
+        end.error = error
+        if not is_sending.is_set():
+            await begin_sending()
+    return end if is_sending.is_set() else _whole(head, b"".join(start.parts), end.background)
+
+
+async def _receive_nothing() -> Message:
+    return await asyncio.Future()
+
+
+def _whole(start: Message, body: bytes, background: Any) -> Response:
+    whole = Response(body, start["status"], background=background)
     whole.raw_headers = list(start["headers"])
     return whole
 
@@ -151,8 +199,11 @@ class StreamEnd(Response):
     """The last part of a streamed response. The client gets it after the commit."""
 
     message: Message | None = None
+    error: Exception | None = None  # that has broken the stream off
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        if self.error is not None:
+            raise self.error
         if self.message:
             await send(self.message)
         if self.background:

@@ -7,7 +7,6 @@ outermost atomic() blocks become savepoints.
 from __future__ import annotations
 
 import contextlib
-import re
 import secrets
 from typing import Any, Callable, ContextManager, Iterator, Mapping, Sequence
 
@@ -83,12 +82,8 @@ class DjangoTransaction(Transaction):
         return self._driver
 
     def _query(self, sql: str, values: Mapping[str, object]) -> Sequence[Sequence[Any]]:
-        sql = sql.replace("%", "%%")
-        for name in values:
-            sql = re.sub(rf"\(:{name}\b", f"(%({name})s", sql)
-        with self._connection.wrap_database_errors, self._guard.driver.dbapi.cursor() as cursor:
-            cursor.execute(sql, values)
-            return list(cursor.fetchall())
+        with self._connection.wrap_database_errors:
+            return self._guard.driver.rows_with(sql, values)
 
     @contextlib.contextmanager
     def _lending(self) -> Iterator[None]:

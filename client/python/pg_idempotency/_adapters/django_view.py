@@ -15,6 +15,7 @@ from pg_idempotency._adapters import django_request, hang_ups, private
 from pg_idempotency._exchange.messages import HandlerResponse, KeyedRequest, Response, WholeBody
 from pg_idempotency._exchange.runner import run_blocking
 from pg_idempotency._exchange.unkeyed import outcome_unknown
+from pg_idempotency._own_commits.streams import StreamStart
 from pg_idempotency.exchange import Exchange
 from pg_idempotency.failure import DatabaseFailure, looks_lost
 from pg_idempotency.forms import FIELD
@@ -100,7 +101,10 @@ class View:
         response = self._run()
         if not self.is_reached:
             raise Refused(response)
-        if response.streaming:
+        has_work_left = False
+        if response.streaming and self.exchange.has_own_commits:
+            response, has_work_left = _whole_if_possible(response, self._request)
+        elif response.streaming:
             response = _whole(response, WholeBody(self.exchange.route.action))
         transaction = self.exchange.attempt.transaction
         if transaction is not None and response.status_code < 400:
@@ -109,10 +113,12 @@ class View:
             response,
             response.status_code,
             list(response.headers.items()),
-            response.content,
+            b"" if response.streaming else response.content,
             error=None if isinstance(self._exception, HTTP_EXCEPTIONS) else self._exception,
             error_page=None if self._exception is None else "",
             has_effect=response.status_code < 400 and _save_session(self._request),
+            is_incomplete=response.streaming,
+            has_work_left=has_work_left,
         )
 
 
@@ -174,7 +180,34 @@ def _whole(response: HttpResponse, body: WholeBody) -> HttpResponse:
         cast(Any, async_to_sync)(read)()
     else:
         body.add(response)
-    whole = HttpResponse(bytes(body), status=response.status_code, headers=response.headers)
+    return _with_content(response, bytes(body))
+
+
+def _whole_if_possible(response: HttpResponse, request: HttpRequest) -> tuple[HttpResponse, bool]:
+    """Returns a stream again if it is too long or breaks off, and whether it has more to run."""
+    start, stream = StreamStart(response.get("Content-Type", "")), response.streaming_content
+
+    async def read() -> None:
+        await start.read_async(stream)
+        if start.goes_on and not hasattr(request, "scope"):
+            # On WSGI, its event loop ends with this call. Django reads it all at once there too.
+            async for part in stream:
+                start.add(part)
+
+    if getattr(response, "is_async", False):
+        cast(Any, async_to_sync)(read)()
+        again: object = start.followed_by_async(stream)
+    else:
+        start.read(stream)
+        again = start.followed_by(stream)
+    if start.has_ended:
+        return _with_content(response, b"".join(start.parts)), False
+    response.streaming_content = again
+    return response, start.goes_on
+
+
+def _with_content(response: HttpResponse, content: bytes) -> HttpResponse:
+    whole = HttpResponse(content, status=response.status_code, headers=response.headers)
     whole.cookies = response.cookies
     private.django_move_closers(response, whole)
     return whole

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
-from typing import Any, Awaitable, Callable, MutableMapping
+from typing import Any, Awaitable, Callable, Coroutine, MutableMapping, TypeVar
 
 from pg_idempotency._exchange.messages import SAFE_METHODS
 from pg_idempotency._fingerprint.bodies import media_type_of
@@ -20,12 +20,13 @@ Scope = MutableMapping[str, Any]
 Message = MutableMapping[str, Any]
 Receive = Callable[[], Awaitable[Message]]
 Send = Callable[[Message], Awaitable[None]]
+T = TypeVar("T")
 
 CLIENT = "pg_idempotency.client"  # in the scope
 DISCONNECT = "http.disconnect"
 
 _headers: set[bytes] = set()  # that can carry a key
-_tasks: set[asyncio.Task[None]] = set()  # the event loop has only weak references
+_tasks: set[asyncio.Task[Any]] = set()  # the event loop has only weak references
 
 
 def watch_clients(application_class: Any, header: str) -> None:
@@ -40,6 +41,14 @@ def begin_keyed(scope: Scope, on_timeout: Callable[[], None]) -> None:
         scope[CLIENT].on_timeout.append(on_timeout)
 
 
+def start_task(coroutine: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    """Starts a task that can outlive its request. The shutdown of the application waits for it."""
+    task = asyncio.create_task(coroutine, name="pg_idempotency")
+    _tasks.add(task)
+    task.add_done_callback(_tasks.discard)
+    return task
+
+
 class Client:
     """The connection of one request, between the server and the application."""
 
@@ -52,9 +61,7 @@ class Client:
 
     async def serve(self, application: Callable[..., Awaitable[None]], scope: Scope) -> None:
         """Runs the application in a task of its own, which outlives a hang-up."""
-        task = asyncio.create_task(self._run(application, scope), name="pg_idempotency")
-        _tasks.add(task)
-        task.add_done_callback(_tasks.discard)
+        task = start_task(self._run(application, scope))
         try:
             await asyncio.shield(task)
         except asyncio.CancelledError:
@@ -113,12 +120,24 @@ def _replace_call(application_class: Any) -> None:
 
     @functools.wraps(original)
     async def call(application: Any, scope: Scope, receive: Receive, send: Send) -> None:
-        if CLIENT in scope or not _can_have_key(scope):
+        if scope["type"] == "lifespan":
+            await original(application, scope, functools.partial(_after_our_tasks, receive), send)
+        elif CLIENT in scope or not _can_have_key(scope):
             await original(application, scope, receive, send)
         else:
             await Client(receive, send).serve(functools.partial(original, application), scope)
 
     application_class.__call__ = call
+
+
+async def _after_our_tasks(receive: Receive) -> Message:
+    """Holds back the news of a shutdown, because the application then closes its engine."""
+    message = await receive()
+    loop = asyncio.get_running_loop()
+    if message["type"] == "lifespan.shutdown":
+        while running := [task for task in tuple(_tasks) if task.get_loop() is loop]:
+            await asyncio.wait(running)
+    return message
 
 
 def _can_have_key(scope: Scope) -> bool:

@@ -10,7 +10,7 @@ from typing import Any, Awaitable, Callable, Coroutine, TypeVar, cast
 from sqlalchemy.util import greenlet_spawn
 from starlette.concurrency import run_in_threadpool
 
-from pg_idempotency._adapters import threads
+from pg_idempotency._adapters import hang_ups, threads
 from pg_idempotency._exchange.runner import Runner
 from pg_idempotency._transaction.scheduler import running_task
 
@@ -22,6 +22,8 @@ class LoopRunner(Runner):
         self._begin: Any = greenlet_spawn if has_async_engine else threads.run_to_begin
         self._query: Any = greenlet_spawn if has_async_engine else threads.run_at_once
         self._admit = admit
+        self._has_async_engine = has_async_engine
+        self._loop = asyncio.get_running_loop()
 
     def start(self, coroutine: Coroutine[Any, Any, object]) -> object:
         return coroutine
@@ -29,6 +31,13 @@ class LoopRunner(Runner):
     def for_caller(self) -> Runner:
         """A plain endpoint runs in a thread, where nothing can be awaited."""
         return Runner() if running_task() is None else self
+
+    def query_for_caller(self, function: Callable[[], None]) -> object:
+        if running_task() is not None:
+            return self.query(function)
+        if self._has_async_engine:  # its connections belong to the event loop
+            return asyncio.run_coroutine_threadsafe(self.query(function), self._loop).result()
+        return function()
 
     async def admit(self) -> None:
         await self._admit()
@@ -41,6 +50,12 @@ class LoopRunner(Runner):
 
     async def clean_up(self, function: Callable[[], None]) -> None:
         await asyncio.shield(asyncio.ensure_future(self.query(function)))
+
+    async def to_its_end(self, coroutine: Coroutine[Any, Any, T]) -> T:
+        return await asyncio.shield(hang_ups.start_task(coroutine))
+
+    def in_background(self, coroutine: Coroutine[Any, Any, None]) -> None:
+        hang_ups.start_task(coroutine)
 
     async def call_step(self, function: Callable[[], object]) -> object:
         return await _call(function, threads.run_at_once)  # it has a connection, so it cannot wait

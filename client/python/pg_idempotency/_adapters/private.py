@@ -10,13 +10,30 @@ import contextlib
 import functools
 import inspect
 import sys
-from typing import TYPE_CHECKING, Any, Callable, Iterator, Mapping, Protocol
+from typing import TYPE_CHECKING, Any, Callable, ContextManager, Iterator, Mapping, Protocol
 
 if TYPE_CHECKING:
     from django.http import HttpRequest, HttpResponse, QueryDict
     from starlette.datastructures import FormData
     from starlette.requests import Request
     from starlette.types import Receive, Send
+
+
+def is_called_by(packages: tuple[str, ...], or_method_of: object = None) -> bool:
+    """Whether the nearest caller outside of our package belongs to one of these.
+
+    Wrappers that only pass an attribute on do not count.
+    """
+    frame = inspect.currentframe()
+    while frame is not None:
+        package = frame.f_globals.get("__name__", "").partition(".")[0]
+        if package != "pg_idempotency" and frame.f_code.co_name != "__getattr__":
+            if package in packages:
+                return True
+            return or_method_of is not None and frame.f_locals.get("self") is or_method_of
+        frame = frame.f_back
+    return True  # the framework has started a greenlet for us
+
 
 # Django
 
@@ -136,6 +153,65 @@ def _allowing_row_locks(compiler: Any) -> Any:
     return type(compiler.__name__, (compiler,), {"as_sql": as_sql}) if is_select else compiler
 
 
+class DjangoWatch(Protocol):
+    """Sees the work of each connection. Django has no hooks for most of it."""
+
+    def cursor(self, connection: Any, cursor: Any) -> Any:
+        """Returns what Django uses in place of a new cursor of the driver."""
+
+    def commit(self, connection: Any, send_commit: Callable[[], object]) -> None:
+        """In place of COMMIT."""
+
+    def before_rollback(self, connection: Any) -> None:
+        """Its transaction ends with ROLLBACK."""
+
+    def hook_before_others(self) -> Callable[[], object] | None:
+        """Returns a function that has to run before a hook of on_commit(), if any."""
+
+    def connecting(self) -> ContextManager[None]:
+        """Encloses connect()."""
+
+    def before_raw_access(self, connection: Any) -> None:
+        """Somebody reads connection.connection, which is not None."""
+
+
+def django_watch(kind: Any, watch: DjangoWatch) -> None:
+    """Changes the base class of connections, because each thread has objects of its own."""
+    prepare_cursor, commit, roll_back = kind._prepare_cursor, kind._commit, kind._rollback
+    connect, on_commit = kind.connect, kind.on_commit
+
+    def watched_connect(self: Any) -> None:
+        with watch.connecting():
+            connect(self)
+
+    def watched_roll_back(self: Any) -> None:
+        watch.before_rollback(self)
+        roll_back(self)
+
+    def watched_on_commit(self: Any, func: Any, *arguments: Any, **options: Any) -> None:
+        first = watch.hook_before_others()
+        if first is not None and callable(func):
+            on_commit(self, first)
+        on_commit(self, func, *arguments, **options)
+
+    def get_native(self: Any) -> Any:
+        if django_native(self) is not None:
+            watch.before_raw_access(self)
+        return django_native(self)
+
+    kind._prepare_cursor = lambda self, cursor: prepare_cursor(self, watch.cursor(self, cursor))
+    kind._commit = lambda self: watch.commit(self, lambda: commit(self))
+    kind._rollback = watched_roll_back
+    kind.connect = functools.wraps(connect)(watched_connect)
+    kind.on_commit = functools.wraps(on_commit)(watched_on_commit)
+    kind.connection = property(get_native, lambda self, value: vars(self).update(connection=value))
+
+
+def django_native(connection: Any) -> Any:
+    """connection.connection, without telling the watch."""
+    return vars(connection).get("connection")
+
+
 def django_is_lent(connection: Any) -> bool:
     return "_commit" in vars(connection)
 
@@ -240,13 +316,62 @@ def sqlalchemy_can_await() -> bool:
     return sys.modules["greenlet"].getcurrent().parent is not None
 
 
-def sqlalchemy_before_raw_connection(prepare: Callable[[Any], None]) -> None:
+def sqlalchemy_pool_like(pool: Any, is_async: bool) -> Any:
+    """An empty pool with the same settings and listeners.
+
+    A copy holds a lock of threads during its first connection, where two tasks would deadlock.
+    """
+    copy = pool.recreate()
+    if is_async:
+        copy.dispatch.connect.for_modify(copy.dispatch)._set_asyncio()
+    return copy
+
+
+def sqlalchemy_pooled_of(context: Any) -> Any:
+    """The connection from the pool that an ExecutionContext runs on."""
+    return context._dbapi_connection
+
+
+def sqlalchemy_is_server_side(context: Any) -> bool:
+    return bool(getattr(context, "_is_server_side", False))
+
+
+class SQLAlchemyWatch(Protocol):
+    def connect(self, engine: Any, connect: Callable[[], Any]) -> Any:
+        """In place of taking a connection from the pool."""
+
+    def before_raw_access(self, engine: Any) -> None:
+        """Somebody reads Connection.connection."""
+
+
+def sqlalchemy_watch(watch: SQLAlchemyWatch) -> None:
+    """No event tells of these calls, so this changes them for all engines."""
+    module = sys.modules["sqlalchemy.engine"]
+    raw_connection, get_pooled = module.Engine.raw_connection, module.Connection.connection.fget
+
+    def watched_raw_connection(self: Any, *arguments: Any, **options: Any) -> Any:
+        return watch.connect(self, lambda: raw_connection(self, *arguments, **options))
+
+    def watched_get_pooled(self: Any) -> Any:
+        watch.before_raw_access(self.engine)
+        return get_pooled(self)
+
+    module.Engine.raw_connection = functools.wraps(raw_connection)(watched_raw_connection)
+    module.Connection.connection = property(watched_get_pooled)
+
+
+def sqlalchemy_before_raw_connection(
+    prepare: Callable[[Any], None], of_engine: bool = False
+) -> None:
     """Gives a function each result of AsyncConnection.get_raw_connection(), in a greenlet.
 
-    No event tells of that call, and the class has slots, so this changes it for all engines.
+    of_engine chooses AsyncEngine.raw_connection() instead. No event tells of these calls, and the
+    classes have slots, so this changes them for all engines.
     """
-    kind = sys.modules["sqlalchemy.ext.asyncio"].AsyncConnection
-    original = kind.get_raw_connection
+    module = sys.modules["sqlalchemy.ext.asyncio"]
+    kind = module.AsyncEngine if of_engine else module.AsyncConnection
+    name = "raw_connection" if of_engine else "get_raw_connection"
+    original = getattr(kind, name)
 
     @functools.wraps(original)
     async def get_raw_connection(self: Any) -> Any:
@@ -254,7 +379,7 @@ def sqlalchemy_before_raw_connection(prepare: Callable[[Any], None]) -> None:
         await sys.modules["sqlalchemy.util"].greenlet_spawn(prepare, pooled)
         return pooled
 
-    kind.get_raw_connection = get_raw_connection
+    setattr(kind, name, get_raw_connection)
 
 
 class SQLAlchemyAdapter:

@@ -1,6 +1,7 @@
 """The runs of a handler: their attempts, hooks and timeout, and whether there may be another one.
 
-Each way to run a handler builds on this: keyed_transaction.py, steps.py and unkeyed.py.
+Each way to run a handler builds on this: keyed_transaction.py, steps.py, unkeyed.py and
+_own_commits/exchange.py.
 """
 
 from __future__ import annotations
@@ -61,10 +62,11 @@ class Ending(enum.Enum):
 class Outcome(Generic[T]):
     reply: Reply  # the last one
     attempt: Attempt[T]  # the one that counts
+    runs_hooks: bool = False  # even if the response is not stored, because own commits stand
 
     @property
     def has_committed(self) -> bool:
-        return self.reply.next in ("commit", "committed")
+        return self.reply.next in ("commit", "committed", "stored")
 
     @property
     def ending(self) -> Ending:

@@ -123,6 +123,9 @@ class HandlerResponse(Generic[R]):
     error: Exception | None = None  # became this response, and is not an HTTP exception
     error_page: str | None = None  # the detail, if the framework made this page of an exception
     has_effect: bool = False  # one that the server cannot see
+    # Only with own commits:
+    is_incomplete: bool = False  # the body is a stream that we could not read to its end
+    has_work_left: bool = False  # the handler can still write, such as in the rest of that stream
 
     @property
     def is_page(self) -> bool:
@@ -235,7 +238,7 @@ class WholeBody:
             if len(self._content) + len(part) > STREAM_SIZE or time.monotonic() > self._deadline:
                 raise TypeError(
                     f"{self._action}: the response is a stream that does not end, so a retry could "
-                    "not get it. Send it in a GET, or give this route the rule exclude."
+                    "not get it. Send it in a GET, or give this route the rule exclude or atomic: False."
                 )
             self._content += part
 

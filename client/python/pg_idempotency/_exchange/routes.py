@@ -30,6 +30,7 @@ class Rules:
     one_time_secret: bool = False
     ignored_fields: Sequence[str] = ()
     single_attempt: bool = False
+    atomic: bool = True
 
 
 RULES = [field.name for field in dataclasses.fields(Rules)]
@@ -38,7 +39,10 @@ RULES = [field.name for field in dataclasses.fields(Rules)]
 class Routes:
     """Raises ValueError if a pattern or a rule is invalid."""
 
-    def __init__(self, routes: RouteOptions | None) -> None:
+    def __init__(self, routes: RouteOptions | None, atomic: bool = True) -> None:
+        if not isinstance(atomic, bool):
+            raise ValueError("atomic must be True or False.")
+        self._defaults = {"atomic": atomic}
         if routes is not None and not isinstance(routes, Mapping):
             raise ValueError("routes must be a dictionary from patterns to rules.")
         self._entries = [_entry_of(pattern, rules) for pattern, rules in (routes or {}).items()]
@@ -47,7 +51,7 @@ class Routes:
         """The target is the path as the client sent it. It can have a query."""
         path = ORIGIN.sub(b"", target.partition(b"?")[0])
         segments = [_decoded(segment) for segment in path.split(b"/") if segment]
-        found: dict[str, Any] = {}
+        found: dict[str, Any] = dict(self._defaults)
         for pattern, rules in self._entries:
             if pattern.matches(method, segments):
                 found.update(rules)

@@ -6,6 +6,8 @@ This runner blocks, so none of these coroutines ever suspends. FastAPI has one f
 from __future__ import annotations
 
 import concurrent.futures
+import contextvars
+import threading
 import time
 from typing import Any, Callable, Coroutine, TypeVar, cast
 
@@ -21,6 +23,10 @@ class Runner:
         """Returns the runner that suits the current thread."""
         return self
 
+    def query_for_caller(self, function: Callable[[], None]) -> object:
+        """query() for code of the handler. Returns an awaitable if the caller can await."""
+        return function()
+
     async def admit(self) -> None:
         """Waits until the server has room for a keyed request."""
 
@@ -35,6 +41,17 @@ class Runner:
     async def clean_up(self, function: Callable[[], None]) -> None:
         """Runs a function to its end, even if the request is cancelled."""
         function()
+
+    async def to_its_end(self, coroutine: Coroutine[Any, Any, T]) -> T:
+        """The same for a coroutine."""
+        return await coroutine
+
+    def in_background(self, coroutine: Coroutine[Any, Any, None]) -> None:
+        """Lets the response leave before a coroutine ends. A graceful shutdown waits for it."""
+        run, name = contextvars.copy_context().run, "pg_idempotency"
+        threading.Thread(
+            target=run, args=(run_blocking, coroutine), name=name, daemon=False
+        ).start()
 
     async def call_step(self, function: Callable[[], object]) -> object:
         return function()

@@ -23,9 +23,9 @@ class Unchosen(enum.Enum):
     TRUE = enum.auto()
 
 
-def chosen(transaction_without_key: bool | Unchosen) -> bool:
-    """Warns if the user has left that option to its default."""
-    if transaction_without_key is Unchosen.TRUE:
+def chosen(transaction_without_key: bool | Unchosen, atomic: bool = True) -> bool:
+    """Warns if the user has left that option to its default. Own commits ignore it."""
+    if transaction_without_key is Unchosen.TRUE and atomic:
         warn_once("idempotency()", TRANSACTION_BY_DEFAULT)
     return bool(transaction_without_key)
 

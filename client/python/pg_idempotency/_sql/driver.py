@@ -1,14 +1,15 @@
 """The connection of a request through the DB-API and the public interface of its driver.
 
-Driver sends our statements. LentCursor shows those of a handler to the guard before they run.
+Driver sends our statements. LentCursor shows us those of a handler before they run.
 """
 
 from __future__ import annotations
 
 import contextlib
 import functools
+import re
 import sys
-from typing import Any, Callable, ContextManager, Iterator, Optional, Sequence
+from typing import Any, Callable, ContextManager, Iterator, Mapping, Optional, Sequence
 
 from pg_idempotency._sql.sql_text import Text
 from pg_idempotency.failure import sqlstate_of
@@ -47,14 +48,77 @@ class Driver:
         finally:
             cursor.close()
 
+    def rows_with(self, sql: str, values: Mapping[str, object]) -> Sequence[Sequence[Any]]:
+        """Runs a query with parameters such as :name. It needs psycopg."""
+        sql = sql.replace("%", "%%")
+        for name in values:
+            sql = re.sub(rf"\(:{name}\b", f"(%({name})s", sql)
+        with self.dbapi.cursor() as cursor:
+            cursor.execute(sql, values)
+            return list(cursor.fetchall())
+
     def run(self, statements: Sequence[str]) -> None:
         """Sends statements without results, in one round trip if the driver can."""
-        # The server cannot prepare a text with several statements.
-        prepares_everything = getattr(self.native, "prepare_threshold", None) == 0
-        if statements and self._is_psycopg and not prepares_everything:
-            statements = ["; ".join(statements)]
-        for statement in statements:
-            self.rows(statement)
+        for text in self._messages_of(statements):
+            self.rows(text)
+
+    def last_rows(self, statements: Sequence[str]) -> Sequence[Sequence[Any]]:
+        """The same with one query. It must be the last statement, unless returns_each_result."""
+        if not self.returns_each_result:
+            return [self.rows(text) for text in self._messages_of(statements)][-1]
+        with self.dbapi.cursor() as cursor:
+            cursor.execute("; ".join(statements), prepare=False)
+            while cursor.description is None and cursor.nextset():
+                pass
+            return list(cursor.fetchall())
+
+    def roll_back(self) -> None:
+        if not self.is_autocommit:
+            self.dbapi.rollback()
+        elif not self.has_left_transaction:
+            self.rows("ROLLBACK")
+
+    @contextlib.contextmanager
+    def in_autocommit_mode(self) -> Iterator[None]:
+        """For a connection without a transaction. It needs psycopg."""
+        if self.is_autocommit:
+            yield
+            return
+        self.dbapi.autocommit = True
+        try:
+            yield
+        finally:
+            if not self.is_closed:
+                self.dbapi.autocommit = False
+
+    def can_prefix(self, cursor: Any) -> bool:
+        """Whether a statement in front of a query shares only its transaction and round trip."""
+        binds_in_client = hasattr(cursor, "mogrify") and not is_server_side(cursor)
+        if not self._sends_several or not binds_in_client or self.is_closed:
+            return False
+        return self.is_autocommit and self.has_left_transaction
+
+    def _messages_of(self, statements: Sequence[str]) -> Sequence[str]:
+        return ["; ".join(statements)] if statements and self._sends_several else statements
+
+    @property
+    def _sends_several(self) -> bool:
+        """The server cannot prepare a text with several statements."""
+        return self._is_psycopg and getattr(self.native, "prepare_threshold", None) != 0
+
+    @property
+    def returns_each_result(self) -> bool:
+        """Of a text with several statements. That is psycopg 3, unless SQLAlchemy adapts it."""
+        return self.dbapi is self.native and hasattr(self.native, "pgconn")
+
+    @property
+    def is_autocommit(self) -> bool:
+        return bool(getattr(self.dbapi, "autocommit", False))
+
+    @property
+    def may_have_work_to_commit(self) -> bool:
+        """Whether a commit() of the driver would reach the server."""
+        return not (self.is_closed or self.is_autocommit or self.has_left_transaction)
 
     def raise_error(self, sqlstate: str, message: str) -> None:
         """Fails as the server does, with the driver's own exception."""
@@ -128,11 +192,14 @@ class LentCursor:
     def _run(self, method: str, *arguments: Any, **options: Any) -> Any:
         sql = WITHOUT_SQL.get(method) or _sql_in(arguments, options)
         vars(self).update(_text=self._text_of(sql))
+        result = self._execute(method, arguments, options)
+        return self if result is self._cursor else result
+
+    def _execute(self, method: str, arguments: tuple[Any, ...], options: dict[str, Any]) -> Any:
         with self._statement(self._text) as substitute:
             if substitute is not None and arguments:
                 arguments = (substitute, *arguments[1:])
-            result = getattr(self._cursor, method)(*arguments, **options)
-        return self if result is self._cursor else result
+            return getattr(self._cursor, method)(*arguments, **options)
 
     @contextlib.contextmanager
     def _copy(self, *arguments: Any, **options: Any) -> Iterator[Any]:
@@ -160,18 +227,18 @@ class LentCursor:
         return Text(sql.decode(errors="replace") if isinstance(sql, bytes) else str(sql))
 
 
-def lend(cursor: Any, statement: Enclose) -> LentCursor:
+def lend(cursor: Any, statement: Enclose, kind: type[LentCursor] = LentCursor) -> LentCursor:
     """statement encloses each statement, and each fetch from the server."""
     psycopg2 = sys.modules.get("psycopg2.extensions")
     if psycopg2 is None or not isinstance(cursor, psycopg2.cursor):
-        return LentCursor(cursor, statement)
-    lent = _also_of_type(psycopg2.cursor)(cursor, statement)
+        return kind(cursor, statement)
+    lent = _also_of_type(kind, psycopg2.cursor)(cursor, statement)
     psycopg2.cursor.__init__(lent, cursor.connection)
     return lent
 
 
 @functools.lru_cache(maxsize=None)
-def _also_of_type(native: type) -> type[LentCursor]:
+def _also_of_type(kind: type[LentCursor], native: type) -> type[LentCursor]:
     """The functions of psycopg 2 in C, such as quote_ident, check the type of a cursor."""
     hidden = {name for name in vars(native) if not name.startswith("__")}
 
@@ -180,7 +247,7 @@ def _also_of_type(native: type) -> type[LentCursor]:
             return self.__getattr__(name)
         return object.__getattribute__(self, name)
 
-    return type("LentCursor", (LentCursor, native), {"__getattribute__": get})
+    return type(kind.__name__, (kind, native), {"__getattribute__": get})
 
 
 def _sql_in(arguments: tuple[Any, ...], options: dict[str, Any]) -> Any:

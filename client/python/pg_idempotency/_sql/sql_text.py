@@ -74,35 +74,36 @@ class Text:
         self.sql = sql
         code = "".join(piece.code for piece in _pieces_of(sql)).upper()
         parts = FUNCTION_BODY.sub(" ", code).split(";")
-        self._statements = [part.strip() for part in parts if part.strip()]
+        # In upper case, without comments and strings.
+        self.statements = [part.strip() for part in parts if part.strip()]
 
     @property
     def begins_transaction(self) -> bool:
-        return any(TRANSACTION_START.match(statement) for statement in self._statements)
+        return any(TRANSACTION_START.match(statement) for statement in self.statements)
 
     @property
     def ends_transaction(self) -> bool:
         return any(
             TRANSACTION_END.match(statement) and not ROLLBACK_TO.match(statement)
-            for statement in self._statements
+            for statement in self.statements
         )
 
     @property
     def locks_rows(self) -> bool:
-        return any(ROW_LOCK.search(statement) for statement in self._statements)
+        return any(ROW_LOCK.search(statement) for statement in self.statements)
 
     @property
     def only_sets(self) -> bool:
         """Whether it has nothing but statements such as SET LOCAL and SELECT set_config()."""
         are_settings = (
-            SETTING.match(one) or _selects_only_settings(one) for one in self._statements
+            SETTING.match(one) or _selects_only_settings(one) for one in self.statements
         )
         return all(are_settings) and self.writes is not Writes.YES
 
     @property
     def starts_with_rollback_to(self) -> bool:
         """Only such a text can run in a transaction that has failed."""
-        return any(ROLLBACK_TO.match(statement) for statement in self._statements[:1])
+        return any(ROLLBACK_TO.match(statement) for statement in self.statements[:1])
 
     def replacing(self, substitute_for: Callable[[str], str | None]) -> str | None:
         """Returns the SQL with other statements, or None if substitute_for() has none.
@@ -122,15 +123,15 @@ class Text:
 
     @functools.cached_property
     def savepoint_commands(self) -> list[SavepointCommand]:
-        matches = (SAVEPOINT_COMMAND.match(statement) for statement in self._statements)
+        matches = (SAVEPOINT_COMMAND.match(statement) for statement in self.statements)
         return [SavepointCommand(match[1], _name_of(match[2])) for match in matches if match]
 
     @functools.cached_property
     def settings(self) -> list[Setting]:
         """The settings that it changes. SET CONSTRAINTS and SET TRANSACTION count by that word."""
-        matches = (SETTING.match(statement) for statement in self._statements)
+        matches = (SETTING.match(statement) for statement in self.statements)
         found = [_setting_of(match) for match in matches if match]
-        if any("SET_CONFIG" in statement for statement in self._statements):
+        if any("SET_CONFIG" in statement for statement in self.statements):
             for call in SET_CONFIG.finditer(self.sql):
                 # If the name is a parameter, assume one of those that decide where a write goes.
                 names = [call[1].lower()] if call[1] else ["role", "search_path"]
@@ -140,7 +141,7 @@ class Text:
 
     @functools.cached_property
     def writes(self) -> Writes:
-        parts = [part for part in self._statements if not SAVEPOINT_COMMAND.match(part)]
+        parts = [part for part in self.statements if not SAVEPOINT_COMMAND.match(part)]
         if any(not QUERY.match(part) or CHANGE.search(part) for part in parts):
             return Writes.YES
         if self.settings or any(FUNCTION_CALL.search(part) for part in parts):

@@ -55,6 +55,12 @@ SHARED_VIOLATION = (
     "A deferred constraint failed at a commit while another session had uncommitted writes, which "
     "may be the cause. Close the first session before you open the second one."
 )
+OWN_COMMITS = "Or give the route the rule atomic: False, and the handler keeps its own commits."
+
+
+def unservable(reason: str) -> Doomed:
+    """The error for a handler that one transaction cannot serve."""
+    return Doomed(f"{reason} {OWN_COMMITS}")
 
 
 class Guard:
@@ -239,12 +245,12 @@ class Guard:
         return any(failure.sqlstate in CONFLICTS for failure in self.failures)
 
     def refuse(self, reason: str) -> NoReturn:
-        self.doom = self.doom or Doomed(reason)
+        self.doom = self.doom or unservable(reason)
         raise self.doom
 
     def refuse_success(self, reason: str) -> None:
         """For a difference that the rollback after an error response would remove."""
-        self._doom_of_success = self._doom_of_success or Doomed(reason)
+        self._doom_of_success = self._doom_of_success or unservable(reason)
 
     def check(self, is_error: bool) -> None:
         """Raises the error that forbids this response, even if the handler has caught it."""
@@ -254,7 +260,7 @@ class Guard:
         if is_error:  # its rollback removes the other differences
             return
         if self._savepoints.has_lost_writes:
-            raise Doomed(LOST_WRITES)
+            raise unservable(LOST_WRITES)
         if self._doom_of_success is not None:
             raise self._doom_of_success
 
@@ -312,14 +318,14 @@ class Guard:
 
     def _check_cause(self, work: Work, error: BaseException) -> None:
         if sqlstate_of(error) == IN_FAILED_TRANSACTION and not work.has_failed:
-            self.doom = self.doom or Doomed(BROKEN)
+            self.doom = self.doom or unservable(BROKEN)
         if sqlstate_of(error) == NO_SUCH_CURSOR and self._has_shared:
-            self.doom = self.doom or Doomed(LOST_CURSOR)
+            self.doom = self.doom or unservable(LOST_CURSOR)
 
     def _check_state(self) -> None:
         # An error response undoes all writes anyway, but it must not rest on what a loss has left.
         if self._savepoints.has_lost_writes:
-            self.doom = self.doom or Doomed(LOST_WRITES)
+            self.doom = self.doom or unservable(LOST_WRITES)
         if self._savepoints.has_begun and not self.driver.is_closed:
             if self.driver.has_left_transaction:
                 self.refuse(BROKEN)
@@ -336,7 +342,7 @@ class Guard:
                 yield self._substitute_for(text)
             except Exception:
                 if self.driver.has_failed():
-                    self.doom = self.doom or Doomed(UNPROTECTED_FAILURE)
+                    self.doom = self.doom or unservable(UNPROTECTED_FAILURE)
                 raise
             self._committed_writes.append(Writes.YES)  # no savepoint knows of it
             self._locks.after()
@@ -352,7 +358,7 @@ class Guard:
         except Exception as error:
             self._check_cause(work, error)
             if is_unprotected:
-                self.doom = self.doom or Doomed(UNPROTECTED_FAILURE)
+                self.doom = self.doom or unservable(UNPROTECTED_FAILURE)
             else:
                 self._savepoints.note_failure(work, None)
             raise
@@ -369,7 +375,7 @@ class Guard:
         try:
             self._check_constraints(trial)
         except Exception:
-            self.doom = self.doom or Doomed(SHARED_VIOLATION)
+            self.doom = self.doom or unservable(SHARED_VIOLATION)
         finally:
             self.roll_back(trial)
 
@@ -380,7 +386,7 @@ class Guard:
             yield
         except BaseException:
             reason = LOST_WRITES if self._savepoints.has_lost_writes else BROKEN
-            self.doom = self.doom or Doomed(reason)
+            self.doom = self.doom or unservable(reason)
             raise
 
     @contextlib.contextmanager
@@ -390,7 +396,7 @@ class Guard:
         except Exception as error:
             sqlstate, is_lost = sqlstate_of(error), self.driver.is_closed
             if sqlstate in NOT_IN_A_TRANSACTION:
-                self.doom = self.doom or Doomed(NEEDS_OWN_TRANSACTION)
+                self.doom = self.doom or unservable(NEEDS_OWN_TRANSACTION)
             if sqlstate or is_lost:
                 self.failures.append(DatabaseFailure(error, is_lost))
                 self.failures[-1].during_commit = during_commit and is_lost

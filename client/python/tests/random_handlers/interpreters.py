@@ -12,7 +12,7 @@ from .programs import INTERLEAVED, PARALLEL, SEQUENTIAL, SESSIONS, STEPS, UNAWAI
 
 # Each row has the settings under which it was written. Sessions never wait for each other.
 SCHEMA = """
-CREATE ROLE random_writer;
+DO $$ BEGIN CREATE ROLE random_writer; EXCEPTION WHEN duplicate_object THEN END $$;
 CREATE UNLOGGED TABLE parents (id integer PRIMARY KEY);
 CREATE UNLOGGED TABLE written (
   number integer NOT NULL,
@@ -113,6 +113,8 @@ class DjangoSession(Session):
         with mark() if self.number else contextlib.nullcontext():
             with django.db.connection.cursor() as cursor:
                 cursor.execute(statement, values)
+                rows = sorted(cursor.fetchall()) if cursor.description else None
+                self.run.results.append((cursor.rowcount, rows))
 
     def fail_in_driver(self, number):
         self.execute("SELECT %s", [object()])
@@ -152,7 +154,8 @@ class AlchemySession(Session):
         self.session = orm.Session(run.engine)
 
     def execute(self, statement, values=None):
-        self.session.execute(text(statement), values)
+        result = self.session.execute(text(statement), values)
+        self.run.results.append(sorted(result) if result.returns_rows else result.rowcount)
 
     def fail_in_driver(self, number):
         # In a failed transaction, the error of asyncpg depends on whether it has seen the text.
@@ -206,6 +209,7 @@ class Run:
         self.program = program
         self.engine = engine
         self.errors = []
+        self.results = []
         self.hooks = []
         self.tasks = []
         self.on_commit = context.on_commit if context else lambda hook: hook()

@@ -1,0 +1,223 @@
+"""Own commits on the connections of Django: all aliases, in each thread that has the context."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import threading
+from typing import Any, Callable, ContextManager, Iterator, Mapping, Sequence, TypeVar
+
+from django.db import connections
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from pg_idempotency._adapters import private
+from pg_idempotency._own_commits.connections import Connections
+from pg_idempotency._own_commits.statements import Call, is_plain_read
+from pg_idempotency._own_commits.watcher import Watcher, active_watcher, watched_by
+from pg_idempotency._sql.driver import Driver, LentCursor, lend
+from pg_idempotency._sql.sql_text import Text
+from pg_idempotency.failure import sqlstate_of
+from pg_idempotency.store import Query
+
+READ_ONLY_TRANSACTION = "25006"
+# The view has changed the role or the mode of its session.
+SESSION_IS_UNFIT = ("42501", READ_ONLY_TRANSACTION)
+# In front of a query in the same message, it lasts for that query.
+READ_ONLY = "SET TRANSACTION READ ONLY;\n"
+BULK_METHODS = ("executemany", "copy_expert", "copy_from", "copy_to")
+# These packages take the connection of the driver, and write on it only where we see that.
+FRAMEWORK = ("django", "psycopg", "psycopg2")
+
+T = TypeVar("T")
+
+_lock = threading.Lock()
+
+
+class DjangoConnections(Connections):
+    def __init__(self, using: str) -> None:
+        self._using = using
+
+    def watch(self) -> None:
+        with _lock:
+            _watch_all_connections()
+
+    def is_enclosed(self) -> bool:
+        return bool(connections[self._using].in_atomic_block)
+
+    def run_alone(self, function: Callable[[Query], T]) -> T:
+        connection = connections[self._using]
+        if _is_free(connection):
+            try:
+                return _run_on(connection, function)
+            except Exception as error:
+                if sqlstate_of(error) not in SESSION_IS_UNFIT:
+                    raise
+        with contextlib.closing(self._second_connection()) as second:
+            return _run_on(second, function)
+
+    def release(self) -> None:
+        connection = connections[self._using]
+        if not connection.in_atomic_block:
+            connection.close()
+
+    def end_background_work(self) -> None:
+        connections.close_all()
+
+    def has_keys(self, connection: Any) -> bool:
+        """Whether an alias leads to the database of the keys."""
+        ours, theirs = connections[self._using].settings_dict, connection.settings_dict
+        return all(ours[name] == theirs[name] for name in ("HOST", "PORT", "NAME"))
+
+    def _second_connection(self) -> Any:
+        """Not from the pool, because all views that have one of its connections may be waiting."""
+        second = connections.create_connection(self._using)
+        options = dict(second.settings_dict["OPTIONS"])
+        options.pop("pool", None)
+        second.settings_dict = {**second.settings_dict, "OPTIONS": options}
+        return second
+
+
+def _driver_of(connection: Any) -> Driver:
+    native = private.django_native(connection)
+    return Driver(native, native, is_postgresql=connection.vendor == "postgresql")
+
+
+def _is_free(connection: Any) -> bool:
+    """Whether a statement of ours on it would leave the work of the view alone."""
+    if connection.in_atomic_block:
+        return False
+    if private.django_native(connection) is None:
+        return True
+    driver = _driver_of(connection)
+    return not driver.is_closed and driver.has_left_transaction
+
+
+def _run_on(connection: Any, function: Callable[[Query], T]) -> T:
+    was_closed = private.django_native(connection) is None
+    connection.cursor().close()  # Django connects, and checks the health of an old one
+    driver = _driver_of(connection)
+
+    def query(sql: str, values: Mapping[str, object]) -> Sequence[Sequence[Any]]:
+        with connection.wrap_database_errors, driver.in_autocommit_mode():
+            return driver.rows_with(sql, values)
+
+    try:
+        return function(query)
+    finally:
+        if was_closed and getattr(connection, "pool", None):
+            connection.close()  # without a pool, the view would have to connect again
+
+
+class WatchedCursor(LentCursor):
+    """A cursor of the driver, which Django has made while a watcher was active."""
+
+    _connection: Any  # of Django
+
+    def __getattr__(self, name: str) -> Any:
+        if name == "connection":
+            _before_raw_access(self._connection)
+        return super().__getattr__(name)
+
+    def _execute(self, method: str, arguments: tuple[Any, ...], options: dict[str, Any]) -> Any:
+        if method == "execute" and self._has_read(arguments, options):
+            return self._cursor if hasattr(self._cursor, "stream") else None  # psycopg 3 or 2
+        with _statement(self._connection, self._text, self._call_of(method)):
+            return getattr(self._cursor, method)(*arguments, **options)
+
+    def _call_of(self, method: str) -> Call:
+        if getattr(self._cursor, "withhold", False):
+            return Call.HELD_CURSOR
+        return Call.BULK if method in BULK_METHODS else Call.SINGLE
+
+    def _has_read(self, arguments: tuple[Any, ...], options: dict[str, Any]) -> bool:
+        """Runs a plain read without a further round trip. Returns False if it has to be wrapped."""
+        watcher, cursor = active_watcher(), self._cursor
+        if watcher is None or options or not arguments or not isinstance(arguments[0], str):
+            return False
+        driver = _driver_of(self._connection)
+        if not driver.can_prefix(cursor) or not is_plain_read(self._text):
+            return False
+        try:
+            cursor.execute(READ_ONLY + arguments[0], *arguments[1:])
+        except Exception as error:
+            if sqlstate_of(error) == READ_ONLY_TRANSACTION:  # a view has called a function
+                return False
+            watcher.note_failure(error)
+            raise
+        if driver.returns_each_result:
+            cursor.nextset()
+        return True
+
+
+class DjangoWatch:
+    """The members of private.DjangoWatch. They differ from Django only under a watcher."""
+
+    def cursor(self, connection: Any, cursor: Any) -> Any:
+        if _watcher() is None:
+            return cursor
+        is_held = getattr(cursor, "withhold", False)
+        call = Call.HELD_CURSOR if is_held else Call.BULK  # for fetches, copy() and stream()
+        watched = lend(cursor, lambda text: _statement(connection, text, call), WatchedCursor)
+        vars(watched).update(_connection=connection)
+        return watched
+
+    def commit(self, connection: Any, send_commit: Callable[[], object]) -> None:
+        watcher = _watcher()
+        if watcher is None or private.django_native(connection) is None:
+            send_commit()
+            return
+        with connection.wrap_database_errors:
+            watcher.commit(_driver_of(connection), send_commit, _has_keys(watcher, connection))
+
+    def before_rollback(self, connection: Any) -> None:
+        watcher = _watcher()
+        if watcher is not None:
+            watcher.note_rollback(_driver_of(connection))
+
+    def hook_before_others(self) -> Callable[[], object] | None:
+        watcher = _watcher()
+        return None if watcher is None else watcher.mark_first
+
+    @contextlib.contextmanager
+    def connecting(self) -> Iterator[None]:
+        """The receivers of connection_created are no part of the view."""
+        watcher = _watcher()
+        try:
+            with watched_by(None):
+                yield
+        except Exception as error:
+            if watcher is not None:
+                watcher.note_failure(error)
+            raise
+
+    def before_raw_access(self, connection: Any) -> None:
+        _before_raw_access(connection)
+
+
+@functools.lru_cache(maxsize=None)  # once, when the first route needs it
+def _watch_all_connections() -> None:
+    private.django_watch(BaseDatabaseWrapper, DjangoWatch())
+
+
+def _watcher() -> Watcher | None:
+    watcher = active_watcher()
+    return watcher if watcher and isinstance(watcher.connections, DjangoConnections) else None
+
+
+def _has_keys(watcher: Watcher, connection: Any) -> bool:
+    assert isinstance(watcher.connections, DjangoConnections)
+    return watcher.connections.has_keys(connection)
+
+
+def _statement(connection: Any, text: Text, call: Call) -> ContextManager[None]:
+    watcher = _watcher()
+    if watcher is None or private.django_native(connection) is None:
+        return contextlib.nullcontext()
+    return watcher.statement(_driver_of(connection), text, call, _has_keys(watcher, connection))
+
+
+def _before_raw_access(connection: Any) -> None:
+    """We would not see what the application does with the connection of the driver."""
+    watcher = _watcher()
+    if watcher is not None and not private.is_called_by(FRAMEWORK, or_method_of=connection):
+        watcher.mark_first()

@@ -1,0 +1,206 @@
+"""Own commits on an engine of SQLAlchemy. Each statement and each commit passes its dialect."""
+
+from __future__ import annotations
+
+import functools
+import os
+import threading
+from typing import Any, Callable, TypeVar
+
+from sqlalchemy import event, text
+from sqlalchemy.engine import Engine
+from sqlalchemy.orm import Session
+
+from pg_idempotency._adapters import private
+from pg_idempotency._own_commits.connections import Connections
+from pg_idempotency._own_commits.statements import Call
+from pg_idempotency._own_commits.watcher import Watcher, active_watcher, watched_by
+from pg_idempotency._sql.driver import Driver
+from pg_idempotency._sql.sql_text import Text
+from pg_idempotency.log import warn_once
+from pg_idempotency.store import Query
+
+CALLS = {
+    "do_execute": Call.SINGLE,
+    "do_execute_no_params": Call.SINGLE,
+    "do_executemany": Call.BULK,
+}
+# It takes the connection of the driver, and writes on it only where we see that.
+FRAMEWORK = ("sqlalchemy",)
+UNSEEN_DRIVER = (
+    "took the connection of an asynchronous driver where the package cannot mark the key, so a "
+    "retry can repeat its writes. Use await connection.get_raw_connection()."
+)
+
+T = TypeVar("T")
+
+_lock = threading.Lock()
+
+
+class EngineConnections(Connections):
+    """Our statements have a pool of their own, with the settings of the engine's.
+
+    A request often holds a connection, as for its authentication. If each one waited for a second
+    one from the same pool, none could go on.
+    """
+
+    def __init__(self, engine: Engine, is_async: bool) -> None:
+        self.is_async = is_async
+        self._engine = engine
+        self._own_engine: Engine | None = None
+        self._pid = 0  # of the process that has made it
+        self._is_watching = False
+
+    @classmethod
+    def of(cls, engine: Engine, is_async: bool) -> EngineConnections:
+        """Applications can share an engine."""
+        attributes = vars(engine)
+        connections: EngineConnections = attributes.setdefault(__name__, cls(engine, is_async))
+        return connections
+
+    def watch(self) -> None:
+        with _lock:
+            if not self._is_watching:
+                _watch_all_engines(self.is_async)
+                self._watch_dialect(self._engine.dialect)
+                self._is_watching = True
+
+    def run_alone(self, function: Callable[[Query], T]) -> T:
+        with self._engine_for_us().connect() as connection:
+            alone = connection.execution_options(isolation_level="AUTOCOMMIT")
+            return function(lambda sql, values: list(alone.execute(text(sql), dict(values))))
+
+    def is_for(self, engine: Engine) -> bool:
+        """The results of engine.execution_options() have the same dialect."""
+        return engine.dialect is self._engine.dialect
+
+    def _engine_for_us(self) -> Engine:
+        with _lock:
+            if self._own_engine is None:
+                pool = private.sqlalchemy_pool_like(self._engine.pool, self.is_async)
+                self._own_engine = Engine(pool, self._engine.dialect, self._engine.url)
+                self._pid = os.getpid()
+                if not event.contains(self._engine, "engine_disposed", self._dispose):
+                    event.listen(self._engine, "engine_disposed", self._dispose)
+            return self._own_engine
+
+    def _dispose(self, _: Engine) -> None:
+        own, self._own_engine = self._own_engine, None
+        if own is not None:
+            own.dispose(close=os.getpid() == self._pid)  # after a fork, they are the parent's
+
+    def _watch_dialect(self, dialect: Any) -> None:
+        """The events of SQLAlchemy cannot enclose a statement or replace a commit."""
+        for name, call in CALLS.items():
+            setattr(dialect, name, functools.partial(self._execute, getattr(dialect, name), call))
+        dialect.do_commit = functools.partial(self._commit, dialect.do_commit)
+        dialect.do_rollback = functools.partial(self._roll_back, dialect.do_rollback)
+
+    def _watcher(self) -> Watcher | None:
+        watcher = active_watcher()
+        return watcher if watcher is not None and watcher.connections is self else None
+
+    def _execute(
+        self,
+        execute: Callable[..., Any],
+        call: Call,
+        cursor: Any,
+        sql: str,
+        *rest: Any,
+        **more: Any,
+    ) -> Any:
+        watcher = self._watcher()
+        if watcher is None:
+            return execute(cursor, sql, *rest, **more)
+        context = more.get("context") or rest[-1]
+        driver = _driver_of(private.sqlalchemy_pooled_of(context))
+        if private.sqlalchemy_is_server_side(context):
+            call = Call.BULK  # its rows come after this call
+        with watcher.statement(driver, Text(sql), call, has_keys=True):
+            return execute(cursor, sql, *rest, **more)
+
+    def _commit(self, commit: Callable[[Any], None], pooled: Any) -> None:
+        watcher = self._watcher()
+        if watcher is None:
+            commit(pooled)
+        else:
+            watcher.commit(_driver_of(pooled), lambda: commit(pooled), has_keys=True)
+
+    def _roll_back(self, roll_back: Callable[[Any], None], pooled: Any) -> None:
+        watcher = self._watcher()
+        if watcher is not None:
+            watcher.note_rollback(_driver_of(pooled))
+        roll_back(pooled)
+
+
+def _driver_of(pooled: Any) -> Driver:
+    return Driver(pooled.dbapi_connection, pooled.driver_connection, is_postgresql=True)
+
+
+class EngineWatch:
+    """The members of private.SQLAlchemyWatch."""
+
+    def connect(self, engine: Engine, connect: Callable[[], T]) -> T:
+        """The listeners for a new connection are no part of the handler."""
+        watcher = _watcher_for(engine)
+        if watcher is None:
+            return connect()
+        self.before_raw_access(engine)
+        try:
+            with watched_by(None):
+                return connect()
+        except Exception as error:  # such as a timeout of the pool
+            watcher.note_failure(ConnectionError(error))
+            raise
+
+    def before_raw_access(self, engine: Engine) -> None:
+        """We would not see what the application does with the connection of the driver."""
+        watcher = _watcher_for(engine)
+        if watcher is None or private.is_called_by(FRAMEWORK):
+            return
+        if engine.dialect.is_async and not private.sqlalchemy_can_await():
+            warn_once(watcher.action, UNSEEN_DRIVER)
+        else:
+            watcher.mark_first()
+
+
+def _watcher_for(engine: Engine) -> Watcher | None:
+    watcher = active_watcher()
+    if watcher is None or not isinstance(watcher.connections, EngineConnections):
+        return None
+    return watcher if watcher.connections.is_for(engine) else None
+
+
+def _mark_first(*_: object) -> None:
+    watcher = active_watcher()
+    if watcher is None or not isinstance(watcher.connections, EngineConnections):
+        return
+    if (
+        not watcher.connections.is_async or private.sqlalchemy_can_await()
+    ):  # or another engine calls
+        watcher.mark_first()
+
+
+def _before_hooks_of_session(session: Session) -> None:
+    if len(session.dispatch.after_commit) > 1:  # this function is one of them
+        _mark_first()
+
+
+def _watch_all_engines(is_async: bool) -> None:
+    _watch_classes()
+    if is_async:
+        _watch_asynchronous_classes()
+
+
+@functools.lru_cache(maxsize=None)  # once for all engines
+def _watch_classes() -> None:
+    private.sqlalchemy_watch(EngineWatch())
+    event.listen(Engine, "prepare_twophase", _mark_first)
+    event.listen(Engine, "commit_twophase", _mark_first)
+    event.listen(Session, "after_commit", _before_hooks_of_session, insert=True)
+
+
+@functools.lru_cache(maxsize=None)
+def _watch_asynchronous_classes() -> None:
+    private.sqlalchemy_before_raw_connection(_mark_first)
+    private.sqlalchemy_before_raw_connection(_mark_first, of_engine=True)

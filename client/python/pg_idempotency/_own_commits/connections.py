@@ -1,0 +1,32 @@
+"""What own commits need from the database layer of a framework."""
+
+from __future__ import annotations
+
+import abc
+from typing import Callable, TypeVar
+
+from pg_idempotency.store import Query
+
+T = TypeVar("T")
+
+
+class Connections(abc.ABC):
+    """An engine of SQLAlchemy, or the aliases of Django. The methods block."""
+
+    @abc.abstractmethod
+    def watch(self) -> None:
+        """From now on, statements and commits go through the watcher of their caller, if any."""
+
+    @abc.abstractmethod
+    def run_alone(self, function: Callable[[Query], T]) -> T:
+        """Runs our statements. Each commits by itself, apart from any work of the handler."""
+
+    def is_enclosed(self) -> bool:
+        """Whether the handler would run in a transaction that somebody else commits after it."""
+        return False
+
+    def release(self) -> None:
+        """Gives back the connection that run_alone() has kept. No handler is running."""
+
+    def end_background_work(self) -> None:
+        """Closes the connections that belong to its thread."""

@@ -1,0 +1,244 @@
+"""Runs a handler with own commits: claim the key, watch the handler, close the key."""
+
+from __future__ import annotations
+
+import json
+import time
+import uuid
+from typing import Awaitable, Callable, Generic, TypeVar
+
+from pg_idempotency import retry
+from pg_idempotency._exchange import messages
+from pg_idempotency._exchange.handler import Attempt, Handler, Handling, Outcome, Unavailable
+from pg_idempotency._exchange.messages import R, HandlerResponse
+from pg_idempotency._own_commits.connections import Connections
+from pg_idempotency._own_commits.watcher import Watcher, watched_by
+from pg_idempotency.failure import DatabaseFailure, Doomed, looks_lost
+from pg_idempotency.store import Facts, Members, Query, Reply
+
+FIRST_PAUSE = 0.02  # seconds. Each further pause is twice as long.
+LONGEST_PAUSE = 0.5
+CLOSE_SECONDS = 1.0  # for which the response waits for a database that is gone
+BACKGROUND_SECONDS = 60.0
+
+ENCLOSED = (
+    "has the rule atomic: False, but runs inside of another transaction, where it cannot commit. "
+    "So it is one transaction. Give a view with the decorator idempotent non_atomic_requests too, "
+    "and test it in a TransactionTestCase."
+)
+OPEN_WRITES = (
+    "responded with a success before it had committed its writes. A retry gets that response, even "
+    "if they never commit. Commit in the handler, not after it."
+)
+NOT_CLOSED = (
+    "could not close the key. Retries get request_in_progress until idempotency.takeover_after"
+)
+# In place of a reply that has not come: the client gets the response of the handler.
+NO_REPLY = Reply("watch", None, {}, None)
+
+T = TypeVar("T")
+
+
+class OwnCommits(Generic[R]):
+    """One attempt. The handler runs at most once in it."""
+
+    def __init__(self, handling: Handling[R], connections: Connections, request: Members) -> None:
+        self._handling = handling
+        self._connections = connections
+        self._store = handling.database.store
+        self._runner = handling.runner
+        self._log = handling.log
+        self._request = {**request, "attempt": str(uuid.uuid4())}
+        self._may_have_claimed = False  # a reply is missing
+        self.watcher: Watcher | None = None  # once the key is ours
+
+    async def run_handler(self, handler: Handler[R]) -> Outcome[HandlerResponse[R]]:
+        """Raises Unavailable if it cannot claim the key. The caller runs the hooks."""
+        opened = await self._claim()
+        attempt = self._handling.attempt = Attempt(claim=opened.claim)
+        if opened.next != "run":
+            return Outcome(opened, attempt)
+        assert opened.claim is not None
+        self._connections.watch()
+        marks = self._store.marks_of(opened.claim)
+        watcher = self.watcher = Watcher(self._connections, marks, self._log.action)
+        self._log.report("started")
+        try:
+            with watched_by(watcher):
+                response = await handler()
+            facts = await self._facts_of(response, watcher)
+        except BaseException:
+            attempt.hooks.clear()
+            failure = Facts({"status": 500}, None)
+            await self._runner.to_its_end(self._close(opened.claim, failure, watcher))
+            raise
+        if facts.is_error:
+            attempt.hooks.clear()
+        closed = await self._runner.to_its_end(self._close(opened.claim, facts, watcher))
+        if closed.next == "stored" and facts.members.get("incomplete"):
+            closed = Reply("send", None, {}, None)  # its body is still to come
+        return Outcome(closed, attempt, runs_hooks=closed.next != "watch")
+
+    async def _claim(self) -> Reply:
+        try:
+            return await self._open_when_free()
+        except BaseException as error:
+            is_cancelled = not isinstance(error, Exception)  # a thread can still claim
+            if self._may_have_claimed or is_cancelled:
+                self._in_background(self._give_key_back)
+            raise
+
+    async def _open_when_free(self) -> Reply:
+        """Returns the last wait if another attempt runs for too long."""
+        start, pause = time.monotonic(), FIRST_PAUSE
+        while True:
+            reply = await self._open()
+            if reply.next != "wait":
+                return reply
+            remaining = start + self._store.wait_timeout - time.monotonic()
+            if remaining <= 0:
+                return reply
+            await self._runner.query(self._connections.release)
+            await self._runner.pause(min(pause, remaining))
+            pause = min(2 * pause, LONGEST_PAUSE)
+
+    async def _open(self) -> Reply:
+        number, has_added_principal = 1, False
+        while True:
+            try:
+                reply = await self._open_once()
+            except DatabaseFailure as failure:
+                reason, decision = str(failure), retry.decide(failure)
+                if decision is retry.Decision.ERROR:
+                    raise failure.error
+                if decision is retry.Decision.UNAVAILABLE:
+                    raise Unavailable(reason) from failure
+            else:
+                reason = reply.next
+                if reason != "commit_and_again":
+                    return reply
+                if not has_added_principal:
+                    has_added_principal = True
+                    continue
+            if number == retry.ATTEMPTS:
+                raise Unavailable(reason)
+            self._log.report("retried", detail=reason)
+            await self._runner.pause(retry.pause_after(number))
+            number += 1
+
+    async def _open_once(self) -> Reply:
+        def claim(query: Query) -> Reply:
+            self._store.check_own_commits(query)
+            was_in_doubt, self._may_have_claimed = self._may_have_claimed, True
+            try:
+                return self._store.claim(query, self._request)
+            except Exception as error:
+                self._may_have_claimed = was_in_doubt or looks_lost(error)
+                raise
+
+        reply = await self._alone(claim)
+        self._may_have_claimed = False
+        return reply
+
+    async def _give_key_back(self) -> None:
+        """No handler has run, so a retry need not wait for the takeover."""
+        opened = await self._patiently(self._open_once, BACKGROUND_SECONDS)
+        if opened.next == "run" and opened.claim is not None:
+            claim, facts = opened.claim, Facts({"status": 503}, None)
+            await self._patiently(lambda: self._close_once(claim, facts), BACKGROUND_SECONDS)
+
+    async def _facts_of(self, response: HandlerResponse[R], watcher: Watcher) -> Facts:
+        has_open_writes = response.status < 400 and watcher.has_open_writes
+        if has_open_writes:
+            self._log.warn(OPEN_WRITES)
+        if has_open_writes or response.has_work_left:  # they can commit after the key is closed
+            await self._runner.query(watcher.mark_first)
+        facts = self._handling.finish(self._handling.attempt, response)
+        if response.is_incomplete or len(response.body) > messages.STREAM_SIZE:
+            facts = Facts(facts.members, None).adding(incomplete=True)
+        if facts.is_error:
+            facts.members.pop("has_effect", None)  # its hooks do not run
+        return facts
+
+    async def _close(self, claim: str, facts: Facts, watcher: Watcher) -> Reply:
+        """It never fails, because the client has to get the response of the handler."""
+
+        takeover_seconds = json.loads(claim)["takeover_seconds"]
+
+        async def close(seconds: float) -> Reply:
+            told = facts.adding(sqlstates=sorted(watcher.sqlstates))
+            try:
+                reply = await self._patiently(lambda: self._close_once(claim, told), seconds)
+            except Unavailable:
+                raise
+            except Exception as error:  # the server does not accept this response
+                self._log.error("could not store the response", error)
+                rest = _without_content(told)
+                reply = await self._patiently(lambda: self._close_once(claim, rest), seconds)
+            watcher.stop(after_seconds=takeover_seconds if reply.next == "watch" else 0)
+            kind = "stored" if reply.next == "stored" else "not_stored"
+            self._log.report(kind, facts.members["status"])
+            return reply
+
+        async def close_later() -> None:
+            if (await close(BACKGROUND_SECONDS)).next != "watch":
+                await self._handling.run_hooks()
+
+        watcher.stop(after_seconds=takeover_seconds + BACKGROUND_SECONDS)
+        try:
+            return await close(CLOSE_SECONDS)
+        except Unavailable:
+            self._log.report("in_doubt")
+            self._in_background(close_later)
+        except Exception as error:
+            self._log.error(NOT_CLOSED, error)
+        return NO_REPLY
+
+    async def _close_once(self, claim: str, facts: Facts) -> Reply:
+        return await self._alone(lambda query: self._store.close(query, claim, facts))
+
+    async def _patiently(self, call: Callable[[], Awaitable[T]], seconds: float) -> T:
+        """Repeats a call after temporary failures. Raises Unavailable when the time is over."""
+        deadline, pause = time.monotonic() + seconds, FIRST_PAUSE
+        while True:
+            try:
+                return await call()
+            except DatabaseFailure as failure:
+                if retry.decide(failure) is retry.Decision.ERROR:
+                    raise failure.error
+                if time.monotonic() > deadline:
+                    raise Unavailable(str(failure)) from failure
+            await self._runner.pause(pause)
+            pause = min(2 * pause, LONGEST_PAUSE)
+
+    async def _alone(self, function: Callable[[Query], T]) -> T:
+        def run() -> T:
+            try:
+                with watched_by(None):  # a handler can send a request to its own application
+                    return self._connections.run_alone(function)
+            except Doomed:
+                raise
+            except Exception as error:
+                failure = DatabaseFailure(error, looks_lost(error))
+                if failure.is_lost:
+                    self._connections.release()
+                raise failure from error
+
+        return await self._runner.query(run)
+
+    def _in_background(self, work: Callable[[], Awaitable[None]]) -> None:
+        async def run() -> None:
+            try:
+                await work()
+            except Exception as error:
+                self._log.error(NOT_CLOSED, error)
+            finally:
+                await self._runner.query(self._connections.end_background_work)
+
+        self._runner.in_background(run())
+
+
+def _without_content(facts: Facts) -> Facts:
+    names = ("status", "sqlstates", "has_effect", "temporary")
+    members = {name: facts.members.get(name) for name in names}
+    return Facts({}, None).adding(**members, incomplete=True)

@@ -1,0 +1,185 @@
+"""Adds the mark to the commits of a handler, until one that has written has committed.
+
+An adapter shows it each statement and each commit. Its methods block, and all threads and tasks
+of a handler can call them at the same time.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import contextvars
+import math
+import secrets
+import time
+from typing import Callable, Iterator
+
+from pg_idempotency import retry
+from pg_idempotency._own_commits.connections import Connections
+from pg_idempotency._own_commits.statements import Call, Treatment, treatment_of
+from pg_idempotency._sql.driver import Driver
+from pg_idempotency._sql.sql_text import Text, Writes
+from pg_idempotency.failure import DatabaseFailure, looks_lost, sqlstate_of
+from pg_idempotency.store import Marks
+
+SAVEPOINT = f"idempotency_mark_{secrets.token_hex(4)}"  # no savepoint of a handler has this name
+# A deferred constraint can wait for another transaction of the handler, which would wait for the
+# mark. A deferred trigger can also be the first to write.
+BEFORE_MARK = ("SET CONSTRAINTS ALL IMMEDIATE", f"SAVEPOINT {SAVEPOINT}")
+HAS_WRITTEN = "SELECT 1 WHERE pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL"
+CONNECTION_FAILURE = "08006"
+FAILED_TRANSACTION = "25P02"
+
+_current: contextvars.ContextVar[Watcher | None] = contextvars.ContextVar("watcher", default=None)
+
+
+def active_watcher() -> Watcher | None:
+    """That of the handler which the caller belongs to, as long as it has something to do."""
+    watcher = _current.get()
+    return watcher if watcher is not None and watcher.is_active else None
+
+
+@contextlib.contextmanager
+def watched_by(watcher: Watcher | None) -> Iterator[None]:
+    """Tasks and threads that copy the context keep the watcher after the block."""
+    token = _current.set(watcher)
+    try:
+        yield
+    finally:
+        _current.reset(token)
+
+
+class Watcher:
+    """One attempt has one."""
+
+    def __init__(self, connections: Connections, marks: Marks, action: str) -> None:
+        self.connections = connections
+        self.action = action
+        self.sqlstates: set[str] = set()  # of the statements of the handler that have failed
+        self._marks = marks
+        self._deadline = math.inf
+        self._writing: set[int] = set()  # the ids of connections with a write that is not committed
+
+    @property
+    def is_active(self) -> bool:
+        return time.monotonic() < self._deadline
+
+    @property
+    def has_open_writes(self) -> bool:
+        """As far as the statements tell."""
+        return self.is_active and bool(self._writing)
+
+    def stop(self, after_seconds: float = 0) -> None:
+        self._deadline = min(self._deadline, time.monotonic() + after_seconds)
+
+    def mark_first(self) -> None:
+        """Marks in a transaction of its own. Raises IK008 if a retry has taken the key over."""
+        for number in range(1, retry.ATTEMPTS + 1):
+            if not self.is_active:  # another thread has marked, or the key is closed
+                return
+            try:
+                with watched_by(None):
+                    self.connections.run_alone(lambda query: query(self._marks.always, {}))
+                self.stop()
+            except Exception as error:
+                decision = retry.decide(DatabaseFailure(error, looks_lost(error)))
+                is_last = decision is not retry.Decision.RUN_AGAIN or number == retry.ATTEMPTS
+                if is_last and self.is_active:
+                    self.note_failure(error)
+                    raise
+
+    @contextlib.contextmanager
+    def statement(self, driver: Driver, text: Text, call: Call, has_keys: bool) -> Iterator[None]:
+        """Encloses a statement. has_keys says that it goes to the database that has the key."""
+        treatment = self._treatment_of(driver, text, call)
+        if treatment is Treatment.MARK_FIRST:
+            self.mark_first()
+        elif text.writes is Writes.YES and not driver.is_autocommit:
+            self._writing.add(id(driver.native))
+        with self._noting_failures():
+            if treatment is Treatment.WRAP:
+                with _rolling_back_after_error(driver):
+                    driver.rows("BEGIN")
+                    yield
+                self._commit(driver, lambda: driver.run(["COMMIT"]), has_keys)
+            else:
+                yield
+
+    def commit(self, driver: Driver, send_commit: Callable[[], object], has_keys: bool) -> None:
+        """Takes the place of a commit of the handler, which send_commit() would send."""
+        self._writing.discard(id(driver.native))
+        with self._noting_failures():
+            if driver.is_postgresql and driver.may_have_work_to_commit:
+                self._commit(driver, send_commit, has_keys)
+            else:
+                send_commit()
+
+    def note_rollback(self, driver: Driver) -> None:
+        self._writing.discard(id(driver.native))
+
+    def note_failure(self, error: Exception) -> None:
+        """The handler may catch it. The server then decides whether its response is final."""
+        sqlstate = sqlstate_of(error)
+        if sqlstate is not None:
+            self.sqlstates.add(sqlstate)
+        elif looks_lost(error):
+            self.sqlstates.add(CONNECTION_FAILURE)
+
+    def _treatment_of(self, driver: Driver, text: Text, call: Call) -> Treatment:
+        if not self.is_active:
+            return Treatment.UNTOUCHED
+        if not driver.is_postgresql:  # we cannot ask it whether it has written
+            return Treatment.MARK_FIRST if text.writes is Writes.YES else Treatment.UNTOUCHED
+        if driver.is_closed:
+            return Treatment.UNTOUCHED  # the statement fails with the error of the driver
+        if driver.is_autocommit and not driver.has_left_transaction:
+            return Treatment.MARK_FIRST  # somebody has sent BEGIN behind the back of the driver
+        return treatment_of(text, call, driver.is_autocommit)
+
+    def _commit(self, driver: Driver, send_commit: Callable[[], object], has_keys: bool) -> None:
+        question = self._marks.if_written if has_keys else HAS_WRITTEN
+        is_one_trip = has_keys and driver.returns_each_result
+        with _rolling_back_after_error(driver):
+            try:
+                commit = ["COMMIT"] if is_one_trip else []
+                has_written = bool(driver.last_rows([*BEFORE_MARK, question, *commit]))
+                is_marked = has_written and has_keys
+            except Exception as error:
+                has_written, is_marked = _has_written_despite(error, driver), False
+            if has_written and not is_marked:
+                self.mark_first()
+            if not driver.has_left_transaction:
+                send_commit()
+        if is_marked:
+            self.stop()
+
+    @contextlib.contextmanager
+    def _noting_failures(self) -> Iterator[None]:
+        try:
+            yield
+        except Exception as error:
+            self.note_failure(error)
+            raise
+
+
+def _has_written_despite(error: Exception, driver: Driver) -> bool:
+    """Undoes a mark that has failed. Raises the error if it is that of the handler's commit."""
+    if sqlstate_of(error) == FAILED_TRANSACTION:
+        return False  # its COMMIT rolls back without an error
+    if driver.is_closed or driver.has_left_transaction:
+        raise error
+    try:
+        driver.run([f"ROLLBACK TO SAVEPOINT {SAVEPOINT}"])
+    except Exception:  # there is no savepoint, so a deferred constraint has failed
+        raise error from error.__cause__
+    return bool(driver.rows(HAS_WRITTEN))
+
+
+@contextlib.contextmanager
+def _rolling_back_after_error(driver: Driver) -> Iterator[None]:
+    """Leaves the connection as a failed COMMIT does."""
+    try:
+        yield
+    except BaseException:
+        with contextlib.suppress(Exception):  # the connection is lost, and the caller learns that
+            driver.roll_back()
+        raise

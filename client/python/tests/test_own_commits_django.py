@@ -1,0 +1,211 @@
+"""Own commits with the parts of Django: hooks, aliases, threads, cursors and the driver."""
+# flake8: noqa: F811
+import contextlib
+import json
+
+import pytest
+from asgiref.sync import async_to_sync, sync_to_async
+from database import effects, insert, new_key, sql
+from django.db import connection, connections, transaction
+from django.db.backends.signals import connection_created
+from django.test import override_settings
+from own_commits import UNKNOWN, code_of, is_spent_by, service, wire  # noqa: F401
+from random_handlers.interpreters import copy_with_psycopg
+from services import Response
+
+from pg_idempotency.django import idempotent
+
+
+@pytest.fixture(scope="module", autouse=True)
+def tables(own_database):
+    sql("CREATE TABLE written (number integer)")
+
+
+@pytest.fixture
+def kind():
+    return "django"
+
+
+@pytest.fixture
+def alias(monkeypatch):
+    """Returns a function that adds an alias for one test."""
+    added = []
+
+    def add(name, **settings):
+        monkeypatch.setitem(connections.settings, name, {**connection.settings_dict, **settings})
+        added.append(name)
+        return connections[name]
+
+    yield add
+    for name in added:
+        connections[name].close()
+        del connections[name]
+
+
+def test_response_has_the_writes_of_on_commit(service):
+    @service.handle
+    def handler(context):
+        with transaction.atomic():
+            context.write("new")
+            transaction.on_commit(lambda: context.execute("UPDATE effects SET name = 'confirmed'"))
+        return Response(201, text=json.dumps(context.execute("SELECT name FROM effects")))
+
+    assert service.post().text == '"confirmed"'
+
+
+@pytest.mark.parametrize("block", [contextlib.nullcontext, transaction.atomic])
+def test_hook_of_django_marks(service, block):
+    emails = []
+
+    def work(context):
+        with block():
+            transaction.on_commit(lambda: emails.append("sent"))
+
+    assert (is_spent_by(service, work), emails) == (True, ["sent"])
+
+
+def test_hook_that_is_rolled_back_does_not_mark(service):
+    def work(context):
+        with transaction.atomic():
+            transaction.on_commit(lambda: None)
+            transaction.set_rollback(True)
+
+    assert not is_spent_by(service, work)
+
+
+def test_retry_runs_after_an_exception_under_atomic_requests(service, monkeypatch):
+    monkeypatch.setitem(connection.settings_dict, "ATOMIC_REQUESTS", True)
+    service.handle(lambda context: context.write("order") or 1 / (service.runs - 1) and None)
+    key = new_key()
+    assert [service.post(key).status for _ in range(3)] == [500, 201, 201]
+    assert (service.runs, effects()) == (2, ["order"])
+
+
+def test_setting_chooses_own_commits(start):
+    service = start("django")
+    with override_settings(IDEMPOTENCY_ATOMIC=False):
+        assert is_spent_by(service, lambda context: context.write("order"))
+
+
+@pytest.mark.parametrize("is_write", [False, True])
+@pytest.mark.parametrize("database", ["same", "other", "sqlite"])
+def test_write_through_another_alias_marks(service, alias, tmp_path, database, is_write):
+    settings = {
+        "same": {},
+        "other": {"NAME": "postgres"},
+        "sqlite": {"ENGINE": "django.db.backends.sqlite3", "NAME": tmp_path / "db", "OPTIONS": {}},
+    }
+    second = alias("second", **settings[database])
+    second.cursor().execute("CREATE TEMPORARY TABLE notes (note text)")
+    statement = "INSERT INTO notes VALUES ('a')" if is_write else "SELECT upper(note) FROM notes"
+    assert is_spent_by(service, lambda context: second.cursor().execute(statement)) == is_write
+
+
+def test_replica_sees_the_rows_of_the_view(service, alias):
+    replica = alias("replica", OPTIONS={"options": "-c default_transaction_read_only=on"})
+
+    @service.handle
+    def handler(context):
+        with replica.cursor() as cursor:
+            cursor.execute("SELECT upper(name) FROM effects")
+            context.write("order")
+            cursor.execute("SELECT name FROM effects")
+            return Response(201, text=json.dumps(cursor.fetchone()[0]))
+
+    assert service.post().text == '"order"'
+
+
+@pytest.mark.parametrize("thread_sensitive", [True, False])
+def test_write_in_a_thread_of_asgiref_marks(service, thread_sensitive):
+    def write(context):
+        context.write("order")
+        connection.close()
+
+    async def view(context):
+        await sync_to_async(write, thread_sensitive=thread_sensitive)(context)
+
+    assert (is_spent_by(service, async_to_sync(view)), effects()) == (True, ["order"])
+
+
+def read_with_a_held_cursor(cursor):
+    with connection.chunked_cursor() as held:
+        held.execute("SELECT name FROM effects")
+        held.fetchmany(10)
+
+
+def write_with_the_driver(native):
+    native.cursor().execute(insert("order"))
+    native.commit()
+
+
+WAYS = {
+    "held cursor": (read_with_a_held_cursor, False),
+    "connection": (lambda cursor: write_with_the_driver(connection.connection), True),
+    "connection of a cursor": (lambda cursor: write_with_the_driver(cursor.connection), True),
+    "cursor of the driver": (lambda cursor: cursor.cursor.execute(insert("order")), True),
+    "executemany": (lambda cursor: cursor.executemany("INSERT INTO effects VALUES (%s)", ["a"]), True),
+    "copy": (lambda cursor: copy_with_psycopg(cursor, [1]), True),
+    "several statements": (lambda cursor: cursor.execute(f"SELECT 1; {insert('a')}"), True),
+}
+
+
+@pytest.mark.parametrize("block", [contextlib.nullcontext, transaction.atomic])
+@pytest.mark.parametrize("way", WAYS)
+def test_each_way_to_write_marks(service, way, block):
+    use, is_spent = WAYS[way]
+
+    def work(context):
+        with block(), connection.cursor() as cursor:
+            use(cursor)
+
+    assert is_spent_by(service, work) == is_spent
+
+
+def test_receiver_of_connection_created_does_not_mark(service):
+    def receiver(connection, **_):
+        connection.connection.cursor().execute("SET application_name = 'shop'")
+
+    def work(context):
+        connection.close()
+        context.execute("SELECT 1")
+
+    connection_created.connect(receiver)
+    try:
+        assert not is_spent_by(service, work)
+    finally:
+        connection_created.disconnect(receiver)
+
+
+def test_plain_read_needs_no_further_round_trip(wire, service):
+    @service.handle
+    def handler(context):
+        wire.sent.clear()
+        assert context.execute("SELECT count(*) FROM effects") == 0
+        return Response(201, text=str(len(wire.sent)))
+
+    assert service.post().text == "1"
+
+
+def test_key_is_closed_if_the_view_keeps_another_role(service):
+    service.handle(lambda context: context.write("order") or context.execute("SET ROLE pg_monitor"))
+    key = new_key()
+    assert service.post(key).status == 201
+    connection.close()
+    assert service.post(key).is_replay
+
+
+def test_decorator_has_own_commits(service):
+    decorator = idempotent(lambda request: "someone")
+    service.add_route(lambda context: context.write("order") or Response(500), decorator)
+    key = new_key()
+    assert (service.post(key).status, code_of(service.post(key))) == (500, UNKNOWN)
+
+
+def test_view_inside_of_another_transaction_is_one_transaction(service, caplog):
+    service.handle(lambda context: context.write("order"))
+    key = new_key()
+    with transaction.atomic():  # as in a TestCase
+        assert [service.post(key).is_replay for _ in range(2)] == [False, True]
+        transaction.set_rollback(True)
+    assert (effects(), sql("SELECT key FROM idempotency_keys")) == ([], [])
+    assert "runs inside of another transaction" in caplog.text
