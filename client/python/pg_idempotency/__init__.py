@@ -8,10 +8,10 @@ from __future__ import annotations
 from typing import Any, Callable, NamedTuple, TypeVar
 
 from pg_idempotency._old_paths import keep_old_paths
-from pg_idempotency.context import Idempotency
+from pg_idempotency.context import Idempotency, current
 from pg_idempotency.installation import install
 
-__all__ = ["Event", "Handler", "Idempotency", "in_steps", "install", "observers"]
+__all__ = ["Event", "Handler", "Idempotency", "current", "in_steps", "install", "observers"]
 __version__ = "1.4.0"
 
 

@@ -1,8 +1,13 @@
-"""The object that a handler finds as request.idempotency."""
+"""The object that a handler finds as request.idempotency, and other code through current()."""
 
 from __future__ import annotations
 
-from typing import Any, Callable, Protocol
+import contextlib
+import contextvars
+from typing import Any, Callable, Iterator, Protocol
+
+_current: contextvars.ContextVar[Idempotency | None]
+_current = contextvars.ContextVar("idempotency", default=None)
 
 
 class _Exchange(Protocol):
@@ -84,3 +89,20 @@ class Idempotency:
         step, it runs when that step commits.
         """
         self._exchange.add_hook(function)
+
+
+def current() -> Idempotency | None:
+    """request.idempotency for code that has no request at hand, such as a model or a signal.
+
+    Returns None outside of a handler, and for GET, HEAD and OPTIONS.
+    """
+    return _current.get()
+
+
+@contextlib.contextmanager
+def as_current(idempotency: Idempotency) -> Iterator[None]:
+    token = _current.set(idempotency)
+    try:
+        yield
+    finally:
+        _current.reset(token)

@@ -63,7 +63,8 @@ class IdempotencyMiddleware:
     """
 
     using: str = DEFAULT_DB_ALIAS
-    routes: RouteOptions | None = None  # the default is the setting IDEMPOTENCY_ROUTES
+    # The default is the setting IDEMPOTENCY_ROUTES. A method routes(request) works too.
+    routes: RouteOptions | None = None
     atomic: bool | None = None  # the default is the setting IDEMPOTENCY_ATOMIC, or else True
     header: str = HEADER
 
@@ -113,7 +114,7 @@ class IdempotencyMiddleware:
         if self.using not in _databases:
             _databases.setdefault(self.using, DjangoDatabase(self.using))
         path = wsgi_bytes_of(django_request.path_of(request))
-        rules = self._routes.rules_for(request.method, path)
+        rules = self._routes.rules_of(request, request.method, path)
         route = Route.of(f"{request.method} /{match.route}", match.func, rules)
         correlation_id = request.headers.get("Correlation-Id")
         exchange: Exchange[HttpResponse] = Exchange(

@@ -26,7 +26,7 @@ from pg_idempotency._own_commits.connections import Connections
 from pg_idempotency._own_commits.exchange import ENCLOSED, OwnCommits
 from pg_idempotency.context import Idempotency
 from pg_idempotency.failure import Doomed
-from pg_idempotency.keys import derived_key
+from pg_idempotency.keys import Guest, derived_key
 from pg_idempotency.log import RequestLog
 from pg_idempotency.steps import Steps
 from pg_idempotency.transaction import Database, Hook
@@ -35,6 +35,10 @@ NO_USER = "got an Idempotency-Key, which has no effect, because principal() retu
 UNKNOWN_PRINCIPAL = (
     "cannot add a row to the table principals, so a new user gets a 401. The log of PostgreSQL has "
     "the reason. Usually the role needs INSERT on that table."
+)
+LOST_COOKIE = (
+    "set a cookie for a guest, which a retry does not get. If it is needed, as for a basket, put its "
+    "name into the rule replay_cookies."
 )
 
 _turns = Turns()
@@ -168,6 +172,9 @@ class Exchange(Generic[R]):
         ending, reply = outcome.ending, outcome.reply
         if ending is Ending.COMMITTED:
             self.handling.attempt = outcome.attempt  # an earlier one, if its COMMIT had no reply
+            is_guest = isinstance(request.user, Guest)
+            if is_guest and outcome.result.cookies and not self.route.rules.replay_cookies:
+                self.log.warn(LOST_COOKIE)
             await self.handling.run_hooks()
             return outcome.result.committed(reply)
         if ending is Ending.NOT_STORED:

@@ -28,6 +28,7 @@ from pg_idempotency._exchange.messages import is_refusal
 from pg_idempotency._exchange.routes import HEADER, RouteOptions, Routes, Rules, checked_header
 from pg_idempotency._exchange.unkeyed import Unchosen, chosen
 from pg_idempotency._fingerprint.bodies import TooLarge
+from pg_idempotency.context import as_current
 from pg_idempotency.exchange import NO_USER, Exchange
 from pg_idempotency.failure import Doomed
 from pg_idempotency.forms import LATE_FIELD, OwnField
@@ -77,10 +78,11 @@ def idempotency(
     as '/orders/{resource_id}', or None. transaction_without_key=False leaves requests without a key
     alone. True is the default, and the log warns of it unless you pass it.
 
-    routes has rules by pattern, such as {'/webhooks/**': {'exclude': True}}. tenant(request)
-    returns an id that separates the keys of equal users, or None. header replaces the name
-    Idempotency-Key. An invalid pattern, rule or name raises ValueError. guest(request) is called if
-    there is no user, and returns the secret id of the visitor, or None.
+    routes has rules by pattern, such as {'/webhooks/**': {'exclude': True}}, or is a function of
+    the request that returns its rules. It can be asynchronous. tenant(request) returns an id that
+    separates the keys of equal users, or None. header replaces the name Idempotency-Key. An invalid
+    pattern, rule or name raises ValueError. guest(request) is called if there is no user, and
+    returns the secret id of the visitor, or None.
 
     With atomic=False, endpoints keep their own commits, unless a rule of that name says otherwise.
     """
@@ -170,9 +172,19 @@ def _wrapped(
     needs_threads = not options.database.is_async and not _is_coroutine_function(route.endpoint)
 
     async def respond(request: Request) -> Response:
-        return await Call(options, route, endpoint, request, needs_threads).respond()
+        rules = await _rules_of(options.routes, request)
+        return await Call(options, route, endpoint, request, rules, needs_threads).respond()
 
     return respond
+
+
+async def _rules_of(routes: Routes, request: Request) -> Rules:
+    if request.method in SAFE_METHODS:
+        return Rules()
+    if routes.function is None:
+        return routes.rules_for(request.method, asgi.path_of(request))
+    result = routes.function(request)
+    return routes.rules_in(await result if inspect.isawaitable(result) else result)
 
 
 def _warn_of_miss(options: Options, request: Request) -> None:
@@ -191,6 +203,7 @@ class Call:
         route: APIRoute,
         endpoint: Endpoint,
         request: Request,
+        rules: Rules,
         needs_threads: bool,
     ) -> None:
         self._options = options
@@ -203,10 +216,6 @@ class Call:
         self._form_keys: list[str] = []
         self._recording: asgi.Recording | None = None  # once we need the body
         self._end = contextlib.AsyncExitStack()  # if FastAPI has none that ends after the response
-        is_safe = request.method in SAFE_METHODS
-        rules = (
-            Rules() if is_safe else options.routes.rules_for(request.method, asgi.path_of(request))
-        )
         self._exchange: Exchange[Response] = Exchange(
             options.database,
             LoopRunner(options.database.is_async, self._admit),
@@ -226,6 +235,10 @@ class Call:
         if self._request.method in SAFE_METHODS:
             await self._admit()
             return await self._endpoint(self._request)
+        with as_current(self._exchange.context()):
+            return await self._respond_to_write()
+
+    async def _respond_to_write(self) -> Response:
         is_excluded = self._exchange.route.rules.exclude
         try:
             keyed = None if is_excluded else await self._keyed_request()
@@ -403,4 +416,8 @@ def _is_coroutine_function(endpoint: Any) -> bool:
 
 
 def _rendered(response: messages.Response[Response]) -> Response:
-    return response.render(lambda status: Response(status_code=status), "body")
+    return response.render(lambda status: Response(status_code=status), "body", _add_cookie)
+
+
+def _add_cookie(response: Response, cookie: str) -> None:
+    response.headers.append("Set-Cookie", cookie)

@@ -136,9 +136,11 @@ class Django(Service):
     def __init__(self, principal=lambda request: "someone", path=None, **options):
         """The options are attributes of its middleware."""
         super().__init__(principal, path)
-        for name in {"guest", "tenant"} & options.keys():
-            options[name] = staticmethod(options[name])
+        for name in {"guest", "tenant", "routes"} & options.keys():
+            if callable(options[name]):
+                options[name] = staticmethod(options[name])
         self.attributes = options
+        self._lock, self._patch, self._requests = threading.Lock(), contextlib.ExitStack(), 0
 
     def add_route(self, handler, decorate):
         def view(request, name):
@@ -166,10 +168,22 @@ class Django(Service):
             self.stop()
         return response.status_code, response.headers.items(), response.getvalue()
 
+    @contextlib.contextmanager
     def options(self):
-        if not self.attributes:
-            return contextlib.nullcontext()
-        return mock.patch.multiple(Middleware, create=True, **self.attributes)
+        """Concurrent requests share one patch, because each would restore that of another."""
+        with self._lock:
+            if self.attributes and self._requests == 0:
+                self._patch.enter_context(
+                    mock.patch.multiple(Middleware, create=True, **self.attributes)
+                )
+            self._requests += 1
+        try:
+            yield
+        finally:
+            with self._lock:
+                self._requests -= 1
+                if self._requests == 0:
+                    self._patch.close()
 
     def stop(self):
         django.db.connections.close_all()

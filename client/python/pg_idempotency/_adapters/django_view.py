@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import http.cookies
 import re
 from typing import Any, Callable, cast
 
@@ -13,9 +14,11 @@ from django.http import Http404, HttpRequest, HttpResponse
 
 from pg_idempotency._adapters import django_request, hang_ups, private
 from pg_idempotency._exchange.messages import HandlerResponse, KeyedRequest, Response, WholeBody
+from pg_idempotency._exchange.messages import name_of_cookie
 from pg_idempotency._exchange.runner import run_blocking
 from pg_idempotency._exchange.unkeyed import outcome_unknown
 from pg_idempotency._own_commits.streams import StreamStart
+from pg_idempotency.context import as_current
 from pg_idempotency.exchange import Exchange
 from pg_idempotency.failure import DatabaseFailure, looks_lost
 from pg_idempotency.forms import FIELD
@@ -92,7 +95,8 @@ class View:
 
     def _run(self) -> HttpResponse:
         self.is_reached, self._exception = False, None
-        response = self._get_response(self._request)
+        with as_current(self.exchange.context()):
+            response = self._get_response(self._request)
         if not any(self.form_keys) and django_request.has_unread_field(self._request):
             self.exchange.log.warn(UNREAD_FIELD)
         return response
@@ -112,7 +116,7 @@ class View:
         return HandlerResponse(
             response,
             response.status_code,
-            list(response.headers.items()),
+            _headers_of(response),
             b"" if response.streaming else response.content,
             error=None if isinstance(self._exception, HTTP_EXCEPTIONS) else self._exception,
             error_page=None if self._exception is None else "",
@@ -213,5 +217,27 @@ def _with_content(response: HttpResponse, content: bytes) -> HttpResponse:
     return whole
 
 
+def _headers_of(response: HttpResponse) -> list[tuple[str, str]]:
+    cookies = [("Set-Cookie", cookie.OutputString()) for cookie in response.cookies.values()]
+    return [*response.headers.items(), *cookies]
+
+
+class StoredCookie(http.cookies.Morsel):  # type: ignore[type-arg]
+    """Keeps its text, because Python's parser drops a cookie with an attribute that it lacks."""
+
+    def __init__(self, text: str) -> None:
+        super().__init__()
+        value = text.partition(";")[0].partition("=")[2]
+        self.set(name_of_cookie(text), *http.cookies.SimpleCookie().value_decode(value))
+        self._text = text
+
+    def OutputString(self, attrs: object = None) -> str:
+        return self._text
+
+
+def _add_cookie(response: HttpResponse, text: str) -> None:
+    response.cookies[name_of_cookie(text)] = StoredCookie(text)
+
+
 def rendered(response: Response[HttpResponse]) -> HttpResponse:
-    return response.render(lambda status: HttpResponse(status=status), "content")
+    return response.render(lambda status: HttpResponse(status=status), "content", _add_cookie)

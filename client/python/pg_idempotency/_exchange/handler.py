@@ -14,7 +14,8 @@ import types
 from typing import Any, Awaitable, Callable, Generic, Iterable, Iterator, TypeVar
 
 from pg_idempotency._exchange.messages import R, HandlerResponse, KeyedRequest, OwnResponse, Route
-from pg_idempotency._exchange.messages import as_page, as_problem, problem, response_facts
+from pg_idempotency._exchange.messages import as_page, as_problem, name_of_cookie, problem
+from pg_idempotency._exchange.messages import response_facts
 from pg_idempotency._exchange.runner import Runner
 from pg_idempotency.failure import DatabaseFailure, Doomed
 from pg_idempotency.log import RequestLog
@@ -138,8 +139,14 @@ class Handling(Generic[R]):
             response = as_problem(response, self.log.correlation_id)
         attempt.result = response
         has_effect = response.has_effect or bool(attempt.hooks)
-        has_secret = attempt.has_secret or self.route.rules.one_time_secret
-        return response_facts(response, has_secret).adding(has_effect=has_effect)
+        rules = self.route.rules
+        has_secret = attempt.has_secret or rules.one_time_secret
+        cookies = [one for one in response.cookies if name_of_cookie(one) in rules.replay_cookies]
+        return response_facts(response, has_secret).adding(
+            has_effect=has_effect,
+            temporary=response.status in rules.temporary_statuses,
+            cookies=[] if has_secret else cookies,
+        )
 
     def for_client(self, refusal: OwnResponse) -> OwnResponse:
         """A person who has sent a form gets a page in place of a problem document."""

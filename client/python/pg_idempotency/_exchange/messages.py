@@ -7,7 +7,7 @@ import http.client
 import json
 import re
 import time
-from typing import Callable, Generic, Iterable, Mapping, NoReturn, Protocol, Sequence, TypeVar
+from typing import Any, Callable, Generic, Iterable, Mapping, NoReturn, Protocol, Sequence, TypeVar
 
 from pg_idempotency import forms
 from pg_idempotency._exchange.routes import Rules
@@ -132,6 +132,11 @@ class HandlerResponse(Generic[R]):
         types = (value for name, value in self.headers if name.lower() == "content-type")
         return "html" in next(types, "")
 
+    @property
+    def cookies(self) -> list[str]:
+        """The whole values of its headers Set-Cookie."""
+        return [value for name, value in self.headers if name.lower() == "set-cookie"]
+
     def unchanged(self) -> Response[R]:
         return Response(self.status, original=self.original)
 
@@ -146,11 +151,16 @@ class Response(Generic[R]):
     """The response for the client: a new one, or changes to that of the handler."""
 
     status: int
-    headers: Mapping[str, str] = dataclasses.field(default_factory=dict)
+    headers: Mapping[str, Any] = dataclasses.field(default_factory=dict)  # as in a Reply
     body: bytes | None = None  # None keeps that of the original
     original: R | None = None
 
-    def render(self, create: Callable[[int], R], body_attribute: str) -> R:
+    def render(
+        self,
+        create: Callable[[int], R],
+        body_attribute: str,
+        add_cookie: Callable[[Any, str], None] = lambda response, cookie: None,
+    ) -> R:
         """Returns the object for the framework. create makes an empty one with a status."""
         response = create(self.status) if self.original is None else self.original
         if self.body is not None:
@@ -160,7 +170,11 @@ class Response(Generic[R]):
         elif self.body is not None and "Content-Type" in response.headers:
             del response.headers["Content-Type"]
         for name, value in self.headers.items():
-            response.headers[name] = value
+            if name.lower() != "set-cookie":
+                response.headers[name] = value
+            elif self.original is None:  # that of the handler has them already
+                for cookie in value:
+                    add_cookie(response, cookie)
         return response
 
 
@@ -259,6 +273,7 @@ def request_members(route: Route, request: KeyedRequest, correlation_id: str) ->
         "form_keys": [_passable(key) for key in request.form_keys],
         "by_script": request.is_form and request.is_by_script,
         "location": request.location,
+        "replay_cookies": bool(route.rules.replay_cookies),
         "correlation_id": correlation_id.replace("\0", "\ufffd"),
     }
     return {name: value for name, value in members.items() if value}
@@ -268,7 +283,7 @@ def response_facts(response: HandlerResponse[R], has_secret: bool) -> Facts:
     headers: dict[str, list[str]] = {}
     for name, value in response.headers:
         headers.setdefault(name.title(), []).append(value)
-    headers.pop("Set-Cookie", None)  # it is never replayed, and can have a credential
+    headers.pop("Set-Cookie", None)  # it can have a credential, so a rule has to name it
     if not response.body:
         headers.pop("Content-Type", None)  # frameworks have a default
     facts = Facts({"status": response.status}, None if has_secret else response.body or None)
@@ -276,6 +291,10 @@ def response_facts(response: HandlerResponse[R], has_secret: bool) -> Facts:
         location = {"Location": ""} if "Location" in headers else {}
         return facts.adding(secret=True, headers=location, resource_id=_id_in(response.body))
     return facts.adding(headers={name: ", ".join(values) for name, values in headers.items()})
+
+
+def name_of_cookie(cookie: str) -> str:
+    return cookie.partition("=")[0].strip()
 
 
 def _passable(key: str) -> str:

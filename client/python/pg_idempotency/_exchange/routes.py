@@ -8,7 +8,7 @@ from __future__ import annotations
 import dataclasses
 import datetime
 import re
-from typing import Any, Mapping, Sequence
+from typing import Any, Callable, Mapping, Sequence, Union
 from urllib.parse import unquote_to_bytes
 
 from pg_idempotency.fingerprint import steps_of
@@ -19,7 +19,8 @@ PATTERN = re.compile(r"(?:(?P<method>[A-Za-z]+) +)?(?P<path>/[^\s?#]*)")
 PLACEHOLDER = re.compile(r"\*|:.+|\{.+\}|<.+>")
 ORIGIN = re.compile(rb"\A[A-Za-z]+://[^/]*")  # a client can send a whole URL
 
-RouteOptions = Mapping[str, Mapping[str, Any]]
+# Rules by pattern, or a function of the request that returns its rules or None.
+RouteOptions = Union[Mapping[str, Mapping[str, Any]], Callable[[Any], Any]]
 
 
 @dataclasses.dataclass(frozen=True)
@@ -31,9 +32,12 @@ class Rules:
     ignored_fields: Sequence[str] = ()
     single_attempt: bool = False
     atomic: bool = True
+    temporary_statuses: Sequence[int] = ()
+    replay_cookies: Sequence[str] = ()
 
 
 RULES = [field.name for field in dataclasses.fields(Rules)]
+KNOWN_RULES = f"The rules are {', '.join(RULES)}."
 
 
 class Routes:
@@ -42,10 +46,26 @@ class Routes:
     def __init__(self, routes: RouteOptions | None, atomic: bool = True) -> None:
         if not isinstance(atomic, bool):
             raise ValueError("atomic must be True or False.")
-        self._defaults = {"atomic": atomic}
-        if routes is not None and not isinstance(routes, Mapping):
-            raise ValueError("routes must be a dictionary from patterns to rules.")
-        self._entries = [_entry_of(pattern, rules) for pattern, rules in (routes or {}).items()]
+        self._defaults: dict[str, Any] = {"atomic": atomic}
+        self.function = routes if callable(routes) else None
+        table = {} if routes is None or callable(routes) else routes
+        if not isinstance(table, Mapping):
+            raise ValueError("routes must be a dictionary from patterns to rules, or a function.")
+        self._entries = [_entry_of(pattern, rules) for pattern, rules in table.items()]
+
+    def rules_of(self, request: object, method: str, target: bytes) -> Rules:
+        """Asks the function, or else the patterns."""
+        if self.function is None:
+            return self.rules_for(method, target)
+        return self.rules_in(self.function(request))
+
+    def rules_in(self, result: object) -> Rules:
+        """Takes the result of the function."""
+        try:
+            found: dict[str, Any] = _checked_rules({} if result is None else result)
+        except ValueError as error:
+            raise ValueError(f"Invalid result of routes(): {error}. {KNOWN_RULES}") from None
+        return Rules(**{**self._defaults, **found})
 
     def rules_for(self, method: str, target: bytes) -> Rules:
         """The target is the path as the client sent it. It can have a query."""
@@ -111,12 +131,15 @@ def _decoded(segment: bytes) -> str:
 
 def _entry_of(pattern: object, rules: object) -> tuple[Pattern, dict[str, object]]:
     try:
-        if not isinstance(rules, Mapping):
-            raise ValueError("Its rules must be a dictionary")
-        return Pattern(pattern), {name: _checked(name, value) for name, value in rules.items()}
+        return Pattern(pattern), _checked_rules(rules)
     except ValueError as error:
-        known = ", ".join(RULES)
-        raise ValueError(f"Invalid route {pattern!r}: {error}. The rules are {known}.") from None
+        raise ValueError(f"Invalid route {pattern!r}: {error}. {KNOWN_RULES}") from None
+
+
+def _checked_rules(rules: object) -> dict[str, object]:
+    if not isinstance(rules, Mapping):
+        raise ValueError("Its rules must be a dictionary")
+    return {name: _checked(name, value) for name, value in rules.items()}
 
 
 def _checked(name: str, value: object) -> object:
@@ -126,6 +149,10 @@ def _checked(name: str, value: object) -> object:
         return _interval_of(value)
     if name == "ignored_fields":
         return _pointers_of(value)
+    if name == "temporary_statuses":
+        return _statuses_of(value)
+    if name == "replay_cookies":
+        return _cookie_names_of(value)
     if not isinstance(value, bool):
         raise ValueError(f"{name} must be True or False")
     return value
@@ -137,6 +164,20 @@ def _interval_of(value: object) -> str:
     if isinstance(value, str) and value.strip():
         return value
     raise ValueError("ttl must be a positive timedelta, or an interval such as '30 days'")
+
+
+def _statuses_of(value: object) -> tuple[int, ...]:
+    if isinstance(value, (list, tuple)):
+        if all(isinstance(status, int) and 400 <= status <= 599 for status in value):
+            return tuple(value)
+    raise ValueError("temporary_statuses must be a list of statuses from 400 to 599")
+
+
+def _cookie_names_of(value: object) -> tuple[str, ...]:
+    if isinstance(value, (list, tuple)):
+        if all(isinstance(name, str) and TOKEN.fullmatch(name) for name in value):
+            return tuple(value)
+    raise ValueError("replay_cookies must be a list of names of cookies")
 
 
 def _pointers_of(value: object) -> tuple[str, ...]:

@@ -238,7 +238,7 @@ def lend(cursor: Any, statement: Enclose, kind: type[LentCursor] = LentCursor) -
 
 
 @functools.lru_cache(maxsize=None)
-def _also_of_type(kind: type[LentCursor], native: type) -> type[LentCursor]:
+def _also_of_type(kind: type, native: type) -> type[LentCursor]:
     """The functions of psycopg 2 in C, such as quote_ident, check the type of a cursor."""
     hidden = {name for name in vars(native) if not name.startswith("__")}
 
