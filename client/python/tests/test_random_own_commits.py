@@ -5,12 +5,12 @@ RANDOM_HANDLERS is the number of programs for all drivers together, and RANDOM_S
 # flake8: noqa: F811
 import logging
 import os
+import random
 import warnings
 
 import hypothesis
 import pytest
 from database import sql
-from hypothesis import strategies
 from own_commits import wire  # noqa: F401
 from random_handlers import programs
 from random_handlers.interpreters import SCHEMA
@@ -64,15 +64,12 @@ def run_programs(judge, kind, count, phases=tuple(hypothesis.Phase)):
         suppress_health_check=list(hypothesis.HealthCheck),
         report_multiple_bugs=False,
     )
-    @hypothesis.given(
-        programs.programs(SHAPES[kind], can_lack_key=False),
-        strategies.sampled_from(range(120)),
-        strategies.sampled_from(FATES),
-    )
-    def check(program, position, fate):
+    @hypothesis.given(programs.programs(SHAPES[kind], can_lack_key=False))
+    def check(program):
         judge.compare(program)
+        chance = random.Random(repr(program))  # Hypothesis would prefer the first round trip
         if program.shape != programs.UNAWAITED:
-            accidents.append(judge.disturb(position, fate))
+            accidents.append(judge.disturb(chance.randrange(1000), chance.choice(FATES)))
 
     check()
     return accidents

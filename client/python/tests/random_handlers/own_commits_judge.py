@@ -1,6 +1,7 @@
 """Judges own commits: a program runs as without a key, and a retry repeats none of its rows."""
 import json
 
+import django.db
 from database import new_key, sql
 from wire import PASS
 
@@ -40,6 +41,7 @@ class OwnCommitsJudge:
         self._accident = position % (self._round_trips or 1), fate
         key = new_key()
         _, _, rows = self._send(key)
+        django.db.connection.close()  # a server of Django does that after an error
         self._check_retry(key, rows)
         return bool(rows)
 
