@@ -6,10 +6,15 @@ import pg_idempotency
 from pg_idempotency._exchange.messages import Route
 
 ROUTES = ("plain", "secret", "location", "steps", "required", "ttl", "ignore")
+ROUTES += ("listed", "own", "own_secret")
+LISTED = {"temporary_statuses": [410, 423, 503], "replay_cookies": ["basket", "theme"]}
 RULES = {
     "/required": {"key_required": True},
     "/ttl": {"ttl": "30 days"},
     "/ignore": {"ignored_fields": ["/sent_at"]},
+    "/listed": LISTED,
+    "/own": {"atomic": False, **LISTED},
+    "/own_secret": {"atomic": False},
 }
 
 
@@ -49,12 +54,15 @@ class Script:
     def step(self, name, function):
         return self.idempotency.step(name, function)
 
+    def mark_effect(self):
+        self.idempotency.mark_effect()
+
     def add_hook(self, statement):
         self.idempotency.on_commit(lambda: self.execute(statement))
 
     def respond(self):
         """Returns the body, the status and the headers."""
-        if self._route == "secret":
+        if self._route in ("secret", "own_secret"):
             self.idempotency.one_time_secret()
         results = self._run_all(self._script["actions"], is_between_steps=self._route == "steps")
         body = self._script["body"]
@@ -99,6 +107,8 @@ class Script:
                 raise InterruptedError
         elif do == "hook":
             self.add_hook(text)
+        elif do == "mark":
+            self.mark_effect()
         elif do == "ignore":
             with contextlib.suppress(Exception):
                 self._run_all(actions)
@@ -125,7 +135,15 @@ class EngineScript(Script):
                 self._connection = outer
 
     def execute(self, statement):
+        if self._connection is None and self._route.startswith("own"):
+            with self._engine.connect() as connection:
+                return _value_of(
+                    connection.execution_options(isolation_level="AUTOCOMMIT"), statement
+                )
         with contextlib.nullcontext() if self._connection else self.transaction():
-            options = {"no_parameters": True}
-            result = self._connection.exec_driver_sql(statement, execution_options=options)
-            return result.scalar() if result.returns_rows else None
+            return _value_of(self._connection, statement)
+
+
+def _value_of(connection, statement):
+    result = connection.exec_driver_sql(statement, execution_options={"no_parameters": True})
+    return result.scalar() if result.returns_rows else None

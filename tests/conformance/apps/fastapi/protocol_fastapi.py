@@ -45,6 +45,9 @@ class FastAPIScript(EngineScript):
 
         return await_only(self.idempotency.step(name, run))
 
+    def mark_effect(self):
+        await_only(self.idempotency.mark_effect())
+
     def add_hook(self, statement):
         async def run():
             await greenlet_spawn(self.execute, statement)
