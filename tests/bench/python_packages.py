@@ -23,7 +23,7 @@ import psycopg
 
 CONNECTIONS = 8
 BURST = 0.25  # seconds
-WAYS = ["no key", "no key, in a transaction", "pg_idempotency"]
+WAYS = ["no key", "no key, in a transaction", "pg_idempotency", "pg_idempotency, own commits"]
 SERVERS = {
     "Django": ["--threads", str(CONNECTIONS), "python_services:django_app()"],
     "FastAPI": ["--worker-class", "uvicorn.workers.UvicornWorker", "python_services:fastapi_app()"],

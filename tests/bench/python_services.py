@@ -6,6 +6,8 @@ from typing import Any
 INSERT = "INSERT INTO effects (note) VALUES ('bench')"
 RESPONSE = {"id": 1, "version": 1, "sku": "A-1", "quantity": 2}
 WAY = os.environ["WAY"]
+HAS_KEYS = WAY.startswith("pg_idempotency")
+IS_ATOMIC = not WAY.endswith("own commits")
 urlpatterns: list[Any] = []
 
 
@@ -34,11 +36,12 @@ def django_app() -> Any:
             cursor.execute(INSERT)
         return JsonResponse(RESPONSE, status=201)
 
-    ours = ["pg_idempotency.django.IdempotencyMiddleware"] if WAY == "pg_idempotency" else []
+    ours = ["pg_idempotency.django.IdempotencyMiddleware"] if HAS_KEYS else []
     database = {"ENGINE": "django.db.backends.postgresql", "NAME": "postgres", "CONN_MAX_AGE": None}
     settings.configure(
         ALLOWED_HOSTS=["*"],
         DATABASES={"default": database},
+        IDEMPOTENCY_ATOMIC=IS_ATOMIC,
         INSTALLED_APPS=["django.contrib.auth", "django.contrib.contenttypes"],
         MIDDLEWARE=[f"{__name__}.sign_in", *ours],
         ROOT_URLCONF=__name__,
@@ -59,10 +62,12 @@ def fastapi_app() -> Any:
     options = {"isolation_level": "AUTOCOMMIT"} if WAY == "no key" else {}
     engine = create_async_engine("postgresql+asyncpg://", pool_size=8, **options)
     sessions = sessionmaker(engine, class_=AsyncSession)
-    if WAY == "pg_idempotency":
+    if HAS_KEYS:
         from pg_idempotency.fastapi import idempotency
 
-        sessions, app.router.route_class = idempotency(engine, principal=lambda request: 1)
+        sessions, app.router.route_class = idempotency(
+            engine, principal=lambda request: 1, atomic=IS_ATOMIC
+        )
 
     @app.post("/orders", status_code=201)
     async def create(order: dict[str, Any]) -> dict[str, Any]:
