@@ -133,8 +133,8 @@ def _replace_call(application_class: Any) -> None:
 async def _after_our_tasks(receive: Receive) -> Message:
     """Holds back the news of a shutdown, because the application then closes its engine."""
     message = await receive()
-    loop = asyncio.get_running_loop()
-    if message["type"] == "lifespan.shutdown":
+    if message["type"] == "lifespan.shutdown" and _tasks:
+        loop = asyncio.get_running_loop()
         while running := [task for task in tuple(_tasks) if task.get_loop() is loop]:
             await asyncio.wait(running)
     return message

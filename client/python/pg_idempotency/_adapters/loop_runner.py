@@ -23,7 +23,7 @@ class LoopRunner(Runner):
         self._query: Any = greenlet_spawn if has_async_engine else threads.run_at_once
         self._admit = admit
         self._has_async_engine = has_async_engine
-        self._loop = asyncio.get_running_loop()
+        self._task = running_task()  # of the request
 
     def start(self, coroutine: Coroutine[Any, Any, object]) -> object:
         return coroutine
@@ -35,8 +35,9 @@ class LoopRunner(Runner):
     def query_for_caller(self, function: Callable[[], None]) -> object:
         if running_task() is not None:
             return self.query(function)
-        if self._has_async_engine:  # its connections belong to the event loop
-            return asyncio.run_coroutine_threadsafe(self.query(function), self._loop).result()
+        if self._has_async_engine and self._task is not None:
+            loop = self._task.get_loop()  # the connections belong to it
+            return asyncio.run_coroutine_threadsafe(self.query(function), loop).result()
         return function()
 
     async def admit(self) -> None:
