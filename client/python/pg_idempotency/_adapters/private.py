@@ -199,12 +199,15 @@ def django_watch(kind: Any, watch: DjangoWatch) -> None:
             watch.before_raw_access(self)
         return django_native(self)
 
+    def set_native(self: Any, native: Any) -> None:
+        vars(self)["connection"] = native
+
     kind._prepare_cursor = lambda self, cursor: prepare_cursor(self, watch.cursor(self, cursor))
     kind._commit = lambda self: watch.commit(self, lambda: commit(self))
     kind._rollback = watched_roll_back
     kind.connect = functools.wraps(connect)(watched_connect)
     kind.on_commit = functools.wraps(on_commit)(watched_on_commit)
-    kind.connection = property(get_native, lambda self, value: vars(self).update(connection=value))
+    kind.connection = property(get_native, set_native)
 
 
 def django_native(connection: Any) -> Any:
