@@ -163,7 +163,7 @@ WAYS = {
     "connection": (lambda cursor: write_with_the_driver(connection.connection), True),
     "connection of a cursor": (lambda cursor: write_with_the_driver(cursor.connection), True),
     "cursor of the driver": (lambda cursor: cursor.cursor.execute(insert("order")), True),
-    "executemany": (lambda cursor: cursor.executemany("INSERT INTO effects VALUES (%s)", ["a"]), True),
+    "executemany": (lambda cursor: cursor.executemany("INSERT INTO effects VALUES (%s)", [["a"]]), True),
     "copy": (lambda cursor: copy_with_psycopg(cursor, [1]), True),
     "several statements": (lambda cursor: cursor.execute(f"SELECT 1; {insert('a')}"), True),
 }
