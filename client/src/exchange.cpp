@@ -8,7 +8,6 @@
 
 #include "core/final_status.hpp"
 #include "program_error.hpp"
-#include "request_ids.hpp"
 #include "retry.hpp"
 #include "sendable.hpp"
 
@@ -36,14 +35,8 @@ Next Exchange::Machine::start(const std::variant<Actor, Problem>& sender) {
     if (step) {
         return take_turn();
     }
-    if (const auto* const actor = std::get_if<Actor>(&sender)) {
-        request->actor = *actor;
-    }
-    const auto* const unknown = std::get_if<Problem>(&sender);
-    if (const std::optional<Problem> problem = unknown != nullptr ? *unknown : admit()) {
-        http::Response response = problem->to_response(request->correlation_id);
-        require_sendable(response);
-        return respond(std::move(response));
+    if (std::optional<http::Response> refusal = request->admit(sender)) {
+        return respond(*std::move(refusal));
     }
     // Around steps, the key is held only for a moment.
     return request->key && !is_around_steps() ? take_turn() : begin();
@@ -54,38 +47,6 @@ void Exchange::Machine::renew_deadline() {
     asked_at_ = Clock::now();
     const auto longest = std::chrono::floor<std::chrono::milliseconds>(Clock::time_point::max() - asked_at_);
     deadline = limit.count() > 0 && limit < longest ? asked_at_ + limit : Clock::time_point::max();
-}
-
-/// Finds out whether the request has a key that counts.
-/// @return the problem, if the request is refused
-std::optional<Problem> Exchange::Machine::admit() {
-    const Operation& operation = request->operation;
-    const std::optional<Uuid>& principal_id = request->actor.principal_id;
-    if (request->http.body.size() > operation.body_limit) {
-        return Problem{413, "content_too_large",
-                       "The body can have at most " + std::to_string(operation.body_limit) + " bytes."};
-    }
-    if (operation.in_steps && !principal_id) {
-        throw ProgramError("an operation in steps needs a principal. Refuse anonymous requests in authenticate.");
-    }
-    const std::optional<std::string> key = key_of(request->http);
-    const bool wants_key = operation.in_steps || (operation.keyed && (key || operation.key_required));
-    if (!wants_key) {
-        return std::nullopt;
-    }
-    if (!principal_id) {  // it runs as a request without a key does
-        request->warn(
-            "a keyed request has no principal, so its retries run again. If your users have ids that are not UUIDs,"
-            " authenticate them as Actor{Uuid::of(\"user\", id)}.");
-        return std::nullopt;
-    }
-    if (!operation.allows_query && request->http.target.find('?') != std::string::npos) {
-        return Problem{400, "validation_failed", "A request with an Idempotency-Key cannot have a query."};
-    }
-    request->key = key.value_or("");  // the server refuses an empty one
-    request->facts = store::facts_of(operation, request->http, *principal_id, *request->key, request->correlation_id,
-                                     request->service->options.create_principals);
-    return std::nullopt;
 }
 
 Next Exchange::Machine::take_turn() {
@@ -348,20 +309,14 @@ Next Exchange::Machine::refuse(http::Response response) {
         step->error = std::make_exception_ptr(StepRefused{response});
         request->steps.stop(step->error);
     } else {
-        const bool is_replay = response.headers.get("Idempotent-Replay").has_value();
-        request->report(is_replay ? replayed : refused, response.status, {}, Clock::now() - asked_at_);
+        request->report_refusal(response, Clock::now() - asked_at_);
     }
     return respond(std::move(response));
 }
 
 Next Exchange::Machine::respond(http::Response response) {
     place.reset();
-    drop_forbidden_body(response);  // of a response that was stored with one
-    // A 401 has to name a way to authenticate (RFC 9110 section 11.6.1).
-    if (response.status == 401 && !response.headers.get("WWW-Authenticate")) {
-        response.headers.set("WWW-Authenticate", "Bearer");
-    }
-    response.headers.set("Correlation-Id", request->correlation_id);
+    request->complete(response);
     return then(Respond{std::move(response)}, nullptr);
 }
 

@@ -6,8 +6,8 @@
 #include <optional>
 #include <string>
 
+#include "call.hpp"
 #include "idempotency/protocol.hpp"
-#include "service.hpp"
 #include "steps.hpp"
 #include "store.hpp"
 
@@ -16,23 +16,11 @@ namespace idempotency::protocol {
 class Exchange::Machine {
 public:
     /// A request and its steps share this.
-    struct Request {
-        std::shared_ptr<Service::State> service;
-        const Operation& operation;
-        const http::Request& http;
-        std::string correlation_id;
-        Uuid id;  ///< takes the place of a missing key
-        Actor actor = {};
-        std::optional<std::string> key = {};  ///< the header, if it counts
-        std::string facts = {};               ///< for idempotency_open
-        Steps steps = {};
-        bool has_step_in_doubt = false;
+    struct Request : Call {
+        using Call::Call;
 
-        void report(Event::Kind kind, int status = 0, std::string_view detail = {},
-                    Clock::duration claim_duration = {}) const {
-            service->report({kind, operation.action, status, detail, claim_duration, correlation_id});
-        }
-        void warn(std::string_view text) const { service->warn(operation.action, text); }
+        Steps steps;
+        bool has_step_in_doubt = false;
     };
 
     /// Only a step has this.
@@ -68,7 +56,6 @@ private:
     Next then(Next next, Then function);
 
     // In the order in which a request passes them.
-    std::optional<Problem> admit();
     Next take_turn();
     Next waited();
     Next begin(std::chrono::microseconds pause = {});

@@ -3,7 +3,6 @@
 
 #include "core/sqlstate.hpp"
 #include "exchange.hpp"
-#include "log_text.hpp"
 #include "retry.hpp"
 
 namespace idempotency::protocol {
@@ -89,7 +88,7 @@ Next Exchange::Machine::give_up(const std::exception_ptr& exception, bool is_tem
                            .is_in_doubt = is_in_doubt || request->has_step_in_doubt,
                            .is_keyed = request->key.has_value(),
                            .may_have_effect = is_around_steps() || (run_ && !run_->seen.has_statement)});
-    request->report(Event::Kind::failed, problem.status, log_text(exception, request->service->options.log_messages));
+    request->report(Event::Kind::failed, problem.status, request->describe(exception));
     return respond(problem.to_response(request->correlation_id));
 }
 

@@ -4,8 +4,6 @@
 #include <utility>
 
 #include "exchange.hpp"
-#include "log_text.hpp"
-#include "request_ids.hpp"
 
 namespace idempotency::protocol {
 namespace {
@@ -22,8 +20,7 @@ Next or_failed(Exchange& exchange, Transition transition) {
 }  // namespace
 
 Exchange::Exchange(const Service& service, const Operation& operation, const http::Request& request)
-    : Exchange(std::make_unique<Machine>(std::make_shared<Machine::Request>(
-          Machine::Request{service.state_, operation, request, correlation_id_of(request), random_uuid()}))) {}
+    : Exchange(std::make_unique<Machine>(std::make_shared<Machine::Request>(service, operation, request))) {}
 
 Exchange::Exchange(std::unique_ptr<Machine> machine) : machine_(std::move(machine)) {}
 Exchange::Exchange(Exchange&&) noexcept = default;
@@ -50,16 +47,8 @@ void Exchange::finish(BasicContext& context, const std::function<void()>& after_
     if (machine_->is_in_doubt && hooks.size() > first) {
         request.report(Event::Kind::failed, 0, "on_commit: not called, because the reply to COMMIT was lost");
     }
-    for (std::size_t next = first; machine_->has_committed && next < hooks.size(); ++next) {
-        try {
-            std::exchange(hooks[next], nullptr)();  // out of the vector first, since it can add a hook
-        } catch (...) {
-            request.report(Event::Kind::failed, 0,
-                           "on_commit: " + log_text(std::current_exception(), request.service->options.log_messages));
-        }
-        if (after_each) {
-            after_each();
-        }
+    if (machine_->has_committed) {
+        request.run_hooks(context, first, after_each);
     }
     hooks.resize(first);
 }
@@ -85,7 +74,7 @@ std::string Exchange::result(Respond end) {
 BasicContext Exchange::context() const {
     const Machine::Request& request = *machine_->request;
     const int attempt = request.operation.in_steps ? 1 : machine_->attempt;  // its handler runs once
-    return {request.operation, request.actor, request.correlation_id, request.key, attempt, request.id};
+    return request.context(attempt);
 }
 
 const Actor& Exchange::actor() const noexcept { return machine_->request->actor; }

@@ -9,7 +9,7 @@
 #include <string_view>
 #include <utility>
 
-#include "idempotency/protocol.hpp"
+#include "idempotency/service.hpp"
 #include "store.hpp"
 #include "turns.hpp"
 

@@ -9,7 +9,8 @@
 #include <string>
 #include <string_view>
 
-#include "idempotency/protocol.hpp"
+#include "idempotency/operation.hpp"
+#include "idempotency/service.hpp"
 
 namespace idempotency::store {
 

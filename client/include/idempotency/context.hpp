@@ -17,7 +17,8 @@ namespace idempotency {
 
 namespace protocol {
 class Exchange;
-}
+struct Call;
+}  // namespace protocol
 
 /// The context of one run of a handler. Each driver adds its transaction to it.
 class BasicContext {
@@ -74,7 +75,9 @@ protected:
     [[nodiscard]] std::vector<std::function<void()>>& hooks() noexcept { return calls_; }
 
 private:
-    friend class protocol::Exchange;  // runs and removes the hooks
+    // They run and remove the hooks.
+    friend class protocol::Exchange;
+    friend struct protocol::Call;
 
     const Operation& operation_;
     const Actor& actor_;

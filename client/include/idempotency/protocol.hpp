@@ -27,13 +27,9 @@
 #include "idempotency/observer.hpp"
 #include "idempotency/operation.hpp"
 #include "idempotency/problem.hpp"
+#include "idempotency/service.hpp"
 
 namespace idempotency::protocol {
-
-using Clock = std::chrono::steady_clock;
-
-/// The parameters of a statement, or the columns of a row. Nothing is NULL.
-using Values = std::vector<std::optional<std::string>>;
 
 /// Another request with this key runs in this process. Wait for Exchange::on_turn, without a connection, and at most until then.
 struct Wait {
@@ -45,30 +41,11 @@ struct Begin {
     std::chrono::microseconds pause{0};
 };
 
-/// Run a statement whose result does not matter. It can wait, and travel with the next one.
-struct Command {
-    std::string sql;
-    Values values = {};
-};
-
-/// Run a statement, and pass its first row to done(). That is empty if there is none.
-struct Query {
-    std::string sql;
-    Values values = {};
-    bool ends_with_bytes = false;  ///< send the last value in PostgreSQL's binary format. Only with Options::is_binary.
-    bool commits = false;          ///< commit too, in the same round trip if you can
-};
-
 struct Commit {};
 
 /// Run the handler, or the code of a step, and call handled().
 struct Handle {
     bool in_transaction = true;  ///< false for a handler in steps: end the transaction first
-};
-
-/// End the transaction that is open, return its connection, call finish(), and send this.
-struct Respond {
-    http::Response response;
 };
 
 using Next = std::variant<Wait, Begin, Command, Query, Commit, Handle, Respond>;
@@ -81,29 +58,6 @@ struct Seen {
     bool is_rolled_back = false;              ///< after that failure, the driver has ended the whole transaction
     bool may_be_temporary = false;            ///< an error response must not be stored, because its cause is not known
     bool has_inner_commit = false;            ///< the handler has committed a transaction of its own inside of ours
-};
-
-struct Options {
-    int tx_retry_max = 3;                   ///< new attempts after the database rolled the first one back
-    Observer* observer = nullptr;           ///< must outlive the service; by default failures go to standard error
-    std::chrono::milliseconds deadline{0};  ///< see Exchange::deadline. 0: no limit.
-    bool log_messages = false;              ///< whether the log gets messages, which can contain values of the request
-    bool create_principals = true;          ///< whether an unknown principal is added. Else its request gets a 401.
-    bool is_binary =
-        false;  ///< the driver asks for the rows of a Query in PostgreSQL's binary format, which is quicker
-};
-
-/// The requests of one service share this: the options, the schema of the functions, and which requests run now. Threads can share it,
-/// and so do its copies.
-class Service {
-public:
-    explicit Service(Options options = {});
-
-private:
-    friend class Exchange;
-    struct State;
-
-    std::shared_ptr<State> state_;
 };
 
 /// One request, or one step of it, from its key to its response. Use it from one thread at a time.

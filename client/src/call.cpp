@@ -1,0 +1,104 @@
+// The beginning and the end of a call, which are the same for each kind of exchange.
+#include "call.hpp"
+
+#include <utility>
+
+#include "log_text.hpp"
+#include "program_error.hpp"
+#include "request_ids.hpp"
+#include "sendable.hpp"
+
+namespace idempotency::protocol {
+
+Call::Call(const Service& its_service, const Operation& its_operation, const http::Request& request)
+    : service(its_service.state_),
+      operation(its_operation),
+      http(request),
+      correlation_id(correlation_id_of(request)),
+      id(random_uuid()) {}
+
+std::optional<http::Response> Call::admit(const std::variant<Actor, Problem>& sender) {
+    if (const auto* const known = std::get_if<Actor>(&sender)) {
+        actor = *known;
+    }
+    const auto* const unknown = std::get_if<Problem>(&sender);
+    const std::optional<Problem> problem = unknown != nullptr ? *unknown : find_key();
+    if (!problem) {
+        return std::nullopt;
+    }
+    http::Response response = problem->to_response(correlation_id);
+    require_sendable(response);
+    return response;
+}
+
+/// @return the problem, if the request is refused
+std::optional<Problem> Call::find_key() {
+    if (http.body.size() > operation.body_limit) {
+        return Problem{413, "content_too_large",
+                       "The body can have at most " + std::to_string(operation.body_limit) + " bytes."};
+    }
+    if (operation.in_steps && !actor.principal_id) {
+        throw ProgramError("an operation in steps needs a principal. Refuse anonymous requests in authenticate.");
+    }
+    const std::optional<std::string> header = key_of(http);
+    const bool wants_key = operation.in_steps || (operation.keyed && (header || operation.key_required));
+    if (!wants_key) {
+        return std::nullopt;
+    }
+    if (!actor.principal_id) {  // it runs as a request without a key does
+        warn(
+            "a keyed request has no principal, so its retries run again. If your users have ids that are not UUIDs,"
+            " authenticate them as Actor{Uuid::of(\"user\", id)}.");
+        return std::nullopt;
+    }
+    if (!operation.allows_query && http.target.find('?') != std::string::npos) {
+        return Problem{400, "validation_failed", "A request with an Idempotency-Key cannot have a query."};
+    }
+    key = header.value_or("");  // the server refuses an empty one
+    facts =
+        store::facts_of(operation, http, *actor.principal_id, *key, correlation_id, service->options.create_principals);
+    return std::nullopt;
+}
+
+BasicContext Call::context(int attempt) const { return {operation, actor, correlation_id, key, attempt, id}; }
+
+void Call::complete(http::Response& response) const {
+    drop_forbidden_body(response);  // of a response that was stored with one
+    // A 401 has to name a way to authenticate (RFC 9110 section 11.6.1).
+    if (response.status == 401 && !response.headers.get("WWW-Authenticate")) {
+        response.headers.set("WWW-Authenticate", "Bearer");
+    }
+    response.headers.set("Correlation-Id", correlation_id);
+}
+
+void Call::run_hooks(BasicContext& context, std::size_t first, const std::function<void()>& after_each) const {
+    std::vector<std::function<void()>>& hooks = context.calls_;
+    for (std::size_t next = first; next < hooks.size(); ++next) {
+        try {
+            std::exchange(hooks[next], nullptr)();  // out of the vector first, since it can add a hook
+        } catch (...) {
+            report(Event::Kind::failed, 0, "on_commit: " + describe(std::current_exception()));
+        }
+        if (after_each) {
+            after_each();
+        }
+    }
+    hooks.resize(first);
+}
+
+void Call::report(Event::Kind kind, int status, std::string_view detail, Clock::duration claim_duration) const {
+    service->report({kind, operation.action, status, detail, claim_duration, correlation_id});
+}
+
+void Call::report_refusal(const http::Response& response, Clock::duration claim_duration) const {
+    const bool is_replay = response.headers.get("Idempotent-Replay").has_value();
+    report(is_replay ? Event::Kind::replayed : Event::Kind::refused, response.status, {}, claim_duration);
+}
+
+void Call::warn(std::string_view text) const { service->warn(operation.action, text); }
+
+std::string Call::describe(const std::exception_ptr& exception) const {
+    return log_text(exception, service->options.log_messages);
+}
+
+}  // namespace idempotency::protocol

@@ -1,0 +1,58 @@
+// One call of an operation: who has sent it, whether its key counts, and its way to the log.
+// Used by the exchanges.
+#pragma once
+
+#include <exception>
+#include <functional>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <variant>
+
+#include "idempotency/context.hpp"
+#include "service.hpp"
+
+namespace idempotency::protocol {
+
+struct Call {
+    /// @param its_operation, request must outlive it
+    Call(const Service& its_service, const Operation& its_operation, const http::Request& request);
+
+    /// Finds out whether the request has a key that counts.
+    /// @return the response, if the request is refused
+    [[nodiscard]] std::optional<http::Response> admit(const std::variant<Actor, Problem>& sender);
+
+    [[nodiscard]] BasicContext context(int attempt) const;
+
+    /// Adds the headers that each response has, and removes a body that it cannot have.
+    void complete(http::Response& response) const;
+
+    /// Calls the hooks of a context from this index on, and logs their exceptions.
+    /// @param after_each can be empty
+    void run_hooks(BasicContext& context, std::size_t first, const std::function<void()>& after_each) const;
+
+    void report(Event::Kind kind, int status = 0, std::string_view detail = {},
+                Clock::duration claim_duration = {}) const;
+    /// Reports a response of the server: a replay, or a problem with the key.
+    void report_refusal(const http::Response& response, Clock::duration claim_duration) const;
+    void warn(std::string_view text) const;
+    /// An exception as the options allow it in the log.
+    [[nodiscard]] std::string describe(const std::exception_ptr& exception) const;
+
+    // NOLINTBEGIN(*-non-private-member-variables-in-classes): a record that an exchange fills and reads
+    std::shared_ptr<Service::State> service;
+    const Operation& operation;
+    const http::Request& http;
+    std::string correlation_id;
+    Uuid id;  ///< takes the place of a missing key
+    Actor actor;
+    std::optional<std::string> key;  ///< the header, if it counts
+    std::string facts;               ///< for idempotency_open
+    // NOLINTEND(*-non-private-member-variables-in-classes)
+
+private:
+    std::optional<Problem> find_key();
+};
+
+}  // namespace idempotency::protocol
