@@ -87,9 +87,9 @@ if(IDEMPOTENCY_LIBPQ)
   list(APPEND libraries idempotency)
 endif()
 
-# Programs that were built on 1.0 need libidempotency.so.1, and those of 1.2 need .so.2. All can be installed. Add one when a class in a public
-# header changes its size or its virtual functions.
-set(soversion 3)
+# Programs that were built on 1.0 need libidempotency.so.1, those of 1.2 need .so.2, and those of 1.3 need .so.3. All can be installed.
+# Add one when a class in a public header changes its size or its virtual functions.
+set(soversion 4)
 foreach(library ${libraries})
   # A static library can become a part of a shared object.
   set_target_properties(${library} PROPERTIES POSITION_INDEPENDENT_CODE ON

@@ -1,6 +1,7 @@
 // The beginning and the end of a call, which are the same for each kind of exchange.
 #include "call.hpp"
 
+#include <algorithm>
 #include <utility>
 
 #include "log_text.hpp"
@@ -39,6 +40,9 @@ std::optional<Problem> Call::find_key() {
     }
     if (operation.in_steps && !actor.principal_id) {
         throw ProgramError("an operation in steps needs a principal. Refuse anonymous requests in authenticate.");
+    }
+    if (!std::ranges::all_of(operation.temporary_statuses, [](int status) { return status >= 400 && status <= 599; })) {
+        throw ProgramError("Operation::temporary_statuses can only have statuses from 400 to 599");
     }
     const std::optional<std::string> header = key_of(http);
     const bool wants_key = operation.in_steps || (operation.keyed && (header || operation.key_required));

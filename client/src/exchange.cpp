@@ -232,7 +232,8 @@ Next Exchange::Machine::decide() {
     const Seen& seen = run_->seen;
     // The specification rolls back every redirect. For an operation that allows them, the server has to know of any other one.
     const bool is_other_redirect = status < 400 && request->operation.redirects;
-    const bool needs_server = is_final_error(status) || is_other_redirect || (status >= 400 && !seen.sqlstates.empty());
+    const bool may_be_stored = is_final_error(status) && !store::is_temporary(request->operation, status);
+    const bool needs_server = may_be_stored || is_other_redirect || (status >= 400 && !seen.sqlstates.empty());
     if (!needs_server) {  // this saves a round trip
         return not_stored();
     }
@@ -263,7 +264,7 @@ Next Exchange::Machine::close() {
     const bool has_steps = is_around_steps() && request->steps.count() > 0;
     const bool has_effect = has_steps || (run_->has_hooks && response.status < 400);
     Query query = store::close(*installation_, *claim_, response,
-                               {run_->seen.sqlstates, is_undone_, run_->is_secret, has_effect});
+                               {request->operation, run_->seen.sqlstates, is_undone_, run_->is_secret, has_effect});
     // Unless the server says commit, a COMMIT in the same round trip fails. So it goes along only if that answer is as good as certain.
     const bool is_plain_problem = is_final_error(response.status) && response.status != 409 && !run_->is_secret &&
                                   run_->seen.sqlstates.empty() &&

@@ -105,6 +105,10 @@ std::string remedy_for(const Error& error) {
     if ((code == "42883" && names_our_function) || code == sqlstate::table_not_expected) {
         return ". The database lacks the functions or the tables of pg_idempotency. " + std::string(how_to_install);
     }
+    if (code == "22023" && error.hint().find("update pg_idempotency") != std::string::npos) {
+        return ". A rule of this operation needs version 1.4 of pg_idempotency in the database. " +
+               std::string(how_to_install);
+    }
     if (code == "25P01" || code == sqlstate::key_left_in_progress || code == sqlstate::key_not_in_progress) {
         return ". A handler must not end the transaction of its request. Open an inner one as your driver does (Transaction::begin with Stage),"
                " and end it before you use the outer one again.";

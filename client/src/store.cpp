@@ -63,6 +63,26 @@ std::optional<std::string> copy_of(std::optional<std::string_view> text) {
     return text ? std::optional<std::string>(*text) : std::nullopt;
 }
 
+/// The lines of Set-Cookie that a retry gets.
+std::vector<std::string_view> replayed_cookies(const Operation& operation, const http::Response& response) {
+    std::vector<std::string_view> lines = response.headers.all("Set-Cookie");
+    std::erase_if(lines, [&](std::string_view line) {
+        std::string_view name = line.substr(0, line.find('='));
+        name = name.substr(0, name.find_last_not_of(" \t") + 1);
+        name.remove_prefix(std::min(name.find_first_not_of(" \t"), name.size()));
+        return std::ranges::find(operation.replay_cookies, name) == operation.replay_cookies.end();
+    });
+    return lines;
+}
+
+/// The members headers and cookies. Any other cookie can be a credential, and PostgreSQL logs the parameters of slow statements.
+std::string header_facts_of(const Operation& operation, const http::Response& response) {
+    http::Response without_cookies{response.status, response.headers, {}};
+    without_cookies.headers.remove("Set-Cookie");
+    const std::vector<std::string_view> cookies = replayed_cookies(operation, response);
+    return ",\"headers\":" + headers_of(without_cookies) + (cookies.empty() ? "" : ",\"cookies\":" + text_of(cookies));
+}
+
 std::string facts_of(const http::Response& response, const Ending& ending) {
     std::string facts = "{\"status\":" + std::to_string(response.status);
     if (ending.is_secret) {  // it can be in any header
@@ -70,11 +90,12 @@ std::string facts_of(const http::Response& response, const Ending& ending) {
         const std::optional<Uuid> id = id_in(response.body);
         facts += id ? R"(,"resource_id":")" + id->to_string() + '"' : "";
     } else if (response.headers.begin() != response.headers.end()) {
-        facts += ",\"headers\":" + headers_of(response);
+        facts += header_facts_of(ending.operation, response);
     }
     facts += ending.sqlstates.empty() ? "" : ",\"sqlstates\":" + text_of(ending.sqlstates);
     facts += ending.is_undone ? R"(,"undone":true)" : "";
     facts += ending.has_effect ? R"(,"has_effect":true)" : "";
+    facts += is_temporary(ending.operation, response.status) ? R"(,"temporary":true)" : "";
     return facts + '}';
 }
 
@@ -129,6 +150,9 @@ std::string facts_of(const Operation& operation, const http::Request& request, c
     if (!creates_principal) {
         facts["create_principal"] = false;
     }
+    if (!operation.replay_cookies.empty()) {
+        facts["replay_cookies"] = true;
+    }
     return text_of(facts);
 }
 
@@ -142,6 +166,10 @@ Query open(const Installation& installation, const std::string& facts, const std
 
 Command set_savepoint() { return {"SAVEPOINT " + savepoint_name(0)}; }
 Command undo() { return {"ROLLBACK TO " + savepoint_name(0)}; }
+
+bool is_temporary(const Operation& operation, int status) {
+    return std::ranges::find(operation.temporary_statuses, status) != operation.temporary_statuses.end();
+}
 
 Query close(const Installation& installation, const std::string& claim, const http::Response& response,
             const Ending& ending) {
@@ -195,14 +223,26 @@ Result result_in(const Installation& installation, protocol::Values row) {
 const Headers& headers_in(std::string_view text) {
     thread_local std::pair<std::string, Headers> last{"{}", {}};  // most responses have the same ones as the last
     if (text != last.first) {
-        last = {std::string(text), json::parse(text).get<Headers>()};
+        const json object = json::parse(text);
+        Headers headers;
+        for (const auto& [name, values] : object.items()) {
+            for (const json& value : values) {  // a string is its own only element
+                headers.emplace(name, value.get<std::string>());
+            }
+        }
+        last = {std::string(text), std::move(headers)};
     }
     return last.second;
 }
 
 void apply(Result result, http::Response& response) {
+    const bool has_own_cookies = response.headers.get("Set-Cookie").has_value();
     for (const auto& [name, value] : headers_in(result.headers.value_or("{}"))) {
-        response.headers.set(name, value);
+        if (name != "Set-Cookie") {
+            response.headers.set(name, value);
+        } else if (!has_own_cookies) {  // the handler has set these, and others that are not stored
+            response.headers.add(name, value);
+        }
     }
     if (result.body) {
         response.body = *std::move(result.body);

@@ -51,11 +51,15 @@ void add_settings(Installation& installation, const protocol::Values& row);
 
 /// The facts for idempotency_close besides the response.
 struct Ending {
+    const Operation& operation;
     const std::vector<std::string>& sqlstates;
-    bool is_undone;
-    bool is_secret;
-    bool has_effect;
+    bool is_undone = false;
+    bool is_secret = false;
+    bool has_effect = false;
 };
+
+/// Whether Operation::temporary_statuses has this status.
+[[nodiscard]] bool is_temporary(const Operation& operation, int status);
 
 [[nodiscard]] protocol::Query close(const Installation& installation, const std::string& claim,
                                     const http::Response& response, const Ending& ending);
@@ -86,7 +90,7 @@ void apply(Result result, http::Response& response);
 /// The id of a resource whose body does not go to the server.
 [[nodiscard]] std::optional<Uuid> id_in(const std::string& body);
 
-using Headers = std::map<std::string, std::string>;
+using Headers = std::multimap<std::string, std::string>;
 /// @param text a JSON object of the server
 /// @return valid until the next call in this thread
 [[nodiscard]] const Headers& headers_in(std::string_view text);

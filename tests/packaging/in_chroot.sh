@@ -38,7 +38,7 @@ tools() {
 # Nothing but a compiler is there, so what the package needs must come with it.
 with_cmake() { cmake -S . -B "$work/cmake" && cmake --build "$work/cmake" && "$work/cmake/consumer"; }
 with_pkg_config() { make OUT="$work" && "$work/consumer"; }
-shared() { grep -q 'libidempotency\.so\.3 => /' <<<"$(ldd "$work/consumer")"; }
+shared() { grep -q 'libidempotency\.so\.4 => /' <<<"$(ldd "$work/consumer")"; }
 orders_server() {
   local suggested
   suggested=$(dpkg-query --show --showformat='${Suggests}' libidempotency-dev | tr -d ',')

@@ -4,7 +4,9 @@
 #include <drogon/HttpRequest.h>
 #include <drogon/HttpResponse.h>
 
+#include <cstddef>
 #include <string>
+#include <string_view>
 
 #include "idempotency/error.hpp"
 #include "idempotency/http.hpp"
@@ -20,7 +22,21 @@ inline http::Request request_of(const drogon::HttpRequest& from) {
     return request;
 }
 
-/// Leaves out the cookies, which are never stored.
+/// The value of Set-Cookie. Drogon makes a whole line of the header.
+inline std::string header_of(const drogon::Cookie& cookie) {
+    const std::string line = cookie.cookieString();
+    const std::size_t start = line.find(": ") + 2;
+    return line.substr(start, line.find("\r\n") - start);
+}
+
+/// A cookie that Drogon sends as this value of Set-Cookie. Its table of headers cannot have a name twice.
+inline drogon::Cookie cookie_of(std::string_view header) {
+    const std::size_t equals = header.find('=');
+    drogon::Cookie cookie(std::string(header.substr(0, equals)), std::string(header.substr(equals + 1)));
+    cookie.setHttpOnly(false);  // the value has all attributes already
+    return cookie;
+}
+
 /// @throws ProgramError for a file or a stream
 inline http::Response response_of(const drogon::HttpResponse& from) {
     if (!from.sendfileName().empty() || from.streamCallback()) {
@@ -32,6 +48,9 @@ inline http::Response response_of(const drogon::HttpResponse& from) {
     }
     for (const auto& [name, value] : from.headers()) {
         response.headers.set(name, value);
+    }
+    for (const auto& [name, cookie] : from.cookies()) {
+        response.headers.add("Set-Cookie", header_of(cookie));
     }
     response.headers.remove("Content-Length");
     return response;
@@ -46,12 +65,21 @@ inline drogon::HttpResponsePtr response_for_drogon(http::Response from, const dr
     if (const auto type = from.headers.get("Content-Type")) {
         response->setContentTypeString(std::string(*type));
     }
+    if (original == nullptr) {
+        for (const std::string_view header : from.headers.all("Set-Cookie")) {
+            response->addCookie(cookie_of(header));
+        }
+    }
     from.headers.remove("Content-Type");
+    from.headers.remove("Set-Cookie");
     for (const auto& [name, value] : from.headers) {
         response->addHeader(name, value);
     }
     if (original != nullptr) {
         response->setCloseConnection(original->ifCloseConnection());
+        if (const std::string& header = original->getHeader("Set-Cookie"); !header.empty()) {
+            response->addHeader("Set-Cookie", header);
+        }
         for (const auto& [name, cookie] : original->cookies()) {
             response->addCookie(cookie);
         }

@@ -33,6 +33,10 @@ struct Operation {
     bool allows_query = false;  ///< whether a request with a key can have a query, which then counts in its fingerprint
     /// Whether a response can have any bytes. Else it has to be text, and JSON unless it has another Content-Type.
     bool binary = false;
+    /// Statuses from 400 to 599 that are never stored, so the retry runs. 401, 428 and 429 are always such statuses.
+    std::vector<int> temporary_statuses = {};
+    /// The names of the cookies that are stored with the response, so that a retry gets them too. No other cookie reaches the database.
+    std::vector<std::string> replay_cookies = {};
 };
 
 /// An operation and where it is found. idempotency-openapi writes these from the description of your API.
