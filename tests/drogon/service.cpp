@@ -234,6 +234,9 @@ void describe(const HttpRequestPtr& request, idempotency::Operation& operation) 
         operation.ttl = std::chrono::days(30);
     } else if (route == "ignore") {
         operation.ignored_fields = {"/sent_at"};
+    } else if (route == "listed") {
+        operation.temporary_statuses = {410, 423, 503};
+        operation.replay_cookies = {"basket", "theme"};
     }
 }
 
@@ -266,7 +269,8 @@ int main(int argc, char** argv) {
     }
     connections = std::stoul(argv[2]);
     pool = drogon::orm::DbClient::newPgClient(argv[1], connections);
-    for (const char* path : {"/plain", "/required", "/secret", "/location", "/ttl", "/known", "/ignore", "/steps"}) {
+    for (const char* path :
+         {"/plain", "/required", "/secret", "/location", "/ttl", "/known", "/ignore", "/steps", "/listed"}) {
         app().registerHandler(path, [](HttpRequestPtr request) { return run_script(std::move(request)); });
     }
     app().registerHandler("/drain", [](HttpRequestPtr request) { return drain(std::move(request)); });

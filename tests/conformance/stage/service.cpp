@@ -139,6 +139,9 @@ Operation operation_of(const std::string& route) {
         operation.ttl = std::chrono::days(30);
     } else if (route == "ignore") {
         operation.ignored_fields = {"/sent_at"};
+    } else if (route == "listed") {
+        operation.temporary_statuses = {410, 423, 503};
+        operation.replay_cookies = {"basket", "theme"};
     }
     return operation;
 }
@@ -161,7 +164,8 @@ int main(int count, char** arguments) {
     const Stage for_known(pool, {.log_messages = true});
     httplib::Server server;
     HttplibAdapter::configure(server, 64);
-    for (const std::string route : {"plain", "required", "secret", "location", "ttl", "known", "ignore", "steps"}) {
+    for (const std::string route :
+         {"plain", "required", "secret", "location", "ttl", "known", "ignore", "steps", "listed"}) {
         const HttplibAdapter adapter(route == "known" ? for_known : for_anybody, authenticate);
         server.Post("/" + route, adapter.wrap(operation_of(route), std::bind_front(handle, std::ref(pool))));
     }
