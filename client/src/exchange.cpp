@@ -35,6 +35,10 @@ Next Exchange::Machine::start(const std::variant<Actor, Problem>& sender) {
     if (step) {
         return take_turn();
     }
+    if (!request->service->is_atomic(request->operation)) {
+        throw ProgramError(
+            "this driver runs each handler in one transaction, so it cannot serve atomic = false. Use the driver for libpqxx.");
+    }
     if (std::optional<http::Response> refusal = request->admit(sender)) {
         return respond(*std::move(refusal));
     }
@@ -217,7 +221,7 @@ void Exchange::Machine::warn_of_surprises() const {
     } else if (run_->seen.has_inner_commit) {
         request->warn(
             "an error response has rolled back an inner transaction that its handler had committed. To keep such a"
-            " write, use another connection.");
+            " write, use another connection, or atomic = false with libpqxx.");
     }
 }
 

@@ -62,6 +62,7 @@ constexpr std::pair<std::string_view, std::string_view> condition_names[] = {
     {"IK005", "table_not_expected"},
     {"IK006", "key_out_of_time"},
     {"IK007", "effect_mismatch"},
+    {"IK008", "attempt_replaced"},
 };
 
 std::string name_of_type(const std::exception& error) {

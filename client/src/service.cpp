@@ -21,6 +21,12 @@ void tell(Observer* observer, Tell what) noexcept {
 
 Service::Service(Options options) : state_(std::make_shared<State>(options)) {}
 
+bool Service::is_atomic(const Operation& operation) const noexcept { return state_->is_atomic(operation); }
+
+bool Service::State::is_atomic(const Operation& operation) const noexcept {
+    return operation.atomic.value_or(options.atomic || operation.in_steps);
+}
+
 std::shared_ptr<const store::Installation> Service::State::installation() {
     const std::scoped_lock lock(mutex_);
     return installation_;

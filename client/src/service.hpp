@@ -18,6 +18,8 @@ namespace idempotency::protocol {
 struct Service::State {
     explicit State(const Options& given) : options(given) {}
 
+    [[nodiscard]] bool is_atomic(const Operation& operation) const noexcept;
+
     /// Null until a request has found it.
     [[nodiscard]] std::shared_ptr<const store::Installation> installation();
     void remember(std::shared_ptr<const store::Installation> found);

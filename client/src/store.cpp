@@ -1,4 +1,4 @@
-// The statements of the protocol. Their only variable parts are the quoted schema, and the statement of an operation.
+// The statements of the protocol. Their only variable parts are the quoted schema, the ids of a mark, and the statement of an operation.
 #include "store.hpp"
 
 #include <algorithm>
@@ -95,6 +95,7 @@ std::string facts_of(const http::Response& response, const Ending& ending) {
     facts += ending.sqlstates.empty() ? "" : ",\"sqlstates\":" + text_of(ending.sqlstates);
     facts += ending.is_undone ? R"(,"undone":true)" : "";
     facts += ending.has_effect ? R"(,"has_effect":true)" : "";
+    facts += ending.is_incomplete ? R"(,"incomplete":true)" : "";
     facts += is_temporary(ending.operation, response.status) ? R"(,"temporary":true)" : "";
     return facts + '}';
 }
@@ -160,12 +161,35 @@ std::string with_step(std::string facts, std::string_view name) {
     return facts.insert(1, "\"step\":" + text_of(name) + ',');
 }
 
+std::string with_attempt(std::string facts, const Uuid& attempt) {
+    return facts.insert(1, "\"attempt\":" + text_of(attempt.to_string()) + ',');
+}
+
 Query open(const Installation& installation, const std::string& facts, const std::optional<std::string>& previous) {
     return {select(installation, "idempotency_open($1, $2)"), {facts, previous}};
 }
 
 Command set_savepoint() { return {"SAVEPOINT " + savepoint_name(0)}; }
 Command undo() { return {"ROLLBACK TO " + savepoint_name(0)}; }
+
+Marks marks_of(const Installation& installation, const std::string& claim) {
+    const json members = json::parse(claim);
+    // Statements that travel together cannot have parameters, so nothing but a UUID gets into their text.
+    const auto literal = [&members](const char* name) {
+        return '\'' + Uuid::parse(members.at(name).get<std::string>()).value().to_string() + '\'';
+    };
+    const std::string call = "SELECT " + installation.schema + ".idempotency_mark(" + literal("principal_id") + ", " +
+                             literal("key") + ", " + literal("attempt");
+    const std::string always = call + ", true)";
+    // A deferred constraint can wait for a parallel transaction of the handler, so it must not do that with the lock on the key.
+    const std::string before = "SET CONSTRAINTS ALL IMMEDIATE; SAVEPOINT idempotency_mark; ";
+    const std::chrono::duration<double> takeover_time(members.at("takeover_seconds").get<double>());
+    return {.first = always,
+            .commit = before + call + "); COMMIT",
+            .commit_with_effect = before + always + "; COMMIT",
+            .recover = "ROLLBACK TO idempotency_mark; SELECT pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL",
+            .takeover_time = std::chrono::ceil<std::chrono::seconds>(takeover_time)};
+}
 
 bool is_temporary(const Operation& operation, int status) {
     return std::ranges::find(operation.temporary_statuses, status) != operation.temporary_statuses.end();

@@ -42,12 +42,25 @@ void add_settings(Installation& installation, const protocol::Values& row);
                                    std::string_view key, const std::string& correlation_id, bool creates_principal);
 /// The same for one of its steps.
 [[nodiscard]] std::string with_step(std::string facts, std::string_view name);
+/// The same for an attempt with own commits.
+[[nodiscard]] std::string with_attempt(std::string facts, const Uuid& attempt);
 
 /// @param previous the claim of an attempt whose COMMIT had no reply
 [[nodiscard]] protocol::Query open(const Installation& installation, const std::string& facts,
                                    const std::optional<std::string>& previous);
 [[nodiscard]] protocol::Command set_savepoint();
 [[nodiscard]] protocol::Command undo();
+
+/// The statements for a claim with own commits. own_commits::MarkSql describes them.
+struct Marks {
+    std::string first;
+    std::string commit;
+    std::string commit_with_effect;
+    std::string recover;
+    std::chrono::seconds takeover_time;  ///< after this time, a retry can take a key without a mark
+};
+
+[[nodiscard]] Marks marks_of(const Installation& installation, const std::string& claim);
 
 /// The facts for idempotency_close besides the response.
 struct Ending {
@@ -56,6 +69,7 @@ struct Ending {
     bool is_undone = false;
     bool is_secret = false;
     bool has_effect = false;
+    bool is_incomplete = false;  ///< only with own commits
 };
 
 /// Whether Operation::temporary_statuses has this status.

@@ -70,7 +70,11 @@ PARTS = {
         "client/src",
         (".cpp", ".hpp"),
         cpp_includes,
-        {"libpq": "libpq/*", "protocol": "*"},
+        {
+            "libpq": "libpq/*",
+            "exchange": "protocol blocking exchange exchange_failure steps own_commits/*",
+            "protocol": "*",
+        },
     ),
     "node": Part(
         "client/node",

@@ -37,6 +37,9 @@ struct Operation {
     std::vector<int> temporary_statuses = {};
     /// The names of the cookies that are stored with the response, so that a retry gets them too. No other cookie reaches the database.
     std::vector<std::string> replay_cookies = {};
+    /// With false, the handler keeps its own commits, and its first write marks the key. It needs the driver for libpqxx. By default,
+    /// protocol::Options::atomic decides.
+    std::optional<bool> atomic = {};
 };
 
 /// An operation and where it is found. idempotency-openapi writes these from the description of your API.

@@ -7,7 +7,8 @@
 //         next = ...;  // do what it says, then call done(), handled() or failed()
 //     }
 //
-// blocking.hpp has this loop for drivers that can wait in their thread.
+// blocking.hpp has this loop for drivers that can wait in their thread. An operation with atomic = false gets a 500 here, and needs
+// own_commits.hpp.
 #pragma once
 
 #include <chrono>

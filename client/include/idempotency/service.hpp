@@ -9,6 +9,7 @@
 
 #include "idempotency/http.hpp"
 #include "idempotency/observer.hpp"
+#include "idempotency/operation.hpp"
 
 namespace idempotency::protocol {
 
@@ -44,6 +45,8 @@ struct Options {
     bool create_principals = true;          ///< whether an unknown principal is added. Else its request gets a 401.
     bool is_binary =
         false;  ///< the driver asks for the rows of a Query in PostgreSQL's binary format, which is quicker
+    /// For each operation that is not in steps and has no Operation::atomic. With false, handlers keep their own commits.
+    bool atomic = true;
 };
 
 /// The requests of one service share this: the options, the schema of the functions, and which requests run now. Threads can share it,
@@ -51,6 +54,9 @@ struct Options {
 class Service {
 public:
     explicit Service(Options options = {});
+
+    /// Whether the operation needs a protocol::Exchange, for one transaction. Else it needs an own_commits::Exchange.
+    [[nodiscard]] bool is_atomic(const Operation& operation) const noexcept;
 
 private:
     friend struct Call;

@@ -1,0 +1,40 @@
+// The notes that a driver and an exchange share about one run of a handler.
+#include <algorithm>
+
+#include "idempotency/own_commits.hpp"
+
+namespace idempotency::own_commits {
+
+bool Attempt::needs_mark() const {
+    const std::scoped_lock lock(mutex_);
+    return !notes_.has_mark && Clock::now() < watched_until_;
+}
+
+void Attempt::note_mark() {
+    const std::scoped_lock lock(mutex_);
+    notes_.has_mark = true;
+}
+
+void Attempt::note_unmarked_write() {
+    const std::scoped_lock lock(mutex_);
+    notes_.has_unmarked_write = true;
+}
+
+void Attempt::note_error(std::string_view sqlstate) {
+    const std::scoped_lock lock(mutex_);
+    if (std::ranges::find(notes_.sqlstates, sqlstate) == notes_.sqlstates.end()) {
+        notes_.sqlstates.emplace_back(sqlstate);
+    }
+}
+
+Attempt::Notes Attempt::notes() const {
+    const std::scoped_lock lock(mutex_);
+    return notes_;
+}
+
+void Attempt::stop_watching_after(Clock::duration time) {
+    const std::scoped_lock lock(mutex_);
+    watched_until_ = std::min(watched_until_, Clock::now() + time);
+}
+
+}  // namespace idempotency::own_commits

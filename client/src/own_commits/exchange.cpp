@@ -1,0 +1,225 @@
+// The way of a request with own commits, from top to bottom: open, run the handler, close, and respond. The server decides about
+// every response. failure.cpp takes over after an error.
+#include <algorithm>
+#include <utility>
+
+#include "machine.hpp"
+#include "request_ids.hpp"
+#include "retry.hpp"
+#include "sendable.hpp"
+
+namespace idempotency::own_commits {
+namespace {
+
+/// A body travels as twice as many hexadecimal digits, and PostgreSQL takes no message above 1 GB.
+constexpr std::size_t longest_body = std::size_t{256} * 1024 * 1024;
+
+template <typename Transition>
+Next or_failed(Exchange& exchange, Transition transition) {
+    try {
+        return transition();
+    } catch (...) {
+        return exchange.failed(std::current_exception());
+    }
+}
+
+}  // namespace
+
+Exchange::Exchange(const protocol::Service& service, Operation operation, const http::Request& request)
+    : machine_(std::make_unique<Machine>(service, std::move(operation), request)) {}
+Exchange::Exchange(Exchange&&) noexcept = default;
+Exchange::~Exchange() = default;
+
+Next Exchange::start(const std::variant<Actor, Problem>& sender) {
+    return or_failed(*this, [&] { return machine_->start(sender); });
+}
+
+Next Exchange::done(Values row) {
+    return or_failed(*this, [&] { return machine_->done(std::move(row)); });
+}
+
+Next Exchange::handled(http::Response response, const BasicContext& context, Body body) {
+    return or_failed(*this, [&] { return machine_->handled(std::move(response), context, body); });
+}
+
+Next Exchange::resume() {
+    return or_failed(*this, [&] { return machine_->resume(); });
+}
+
+Next Exchange::failed(const std::exception_ptr& exception) { return machine_->failed(exception); }
+void Exchange::finish(BasicContext& context) { machine_->finish(context); }
+bool Exchange::is_unsettled() const noexcept { return machine_->is_unsettled(); }
+BasicContext Exchange::context() const { return machine_->context(); }
+
+Next Exchange::Machine::then(Next next, Then function) {
+    then_ = function;
+    return next;
+}
+
+Next Exchange::Machine::done(Values row) {
+    if (then_ == nullptr) {
+        throw ProgramError("the driver called done(), but the exchange has asked for something else");
+    }
+    row_ = std::move(row);
+    return (this->*then_)();
+}
+
+// --- The claim.
+
+Next Exchange::Machine::start(const std::variant<Actor, Problem>& sender) {
+    if (operation_.in_steps || !operation_.statement.empty()) {
+        throw ProgramError(
+            "steps and Operation::statement have transactions of their own kind. Remove atomic = false.");
+    }
+    if (std::optional<http::Response> refusal = call_.admit(sender)) {
+        return respond(*std::move(refusal));
+    }
+    if (!call_.key) {
+        phase_ = Phase::handling;
+        return Handle{};
+    }
+    // Each open has the same id, so the server recognises a claim whose reply was lost.
+    call_.facts = store::with_attempt(std::move(call_.facts), random_uuid());
+    return open();
+}
+
+Next Exchange::Machine::open() {
+    installation_ = call_.service->installation();
+    if (!installation_) {
+        return then(store::find_schema(), &Machine::found_schema);
+    }
+    return then(store::open(*installation_, call_.facts, std::nullopt), &Machine::opened);
+}
+
+Next Exchange::Machine::found_schema() {
+    installation_ =
+        std::make_shared<store::Installation>(store::installation_in(row_, call_.service->options.is_binary));
+    return then(store::read_settings(*installation_), &Machine::found_settings);
+}
+
+Next Exchange::Machine::found_settings() {
+    store::Installation complete = *installation_;
+    store::add_settings(complete, row_);
+    call_.service->remember(std::make_shared<store::Installation>(std::move(complete)));
+    return open();
+}
+
+Next Exchange::Machine::opened() {
+    store::Result result = store::result_in(*installation_, std::move(row_));
+    if (result.next == "run") {
+        return claimed(result.claim.value());
+    }
+    is_unsettled_ = false;  // no earlier open of this attempt has claimed the key
+    if (in_background_until_) {
+        return respond({});
+    }
+    if (result.next == "commit_and_again") {
+        if (std::exchange(has_added_principal_, true)) {
+            throw Error(std::string(Error::serialization_failure), "the principal that was just added is gone");
+        }
+        return open();
+    }
+    const bool is_patient = Clock::now() - started_at_ < installation_->wait_limit && !is_past_deadline();
+    if (result.next == "wait" && is_patient) {
+        return then(Pause{retry::pause_after(++waits_)}, &Machine::open);
+    }
+    return refuse(store::response_in(std::move(result)));
+}
+
+Next Exchange::Machine::claimed(const std::string& claim) {
+    const store::Marks marks = store::marks_of(*installation_, claim);
+    claim_ = claim;
+    takeover_time_ = marks.takeover_time;
+    attempt_ = std::make_shared<Attempt>(MarkSql{marks.first, marks.commit, marks.commit_with_effect, marks.recover});
+    is_unsettled_ = true;
+    if (in_background_until_) {  // the client has got a 503, so the key has to be free for its retry
+        outcome_ = {{503, {}, {}}};
+        return close();
+    }
+    call_.report(Event::Kind::started, 0, {}, Clock::now() - started_at_);
+    phase_ = Phase::handling;
+    tries_ = 1;
+    return then(Handle{attempt_}, nullptr);
+}
+
+// --- The end.
+
+Next Exchange::Machine::handled(http::Response response, const BasicContext& context, Body body) {
+    const bool has_hooks = response.status < 400 && !context.calls().empty();
+    if (!attempt_) {
+        hooks_ = has_hooks ? Hooks::due : Hooks::dropped;
+        return Respond{std::move(response)};
+    }
+    if (attempt_->notes().has_unmarked_write) {
+        call_.warn(
+            "a statement committed by itself before its key had a mark. If the process dies at that moment, a retry repeats it."
+            " Run it in a transaction, or call mark_effect() first.");
+    }
+    drop_forbidden_body(response);
+    const bool is_storable = body == Body::whole && response.body.size() <= longest_body;
+    outcome_ = {std::move(response), context.has_one_time_secret(), has_hooks, is_storable};
+    return close();
+}
+
+Next Exchange::Machine::close() {
+    phase_ = Phase::closing;
+    const Attempt::Notes notes = attempt_->notes();
+    if (notes.has_unmarked_write && !notes.has_mark && !is_replaced_) {  // else an error would free the key
+        return then(Query{attempt_->sql().mark_first}, &Machine::marked);
+    }
+    const store::Ending ending{.operation = operation_,
+                               .sqlstates = notes.sqlstates,
+                               .is_secret = outcome_.is_secret,
+                               .has_effect = outcome_.has_hooks,
+                               .is_incomplete = !outcome_.is_storable};
+    if (!outcome_.is_storable) {
+        return then(store::close(*installation_, claim_, {outcome_.response.status, {}, {}}, ending), &Machine::closed);
+    }
+    return then(store::close(*installation_, claim_, outcome_.response, ending), &Machine::closed);
+}
+
+Next Exchange::Machine::marked() {
+    attempt_->note_mark();
+    return close();
+}
+
+Next Exchange::Machine::closed() {
+    store::Result result = store::result_in(*installation_, std::move(row_));
+    is_unsettled_ = false;
+    const bool is_stored = result.next == "stored";
+    if (result.next == "watch") {  // a thread of the handler can still write
+        attempt_->stop_watching_after(takeover_time_);
+        if (result.status) {
+            return refuse(store::response_in(std::move(result)));
+        }
+    } else {
+        attempt_->stop_watching_after({});
+        hooks_ = outcome_.has_hooks ? Hooks::due : Hooks::dropped;
+    }
+    if (is_stored) {
+        store::apply(std::move(result), outcome_.response);
+    }
+    call_.report(is_stored ? Event::Kind::stored : Event::Kind::not_stored, outcome_.response.status);
+    return respond(std::move(outcome_.response));
+}
+
+/// Sends a response of the server: a replay, or a problem with the key.
+Next Exchange::Machine::refuse(http::Response response) {
+    call_.report_refusal(response, Clock::now() - started_at_);
+    return respond(std::move(response));
+}
+
+Next Exchange::Machine::respond(http::Response response) {
+    call_.complete(response);
+    return then(Respond{std::move(response)}, nullptr);
+}
+
+void Exchange::Machine::finish(BasicContext& context) const {
+    if (hooks_ == Hooks::due) {
+        call_.run_hooks(context, 0, {});
+    } else if (hooks_ == Hooks::in_doubt) {
+        call_.report(Event::Kind::failed, 0, "on_commit: not called, because the key could not be closed");
+    }
+}
+
+}  // namespace idempotency::own_commits

@@ -1,0 +1,122 @@
+// An exchange with own commits after an error. Our statements can be sent again, at last in the background. The handler runs only once.
+#include <algorithm>
+#include <utility>
+
+#include "core/sqlstate.hpp"
+#include "machine.hpp"
+#include "retry.hpp"
+
+namespace idempotency::own_commits {
+namespace {
+
+constexpr std::chrono::minutes time_in_background{1};
+constexpr std::chrono::milliseconds pause_in_background{250};
+
+/// Empty unless the exception comes from the database.
+std::string sqlstate_of(const std::exception_ptr& exception) {
+    try {
+        std::rethrow_exception(exception);
+    } catch (const Error& error) {
+        return error.sqlstate();
+    } catch (...) {
+        return "";
+    }
+}
+
+/// The statement was sent, and may have committed.
+bool is_reply_lost(std::string_view sqlstate) {
+    return (sqlstate.starts_with("08") && sqlstate != "08001") || sqlstate.starts_with("57P");
+}
+
+}  // namespace
+
+Next Exchange::Machine::failed(const std::exception_ptr& exception) {
+    if (phase_ == Phase::handling) {
+        return handler_failed(exception);
+    }
+    const std::string sqlstate = sqlstate_of(exception);
+    return phase_ == Phase::claiming ? open_failed(sqlstate, exception) : close_failed(sqlstate, exception);
+}
+
+Next Exchange::Machine::open_failed(const std::string& sqlstate, const std::exception_ptr& exception) {
+    const bool was_open = then_ == &Machine::opened;
+    if (was_open && is_reply_lost(sqlstate)) {
+        is_unsettled_ = true;
+        call_.report(Event::Kind::in_doubt);
+    }
+    const bool has_moved = was_open && (sqlstate == "42883" || sqlstate == "3F000");
+    if (has_moved) {  // the next open looks for the functions again
+        call_.service->remember(nullptr);
+    }
+    const bool is_ours = then_ != nullptr;  // else it comes from the authentication
+    if (is_ours && (has_moved || can_help(sqlstate)) && may_try_again()) {
+        return try_again(sqlstate, &Machine::open);
+    }
+    const Problem problem = retry::problem_of({.is_temporary = retry::helps_later(sqlstate)});
+    call_.report(Event::Kind::failed, in_background_until_ ? 0 : problem.status, call_.describe(exception));
+    return respond(problem.to_response(call_.correlation_id));
+}
+
+Next Exchange::Machine::handler_failed(const std::exception_ptr& exception) {
+    // Never a 503: only the server knows whether the handler has written, and so whether a retry can help.
+    const Problem problem = retry::problem_of({});
+    call_.report(Event::Kind::failed, problem.status, call_.describe(exception));
+    outcome_ = {problem.to_response(call_.correlation_id)};
+    return attempt_ ? close() : respond(std::move(outcome_.response));
+}
+
+Next Exchange::Machine::close_failed(const std::string& sqlstate, const std::exception_ptr& exception) {
+    if (sqlstate == sqlstate::attempt_replaced && !std::exchange(is_replaced_, true)) {
+        return close();
+    }
+    if (can_help(sqlstate) && may_try_again()) {
+        return try_again(sqlstate, &Machine::close);
+    }
+    call_.report(Event::Kind::failed, 0, "the key was not closed: " + call_.describe(exception));
+    const bool is_temporary = retry::helps_later(sqlstate);
+    if (!is_temporary && then_ == &Machine::closed && std::exchange(outcome_.is_storable, false)) {
+        return close();  // the response may be the cause, and retries can still learn its status
+    }
+
+    // The handler has done its work, so its response stands.
+    is_unsettled_ = is_temporary;
+    attempt_->stop_watching_after(time_in_background + takeover_time_);
+    if (outcome_.has_hooks) {
+        // They can refer to the request, so they cannot wait for the background. After a mark, no retry runs the handler.
+        hooks_ = attempt_->notes().has_mark ? Hooks::due : Hooks::in_doubt;
+    }
+    return respond(outcome_.response);  // a copy, for resume()
+}
+
+Next Exchange::Machine::resume() {
+    in_background_until_ = Clock::now() + time_in_background;
+    return then(Pause{pause_in_background}, phase_ == Phase::claiming ? &Machine::open : &Machine::close);
+}
+
+/// A client must not wait for a database that is gone, but the background can.
+bool Exchange::Machine::can_help(std::string_view sqlstate) const {
+    return in_background_until_ ? retry::helps_later(sqlstate) : retry::helps_now(sqlstate);
+}
+
+bool Exchange::Machine::may_try_again() const {
+    if (in_background_until_) {
+        return Clock::now() < *in_background_until_;
+    }
+    const bool is_too_late = phase_ == Phase::claiming && is_past_deadline();
+    return tries_ <= call_.service->options.tx_retry_max && !is_too_late;
+}
+
+bool Exchange::Machine::is_past_deadline() const {
+    const std::chrono::milliseconds limit = call_.service->options.deadline;
+    return limit.count() > 0 && std::chrono::floor<std::chrono::milliseconds>(Clock::now() - started_at_) >= limit;
+}
+
+Next Exchange::Machine::try_again(const std::string& sqlstate, Then function) {
+    if (in_background_until_) {
+        return then(Pause{pause_in_background}, function);
+    }
+    call_.report(Event::Kind::retried, 0, sqlstate);
+    return then(Pause{retry::pause_after(tries_++)}, function);
+}
+
+}  // namespace idempotency::own_commits

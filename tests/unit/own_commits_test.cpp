@@ -1,0 +1,224 @@
+// Own commits without a database: each test says what the server returns.
+#include "idempotency/own_commits.hpp"
+
+#include <atomic>
+
+#include "exchange_fixture.hpp"
+#include "idempotency/own_commits_blocking.hpp"
+
+namespace exchange_test {
+namespace {
+
+class OwnCommits : public ExchangeTest {
+protected:
+    OwnCommits() { operation.atomic = false; }
+
+    /// Each function returns the name of what the exchange asks for next.
+    std::string start() {
+        exchange.emplace(service, operation, request);
+        const std::string name = take(exchange->start(user));
+        if (name != "find schema") {
+            return name;
+        }
+        done({"\"Own\""});
+        return done({"60000", "https://example.com/errors"});
+    }
+    std::string done(Values row = {}) { return take(exchange->done(std::move(row))); }
+    std::string fails(const std::string& sqlstate) {
+        return take(exchange->failed(std::make_exception_ptr(Error(sqlstate, "a message"))));
+    }
+    std::string says(const std::string& next_step, std::optional<std::string> status = {}) {
+        return done(row_of(next_step, std::move(status)));
+    }
+    std::string claims() {
+        start();
+        return says("run");
+    }
+    std::string handles(int status) {
+        context.emplace(exchange->context());
+        context->on_commit([this] { ++hooks; });
+        return take(exchange->handled(http::Response::json(status, "{}"), *context));
+    }
+    /// Each try loses its connection.
+    std::string loses_database() {
+        std::string name;
+        while ((name = fails("08006")) == "pause") {
+            done();
+        }
+        return name;
+    }
+    int finish() {
+        exchange->finish(*context);
+        return hooks;
+    }
+    json argument(std::size_t index) const { return json::parse(std::get<Query>(next).values.at(index).value()); }
+
+    static Values row_of(const std::string& next_step, std::optional<std::string> status = {}) {
+        const std::string id = user.principal_id->to_string();
+        const json claim{{"principal_id", id}, {"key", id}, {"attempt", id}, {"takeover_seconds", 300}};
+        return {next_step, std::move(status), std::nullopt, std::nullopt, claim.dump()};
+    }
+
+    std::string take(own_commits::Next given) {
+        next = std::move(given);
+        if (const auto* const query = std::get_if<Query>(&next)) {
+            for (const std::string name : {"open", "close", "mark"}) {
+                if (query->sql.find(".idempotency_" + name) != std::string::npos) {
+                    return name;
+                }
+            }
+            return "find schema";
+        }
+        if (const auto* const handle = std::get_if<own_commits::Handle>(&next)) {
+            attempt = handle->attempt;
+            return "handle";
+        }
+        const auto* const respond = std::get_if<Respond>(&next);
+        return respond != nullptr ? "respond " + std::to_string(respond->response.status) : "pause";
+    }
+
+    std::optional<own_commits::Exchange> exchange;
+    own_commits::Next next;
+    std::shared_ptr<own_commits::Attempt> attempt;
+    std::optional<BasicContext> context;
+    int hooks = 0;
+};
+
+TEST_F(OwnCommits, StoredResponseEndsTheWatchAndRunsTheHooks) {
+    EXPECT_EQ(claims(), "handle");
+    EXPECT_TRUE(attempt->needs_mark());
+    EXPECT_EQ(handles(201), "close");
+    EXPECT_EQ(argument(1)["has_effect"], true);
+    EXPECT_EQ(says("stored", "201"), "respond 201");
+    EXPECT_FALSE(attempt->needs_mark());
+    EXPECT_FALSE(exchange->is_unsettled());
+    EXPECT_EQ(finish(), 1);
+    EXPECT_THAT(log.events, ElementsAre("started", "stored"));
+}
+
+TEST_F(OwnCommits, ExceptionOfTheHandlerIsA500AndTheWatchGoesOn) {
+    claims();
+    attempt->note_error("40P01");
+    EXPECT_EQ(fails("40P01"), "close");
+    EXPECT_EQ(argument(1)["sqlstates"], json::array({"40P01"}));
+    EXPECT_EQ(says("watch"), "respond 500");
+    EXPECT_TRUE(attempt->needs_mark());
+}
+
+TEST_F(OwnCommits, ReplacedAttemptSendsTheResponseOfTheServerAndDropsItsHooks) {
+    claims();
+    handles(201);
+    EXPECT_EQ(says("watch", "409"), "respond 409");
+    EXPECT_EQ(finish(), 0);
+}
+
+TEST_F(OwnCommits, ConcurrentRetryPausesAndOpensAgain) {
+    start();
+    EXPECT_EQ(says("wait", "409"), "pause");
+    EXPECT_EQ(done(), "open");
+    EXPECT_EQ(says("send", "201"), "respond 201");
+}
+
+TEST_F(OwnCommits, LostClaimIsFreedInTheBackground) {
+    start();
+    const json id = argument(0)["attempt"];
+    EXPECT_EQ(loses_database(), "respond 503");
+    ASSERT_TRUE(exchange->is_unsettled());
+
+    EXPECT_EQ(take(exchange->resume()), "pause");
+    EXPECT_EQ(done(), "open");
+    EXPECT_EQ(fails("08001"), "pause");
+    EXPECT_EQ(done(), "open");
+    EXPECT_EQ(argument(0)["attempt"], id);
+    EXPECT_EQ(says("run"), "close");
+    EXPECT_EQ(argument(1)["status"], 503);
+    says("watch");
+    EXPECT_FALSE(exchange->is_unsettled());
+}
+
+TEST_F(OwnCommits, ClaimThatWasNeverSentNeedsNoBackground) {
+    start();
+    EXPECT_EQ(fails("08001"), "respond 503");
+    EXPECT_FALSE(exchange->is_unsettled());
+}
+
+TEST_F(OwnCommits, HooksRunWithoutTheCloseIfTheKeyHasAMark) {
+    claims();
+    attempt->note_mark();
+    handles(201);
+    EXPECT_EQ(loses_database(), "respond 201");
+    EXPECT_EQ(finish(), 1);
+}
+
+TEST_F(OwnCommits, HooksThatARetryCouldRepeatAreReported) {
+    claims();
+    handles(201);
+    EXPECT_EQ(loses_database(), "respond 201");
+    EXPECT_EQ(finish(), 0);
+    EXPECT_THAT(log.details, HasSubstr("on_commit: not called"));
+}
+
+TEST_F(OwnCommits, UnmarkedWriteIsMarkedBeforeTheClose) {
+    claims();
+    attempt->note_unmarked_write();
+    EXPECT_EQ(handles(500), "mark");
+    EXPECT_EQ(done({"t"}), "close");
+}
+
+TEST_F(OwnCommits, ResponseThatTheServerCannotReadIsClosedWithItsStatusAlone) {
+    claims();
+    handles(201);
+    EXPECT_EQ(fails("22P05"), "close");
+    EXPECT_EQ(argument(1), json({{"status", 201}, {"has_effect", true}, {"incomplete", true}}));
+    EXPECT_EQ(says("send"), "respond 201");
+    EXPECT_EQ(std::get<Respond>(next).response.body, "{}");
+}
+
+TEST_F(OwnCommits, EndOfTheBackgroundWaitsForTheClose) {
+    claims();
+    handles(201);
+    loses_database();
+    std::atomic<int> tries = 0;
+    {
+        own_commits::Background background;
+        background.settle(*std::move(exchange), [&](const Query&) {
+            return ++tries == 1 ? throw Error("08001", "still gone") : row_of("stored", "201");
+        });
+    }
+    EXPECT_EQ(tries, 2);
+    EXPECT_EQ(log.events.back(), "stored");
+}
+
+TEST_F(OwnCommits, OlderDatabaseSaysWhatToType) {
+    start();
+    const Error unknown_member("22023", "", "", "Correct the name, or update pg_idempotency in this database.");
+    EXPECT_EQ(take(exchange->failed(std::make_exception_ptr(unknown_member))), "respond 500");
+    EXPECT_THAT(log.details, HasSubstr("migrations/migrate up"));
+}
+
+TEST_F(OwnCommits, RequestWithoutAKeyGetsNoStatement) {
+    operation.key_required = false;
+    request.headers.remove("Idempotency-Key");
+    EXPECT_EQ(start(), "handle");
+    EXPECT_EQ(attempt, nullptr);
+    EXPECT_EQ(handles(201), "respond 201");
+    EXPECT_EQ(finish(), 1);
+}
+
+TEST_F(OwnCommits, DriverForOneTransactionRefusesBeforeAnyWork) {
+    EXPECT_EQ(another().start(), "respond 500");
+    EXPECT_THAT(log.details, HasSubstr("atomic = false"));
+}
+
+TEST_F(OwnCommits, StepsWinOverTheOptionAndContradictTheRule) {
+    const Service for_all({.atomic = false});
+    EXPECT_FALSE(for_all.is_atomic({.action = "plain"}));
+    EXPECT_TRUE(for_all.is_atomic({.action = "rule", .atomic = true}));
+    EXPECT_TRUE(for_all.is_atomic({.action = "steps", .in_steps = true}));
+    operation.in_steps = true;
+    EXPECT_EQ(start(), "respond 500");
+    EXPECT_THAT(log.details, HasSubstr("Remove atomic = false"));
+}
+
+}  // namespace
+}  // namespace exchange_test
