@@ -16,6 +16,7 @@
 
 #include "detail/libpqxx_work.hpp"
 #include "idempotency/blocking.hpp"
+#include "idempotency/own_commits_blocking.hpp"
 
 namespace idempotency::libpqxx {
 
@@ -27,6 +28,27 @@ public:
 
     /// Whether the request has a key that counts. Else the handler's transactions are real ones.
     [[nodiscard]] bool is_keyed() const noexcept { return is_keyed_; }
+
+    /// Whether the request has a key, and its operation has atomic = false.
+    [[nodiscard]] bool has_own_commits() const noexcept { return marker_ != nullptr; }
+
+    /// Call it before an effect that the driver cannot see, such as a call to a bank. From then on no retry runs the handler again,
+    /// unless the status is a temporary one. It does nothing without own commits. Any thread can call it.
+    /// @throws Error if the key cannot be marked, with IK008 if a retry has taken it over. Then the effect must not happen.
+    void mark_effect() const {
+        if (marker_) {
+            marker_->mark_first();
+        }
+    }
+
+    /// For the adapter of a server: the handler returns no body, since the server streams it later. Retries learn only the status.
+    /// @throws ProgramError for a keyed request in one transaction
+    void mark_streamed_response() {
+        if (is_keyed_ && !marker_) {
+            throw ProgramError("a streamed response cannot be stored. Use set_content, or set atomic = false.");
+        }
+        body_ = own_commits::Body::streamed;
+    }
 
     /// As BasicContext::on_commit. If a Work is open, the function is called only if that one commits.
     void on_commit(std::function<void()> call) {
@@ -60,8 +82,13 @@ private:
     Context(BasicContext basic, bool is_keyed, RunStep run_step)
         : BasicContext(std::move(basic)), is_keyed_(is_keyed), run_step_(std::move(run_step)) {}
 
+    Context(BasicContext basic, std::shared_ptr<const detail::Marker> marker)
+        : BasicContext(std::move(basic)), is_keyed_(true), marker_(std::move(marker)) {}
+
     bool is_keyed_;
     RunStep run_step_;
+    std::shared_ptr<const detail::Marker> marker_;
+    own_commits::Body body_ = own_commits::Body::whole;
 };
 
 struct Options {
@@ -70,7 +97,8 @@ struct Options {
     std::vector<std::string> local_settings = {"role", "search_path", "statement_timeout", "lock_timeout", "TimeZone"};
 };
 
-/// Your pool, and the requests that run on it. Threads can share it.
+/// Your pool, and the requests that run on it. Threads can share it. Its last copy has to end before the pool: it waits for keys with own
+/// commits that are still being closed, after the database was gone.
 class Database {
 public:
     using Handler = std::function<http::Response()>;
@@ -87,13 +115,16 @@ public:
         state_->local_settings = std::move(options.local_settings);
     }
 
-    /// In the thread of a keyed request, its connection. Anywhere else, one from your pool.
+    /// In the thread of a keyed request in one transaction, its connection. Anywhere else, one from your pool.
     /// @throws what your pool throws, and ProgramError while a Work of a keyed request is open
     [[nodiscard]] std::shared_ptr<pqxx::connection> borrow() const {
         if (detail::current_scope == nullptr && state_->threads.scope_of_this_thread() != nullptr) {
             detail::threads_of_last_borrow = std::shared_ptr<detail::RequestThreads>(state_, &state_->threads);
         }
         const detail::Scope* const scope = detail::find_scope();
+        if (scope != nullptr && scope->marker && scope->marker->attempt().needs_mark()) {
+            return detail::watched_loan(borrow_(), scope->marker);
+        }
         if (scope == nullptr || scope->database != this || !scope->session) {
             return borrow_();
         }
@@ -113,7 +144,8 @@ public:
         return *scope->context;
     }
 
-    /// Runs the handler for a new key, and returns the stored response for a retry. After a conflict or a lost connection it runs it again.
+    /// Runs the handler for a new key, and returns the stored response for a retry. In one transaction, it runs the handler again after
+    /// a conflict or a lost connection.
     /// Without a key it calls the handler once, and sends no statement.
     /// @param operation a redirect is a success, even without Operation::redirects
     /// @param sender the result of your authentication
@@ -123,10 +155,13 @@ public:
 
 private:
     class Driver;
+    class OwnCommitsDriver;
 
     struct State {
         std::vector<std::string> local_settings;
         detail::RequestThreads threads;
+        std::shared_ptr<detail::SpareConnection> spare = std::make_shared<detail::SpareConnection>();
+        own_commits::Background background;
     };
 
     static protocol::Options in_text_format(protocol::Options options) {
@@ -250,12 +285,89 @@ private:
     std::exception_ptr exception_without_key_;
 };
 
+/// One keyed request with own commits. It has no rules, and does what an exchange says.
+class Database::OwnCommitsDriver {
+public:
+    OwnCommitsDriver(const Database& database, own_commits::Exchange exchange, const Handler& handler)
+        : database_(database), exchange_(std::move(exchange)), handler_(handler) {}
+
+    http::Response run(own_commits::Next next) && {
+        const detail::InScope outside(nullptr);  // for the pool, and for hooks
+        protocol::Respond respond =
+            own_commits::run(exchange_, std::move(next), std::bind_front(&OwnCommitsDriver::query, this),
+                             std::bind_front(&OwnCommitsDriver::handle, this));
+        if (context_) {
+            exchange_.finish(*context_);
+        }
+        const auto query_later = [borrow = database_.borrow_](const protocol::Query& statement) {
+            return run_on(*borrow_idle(borrow), statement);
+        };
+        database_.state_->background.settle(std::move(exchange_), query_later);
+        return std::move(respond.response);
+    }
+
+private:
+    static std::shared_ptr<pqxx::connection> borrow_idle(const decltype(borrow_)& borrow) {
+        try {
+            std::shared_ptr<pqxx::connection> loan = borrow();
+            detail::require_idle(detail::raw_of(detail::opened(*loan)));
+            return loan;
+        } catch (const pqxx::broken_connection& error) {
+            throw Error("08001", error.what());
+        }
+    }
+
+    static protocol::Values run_on(pqxx::connection& connection, const protocol::Query& statement) {
+        return detail::first_row(detail::execute(detail::raw_of(connection), statement.sql, statement.values, "08006"));
+    }
+
+    protocol::Values query(const protocol::Query& statement) {
+        const std::shared_ptr<pqxx::connection> loan = borrow_idle(database_.borrow_);
+        protocol::Values row = run_on(*loan, statement);
+        if (!context_) {  // the last statement before the handler is the claim
+            conninfo_ = detail::conninfo_of(detail::raw_of(*loan));
+        }
+        return row;
+    }
+
+    own_commits::Next handle(const own_commits::Handle& order) {
+        const auto marker = std::make_shared<detail::Marker>(order.attempt, database_.state_->spare, conninfo_);
+        context_.emplace(Context(exchange_.context(), marker));
+        const auto fate = std::make_shared<detail::Fate>(detail::Fate::open);
+        detail::Scope scope{.database = &database_,
+                            .context = &*context_,
+                            .local_settings = nullptr,
+                            .session = nullptr,
+                            .is_between_steps = false,
+                            .fates = {fate},
+                            .marker = marker};
+        const detail::InScope inside(&scope);
+        http::Response response = handler_();
+        *fate = detail::Fate::committed;  // if the exchange runs the hooks
+        return exchange_.handled(std::move(response), *context_, context_->body_);
+    }
+
+    const Database& database_;
+    own_commits::Exchange exchange_;
+    const Handler& handler_;
+    std::string conninfo_;
+    std::optional<Context> context_;
+};
+
 inline http::Response Database::handle(const Operation& operation, const std::variant<Actor, Problem>& sender,
                                        const http::Request& request, const Handler& handler) const {
-    Operation with_redirects = operation;
-    with_redirects.redirects = true;  // else a client would get the redirect, and the write would be rolled back
+    Operation adapted = operation;
+    adapted.redirects = true;  // else a client would get the redirect, and the write would be rolled back
     const detail::RequestThreads::Entry entry(state_->threads);
-    protocol::Exchange exchange(service_, with_redirects, request);
+    if (!service_.is_atomic(operation)) {
+        own_commits::Exchange exchange(service_, operation, request);
+        own_commits::Next next = exchange.start(sender);
+        if (!std::holds_alternative<own_commits::Handle>(next)) {
+            return OwnCommitsDriver(*this, std::move(exchange), handler).run(std::move(next));
+        }
+        adapted.atomic = true;  // it has no key, and Driver leaves such a request alone
+    }
+    protocol::Exchange exchange(service_, adapted, request);
     protocol::Next next = operation.statement.empty()
                               ? exchange.start(sender)
                               : exchange.failed(std::make_exception_ptr(ProgramError(

@@ -4,8 +4,10 @@
 #include <httplib.h>
 
 #include <algorithm>
+#include <concepts>
 #include <cstddef>
 #include <functional>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <utility>
@@ -27,7 +29,7 @@ public:
     HttplibRoutes(const Database& database, Authenticate authenticate)
         : database_(&database), authenticate_(std::move(authenticate)) {}
 
-    /// The handler to register with the server. With a key, yours has to put its whole body into the response, and cannot stream it.
+    /// The handler to register with the server. With a key and one transaction, yours cannot stream its response.
     [[nodiscard]] httplib::Server::Handler protect(Operation operation, httplib::Server::Handler handler) const {
         return [routes = *this, operation = std::move(operation), handler = std::move(handler)](
                    const httplib::Request& request, httplib::Response& response) {
@@ -35,10 +37,21 @@ public:
         };
     }
 
+    /// The same for a path with several operations, such as that of GraphQL.
+    /// @param operation_of returns the Operation for a request. An exception goes to the server.
+    template <std::invocable<const httplib::Request&> OperationOf>
+    [[nodiscard]] httplib::Server::Handler protect(OperationOf operation_of, httplib::Server::Handler handler) const {
+        return [routes = *this, operation_of = std::move(operation_of), handler = std::move(handler)](
+                   const httplib::Request& request, httplib::Response& response) {
+            routes.handle(operation_of(request), handler, request, response);
+        };
+    }
+
 private:
     void handle(const Operation& operation, const httplib::Server::Handler& handler, const httplib::Request& request,
                 httplib::Response& response) const {
         bool is_untouched = false;
+        std::optional<httplib::Response> attempt;  // of the last run with a key
         const http::Request translated = from(request, operation.body_limit);
         http::Response result = database_->handle(operation, authenticate_(request), translated, [&] {
             is_untouched = !Database::context().is_keyed();
@@ -46,14 +59,22 @@ private:
                 handler(request, response);
                 return http::Response{status_of(response), {}, {}};
             }
-            httplib::Response attempt;
-            handler(request, attempt);
-            return from(std::move(attempt));
+            handler(request, attempt.emplace());
+            if (is_streamed(*attempt)) {
+                Database::context().mark_streamed_response();
+            }
+            return take_from(*attempt);
         });
-        if (!is_untouched) {
-            const_cast<httplib::Request&>(request).ranges.clear();  // else httplib would make a 416 after the effect
-            idempotency::detail::send_to_httplib(std::move(result), response);
+        if (is_untouched) {
+            return;
         }
+        const_cast<httplib::Request&>(request).ranges.clear();  // else httplib would make a 416 after the effect
+        const bool is_own =
+            attempt && result.status == status_of(*attempt) && result.body.empty();  // not a problem of ours
+        if (is_own && is_streamed(*attempt)) {
+            pass_stream(*attempt, response);
+        }
+        idempotency::detail::send_to_httplib(std::move(result), response);
     }
 
     static int status_of(const httplib::Response& response) { return response.status == -1 ? 200 : response.status; }
@@ -133,10 +154,15 @@ private:
         }
     }
 
-    static http::Response from(httplib::Response response) {
-        if (is_streamed(response)) {
-            throw ProgramError("a streamed response cannot be stored. Use set_content.");
-        }
+    /// The headers of the target stay.
+    static void pass_stream(httplib::Response& from, httplib::Response& to) {
+        from.headers = std::move(to.headers);
+        to = from;
+        from.content_provider_resource_releaser_ = nullptr;  // else both destructors would call it
+    }
+
+    /// Leaves the response without its body.
+    static http::Response take_from(httplib::Response& response) {
         http::Response translated{status_of(response), {}, std::move(response.body)};
         for (const auto& [name, value] : response.headers) {
             translated.headers.add(name, value);

@@ -2,71 +2,20 @@
 import gzip
 import json
 import os
-import subprocess
-import urllib.parse
-from collections.abc import Iterator
 from pathlib import Path
 
-import psycopg
 import pytest
+from bed import ORPHAN, PARENT, block, data_layer, take_rows
 from client import Response
 from programs import Program
 from script import COUNT, GATE, KILL_SESSION, RANDOM, THROW, Action
 from script import action, at_commit, failure, hook, in_attempts, insert, script, sql, step, write
-from trial import Target, Trial, expect_fresh, expect_problem, expect_replay, new_key
+from trial import Trial, expect_fresh, expect_problem, expect_replay, new_key
 from wire import Wire
 
-TABLES = ["public.items", "public.parts", "public.seats", "other.items"]
-ORPHAN = sql("INSERT INTO parts VALUES (1)")
-PARENT = sql("INSERT INTO items VALUES (1)")
 MEBIBYTE = 1 << 20
 MEMORY_CAP = [("Memory-Cap", str(16 * MEBIBYTE))]
 SQL_TEXTS = json.loads(Path("tests/vectors/sql_text.json").read_text())["texts"]
-
-
-def block(verb: str, *actions: Action) -> Action:
-    return action(verb, "", *actions)
-
-
-@pytest.fixture(scope="module")
-def wire() -> Wire:
-    return Wire(f"{os.environ['PGHOST']}/.s.PGSQL.{os.environ['PGPORT']}")
-
-
-@pytest.fixture(scope="module")
-def log(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return tmp_path_factory.mktemp("service") / "log"
-
-
-@pytest.fixture(scope="module")
-def target(wire: Wire, log: Path) -> Iterator[Target]:
-    conninfo = f"host=127.0.0.1 port={wire.port} user=service dbname=test"
-    command = [os.environ["SERVICE"], conninfo + " sslmode=disable gssencmode=disable"]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log.open("a")) as service:
-        assert service.stdout
-        url = urllib.parse.urlsplit(service.stdout.readline().split()[-1].decode())
-        database = psycopg.connect("dbname=test", autocommit=True)
-        yield Target(url, database, psycopg.connect("dbname=test"), timeout=120)
-        has_survived = service.poll() is None
-        service.terminate()
-    assert has_survived, log.read_text()
-
-
-@pytest.fixture
-def t(target: Target, log: Path) -> Iterator[Trial]:
-    trial = Trial(target)
-    take_rows(trial)
-    log.write_text("")
-    yield trial
-    assert trial.post(route="/lent").body == b"0"
-    trial.close()
-
-
-def take_rows(t: Trial) -> list[list[str]]:
-    """Returns the rows of each table, and deletes them."""
-    deletes = [f"t{i} AS (DELETE FROM {name} r RETURNING r::text)" for i, name in enumerate(TABLES)]
-    arrays = [f"ARRAY(SELECT r FROM t{i} ORDER BY 1)" for i in range(len(TABLES))]
-    return list(t.value(f"WITH {', '.join(deletes)} SELECT json_build_array({', '.join(arrays)})"))
 
 
 def expect_refusal(t: Trial, response: Response, log: Path, reason: str) -> None:
@@ -328,13 +277,6 @@ def test_stream_does_not_spoil_its_connection(t: Trial, transaction: str, route:
     assert t.post(handler, route, key=new_key()).status == 201
     expect_fresh(t.post())
     t.expect_effects("imported", "order")
-
-
-def data_layer(library: str, function: str) -> list[tuple[str, str]]:
-    return [
-        ("Library", str(Path(os.environ["SERVICE"]).with_name(library))),
-        ("Function", function),
-    ]
 
 
 @pytest.mark.parametrize(

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tests the driver for libpqxx with the installed version: the conformance program, driver_test.py, and the first diff in docs/stage.md.
+# Tests the driver for libpqxx with the installed version: the conformance program, the files *_test.py, and the first diff in docs/stage.md.
 # Prints a line per test. Called by tests/run.sh. The suite matrix runs it with libpqxx 7 and 8.
 #
 #   run.sh                    with the extension
@@ -47,7 +47,7 @@ start_http_server "$work/service" "host=127.0.0.1 port=$port user=service dbname
 tests/conformance/protocol/check.py "$url" dbname=test --without "$lacks" || { failed=1 && tail -n 40 "$work/server"; }
 test_that 'the service has survived' kill "$server"
 
-SERVICE=$work/service PROGRAMS=$programs /usr/bin/python3 -m pytest --verbose -p no:cacheprovider -k "$chosen" "$here/driver_test.py" || failed=1
+SERVICE=$work/service PROGRAMS=$programs /usr/bin/python3 -m pytest --verbose -p no:cacheprovider -k "$chosen" "$here"/*_test.py || failed=1
 
 [ "$mode" = extension ] || exit 0
 cp "$here/shop.cpp" "$work/shop.cpp"

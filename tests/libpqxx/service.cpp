@@ -1,4 +1,4 @@
-// The service of tests/conformance/protocol/README.md on libpqxx and cpp-httplib, with more actions for driver_test.py.
+// The service of tests/conformance/protocol/README.md on libpqxx and cpp-httplib, with more actions for the files *_test.py.
 // /bare runs the same scripts on pqxx::work, without the library. Usage: service CONNINFO
 #include <idempotency/adapters/libpqxx_httplib.hpp>
 
@@ -8,6 +8,7 @@
 #include <cstdio>
 #include <fstream>
 #include <nlohmann/json.hpp>
+#include <thread>
 
 #include "pool.hpp"
 
@@ -155,11 +156,26 @@ private:
         return true;
     }
 
+    /// In a thread that outlives the handler, on a connection that the handler has borrowed.
+    void run_later(const json& actions) {
+        std::thread([loan = connection(), &pool = pool_, actions] {
+            const httplib::Request none;
+            Script([loan] { return loan; }, pool, none).run(actions, nullptr);
+        }).detach();
+    }
+
     void run_other(const std::string& verb, const std::string& text, const json& actions) {
         if (verb == "hold") {
             held_ = borrow_();
         } else if (verb == "take") {
             results_.push_back(json::parse(request_.body)[text]);
+        } else if (verb == "mark") {
+            libpqxx::Database::context().mark_effect();
+        } else if (verb == "later") {
+            run_later(actions);
+        } else if (verb == "gate") {  // without a connection of the pool
+            pqxx::connection own(text);
+            pqxx::nontransaction(own).exec("SELECT conformance.gate()");
         } else if (verb == "key") {
             results_.push_back(libpqxx::Database::context().key(text).to_string());
         } else if (verb == "hook") {
@@ -202,15 +218,20 @@ std::variant<idempotency::Actor, idempotency::Problem> authenticate(const httpli
 }
 
 idempotency::Operation operation(const std::string& name) {
+    const bool is_own = name.starts_with("own");
+    const bool has_lists = name == "listed" || name == "own";
     return {.action = "conformance." + name,
             .keyed = true,
             .key_required = name == "required",
             .location = name == "location" ? "/orders/{resource_id}" : "",
             .in_steps = name == "steps",
-            .ttl = std::chrono::days(name == "ttl" ? 30 : 0),
+            .ttl = name == "own_short" ? std::chrono::seconds(1) : std::chrono::days(name == "ttl" ? 30 : 0),
             .ignored_fields = name == "ignore" ? std::vector<std::string>{"/sent_at"} : std::vector<std::string>{},
             .allows_query = true,
-            .binary = true};
+            .binary = true,
+            .temporary_statuses = has_lists ? std::vector{410, 423, 503} : std::vector<int>{},
+            .replay_cookies = has_lists ? std::vector<std::string>{"basket", "theme"} : std::vector<std::string>{},
+            .atomic = is_own ? std::optional(false) : std::nullopt};
 }
 
 /// Calls the function of data_layer.cpp that the headers Library and Function name.
@@ -250,7 +271,7 @@ private:
 
 void add_route(httplib::Server& server, const std::string& name, const libpqxx::Database& database, Pool& pool) {
     const auto handler = [&database, &pool, name](const httplib::Request& request, httplib::Response& response) {
-        if (name == "secret") {
+        if (name.ends_with("secret")) {
             database.context().mark_one_time_secret();
         }
         if (request.has_header("Library")) {
@@ -259,6 +280,10 @@ void add_route(httplib::Server& server, const std::string& name, const libpqxx::
         Script<libpqxx::Work>([&database] { return database.borrow(); }, pool, request).respond(response);
         if (name == "stream") {  // it never ends
             response.set_chunked_content_provider("text/plain", [](auto, auto& sink) { return sink.write("A", 1); });
+        }
+        if (name == "own_stream") {
+            response.body.clear();
+            response.set_content_provider(1, "text/plain", [](auto, auto, auto& sink) { return sink.write("A", 1); });
         }
     };
     const auto protect = libpqxx::HttplibRoutes(database, authenticate).protect(operation(name), handler);
@@ -286,7 +311,15 @@ int main(int, char** arguments) {
     for (const char* name : {"plain", "required", "secret", "location", "ttl", "ignore", "steps", "stream"}) {
         add_route(server, name, database, pool);
     }
+    for (const char* name : {"listed", "own", "own_secret", "own_short", "own_stream"}) {
+        add_route(server, name, database, pool);
+    }
     add_route(server, "known", known, pool);
+    const auto chosen = [](const httplib::Request& request) { return operation(request.get_header_value("Rules")); };
+    server.Post("/chosen",
+                libpqxx::HttplibRoutes(database, authenticate).protect(chosen, [&](auto& request, auto& response) {
+                    Script<libpqxx::Work>([&database] { return database.borrow(); }, pool, request).respond(response);
+                }));
     server.Post("/bare", [&](const httplib::Request& request, httplib::Response& response) {
         Script<pqxx::work>(borrow, pool, request).respond(response);
     });

@@ -1,4 +1,4 @@
--- The tables of driver_test.py and of shop.cpp.
+-- The tables of the tests and of shop.cpp.
 CREATE TABLE public.orders (id integer GENERATED ALWAYS AS IDENTITY, item text NOT NULL);
 CREATE TABLE public.items (n integer PRIMARY KEY, note text);
 CREATE TABLE public.parts (item integer REFERENCES public.items DEFERRABLE INITIALLY DEFERRED);

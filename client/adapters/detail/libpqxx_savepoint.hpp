@@ -4,7 +4,7 @@
 #include <string>
 #include <vector>
 
-#include "libpqxx_watch.hpp"
+#include "libpqxx_libpq.hpp"
 
 namespace idempotency::libpqxx::detail {
 

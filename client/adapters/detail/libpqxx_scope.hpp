@@ -9,6 +9,7 @@
 #include <utility>
 #include <vector>
 
+#include "libpqxx_own_commits_marker.hpp"
 #include "libpqxx_session.hpp"
 
 namespace idempotency::libpqxx {
@@ -25,9 +26,10 @@ struct Scope {
     const Database* database;
     Context* context;
     const std::vector<std::string>* local_settings;
-    std::shared_ptr<Session> session;  ///< null without a key, and between steps
+    std::shared_ptr<Session> session;  ///< null without a key, between steps, and with own commits
     bool is_between_steps;
-    std::vector<std::shared_ptr<Fate>> fates;  ///< that of the handler itself, then those of its transactions
+    std::vector<std::shared_ptr<Fate>> fates;   ///< that of the handler itself, then those of its transactions
+    std::shared_ptr<const Marker> marker = {};  ///< only with a key and own commits
 };
 
 /// Shared libraries use the same variable as the program, even if they hide their symbols. Read it with find_scope().

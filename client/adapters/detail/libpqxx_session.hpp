@@ -16,33 +16,11 @@
 
 namespace idempotency::libpqxx::detail {
 
-/// libpqxx 6 opens a lost connection again, and would commit the rest of a transaction statement by statement.
-inline void allow_reconnecting([[maybe_unused]] Connection& connection, [[maybe_unused]] bool is_allowed) {
-#if PQXX_VERSION_MAJOR < 7
-#include <pqxx/internal/ignore-deprecated-pre.hxx>
-    connection.inhibit_reactivation(!is_allowed);
-#include <pqxx/internal/ignore-deprecated-post.hxx>
-#endif
-}
-
-/// A pool for libpqxx 6 can rely on that, and lend a connection that is closed.
-inline Connection& opened(Connection& connection) {
-#if PQXX_VERSION_MAJOR < 7
-#include <pqxx/internal/ignore-deprecated-pre.hxx>
-    if (!connection.is_open()) {
-        connection.disconnect();
-        connection.activate();
-    }
-#include <pqxx/internal/ignore-deprecated-post.hxx>
-#endif
-    return connection;
-}
-
-/// Our statements go through libpq, so libpqxx knows of no transaction, and the handler can open its own.
+/// libpqxx knows of no transaction, so the handler can open its own.
 class Session {
 public:
     explicit Session(std::shared_ptr<pqxx::connection> loan) : loan_(std::move(loan)) {
-        watch_.emplace(opened(*loan_), [this](const PGresult* result) { see(result); });
+        watch_.emplace(opened(*loan_), *this);
         allow_reconnecting(*loan_, false);
     }
     ~Session() { allow_reconnecting(*loan_, true); }
@@ -52,33 +30,21 @@ public:
     // --- Our statements. They throw Error.
 
     void begin() {
-        if (PQtransactionStatus(watch_->raw()) == PQTRANS_ACTIVE) {  // libpqxx leaves the end of a COPY unread
-            PQclear(PQexec(watch_->raw(), ""));
-        }
-        const PGTransactionStatusType status = PQtransactionStatus(watch_->raw());
-        if (status != PQTRANS_IDLE && !watch_->is_lost()) {
-            throw ProgramError("the pool has lent a connection that is in a transaction");
-        }
+        require_idle(watch_->raw());
         has_begun_ = true;
         const char* const sql =
             "BEGIN; SELECT pg_catalog.current_setting('role'), pg_catalog.current_setting('statement_timeout')";
-        const Result settings = checked(PQexec(watch_->raw(), sql), "08006");
+        const Result settings = checked(watch_->raw(), PQexec(watch_->raw(), sql), "08006");
         own_role_ = PQgetvalue(settings.get(), 0, 0);
         own_timeout_ = PQgetvalue(settings.get(), 0, 1);
     }
 
     protocol::Values run(const std::string& sql, const protocol::Values& values = {}) {
-        const Result result = execute(sql, values, "08006");
-        protocol::Values row;
-        for (int column = 0; PQntuples(result.get()) > 0 && column < PQnfields(result.get()); ++column) {
-            const bool is_null = PQgetisnull(result.get(), 0, column) != 0;
-            row.push_back(is_null ? std::nullopt : std::optional<std::string>(PQgetvalue(result.get(), 0, column)));
-        }
-        return row;
+        return first_row(execute(watch_->raw(), sql, values, "08006"));
     }
 
     void commit() {
-        if (std::string_view(PQcmdStatus(execute("COMMIT", {}, "08007").get())) != "COMMIT") {
+        if (std::string_view(PQcmdStatus(execute(watch_->raw(), "COMMIT", {}, "08007").get())) != "COMMIT") {
             throw Error("25P02", "the server has answered COMMIT with a rollback");
         }
     }
@@ -156,14 +122,15 @@ public:
         if (has_work_) {
             refuse(
                 "a keyed request has one connection, and a libpqxx::Work is open on it. Pass that transaction on, or end"
-                " it first.");
+                " it first, or set atomic = false.");
         }
     }
 
     void begin_work() {
         require_no_work();
         if (has_set_constraints_) {
-            refuse("SET CONSTRAINTS lasts until a keyed request ends, so no other transaction can follow it");
+            refuse(
+                "SET CONSTRAINTS lasts until a keyed request ends, so no other transaction can follow it. Set atomic = false.");
         }
         has_work_ = seen_.has_statement = true;
     }
@@ -187,36 +154,7 @@ public:
     }
 
 private:
-    using Result = std::unique_ptr<PGresult, decltype(&PQclear)>;
-
-    Result execute(const std::string& sql, const protocol::Values& values, const char* sqlstate_if_lost) {
-        std::vector<const char*> texts;
-        for (const std::optional<std::string>& value : values) {
-            texts.push_back(value ? value->c_str() : nullptr);
-        }
-        const int count = static_cast<int>(texts.size());
-        return checked(PQexecParams(watch_->raw(), sql.c_str(), count, nullptr, texts.data(), nullptr, nullptr, 0),
-                       sqlstate_if_lost);
-    }
-
-    Result checked(PGresult* reply, const char* sqlstate_if_lost) const {
-        Result result(reply, PQclear);
-        const ExecStatusType status = PQresultStatus(result.get());
-        if (status == PGRES_COMMAND_OK || status == PGRES_TUPLES_OK) {
-            return result;
-        }
-        const std::string sqlstate = field(result.get(), PG_DIAG_SQLSTATE);
-        if (watch_->is_lost() || sqlstate.empty()) {
-            throw Error(sqlstate_if_lost, PQerrorMessage(watch_->raw()));
-        }
-        throw Error(sqlstate, field(result.get(), PG_DIAG_MESSAGE_PRIMARY), field(result.get(), PG_DIAG_MESSAGE_DETAIL),
-                    field(result.get(), PG_DIAG_MESSAGE_HINT));
-    }
-
-    static std::string field(const PGresult* result, int code) {
-        const char* const text = PQresultErrorField(result, code);
-        return text != nullptr ? text : "";
-    }
+    friend class Watch<Session>;
 
     /// The message of an exception of the database, or of such a cause of it.
     static std::optional<std::string> database_message_in(const std::exception_ptr& exception) {
@@ -246,7 +184,7 @@ private:
             note_refusal(
                 "a handler has begun or ended a transaction on the connection of its request. Use libpqxx::Work in place"
                 " of pqxx::work, and of BEGIN, COMMIT and ROLLBACK. If a plugin does use Work, link the program with"
-                " -rdynamic.");
+                " -rdynamic. If the handler needs its own commits, set atomic = false.");
             watch_->cut();  // else its next statement would commit
         } else if (!sqlstate.empty()) {
             see_error(sqlstate);
@@ -262,7 +200,7 @@ private:
         if (sqlstate == "25001" || sqlstate == "3B001" || sqlstate == "IK002") {
             note_refusal(
                 "a statement of the handler needs a transaction of its own, such as SET TRANSACTION or SET CONSTRAINTS"
-                " ALL IMMEDIATE, or its savepoint is gone");
+                " ALL IMMEDIATE, or its savepoint is gone. With atomic = false, it has one.");
         }
         if (sqlstate != "25P02") {
             seen_.sqlstates.push_back(sqlstate);
@@ -299,7 +237,7 @@ private:
     }
 
     std::shared_ptr<pqxx::connection> loan_;
-    std::optional<Watch> watch_;  ///< until end()
+    std::optional<Watch<Session>> watch_;  ///< until end()
     protocol::Seen seen_{.has_statement = false};
     const char* refusal_ = nullptr;  ///< the first reason why the request has to fail
     bool has_begun_ = false;

@@ -1,5 +1,4 @@
 // Sees each result on a connection of libpqxx, also an error that the handler catches.
-// This is the only file that uses a private name of libpqxx.
 #pragma once
 
 #include <libpq-events.h>
@@ -8,35 +7,18 @@
 #include <sys/socket.h>
 
 #include <cerrno>
-#include <functional>
 #include <new>
-#include <pqxx/pqxx>
-#include <utility>
+
+#include "libpqxx_libpq.hpp"
 
 namespace idempotency::libpqxx::detail {
 
-#if PQXX_VERSION_MAJOR >= 7
-using Connection = pqxx::connection;
-#else
-using Connection = pqxx::connection_base;
-#endif
-
-// libpqxx tells nobody but the caller about an error, and has no public way to the connection of libpq that it keeps.
-// C++ does not check access in the arguments of an explicit instantiation.
-struct RawConnection {
-    friend auto member_of(RawConnection);
-};
-template <auto member>
-struct Expose {
-    friend auto member_of(RawConnection) { return member; }
-};
-extern template struct Expose<&Connection::raw_connection>;
-
-/// While it exists, a function gets each result of the connection before libpqxx does.
+/// While it exists, Owner::see(const PGresult*) gets each result of the connection before libpqxx does.
+/// If that throws, the connection is cut, since a request that has missed a result must not commit.
+template <typename Owner>
 class Watch {
 public:
-    Watch(Connection& connection, std::function<void(const PGresult*)> see)
-        : raw_(static_cast<PGconn*>((connection.*member_of(RawConnection{}))())), see_(std::move(see)) {
+    Watch(Connection& connection, Owner& owner) : raw_(raw_of(connection)), owner_(owner) {
         PQregisterEventProc(raw_, on_event, "idempotency", nullptr);  // fails if an earlier request has done it
         if (raw_ != nullptr && PQsetInstanceData(raw_, on_event, this) == 0) {
             throw std::bad_alloc();
@@ -44,13 +26,24 @@ public:
     }
     Watch(const Watch&) = delete;
     Watch& operator=(const Watch&) = delete;
-    ~Watch() { PQsetInstanceData(raw_, on_event, nullptr); }
+    ~Watch() {
+        if (of(raw_) == this) {  // else a pool has lent the connection again, and a later request watches it
+            PQsetInstanceData(raw_, on_event, nullptr);
+        }
+    }
+
+    /// Null if no such owner watches the connection.
+    [[nodiscard]] static Owner* owner_of(Connection& connection) {
+        Watch* const watch = of(raw_of(connection));
+        return watch != nullptr ? &watch->owner_ : nullptr;
+    }
 
     /// Null after the application has closed the connection. libpq takes that for a lost one.
     [[nodiscard]] PGconn* raw() const noexcept { return raw_; }
-    [[nodiscard]] bool is_lost() const noexcept { return PQstatus(raw_) != CONNECTION_OK; }
+    [[nodiscard]] bool is_lost() const noexcept { return detail::is_lost(raw_); }
 
     /// The state of the transaction after the result that is being seen. The server sends it in its next message.
+    /// It is PQTRANS_ACTIVE if another result follows.
     [[nodiscard]] PGTransactionStatusType await_status() const noexcept {
         pollfd input{PQsocket(raw_), POLLIN, 0};
         while (PQisBusy(raw_) != 0 && (poll(&input, 1, -1) >= 0 || errno == EINTR) && PQconsumeInput(raw_) != 0) {}
@@ -72,9 +65,9 @@ private:
             const auto* const created = static_cast<PGEventResultCreate*>(event);
             if (const Watch* const watch = of(created->conn)) {
                 try {
-                    watch->see_(created->result);
+                    watch->owner_.see(created->result);
                 } catch (...) {
-                    watch->cut();  // a request that has missed a result must not commit
+                    watch->cut();
                 }
             }
         }
@@ -82,7 +75,7 @@ private:
     }
 
     PGconn* raw_;
-    std::function<void(const PGresult*)> see_;
+    Owner& owner_;
 };
 
 }  // namespace idempotency::libpqxx::detail

@@ -6,12 +6,14 @@
 #include <pqxx/pqxx>
 #include <utility>
 
+#include "libpqxx_own_commits_transaction.hpp"
 #include "libpqxx_savepoint.hpp"
 #include "libpqxx_scope.hpp"
 
 namespace idempotency::libpqxx {
 
-/// Use it like a pqxx::work. In a keyed request it is a savepoint, and its work commits with the response. Anywhere else it is a pqxx::work.
+/// Use it like a pqxx::work. In a keyed request it is a savepoint, and its work commits with the response. With own commits it is a real
+/// transaction, which marks the key if it has written. Anywhere else it is a pqxx::work.
 /// Without commit(), it is rolled back. Functions can take it as a pqxx::dbtransaction& or a pqxx::transaction_base&.
 class Work final : public pqxx::dbtransaction {
 public:
@@ -49,12 +51,22 @@ private:
         }
         if (scope != nullptr && scope->session) {
             open_savepoint(*scope);
+        } else if (auto watched = watched_connection(scope); watched && watched->marker().attempt().needs_mark()) {
+            marking_.emplace(conn(), std::move(watched));
         } else {
             plain_.emplace(conn());
         }
         if (scope != nullptr) {
             scope->fates.push_back(fate_);
         }
+    }
+
+    /// Null without own commits. Another thread has no scope, but can use a connection that the handler has borrowed.
+    std::shared_ptr<detail::WatchedConnection> watched_connection(const detail::Scope* scope) {
+        if (scope != nullptr && scope->marker && scope->marker->attempt().needs_mark()) {
+            return detail::WatchedConnection::of(conn(), scope->marker);
+        }
+        return detail::WatchedConnection::find(conn());
     }
 
     void open_savepoint(const detail::Scope& scope) {
@@ -79,12 +91,18 @@ private:
 
     void commit_work() {
         // COMMIT rolls a failed transaction back, and libpqxx does not throw then.
-        if (session_ && session_->has_failed()) {
+        if ((session_ && session_->has_failed()) || (marking_ && marking_->has_failed())) {
             roll_back_work();
             return;
         }
         try {
-            session_ ? savepoint_->commit() : plain_->commit();
+            if (savepoint_) {
+                savepoint_->commit();
+            } else if (marking_) {
+                marking_->commit();
+            } else {
+                plain_->commit();
+            }
         } catch (...) {
             roll_back_work();
             throw;
@@ -93,6 +111,9 @@ private:
     }
 
     void roll_back_work() {
+        if (marking_) {
+            marking_->roll_back();
+        }
         try {
             if (savepoint_) {
                 savepoint_->roll_back();
@@ -109,6 +130,7 @@ private:
         }
         *fate_ = fate;
         plain_.reset();
+        marking_.reset();
         savepoint_.reset();
         if (session_) {
             session_->end_work(fate == detail::Fate::committed);
@@ -116,9 +138,10 @@ private:
     }
 
     std::shared_ptr<detail::Fate> fate_ = std::make_shared<detail::Fate>(detail::Fate::open);
-    std::shared_ptr<detail::Session> session_;  ///< in a keyed request
+    std::shared_ptr<detail::Session> session_;  ///< in a keyed request in one transaction
     std::optional<detail::Savepoint> savepoint_;
-    std::optional<pqxx::work> plain_;  ///< anywhere else
+    std::optional<detail::MarkingTransaction> marking_;  ///< with own commits, until the key has a mark
+    std::optional<pqxx::work> plain_;                    ///< anywhere else
 };
 
 }  // namespace idempotency::libpqxx

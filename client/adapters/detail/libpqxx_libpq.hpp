@@ -1,0 +1,119 @@
+// Our own statements on a connection of libpqxx. They go through libpq, so libpqxx knows of no transaction, and no SQLSTATE is lost.
+// This is the only file that uses a private name of libpqxx.
+#pragma once
+
+#include <libpq-fe.h>
+
+#include <memory>
+#include <optional>
+#include <pqxx/pqxx>
+#include <string>
+#include <vector>
+
+#include "idempotency/error.hpp"
+#include "idempotency/service.hpp"
+
+namespace idempotency::libpqxx::detail {
+
+#if PQXX_VERSION_MAJOR >= 7
+using Connection = pqxx::connection;
+#else
+using Connection = pqxx::connection_base;
+#endif
+
+// libpqxx tells nobody but the caller about an error, and has no public way to the connection of libpq that it keeps.
+// C++ does not check access in the arguments of an explicit instantiation.
+struct RawConnection {
+    friend auto member_of(RawConnection);
+};
+template <auto member>
+struct Expose {
+    friend auto member_of(RawConnection) { return member; }
+};
+extern template struct Expose<&Connection::raw_connection>;
+
+/// Null if the connection is closed. libpq takes that for a lost one.
+inline PGconn* raw_of(Connection& connection) {
+    return static_cast<PGconn*>((connection.*member_of(RawConnection{}))());
+}
+
+/// libpqxx 6 opens a lost connection again, and would commit the rest of a transaction statement by statement.
+inline void allow_reconnecting([[maybe_unused]] Connection& connection, [[maybe_unused]] bool is_allowed) {
+#if PQXX_VERSION_MAJOR < 7
+#include <pqxx/internal/ignore-deprecated-pre.hxx>
+    connection.inhibit_reactivation(!is_allowed);
+#include <pqxx/internal/ignore-deprecated-post.hxx>
+#endif
+}
+
+/// A pool for libpqxx 6 can rely on that, and lend a connection that is closed.
+inline Connection& opened(Connection& connection) {
+#if PQXX_VERSION_MAJOR < 7
+#include <pqxx/internal/ignore-deprecated-pre.hxx>
+    if (!connection.is_open()) {
+        connection.disconnect();
+        connection.activate();
+    }
+#include <pqxx/internal/ignore-deprecated-post.hxx>
+#endif
+    return connection;
+}
+
+inline bool is_lost(const PGconn* connection) noexcept { return PQstatus(connection) != CONNECTION_OK; }
+
+/// @throws ProgramError if the connection is in a transaction
+inline void require_idle(PGconn* connection) {
+    if (PQtransactionStatus(connection) == PQTRANS_ACTIVE) {  // libpqxx leaves the end of a COPY unread
+        PQclear(PQexec(connection, ""));
+    }
+    if (PQtransactionStatus(connection) != PQTRANS_IDLE && !is_lost(connection)) {
+        throw ProgramError("the pool has lent a connection that is in a transaction");
+    }
+}
+
+using Result = std::unique_ptr<PGresult, decltype(&PQclear)>;
+
+inline std::string field(const PGresult* result, int code) {
+    const char* const text = PQresultErrorField(result, code);
+    return text != nullptr ? text : "";
+}
+
+/// Takes over the reply to a statement.
+/// @throws Error if it has failed
+inline Result checked(const PGconn* connection, PGresult* reply, const char* sqlstate_if_lost) {
+    Result result(reply, PQclear);
+    const ExecStatusType status = PQresultStatus(result.get());
+    if (status == PGRES_COMMAND_OK || status == PGRES_TUPLES_OK) {
+        return result;
+    }
+    const std::string sqlstate = field(result.get(), PG_DIAG_SQLSTATE);
+    if (is_lost(connection) || sqlstate.empty()) {
+        throw Error(sqlstate_if_lost, PQerrorMessage(connection));
+    }
+    throw Error(sqlstate, field(result.get(), PG_DIAG_MESSAGE_PRIMARY), field(result.get(), PG_DIAG_MESSAGE_DETAIL),
+                field(result.get(), PG_DIAG_MESSAGE_HINT));
+}
+
+/// @throws Error
+inline Result execute(PGconn* connection, const std::string& sql, const protocol::Values& values,
+                      const char* sqlstate_if_lost) {
+    std::vector<const char*> texts;
+    for (const std::optional<std::string>& value : values) {
+        texts.push_back(value ? value->c_str() : nullptr);
+    }
+    const int count = static_cast<int>(texts.size());
+    return checked(connection, PQexecParams(connection, sql.c_str(), count, nullptr, texts.data(), nullptr, nullptr, 0),
+                   sqlstate_if_lost);
+}
+
+/// Empty if there is no row.
+inline protocol::Values first_row(const Result& result) {
+    protocol::Values row;
+    for (int column = 0; PQntuples(result.get()) > 0 && column < PQnfields(result.get()); ++column) {
+        const bool is_null = PQgetisnull(result.get(), 0, column) != 0;
+        row.push_back(is_null ? std::nullopt : std::optional<std::string>(PQgetvalue(result.get(), 0, column)));
+    }
+    return row;
+}
+
+}  // namespace idempotency::libpqxx::detail

@@ -1,0 +1,35 @@
+"""A service behind a proxy for each file of tests. run.sh sets the environment."""
+import os
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from bed import running_service, take_rows
+from trial import Target, Trial
+from wire import Wire
+
+
+@pytest.fixture(scope="module")
+def wire() -> Wire:
+    return Wire(f"{os.environ['PGHOST']}/.s.PGSQL.{os.environ['PGPORT']}")
+
+
+@pytest.fixture(scope="module")
+def log(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return tmp_path_factory.mktemp("service") / "log"
+
+
+@pytest.fixture(scope="module")
+def target(wire: Wire, log: Path) -> Iterator[Target]:
+    with running_service(f"host=127.0.0.1 port={wire.port} user=service", log) as service:
+        yield service
+
+
+@pytest.fixture
+def t(target: Target, log: Path) -> Iterator[Trial]:
+    trial = Trial(target)
+    take_rows(trial)
+    log.write_text("")
+    yield trial
+    assert trial.post(route="/lent").body == b"0"
+    trial.close()

@@ -1,0 +1,465 @@
+"""Tests own commits on libpqxx: the handler runs as without a key, and no retry repeats a write.
+
+The fingerprint does not cover the script, so a retry can have another one.
+"""
+import contextlib
+import os
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from bed import ORPHAN, PARENT, block, data_layer, running_service, take_rows
+from client import Response
+from programs import Program
+from script import GATE, HTML, KILL_SESSION, RANDOM, THROW, Action, action, at_commit, failure
+from script import hook, insert, script, sql, write
+from trial import POOL_SIZE, Trial, expect_fresh, expect_problem, expect_replay, new_key
+from wire import Wire
+
+PROGRAMS = int(os.environ["PROGRAMS"])
+ORDER = script(write(), RANDOM)
+MARK = action("mark")
+GATE_WITHOUT_POOL = action("gate", "dbname=test")
+UNMARKED, MARKED = 100, 101
+
+
+def post(t: Trial, handler: str = ORDER) -> Response:
+    return t.post(handler, "/own")
+
+
+def expect_retry_to_run(t: Trial) -> None:
+    expect_fresh(post(t))
+    t.expect_effects("order")
+
+
+def expect_retry_not_to_run(t: Trial, code: str = "outcome_unknown") -> None:
+    before = t.effects()
+    expect_problem(post(t), 409, code)
+    assert t.effects() == before
+
+
+def wait_for_pool(t: Trial) -> None:
+    t.wait_until(lambda: t.post(route="/lent").body == b"0", "the end of each loan")
+
+
+def let_takeover_time_pass(t: Trial) -> None:
+    t.value(
+        "UPDATE idempotency_keys SET created_at = created_at - interval '1 hour'"
+        " WHERE key = %s RETURNING true",
+        t.key,
+    )
+
+
+@contextlib.contextmanager
+def outage(t: Trial) -> Iterator[None]:
+    """The service loses its connections, and gets no new ones."""
+    t.rival.execute("ALTER ROLE service NOLOGIN")
+    t.rival.commit()
+    t.value(
+        "SELECT count(pg_terminate_backend(pid, 60000)) FROM pg_stat_activity"
+        " WHERE usename = 'service'"
+    )
+    try:
+        yield
+    finally:
+        t.rival.execute("ALTER ROLE service LOGIN")
+        t.rival.commit()
+
+
+# --- Random handlers.
+
+
+def compare_random_handlers(t: Trial, count: int) -> None:
+    for seed in range(count):
+        handler, t.key = script(*Program(seed).actions), new_key()
+        bare = t.post(handler, "/bare")
+        expected = take_rows(t)
+        keyed = post(t, handler)
+        assert (keyed.status, take_rows(t)) == (bare.status, expected), seed
+        if keyed.status == 201:
+            assert keyed.json() == bare.json(), seed
+            expect_replay(post(t, handler), keyed)
+        elif any(expected):
+            expect_retry_not_to_run(t)
+
+
+def test_random_handlers_run_as_without_a_key(t: Trial) -> None:
+    compare_random_handlers(t, PROGRAMS // 2)
+
+
+def check_mark(t: Trial) -> None:
+    """After a 500: committed rows imply a mark, and without a mark the retry runs."""
+    has_rows = any(take_rows(t))
+    is_marked = t.stored("response_status") == MARKED
+    assert is_marked or not has_rows
+    assert post(t, script()).status == (409 if is_marked else 201)
+
+
+def programs_without_a_commit_in_sql(count: int) -> Iterator[list[Action]]:
+    """The driver cannot know that a statement of a Work was a COMMIT if its reply is lost."""
+    for seed in range(count):
+        actions = Program(seed).actions
+        if '"COMMIT"' not in script(*actions):
+            yield actions
+
+
+def cuts_in(kinds: list[bytes]) -> Iterator[int]:
+    """The numbers of the messages with which a statement, its whole reply, or its end is lost."""
+    for number, (before, kind) in enumerate(zip([b""] + kinds, kinds)):
+        if kind in (b"Q", b"P", b"Z") or before in (b"Q", b"S"):
+            yield number
+
+
+def test_rows_imply_a_mark_wherever_a_connection_is_cut(t: Trial, wire: Wire) -> None:
+    def run(actions: list[Action], cut_at: int | None) -> list[bytes]:
+        t.key = new_key()
+        wire.watch(cut_at)
+        assert post(t, script(*actions, THROW)).status == 500
+        kinds = wire.kinds
+        wire.watch()
+        check_mark(t)
+        return kinds
+
+    kinds_of_write = [
+        [block("note", block(verb, PARENT))] for verb in ("commit", "pqxx_work", "nontransaction")
+    ]
+    for actions in (*kinds_of_write, *programs_without_a_commit_in_sql(PROGRAMS // 100)):
+        run(actions, None)  # it opens the connections
+        for cut_at in cuts_in(run(actions, None)):
+            run(actions, cut_at)
+
+
+def test_rows_imply_a_mark_after_a_kill_at_any_statement(t: Trial) -> None:
+    def with_kill(actions: list[Action]) -> Iterator[list[Action]]:
+        for index, one in enumerate(actions):
+            before, after = actions[:index], actions[index + 1 :]
+            if one["do"] in ("sql", "query"):
+                yield [*before, one, sql(KILL_SESSION), *after]
+            for inner in with_kill(one["actions"]):
+                yield [*before, one | {"actions": inner}, *after]
+
+    for program in programs_without_a_commit_in_sql(PROGRAMS // 30):
+        for actions in with_kill(program):
+            t.key = new_key()
+            assert post(t, script(*actions, THROW)).status == 500
+            check_mark(t)
+
+
+def test_check_sees_a_write_that_nobody_watches(t: Trial) -> None:
+    post(t, script(block("elsewhere", PARENT), THROW))
+    with pytest.raises(AssertionError):
+        check_mark(t)
+
+
+# --- The mark.
+
+
+def test_first_write_marks_the_key_and_no_connection_is_held(t: Trial) -> None:
+    with t.closed_gate():
+        call = t.start(script(RANDOM, write(), GATE_WITHOUT_POOL), "/own")
+        t.wait_at_gate()
+        assert t.stored("response_status") == MARKED
+        assert t.post(route="/lent").body == b"0"
+    expect_fresh(call.response())
+
+
+def test_round_trips(t: Trial, wire: Wire) -> None:
+    def count(handler: str, key: str) -> int:
+        wire.watch()
+        assert t.post(handler, "/own", key=key).status == 201
+        return wire.round_trips
+
+    count(ORDER, new_key())
+    one = script(write())
+    assert (count(one, ""), count(one, t.key), count(one, t.key)) == (3, 5, 1)
+    assert count(script(RANDOM), new_key()) == 5
+
+
+def test_error_response_keeps_what_was_committed(t: Trial) -> None:
+    first = post(t, script(write("failed login"), status=403))
+    expect_replay(post(t), first)
+    t.expect_effects("failed login")
+
+
+@pytest.mark.parametrize(
+    "start",
+    [RANDOM, block("rollback", write("lost")), block("commit", write(), sql(failure("40P01")))],
+    ids=["read", "rollback", "deadlock"],
+)
+def test_retry_runs_after_a_failure_without_a_write(t: Trial, start: Action) -> None:
+    expect_fresh(post(t, script(start, THROW)), 500)
+    expect_retry_to_run(t)
+
+
+def test_retry_runs_after_a_success_that_hides_a_temporary_error(t: Trial) -> None:
+    at_its_commit = block("commit", at_commit(failure("40001")))
+    expect_fresh(post(t, script(block("ignore", at_its_commit), status=200)), 200)
+    expect_retry_to_run(t)
+
+
+@pytest.mark.parametrize(
+    "effect",
+    [
+        write(),
+        MARK,
+        sql("NOTIFY orders"),
+        sql("SELECT pg_notify('orders', '')"),
+        block("pqxx_work", write()),
+        block("nontransaction", write()),
+        block("nontransaction", action("import", "imported")),
+        block("forget", write(), sql("COMMIT")),
+        block("forget", sql("ROLLBACK"), write()),
+        block("work_elsewhere", write()),
+    ],
+    ids=[
+        "Work",
+        "mark_effect",
+        "NOTIFY",
+        "pg_notify",
+        "pqxx::work",
+        "nontransaction",
+        "COPY",
+        "COMMIT",
+        "after ROLLBACK",
+        "pool",
+    ],
+)
+def test_retry_does_not_run_after_a_failure_with_an_effect(t: Trial, effect: Action) -> None:
+    expect_fresh(post(t, script(effect, THROW)), 500)
+    expect_retry_not_to_run(t)
+
+
+@pytest.mark.parametrize("library", ["linked.so", "plugin.so"])
+@pytest.mark.parametrize("function", ["write_with_connection", "write_with_database"])
+def test_write_of_a_shared_library_marks_the_key(t: Trial, library: str, function: str) -> None:
+    expect_fresh(t.post(script(THROW), "/own", headers=data_layer(library, function)), 500)
+    t.expect_effects("order")
+    expect_retry_not_to_run(t)
+
+
+def test_statement_that_commits_by_itself_is_reported(t: Trial, log: Path) -> None:
+    index = sql("CREATE INDEX CONCURRENTLY ON pg_temp.scratch (n)")
+    statements = sql("CREATE TEMP TABLE scratch (n int)"), index, sql("DROP TABLE scratch")
+    expect_fresh(t.post(script(block("nontransaction", *statements)), "/own_secret"))
+    assert "call mark_effect() first" in log.read_text()
+
+
+@pytest.mark.parametrize(
+    "needs_mark",
+    [MARK, block("pqxx_work", write()), block("commit", write(), sql("SET TRANSACTION READ ONLY"))],
+    ids=["mark_effect", "pqxx::work", "read-only"],
+)
+def test_handlers_that_hold_the_whole_pool_can_mark(t: Trial, needs_mark: Action) -> None:
+    handler = script(action("hold"), GATE, needs_mark)
+    with t.closed_gate():
+        calls = []
+        for count in range(1, POOL_SIZE + 1):
+            calls.append(t.start(handler, "/own", key=new_key()))
+            t.wait_at_gate(count)
+    assert [call.response().status for call in calls] == [201] * POOL_SIZE
+
+
+@pytest.mark.parametrize(
+    "statement",
+    ["SET LOCAL ROLE clerk", "SET TRANSACTION READ ONLY", "SET LOCAL search_path = ''"],
+)
+def test_mark_does_not_disturb_a_transaction(t: Trial, statement: str) -> None:
+    expect_fresh(post(t, script(block("commit", write(), sql(statement)), status=502)), 502)
+    t.expect_effects("order")
+    expect_retry_not_to_run(t)
+
+
+@pytest.mark.parametrize("level", ["REPEATABLE READ", "SERIALIZABLE"])
+def test_parallel_transactions_commit_under_stricter_isolation(t: Trial, level: str) -> None:
+    isolation = sql(f"SET TRANSACTION ISOLATION LEVEL {level}")
+    inner = block("second", isolation, write("inner"))
+    expect_fresh(post(t, script(block("commit", isolation, write("outer"), inner))))
+    t.expect_effects("inner", "outer")
+
+
+def test_deferred_constraint_fails_the_commit_and_leaves_no_mark(t: Trial) -> None:
+    post(t, script(block("ignore", block("commit", ORPHAN)), THROW))
+    assert t.stored("response_status") == UNMARKED
+    [error] = post(t, script(block("note", block("commit", ORPHAN)))).json()
+    assert "foreign_key_violation" in error
+
+
+# --- Time.
+
+
+def test_handler_runs_to_its_end_after_its_client_has_hung_up(t: Trial) -> None:
+    with t.closed_gate():
+        call = t.start(script(write(), GATE, write("after")), "/own")
+        t.wait_at_gate()
+        call.close()
+    assert t.start(route="/own").final_response().is_replay
+    t.expect_effects("order", "after")
+
+
+def test_running_attempt_outlives_a_short_ttl(t: Trial) -> None:
+    with t.closed_gate():
+        call = t.start(script(GATE, write()), "/own_short")
+        t.wait_at_gate()
+        is_over = "clock_timestamp() > created_at + interval '1 second'"
+        t.wait_until(lambda: t.stored(is_over), "the end of the ttl")
+        assert t.post(ORDER, "/own_short").is_in_progress
+    expect_fresh(call.response())
+    t.expect_effects("order")
+
+
+@pytest.mark.parametrize(
+    "slow", [write("slow"), block("pqxx_work", write("slow"))], ids=["Work", "pqxx::work"]
+)
+def test_slow_handler_commits_nothing_after_a_takeover(t: Trial, slow: Action) -> None:
+    with t.closed_gate():
+        call = t.start(script(GATE, block("ignore", slow), hook()), "/own")
+        t.wait_at_gate()
+        let_takeover_time_pass(t)
+        retry = post(t)
+        expect_fresh(retry)
+    assert call.response().is_in_progress
+    expect_replay(post(t), retry)
+    t.expect_effects("order")
+
+
+LATE_WRITE = action("later", "", GATE, block("ignore", write("late")))
+
+
+def test_late_write_after_a_timeout_marks_the_key(t: Trial) -> None:
+    with t.closed_gate():
+        expect_fresh(post(t, script(LATE_WRITE, status=504)), 504)
+    wait_for_pool(t)
+    t.expect_effects("late")
+    expect_retry_not_to_run(t)
+
+
+def test_late_write_fails_once_a_retry_has_run(t: Trial) -> None:
+    with t.closed_gate():
+        expect_fresh(post(t, script(LATE_WRITE, status=504)), 504)
+        expect_fresh(post(t))
+    wait_for_pool(t)
+    t.expect_effects("order")
+
+
+@pytest.mark.parametrize("status", [202, 401])
+def test_work_after_the_response_commits(t: Trial, status: int) -> None:
+    with t.closed_gate():
+        expect_fresh(post(t, script(LATE_WRITE, status=status)), status)
+    wait_for_pool(t)
+    t.expect_effects("late")
+
+
+# --- A database that is gone.
+
+
+def test_retry_runs_after_an_outage(t: Trial) -> None:
+    with contextlib.ExitStack() as until_response:
+        with t.closed_gate():
+            call = t.start(script(GATE_WITHOUT_POOL, write()), "/own")
+            t.wait_at_gate()
+            until_response.enter_context(outage(t))
+        assert call.response().status == 500
+        assert t.post(ORDER, "/own", key=new_key()).status == 503
+    expect_fresh(t.start(ORDER, "/own").final_response())
+    t.expect_effects("order")
+
+
+def test_response_is_stored_in_the_background_after_an_outage(t: Trial) -> None:
+    with contextlib.ExitStack() as until_response:
+        with t.closed_gate():
+            call = t.start(script(write(), GATE_WITHOUT_POOL), "/own")
+            t.wait_at_gate()
+            until_response.enter_context(outage(t))
+        first = call.response()
+    expect_fresh(first)
+    expect_replay(t.start(ORDER, "/own").final_response(), first)
+    t.expect_effects("order")
+
+
+def test_lost_reply_to_claim_or_close_is_not_noticed(t: Trial, wire: Wire) -> None:
+    handler = script(hook(), body=b'{"id":1}')
+    t.post(script(), "/own", key=new_key())  # it opens a connection
+    wire.watch()
+    t.post(script(), "/own", key=new_key())
+    for cut_at in list(cuts_in(wire.kinds)):
+        t.key = new_key()
+        t.value("WITH deleted AS (DELETE FROM conformance.effects) SELECT 1")
+        wire.watch(cut_at)
+        first = post(t, handler)
+        assert wire.has_cut
+        expect_fresh(first)
+        assert first.json() == {"id": 1}
+        expect_replay(post(t), first)
+        t.expect_effects("hook")
+
+
+def test_random_handlers_behind_pgbouncer(log: Path) -> None:
+    folder = Path(os.environ["SERVICE"]).with_name("pgbouncer")
+    pgbouncer = "tests/support/pgbouncer.sh"
+    start = [pgbouncer, "start", str(folder), f"host={os.environ['PGHOST']}"]
+    conninfo = subprocess.run(start, check=True, capture_output=True, text=True).stdout.strip()
+    try:
+        with running_service(conninfo, log) as service:
+            compare_random_handlers(Trial(service), PROGRAMS // 10)
+    finally:
+        subprocess.run([pgbouncer, "stop", str(folder)], check=True)
+
+
+# --- Responses.
+
+
+@pytest.mark.parametrize(
+    "handler",
+    [script(write(), status=402), script(write(), status=400, headers=HTML, body=b"<p>No")],
+    ids=["402", "HTML 400"],
+)
+def test_any_error_below_500_is_stored_after_a_write(t: Trial, handler: str) -> None:
+    first = post(t, handler)
+    expect_replay(post(t), first)
+    t.expect_effects("order")
+
+
+def test_temporary_status_lets_the_retry_run_after_a_write(t: Trial) -> None:
+    expect_fresh(post(t, script(write("undone by the handler"), status=423)), 423)
+    expect_fresh(post(t))
+
+
+def test_response_that_is_too_long_is_sent_once(t: Trial) -> None:
+    configure = "SELECT idempotency_configure('response_limit', %s)"
+    t.value(configure, "1kB")
+    try:
+        with outage(t):  # new connections read the setting
+            pass
+        first = t.start(script(write(), headers=HTML, body=b"a" * 1500), "/own").response()
+    finally:
+        t.value(configure, "64MB")
+    assert (first.status, len(first.body)) == (201, 1500)
+    expect_retry_not_to_run(t, "response_not_kept")
+
+
+def test_streamed_response_is_sent_once(t: Trial) -> None:
+    first = t.post(script(write(), headers=[]), "/own_stream")
+    assert (first.status, first.body) == (201, b"A")
+    retry = t.post(ORDER, "/own_stream")
+    expect_problem(retry, 409, "response_not_kept")
+    assert retry.json()["first_status"] == 201
+
+
+def test_hooks_run_only_for_work_that_has_committed(t: Trial) -> None:
+    lost = block("rollback", sql(insert("lost")), hook("lost"))
+    first = post(t, script(lost, block("commit", write(), hook())))
+    expect_replay(post(t), first)
+    t.expect_effects("order", "hook")
+
+
+def test_request_without_a_key_is_left_alone(t: Trial) -> None:
+    response = t.post(script(MARK, block("pqxx_work", write()), status=409), "/own", key="")
+    assert (response.status, response.header("Correlation-Id")) == (409, None)
+    t.expect_effects("order")
+
+
+@pytest.mark.parametrize("rules, effects", [("own", ["order"]), ("plain", [])])
+def test_function_chooses_the_rules_of_a_request(t: Trial, rules: str, effects: list[str]) -> None:
+    t.post(script(write(), status=409), "/chosen", headers=[("Rules", rules)])
+    t.expect_effects(*effects)
