@@ -184,10 +184,11 @@ Marks marks_of(const Installation& installation, const std::string& claim) {
     // A deferred constraint can wait for a parallel transaction of the handler, so it must not do that with the lock on the key.
     const std::string before = "SET CONSTRAINTS ALL IMMEDIATE; SAVEPOINT idempotency_mark; ";
     const std::chrono::duration<double> takeover_time(members.at("takeover_seconds").get<double>());
-    return {.first = always,
+    return {.first = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED, READ WRITE; " + always,
             .commit = before + call + "); COMMIT",
             .commit_with_effect = before + always + "; COMMIT",
             .recover = "ROLLBACK TO idempotency_mark; SELECT pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL",
+            .before_close = {always},
             .takeover_time = std::chrono::ceil<std::chrono::seconds>(takeover_time)};
 }
 

@@ -43,10 +43,9 @@ inline std::string conninfo_of(PGconn* connection) {
 /// for each other forever.
 class SpareConnection {
 public:
-    /// Runs a statement that can be repeated, in a transaction of its own.
+    /// Runs statements that can be repeated, in a transaction of their own.
     /// @throws Error
-    void run(const std::string& conninfo, const std::string& sql) {
-        const std::string message = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED, READ WRITE; " + sql;
+    void run(const std::string& conninfo, const std::string& message) {
         const std::scoped_lock lock(mutex_);
         if (conninfo == conninfo_) {
             try {

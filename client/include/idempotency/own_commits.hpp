@@ -37,9 +37,10 @@ using protocol::Query;
 using protocol::Respond;
 using protocol::Values;
 
-/// The statements that mark the key of one attempt. Each one raises IK008 if a retry has taken the key over.
+/// The SQL that marks the key of one attempt. Each text has several statements, so send it as one simple query.
+/// A mark raises IK008 if a retry has taken the key over.
 struct MarkSql {
-    /// Marks the key. Run it in a transaction of its own, before anything that you cannot wrap.
+    /// Marks the key. Run it on a connection that is in no transaction, before anything that you cannot wrap.
     std::string mark_first;
     /// Takes the place of the handler's COMMIT. Its only row says whether the transaction has written, and so has marked the key.
     std::string commit;

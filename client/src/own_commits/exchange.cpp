@@ -165,7 +165,7 @@ Next Exchange::Machine::close() {
     phase_ = Phase::closing;
     const Attempt::Notes notes = attempt_->notes();
     if (notes.has_unmarked_write && !notes.has_mark && !is_replaced_) {  // else an error would free the key
-        return then(Query{attempt_->sql().mark_first}, &Machine::marked);
+        return then(store::marks_of(*installation_, claim_).before_close, &Machine::marked);
     }
     const store::Ending ending{.operation = operation_,
                                .sqlstates = notes.sqlstates,
