@@ -1,8 +1,12 @@
 """The result of principal(), and the row that a new user needs."""
+import sys
+import types
 import uuid
 
 import pytest
 from database import effects, new_key, sql, stored_keys
+from django.core.exceptions import PermissionDenied
+from django.test import override_settings
 
 ID = uuid.uuid4()
 
@@ -77,3 +81,39 @@ def test_id_of_a_guest_does_not_reach_the_server(server_log, start, kind, in_ste
     assert key in server_log() and cookie not in server_log()
     assert cookie not in str(sql("SELECT k::text FROM idempotency_keys k"))
     assert cookie not in str(sql("SELECT p::text FROM principals p")).replace("-", "")
+
+
+def user_of_token(request):
+    token = request.headers["Authorization"]
+    if token == "expired":
+        raise sys.modules["jwt"].InvalidTokenError
+    if token == "revoked":
+        raise PermissionDenied
+    if token == "cache is down":
+        raise ConnectionError
+    return {"user": types.SimpleNamespace(pk=ID), "id": ID, "anonymous": None}[token]
+
+
+@pytest.mark.parametrize("setting", [user_of_token, f"{__name__}.user_of_token"], ids=["object", "path"])
+@pytest.mark.parametrize(
+    ("token", "status", "runs", "stored"),
+    [
+        ("user", 201, 1, [str(ID)]),
+        ("id", 201, 1, [str(ID)]),
+        ("anonymous", 201, 2, []),
+        ("expired", 201, 2, []),
+        ("revoked", 201, 2, []),
+        ("cache is down", 500, 0, []),
+    ],
+)
+def test_setting_of_django_names_the_principal(
+    start, monkeypatch, setting, token, status, runs, stored
+):
+    # The package knows this library only by its name, and does not depend on it.
+    monkeypatch.setitem(sys.modules, "jwt", types.SimpleNamespace(InvalidTokenError=LookupError))
+    service, key = start("django", principal=None), new_key()
+    service.handle(lambda context: context.write(f"order {service.runs}"))
+    with override_settings(IDEMPOTENCY_PRINCIPAL=setting):
+        responses = [service.post(key, headers={"Authorization": token}) for _ in range(2)]
+    assert [response.status for response in responses] == [status, status]
+    assert (service.runs, principals()) == (runs, stored)

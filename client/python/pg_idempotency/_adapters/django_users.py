@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import inspect
+import sys
 import uuid
 from typing import Any, cast
 
 from asgiref.sync import async_to_sync
 from django.conf import settings
+from django.core.exceptions import PermissionDenied
 from django.http import HttpRequest
+from django.utils.module_loading import import_string
 
 from pg_idempotency._adapters import private
 from pg_idempotency._adapters.django_view import Refused
@@ -18,6 +21,9 @@ from pg_idempotency.keys import derived_key
 
 def user_id_of(request: HttpRequest) -> object:
     """Returns None for an anonymous request."""
+    function = getattr(settings, "IDEMPOTENCY_PRINCIPAL", None)
+    if function is not None:
+        return _id_from(import_string(function) if isinstance(function, str) else function, request)
     operation = private.ninja_operation(request.resolver_match.func, request.method)
     if operation is None:
         return getattr(user_of(request), "pk", None)
@@ -44,6 +50,22 @@ def user_of(request: HttpRequest) -> Any:
         return user  # the view sends the error
     finally:
         request.user = user  # the view authenticates again, and a token is not a session
+
+
+def _id_from(function: Any, request: HttpRequest) -> object:
+    """The function of the application returns a user, an id or None."""
+    try:
+        user = function(request)
+        return getattr(user, "pk", user) if user else None
+    except Exception as error:
+        if not _refuses_credentials(error):
+            raise  # it may pass a moment later, and the view would then run without its key
+        return None  # the view sends the error
+
+
+def _refuses_credentials(error: Exception) -> bool:
+    invalid_token = getattr(sys.modules.get("jwt"), "InvalidTokenError", PermissionDenied)  # PyJWT
+    return isinstance(error, (PermissionDenied, invalid_token))
 
 
 def _ninja_user_id(request: HttpRequest, operation: Any) -> object:
