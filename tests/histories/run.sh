@@ -48,22 +48,26 @@ in_node() { # WAY SERVICE
 in_python() { history "$1" gunicorn --bind 127.0.0.1:0 "${@:3}" "protocol_$2:app"; } # WAY FRAMEWORK OPTION...
 
 reference=tests/conformance/protocol/reference
-every_way='sql portable cpp node python rails libpqxx fastify hono django fastapi own_reference own_broken'
+every_way='sql portable cpp node python rails libpqxx fastify hono django fastapi'
+every_way+=' own_reference own_broken own_node own_django own_rails own_libpqxx'
 if all_combinations; then ways=${WAYS:-all}; else ways=${WAYS:-cpp own_reference}; fi
 in_one_transaction='' with_own_commits=''
 for way in ${ways/#all/$every_way}; do
   case $way in
     sql | portable) history "$way" ;;
     cpp) history cpp "$build/tests/stage_service" '' ;;
-    libpqxx) compile_with_libpqxx tests/libpqxx/service.cpp "$work/service" && history libpqxx "$work/service" '' ;;
-    node) in_node node express/protocol_express.mjs ;;
+    libpqxx | own_libpqxx)
+      [ -e "$work/service" ] || compile_with_libpqxx tests/libpqxx/service.cpp "$work/service"
+      history "$way" "$work/service" ''
+      ;;
+    node | own_node) in_node "$way" express/protocol_express.mjs ;;
     fastify) in_node fastify fastify/protocol_fastify.mjs ;;
     hono) in_node hono web/protocol_hono.mjs ;;
     python) in_python python flask --threads 64 ;;
-    django) in_python django django --threads 64 ;;
+    django | own_django) in_python "$way" django --threads 64 ;;
     fastapi) in_python fastapi fastapi --worker-class uvicorn.workers.UvicornWorker ;;
-    rails)
-      history rails env RUBYLIB=client/ruby/lib DATABASE_URL='postgresql:///postgres?pool=64' \
+    rails | own_rails)
+      history "$way" env RUBYLIB=client/ruby/lib DATABASE_URL='postgresql:///postgres?pool=64' \
         puma --bind tcp://127.0.0.1:0 --threads 64 "$apps/rails/protocol_rails.ru"
       ;;
     own_reference) history own_reference "$reference/service.py" '' ;;

@@ -5,7 +5,7 @@ import { idempotency } from 'pg-idempotency';
 // The package leaves one connection of its pool to others, so requests get four.
 const original = new pg.Pool({ max: 5 });
 
-const LISTED = { temporaryStatuses: [423, 503], replayCookies: ['basket', 'theme'] };
+const LISTED = { temporaryStatuses: [410, 423, 503], replayCookies: ['basket', 'theme'] };
 const OPTIONS = {
   plain: {},
   required: { routes: { 'POST /required': { keyRequired: true } } },
