@@ -79,6 +79,7 @@ layers_see extension 'pg/spi.cpp (pg) imports settings.hpp' extension/pg/spi.cpp
 layers_see cpp 'store.cpp (protocol) imports libpq/pipeline.hpp' client/src/store.cpp '#include "libpq/pipeline.hpp"'
 layers_see node 'transaction/pool.js (transaction) imports store.js' client/node/transaction/pool.js "require('../store.js');"
 layers_see node 'cycle: .*exchange/route.js' client/node/exchange/route.js "require('../exchange');"
+layers_see node 'other guarantee' client/node/transaction/pool.js "require('../own_commits/watch.js');"
 layers_see node 'helpers/new.js has no layer' client/node/helpers/new.js ''
 layers_see python 'log.py (base) imports flask.py' $package/log.py 'def later():\n    import pg_idempotency.flask'
 layers_see python 'log.py (base) imports exchange.py' $package/log.py 'if TYPE_CHECKING:\n    from . import exchange'

@@ -2,7 +2,7 @@
 """Prints each import that goes against the layers: layers.py PART [ROOT]
 
 A file can import files of its own layer and of the layers below it, and no imports form a cycle.
-Each file has a layer. Called by arch.sh.
+Each file has a layer, and the two guarantees do not import each other. Called by arch.sh.
 """
 
 import ast
@@ -136,6 +136,12 @@ def layer_of(file: Path, part: Part) -> str | None:
     return None
 
 
+def guarantee_of(file: Path, part: Part) -> str | None:
+    if "own_commits" in str(file.parent):
+        return "own commits"
+    return "one transaction" if layer_of(file, part) == "transaction" else None
+
+
 def read_imports(part: Part, root: Path) -> dict[Path, list[Path]]:
     """The files of this part that each of its files imports."""
     folder = root / part.folder
@@ -162,6 +168,9 @@ def faults(part: Part, graph: dict[Path, list[Path]]) -> Iterator[str]:
             other_layer = layer_of(other, part)
             if other_layer in order[: order.index(layer)]:
                 yield f"{file} ({layer}) imports {other} ({other_layer}), which is above it"
+            guarantees = {guarantee_of(file, part), guarantee_of(other, part)}
+            if guarantees == {"own commits", "one transaction"}:
+                yield f"{file} imports {other}, which belongs to the other guarantee"
     try:
         graphlib.TopologicalSorter(graph).prepare()
     except graphlib.CycleError as error:
