@@ -9,7 +9,7 @@ import contextlib
 import functools
 import re
 import sys
-from typing import Any, Callable, ContextManager, Iterator, Mapping, Optional, Sequence
+from typing import Any, Callable, ContextManager, Iterator, Mapping, Optional, Sequence, cast
 
 from pg_idempotency._sql.sql_text import Text
 from pg_idempotency.failure import sqlstate_of
@@ -232,7 +232,7 @@ def lend(cursor: Any, statement: Enclose, kind: type[LentCursor] = LentCursor) -
     psycopg2 = sys.modules.get("psycopg2.extensions")
     if psycopg2 is None or not isinstance(cursor, psycopg2.cursor):
         return kind(cursor, statement)
-    lent = _also_of_type(kind, psycopg2.cursor)(cursor, statement)
+    lent = _also_of_type(cast(type, kind), psycopg2.cursor)(cursor, statement)
     psycopg2.cursor.__init__(lent, cursor.connection)
     return lent
 
