@@ -40,13 +40,13 @@ const { isInside } = require('./transaction.js');
 
 const NO_USER =
   'got an Idempotency-Key, which has no effect, because principal() returned nothing. ' +
-  'Authenticate before idempotent(), or set the option guest.';
+  'Authenticate before this package runs, or set the option guest.';
 const OTHER_HEADER =
   'got the header X-Idempotency-Key, which has no effect. Send Idempotency-Key, or set the ' +
   'option header.';
 const LATE_FORM =
   'got a form whose key has no effect, because it was parsed too late. ' +
-  'Put express.urlencoded() or multer() before idempotent().';
+  'Put express.urlencoded() or multer() before this package.';
 
 /**
  * @param {Options} options

@@ -14,10 +14,10 @@ const { coveredStream, largeUploadOf } = require('./upload.js');
 /** @typedef {import('./messages.js').Request} Request */
 
 const BODY_IS_GONE =
-  'the body of this request is not available. Parse it before idempotent(), or keep its bytes in ' +
+  'the body of this request is not available. Parse it before this package runs, or keep its bytes in ' +
   'req.rawBody.';
 const TOO_LARGE =
-  'got an unread body of more than 64 MB with a key. For more, put multer() before idempotent().';
+  'got an unread body of more than 64 MB with a key. For more, put multer() before this package.';
 const DECODERS = new Map([
   ['gzip', promisify(gunzip)],
   ['x-gzip', promisify(gunzip)],

@@ -140,5 +140,5 @@ test('a form that is parsed after idempotent() causes a warning', async (t) => {
   const parse = express.urlencoded();
   const send = await serve((req, res) => parse(req, res, () => res.redirect(303, '/thanks')));
   await send(undefined, formWith(URLSearchParams, newKey()));
-  assert.match(warnings.join(), /POST \/ got a form whose key has no effect.*before idempotent/);
+  assert.match(warnings.join(), /POST \/ got a form whose key has no effect.*before this package/);
 });
