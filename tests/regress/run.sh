@@ -57,7 +57,7 @@ case $suite in
       sql postgres 'DROP DATABASE IF EXISTS schema' 'CREATE DATABASE schema' 'ALTER DATABASE schema SET search_path = public, idempotency'
       migrations/migrate "$installation" dbname=schema --schema idempotency
       add_helpers
-      run_tests regress/pg_regress --use-existing request responses protocol steps effects own_commits
+      run_tests regress/pg_regress --use-existing request responses protocol steps effects cookies
     done
     ;;
   random)
