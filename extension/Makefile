@@ -8,7 +8,7 @@ DATA = $(filter-out ../sql/$(update), $(wildcard ../sql/pg_idempotency--*.sql))
 DATA_built = pg_idempotency--$(version).sql $(update)
 core = canonical_json.o canonical_json_parser.o canonical_number.o fingerprint.o key.o uuid.o
 http = open.o close.o protocol.o members.o refusals.o ending.o effect.o http_response.o principals.o rest_of_message.o \
-       own_commits.o cookies.o
+       own_commits.o cookies.o json_reader.o
 OBJS = module.o settings.o begin.o complete.o mark.o request.o fingerprint.o cleanup.o key_table.o direct_write.o labels.o started_keys.o \
        $(addprefix http/, $(http)) pg/boundary.o pg/arguments.o pg/spi.o $(addprefix ../client/core/, $(core))
 

@@ -6,6 +6,7 @@
 #include "core/final_status.hpp"
 #include "http/effect.hpp"
 #include "http/json_outline.hpp"
+#include "http/json_reader.hpp"
 #include "settings.hpp"
 
 namespace idempotency {
@@ -33,21 +34,32 @@ bool is_kept_as_sent(const HandlerResponse& given) {
     return given.headers && static_cast<std::int64_t>(body_of(given).size()) > settings::jsonb_limit();
 }
 
+struct Parsed {
+    Response response;
+    std::optional<Datum> text = {};  ///< of its JSON, if that was printed on the way
+};
+
 /// The status, the resource, and the body if it is JSON. Of a body that is kept as it was sent, it has only the outline.
 /// @param needs_json whether any other body is an error
-Response parse(const HandlerResponse& given, bool needs_json) {
-    Response response{static_cast<std::int16_t>(given.status), {}, given.resource_id};
-    if (needs_json) {
-        response.body = json_of(body_of(given));
-    } else if (may_be_json(given) && is_kept_as_sent(given)) {
-        response.body = json_or_nothing(outline_of(body_of(given)));
-    } else if (may_be_json(given)) {
-        response.body = json_or_nothing(body_of(given));
+Parsed parse(const HandlerResponse& given, bool needs_json) {
+    Parsed parsed{{static_cast<std::int16_t>(given.status), {}, given.resource_id}};
+    if (!needs_json && !may_be_json(given)) {
+        return parsed;
+    }
+    Response& response = parsed.response;
+    const std::string_view body = body_of(given);
+    if (is_kept_as_sent(given)) {
+        response.body = json_or_nothing(outline_of(body));
+    } else if (const std::optional<ReadJson> usual = read_usual_json(body)) {
+        response.body = usual->value;
+        parsed.text = usual->text;
+    } else {
+        response.body = needs_json ? json_of(body) : json_or_nothing(body);
     }
     if (!response.resource_id) {
         response.resource_id = Uuid::parse(string_member(response.body, "id"));
     }
-    return response;
+    return parsed;
 }
 
 /// The headers to send, and whether a retry gets them from the stored JSON alone.
@@ -84,7 +96,7 @@ bool HandlerResponse::is_page() const {
 }
 
 bool HandlerResponse::passes_on_request_in_progress() const {
-    return status == 409 && string_member(parse(*this, false).body, "code") == "request_in_progress";
+    return status == 409 && string_member(parse(*this, false).response.body, "code") == "request_in_progress";
 }
 
 // An error page leaves nothing behind, so the corrected form can use the key. Nor does an error with a secret.
@@ -97,7 +109,7 @@ bool is_redirect(int status, const Headers& headers) {
 }
 
 End end_without_key(const HandlerResponse& given) {
-    return {given.succeeds(), sent_with(given, parse(given, false)).headers, {}};
+    return {given.succeeds(), sent_with(given, parse(given, false).response).headers, {}};
 }
 
 End end_request(Oid function, const Uuid& principal_id, const Uuid& key, const HandlerResponse& given) {
@@ -105,7 +117,7 @@ End end_request(Oid function, const Uuid& principal_id, const Uuid& key, const H
         return {};
     }
     check_size(body_of(given).size());
-    const Response response = parse(given, !given.headers);
+    const auto [response, text] = parse(given, !given.headers);
     Sent sent = sent_with(given, response);
     End end{!given.passes_on_request_in_progress(), std::move(sent.headers), {}};
     if (!end.commits) {
@@ -121,7 +133,7 @@ End end_request(Oid function, const Uuid& principal_id, const Uuid& key, const H
         complete(table, principal_id, key, whole_response(response, end.headers, given.body, given.is_binary));
     } else {
         complete(table, principal_id, key, response);
-        end.new_body = response.body ? std::optional(text_of(*response.body)) : std::nullopt;
+        end.new_body = response.body && !text ? std::optional(text_of(*response.body)) : text;
     }
     return end;
 }

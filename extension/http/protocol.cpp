@@ -5,6 +5,7 @@
 #include <array>
 #include <charconv>
 
+#include "http/json_reader.hpp"
 #include "pg/encoding.hpp"
 
 namespace idempotency::protocol {
@@ -82,7 +83,9 @@ void require_new_functions(std::string_view member) {
 }
 
 Members claim_argument(const pg::Arguments& arguments, int index, const char* argument) {
-    return {argument, json_of(arguments.bytes_or_empty(index)), claim_members};
+    const std::string_view json = arguments.bytes_or_empty(index);
+    const std::optional<ReadJson> usual = read_usual_json(json);
+    return {argument, usual ? usual->value : json_of(json), claim_members};
 }
 
 Datum fingerprint_of(const Members& members, std::string_view name, std::string_view digits) {

@@ -60,6 +60,7 @@ if want server; then start_sanitized_server; else start_server; fi
 export IDEMPOTENCY_TEST_CONNINFO=$conninfo
 if want server; then
   test_that 'regress and isolation, server' installcheck
+  PGHOST=$cluster PGPORT=5432 PGUSER=postgres test_that 'generated JSON, server' /usr/bin/python3 tests/regress/random_json.py 10000
 fi
 if want client; then
   compile "$build/asan" address,undefined unit_tests idempotency-fingerprint idempotency-openapi orders_server contract_server integration_tests \
