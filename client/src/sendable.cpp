@@ -7,6 +7,7 @@
 #include <string>
 #include <string_view>
 
+#include "core/canonical_json.hpp"
 #include "core/final_status.hpp"
 #include "program_error.hpp"
 
@@ -46,6 +47,13 @@ bool may_be_jsonb(const std::string& body) {
     }
 }
 
+/// JSON in UTF-8 that jsonb takes. The parser of the fingerprint is several times as quick as the other one, but refuses more.
+bool is_usual_json(const std::string& body) {
+    thread_local CanonicalJson parser;
+    std::string canonical;
+    return parser.write(body, canonical) == CanonicalJsonError::none && !has_escaped_nul(body);
+}
+
 }  // namespace
 
 bool is_redirect(const http::Response& response) {
@@ -78,7 +86,7 @@ void require_sendable(const http::Response& response) {
 }
 
 void require_text(const http::Response& response) {
-    if (response.body.empty()) {
+    if (response.body.empty() || (!has_own_headers(response) && is_usual_json(response.body))) {
         return;
     }
     if (!has_own_headers(response) && !may_be_jsonb(response.body)) {

@@ -123,6 +123,7 @@ WAYS = [
     Way("SQL by hand, with expiry", by_hand),
     Way("protocol", by_protocol),
     Way("protocol, request of 2 KB", by_protocol, request_bytes=2_000),
+    Way("protocol, response of 2 KB", by_protocol, response_bytes=2_000),
     Way("protocol, response of 60 KB", by_protocol, response_bytes=60_000),
     Way("the same with `jsonb_limit = 8kB`", by_protocol, 1, 60_000, "-c idempotency.jsonb_limit=8kB"),
     Way("own commits", with_own_commits),
