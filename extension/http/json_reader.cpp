@@ -353,7 +353,7 @@ private:
 }  // namespace
 
 std::optional<ReadJson> read_usual_json(std::string_view json) {
-    if (json.size() > size_max) {
+    if (json.empty() || json.size() > size_max) {
         return std::nullopt;
     }
     return pg::make([&] { return Reader(json).document(); });
