@@ -19,6 +19,22 @@ COMMENT ON FUNCTION idempotency_mark IS
 
 GRANT EXECUTE ON FUNCTION idempotency_mark TO PUBLIC;
 
+CREATE FUNCTION idempotency_has_deferrable()
+RETURNS boolean
+LANGUAGE c STABLE PARALLEL SAFE AS 'MODULE_PATHNAME', 'idempotency_has_deferrable';
+
+COMMENT ON FUNCTION idempotency_has_deferrable IS
+'Whether this database may have a deferrable constraint. If not, a library need not check any.';
+
+CREATE PROCEDURE idempotency_check_deferred(every boolean DEFAULT false)
+LANGUAGE c AS 'MODULE_PATHNAME', 'idempotency_check_deferred';
+
+COMMENT ON PROCEDURE idempotency_check_deferred IS
+'Runs the deferred checks that are due, as COMMIT would, and leaves their constraints in their '
+'initial modes. After a SET CONSTRAINTS, every also resets those of tables that were not written.';
+
+GRANT EXECUTE ON ROUTINE idempotency_has_deferrable, idempotency_check_deferred TO PUBLIC;
+
 COMMENT ON FUNCTION idempotency_open IS
 'Begins an HTTP request or one of its steps. request has the user, the key, the action and the '
 'fingerprint. next says what to do: run, send, skip, wait, committed or commit_and_again.';

@@ -120,6 +120,20 @@ COMMENT ON FUNCTION idempotency_mark IS
 'transaction has, or always. Returns whether it has marked. Raises IK008 if the key no longer '
 'belongs to this attempt.';
 
+CREATE FUNCTION idempotency_has_deferrable()
+RETURNS boolean
+LANGUAGE c STABLE PARALLEL SAFE AS 'MODULE_PATHNAME', 'idempotency_has_deferrable';
+
+COMMENT ON FUNCTION idempotency_has_deferrable IS
+'Whether this database may have a deferrable constraint. If not, a library need not check any.';
+
+CREATE PROCEDURE idempotency_check_deferred(every boolean DEFAULT false)
+LANGUAGE c AS 'MODULE_PATHNAME', 'idempotency_check_deferred';
+
+COMMENT ON PROCEDURE idempotency_check_deferred IS
+'Runs the deferred checks that are due, as COMMIT would, and leaves their constraints in their '
+'initial modes. After a SET CONSTRAINTS, every also resets those of tables that were not written.';
+
 -- The older functions for HTTP.
 
 CREATE FUNCTION idempotency_begin_request(
@@ -437,7 +451,7 @@ COMMENT ON FUNCTION idempotency_stats IS
 
 -- The build appends partitions.sql, which has a step of the cleanup, shared.sql, which has the view
 -- idempotency_waiting and inner functions, install.sql, which has idempotency_install,
--- labels.sql, own_commits.sql and cookies.sql.
+-- labels.sql, own_commits.sql, cookies.sql and deferred.sql.
 
 -- Privileges. idempotency_install grants the first two lists to idempotency_app and
 -- idempotency_worker.
@@ -459,3 +473,6 @@ TO PUBLIC;
 
 -- A handler can change its role, so the id of its attempt is the permission.
 GRANT EXECUTE ON FUNCTION idempotency_mark TO PUBLIC;
+
+-- These do nothing that their caller could not do with SET CONSTRAINTS.
+GRANT EXECUTE ON ROUTINE idempotency_has_deferrable, idempotency_check_deferred TO PUBLIC;

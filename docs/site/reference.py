@@ -14,6 +14,7 @@ INTRODUCTION = """You can name the arguments: `key => '...'`. The [README](../RE
 TASKS = {
     "Run an operation once": "begin complete save_final",
     "Serve HTTP requests": "open close find_request",
+    "Check deferred constraints": "has_deferrable check_statement check_deferred",
     "Keep own commits": "mark unknown_outcomes release",
     "Make keys and fingerprints": "key key_of_header fingerprint",
     "Install and configure": "install version configure setting",
@@ -21,7 +22,7 @@ TASKS = {
 }
 OLDER = "begin_request end_request end_with_headers"
 INTERNAL = (
-    "add_principal adds_as_owner end_attempt end_form install_grants install_roles"
+    "add_principal adds_as_owner check_by_name end_attempt end_form install_grants install_roles"
     " install_tables install_warnings is_of_other_kind may_have_written meet_attempt own_principals"
     " store_cookies take_draft with_cookies"
 )

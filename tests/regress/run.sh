@@ -68,6 +68,7 @@ case $suite in
     sed -s '/+goose Down/,$d' migrations/0000[12]_*.sql | cat - tests/released/1.2/portable.sql | psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname released
     test_that both_installations_store_the_same_statuses store_the_same_statuses
     test_that json_is_stored_as_the_server_reads_it /usr/bin/python3 tests/regress/random_json.py "${@:2}"
+    test_that deferred_constraints_are_checked_as_by_a_commit /usr/bin/python3 tests/regress/random_deferred.py "${@:2}"
     /usr/bin/python3 tests/regress/random_calls.py "${@:2}" || failed=1
     ;;
   portable)

@@ -63,7 +63,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.4';
-SET LOCAL idempotency_migrate.portable_hash = 'deb3bebc14b1b911a150f81cc2f6dc47cac837f9a6578424f828218568f62cab';
+SET LOCAL idempotency_migrate.portable_hash = '7de81f22aea9801d5544cee1a1a36ba249ba9b0179debe10e408e11e13baade5';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are no members of the extension, so dumps have
@@ -1088,6 +1088,33 @@ GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_after_error,
   @extschema@.idempotency_close,
   @extschema@.idempotency_check_close
+TO PUBLIC;
+-- The check of deferred constraints. The extension has these two in C, and ../deferred.sql has what
+-- both installations share.
+
+-- Each deferrable constraint has such a trigger. To read 4 MB of them costs more than the checks.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_has_deferrable()
+RETURNS boolean
+LANGUAGE plpgsql STABLE PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  RETURN pg_relation_size('pg_trigger') > 4194304 OR EXISTS (
+    SELECT FROM pg_trigger WHERE tgdeferrable AND tgname <> 'idempotency_check_completed');
+END
+$$;
+
+CREATE OR REPLACE PROCEDURE @extschema@.idempotency_check_deferred(every boolean DEFAULT false)
+LANGUAGE plpgsql
+AS $$
+BEGIN
+  CALL @extschema@.idempotency_check_by_name(every);
+END
+$$;
+
+GRANT EXECUTE ON ROUTINE
+  @extschema@.idempotency_has_deferrable,
+  @extschema@.idempotency_check_deferred
 TO PUBLIC;
 -- The end of an HTTP request in PL/pgSQL: whether the response of its handler is stored, and in
 -- which form.
@@ -3431,6 +3458,169 @@ GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_store_cookies,
   @extschema@.idempotency_with_cookies
 TO PUBLIC;
+-- The check of deferred constraints where a handler would have committed. The release of a
+-- savepoint does not run it, and SET CONSTRAINTS ALL cannot be taken back. So this names the
+-- constraints of the tables that were written. Both installations have these functions.
+
+-- It has no SET clause, because the triggers need the settings of the handler. And it calls nothing
+-- of ours, because a role without privileges on our schema runs its text in a DO block.
+CREATE OR REPLACE PROCEDURE @extschema@.idempotency_check_by_name(every boolean)
+LANGUAGE plpgsql
+AS $$
+DECLARE
+  handler_path pg_catalog.text := pg_catalog.current_setting('search_path');
+  has_counters boolean;
+  is_short boolean;
+  tables pg_catalog.oid[];
+  due pg_catalog.oid[];
+  checked pg_catalog.oid[] := '{}';
+  names record;
+  defer_again pg_catalog.text;
+BEGIN
+  LOOP
+    PERFORM pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true);
+    has_counters := current_setting('track_counts')::boolean;
+
+    -- There are two exact ways to the written tables, and this takes the cheaper one. pg_trigger
+    -- grows with the schema. pg_locks grows with the other transactions, and makes them wait.
+    is_short := pg_relation_size('pg_trigger') <= 32768
+      + 16384 * (SELECT count(*) FROM pg_snapshot_xip(pg_current_snapshot()));
+    IF every THEN
+      tables := ARRAY(SELECT tgrelid FROM pg_trigger WHERE tgdeferrable);
+    ELSIF is_short AND has_counters THEN
+      tables := ARRAY(
+        SELECT tgrelid
+        FROM pg_trigger
+        WHERE tgdeferrable
+        AND pg_stat_get_xact_tuples_inserted(tgrelid) + pg_stat_get_xact_tuples_updated(tgrelid)
+          + pg_stat_get_xact_tuples_deleted(tgrelid) > 0);
+    ELSE
+      tables := ARRAY(
+        SELECT relation FROM pg_locks WHERE pid = pg_backend_pid() AND mode = 'RowExclusiveLock');
+    END IF;
+
+    -- An INSERT leaves the foreign keys alone that refer to its table. 4 is the bit of INSERT.
+    due := ARRAY(
+      SELECT tgconstraint
+      FROM unnest(tables) AS written (oid),
+        LATERAL (SELECT * FROM pg_trigger WHERE tgrelid = written.oid OFFSET 0) AS triggers
+      WHERE tgdeferrable
+      AND tgname <> 'idempotency_check_completed'
+      AND tgconstraint <> ALL (checked)
+      AND (every OR NOT has_counters OR tgtype::integer & 4 <> 0
+        OR pg_stat_get_xact_tuples_updated(tgrelid) > 0
+        OR pg_stat_get_xact_tuples_deleted(tgrelid) > 0));
+    EXIT WHEN cardinality(due) = 0;
+    checked := checked || due;
+
+    -- A name stands for all constraints of its schema that have it, and for those of the
+    -- partitions. A row that moves to another partition has its check at the top.
+    WITH RECURSIVE upwards AS (
+      SELECT c.*
+      FROM unnest(due) AS own (oid), LATERAL (
+        SELECT conname, connamespace, conparentid, contype
+        FROM pg_constraint WHERE oid = own.oid OFFSET 0) AS c
+      UNION
+      SELECT c.*
+      FROM upwards, LATERAL (
+        SELECT conname, connamespace, conparentid, contype
+        FROM pg_constraint WHERE oid = upwards.conparentid OFFSET 0) AS c
+    )
+    SELECT
+      string_agg(name, ',') FILTER (WHERE all_deferred OR NOT any_deferred) AS alike,
+      string_agg(name, ',') FILTER (WHERE any_deferred AND NOT all_deferred) AS unlike,
+      string_agg(name, ',') FILTER (WHERE all_deferred) AS deferred,
+      bool_or(contype = 't') AS may_write
+    INTO names
+    FROM upwards AS top,
+      format('%s.%I', connamespace::regnamespace, conname) AS name,
+      LATERAL (
+        SELECT bool_and(condeferred) AS all_deferred, bool_or(condeferred) AS any_deferred
+        FROM pg_constraint AS namesake
+        WHERE namesake.conname = top.conname AND namesake.connamespace = top.connamespace) AS modes
+    WHERE conparentid = 0::oid
+    AND has_schema_privilege(connamespace, 'USAGE')
+    AND NOT pg_is_other_temp_schema(connamespace);
+    defer_again := concat(defer_again, 'SET CONSTRAINTS ' || names.deferred || ' DEFERRED;');
+
+    PERFORM set_config('search_path', handler_path, true);
+    IF names.alike IS NOT NULL THEN
+      EXECUTE pg_catalog.format('SET CONSTRAINTS %s IMMEDIATE', names.alike);
+    END IF;
+    -- No command gives different modes to the constraints of one name, but a rollback brings them
+    -- back. Their checks are then due again, at the latest at the real commit.
+    IF names.unlike IS NOT NULL THEN
+      BEGIN
+        EXECUTE pg_catalog.format('SET CONSTRAINTS %s IMMEDIATE', names.unlike);
+        RAISE SQLSTATE 'IKEND';
+      EXCEPTION WHEN SQLSTATE 'IKEND' THEN
+        NULL;
+      END;
+    END IF;
+    EXIT WHEN names.may_write IS NOT TRUE; -- a trigger of the application can make more checks due
+  END LOOP;
+
+  IF defer_again IS NOT NULL THEN
+    EXECUTE defer_again;
+  END IF;
+  PERFORM pg_catalog.set_config('search_path', handler_path, true);
+END
+$$;
+
+COMMENT ON PROCEDURE @extschema@.idempotency_check_by_name IS
+'Part of idempotency_check_deferred: sets the constraints of the written tables to IMMEDIATE, and '
+'back.';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_check_statement(every boolean DEFAULT false)
+RETURNS text
+LANGUAGE plpgsql STABLE STRICT PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  -- The schema of the extension can be renamed, and the name in this text stays.
+  home regnamespace := coalesce(
+    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
+    to_regnamespace('@extschema@'));
+  entry oid := format('%s.idempotency_check_deferred(boolean)', home)::regprocedure;
+  by_name oid := format('%s.idempotency_check_by_name(boolean)', home)::regprocedure;
+  command text := format('CALL %s.idempotency_check_deferred(%s)', home, every::text);
+BEGIN
+  IF has_schema_privilege('public', home::oid, 'USAGE')
+    AND has_function_privilege('public', entry, 'EXECUTE')
+    AND has_function_privilege('public', by_name, 'EXECUTE')
+  THEN
+    RETURN command;
+  END IF;
+  -- The handler can take a role that may not call it. Every role may read its text.
+  RETURN 'DO ' || quote_literal(format($block$
+    BEGIN
+      IF pg_catalog.has_schema_privilege(%1$L::pg_catalog.oid, 'USAGE')
+        AND pg_catalog.has_function_privilege(%2$L::pg_catalog.oid, 'EXECUTE')
+        AND pg_catalog.has_function_privilege(%3$L::pg_catalog.oid, 'EXECUTE')
+      THEN
+        %4$s;
+      ELSE
+        EXECUTE (
+          SELECT pg_catalog.format('DO %%L', pg_catalog.concat(%5$L, prosrc, '; END'))
+          FROM pg_catalog.pg_proc
+          WHERE proname OPERATOR(pg_catalog.=) 'idempotency_check_by_name'
+          AND pronamespace OPERATOR(pg_catalog.=) %6$L::pg_catalog.regnamespace::pg_catalog.oid
+          AND proargtypes OPERATOR(pg_catalog.=) '16');
+      END IF;
+    END$block$,
+    home::oid, entry, by_name, command,
+    format('DECLARE every boolean := %s; BEGIN', every::text), home));
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_check_statement IS
+'A statement that does what idempotency_check_deferred does, and that every role may run. A '
+'library asks for it once, and sends it where a handler would have committed.';
+
+GRANT EXECUTE ON ROUTINE
+  @extschema@.idempotency_check_by_name,
+  @extschema@.idempotency_check_statement
+TO PUBLIC;
 $portable$;
 -- The objects of the SQL-only installations 1.0 and 1.2, which had no list of their own. This file
 -- never grows. Each name lacks its prefix idempotency_.
@@ -3652,9 +3842,10 @@ DECLARE
   is_update boolean := installed = 'portable'
     AND current_setting('idempotency_migrate.wanted', true) IS NOT DISTINCT FROM 'portable';
   -- Programs use these, so they are replaced in place. Each name lacks its prefix idempotency_.
-  released text[] := '{begin, begin_request, cleanup, close, complete, configure, end_request,
-    end_with_headers, find_request, fingerprint, install, key, key_of_header, mark, open, release,
-    save_final, schedule_cleanup, setting, stats, unknown_outcomes, version, waiting,
+  released text[] := '{begin, begin_request, check_deferred, check_statement, cleanup, close,
+    complete, configure, end_request, end_with_headers, find_request, fingerprint, has_deferrable,
+    install, key, key_of_header, mark, open, release, save_final, schedule_cleanup, setting, stats,
+    unknown_outcomes, version, waiting,
     begin_result, claim_result, end_result, ending, http_response, next}';
   before json := current_setting('idempotency_migrate.before');
   statement text;
