@@ -63,7 +63,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.4';
-SET LOCAL idempotency_migrate.portable_hash = '7de81f22aea9801d5544cee1a1a36ba249ba9b0179debe10e408e11e13baade5';
+SET LOCAL idempotency_migrate.portable_hash = '742020337a207202599e14d77eb4c65a5423037ae3f0d4197573a23a9fdf61aa';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are no members of the extension, so dumps have
@@ -3469,8 +3469,9 @@ LANGUAGE plpgsql
 AS $$
 DECLARE
   handler_path pg_catalog.text := pg_catalog.current_setting('search_path');
+  handler_scans pg_catalog.text := pg_catalog.current_setting('enable_seqscan');
+  handler_plans pg_catalog.text := pg_catalog.current_setting('plan_cache_mode');
   has_counters boolean;
-  is_short boolean;
   tables pg_catalog.oid[];
   due pg_catalog.oid[];
   checked pg_catalog.oid[] := '{}';
@@ -3483,22 +3484,27 @@ BEGIN
 
     -- There are two exact ways to the written tables, and this takes the cheaper one. pg_trigger
     -- grows with the schema. pg_locks grows with the other transactions, and makes them wait.
-    is_short := pg_relation_size('pg_trigger') <= 32768
-      + 16384 * (SELECT count(*) FROM pg_snapshot_xip(pg_current_snapshot()));
     IF every THEN
-      tables := ARRAY(SELECT tgrelid FROM pg_trigger WHERE tgdeferrable);
-    ELSIF is_short AND has_counters THEN
+      tables := ARRAY(SELECT DISTINCT tgrelid FROM pg_trigger WHERE tgdeferrable);
+    ELSIF has_counters AND pg_relation_size('pg_trigger')
+      <= 32768 + 16384 * (SELECT count(*) FROM pg_snapshot_xip(pg_current_snapshot()))
+    THEN
       tables := ARRAY(
-        SELECT tgrelid
+        SELECT DISTINCT tgrelid
         FROM pg_trigger
         WHERE tgdeferrable
+        AND tgname <> 'idempotency_check_completed'
         AND pg_stat_get_xact_tuples_inserted(tgrelid) + pg_stat_get_xact_tuples_updated(tgrelid)
           + pg_stat_get_xact_tuples_deleted(tgrelid) > 0);
     ELSE
       tables := ARRAY(
         SELECT relation FROM pg_locks WHERE pid = pg_backend_pid() AND mode = 'RowExclusiveLock');
     END IF;
+    EXIT WHEN cardinality(tables) = 0;
 
+    -- The next two plans are kept for the session, however the catalogs grow.
+    PERFORM set_config('enable_seqscan', 'off', true),
+      set_config('plan_cache_mode', 'force_generic_plan', true);
     -- An INSERT leaves the foreign keys alone that refer to its table. 4 is the bit of INSERT.
     due := ARRAY(
       SELECT tgconstraint
@@ -3543,7 +3549,9 @@ BEGIN
     AND NOT pg_is_other_temp_schema(connamespace);
     defer_again := concat(defer_again, 'SET CONSTRAINTS ' || names.deferred || ' DEFERRED;');
 
-    PERFORM set_config('search_path', handler_path, true);
+    PERFORM set_config('search_path', handler_path, true),
+      set_config('enable_seqscan', handler_scans, true),
+      set_config('plan_cache_mode', handler_plans, true);
     IF names.alike IS NOT NULL THEN
       EXECUTE pg_catalog.format('SET CONSTRAINTS %s IMMEDIATE', names.alike);
     END IF;
@@ -3563,7 +3571,9 @@ BEGIN
   IF defer_again IS NOT NULL THEN
     EXECUTE defer_again;
   END IF;
-  PERFORM pg_catalog.set_config('search_path', handler_path, true);
+  PERFORM pg_catalog.set_config('search_path', handler_path, true),
+    pg_catalog.set_config('enable_seqscan', handler_scans, true),
+    pg_catalog.set_config('plan_cache_mode', handler_plans, true);
 END
 $$;
 
