@@ -95,6 +95,8 @@ END
 $$;
 
 -- A value that this session has found valid is not read again. The planner puts this expression in the place of each call.
+-- It is still long, and its result has to be parsed. So a request first compares a setting with its
+-- default, and comes here for any other value.
 CREATE FUNCTION @extschema@.idempotency_setting(name text) RETURNS text LANGUAGE sql
 RETURN CASE
   WHEN pg_catalog.current_setting('idempotency.' || name, true) = nullif(pg_catalog.current_setting('idempotency_valid.' || name, true), '')
@@ -157,10 +159,13 @@ $$;
 -- Claims a key. The primary key of the table is the lock: if another transaction is using the key, the INSERT waits until that one ends.
 -- A row in progress has the status 0. Nobody can commit it, so a transaction that sees one has started that key itself. A row with the status 102 belongs
 -- to a request that has steps, but no response yet. own_commits.sql describes 100 and 101.
+-- With an attempt, the new row has the status 100 at once.
 --
 -- Besides the outcomes of idempotency_begin there are too_old and too_new, by the time in dated_key. For HTTP there are waited and unknown_principal, in
 -- place of errors. PL/pgSQL prepares each expression again in each transaction, so a new key passes few of them.
-CREATE FUNCTION @extschema@.idempotency_claim(principal uuid, id uuid, action text, sha256 bytea, ttl interval, at timestamptz, is_http boolean, dated_key uuid)
+CREATE FUNCTION @extschema@.idempotency_claim(
+  principal uuid, id uuid, action text, sha256 bytea, ttl interval, at timestamptz, is_http boolean,
+  dated_key uuid, attempt uuid DEFAULT NULL)
 RETURNS @extschema@.idempotency_claim_result LANGUAGE plpgsql AS $$
 DECLARE
   result @extschema@.idempotency_claim_result;
@@ -170,8 +175,10 @@ DECLARE
   deadline timestamptz;
   is_too_new boolean;
   has_steps boolean;
-  wait_timeout text := CASE current_setting('lock_timeout')
-    WHEN '0' THEN ceil(extract(epoch FROM @extschema@.idempotency_setting('wait_timeout')::interval) * 1000)::text END;
+  status smallint := '0';
+  keep_until timestamptz;
+  times jsonb;
+  wait_timeout text;
   before timestamptz;
   place tid;
   stored record;
@@ -180,6 +187,13 @@ DECLARE
   error_detail text;
   error_context text;
 BEGIN
+  IF current_setting('lock_timeout') = '0' THEN
+    wait_timeout := current_setting('idempotency.wait_timeout', true);
+    IF wait_timeout IS DISTINCT FROM '10s' THEN
+      wait_timeout := ceil(
+        extract(epoch FROM @extschema@.idempotency_setting('wait_timeout')::interval) * 1000);
+    END IF;
+  END IF;
   IF (principal IS NOT NULL AND id IS NOT NULL AND action <> '' AND length(sha256) = 32) IS NOT TRUE THEN
     PERFORM @extschema@.idempotency_require('principal_id', principal::text), @extschema@.idempotency_require('key', id::text),
       @extschema@.idempotency_require('action', action), @extschema@.idempotency_require('request_sha256', sha256::text);
@@ -196,7 +210,12 @@ BEGIN
     SELECT k.created_at INTO before FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = principal AND k.key = id;
   END IF;
   called_at := coalesce(at, clock_timestamp());
-  ttl := coalesce(ttl, make_interval(secs => extract(epoch FROM @extschema@.idempotency_setting('key_ttl')::interval)));
+  IF ttl IS NULL AND current_setting('idempotency.key_ttl', true) = '1d' THEN
+    ttl := interval '24 hours';
+  ELSIF ttl IS NULL THEN
+    ttl := make_interval(
+      secs => extract(epoch FROM @extschema@.idempotency_setting('key_ttl')::interval));
+  END IF;
   ends_at := called_at + ttl;
   IF ends_at <= called_at THEN
     IF NOT isfinite(called_at) THEN
@@ -204,12 +223,21 @@ BEGIN
     END IF;
     RAISE invalid_parameter_value USING MESSAGE = 'ttl must be positive', HINT = 'Pass an interval such as ''24 hours'', or leave it out to use idempotency.key_ttl.';
   END IF;
-  IF @extschema@.idempotency_setting('refuse_late_retries') = 'on' THEN
-    -- The key lives at least until its deadline. So a wrong clock never leaves a time in which it is neither known nor refused.
-    made_at := @extschema@.idempotency_time_in(dated_key);
-    is_too_new := made_at > ends_at;
-    deadline := made_at + ttl;
-    ends_at := greatest(ends_at, deadline);
+  IF current_setting('idempotency.refuse_late_retries', true) IS DISTINCT FROM 'off' THEN
+    IF @extschema@.idempotency_setting('refuse_late_retries') = 'on' THEN
+      -- The key lives at least until its deadline. So a wrong clock never leaves a time in which it
+      -- is neither known nor refused.
+      made_at := @extschema@.idempotency_time_in(dated_key);
+      is_too_new := made_at > ends_at;
+      deadline := made_at + ttl;
+      ends_at := greatest(ends_at, deadline);
+    END IF;
+  END IF;
+  IF attempt IS NOT NULL THEN
+    keep_until := greatest(ends_at,
+      called_at + make_interval(hours => 24, secs => @extschema@.idempotency_takeover_seconds()));
+    times := jsonb_build_object('expires_at', ends_at, 'keep_until', keep_until);
+    status := 100;
   END IF;
 
   LOCK TABLE @extschema@.idempotency_keys IN ROW EXCLUSIVE MODE; -- so that the INSERT waits for keys only
@@ -223,8 +251,12 @@ BEGIN
       IF has_steps THEN -- a rollback brings that row back
         DELETE FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = principal AND k.key = id AND k.response_status = 102 AND k.request_sha256 = sha256;
       END IF;
-      INSERT INTO @extschema@.idempotency_keys (principal_id, key, action, request_sha256, response_status, created_at, expires_at)
-      VALUES (principal, id, action, sha256, 0, called_at, ends_at) ON CONFLICT (principal_id, key) DO NOTHING RETURNING ctid INTO place;
+      INSERT INTO @extschema@.idempotency_keys (principal_id, key, action, request_sha256,
+        response_status, response_body, resource_id, created_at, expires_at)
+      VALUES (principal, id, action, sha256,
+        status, times, attempt, called_at, coalesce(keep_until, ends_at))
+      ON CONFLICT (principal_id, key) DO NOTHING
+      RETURNING ctid INTO place;
       ignored := CASE WHEN wait_timeout IS NOT NULL THEN set_config('lock_timeout', '0', true) END;
     EXCEPTION WHEN lock_not_available OR foreign_key_violation OR unique_violation THEN
       GET STACKED DIAGNOSTICS error_message = MESSAGE_TEXT, error_detail = PG_EXCEPTION_DETAIL, error_context = PG_EXCEPTION_CONTEXT;
@@ -246,11 +278,14 @@ BEGIN
       RAISE foreign_key_violation USING MESSAGE = error_message, DETAIL = error_detail, HINT = 'Insert the principal first, or pass the id of an existing one.';
     END;
     IF FOUND THEN
-      -- The clock is read again, since the cleanup may have deleted the key meanwhile.
-      IF has_steps IS NULL AND (is_too_new OR coalesce(at, clock_timestamp()) >= deadline) THEN
-        DELETE FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = principal AND k.key = id;
-        result.outcome := CASE WHEN is_too_new THEN 'too_new' ELSE 'too_old' END;
-        RETURN result;
+      IF deadline IS NOT NULL THEN
+        -- The clock is read again, since the cleanup may have deleted the key meanwhile.
+        IF has_steps IS NULL AND (is_too_new OR coalesce(at, clock_timestamp()) >= deadline) THEN
+          DELETE FROM @extschema@.idempotency_keys AS k
+          WHERE k.principal_id = principal AND k.key = id;
+          result.outcome := CASE WHEN is_too_new THEN 'too_new' ELSE 'too_old' END;
+          RETURN result;
+        END IF;
       END IF;
       ignored := set_config('idempotency_claim.place', place::text, true);
       RETURN ('started', NULL, NULL, NULL, ends_at, called_at, has_steps)::@extschema@.idempotency_claim_result;
@@ -336,7 +371,11 @@ $$;
 
 -- Completes a key, and returns whether it did so inside of a savepoint.
 -- A negative status says that response_body is a whole response: {"headers": {NAME: VALUE}, "body": TEXT}, or "base64" in place of "body".
-CREATE FUNCTION @extschema@.idempotency_store(principal_id uuid, key uuid, response_status integer, response_body jsonb, resource_id uuid) RETURNS boolean
+-- The row of an attempt with own commits needs expiry, when its response will expire.
+CREATE FUNCTION @extschema@.idempotency_store(
+  principal_id uuid, key uuid, response_status integer, response_body jsonb, resource_id uuid,
+  expiry timestamptz DEFAULT NULL)
+RETURNS boolean
 LANGUAGE plpgsql SET enable_seqscan = off AS $$
 #variable_conflict use_column
 DECLARE
@@ -347,8 +386,12 @@ BEGIN
     -- A request may outlive its ttl. The life of its key then starts now, so that a retry still finds the response.
     UPDATE @extschema@.idempotency_keys AS k
     SET state = 'completed', response_status = $3, response_body = $4, resource_id = $5,
-      expires_at = CASE WHEN k.expires_at <= clock_timestamp() THEN clock_timestamp() + (k.expires_at - k.created_at) ELSE k.expires_at END
-    WHERE k.ctid = place AND k.principal_id = $1 AND k.key = $2 AND k.response_status = 0
+      expires_at = CASE
+        WHEN coalesce(expiry, k.expires_at) > clock_timestamp() THEN coalesce(expiry, k.expires_at)
+        ELSE clock_timestamp() + (coalesce(expiry, k.expires_at) - k.created_at)
+      END
+    WHERE k.ctid = place AND k.principal_id = $1 AND k.key = $2
+    AND (k.response_status = 0 OR expiry IS NOT NULL)
     RETURNING k.xmin INTO writer;
     IF FOUND THEN
       RETURN writer <> xid(pg_current_xact_id());
@@ -409,9 +452,8 @@ SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 DECLARE
   place tid;
 BEGIN
-  PERFORM FROM pg_class
-  WHERE oid = TG_RELID AND oid = to_regclass('@extschema@.idempotency_keys') AND pg_has_role(relowner, CURRENT_USER, 'MEMBER');
-  IF NOT FOUND THEN
+  PERFORM FROM pg_class WHERE oid = TG_RELID AND pg_has_role(relowner, CURRENT_USER, 'MEMBER');
+  IF NOT FOUND OR TG_RELID IS DISTINCT FROM to_regclass('@extschema@.idempotency_keys') THEN
     RAISE insufficient_privilege USING MESSAGE = 'the functions of pg_idempotency do not belong to the owner of the table idempotency_keys',
       DETAIL = 'The table has a new owner, or the schema a new name.', HINT = 'Run migrations/migrate up as a superuser, or as a member of both roles.';
   END IF;
@@ -432,13 +474,19 @@ FOR EACH ROW WHEN (NEW.response_status = 0) EXECUTE FUNCTION @extschema@.idempot
 -- A UUIDv8 with bits of the SHA-256 of the parts, each with its length.
 CREATE FUNCTION @extschema@.idempotency_key(VARIADIC parts text[]) RETURNS uuid LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
+  part text;
+  bytes bytea := '';
   hash bytea;
 BEGIN
   IF array_position(parts, NULL) IS NOT NULL THEN
     RAISE null_value_not_allowed USING MESSAGE = 'parts must have values, and none of them null', HINT = 'Use coalesce for a value that may be null.';
+  ELSIF parts IS NULL OR cardinality(parts) = 0 THEN
+    RETURN NULL;
   END IF;
-  SELECT pg_catalog.sha256(string_agg(convert_to(length(convert_to(part, 'UTF8')) || ':' || part, 'UTF8'), '' ORDER BY number)) INTO hash
-  FROM unnest(parts) WITH ORDINALITY AS p (part, number);
+  FOREACH part IN ARRAY parts LOOP
+    bytes := bytes || convert_to(concat(length(convert_to(part, 'UTF8')), ':', part), 'UTF8');
+  END LOOP;
+  hash := sha256(bytes);
   hash := set_byte(set_byte(hash, 6, get_byte(hash, 6) & 15 | 128), 8, get_byte(hash, 8) & 63 | 128);
   RETURN encode(substr(hash, 1, 16), 'hex')::uuid;
 END

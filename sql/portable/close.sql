@@ -25,7 +25,7 @@ BEGIN
     principal, id, given ->> 'action', fingerprint, (given ->> 'ttl')::interval, NULL, true, id);
   IF claim.outcome = 'reuse' AND given ? 'is_form' THEN
     claim := (@extschema@.idempotency_claim_over_draft(
-      principal, id, given ->> 'action', fingerprint, (given ->> 'ttl')::interval)).claim;
+      principal, id, given ->> 'action', fingerprint, (given ->> 'ttl')::interval, NULL)).claim;
   END IF;
   IF claim.outcome <> 'started' THEN
     RETURN @extschema@.idempotency_response(
@@ -152,11 +152,11 @@ BEGIN
     status := 200;
     given := '{}';
   ELSE
-    status := CASE
-      WHEN response ->> 'status' LIKE '___' AND btrim(response ->> 'status', '0123456789') = ''
-      THEN response ->> 'status'
-      ELSE @extschema@.idempotency_refuse_member('response', 'status', 'an integer of three digits')
-    END;
+    IF response ->> 'status' NOT LIKE '___' OR response -> 'status' < '100' THEN
+      PERFORM @extschema@.idempotency_refuse_member(
+        'response', 'status', 'an integer of three digits');
+    END IF;
+    status := (response -> 'status')::integer;
     given := @extschema@.idempotency_given_headers(
       coalesce(nullif(response -> 'headers', 'null'), '{}'));
   END IF;

@@ -8,13 +8,18 @@ RETURNS jsonb
 LANGUAGE plpgsql IMMUTABLE
 AS $$
 DECLARE
-  -- Most responses have no other header, and the query below takes long.
   type text := coalesce(headers ->> 'content-type', headers ->> 'Content-Type');
-  given jsonb := jsonb_strip_nulls(jsonb_build_object('Content-Type', type));
+  given jsonb := jsonb_object(ARRAY['Content-Type', type]);
+  spellings jsonb;
+  name text;
+  items jsonb;
+  names text[] := '{}';
+  contents text[] := '{}';
+  place integer;
   wrong text;
 BEGIN
-  IF headers IN (given, jsonb_build_object('content-type', coalesce(type, ''))) THEN
-    RETURN given;
+  IF type IS NOT NULL AND headers IN (given, jsonb_object(ARRAY['content-type', type])) THEN
+    RETURN given; -- many responses have no other header
   ELSIF headers IS NULL THEN
     PERFORM @extschema@.idempotency_require('headers', NULL);
   ELSIF jsonb_typeof(headers) <> 'object' THEN
@@ -23,32 +28,31 @@ BEGIN
       HINT = 'Pass the headers of the response, such as {"Content-Type": "text/html"}.';
   END IF;
 
-  SELECT
-    coalesce(
-      jsonb_object_agg(name, value) FILTER (WHERE lower(name) <> ALL (
-        '{connection,content-length,date,keep-alive,server,set-cookie,trailer,transfer-encoding,'
-        'upgrade,x-powered-by}')),
-      '{}'),
-    min(name) FILTER (WHERE is_wrong)
-  INTO given, wrong
-  FROM (
-    SELECT
-      CASE lower(name) WHEN 'etag' THEN 'ETag' ELSE initcap(name) END AS name,
-      string_agg(item #>> '{}', ', ' ORDER BY n, m) AS value,
-      bool_or(jsonb_typeof(item) <> 'string') AS is_wrong
-    FROM
-      jsonb_each(headers) WITH ORDINALITY AS h (name, value, n),
-      jsonb_array_elements(
-        CASE jsonb_typeof(value) WHEN 'array' THEN value ELSE jsonb_build_array(value) END
-      ) WITH ORDINALITY AS i (item, m)
-    GROUP BY 1) AS h;
+  -- A query would take longer to start than these loops take.
+  spellings := jsonb_path_query_array(headers, '$.keyvalue().key');
+  FOR n IN 0..jsonb_array_length(spellings) - 1 LOOP
+    name := spellings ->> n;
+    items := jsonb_path_query_array(headers -> name, 'lax $[*]'); -- one value, or those of an array
+    name := CASE lower(name) WHEN 'etag' THEN 'ETag' ELSE initcap(name) END;
+    FOR m IN 0..jsonb_array_length(items) - 1 LOOP
+      IF jsonb_typeof(items -> m) <> 'string' THEN
+        wrong := least(wrong, name);
+      ELSIF name NOT IN ('Connection', 'Content-Length', 'Date', 'Keep-Alive', 'Server',
+        'Set-Cookie', 'Trailer', 'Transfer-Encoding', 'Upgrade', 'X-Powered-By')
+      THEN
+        place := coalesce(array_position(names, name), cardinality(names) + 1);
+        names[place] := name;
+        contents[place] := concat_ws(', ', contents[place], items ->> m);
+      END IF;
+    END LOOP;
+  END LOOP;
   IF wrong IS NOT NULL THEN
     RAISE invalid_parameter_value USING
       MESSAGE = format('the header %s must be a string', wrong),
       DETAIL = 'Each member of the argument headers is a string, or an array of strings.',
       HINT = 'Convert the value to text.';
   END IF;
-  RETURN given;
+  RETURN jsonb_object(names, contents);
 END
 $$;
 
@@ -69,21 +73,21 @@ DECLARE
   checks bigint := (
     SELECT count(*)
     FROM pg_trigger
-    JOIN pg_constraint AS c ON c.oid = tgconstraint
-    JOIN pg_attribute ON attrelid = conrelid AND ARRAY[attnum] = conkey
     WHERE tgrelid = '@extschema@.idempotency_keys'::regclass
     AND tgfoid = '"RI_FKey_check_ins"'::regproc
-    AND attname = 'principal_id'
     AND tgenabled = 'O'
     AND NOT tgdeferrable
+    AND (SELECT conkey FROM pg_constraint WHERE oid = tgconstraint) = (
+      SELECT ARRAY[attnum] FROM pg_attribute WHERE attrelid = tgrelid AND attname = 'principal_id')
     AND current_setting('session_replication_role') <> 'replica');
   this_command bigint;
+  ignored text;
 BEGIN
   UPDATE @extschema@.idempotency_keys AS k
   SET response_status = 0
   WHERE k.ctid = place
   RETURNING k.cmin::text, k.ctid INTO this_command, place;
-  PERFORM set_config('idempotency_claim.place', place::text, true);
+  ignored := set_config('idempotency_claim.place', place::text, true);
   RETURN this_command <> first_command + checks + 1;
 END
 $$;
@@ -143,18 +147,12 @@ AS $$
 BEGIN
   IF (document IS NULL) <> (body IS NULL) OR document -> 'one_time_secret' IS NOT NULL THEN
     RETURN false; -- the second one could be taken for the mark of a spent secret
-  ELSIF @extschema@.idempotency_setting('jsonb_limit') <> 'off' THEN
-    IF octet_length(body) > pg_size_bytes(@extschema@.idempotency_setting('jsonb_limit')) THEN
+  ELSIF current_setting('idempotency.jsonb_limit', true) IS DISTINCT FROM 'off' THEN
+    IF octet_length(body)
+      > pg_size_bytes(nullif(@extschema@.idempotency_setting('jsonb_limit'), 'off'))
+    THEN
       RETURN false;
     END IF;
-  END IF;
-  IF given IN (
-      '{}',
-      '{"Content-Type": "application/json"}',
-      '{"Content-Type": "application/json; charset=utf-8"}')
-    AND (given = '{}' OR ours::text LIKE '%"application/json"%')
-  THEN
-    RETURN true; -- the usual case, without a regular expression
   END IF;
   RETURN given - 'Content-Type' <@ ours::jsonb
     AND (NOT given ? 'Content-Type'
@@ -165,25 +163,29 @@ $$;
 
 -- Completes the key with a final response, or gives it back. id is NULL for a request without a
 -- key. given has the headers of the handler. Without them, the response is JSON. The body is text
--- or binary, and never empty.
+-- or binary, and never empty. expiry is that of idempotency_store.
 CREATE FUNCTION @extschema@.idempotency_end(
   principal uuid, id uuid, status integer, body text, binary_body bytea, given jsonb,
-  is_secret boolean, has_effect boolean, resource_id uuid, location text)
+  is_secret boolean, has_effect boolean, resource_id uuid, location text,
+  expiry timestamptz DEFAULT NULL)
 RETURNS @extschema@.idempotency_ending
 LANGUAGE plpgsql
 AS $$
 DECLARE
-  is_success boolean := @extschema@.idempotency_succeeds(status, given);
+  size integer := coalesce(octet_length(body), length(binary_body), 0);
   document jsonb;
+  named_id text;
   headers json;
   is_plain boolean;
   whole jsonb;
+  ignored text;
 BEGIN
-  IF id IS NOT NULL
-    AND coalesce(octet_length(body), length(binary_body), 0)
-      > pg_size_bytes(@extschema@.idempotency_setting('response_limit'))
+  IF size > 64 * 1024 * 1024
+    OR current_setting('idempotency.response_limit', true) IS DISTINCT FROM '64MB'
   THEN
-    PERFORM @extschema@.idempotency_check_size(coalesce(octet_length(body), length(binary_body)));
+    IF id IS NOT NULL THEN
+      ignored := @extschema@.idempotency_check_size(size);
+    END IF;
   END IF;
 
   IF coalesce(nullif(given ->> 'Content-Type', '') LIKE '%json%', true) THEN
@@ -199,28 +201,39 @@ BEGIN
       END IF;
     END;
   END IF;
-  resource_id := coalesce(
-    resource_id,
-    CASE WHEN @extschema@.idempotency_is_uuid(document ->> 'id') THEN document ->> 'id' END::uuid);
+  named_id := document ->> 'id';
+  IF resource_id IS NULL AND length(named_id) = 36 THEN
+    resource_id := CASE WHEN @extschema@.idempotency_is_uuid(named_id) THEN named_id::uuid END;
+  END IF;
   headers := @extschema@.idempotency_headers(status, document, resource_id, location, false);
   -- Plain JSON is stored as such, so that people can query it.
-  is_plain := given IS NULL
-    OR binary_body IS NULL AND @extschema@.idempotency_is_plain(body, document, given, headers);
-  IF NOT is_plain THEN
-    headers := headers::jsonb || given;
+  IF given IN (
+      '{"Content-Type": "application/json"}',
+      '{"Content-Type": "application/json; charset=utf-8"}')
+    AND status / 100 = 2
+    AND NOT document ? 'one_time_secret'
+    AND current_setting('idempotency.jsonb_limit', true) = 'off'
+  THEN
+    is_plain := true; -- the usual case, in less time
+  ELSE
+    is_plain := given IS NULL
+      OR binary_body IS NULL AND @extschema@.idempotency_is_plain(body, document, given, headers);
+    IF NOT is_plain THEN
+      headers := headers::jsonb || given;
+    END IF;
   END IF;
 
   -- An operation may pass on the problem of another service, whose request is still running. This
   -- one has no final response yet either.
   IF id IS NULL OR status = 409 AND document ->> 'code' = 'request_in_progress' THEN
-    RETURN (is_success, headers, NULL, NULL)::@extschema@.idempotency_ending;
+    RETURN (@extschema@.idempotency_succeeds(status, given), headers, NULL::text, NULL::boolean);
   ELSIF is_secret THEN -- always with a status of 2xx, by which it is found
     RETURN (true, headers, NULL::text,
       @extschema@.idempotency_store(principal, id, CASE WHEN status < 300 THEN status ELSE 200 END,
-        '{"one_time_secret": true}', resource_id));
+        '{"one_time_secret": true}', resource_id, expiry));
   ELSIF is_plain THEN
     RETURN (true, headers, document::text,
-      @extschema@.idempotency_store(principal, id, status, document, resource_id));
+      @extschema@.idempotency_store(principal, id, status, document, resource_id, expiry));
   END IF;
 
   whole := jsonb_strip_nulls(
@@ -230,7 +243,7 @@ BEGIN
       @extschema@.idempotency_store_page(principal, id, status, whole, resource_id));
   END IF;
   RETURN (true, headers, NULL::text,
-    @extschema@.idempotency_store(principal, id, -status, whole, resource_id));
+    @extschema@.idempotency_store(principal, id, -status, whole, resource_id, expiry));
 END
 $$;
 

@@ -1,5 +1,14 @@
 -- The header Idempotency-Key, and the HTTP functions of versions 1.0 and 1.2, in PL/pgSQL.
 
+-- Whether a header is a key in every format, as it stands. The planner puts this expression in the
+-- place of each call.
+CREATE FUNCTION @extschema@.idempotency_is_uuidv7(value text)
+RETURNS boolean
+LANGUAGE sql STABLE
+RETURN value LIKE '______________7%'
+  AND pg_catalog.strpos('89ab', pg_catalog.substr(value, 20, 1)) > 0
+  AND @extschema@.idempotency_is_uuid(value);
+
 -- The value of a header Idempotency-Key, bare or as a quoted string (RFC 9651), whose parameters
 -- are ignored. NULL if it does not have the format.
 CREATE FUNCTION @extschema@.idempotency_key_of_header(
@@ -13,11 +22,8 @@ DECLARE
   bare text;
   is_quoted boolean;
 BEGIN
-  IF value LIKE '______________7%'
-    AND strpos('89ab', substr(value, 20, 1)) > 0
-    AND @extschema@.idempotency_is_uuid(value)
-  THEN
-    RETURN value::uuid; -- a key in every format
+  IF @extschema@.idempotency_is_uuidv7(value) THEN
+    RETURN value::uuid;
   END IF;
 
   bare := btrim(value, E' \t');
@@ -37,8 +43,6 @@ BEGIN
         '|%"(?:[ !#$&-~]|%[0-9a-f]{2})*"'
       '))?)*$');
     bare := regexp_replace(bare, '\\(.)', '\1', 'g');
-  ELSIF bare !~ '^[!#-+.-~-]*$' THEN -- a comma separates two keys
-    RETURN NULL;
   END IF;
 
   IF @extschema@.idempotency_is_uuid(bare)
@@ -47,6 +51,8 @@ BEGIN
       OR substr(bare, 15, 1) = '7' AND strpos('89abAB', substr(bare, 20, 1)) > 0)
   THEN
     RETURN bare::uuid;
+  ELSIF NOT is_quoted AND bare !~ '^[!#-+.-~-]*$' THEN -- a comma separates two keys
+    RETURN NULL;
   ELSIF length(bare) BETWEEN 1 AND 255
     AND (format = 'text'
       OR is_quoted AND bare ~ '^\d{1,20}$') -- some browsers send such a number with each form
@@ -341,6 +347,7 @@ END
 $$;
 
 GRANT EXECUTE ON FUNCTION
+  @extschema@.idempotency_is_uuidv7,
   @extschema@.idempotency_key_of_header,
   @extschema@.idempotency_could_be_step,
   @extschema@.idempotency_watch_client,

@@ -8,9 +8,12 @@ RETURNS text
 LANGUAGE plpgsql IMMUTABLE
 AS $$
 BEGIN
+  IF fields -> 1 IS NULL THEN
+    RETURN nullif(fields ->> 0, ''); -- the usual case, without a query
+  END IF;
   RETURN (
     SELECT string_agg(DISTINCT field, ', ')
-    FROM jsonb_array_elements_text(nullif(fields, 'null')) AS field
+    FROM jsonb_array_elements_text(fields) AS field
     WHERE field <> '');
 END
 $$;
@@ -54,7 +57,7 @@ $$;
 -- Claims the key of a form after the outcome reuse. If its row is a draft, this request takes its
 -- place.
 CREATE FUNCTION @extschema@.idempotency_claim_over_draft(
-  principal uuid, id uuid, action text, fingerprint bytea, ttl interval,
+  principal uuid, id uuid, action text, fingerprint bytea, ttl interval, attempt uuid,
   OUT claim @extschema@.idempotency_claim_result, OUT replaced_draft text)
 LANGUAGE plpgsql
 AS $$
@@ -66,7 +69,8 @@ BEGIN
     FROM @extschema@.idempotency_take_draft(
       '@extschema@.idempotency_keys', principal, id, fingerprint);
     -- Also without a draft: the first click of a double click may have replaced it just now.
-    claim := @extschema@.idempotency_claim(principal, id, action, fingerprint, ttl, NULL, true, id);
+    claim := @extschema@.idempotency_claim(
+      principal, id, action, fingerprint, ttl, NULL, true, id, attempt);
     EXIT WHEN claim.outcome <> 'reuse' OR NOT was_draft;
   END LOOP;
 END
@@ -126,6 +130,7 @@ SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
   user_id text := request ->> 'user';
+  is_guest boolean;
   guest text;
   principal uuid;
   form_key text;
@@ -137,8 +142,10 @@ DECLARE
   action text;
   fingerprint bytea;
   older bytea[];
+  ttl interval;
   candidate bytea;
-  is_labelled boolean;
+  is_usual_key boolean;
+  is_labelled boolean := false;
   over_draft record;
   replaced_draft text;
   claim @extschema@.idempotency_claim_result;
@@ -148,7 +155,8 @@ BEGIN
   -- The usual request has only strings, which one expression can check.
   IF (
     CASE jsonb_typeof(request) WHEN 'object' THEN
-      request - '{user,key,action,fingerprint,location,correlation_id,tenant,ttl,step}'::text[]
+      request
+        - '{user,key,action,fingerprint,location,correlation_id,tenant,ttl,step,attempt}'::text[]
         = '{}'
       AND NOT request @? 'strict $.* ? (@.type() != "string" && @ != null)'
     END) IS NOT TRUE
@@ -171,18 +179,17 @@ BEGIN
       "replay_cookies": "true or false",
       "by_script": "true or false"}');
     form_key := @extschema@.idempotency_form_key(request -> 'form_keys');
+    is_guest := request -> 'guest' = 'true';
+  END IF;
+  IF request ? 'attempt' THEN
     attempt := @extschema@.idempotency_attempt_of(request);
-    IF request -> 'guest' = 'true' THEN
-      guest := coalesce(
-        nullif(user_id, ''),
-        @extschema@.idempotency_miss_member('request', 'user'));
-    END IF;
   END IF;
 
   IF @extschema@.idempotency_is_uuid(user_id) THEN
     principal := user_id::uuid;
   END IF;
-  IF guest IS NOT NULL THEN -- visitors come and go, so they share one principal
+  IF is_guest THEN -- visitors come and go, so they share one principal
+    guest := coalesce(nullif(user_id, ''), @extschema@.idempotency_miss_member('request', 'user'));
     principal := @extschema@.idempotency_key(
       VARIADIC array_remove(ARRAY['guests', request ->> 'tenant'], NULL));
   ELSIF principal IS NULL OR request ->> 'tenant' IS NOT NULL THEN
@@ -198,11 +205,19 @@ BEGIN
 
   -- The hidden field counts more than the header, which some browsers add by themselves.
   given_key := coalesce(form_key, request ->> 'key', '');
-  key := @extschema@.idempotency_key_of_header(given_key);
-  IF key IS NULL THEN
-    RETURN @extschema@.idempotency_with_response('send', @extschema@.idempotency_problem(
-      'validation_failed', request ->> 'correlation_id', given_key));
-  ELSIF guest IS NOT NULL THEN
+  IF current_setting('idempotency.key_format', true) = 'uuidv7' THEN
+    is_usual_key := @extschema@.idempotency_is_uuidv7(given_key);
+  END IF;
+  IF is_usual_key THEN
+    key := given_key::uuid;
+  ELSE
+    key := @extschema@.idempotency_key_of_header(given_key);
+    IF key IS NULL THEN
+      RETURN @extschema@.idempotency_with_response('send', @extschema@.idempotency_problem(
+        'validation_failed', request ->> 'correlation_id', given_key));
+    END IF;
+  END IF;
+  IF is_guest THEN
     -- It keeps its time, its version and its variant, for partitions and late retries.
     key := overlay(
       overlay(
@@ -217,34 +232,41 @@ BEGIN
   fingerprint := @extschema@.idempotency_fingerprint_of('fingerprint', coalesce(
     nullif(request ->> 'fingerprint', ''),
     @extschema@.idempotency_miss_member('request', 'fingerprint')));
-  IF request ?| '{older_fingerprints,step}' THEN
-    older := ARRAY(
-      SELECT @extschema@.idempotency_fingerprint_of('older_fingerprints', digits)
-      FROM jsonb_array_elements_text(nullif(request -> 'older_fingerprints', 'null')) AS digits);
+  IF request ?| '{older_fingerprints,step,ttl}' THEN
+    IF request ? 'older_fingerprints' THEN
+      older := ARRAY(
+        SELECT @extschema@.idempotency_fingerprint_of('older_fingerprints', digits)
+        FROM jsonb_array_elements_text(nullif(request -> 'older_fingerprints', 'null')) AS digits);
+    END IF;
     IF request ->> 'step' IS NOT NULL THEN
       step_key := @extschema@.idempotency_key(
         principal::text, key::text, 'step ' || (request ->> 'step'));
       action := action || ' ' || (request ->> 'step');
     END IF;
+    ttl := (request ->> 'ttl')::interval;
   END IF;
 
-  is_labelled := step_key IS NULL AND @extschema@.idempotency_could_be_step(key, given_key);
-  IF is_labelled THEN
-    action := '(header) ' || action;
+  IF is_usual_key IS NOT TRUE THEN
+    is_labelled := step_key IS NULL AND @extschema@.idempotency_could_be_step(key, given_key);
+    IF is_labelled THEN
+      action := '(header) ' || action;
+    END IF;
   END IF;
 
-  FOREACH candidate IN ARRAY fingerprint || older LOOP
-    claim := @extschema@.idempotency_claim(principal, coalesce(step_key, key), action, candidate,
-      (request ->> 'ttl')::interval, NULL, true, key);
-    EXIT WHEN claim.outcome <> 'reuse';
-  END LOOP;
+  claim := @extschema@.idempotency_claim(
+    principal, coalesce(step_key, key), action, fingerprint, ttl, NULL, true, key, attempt);
   IF claim.outcome <> 'started' THEN
+    FOREACH candidate IN ARRAY coalesce(older, '{}') LOOP
+      EXIT WHEN claim.outcome <> 'reuse';
+      claim := @extschema@.idempotency_claim(
+        principal, coalesce(step_key, key), action, candidate, ttl, NULL, true, key, attempt);
+    END LOOP;
     IF claim.outcome = 'in_progress' THEN
       meeting := @extschema@.idempotency_meet_attempt('@extschema@.idempotency_keys', principal,
         coalesce(step_key, key), fingerprint, attempt, @extschema@.idempotency_takeover_seconds());
       IF meeting.verdict = 'free' THEN
-        claim := @extschema@.idempotency_claim(principal, coalesce(step_key, key), action,
-          fingerprint, (request ->> 'ttl')::interval, NULL, true, key);
+        claim := @extschema@.idempotency_claim(
+          principal, coalesce(step_key, key), action, fingerprint, ttl, NULL, true, key, attempt);
       ELSIF meeting.verdict <> 'running' THEN
         RETURN @extschema@.idempotency_after_attempt(
           meeting.verdict, meeting.first_status, request ->> 'correlation_id');
@@ -252,7 +274,7 @@ BEGIN
     END IF;
     IF claim.outcome = 'reuse' AND form_key IS NOT NULL AND step_key IS NULL THEN
       over_draft := @extschema@.idempotency_claim_over_draft(
-        principal, key, action, fingerprint, (request ->> 'ttl')::interval);
+        principal, key, action, fingerprint, ttl, attempt);
       claim := over_draft.claim;
       replaced_draft := over_draft.replaced_draft;
     END IF;
@@ -273,11 +295,7 @@ BEGIN
     principal, key, pg_current_xact_id(), to_json(claim.created_at));
   IF request ?| '{location,step,form_keys,attempt}' OR claim.has_steps THEN
     opened := opened::jsonb || @extschema@.idempotency_passed_on(
-      request, step_key, form_key IS NOT NULL, claim.has_steps, replaced_draft);
-    IF attempt IS NOT NULL THEN
-      opened := opened::jsonb
-        || @extschema@.idempotency_open_attempt(principal, key, attempt, request);
-    END IF;
+      request, step_key, form_key IS NOT NULL, claim.has_steps, replaced_draft, attempt);
   END IF;
   RETURN ('run', NULL, NULL, NULL, opened::json)::@extschema@.idempotency_next;
 END
@@ -286,9 +304,10 @@ $$;
 -- The members that only some claims have. The end of a step needs most, since it binds the key of
 -- the request.
 CREATE FUNCTION @extschema@.idempotency_passed_on(
-  request jsonb, step_key uuid, is_form boolean, has_steps boolean, replaced_draft text)
+  request jsonb, step_key uuid, is_form boolean, has_steps boolean, replaced_draft text,
+  attempt uuid)
 RETURNS jsonb
-LANGUAGE plpgsql IMMUTABLE
+LANGUAGE plpgsql
 AS $$
 DECLARE
   members jsonb := jsonb_build_object(
@@ -304,6 +323,11 @@ BEGIN
       'action', request -> 'action',
       'fingerprint', request -> 'fingerprint',
       'ttl', request -> 'ttl',
+      'correlation_id', request -> 'correlation_id');
+  ELSIF attempt IS NOT NULL THEN
+    members := members || jsonb_build_object(
+      'attempt', attempt,
+      'takeover_seconds', @extschema@.idempotency_takeover_seconds(),
       'correlation_id', request -> 'correlation_id');
   END IF;
   RETURN jsonb_strip_nulls(members);

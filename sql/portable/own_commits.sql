@@ -81,28 +81,6 @@ BEGIN
 END
 $$;
 
--- Gives a key that was just claimed to an attempt. Returns the further members of its claim.
-CREATE FUNCTION @extschema@.idempotency_open_attempt(
-  principal uuid, id uuid, attempt uuid, request jsonb)
-RETURNS jsonb
-LANGUAGE plpgsql
-AS $$
-DECLARE
-  seconds integer := @extschema@.idempotency_takeover_seconds();
-  at_least timestamptz := clock_timestamp() + make_interval(hours => 24, secs => seconds);
-BEGIN
-  UPDATE @extschema@.idempotency_keys AS k
-  SET resource_id = attempt, response_status = 100, expires_at = greatest(k.expires_at, at_least),
-    response_body = jsonb_build_object(
-      'expires_at', k.expires_at, 'keep_until', greatest(k.expires_at, at_least))
-  WHERE k.principal_id = principal AND k.key = id;
-  RETURN jsonb_strip_nulls(jsonb_build_object(
-    'attempt', attempt,
-    'takeover_seconds', seconds,
-    'correlation_id', request -> 'correlation_id'));
-END
-$$;
-
 -- The next step of a request that has met an attempt which has written and ended.
 CREATE FUNCTION @extschema@.idempotency_after_attempt(
   verdict text, first_status integer, correlation_id text)
@@ -146,13 +124,15 @@ DECLARE
       <= pg_size_bytes(@extschema@.idempotency_setting('response_limit'));
   has_mark boolean;
   verdict text;
+  times jsonb;
   place tid;
   ending @extschema@.idempotency_ending;
   stored @extschema@.idempotency_claim_result;
+  ignored text;
 BEGIN
-  PERFORM set_config('app.principal', principal::text, true);
+  ignored := set_config('app.principal', principal::text, true);
   -- This waits for a mark that is about to commit.
-  SELECT k.response_status = 101 INTO has_mark
+  SELECT k.response_status = 101, k.ctid, k.response_body INTO has_mark, place, times
   FROM @extschema@.idempotency_keys AS k
   WHERE k.principal_id = principal AND k.key = id
   AND k.resource_id = (claim ->> 'attempt')::uuid AND k.state = 'in_progress'
@@ -173,14 +153,10 @@ BEGIN
     RETURN (verdict, NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
   END IF;
 
-  -- From here on the key is as if this transaction had started it.
-  UPDATE @extschema@.idempotency_keys AS k
-  SET response_status = 0, expires_at = (k.response_body ->> 'expires_at')::timestamptz
-  WHERE k.principal_id = principal AND k.key = id
-  RETURNING k.ctid INTO place;
-  PERFORM set_config('idempotency_claim.place', place::text, true);
+  ignored := set_config('idempotency_claim.place', place::text, true);
   ending := @extschema@.idempotency_end(principal, id, status, body, binary_body, given, is_secret,
-    true, (response ->> 'resource_id')::uuid, claim ->> 'location');
+    true, (response ->> 'resource_id')::uuid, claim ->> 'location',
+    (times ->> 'expires_at')::timestamptz);
   IF NOT ending.stored THEN -- it passes on the request_in_progress of another service
     verdict := @extschema@.idempotency_end_attempt(keys, claim, response, kind, false, has_mark);
     RETURN (verdict, NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
@@ -204,7 +180,6 @@ GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_mark,
   @extschema@.idempotency_takeover_seconds,
   @extschema@.idempotency_attempt_of,
-  @extschema@.idempotency_open_attempt,
   @extschema@.idempotency_after_attempt,
   @extschema@.idempotency_close_attempt
 TO PUBLIC;

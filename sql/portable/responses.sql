@@ -113,9 +113,13 @@ RETURNS json
 LANGUAGE plpgsql IMMUTABLE
 AS $$
 BEGIN
-  IF status / 100 = 2 AND NOT body ? 'version' AND location IS NULL AND NOT is_replay THEN
+  IF status / 100 = 2 AND NOT body ? 'version' AND location IS NULL THEN
     -- The same as below, in less time.
-    RETURN '{"Content-Type":"application/json","Cache-Control":"no-store"}';
+    RETURN CASE
+      WHEN is_replay THEN json
+        '{"Content-Type":"application/json","Cache-Control":"no-store","Idempotent-Replay":"true"}'
+      ELSE '{"Content-Type":"application/json","Cache-Control":"no-store"}'
+    END;
   END IF;
   RETURN json_strip_nulls(json_build_object(
     'Content-Type', CASE

@@ -30,6 +30,9 @@ HEADERS = {
     "Link": ["<a>", "<b>"],
     "Set-Cookie": "a=b",
     "Retry-After": "1",
+    "link": ["<c>", "<d>"],
+    "content-length": "2",
+    "Vary": [],
 }
 TEXTS = [
     "",

@@ -15,6 +15,14 @@ BEGIN;
 SELECT start(2);
 UPDATE idempotency_keys SET response_status = NULL WHERE key = key(2);
 COMMIT;
+-- An attempt with own commits inserts its row as such, and updates it once. It never has the status 0, which would run that check.
+BEGIN;
+CREATE FUNCTION show_write() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN RAISE NOTICE '% %', TG_OP, NEW.response_status; RETURN NULL; END$$;
+CREATE TRIGGER show_write AFTER INSERT OR UPDATE ON idempotency_keys FOR EACH ROW EXECUTE FUNCTION show_write();
+SELECT attempt(3, 1, '{"ttl": "2 hours"}');
+SELECT end_attempt(1, 201);
+SELECT expires_at - created_at FROM idempotency_keys WHERE key = key(3);
+ROLLBACK;
 -- If somebody else owns the table, the cleanup does not delete with the rights of the one who installed the functions.
 CREATE ROLE other_owner;
 SELECT relowner::regrole AS owner FROM pg_class WHERE relname = 'idempotency_keys' \gset
