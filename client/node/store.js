@@ -1,12 +1,18 @@
 'use strict';
 // The calls of the SQL functions. The library reports facts, and the server says what to do next.
 // docs/protocol.md of pg_idempotency describes their arguments and replies.
+const {
+  IS_GONE,
+  NO_FUNCTIONS,
+  findSchema,
+  installationError,
+} = require('./postgres/installation.js');
 
 /** @typedef {import('./postgres/driver.js').Row} Row */
 /** @typedef {import('./transaction.js').Transaction} Transaction */
 /** @typedef {import('./own_commits/short_transactions.js').ShortTransactions} ShortTransactions */
 /** @typedef {import('./postgres/driver.js').Statement} Statement */
-/** @typedef {{ run(statements: Statement[]): Promise<Row[]> }} Runner */
+/** @typedef {import('./postgres/installation.js').Runner} Runner */
 /** @typedef {import('./http/messages.js').Headers} Headers */
 /**
  * The argument "request" of idempotency_open.
@@ -51,20 +57,10 @@
  * @property {string} [claim] as JSON
  */
 
-const FIND_SCHEMA = `SELECT pronamespace::regnamespace
-  FROM pg_catalog.pg_proc
-  WHERE proname = 'idempotency_open' AND pg_catalog.has_schema_privilege(pronamespace, 'USAGE')
-  ORDER BY pg_catalog.pg_function_is_visible(oid) DESC,
-    pronamespace::regnamespace::text = 'idempotency' DESC
-  LIMIT 1`;
 const HAS_OWN_COMMITS = `SELECT count(*) FROM pg_catalog.pg_proc
   WHERE proname = 'idempotency_mark' AND pronamespace = $1::regnamespace`;
 const REPLY = "next, status, headers, pg_catalog.encode(body, 'base64'), claim";
 
-const REMEDY = 'Run: npx pg-idempotency install, or call install() in a migration.';
-const NO_FUNCTIONS = 'the functions in this database are missing, or older than this package';
-// The function, or its schema, does not exist.
-const IS_GONE = ['42883', '3F000'];
 const NO_TABLE = 'IK005';
 const INVALID_ARGUMENT = '22023';
 const NOT_CLOSED = 'IK002';
@@ -96,13 +92,6 @@ function replyOf([next, status, headers, body, claim]) {
   };
 }
 
-/**
- * @param {string} fault
- * @param {unknown} [cause]
- */
-const installationError = (fault, cause) =>
-  new Error(`pg-idempotency: ${fault}. ${REMEDY}`, { cause });
-
 class Store {
   /** @type {ReturnType<typeof textsFor> | undefined} */
   #texts;
@@ -126,7 +115,9 @@ class Store {
       const values = [JSON.stringify(request), previous ?? null];
       const row = await transaction.open({ name: 'idempotency_open', text, values });
       transaction.connection.driver.allowPrepared(Number(row.at(-1)));
-      return replyOf(row);
+      const reply = replyOf(row);
+      if (reply.next === 'run') await transaction.deferred.requireChecks();
+      return reply;
     } catch (/** @type {any} */ error) {
       throw this.#explained(error);
     }
@@ -217,7 +208,7 @@ class Store {
 
   /** @param {Runner} connection */
   async #findFunctions(connection) {
-    const [[schema]] = await connection.run([{ text: FIND_SCHEMA }]);
+    const schema = await findSchema(connection, 'idempotency_open');
     if (!schema) throw installationError(NO_FUNCTIONS);
     const texts = textsFor(schema);
     const [[waitTimeout, errorUrl]] = await connection.run([{ text: texts.settings }]);

@@ -4,6 +4,7 @@
 const { AsyncLocalStorage } = require('node:async_hooks');
 const { Connection } = require('./transaction/connection.js');
 const { RunningCursor } = require('./transaction/cursor.js');
+const { DeferredConstraints } = require('./transaction/deferred.js');
 const { isCursor } = require('./postgres/driver.js');
 const { Guard, statementsOf } = require('./transaction/guard.js');
 const { Link, OVER } = require('./transaction/link.js');
@@ -56,13 +57,15 @@ class Transaction {
    * @param {import('./transaction/pool.js').Database} database
    * @param {Statement[]} [first] statements that follow BEGIN
    */
-  constructor({ pool, take, begin, deferred }, first = []) {
+  constructor({ pool, take, begin, checkStatements }, first = []) {
     this.pool = pool;
-    const start = [{ text: begin }, ...first, ...deferred.refresh()];
+    const start = [{ text: begin }, ...first];
     this.connection = new Connection(() => current.run(undefined, take), start);
     const session = new Session(this.connection);
+    const deferred = new DeferredConstraints(checkStatements, session);
     const savepoints = new Savepoints(session, deferred);
     this.session = session;
+    this.deferred = deferred;
     this.#savepoints = savepoints;
     this.#guard = new Guard({
       session,
@@ -187,7 +190,11 @@ class Transaction {
    * @param {Statement} statement
    */
   async open(statement) {
-    const [row] = await this.connection.run([statement, { text: 'SAVEPOINT operation' }]);
+    const [row] = await this.deferred.ask({
+      before: [statement],
+      name: 'idempotency_has_deferrable',
+      after: [{ text: 'SAVEPOINT operation' }],
+    });
     this.session.statementSavepoint.useOperation();
     return row;
   }
@@ -282,7 +289,7 @@ class Transaction {
     if (this.queries !== 'run') throw new Error(OVER);
     const { connection } = this;
     const take = async () => {
-      if (!connection.isTaken) await connection.run([]);
+      if (!connection.isTaken) await this.#guard.begin();
       return connection.driver.client;
     };
     const client = await (connection.isTaken ? take() : this.#scheduler.add({ run: take }));
@@ -317,8 +324,8 @@ class Transaction {
   }
 
   /** @type {import('./transaction/guard.js').Send} */
-  async #send(link, before, query) {
-    if (!isCursor(query[0])) return this.connection.send(before, query);
+  async #send(link, before, query, after) {
+    if (!isCursor(query[0])) return this.connection.send(before, query, after);
     await this.connection.sendCommands(before);
     return new RunningCursor(this.session, query).waitForEnd({
       isUnwanted: () => this.queries === 'refused' || (link instanceof Link && link.isReleased),

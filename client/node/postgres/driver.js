@@ -10,6 +10,7 @@
  * @property {(string | Buffer | null)[]} [values]
  * @property {string} [name] lets the server keep it for the life of the connection
  * @property {(row: Row) => void} [onRow] gets its row, even if a later statement fails
+ * @property {(error: any) => void} [onError] called if this is the statement that fails
  */
 /**
  * @typedef {object} Observer
@@ -19,6 +20,7 @@
  * @property {(status: string) => void} onReady the state of the transaction: I, T or E
  */
 /** @typedef {any[]} Query the arguments of client.query(), without a callback */
+/** @typedef {{ before: string[], after: string[] }} Commands of ours around a query */
 /** @typedef {'idle' | 'open' | 'failed'} Status of the transaction on a connection */
 /**
  * @typedef {object} Shape
@@ -27,7 +29,8 @@
  */
 /**
  * @typedef {object} Outcome
- * @property {string[]} tags of our commands that have succeeded
+ * @property {string} [tag] of the query, if it has succeeded
+ * @property {string[]} tags of our commands after it that have succeeded
  * @property {any} [result] as the driver makes it
  * @property {any} [error]
  */
@@ -76,7 +79,7 @@ class Batch {
 
   /**
    * @param {Statement[]} statements
-   * @param {Set<string> | undefined} prepared the names that the server has, if it can keep any
+   * @param {Map<string, string> | undefined} prepared the texts that the server has, by their names
    */
   constructor(statements, prepared) {
     this.#statements = statements;
@@ -90,11 +93,12 @@ class Batch {
       const statement = this.#prepared && name;
       if (!statement) {
         connection.parse({ text });
-      } else if (!this.#prepared?.has(statement)) {
+      } else if (this.#prepared?.get(statement) !== text) {
         connection.close({ type: 'S', name }); // after an error, the server may have it already
         connection.parse({ text, name });
+        this.#prepared?.delete(statement);
       }
-      connection.bind(values && { statement, values });
+      connection.bind({ statement, values });
       connection.execute();
     }
     connection.sync();
@@ -108,8 +112,8 @@ class Batch {
   }
 
   handleCommandComplete() {
-    const { name } = this.#running;
-    if (name) this.#prepared?.add(name);
+    const { name, text } = this.#running;
+    if (name) this.#prepared?.set(name, text);
     this.#rows.push(this.#row);
     this.#row = [];
   }
@@ -122,6 +126,7 @@ class Batch {
       this.#prepared.clear();
       error.isStale = true;
     }
+    this.#running?.onError?.(error);
     this.callback(error);
   }
 
@@ -135,67 +140,31 @@ class Batch {
 }
 
 /**
- * Makes the class for a query of the handler that follows commands of ours in one round trip.
+ * Makes the class for a query of the handler that shares its round trip with commands of ours.
  * @param {any} Query the class of the application's copy of the driver
  */
-function followingQueryClass(Query) {
+function sharingQueryClass(Query) {
   return class extends Query {
     #commands;
-
-    /**
-     * @param {string[]} commands
-     * @param {Query} query
-     */
-    constructor(commands, query) {
-      super(...query);
-      this.#commands = [...commands];
-      this.query_timeout = query[0].query_timeout;
-    }
-
-    /** With the simple protocol, the server would skip the query if a command fails. */
-    requiresPreparation() {
-      return true;
-    }
-
-    /** @param {any} connection */
-    submit(connection) {
-      connection.stream.cork?.();
-      sendCommands(connection, this.#commands);
-      const error = super.submit(connection);
-      connection.stream.uncork?.();
-      return error;
-    }
-
-    /** @param {unknown[]} message */
-    handleCommandComplete(...message) {
-      if (this.#commands.length > 0) this.#commands.shift();
-      else super.handleCommandComplete(...message);
-    }
-  };
-}
-
-/**
- * Makes the class for a query of the handler that commands of ours follow in one round trip.
- * @param {any} Query the class of the application's copy of the driver
- */
-function leadingQueryClass(Query) {
-  return class extends Query {
-    #commands;
+    /** The number of commands before the query whose reply has not come yet. */
+    #ahead;
     /** @type {any} The connection as the driver's own methods get it. */
     #connection;
-    #isComplete = false;
 
-    /** @type {string[]} */
+    /** @type {string | undefined} That of the query, once it has succeeded. */
+    tag;
+    /** @type {string[]} Those of the commands after it. */
     tags = [];
 
     /**
      * @param {Query} query
      * @param {string} text that of the query, also if it only names a prepared statement
-     * @param {string[]} commands
+     * @param {Commands} commands
      */
     constructor(query, text, commands) {
       super(...query);
       this.#commands = commands;
+      this.#ahead = commands.before.length;
       this.text = text;
       this.query_timeout = query[0].query_timeout;
     }
@@ -215,10 +184,11 @@ function leadingQueryClass(Query) {
         flush() {},
         execute: (/** @type {unknown} */ portal) => {
           connection.execute(portal);
-          sendCommands(connection, this.#commands);
+          sendCommands(connection, this.#commands.after);
         },
       });
       connection.stream.cork?.();
+      sendCommands(connection, this.#commands.before);
       const error = super.submit(this.#connection);
       if (!error) connection.sync();
       connection.stream.uncork?.();
@@ -227,14 +197,24 @@ function leadingQueryClass(Query) {
 
     /** @param {unknown} message */
     handleDataRow(message) {
-      if (!this.#isComplete) super.handleDataRow(message);
+      if (this.tag === undefined) super.handleDataRow(message);
     }
 
     /** @param {{ text: string }} message */
     handleCommandComplete(message) {
-      if (this.#isComplete) this.tags.push(message.text);
-      else super.handleCommandComplete(message, this.#connection);
-      this.#isComplete = true;
+      if (this.#ahead > 0) {
+        this.#ahead--;
+      } else if (this.tag === undefined) {
+        this.tag = message.text;
+        super.handleCommandComplete(message, this.#connection);
+      } else {
+        this.tags.push(message.text);
+      }
+    }
+
+    /** A text that has only comments gets this reply in place of a tag. */
+    handleEmptyQuery() {
+      this.tag = '';
     }
 
     /**
@@ -247,10 +227,27 @@ function leadingQueryClass(Query) {
   };
 }
 
-/** @type {WeakMap<object, ReturnType<typeof followingQueryClass>>} */
-const followingClasses = new WeakMap();
-/** @type {WeakMap<object, ReturnType<typeof leadingQueryClass>>} */
-const leadingClasses = new WeakMap();
+/** @type {WeakMap<object, ReturnType<typeof sharingQueryClass>>} */
+const sharingClasses = new WeakMap();
+
+/**
+ * Runs a query between commands of ours, in one round trip.
+ * @param {{ client: any, send: (...args: any[]) => unknown }} via a client, and a query() of it
+ * @param {ConstructorParameters<ReturnType<typeof sharingQueryClass>>} args
+ * @returns {Promise<Outcome>}
+ */
+function runSharing({ client, send }, ...args) {
+  const { Query } = client.constructor;
+  const Sharing = sharingClasses.get(Query) ?? sharingQueryClass(Query);
+  sharingClasses.set(Query, Sharing);
+  const sharing = new Sharing(...args);
+  return new Promise((resolve) => {
+    send.call(client, sharing, (/** @type {unknown} */ error) =>
+      resolve({ tag: sharing.tag, tags: sharing.tags, result: sharing.result, error }),
+    );
+  });
+}
+
 /** @type {WeakMap<object, Driver>} */
 const drivers = new WeakMap();
 
@@ -258,7 +255,7 @@ const drivers = new WeakMap();
 class Driver {
   /** @type {Observer | undefined} */
   #observer;
-  /** @type {Set<string> | undefined} */
+  /** @type {Map<string, string> | undefined} */
   #prepared;
   #hadPipeline = false;
 
@@ -301,7 +298,7 @@ class Driver {
    * @param {number} pid of the process that has run a statement
    */
   allowPrepared(pid) {
-    if (pid === this.client.processID) this.#prepared ??= new Set();
+    if (pid === this.client.processID) this.#prepared ??= new Map();
   }
 
   /**
@@ -312,19 +309,31 @@ class Driver {
   run(statements) {
     const batch = new Batch(statements, this.#prepared);
     if (this.client.connectionParameters.query_timeout) batch.query_timeout = NO_TIMEOUT;
-    return this.#submit(batch);
+    return new Promise((resolve, reject) => {
+      this.client.query(batch, (/** @type {unknown} */ error, /** @type {Row[]} */ rows) =>
+        error ? reject(error) : resolve(rows),
+      );
+    });
   }
 
   /**
-   * Runs commands and then a query, in one round trip. Ask canFollow() first.
-   * @param {string[]} commands
+   * Whether commands can go before a query in its round trip. A query with a name can follow them
+   * only once the server has it, because the client would take their replies for its own.
    * @param {Query} query
    */
-  runFollowing(commands, query) {
-    const { Query } = this.client.constructor;
-    const Following = followingClasses.get(Query) ?? followingQueryClass(Query);
-    followingClasses.set(Query, Following);
-    return this.#submit(new Following(commands, query));
+  canFollow(query) {
+    const { name, text } = query[0] ?? {};
+    return canLead(query) && (!name || this.client.connection.parsedStatements[name] === text);
+  }
+
+  /**
+   * Runs a query between commands, in one round trip. Ask canFollow() and canLead() first.
+   * @param {Query} query
+   * @param {Commands} commands
+   */
+  runBetween(query, commands) {
+    const { client } = this;
+    return runSharing({ client, send: client.query }, query, textOf(query), commands);
   }
 
   /** A number that changes whenever the connection sends or gets something. */
@@ -335,20 +344,6 @@ class Driver {
 
   destroy() {
     this.client.connection.stream.destroy();
-  }
-
-  /**
-   * @param {object} submittable
-   * @returns {Promise<any>}
-   */
-  #submit(submittable) {
-    return new Promise((resolve, reject) => {
-      this.client.query(
-        submittable,
-        (/** @type {unknown} */ error, /** @type {unknown} */ result) =>
-          error ? reject(error) : resolve(result),
-      );
-    });
   }
 }
 
@@ -427,15 +422,8 @@ class Wire {
    * @returns {Promise<Outcome>}
    */
   runAfter(query, commands) {
-    const { Query } = this.#client.constructor;
-    const Leading = leadingClasses.get(Query) ?? leadingQueryClass(Query);
-    leadingClasses.set(Query, Leading);
-    const leading = new Leading(query, this.shapeOf(query).text ?? '', commands);
-    return new Promise((resolve) => {
-      this.#send(leading, (/** @type {unknown} */ error) =>
-        resolve({ tags: leading.tags, result: leading.result, error }),
-      );
-    });
+    const via = { client: this.#client, send: this.#send };
+    return runSharing(via, query, this.shapeOf(query).text ?? '', { before: [], after: commands });
   }
 }
 
@@ -462,13 +450,13 @@ function withoutCallback([first, second, third]) {
 const newClientOf = (pool) => new pool.Client(pool.options);
 
 /**
- * Whether a query can share its round trip. The client would take the reply to our commands for
- * that to a named statement, and it refuses some queries before it sends them.
+ * Whether commands can go after a query in its round trip. The client refuses some queries before it
+ * sends them.
  * @param {Query} query
  */
-function canFollow([first, values = first?.values]) {
+function canLead([first, values = first?.values]) {
   const text = first?.text ?? first;
-  const isPlain = typeof text === 'string' && !first.name && !first.rows;
+  const isPlain = typeof text === 'string' && !first.rows && !isCursor(first);
   return isPlain && (!values || Array.isArray(values)) && !NEEDS_SIMPLE_PROTOCOL.test(text);
 }
 
@@ -525,7 +513,8 @@ const isDriverTimeout = (error) => error.message === 'Query read timeout';
 module.exports = {
   Driver,
   Wire,
-  canFollow,
+  canFollow: canLead, // only because version 1.3 exported it
+  canLead,
   failCursor,
   isCursor,
   isDriverTimeout,

@@ -1,6 +1,7 @@
 'use strict';
-// Scans the SQL text of a handler for transaction control, changes of settings, advisory locks and
-// notifications. sql_text.json and local_state.json in tests/vectors have the cases for all libraries.
+// Scans the SQL text of a handler for transaction control, changes of settings and constraints,
+// advisory locks and notifications. sql_text.json and local_state.json in tests/vectors have the
+// cases for all libraries.
 
 /**
  * @typedef {object} Control
@@ -65,6 +66,9 @@ const ALIASES = new Map([
 
 const LOCK = /\bpg_(?:try_)?advisory_lock/gi;
 const UNLOCK = /\bpg_advisory_unlock/gi;
+// Both err on the safe side. A line break or */ can be the end of a comment.
+const MAY_CREATE = /(?:^|[;\n\r]|\*\/)[ \t\f\v]*(?:create|alter|do|call)\b/i;
+const SET_CONSTRAINTS = /(?:\bset|[\n\r]|\*\/)[ \t\f\v]*constraints\b/i;
 const NOTIFY = /(^|;)\s*notify\b|\bpg_notify\b/i;
 
 /**
@@ -324,14 +328,22 @@ function locksAfter(count, text) {
  */
 const notifies = (text) => NOTIFY.test(text);
 
+/** @param {string} text */
+const mayCreateConstraint = (text) => MAY_CREATE.test(text);
+
+/** @param {string} text */
+const setsConstraints = (text) => SET_CONSTRAINTS.test(text);
+
 module.exports = {
   changesIn,
   commandsOf,
   locksAfter,
+  mayCreateConstraint,
   maySetLocal,
   notifies,
   onlySets,
   releasesLock,
+  setsConstraints,
   statementsWithControl,
   takesLock,
 };

@@ -1,7 +1,7 @@
 'use strict';
 // The connection of a request, and the facts that the server reports about its transaction.
 const { LOST, TIMEOUT, isSqlstate } = require('../retry.js');
-const { Driver, canFollow, isDriverTimeout } = require('../postgres/driver.js');
+const { Driver, isDriverTimeout } = require('../postgres/driver.js');
 
 /** @typedef {import('../postgres/driver.js').Statement} Statement */
 /** @typedef {import('../postgres/driver.js').Query} Query */
@@ -138,18 +138,19 @@ class Connection {
   }
 
   /**
-   * Runs a query of the handler, and commands that go before it.
+   * Runs a query of the handler between commands of ours, in as few round trips as it allows.
    * @param {string[]} before
    * @param {Query} query
+   * @param {Statement} [after] only for a query that canLead()
    * @returns {Promise<any>}
    */
-  async send(before, query) {
+  async send(before, query, after) {
     const expected = this.#commands + before.length;
     try {
-      if (before.length > 0 && canFollow(query))
-        return await this.driver.runFollowing(before, query);
+      if (before.length > 0 && this.driver.canFollow(query))
+        return await this.#sendBetween(before, query, after);
       await this.sendCommands(before);
-      return await this.driver.client.query(...query);
+      return await (after ? this.#sendBetween([], query, after) : this.driver.client.query(...query));
     } catch (error) {
       this.#unsettled = expected;
       this.#examine(error);
@@ -216,6 +217,21 @@ class Connection {
     }
     this.loss = undefined; // an earlier statement may have got no connection
     this.driver.attach(this);
+  }
+
+  /**
+   * @param {string[]} before
+   * @param {Query} query
+   * @param {Statement} [after]
+   */
+  async #sendBetween(before, query, after) {
+    const commands = { before, after: after ? [after.text] : [] };
+    const { result, tag, error } = await this.driver.runBetween(query, commands);
+    const hasQuerySucceeded = tag !== undefined;
+    if (hasQuerySucceeded) this.lastCommand = tag;
+    if (!error) return result;
+    if (hasQuerySucceeded) after?.onError?.(error);
+    throw error;
   }
 
   /** @param {any} error of a query of the handler */

@@ -1,8 +1,8 @@
 'use strict';
 // Guards the statements of a handler, so that they have the effect that they would have on
 // connections of their own. If the effect would differ, the request fails.
-const { isCursor, textOf } = require('../postgres/driver.js');
-const { ALWAYS_NOTED, CHECK_DEFERRED, LocalState } = require('./local_state.js');
+const { canLead, isCursor, textOf } = require('../postgres/driver.js');
+const { ALWAYS_NOTED, LocalState } = require('./local_state.js');
 const { HOLD_LOCKS, outsideOfTransaction } = require('./savepoints.js');
 const { reasons } = require('./session.js');
 const {
@@ -18,7 +18,8 @@ const {
 /** @typedef {import('../postgres/sql_text.js').Control} Control */
 /** @typedef {import('../postgres/driver.js').Query} Query */
 /** @typedef {{ text: string, query: Query, control?: Control }} Statement one of the handler */
-/** @typedef {(link: object, before: string[], query: Query) => Promise<any>} Send */
+/** @typedef {import('../postgres/driver.js').Statement} Check */
+/** @typedef {(link: object, before: string[], query: Query, after?: Check) => Promise<any>} Send */
 
 // The tag of a command that has changed at least one row.
 const HAS_CHANGED_ROWS = /^(INSERT|UPDATE|DELETE|MERGE).* [1-9]/;
@@ -55,14 +56,27 @@ class Guard {
    * @param {object} parts
    * @param {import('./session.js').Session} parts.session
    * @param {import('./savepoints.js').Savepoints} parts.savepoints
-   * @param {import('./local_state.js').DeferredConstraints} parts.deferred
-   * @param {Send} parts.send runs a query after some commands of ours
+   * @param {import('./deferred.js').DeferredConstraints} parts.deferred
+   * @param {Send} parts.send runs a query between commands of ours
    */
   constructor({ session, savepoints, deferred, send }) {
     this.#session = session;
     this.#savepoints = savepoints;
     this.#deferred = deferred;
     this.#send = send;
+  }
+
+  /** Without a key, the transaction of the request begins when the handler first needs it. */
+  async begin() {
+    const session = this.#session;
+    try {
+      await this.#deferred.ask();
+      await this.#deferred.requireChecks();
+    } catch (error) {
+      // The handler could be without a connection without this package too.
+      if (!session.connection.isTaken || session.connection.isLost) throw error;
+      throw session.doom(error);
+    }
   }
 
   /**
@@ -122,10 +136,11 @@ class Guard {
     const { owner } = savepoints;
     if (savepoints.isInTransaction(link) && owner?.link !== link)
       throw session.doom(reasons.overlap);
-    if (!session.connection.isTaken) await session.connection.run([]);
+    if (!session.connection.isTaken) await this.begin();
     if (statement.control) return savepoints.control(link, statement.control);
     session.usesLocks ||= takesLock(statement.text);
     session.hasNotified ||= notifies(statement.text);
+    this.#deferred.note(statement.text);
     if (owner?.link === link) return this.#runInside(owner, statement);
     const setsForRequest =
       maySetLocal(statement.text, valuesOf(statement.query)) && onlySets(statement.text);
@@ -211,17 +226,21 @@ class Guard {
     const session = this.#session;
     const isBeside = this.#savepoints.owner !== undefined;
     const commands = releasesLock(text) ? [HOLD_LOCKS] : [];
+    const check = isBeside ? undefined : this.#deferred.check;
+    const isCheckedAtOnce = check && canLead(query);
     try {
       const result = await this.#send(
         link,
         session.statementSavepoint.enter({ commands, isRequired: isBeside }),
         query,
+        isCheckedAtOnce ? check : undefined,
       );
       const tag = session.connection.lastCommand;
       if (!tag.startsWith('SELECT')) session.statementSavepoint.countWrite();
       const hasChangedRows = HAS_CHANGED_ROWS.test(tag);
+      if (check && !isCheckedAtOnce) await session.connection.run([check]);
       if (isBeside) await this.#endBeside(link, hasChangedRows || notifies(text));
-      else if (this.#deferred.exist) await session.connection.send([], [CHECK_DEFERRED]);
+      else this.#deferred.onCommit();
       session.hasCommittedWrite ||= hasChangedRows;
       return result;
     } catch (/** @type {any} */ error) {

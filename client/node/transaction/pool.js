@@ -1,8 +1,8 @@
 'use strict';
 // The pool for handlers and ORMs, and the connections for transactions of requests.
 const { current, isInside } = require('../transaction.js');
+const { CheckStatements } = require('./deferred.js');
 const { member, queryFunction } = require('./link.js');
-const { DeferredConstraints } = require('./local_state.js');
 const { Queue } = require('../waiting.js');
 
 /** @typedef {import('pg').Pool} Pool */
@@ -13,7 +13,7 @@ const { Queue } = require('../waiting.js');
  * @property {Pool} pool
  * @property {() => Promise<import('./connection.js').Loan>} take
  * @property {string} begin
- * @property {DeferredConstraints} deferred
+ * @property {CheckStatements} checkStatements
  */
 
 const TOO_MANY_CONNECTIONS = '53300';
@@ -62,7 +62,7 @@ function lenderOf(pool) {
  */
 function databaseOf(pool, isolationLevel) {
   const begin = isolationLevel ? `BEGIN ISOLATION LEVEL ${isolationLevel}` : 'BEGIN';
-  return { pool, take: lenderOf(pool), begin, deferred: new DeferredConstraints() };
+  return { pool, take: lenderOf(pool), begin, checkStatements: new CheckStatements() };
 }
 
 /**

@@ -1,10 +1,12 @@
 'use strict';
 // The transactions and savepoints of a handler, as one stack of savepoints on the connection of its
 // request. A rollback undoes only the work of its owner, or else the request fails.
-const { ALWAYS_NOTED, CHECK_DEFERRED, LocalState } = require('./local_state.js');
+const { asStatements } = require('./connection.js');
+const { ALWAYS_NOTED, LocalState } = require('./local_state.js');
 const { reasons } = require('./session.js');
 
 /** @typedef {import('../postgres/sql_text.js').Control} Control */
+/** @typedef {import('../postgres/driver.js').Statement} Statement */
 /**
  * An open transaction of the handler.
  * @typedef {object} Owner
@@ -65,7 +67,7 @@ class Savepoints {
 
   /**
    * @param {import('./session.js').Session} session
-   * @param {import('./local_state.js').DeferredConstraints} deferred
+   * @param {import('./deferred.js').DeferredConstraints} deferred
    */
   constructor(session, deferred) {
     this.#session = session;
@@ -118,9 +120,10 @@ class Savepoints {
    */
   async keepBeside(link) {
     this.protectWorkOf(link);
-    if (!this.#deferred.exist) return;
+    const { check } = this.#deferred;
+    if (!check) return;
     // PostgreSQL checks the rows of both together.
-    await this.#session.connection.run([{ text: CHECK_DEFERRED }]).catch(() => {
+    await this.#session.connection.run([check]).catch(() => {
       throw this.#session.doom(reasons.deferredBeside);
     });
   }
@@ -252,21 +255,35 @@ class Savepoints {
       await session.command(settings.restore());
       if (await session.endAndAsk([release])) await this.keepBeside(link);
     } else {
-      if (this.#deferred.exist) await this.#checkDeferred(level);
-      await session.command([...settings.restore(), release]);
+      await this.#checkAndRun(level, [...settings.restore(), { text: release }]);
+      this.#deferred.onCommit();
     }
     session.hasCommittedWrite ||= hasWritten;
   }
 
   /**
-   * As a COMMIT does, this rolls the transaction back if a constraint fails.
+   * Checks the deferred constraints, and ends a transaction in the same round trip. As a COMMIT does,
+   * this rolls the transaction back if a constraint fails.
    * @param {Level} level
+   * @param {Statement[]} ending
    */
-  async #checkDeferred(level) {
+  async #checkAndRun(level, ending) {
     const session = this.#session;
+    const { check } = this.#deferred;
+    if (!check) {
+      await session.command(ending);
+      return;
+    }
+    let hasCheckFailed = false;
+    const onError = (/** @type {unknown} */ error) => {
+      hasCheckFailed = true;
+      check.onError?.(error);
+    };
+    const before = asStatements(session.statementSavepoint.leave());
     try {
-      await session.connection.send(session.statementSavepoint.leave(), [CHECK_DEFERRED]);
+      await session.connection.run([...before, { ...check, onError }, ...ending]);
     } catch (error) {
+      if (!hasCheckFailed) session.doom(error); // nobody knows which savepoints exist
       await session.check(true);
       if (!session.failure) await this.#abort(level);
       throw error;
