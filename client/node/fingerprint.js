@@ -70,13 +70,14 @@ function numbered(lines) {
 
 /**
  * @param {string} name
- * @param {string[]} steps
+ * @param {string[][]} ignored the steps of each pointer
  */
-function isNamedBy(name, steps) {
+function isIgnored(name, ignored) {
   const names = name.replaceAll(']', '').split('[');
-  return (
-    steps.length <= names.length &&
-    steps.every((step, index) => step === '*' || step === names[index])
+  return ignored.some(
+    (steps) =>
+      steps.length <= names.length &&
+      steps.every((step, index) => step === '*' || step === names[index]),
   );
 }
 
@@ -88,7 +89,7 @@ function isNamedBy(name, steps) {
 function writeLines(kind, lines, ignored) {
   const withLength = (/** @type {string} */ item) => ` ${item.length}:${item}`;
   return numbered(lines)
-    .filter(({ name }) => !ignored.some((steps) => isNamedBy(name, steps)))
+    .filter(({ name }) => !isIgnored(name, ignored))
     .sort((one, other) => Number(one.name > other.name) - Number(one.name < other.name))
     .map(({ name, items }) => `${kind}${[name, ...items].map(withLength).join('')}\n`)
     .join('');

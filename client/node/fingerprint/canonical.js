@@ -5,45 +5,54 @@ const { isUtf8 } = require('node:buffer');
 
 const DEPTH_MAX = 1000;
 const LONE_SURROGATE = /\p{Surrogate}/u;
+// JSON.stringify() leaves all other characters as they are.
+const MAY_NEED_ESCAPE = /[^ !#-[\]-\ud7ff]/;
+
+const QUOTE = 0x22;
+const COLON = 0x3a;
+const BACKSLASH = 0x5c;
 
 /**
- * The members and the greatest depth of a JSON text, as it is written.
- * @param {string} text
+ * The number of members that are written in a JSON text. JSON.parse() drops a duplicate.
+ * @param {Buffer} bytes
  */
-function shapeOf(text) {
-  const shape = { members: 0, depth: 0 };
-  let depth = 0;
+function membersIn(bytes) {
+  let members = 0;
   let isInString = false;
-  for (let index = 0; index < text.length; index++) {
-    const character = text[index];
-    if (character === '\\') index++;
-    else if (character === '"') isInString = !isInString;
-    else if (isInString) continue;
-    else if (character === ':') shape.members++;
-    else if (character === '[' || character === '{') shape.depth = Math.max(shape.depth, ++depth);
-    else if (character === ']' || character === '}') depth--;
+  for (let index = 0; index < bytes.length; index++) {
+    const byte = bytes[index];
+    if (byte === BACKSLASH) index++;
+    else if (byte === QUOTE) isInString = !isInString;
+    else if (byte === COLON && !isInString) members++;
   }
-  return shape;
+  return members;
+}
+
+/** @param {string} text */
+function quoted(text) {
+  if (!MAY_NEED_ESCAPE.test(text)) return `"${text}"`;
+  if (LONE_SURROGATE.test(text)) throw new SyntaxError('lone surrogate');
+  return JSON.stringify(text);
 }
 
 /**
- * @param {unknown} value
+ * @param {any} value
  * @param {{ members: number }} count grows with each member that is written
+ * @param {number} depth the number of arrays and objects around it
  * @returns {string}
  */
-function write(value, count) {
-  if (Array.isArray(value)) return `[${value.map((element) => write(element, count)).join(',')}]`;
-  if (typeof value === 'object' && value !== null) {
-    const object = /** @type {Record<string, unknown>} */ (value);
-    const names = Object.keys(object).sort(); // by UTF-16 code units
-    count.members += names.length;
-    return `{${names.map((name) => `${write(name, count)}:${write(object[name], count)}`).join(',')}}`;
-  }
-  if (typeof value === 'string' && LONE_SURROGATE.test(value))
-    throw new SyntaxError('lone surrogate');
+function write(value, count, depth = 0) {
+  if (typeof value === 'string') return quoted(value);
   if (typeof value === 'number' && !Number.isFinite(value))
     throw new SyntaxError('number too large');
-  return JSON.stringify(value);
+  if (typeof value !== 'object' || value === null) return String(value);
+  if (depth === DEPTH_MAX) throw new SyntaxError('too deep');
+  if (Array.isArray(value))
+    return `[${value.map((element) => write(element, count, depth + 1)).join(',')}]`;
+  const names = Object.keys(value).sort(); // by UTF-16 code units
+  count.members += names.length;
+  const members = names.map((name) => `${quoted(name)}:${write(value[name], count, depth + 1)}`);
+  return `{${members.join(',')}}`;
 }
 
 /**
@@ -70,13 +79,10 @@ function remove(value, [step, ...rest]) {
 function canonicalJson(bytes, ignored) {
   if (bytes.length === 0 || !isUtf8(bytes)) return undefined;
   try {
-    const text = bytes.toString();
-    const value = JSON.parse(text);
-    const shape = shapeOf(text);
-    if (shape.depth > DEPTH_MAX) return undefined;
+    const value = JSON.parse(bytes.toString());
     const count = { members: 0 };
     const canonical = write(value, count);
-    const hasDuplicate = count.members < shape.members;
+    const hasDuplicate = count.members < membersIn(bytes);
     if (hasDuplicate) return undefined;
     for (const steps of ignored) remove(value, steps);
     return ignored.length > 0 ? write(value, count) : canonical;
