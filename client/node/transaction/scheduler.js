@@ -7,7 +7,7 @@
  * @property {object} [link] of the handler. The jobs of one link keep their order.
  * @property {boolean} [begins] whether it begins a transaction of the handler
  */
-/** @typedef {Job & { resolve: (result: any) => void, reject: (error: unknown) => void }} Waiting */
+/** @typedef {{ job: Job, resolve: (result: any) => void, reject: (error: unknown) => void }} Waiting */
 /**
  * @typedef {object} Rules
  * @property {(job: Job) => boolean} isFree whether no transaction of another link is in its way
@@ -27,7 +27,7 @@ class Scheduler {
   #rules;
   /** @type {Waiting[]} */
   #waiting = [];
-  /** @type {Waiting | undefined} */
+  /** @type {Job | undefined} */
   #running;
   /** @type {(() => void) | undefined} */
   #stopTimer;
@@ -46,12 +46,12 @@ class Scheduler {
 
   /** Whether a transaction of the handler is about to begin. */
   get hasBegin() {
-    return Boolean(this.#running?.begins) || this.#waiting.some(({ begins }) => begins);
+    return Boolean(this.#running?.begins) || this.#waiting.some(({ job }) => job.begins);
   }
 
   /** Whether a statement or a cursor of the handler is running or waiting. */
   get hasStatement() {
-    return Boolean(this.#running?.link) || this.#waiting.some(({ link }) => link);
+    return Boolean(this.#running?.link) || this.#waiting.some(({ job }) => job.link);
   }
 
   /** @param {number} milliseconds */
@@ -66,7 +66,7 @@ class Scheduler {
    */
   add(job) {
     return new Promise((resolve, reject) => {
-      this.#waiting.push({ ...job, resolve, reject });
+      this.#waiting.push({ job, resolve, reject });
       this.#next();
     });
   }
@@ -76,16 +76,16 @@ class Scheduler {
    * @param {() => unknown} makeError
    */
   refuseWaiting(makeError) {
-    const refused = this.#waiting.filter(({ link }) => link);
+    const refused = this.#waiting.filter(({ job }) => job.link);
     if (refused.length === 0) return;
-    this.#waiting = this.#waiting.filter(({ link }) => !link);
+    this.#waiting = this.#waiting.filter(({ job }) => !job.link);
     for (const { reject } of refused) reject(makeError());
   }
 
   #next() {
     if (this.#running || this.#waiting.length === 0) return;
     this.#stopTimer?.();
-    const free = this.#waiting.find((job) => this.#rules.isFree(job));
+    const free = this.#waiting.find(({ job }) => this.#rules.isFree(job));
     if (free) {
       this.#start(free);
       return;
@@ -106,21 +106,23 @@ class Scheduler {
 
   #firstSingleStatement() {
     const blocked = new Set();
-    for (const job of this.#waiting) {
+    for (const waiting of this.#waiting) {
+      const { job } = waiting;
       if (this.#rules.isTransaction(job)) blocked.add(job.link);
-      if (!blocked.has(job.link)) return job;
+      if (!blocked.has(job.link)) return waiting;
     }
     return undefined;
   }
 
-  /** @param {Waiting} job */
-  async #start(job) {
-    this.#waiting.splice(this.#waiting.indexOf(job), 1);
+  /** @param {Waiting} waiting */
+  async #start(waiting) {
+    const { job, resolve, reject } = waiting;
+    this.#waiting.splice(this.#waiting.indexOf(waiting), 1);
     this.#running = job;
     try {
-      job.resolve(await job.run());
+      resolve(await job.run());
     } catch (error) {
-      job.reject(error);
+      reject(error);
     }
     this.#running = undefined;
     this.#lastUse = Date.now();
