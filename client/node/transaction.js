@@ -96,6 +96,11 @@ class Transaction {
     return this.#scheduler.hasWaitedForTimer;
   }
 
+  /** Whether so many savepoints have written that other sessions of the server slow down. */
+  get hasTooManySavepoints() {
+    return this.#savepoints.hasOverflowed;
+  }
+
   /** Whether it cannot commit before the handler has ended a transaction, a cursor or a query. */
   get waitsForHandler() {
     return this.#savepoints.hasTransaction || this.#scheduler.hasStatement;
@@ -311,11 +316,11 @@ class Transaction {
   }
 
   /**
-   * A query of the handler.
+   * A query of the handler. Throws if it is refused.
    * @param {object} link stands for the connection that the query would have without this package
    * @param {Query} query
    */
-  async query(link, query) {
+  query(link, query) {
     if (this.queries !== 'run') throw new Error(OVER);
     this.isUsed = true;
     const statements = statementsOf(query);
@@ -324,8 +329,13 @@ class Transaction {
   }
 
   /** @type {import('./transaction/guard.js').Send} */
-  async #send(link, before, query, after) {
-    if (!isCursor(query[0])) return this.connection.send(before, query, after);
+  #send(link, before, query, after) {
+    if (isCursor(query[0])) return this.#sendCursor(link, before, query);
+    return this.connection.send(before, query, after);
+  }
+
+  /** @type {import('./transaction/guard.js').Send} */
+  async #sendCursor(link, before, query) {
     await this.connection.sendCommands(before);
     return new RunningCursor(this.session, query).waitForEnd({
       isUnwanted: () => this.queries === 'refused' || (link instanceof Link && link.isReleased),

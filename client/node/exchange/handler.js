@@ -27,6 +27,10 @@ const PATIENCE_WITHOUT_KEY = 30_000;
 const INNER_TRANSACTION =
   'began a transaction while it had another one open, and lost a second waiting for that one. ' +
   'Pass the outer transaction on, or give the route the rule atomic: false.';
+const TOO_MANY_SAVEPOINTS =
+  'has written in so many transactions that its request has more than 64 savepoints, which slows ' +
+  'down other sessions of the server. Write in one transaction, or give the route the rule ' +
+  'atomic: false.';
 
 const OBJECTS_MAX = 200;
 // The package restores these, or they belong to the framework.
@@ -154,6 +158,7 @@ class Handler {
       throw error;
     } finally {
       if (transaction.hasWaitedForTimer) this.#route.warn(INNER_TRANSACTION);
+      if (transaction.hasTooManySavepoints) this.#route.warn(TOO_MANY_SAVEPOINTS);
     }
   }
 

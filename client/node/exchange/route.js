@@ -17,6 +17,8 @@ const PATTERN = /^(?:([a-z]+) +)?(\/[^\s?#]*)$/i;
 const ONE_SEGMENT = /^(\*|:.+|\{.+\}|<.+>)$/;
 // Routers also serve a target that begins with a host, or ends with a fragment.
 const AROUND_PATH = /^[a-z]+:\/\/[^/?#]*|[?#].*/gis;
+// A pattern of Express with an optional part or a wildcard.
+const HAS_VARIABLE_LENGTH = /[?*+{]/;
 
 /** @param {string} path */
 const split = (path) => path.split('/').filter(Boolean);
@@ -166,6 +168,19 @@ function ruleFinder(routes) {
   };
 }
 
+/**
+ * Puts the mount path before the pattern of an Express route that has parameters. Express resets
+ * req.baseUrl when an error leaves a router, so this takes the segments that the route leaves over.
+ * @param {unknown} pattern
+ * @param {string} path of the request
+ */
+function wholePattern(pattern, path) {
+  if (typeof pattern !== 'string' || !pattern.includes(':')) return undefined;
+  if (HAS_VARIABLE_LENGTH.test(pattern)) return undefined;
+  const mount = split(path).slice(0, -split(pattern).length);
+  return `${mount.map((segment) => `/${segment}`).join('')}${pattern}`;
+}
+
 class Route {
   #options;
   #request;
@@ -212,12 +227,10 @@ class Route {
 
   /** The name in messages. The default action has the path, and Express may know the route. */
   get name() {
-    const { method, baseUrl = '', route } = this.#request;
+    const { method, originalUrl, route } = this.#request;
     const isDefault = this.action === this.#methodAndPath;
-    const hasParameters = typeof route?.path === 'string' && route.path.includes(':');
-    return printable(
-      isDefault && hasParameters ? `${method} ${baseUrl}${route.path}` : this.action,
-    );
+    const pattern = isDefault ? wholePattern(route?.path, pathOf(originalUrl)) : undefined;
+    return printable(pattern ? `${method} ${pattern}` : this.action);
   }
 
   /**

@@ -9,8 +9,8 @@ import express from 'express';
 import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
 import { serveIn } from './entries.mjs';
-import { collectWarnings } from './rows.mjs';
-import { closeServer, newKey, principal, serve, sqlRow } from './support.mjs';
+import { collectWarnings, ignore, inTransaction } from './rows.mjs';
+import { closeServer, insert, newKey, principal, serve, sqlRow } from './support.mjs';
 
 /** Serves a route of Express, and returns a function that sends a keyed request to a path. */
 async function serveRoute(t, route, handler, options) {
@@ -139,5 +139,55 @@ for (const [kind, statements] of Object.entries(databases)) {
     await client.end();
     const send = await serve(() => assert.fail('the handler ran'), { poolOptions: { database } });
     assert.match((await send(newKey())).json.error, /Run: npx pg-idempotency install/);
+  });
+}
+
+test('after the error handler, a warning names the route with its mount path', async (t) => {
+  const warnings = collectWarnings(t);
+  const { pool, idempotent } = idempotency(new pg.Pool(), { principal: () => principal, transactionWithoutKey: true });
+  const fail = async () => {
+    await insert(pool, 'undone');
+    throw new Error('failed');
+  };
+  const app = express()
+    .use('/handler', express.Router().post('/:name', idempotent(fail)))
+    .use('/router', idempotent(express.Router().use('/shops', express.Router().post('/:name/orders', fail))))
+    .use('/optional', express.Router().post('/:name{/:part}', idempotent(fail)))
+    .use((error, req, res, next) => res.status(500).end());
+  const server = app.listen(0, '127.0.0.1');
+  t.after(() => {
+    closeServer(server);
+    return pool.end();
+  });
+  await once(server, 'listening');
+  for (const path of ['/handler/north/', '/router/shops/north/orders?a=/b', '/optional/north']) {
+    const init = { method: 'POST', headers: { 'Idempotency-Key': newKey() } };
+    await (await fetch(`http://127.0.0.1:${server.address().port}${path}`, init)).text();
+  }
+  const names = warnings.map((text) => /POST (\S+) has committed a write/.exec(text)?.[1]);
+  assert.deepEqual(names, ['/handler/:name', '/router/shops/:name/orders', '/optional/north']);
+});
+
+const times = async (count, work) => {
+  for (let n = 0; n < count; n++) await work();
+};
+const write = (client) => insert(client, 'one of many');
+const rolledBack = (pool) => inTransaction(pool, (client) => write(client).then(() => client.query('SELECT 1 / 0'))).catch(ignore);
+// With the two savepoints of the package, the server has room for 62 of the handler.
+const bulkHandlers = {
+  '62 transactions with two writes each': [0, (pool) => times(62, () => inTransaction(pool, (client) => times(2, () => write(client))))],
+  '63 writing transactions': [1, (pool) => times(63, () => inTransaction(pool, write))],
+  '32 writing transactions and 32 single writes': [1, (pool) => times(32, () => inTransaction(pool, write).then(() => write(pool)))],
+  '62 writing savepoints in a transaction': [1, (pool) => inTransaction(pool, (client) => times(62, () => client.query("SAVEPOINT a; INSERT INTO effects VALUES (''); RELEASE a")))],
+  '70 single writes': [0, (pool) => times(70, () => write(pool))],
+  '70 reading transactions': [0, (pool) => times(70, () => inTransaction(pool, (client) => client.query('SELECT 1')))],
+  '70 transactions that roll back': [0, (pool) => times(70, () => rolledBack(pool))],
+};
+for (const [kind, [count, work]] of Object.entries(bulkHandlers)) {
+  test(`${kind} cause ${count ? 'one' : 'no'} warning of too many savepoints`, async (t) => {
+    const warnings = collectWarnings(t);
+    const send = await serve((req, res, pool) => work(pool).then(() => res.json({})), { options: { action: () => kind } });
+    for (let n = 0; n <= count; n++) assert.equal((await send(newKey())).status, 200);
+    assert.equal(warnings.filter((text) => /more than 64.*atomic: false/.test(text)).length, count);
   });
 }

@@ -169,7 +169,10 @@ class Guard {
         query,
       );
       owner.settings.keepLasting(changes);
-      owner.hasWritten ||= HAS_CHANGED_ROWS.test(session.connection.lastCommand);
+      if (HAS_CHANGED_ROWS.test(session.connection.lastCommand)) {
+        owner.hasWritten = true;
+        this.#savepoints.countWriters();
+      }
       return result;
     } catch (/** @type {any} */ error) {
       if (error.code === '25001') session.doom(error); // a savepoint cannot have an isolation level
@@ -198,12 +201,21 @@ class Guard {
    * @param {object} link
    * @param {Statement} statement
    */
-  async #runAlone(link, statement) {
-    const session = this.#session;
+  #runAlone(link, statement) {
     const changes = changesIn(statement.text, valuesOf(statement.query));
     const others = this.#savepoints.changedSettings;
     if (changes.length === 0 && others.length === 0) return this.#runInSavepoint(link, statement);
+    return this.#runWithOwnSettings(link, statement, { changes, others });
+  }
 
+  /**
+   * A single statement neither sees the local settings of others, nor leaves any of its own.
+   * @param {object} link
+   * @param {Statement} statement
+   * @param {{ changes: import('../postgres/sql_text.js').Change[], others: LocalState[] }} facts
+   */
+  async #runWithOwnSettings(link, statement, { changes, others }) {
+    const session = this.#session;
     const settings = new LocalState();
     await session.hideSettings(others, settings);
     await session.command(settings.prepareFor(changes));
@@ -238,6 +250,7 @@ class Guard {
       const tag = session.connection.lastCommand;
       if (!tag.startsWith('SELECT')) session.statementSavepoint.countWrite();
       const hasChangedRows = HAS_CHANGED_ROWS.test(tag);
+      if (hasChangedRows) this.#savepoints.countWriters();
       if (check && !isCheckedAtOnce) await session.connection.run([check]);
       if (isBeside) await this.#endBeside(link, hasChangedRows || notifies(text));
       else this.#deferred.onCommit();

@@ -23,6 +23,7 @@ const { reasons } = require('./session.js');
  * @property {string} [name] the handler's name for a savepoint
  * @property {boolean} isUsed whether its owner has run a statement in it
  * @property {boolean} [hasOthersWork] whether a rollback would undo a write of another link
+ * @property {number} [writersBefore] once it has written: how many savepoints had done so before it
  */
 /** @typedef {{ levels: Level[], isAborted: boolean, error: unknown }} Aside */
 
@@ -41,6 +42,9 @@ const HOLD_LOCKS = `DO $$ BEGIN
     LATERAL (SELECT mode = 'ShareLock', (classid::bigint << 32) | objid::bigint) AS l (is_shared, key)
   WHERE locktype = 'advisory' AND pid = pg_backend_pid() AND granted;
 END $$`;
+
+// The server caches the ids of 64 savepoints that have written, and two of those are ours.
+const WRITERS_MAX = 62;
 
 const FAIL_AGAIN = "SELECT 'pg-idempotency: this transaction of the handler had failed'::integer";
 
@@ -64,6 +68,11 @@ class Savepoints {
   /** @type {Set<Aside>} */
   #aside = new Set();
   #count = 0;
+  /** The number of savepoints that have written, and were not rolled back. */
+  #writers = 0;
+
+  /** Whether there were too many of those, which slows down other sessions of the server. */
+  hasOverflowed = false;
 
   /**
    * @param {import('./session.js').Session} session
@@ -96,6 +105,19 @@ class Savepoints {
   /** The owner runs a statement. */
   markUsed() {
     this.#levels[this.#levels.length - 1].isUsed = true;
+  }
+
+  /** A statement has changed rows, so each savepoint around it has got a transaction id. */
+  countWriters() {
+    for (const level of this.#levels) level.writersBefore ??= this.#writers++;
+    if (this.#session.statementSavepoint.isOwn) this.#writers++;
+    this.hasOverflowed ||= this.#writers > WRITERS_MAX;
+  }
+
+  /** @param {Level} level whose rollback frees its id, and those of the savepoints inside of it */
+  #forgetWriters(level) {
+    this.#writers = level.writersBefore ?? this.#writers;
+    level.writersBefore = undefined;
   }
 
   /**
@@ -202,6 +224,7 @@ class Savepoints {
     const aside = { levels: levels.splice(index), isAborted, error: connection.error };
     if (aside.levels.length === 0) return aside;
     this.#aside.add(aside);
+    for (const level of [...aside.levels].reverse()) this.#forgetWriters(level);
     const [{ savepoint }] = aside.levels;
     await this.#session.command([`ROLLBACK TO ${savepoint}`, `RELEASE ${savepoint}`]);
     return aside;
@@ -302,6 +325,7 @@ class Savepoints {
   async #rollBack(level, following) {
     if (level.hasOthersWork) this.#session.fail(reasons.lostWork);
     level.isUsed = false;
+    this.#forgetWriters(level);
     await this.#session.command([`ROLLBACK TO ${level.savepoint}`, ...following]);
   }
 

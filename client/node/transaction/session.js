@@ -66,6 +66,11 @@ class StatementSavepoint {
     return this.#savepoint !== undefined;
   }
 
+  /** Whether the last single statement has got a savepoint of its own. */
+  get isOwn() {
+    return this.#savepoint === 'statement';
+  }
+
   /** After SAVEPOINT operation. */
   useOperation() {
     this.#savepoint = 'ready';
