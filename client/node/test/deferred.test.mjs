@@ -1,7 +1,7 @@
 // The check of deferred constraints: what it costs, and where it works. commits.test.mjs has more
 // about the places at which it runs.
 import assert from 'node:assert/strict';
-import { readFileSync } from 'node:fs';
+import { execFileSync } from 'node:child_process';
 import { after, test } from 'node:test';
 import pg from 'pg';
 import { install } from 'pg-idempotency';
@@ -173,11 +173,8 @@ for (const [name, { admin, run, check }] of Object.entries(installations)) {
 
 test('a database of 1.3 works until it has a deferrable constraint, and again after its update', async () => {
   const { admin, run, check } = older;
-  const [body] = /(?<=^-- \+pg_idempotency Begin$).*(?=^-- \+pg_idempotency End$)/ms.exec(
-    readFileSync('tests/released/1.3/client/node/schema.sql', 'utf8'),
-  );
-  await admin.query(`SET LOCAL idempotency_migrate.new_schema = idempotency;
-    SET LOCAL idempotency_migrate.wanted = 'any'; ${body}`);
+  const schema = 'tests/released/1.3/client/node/schema.sql';
+  execFileSync('psql', ['--no-psqlrc', '--quiet', '--set=ON_ERROR_STOP=1', '--file', schema, 'deferred_older', 'deferred_owner']);
   await check('ok', (pool) => codeOf(pool.query('SELECT 1')));
 
   await admin.query(tree('tree'));

@@ -186,7 +186,8 @@ const bulkHandlers = {
 for (const [kind, [count, work]] of Object.entries(bulkHandlers)) {
   test(`${kind} cause ${count ? 'one' : 'no'} warning of too many savepoints`, async (t) => {
     const warnings = collectWarnings(t);
-    const send = await serve((req, res, pool) => work(pool).then(() => res.json({})), { options: { action: () => kind } });
+    const action = () => kind.replace(/\d/g, ''); // the log would take a name with digits for an id
+    const send = await serve((req, res, pool) => work(pool).then(() => res.json({})), { options: { action } });
     for (let n = 0; n <= count; n++) assert.equal((await send(newKey())).status, 200);
     assert.equal(warnings.filter((text) => /more than 64.*atomic: false/.test(text)).length, count);
   });

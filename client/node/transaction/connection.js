@@ -150,7 +150,9 @@ class Connection {
       if (before.length > 0 && this.driver.canFollow(query))
         return await this.#sendBetween(before, query, after);
       await this.sendCommands(before);
-      return await (after ? this.#sendBetween([], query, after) : this.driver.client.query(...query));
+      return await (after
+        ? this.#sendBetween([], query, after)
+        : this.driver.client.query(...query));
     } catch (error) {
       this.#unsettled = expected;
       this.#examine(error);
