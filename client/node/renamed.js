@@ -2,7 +2,6 @@
 // The names that version 1.3 exported, and that are now different or spread over several files. The
 // member "exports" of package.json leads their import paths here. No other file requires this one.
 const { KeyedTransaction } = require('./exchange/keyed_transaction.js');
-const { DeferredConstraints } = require('./transaction/deferred.js');
 const { Guard, statementsOf } = require('./transaction/guard.js');
 const { ALWAYS_NOTED, LocalState } = require('./transaction/local_state.js');
 const { HOLD_LOCKS } = require('./transaction/savepoints.js');
@@ -13,9 +12,6 @@ const { changesIn, locksAfter, releasesLock, takesLock } = require('./postgres/s
 module.exports = {
   // attempts.js
   Attempts: KeyedTransaction,
-  // deferred.js
-  CHECK_DEFERRED: 'DO $$ BEGIN EXECUTE idempotency_check_statement(true); END $$',
-  DeferredConstraints,
   // guard.js
   GUARDED_WRITES_MAX,
   Guard: StatementSavepoint,

@@ -1,6 +1,7 @@
 'use strict';
 // SET LOCAL ends with a COMMIT, but not with the release of a savepoint. So this file ends it where
 // the handler would have committed.
+const { DeferredConstraints } = require('./deferred.js');
 
 /** @typedef {import('../postgres/driver.js').Statement} Statement */
 /** @typedef {import('../postgres/sql_text.js').Change} Change */
@@ -80,4 +81,7 @@ class LocalState {
   }
 }
 
-module.exports = { ALWAYS_NOTED, LocalState };
+// Version 1.3 exported this and DeferredConstraints, and their import path leads here.
+const CHECK_DEFERRED = 'DO $$ BEGIN EXECUTE idempotency_check_statement(true); END $$';
+
+module.exports = { ALWAYS_NOTED, CHECK_DEFERRED, DeferredConstraints, LocalState };
