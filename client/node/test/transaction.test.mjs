@@ -113,9 +113,9 @@ test('the server parses the statements of the package once a connection', async 
     res.status(201).json({});
   }, { poolOptions: { max: 1 } });
   for (const forget of [false, false, false, true]) assert.equal((await send(newKey(), { forget })).status, 201);
-  assert.deepEqual([prepared, await effects(name)], [['idempotency_open'], 4]);
+  assert.deepEqual([prepared, await effects(name)], [['idempotency_has_deferrable', 'idempotency_open'], 4]);
   await send(newKey());
-  assert.deepEqual(prepared, ['idempotency_close', 'idempotency_open']);
+  assert.deepEqual(prepared, ['idempotency_close', 'idempotency_has_deferrable', 'idempotency_open']);
   assert.equal((await send(undefined, { forget: true })).status, 201); // without a key, nothing can run again
   assert.equal((await send(newKey())).status, 201);
   assert.equal(await effects(name), 7);
