@@ -53,6 +53,8 @@ NAMES = {
     "attempts.failed": "_exchange.handler.failed",
     "attempts.run_hooks": "_exchange.handler.run_hooks",
     "attempts.unavailable": "_exchange.handler.unavailable",
+    "commits.HAS_DEFERRABLE_CONSTRAINTS": "store.HAS_DEFERRABLE_CONSTRAINTS",
+    "commits.IS_WRITTEN": "_retired.IS_WRITTEN",
     "copies.Copies": "_exchange.turns.Turns",
     "driver.literal": "_quoting.literal",
     "exchange.NO_STATEMENT": "_exchange.keyed_transaction.NO_STATEMENT",

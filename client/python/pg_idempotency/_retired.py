@@ -11,6 +11,13 @@ if TYPE_CHECKING:
 
 WAIT_TIMEOUT = """
 SELECT extract(epoch FROM CAST({schema}.idempotency_setting('wait_timeout') AS interval))"""
+IS_WRITTEN = """(
+  pg_catalog.current_setting('track_counts') = 'off'
+  OR pg_catalog.pg_stat_get_xact_tuples_inserted(conrelid) > 0
+  OR pg_catalog.pg_stat_get_xact_tuples_updated(conrelid) > 0
+  OR pg_catalog.pg_stat_get_xact_tuples_deleted(conrelid) > 0
+  OR pg_catalog.pg_stat_get_xact_tuples_updated(confrelid) > 0
+  OR pg_catalog.pg_stat_get_xact_tuples_deleted(confrelid) > 0)"""
 
 
 class Rewound(io.RawIOBase):

@@ -145,11 +145,23 @@ class EngineTransaction(Transaction):
         """Without a key, the transaction begins when the handler needs it."""
         with self.scheduler.mutex:
             try:
-                self.guard = self.guard or Guard(self._begin(), PREFIX)
+                self.guard = self.guard or self._open_without_key()
+            except Doomed:
+                raise
             except Exception as error:
                 self._connect_failure = DatabaseFailure(error, looks_lost(error))
                 raise
             return self.guard
+
+    def _open_without_key(self) -> Guard:
+        guard = self.guard = Guard(self._begin(), PREFIX)
+        if guard.driver.is_postgresql:
+            try:
+                guard.expect_deferrable_constraints(*self._store.open_without_key(self._query))
+            except Exception as error:  # the handler may catch it
+                guard.doom = error if isinstance(error, Doomed) else Doomed(str(error))
+                raise
+        return guard
 
     def _connect(self) -> Driver:
         self._database.release_connection()

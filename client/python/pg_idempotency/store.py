@@ -27,20 +27,25 @@ SELECT extract(epoch FROM coalesce(
     nullif(CAST(current_setting('lock_timeout') AS interval), '0'),
     CAST({schema}.idempotency_setting('wait_timeout') AS interval))),
   {schema}.idempotency_setting('error_url')"""
+HAS_FUNCTION = """
+SELECT 1 FROM pg_catalog.pg_proc
+WHERE proname = CAST(:name AS text)
+  AND pronamespace = CAST(CAST(:schema AS text) AS regnamespace)"""
+CHECK_STATEMENTS = """
+SELECT {schema}.idempotency_check_statement(false), {schema}.idempotency_check_statement(true)"""
 # The SQL-only installation has one of its own, which would find the open key.
 IS_DEFERRABLE = "condeferrable AND conname <> 'idempotency_check_completed'"
+# For a database without idempotency_has_deferrable().
 HAS_DEFERRABLE_CONSTRAINTS = f"EXISTS (SELECT FROM pg_catalog.pg_constraint WHERE {IS_DEFERRABLE})"
 OPEN = """
-SELECT next, status, CAST(headers AS text), body, CAST(claim AS text), {has_deferrable_constraints},
+SELECT next, status, CAST(headers AS text), body, CAST(claim AS text),
+  CASE WHEN next = 'run' THEN {has_deferrable} ELSE false END,
   extract(epoch FROM CAST(current_setting('idle_in_transaction_session_timeout') AS interval))
 FROM {schema}.idempotency_open(
   CAST(CAST(:request AS text) AS jsonb), CAST(CAST(:previous AS text) AS json))"""
 CLAIM = """
 SELECT next, status, CAST(headers AS text), body, CAST(claim AS text)
 FROM {schema}.idempotency_open(CAST(CAST(:request AS text) AS jsonb))"""
-FIND_MARK = """
-SELECT 1 FROM pg_catalog.pg_proc
-WHERE proname = 'idempotency_mark' AND pronamespace = CAST(CAST(:schema AS text) AS regnamespace)"""
 CLOSE = """
 SELECT next, status, CAST(headers AS text), body
 FROM {schema}.idempotency_close(
@@ -59,6 +64,30 @@ REDIRECT_AFTER_WRITE = (
 
 
 @dataclasses.dataclass(frozen=True)
+class Checks:
+    """The statements that check deferred constraints as COMMIT would. Every role can run them."""
+
+    usual: str
+    after_set_constraints: str
+    forget: Callable[[], None]  # makes the next request look for them again
+
+
+@dataclasses.dataclass(frozen=True)
+class Functions:
+    """Where ours are in a database."""
+
+    schema: str
+    checks: Checks | None  # since 1.4
+
+    @property
+    def has_deferrable(self) -> str:
+        """The expression in SQL."""
+        if self.checks is None:
+            return HAS_DEFERRABLE_CONSTRAINTS
+        return f"{self.schema}.idempotency_has_deferrable()"
+
+
+@dataclasses.dataclass(frozen=True)
 class Reply:
     """The row that both functions return."""
 
@@ -69,6 +98,7 @@ class Reply:
     claim: str | None = None
     has_deferrable_constraints: bool = False
     idle_timeout: float = 0  # seconds, or 0 for no limit
+    checks: Checks | None = None
 
 
 @dataclasses.dataclass(frozen=True)
@@ -101,25 +131,40 @@ class Store:
 
     def __init__(self, how_to_install: str) -> None:
         self._not_installed = f"{NOT_INSTALLED} {how_to_install}"
-        self._schema: str | None = None
+        self._functions: Functions | None = None
+        self._last_schema = ""  # another request can make us forget the functions at any time
+        self._has_settings = False
         self._has_own_commits = False
         self.wait_timeout = 10.0  # seconds that a concurrent retry waits in the server
         self.error_url = "about:blank"
 
     def open(self, query: Query, request: Members, previous: str | None) -> Reply:
         with self._needing_installation():
+            functions = self._functions_for_key(query)
             statement = OPEN.format(
-                schema=self._schema_of(query), has_deferrable_constraints=HAS_DEFERRABLE_CONSTRAINTS
+                schema=functions.schema, has_deferrable=functions.has_deferrable
             )
-            rows = query(statement, {"request": json.dumps(request), "previous": previous})
-        return _reply_of(*rows[0])
+            (row,) = query(statement, {"request": json.dumps(request), "previous": previous})
+        reply = _reply_of(*row, functions.checks)
+        self._need_checks(reply.has_deferrable_constraints, reply.checks)
+        return reply
+
+    def open_without_key(self, query: Query) -> tuple[bool, Checks | None]:
+        """Returns whether the database may have deferrable constraints, and their checks."""
+        with self._needing_installation():
+            functions = self._find(query)
+            question = functions.has_deferrable if functions else HAS_DEFERRABLE_CONSTRAINTS
+            ((has_deferrable,),) = query(f"SELECT {question}", {})
+        checks = functions.checks if functions else None
+        self._need_checks(has_deferrable, checks)
+        return has_deferrable, checks
 
     def check_own_commits(self, query: Query) -> None:
         """Raises Doomed if the database is older than 1.4."""
         if self._has_own_commits:
             return
         with self._needing_installation():
-            self._has_own_commits = bool(query(FIND_MARK, {"schema": self._schema_of(query)}))
+            self._has_own_commits = _has(query, self._schema_of(query), "idempotency_mark")
         if not self._has_own_commits:
             raise Doomed(self._not_installed)
 
@@ -132,11 +177,11 @@ class Store:
     def marks_of(self, claim: str) -> Marks:
         members = json.loads(claim)
         ids = ", ".join(literal(members[name]) for name in ("principal_id", "key", "attempt"))
-        call = f"SELECT 1 WHERE {self._schema}.idempotency_mark({ids}"
+        call = f"SELECT 1 WHERE {self._last_schema}.idempotency_mark({ids}"
         return Marks(if_written=f"{call})", always=f"{call}, true)")
 
     def close(self, query: Query, claim: str, facts: Facts) -> Reply:
-        statement = CLOSE.format(schema=self._schema_of(query))
+        statement = CLOSE.format(schema=self._last_schema)
         values = {"claim": claim, "response": json.dumps(facts.members), "body": facts.body}
         try:
             return _reply_of(*query(statement, values)[0])
@@ -152,20 +197,46 @@ class Store:
         except Exception as error:
             if sqlstate_of(error) not in MISSING_OBJECT:
                 raise
-            self._schema, self._has_own_commits = None, False  # they may come back in another one
+            self._forget()  # they may come back in another schema
             raise Doomed(self._not_installed) from error
 
+    def _need_checks(self, has_deferrable: bool, checks: Checks | None) -> None:
+        if has_deferrable and checks is None:
+            self._forget()  # so an update of the database needs no restart
+            raise Doomed(self._not_installed)
+
+    def _forget(self) -> None:
+        self._functions, self._has_settings, self._has_own_commits = None, False, False
+
     def _schema_of(self, query: Query) -> str:
-        schema = self._schema
-        if schema is None:
-            found = query(FIND_SCHEMA, {})
-            if not found:
-                raise Doomed(self._not_installed)
+        return self._functions_for_key(query).schema
+
+    def _functions_for_key(self, query: Query) -> Functions:
+        functions = self._find(query)
+        if functions is None:
+            raise Doomed(self._not_installed)
+        if not self._has_settings:
+            ((wait_timeout, self.error_url),) = query(SETTINGS.format(schema=functions.schema), {})
+            self.wait_timeout, self._has_settings = float(wait_timeout), True
+        return functions
+
+    def _find(self, query: Query) -> Functions | None:
+        functions = self._functions
+        if functions is None and (found := query(FIND_SCHEMA, {})):
             ((schema,),) = found
-            ((wait_timeout, self.error_url),) = query(SETTINGS.format(schema=schema), {})
-            self.wait_timeout = float(wait_timeout)
-            self._schema = schema
-        return str(schema)
+            functions = Functions(schema, self._checks_in(query, schema))
+            self._last_schema, self._functions = schema, functions
+        return functions
+
+    def _checks_in(self, query: Query, schema: str) -> Checks | None:
+        if not _has(query, schema, "idempotency_check_statement"):
+            return None
+        ((usual, after_set_constraints),) = query(CHECK_STATEMENTS.format(schema=schema), {})
+        return Checks(usual, after_set_constraints, self._forget)
+
+
+def _has(query: Query, schema: str, function: str) -> bool:
+    return bool(query(HAS_FUNCTION, {"schema": schema, "name": function}))
 
 
 def _reply_of(
@@ -176,11 +247,13 @@ def _reply_of(
     claim: str | None = None,
     has_deferrable_constraints: bool = False,
     idle_timeout: float = 0,
+    checks: Checks | None = None,
 ) -> Reply:
     content = None if body is None else bytes(body)
     parsed = json.loads(headers or "{}")
+    timeout = float(idle_timeout)
     return Reply(
-        next_step, status, parsed, content, claim, has_deferrable_constraints, float(idle_timeout)
+        next_step, status, parsed, content, claim, has_deferrable_constraints, timeout, checks
     )
 
 

@@ -118,7 +118,7 @@ class Transaction(abc.ABC):
             driver = self._connect()
             self.guard = Guard(driver, self._prefix)
             reply = self._store.open(self._query, request, previous)
-        self.guard.expect_deferrable_constraints(reply.has_deferrable_constraints)
+        self.guard.expect_deferrable_constraints(reply.has_deferrable_constraints, reply.checks)
         self._idle_deadline = time.monotonic() + (reply.idle_timeout or math.inf)
         return reply
 

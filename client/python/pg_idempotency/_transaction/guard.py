@@ -15,6 +15,7 @@ from pg_idempotency._transaction.local_state import with_level_of_request
 from pg_idempotency._transaction.savepoints import Savepoints, Work
 from pg_idempotency.failure import DatabaseFailure, Doomed, sqlstate_of
 from pg_idempotency.retry import CONFLICTS
+from pg_idempotency.store import Checks
 
 # After 64 savepoints that have written, other sessions of the server slow down.
 PROTECTED_WRITES = 50
@@ -55,6 +56,10 @@ SHARED_VIOLATION = (
     "A deferred constraint failed at a commit while another session had uncommitted writes, which "
     "may be the cause. Close the first session before you open the second one."
 )
+CHECK_FAILED = (
+    "The check of deferred constraints failed for lack of a privilege, a function or a schema. If "
+    "the installation of pg_idempotency has changed, the next request finds it again."
+)
 OWN_COMMITS = "Or give the route the rule atomic: False, and the handler keeps its own commits."
 
 
@@ -81,9 +86,8 @@ class Guard:
         self._single_writes = 0
         self._has_shared = False  # whether two transactions have been open at the same time
 
-    def expect_deferrable_constraints(self, exist: bool) -> None:
-        """Saves the statement that asks for them."""
-        self._constraints.exist = exist
+    def expect_deferrable_constraints(self, may_exist: bool, checks: Checks | None) -> None:
+        self._constraints.expect(may_exist, checks)
 
     def enclose_handler(self) -> None:
         """Sets the outermost savepoint now, and not with the first statement."""
@@ -337,6 +341,7 @@ class Guard:
             with self._controlling():
                 self._savepoints.enter(None)
             self._settings.before(work, text)
+            self._constraints.note(work, text)
             self._locks.before(text.sql)
             try:
                 yield self._substitute_for(text)
@@ -348,20 +353,26 @@ class Guard:
             self._locks.after()
 
     def _check_constraints(self, work: Work) -> None:
-        if not self._constraints.concern(work):
+        check = self._constraints.check_for(work)
+        if check is None:
             return
         is_unprotected = self._single_writes > PROTECTED_WRITES and not self._savepoints.has(work)
         if not is_unprotected:
             self._enter(work, None)
         try:
-            self._constraints.check(work)
+            self.driver.rows(check)
         except Exception as error:
+            self._note_failed_check(error)
             self._check_cause(work, error)
             if is_unprotected:
                 self.doom = self.doom or unservable(UNPROTECTED_FAILURE)
             else:
                 self._savepoints.note_failure(work, None)
             raise
+
+    def _note_failed_check(self, error: BaseException) -> None:
+        if not self._constraints.is_violation(error):
+            self.refuse_success(CHECK_FAILED)
 
     def _look_for_violation_of_others(self) -> None:
         """The server checks the rows of all open transactions together.

@@ -11,27 +11,17 @@ from pg_idempotency._quoting import literal
 from pg_idempotency._sql.driver import Driver
 from pg_idempotency._sql.sql_text import Text
 from pg_idempotency._transaction.savepoints import Work
-from pg_idempotency.store import HAS_DEFERRABLE_CONSTRAINTS, IS_DEFERRABLE
+from pg_idempotency.failure import sqlstate_of
+from pg_idempotency.store import IS_DEFERRABLE, Checks
 
-# The counters of this session are much cheaper than pg_locks. They can include earlier writes.
-IS_WRITTEN = """(
-  pg_catalog.current_setting('track_counts') = 'off'
-  OR pg_catalog.pg_stat_get_xact_tuples_inserted(conrelid) > 0
-  OR pg_catalog.pg_stat_get_xact_tuples_updated(conrelid) > 0
-  OR pg_catalog.pg_stat_get_xact_tuples_deleted(conrelid) > 0
-  OR pg_catalog.pg_stat_get_xact_tuples_updated(confrelid) > 0
-  OR pg_catalog.pg_stat_get_xact_tuples_deleted(confrelid) > 0)"""
-# A name stands for all constraints of the schema that have it.
-CONSTRAINTS = """
+CONSTRAINTS = f"""
 SELECT pg_catalog.concat(CAST(connamespace AS pg_catalog.regnamespace), '.',
-    pg_catalog.quote_ident(conname)),
-  NOT EXISTS (SELECT FROM pg_catalog.pg_constraint AS same
-    WHERE same.conname = c.conname AND same.connamespace = c.connamespace AND NOT same.condeferred
-    OFFSET 0)
-FROM pg_catalog.pg_constraint AS c
-WHERE {is_deferrable} AND {is_chosen}
+    pg_catalog.quote_ident(conname))
+FROM pg_catalog.pg_constraint
+WHERE {IS_DEFERRABLE}
   AND NOT pg_catalog.pg_is_other_temp_schema(connamespace)
   AND pg_catalog.has_schema_privilege(connamespace, 'USAGE')"""
+CHECK_IS_UNUSABLE = ("42501", "42883", "3F000")
 OUR_CONSTRAINT = """
 SELECT 1 FROM pg_catalog.pg_constraint WHERE conname = 'idempotency_check_completed'"""
 ISOLATION_LEVELS = ["READ UNCOMMITTED", "READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"]
@@ -58,12 +48,19 @@ def with_level_of_request(driver: Driver, statement: str) -> str | None:
 
 
 class DeferredConstraints:
+    """Decides when the server has to check them."""
+
     def __init__(self, driver: Driver) -> None:
         self._driver = driver
-        self.exist: bool | None = None if driver.is_postgresql else False  # None: not known yet
+        self._may_exist = False
+        self._checks: Checks | None = None
         self._with_own_modes: set[Work] = set()
 
+    def expect(self, may_exist: bool, checks: Checks | None) -> None:
+        self._may_exist, self._checks = may_exist, checks
+
     def note(self, work: Work, text: Text) -> None:
+        self._may_exist |= text.may_make_constraint
         if any(setting.name == "constraints" for setting in text.settings):
             self._with_own_modes.add(work)
 
@@ -73,34 +70,25 @@ class DeferredConstraints:
             return None
         if not self._driver.rows(OUR_CONSTRAINT):
             return None
-        rows = self._driver.rows(CONSTRAINTS.format(is_deferrable=IS_DEFERRABLE, is_chosen="true"))
+        rows = self._driver.rows(CONSTRAINTS)
         if not rows:
             return "DO $$ BEGIN END $$"
-        return f"SET CONSTRAINTS {', '.join(sorted({name for name, _ in rows}))} IMMEDIATE"
+        return f"SET CONSTRAINTS {', '.join(sorted({name for (name,) in rows}))} IMMEDIATE"
 
-    def concern(self, work: Work) -> bool:
-        return self.exist is not False and work.may_write
+    def check_for(self, work: Work) -> str | None:
+        """The statement that its commit needs, if any. It restores the initial modes too."""
+        if self._checks is None or not self._may_exist or not work.may_write:
+            return None
+        if work in self._with_own_modes:
+            return self._checks.after_set_constraints
+        return self._checks.usual
 
-    def check(self, work: Work) -> None:
-        """Raises the error of a violation. Afterwards each constraint has its initial mode.
-
-        SET CONSTRAINTS ALL would be simpler, but nothing takes that back.
-        """
-        if self.exist is None:
-            ((self.exist,),) = self._driver.rows(f"SELECT {HAS_DEFERRABLE_CONSTRAINTS}")
-            if not self.exist:
-                return
-        is_chosen = "true" if work in self._with_own_modes else IS_WRITTEN
-        rows = self._driver.rows(
-            CONSTRAINTS.format(is_deferrable=IS_DEFERRABLE, is_chosen=is_chosen)
-        )
-        modes = {
-            "IMMEDIATE": sorted({name for name, _ in rows}),
-            "DEFERRED": sorted({name for name, is_deferred in rows if is_deferred}),
-        }
-        self._driver.run(
-            [f"SET CONSTRAINTS {', '.join(names)} {mode}" for mode, names in modes.items() if names]
-        )
+    def is_violation(self, error: BaseException) -> bool:
+        """For the error of a check. Somebody may have moved our functions, or revoked a grant."""
+        if self._checks is None or sqlstate_of(error) not in CHECK_IS_UNUSABLE:
+            return True
+        self._checks.forget()
+        return False
 
 
 class LocalSettings:
