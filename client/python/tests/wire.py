@@ -19,6 +19,7 @@ class Wire:
     def __init__(self, folder, server_folder):
         self.fate_of = lambda data: PASS
         self.sent = []
+        self.round_trips = 0
         self._server = f"{server_folder}/{SOCKET}"
         self._listener = socket.socket(socket.AF_UNIX)
         self._listener.bind(f"{folder}/{SOCKET}")
@@ -63,14 +64,18 @@ class Wire:
                 pass
 
     def _relay(self, client, server):
+        has_reply = True
         while True:
             source = select.select([client, server], [], [])[0][0]
             data = source.recv(2**20)
             if not data:
                 return
             if source is server:
+                has_reply = True
                 client.sendall(data)
                 continue
+            self.round_trips += has_reply  # a pipeline has several writes
+            has_reply = False
             self.sent.append(data)
             fate = self.fate_of(data)
             if fate != LOSE_REQUEST:

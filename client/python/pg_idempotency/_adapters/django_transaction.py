@@ -13,8 +13,9 @@ from typing import Any, Callable, ContextManager, Iterator, Mapping, Sequence
 from django.db import connections, router
 
 from pg_idempotency._adapters import private
-from pg_idempotency._sql.driver import Driver, LentCursor, lend
+from pg_idempotency._sql.driver import Driver, LentCursor
 from pg_idempotency._sql.sql_text import Text, Writes, either_writes
+from pg_idempotency._transaction.batch import Batch, lend_batching
 from pg_idempotency._transaction.guard import Guard
 from pg_idempotency._transaction.savepoints import Work
 from pg_idempotency.log import RequestLog
@@ -133,7 +134,7 @@ class DjangoTransaction(Transaction):
     # Django calls the following methods in place of those of the driver.
 
     def lend_cursor(self, cursor: Any) -> LentCursor:
-        return lend(cursor, self._statement)
+        return lend_batching(cursor, self._guard.driver, self._statement)
 
     def set_autocommit(self, autocommit: bool) -> None:
         self._is_autocommit = autocommit
@@ -183,15 +184,15 @@ class DjangoTransaction(Transaction):
         self._work.writes = either_writes(self._work.writes, Writes.MAYBE)
         return self._work
 
-    def _statement(self, text: Text) -> ContextManager[str | None]:
+    def _statement(self, text: Text, batch: Batch | None) -> ContextManager[str | None]:
         self.refuse_if_abandoned()
         if self.state is not State.LENT:  # the cursor has outlived the view
             return contextlib.nullcontext()
         self.is_used = True
         self._has_written |= text.writes is Writes.YES
         if self._is_autocommit:
-            return self._guard.single_statement(text)
-        return self._guard.statement(self._current_work(), text)
+            return self._guard.single_statement(text, batch)
+        return self._guard.statement(self._current_work(), text, batch)
 
     def _execute_elsewhere(
         self, execute: Callable[..., Any], sql: Any, parameters: Any, many: bool, context: Any

@@ -12,8 +12,9 @@ import sys
 from typing import TYPE_CHECKING, Any, Callable, Iterator, Mapping
 
 from pg_idempotency._adapters import private
-from pg_idempotency._sql.driver import is_server_side, lend
+from pg_idempotency._sql.driver import is_server_side
 from pg_idempotency._sql.sql_text import Text, Writes, either_writes
+from pg_idempotency._transaction.batch import Batch, lend_batching
 from pg_idempotency._transaction.guard import Guard
 from pg_idempotency._transaction.local_state import ISOLATION_LEVELS, is_stricter, isolation_level
 from pg_idempotency._transaction.savepoints import Work
@@ -142,7 +143,8 @@ class LentConnection(private.SQLAlchemyAdapter):
             return self._own.cursor(*arguments, **options)
         with self._guard.noting_failures():
             cursor = self._guard.driver.dbapi.cursor(*arguments, **options)
-        return lend(cursor, functools.partial(self._statement, has_cursor=is_server_side(cursor)))
+        enclose = functools.partial(self._statement, has_cursor=is_server_side(cursor))
+        return lend_batching(cursor, self._guard.driver, enclose)
 
     def execute(self, *arguments: Any, **options: Any) -> Any:
         """The shortcut of psycopg 3."""
@@ -270,7 +272,9 @@ class LentConnection(private.SQLAlchemyAdapter):
         self._end_work(self._guard.roll_back)
 
     @contextlib.contextmanager
-    def _statement(self, text: Text, has_cursor: bool) -> Iterator[str | None]:
+    def _statement(
+        self, text: Text, batch: Batch | None = None, has_cursor: bool = False
+    ) -> Iterator[str | None]:
         if not self._lender.is_lent():
             raise Doomed(TOO_LATE)
         self._commit_driver_in_autocommit_mode()
@@ -280,13 +284,13 @@ class LentConnection(private.SQLAlchemyAdapter):
         work = self._begin_statement(either_writes(text.writes, to_lose))
         if not self.autocommit:
             with self._scheduler.mutex:
-                with self._guard.statement(work, text) as substitute:
+                with self._guard.statement(work, text, batch) as substitute:
                     yield substitute
                 if private.sqlalchemy_is_outside_of_transaction(self.user):
                     self._guard.note_outside_of_transaction(text)
             return
         try:
-            with self._scheduler.mutex, self._guard.single_statement(text) as substitute:
+            with self._scheduler.mutex, self._guard.single_statement(text, batch) as substitute:
                 yield substitute
         finally:
             self._end_work(self._guard.roll_back)  # it has only kept others waiting
@@ -361,18 +365,18 @@ class Psycopg3Connection(LentConnection):
 
     @contextlib.contextmanager
     def _as_savepoint(self, block: Any, force_rollback: bool) -> Iterator[Any]:
-        with self._statement(BLOCK_BEGINS, has_cursor=False):
+        with self._statement(BLOCK_BEGINS):
             entered = block.__enter__()
         try:
             yield entered
         except BaseException:
-            with self._statement(BLOCK_FAILS, has_cursor=False):
+            with self._statement(BLOCK_FAILS):
                 is_handled = block.__exit__(*sys.exc_info())
             if not is_handled:
                 raise
         else:
             end = BLOCK_FAILS if force_rollback else BLOCK_SUCCEEDS
-            with self._statement(end, has_cursor=False):
+            with self._statement(end):
                 block.__exit__(None, None, None)
 
 

@@ -59,6 +59,10 @@ class Driver:
 
     def run(self, statements: Sequence[str]) -> None:
         """Sends statements without results, in one round trip if the driver can."""
+        if self.is_asyncpg and len(statements) > 1 and not self.has_left_transaction:
+            # SQLAlchemy prepares each statement, and asyncpg itself does not.
+            self.dbapi.run_async(lambda native: native.execute("; ".join(statements)))
+            return
         for text in self._messages_of(statements):
             self.rows(text)
 

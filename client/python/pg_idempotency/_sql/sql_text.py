@@ -98,6 +98,10 @@ class Text:
         return any(MAY_MAKE_CONSTRAINT.match(statement) for statement in self.statements)
 
     @property
+    def releases_advisory_lock(self) -> bool:
+        return "pg_advisory_unlock" in self.sql.lower()
+
+    @property
     def only_sets(self) -> bool:
         """Whether it has nothing but statements such as SET LOCAL and SELECT set_config()."""
         are_settings = (

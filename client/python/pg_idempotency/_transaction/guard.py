@@ -10,6 +10,7 @@ from typing import Iterator, NamedTuple, NoReturn
 
 from pg_idempotency._sql.driver import Driver, Run
 from pg_idempotency._sql.sql_text import Text, Writes, either_writes
+from pg_idempotency._transaction.batch import Batch
 from pg_idempotency._transaction.local_state import DeferredConstraints, LocalSettings
 from pg_idempotency._transaction.local_state import with_level_of_request
 from pg_idempotency._transaction.savepoints import Savepoints, Work
@@ -114,17 +115,17 @@ class Guard:
         self._savepoints.note_writes(Writes.YES)
 
     @contextlib.contextmanager
-    def statement(self, work: Work, text: Text) -> Iterator[str | None]:
+    def statement(self, work: Work, text: Text, batch: Batch | None = None) -> Iterator[str | None]:
         """Encloses a statement of a transaction. Yields the SQL to send in its place, if any."""
         if text.ends_transaction:
             self.refuse(CONTROL_AS_SQL)
         with self.noting_failures():
-            self._enter(work, text)
+            self._enter(work, text, batch if self._can_batch(work, text) else None)
             try:
                 # A statement that fails has written nothing, so only its success makes it certain.
                 expected = Writes.NO if text.writes is Writes.NO else Writes.MAYBE
                 self._savepoints.note_writes(expected)
-                self._locks.before(text.sql)
+                self._locks.before(text)
                 yield self._substitute_for(text)
             except BaseException as error:
                 self._check_cause(work, error)
@@ -139,7 +140,7 @@ class Guard:
                 work.is_read_only = True
 
     @contextlib.contextmanager
-    def single_statement(self, text: Text) -> Iterator[str | None]:
+    def single_statement(self, text: Text, batch: Batch | None = None) -> Iterator[str | None]:
         """Encloses a statement in autocommit mode, which is a transaction of its own."""
         if text.begins_transaction or text.ends_transaction:
             self.refuse(CONTROL_AS_SQL)
@@ -148,9 +149,12 @@ class Guard:
         is_protected = not is_write or self._single_writes <= PROTECTED_WRITES
         work = self.begin()
         work.writes = text.writes
-        enclose = self.statement if is_protected else self._unprotected
+        is_checked = is_protected and self._add_check(work, text, batch)
+        enclosure = (
+            self.statement(work, text, batch) if is_protected else self._unprotected(work, text)
+        )
         try:
-            with enclose(work, text) as substitute:
+            with enclosure as substitute:
                 if text.savepoint_commands:
                     self.driver.raise_error("25P01", "savepoints need a transaction block")
                 yield substitute
@@ -158,10 +162,12 @@ class Guard:
         except GeneratorExit:
             self.commit(work)
             raise
-        except BaseException:
+        except BaseException as error:
+            if is_checked and batch is not None and batch.has_failed_afterwards:
+                self._note_failed_check(error)
             self.roll_back(work)
             raise
-        self.commit(work)
+        self.commit(work, is_checked)
 
     def note_outside_of_transaction(self, text: Text) -> None:
         """Call this after such a statement. If it only sets something, the request keeps that."""
@@ -174,7 +180,7 @@ class Guard:
         with self.noting_failures():
             self._settings.end_request()
 
-    def commit(self, work: Work) -> None:
+    def commit(self, work: Work, is_checked: bool = False) -> None:
         """Like COMMIT, it rolls back a transaction that has failed."""
         self._notice_failure_in_driver()
         if work.has_failed:
@@ -182,7 +188,8 @@ class Guard:
             return
         try:
             with self.noting_failures(during_commit=True):
-                self._check_constraints(work)
+                if not is_checked:
+                    self._check_constraints(work)
                 writes = self._savepoints.writes_of(work)
                 if self._has_marks:
                     writes = Writes.YES if self._savepoints.has_written_in(work) else Writes.NO
@@ -286,11 +293,24 @@ class Guard:
             self._savepoints.roll_back_all()
             self._locks.hand_over()
 
-    def _enter(self, work: Work, text: Text | None) -> None:
+    def _can_batch(self, work: Work, text: Text) -> bool:
+        """Whether we have nothing to send for a statement but its savepoint and its check."""
+        if self._open_works != [work] or work.has_failed or work.uses_driver:
+            return False
+        return not (text.settings or self._settings.are_in_use or text.releases_advisory_lock)
+
+    def _add_check(self, work: Work, text: Text, batch: Batch | None) -> bool:
+        """Returns whether the batch of a single statement checks its deferred constraints."""
+        check = self._constraints.check_for(work)
+        if batch is None or check is None or not self._can_batch(work, text):
+            return False
+        return batch.put_after(check)
+
+    def _enter(self, work: Work, text: Text | None, batch: Batch | None = None) -> None:
         self._check_state()
         self._notice_failure_in_driver()
         with self._controlling():
-            self._savepoints.enter(work)
+            self._savepoints.enter(work, batch)
         if work.uses_driver:
             self._savepoints.note_writes(Writes.YES)
         if not work.has_failed:
@@ -342,7 +362,7 @@ class Guard:
                 self._savepoints.enter(None)
             self._settings.before(work, text)
             self._constraints.note(work, text)
-            self._locks.before(text.sql)
+            self._locks.before(text)
             try:
                 yield self._substitute_for(text)
             except Exception:
@@ -447,14 +467,13 @@ class AdvisoryLocks:
     def are_kept(self) -> bool:
         return bool(self._kept)
 
-    def before(self, sql: str) -> None:
+    def before(self, text: Text) -> None:
         """Call this before each statement of the handler."""
         self._to_keep = set()
-        sql = sql.lower()
-        if "pg_advisory_unlock" not in sql:
+        if not text.releases_advisory_lock:
             return
         held = {Lock(*row) for row in self._run(ADVISORY_LOCKS)}
-        self._to_keep = held if "pg_advisory_unlock_all" in sql else held - self._kept
+        self._to_keep = held if "pg_advisory_unlock_all" in text.sql.lower() else held - self._kept
         self._call("pg_advisory_xact_lock", self._to_keep)
 
     def after(self) -> None:

@@ -104,6 +104,10 @@ class LocalSettings:
         self._paused: dict[Work, dict[str, str | None]] = {}
         self._active: Work | None = None
 
+    @property
+    def are_in_use(self) -> bool:
+        return bool(self._usual)
+
     def before(self, work: Work, text: Text | None) -> None:
         """Call this before each statement of the handler."""
         if work is not self._active:

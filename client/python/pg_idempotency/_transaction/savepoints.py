@@ -11,6 +11,7 @@ import dataclasses
 
 from pg_idempotency._sql.driver import Driver, Run
 from pg_idempotency._sql.sql_text import SavepointCommand, Text, Writes, either_writes
+from pg_idempotency._transaction.batch import Batch
 
 # A savepoint gets a transaction id with its first write, and so does each level around it. A row
 # lock has that effect too, but it does not lock its table for writing.
@@ -71,14 +72,19 @@ class Savepoints:
     def is_aborted(self) -> bool:
         return self._aborted_by is not None
 
-    def enter(self, work: Work | None) -> None:
-        """Prepares the connection for a statement. With None it gets no savepoint of its own."""
+    def enter(self, work: Work | None, batch: Batch | None = None) -> None:
+        """Prepares the connection for a statement. With None it gets no savepoint of its own.
+
+        With its batch, the caller must send nothing else before that statement.
+        """
         if work is not None and work is self._aborted_by:
             return
         self._make_room_for(work)
-        if work is not None and self._stack[-1].owner is not work:
+        if work is None or self._stack[-1].owner is work:
+            self._send()
+        else:
             self._push(work)
-        self._send()
+            self._send(batch)
 
     def note_writes(self, writes: Writes) -> None:
         top = self._stack[-1]
@@ -160,15 +166,20 @@ class Savepoints:
 
     def _push(self, work: Work | None) -> None:
         name = f"{self._prefix}_{len(self._stack)}"
+        if f"RELEASE SAVEPOINT {name}" in self._unsent:  # a rollback must not find the old one
+            name += "_next"
         owners = (savepoint.owner for savepoint in self._stack)
         is_exposed = any(owner and owner is not work and owner.uses_driver for owner in owners)
         self._stack.append(Savepoint(name, work, has_writes_of_others=is_exposed))
         self._unsent.append(f"SAVEPOINT {name}")
 
-    def _send(self) -> None:
+    def _send(self, batch: Batch | None = None) -> None:
         statements, self._unsent = self._unsent, []
         self.has_begun = True
-        self._driver.run(statements)
+        if batch is None:
+            self._driver.run(statements)
+        else:
+            batch.put_before(statements)
 
     def _make_room_for(self, work: Work | None) -> None:
         if self._aborted_by is not None:
