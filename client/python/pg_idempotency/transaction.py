@@ -14,7 +14,7 @@ from typing import Any, Callable, ContextManager, Iterator, Mapping, Sequence
 
 from pg_idempotency import retry
 from pg_idempotency._sql.driver import Driver
-from pg_idempotency._transaction.guard import Guard
+from pg_idempotency._transaction.guard import CACHED_COMMITS, Guard
 from pg_idempotency.failure import DatabaseFailure, Doomed, looks_lost
 from pg_idempotency.log import RequestLog
 from pg_idempotency.store import Facts, Members, Reply, Store
@@ -25,6 +25,11 @@ UNDONE_COMMIT = (
     "responded with an error, which rolled back writes that the handler had committed. To keep "
     "such a row, such as a failed login, give the route the rule atomic: False, or write it on "
     "another connection: a second engine in SQLAlchemy, or a second alias in Django."
+)
+MANY_COMMITS = (
+    f"committed more than {CACHED_COMMITS} transactions that wrote. Each one is a savepoint, and so "
+    "many overflow the subtransaction cache of PostgreSQL, which slows other sessions down. Write in "
+    "fewer transactions, or give the route the rule atomic: False."
 )
 ABANDONED = (
     "A timeout has responded for the handler, so it cannot use the database any more. Raise that "
@@ -212,6 +217,8 @@ class Transaction(abc.ABC):
 
     def _settle(self, is_error: bool) -> None:
         self._take_back(is_error)
+        if self.guard is not None and self.guard.has_overflowed_cache:
+            self.log.warn(MANY_COMMITS)
         self.check(is_error)
         if not is_error:  # after an error, the rollback ends them
             self.end_settings()

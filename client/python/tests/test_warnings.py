@@ -11,6 +11,7 @@ from database import effects, insert, sql
 from django.db import connections, transaction
 from django.test import override_settings
 from services import WITH_SQLALCHEMY, Response
+from ways import transaction_of
 
 
 def warnings_in(caplog):
@@ -62,6 +63,21 @@ def test_read_from_a_replica_gets_the_advice_that_is_not_followed_yet(service, c
         assert service.post().status == 201
     (line,) = warnings_in(caplog)
     assert "using('default')" in line and ("PrimaryRouter" in line) == (not routers)
+
+
+@pytest.mark.parametrize("writes, count", [(62, 0), (63, 1)])
+def test_commits_that_overflow_the_subtransaction_cache_get_a_warning(
+    service, caplog, writes, count
+):
+    @service.handle
+    def handler(context):
+        context.execute("SELECT lower('a read does not count')")
+        for number in range(writes):
+            with transaction_of(service) as execute:
+                execute(insert(f"{service.runs} {number}"))
+
+    assert [service.post().status for _ in range(1 + count)] == [201] * (1 + count)
+    assert ["atomic: False" in line for line in warnings_in(caplog)] == [True] * count
 
 
 @pytest.mark.parametrize("kind", WITH_SQLALCHEMY)

@@ -20,6 +20,7 @@ from pg_idempotency.store import Checks
 
 # After 64 savepoints that have written, other sessions of the server slow down.
 PROTECTED_WRITES = 50
+CACHED_COMMITS = 62  # the claim of the key and the outermost savepoint are two of those 64
 IN_FAILED_TRANSACTION = "25P02"
 NO_SUCH_CURSOR = "34000"
 NOT_IN_A_TRANSACTION = ("25001", "2D000")
@@ -85,6 +86,7 @@ class Guard:
         self._committed_writes: list[Writes] = []
         self._has_marks = False
         self._single_writes = 0
+        self._writing_savepoints = 0  # whose transactions have committed
         self._has_shared = False  # whether two transactions have been open at the same time
 
     def expect_deferrable_constraints(self, may_exist: bool, checks: Checks | None) -> None:
@@ -200,6 +202,7 @@ class Guard:
             raise
         self._open_works.remove(work)
         self._committed_writes.append(writes)
+        self._writing_savepoints += writes is Writes.YES
         self._savepoints.commit(work)
         with self.noting_failures(), self._controlling():
             if work.is_read_only:  # that lasts as long as its savepoint
@@ -228,6 +231,11 @@ class Guard:
         if Writes.MAYBE in self._committed_writes and is_intact:
             return self._savepoints.has_written()
         return False
+
+    @property
+    def has_overflowed_cache(self) -> bool:
+        """That of the server for subtransactions, as far as the statements tell."""
+        return self._writing_savepoints > CACHED_COMMITS
 
     def has_seen_writes(self, work: Work) -> bool:
         """Whether the statements of an open transaction show a write. It sends nothing."""
