@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import math
 import re
 from typing import Any, NoReturn, Sequence
 
 MAX_DEPTH = 1000
+EXACT_DIGITS = 15  # a double holds each integer of this length
 SPACE = re.compile(r"[ \t\n\r]*")
 CLOSERS = {"[": "]", "{": "}"}
 LITERALS = {None: "null", True: "true", False: "false"}
@@ -36,10 +38,37 @@ def _refuse_constant(name: str) -> NoReturn:
     raise ValueError(f"{name} is not JSON")
 
 
+class _SmallNumber:
+    """One that Python would write in another way, such as 1e-07."""
+
+    def __init__(self, text: str) -> None:
+        self.text = text
+
+
+def _number_of(source: str) -> int | float | _SmallNumber:
+    """Returns a value that ENCODER writes in the canonical form, or else refuses."""
+    value = float(source)
+    if 1e-4 <= abs(value) < 1e15 and not value.is_integer():
+        return value
+    text = _number(value)
+    if text.lstrip("-").isdigit():
+        return int(text)
+    return value if text == repr(value) else _SmallNumber(text)
+
+
+def _integer_of(source: str) -> int | float | _SmallNumber:
+    return int(source) if len(source) <= EXACT_DIGITS else _number_of(source)
+
+
 DECODER = json.JSONDecoder(
-    object_pairs_hook=_object_of, parse_int=float, parse_constant=_refuse_constant
+    object_pairs_hook=_object_of,
+    parse_int=_integer_of,
+    parse_float=_number_of,
+    parse_constant=_refuse_constant,
 )
-ENCODER = json.JSONEncoder(ensure_ascii=False)
+ENCODER = json.JSONEncoder(
+    ensure_ascii=False, check_circular=False, sort_keys=True, separators=(",", ":")
+)
 
 
 def _read(text: str) -> Any:
@@ -105,6 +134,32 @@ class _DeepReader:
 
 
 def _write(document: Any) -> bytes:
+    """A lone surrogate raises a ValueError."""
+    if _suits_encoder(document):
+        with contextlib.suppress(TypeError, RecursionError):
+            return ENCODER.encode(document).encode()  # it is written in C
+    return _write_each_value(document).encode()
+
+
+def _suits_encoder(document: Any) -> bool:
+    """It has no limit for the depth, and sorts names by code point, where we need UTF-16."""
+    names: set[str] = set()
+    level = [document]
+    for _ in range(MAX_DEPTH):
+        children: list[Any] = []
+        for value in level:
+            if type(value) is dict:
+                names.update(value)
+                children += value.values()
+            elif type(value) is list:
+                children += value
+        if not children:
+            return max("".join(names), default="") <= "\uffff"
+        level = children
+    return False
+
+
+def _write_each_value(document: Any) -> str:
     pieces: list[str] = []
     # The text that comes before a value, the value, and the number of levels around it. After
     # the last value of a level, an entry without a depth has its bracket.
@@ -123,7 +178,7 @@ def _write(document: Any) -> bytes:
         pieces.append(opener)
         stack.append((CLOSERS[opener], None, None))
         stack += [(label, child, depth + 1) for label, child in reversed(_children_of(value))]
-    return "".join(pieces).encode()  # a lone surrogate raises a ValueError
+    return "".join(pieces)
 
 
 def _children_of(value: list[Any] | dict[str, Any]) -> list[tuple[str, Any]]:
@@ -135,10 +190,12 @@ def _children_of(value: list[Any] | dict[str, Any]) -> list[tuple[str, Any]]:
     return children[:1] + [(f",{label}", child) for label, child in children[1:]]
 
 
-def _scalar(value: str | float | bool | None) -> str:
+def _scalar(value: str | int | float | _SmallNumber | None) -> str:
     if isinstance(value, str):
         return ENCODER.encode(value)
-    return _number(value) if isinstance(value, float) else LITERALS[value]
+    if value is None or isinstance(value, bool):
+        return LITERALS[value]
+    return value.text if isinstance(value, _SmallNumber) else repr(value)
 
 
 def _number(value: float) -> str:
