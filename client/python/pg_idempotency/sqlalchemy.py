@@ -187,7 +187,7 @@ class EngineTransaction(Transaction):
         self.engine.dialect.set_isolation_level(self._connection.connection.dbapi_connection, level)
 
     def _query(self, sql: str, values: Mapping[str, object]) -> Sequence[Sequence[Any]]:
-        return list(self._connection.execute(text(sql), dict(values)))
+        return list(self._connection.execute(_clause_of(sql), dict(values)))
 
     @contextlib.contextmanager
     def _lending(self) -> Iterator[None]:
@@ -262,6 +262,10 @@ class EngineTransaction(Transaction):
         if self._is_autocommit:
             self._connection.connection.dbapi_connection.rollback()
             self._set_isolation_level("AUTOCOMMIT")
+
+
+# SQLAlchemy searches each new clause for parameters, and computes its key for the cache.
+_clause_of = functools.lru_cache(maxsize=100)(text)
 
 
 @functools.lru_cache(maxsize=None)  # once for all engines

@@ -12,7 +12,7 @@ import sys
 from typing import TYPE_CHECKING, Any, Callable, Iterator, Mapping
 
 from pg_idempotency._adapters import private
-from pg_idempotency._sql.driver import is_server_side
+from pg_idempotency._sql.driver import Hidden, is_server_side
 from pg_idempotency._sql.sql_text import Text, Writes, either_writes
 from pg_idempotency._transaction.batch import Batch, lend_batching
 from pg_idempotency._transaction.guard import Guard
@@ -391,12 +391,7 @@ def _for_psycopg2(cursor: Any) -> type[LentConnection]:
             LentConnection.__init__(self, *arguments)
             cursor.__init__(self, self.native)
             # So register_type() changes the types of the real connection.
-            self.string_types = self.native.string_types
-
-        def __getattribute__(self, name: str) -> Any:
-            if name in hidden:
-                return self.__getattr__(name)
-            return object.__getattribute__(self, name)
+            cursor.string_types.__set__(self, self.native.string_types)
 
         def __enter__(self) -> LentConnection:
             return self
@@ -407,4 +402,6 @@ def _for_psycopg2(cursor: Any) -> type[LentConnection]:
             else:
                 self.rollback()
 
+    for name in hidden:
+        setattr(Psycopg2Connection, name, Hidden(name))
     return Psycopg2Connection

@@ -11,7 +11,7 @@ import re
 import sys
 from typing import Any, Callable, ContextManager, Iterator, Mapping, Optional, Sequence, cast
 
-from pg_idempotency._sql.sql_text import Text
+from pg_idempotency._sql.sql_text import Text, text_of
 from pg_idempotency.failure import sqlstate_of
 
 # Runs a statement without parameters on the connection of the request, and returns its rows.
@@ -164,7 +164,7 @@ class LentCursor:
     _text: Text  # of the last statement
 
     def __init__(self, cursor: Any, statement: Enclose) -> None:
-        vars(self).update(_cursor=cursor, _statement=statement, _text=Text(""))
+        vars(self).update(_cursor=cursor, _statement=statement, _text=text_of(""))
 
     def __getattr__(self, name: str) -> Any:
         member = getattr(self._cursor, name)
@@ -227,8 +227,8 @@ class LentCursor:
     def _text_of(self, sql: Any) -> Text:
         """The drivers also take bytes, and statements that are composed of parts."""
         if hasattr(sql, "as_string"):
-            return Text(sql.as_string(self._cursor))
-        return Text(sql.decode(errors="replace") if isinstance(sql, bytes) else str(sql))
+            return text_of(sql.as_string(self._cursor))
+        return text_of(sql.decode(errors="replace") if isinstance(sql, bytes) else str(sql))
 
 
 def lend(cursor: Any, statement: Enclose, kind: type[LentCursor] = LentCursor) -> LentCursor:
@@ -246,12 +246,17 @@ def _also_of_type(kind: type, native: type) -> type[LentCursor]:
     """The functions of psycopg 2 in C, such as quote_ident, check the type of a cursor."""
     hidden = {name for name in vars(native) if not name.startswith("__")}
 
-    def get(self: LentCursor, name: str) -> Any:
-        if name in hidden:
-            return self.__getattr__(name)
-        return object.__getattribute__(self, name)
+    return type(kind.__name__, (kind, native), {name: Hidden(name) for name in hidden})
 
-    return type(kind.__name__, (kind, native), {"__getattribute__": get})
+
+class Hidden:
+    """Hides an attribute of a base class, so that Python asks __getattr__()."""
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+
+    def __get__(self, instance: Any, owner: object = None) -> Any:
+        return self if instance is None else instance.__getattr__(self._name)
 
 
 def _sql_in(arguments: tuple[Any, ...], options: dict[str, Any]) -> Any:

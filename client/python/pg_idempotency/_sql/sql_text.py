@@ -41,6 +41,8 @@ HARMLESS = "AND|ANY|AS|CAST|COALESCE|COUNT|EXISTS|FROM|IN|JOIN|MAX|MIN|NOT|ON|OR
 FUNCTION_CALL = re.compile(rf"\b(?!(?:{HARMLESS})\b)\w+\s*\(")
 MAY_MAKE_CONSTRAINT = re.compile(r"(CREATE|ALTER|DO|CALL)\b")
 ROW_LOCK = re.compile(r"\bFOR\s+(UPDATE|SHARE|NO|KEY)\b")
+CACHED_TEXTS = 500
+CACHED_LENGTH = 10_000  # characters
 
 
 class Writes(enum.Enum):
@@ -78,30 +80,30 @@ class Text:
         # In upper case, without comments and strings.
         self.statements = [part.strip() for part in parts if part.strip()]
 
-    @property
+    @functools.cached_property
     def begins_transaction(self) -> bool:
         return any(TRANSACTION_START.match(statement) for statement in self.statements)
 
-    @property
+    @functools.cached_property
     def ends_transaction(self) -> bool:
         return any(
             TRANSACTION_END.match(statement) and not ROLLBACK_TO.match(statement)
             for statement in self.statements
         )
 
-    @property
+    @functools.cached_property
     def locks_rows(self) -> bool:
         return any(ROW_LOCK.search(statement) for statement in self.statements)
 
-    @property
+    @functools.cached_property
     def may_make_constraint(self) -> bool:
         return any(MAY_MAKE_CONSTRAINT.match(statement) for statement in self.statements)
 
-    @property
+    @functools.cached_property
     def releases_advisory_lock(self) -> bool:
         return "pg_advisory_unlock" in self.sql.lower()
 
-    @property
+    @functools.cached_property
     def only_sets(self) -> bool:
         """Whether it has nothing but statements such as SET LOCAL and SELECT set_config()."""
         are_settings = (
@@ -109,7 +111,7 @@ class Text:
         )
         return all(are_settings) and self.writes is not Writes.YES
 
-    @property
+    @functools.cached_property
     def starts_with_rollback_to(self) -> bool:
         """Only such a text can run in a transaction that has failed."""
         return any(ROLLBACK_TO.match(statement) for statement in self.statements[:1])
@@ -156,6 +158,14 @@ class Text:
         if self.settings or any(FUNCTION_CALL.search(part) for part in parts):
             return Writes.MAYBE
         return Writes.NO
+
+
+def text_of(sql: str) -> Text:
+    """Handlers repeat their statements, so it keeps the latest ones with all that they have read."""
+    return _cached_text_of(sql) if len(sql) <= CACHED_LENGTH else Text(sql)
+
+
+_cached_text_of = functools.lru_cache(maxsize=CACHED_TEXTS)(Text)
 
 
 def either_writes(first: Writes, second: Writes) -> Writes:
