@@ -6,7 +6,6 @@ import django.db
 import pytest
 from database import effects, insert, sql
 from django.test.utils import CaptureQueriesContext
-from services import URL
 from ways import autocommit_of
 from wire import wire_to_server
 
@@ -54,13 +53,9 @@ def test_typical_handler_in_autocommit_mode(orders, wire, service, kind):
     service.post()
     before = wire.round_trips
     assert service.post().status == 201
-    expected = {
-        "django": 13 if IS_PSYCOPG3 else 19,
-        "flask": 18 if "psycopg2" in URL else 12,
-        "fastapi": 18 if "psycopg2" in URL else 12,
-        "fastapi-async": 23,
-    }
-    assert wire.round_trips - before == expected[kind]
+    # A connection of SQLAlchemy in autocommit mode sends each savepoint by itself.
+    expected = (13 if IS_PSYCOPG3 else 19) if kind == "django" else 23
+    assert wire.round_trips - before == expected
 
 
 @only_django
