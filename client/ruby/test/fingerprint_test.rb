@@ -47,6 +47,16 @@ class FingerprintTest < Minitest::Test
     assert_equal document.delete(' '), Thread.new { covered('application/json', document) }.value
   end
 
+  # Most of the time for a long document goes into objects, and their number is the same on each machine.
+  def test_values_that_are_canonical_already_take_few_objects
+    { '1' => 0.1, '-12.5' => 0.1, '"a\n"' => 0.1, '{"b": 1, "a": 2.5}' => 15 }.each do |element, objects_max|
+      document = "[#{Array.new(2000, element).join(',')}]"
+      before = GC.stat(:total_allocated_objects)
+      covered('application/json', document)
+      assert_operator GC.stat(:total_allocated_objects) - before, :<, 2000 * objects_max, element
+    end
+  end
+
   def test_random_requests_agree_with_the_tool
     generator = RandomRequests.new(Integer(ENV.fetch('RANDOM_SEED', 1)))
     requests = Array.new(Integer(ENV.fetch('RANDOM_REQUESTS', Size.of(100, full: 300)))) { generator.next }

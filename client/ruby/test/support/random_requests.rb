@@ -25,6 +25,7 @@ class RandomRequests
   def some(most, &block) = Array.new(@random.rand(0..most), &block)
   def text(pieces, most) = some(most) { pick(pieces) }.join.b
 
+  def digits(most) = @random.rand(10**@random.rand(1..most))
   def document = ['application/json', value(3)]
   def numbers = ['text/plain', "[#{Array.new(40) { number }.join(', ')}]"]
 
@@ -37,9 +38,10 @@ class RandomRequests
   end
 
   def number
-    case @random.rand(3)
-    when 0 then "#{pick(['', '-'])}#{@random.rand(10**@random.rand(1..24))}"
+    case @random.rand(4)
+    when 0 then "#{pick(['', '-'])}#{digits(24)}"
     when 1 then "#{@random.rand(10)}.#{@random.rand(10**17)}e#{pick([@random.rand(-330..300), -6])}"
+    when 2 then "#{pick(['', '-'])}#{pick([0, digits(10)])}.#{'0' * @random.rand(8)}#{digits(10)}"
     else near_the_middle_of_two_doubles
     end
   end

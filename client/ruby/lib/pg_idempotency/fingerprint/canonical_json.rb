@@ -9,15 +9,31 @@ class PgIdempotency
 
     DEPTH_MAX = 1000
     SPACE = /[ \t\r\n]*/
+    # Each of these takes the space that follows it, so a value begins where the scanner is.
+    OBJECT_START = /\{#{SPACE}/
+    ARRAY_START = /\[#{SPACE}/
+    COMMA = /#{SPACE},#{SPACE}/
+    COLON = /#{SPACE}:#{SPACE}/
+    OBJECT_END = /#{SPACE}\}/
+    ARRAY_END = /#{SPACE}\]/
     LITERAL = /true|false|null/
     NUMBER = /-?(?:0|[1-9][0-9]*+)(?:\.[0-9]++)?(?:[eE][+-]?[0-9]++)?/
     STRING = %r{"(?:[^"\\\x00-\x1f]++|\\["\\/bfnrt]|\\u\h{4})*+"}
-    PLAIN_STRING = /"[^"\\\x00-\x1f]*+"/
     NEEDS_ESCAPE = /["\\\x00-\x1f]/
-    ESCAPE = /(?:\\u\h{4})++|\\./
+    ESCAPE = /\\u[dD][89abAB]\h\h\\u\h{4}|\\u\h{4}|\\./ # of one character
     SHORT_ESCAPES = { '"' => '\"', '\\' => '\\\\', "\b" => '\b', "\f" => '\f', "\n" => '\n',
                       "\r" => '\r', "\t" => '\t' }.freeze
     CHARACTERS = SHORT_ESCAPES.invert.merge('\/' => '/').freeze
+
+    # Most values are canonical as they are sent. A decimal is if it has at most 15 digits, no zero at
+    # its end, and is not below 0.000001.
+    PLAIN_STRING = /"(?:[^"\\\x00-\x1f]++|\\["\\bfnrt])*+"/
+    PLAIN_INTEGER = /0|-?[1-9][0-9]{0,14}/
+    PLAIN_DECIMAL = /-?(?![0-9.]{17}|0\.0{6})(?:0|[1-9][0-9]*+)\.[0-9]++(?<!0)/
+    PLAIN_VALUE = /#{PLAIN_STRING}|(?:#{PLAIN_INTEGER}|#{PLAIN_DECIMAL})(?![0-9.eE])|#{LITERAL}/
+    # Each call of the scanner costs more than the bytes that it reads, so these take several tokens.
+    PLAIN_MEMBER = /"([^"\\\x00-\x1f]*+)"#{COLON}(#{PLAIN_VALUE})?/
+    PLAIN_ELEMENTS = /#{PLAIN_VALUE}(?:,#{PLAIN_VALUE}){0,255}/
 
     # Returns the canonical bytes without the members that the pointers name, or nil if there is no
     # canonical form. Each pointer is an array of its steps.
@@ -30,9 +46,13 @@ class PgIdempotency
 
     def initialize(text)
       @scanner = StringScanner.new(text)
+      # A document repeats few escapes, so each is decoded once.
+      @characters = Hash.new { |known, escape| known[escape] = CHARACTERS[escape] || character_of(escape) }
+      @canonical_escapes = Hash.new { |known, escape| known[escape] = escaped(@characters[escape]) }
     end
 
     def document(pointers)
+      @scanner.skip(SPACE)
       canonical = value(pointers, 0)
       @scanner.skip(SPACE)
       @scanner.eos? ? canonical : raise(Invalid)
@@ -40,49 +60,63 @@ class PgIdempotency
 
     private
 
-    def next?(token)
-      @scanner.skip(token) || (@scanner.skip(SPACE) && @scanner.skip(token))
+    def expect(token) = @scanner.skip(token) || raise(Invalid)
+
+    # Reads a comma and returns true, or reads the end of an object or array.
+    def more?(ending)
+      return true if @scanner.skip(COMMA)
+
+      expect(ending)
+      false
     end
 
-    def expect(token) = next?(token) || raise(Invalid)
-
     def value(pointers, depth)
-      @scanner.skip(SPACE)
-      case @scanner.peek(1)
-      when '{' then object(pointers, depth + 1)
-      when '[' then array(pointers, depth + 1)
-      when '"' then @scanner.scan(PLAIN_STRING) || quote(string)
-      else @scanner.scan(LITERAL) || number
-      end
+      return object(pointers, depth + 1) if @scanner.skip(OBJECT_START)
+      return array(pointers, depth + 1) if @scanner.skip(ARRAY_START)
+
+      @scanner.scan(PLAIN_VALUE) || number || escaped_string
     end
 
     def object(pointers, depth)
       raise Invalid if depth > DEPTH_MAX
+      return '{}' if @scanner.skip(OBJECT_END)
 
-      expect('{')
       members = {}
-      until next?('}')
-        expect(',') unless members.empty?
-        name = string
-        raise Invalid if members.key?(name)
-
-        expect(':')
-        members[name] = value(inside(pointers, name), depth)
-      end
+      read_member(members, pointers, depth)
+      read_member(members, pointers, depth) while more?(OBJECT_END)
       pointers.each { |steps| members.delete(steps.first) if steps.size == 1 }
       write_object(members)
     end
 
+    # Adds its name and its whole canonical text to the members.
+    def read_member(members, pointers, depth)
+      if @scanner.skip(PLAIN_MEMBER)
+        name = @scanner[1].freeze # or the hash copies it
+        text = "\"#{name}\":#{@scanner[2] || value(inside(pointers, name), depth)}"
+      else
+        name = string
+        expect(COLON)
+        text = "\"#{escaped(name)}\":#{value(inside(pointers, name), depth)}"
+      end
+      raise Invalid if members.key?(name)
+
+      members[name] = text
+    end
+
     def array(pointers, depth)
       raise Invalid if depth > DEPTH_MAX
+      return '[]' if @scanner.skip(ARRAY_END)
 
-      expect('[')
-      elements = []
-      until next?(']')
-        expect(',') unless elements.empty?
-        elements << value(inside(pointers, elements.size.to_s), depth)
-      end
+      elements = [element(pointers, 0, depth)]
+      elements << element(pointers, elements.size, depth) while more?(ARRAY_END)
       "[#{elements.join(',')}]"
+    end
+
+    # If no pointer needs their indexes, it can return several elements.
+    def element(pointers, index, depth)
+      return value(inside(pointers, index.to_s), depth) unless pointers.empty?
+
+      @scanner.scan(PLAIN_ELEMENTS) || value(pointers, depth)
     end
 
     # The rest of each pointer that leads into this member or element.
@@ -95,33 +129,29 @@ class PgIdempotency
     def write_object(members)
       names = members.keys
       sorted = names.all?(&:ascii_only?) ? names.sort : names.sort_by { |name| name.encode(Encoding::UTF_16BE).b }
-      "{#{sorted.map { |name| "#{quote(name)}:#{members[name]}" }.join(',')}}"
+      "{#{sorted.map! { |name| members[name] }.join(',')}}"
     end
 
+    # Returns nil if something else comes next.
     def number
-      CanonicalNumber.of(@scanner.scan(NUMBER) || raise(Invalid)) || raise(Invalid)
+      text = @scanner.scan(NUMBER) or return
+      CanonicalNumber.of(text) || raise(Invalid)
     end
+
+    def escaped_string = (@scanner.scan(STRING) || raise(Invalid)).gsub(ESCAPE, @canonical_escapes)
 
     def string
       expect(STRING)
-      text = @scanner.matched[1..-2]
-      return text unless text.include?('\\')
-
-      text.gsub(ESCAPE) { |escape| CHARACTERS[escape] || characters_of(escape) }
+      @scanner.matched[1..-2].gsub(ESCAPE, @characters)
     end
 
-    def characters_of(escapes)
-      units = [escapes.delete('\\\\u')].pack('H*').force_encoding(Encoding::UTF_16BE)
+    def character_of(escape)
+      units = [escape.delete('\\\\u')].pack('H*').force_encoding(Encoding::UTF_16BE)
       units.valid_encoding? ? units.encode(Encoding::UTF_8) : raise(Invalid)
     end
 
-    def quote(text)
-      return %("#{text}") unless NEEDS_ESCAPE.match?(text)
-
-      escaped = text.gsub(NEEDS_ESCAPE) do |character|
-        SHORT_ESCAPES[character] || format('\u%04x', character.ord)
-      end
-      %("#{escaped}")
+    def escaped(text)
+      text.gsub(NEEDS_ESCAPE) { |character| SHORT_ESCAPES[character] || format('\u%04x', character.ord) }
     end
   end
 end
