@@ -115,9 +115,9 @@ PARTS = {
             "exchange": "exchange options routes pattern keyed_transaction handler steps context "
             "timeouts earlier_records",
             "transaction": "transaction guard local_state transaction_modes advisory_locks hooks "
-            "outside_writes",
+            "deferred_constraints outside_writes",
             "own_commits": "own_commits own_commits/*",
-            "store": "store turns retry driver installation lease",
+            "store": "store turns retry driver bundle pipeline check_statements installation lease",
             "http": "request response form cookies",
             "fingerprint": "fingerprint fingerprint/* older_fingerprint",
             "base": "log events limits compat compat/attachments compat/own_commits current "

@@ -258,11 +258,12 @@ class PgIdempotency
       end
 
       # Active Record numbers its savepoints, so the SQL of a handler could hit their names.
-      %i[create_savepoint release_savepoint exec_rollback_to_savepoint].each do |command|
+      { create_savepoint: :create_savepoint, release_savepoint: :unwatched,
+        exec_rollback_to_savepoint: :unwatched }.each do |command, of_guard|
         define_method(command) do |name = current_savepoint_name|
           return super(name) unless idempotency && AUTOMATIC_NAME.match?(name)
 
-          idempotency.unwatched { super("#{SqlText::SAVEPOINT_PREFIX}#{name}") }
+          idempotency.public_send(of_guard) { super("#{SqlText::SAVEPOINT_PREFIX}#{name}") }
         end
       end
 

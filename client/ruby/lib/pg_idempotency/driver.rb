@@ -1,4 +1,8 @@
 # The connection of the gem pg: sends our statements, and shows those of a handler to its Guard.
+require 'pg_idempotency/bundle'
+require 'pg_idempotency/pipeline'
+require 'pg_idempotency/sql_text'
+
 class PgIdempotency
   class Driver
     Statement = Struct.new(:text, :parameters)
@@ -21,10 +25,12 @@ class PgIdempotency
       WITH_NAME = %i[exec_prepared async_exec_prepared sync_exec_prepared
                      send_query_prepared].freeze
 
+      # The wrapper gets the arguments, a lambda that makes the call, and a Bundle or nil.
       def self.wrap(names, &wrapper)
         names.select { |name| PG::Connection.method_defined?(name) }.each do |name|
           define_method(name) do |*arguments, &block|
-            instance_exec(arguments, ->(sent = arguments) { super(*sent, &block) }, &wrapper)
+            bundle = Bundle.new(self, name, arguments) if idempotency && !block
+            instance_exec(arguments, ->(sent = arguments) { super(*sent, &block) }, bundle, &wrapper)
           end
         end
       end
@@ -32,13 +38,20 @@ class PgIdempotency
       # The Guard, while a handler runs.
       attr_accessor :idempotency
 
+      # Our commands that go before the next one with the name of our savepoint.
+      attr_accessor :idempotency_prefix
+
       # The texts of prepared statements, by their names.
       def idempotency_texts = @idempotency_texts ||= {}
 
-      wrap(WITH_TEXT) do |(text, *others), original|
-        next original.call unless idempotency && text.respond_to?(:to_str)
-
-        idempotency.statement(text.to_str) { |adapted| original.call([adapted, *others]) }
+      wrap(WITH_TEXT) do |(text, *others), original, bundle|
+        if idempotency_prefix&.any? && text.to_s.include?(SqlText::SAVEPOINT_PREFIX)
+          original.call([[*idempotency_prefix.slice!(0..), text].join('; '), *others])
+        elsif idempotency && text.respond_to?(:to_str)
+          idempotency.statement(text.to_str, bundle) { |adapted| original.call([adapted, *others]) }
+        else
+          original.call
+        end
       end
 
       wrap(PREPARING) do |(name, text), original|
@@ -46,8 +59,8 @@ class PgIdempotency
         idempotency ? idempotency.statement(text.to_s) { original.call } : original.call
       end
 
-      wrap(WITH_NAME) do |(name), original|
-        idempotency ? idempotency.prepared_statement(name) { original.call } : original.call
+      wrap(WITH_NAME) do |(name), original, bundle|
+        idempotency ? idempotency.prepared_statement(name, bundle) { original.call } : original.call
       end
 
       wrap(%i[get_last_result]) do |_arguments, original|
@@ -82,11 +95,8 @@ class PgIdempotency
     # The ids of the transaction and of its open savepoints, if they have written.
     def writers = column(WRITERS)
 
-    # Ends the statement that is running.
-    def cancel
-      @raw.cancel
-      @raw.discard_results
-    end
+    # Asks the server to end the statement that is running.
+    def cancel = @raw.cancel
 
     # Waits for a statement whose result nobody has read.
     def discard_results = busy? && @raw.discard_results
@@ -95,6 +105,15 @@ class PgIdempotency
 
     # Sends statements without parameters as one text.
     def run(*texts) = @raw.exec(texts.join('; '))
+
+    # In the block, Active Record creates or releases a savepoint. These commands go before that, in
+    # the same text. If it sends nothing, they run afterwards.
+    def prefixing(commands)
+      @raw.idempotency_prefix = unsent = commands.dup
+      yield.tap { run(*unsent.slice!(0..)) if unsent.any? }
+    ensure
+      @raw.idempotency_prefix = nil
+    end
 
     # Like run, but returns all results. If a statement fails, its error is the last of them.
     def results(*texts)
@@ -123,50 +142,21 @@ class PgIdempotency
     end
 
     # Sends texts and Statements in one round trip, and yields each result. Raises the first error.
-    def batch(*statements, &block)
+    def batch(*statements)
       statements = statements.map { |one| one.is_a?(String) ? Statement.new(one, []) : one }
       return statements.each { |statement| yield query(statement) } unless pipelines?
 
-      @raw.enter_pipeline_mode
-      statements.each { |one| @raw.send_query_params(one.text, one.parameters, BINARY, STRINGS) }
-      @raw.pipeline_sync
-      read_pipeline(statements.size, &block)
+      pipeline = Pipeline.new(@raw)
+      pipeline.run { statements.each { |one| @raw.send_query_params(one.text, one.parameters, BINARY, STRINGS) } }
+      pipeline.check { |result| yield result.map_types!(STRINGS) }
     end
 
     private
 
-    # They need pg 1.3 and libpq 14.
-    def pipelines? = @raw.respond_to?(:enter_pipeline_mode)
+    def pipelines? = Pipeline.possible?(@raw)
 
     def query(statement)
       @raw.exec_params(statement.text, statement.parameters, BINARY, STRINGS).map_types!(STRINGS)
-    end
-
-    def read_pipeline(count)
-      count.times do
-        result = @raw.get_result or raise PG::ConnectionBad, 'the connection was lost'
-        yield result.check.map_types!(STRINGS)
-        @raw.get_result # nil ends the results of a statement
-      end
-      leave_pipeline
-    rescue PG::Error => e
-      leave_pipeline_after_error
-      raise e
-    end
-
-    def leave_pipeline
-      check_connection until @raw.get_result&.result_status == PG::PGRES_PIPELINE_SYNC
-      @raw.exit_pipeline_mode
-    end
-
-    def check_connection
-      raise PG::ConnectionBad, 'the connection was lost' if @raw.status != PG::CONNECTION_OK
-    end
-
-    def leave_pipeline_after_error
-      leave_pipeline
-    rescue PG::Error
-      nil # the first error says more
     end
   end
 end

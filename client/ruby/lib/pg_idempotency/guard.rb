@@ -15,9 +15,10 @@ class PgIdempotency
   #
   #   :between      outside of its transactions
   #   :statement    in the savepoint of a statement that runs or has failed
-  #   :succeeded    in the savepoint of a statement that has succeeded
   #   :pipeline     after statements in a pipeline, which has no room for savepoints
   #   :transaction  in a transaction
+  #
+  # The savepoint of a statement that is done is released with the next command that we send.
   class Guard
     SAVEPOINT = "SAVEPOINT #{SqlText::SAVEPOINT_PREFIX}statement".freeze
     ISOLATION_LEVELS = TransactionModes::LEVELS.map { |level| level.tr(' ', '_') }.freeze # as in version 1.3
@@ -34,15 +35,18 @@ class PgIdempotency
     # The most seconds that have passed between two statements.
     attr_reader :longest_pause
 
-    def initialize(adapter, driver, session, log)
+    def initialize(adapter, driver, session, constraints, log)
       @adapter = adapter
       @driver = driver
       @modes = TransactionModes.new(driver, session.isolation)
       @log = log
       @locks = AdvisoryLocks.new
-      @local = LocalState.new(driver, defers: session.defers == 'true')
+      @local = LocalState.new(driver)
+      @constraints = constraints
       @thread = Thread.current
       @place = :between
+      @release_is_due = false
+      @bundle = nil # whose results are not all read
       @work = :none # then :read, and :write when the handler has committed one
       @verdict = nil
       @sqlstates = []
@@ -59,13 +63,17 @@ class PgIdempotency
     # A doomed handler cannot run the statements that release its locks.
     def left_locks? = !@verdict.nil? && @locks.used?
 
-    # The block sends a statement of the handler. It gets the text to send.
-    def statement(text)
+    # The block sends a statement of the handler. It gets the text to send. The Bundle of the call
+    # can take its place.
+    def statement(text, bundle = nil)
       doom(:control) if SqlText.control?(text)
       @work = :read unless used?
       @locks.see(text)
+      return unwatched { run_bundled(text, bundle) } if bundle && plain?(text) && bundle.possible?(text)
+
       adapted = unwatched do
         prepare_for(text)
+        @constraints.see(text)
         @modes.adapt(text) { doom(:isolation) }
       end
       result { yield adapted }
@@ -73,14 +81,14 @@ class PgIdempotency
       @locks.see(text)
     end
 
-    def prepared_statement(name, &block)
+    def prepared_statement(name, bundle, &block)
       text = unwatched do
         next if @driver.pipeline?
 
         in_transaction? ? @driver.discard_results : recover
         @driver.prepared_text(name)
       end
-      statement(text.to_s, &block)
+      statement(text.to_s, bundle, &block)
     end
 
     # The block returns the result of a statement of the handler.
@@ -94,16 +102,24 @@ class PgIdempotency
     # The block begins the outermost transaction of the handler.
     def begin_transaction(isolation)
       doom(:isolation) if isolation && @modes.stricter?(isolation)
-      pause
+      unwatched { @locks.changed? ? settle : end_last_statement }
       yield.tap { @place = :transaction }
     end
 
+    # The block creates a savepoint of Active Record.
+    def create_savepoint(&block)
+      unwatched { @driver.prefixing(take_release, &block) }
+    end
+
     # The block releases the savepoint of that transaction.
-    def commit(savepoint)
+    def commit(savepoint, &release)
       unwatched do
         @driver.discard_results
-        @driver.failed? ? undo_hidden_error(savepoint) : end_unit
-        yield
+        undo_hidden_error(savepoint) if @driver.failed?
+        next end_unit { |checks| @driver.prefixing(checks, &release) } unless @local.any?
+
+        end_unit
+        release.call
       end
       @place = :between
     end
@@ -111,7 +127,7 @@ class PgIdempotency
     # The block rolls back to it.
     def rollback
       yield
-      @local.forget
+      forget_unit
       @place = :between
     end
 
@@ -134,6 +150,7 @@ class PgIdempotency
       watcher = @driver.guard
       doom(:ended) if @verdict || noting_errors { @driver.idle? }
       @driver.guard = nil
+      finish_bundle
       noting_errors(&block)
     ensure
       @driver.guard = watcher
@@ -179,6 +196,40 @@ class PgIdempotency
       @verdict ||= error if failure.ends_session? || failure.stale_plan?
     end
 
+    # Whether the statement needs nothing from us but its savepoint and the deferred checks.
+    def plain?(text)
+      return false if in_transaction? || @driver.pipeline? || @locks.changed?
+
+      !SqlText.declares_cursor?(text) && SqlText.settings(text).empty?
+    end
+
+    def run_bundled(text, bundle)
+      end_last_statement
+      @constraints.see(text)
+      @bundle = bundle
+      result, checks = bundle.run([*take_release, SAVEPOINT], @constraints.checks)
+      finish_bundle
+      checks.each(&:check)
+      @local.wrote if write?(result)
+      end_statement { nil } # the checks have run
+      result
+    end
+
+    # After an error or a timeout, this waits for the next thing that the handler does.
+    def finish_bundle
+      return unless @bundle
+
+      @bundle.finish
+      @place = :statement if @bundle.ran?('SAVEPOINT')
+      @bundle = nil
+    end
+
+    def take_release
+      commands = @release_is_due ? ["RELEASE #{SAVEPOINT}"] : []
+      @release_is_due = false
+      commands
+    end
+
     def prepare_for(text)
       if @driver.pipeline?
         @place = :pipeline unless in_transaction?
@@ -195,6 +246,7 @@ class PgIdempotency
       @driver.discard_results
       return unless @driver.healthy?
 
+      @driver.run(*take_release) if @release_is_due # Active Record has not begun its savepoint
       @driver.run(AdvisoryLocks::KEEP) if @locks.changed? # and again, because this can roll back
       @local.see(text, in_transaction: true)
     end
@@ -202,13 +254,11 @@ class PgIdempotency
     # Leaves the savepoint of the last statement, and sends the following ones in the same text.
     def settle(*following)
       end_last_statement
-      statements = []
-      statements << "RELEASE #{SAVEPOINT}" if @place == :succeeded
+      statements = take_release
       statements << AdvisoryLocks::KEEP if @locks.changed?
       statements.concat(following)
       @driver.run(*statements) unless statements.empty?
       @locks.kept
-      @place = :between
     end
 
     # If we have not seen its result, the handler cannot learn that its commit fails.
@@ -217,11 +267,10 @@ class PgIdempotency
       return unless %i[statement pipeline].include?(@place)
 
       begin
-        noting_errors { end_unit }
+        noting_errors { end_statement }
       rescue PG::Error
         doom(:late_violation)
       end
-      @place = @place == :statement ? :succeeded : :between
     end
 
     # Undoes the last statement if it has failed.
@@ -231,27 +280,44 @@ class PgIdempotency
 
       doom(:failed) unless @place == :statement # a rollback would take other work along
       @driver.run("ROLLBACK TO #{SAVEPOINT}")
-      @local.forget
-      @place = :succeeded
+      forget_unit
+      leave_statement
     end
 
-    def end_statement
-      end_unit
-      @place = :succeeded
+    def end_statement(&block)
+      end_unit(&block)
+      leave_statement
     end
 
-    # Here the handler would have committed.
+    def leave_statement
+      @release_is_due = true if @place == :statement
+      @place = :between
+    end
+
+    # Here the handler would have committed. A block gets the deferred checks, and has to run them.
     def end_unit
       has_written = @local.wrote?
+      checks = @constraints.checks
+      if block_given?
+        yield checks
+      elsif checks.any?
+        @driver.run(*checks)
+      end
+      @constraints.forget
       @local.commit
       @work = :write if has_written
+    end
+
+    def forget_unit
+      @constraints.forget
+      @local.forget
     end
 
     # PostgreSQL does the same with the COMMIT of a failed transaction.
     def undo_hidden_error(savepoint)
       @log.warn(HIDDEN_ERROR)
       @adapter.rollback_to_savepoint(savepoint)
-      @local.forget
+      forget_unit
     end
   end
 end

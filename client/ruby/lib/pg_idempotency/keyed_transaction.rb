@@ -157,7 +157,7 @@ class PgIdempotency
     def in_one_piece(&block) = Thread.handle_interrupt(Object => :on_blocking, &block)
 
     def follow(transaction, &work)
-      reply = transaction.open(@store.open(@request, @doubt&.claim))
+      reply = transaction.open(@store, @request, @doubt&.claim)
       case reply.next
       when 'run' then run_and_close(transaction, reply.claim, &work)
       when 'committed' then Outcome.of(reply, @doubt.result)
@@ -201,6 +201,7 @@ class PgIdempotency
     # The connection goes back to the pool before any hook runs.
     def finish(transaction)
       in_one_piece { transaction.finish }
+      @store.note_errors(transaction.sqlstates)
       case transaction.state
       when :committed then transaction.hooks.after_commit(@events)
       when :rolled_back then transaction.hooks.after_rollback(@events)

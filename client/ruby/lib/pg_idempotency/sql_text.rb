@@ -23,6 +23,9 @@ class PgIdempotency
     /ix
     SAVEPOINT_COMMAND = /(?:\A|;)\s*(?:SAVEPOINT|RELEASE|ROLLBACK)\b/i
     KEYWORD = /\b(?:BEGIN|START|COMMIT|END|ABORT|PREPARE|ROLLBACK|SAVEPOINT|RELEASE)\b/i
+    DEFINING_KEYWORD = /\b(?:CREATE|ALTER|DO|CALL)\b/i
+    DEFINITION = /(?:\A|;)\s*#{DEFINING_KEYWORD}/
+    SET_CONSTRAINTS = /\bSET\s+CONSTRAINTS\b/i
     SETTING_KEYWORD = %r{(?:\A|[;/\n])\s*(?:RE)?SET\b|set_config}i
     SET = /
       (?:\A|;)\s*(?:RESET|SET(?:\s+(?<local>LOCAL)|\s+SESSION(?!\s+AUTHORIZATION))?)
@@ -62,6 +65,15 @@ class PgIdempotency
     end
 
     def declares_cursor?(text) = /\bDECLARE\b/i.match?(text.b)
+
+    # Whether a statement in the text can create a constraint.
+    def can_define?(text) = DEFINING_KEYWORD.match?(text.b) && DEFINITION.match?(text.b.gsub(QUOTED, ' '))
+
+    # It also counts in the body of DO, and with a comment between its words.
+    def sets_constraints?(text)
+      bytes = text.b
+      /CONSTRAINTS/i.match?(bytes) && [bytes, bytes.gsub(QUOTED, ' ')].any?(SET_CONSTRAINTS)
+    end
 
     # The Settings that the text changes.
     def settings(text)

@@ -1,5 +1,6 @@
 # The calls of the SQL functions, and their replies.
 require 'json'
+require 'pg_idempotency/check_statements'
 require 'pg_idempotency/driver'
 require 'pg_idempotency/turns'
 
@@ -17,10 +18,10 @@ class PgIdempotency
         pronamespace::regnamespace::text = 'idempotency' DESC
       LIMIT 1
     SQL
-    FIND_MARK = <<~SQL.freeze
-      SELECT proname::text
-      FROM pg_catalog.pg_proc
-      WHERE proname = 'idempotency_mark' AND pronamespace = $1::regnamespace
+    # A database before version 1.4 has no function for this question.
+    HAS_DEFERRABLE = <<~SQL.freeze
+      EXISTS (SELECT FROM pg_catalog.pg_constraint
+        WHERE condeferrable AND conname <> 'idempotency_check_completed')
     SQL
     REPLY = 'SELECT next, status::text, headers::text, body, claim::text'.freeze
     FIRST_USE = Mutex.new
@@ -71,20 +72,37 @@ class PgIdempotency
           #{@schema}.idempotency_setting('wait_timeout')::interval))::text
       SQL
       @error_url = driver.value("SELECT #{@schema}.idempotency_setting('error_url')")
-      @is_current = false
+      find_checks(driver)
     end
 
     # Raises an error that says what to do if the database is older than version 1.4. It asks until
     # the answer is yes, so an update needs no restart.
     def check_version(lease, log)
-      @is_current ||= !lease.driver(log).value(FIND_MARK, @schema).nil?
-      raise MISSING unless @is_current
+      checks(lease.driver(log), needed: true) unless @checks
     ensure
       lease.release
     end
 
-    def open(request, previous)
-      Driver::Statement.new("#{REPLY} FROM #{@schema}.idempotency_open($1, $2)",
+    # Returns the CheckStatements. A database before version 1.4 has none, which is an error if they
+    # are needed. Call it under the role of the service.
+    def checks(driver, needed:)
+      find_checks(driver) if @may_be_outdated || (needed && @checks.nil?)
+      raise MISSING if needed && @checks.nil?
+
+      @checks
+    end
+
+    # Statements of a request have failed with these.
+    def note_errors(sqlstates)
+      @may_be_outdated = true if (sqlstates & CheckStatements::OUTDATED).any?
+    end
+
+    # An expression for whether the database may have a deferrable constraint other than ours.
+    def deferrable_text = @checks ? "#{@schema}.idempotency_has_deferrable()" : HAS_DEFERRABLE
+
+    # columns are expressions that the row gets besides the Reply.
+    def open(request, previous, *columns)
+      Driver::Statement.new("#{[REPLY, *columns].join(', ')} FROM #{@schema}.idempotency_open($1, $2)",
                             [JSON.generate(request), previous&.json])
     end
 
@@ -97,6 +115,13 @@ class PgIdempotency
     def mark_text(claim, always: false)
       ids = [claim.principal_id, claim.key, claim.attempt].map { |uuid| "'#{uuid}'" }
       "SELECT #{@schema}.idempotency_mark(#{ids.join(', ')}, #{always})"
+    end
+
+    private
+
+    def find_checks(driver)
+      @checks = CheckStatements.find(driver, @schema)
+      @may_be_outdated = false
     end
   end
 end

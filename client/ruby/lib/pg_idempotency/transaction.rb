@@ -1,5 +1,6 @@
 # The transaction of one attempt, on the connection that the models of the handler use.
 require 'pg_idempotency/compat'
+require 'pg_idempotency/deferred_constraints'
 require 'pg_idempotency/guard'
 require 'pg_idempotency/hooks'
 require 'pg_idempotency/outside_writes'
@@ -18,11 +19,9 @@ class PgIdempotency
   class Transaction
     UNFINISHED = %i[open lent undone].freeze
     SESSION = <<~SQL.freeze
-      SELECT pg_catalog.current_setting('role') AS role,
-        pg_catalog.current_setting('transaction_isolation') AS isolation,
-        pg_catalog.current_setting('idle_in_transaction_session_timeout') AS idle_limit,
-        EXISTS (SELECT FROM pg_catalog.pg_constraint
-          WHERE condeferrable AND conname <> 'idempotency_check_completed')::text AS defers
+      pg_catalog.current_setting('role') AS role,
+      pg_catalog.current_setting('transaction_isolation') AS isolation,
+      pg_catalog.current_setting('idle_in_transaction_session_timeout') AS idle_limit
     SQL
     RESTORE_ROLE = "SELECT pg_catalog.set_config('role', $1, true)".freeze
     LATE_WRITE = 'committed nothing: something wrote after its response was stored.'.freeze
@@ -30,7 +29,7 @@ class PgIdempotency
     WRITERS = Driver::WRITERS # its name in version 1.3
 
     # The facts about the session when the request began.
-    Session = Struct.new(:role, :isolation, :idle_limit, :defers, keyword_init: true)
+    Session = Struct.new(:role, :isolation, :idle_limit, keyword_init: true)
 
     attr_reader :state, :hooks
 
@@ -47,6 +46,7 @@ class PgIdempotency
       @depth = @adapter.open_transactions
       @hooks = Hooks.new(Compat::Placeholder.push(@adapter), lease, log)
       @session = nil
+      @constraints = nil
       @guard = nil
       @state = :open
       watch(nil)
@@ -64,21 +64,23 @@ class PgIdempotency
       !unit.nil? && !@guard.nil? && @guard.longest_pause > number.to_i * SECONDS.fetch(unit)
     end
 
-    # Begins with this call of idempotency_open, and returns its reply.
-    def open(statement)
+    # Begins with a call of idempotency_open, and returns its reply.
+    def open(store, request, previous)
       start = outermost? ? 'BEGIN' : "SAVEPOINT #{savepoint(:request)}"
-      rows = []
-      @driver.batch(start, statement, SESSION, "SAVEPOINT #{savepoint(:handler)}") do |result|
-        rows.concat(result.to_a)
+      defers = "CASE WHEN next = 'run' THEN #{store.deferrable_text}::text END AS defers"
+      row = nil
+      @driver.batch(start, store.open(request, previous, SESSION, defers), "SAVEPOINT #{savepoint(:handler)}") do |result|
+        row ||= result.first
       end
-      reply, session = rows
-      @session = Session.new(**session.to_h { |name, value| [name.to_sym, Driver.text(value)] })
-      Store::Reply.of(reply)
+      @session = Session.new(**Session.members.to_h { |name| [name, Driver.text(row[name.to_s])] })
+      exist = row['defers'] == 'true'
+      @constraints = DeferredConstraints.new(store.checks(@driver, needed: exist), exist: exist)
+      Store::Reply.of(row)
     end
 
     # Runs the handler, and returns its result. Raises an error if it must not commit.
     def lend(&handler)
-      @guard = Guard.new(@adapter, @driver, @session, @log)
+      @guard = Guard.new(@adapter, @driver, @session, @constraints, @log)
       result = while_lent(&handler)
       raise @guard.verdict if @guard.verdict
 

@@ -19,8 +19,11 @@ class PgIdempotency
       # Another database of the application can be older than ours.
       def possible? = @driver.server_version >= SERVER_VERSION_MIN
 
-      # Runs the statement of the block in a transaction, and returns its result.
-      def around
+      # Runs the statement of the block in a transaction, and returns its result. With the Bundle of
+      # that statement, all of it takes one round trip.
+      def around(bundle)
+        return or_roll_back(bundle) { run_bundled(bundle) } if bundle && mark_text
+
         or_roll_back do
           @driver.run('BEGIN')
           yield.tap { commit('COMMIT') }
@@ -32,11 +35,22 @@ class PgIdempotency
 
       private
 
-      def commit(text)
-        mark = @attempt.key.mark_text(@driver)
-        return mark_apart_and_commit(CHECK, text) unless mark
+      def mark_text = @attempt.key.mark_text(@driver)
+      def commands(text) = [CHECK, SAVEPOINT, mark_text, text]
 
-        results = @driver.results(CHECK, SAVEPOINT, mark, text)
+      def run_bundled(bundle)
+        result, later = bundle.run(['BEGIN'], commands('COMMIT'))
+        after_commands(later, 'COMMIT')
+        result
+      end
+
+      def commit(text)
+        return mark_apart_and_commit(CHECK, text) unless mark_text
+
+        after_commands(@driver.results(*commands(text)), text)
+      end
+
+      def after_commands(results, text)
         return mark_apart_and_commit("ROLLBACK TO #{SAVEPOINT}", text) if mark_failed?(results)
 
         results.each(&:check)
@@ -56,15 +70,16 @@ class PgIdempotency
       def true?(result) = result.map_types!(Driver::STRINGS).getvalue(0, 0) == 't'
 
       # A COMMIT that fails leaves no transaction open. Nor must a timeout.
-      def or_roll_back
+      def or_roll_back(bundle = nil)
         is_done = false
         yield.tap { is_done = true }
       ensure
-        roll_back unless is_done
+        roll_back(bundle) unless is_done
       end
 
-      def roll_back
+      def roll_back(bundle)
         @driver.cancel if @driver.busy?
+        bundle ? bundle.finish : @driver.discard_results
         @driver.run('ROLLBACK') unless @driver.idle? || @driver.lost?
       rescue PG::Error
         nil # the first error says more

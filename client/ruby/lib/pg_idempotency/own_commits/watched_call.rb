@@ -7,10 +7,11 @@ require 'pg_idempotency/own_commits/statement_kind'
 class PgIdempotency
   class OwnCommits
     class WatchedCall
-      # The block makes the call as the handler has made it.
-      def initialize(raw, attempt, &original)
+      # The block makes the call as the handler has made it. The Bundle can take its place.
+      def initialize(raw, attempt, bundle, &original)
         @driver = Driver.new(raw)
         @attempt = attempt
+        @bundle = bundle
         @original = original
       end
 
@@ -29,7 +30,7 @@ class PgIdempotency
 
         @driver.discard_results # as the call would
         kind = kind_of(text)
-        @driver.idle? ? run_alone(kind) : run_in_transaction(kind, text)
+        @driver.idle? ? run_alone(kind, text) : run_in_transaction(kind, text)
       end
 
       # The call only sends this text, so nothing of ours can follow it.
@@ -60,12 +61,18 @@ class PgIdempotency
       def kind_of(text) = text.respond_to?(:to_str) ? StatementKind.of(text.to_str) : :opaque
       def marked_commit = MarkedCommit.new(@driver, @attempt)
 
-      def run_alone(kind)
+      def run_alone(kind, text)
         case kind
         when :harmless, :commit then untouched
-        when :query then marked_commit.possible? ? marked_commit.around(&@original) : mark_first
+        when :query then run_query(text)
         else mark_first
         end
+      end
+
+      def run_query(text)
+        return mark_first unless marked_commit.possible?
+
+        marked_commit.around((@bundle if @bundle.possible?(text)), &@original)
       end
 
       def run_in_transaction(kind, text)

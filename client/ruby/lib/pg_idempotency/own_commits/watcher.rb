@@ -1,4 +1,5 @@
 # Shows each call of the gem pg to the attempt that it works for, until that has its mark.
+require 'pg_idempotency/bundle'
 require 'pg_idempotency/own_commits/attempt'
 require 'pg_idempotency/own_commits/watched_call'
 
@@ -32,7 +33,7 @@ class PgIdempotency
             attempt = Attempt.watching
             return super(*arguments, &block) if attempt.nil? || Thread.current[UNWATCHED]
 
-            call = WatchedCall.new(self, attempt) { super(*arguments, &nil) }
+            call = WatchedCall.new(self, attempt, Bundle.new(self, name, arguments)) { super(*arguments, &nil) }
             result = Watcher.unwatched { call.noting_errors { wrapper.call(call, *arguments) } }
             block && result.is_a?(PG::Result) ? Watcher.pass_on(result, &block) : result
           end

@@ -1,0 +1,34 @@
+# The statements of the server that run deferred checks, and leave the constraints in their modes.
+class PgIdempotency
+  # Those of one database. Every role can run them, but only the role of the service can fetch them.
+  class CheckStatements
+    FIND = <<~SQL.freeze
+      SELECT proname::text
+      FROM pg_catalog.pg_proc
+      WHERE proname = 'idempotency_check_statement' AND pronamespace = $1::regnamespace
+    SQL
+    FETCH = <<~SQL.freeze
+      SELECT %s.idempotency_check_statement(every)
+      FROM (VALUES (false), (true)) AS choices (every)
+      ORDER BY every
+    SQL
+    # They fail with these if the privileges or the installation have changed.
+    OUTDATED = %w[42501 42883 3F000].freeze
+
+    # Returns nil if the database is older than version 1.4.
+    def self.find(driver, schema)
+      new(*driver.column(format(FETCH, schema))) if driver.value(FIND, schema)
+    end
+
+    # It runs the checks that are due.
+    attr_reader :due
+
+    # It also takes back SET CONSTRAINTS, on all tables.
+    attr_reader :every
+
+    def initialize(due, every)
+      @due = due
+      @every = every
+    end
+  end
+end

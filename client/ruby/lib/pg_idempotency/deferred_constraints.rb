@@ -1,0 +1,34 @@
+# Decides which check runs where a handler would have committed.
+require 'pg_idempotency/sql_text'
+
+class PgIdempotency
+  # Those of one attempt. Even a SELECT can write, so each statement makes a check due.
+  class DeferredConstraints
+    # statements are the CheckStatements, or nil for an old database. exist says whether the
+    # database had a deferrable constraint when the attempt began.
+    def initialize(statements, exist:)
+      @statements = statements
+      @exist = exist
+      forget
+    end
+
+    def see(text)
+      @is_due = true
+      @exist ||= SqlText.can_define?(text)
+      @modes_changed ||= SqlText.sets_constraints?(text)
+    end
+
+    # The commands that raise the error that COMMIT would raise.
+    def checks
+      return [] unless @is_due && @exist && @statements
+
+      [@modes_changed ? @statements.every : @statements.due]
+    end
+
+    # The checks have passed, or the work is rolled back.
+    def forget
+      @is_due = false
+      @modes_changed = false
+    end
+  end
+end
