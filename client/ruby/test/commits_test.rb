@@ -111,6 +111,13 @@ class CommitsTest < RequestTest
     end
   end
 
+  def test_the_log_warns_once_if_the_commits_overflow_the_cache_of_subtransactions
+    writing = ->(count) { post { count.times { |number| Item.count && (number.even? ? add(nil) : sql('INSERT INTO items DEFAULT VALUES')) } } }
+    assert_equal [201, ''], [writing.call(62).status, log]
+    assert_equal [201, 201], Array.new(2) { writing.call(63).status }
+    assert_equal 1, log.scan(/items#create committed more than 62 .*atomic: false/).size, log
+  end
+
   def test_the_isolation_level_of_the_request_can_be_named
     assert_outcome(201, %w[a], post { Item.transaction(isolation: :read_committed) { add('a') } })
   end

@@ -25,6 +25,11 @@ class PgIdempotency
     WRITE_TAG = /\A(?:INSERT \d+|UPDATE|DELETE|MERGE|COPY) [1-9]/
     HIDDEN_ERROR = 'rescued an error of the database inside of a transaction block, so that ' \
                    'block is rolled back. Rescue outside of it, or use requires_new: true.'.freeze
+    # A session caches the ids of 64 subtransactions, and two of them are ours.
+    CACHED_COMMITS = 62
+    OVERFLOW = "committed more than #{CACHED_COMMITS} writes in one request. Each is a savepoint, and so many " \
+               'slow down the other sessions of the database. Wrap them in one transaction, or give ' \
+               'the route the rule atomic: false.'.freeze
 
     # The exception that ends the request, if it is doomed.
     attr_reader :verdict
@@ -47,15 +52,16 @@ class PgIdempotency
       @place = :between
       @release_is_due = false
       @bundle = nil # whose results are not all read
-      @work = :none # then :read, and :write when the handler has committed one
+      @is_used = false
+      @committed_writes = 0
       @verdict = nil
       @sqlstates = []
       @longest_pause = 0
       @last_reply = now
     end
 
-    def used? = @work != :none
-    def committed_a_write? = @work == :write
+    def used? = @is_used
+    def committed_a_write? = @committed_writes.positive?
     def in_transaction? = @place == :transaction
     def handler_thread? = @thread == Thread.current
     def changed_session? = @locks.used? || @local.changed_session?
@@ -67,7 +73,7 @@ class PgIdempotency
     # can take its place.
     def statement(text, bundle = nil)
       doom(:control) if SqlText.control?(text)
-      @work = :read unless used?
+      @is_used = true
       @locks.see(text)
       return unwatched { run_bundled(text, bundle) } if bundle && plain?(text) && bundle.possible?(text)
 
@@ -305,7 +311,12 @@ class PgIdempotency
       end
       @constraints.forget
       @local.commit
-      @work = :write if has_written
+      count_write if has_written
+    end
+
+    def count_write
+      @committed_writes += 1
+      @log.warn(OVERFLOW) if @committed_writes == CACHED_COMMITS + 1
     end
 
     def forget_unit
