@@ -86,10 +86,12 @@ class OwnCommitsAccidentsTest < OwnCommitsCase
 
   private
 
-  # The first request of a user opens twice.
+  # The first request of a user opens twice. The first save reads the columns, and each read has a mark.
   def with_known_user
     with_proxy do |proxy|
       own(key: new_key) { head :unauthorized }
+      Item.transaction { Item.create!(name: 'first') && raise(ActiveRecord::Rollback) }
+      Item.connection_pool.release_connection
       yield proxy
     end
   end

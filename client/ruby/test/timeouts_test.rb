@@ -197,12 +197,11 @@ class TimeoutsTest < RequestTest
     server.stop(true)
   end
 
-  # A commit with an item waits until the block ends. The block gets a lambda that waits for such a commit.
-  # The trigger has the only name that the gem does not check before the commit.
+  # A commit with a stored response waits until the block ends. The block gets a lambda that waits for such a commit.
   def with_commits_held
     OBSERVER.exec(<<~SQL)
       CREATE FUNCTION hold() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_advisory_xact_lock(7); RETURN NULL; END';
-      CREATE CONSTRAINT TRIGGER idempotency_check_completed AFTER INSERT ON items INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION hold();
+      CREATE CONSTRAINT TRIGGER hold AFTER UPDATE ON idempotency_keys INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION hold();
       SELECT pg_advisory_lock(7)
     SQL
     yield -> { sleep 0.01 while observe("SELECT 1 FROM pg_locks WHERE locktype = 'advisory' AND NOT granted").empty? }

@@ -14,8 +14,8 @@ class PgIdempotency
 
     def see(text)
       @is_due = true
-      @exist ||= SqlText.can_define?(text)
-      @modes_changed ||= SqlText.sets_constraints?(text)
+      @exist = true if SqlText.can_define?(text)
+      @modes_changed = true if SqlText.sets_constraints?(text)
     end
 
     # The commands that raise the error that COMMIT would raise.

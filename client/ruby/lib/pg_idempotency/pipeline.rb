@@ -55,8 +55,13 @@ class PgIdempotency
     private
 
     # One nil ends the results of each statement. After two, there is nothing left to read.
+    def next_result
+      result = @raw.get_result
+      result || @raw.get_result
+    end
+
     def read_results
-      while (result = @raw.get_result || @raw.get_result)
+      while (result = next_result)
         return if result.result_status == PG::PGRES_PIPELINE_SYNC
 
         @results << result unless result.result_status == PG::PGRES_PIPELINE_ABORTED
