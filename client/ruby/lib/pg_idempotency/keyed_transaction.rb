@@ -210,16 +210,20 @@ class PgIdempotency
 
     def after_error(error, transaction)
       raise error if transaction&.state == :left # each step has attempts of its own
+      raise Exhausted, "#{@log.route} #{IDLED}" if idled?(error, transaction)
 
       unless @retry.temporary?(error)
         @log.warn(UNDONE) if transaction&.undid_a_commit?
         raise error
       end
-      # The driver reports 25P03 as a lost connection. The handler would wait too long again.
-      has_idled = Failure.of(error).lost? && transaction&.idled?
-      raise Exhausted, "#{@log.route} #{IDLED}" if has_idled
 
       Outcome.new(kind: :again, error: error)
+    end
+
+    # The driver can report 25P03 as a lost connection. The handler would wait too long again.
+    def idled?(error, transaction)
+      failure = Failure.of(error) or return false
+      failure.sqlstate == '25P03' || (failure.lost? && transaction&.idled?)
     end
 
     # After a COMMIT without a reply, the next attempt only asks for its outcome.
