@@ -21,13 +21,15 @@ bool begins_name(char c) {
 
 bool continues_name(char c) { return begins_name(c) || (c >= '0' && c <= '9') || c == '$'; }
 
+bool is_space(char c) { return c == ' ' || (c >= '\t' && c <= '\r'); }
+
 void skip_spaces_and_comments(std::string_view& sql) {
     int comments = 0;  // they can contain others
     while (!sql.empty()) {
         if (sql.starts_with("/*") || (comments > 0 && sql.starts_with("*/"))) {
             comments += sql.starts_with("/*") ? 1 : -1;
             sql.remove_prefix(2);
-        } else if (comments > 0 || std::string_view(" \t\r\n\f\v").find(sql.front()) != std::string_view::npos) {
+        } else if (comments > 0 || is_space(sql.front())) {
             sql.remove_prefix(1);
         } else if (sql.starts_with("--")) {
             sql.remove_prefix(std::min(sql.find_first_of("\r\n"), sql.size()));
@@ -135,11 +137,13 @@ std::vector<std::string_view> statements_in(std::string_view sql) {
 
 bool take_keyword(std::string_view& sql, std::string_view keyword) {
     std::string_view rest = sql;
-    std::string_view token = take_token(rest);
-    while (token == ";") {  // the server ignores an empty statement
-        token = take_token(rest);
+    skip_spaces_and_comments(rest);
+    while (rest.starts_with(';')) {  // the server ignores an empty statement
+        rest.remove_prefix(1);
+        skip_spaces_and_comments(rest);
     }
-    if (!is_keyword(token, keyword)) {
+    // Each statement is asked for a dozen keywords, so the token is read only if it begins with this one.
+    if (!is_keyword(rest.substr(0, keyword.size()), keyword) || take_token(rest).size() != keyword.size()) {
         return false;
     }
     sql = rest;
@@ -157,6 +161,7 @@ bool has_transaction_control(std::string_view sql) {
 namespace idempotency {
 namespace {
 
+using detail::is_keyword;
 using detail::take_keyword;
 using detail::upper_case_of;
 
@@ -164,6 +169,17 @@ bool mentions(std::string_view sql, std::string_view name) {
     // Clang 14 cannot compile std::ranges::search of libstdc++.
     const auto matches = [](char given, char wanted) { return upper_case_of(given) == wanted; };
     return std::search(sql.begin(), sql.end(), name.begin(), name.end(), matches) != sql.end();
+}
+
+/// The same for a name with an underscore, and quicker: that sign has no case, so memchr can find it.
+bool mentions_function(std::string_view sql, std::string_view name) {
+    const std::size_t offset = name.find('_');
+    for (std::size_t at = sql.find('_', offset); at != std::string_view::npos; at = sql.find('_', at + 1)) {
+        if (is_keyword(sql.substr(at - offset, name.size()), name)) {
+            return true;
+        }
+    }
+    return false;
 }
 
 }  // namespace
@@ -187,12 +203,12 @@ bool only_ends_transaction(std::string_view sql) {
 
 bool sets_savepoint(std::string_view sql) { return take_keyword(sql, "SAVEPOINT"); }
 
-bool takes_advisory_lock(std::string_view sql) { return mentions(sql, "_ADVISORY_LOCK"); }
+bool takes_advisory_lock(std::string_view sql) { return mentions_function(sql, "_ADVISORY_LOCK"); }
 
-bool releases_advisory_lock(std::string_view sql) { return mentions(sql, "PG_ADVISORY_UNLOCK"); }
+bool releases_advisory_lock(std::string_view sql) { return mentions_function(sql, "PG_ADVISORY_UNLOCK"); }
 
 bool may_set_role(std::string_view sql) {
-    return (take_keyword(sql, "SET") || mentions(sql, "SET_CONFIG")) && mentions(sql, "ROLE");
+    return (take_keyword(sql, "SET") || mentions_function(sql, "SET_CONFIG")) && mentions(sql, "ROLE");
 }
 
 bool sets_for_session(std::string_view sql, std::string_view name) {

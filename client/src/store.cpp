@@ -3,6 +3,7 @@
 
 #include <algorithm>
 #include <cstdint>
+#include <iterator>
 #include <map>
 #include <nlohmann/json.hpp>
 #include <utility>
@@ -22,13 +23,22 @@ using protocol::Query;
 
 std::string text_of(const json& value) { return value.dump(-1, ' ', false, json::error_handler_t::replace); }
 
+/// A string as JSON. Most need no escapes, and so no serializer.
+std::string string_of(std::string_view text) {
+    const auto is_ordinary = [](char c) { return c >= ' ' && c <= '~' && c != '"' && c != '\\'; };
+    if (!std::ranges::all_of(text, is_ordinary)) {
+        return text_of(text);
+    }
+    std::string quoted(text.size() + 2, '"');
+    std::ranges::copy(text, quoted.begin() + 1);
+    return quoted;
+}
+
 /// PostgreSQL has no text with NUL, or with bytes that are not UTF-8. The server refuses a key with any other sign that is not ASCII too.
 std::string printable(std::string_view key) {
-    std::string text;
-    for (const char c : key) {
-        const bool is_ascii = c != '\0' && static_cast<unsigned char>(c) < 0x80;
-        text += is_ascii ? std::string_view(&c, 1) : "\x7F";
-    }
+    std::string text(key);
+    std::ranges::replace_if(
+        text, [](char c) { return c == '\0' || static_cast<unsigned char>(c) >= 0x80; }, '\x7F');
     return text;
 }
 
@@ -134,27 +144,26 @@ void add_settings(Installation& installation, const protocol::Values& row) {
 std::string facts_of(const Operation& operation, const http::Request& request, const Uuid& principal_id,
                      std::string_view key, const std::string& correlation_id, bool creates_principal) {
     const Fingerprints fingerprints = fingerprints_of(request, operation.ignored_fields);
-    json facts{{"user", principal_id.to_string()},
-               {"key", printable(key)},
-               {"action", operation.action},
-               {"fingerprint", fingerprints.current},
-               {"correlation_id", correlation_id}};
+    std::string facts = R"({"user":")" + principal_id.to_string() + R"(","key":)" + string_of(printable(key)) +
+                        R"(,"action":)" + string_of(operation.action) + R"(,"fingerprint":")" + fingerprints.current +
+                        R"(","correlation_id":)" + string_of(correlation_id);
     if (!fingerprints.older.empty()) {
-        facts["older_fingerprints"] = fingerprints.older;
+        facts += R"(,"older_fingerprints":)" + text_of(fingerprints.older);
     }
     if (!operation.location.empty()) {
-        facts["location"] = operation.location;
+        facts += R"(,"location":)" + string_of(operation.location);
     }
     if (operation.ttl.count() != 0) {
-        facts["ttl"] = std::to_string(operation.ttl.count()) + " seconds";
+        facts += R"(,"ttl":")" + std::to_string(operation.ttl.count()) + R"( seconds")";
     }
     if (!creates_principal) {
-        facts["create_principal"] = false;
+        facts += R"(,"create_principal":false)";
     }
     if (!operation.replay_cookies.empty()) {
-        facts["replay_cookies"] = true;
+        facts += R"(,"replay_cookies":true)";
     }
-    return text_of(facts);
+    facts += '}';
+    return facts;
 }
 
 std::string with_step(std::string facts, std::string_view name) {
@@ -307,6 +316,10 @@ int integer_in(std::string_view bytes) {
 }
 
 std::string headers_of(const http::Response& response) {
+    if (std::distance(response.headers.begin(), response.headers.end()) == 1) {  // most have only a Content-Type
+        const auto& [name, value] = *response.headers.begin();
+        return '{' + string_of(name) + ":[" + string_of(value) + "]}";
+    }
     std::map<std::string, std::vector<std::string_view>> headers;
     for (const auto& [name, value] : response.headers) {
         headers[name].push_back(value);
