@@ -111,8 +111,8 @@ public:
               const std::shared_ptr<decltype(borrow())> loan(new auto(borrow()));  // a guard may not be movable
               return std::shared_ptr<pqxx::connection>(loan, &**loan);
           }),
-          service_(in_text_format(options.protocol)) {
-        state_->local_settings = std::move(options.local_settings);
+          service_(in_binary_format(options.protocol)) {
+        state_->local_settings = std::make_shared<detail::LocalSettings>(std::move(options.local_settings));
     }
 
     /// In the thread of a keyed request in one transaction, its connection. Anywhere else, one from your pool.
@@ -158,14 +158,15 @@ private:
     class OwnCommitsDriver;
 
     struct State {
-        std::vector<std::string> local_settings;
+        std::shared_ptr<const detail::LocalSettings> local_settings;
+        std::shared_ptr<detail::KnownChecks> checks = std::make_shared<detail::KnownChecks>();
         detail::RequestThreads threads;
         std::shared_ptr<detail::SpareConnection> spare = std::make_shared<detail::SpareConnection>();
         own_commits::Background background;
     };
 
-    static protocol::Options in_text_format(protocol::Options options) {
-        options.is_binary = false;
+    static protocol::Options in_binary_format(protocol::Options options) {
+        options.is_binary = true;
         return options;
     }
 
@@ -199,7 +200,8 @@ private:
             return;
         }
         try {
-            session_ = std::make_shared<detail::Session>(database_.borrow_());
+            session_ = std::make_shared<detail::Session>(database_.borrow_(), database_.state_->checks,
+                                                         database_.state_->local_settings);
         } catch (const pqxx::broken_connection& error) {
             throw Error("08001", error.what());
         }
@@ -212,15 +214,9 @@ private:
         }
     }
 
-    void command(protocol::Command command) override { session_->run(command.sql, command.values); }
+    void command(protocol::Command command) override { session_->command(std::move(command)); }
 
-    protocol::Values query(protocol::Query query) override {
-        protocol::Values row = session_->run(query.sql, query.values);
-        if (query.commits) {
-            commit();
-        }
-        return row;
-    }
+    protocol::Values query(protocol::Query query) override { return session_->query(std::move(query)); }
 
     void commit() override {
         if (session_) {
@@ -233,8 +229,7 @@ private:
             context_.emplace(Context(exchange_.context(), exchange_.is_keyed(), std::bind_front(&Driver::step, this)));
         }
         const auto fate = std::make_shared<detail::Fate>(detail::Fate::open);
-        detail::Scope scope{&database_, &*context_, &database_.state_->local_settings, session_, !handle.in_transaction,
-                            {fate}};
+        detail::Scope scope{&database_, &*context_, session_, !handle.in_transaction, {fate}};
         const detail::InScope inside(&scope);
         if (!exchange_.is_keyed()) {
             *fate = run_without_key();
@@ -318,7 +313,7 @@ private:
     }
 
     static protocol::Values run_on(pqxx::connection& connection, const protocol::Query& statement) {
-        return detail::first_row(detail::execute(detail::raw_of(connection), statement.sql, statement.values, "08006"));
+        return detail::first_row(detail::execute(detail::raw_of(connection), statement));
     }
 
     protocol::Values query(const protocol::Query& statement) {
@@ -336,7 +331,6 @@ private:
         const auto fate = std::make_shared<detail::Fate>(detail::Fate::open);
         detail::Scope scope{.database = &database_,
                             .context = &*context_,
-                            .local_settings = nullptr,
                             .session = nullptr,
                             .is_between_steps = false,
                             .fates = {fate},

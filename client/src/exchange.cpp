@@ -115,7 +115,11 @@ Next Exchange::Machine::open() {
         return then(store::open_for_statement(*installation_, request->facts), &Machine::run_statement);
     }
     const std::string facts = step ? store::with_step(request->facts, step->name) : request->facts;
-    return then(store::open(*installation_, facts, previous_), &Machine::opened);
+    Query query = store::open(*installation_, facts, previous_);
+    if (!is_around_steps()) {
+        query.next_command = store::set_savepoint().sql;
+    }
+    return then(std::move(query), &Machine::opened);
 }
 
 Next Exchange::Machine::opened() {

@@ -16,14 +16,15 @@ PARENT = sql("INSERT INTO items VALUES (1)")
 
 
 @contextlib.contextmanager
-def running_service(conninfo: str, log: Path) -> Iterator[Target]:
-    command = [os.environ["SERVICE"], conninfo + " dbname=test sslmode=disable gssencmode=disable"]
+def running_service(conninfo: str, log: Path, name: str = "test") -> Iterator[Target]:
+    options = f"dbname={name} sslmode=disable gssencmode=disable"
+    command = [os.environ["SERVICE"], f"{conninfo} {options}"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log.open("a")) as service:
         assert service.stdout
         url = urllib.parse.urlsplit(service.stdout.readline().split()[-1].decode())
-        database = psycopg.connect("dbname=test", autocommit=True)
+        database = psycopg.connect(dbname=name, autocommit=True)
         try:
-            yield Target(url, database, psycopg.connect("dbname=test"), timeout=120)
+            yield Target(url, database, psycopg.connect(dbname=name), timeout=120)
             assert service.poll() is None, log.read_text()
         finally:
             service.terminate()

@@ -15,6 +15,7 @@ from wire import Wire
 
 MEBIBYTE = 1 << 20
 MEMORY_CAP = [("Memory-Cap", str(16 * MEBIBYTE))]
+BARE_SET_CONSTRAINTS = block("nontransaction", sql("SET CONSTRAINTS ALL DEFERRED"))
 SQL_TEXTS = json.loads(Path("tests/vectors/sql_text.json").read_text())["texts"]
 
 
@@ -96,10 +97,11 @@ def test_round_trips(t: Trial, wire: Wire) -> None:
         assert t.post(script(write(), status=status), route, key=key).status == status
         return wire.round_trips
 
-    count("/plain", new_key())
+    for status in (201, 201, 409):  # the driver prepares its statements
+        count("/plain", new_key(), status)
     assert (count("/bare", ""), count("/plain", "")) == (3, 3)
-    assert (count("/plain", t.key), count("/plain", t.key)) == (8, 3)
-    assert count("/plain", new_key(), 409) == 9
+    assert (count("/plain", t.key), count("/plain", t.key)) == (4, 2)
+    assert count("/plain", new_key(), 409) == 6
 
 
 def test_without_a_key_an_error_response_keeps_what_was_committed(t: Trial) -> None:
@@ -178,7 +180,7 @@ def test_the_extension_refuses_a_write_in_the_text_of_a_rollback(t: Trial, rollb
         (block("nontransaction", sql("SAVEPOINT a")), "savepoint outside"),
         (block("leave_open", write()), "still open"),
         (sql("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE"), "transaction of its own"),
-        (block("ignore", sql("SET CONSTRAINTS ALL DEFERRED"), write()), "SET CONSTRAINTS"),
+        (block("ignore", BARE_SET_CONSTRAINTS, write()), "SET CONSTRAINTS"),
     ],
     ids=[
         "pqxx::work",

@@ -4,9 +4,14 @@ import random
 from script import THROW, Action, action, sql
 
 STATE = "concat_ws(' ', current_user, current_setting('app.tenant', true))"
-SETTINGS = ["search_path = other", "ROLE clerk", "app.tenant = 'a'"]
+SETTINGS = [
+    "SET LOCAL search_path = other",
+    "SET LOCAL ROLE clerk",
+    "SET LOCAL app.tenant = 'a'",
+    "SET CONSTRAINTS ALL DEFERRED",
+]
 # A handler with one of these can be refused.
-HAZARDS = ["COMMIT", "ROLLBACK", "BEGIN", "ROLLBACK AND CHAIN", "SET CONSTRAINTS ALL DEFERRED"]
+HAZARDS = ["COMMIT", "ROLLBACK", "BEGIN", "ROLLBACK AND CHAIN"]
 
 
 class Program:
@@ -45,7 +50,7 @@ class Program:
             case "part":
                 return sql(f"INSERT INTO public.parts VALUES ({self._chance.randint(1, 4)})")
             case "setting":
-                return sql("SET LOCAL " + self._chance.choice(SETTINGS))
+                return sql(self._chance.choice(SETTINGS))
             case "nested":
                 # After an error, libpqxx 6 has ended the transaction that the savepoint needs.
                 self.may_be_refused |= self._has_caught

@@ -33,6 +33,26 @@ TEST_F(Admission, AQueryIsRefusedUnlessTheOperationAllowsIt) {
               to_hex(http_fingerprint("POST", request.target, cover_body("", request.body))));
 }
 
+TEST_F(Admission, TheFactsAreJsonWhateverTheirStringsHave) {
+    for (const std::string odd : {"\"", "\\", "\t", "\xC3\xA4"}) {
+        operation.action = operation.location = "a" + odd;
+        request.headers.set("Idempotency-Key", odd);
+        Driven& one = started();
+        ASSERT_EQ(one.begins(), "open");
+        EXPECT_EQ(one.argument(0)["action"], operation.action);
+        EXPECT_EQ(one.argument(0)["location"], operation.location);
+        EXPECT_EQ(one.argument(0)["key"], odd.size() == 1 ? odd : "\x7F\x7F");
+    }
+}
+
+TEST_F(Admission, TheOpenNamesTheCommandThatFollowsIt) {
+    Driven& one = started();
+    ASSERT_EQ(one.begins(), "open");
+    const std::string announced = one.query().next_command;
+    ASSERT_EQ(one.says("run"), "savepoint");
+    EXPECT_EQ(std::get<Command>(one.next).sql, announced);
+}
+
 TEST_F(Admission, AMissingKeyGoesToTheServerIfItIsRequired) {
     request.headers.remove("Idempotency-Key");
     Driven& one = started();

@@ -8,6 +8,7 @@
 #include <optional>
 #include <pqxx/pqxx>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "idempotency/error.hpp"
@@ -94,24 +95,68 @@ inline Result checked(const PGconn* connection, PGresult* reply, const char* sql
                 field(result.get(), PG_DIAG_MESSAGE_HINT));
 }
 
-/// @throws Error
-inline Result execute(PGconn* connection, const std::string& sql, const protocol::Values& values,
-                      const char* sqlstate_if_lost) {
-    std::vector<const char*> texts;
-    for (const std::optional<std::string>& value : values) {
-        texts.push_back(value ? value->c_str() : nullptr);
+/// A statement as libpq takes it. Its rows come in binary format, so each column that we read is a text or a record.
+class Arguments {
+public:
+    /// @param query must outlive it
+    explicit Arguments(const protocol::Query& query)
+        : sql_(query.sql.c_str()), count_(static_cast<int>(query.values.size())) {
+        for (const std::optional<std::string>& value : query.values) {
+            values_.push_back(value ? value->c_str() : nullptr);
+        }
+        if (query.ends_with_bytes) {
+            lengths_.resize(values_.size());
+            formats_.resize(values_.size());
+            lengths_.back() = length_of(query.values.back().value());
+            formats_.back() = binary;
+        }
     }
-    const int count = static_cast<int>(texts.size());
-    return checked(connection, PQexecParams(connection, sql.c_str(), count, nullptr, texts.data(), nullptr, nullptr, 0),
-                   sqlstate_if_lost);
+
+    /// @param name of the prepared statement, or null
+    [[nodiscard]] bool send(PGconn* connection, const std::string* name) const {
+        return (name != nullptr ? PQsendQueryPrepared(connection, name->c_str(), count_, values_.data(),
+                                                      lengths_.data(), formats_.data(), binary)
+                                : PQsendQueryParams(connection, sql_, count_, nullptr, values_.data(), lengths_.data(),
+                                                    formats_.data(), binary)) != 0;
+    }
+
+    [[nodiscard]] PGresult* execute(PGconn* connection, const std::string* name) const {
+        return name != nullptr ? PQexecPrepared(connection, name->c_str(), count_, values_.data(), lengths_.data(),
+                                                formats_.data(), binary)
+                               : PQexecParams(connection, sql_, count_, nullptr, values_.data(), lengths_.data(),
+                                              formats_.data(), binary);
+    }
+
+private:
+    static constexpr int binary = 1;
+
+    static int length_of(const std::string& bytes) {
+        if (!std::in_range<int>(bytes.size())) {
+            throw Error("54000", "the response is too large for PostgreSQL");
+        }
+        return static_cast<int>(bytes.size());
+    }
+
+    const char* sql_;
+    int count_;
+    std::vector<const char*> values_;
+    std::vector<int> lengths_;  ///< empty, as are the formats, if all values are text
+    std::vector<int> formats_;
+};
+
+/// @throws Error
+inline Result execute(PGconn* connection, const protocol::Query& query) {
+    return checked(connection, Arguments(query).execute(connection, nullptr), "08006");
 }
 
 /// Empty if there is no row.
 inline protocol::Values first_row(const Result& result) {
     protocol::Values row;
     for (int column = 0; PQntuples(result.get()) > 0 && column < PQnfields(result.get()); ++column) {
-        const bool is_null = PQgetisnull(result.get(), 0, column) != 0;
-        row.push_back(is_null ? std::nullopt : std::optional<std::string>(PQgetvalue(result.get(), 0, column)));
+        std::optional<std::string>& value = row.emplace_back();
+        if (PQgetisnull(result.get(), 0, column) == 0) {
+            value.emplace(PQgetvalue(result.get(), 0, column), PQgetlength(result.get(), 0, column));
+        }
     }
     return row;
 }

@@ -1,76 +1,95 @@
-// The SQL that makes a savepoint begin and end like a transaction of the handler.
+// Makes a savepoint begin and end like a transaction of the handler.
 #pragma once
 
+#include <cstddef>
+#include <optional>
 #include <string>
-#include <vector>
+#include <utility>
 
-#include "libpqxx_libpq.hpp"
+#include "libpqxx_session.hpp"
 
 namespace idempotency::libpqxx::detail {
-
-/// Does what COMMIT would do before it ends a transaction.
-/// It checks the deferred constraints of the tables that were written. ALL would include ours, which needs the response.
-/// It also gives each advisory lock of the session to the transaction: the writes that it guards are not visible yet.
-inline constexpr const char* as_at_commit = R"(DO $$
-DECLARE
-  deferrable_names text;
-  deferred_names text;
-  written oid[];
-BEGIN
-  SELECT pg_catalog.array_agg(relation) FILTER (WHERE mode = 'RowExclusiveLock'),
-         pg_catalog.count(CASE
-           WHEN locktype <> 'advisory' THEN NULL
-           WHEN objsubid = 1 AND mode = 'ShareLock' THEN pg_catalog.pg_try_advisory_xact_lock_shared(classid::int8 << 32 | objid::int8)
-           WHEN objsubid = 1 THEN pg_catalog.pg_try_advisory_xact_lock(classid::int8 << 32 | objid::int8)
-           WHEN mode = 'ShareLock' THEN pg_catalog.pg_try_advisory_xact_lock_shared(classid::int4, objid::int4)
-           ELSE pg_catalog.pg_try_advisory_xact_lock(classid::int4, objid::int4) END)
-  INTO written
-  FROM pg_catalog.pg_locks
-  WHERE pid = pg_catalog.pg_backend_pid() AND granted;
-
-  SELECT pg_catalog.string_agg(name, ','),
-         pg_catalog.string_agg(name, ',') FILTER (WHERE NOT EXISTS (
-           SELECT FROM pg_catalog.pg_constraint AS namesake
-           WHERE (namesake.conname, namesake.connamespace) = (own.conname, own.connamespace) AND NOT namesake.condeferred))
-  INTO deferrable_names, deferred_names
-  FROM pg_catalog.pg_constraint AS own, pg_catalog.format('%s.%I', connamespace::pg_catalog.regnamespace, conname) AS name
-  WHERE condeferrable AND (conrelid = ANY (written) OR confrelid = ANY (written))
-    AND conname <> 'idempotency_check_completed' AND pg_catalog.has_schema_privilege(connamespace, 'USAGE');
-
-  IF deferrable_names IS NOT NULL THEN
-    EXECUTE 'SET CONSTRAINTS ' || deferrable_names || ' IMMEDIATE';
-  END IF;
-  IF deferred_names IS NOT NULL THEN
-    EXECUTE 'SET CONSTRAINTS ' || deferred_names || ' DEFERRED';
-  END IF;
-END $$;)";
 
 /// One transaction of the handler inside of the transaction of the request. Errors are those of libpqxx.
 class Savepoint {
 public:
-    /// @param settings the names of those whose SET LOCAL ends with it
-    Savepoint(Connection& connection, const std::vector<std::string>& settings) : statements_(connection) {
-        std::string read = "SAVEPOINT idempotency_libpqxx_work; SELECT NULL";
-        for (const std::string& name : settings) {
-            read += ", pg_catalog.current_setting(" + statements_.quote(name) + ", true)";
+    /// @param at_start the result of Session::begin_work
+    Savepoint(Connection& connection, Session& session, std::optional<protocol::Values> at_start)
+        : statements_(connection), session_(session) {
+        if (at_start) {
+            name_ = Session::first_savepoint;
+            settings_ = *std::move(at_start);
+            return;
         }
-        const pqxx::result values = statements_.exec(read);
-        int column = 1;
-        for (const std::string& name : settings) {
-            const std::string value = statements_.quote(std::string(values[0][column++].c_str()));
-            // Only after a change, because a custom setting that nobody has set has to stay NULL.
-            release_ += ", CASE WHEN pg_catalog.current_setting(" + statements_.quote(name) + ", true) <> " + value +
-                        " THEN pg_catalog.set_config(" + statements_.quote(name) + ", " + value + ", true) END";
+        const pqxx::result row = statements_.exec("SAVEPOINT " + name_ + "; " + select("NULL", ""));
+        for (std::size_t i = 0; i < session_.local_settings().names().size(); ++i) {
+            settings_.emplace_back(setting_in(row, i));
         }
     }
 
-    void commit() { statements_.exec(as_at_commit + release_); }
+    void commit() {
+        const pqxx::result row = statements_.exec(session_.check_of_work() + "RELEASE " + name_ + "; " + read_state());
+        std::string columns = resets_for(row);
+        if (row[0][0].as<bool>()) {
+            columns += keep_advisory_locks;
+        }
+        if (!columns.empty()) {
+            statements_.exec("SELECT NULL" + columns);
+        }
+    }
 
-    void roll_back() { statements_.exec("ROLLBACK TO idempotency_libpqxx_work; RELEASE idempotency_libpqxx_work"); }
+    void roll_back() { statements_.exec("ROLLBACK TO " + name_ + "; RELEASE " + name_); }
 
 private:
+    /// Gives each advisory lock of the session to the transaction: the writes that it guards are not visible yet.
+    static constexpr const char* keep_advisory_locks = R"(, (
+        SELECT pg_catalog.count(CASE
+            WHEN objsubid = 1 AND mode = 'ShareLock'
+              THEN pg_catalog.pg_try_advisory_xact_lock_shared(classid::int8 << 32 | objid::int8)
+            WHEN objsubid = 1 THEN pg_catalog.pg_try_advisory_xact_lock(classid::int8 << 32 | objid::int8)
+            WHEN mode = 'ShareLock' THEN pg_catalog.pg_try_advisory_xact_lock_shared(classid::int4, objid::int4)
+            ELSE pg_catalog.pg_try_advisory_xact_lock(classid::int4, objid::int4) END)
+        FROM pg_catalog.pg_locks
+        WHERE locktype = 'advisory' AND pid = pg_catalog.pg_backend_pid()))";
+
+    /// A statement whose row has this column, and then the local settings.
+    std::string select(const char* column, const char* from) {
+        return session_.prepared("SELECT " + std::string(column) + session_.local_settings().columns() + from);
+    }
+
+    /// Its first column says whether the session holds an advisory lock. Each commit has to ask, since we see no statement before it runs,
+    /// and the next one can release the lock. Only the extension can tell without pg_locks, which copies the locks of all sessions.
+    std::string read_state() {
+        if (session_.has_setting_for_locks()) {
+            return select("pg_catalog.current_setting('idempotency.holds_advisory_lock') = 'on'", "");
+        }
+        return select("held", R"(
+            FROM (SELECT EXISTS (
+              SELECT FROM pg_catalog.pg_locks
+              WHERE locktype = 'advisory' AND pid = pg_catalog.pg_backend_pid())) AS locks (held))");
+    }
+
+    static const char* setting_in(const pqxx::result& row, std::size_t index) {
+        return row[0][static_cast<int>(index) + 1].c_str();
+    }
+
+    /// The columns that set the changed settings back. A custom setting that nobody has set stays NULL.
+    std::string resets_for(const pqxx::result& row) {
+        std::string changes;
+        for (std::size_t i = 0; i < settings_.size(); ++i) {
+            const std::string before = settings_[i].value_or("");
+            if (before != setting_in(row, i)) {
+                changes += ", pg_catalog.set_config(" + statements_.quote(session_.local_settings().names()[i]) + ", " +
+                           statements_.quote(before) + ", true)";
+            }
+        }
+        return changes;
+    }
+
     pqxx::nontransaction statements_;  ///< with it, libpqxx allows no other transaction on the connection
-    std::string release_ = "RELEASE idempotency_libpqxx_work; SELECT NULL";
+    Session& session_;
+    std::string name_ = "idempotency_libpqxx_work";
+    protocol::Values settings_;  ///< the values of the local settings at the beginning
 };
 
 }  // namespace idempotency::libpqxx::detail

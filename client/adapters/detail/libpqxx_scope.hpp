@@ -25,7 +25,6 @@ enum class Fate { open, committed, rolled_back };
 struct Scope {
     const Database* database;
     Context* context;
-    const std::vector<std::string>* local_settings;
     std::shared_ptr<Session> session;  ///< null without a key, between steps, and with own commits
     bool is_between_steps;
     std::vector<std::shared_ptr<Fate>> fates;   ///< that of the handler itself, then those of its transactions

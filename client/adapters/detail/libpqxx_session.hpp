@@ -11,7 +11,9 @@
 #include <vector>
 
 #include "idempotency/protocol.hpp"
-#include "libpqxx_savepoint.hpp"
+#include "libpqxx_checks.hpp"
+#include "libpqxx_local_settings.hpp"
+#include "libpqxx_pipeline.hpp"
 #include "libpqxx_watch.hpp"
 
 namespace idempotency::libpqxx::detail {
@@ -19,8 +21,14 @@ namespace idempotency::libpqxx::detail {
 /// libpqxx knows of no transaction, so the handler can open its own.
 class Session {
 public:
-    explicit Session(std::shared_ptr<pqxx::connection> loan) : loan_(std::move(loan)) {
+    /// The savepoint of a Work that comes before any other statement of the handler. It is set together with the claim.
+    static constexpr const char* first_savepoint = "idempotency_libpqxx_first_work";
+
+    Session(std::shared_ptr<pqxx::connection> loan, std::shared_ptr<KnownChecks> checks,
+            std::shared_ptr<const LocalSettings> local_settings)
+        : loan_(std::move(loan)), checks_(std::move(checks)), local_settings_(std::move(local_settings)) {
         watch_.emplace(opened(*loan_), *this);
+        prepared_ = Prepared::of(watch_->raw());
         allow_reconnecting(*loan_, false);
     }
     ~Session() { allow_reconnecting(*loan_, true); }
@@ -29,24 +37,35 @@ public:
 
     // --- Our statements. They throw Error.
 
+    /// BEGIN travels with the first query.
     void begin() {
         require_idle(watch_->raw());
-        has_begun_ = true;
-        const char* const sql =
-            "BEGIN; SELECT pg_catalog.current_setting('role'), pg_catalog.current_setting('statement_timeout')";
-        const Result settings = checked(watch_->raw(), PQexec(watch_->raw(), sql), "08006");
-        own_role_ = PQgetvalue(settings.get(), 0, 0);
-        own_timeout_ = PQgetvalue(settings.get(), 0, 1);
+        checks_.find_once(watch_->raw());
     }
 
-    protocol::Values run(const std::string& sql, const protocol::Values& values = {}) {
-        return first_row(execute(watch_->raw(), sql, values, "08006"));
+    void command(protocol::Command command) {
+        if (command.sql != std::exchange(sent_ahead_, "")) {
+            query({std::move(command.sql), std::move(command.values)});
+        }
+    }
+
+    protocol::Values query(protocol::Query query) {
+        Pipeline pipeline(watch_->raw(), *prepared_);
+        if (!std::exchange(has_begun_, true)) {
+            pipeline.add({"BEGIN"});
+        }
+        const bool commits = query.commits;
+        sent_ahead_ = std::move(query.next_command);
+        const std::size_t own = pipeline.add(std::move(query));
+        if (commits) {
+            return first_row(commit_behind(pipeline).at(own));
+        }
+        return first_row((sent_ahead_.empty() ? pipeline.run("08006") : prepare_handler_behind(pipeline)).at(own));
     }
 
     void commit() {
-        if (std::string_view(PQcmdStatus(execute(watch_->raw(), "COMMIT", {}, "08007").get())) != "COMMIT") {
-            throw Error("25P02", "the server has answered COMMIT with a rollback");
-        }
+        Pipeline pipeline(watch_->raw(), *prepared_);
+        commit_behind(pipeline);
     }
 
     /// Rolls back what is open. From then on the connection is an ordinary one.
@@ -63,7 +82,11 @@ public:
 
     // --- The handler.
 
-    void enter_handler() noexcept { is_in_handler_ = true; }
+    /// @throws Error, and ProgramError if the database has to be updated
+    void enter_handler() {
+        checks_.begin(watch_->raw(), start_.value().needs_checks);
+        is_in_handler_ = true;
+    }
 
     /// @throws ProgramError if the request has to fail
     [[nodiscard]] protocol::Seen leave_handler() {
@@ -87,13 +110,20 @@ public:
         if (!has_bare_statement_) {
             return;
         }
-        const protocol::Values row =
-            run("SELECT pg_catalog.current_setting('role'), pg_catalog.set_config('statement_timeout', $1, true)",
-                {own_timeout_});
-        if (row.at(0) != own_role_) {
-            run(as_at_commit);  // deferred triggers run with the role of the handler
-            run("SELECT pg_catalog.set_config('role', $1, true)", {own_role_});
+        const char* const sql =
+            "SELECT pg_catalog.current_setting('role'), pg_catalog.set_config('statement_timeout', $1, true)";
+        if (query({sql, {start_->statement_timeout}}).at(0) == start_->role) {
+            return;
         }
+        if (const std::string check = check_statement(); !check.empty()) {
+            try {
+                query({check});  // deferred triggers run with the role of the handler
+            } catch (const Error& error) {
+                checks_.see_error(error.sqlstate());
+                throw;
+            }
+        }
+        query({"SELECT pg_catalog.set_config('role', $1, true)", {start_->role}});
     }
 
     /// Throws the exception that the protocol needs for one of the handler. libpqxx drops some SQLSTATEs.
@@ -126,20 +156,46 @@ public:
         }
     }
 
-    void begin_work() {
+    /// @return the values of the local settings if the Work can use first_savepoint
+    [[nodiscard]] std::optional<protocol::Values> begin_work() {
         require_no_work();
         if (has_set_constraints_) {
             refuse(
-                "SET CONSTRAINTS lasts until a keyed request ends, so no other transaction can follow it. Set atomic = false.");
+                "SET CONSTRAINTS in a pqxx::nontransaction lasts until a keyed request ends, so no libpqxx::Work can"
+                " follow it. Send it in the Work, or set atomic = false.");
         }
-        has_work_ = seen_.has_statement = true;
+        has_work_ = true;
+        if (std::exchange(seen_.has_statement, true)) {
+            return std::nullopt;
+        }
+        return std::move(start_->local_settings);
+    }
+
+    /// The statement that checks the deferred constraints of a Work, with its semicolon. It can be empty.
+    [[nodiscard]] std::string check_of_work() {
+        const std::string check = check_statement();
+        is_checking_ = !check.empty();
+        return is_checking_ ? check + "; " : "";
     }
 
     void end_work(bool has_committed) noexcept {
-        has_work_ = false;
-        has_set_constraints_ &= has_committed;
+        has_work_ = is_checking_ = has_set_constraints_ = false;
         has_bare_write_ &= !has_committed;
         seen_.has_inner_commit |= has_committed;
+    }
+
+    [[nodiscard]] const LocalSettings& local_settings() const noexcept { return *local_settings_; }
+    /// Whether the server has idempotency.holds_advisory_lock.
+    [[nodiscard]] bool has_setting_for_locks() const { return start_.value().has_setting_for_locks; }
+
+    /// The cheapest SQL that runs this query, for libpqxx to send.
+    [[nodiscard]] std::string prepared(const std::string& sql) {
+        try {
+            const std::string* const name = watch_ ? prepared_->name_of(watch_->raw(), sql) : nullptr;
+            return name != nullptr ? "EXECUTE " + *name : sql;
+        } catch (const Error&) {
+            return sql;  // it fails too, and with an exception of libpqxx
+        }
     }
 
     /// After this, nothing of this attempt can commit.
@@ -155,6 +211,56 @@ public:
 
 private:
     friend class Watch<Session>;
+
+    /// The state of the transaction before the handler.
+    struct Start {
+        bool needs_checks;
+        std::string role;
+        std::string statement_timeout;
+        bool has_setting_for_locks;
+        protocol::Values local_settings;
+    };
+
+    /// Runs the pipeline, and all that has to come before a handler.
+    std::vector<Result> prepare_handler_behind(Pipeline& pipeline) {
+        pipeline.add({sent_ahead_});
+        pipeline.add({std::string("SAVEPOINT ") + first_savepoint});
+        pipeline.add({"SELECT pg_catalog.pg_backend_pid()::pg_catalog.text, (" + checks_.question() +
+                      ")::pg_catalog.text, pg_catalog.current_setting('role'),"
+                      " pg_catalog.current_setting('statement_timeout'),"
+                      " pg_catalog.current_setting('idempotency.holds_advisory_lock', true)" +
+                      local_settings_->columns()});
+        try {
+            std::vector<Result> results = pipeline.run("08006");
+            const protocol::Values row = first_row(results.back());
+            prepared_->see_process(watch_->raw(), row.at(0).value());
+            start_ = Start{.needs_checks = row.at(1) == "true",
+                           .role = row.at(2).value(),
+                           .statement_timeout = row.at(3).value(),
+                           .has_setting_for_locks = row.at(4) == "on" || row.at(4) == "off",
+                           .local_settings = {row.begin() + 5, row.end()}};
+            return results;
+        } catch (const Error& error) {
+            checks_.see_error(error.sqlstate());
+            throw;
+        }
+    }
+
+    static std::vector<Result> commit_behind(Pipeline& pipeline) {
+        pipeline.add({"COMMIT"});
+        std::vector<Result> results = pipeline.run("08007");
+        if (std::string_view(PQcmdStatus(results.back().get())) != "COMMIT") {
+            throw Error("25P02", "the server has answered COMMIT with a rollback");
+        }
+        return results;
+    }
+
+    [[nodiscard]] std::string check_statement() {
+        if (watch_ && checks_.are_missing(watch_->raw())) {
+            refuse(idempotency::detail::deferred_checks_are_missing());
+        }
+        return checks_.statement(has_set_constraints_);
+    }
 
     /// The message of an exception of the database, or of such a cause of it.
     static std::optional<std::string> database_message_in(const std::exception_ptr& exception) {
@@ -176,6 +282,12 @@ private:
         seen_.has_statement = true;
         const std::string_view tag = PQcmdStatus(const_cast<PGresult*>(result));
         const std::string sqlstate = field(result, PG_DIAG_SQLSTATE);
+        checks_.see_command(tag);
+        // The error of a deferred trigger has a context. Without one, our own statement has failed.
+        if (is_checking_ && checks_.see_error(sqlstate) && field(result, PG_DIAG_CONTEXT).empty()) {
+            note_refusal(
+                "the functions that check deferred constraints have moved. The next request finds them again.");
+        }
         // ROLLBACK TO has the tag ROLLBACK too, and a COMMIT that the open key prevents has only an error.
         const bool may_have_ended = tag == "ROLLBACK" || !sqlstate.empty();
         const bool is_control =
@@ -238,17 +350,21 @@ private:
 
     std::shared_ptr<pqxx::connection> loan_;
     std::optional<Watch<Session>> watch_;  ///< until end()
+    std::shared_ptr<Prepared> prepared_;
+    Checks checks_;
+    std::shared_ptr<const LocalSettings> local_settings_;
+    std::string sent_ahead_;  ///< the SQL of a Command that has run before the exchange asks for it
+    std::optional<Start> start_;
     protocol::Seen seen_{.has_statement = false};
     const char* refusal_ = nullptr;  ///< the first reason why the request has to fail
     bool has_begun_ = false;
     bool is_in_handler_ = false;
-    bool has_work_ = false;  ///< a transaction of the handler is open
+    bool has_work_ = false;     ///< a transaction of the handler is open
+    bool is_checking_ = false;  ///< that transaction commits, and checks deferred constraints
     bool has_set_constraints_ = false;
     bool has_bare_write_ = false;
     bool may_keep_lock_ = false;
     bool has_bare_statement_ = false;
-    std::string own_role_;     ///< from before the handler
-    std::string own_timeout_;  ///< the same for statement_timeout
 };
 
 }  // namespace idempotency::libpqxx::detail

@@ -76,9 +76,9 @@ private:
                 "a libpqxx::Work of a keyed request is on another connection. Get it from Database::borrow. For a write"
                 " that is not part of the request, use pqxx::work.");
         }
-        session.begin_work();
+        std::optional<protocol::Values> at_start = session.begin_work();
         try {
-            savepoint_.emplace(conn(), *scope.local_settings);
+            savepoint_.emplace(conn(), session, std::move(at_start));
         } catch (const pqxx::usage_error&) {
             session.end_work(false);
             session.refuse("a keyed request has one connection, and another transaction of libpqxx is open on it");

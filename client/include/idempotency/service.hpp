@@ -30,6 +30,9 @@ struct Query {
     Values values = {};
     bool ends_with_bytes = false;  ///< send the last value in PostgreSQL's binary format. Only with Options::is_binary.
     bool commits = false;          ///< commit too, in the same round trip if you can
+    /// If not empty, the SQL of a Command that comes next if a handler runs, and that does no harm otherwise. You can ignore this.
+    /// To save a round trip, send it behind the query, and skip that Command.
+    std::string next_command = {};
 };
 
 /// End the transaction that is open, return its connection, call finish(), and send this.

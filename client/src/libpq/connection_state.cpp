@@ -25,7 +25,13 @@ void note_result(PGconn* connection, const PGresult* result, ConnectionState& st
         if (sqlstate != nullptr && sqlstate != failed_before) {
             state.last_error = sqlstate;
         }
+        if (sqlstate != nullptr && detail::outdates_deferred_checks(sqlstate)) {
+            state.deferred_checks.reset();
+        }
         return;
+    }
+    if (command == "SET CONSTRAINTS" && state.request && !state.request->savepoints.empty()) {
+        state.request->savepoints.back().has_set_constraints = true;
     }
     state.rollbacks.see_command(command);
     // An application may clean its connections before it uses them again. In a pipeline of ours, the reply to the next statement tells.

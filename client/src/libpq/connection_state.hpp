@@ -7,8 +7,11 @@
 #include <functional>
 #include <map>
 #include <memory>
+#include <optional>
 #include <string>
 #include <string_view>
+
+#include "idempotency/detail/deferred_checks.hpp"
 
 namespace idempotency {
 
@@ -54,7 +57,8 @@ struct ConnectionState {
     bool stores_headers = false;     ///< the database is known to have idempotency_end_with_headers
     unsigned results = 0;            ///< how many came so far, also for the application's own statements
     RollbackWatch rollbacks;
-    std::shared_ptr<RequestScope> request;  ///< null unless the stage has borrowed the connection
+    std::optional<detail::DeferredChecks> deferred_checks;  ///< once a handler has needed them
+    std::shared_ptr<RequestScope> request;                  ///< null unless the stage has borrowed the connection
 
     void forget_prepared() {
         prepared.clear();

@@ -1,6 +1,8 @@
 // Checks deferred constraints and ends SET LOCAL where a handler would have committed. The release of a savepoint does neither.
+#include <optional>
 #include <string>
 #include <string_view>
+#include <utility>
 
 #include "transaction_state.hpp"
 
@@ -15,43 +17,51 @@ constexpr std::string_view return_to_role = R"(
     SELECT pg_catalog.set_config('role', remembered, true)
     FROM pg_catalog.current_setting('idempotency_claim.role', true) AS remembered
     WHERE remembered <> '')";
+/// The role from before the handler has changed it, or else that of the connection.
+constexpr std::string_view take_role_of_service = R"(
+    SELECT pg_catalog.set_config('role', nullif(pg_catalog.current_setting('idempotency_claim.role', true), ''), true))";
 
 }  // namespace
 
-// Not SET CONSTRAINTS ALL: that cannot be taken back, and the SQL-only installation would find the open key.
-Statement run_deferred_checks() {
-    return {R"(
-        DO $$
-        DECLARE
-          checked text;
-          deferred_again text;
-        BEGIN
-          WITH written AS (
-            SELECT relation FROM pg_catalog.pg_locks
-            WHERE pid = pg_catalog.pg_backend_pid() AND mode = 'RowExclusiveLock'
-          ), names AS (
-            -- A name stands for all constraints of the schema that have it.
-            SELECT pg_catalog.format('%s.%I', connamespace::pg_catalog.regnamespace, conname) AS name,
-              pg_catalog.bool_and(condeferred) AS is_deferred
-            FROM pg_catalog.pg_constraint
-            WHERE (connamespace, conname) IN (
-                SELECT connamespace, conname FROM pg_catalog.pg_constraint
-                WHERE condeferrable AND (conrelid IN (TABLE written) OR confrelid IN (TABLE written)))
-              AND conname <> 'idempotency_check_completed'
-              AND pg_catalog.has_schema_privilege(connamespace, 'USAGE')
-            GROUP BY connamespace, conname
-          )
-          SELECT pg_catalog.string_agg(name, ','), pg_catalog.string_agg(name, ',') FILTER (WHERE is_deferred)
-          INTO checked, deferred_again
-          FROM names;
-          IF checked IS NOT NULL THEN
-            EXECUTE 'SET CONSTRAINTS ' || checked || ' IMMEDIATE';
-          END IF;
-          IF deferred_again IS NOT NULL THEN
-            EXECUTE 'SET CONSTRAINTS ' || deferred_again || ' DEFERRED';
-          END IF;
-        END $$)",
-            {}};
+/// The handler may have set a role that cannot see our functions.
+detail::DeferredChecks Transaction::State::find_deferred_checks() {
+    const auto first_row = [this](const std::string& sql) {
+        queue.push_back({sql, {}});
+        const Rows rows = flush(false).back();
+        protocol::Values row;
+        for (std::size_t column = 0; !rows.empty() && column < rows.columns(); ++column) {
+            row.push_back(rows[0][column].as<std::optional<std::string>>());
+        }
+        return row;
+    };
+    detail::DeferredChecks checks = detail::find_deferred_checks(first_row);
+    if (checks.are_installed()) {
+        return checks;
+    }
+    const std::string role = first_row("SELECT pg_catalog.current_setting('role')").at(0).value();
+    queue.push_back({std::string(take_role_of_service), {}});
+    checks = detail::find_deferred_checks(first_row);
+    queue.push_back({"SELECT pg_catalog.set_config('role', $1, true)", {role}});
+    return checks;
+}
+
+std::optional<Statement> Transaction::State::deferred_check(bool has_set_constraints) {
+    std::optional<detail::DeferredChecks>& checks = session->deferred_checks;
+    if (!checks) {
+        checks = find_deferred_checks();
+    }
+    if (!checks->are_installed()) {
+        queue.push_back({"SELECT " + checks->are_needed, {}});
+        if (!flush(false).back()[0][0].as<bool>()) {
+            return std::nullopt;
+        }
+        checks = find_deferred_checks();  // the database may have been updated since
+    }
+    if (!checks->are_installed()) {
+        session->request->is_doomed = true;  // even if the handler catches this
+        throw ProgramError(detail::deferred_checks_are_missing());
+    }
+    return Statement{has_set_constraints ? checks->every : checks->due, {}};
 }
 
 Transaction::State::Settings Transaction::State::read_settings() {
@@ -60,8 +70,7 @@ Transaction::State::Settings Transaction::State::read_settings() {
     return {{"ROLE", row[0].as<std::string>()}, {"SEARCH_PATH", row[1].as<std::string>()}};
 }
 
-void Transaction::State::end_local_state(const Settings& before) {
-    queue.push_back(run_deferred_checks());
+void Transaction::State::end_local_settings(const Settings& before) {
     for (const auto& [name, value] : before) {
         queue.push_back({"SELECT pg_catalog.set_config($1, $2, true)", {name, value}});
     }
@@ -70,7 +79,9 @@ void Transaction::State::end_local_state(const Settings& before) {
 void Transaction::State::remember_role() { queue.push_back({std::string(save_role), {}}); }
 
 void Transaction::State::end_role() {
-    queue.push_back(run_deferred_checks());  // their triggers run with the role of the handler
+    if (std::optional<Statement> check = deferred_check(/*has_set_constraints=*/false)) {
+        queue.push_back(*std::move(check));  // deferred triggers run with the role of the handler
+    }
     queue.push_back({std::string(return_to_role), {}});
 }
 

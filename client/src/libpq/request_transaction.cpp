@@ -92,7 +92,7 @@ void RequestTransaction::leave_handler(int status, protocol::Seen& seen) {
     seen.has_inner_commit = request.has_inner_commit;
     if (is_outermost()) {
         request.is_in_keyed_handler = false;
-        if (request.has_set_role && status < 400) {  // else the rollback ends it
+        if (request.has_set_role && status < 400 && seen.failure.empty()) {  // else the rollback ends it
             TransactionAccess::state(transaction_)->end_role();
         }
     }

@@ -33,7 +33,7 @@ void Transaction::State::release_savepoint() {
     if (request && request->savepoints.size() != level) {
         request->is_doomed = true;  // RELEASE would also commit the transaction inside of this one
     }
-    bool is_checking = false;
+    std::optional<Statement> check;
     try {
         flush_queue();
         if (const std::optional<Error> error = obstacle()) {
@@ -43,13 +43,16 @@ void Transaction::State::release_savepoint() {
             throw Error(session->last_error.empty() ? "25P02" : session->last_error,
                         "the transaction had failed and was rolled back");
         }
-        is_checking = true;
-        end_local_state(request->savepoints.back().settings);
+        check = deferred_check(request->savepoints.back().has_set_constraints);
+        if (check) {
+            queue.push_back(*check);
+        }
+        end_local_settings(request->savepoints.back().settings);
         queue.push_back({"RELEASE " + savepoint_name(level), {}});
         flush(false);
     } catch (const Error&) {
-        if (is_checking && !stop) {
-            look_for_outer_violation(*request);
+        if (check && !stop) {
+            look_for_outer_violation(*request, *check);
         }
         roll_back_savepoint();  // as a COMMIT that fails does
         throw;
@@ -63,9 +66,9 @@ void Transaction::State::release_savepoint() {
 
 /// PostgreSQL checks the rows of all open transactions together. If the check also fails without our rows, then we cannot know whether this
 /// transaction could have committed.
-void Transaction::State::look_for_outer_violation(RequestScope& request) const {
-    const std::vector<Statement> check{{"ROLLBACK TO " + savepoint_name(level), {}}, run_deferred_checks()};
-    const Reply reply = run_pipeline(connection, check, deadline);
+void Transaction::State::look_for_outer_violation(RequestScope& request, const Statement& check) const {
+    const std::vector<Statement> statements{{"ROLLBACK TO " + savepoint_name(level), {}}, check};
+    const Reply reply = run_pipeline(connection, statements, deadline);
     if (reply.end == Reply::End::complete && reply.results.size() == 1) {
         request.violation = reply.error;
     }

@@ -79,8 +79,13 @@ struct Transaction::State {
 private:
     /// Sends the queue, and reads the settings whose SET LOCAL an inner transaction has to end.
     [[nodiscard]] Settings read_settings();
-    /// Queues the work of a COMMIT that the release of a savepoint leaves out.
-    void end_local_state(const Settings& before);
+    /// The statement that checks the deferred constraints and runs the deferred triggers, as COMMIT does. It can send the queue.
+    /// @return nothing if there is nothing to check
+    /// @throws Error, and ProgramError if the database has to be updated. Then the request is doomed.
+    [[nodiscard]] std::optional<Statement> deferred_check(bool has_set_constraints);
+    [[nodiscard]] detail::DeferredChecks find_deferred_checks();
+    /// Queues the end of SET LOCAL, which the release of a savepoint leaves out.
+    void end_local_settings(const Settings& before);
     /// Queues a statement that keeps the current role for end_role().
     void remember_role();
 
@@ -89,7 +94,7 @@ private:
     void guard_request(RequestScope& request, const Statement& statement);
     void guard_commit(const RequestScope& request);
 
-    void look_for_outer_violation(RequestScope& request) const;
+    void look_for_outer_violation(RequestScope& request, const Statement& check) const;
     Reply send(std::vector<Statement>& statements);
     void require_complete(const Reply& reply, bool commits);
     [[nodiscard]] bool cure(const Reply& reply, std::vector<Statement>& statements) const;
@@ -110,6 +115,7 @@ struct RequestScope {
     /// The savepoint of an inner transaction.
     struct Savepoint {
         bool has_foreign_work = false;  ///< an outer transaction ran a statement while it was open
+        bool has_set_constraints = false;
         /// The values that come back when it commits, since SET LOCAL ends there.
         TransactionAccess::State::Settings settings;
         std::size_t hooks_before = 0;  ///< its rollback drops the others
@@ -138,9 +144,6 @@ struct RequestScope {
 
 /// Call it for a connection that a ConnectionSource has just lent. Its last user may have left results unread.
 void make_ready(PGconn* lent, TimePoint deadline);
-
-/// Checks the deferred constraints and runs the deferred triggers, as COMMIT does.
-[[nodiscard]] Statement run_deferred_checks();
 
 /// 25P01, for a statement that would run outside of its transaction.
 [[nodiscard]] Error transaction_has_ended();
