@@ -83,6 +83,7 @@ TEST_P(DeferredChecksOf, LeaveEachConstraintInItsInitialMode) {
     expect_with_and_without_key("201 ok ok 23503", {line_before_parent, line_before_parent, orphan});
     expect_with_and_without_key("201 ok 23505", {{"INSERT INTO shop.seats SELECT 2 WHERE false"}, duplicate});
     expect_with_and_without_key("201 ok 23505", {{"SET CONSTRAINTS ALL DEFERRED"}, duplicate});
+    database.value("DROP TABLE shop.notes");  // no command can defer only one of two namesakes again
     expect_with_and_without_key("201 ok ok", {{"SET CONSTRAINTS shop.fk_parent IMMEDIATE"}, line_before_parent});
     expect_with_and_without_key(
         "201 23505", {{"CREATE TABLE made (n integer UNIQUE INITIALLY DEFERRED)", "INSERT INTO made VALUES (1), (1)"}});

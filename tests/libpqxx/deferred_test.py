@@ -111,18 +111,6 @@ def test_immediate_constraint_stays_immediate(shop: Trial) -> None:
     assert errors_of(shop, sql("INSERT INTO shop.seats VALUES (2)"), DUPLICATE) == ["unique"]
 
 
-@pytest.mark.parametrize("modes", ["ALL DEFERRED", "shop.one_each DEFERRED"])
-def test_set_constraints_deferred_ends_with_its_transaction(shop: Trial, modes: str) -> None:
-    change(shop, TABLES)
-    assert errors_of(shop, sql(f"SET CONSTRAINTS {modes}"), DUPLICATE) == ["unique"]
-
-
-def test_set_constraints_immediate_ends_with_its_transaction(shop: Trial) -> None:
-    change(shop, TABLES)
-    immediate = sql("SET CONSTRAINTS shop.fk_parent IMMEDIATE")
-    assert errors_of(shop, immediate, line_before_parent(1)) == []
-
-
 def test_version_1_3_is_enough_until_there_is_a_deferrable_constraint(log: Path) -> None:
     install("deferred_old", "up")
     with psycopg.connect(dbname="deferred_old") as database:

@@ -15,7 +15,6 @@ from wire import Wire
 
 MEBIBYTE = 1 << 20
 MEMORY_CAP = [("Memory-Cap", str(16 * MEBIBYTE))]
-BARE_SET_CONSTRAINTS = block("nontransaction", sql("SET CONSTRAINTS ALL DEFERRED"))
 SQL_TEXTS = json.loads(Path("tests/vectors/sql_text.json").read_text())["texts"]
 
 
@@ -180,7 +179,7 @@ def test_the_extension_refuses_a_write_in_the_text_of_a_rollback(t: Trial, rollb
         (block("nontransaction", sql("SAVEPOINT a")), "savepoint outside"),
         (block("leave_open", write()), "still open"),
         (sql("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE"), "transaction of its own"),
-        (block("ignore", BARE_SET_CONSTRAINTS, write()), "SET CONSTRAINTS"),
+        (block("ignore", sql("SET CONSTRAINTS ALL DEFERRED"), write()), "SET CONSTRAINTS"),
     ],
     ids=[
         "pqxx::work",

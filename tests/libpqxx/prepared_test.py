@@ -13,7 +13,7 @@ HAS_PREPARED = script(action("query", "SELECT EXISTS (SELECT FROM pg_prepared_st
 
 def prepares(t: Trial) -> bool:
     """The first request on a connection never does."""
-    t.post(key=new_key())
+    t.post(script(write()), key=new_key())
     return bool(t.post(HAS_PREPARED, key=new_key()).json() == ["t"])
 
 

@@ -4,14 +4,9 @@ import random
 from script import THROW, Action, action, sql
 
 STATE = "concat_ws(' ', current_user, current_setting('app.tenant', true))"
-SETTINGS = [
-    "SET LOCAL search_path = other",
-    "SET LOCAL ROLE clerk",
-    "SET LOCAL app.tenant = 'a'",
-    "SET CONSTRAINTS ALL DEFERRED",
-]
+SETTINGS = ["search_path = other", "ROLE clerk", "app.tenant = 'a'"]
 # A handler with one of these can be refused.
-HAZARDS = ["COMMIT", "ROLLBACK", "BEGIN", "ROLLBACK AND CHAIN"]
+HAZARDS = ["COMMIT", "ROLLBACK", "BEGIN", "ROLLBACK AND CHAIN", "SET CONSTRAINTS ALL DEFERRED"]
 
 
 class Program:
@@ -50,7 +45,7 @@ class Program:
             case "part":
                 return sql(f"INSERT INTO public.parts VALUES ({self._chance.randint(1, 4)})")
             case "setting":
-                return sql(self._chance.choice(SETTINGS))
+                return sql("SET LOCAL " + self._chance.choice(SETTINGS))
             case "nested":
                 # After an error, libpqxx 6 has ended the transaction that the savepoint needs.
                 self.may_be_refused |= self._has_caught

@@ -159,10 +159,10 @@ public:
     /// @return the values of the local settings if the Work can use first_savepoint
     [[nodiscard]] std::optional<protocol::Values> begin_work() {
         require_no_work();
+        // The server cannot take it back for two constraints that have one name and different modes.
         if (has_set_constraints_) {
             refuse(
-                "SET CONSTRAINTS in a pqxx::nontransaction lasts until a keyed request ends, so no libpqxx::Work can"
-                " follow it. Send it in the Work, or set atomic = false.");
+                "SET CONSTRAINTS lasts until a keyed request ends, so no other transaction can follow it. Set atomic = false.");
         }
         has_work_ = true;
         if (std::exchange(seen_.has_statement, true)) {
@@ -179,7 +179,8 @@ public:
     }
 
     void end_work(bool has_committed) noexcept {
-        has_work_ = is_checking_ = has_set_constraints_ = false;
+        has_work_ = is_checking_ = false;
+        has_set_constraints_ &= has_committed;
         has_bare_write_ &= !has_committed;
         seen_.has_inner_commit |= has_committed;
     }
@@ -298,6 +299,8 @@ private:
                 " of pqxx::work, and of BEGIN, COMMIT and ROLLBACK. If a plugin does use Work, link the program with"
                 " -rdynamic. If the handler needs its own commits, set atomic = false.");
             watch_->cut();  // else its next statement would commit
+        } else if (Prepared::is_about_name(sqlstate, PQresultErrorMessage(result))) {
+            watch_->cut();  // a function has dropped our statements, so the handler runs again on another connection
         } else if (!sqlstate.empty()) {
             see_error(sqlstate);
         } else if (tag == "SET CONSTRAINTS") {

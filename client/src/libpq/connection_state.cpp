@@ -14,6 +14,12 @@ namespace {
 /// 25P02 only says that there was an error before.
 constexpr std::string_view failed_before = "25P02";
 
+/// A deferred trigger can lack a privilege too. Its error has a context.
+bool outdates_checks(std::string_view sqlstate, const PGresult* result) {
+    const bool is_of_trigger = sqlstate == "42501" && PQresultErrorField(result, PG_DIAG_CONTEXT) != nullptr;
+    return detail::outdates_deferred_checks(sqlstate) && !is_of_trigger;
+}
+
 void note_result(PGconn* connection, const PGresult* result, ConnectionState& state) {
     ++state.results;
     const std::string_view command = PQcmdStatus(const_cast<PGresult*>(result));
@@ -25,7 +31,7 @@ void note_result(PGconn* connection, const PGresult* result, ConnectionState& st
         if (sqlstate != nullptr && sqlstate != failed_before) {
             state.last_error = sqlstate;
         }
-        if (sqlstate != nullptr && detail::outdates_deferred_checks(sqlstate)) {
+        if (sqlstate != nullptr && outdates_checks(sqlstate, result)) {
             state.deferred_checks.reset();
         }
         return;

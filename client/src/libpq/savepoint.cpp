@@ -51,7 +51,9 @@ void Transaction::State::release_savepoint() {
         queue.push_back({"RELEASE " + savepoint_name(level), {}});
         flush(false);
     } catch (const Error&) {
-        if (check && !stop) {
+        if (check && !session->deferred_checks) {
+            request->is_doomed = true;  // our statement was outdated, and this transaction might have committed
+        } else if (check && !stop) {
             look_for_outer_violation(*request, *check);
         }
         roll_back_savepoint();  // as a COMMIT that fails does
