@@ -45,11 +45,14 @@ public:
         is_direct_ = process == std::to_string(PQbackendPID(connection));
     }
 
+    /// The first request on a connection prepares nothing. It may be the only one, or a new attempt after our statements were dropped.
+    void begin_request() noexcept { is_on_ = is_direct_; }
+
     /// Prepares a statement that is new, which takes a round trip.
     /// @return null if the statement has to be sent as text
     /// @throws Error
     [[nodiscard]] const std::string* name_of(PGconn* connection, const std::string& sql) {
-        if (!is_direct_ || is_given_up_) {
+        if (!is_on_ || is_given_up_) {
             return nullptr;
         }
         if (const auto known = names_.find(sql); known != names_.end()) {
@@ -99,6 +102,7 @@ private:
     std::map<std::string, std::string, std::less<>> names_;  ///< by the text of the statement
     unsigned names_given_ = 0;
     bool is_direct_ = false;
+    bool is_on_ = false;
     bool is_given_up_ = false;
 };
 

@@ -40,6 +40,7 @@ public:
     /// BEGIN travels with the first query.
     void begin() {
         require_idle(watch_->raw());
+        prepared_->begin_request();
         checks_.find_once(watch_->raw());
     }
 
