@@ -96,8 +96,9 @@ known-%:
 installcheck: ## run the SQL tests against the installed extension on a running server
 	$(MAKE) -s -C extension PG_CONFIG=$(PG_CONFIG) installcheck
 
-bench: deps build ## measure what a key costs, and write docs/benchmarks
-	@tests/bench/run.py
+bench: TARGET = bench_service
+bench: deps build ## measure what a key costs, and write docs/benchmarks; TRIAL=1 only tries that out
+	@tests/bench/run.py $(if $(TRIAL),trial)
 
 docs: TARGET = orders_server idempotency-openapi
 docs: deps build ## build the documentation as a site into build/docs/html, and check it

@@ -55,10 +55,13 @@ add_dependencies(crash_tests orders_server)
 add_test_program(extension_anomalies EXCLUDE_FROM_ALL faults/anomalies/extension_scripts.cpp faults/anomalies/extension_test.cpp)
 target_link_libraries(extension_anomalies PRIVATE GTest::gtest_main)
 
-# make bench. The library comes first, since test_support has the same inline functions without optimisation.
-add_executable(keyed_write_bench EXCLUDE_FROM_ALL bench/keyed_write.cpp)
-target_compile_options(keyed_write_bench PRIVATE -O2)
-target_link_libraries(keyed_write_bench PRIVATE idempotency test_support)
+# The service for make bench and make check-cost. make test goes without libpqxx.
+pkg_check_modules(PQXX QUIET IMPORTED_TARGET libpqxx)
+if(PQXX_FOUND)
+  add_executable(bench_service bench/apps/service.cpp)
+  target_compile_options(bench_service PRIVATE -O2)
+  target_link_libraries(bench_service PRIVATE idempotency PkgConfig::HTTPLIB PkgConfig::PQXX nlohmann_json::nlohmann_json PostgreSQL::PostgreSQL)
+endif()
 
 # The service for tests/conformance/stage/run.sh.
 add_executable(stage_service conformance/stage/service.cpp)

@@ -34,6 +34,7 @@ check upgrade       600  tests/operations/upgrade/run.sh
 check upgrade.dependents 300 tests/operations/upgrade/dependents.sh
 check stage         600  tests/conformance/stage/run.sh
 check libpqxx       900  tests/libpqxx/run.sh
+check cost          900  tests/bench/cost.py
 check across        600  tests/conformance/across/run.sh
 check node.random   600  client/node/test/random/run.sh
 check node.protocol 900  tests/conformance/apps/express/protocol.sh express

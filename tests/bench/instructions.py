@@ -8,13 +8,15 @@ import json
 import pathlib
 import re
 import sys
-import time
 import uuid
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import Any
 
 import psycopg
+
+from workload import REQUEST_BODY, USERS, new_key, orders
 
 Connection = psycopg.Connection[tuple[Any, ...]]
 
@@ -22,6 +24,7 @@ INSERT = "INSERT INTO effects (note) VALUES ('bench')"
 HEADERS = {"content-type": "application/json; charset=utf-8"}
 ROW_OF = "SELECT (r).* FROM (SELECT {} AS r OFFSET 0) AS called"
 WARM_UP = 100  # each principal once, so that plans are made and pages are in memory
+FULL_SIZE_WARM_UP = 10  # the last of those. Large bodies take long under callgrind.
 
 
 @dataclass
@@ -37,6 +40,13 @@ def round_trip(connection: Connection, *statements: str | tuple[str, list[Any]])
     with connection.pipeline():
         pairs = [(one, []) if isinstance(one, str) else one for one in statements]
         return [connection.execute(sql, values, prepare=True) for sql, values in pairs]
+
+
+def send_as_text(connection: Connection, sql: str) -> None:
+    """Past psycopg, which would forget its prepared statements after a ROLLBACK."""
+    result = connection.pgconn.exec_(sql.encode())
+    if result.error_message:
+        raise RuntimeError(result.error_message.decode())
 
 
 def without_key(connection: Connection, _: Request) -> None:
@@ -57,6 +67,29 @@ def by_hand(connection: Connection, request: Request) -> None:
     )
     round_trip(connection, INSERT)
     round_trip(connection, (update, [request.response.decode(), *ids]), "COMMIT")
+
+
+def begin_and_write(connection: Connection, request: Request) -> list[Any]:
+    """Returns the arguments with which the key was claimed."""
+    begin = "SELECT outcome FROM idempotency_begin(%s, %s, 'orders.create', %s)"
+    values = [request.principal, request.key, hashlib.sha256(request.body).digest()]
+    round_trip(connection, "BEGIN", (begin, values))
+    round_trip(connection, INSERT)
+    return values
+
+
+def by_begin_and_complete(connection: Connection, request: Request) -> None:
+    begin_and_write(connection, request)
+    values = [request.principal, request.key, request.response.decode()]
+    round_trip(connection, ("SELECT idempotency_complete(%s, %s, 201, %s)", values), "COMMIT")
+
+
+def by_save_final(connection: Connection, request: Request) -> None:
+    """The whole request that ends with a final error."""
+    values = begin_and_write(connection, request)
+    send_as_text(connection, "ROLLBACK")
+    save = "SELECT response_body FROM idempotency_save_final(%s, %s, 'orders.create', %s, 422, %s)"
+    round_trip(connection, (save, [*values, request.response.decode()]))
 
 
 def facts_of(request: Request) -> dict[str, str]:
@@ -88,8 +121,9 @@ def with_own_commits(connection: Connection, request: Request) -> None:
     claim = json.dumps(opened.fetchone()[-1], separators=(",", ":"))
     round_trip(connection, "BEGIN")
     round_trip(connection, INSERT)
-    mark = ("SELECT idempotency_mark(%s, %s, %s)", [request.principal, request.key, attempt])
-    round_trip(connection, "SET CONSTRAINTS ALL IMMEDIATE", "SAVEPOINT idempotency_mark", mark, "COMMIT")
+    mark = f"SELECT idempotency_mark('{request.principal}', '{request.key}', '{attempt}')"
+    before = "SET CONSTRAINTS ALL IMMEDIATE; SAVEPOINT idempotency_mark"
+    send_as_text(connection, f"{before}; {mark}; COMMIT")
     values = [claim, json.dumps({"status": 201, "headers": HEADERS}), request.response]
     round_trip(connection, (ROW_OF.format("idempotency_close(%s, %s, %b)"), values))
 
@@ -121,6 +155,8 @@ class Way:
 WAYS = [
     Way("no key", without_key),
     Way("SQL by hand, with expiry", by_hand),
+    Way("`idempotency_begin`, `idempotency_complete`", by_begin_and_complete),
+    Way("`idempotency_save_final`", by_save_final),
     Way("protocol", by_protocol),
     Way("protocol, request of 2 KB", by_protocol, request_bytes=2_000),
     Way("protocol, response of 2 KB", by_protocol, response_bytes=2_000),
@@ -132,20 +168,6 @@ WAYS = [
 ]
 
 
-def new_key() -> uuid.UUID:
-    milliseconds = f"{time.time_ns() // 10**6:012x}"
-    return uuid.UUID(f"{milliseconds}7{uuid.uuid4().hex[13:]}")
-
-
-def orders(size: int) -> bytes:
-    """A list of at least one order, as JSON of about this size."""
-    lines = [
-        {"id": str(new_key()), "price": 1999, "quantity": 2, "sku": f"A-{n}", "state": "open"}
-        for n in range(max(size // 100, 1))
-    ]
-    return json.dumps(lines, separators=(",", ":")).encode()
-
-
 def copy_of(installation: str) -> str:
     """Each way begins with the same table. Else the first one would split its full pages for the others."""
     name = f"{installation}_{uuid.uuid4().hex}"
@@ -154,31 +176,41 @@ def copy_of(installation: str) -> str:
     return name
 
 
-def count(way: Way, installation: str, prefix: str, requests: int) -> int:
+def count(way: Way, database: str, prefix: str, requests: int) -> int:
     """Instructions per request."""
-    database = copy_of(installation)
-    body = orders(way.request_bytes) if way.request_bytes > 1 else b'{"sku":"A-1","quantity":2}'
-    response = orders(way.response_bytes)
+    small = (REQUEST_BODY, orders(1).encode())
+    body = orders(way.request_bytes).encode() if way.request_bytes > 1 else REQUEST_BODY
+    full_size = (body, orders(way.response_bytes).encode())
     with psycopg.connect(dbname=database, options=way.options, autocommit=True) as connection:
         for number in range(-WARM_UP, requests):
             if number == 0:
                 connection.execute("SELECT pg_postmaster_start_time()")
-            way.send(connection, Request(uuid.UUID(int=number % 100 + 1), new_key(), body, response))
+            bodies = small if number < -FULL_SIZE_WARM_UP else full_size
+            way.send(connection, Request(USERS[number % len(USERS)], new_key(), *bodies))
         connection.execute("SELECT pg_conf_load_time()")
         counts = pathlib.Path(f"{prefix}.{connection.info.backend_pid}.1").read_text()
     return int(re.findall(r"^(?:totals|summary): (\d+)", counts, re.MULTILINE)[0]) // requests
 
 
+def installations_of(way: Way) -> list[str]:
+    """SQL by hand would pay for the trigger of the SQL-only installation."""
+    return ["extension"] if way.send in (without_key, by_hand) else ["extension", "portable"]
+
+
 def main() -> None:
     prefix, requests, pattern = sys.argv[1], int(sys.argv[2]), sys.argv[3]
+    ways = [way for way in WAYS if re.search(pattern, way.name)]
+    # All copies come first, since the checkpoint of each would add to the counts of others.
+    copies = [[copy_of(installation) for installation in installations_of(way)] for way in ways]
     print("| Thousand instructions in the server per request | extension | SQL-only |")
     print("| --- | --- | --- |")
-    for way in WAYS:
-        if re.search(pattern, way.name):
-            extension = portable = count(way, "extension", prefix, requests)
-            # SQL by hand would pay for the trigger of the SQL-only installation.
-            if way.send not in (without_key, by_hand):
-                portable = count(way, "portable", prefix, requests)
+    with ThreadPoolExecutor(max_workers=2) as sessions:
+        counts = [
+            [sessions.submit(count, way, database, prefix, requests) for database in databases]
+            for way, databases in zip(ways, copies)
+        ]
+        for way, own in zip(ways, counts):
+            extension, portable = own[0].result(), own[-1].result()
             print(f"| {way.name} | {extension / 1000:,.0f} | {portable / 1000:,.0f} |", flush=True)
 
 

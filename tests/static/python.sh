@@ -6,7 +6,7 @@
 
 package='^client/python/pg_idempotency/.*\.py$'
 # The applications in tests/conformance/apps and the tests of the package are not typed, because their frameworks are not.
-typed="$package"'|^tests/(histories|conformance/protocol)/.*\.py$|^tests/(conformance|docs)/[^/]*\.py$'
+typed="$package"'|^tests/(histories|conformance/protocol)/.*\.py$|^tests/(bench|conformance|docs)/[^/]*\.py$'
 
 # A check chooses its files itself. It prints what it finds, or fails.
 on_each() { xargs --delimiter='\n' "$@"; }
@@ -35,7 +35,7 @@ plant client/python/tests/test_planted.py 'value=1'
 plant docs/site/planted.py 'print(missing)'
 for folder in conformance docs histories; do plant "tests/$folder/planted_in_$folder.py" 'number: int = "one"'; done
 plant "$known" "\n\ndef planted() -> None:\n    printable(200, missing)\n    warn_once(1, 'text')"
-plant tests/bench/run.py 'print(missing)'
+plant tests/bench/one_key.py 'print(missing)'
 plant .flake8 '    docs/site/planted.py:E1'
 for check in "${checks[@]}"; do in_copy "$check" >"$work/$check" 2>&1 && not_ok "$check fails if there is a fault"; done
 
@@ -46,7 +46,7 @@ finds style 'an unused import in a new file of the package' "^$new:.* F401 "
 finds style 'a missing space in a new test' '/test_planted.py:.* E225 '
 finds style 'an undefined name in another folder' '^docs/site/planted.py:.* F821 '
 finds style 'an undefined name in the package' "^$known:.* F821 "
-finds style 'an undefined name in an older program' '^tests/bench/run.py:.* F821 '
+finds style 'an undefined name in an older program' '^tests/bench/one_key.py:.* F821 '
 finds only_older_files_are_excused 'a new file in .flake8' '^> docs/site/planted.py'
 finds types 'a function without types in a new file of the package' "^$new:.*\[no-untyped-def\]"
 finds types 'a wrong argument in a new file of the package' "^$new:.*\[arg-type\]"

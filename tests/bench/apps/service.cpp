@@ -1,0 +1,157 @@
+// The services in C++, on cpp-httplib: bench_service libpq|libpqxx
+// ../services.py describes their routes and their variables.
+#include <httplib.h>
+
+#include <cstdlib>
+#include <fstream>
+#include <idempotency/adapters/httplib.hpp>
+#include <idempotency/adapters/libpqxx_httplib.hpp>
+#include <iostream>
+#include <nlohmann/json.hpp>
+#include <string>
+#include <vector>
+
+#include "../../libpqxx/pool.hpp"
+#include "by_hand.hpp"
+
+namespace {
+
+std::string variable(const char* name) {
+    const char* const value = std::getenv(name);
+    return value != nullptr ? value : throw std::runtime_error(std::string(name) + " is not set");
+}
+
+struct Handler {
+    std::string name;
+    std::vector<std::string> statements;
+    std::string response;
+};
+NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE(Handler, name, statements, response)
+
+std::string sku_of(const std::string& body) { return nlohmann::json::parse(body).at("sku"); }
+
+const idempotency::Operation operation{.action = "orders.create", .keyed = true, .key_required = false};
+
+/// All ways have the same HTTP server.
+class Service {
+public:
+    Service() {
+        idempotency::HttplibAdapter::configure(server_, connections);
+        server_.set_keep_alive_max_count(1'000'000'000);
+        server_.set_keep_alive_timeout(120);
+    }
+
+    /// Serves until the process is killed.
+    /// @param route_of returns the function for httplib that runs a Handler
+    void serve(const auto& route_of) {
+        for (const Handler& handler : handlers_) {
+            server_.Post("/transaction/" + handler.name, route_of(handler));
+        }
+        std::cout << "listening on http://127.0.0.1:" << server_.bind_to_any_port("127.0.0.1") << std::endl;
+        server_.listen_after_bind();
+    }
+
+    const int connections = std::stoi(variable("CONNECTIONS"));
+
+private:
+    std::vector<Handler> handlers_ = nlohmann::json::parse(std::ifstream(variable("HANDLERS")));
+    httplib::Server server_;
+};
+
+void serve_by_hand(Service& service, by_hand::Way way) {
+    service.serve([way](const Handler& handler) {
+        return [way, &handler](const httplib::Request& request, httplib::Response& response) {
+            thread_local by_hand::Pipeline pipeline;
+            const std::string user = request.get_header_value("User");
+            const std::string key = request.get_header_value("Idempotency-Key");
+            const std::string sku = sku_of(request.body);
+            response.status =
+                way(pipeline, {user.c_str(), key.c_str(), sku.c_str(), handler.statements, handler.response});
+            response.set_content(handler.response, "application/json");
+        };
+    });
+}
+
+idempotency::Handler for_stage(const Handler& handler) {
+    return [&handler](const idempotency::http::Request& request, idempotency::Context& context) {
+        const std::string sku = sku_of(request.body);
+        for (const std::string& sql : handler.statements) {
+            context.transaction().execute(sql, {sku});
+        }
+        return idempotency::http::Response::json(201, handler.response);
+    };
+}
+
+/// The last statement of a handler, as an operation that needs no handler. A function has the response, so the statement stays short.
+idempotency::Operation as_one_statement(const Handler& handler, idempotency::Pool& pool) {
+    pool.run([&](idempotency::Transaction& transaction) {
+        transaction.execute("CREATE OR REPLACE FUNCTION response_of_" + handler.name +
+                            "() RETURNS json IMMUTABLE LANGUAGE sql AS $$SELECT json '" + handler.response + "'$$");
+    });
+    std::string sql = handler.statements.back();
+    sql.replace(sql.find("$1"), 2, "(SELECT body ->> 'sku' FROM request)");
+    idempotency::Operation result = operation;
+    result.statement = sql + " RETURNING 201 AS status, response_of_" + handler.name + "() AS body";
+    return result;
+}
+
+void serve_with_stage(Service& service, bool is_one_statement) {
+    idempotency::Pool pool("", static_cast<std::size_t>(service.connections));
+    const idempotency::Stage stage(pool);
+    const idempotency::HttplibAdapter adapter(stage, [](const idempotency::http::Request& request) {
+        return idempotency::Actor{idempotency::Uuid::parse(request.headers.get("User").value())};
+    });
+    service.serve([&](const Handler& handler) {
+        return is_one_statement ? adapter.wrap(as_one_statement(handler, pool))
+                                : adapter.wrap(operation, for_stage(handler));
+    });
+}
+
+/// The handler of the README, before or after its change.
+template <typename Work>
+httplib::Server::Handler for_libpqxx(const Handler& handler, auto& pool) {
+    return [&handler, &pool](const httplib::Request& request, httplib::Response& response) {
+        const std::string sku = sku_of(request.body);
+        const auto connection = pool.borrow();
+        Work tx(*connection);
+        for (std::string sql : handler.statements) {
+            tx.exec(sql.replace(sql.find("$1"), 2, tx.quote(sku)));
+        }
+        tx.commit();
+        response.status = 201;
+        response.set_content(handler.response, "application/json");
+    };
+}
+
+void serve_with_libpqxx(Service& service, bool has_keys) {
+    Pool pool("", service.connections);
+    if (!has_keys) {
+        service.serve([&](const Handler& handler) { return for_libpqxx<pqxx::work>(handler, pool); });
+        return;
+    }
+    const idempotency::libpqxx::Database database([&] { return pool.borrow(); });
+    const idempotency::libpqxx::HttplibRoutes routes(database, [](const httplib::Request& request) {
+        return idempotency::Actor::of(request.get_header_value("User"));
+    });
+    service.serve([&](const Handler& handler) {
+        return routes.protect(operation, for_libpqxx<idempotency::libpqxx::Work>(handler, database));
+    });
+}
+
+}  // namespace
+
+int main(int argc, char** argv) {
+    if (argc != 2) {
+        std::cerr << "usage: bench_service libpq|libpqxx\n";
+        return 2;
+    }
+    const std::string way = variable("WAY");
+    Service service;
+    if (std::string(argv[1]) == "libpqxx") {
+        serve_with_libpqxx(service, way != "no key");
+    } else if (by_hand::ways.contains(way)) {
+        serve_by_hand(service, by_hand::ways.at(way));
+    } else {
+        serve_with_stage(service, way == "one statement");
+    }
+}

@@ -1,0 +1,166 @@
+#!/usr/bin/python3
+"""Counts what the typical handler costs in each library, from outside and without a clock.
+
+Its round trips have to be exactly those of the table below, and its reads of the catalogs must not
+grow with tables that it does not touch. Called by tests/run.sh: cost.py [PATTERN-OF-TITLES]
+"""
+
+import contextlib
+import re
+import sys
+import tempfile
+from dataclasses import dataclass
+from pathlib import Path
+from typing import NamedTuple
+
+import workload
+from postgres import Database, Server, running_server
+from services import Service, running_service
+
+
+class Trips(NamedTuple):
+    without_key: int
+    with_key: int
+    beside_deferrable: int  # with a key, if a table that is not touched has a deferred constraint
+    with_deferred: int  # with a key, if two of its three writes have a deferred check
+
+
+@dataclass(frozen=True)
+class Case:
+    title: str
+    library: str
+    way: str
+    mode: str
+    trips: Trips
+
+
+ONE, OWN = "one transaction", "own commits"
+# Both installations have the same numbers. If you lower one, look for it in the manual too.
+CASES = [
+    Case("Stage", "libpq", "Stage", "transaction", Trips(9, 10, 10, 10)),
+    Case("libpqxx", "libpqxx", ONE, "transaction", Trips(10, 12, 12, 12)),
+    Case("Express", "Express", ONE, "autocommit", Trips(8, 10, 10, 10)),
+    Case("Express in a transaction", "Express", ONE, "transaction", Trips(10, 12, 12, 12)),
+    Case("Express with own commits", "Express", OWN, "autocommit", Trips(8, 10, 10, 10)),
+    Case("Django", "Django", ONE, "autocommit", Trips(8, 16, 16, 16)),
+    Case("Django with atomic", "Django", ONE, "transaction", Trips(10, 15, 15, 15)),
+    Case("Django with own commits", "Django", OWN, "autocommit", Trips(8, 16, 16, 16)),
+    Case("FastAPI", "FastAPI", ONE, "transaction", Trips(10, 15, 15, 15)),
+    Case("Rails", "Rails", ONE, "autocommit", Trips(9, 15, 15, 15)),
+    Case("Rails in a transaction", "Rails", ONE, "transaction", Trips(11, 15, 15, 15)),
+]
+MANY = 200
+WARM_UP = 6  # requests. The server plans a prepared statement anew in its first five runs.
+
+# A session reports its statistics now and then. After the smallest write, it does so at once.
+REPORT_AFTER_SMALLEST = "ALTER TABLE effects ADD CHECK (pg_stat_force_next_flush() IS NOT NULL)"
+CATALOGS = """SELECT array_agg(oid) FROM pg_class
+    WHERE relnamespace = 'pg_catalog'::regnamespace AND relkind IN ('r', 'i')"""
+# It reads no catalog itself, as pg_stat_sys_tables would.
+READS = """SELECT sum(pg_stat_get_numscans(catalog)), sum(pg_stat_get_tuples_returned(catalog)),
+    pg_stat_force_next_flush() FROM unnest(%s::oid[]) AS catalog"""
+
+
+class Reads(NamedTuple):
+    searches: int
+    rows: int
+
+
+class Trial:
+    """The services on one installation. Each has one connection, through a relay."""
+
+    def __init__(self, installation: str, database: Database, services: dict[Case, Service]):
+        self.has_failed = False
+        self._installation = installation
+        self._database = database
+        self._services = services
+        self._catalogs = database.row(CATALOGS)[0]
+        database.execute(REPORT_AFTER_SMALLEST)
+
+    def _report(self, case: Case, claim: str, is_true: bool, found: str) -> None:
+        name = f"{case.title}, {self._installation}: {claim}"
+        print(f"ok {name}" if is_true else f"not ok {name}, but {found}", flush=True)
+        self.has_failed |= not is_true
+
+    def check_round_trips(self, situation: str, field: str) -> None:
+        for case, service in self._services.items():
+            expected = getattr(case.trips, field)
+            count = service.count_round_trips(f"/{case.mode}/typical", field != "without_key")
+            claim = f"{expected} round trips {situation}"
+            self._report(case, claim, count == expected, f"it has {count}")
+
+    def _reads_so_far(self, service: Service) -> Reads:
+        service.send("/transaction/smallest", has_key=False)
+        self._database.row(READS, self._catalogs)  # this session may have reads to report too
+        searches, rows, _ = self._database.row(READS, self._catalogs)
+        return Reads(int(searches), int(rows))
+
+    def catalog_reads(self) -> dict[Case, Reads]:
+        """Those of a warm request, with the smallest write that makes its session report them."""
+        for service in self._services.values():  # else a session could report during another's turn
+            service.send("/transaction/smallest", has_key=False)
+        reads = {}
+        for case, service in self._services.items():
+            for _ in range(WARM_UP):
+                service.send(f"/{case.mode}/typical", has_key=True)
+            before = self._reads_so_far(service)
+            service.send(f"/{case.mode}/typical", has_key=True)
+            after = self._reads_so_far(service)
+            reads[case] = Reads(after.searches - before.searches, after.rows - before.rows)
+        return reads
+
+    def check_catalog_reads(self, before: dict[Case, Reads], beside: str) -> None:
+        for case, now in self.catalog_reads().items():
+            then = before[case]
+            is_flat = now.searches <= then.searches and now.rows <= then.rows
+            claim = f"no more reads of the catalogs beside {beside}"
+            self._report(case, claim, is_flat, f"{then} has become {now}")
+
+
+def check(trial: Trial, database: Database, installation: str) -> None:
+    trial.check_round_trips("without a key", "without_key")
+    trial.check_round_trips("with a key", "with_key")
+    # The SQL-only installation reads pg_trigger up to the first deferrable trigger.
+    if installation == "extension":
+        before = trial.catalog_reads()
+        database.add_untouched_tables(MANY, "NOT DEFERRABLE")
+        trial.check_catalog_reads(before, f"{MANY} plain foreign keys")
+
+    database.add_untouched_tables(1, "INITIALLY DEFERRED")
+    trial.check_round_trips("beside a deferrable constraint", "beside_deferrable")
+    database.execute(workload.DEFERRED_FOREIGN_KEYS)
+    trial.check_round_trips("with deferred checks", "with_deferred")
+
+    before = trial.catalog_reads()
+    database.add_untouched_tables(MANY, "INITIALLY DEFERRED")
+    trial.check_catalog_reads(before, f"{MANY} deferred foreign keys")
+    database.add_untouched_tables(MANY, "DEFERRABLE INITIALLY IMMEDIATE")
+    trial.check_catalog_reads(before, f"{MANY} more that are initially immediate")
+
+
+def passes(server: Server, installation: str, cases: list[Case]) -> bool:
+    database = server.new_database(installation.lower().replace("-", "_"), installation)
+    with contextlib.ExitStack() as stack:
+        running = {
+            (library, way): stack.enter_context(
+                running_service(library, way, database, has_relay=True, connections=1)
+            )
+            for library, way in dict.fromkeys((case.library, case.way) for case in cases)
+        }
+        services = {case: running[case.library, case.way] for case in cases}
+        trial = Trial(installation, database, services)
+        check(trial, database, installation)
+    return not trial.has_failed
+
+
+def main(pattern: str = "") -> None:
+    cases = [case for case in CASES if re.search(pattern, case.title)]
+    with tempfile.TemporaryDirectory() as work:
+        Path(work).chmod(0o755)
+        with running_server(Path(work, "c"), ["autovacuum=off"]) as server:
+            results = [passes(server, one, cases) for one in ("extension", "SQL-only")]
+    sys.exit(0 if all(results) else 1)
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

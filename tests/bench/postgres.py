@@ -1,0 +1,108 @@
+"""A throw-away server, and its databases for the services."""
+
+import contextlib
+import subprocess
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Any
+
+import psycopg
+
+import workload
+
+ROOT = Path(__file__).resolve().parents[2]
+SOCKET = ".s.PGSQL.5432"
+MIGRATE_VERBS = {"extension": "up", "SQL-only": "portable"}
+
+
+def output_of(*command: str | Path) -> str:
+    done = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, text=True, check=True)
+    return done.stdout.strip()
+
+
+class Database:
+    """A session of the superuser in one database."""
+
+    def __init__(self, host: Path, name: str) -> None:
+        self.host = host
+        self.name = name
+        self.conninfo = f"host={host} port=5432 user=postgres dbname={name}"
+        self._connection = psycopg.connect(self.conninfo, autocommit=True, prepare_threshold=None)
+
+    def execute(self, sql: str) -> None:
+        self._connection.execute(sql.encode())
+
+    def row(self, sql: str, *values: object) -> tuple[Any, ...]:
+        (row,) = self._connection.execute(sql.encode(), values or None).fetchall()
+        return row
+
+    def close(self) -> None:
+        self._connection.close()
+
+    def add_untouched_tables(self, count: int, mode: str) -> None:
+        """Each has a foreign key in this mode, such as INITIALLY DEFERRED. No handler uses them."""
+        self.execute("CREATE SCHEMA IF NOT EXISTS untouched")
+        self.execute("CREATE TABLE IF NOT EXISTS untouched.parents (id integer PRIMARY KEY)")
+        (first,) = self.row("SELECT count(*) FROM pg_tables WHERE schemaname = 'untouched'")
+        table = "CREATE TABLE untouched.t{} (parent integer REFERENCES untouched.parents {});"
+        self.execute("".join(table.format(first + number, mode) for number in range(count)))
+        self._tidy_catalogs()
+
+    def drop_untouched_tables(self) -> None:
+        self.execute("DROP SCHEMA untouched CASCADE")
+        self._tidy_catalogs()
+
+    def _tidy_catalogs(self) -> None:
+        """Autovacuum would do this, but at a time of its own."""
+        self.execute("VACUUM ANALYZE pg_class, pg_constraint, pg_trigger")
+
+
+class Server:
+    def __init__(self, folder: Path, stack: contextlib.ExitStack) -> None:
+        self.folder = folder
+        self.pid = int((folder / "data/postmaster.pid").read_text().split()[0])
+        self._stack = stack
+        self._postgres = self._connect("postgres")
+        self._postgres.execute("CREATE ROLE service LOGIN")
+
+    def _connect(self, name: str) -> Database:
+        return self._stack.enter_context(contextlib.closing(Database(self.folder, name)))
+
+    def new_database(self, name: str, installation: str) -> Database:
+        """It has our functions and the tables of the workload, for the role "service"."""
+        self._postgres.execute(f"CREATE DATABASE {name}")
+        database = self._connect(name)
+        output_of("migrations/migrate", MIGRATE_VERBS[installation], database.conninfo)
+        database.row(
+            "WITH added AS (INSERT INTO principals SELECT unnest(%s::uuid[])) SELECT",
+            workload.USERS,
+        )
+        database.execute(
+            f"""
+            GRANT idempotency_app TO service;
+            GRANT INSERT ON principals TO service;
+            GRANT CREATE ON SCHEMA public TO service;
+            SET LOCAL ROLE service;
+            {workload.TABLES}
+            ANALYZE products, discounts, taxes, suppliers, stock"""
+        )
+        return database
+
+    def set_synchronous_commit(self, value: str) -> None:
+        """Sessions that are open get it too, before their next statement."""
+        self._postgres.execute(f"ALTER SYSTEM SET synchronous_commit = {value}")
+        self._postgres.execute("SELECT pg_reload_conf()")
+        while self._postgres.row("SHOW synchronous_commit") != (value,):
+            pass
+
+    def bytes_of_wal(self) -> int:
+        return int(self._postgres.row("SELECT pg_current_wal_insert_lsn() - '0/0'")[0])
+
+
+@contextlib.contextmanager
+def running_server(folder: Path, settings: Sequence[str]) -> Iterator[Server]:
+    options = [part for setting in settings for part in ("-c", setting)]
+    output_of("tests/support/cluster.sh", "start", folder, *options)
+    with contextlib.ExitStack() as stack:
+        stack.callback(output_of, "tests/support/cluster.sh", "stop", folder)
+        yield Server(folder, stack)

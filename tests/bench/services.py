@@ -1,0 +1,134 @@
+"""Starts the services in apps/.
+
+Each has the routes POST /transaction/HANDLER and, except in C++ and FastAPI, /autocommit/HANDLER.
+It gets these variables, and those of libpq:
+
+    WAY          "no key" for the service without our library, or how it handles keys
+    HANDLERS     a file with the handlers of workload.py, as JSON
+    CONNECTIONS  the size of its pool, and the number of its threads
+"""
+
+import contextlib
+import dataclasses
+import functools
+import json
+import os
+import re
+import statistics
+import subprocess
+import tempfile
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import load
+import processes
+import workload
+from postgres import ROOT, Database, output_of
+from relay import Relay
+
+APPS = ROOT / "tests/bench/apps"
+BUILD = ROOT / os.environ.get("BUILD", "build")
+NO_KEY = "no key"
+GUNICORN = ["/usr/bin/python3", "-m", "gunicorn", "--bind=127.0.0.1:0", "--keep-alive=120"]
+
+
+def command_of(library: str, connections: int) -> list[str]:
+    threads = f"--threads={connections}"
+    return {
+        "libpq": [f"{BUILD}/tests/bench_service", "libpq"],
+        "libpqxx": [f"{BUILD}/tests/bench_service", "libpqxx"],
+        "Express": ["node", f"{APPS}/express.cjs"],
+        "Django": [*GUNICORN, "--worker-class=gthread", threads, "bench_django:application"],
+        "FastAPI": [*GUNICORN, "--worker-class=uvicorn.workers.UvicornWorker", "bench_fastapi:app"],
+        "Rails": [
+            *("puma", "--bind=tcp://127.0.0.1:0", "--environment=production"),
+            *(f"--threads={connections}:{connections}", f"{APPS}/rails.ru"),
+        ],
+    }[library]
+
+
+@functools.cache
+def node_modules() -> str:
+    return output_of("client/node/test/dependencies.sh", "tests/conformance/apps", BUILD)
+
+
+@dataclasses.dataclass
+class Service:
+    process: subprocess.Popen[bytes]
+    log: Path
+    relay: Relay | None
+
+    @functools.cached_property
+    def port(self) -> int:
+        """Waits until the service listens."""
+        pattern = re.compile(r"listening (?:on|at:) http://127\.0\.0\.1:(\d+)\s", re.IGNORECASE)
+        while not (found := pattern.search(self.log.read_text())):
+            if self.process.poll() is not None:
+                raise RuntimeError("a service did not start")
+            time.sleep(0.05)
+        return int(found[1])
+
+    def connect(self, status: int = 201) -> contextlib.closing[load.Connection]:
+        return contextlib.closing(load.Connection(self.port, status))
+
+    def send(self, path: str, has_key: bool) -> None:
+        key = workload.new_key() if has_key else None
+        with self.connect() as connection:
+            connection.ask(load.request(path, workload.USERS[0], key))
+
+    def count_round_trips(self, path: str, has_key: bool) -> int:
+        """Those of a usual request. A first one also connects, and prepares statements."""
+        assert self.relay
+        # A service that sends twice without waiting must not get a reply in between by chance.
+        self.relay.may_reply = lambda: processes.is_asleep(self.process.pid)
+        counts: list[int] = []
+        while len(counts) < 3 or len(set(counts[-3:])) > 1 and len(counts) < 25:
+            before = self.relay.round_trips
+            self.send(path, has_key)
+            counts.append(self.relay.round_trips - before)
+        self.relay.may_reply = lambda: True
+        return statistics.mode(counts[-3:])
+
+
+@contextlib.contextmanager
+def running_service(
+    library: str, way: str, database: Database, has_relay: bool, connections: int, **more: str
+) -> Iterator[Service]:
+    """It does not wait for the service, so that several can start at once."""
+    with contextlib.ExitStack() as stack:
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        relay = None
+        if has_relay:
+            relay = stack.enter_context(contextlib.closing(Relay(folder, database.host)))
+        handlers = folder / "handlers.json"
+        handlers.write_text(json.dumps([dataclasses.asdict(one) for one in workload.HANDLERS]))
+        environment = {
+            **os.environ,
+            "WAY": way,
+            "HANDLERS": str(handlers),
+            "CONNECTIONS": str(connections),
+            "PGHOST": str(folder if relay else database.host),
+            "PGPORT": "5432",
+            "PGUSER": "service",
+            "PGDATABASE": database.name,
+            "NODE_ENV": "production",
+            "NODE_PATH": node_modules(),
+            "PYTHONPATH": f"{ROOT}/client/python:{APPS}",
+            "RUBYLIB": f"{ROOT}/client/ruby/lib",
+            **more,
+        }
+        log = folder / "log"
+        with log.open("w") as output:
+            command = command_of(library, connections)
+            process = subprocess.Popen(
+                command, cwd=folder, env=environment, stdout=output, stderr=output
+            )
+        try:
+            yield Service(process, log, relay)
+        except Exception as error:
+            if re.search("error|exception", log.read_text(), re.IGNORECASE):
+                error.add_note(f"The log of {library}, {way}:\n{log.read_text()[-3000:]}")
+            raise
+        finally:
+            processes.kill_family(process)
