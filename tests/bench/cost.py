@@ -42,10 +42,10 @@ CASES = [
     Case("Express", "Express", ONE, "autocommit", Trips(8, 10, 10, 10)),
     Case("Express in a transaction", "Express", ONE, "transaction", Trips(10, 12, 12, 12)),
     Case("Express with own commits", "Express", OWN, "autocommit", Trips(8, 10, 10, 10)),
-    Case("Django", "Django", ONE, "autocommit", Trips(8, 16, 16, 16)),
-    Case("Django with atomic", "Django", ONE, "transaction", Trips(10, 15, 15, 15)),
-    Case("Django with own commits", "Django", OWN, "autocommit", Trips(8, 16, 16, 16)),
-    Case("FastAPI", "FastAPI", ONE, "transaction", Trips(10, 15, 15, 15)),
+    Case("Django", "Django", ONE, "autocommit", Trips(8, 16, 19, 19)),
+    Case("Django with atomic", "Django", ONE, "transaction", Trips(10, 14, 15, 15)),
+    Case("Django with own commits", "Django", OWN, "autocommit", Trips(8, 13, 13, 13)),
+    Case("FastAPI", "FastAPI", ONE, "transaction", Trips(10, 13, 14, 14)),
     Case("Rails", "Rails", ONE, "autocommit", Trips(9, 15, 15, 15)),
     Case("Rails in a transaction", "Rails", ONE, "transaction", Trips(11, 15, 15, 15)),
 ]
@@ -134,8 +134,13 @@ def check(trial: Trial, database: Database, installation: str) -> None:
     before = trial.catalog_reads()
     database.add_untouched_tables(MANY, "INITIALLY DEFERRED")
     trial.check_catalog_reads(before, f"{MANY} deferred foreign keys")
+
+    # With one constraint that is initially immediate, the server checks in another, slower way.
+    database.add_untouched_tables(1, "DEFERRABLE INITIALLY IMMEDIATE")
+    before = trial.catalog_reads()
+    database.add_untouched_tables(MANY, "INITIALLY DEFERRED")
     database.add_untouched_tables(MANY, "DEFERRABLE INITIALLY IMMEDIATE")
-    trial.check_catalog_reads(before, f"{MANY} more that are initially immediate")
+    trial.check_catalog_reads(before, f"{2 * MANY} more, half of them initially immediate")
 
 
 def passes(server: Server, installation: str, cases: list[Case]) -> bool:
