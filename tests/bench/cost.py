@@ -38,7 +38,7 @@ ONE, OWN = "one transaction", "own commits"
 # Both installations have the same numbers. If you lower one, look for it in the manual too.
 CASES = [
     Case("Stage", "libpq", "Stage", "transaction", Trips(9, 10, 10, 10)),
-    Case("libpqxx", "libpqxx", ONE, "transaction", Trips(10, 12, 12, 12)),
+    Case("libpqxx", "libpqxx", ONE, "transaction", Trips(10, 11, 11, 11)),
     Case("Express", "Express", ONE, "autocommit", Trips(8, 10, 10, 10)),
     Case("Express in a transaction", "Express", ONE, "transaction", Trips(10, 12, 12, 12)),
     Case("Express with own commits", "Express", OWN, "autocommit", Trips(8, 10, 10, 10)),
@@ -46,8 +46,8 @@ CASES = [
     Case("Django with atomic", "Django", ONE, "transaction", Trips(10, 14, 15, 15)),
     Case("Django with own commits", "Django", OWN, "autocommit", Trips(8, 13, 13, 13)),
     Case("FastAPI", "FastAPI", ONE, "transaction", Trips(10, 13, 14, 14)),
-    Case("Rails", "Rails", ONE, "autocommit", Trips(9, 15, 15, 15)),
-    Case("Rails in a transaction", "Rails", ONE, "transaction", Trips(11, 15, 15, 15)),
+    Case("Rails", "Rails", ONE, "autocommit", Trips(9, 11, 11, 11)),
+    Case("Rails in a transaction", "Rails", ONE, "transaction", Trips(11, 13, 13, 13)),
 ]
 MANY = 200
 WARM_UP = 6  # requests. The server plans a prepared statement anew in its first five runs.
