@@ -58,11 +58,8 @@ private:
     }
 
     /// Its first column says whether the session holds an advisory lock. Each commit has to ask, since we see no statement before it runs,
-    /// and the next one can release the lock. Only the extension can tell without pg_locks, which copies the locks of all sessions.
+    /// and the next one can release the lock.
     std::string read_state() {
-        if (session_.has_setting_for_locks()) {
-            return select("pg_catalog.current_setting('idempotency.holds_advisory_lock') = 'on'", "");
-        }
         return select("held", R"(
             FROM (SELECT EXISTS (
               SELECT FROM pg_catalog.pg_locks

@@ -187,8 +187,6 @@ public:
     }
 
     [[nodiscard]] const LocalSettings& local_settings() const noexcept { return *local_settings_; }
-    /// Whether the server has idempotency.holds_advisory_lock.
-    [[nodiscard]] bool has_setting_for_locks() const { return start_.value().has_setting_for_locks; }
 
     /// The cheapest SQL that runs this query, for libpqxx to send.
     [[nodiscard]] std::string prepared(const std::string& sql) {
@@ -219,7 +217,6 @@ private:
         bool needs_checks;
         std::string role;
         std::string statement_timeout;
-        bool has_setting_for_locks;
         protocol::Values local_settings;
     };
 
@@ -229,8 +226,7 @@ private:
         pipeline.add({std::string("SAVEPOINT ") + first_savepoint});
         pipeline.add({"SELECT pg_catalog.pg_backend_pid()::pg_catalog.text, (" + checks_.question() +
                       ")::pg_catalog.text, pg_catalog.current_setting('role'),"
-                      " pg_catalog.current_setting('statement_timeout'),"
-                      " pg_catalog.current_setting('idempotency.holds_advisory_lock', true)" +
+                      " pg_catalog.current_setting('statement_timeout')" +
                       local_settings_->columns()});
         try {
             std::vector<Result> results = pipeline.run("08006");
@@ -239,8 +235,7 @@ private:
             start_ = Start{.needs_checks = row.at(1) == "true",
                            .role = row.at(2).value(),
                            .statement_timeout = row.at(3).value(),
-                           .has_setting_for_locks = row.at(4) == "on" || row.at(4) == "off",
-                           .local_settings = {row.begin() + 5, row.end()}};
+                           .local_settings = {row.begin() + 4, row.end()}};
             return results;
         } catch (const Error& error) {
             checks_.see_error(error.sqlstate());

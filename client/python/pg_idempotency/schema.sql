@@ -63,7 +63,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.4';
-SET LOCAL idempotency_migrate.portable_hash = '742020337a207202599e14d77eb4c65a5423037ae3f0d4197573a23a9fdf61aa';
+SET LOCAL idempotency_migrate.portable_hash = '87aec2a22916bb43360c3b0ea0b1e2947dae51c5e76ac585621eb6b5ef4a6784';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are no members of the extension, so dumps have
@@ -455,6 +455,8 @@ END
 $$;
 
 -- A value that this session has found valid is not read again. The planner puts this expression in the place of each call.
+-- It is still long, and its result has to be parsed. So a request first compares a setting with its
+-- default, and comes here for any other value.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_setting(name text) RETURNS text LANGUAGE sql
 RETURN CASE
   WHEN pg_catalog.current_setting('idempotency.' || name, true) = nullif(pg_catalog.current_setting('idempotency_valid.' || name, true), '')
@@ -517,10 +519,13 @@ $$;
 -- Claims a key. The primary key of the table is the lock: if another transaction is using the key, the INSERT waits until that one ends.
 -- A row in progress has the status 0. Nobody can commit it, so a transaction that sees one has started that key itself. A row with the status 102 belongs
 -- to a request that has steps, but no response yet. own_commits.sql describes 100 and 101.
+-- With an attempt, the new row has the status 100 at once.
 --
 -- Besides the outcomes of idempotency_begin there are too_old and too_new, by the time in dated_key. For HTTP there are waited and unknown_principal, in
 -- place of errors. PL/pgSQL prepares each expression again in each transaction, so a new key passes few of them.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_claim(principal uuid, id uuid, action text, sha256 bytea, ttl interval, at timestamptz, is_http boolean, dated_key uuid)
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_claim(
+  principal uuid, id uuid, action text, sha256 bytea, ttl interval, at timestamptz, is_http boolean,
+  dated_key uuid, attempt uuid DEFAULT NULL)
 RETURNS @extschema@.idempotency_claim_result LANGUAGE plpgsql AS $$
 DECLARE
   result @extschema@.idempotency_claim_result;
@@ -530,8 +535,10 @@ DECLARE
   deadline timestamptz;
   is_too_new boolean;
   has_steps boolean;
-  wait_timeout text := CASE current_setting('lock_timeout')
-    WHEN '0' THEN ceil(extract(epoch FROM @extschema@.idempotency_setting('wait_timeout')::interval) * 1000)::text END;
+  status smallint := '0';
+  keep_until timestamptz;
+  times jsonb;
+  wait_timeout text;
   before timestamptz;
   place tid;
   stored record;
@@ -540,6 +547,13 @@ DECLARE
   error_detail text;
   error_context text;
 BEGIN
+  IF current_setting('lock_timeout') = '0' THEN
+    wait_timeout := current_setting('idempotency.wait_timeout', true);
+    IF wait_timeout IS DISTINCT FROM '10s' THEN
+      wait_timeout := ceil(
+        extract(epoch FROM @extschema@.idempotency_setting('wait_timeout')::interval) * 1000);
+    END IF;
+  END IF;
   IF (principal IS NOT NULL AND id IS NOT NULL AND action <> '' AND length(sha256) = 32) IS NOT TRUE THEN
     PERFORM @extschema@.idempotency_require('principal_id', principal::text), @extschema@.idempotency_require('key', id::text),
       @extschema@.idempotency_require('action', action), @extschema@.idempotency_require('request_sha256', sha256::text);
@@ -556,7 +570,12 @@ BEGIN
     SELECT k.created_at INTO before FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = principal AND k.key = id;
   END IF;
   called_at := coalesce(at, clock_timestamp());
-  ttl := coalesce(ttl, make_interval(secs => extract(epoch FROM @extschema@.idempotency_setting('key_ttl')::interval)));
+  IF ttl IS NULL AND current_setting('idempotency.key_ttl', true) = '1d' THEN
+    ttl := interval '24 hours';
+  ELSIF ttl IS NULL THEN
+    ttl := make_interval(
+      secs => extract(epoch FROM @extschema@.idempotency_setting('key_ttl')::interval));
+  END IF;
   ends_at := called_at + ttl;
   IF ends_at <= called_at THEN
     IF NOT isfinite(called_at) THEN
@@ -564,12 +583,21 @@ BEGIN
     END IF;
     RAISE invalid_parameter_value USING MESSAGE = 'ttl must be positive', HINT = 'Pass an interval such as ''24 hours'', or leave it out to use idempotency.key_ttl.';
   END IF;
-  IF @extschema@.idempotency_setting('refuse_late_retries') = 'on' THEN
-    -- The key lives at least until its deadline. So a wrong clock never leaves a time in which it is neither known nor refused.
-    made_at := @extschema@.idempotency_time_in(dated_key);
-    is_too_new := made_at > ends_at;
-    deadline := made_at + ttl;
-    ends_at := greatest(ends_at, deadline);
+  IF current_setting('idempotency.refuse_late_retries', true) IS DISTINCT FROM 'off' THEN
+    IF @extschema@.idempotency_setting('refuse_late_retries') = 'on' THEN
+      -- The key lives at least until its deadline. So a wrong clock never leaves a time in which it
+      -- is neither known nor refused.
+      made_at := @extschema@.idempotency_time_in(dated_key);
+      is_too_new := made_at > ends_at;
+      deadline := made_at + ttl;
+      ends_at := greatest(ends_at, deadline);
+    END IF;
+  END IF;
+  IF attempt IS NOT NULL THEN
+    keep_until := greatest(ends_at,
+      called_at + make_interval(hours => 24, secs => @extschema@.idempotency_takeover_seconds()));
+    times := jsonb_build_object('expires_at', ends_at, 'keep_until', keep_until);
+    status := 100;
   END IF;
 
   LOCK TABLE @extschema@.idempotency_keys IN ROW EXCLUSIVE MODE; -- so that the INSERT waits for keys only
@@ -583,8 +611,12 @@ BEGIN
       IF has_steps THEN -- a rollback brings that row back
         DELETE FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = principal AND k.key = id AND k.response_status = 102 AND k.request_sha256 = sha256;
       END IF;
-      INSERT INTO @extschema@.idempotency_keys (principal_id, key, action, request_sha256, response_status, created_at, expires_at)
-      VALUES (principal, id, action, sha256, 0, called_at, ends_at) ON CONFLICT (principal_id, key) DO NOTHING RETURNING ctid INTO place;
+      INSERT INTO @extschema@.idempotency_keys (principal_id, key, action, request_sha256,
+        response_status, response_body, resource_id, created_at, expires_at)
+      VALUES (principal, id, action, sha256,
+        status, times, attempt, called_at, coalesce(keep_until, ends_at))
+      ON CONFLICT (principal_id, key) DO NOTHING
+      RETURNING ctid INTO place;
       ignored := CASE WHEN wait_timeout IS NOT NULL THEN set_config('lock_timeout', '0', true) END;
     EXCEPTION WHEN lock_not_available OR foreign_key_violation OR unique_violation THEN
       GET STACKED DIAGNOSTICS error_message = MESSAGE_TEXT, error_detail = PG_EXCEPTION_DETAIL, error_context = PG_EXCEPTION_CONTEXT;
@@ -606,11 +638,14 @@ BEGIN
       RAISE foreign_key_violation USING MESSAGE = error_message, DETAIL = error_detail, HINT = 'Insert the principal first, or pass the id of an existing one.';
     END;
     IF FOUND THEN
-      -- The clock is read again, since the cleanup may have deleted the key meanwhile.
-      IF has_steps IS NULL AND (is_too_new OR coalesce(at, clock_timestamp()) >= deadline) THEN
-        DELETE FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = principal AND k.key = id;
-        result.outcome := CASE WHEN is_too_new THEN 'too_new' ELSE 'too_old' END;
-        RETURN result;
+      IF deadline IS NOT NULL THEN
+        -- The clock is read again, since the cleanup may have deleted the key meanwhile.
+        IF has_steps IS NULL AND (is_too_new OR coalesce(at, clock_timestamp()) >= deadline) THEN
+          DELETE FROM @extschema@.idempotency_keys AS k
+          WHERE k.principal_id = principal AND k.key = id;
+          result.outcome := CASE WHEN is_too_new THEN 'too_new' ELSE 'too_old' END;
+          RETURN result;
+        END IF;
       END IF;
       ignored := set_config('idempotency_claim.place', place::text, true);
       RETURN ('started', NULL, NULL, NULL, ends_at, called_at, has_steps)::@extschema@.idempotency_claim_result;
@@ -696,7 +731,11 @@ $$;
 
 -- Completes a key, and returns whether it did so inside of a savepoint.
 -- A negative status says that response_body is a whole response: {"headers": {NAME: VALUE}, "body": TEXT}, or "base64" in place of "body".
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_store(principal_id uuid, key uuid, response_status integer, response_body jsonb, resource_id uuid) RETURNS boolean
+-- The row of an attempt with own commits needs expiry, when its response will expire.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_store(
+  principal_id uuid, key uuid, response_status integer, response_body jsonb, resource_id uuid,
+  expiry timestamptz DEFAULT NULL)
+RETURNS boolean
 LANGUAGE plpgsql SET enable_seqscan = off AS $$
 #variable_conflict use_column
 DECLARE
@@ -707,8 +746,12 @@ BEGIN
     -- A request may outlive its ttl. The life of its key then starts now, so that a retry still finds the response.
     UPDATE @extschema@.idempotency_keys AS k
     SET state = 'completed', response_status = $3, response_body = $4, resource_id = $5,
-      expires_at = CASE WHEN k.expires_at <= clock_timestamp() THEN clock_timestamp() + (k.expires_at - k.created_at) ELSE k.expires_at END
-    WHERE k.ctid = place AND k.principal_id = $1 AND k.key = $2 AND k.response_status = 0
+      expires_at = CASE
+        WHEN coalesce(expiry, k.expires_at) > clock_timestamp() THEN coalesce(expiry, k.expires_at)
+        ELSE clock_timestamp() + (coalesce(expiry, k.expires_at) - k.created_at)
+      END
+    WHERE k.ctid = place AND k.principal_id = $1 AND k.key = $2
+    AND (k.response_status = 0 OR expiry IS NOT NULL)
     RETURNING k.xmin INTO writer;
     IF FOUND THEN
       RETURN writer <> xid(pg_current_xact_id());
@@ -769,9 +812,8 @@ SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 DECLARE
   place tid;
 BEGIN
-  PERFORM FROM pg_class
-  WHERE oid = TG_RELID AND oid = to_regclass('@extschema@.idempotency_keys') AND pg_has_role(relowner, CURRENT_USER, 'MEMBER');
-  IF NOT FOUND THEN
+  PERFORM FROM pg_class WHERE oid = TG_RELID AND pg_has_role(relowner, CURRENT_USER, 'MEMBER');
+  IF NOT FOUND OR TG_RELID IS DISTINCT FROM to_regclass('@extschema@.idempotency_keys') THEN
     RAISE insufficient_privilege USING MESSAGE = 'the functions of pg_idempotency do not belong to the owner of the table idempotency_keys',
       DETAIL = 'The table has a new owner, or the schema a new name.', HINT = 'Run migrations/migrate up as a superuser, or as a member of both roles.';
   END IF;
@@ -792,13 +834,19 @@ FOR EACH ROW WHEN (NEW.response_status = 0) EXECUTE FUNCTION @extschema@.idempot
 -- A UUIDv8 with bits of the SHA-256 of the parts, each with its length.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_key(VARIADIC parts text[]) RETURNS uuid LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
+  part text;
+  bytes bytea := '';
   hash bytea;
 BEGIN
   IF array_position(parts, NULL) IS NOT NULL THEN
     RAISE null_value_not_allowed USING MESSAGE = 'parts must have values, and none of them null', HINT = 'Use coalesce for a value that may be null.';
+  ELSIF parts IS NULL OR cardinality(parts) = 0 THEN
+    RETURN NULL;
   END IF;
-  SELECT pg_catalog.sha256(string_agg(convert_to(length(convert_to(part, 'UTF8')) || ':' || part, 'UTF8'), '' ORDER BY number)) INTO hash
-  FROM unnest(parts) WITH ORDINALITY AS p (part, number);
+  FOREACH part IN ARRAY parts LOOP
+    bytes := bytes || convert_to(concat(length(convert_to(part, 'UTF8')), ':', part), 'UTF8');
+  END LOOP;
+  hash := sha256(bytes);
   hash := set_byte(set_byte(hash, 6, get_byte(hash, 6) & 15 | 128), 8, get_byte(hash, 8) & 63 | 128);
   RETURN encode(substr(hash, 1, 16), 'hex')::uuid;
 END
@@ -837,7 +885,7 @@ BEGIN
     principal, id, given ->> 'action', fingerprint, (given ->> 'ttl')::interval, NULL, true, id);
   IF claim.outcome = 'reuse' AND given ? 'is_form' THEN
     claim := (@extschema@.idempotency_claim_over_draft(
-      principal, id, given ->> 'action', fingerprint, (given ->> 'ttl')::interval)).claim;
+      principal, id, given ->> 'action', fingerprint, (given ->> 'ttl')::interval, NULL)).claim;
   END IF;
   IF claim.outcome <> 'started' THEN
     RETURN @extschema@.idempotency_response(
@@ -964,11 +1012,11 @@ BEGIN
     status := 200;
     given := '{}';
   ELSE
-    status := CASE
-      WHEN response ->> 'status' LIKE '___' AND btrim(response ->> 'status', '0123456789') = ''
-      THEN response ->> 'status'
-      ELSE @extschema@.idempotency_refuse_member('response', 'status', 'an integer of three digits')
-    END;
+    IF response ->> 'status' NOT LIKE '___' OR response -> 'status' < '100' THEN
+      PERFORM @extschema@.idempotency_refuse_member(
+        'response', 'status', 'an integer of three digits');
+    END IF;
+    status := (response -> 'status')::integer;
     given := @extschema@.idempotency_given_headers(
       coalesce(nullif(response -> 'headers', 'null'), '{}'));
   END IF;
@@ -1126,13 +1174,18 @@ RETURNS jsonb
 LANGUAGE plpgsql IMMUTABLE
 AS $$
 DECLARE
-  -- Most responses have no other header, and the query below takes long.
   type text := coalesce(headers ->> 'content-type', headers ->> 'Content-Type');
-  given jsonb := jsonb_strip_nulls(jsonb_build_object('Content-Type', type));
+  given jsonb := jsonb_object(ARRAY['Content-Type', type]);
+  spellings jsonb;
+  name text;
+  items jsonb;
+  names text[] := '{}';
+  contents text[] := '{}';
+  place integer;
   wrong text;
 BEGIN
-  IF headers IN (given, jsonb_build_object('content-type', coalesce(type, ''))) THEN
-    RETURN given;
+  IF type IS NOT NULL AND headers IN (given, jsonb_object(ARRAY['content-type', type])) THEN
+    RETURN given; -- many responses have no other header
   ELSIF headers IS NULL THEN
     PERFORM @extschema@.idempotency_require('headers', NULL);
   ELSIF jsonb_typeof(headers) <> 'object' THEN
@@ -1141,32 +1194,31 @@ BEGIN
       HINT = 'Pass the headers of the response, such as {"Content-Type": "text/html"}.';
   END IF;
 
-  SELECT
-    coalesce(
-      jsonb_object_agg(name, value) FILTER (WHERE lower(name) <> ALL (
-        '{connection,content-length,date,keep-alive,server,set-cookie,trailer,transfer-encoding,'
-        'upgrade,x-powered-by}')),
-      '{}'),
-    min(name) FILTER (WHERE is_wrong)
-  INTO given, wrong
-  FROM (
-    SELECT
-      CASE lower(name) WHEN 'etag' THEN 'ETag' ELSE initcap(name) END AS name,
-      string_agg(item #>> '{}', ', ' ORDER BY n, m) AS value,
-      bool_or(jsonb_typeof(item) <> 'string') AS is_wrong
-    FROM
-      jsonb_each(headers) WITH ORDINALITY AS h (name, value, n),
-      jsonb_array_elements(
-        CASE jsonb_typeof(value) WHEN 'array' THEN value ELSE jsonb_build_array(value) END
-      ) WITH ORDINALITY AS i (item, m)
-    GROUP BY 1) AS h;
+  -- A query would take longer to start than these loops take.
+  spellings := jsonb_path_query_array(headers, '$.keyvalue().key');
+  FOR n IN 0..jsonb_array_length(spellings) - 1 LOOP
+    name := spellings ->> n;
+    items := jsonb_path_query_array(headers -> name, 'lax $[*]'); -- one value, or those of an array
+    name := CASE lower(name) WHEN 'etag' THEN 'ETag' ELSE initcap(name) END;
+    FOR m IN 0..jsonb_array_length(items) - 1 LOOP
+      IF jsonb_typeof(items -> m) <> 'string' THEN
+        wrong := least(wrong, name);
+      ELSIF name NOT IN ('Connection', 'Content-Length', 'Date', 'Keep-Alive', 'Server',
+        'Set-Cookie', 'Trailer', 'Transfer-Encoding', 'Upgrade', 'X-Powered-By')
+      THEN
+        place := coalesce(array_position(names, name), cardinality(names) + 1);
+        names[place] := name;
+        contents[place] := concat_ws(', ', contents[place], items ->> m);
+      END IF;
+    END LOOP;
+  END LOOP;
   IF wrong IS NOT NULL THEN
     RAISE invalid_parameter_value USING
       MESSAGE = format('the header %s must be a string', wrong),
       DETAIL = 'Each member of the argument headers is a string, or an array of strings.',
       HINT = 'Convert the value to text.';
   END IF;
-  RETURN given;
+  RETURN jsonb_object(names, contents);
 END
 $$;
 
@@ -1187,21 +1239,21 @@ DECLARE
   checks bigint := (
     SELECT count(*)
     FROM pg_trigger
-    JOIN pg_constraint AS c ON c.oid = tgconstraint
-    JOIN pg_attribute ON attrelid = conrelid AND ARRAY[attnum] = conkey
     WHERE tgrelid = '@extschema@.idempotency_keys'::regclass
     AND tgfoid = '"RI_FKey_check_ins"'::regproc
-    AND attname = 'principal_id'
     AND tgenabled = 'O'
     AND NOT tgdeferrable
+    AND (SELECT conkey FROM pg_constraint WHERE oid = tgconstraint) = (
+      SELECT ARRAY[attnum] FROM pg_attribute WHERE attrelid = tgrelid AND attname = 'principal_id')
     AND current_setting('session_replication_role') <> 'replica');
   this_command bigint;
+  ignored text;
 BEGIN
   UPDATE @extschema@.idempotency_keys AS k
   SET response_status = 0
   WHERE k.ctid = place
   RETURNING k.cmin::text, k.ctid INTO this_command, place;
-  PERFORM set_config('idempotency_claim.place', place::text, true);
+  ignored := set_config('idempotency_claim.place', place::text, true);
   RETURN this_command <> first_command + checks + 1;
 END
 $$;
@@ -1261,18 +1313,12 @@ AS $$
 BEGIN
   IF (document IS NULL) <> (body IS NULL) OR document -> 'one_time_secret' IS NOT NULL THEN
     RETURN false; -- the second one could be taken for the mark of a spent secret
-  ELSIF @extschema@.idempotency_setting('jsonb_limit') <> 'off' THEN
-    IF octet_length(body) > pg_size_bytes(@extschema@.idempotency_setting('jsonb_limit')) THEN
+  ELSIF current_setting('idempotency.jsonb_limit', true) IS DISTINCT FROM 'off' THEN
+    IF octet_length(body)
+      > pg_size_bytes(nullif(@extschema@.idempotency_setting('jsonb_limit'), 'off'))
+    THEN
       RETURN false;
     END IF;
-  END IF;
-  IF given IN (
-      '{}',
-      '{"Content-Type": "application/json"}',
-      '{"Content-Type": "application/json; charset=utf-8"}')
-    AND (given = '{}' OR ours::text LIKE '%"application/json"%')
-  THEN
-    RETURN true; -- the usual case, without a regular expression
   END IF;
   RETURN given - 'Content-Type' <@ ours::jsonb
     AND (NOT given ? 'Content-Type'
@@ -1283,25 +1329,29 @@ $$;
 
 -- Completes the key with a final response, or gives it back. id is NULL for a request without a
 -- key. given has the headers of the handler. Without them, the response is JSON. The body is text
--- or binary, and never empty.
+-- or binary, and never empty. expiry is that of idempotency_store.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_end(
   principal uuid, id uuid, status integer, body text, binary_body bytea, given jsonb,
-  is_secret boolean, has_effect boolean, resource_id uuid, location text)
+  is_secret boolean, has_effect boolean, resource_id uuid, location text,
+  expiry timestamptz DEFAULT NULL)
 RETURNS @extschema@.idempotency_ending
 LANGUAGE plpgsql
 AS $$
 DECLARE
-  is_success boolean := @extschema@.idempotency_succeeds(status, given);
+  size integer := coalesce(octet_length(body), length(binary_body), 0);
   document jsonb;
+  named_id text;
   headers json;
   is_plain boolean;
   whole jsonb;
+  ignored text;
 BEGIN
-  IF id IS NOT NULL
-    AND coalesce(octet_length(body), length(binary_body), 0)
-      > pg_size_bytes(@extschema@.idempotency_setting('response_limit'))
+  IF size > 64 * 1024 * 1024
+    OR current_setting('idempotency.response_limit', true) IS DISTINCT FROM '64MB'
   THEN
-    PERFORM @extschema@.idempotency_check_size(coalesce(octet_length(body), length(binary_body)));
+    IF id IS NOT NULL THEN
+      ignored := @extschema@.idempotency_check_size(size);
+    END IF;
   END IF;
 
   IF coalesce(nullif(given ->> 'Content-Type', '') LIKE '%json%', true) THEN
@@ -1317,28 +1367,39 @@ BEGIN
       END IF;
     END;
   END IF;
-  resource_id := coalesce(
-    resource_id,
-    CASE WHEN @extschema@.idempotency_is_uuid(document ->> 'id') THEN document ->> 'id' END::uuid);
+  named_id := document ->> 'id';
+  IF resource_id IS NULL AND length(named_id) = 36 THEN
+    resource_id := CASE WHEN @extschema@.idempotency_is_uuid(named_id) THEN named_id::uuid END;
+  END IF;
   headers := @extschema@.idempotency_headers(status, document, resource_id, location, false);
   -- Plain JSON is stored as such, so that people can query it.
-  is_plain := given IS NULL
-    OR binary_body IS NULL AND @extschema@.idempotency_is_plain(body, document, given, headers);
-  IF NOT is_plain THEN
-    headers := headers::jsonb || given;
+  IF given IN (
+      '{"Content-Type": "application/json"}',
+      '{"Content-Type": "application/json; charset=utf-8"}')
+    AND status / 100 = 2
+    AND NOT document ? 'one_time_secret'
+    AND current_setting('idempotency.jsonb_limit', true) = 'off'
+  THEN
+    is_plain := true; -- the usual case, in less time
+  ELSE
+    is_plain := given IS NULL
+      OR binary_body IS NULL AND @extschema@.idempotency_is_plain(body, document, given, headers);
+    IF NOT is_plain THEN
+      headers := headers::jsonb || given;
+    END IF;
   END IF;
 
   -- An operation may pass on the problem of another service, whose request is still running. This
   -- one has no final response yet either.
   IF id IS NULL OR status = 409 AND document ->> 'code' = 'request_in_progress' THEN
-    RETURN (is_success, headers, NULL, NULL)::@extschema@.idempotency_ending;
+    RETURN (@extschema@.idempotency_succeeds(status, given), headers, NULL::text, NULL::boolean);
   ELSIF is_secret THEN -- always with a status of 2xx, by which it is found
     RETURN (true, headers, NULL::text,
       @extschema@.idempotency_store(principal, id, CASE WHEN status < 300 THEN status ELSE 200 END,
-        '{"one_time_secret": true}', resource_id));
+        '{"one_time_secret": true}', resource_id, expiry));
   ELSIF is_plain THEN
     RETURN (true, headers, document::text,
-      @extschema@.idempotency_store(principal, id, status, document, resource_id));
+      @extschema@.idempotency_store(principal, id, status, document, resource_id, expiry));
   END IF;
 
   whole := jsonb_strip_nulls(
@@ -1348,7 +1409,7 @@ BEGIN
       @extschema@.idempotency_store_page(principal, id, status, whole, resource_id));
   END IF;
   RETURN (true, headers, NULL::text,
-    @extschema@.idempotency_store(principal, id, -status, whole, resource_id));
+    @extschema@.idempotency_store(principal, id, -status, whole, resource_id, expiry));
 END
 $$;
 
@@ -1561,6 +1622,15 @@ REVOKE ALL ON FUNCTION
 FROM PUBLIC;
 -- The header Idempotency-Key, and the HTTP functions of versions 1.0 and 1.2, in PL/pgSQL.
 
+-- Whether a header is a key in every format, as it stands. The planner puts this expression in the
+-- place of each call.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_is_uuidv7(value text)
+RETURNS boolean
+LANGUAGE sql STABLE
+RETURN value LIKE '______________7%'
+  AND pg_catalog.strpos('89ab', pg_catalog.substr(value, 20, 1)) > 0
+  AND @extschema@.idempotency_is_uuid(value);
+
 -- The value of a header Idempotency-Key, bare or as a quoted string (RFC 9651), whose parameters
 -- are ignored. NULL if it does not have the format.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_key_of_header(
@@ -1574,11 +1644,8 @@ DECLARE
   bare text;
   is_quoted boolean;
 BEGIN
-  IF value LIKE '______________7%'
-    AND strpos('89ab', substr(value, 20, 1)) > 0
-    AND @extschema@.idempotency_is_uuid(value)
-  THEN
-    RETURN value::uuid; -- a key in every format
+  IF @extschema@.idempotency_is_uuidv7(value) THEN
+    RETURN value::uuid;
   END IF;
 
   bare := btrim(value, E' \t');
@@ -1598,8 +1665,6 @@ BEGIN
         '|%"(?:[ !#$&-~]|%[0-9a-f]{2})*"'
       '))?)*$');
     bare := regexp_replace(bare, '\\(.)', '\1', 'g');
-  ELSIF bare !~ '^[!#-+.-~-]*$' THEN -- a comma separates two keys
-    RETURN NULL;
   END IF;
 
   IF @extschema@.idempotency_is_uuid(bare)
@@ -1608,6 +1673,8 @@ BEGIN
       OR substr(bare, 15, 1) = '7' AND strpos('89abAB', substr(bare, 20, 1)) > 0)
   THEN
     RETURN bare::uuid;
+  ELSIF NOT is_quoted AND bare !~ '^[!#-+.-~-]*$' THEN -- a comma separates two keys
+    RETURN NULL;
   ELSIF length(bare) BETWEEN 1 AND 255
     AND (format = 'text'
       OR is_quoted AND bare ~ '^\d{1,20}$') -- some browsers send such a number with each form
@@ -1902,6 +1969,7 @@ END
 $$;
 
 GRANT EXECUTE ON FUNCTION
+  @extschema@.idempotency_is_uuidv7,
   @extschema@.idempotency_key_of_header,
   @extschema@.idempotency_could_be_step,
   @extschema@.idempotency_watch_client,
@@ -2062,9 +2130,12 @@ RETURNS text
 LANGUAGE plpgsql IMMUTABLE
 AS $$
 BEGIN
+  IF fields -> 1 IS NULL THEN
+    RETURN nullif(fields ->> 0, ''); -- the usual case, without a query
+  END IF;
   RETURN (
     SELECT string_agg(DISTINCT field, ', ')
-    FROM jsonb_array_elements_text(nullif(fields, 'null')) AS field
+    FROM jsonb_array_elements_text(fields) AS field
     WHERE field <> '');
 END
 $$;
@@ -2108,7 +2179,7 @@ $$;
 -- Claims the key of a form after the outcome reuse. If its row is a draft, this request takes its
 -- place.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_claim_over_draft(
-  principal uuid, id uuid, action text, fingerprint bytea, ttl interval,
+  principal uuid, id uuid, action text, fingerprint bytea, ttl interval, attempt uuid,
   OUT claim @extschema@.idempotency_claim_result, OUT replaced_draft text)
 LANGUAGE plpgsql
 AS $$
@@ -2120,7 +2191,8 @@ BEGIN
     FROM @extschema@.idempotency_take_draft(
       '@extschema@.idempotency_keys', principal, id, fingerprint);
     -- Also without a draft: the first click of a double click may have replaced it just now.
-    claim := @extschema@.idempotency_claim(principal, id, action, fingerprint, ttl, NULL, true, id);
+    claim := @extschema@.idempotency_claim(
+      principal, id, action, fingerprint, ttl, NULL, true, id, attempt);
     EXIT WHEN claim.outcome <> 'reuse' OR NOT was_draft;
   END LOOP;
 END
@@ -2180,6 +2252,7 @@ SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
   user_id text := request ->> 'user';
+  is_guest boolean;
   guest text;
   principal uuid;
   form_key text;
@@ -2191,8 +2264,10 @@ DECLARE
   action text;
   fingerprint bytea;
   older bytea[];
+  ttl interval;
   candidate bytea;
-  is_labelled boolean;
+  is_usual_key boolean;
+  is_labelled boolean := false;
   over_draft record;
   replaced_draft text;
   claim @extschema@.idempotency_claim_result;
@@ -2202,7 +2277,8 @@ BEGIN
   -- The usual request has only strings, which one expression can check.
   IF (
     CASE jsonb_typeof(request) WHEN 'object' THEN
-      request - '{user,key,action,fingerprint,location,correlation_id,tenant,ttl,step}'::text[]
+      request
+        - '{user,key,action,fingerprint,location,correlation_id,tenant,ttl,step,attempt}'::text[]
         = '{}'
       AND NOT request @? 'strict $.* ? (@.type() != "string" && @ != null)'
     END) IS NOT TRUE
@@ -2225,18 +2301,17 @@ BEGIN
       "replay_cookies": "true or false",
       "by_script": "true or false"}');
     form_key := @extschema@.idempotency_form_key(request -> 'form_keys');
+    is_guest := request -> 'guest' = 'true';
+  END IF;
+  IF request ? 'attempt' THEN
     attempt := @extschema@.idempotency_attempt_of(request);
-    IF request -> 'guest' = 'true' THEN
-      guest := coalesce(
-        nullif(user_id, ''),
-        @extschema@.idempotency_miss_member('request', 'user'));
-    END IF;
   END IF;
 
   IF @extschema@.idempotency_is_uuid(user_id) THEN
     principal := user_id::uuid;
   END IF;
-  IF guest IS NOT NULL THEN -- visitors come and go, so they share one principal
+  IF is_guest THEN -- visitors come and go, so they share one principal
+    guest := coalesce(nullif(user_id, ''), @extschema@.idempotency_miss_member('request', 'user'));
     principal := @extschema@.idempotency_key(
       VARIADIC array_remove(ARRAY['guests', request ->> 'tenant'], NULL));
   ELSIF principal IS NULL OR request ->> 'tenant' IS NOT NULL THEN
@@ -2252,11 +2327,19 @@ BEGIN
 
   -- The hidden field counts more than the header, which some browsers add by themselves.
   given_key := coalesce(form_key, request ->> 'key', '');
-  key := @extschema@.idempotency_key_of_header(given_key);
-  IF key IS NULL THEN
-    RETURN @extschema@.idempotency_with_response('send', @extschema@.idempotency_problem(
-      'validation_failed', request ->> 'correlation_id', given_key));
-  ELSIF guest IS NOT NULL THEN
+  IF current_setting('idempotency.key_format', true) = 'uuidv7' THEN
+    is_usual_key := @extschema@.idempotency_is_uuidv7(given_key);
+  END IF;
+  IF is_usual_key THEN
+    key := given_key::uuid;
+  ELSE
+    key := @extschema@.idempotency_key_of_header(given_key);
+    IF key IS NULL THEN
+      RETURN @extschema@.idempotency_with_response('send', @extschema@.idempotency_problem(
+        'validation_failed', request ->> 'correlation_id', given_key));
+    END IF;
+  END IF;
+  IF is_guest THEN
     -- It keeps its time, its version and its variant, for partitions and late retries.
     key := overlay(
       overlay(
@@ -2271,34 +2354,41 @@ BEGIN
   fingerprint := @extschema@.idempotency_fingerprint_of('fingerprint', coalesce(
     nullif(request ->> 'fingerprint', ''),
     @extschema@.idempotency_miss_member('request', 'fingerprint')));
-  IF request ?| '{older_fingerprints,step}' THEN
-    older := ARRAY(
-      SELECT @extschema@.idempotency_fingerprint_of('older_fingerprints', digits)
-      FROM jsonb_array_elements_text(nullif(request -> 'older_fingerprints', 'null')) AS digits);
+  IF request ?| '{older_fingerprints,step,ttl}' THEN
+    IF request ? 'older_fingerprints' THEN
+      older := ARRAY(
+        SELECT @extschema@.idempotency_fingerprint_of('older_fingerprints', digits)
+        FROM jsonb_array_elements_text(nullif(request -> 'older_fingerprints', 'null')) AS digits);
+    END IF;
     IF request ->> 'step' IS NOT NULL THEN
       step_key := @extschema@.idempotency_key(
         principal::text, key::text, 'step ' || (request ->> 'step'));
       action := action || ' ' || (request ->> 'step');
     END IF;
+    ttl := (request ->> 'ttl')::interval;
   END IF;
 
-  is_labelled := step_key IS NULL AND @extschema@.idempotency_could_be_step(key, given_key);
-  IF is_labelled THEN
-    action := '(header) ' || action;
+  IF is_usual_key IS NOT TRUE THEN
+    is_labelled := step_key IS NULL AND @extschema@.idempotency_could_be_step(key, given_key);
+    IF is_labelled THEN
+      action := '(header) ' || action;
+    END IF;
   END IF;
 
-  FOREACH candidate IN ARRAY fingerprint || older LOOP
-    claim := @extschema@.idempotency_claim(principal, coalesce(step_key, key), action, candidate,
-      (request ->> 'ttl')::interval, NULL, true, key);
-    EXIT WHEN claim.outcome <> 'reuse';
-  END LOOP;
+  claim := @extschema@.idempotency_claim(
+    principal, coalesce(step_key, key), action, fingerprint, ttl, NULL, true, key, attempt);
   IF claim.outcome <> 'started' THEN
+    FOREACH candidate IN ARRAY coalesce(older, '{}') LOOP
+      EXIT WHEN claim.outcome <> 'reuse';
+      claim := @extschema@.idempotency_claim(
+        principal, coalesce(step_key, key), action, candidate, ttl, NULL, true, key, attempt);
+    END LOOP;
     IF claim.outcome = 'in_progress' THEN
       meeting := @extschema@.idempotency_meet_attempt('@extschema@.idempotency_keys', principal,
         coalesce(step_key, key), fingerprint, attempt, @extschema@.idempotency_takeover_seconds());
       IF meeting.verdict = 'free' THEN
-        claim := @extschema@.idempotency_claim(principal, coalesce(step_key, key), action,
-          fingerprint, (request ->> 'ttl')::interval, NULL, true, key);
+        claim := @extschema@.idempotency_claim(
+          principal, coalesce(step_key, key), action, fingerprint, ttl, NULL, true, key, attempt);
       ELSIF meeting.verdict <> 'running' THEN
         RETURN @extschema@.idempotency_after_attempt(
           meeting.verdict, meeting.first_status, request ->> 'correlation_id');
@@ -2306,7 +2396,7 @@ BEGIN
     END IF;
     IF claim.outcome = 'reuse' AND form_key IS NOT NULL AND step_key IS NULL THEN
       over_draft := @extschema@.idempotency_claim_over_draft(
-        principal, key, action, fingerprint, (request ->> 'ttl')::interval);
+        principal, key, action, fingerprint, ttl, attempt);
       claim := over_draft.claim;
       replaced_draft := over_draft.replaced_draft;
     END IF;
@@ -2327,11 +2417,7 @@ BEGIN
     principal, key, pg_current_xact_id(), to_json(claim.created_at));
   IF request ?| '{location,step,form_keys,attempt}' OR claim.has_steps THEN
     opened := opened::jsonb || @extschema@.idempotency_passed_on(
-      request, step_key, form_key IS NOT NULL, claim.has_steps, replaced_draft);
-    IF attempt IS NOT NULL THEN
-      opened := opened::jsonb
-        || @extschema@.idempotency_open_attempt(principal, key, attempt, request);
-    END IF;
+      request, step_key, form_key IS NOT NULL, claim.has_steps, replaced_draft, attempt);
   END IF;
   RETURN ('run', NULL, NULL, NULL, opened::json)::@extschema@.idempotency_next;
 END
@@ -2340,9 +2426,10 @@ $$;
 -- The members that only some claims have. The end of a step needs most, since it binds the key of
 -- the request.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_passed_on(
-  request jsonb, step_key uuid, is_form boolean, has_steps boolean, replaced_draft text)
+  request jsonb, step_key uuid, is_form boolean, has_steps boolean, replaced_draft text,
+  attempt uuid)
 RETURNS jsonb
-LANGUAGE plpgsql IMMUTABLE
+LANGUAGE plpgsql
 AS $$
 DECLARE
   members jsonb := jsonb_build_object(
@@ -2358,6 +2445,11 @@ BEGIN
       'action', request -> 'action',
       'fingerprint', request -> 'fingerprint',
       'ttl', request -> 'ttl',
+      'correlation_id', request -> 'correlation_id');
+  ELSIF attempt IS NOT NULL THEN
+    members := members || jsonb_build_object(
+      'attempt', attempt,
+      'takeover_seconds', @extschema@.idempotency_takeover_seconds(),
       'correlation_id', request -> 'correlation_id');
   END IF;
   RETURN jsonb_strip_nulls(members);
@@ -2456,28 +2548,6 @@ BEGIN
 END
 $$;
 
--- Gives a key that was just claimed to an attempt. Returns the further members of its claim.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_open_attempt(
-  principal uuid, id uuid, attempt uuid, request jsonb)
-RETURNS jsonb
-LANGUAGE plpgsql
-AS $$
-DECLARE
-  seconds integer := @extschema@.idempotency_takeover_seconds();
-  at_least timestamptz := clock_timestamp() + make_interval(hours => 24, secs => seconds);
-BEGIN
-  UPDATE @extschema@.idempotency_keys AS k
-  SET resource_id = attempt, response_status = 100, expires_at = greatest(k.expires_at, at_least),
-    response_body = jsonb_build_object(
-      'expires_at', k.expires_at, 'keep_until', greatest(k.expires_at, at_least))
-  WHERE k.principal_id = principal AND k.key = id;
-  RETURN jsonb_strip_nulls(jsonb_build_object(
-    'attempt', attempt,
-    'takeover_seconds', seconds,
-    'correlation_id', request -> 'correlation_id'));
-END
-$$;
-
 -- The next step of a request that has met an attempt which has written and ended.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_after_attempt(
   verdict text, first_status integer, correlation_id text)
@@ -2521,13 +2591,15 @@ DECLARE
       <= pg_size_bytes(@extschema@.idempotency_setting('response_limit'));
   has_mark boolean;
   verdict text;
+  times jsonb;
   place tid;
   ending @extschema@.idempotency_ending;
   stored @extschema@.idempotency_claim_result;
+  ignored text;
 BEGIN
-  PERFORM set_config('app.principal', principal::text, true);
+  ignored := set_config('app.principal', principal::text, true);
   -- This waits for a mark that is about to commit.
-  SELECT k.response_status = 101 INTO has_mark
+  SELECT k.response_status = 101, k.ctid, k.response_body INTO has_mark, place, times
   FROM @extschema@.idempotency_keys AS k
   WHERE k.principal_id = principal AND k.key = id
   AND k.resource_id = (claim ->> 'attempt')::uuid AND k.state = 'in_progress'
@@ -2548,14 +2620,10 @@ BEGIN
     RETURN (verdict, NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
   END IF;
 
-  -- From here on the key is as if this transaction had started it.
-  UPDATE @extschema@.idempotency_keys AS k
-  SET response_status = 0, expires_at = (k.response_body ->> 'expires_at')::timestamptz
-  WHERE k.principal_id = principal AND k.key = id
-  RETURNING k.ctid INTO place;
-  PERFORM set_config('idempotency_claim.place', place::text, true);
+  ignored := set_config('idempotency_claim.place', place::text, true);
   ending := @extschema@.idempotency_end(principal, id, status, body, binary_body, given, is_secret,
-    true, (response ->> 'resource_id')::uuid, claim ->> 'location');
+    true, (response ->> 'resource_id')::uuid, claim ->> 'location',
+    (times ->> 'expires_at')::timestamptz);
   IF NOT ending.stored THEN -- it passes on the request_in_progress of another service
     verdict := @extschema@.idempotency_end_attempt(keys, claim, response, kind, false, has_mark);
     RETURN (verdict, NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
@@ -2579,7 +2647,6 @@ GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_mark,
   @extschema@.idempotency_takeover_seconds,
   @extschema@.idempotency_attempt_of,
-  @extschema@.idempotency_open_attempt,
   @extschema@.idempotency_after_attempt,
   @extschema@.idempotency_close_attempt
 TO PUBLIC;
@@ -2792,9 +2859,13 @@ RETURNS json
 LANGUAGE plpgsql IMMUTABLE
 AS $$
 BEGIN
-  IF status / 100 = 2 AND NOT body ? 'version' AND location IS NULL AND NOT is_replay THEN
+  IF status / 100 = 2 AND NOT body ? 'version' AND location IS NULL THEN
     -- The same as below, in less time.
-    RETURN '{"Content-Type":"application/json","Cache-Control":"no-store"}';
+    RETURN CASE
+      WHEN is_replay THEN json
+        '{"Content-Type":"application/json","Cache-Control":"no-store","Idempotent-Replay":"true"}'
+      ELSE '{"Content-Type":"application/json","Cache-Control":"no-store"}'
+    END;
   END IF;
   RETURN json_strip_nulls(json_build_object(
     'Content-Type', CASE
