@@ -145,7 +145,7 @@ class Store:
                 schema=functions.schema, has_deferrable=functions.has_deferrable
             )
             (row,) = query(statement, {"request": json.dumps(request), "previous": previous})
-        reply = _reply_of(*row, functions.checks)
+        reply = dataclasses.replace(_reply_of(*row), checks=functions.checks)
         self._need_checks(reply.has_deferrable_constraints, reply.checks)
         return reply
 
@@ -247,13 +247,11 @@ def _reply_of(
     claim: str | None = None,
     has_deferrable_constraints: bool = False,
     idle_timeout: float = 0,
-    checks: Checks | None = None,
 ) -> Reply:
     content = None if body is None else bytes(body)
     parsed = json.loads(headers or "{}")
-    timeout = float(idle_timeout)
     return Reply(
-        next_step, status, parsed, content, claim, has_deferrable_constraints, timeout, checks
+        next_step, status, parsed, content, claim, has_deferrable_constraints, float(idle_timeout)
     )
 
 

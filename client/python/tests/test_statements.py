@@ -26,7 +26,7 @@ def test_request_without_a_key_and_a_transaction_runs_no_statement_of_ours(serve
 
 
 @pytest.mark.parametrize(
-    "kind, round_trips", [("django", 7), ("flask", 6), ("fastapi", 6), ("fastapi-async", 7)]
+    "kind, round_trips", [("django", 7), ("flask", 6), ("fastapi", 6), ("fastapi-async", 6)]
 )
 def test_keyed_write_needs_few_round_trips(server_log, service, round_trips):
     service.handle(lambda context: context.write(service.runs))

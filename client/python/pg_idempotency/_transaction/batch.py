@@ -96,7 +96,8 @@ class Pipeline(Batch):
 
 def _cause_of_skipping(error: BaseException) -> BaseException:
     """psycopg 3.1 can raise the error for a skipped statement on top of the real one."""
-    if isinstance(error, sys.modules["psycopg.errors"].PipelineAborted):
+    skipped: type[Exception] = sys.modules["psycopg.errors"].PipelineAborted
+    if isinstance(error, skipped):
         return error.__context__ or error
     return error
 

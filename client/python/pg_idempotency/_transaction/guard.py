@@ -9,7 +9,7 @@ import contextlib
 from typing import Iterator, NamedTuple, NoReturn
 
 from pg_idempotency._sql.driver import Driver, Run
-from pg_idempotency._sql.sql_text import Text, Writes, either_writes
+from pg_idempotency._sql.sql_text import Text, Writes, either_writes, text_of
 from pg_idempotency._transaction.batch import Batch
 from pg_idempotency._transaction.local_state import DeferredConstraints, LocalSettings
 from pg_idempotency._transaction.local_state import with_level_of_request
@@ -127,7 +127,7 @@ class Guard:
                 # A statement that fails has written nothing, so only its success makes it certain.
                 expected = Writes.NO if text.writes is Writes.NO else Writes.MAYBE
                 self._savepoints.note_writes(expected)
-                self._locks.before(text)
+                self._locks.before(text.sql)
                 yield self._substitute_for(text)
             except BaseException as error:
                 self._check_cause(work, error)
@@ -370,7 +370,7 @@ class Guard:
                 self._savepoints.enter(None)
             self._settings.before(work, text)
             self._constraints.note(work, text)
-            self._locks.before(text)
+            self._locks.before(text.sql)
             try:
                 yield self._substitute_for(text)
             except Exception:
@@ -475,13 +475,13 @@ class AdvisoryLocks:
     def are_kept(self) -> bool:
         return bool(self._kept)
 
-    def before(self, text: Text) -> None:
+    def before(self, sql: str) -> None:
         """Call this before each statement of the handler."""
         self._to_keep = set()
-        if not text.releases_advisory_lock:
+        if not text_of(sql).releases_advisory_lock:
             return
         held = {Lock(*row) for row in self._run(ADVISORY_LOCKS)}
-        self._to_keep = held if "pg_advisory_unlock_all" in text.sql.lower() else held - self._kept
+        self._to_keep = held if "pg_advisory_unlock_all" in sql.lower() else held - self._kept
         self._call("pg_advisory_xact_lock", self._to_keep)
 
     def after(self) -> None:
