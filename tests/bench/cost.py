@@ -112,7 +112,8 @@ class Trial:
     def check_catalog_reads(self, before: dict[Case, Reads], beside: str) -> None:
         for case, now in self.catalog_reads().items():
             then = before[case]
-            is_flat = now.searches <= then.searches and now.rows <= then.rows
+            # In a larger catalog, the check replaces its scan by a search for each written table.
+            is_flat = now.searches + now.rows <= then.searches + then.rows
             claim = f"no more reads of the catalogs beside {beside}"
             self._report(case, claim, is_flat, f"{then} has become {now}")
 

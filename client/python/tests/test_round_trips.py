@@ -50,7 +50,8 @@ def test_typical_handler_in_autocommit_mode(orders, wire, service, kind):
             for _ in range(3):
                 execute("INSERT INTO orders VALUES (NULL)")
 
-    service.post()
+    for _ in range(6):  # psycopg 3 prepares a statement for its sixth run, in a round trip
+        service.post()
     before = wire.round_trips
     assert service.post().status == 201
     # A connection of SQLAlchemy in autocommit mode sends each savepoint by itself.

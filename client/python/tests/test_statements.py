@@ -3,7 +3,7 @@ import re
 
 import pytest
 from database import effects, insert
-from services import WITH_SQLALCHEMY, Response
+from services import URL, WITH_SQLALCHEMY, Response
 
 
 def statements_during(read_log, request):
@@ -28,10 +28,12 @@ def test_request_without_a_key_and_a_transaction_runs_no_statement_of_ours(serve
 @pytest.mark.parametrize(
     "kind, round_trips", [("django", 7), ("flask", 6), ("fastapi", 6), ("fastapi-async", 6)]
 )
-def test_keyed_write_needs_few_round_trips(server_log, service, round_trips):
+def test_keyed_write_needs_few_round_trips(server_log, service, kind, round_trips):
     service.handle(lambda context: context.write(service.runs))
     service.post()
-    assert len(statements_during(server_log, service.post)) == round_trips
+    # The two savepoints share a pipeline of psycopg 3, and the log has a line for each.
+    is_pipeline = kind in ("flask", "fastapi") and "+psycopg:" in URL
+    assert len(statements_during(server_log, service.post)) == round_trips + is_pipeline
 
 
 def test_result_of_a_step_can_be_any_text(service):
