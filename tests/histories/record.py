@@ -93,6 +93,7 @@ class Service:
 
     def __init__(self, command: list[str], log: pathlib.Path, has_own_commits: bool) -> None:
         self.command, self.log, self.has_own_commits = command, log, has_own_commits
+        self.has_sent_no_length = False
         self.start()
 
     def start(self) -> None:
@@ -122,6 +123,8 @@ class Service:
         try:
             connection.request("POST", route, body, headers)
             response = connection.getresponse()
+            if response.length is None and not response.chunked:
+                self.has_sent_no_length = True
             return response.status, response.read().decode(), response.getheader("Idempotent-Replay") == "true"
         except (OSError, http.client.HTTPException):
             return NO_RESPONSE
@@ -323,6 +326,8 @@ def main() -> None:
         for key in keys | effects.keys():
             file.write(json.dumps({"key": key, "effects": effects.get(key, [])}) + "\n")
     print(f"# {recorder.seen.total()} requests, {len(keys)} keys; {dict(faults)}; responses: {dict(recorder.seen)}")
+    if any(service.has_sent_no_length for service in services):
+        sys.exit("a response had no Content-Length, so a body that a kill has cut off would count as a whole one")
 
 
 main()

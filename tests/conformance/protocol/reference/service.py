@@ -159,6 +159,8 @@ class Exchange(BaseHTTPRequestHandler):
         for name, values in response.headers.items():
             for value in [values] if isinstance(values, str) else values:
                 self.send_header(name, value)
+        if response.status not in (204, 304):  # else a client takes a body that is cut off as whole
+            self.send_header("Content-Length", str(len(response.body)))
         self.end_headers()
         self.wfile.write(response.body)
 
