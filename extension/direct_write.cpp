@@ -85,10 +85,66 @@ void fill(TupleTableSlot* row, const TupleTableSlot* before, const StartedRow& s
     ExecStoreVirtualTuple(row);
 }
 
+/// Whether an expression is `column IN ('a', 'b')`. The plan of any other one could depend on something that changes.
+bool is_list_of_texts(const Node* expression) {
+    if (!IsA(expression, ScalarArrayOpExpr)) {
+        return false;
+    }
+    const auto* const comparison = reinterpret_cast<const ScalarArrayOpExpr*>(expression);
+    if (comparison->opfuncid != F_TEXTEQ || !IsA(linitial(comparison->args), Var) ||
+        !IsA(lsecond(comparison->args), ArrayExpr)) {
+        return false;
+    }
+    const List* const texts = lsecond_node(ArrayExpr, comparison->args)->elements;
+    for (int i = 0; i < list_length(texts); ++i) {
+        if (!IsA(list_nth(texts, i), Const)) {
+            return false;
+        }
+    }
+    return true;
+}
+
+/// The plan of a CHECK, kept for as long as its text is the same. To read and plan it takes longer than to update the row.
+/// @return null if it cannot be kept
+Expr* kept_plan(const ConstrCheck& check) {
+    static MemoryContext memory = nullptr;
+    static const char* source = nullptr;
+    static Expr* plan = nullptr;
+    if (memory == nullptr) {
+        memory = AllocSetContextCreate(TopMemoryContext, "pg_idempotency CHECK", ALLOCSET_SMALL_SIZES);
+    }
+    if (source == nullptr || std::strcmp(source, check.ccbin) != 0) {
+        source = nullptr;  // if an error follows
+        MemoryContextReset(memory);
+        const MemoryContext caller = MemoryContextSwitchTo(memory);
+        auto* const expression = static_cast<Node*>(stringToNode(check.ccbin));
+        plan = is_list_of_texts(expression) ? expression_planner(reinterpret_cast<Expr*>(expression)) : nullptr;
+        source = pstrdup(check.ccbin);
+        MemoryContextSwitchTo(caller);
+    }
+    return plan;
+}
+
+/// Spares the server the planning of our one CHECK. It still runs it, and reports a violation.
+void prepare_check(ResultRelInfo& target, EState* executor) {
+    const TupleConstr* const constraints = RelationGetDescr(target.ri_RelationDesc)->constr;
+    if (constraints == nullptr || constraints->num_check != 1 || !pg::is_enforced(*constraints->check)) {
+        return;
+    }
+    if (Expr* const plan = kept_plan(*constraints->check)) {
+        const MemoryContext caller = MemoryContextSwitchTo(executor->es_query_cxt);
+        auto** const checks = static_cast<ExprState**>(palloc(sizeof(ExprState*)));
+        *checks = ExecInitExpr(plan, nullptr);
+        pg::prepared_checks(target) = checks;
+        MemoryContextSwitchTo(caller);
+    }
+}
+
 void update(Relation table, EState* executor, TupleTableSlot* before, TupleTableSlot* after) {
     // The server allocates the target: its size has changed in a minor version.
     ResultRelInfo* const target = ExecGetTriggerResultRel(executor, RelationGetRelid(table), nullptr);
     target->ri_TrigDesc = nullptr;
+    prepare_check(*target, executor);
     ExecOpenIndices(target, false);
     ExecSimpleRelationUpdate(target, executor, nullptr, before, after);
     ExecCloseIndices(target);

@@ -41,6 +41,35 @@ SELECT try('SELECT concat_ws('', '', start(1), finish(1, 201, ''{"a": 1}''), sta
 ALTER TABLE idempotency_keys DROP CONSTRAINT idempotency_keys_state_check, ADD CONSTRAINT other CHECK (state IN ('in_progress', 'done'));
 SELECT left(try('SELECT start(1), finish(1)'), 83);
 ALTER TABLE idempotency_keys DROP CONSTRAINT other, ADD CONSTRAINT idempotency_keys_state_check CHECK (state IN ('in_progress', 'completed'));
+-- A session keeps the CHECK that it has read. It sees a new one, the return of the old one, a second one, and a function that is replaced.
+BEGIN;
+SELECT try('SELECT start(1), finish(1)');
+SAVEPOINT s;
+ALTER TABLE idempotency_keys DROP CONSTRAINT idempotency_keys_state_check, ADD CONSTRAINT other CHECK (state IN ('in_progress', 'COMPLETED'));
+SELECT left(try('SELECT start(1), finish(1)'), 83);
+ROLLBACK TO s;
+SELECT try('SELECT start(1), finish(1)');
+ALTER TABLE idempotency_keys ADD CONSTRAINT other CHECK (response_status IS NULL);
+SELECT left(try('SELECT start(1), finish(1)'), 83);
+ALTER TABLE idempotency_keys DROP CONSTRAINT idempotency_keys_state_check, DROP CONSTRAINT other;
+CREATE FUNCTION last_state() RETURNS text LANGUAGE sql IMMUTABLE RETURN 'completed';
+ALTER TABLE idempotency_keys ADD CONSTRAINT other CHECK (state IN ('in_progress', last_state()));
+SELECT try('SELECT start(1), finish(1)');
+CREATE OR REPLACE FUNCTION last_state() RETURNS text LANGUAGE sql IMMUTABLE RETURN 'done';
+SELECT left(try('SELECT start(1), finish(1)'), 83);
+ROLLBACK;
+-- PostgreSQL 18 can have a CHECK that it does not enforce.
+BEGIN;
+ALTER TABLE idempotency_keys DROP CONSTRAINT idempotency_keys_state_check;
+DO $$
+BEGIN
+  IF current_setting('server_version_num')::integer >= 180000 THEN
+    EXECUTE $sql$ALTER TABLE idempotency_keys ADD CHECK (state IN ('in_progress', 'done')) NOT ENFORCED$sql$;
+  END IF;
+END
+$$;
+SELECT try('SELECT start(1), finish(1)');
+ROLLBACK;
 ALTER TABLE idempotency_keys ALTER resource_id SET NOT NULL;
 SELECT try('SELECT start(1)');
 ALTER TABLE idempotency_keys ALTER resource_id DROP NOT NULL;
