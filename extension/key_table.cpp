@@ -2,7 +2,9 @@
 // Called by begin, complete and request.
 #include "key_table.hpp"
 
+#include <charconv>
 #include <cstring>
+#include <utility>
 
 #include "direct_write.hpp"
 #include "pg/arguments.hpp"
@@ -129,6 +131,16 @@ Oid readable_table(const char* schema) {
         const bool may_read = OidIsValid(table) && pg_class_aclcheck(table, GetUserId(), ACL_SELECT) == ACLCHECK_OK;
         return may_read ? table : InvalidOid;
     });
+}
+
+/// The major and the minor number of a version.
+std::pair<int, int> numbers_of(std::string_view version) {
+    std::pair<int, int> numbers;
+    const char* const end = version.data() + version.size();
+    if (const char* const dot = std::from_chars(version.data(), end, numbers.first).ptr; dot != end) {
+        std::from_chars(dot + 1, end, numbers.second);
+    }
+    return numbers;
 }
 
 /// A jsonb column, copied out of SPI's memory.
@@ -303,10 +315,12 @@ const char* schema_of(Oid function) {
 
 bool has_sql_of(const std::string& version) {
     static pg::Statement statement(
-        "SELECT FROM %s.pg_extension WHERE extname OPERATOR(pg_catalog.=) 'pg_idempotency'"
-        " AND pg_catalog.string_to_array(extversion, '.')::pg_catalog.int4[]"
-        " OPERATOR(pg_catalog.>=) pg_catalog.string_to_array($1, '.')::pg_catalog.int4[]");
-    return statement.execute("pg_catalog", {version}, pg::Sees::now) > 0;
+        "SELECT extversion FROM %s.pg_extension WHERE extname OPERATOR(pg_catalog.=) 'pg_idempotency'");
+    if (statement.execute("pg_catalog", {}, pg::Sees::now) == 0) {
+        return false;
+    }
+    const Datum installed = pg::column(1).value();
+    return numbers_of(pg::call([&] { return TextDatumGetCString(installed); })) >= numbers_of(version);
 }
 
 pg::Parameter keys_parameter(const char* schema) {
