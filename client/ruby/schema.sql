@@ -63,7 +63,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.4';
-SET LOCAL idempotency_migrate.portable_hash = '87aec2a22916bb43360c3b0ea0b1e2947dae51c5e76ac585621eb6b5ef4a6784';
+SET LOCAL idempotency_migrate.portable_hash = '58b0c60588708dd820f511271f88b62690006efafa0eb537c84221effcf89259';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are no members of the extension, so dumps have
@@ -2984,6 +2984,7 @@ CREATE OR REPLACE FUNCTION @extschema@.idempotency_may_have_written(keys regclas
 RETURNS boolean
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
+SET enable_seqscan = off
 AS $$
 BEGIN
   -- Any lock above that of a read counts as a write, since it stays until the commit or rollback.
@@ -2995,7 +2996,9 @@ BEGIN
   PERFORM FROM pg_locks
   WHERE pid = pg_backend_pid() AND locktype = 'relation' AND mode <> 'AccessShareLock'
   AND (mode = 'RowShareLock') = (coalesce(pg_partition_root(relation), relation) = keys)
-  AND NOT EXISTS (SELECT FROM pg_class WHERE oid = relation AND relkind IN ('i', 'I', 'S', 't'));
+  AND NOT EXISTS (
+    SELECT FROM pg_class WHERE oid = relation AND relkind IN ('i', 'I', 'S', 't')
+    OFFSET 0);  -- one search for each lock, and no join with all tables
   IF FOUND OR NOT current_setting('track_counts')::boolean THEN
     RETURN true;
   END IF;

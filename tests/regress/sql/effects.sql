@@ -103,5 +103,23 @@ SELECT open(1);
 UPDATE notes SET note = 'new' WHERE note = 'taken';
 SELECT close('{"status": 304}');
 ROLLBACK;
+-- The question does not read all of pg_class, even where the planner would like to.
+CREATE FUNCTION rows_read() RETURNS bigint LANGUAGE plpgsql AS $$
+DECLARE
+  before bigint := pg_stat_get_xact_tuples_returned('pg_class'::regclass);
+BEGIN
+  PERFORM idempotency_may_have_written('idempotency_keys');
+  RETURN pg_stat_get_xact_tuples_returned('pg_class'::regclass) - before;
+END
+$$;
+:forget;
+BEGIN;
+SET LOCAL random_page_cost = 100;
+DISCARD PLANS;
+SELECT begin_page();
+SELECT rows_read() AS warm \gset
+SELECT rows_read();
+ROLLBACK;
+DROP FUNCTION rows_read;
 DROP FUNCTION begin_page, end_page, after;
 DROP TABLE notes;
