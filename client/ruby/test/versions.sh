@@ -16,8 +16,12 @@ passes_in() { # RELEASE INSTALLATION
   tests/support/chroot.sh make "$folder" "$1" "$packages" >"$work/made" 2>&1 ||
     { cat "$work/made" && exit 1; }
   mkdir "$folder/src"
-  cp -rL --parents client/ruby migrations sql tests/support/pgbouncer.sh tests/vectors tests/released/1.2/stored "$folder/src"
+  cp -rL --parents client/ruby migrations sql tests/support/pgbouncer.sh tests/vectors \
+    tests/released/1.2/stored tests/released/1.3/client/node/schema.sql "$folder/src"
   install --directory --mode 1777 "$folder/socket"
+  # A cancel goes to the socket under the name that it has for the server.
+  mkdir --parents "$folder$folder"
+  ln --symbolic /socket "$folder$folder/socket"
   start_server -c "unix_socket_directories=$work/c,$folder/socket"
 
   tests/support/chroot.sh run "$folder" "gem list --exact activerecord rack pg | sed 's/^/# /'"
