@@ -54,6 +54,17 @@ WARM_UP = 6  # requests. The server plans a prepared statement anew in its first
 
 # A session reports its statistics now and then. After the smallest write, it does so at once.
 REPORT_AFTER_SMALLEST = "ALTER TABLE effects ADD CHECK (pg_stat_force_next_flush() IS NOT NULL)"
+# With long arguments, few triggers take more than 4 MB.
+FILL_PG_TRIGGER = """DO $$ BEGIN
+    CREATE SCHEMA filling;
+    FOR t IN 1..50 LOOP
+        EXECUTE format('CREATE TABLE filling.t%s ()', t);
+        FOR n IN 1..45 LOOP
+            EXECUTE format('CREATE TRIGGER t%s BEFORE UPDATE ON filling.t%s EXECUTE FUNCTION
+                suppress_redundant_updates_trigger(%L)', n, t, repeat('x', 1700));
+        END LOOP;
+    END LOOP;
+END $$"""
 CATALOGS = """SELECT array_agg(oid) FROM pg_class
     WHERE relnamespace = 'pg_catalog'::regnamespace AND relkind IN ('r', 'i')"""
 # It reads no catalog itself, as pg_stat_sys_tables would.
@@ -121,11 +132,13 @@ class Trial:
 def check(trial: Trial, database: Database, installation: str) -> None:
     trial.check_round_trips("without a key", "without_key")
     trial.check_round_trips("with a key", "with_key")
-    # The SQL-only installation reads pg_trigger up to the first deferrable trigger.
-    if installation == "extension":
-        before = trial.catalog_reads()
-        database.add_untouched_tables(MANY, "NOT DEFERRABLE")
-        trial.check_catalog_reads(before, f"{MANY} plain foreign keys")
+    if installation == "SQL-only":  # it reads pg_trigger, but only up to a size
+        database.execute(FILL_PG_TRIGGER)
+    before = trial.catalog_reads()
+    database.add_untouched_tables(MANY, "NOT DEFERRABLE")
+    trial.check_catalog_reads(before, f"{MANY} plain foreign keys")
+    database.execute("DROP SCHEMA IF EXISTS filling CASCADE")
+    database.execute("VACUUM FULL pg_trigger")
 
     database.add_untouched_tables(1, "INITIALLY DEFERRED")
     trial.check_round_trips("beside a deferrable constraint", "beside_deferrable")

@@ -17,7 +17,7 @@ from services import NO_KEY, Service, node_modules, running_service
 from tables import Column, Metric, Row, Setting, Table, Variant
 
 CONNECTIONS = 8
-# Seconds of load before a service is measured. Node compiles for that long.
+# Seconds of load before a route of a service is measured. Node compiles for that long.
 WARM_UP = {"Express": 6.0, "Django": 0.5, "FastAPI": 0.5, "Rails": 0.5}
 WARM_UP_OF_CPP = 0.1
 
@@ -53,6 +53,7 @@ class Run:
         self._stack = stack
         self._share_of_time = share_of_time
         self._services: dict[tuple[str, str, Database, bool], Service] = {}
+        self._warm_routes: list[tuple[Service, str]] = []
         self._extension = server.new_database("extension", "extension")
         self._sql_only = server.new_database("sql_only", "SQL-only")
         self._django = server.new_database("django", "extension")
@@ -104,7 +105,6 @@ class Run:
         """Each way has a process of its own, because a package can slow down the whole process."""
         has_relay = setting.delay > 0
         connections = 1 if has_relay else CONNECTIONS
-        new = []
         for variant in variants:
             key = (variant.library, variant.way, self._database_of(variant), has_relay)
             if key not in self._services:
@@ -115,10 +115,13 @@ class Run:
                     REDIS_SOCKET=str(self._redis.socket),
                 )
                 self._services[key] = self._stack.enter_context(starting)
-                new.append(variant)
         self._server.set_synchronous_commit("off")
-        for variant in new:
+        for variant in variants:
             service = self._service_of(variant, has_relay)
+            route = (service, path_of(variant, setting))
+            if route in self._warm_routes:
+                continue
+            self._warm_routes.append(route)
             seconds = WARM_UP.get(variant.library, WARM_UP_OF_CPP) * self._share_of_time
             if has_relay:
                 seconds /= 2  # the delay outweighs what is left to compile
