@@ -8,8 +8,8 @@ from pg_idempotency import forms, keys
 from pg_idempotency._exchange.messages import HandlerResponse, KeyedRequest, Route, as_page, problem
 from pg_idempotency._exchange.messages import request_members, response_facts
 from pg_idempotency._exchange.routes import Rules
-from pg_idempotency._transaction.guard import AdvisoryLocks
 from pg_idempotency._sql.sql_text import Text
+from pg_idempotency._transaction.advisory_locks import AdvisoryLocks
 from pg_idempotency.fingerprint import Request
 from pg_idempotency.log import RequestLog, printable
 
