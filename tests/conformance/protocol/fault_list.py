@@ -231,13 +231,13 @@ FAULTS = [
     Fault("transaction_control_in_a_string_is_only_a_string", "    | '[^']*'\n", ""),
     Fault("set_local_ends_where_the_handler_commits", "settings.end()", "pass"),
     Fault("local_set_config_ends_where_the_handler_commits", '== "true")', '== "on")'),
+    Fault("deferred_constraint_is_checked_where_the_handler_commits", "(self._check)", '("")'),
+    Fault("deferred_constraint_is_checked_after_a_single_statement", "(self._check)", '("")'),
     Fault(
-        "deferred_constraint_is_checked_where_the_handler_commits", "if constraints:", "if False:"
+        "constraint_is_deferred_again_in_the_next_transaction",
+        "(self._check)",
+        '("SET CONSTRAINTS ALL IMMEDIATE")',
     ),
-    Fault(
-        "deferred_constraint_is_checked_after_a_single_statement", "if constraints:", "if False:"
-    ),
-    Fault("constraint_is_deferred_again_in_the_next_transaction", "if deferred:", "if False:"),
     Fault("caught_commit_of_a_procedure_loses_no_write", '"2D000", ', ""),
     Fault("caught_commit_of_a_procedure_loses_no_write", "if self._doom is not None:", "if False:"),
     Fault("released_advisory_lock_is_held_until_the_commit", '"pg_advisory_unlock" in', '"?" in'),

@@ -4,13 +4,6 @@ import re
 from sql_text import statements_of
 from store import Connection
 
-# A name stands for all constraints of its schema that have it.
-DEFERRABLE_CONSTRAINTS = """
-SELECT connamespace::regnamespace || '.' || pg_catalog.quote_ident(conname), bool_and(condeferred)
-FROM pg_catalog.pg_constraint
-WHERE condeferrable AND conname <> 'idempotency_check_completed'
-  AND pg_catalog.has_schema_privilege(connamespace, 'USAGE')
-GROUP BY 1"""
 KEEP_ADVISORY_LOCKS = """
 SELECT CASE
   WHEN objsubid = 1 AND mode = 'ShareLock' THEN pg_advisory_xact_lock_shared(whole)
@@ -27,18 +20,6 @@ ALIASES = {"time zone": "timezone", "schema": "search_path", "names": "client_en
 
 class Unreadable(Exception):
     """The library cannot tell which settings a text changes, or for how long."""
-
-
-def check_constraints(connection: Connection) -> None:
-    """Raises the error of a violation. Afterwards each constraint has its initial mode."""
-    constraints = connection.execute(DEFERRABLE_CONSTRAINTS).fetchall()
-    deferred = [name for name, is_deferred in constraints if is_deferred]
-    if constraints:
-        connection.execute(
-            f"SET CONSTRAINTS {', '.join(name for name, _ in constraints)} IMMEDIATE"
-        )
-    if deferred:
-        connection.execute(f"SET CONSTRAINTS {', '.join(deferred)} DEFERRED")
 
 
 def only_sets(text: str) -> bool:

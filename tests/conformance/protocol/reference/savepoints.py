@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from typing import NoReturn
 
 import psycopg
-from local_state import KEEP_ADVISORY_LOCKS, LocalSettings, Unreadable, check_constraints, only_sets
+from local_state import KEEP_ADVISORY_LOCKS, LocalSettings, Unreadable, only_sets
 from psycopg.pq import TransactionStatus
 from session import Cursor, Database
 from sql_text import controls_transaction
@@ -30,10 +30,11 @@ def savepoint_name() -> str:
 class SharedConnection:
     """Stands in for the pool of the application during one attempt."""
 
-    def __init__(self, connection: Connection, pool: Database) -> None:
+    def __init__(self, connection: Connection, pool: Database, check: str) -> None:
         self.sqlstates: list[str] = []
         self._connection = connection
         self._pool = pool
+        self._check = check  # of deferred constraints
         self._doom: Doomed | None = None
         self._unlocks = 0
         self._turn = threading.RLock()  # other threads wait for an open transaction
@@ -108,7 +109,7 @@ class SharedConnection:
                 yield InnerTransaction(self, settings)
                 if not self._has_failed():
                     with self._noting_errors():
-                        check_constraints(self._connection)
+                        self._connection.execute(self._check)
                         if not keeps_settings:
                             settings.end()
         finally:

@@ -57,6 +57,9 @@ class Store:
             query = f"SELECT coalesce({lock_timeout}, {setting})"
             [(wait_timeout,)] = connection.execute(query).fetchall()
             self.wait_timeout: float = wait_timeout.total_seconds()
+            # The statement for true is right after any transaction. The other one is only quicker.
+            query = f"SELECT {self._prefix}idempotency_check_statement(true)"
+            self.check_statement: str = connection.execute(query).fetchall()[0][0]
 
     def connection(self) -> contextlib.AbstractContextManager[Connection]:
         """Lends a connection. At the end it rolls back a transaction that is still open."""

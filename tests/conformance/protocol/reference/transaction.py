@@ -68,7 +68,8 @@ class KeyedTransaction:
             return Outcome(opened)
 
         assert opened.claim is not None
-        with contextlib.closing(SharedConnection(connection, Pool(self._store))) as shared:
+        shared = SharedConnection(connection, Pool(self._store), self._store.check_statement)
+        with contextlib.closing(shared):
             session = Session(shared, opened.claim)
             closed = self._run_and_close(connection, shared, session)
             if closed.next != "commit":
