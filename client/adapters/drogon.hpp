@@ -88,6 +88,7 @@ private:
 
     static protocol::Options in_text_format(protocol::Options options) {
         options.is_binary = false;
+        options.commits_with_query = true;
         return options;
     }
 

@@ -167,6 +167,7 @@ private:
 
     static protocol::Options in_binary_format(protocol::Options options) {
         options.is_binary = true;
+        options.commits_with_query = true;
         return options;
     }
 

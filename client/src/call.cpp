@@ -11,12 +11,15 @@
 
 namespace idempotency::protocol {
 
-Call::Call(const Service& its_service, const Operation& its_operation, const http::Request& request)
+Call::Call(const Service& its_service, std::shared_ptr<const Operation> its_operation,
+           std::shared_ptr<const http::Request> request)
     : service(its_service.state_),
-      operation(its_operation),
-      http(request),
-      correlation_id(correlation_id_of(request)),
-      id(random_uuid()) {}
+      operation(*its_operation),
+      http(*request),
+      correlation_id(correlation_id_of(http)),
+      id(random_uuid()),
+      kept_operation_(std::move(its_operation)),
+      kept_request_(std::move(request)) {}
 
 std::optional<http::Response> Call::admit(const std::variant<Actor, Problem>& sender) {
     if (const auto* const known = std::get_if<Actor>(&sender)) {
@@ -44,7 +47,7 @@ std::optional<Problem> Call::find_key() {
     if (!std::ranges::all_of(operation.temporary_statuses, [](int status) { return status >= 400 && status <= 599; })) {
         throw ProgramError("Operation::temporary_statuses can only have statuses from 400 to 599");
     }
-    const std::optional<std::string> header = key_of(http);
+    const std::optional<std::string> header = key_of(http, service->options.header);
     const bool wants_key = operation.in_steps || (operation.keyed && (header || operation.key_required));
     if (!wants_key) {
         return std::nullopt;
@@ -52,15 +55,14 @@ std::optional<Problem> Call::find_key() {
     if (!actor.principal_id) {  // it runs as a request without a key does
         warn(
             "a keyed request has no principal, so its retries run again. If your users have ids that are not UUIDs,"
-            " authenticate them as Actor{Uuid::of(\"user\", id)}.");
+            " authenticate them as Actor{Uuid::of(\"user\", id)}. For a visitor, use Actor::guest(id).");
         return std::nullopt;
     }
     if (!operation.allows_query && http.target.find('?') != std::string::npos) {
         return Problem{400, "validation_failed", "A request with an Idempotency-Key cannot have a query."};
     }
     key = header.value_or("");  // the server refuses an empty one
-    facts =
-        store::facts_of(operation, http, *actor.principal_id, *key, correlation_id, service->options.create_principals);
+    facts = store::facts_of(operation, http, actor, *key, correlation_id, service->options.create_principals);
     return std::nullopt;
 }
 
@@ -100,6 +102,13 @@ void Call::report_refusal(const http::Response& response, Clock::duration claim_
 }
 
 void Call::warn(std::string_view text) const { service->warn(operation.action, text); }
+
+void Call::warn_of_lost_cookie(const http::Response& response) const {
+    if (actor.as_guest && operation.replay_cookies.empty() && response.headers.get("Set-Cookie")) {
+        warn(
+            "a response sets a cookie for a guest, and a retry does not get it. If the guest needs it, name it in Operation::replay_cookies.");
+    }
+}
 
 std::string Call::describe(const std::exception_ptr& exception) const {
     return log_text(exception, service->options.log_messages);

@@ -8,6 +8,7 @@
 #include <optional>
 #include <string>
 #include <string_view>
+#include <utility>
 #include <variant>
 
 #include "idempotency/context.hpp"
@@ -15,9 +16,20 @@
 
 namespace idempotency::protocol {
 
+/// A pointer that owns nothing, since the caller keeps the value alive.
+template <typename Value>
+std::shared_ptr<const Value> borrowed(const Value& value) noexcept {
+    return {std::shared_ptr<void>(), &value};
+}
+
+template <typename Value>
+std::shared_ptr<const Value> owned(Value value) {
+    return std::make_shared<const Value>(std::move(value));
+}
+
 struct Call {
-    /// @param its_operation, request must outlive it
-    Call(const Service& its_service, const Operation& its_operation, const http::Request& request);
+    Call(const Service& its_service, std::shared_ptr<const Operation> its_operation,
+         std::shared_ptr<const http::Request> request);
 
     /// Finds out whether the request has a key that counts.
     /// @return the response, if the request is refused
@@ -37,6 +49,8 @@ struct Call {
     /// Reports a response of the server: a replay, or a problem with the key.
     void report_refusal(const http::Response& response, Clock::duration claim_duration) const;
     void warn(std::string_view text) const;
+    /// Call it for a response that is stored. The basket of a guest may exist only in its cookie.
+    void warn_of_lost_cookie(const http::Response& response) const;
     /// An exception as the options allow it in the log.
     [[nodiscard]] std::string describe(const std::exception_ptr& exception) const;
 
@@ -53,6 +67,9 @@ struct Call {
 
 private:
     std::optional<Problem> find_key();
+
+    std::shared_ptr<const Operation> kept_operation_;
+    std::shared_ptr<const http::Request> kept_request_;
 };
 
 }  // namespace idempotency::protocol

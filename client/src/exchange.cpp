@@ -42,6 +42,9 @@ Next Exchange::Machine::start(const std::variant<Actor, Problem>& sender) {
     if (std::optional<http::Response> refusal = request->admit(sender)) {
         return respond(*std::move(refusal));
     }
+    if (is_left_alone()) {
+        return then(Handle{.in_transaction = false}, nullptr);
+    }
     // Around steps, the key is held only for a moment.
     return request->key && !is_around_steps() ? take_turn() : begin();
 }
@@ -57,8 +60,10 @@ Next Exchange::Machine::take_turn() {
     if (request->key->empty()) {
         return begin();
     }
+    const Actor& actor = request->actor;
+    const std::string owner = actor.principal_id->to_string() + (actor.as_guest ? actor.as_guest->id_sha256 : "");
     const std::string of_step = step ? '\n' + step->name : "";
-    place.emplace(request->service->turns, request->actor.principal_id->to_string() + *request->key + of_step);
+    place.emplace(request->service->turns, owner + *request->key + of_step);
     if (place->has_turn()) {
         return begin();
     }
@@ -172,6 +177,10 @@ Next Exchange::Machine::handle() {
 }
 
 Next Exchange::Machine::handled(http::Response response, const BasicContext& context, Seen seen) {
+    if (is_left_alone()) {
+        has_committed = response.status < 400;  // as far as its hooks go
+        return Respond{std::move(response)};
+    }
     if (is_around_steps() && request->steps.refusal()) {  // and the handler has caught it
         std::rethrow_exception(request->steps.refusal());
     }
@@ -231,7 +240,7 @@ void Exchange::Machine::warn_of_surprises() const {
 
 Next Exchange::Machine::decide() {
     if (!request->key) {
-        return succeeds() ? then(Commit{}, &Machine::committed) : respond(std::move(run_->response));
+        return succeeds() ? commit() : respond(std::move(run_->response));
     }
     if (succeeds()) {
         return close();
@@ -277,7 +286,8 @@ Next Exchange::Machine::close() {
     const bool is_plain_problem = is_final_error(response.status) && response.status != 409 && !run_->is_secret &&
                                   run_->seen.sqlstates.empty() &&
                                   response.headers.get("Content-Type") == "application/problem+json";
-    commits_with_close_ = query.commits = (succeeds() || is_plain_problem) && !must_hear_close_;
+    const bool will_commit = (succeeds() || is_plain_problem) && !must_hear_close_;
+    commits_with_close_ = query.commits = will_commit && request->service->options.commits_with_query;
     return then(std::move(query), &Machine::closed);
 }
 
@@ -285,7 +295,7 @@ Next Exchange::Machine::closed() {
     store::Result result = store::result_in(*installation_, std::move(row_));
     if (result.next == "commit") {
         store::apply(std::move(result), run_->response);
-        return commits_with_close_ ? committed() : then(Commit{}, &Machine::committed);
+        return commit();
     }
     if (result.next == "undo") {
         return undo();
@@ -298,11 +308,14 @@ Next Exchange::Machine::closed() {
     return result.status ? refuse(store::response_in(std::move(result))) : not_stored();
 }
 
+Next Exchange::Machine::commit() { return commits_with_close_ ? committed() : then(Commit{}, &Machine::committed); }
+
 Next Exchange::Machine::committed() {
     is_in_doubt = false;
     has_committed = succeeds();
     if (request->key && !step) {
         request->report(stored, run_->response.status);
+        request->warn_of_lost_cookie(run_->response);
     }
     return respond(std::move(run_->response));
 }
@@ -332,14 +345,15 @@ Next Exchange::Machine::respond(http::Response response) {
 // --- An operation that is one statement. After any error, failed_with() lets it go the usual way.
 
 Next Exchange::Machine::run_statement() {
-    return then(
-        store::close_with_statement(*installation_, request->operation, request->http, *request->actor.principal_id),
-        &Machine::ran_statement);
+    Query query =
+        store::close_with_statement(*installation_, request->operation, request->http, *request->actor.principal_id);
+    commits_with_close_ = query.commits = request->service->options.commits_with_query;
+    return then(std::move(query), &Machine::ran_statement);
 }
 
 Next Exchange::Machine::ran_statement() {
     run_ = Run{store::response_in(store::result_in(*installation_, std::move(row_)))};
-    return committed();
+    return commit();
 }
 
 }  // namespace idempotency::protocol

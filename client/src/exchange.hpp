@@ -32,8 +32,11 @@ public:
         std::exception_ptr error = {};  ///< with which it has ended
     };
 
-    explicit Machine(std::shared_ptr<Request> shared, std::optional<Step> of_step = std::nullopt)
-        : request(std::move(shared)), step(std::move(of_step)) {}
+    Machine(const Service& service, std::shared_ptr<const Operation> operation,
+            std::shared_ptr<const http::Request> http)
+        : request(std::make_shared<Request>(service, std::move(operation), std::move(http))) {}
+
+    Machine(std::shared_ptr<Request> shared, Step of_step) : request(std::move(shared)), step(std::move(of_step)) {}
 
     Next start(const std::variant<Actor, Problem>& sender);
     Next done(Values row);
@@ -70,6 +73,7 @@ private:
     Next undo();
     Next close();
     Next closed();
+    Next commit();
     Next committed();
     Next respond(http::Response response);
 
@@ -85,6 +89,9 @@ private:
     void renew_deadline();
     [[nodiscard]] bool succeeds() const;
     void warn_of_surprises() const;
+    [[nodiscard]] bool is_left_alone() const {
+        return !request->key && !request->service->options.transaction_without_key;
+    }
     [[nodiscard]] bool is_around_steps() const { return request->operation.in_steps && !step; }
 
     /// A run of the handler.
@@ -105,8 +112,8 @@ private:
     std::optional<std::string> previous_;  ///< the claim of an attempt that is in doubt
     std::optional<Run> run_;
     bool is_undone_ = false;
-    bool commits_with_close_ = false;
-    bool must_hear_close_ = false;  ///< it has said something else than commit, and that answer was lost
+    bool commits_with_close_ = false;  ///< Query::commits of the last idempotency_close
+    bool must_hear_close_ = false;     ///< it has said something else than commit, and that answer was lost
     bool has_tried_statement_ = false;
     bool has_added_principal_ = false;
 };

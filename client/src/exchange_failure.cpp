@@ -83,11 +83,11 @@ Next Exchange::Machine::give_up(const std::exception_ptr& exception, bool is_tem
         }
         return respond({500, {}, {}});
     }
-    const Problem problem =
-        retry::problem_of({.is_temporary = is_temporary,
-                           .is_in_doubt = is_in_doubt || request->has_step_in_doubt,
-                           .is_keyed = request->key.has_value(),
-                           .may_have_effect = is_around_steps() || (run_ && !run_->seen.has_statement)});
+    const Problem problem = retry::problem_of(
+        {.is_temporary = is_temporary,
+         .is_in_doubt = is_in_doubt || request->has_step_in_doubt,
+         .is_keyed = request->key.has_value(),
+         .may_have_effect = is_around_steps() || is_left_alone() || (run_ && !run_->seen.has_statement)});
     request->report(Event::Kind::failed, problem.status, request->describe(exception));
     return respond(problem.to_response(request->correlation_id));
 }

@@ -20,7 +20,16 @@ Next or_failed(Exchange& exchange, Transition transition) {
 }  // namespace
 
 Exchange::Exchange(const Service& service, const Operation& operation, const http::Request& request)
-    : Exchange(std::make_unique<Machine>(std::make_shared<Machine::Request>(service, operation, request))) {}
+    : Exchange(std::make_unique<Machine>(service, borrowed(operation), borrowed(request))) {}
+
+Exchange::Exchange(const Service& service, const Operation& operation, http::Request&& request)
+    : Exchange(std::make_unique<Machine>(service, borrowed(operation), owned(std::move(request)))) {}
+
+Exchange::Exchange(const Service& service, Operation&& operation, const http::Request& request)
+    : Exchange(std::make_unique<Machine>(service, owned(std::move(operation)), borrowed(request))) {}
+
+Exchange::Exchange(const Service& service, Operation&& operation, http::Request&& request)
+    : Exchange(std::make_unique<Machine>(service, owned(std::move(operation)), owned(std::move(request)))) {}
 
 Exchange::Exchange(std::unique_ptr<Machine> machine) : machine_(std::move(machine)) {}
 Exchange::Exchange(Exchange&&) noexcept = default;

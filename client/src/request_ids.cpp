@@ -1,16 +1,38 @@
 // The ids of a request, and the parts of its context that need them.
 #include "request_ids.hpp"
 
+#include <openssl/evp.h>
 #include <sys/random.h>
 #include <unistd.h>  // declares getentropy on Alpine
 
 #include <algorithm>
+#include <new>
 #include <stdexcept>
 
+#include "core/http_fingerprint.hpp"
 #include "core/key.hpp"
 #include "idempotency/context.hpp"
+#include "sendable.hpp"
 
 namespace idempotency {
+namespace {
+
+std::string sha256_in_hex(std::string_view bytes) {
+    Fingerprint hash;
+    if (EVP_Digest(bytes.data(), bytes.size(), hash.data(), nullptr, EVP_sha256(), nullptr) != 1) {
+        throw std::bad_alloc();
+    }
+    return to_hex(hash);
+}
+
+/// The key that idempotency_open stores for a guest. It keeps the time, the version and the variant of the given one.
+Uuid stored_key_of(const Actor::Guest& guest, const Uuid& given) {
+    const std::string text = given.to_string();
+    const std::string_view parts[] = {"guest", guest.id_sha256, text};
+    return Uuid::parse(derived_key(parts).to_string().replace(0, 15, text, 0, 15).replace(19, 1, text, 19, 1)).value();
+}
+
+}  // namespace
 
 Uuid random_uuid() {
     Uuid random;
@@ -30,9 +52,9 @@ std::string correlation_id_of(const http::Request& request) {
                                                                                             : random_uuid().to_string();
 }
 
-std::optional<std::string> key_of(const http::Request& request) {
+std::optional<std::string> key_of(const http::Request& request, std::string_view header) {
     std::optional<std::string> key;
-    for (const std::string_view line : request.headers.all("Idempotency-Key")) {
+    for (const std::string_view line : request.headers.all(header)) {
         key = key ? *key + ", " + std::string(line) : std::string(line);
     }
     return key;
@@ -54,9 +76,28 @@ Actor Actor::of(std::string_view user, std::optional<std::string_view> tenant) {
     return {derived_key(parts)};
 }
 
+Actor Actor::guest(std::string_view id, std::optional<std::string_view> tenant) {
+    if (id.empty()) {
+        return {};
+    }
+    Guest guest{sha256_in_hex(id)};
+    std::vector<std::string_view> parts{"guests"};
+    if (tenant) {
+        // The server would refuse any other one. The packages replace it in the same way.
+        const bool is_usable = !tenant->empty() && is_text(*tenant);
+        guest.tenant = is_usable ? std::string(*tenant) : Uuid::of("user", *tenant).to_string();
+        parts.emplace_back(*guest.tenant);
+    }
+    const Uuid principal = derived_key(parts);
+    return {.principal_id = principal, .as_guest = std::move(guest)};
+}
+
 Uuid BasicContext::key(std::string_view purpose) const {
     // The same for every spelling of the header.
-    const std::optional<Uuid> key = key_ ? parse_key(*key_, KeyFormat::text) : std::nullopt;
+    std::optional<Uuid> key = key_ ? parse_key(*key_, KeyFormat::text) : std::nullopt;
+    if (key && actor_.as_guest) {  // else two guests who send the same key would share a payment
+        key = stored_key_of(*actor_.as_guest, *key);
+    }
     const std::string request = key.value_or(request_id_).to_string();
     const std::string principal = actor_.principal_id.value_or(Uuid{}).to_string();
     const std::string_view parts[] = {principal, request, purpose};

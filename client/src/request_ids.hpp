@@ -4,6 +4,7 @@
 
 #include <optional>
 #include <string>
+#include <string_view>
 
 #include "core/uuid.hpp"
 #include "idempotency/http.hpp"
@@ -16,8 +17,8 @@ namespace idempotency {
 /// The header Correlation-Id if it is one word, else a new id.
 [[nodiscard]] std::string correlation_id_of(const http::Request& request);
 
-/// The header Idempotency-Key. Two lines become a list, which the extension refuses.
-[[nodiscard]] std::optional<std::string> key_of(const http::Request& request);
+/// The value of the header with the key. Two lines become a list, which the extension refuses.
+[[nodiscard]] std::optional<std::string> key_of(const http::Request& request, std::string_view header);
 
 /// A name that no handler can know, with its quotes.
 /// @param level 0 for the savepoint in front of the handler, and more for inner transactions

@@ -17,13 +17,6 @@ namespace {
 /// Boost.Beast throws above 65,533 bytes, and most clients and proxies give up much earlier.
 constexpr std::size_t header_size_max = 65'000;
 
-/// A token (RFC 9110 section 5.6.2).
-bool is_header_name(std::string_view name) {
-    constexpr std::string_view letters =
-        "!#$%&'*+-.^_`|~0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
-    return !name.empty() && name.find_first_not_of(letters) == std::string_view::npos;
-}
-
 bool has_escaped_nul(std::string_view json) {
     for (std::size_t at = json.find('\\'); at != std::string_view::npos; at = json.find('\\', at + 2)) {
         if (json.substr(at).starts_with("\\u0000")) {
@@ -55,6 +48,12 @@ bool is_usual_json(const std::string& body) {
 }
 
 }  // namespace
+
+bool is_header_name(std::string_view name) {
+    constexpr std::string_view letters =
+        "!#$%&'*+-.^_`|~0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+    return !name.empty() && name.find_first_not_of(letters) == std::string_view::npos;
+}
 
 bool is_redirect(const http::Response& response) {
     return response.status >= 301 && response.status <= 303 && response.headers.get("Location");

@@ -6,6 +6,9 @@
 
 namespace idempotency {
 
+/// A token (RFC 9110 section 5.6.2).
+[[nodiscard]] bool is_header_name(std::string_view name);
+
 /// A 301, 302 or 303 with a Location: the client goes on with a GET, as after a success.
 [[nodiscard]] bool is_redirect(const http::Response& response);
 

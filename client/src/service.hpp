@@ -16,7 +16,7 @@
 namespace idempotency::protocol {
 
 struct Service::State {
-    explicit State(const Options& given) : options(given) {}
+    explicit State(Options given) : options(std::move(given)) {}
 
     [[nodiscard]] bool is_atomic(const Operation& operation) const noexcept;
 

@@ -73,6 +73,15 @@ std::optional<std::string> copy_of(std::optional<std::string_view> text) {
     return text ? std::optional<std::string>(*text) : std::nullopt;
 }
 
+/// The members that say who owns the key.
+std::string sender_facts_of(const Actor& actor) {
+    if (!actor.as_guest) {
+        return R"("user":")" + actor.principal_id.value().to_string() + '"';
+    }
+    const auto& [id_sha256, tenant] = *actor.as_guest;
+    return R"("guest":true,"user":)" + string_of(id_sha256) + (tenant ? R"(,"tenant":)" + string_of(*tenant) : "");
+}
+
 /// The lines of Set-Cookie that a retry gets.
 std::vector<std::string_view> replayed_cookies(const Operation& operation, const http::Response& response) {
     std::vector<std::string_view> lines = response.headers.all("Set-Cookie");
@@ -141,11 +150,11 @@ void add_settings(Installation& installation, const protocol::Values& row) {
     installation.in_progress_url = row.at(1).value();
 }
 
-std::string facts_of(const Operation& operation, const http::Request& request, const Uuid& principal_id,
-                     std::string_view key, const std::string& correlation_id, bool creates_principal) {
+std::string facts_of(const Operation& operation, const http::Request& request, const Actor& actor, std::string_view key,
+                     const std::string& correlation_id, bool creates_principal) {
     const Fingerprints fingerprints = fingerprints_of(request, operation.ignored_fields);
-    std::string facts = R"({"user":")" + principal_id.to_string() + R"(","key":)" + string_of(printable(key)) +
-                        R"(,"action":)" + string_of(operation.action) + R"(,"fingerprint":")" + fingerprints.current +
+    std::string facts = '{' + sender_facts_of(actor) + R"(,"key":)" + string_of(printable(key)) + R"(,"action":)" +
+                        string_of(operation.action) + R"(,"fingerprint":")" + fingerprints.current +
                         R"(","correlation_id":)" + string_of(correlation_id);
     if (!fingerprints.older.empty()) {
         facts += R"(,"older_fingerprints":)" + text_of(fingerprints.older);
@@ -237,8 +246,7 @@ Query close_with_statement(const Installation& installation, const Operation& op
         " pg_catalog.convert_to(body, 'UTF8')) AS closed FROM response OFFSET 0) AS called";
     return {.sql = with_request(operation.statement, close),
             .values = {request.body.empty() ? std::nullopt : std::optional(request.body), principal_id.to_string(),
-                       std::string(request.path())},
-            .commits = true};
+                       std::string(request.path())}};
 }
 
 Result result_in(const Installation& installation, protocol::Values row) {

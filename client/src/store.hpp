@@ -38,7 +38,7 @@ struct Result {
 void add_settings(Installation& installation, const protocol::Values& row);
 
 /// The argument of idempotency_open for a keyed request, as JSON.
-[[nodiscard]] std::string facts_of(const Operation& operation, const http::Request& request, const Uuid& principal_id,
+[[nodiscard]] std::string facts_of(const Operation& operation, const http::Request& request, const Actor& actor,
                                    std::string_view key, const std::string& correlation_id, bool creates_principal);
 /// The same for one of its steps.
 [[nodiscard]] std::string with_step(std::string facts, std::string_view name);

@@ -156,7 +156,7 @@ protected:
     }
 
     Log log;
-    Service service{{.observer = &log}};
+    Service service{{.observer = &log, .commits_with_query = true}};
     Operation operation{.action = "orders.create", .keyed = true};
     http::Request request{"POST", "/orders", {}, R"({"sku": "A"})"};
 

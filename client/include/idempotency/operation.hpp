@@ -51,13 +51,26 @@ struct Route {
 
 /// The sender of a request: Actor{user.uuid}, or Actor{Uuid::of("user", 4711)} if your ids are not UUIDs.
 struct Actor {
+    /// Tells one guest from the others.
+    struct Guest {
+        std::string id_sha256;  ///< in hexadecimal
+        std::optional<std::string> tenant = {};
+    };
+
     /// The owner of the keys: an id in the table principals. Nothing for an anonymous request, on which the header has no effect.
     std::optional<Uuid> principal_id;
-    std::any data = {};  ///< more about the user for your handlers, such as the session or the roles
+    std::any data = {};                  ///< more about the user for your handlers, such as the session or the roles
+    std::optional<Guest> as_guest = {};  ///< set by guest()
 
     /// The actor for any id of a user, with the principal that the libraries in other languages give it.
     /// @param tenant separates the keys of one user
     [[nodiscard]] static Actor of(std::string_view user, std::optional<std::string_view> tenant = std::nullopt);
+
+    /// The actor for a visitor who has not signed in. One guest never gets the response of another one, or of a user.
+    /// All guests of a tenant have the same principal_id, so do not use it as the owner of your own rows.
+    /// @param id secret, and the same in each retry, such as the value of a session cookie. Only its hash reaches the database.
+    /// With an empty one, the actor is anonymous.
+    [[nodiscard]] static Actor guest(std::string_view id, std::optional<std::string_view> tenant = std::nullopt);
 };
 
 }  // namespace idempotency

@@ -14,9 +14,11 @@
 #pragma once
 
 #include <chrono>
+#include <concepts>
 #include <exception>
 #include <memory>
 #include <mutex>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <utility>
@@ -109,8 +111,9 @@ enum class Body {
 /// An error inside of start(), done() or handled() has the same result as a call of failed().
 class Exchange {
 public:
-    /// @param request must live until start() has returned
+    /// It refers to a request that is an lvalue, which must live until start() has returned. It owns one that is a temporary, or moved.
     Exchange(const protocol::Service& service, Operation operation, const http::Request& request);
+    Exchange(const protocol::Service& service, Operation operation, http::Request&& request);
     Exchange(Exchange&&) noexcept;
     Exchange(const Exchange&) = delete;
     Exchange& operator=(const Exchange&) = delete;
@@ -132,6 +135,14 @@ public:
 
     /// After Respond: runs the hooks of the context if no retry can run them again.
     void finish(BasicContext& context);
+
+    /// The same for a context that is empty unless the handler has run. A replay has none.
+    template <std::derived_from<BasicContext> Context>
+    void finish(std::optional<Context>& context) {
+        if (context) {
+            finish(*context);
+        }
+    }
 
     /// After Respond: true if the database was gone, so that the key may still be in progress. Send the response, and call resume().
     [[nodiscard]] bool is_unsettled() const noexcept;

@@ -12,6 +12,7 @@
 #pragma once
 
 #include <chrono>
+#include <concepts>
 #include <cstddef>
 #include <exception>
 #include <functional>
@@ -37,16 +38,19 @@ struct Wait {
     Clock::time_point until;
 };
 
-/// End the transaction that is open, pause, and begin a new one.
+/// Roll back the transaction that is open, pause, and begin a new one.
 struct Begin {
     std::chrono::microseconds pause{0};
 };
 
+/// Commit. After a failed statement, PostgreSQL replies with the tag ROLLBACK and no error. Pass Error 25P02 to failed() then.
 struct Commit {};
 
 /// Run the handler, or the code of a step, and call handled().
 struct Handle {
-    bool in_transaction = true;  ///< false for a handler in steps: end the transaction first
+    /// If false, first roll back the transaction that is open, and return its connection. That happens only with Operation::in_steps,
+    /// or without Options::transaction_without_key.
+    bool in_transaction = true;
 };
 
 using Next = std::variant<Wait, Begin, Command, Query, Commit, Handle, Respond>;
@@ -65,8 +69,11 @@ struct Seen {
 /// An error inside of start(), done() or handled() has the same result as a call of failed().
 class Exchange {
 public:
-    /// @param operation, request must outlive it
+    /// It refers to an operation or a request that is an lvalue, which must outlive it. It owns one that is a temporary, or moved.
     Exchange(const Service& service, const Operation& operation, const http::Request& request);
+    Exchange(const Service& service, const Operation& operation, http::Request&& request);
+    Exchange(const Service& service, Operation&& operation, const http::Request& request);
+    Exchange(const Service& service, Operation&& operation, http::Request&& request);
     Exchange(Exchange&&) noexcept;
     Exchange(const Exchange&) = delete;
     Exchange& operator=(const Exchange&) = delete;
@@ -89,6 +96,14 @@ public:
     /// @param after_each is called after each hook, and must not throw
     void finish(BasicContext& context, const std::function<void()>& after_each = {});
 
+    /// The same for a context that is empty unless the handler has run. A replay has none.
+    template <std::derived_from<BasicContext> Context>
+    void finish(std::optional<Context>& context, const std::function<void()>& after_each = {}) {
+        if (context) {
+            finish(*context, after_each);
+        }
+    }
+
     /// After Wait: calls a function once, from any thread, when the earlier requests with this key have ended.
     void on_turn(std::function<void()> wake);
 
@@ -103,7 +118,7 @@ public:
     /// A context for the next run of the handler.
     [[nodiscard]] BasicContext context() const;
     [[nodiscard]] const Actor& actor() const noexcept;
-    /// After start(): false if the request runs in a transaction without a key.
+    /// After start(): false if the request has no key that counts.
     [[nodiscard]] bool is_keyed() const noexcept;
     /// No statement should run after this time. No attempt begins then.
     [[nodiscard]] Clock::time_point deadline() const noexcept;

@@ -15,7 +15,7 @@ namespace idempotency::protocol {
 
 using Clock = std::chrono::steady_clock;
 
-/// The parameters of a statement, or the columns of a row. Nothing is NULL.
+/// The parameters of a statement, or the columns of a row. std::nullopt stands for NULL.
 using Values = std::vector<std::optional<std::string>>;
 
 /// Run a statement whose result does not matter. It can wait, and travel with the next one.
@@ -29,13 +29,14 @@ struct Query {
     std::string sql;
     Values values = {};
     bool ends_with_bytes = false;  ///< send the last value in PostgreSQL's binary format. Only with Options::is_binary.
-    bool commits = false;          ///< commit too, in the same round trip if you can
+    bool commits =
+        false;  ///< you must commit behind it, before you call done(). Only with Options::commits_with_query.
     /// If not empty, the SQL of a Command that comes next if a handler runs, and that does no harm otherwise. You can ignore this.
     /// To save a round trip, send it behind the query, and skip that Command.
     std::string next_command = {};
 };
 
-/// End the transaction that is open, return its connection, call finish(), and send this.
+/// Roll back the transaction that is open, and return its connection. If the handler has run, call finish(). Then send this.
 struct Respond {
     http::Response response;
 };
@@ -46,17 +47,28 @@ struct Options {
     std::chrono::milliseconds deadline{0};  ///< see Exchange::deadline. 0: no limit.
     bool log_messages = false;              ///< whether the log gets messages, which can contain values of the request
     bool create_principals = true;          ///< whether an unknown principal is added. Else its request gets a 401.
-    bool is_binary =
-        false;  ///< the driver asks for the rows of a Query in PostgreSQL's binary format, which is quicker
+    /// The driver asks for the rows of a Query in PostgreSQL's binary format, which is quicker.
+    bool is_binary = false;
     /// For each operation that is not in steps and has no Operation::atomic. With false, handlers keep their own commits.
     bool atomic = true;
+    /// The name of the header with the key. With another one, such as "X-Request-Key", Idempotency-Key is not read.
+    std::string header = "Idempotency-Key";
+    /// The driver obeys Query::commits, and so can save a round trip. Else each commit is a Commit of its own.
+    bool commits_with_query = false;
+    /// With false, the driver leaves a request without a key alone. It gets no Begin, but a Handle outside of a transaction.
+    /// The Respond after that has the handler's response as it is, and the handler never runs again.
+    bool transaction_without_key = true;
 };
 
 /// The requests of one service share this: the options, the schema of the functions, and which requests run now. Threads can share it,
 /// and so do its copies.
 class Service {
 public:
+    /// @throws ProgramError if Options::header is not the name of a header
     explicit Service(Options options = {});
+
+    /// Options::header
+    [[nodiscard]] const std::string& header() const noexcept;
 
     /// Whether the operation needs a protocol::Exchange, for one transaction. Else it needs an own_commits::Exchange.
     [[nodiscard]] bool is_atomic(const Operation& operation) const noexcept;

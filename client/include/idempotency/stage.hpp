@@ -84,13 +84,19 @@ struct StageOptions {
     bool log_messages = false;
     /// Whether an unknown principal is added to the table principals. Else its request gets a 401.
     bool create_principals = false;
+    /// The name of the header with the key. With another one, such as "X-Request-Key", Idempotency-Key is not read.
+    std::string header = "Idempotency-Key";
 };
 
 /// Runs operations. One stage serves a whole application, from any number of threads.
 class Stage {
 public:
     /// @param source must outlive the stage
+    /// @throws ProgramError if StageOptions::header is not the name of a header
     explicit Stage(ConnectionSource& source, StageOptions options = {});
+
+    /// StageOptions::header
+    [[nodiscard]] const std::string& header() const noexcept { return service_.header(); }
 
     /// Responds to one request. Every exception becomes a response.
     [[nodiscard]] http::Response handle(const Operation& operation, const Authenticate& authenticate,

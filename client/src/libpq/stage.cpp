@@ -71,9 +71,7 @@ private:
     protocol::Respond run(protocol::Next next, Code code) {
         code_ = std::move(code);
         protocol::Respond respond = protocol::run(exchange_, std::move(next), *this);
-        if (context_) {
-            exchange_.finish(*context_, [this] { end(); });  // a hook that uses the transaction borrows a connection
-        }
+        exchange_.finish(context_, [this] { end(); });  // a hook that uses the transaction borrows a connection
         return respond;
     }
 
@@ -171,7 +169,9 @@ Stage::Stage(ConnectionSource& source, StageOptions options)
                 .deadline = options_.deadline,
                 .log_messages = options_.log_messages,
                 .create_principals = options_.create_principals,
-                .is_binary = true}) {}
+                .is_binary = true,
+                .header = options_.header,
+                .commits_with_query = true}) {}
 
 http::Response Stage::handle(const Operation& operation, const Authenticate& authenticate, const http::Request& request,
                              const Handler& handler) const {

@@ -26,7 +26,11 @@ Next or_failed(Exchange& exchange, Transition transition) {
 }  // namespace
 
 Exchange::Exchange(const protocol::Service& service, Operation operation, const http::Request& request)
-    : machine_(std::make_unique<Machine>(service, std::move(operation), request)) {}
+    : machine_(std::make_unique<Machine>(service, std::move(operation), protocol::borrowed(request))) {}
+
+Exchange::Exchange(const protocol::Service& service, Operation operation, http::Request&& request)
+    : machine_(std::make_unique<Machine>(service, std::move(operation), protocol::owned(std::move(request)))) {}
+
 Exchange::Exchange(Exchange&&) noexcept = default;
 Exchange::~Exchange() = default;
 
@@ -198,6 +202,7 @@ Next Exchange::Machine::closed() {
     }
     if (is_stored) {
         store::apply(std::move(result), outcome_.response);
+        call_.warn_of_lost_cookie(outcome_.response);
     }
     call_.report(is_stored ? Event::Kind::stored : Event::Kind::not_stored, outcome_.response.status);
     return respond(std::move(outcome_.response));

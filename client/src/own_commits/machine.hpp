@@ -14,8 +14,8 @@ namespace idempotency::own_commits {
 
 class Exchange::Machine {
 public:
-    Machine(const protocol::Service& service, Operation operation, const http::Request& request)
-        : operation_(std::move(operation)), call_(service, operation_, request) {}
+    Machine(const protocol::Service& service, Operation operation, std::shared_ptr<const http::Request> request)
+        : operation_(std::move(operation)), call_(service, protocol::borrowed(operation_), std::move(request)) {}
 
     Next start(const std::variant<Actor, Problem>& sender);
     Next done(Values row);
