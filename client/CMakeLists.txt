@@ -43,16 +43,22 @@ include(GNUInstallDirs)
 include(homebrew.cmake)
 find_package(OpenSSL REQUIRED)
 
+# A static library can become a part of a shared object. Only what has IDEMPOTENCY_EXPORT can be seen from outside.
+set(library_properties POSITION_INDEPENDENT_CODE ON CXX_VISIBILITY_PRESET hidden VISIBILITY_INLINES_HIDDEN ON)
+
 # --- core: shared by server and client --------------------------------------------------------------------------------
 add_library(idempotency_core OBJECT core/canonical_json.cpp core/canonical_json_parser.cpp core/canonical_number.cpp core/fingerprint.cpp
   core/form_parser.cpp core/http_fingerprint.cpp core/ignored_fields.cpp core/key.cpp core/uuid.cpp)
-set_target_properties(idempotency_core PROPERTIES POSITION_INDEPENDENT_CODE ON)
-target_include_directories(idempotency_core PUBLIC ${CMAKE_CURRENT_SOURCE_DIR})
+set_target_properties(idempotency_core PROPERTIES ${library_properties})
+target_include_directories(idempotency_core BEFORE PUBLIC ${CMAKE_CURRENT_SOURCE_DIR})
 target_link_libraries(idempotency_core PUBLIC OpenSSL::Crypto)
 
-# The adapters, where they are after an installation.
+# The public headers outside of include/, where they are after an installation. Our own folders come BEFORE those of a project
+# that has added this one, since it may have a core/uuid.hpp too.
 file(MAKE_DIRECTORY ${CMAKE_CURRENT_BINARY_DIR}/include/idempotency)
-file(CREATE_LINK ${CMAKE_CURRENT_SOURCE_DIR}/adapters ${CMAKE_CURRENT_BINARY_DIR}/include/idempotency/adapters SYMBOLIC)
+foreach(folder adapters core)
+  file(CREATE_LINK ${CMAKE_CURRENT_SOURCE_DIR}/${folder} ${CMAKE_CURRENT_BINARY_DIR}/include/idempotency/${folder} SYMBOLIC)
+endforeach()
 
 # --- the protocol without I/O, for any database driver ----------------------------------------------------------------
 find_package(nlohmann_json REQUIRED)
@@ -61,10 +67,10 @@ find_package(Threads REQUIRED)
 add_library(idempotency_protocol_objects OBJECT
   src/blocking.cpp src/call.cpp src/deferred_checks.cpp src/exchange.cpp src/exchange_failure.cpp src/fingerprint.cpp src/http.cpp
   src/log_text.cpp src/problem.cpp src/protocol.cpp src/request_ids.cpp src/retry.cpp src/sendable.cpp src/service.cpp src/sql_text.cpp
-  src/statement.cpp src/steps.cpp src/store.cpp src/turns.cpp
+  src/statement.cpp src/steps.cpp src/store.cpp src/turns.cpp src/version.cpp
   src/own_commits/attempt.cpp src/own_commits/blocking.cpp src/own_commits/exchange.cpp src/own_commits/failure.cpp)
-set_target_properties(idempotency_protocol_objects PROPERTIES POSITION_INDEPENDENT_CODE ON)
-target_include_directories(idempotency_protocol_objects PRIVATE . include src)
+set_target_properties(idempotency_protocol_objects PROPERTIES ${library_properties})
+target_include_directories(idempotency_protocol_objects BEFORE PRIVATE . include ${CMAKE_CURRENT_BINARY_DIR}/include src)
 target_link_libraries(idempotency_protocol_objects PRIVATE nlohmann_json::nlohmann_json)
 set(protocol_objects $<TARGET_OBJECTS:idempotency_protocol_objects> $<TARGET_OBJECTS:idempotency_core>)
 
@@ -92,11 +98,13 @@ endif()
 # Add one when a class in a public header changes its size or its virtual functions.
 set(soversion 4)
 foreach(library ${libraries})
-  # A static library can become a part of a shared object.
-  set_target_properties(${library} PROPERTIES POSITION_INDEPENDENT_CODE ON
+  set_target_properties(${library} PROPERTIES ${library_properties}
     VERSION ${soversion}.${PROJECT_VERSION_MINOR}.${PROJECT_VERSION_PATCH} SOVERSION ${soversion})
+  if(NOT APPLE)
+    target_link_options(${library} PRIVATE LINKER:--version-script=${CMAKE_CURRENT_SOURCE_DIR}/exports.map)
+  endif()
   target_compile_features(${library} PUBLIC cxx_std_20)
-  target_include_directories(${library}
+  target_include_directories(${library} BEFORE
     PUBLIC $<BUILD_INTERFACE:${CMAKE_CURRENT_SOURCE_DIR}> $<BUILD_INTERFACE:${CMAKE_CURRENT_SOURCE_DIR}/include>
            $<BUILD_INTERFACE:${CMAKE_CURRENT_BINARY_DIR}/include>
            $<INSTALL_INTERFACE:${CMAKE_INSTALL_INCLUDEDIR}>
@@ -129,7 +137,7 @@ if(IDEMPOTENCY_LIBPQ)
 endif()
 
 install(DIRECTORY include/idempotency DESTINATION ${CMAKE_INSTALL_INCLUDEDIR})
-install(FILES core/canonical_json.hpp core/fingerprint.hpp core/key.hpp core/sqlstate.hpp core/uuid.hpp
+install(FILES core/canonical_json.hpp core/export.hpp core/fingerprint.hpp core/key.hpp core/sqlstate.hpp core/uuid.hpp
   DESTINATION ${CMAKE_INSTALL_INCLUDEDIR}/idempotency/core)
 install(DIRECTORY adapters DESTINATION ${CMAKE_INSTALL_INCLUDEDIR}/idempotency)
 configure_package_config_file(idempotency-config.cmake.in idempotency-config.cmake INSTALL_DESTINATION ${package_folder})
@@ -166,8 +174,7 @@ if(IDEMPOTENCY_TOOLS)
 
   add_executable(idempotency-doctor tools/idempotency_doctor.cpp tools/doctor/cleanup_checks.cpp tools/doctor/configuration_checks.cpp
     tools/doctor/examine.cpp tools/doctor/fragments.cpp tools/doctor/installation_checks.cpp tools/doctor/report.cpp tools/doctor/running_checks.cpp)
-  target_compile_definitions(idempotency-doctor PRIVATE IDEMPOTENCY_VERSION="${PROJECT_VERSION}"
-    IDEMPOTENCY_MIGRATIONS="${CMAKE_INSTALL_FULL_DATADIR}/idempotency/migrations")
+  target_compile_definitions(idempotency-doctor PRIVATE IDEMPOTENCY_MIGRATIONS="${CMAKE_INSTALL_FULL_DATADIR}/idempotency/migrations")
   target_link_libraries(idempotency-doctor PRIVATE idempotency CLI11::CLI11 nlohmann_json::nlohmann_json)
   install(TARGETS idempotency-doctor)
   install(FILES tools/idempotency-doctor.1 tools/idempotency-fingerprint.1 tools/idempotency-openapi.1 DESTINATION ${CMAKE_INSTALL_MANDIR}/man1)
@@ -178,7 +185,6 @@ if(IDEMPOTENCY_TOOLS)
     add_executable(idempotency-verify tools/idempotency_verify.cpp tools/verify/application.cpp tools/verify/cautions.cpp tools/verify/form.cpp
       tools/verify/observation.cpp tools/verify/proxy.cpp tools/verify/reception.cpp tools/verify/report.cpp tools/verify/trials.cpp
       tools/verify/verdict.cpp tools/verify/watch.cpp)
-    target_compile_definitions(idempotency-verify PRIVATE IDEMPOTENCY_VERSION="${PROJECT_VERSION}")
     target_compile_options(idempotency-verify PRIVATE -O0) # it waits for the application, and builds in half the time
     target_include_directories(idempotency-verify SYSTEM PRIVATE ${BEAST_HEADERS})
     target_link_libraries(idempotency-verify PRIVATE idempotency CLI11::CLI11 nlohmann_json::nlohmann_json)

@@ -26,7 +26,7 @@ target_link_libraries(unit_tests PRIVATE GTest::gtest_main)
 # It takes only the headers of the library.
 add_library(hidden_library SHARED integration/hidden_library.cpp)
 set_target_properties(hidden_library PROPERTIES CXX_VISIBILITY_PRESET hidden)
-target_include_directories(hidden_library PRIVATE ../client ../client/include)
+target_include_directories(hidden_library PRIVATE ../client ../client/include ${CMAKE_BINARY_DIR}/include)
 target_link_libraries(hidden_library PRIVATE PkgConfig::HTTPLIB)
 
 file(GLOB integration_sources CONFIGURE_DEPENDS integration/*_test.cpp)

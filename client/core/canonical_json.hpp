@@ -8,6 +8,8 @@
 #include <string_view>
 #include <vector>
 
+#include "export.hpp"
+
 namespace idempotency {
 
 /// Why a document has no canonical form. The fingerprint then covers its raw bytes.
@@ -26,7 +28,7 @@ enum class CanonicalJsonError : std::uint8_t {
 inline constexpr std::size_t canonical_json_max_depth = 1000;
 
 /// A short English reason for an error, lower case, for messages; "none" for none.
-[[nodiscard]] std::string_view to_string(CanonicalJsonError error) noexcept;
+[[nodiscard]] IDEMPOTENCY_EXPORT std::string_view to_string(CanonicalJsonError error) noexcept;
 
 /// How a document is canonicalised.
 struct CanonicalJsonOptions {
@@ -36,7 +38,7 @@ struct CanonicalJsonOptions {
 
 /// Writes the canonical form of JSON documents. Keeps its buffers between documents (up to 1 MiB each), so one object serves
 /// many documents of one thread without allocating again. Not for two threads at once.
-class CanonicalJson {
+class IDEMPOTENCY_EXPORT CanonicalJson {
 public:
     /// @param document the document, UTF-8
     /// @param output   receives the canonical form; unspecified content unless the result is `none`
@@ -48,8 +50,8 @@ public:
     [[nodiscard]] std::size_t error_offset() const noexcept { return error_offset_; }
 
 private:
-    class Parser;
-    class MemberOrder;
+    class IDEMPOTENCY_HIDDEN Parser;
+    class IDEMPOTENCY_HIDDEN MemberOrder;
 
     /// The canonical text of a member in text_, from the quote of its name to the end of its value.
     struct MemberText {

@@ -9,6 +9,7 @@
 #include <string_view>
 
 #include "canonical_json.hpp"  // beside this file, in the source tree and installed
+#include "export.hpp"
 
 namespace idempotency {
 
@@ -18,7 +19,7 @@ using Fingerprint = std::array<std::uint8_t, 32>;
 /// Computes fingerprints: SHA-256 over the upper-case method, LF, the escaped path without query, LF, and the
 /// canonical body (docs/fingerprint.md). Canonical body: RFC 8785 when the body has a canonical form, the raw bytes
 /// otherwise, empty when there is no body. Keeps its buffers; one object a thread.
-class Fingerprinter {
+class IDEMPOTENCY_EXPORT Fingerprinter {
 public:
     /// @param method any case, e.g. "POST"
     /// @param path   escaped, as sent, without query, e.g. "/api/v1/orders"

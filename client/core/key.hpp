@@ -7,6 +7,7 @@
 #include <span>
 #include <string_view>
 
+#include "export.hpp"
 #include "uuid.hpp"  // beside this file, in the source tree and installed
 
 namespace idempotency {
@@ -22,11 +23,12 @@ enum class KeyFormat : std::uint8_t {
 /// around it are allowed. A list of two keys, as some servers join two header lines, is refused. A quoted number of up to 20 digits, which some browsers
 /// send with each form, is a key in every format.
 /// @return the key, or nothing if `value` does not have the format
-[[nodiscard]] std::optional<Uuid> parse_key(std::string_view value, KeyFormat format = KeyFormat::uuidv7);
+[[nodiscard]] IDEMPOTENCY_EXPORT std::optional<Uuid> parse_key(std::string_view value,
+                                                               KeyFormat format = KeyFormat::uuidv7);
 
 /// A key made from one or more values, such as {"stripe", event_id}: a UUIDv8 with bits of their SHA-256. The same values always give the
 /// same key, and {"a", "bc"} another one than {"ab", "c"}.
 /// @throws std::bad_alloc also if OpenSSL has no memory
-[[nodiscard]] Uuid derived_key(std::span<const std::string_view> parts);
+[[nodiscard]] IDEMPOTENCY_EXPORT Uuid derived_key(std::span<const std::string_view> parts);
 
 }  // namespace idempotency

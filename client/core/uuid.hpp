@@ -10,10 +10,12 @@
 #include <string>
 #include <string_view>
 
+#include "export.hpp"
+
 namespace idempotency {
 
 /// A UUID (RFC 9562) as its 16 bytes in network order.
-struct Uuid {
+struct IDEMPOTENCY_EXPORT Uuid {
     std::array<std::uint8_t, 16> bytes{};  ///< as they are sent, the most significant first
 
     /// Reads the text form `xxxxxxxx-xxxx-xxxx-xxxx-xxxxxxxxxxxx`, hexadecimal digits in any case.

@@ -5,6 +5,7 @@
 
 #include "doctor/examine.hpp"
 #include "doctor/report.hpp"
+#include "idempotency/version.hpp"
 
 namespace {
 

@@ -5,6 +5,7 @@
 #include <iostream>
 #include <optional>
 
+#include "idempotency/version.hpp"
 #include "verify/proxy.hpp"
 #include "verify/trials.hpp"
 

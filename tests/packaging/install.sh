@@ -52,6 +52,17 @@ missing_headers() {
   find "$work/root/usr/include" -name '*.hpp' -exec g++ -std=c++20 -x c++ -MM -MG -I"$work/root/usr/include" {} + |
     tr ' ' '\n' | { grep -E '^(idempotency/|core/|detail/|[a-z_]+\.hpp$)' || true; }
 }
+# The build of make is static, and its objects have the visibility that they would have in a shared library.
+wrong_exports() { tests/packaging/symbols.py "$(find "$work/root" -name libidempotency.a)" "$work/root/usr/include/idempotency"; }
+# With FetchContent, the folders of the application come first. This one has a file for each name that we use.
+headers_beside_namesakes() {
+  local file
+  for file in $(cd client && ls core/*.hpp) $(cd client/include/idempotency && ls ./*.hpp detail/*.hpp); do
+    install -D <(echo '#error "a header of the application"') "$work/application/$file"
+  done
+  find "$work/root/usr/include" -name '*.hpp' ! -path '*/adapters/*' -printf '#include <%P>\n' |
+    g++ -std=c++20 -x c++ -E -I"$work/application" -Iclient -Iclient/include -I"$build/include" - >/dev/null
+}
 tools() {
   local tool=$work/root/usr/bin name
   for name in idempotency-doctor idempotency-fingerprint idempotency-openapi idempotency-verify; do
@@ -79,12 +90,14 @@ PYTHON
 one_version() {
   local control
   control=$(sed -n "s/^default_version = '\(.*\)'/\1.0/p" sql/pg_idempotency.control)
-  diff <(printf '%s\n' "$control" "$control" "$control" "$control" "$control" "$control" "$control" "$control") <(
+  diff <(printf '%s\n' "$control" "$control" "$control" "$control" "$control" "$control" "$control" "$control" "$control" "$control") <(
     python3 -c 'import json; meta = json.load(open("META.json")); print(meta["version"], meta["provides"]["pg_idempotency"]["version"], sep="\n")'
     sed -n 's/^ *"version": "\(.*\)",/\1/p' package.json client/node/package.json
     sed -n 's/^__version__ = "\(.*\)"/\1/p' client/python/pg_idempotency/__init__.py
     sed -n "s/^ *spec.version = '\(.*\)'/\1/p" client/ruby/pg_idempotency.gemspec
     sed -n 's/^project(idempotency VERSION \([0-9.]*\).*/\1/p' client/CMakeLists.txt
+    sed -n 's/^#define IDEMPOTENCY_VERSION "\([0-9.]*\)".*/\1/p' client/include/idempotency/version.hpp
+    sed -n 's/^#define IDEMPOTENCY_VERSION_[A-Z]* \([0-9]*\).*/\1/p' client/include/idempotency/version.hpp | paste -s -d .
     sed -n '1s/.*(\(.*\)).*/\1/p' debian/changelog)
 }
 copyright_is_the_license() {
@@ -99,6 +112,8 @@ test_that nothing_lands_outside_destdir nothing_outside
 test_that cmake_finds_the_package with_cmake "$work/root/usr"
 test_that pkg_config_finds_the_library with_pkg_config "$work/root/usr"
 test_that no_header_is_missing finds_nothing missing_headers
+test_that exactly_the_public_symbols_are_exported finds_nothing wrong_exports
+test_that no_header_of_the_application_is_taken_for_ours headers_beside_namesakes
 test_that the_license cmp LICENSE "$work/root/usr/share/doc/idempotency/LICENSE"
 test_that tools_and_their_man_pages tools
 test_that migrations_and_their_script migrations

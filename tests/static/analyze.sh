@@ -34,5 +34,5 @@ findings=$(cppcheck --quiet --inline-suppr --std=c++20 --enable=warning,style,pe
   --suppress=useStlAlgorithm --suppress=shadowFunction --suppress=constParameterCallback:extension/settings.cpp \
   --suppress=unusedStructMember:{extension/settings.cpp,extension/started_keys.cpp} \
   --suppress=noExplicitConstructor:client/include/idempotency/transaction.hpp --suppress=noExplicitConstructor:extension/pg/spi.hpp \
-  -Iclient -Iclient/include -Iclient/src -Iclient/adapters -Iextension -iclient/examples/orders client extension 2>&1)
+  -DIDEMPOTENCY_EXPORT= -DIDEMPOTENCY_HIDDEN= -Iclient -Iclient/include -Iclient/src -Iclient/adapters -Iextension -iclient/examples/orders client extension 2>&1)
 test_nothing cppcheck "$findings"

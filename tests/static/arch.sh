@@ -24,7 +24,7 @@ server_and_client_meet_in_core() {
 libpq_only_in_its_driver() { includes "$1" client extension | grep -E ': (libpq-fe\.h|postgresql/libpq)' | grep -vE '^client/(src/libpq|examples|adapters)/' || true; }
 json_library_not_in_core_or_headers() { includes "$1" client/core client/include extension | grep -E ': nlohmann/' || true; }
 server_headers_only_in_pg() { includes "$1" extension client | grep -E ": ($server_header)\$" | grep -v '^extension/pg/' || true; }
-public_headers_are_self_contained() { includes "$1" client/include | grep -E '\.(hpp|h)$' | grep -vE ': (idempotency/|core/|stddef\.h$|[a-z_]+$)' || true; }
+public_headers_are_self_contained() { includes "$1" client/include | grep -E '\.(hpp|h)$' | grep -vE ': (idempotency/|stddef\.h$|[a-z_]+$)' || true; }
 # Values travel as parameters. These files join SQL from text, but only with numbers, constants and quoted names.
 joins_sql='client/adapters/detail/libpqxx_(checks|savepoint|session)\.hpp|client/examples/orders/demo_behaviour\.cpp'
 joins_sql+='|client/src/(deferred_checks|store|libpq/local_state|libpq/pool)\.cpp|extension/cleanup\.cpp'
@@ -57,6 +57,7 @@ breaks json_library_not_in_core_or_headers client/include/a.hpp '<nlohmann/json.
 breaks server_headers_only_in_pg extension/a.cpp '<postgres.h>'
 breaks server_headers_only_in_pg extension/a.cpp '<utils/builtins.h>'
 breaks public_headers_are_self_contained client/include/a.hpp '"attempts.hpp"'
+breaks public_headers_are_self_contained client/include/a.hpp '"core/uuid.hpp"'
 breaks sql_is_not_joined_from_values client/src/a.cpp '"SELECT " + name'
 breaks sql_is_not_joined_from_values extension/a.cpp 'sql + " WHERE key = "'
 

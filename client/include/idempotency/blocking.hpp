@@ -3,12 +3,13 @@
 
 #include <variant>
 
+#include "idempotency/core/export.hpp"
 #include "idempotency/protocol.hpp"
 
 namespace idempotency::protocol {
 
 /// Does what an Exchange says. Each function but end() can throw, and Exchange::failed says which exceptions it expects.
-class BlockingDriver {
+class IDEMPOTENCY_EXPORT BlockingDriver {
 public:
     virtual ~BlockingDriver() = default;
 
@@ -26,6 +27,6 @@ public:
 
 /// Drives an exchange to its end, after which the driver holds no connection. Call Exchange::finish next.
 /// @param next the result of Exchange::start
-[[nodiscard]] Respond run(Exchange& exchange, Next next, BlockingDriver& driver);
+[[nodiscard]] IDEMPOTENCY_EXPORT Respond run(Exchange& exchange, Next next, BlockingDriver& driver);
 
 }  // namespace idempotency::protocol

@@ -8,7 +8,8 @@
 #include <utility>
 #include <vector>
 
-#include "core/uuid.hpp"
+#include "idempotency/core/export.hpp"
+#include "idempotency/core/uuid.hpp"
 #include "idempotency/http.hpp"
 #include "idempotency/operation.hpp"
 #include "idempotency/problem.hpp"
@@ -21,7 +22,7 @@ struct Call;
 }  // namespace protocol
 
 /// The context of one run of a handler. Each driver adds its transaction to it.
-class BasicContext {
+class IDEMPOTENCY_EXPORT BasicContext {
 public:
     /// It keeps references to the first four.
     BasicContext(const Operation& operation, const Actor& actor, const std::string& correlation_id,

@@ -6,13 +6,15 @@
 #include <string_view>
 #include <utility>
 
+#include "idempotency/core/export.hpp"
+
 namespace idempotency {
 
 /// An error of the database or of the connection to it, with the server's SQLSTATE, detail and hint.
 ///
 /// Errors of the connection have these SQLSTATEs: 08001 no connection could be had in time, 08006 the connection was lost, 08007 it was lost
 /// during COMMIT.
-class Error : public std::runtime_error {
+class IDEMPOTENCY_EXPORT Error : public std::runtime_error {
 public:
     /// The SQLSTATEs that handlers ask for most: if (error.sqlstate() == Error::unique_violation) { ... }
     static constexpr std::string_view not_null_violation = "23502";
@@ -57,7 +59,7 @@ private:
 
 /// A mistake in the application's code, found by this library or by a driver.
 /// Its text is made of constants and names in the code, never of a request, so it can go to any log.
-class ProgramError : public std::logic_error {
+class IDEMPOTENCY_EXPORT ProgramError : public std::logic_error {
 public:
     using std::logic_error::logic_error;
 };

@@ -8,10 +8,12 @@
 #include <utility>
 #include <vector>
 
+#include "idempotency/core/export.hpp"
+
 namespace idempotency::http {
 
 /// Header fields in the order they came. Names compare without case (RFC 9110 section 5.1).
-class Headers {
+class IDEMPOTENCY_EXPORT Headers {
 public:
     /// The first value of `name`, or nothing.
     [[nodiscard]] std::optional<std::string_view> get(std::string_view name) const;
@@ -33,7 +35,7 @@ private:
 };
 
 /// A request with its whole body read.
-struct Request {
+struct IDEMPOTENCY_EXPORT Request {
     std::string method;  ///< as sent, e.g. "POST"
     std::string target;  ///< request target as sent: escaped path, perhaps with a query
     Headers headers;     ///< every header line, as sent
@@ -44,7 +46,7 @@ struct Request {
 };
 
 /// A response with its whole body.
-struct Response {
+struct IDEMPOTENCY_EXPORT Response {
     int status = 200;  ///< HTTP status
     Headers headers;   ///< without Content-Length, which the server adds
     std::string body;  ///< empty for a response without one

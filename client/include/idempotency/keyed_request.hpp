@@ -5,15 +5,16 @@
 #include <optional>
 #include <string>
 
-#include "core/fingerprint.hpp"
-#include "core/uuid.hpp"
+#include "idempotency/core/export.hpp"
+#include "idempotency/core/fingerprint.hpp"
+#include "idempotency/core/uuid.hpp"
 #include "idempotency/http.hpp"
 #include "idempotency/transaction.hpp"
 
 namespace idempotency {
 
 /// The facts about a request that the extension needs.
-struct KeyedRequest {
+struct IDEMPOTENCY_EXPORT KeyedRequest {
     Uuid principal_id;        ///< who the key belongs to
     std::string key;          ///< the value of the header Idempotency-Key, as sent
     std::string action;       ///< the name of the operation, e.g. "orders.create"
@@ -27,7 +28,8 @@ struct KeyedRequest {
 /// Claims the key. If another transaction is using it, this waits for the end of that one.
 /// @return nothing: run the operation, then call end_request. Else the response to send: roll back.
 /// @throws Error
-[[nodiscard]] std::optional<http::Response> begin_request(Transaction& transaction, const KeyedRequest& request);
+[[nodiscard]] IDEMPOTENCY_EXPORT std::optional<http::Response> begin_request(Transaction& transaction,
+                                                                             const KeyedRequest& request);
 
 /// Whether end_request commits the transaction too, in the same round trip.
 enum class Then { stay_open, commit };
@@ -39,21 +41,24 @@ enum class Then { stay_open, commit };
 /// @return whether the response was stored; if not, roll back
 /// @throws Error class 22 if the body is not JSON that PostgreSQL can store. After an error, the response has no body any more.
 /// @throws std::logic_error for a redirect or another type of body, if the database still has version 1.0
-bool end_request(Transaction& transaction, const KeyedRequest& request, http::Response& response,
-                 bool one_time_secret = false, Then then = Then::stay_open);
+IDEMPOTENCY_EXPORT bool end_request(Transaction& transaction, const KeyedRequest& request, http::Response& response,
+                                    bool one_time_secret = false, Then then = Then::stay_open);
 
 /// Runs an operation that is one SQL statement, in one round trip with BEGIN, begin, end and COMMIT. The statement reads `body` (json),
 /// `principal_id` and `path` from the table `request`. It returns one row with a `status` and a `body`, and perhaps `one_time_secret`:
 ///     INSERT INTO orders SELECT r.* FROM request, json_populate_record(NULL::orders, body) AS r RETURNING 201 AS status, to_json(orders) AS body
 /// @return nothing if the key is not new or the response is an error; nothing was committed then, and begin_request says what to do
-[[nodiscard]] std::optional<http::Response> run_statement(Transaction& transaction, const KeyedRequest& request,
-                                                          const std::string& statement, const http::Request& input);
+[[nodiscard]] IDEMPOTENCY_EXPORT std::optional<http::Response> run_statement(Transaction& transaction,
+                                                                             const KeyedRequest& request,
+                                                                             const std::string& statement,
+                                                                             const http::Request& input);
 
 /// Runs only the statement.
 /// @param one_time_secret is set if the response has one
 /// @return a 404 without a body if the statement returned no row
-[[nodiscard]] http::Response run_statement(Transaction& transaction, const std::optional<Uuid>& principal_id,
-                                           const std::string& statement, const http::Request& input,
-                                           bool& one_time_secret);
+[[nodiscard]] IDEMPOTENCY_EXPORT http::Response run_statement(Transaction& transaction,
+                                                              const std::optional<Uuid>& principal_id,
+                                                              const std::string& statement, const http::Request& input,
+                                                              bool& one_time_secret);
 
 }  // namespace idempotency

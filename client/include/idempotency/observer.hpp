@@ -7,6 +7,8 @@
 #include <string>
 #include <string_view>
 
+#include "idempotency/core/export.hpp"
+
 namespace idempotency {
 
 /// One thing that happened to a request. It has no key and no value of the request, unless you set StageOptions::log_messages.
@@ -31,7 +33,7 @@ struct Event {
 };
 
 /// Gets every event. Called from the thread of the request, so it must be thread-safe and quick. The request goes on if it throws.
-class Observer {
+class IDEMPOTENCY_EXPORT Observer {
 public:
     virtual ~Observer() = default;
 

@@ -9,7 +9,8 @@
 #include <string_view>
 #include <vector>
 
-#include "core/uuid.hpp"
+#include "idempotency/core/export.hpp"
+#include "idempotency/core/uuid.hpp"
 
 namespace idempotency {
 
@@ -50,7 +51,7 @@ struct Route {
 };
 
 /// The sender of a request: Actor{user.uuid}, or Actor{Uuid::of("user", 4711)} if your ids are not UUIDs.
-struct Actor {
+struct IDEMPOTENCY_EXPORT Actor {
     /// Tells one guest from the others.
     struct Guest {
         std::string id_sha256;  ///< in hexadecimal

@@ -26,6 +26,7 @@
 #include <vector>
 
 #include "idempotency/context.hpp"
+#include "idempotency/core/export.hpp"
 #include "idempotency/error.hpp"
 #include "idempotency/http.hpp"
 #include "idempotency/operation.hpp"
@@ -54,7 +55,7 @@ struct MarkSql {
 };
 
 /// One run of a handler, as the driver that watches its connections needs it. Threads can share it, and it can outlive its exchange.
-class Attempt {
+class IDEMPOTENCY_EXPORT Attempt {
 public:
     explicit Attempt(MarkSql sql) : sql_(std::move(sql)) {}
 
@@ -109,7 +110,7 @@ enum class Body {
 
 /// One request, from its key to its response. Use it from one thread at a time.
 /// An error inside of start(), done() or handled() has the same result as a call of failed().
-class Exchange {
+class IDEMPOTENCY_EXPORT Exchange {
 public:
     /// It refers to a request that is an lvalue, which must live until start() has returned. It owns one that is a temporary, or moved.
     Exchange(const protocol::Service& service, Operation operation, const http::Request& request);
@@ -155,7 +156,7 @@ public:
     [[nodiscard]] BasicContext context() const;
 
 private:
-    class Machine;
+    class IDEMPOTENCY_HIDDEN Machine;
 
     std::unique_ptr<Machine> machine_;
 };

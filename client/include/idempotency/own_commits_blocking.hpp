@@ -6,6 +6,7 @@
 #include <list>
 #include <mutex>
 
+#include "idempotency/core/export.hpp"
 #include "idempotency/own_commits.hpp"
 
 namespace idempotency::own_commits {
@@ -20,11 +21,12 @@ using RunHandler = std::function<Next(const Handle&)>;
 
 /// Drives an exchange to its response. Call Exchange::finish next, and then Background::settle.
 /// @param next the result of Exchange::start
-[[nodiscard]] Respond run(Exchange& exchange, Next next, const RunQuery& run_query, const RunHandler& run_handler);
+[[nodiscard]] IDEMPOTENCY_EXPORT Respond run(Exchange& exchange, Next next, const RunQuery& run_query,
+                                             const RunHandler& run_handler);
 
 /// Closes the keys of requests that have responded while the database was gone. Threads can share it.
 /// Its destructor waits until each of them is closed, or has been tried for a minute.
-class Background {
+class IDEMPOTENCY_EXPORT Background {
 public:
     /// Does nothing unless the exchange is unsettled. Only a request that has lost the database after its claim is, so threads are few.
     /// @param run_query is called from another thread

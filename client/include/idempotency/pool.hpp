@@ -8,12 +8,13 @@
 #include <memory>
 #include <string>
 
+#include "idempotency/core/export.hpp"
 #include "idempotency/transaction.hpp"
 
 namespace idempotency {
 
 /// Lends libpq connections. Must be safe to call from several threads.
-class ConnectionSource {
+class IDEMPOTENCY_EXPORT ConnectionSource {
 public:
     virtual ~ConnectionSource() = default;
 
@@ -45,7 +46,7 @@ struct PoolOptions {
 };
 
 /// A small pool. It connects when needed, and replaces connections that broke.
-class Pool final : public ConnectionSource {
+class IDEMPOTENCY_EXPORT Pool final : public ConnectionSource {
 public:
     /// @param conninfo a libpq connection string or URI, such as "dbname=shop"
     /// @param size     connections at most
@@ -60,7 +61,7 @@ public:
     [[nodiscard]] pg_conn* acquire_before(std::chrono::steady_clock::time_point deadline) override;
 
 private:
-    struct State;
+    struct IDEMPOTENCY_HIDDEN State;
     std::shared_ptr<State> state_;  ///< a connection may still be made when the pool is gone
 };
 
@@ -78,6 +79,6 @@ struct Loan {
 };
 
 /// Waits before the next attempt of a transaction: a few milliseconds, with some chance in it, so that two that collided do not collide again.
-void pause_before_retry(int attempt);
+IDEMPOTENCY_EXPORT void pause_before_retry(int attempt);
 
 }  // namespace idempotency

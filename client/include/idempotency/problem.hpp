@@ -6,12 +6,13 @@
 #include <string>
 #include <vector>
 
+#include "idempotency/core/export.hpp"
 #include "idempotency/http.hpp"
 
 namespace idempotency {
 
 /// An error response. Programs test `code`, people read `detail`.
-struct Problem {
+struct IDEMPOTENCY_EXPORT Problem {
     /// One thing that is wrong with a request.
     struct Invalid {
         std::string pointer;  ///< where: "#/quantity" in the body, or "#header/If-Match"

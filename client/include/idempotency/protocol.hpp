@@ -24,6 +24,7 @@
 #include <vector>
 
 #include "idempotency/context.hpp"
+#include "idempotency/core/export.hpp"
 #include "idempotency/error.hpp"
 #include "idempotency/http.hpp"
 #include "idempotency/observer.hpp"
@@ -67,7 +68,7 @@ struct Seen {
 
 /// One request, or one step of it, from its key to its response. Use it from one thread at a time.
 /// An error inside of start(), done() or handled() has the same result as a call of failed().
-class Exchange {
+class IDEMPOTENCY_EXPORT Exchange {
 public:
     /// It refers to an operation or a request that is an lvalue, which must outlive it. It owns one that is a temporary, or moved.
     Exchange(const Service& service, const Operation& operation, const http::Request& request);
@@ -124,7 +125,7 @@ public:
     [[nodiscard]] Clock::time_point deadline() const noexcept;
 
 private:
-    class Machine;
+    class IDEMPOTENCY_HIDDEN Machine;
 
     explicit Exchange(std::unique_ptr<Machine> machine);
 

@@ -7,6 +7,7 @@
 #include <string>
 #include <vector>
 
+#include "idempotency/core/export.hpp"
 #include "idempotency/http.hpp"
 #include "idempotency/observer.hpp"
 #include "idempotency/operation.hpp"
@@ -62,7 +63,7 @@ struct Options {
 
 /// The requests of one service share this: the options, the schema of the functions, and which requests run now. Threads can share it,
 /// and so do its copies.
-class Service {
+class IDEMPOTENCY_EXPORT Service {
 public:
     /// @throws ProgramError if Options::header is not the name of a header
     explicit Service(Options options = {});
@@ -75,7 +76,7 @@ public:
 
 private:
     friend struct Call;
-    struct State;
+    struct IDEMPOTENCY_HIDDEN State;
 
     std::shared_ptr<State> state_;
 };

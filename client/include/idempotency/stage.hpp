@@ -15,8 +15,9 @@
 #include <variant>
 #include <vector>
 
-#include "core/uuid.hpp"
 #include "idempotency/context.hpp"
+#include "idempotency/core/export.hpp"
+#include "idempotency/core/uuid.hpp"
 #include "idempotency/http.hpp"
 #include "idempotency/observer.hpp"
 #include "idempotency/operation.hpp"
@@ -28,7 +29,7 @@
 namespace idempotency {
 
 /// A handler gets this, and can use it while it runs.
-class Context : public BasicContext {
+class IDEMPOTENCY_EXPORT Context : public BasicContext {
 public:
     /// The code of a step. It returns JSON, or an empty string.
     using Step = std::function<std::string(Transaction&)>;
@@ -89,7 +90,7 @@ struct StageOptions {
 };
 
 /// Runs operations. One stage serves a whole application, from any number of threads.
-class Stage {
+class IDEMPOTENCY_EXPORT Stage {
 public:
     /// @param source must outlive the stage
     /// @throws ProgramError if StageOptions::header is not the name of a header
@@ -106,7 +107,7 @@ public:
     [[nodiscard]] http::Response refuse(const http::Request& request, const Problem& problem) const;
 
 private:
-    class Driver;
+    class IDEMPOTENCY_HIDDEN Driver;
 
     ConnectionSource& source_;
     StageOptions options_;

@@ -14,7 +14,8 @@
 #include <utility>
 #include <vector>
 
-#include "core/uuid.hpp"
+#include "idempotency/core/export.hpp"
+#include "idempotency/core/uuid.hpp"
 #include "idempotency/error.hpp"
 
 struct pg_conn;    // libpq's PGconn
@@ -23,7 +24,7 @@ struct pg_result;  // libpq's PGresult
 namespace idempotency {
 
 /// A parameter of a statement: a text, a number, a UUID, or NULL (std::nullopt).
-class Parameter {
+class IDEMPOTENCY_EXPORT Parameter {
 public:
     /// The bytes of a value in PostgreSQL's binary format, such as those of a bytea. Name the type in the statement: $1::bytea
     [[nodiscard]] static Parameter binary(std::string_view bytes);
@@ -57,7 +58,7 @@ private:
 enum class Format { text, binary };
 
 /// One value of a row. It keeps the result.
-class Value {
+class IDEMPOTENCY_EXPORT Value {
 public:
     Value(std::string_view column, std::optional<std::string_view> text, std::shared_ptr<pg_result> result = nullptr)
         : column_(column), text_(text), result_(std::move(result)) {}
@@ -114,7 +115,7 @@ private:
 class Rows;
 
 /// One row of a result. It keeps the result, so you can write: const Row row = transaction.execute(...)[0];
-class Row {
+class IDEMPOTENCY_EXPORT Row {
 public:
     Row(const Rows& rows, std::size_t number);
 
@@ -128,7 +129,7 @@ private:
 };
 
 /// The result of a statement: for (const Row row : rows) { row["sku"].text(); row["quantity"].as<int>(); }
-class Rows {
+class IDEMPOTENCY_EXPORT Rows {
 public:
     explicit Rows(pg_result* result);  ///< takes over a result of libpq
 
@@ -161,7 +162,7 @@ private:
 ///
 /// A statement that cannot be sent throws an Error at once, and changes nothing: 54023 it has too many parameters, 54000 it is too large, 22021
 /// it contains a NUL byte, 55006 a statement that you sent yourself is not done.
-class Transaction {
+class IDEMPOTENCY_EXPORT Transaction {
 public:
     /// Uses a transaction that the application has opened on its own connection. The application can end it, or call commit().
     ///
@@ -212,7 +213,7 @@ public:
 
 private:
     friend struct TransactionAccess;
-    struct State;
+    struct IDEMPOTENCY_HIDDEN State;
 
     explicit Transaction(std::unique_ptr<State> state);
 

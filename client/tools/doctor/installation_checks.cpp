@@ -3,6 +3,7 @@
 #include <nlohmann/json.hpp>
 
 #include "check.hpp"
+#include "idempotency/version.hpp"
 #include "model.hpp"
 
 namespace doctor {

@@ -102,4 +102,4 @@ run operations --cpp "$work/twice.yaml" >"$work/printed"
 test_that two_operations_of_one_name prints 'change its operationId'
 run operations --cpp "$example" >"$work/operations.hpp"
 echo '#include "operations.hpp"' >"$work/operations.cpp"
-test_that the_header_compiles g++ -std=c++20 -fsyntax-only -Wall -Wextra -Werror -I"$root/client" -I"$root/client/include" -I"$work" "$work/operations.cpp"
+test_that the_header_compiles g++ -std=c++20 -fsyntax-only -Wall -Wextra -Werror -I"$root/client/include" -I"$build/include" -I"$work" "$work/operations.cpp"

@@ -6,6 +6,7 @@
 #include <string>
 #include <string_view>
 
+#include "idempotency/core/export.hpp"
 #include "idempotency/service.hpp"
 
 namespace idempotency::detail {
@@ -24,12 +25,13 @@ struct DeferredChecks {
 
 /// Asks the database for the statements. Keep them for later requests.
 /// @param first_row runs a query under the role of the service
-[[nodiscard]] DeferredChecks find_deferred_checks(const std::function<protocol::Values(const std::string&)>& first_row);
+[[nodiscard]] IDEMPOTENCY_EXPORT DeferredChecks
+find_deferred_checks(const std::function<protocol::Values(const std::string&)>& first_row);
 
 /// Whether this error of one of the statements can mean that you have to find them again.
-[[nodiscard]] bool outdates_deferred_checks(std::string_view sqlstate) noexcept;
+[[nodiscard]] IDEMPOTENCY_EXPORT bool outdates_deferred_checks(std::string_view sqlstate) noexcept;
 
 /// The message for checks that are needed, but not installed. It says what to type.
-[[nodiscard]] const char* deferred_checks_are_missing();
+[[nodiscard]] IDEMPOTENCY_EXPORT const char* deferred_checks_are_missing();
 
 }  // namespace idempotency::detail

@@ -5,18 +5,20 @@
 #include <string_view>
 #include <vector>
 
+#include "idempotency/core/export.hpp"
+
 namespace idempotency::detail {
 
 /// The statements that are not empty, each from its first word to the end of its last one.
 /// A semicolon in a comment, in quotes, in parentheses or in BEGIN ATOMIC does not end a statement.
-[[nodiscard]] std::vector<std::string_view> statements_in(std::string_view sql);
+[[nodiscard]] IDEMPOTENCY_EXPORT std::vector<std::string_view> statements_in(std::string_view sql);
 
 /// Removes a keyword from the front of a statement, with the comments before it.
 /// @param keyword in upper case
 /// @return whether it was there
-bool take_keyword(std::string_view& sql, std::string_view keyword);
+IDEMPOTENCY_EXPORT bool take_keyword(std::string_view& sql, std::string_view keyword);
 
 /// Whether a statement of the text begins, ends or rolls back a transaction, even if only to a savepoint.
-[[nodiscard]] bool has_transaction_control(std::string_view sql);
+[[nodiscard]] IDEMPOTENCY_EXPORT bool has_transaction_control(std::string_view sql);
 
 }  // namespace idempotency::detail

@@ -1,0 +1,18 @@
+// The version of these headers, and of the library that a program runs with.
+#pragma once
+
+#include <string_view>
+
+#include "idempotency/core/export.hpp"
+
+#define IDEMPOTENCY_VERSION_MAJOR 1  ///< for the preprocessor
+#define IDEMPOTENCY_VERSION_MINOR 4  ///< for the preprocessor
+#define IDEMPOTENCY_VERSION_PATCH 0  ///< for the preprocessor
+#define IDEMPOTENCY_VERSION "1.4.0"  ///< the three numbers as text
+
+namespace idempotency {
+
+/// IDEMPOTENCY_VERSION as the library was built with it. A shared library can be newer than the headers of your program.
+[[nodiscard]] IDEMPOTENCY_EXPORT std::string_view library_version() noexcept;
+
+}  // namespace idempotency
