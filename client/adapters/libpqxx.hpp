@@ -3,6 +3,7 @@
 #pragma once
 
 #include <algorithm>
+#include <concepts>
 #include <exception>
 #include <functional>
 #include <memory>
@@ -14,6 +15,11 @@
 #include <variant>
 #include <vector>
 
+#if PQXX_VERSION_MAJOR > 8 || PQXX_VERSION_MAJOR * 100 + PQXX_VERSION_MINOR < 604
+#error "pg_idempotency needs libpqxx 6.4, 7 or 8. Build with one of these versions."
+#else
+
+#include "detail/libpqxx_pool.hpp"
 #include "detail/libpqxx_work.hpp"
 #include "idempotency/blocking.hpp"
 #include "idempotency/own_commits_blocking.hpp"
@@ -50,17 +56,17 @@ public:
         body_ = own_commits::Body::streamed;
     }
 
-    /// As BasicContext::on_commit. If a Work is open, the function is called only if that one commits.
+    /// As BasicContext::on_commit. If a Work or a subtransaction is open, the function is called only if that one commits.
     void on_commit(std::function<void()> call) {
         const detail::Scope* const scope = detail::find_scope();
         if (scope == nullptr) {  // a hook adds a hook
             BasicContext::on_commit(std::move(call));
             return;
         }
-        const auto& fates = scope->fates;
-        const auto is_open = [](const auto& fate) { return *fate == detail::Fate::open; };
-        BasicContext::on_commit([fate = *std::find_if(fates.rbegin(), fates.rend(), is_open), call = std::move(call)] {
-            if (*fate == detail::Fate::committed) {
+        const auto fate =
+            *std::find_if(scope->fates.rbegin(), scope->fates.rend(), std::mem_fn(&detail::Fate::is_open));
+        BasicContext::on_commit([fate, hook = fate->add_hook(), call = std::move(call)] {
+            if (fate->keeps(hook)) {
                 call();
             }
         });
@@ -103,15 +109,11 @@ class Database {
 public:
     using Handler = std::function<http::Response()>;
 
-    /// @param borrow takes a connection from your pool. It returns a smart pointer or a guard whose `*` is a pqxx::connection, and which
-    /// gives that back in its destructor. For a 503, it throws pqxx::broken_connection or Error("08001", ...).
-    template <std::invocable Borrow>
-    explicit Database(Borrow borrow, Options options = {})
-        : borrow_([borrow = std::move(borrow)] {
-              const std::shared_ptr<decltype(borrow())> loan(new auto(borrow()));  // a guard may not be movable
-              return std::shared_ptr<pqxx::connection>(loan, &**loan);
-          }),
-          service_(in_binary_format(options.protocol)) {
+    /// @param borrow a PoolFunction. It returns a smart pointer or a guard that gives its connection back in its destructor, or a
+    /// new connection. For a 503, it returns null, or throws pqxx::broken_connection or Error("08001", ...).
+    template <typename Function>
+    requires(!std::derived_from<Function, Database>) explicit Database(Function borrow, Options options = {})
+        : borrow_(detail::borrow_with(std::move(borrow))), service_(for_this_driver(std::move(options.protocol))) {
         state_->local_settings = std::make_shared<detail::LocalSettings>(std::move(options.local_settings));
     }
 
@@ -123,14 +125,18 @@ public:
         }
         const detail::Scope* const scope = detail::find_scope();
         if (scope != nullptr && scope->marker && scope->marker->attempt().needs_mark()) {
-            return detail::watched_loan(borrow_(), scope->marker);
+            std::shared_ptr<pqxx::connection> loan = borrow_();
+            return loan ? detail::watched_loan(std::move(loan), scope->marker) : nullptr;
         }
-        if (scope == nullptr || scope->database != this || !scope->session) {
+        if (scope == nullptr || scope->database != state_.get() || !scope->session) {
             return borrow_();
         }
         scope->session->require_no_work();
         return scope->session->loan();
     }
+
+    /// The name of the header with the key.
+    [[nodiscard]] const std::string& header() const noexcept { return service_.header(); }
 
     /// The context of the handler that runs in this thread.
     /// @throws ProgramError if there is none
@@ -147,13 +153,16 @@ public:
     /// Runs the handler for a new key, and returns the stored response for a retry. In one transaction, it runs the handler again after
     /// a conflict or a lost connection.
     /// Without a key it calls the handler once, and sends no statement.
-    /// @param operation a redirect is a success, even without Operation::redirects
+    /// @param operation needs only an action. Then a key is optional, and has no effect on GET, HEAD and OPTIONS. With `keyed`, it is
+    /// required unless `key_required` is false. Queries, redirects and any response are always allowed.
     /// @param sender the result of your authentication
-    /// @throws the exception of the handler, for a request without a key. With a key, that becomes a 500 or a 503.
+    /// @throws the exception of the handler, after the rollback. A temporary error of the database becomes a 503 instead. If the
+    /// operation requires a key or is in steps, each other exception becomes a 500.
     [[nodiscard]] http::Response handle(const Operation& operation, const std::variant<Actor, Problem>& sender,
                                         const http::Request& request, const Handler& handler) const;
 
 private:
+    friend class HttplibRoutes;
     class Driver;
     class OwnCommitsDriver;
 
@@ -165,13 +174,33 @@ private:
         own_commits::Background background;
     };
 
-    static protocol::Options in_binary_format(protocol::Options options) {
+    static protocol::Options for_this_driver(protocol::Options options) {
         options.is_binary = true;
         options.commits_with_query = true;
+        options.transaction_without_key = false;
         return options;
     }
 
-    std::function<std::shared_ptr<pqxx::connection>()> borrow_;
+    /// An operation that does not say `keyed` gets an optional key.
+    static Operation with_key(Operation operation, std::string_view method) {
+        const bool is_safe = method == "GET" || method == "HEAD" || method == "OPTIONS";
+        if (!operation.keyed && !is_safe) {
+            operation.keyed = true;
+            operation.key_required = false;
+        }
+        return operation;
+    }
+
+    /// As respond(), but the exception of a keyed handler goes to the server, in place of our 500.
+    http::Response respond_or_throw(const Operation& operation, const std::variant<Actor, Problem>& sender,
+                                    const http::Request& request, const Handler& handler) const;
+
+    /// Leaves the request alone if the operation is not keyed.
+    /// @throws the exception of a handler without a key
+    http::Response respond(Operation operation, const std::variant<Actor, Problem>& sender,
+                           const http::Request& request, const Handler& handler) const;
+
+    detail::Borrow borrow_;
     std::shared_ptr<State> state_ = std::make_shared<State>();
     protocol::Service service_;
 };
@@ -186,26 +215,17 @@ public:
     protocol::Respond run(protocol::Next next) {
         const detail::InScope outside(nullptr);  // for the pool, and for hooks
         protocol::Respond respond = protocol::run(exchange_, std::move(next), *this);
-        if (context_) {
-            exchange_.finish(*context_);
-        }
+        exchange_.finish(context_);
         if (exception_without_key_) {
             std::rethrow_exception(exception_without_key_);
         }
-        return response_without_key_ ? protocol::Respond{*std::move(response_without_key_)} : respond;
+        return respond;
     }
 
 private:
     void begin() override {
-        if (!exchange_.is_keyed()) {
-            return;
-        }
-        try {
-            session_ = std::make_shared<detail::Session>(database_.borrow_(), database_.state_->checks,
-                                                         database_.state_->local_settings);
-        } catch (const pqxx::broken_connection& error) {
-            throw Error("08001", error.what());
-        }
+        session_ = std::make_shared<detail::Session>(detail::borrow_for_us(database_.borrow_), database_.state_->checks,
+                                                     database_.state_->local_settings);
         session_->begin();
     }
 
@@ -219,26 +239,24 @@ private:
 
     protocol::Values query(protocol::Query query) override { return session_->query(std::move(query)); }
 
-    void commit() override {
-        if (session_) {
-            session_->commit();
-        }
-    }
+    void commit() override { session_->commit(); }
 
     protocol::Next handle(protocol::Handle handle) override {
         if (!is_step_) {
             context_.emplace(Context(exchange_.context(), exchange_.is_keyed(), std::bind_front(&Driver::step, this)));
         }
-        const auto fate = std::make_shared<detail::Fate>(detail::Fate::open);
-        detail::Scope scope{&database_, &*context_, session_, !handle.in_transaction, {fate}};
+        const auto fate = std::make_shared<detail::Fate>();
+        const bool is_between_steps = exchange_.is_keyed() && !handle.in_transaction;
+        detail::Scope scope{database_.state_.get(), &*context_, session_, is_between_steps, {fate}};
         const detail::InScope inside(&scope);
         if (!exchange_.is_keyed()) {
-            *fate = run_without_key();
-            // The handler has ended its transactions itself, so the exchange has nothing to roll back or to try again.
-            return exchange_.handled({204, {}, {}}, *context_);
+            http::Response response = run_without_key();
+            fate->end(response.status < 400);
+            // A Work can have committed before an error. Each hook asks its own fate.
+            return exchange_.handled(std::move(response), *context_, {.has_inner_commit = true});
         }
         http::Response response = session_ ? run_in_session() : code_();
-        *fate = detail::Fate::committed;  // if the exchange commits
+        fate->end(true);  // if the exchange commits
         protocol::Seen seen = session_ ? session_->leave_handler() : protocol::Seen{};
         if (session_ && seen.failure.empty() && response.status < 400) {  // else the rollback ends them
             session_->end_settings();
@@ -246,13 +264,13 @@ private:
         return exchange_.handled(std::move(response), *context_, std::move(seen));
     }
 
-    detail::Fate run_without_key() {
+    /// The exception waits until the hooks have run.
+    http::Response run_without_key() {
         try {
-            response_without_key_ = code_();
-            return response_without_key_->status < 400 ? detail::Fate::committed : detail::Fate::rolled_back;
+            return code_();
         } catch (...) {
             exception_without_key_ = std::current_exception();
-            return detail::Fate::rolled_back;
+            return {500, {}, {}};
         }
     }
 
@@ -277,7 +295,6 @@ private:
     Handler code_;
     bool is_step_;
     std::shared_ptr<detail::Session> session_;
-    std::optional<http::Response> response_without_key_;
     std::exception_ptr exception_without_key_;
 };
 
@@ -292,9 +309,7 @@ public:
         protocol::Respond respond =
             own_commits::run(exchange_, std::move(next), std::bind_front(&OwnCommitsDriver::query, this),
                              std::bind_front(&OwnCommitsDriver::handle, this));
-        if (context_) {
-            exchange_.finish(*context_);
-        }
+        exchange_.finish(context_);
         const auto query_later = [borrow = database_.borrow_](const protocol::Query& statement) {
             return run_on(*borrow_idle(borrow), statement);
         };
@@ -303,14 +318,10 @@ public:
     }
 
 private:
-    static std::shared_ptr<pqxx::connection> borrow_idle(const decltype(borrow_)& borrow) {
-        try {
-            std::shared_ptr<pqxx::connection> loan = borrow();
-            detail::require_idle(detail::raw_of(detail::opened(*loan)));
-            return loan;
-        } catch (const pqxx::broken_connection& error) {
-            throw Error("08001", error.what());
-        }
+    static std::shared_ptr<pqxx::connection> borrow_idle(const detail::Borrow& borrow) {
+        std::shared_ptr<pqxx::connection> loan = detail::borrow_for_us(borrow);
+        detail::require_idle(detail::raw_of(*loan));
+        return loan;
     }
 
     static protocol::Values run_on(pqxx::connection& connection, const protocol::Query& statement) {
@@ -329,8 +340,8 @@ private:
     own_commits::Next handle(const own_commits::Handle& order) {
         const auto marker = std::make_shared<detail::Marker>(order.attempt, database_.state_->spare, conninfo_);
         context_.emplace(Context(exchange_.context(), marker));
-        const auto fate = std::make_shared<detail::Fate>(detail::Fate::open);
-        detail::Scope scope{.database = &database_,
+        const auto fate = std::make_shared<detail::Fate>();
+        detail::Scope scope{.database = database_.state_.get(),
                             .context = &*context_,
                             .session = nullptr,
                             .is_between_steps = false,
@@ -338,7 +349,7 @@ private:
                             .marker = marker};
         const detail::InScope inside(&scope);
         http::Response response = handler_();
-        *fate = detail::Fate::committed;  // if the exchange runs the hooks
+        fate->end(true);  // if the exchange runs the hooks
         return exchange_.handled(std::move(response), *context_, context_->body_);
     }
 
@@ -351,8 +362,45 @@ private:
 
 inline http::Response Database::handle(const Operation& operation, const std::variant<Actor, Problem>& sender,
                                        const http::Request& request, const Handler& handler) const {
-    Operation adapted = operation;
-    adapted.redirects = true;  // else a client would get the redirect, and the write would be rolled back
+    // A server may have no handler for exceptions, since none has ever come from an operation that requires a key.
+    if (operation.keyed && operation.key_required) {
+        return respond(operation, sender, request, handler);
+    }
+    return respond_or_throw(with_key(operation, request.method), sender, request, handler);
+}
+
+inline http::Response Database::respond_or_throw(const Operation& operation, const std::variant<Actor, Problem>& sender,
+                                                 const http::Request& request, const Handler& handler) const {
+    if (operation.in_steps) {  // it was written for us, and the 500 tells its client to retry
+        return respond(operation, sender, request, handler);
+    }
+    std::exception_ptr exception;  // of the last run, unless the cause is a refusal of ours
+    http::Response response = respond(operation, sender, request, [&] {
+        exception = nullptr;
+        try {
+            return handler();
+        } catch (const ProgramError&) {
+            throw;
+        } catch (...) {
+            const std::shared_ptr<detail::Session>& session = detail::find_scope()->session;
+            if (!session || !session->is_refused()) {
+                exception = std::current_exception();
+            }
+            throw;
+        }
+    });
+    if (exception && response.status == 500) {
+        std::rethrow_exception(exception);
+    }
+    return response;
+}
+
+inline http::Response Database::respond(Operation operation, const std::variant<Actor, Problem>& sender,
+                                        const http::Request& request, const Handler& handler) const {
+    // The handler was there first, so a key must not forbid what it does.
+    operation.allows_query = true;
+    operation.binary = true;
+    operation.redirects = true;
     const detail::RequestThreads::Entry entry(state_->threads);
     if (!service_.is_atomic(operation)) {
         own_commits::Exchange exchange(service_, operation, request);
@@ -360,9 +408,9 @@ inline http::Response Database::handle(const Operation& operation, const std::va
         if (!std::holds_alternative<own_commits::Handle>(next)) {
             return OwnCommitsDriver(*this, std::move(exchange), handler).run(std::move(next));
         }
-        adapted.atomic = true;  // it has no key, and Driver leaves such a request alone
+        operation.atomic = true;  // it has no key, and Driver leaves such a request alone
     }
-    protocol::Exchange exchange(service_, adapted, request);
+    protocol::Exchange exchange(service_, operation, request);
     protocol::Next next = operation.statement.empty()
                               ? exchange.start(sender)
                               : exchange.failed(std::make_exception_ptr(ProgramError(
@@ -372,3 +420,5 @@ inline http::Response Database::handle(const Operation& operation, const std::va
 }
 
 }  // namespace idempotency::libpqxx
+
+#endif  // a supported version of libpqxx

@@ -30,15 +30,17 @@ public:
         : database_(&database), authenticate_(std::move(authenticate)) {}
 
     /// The handler to register with the server. With a key and one transaction, yours cannot stream its response.
+    /// Its exception goes to the server after the rollback, except for a temporary error of the database, and in steps.
+    /// @param operation as for Database::handle
     [[nodiscard]] httplib::Server::Handler protect(Operation operation, httplib::Server::Handler handler) const {
         return [routes = *this, operation = std::move(operation), handler = std::move(handler)](
                    const httplib::Request& request, httplib::Response& response) {
-            routes.handle(operation, handler, request, response);
+            routes.handle(Database::with_key(operation, request.method), handler, request, response);
         };
     }
 
     /// The same for a path with several operations, such as that of GraphQL.
-    /// @param operation_of returns the Operation for a request. An exception goes to the server.
+    /// @param operation_of returns the Operation for a request. Unless that is keyed, the key has no effect. An exception goes to the server.
     template <std::invocable<const httplib::Request&> OperationOf>
     [[nodiscard]] httplib::Server::Handler protect(OperationOf operation_of, httplib::Server::Handler handler) const {
         return [routes = *this, operation_of = std::move(operation_of), handler = std::move(handler)](
@@ -53,7 +55,7 @@ private:
         bool is_untouched = false;
         std::optional<httplib::Response> attempt;  // of the last run with a key
         const http::Request translated = from(request, operation.body_limit);
-        http::Response result = database_->handle(operation, authenticate_(request), translated, [&] {
+        http::Response result = database_->respond_or_throw(operation, authenticate_(request), translated, [&] {
             is_untouched = !Database::context().is_keyed();
             if (is_untouched) {
                 handler(request, response);
@@ -87,13 +89,13 @@ private:
         }
     }
 
-    static http::Request from(const httplib::Request& request, std::size_t body_limit) {
+    http::Request from(const httplib::Request& request, std::size_t body_limit) const {
         http::Request translated{request.method, request.target, {}, {}};
         append_up_to(body_limit, translated.body, request.body);
         for (const auto& [name, value] : request.headers) {
             translated.headers.add(name, value);
         }
-        if (request.is_multipart_form_data() && request.has_header("Idempotency-Key")) {
+        if (request.is_multipart_form_data() && request.has_header(database_->header())) {
             join_upload(parts_of(request), translated, body_limit);
         }
         return translated;

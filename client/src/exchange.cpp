@@ -178,7 +178,7 @@ Next Exchange::Machine::handle() {
 
 Next Exchange::Machine::handled(http::Response response, const BasicContext& context, Seen seen) {
     if (is_left_alone()) {
-        has_committed = response.status < 400;  // as far as its hooks go
+        has_committed = response.status < 400 || seen.has_inner_commit;  // as far as its hooks go
         return Respond{std::move(response)};
     }
     if (is_around_steps() && request->steps.refusal()) {  // and the handler has caught it

@@ -46,3 +46,15 @@ def take_rows(t: Trial) -> list[list[str]]:
     deletes = [f"t{i} AS (DELETE FROM {name} r RETURNING r::text)" for i, name in enumerate(TABLES)]
     arrays = [f"ARRAY(SELECT r FROM t{i} ORDER BY 1)" for i in range(len(TABLES))]
     return list(t.value(f"WITH {', '.join(deletes)} SELECT json_build_array({', '.join(arrays)})"))
+
+
+def take_work(t: Trial, checks_hooks: bool = False) -> list[list[str]]:
+    """As take_rows, with the effects of a random handler.
+
+    A handler writes a promise beside each hook. So a hook has to run if its promise commits.
+    """
+    effects = t.take_effects()
+    hooks = [name for name in effects if name.startswith("kept ")]
+    if checks_hooks:
+        assert hooks == [f"kept {name}" for name in effects if name.startswith("promise ")]
+    return [*take_rows(t), [name for name in effects if name not in hooks]]

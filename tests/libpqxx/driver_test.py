@@ -5,7 +5,7 @@ import os
 from pathlib import Path
 
 import pytest
-from bed import ORPHAN, PARENT, block, data_layer, take_rows
+from bed import ORPHAN, PARENT, block, data_layer, take_rows, take_work
 from client import Response
 from programs import Program
 from script import COUNT, GATE, KILL_SESSION, RANDOM, THROW, Action
@@ -25,27 +25,25 @@ def expect_refusal(t: Trial, response: Response, log: Path, reason: str) -> None
 
 
 def test_random_handlers_commit_the_same_or_nothing(t: Trial) -> None:
-    nothing, count, refusals, successes = take_rows(t), int(os.environ["PROGRAMS"]), 0, 0
+    nothing, count, refusals, successes = take_work(t), int(os.environ["PROGRAMS"]), 0, 0
     for seed in range(count):
         program = Program(seed)
-        handler, key = script(*program.actions), new_key()
+        handler, key = program.script(), new_key()
         bare = t.post(handler, "/bare")
-        expected = take_rows(t)
+        expected = take_work(t)
         unkeyed = t.post(handler, key="")
-        assert (unkeyed.status, unkeyed.body, take_rows(t)) == (
-            bare.status,
-            bare.body,
-            expected,
-        ), seed
+        work = take_work(t, checks_hooks=not program.may_be_refused)
+        assert (unkeyed.status, unkeyed.body, work) == (bare.status, bare.body, expected), seed
         keyed = t.post(handler, key=key)
-        if keyed.status == 201:
+        if keyed.status == program.status:
             expect_replay(t.post(handler, key=key), keyed)
-            assert (bare.status, keyed.json(), take_rows(t)) == (201, bare.json(), expected), seed
+            work = take_work(t, checks_hooks=True)
+            assert (keyed.status, keyed.json(), work) == (bare.status, bare.json(), expected), seed
             successes += 1
         else:
-            assert (keyed.status, take_rows(t)) == (500, nothing), seed
+            assert (keyed.status, take_work(t, checks_hooks=True)) == (500, nothing), seed
             assert bare.status == 500 or program.may_be_refused, seed
-            refusals += bare.status == 201
+            refusals += bare.status == program.status
     print(f"{count} handlers: {successes} successes, {refusals} refusals")
     assert successes > count * 0.6 and 0 < refusals < count * 0.2
 

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from bed import ORPHAN, PARENT, block, data_layer, running_service, take_rows
+from bed import ORPHAN, PARENT, block, data_layer, running_service, take_rows, take_work
 from client import Response
 from programs import Program
 from script import GATE, HTML, KILL_SESSION, RANDOM, THROW, Action, action, at_commit, failure
@@ -72,12 +72,15 @@ def outage(t: Trial) -> Iterator[None]:
 
 def compare_random_handlers(t: Trial, count: int) -> None:
     for seed in range(count):
-        handler, t.key = script(*Program(seed).actions), new_key()
+        program = Program(seed)
+        handler, t.key = program.script(), new_key()
         bare = t.post(handler, "/bare")
-        expected = take_rows(t)
+        expected = take_work(t)
         keyed = post(t, handler)
-        assert (keyed.status, take_rows(t)) == (bare.status, expected), seed
-        if keyed.status == 201:
+        is_success = keyed.status == program.status
+        work = take_work(t, checks_hooks=is_success and not program.may_be_refused)
+        assert (keyed.status, work) == (bare.status, expected), seed
+        if is_success:
             assert keyed.json() == bare.json(), seed
             expect_replay(post(t, handler), keyed)
         elif any(expected):
@@ -90,7 +93,7 @@ def test_random_handlers_run_as_without_a_key(t: Trial) -> None:
 
 def check_mark(t: Trial) -> None:
     """After a 500: committed rows imply a mark, and without a mark the retry runs."""
-    has_rows = any(take_rows(t))
+    has_rows = any(take_work(t))
     is_marked = t.stored("response_status") == MARKED
     assert is_marked or not has_rows
     assert post(t, script()).status == (409 if is_marked else 201)

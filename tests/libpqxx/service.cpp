@@ -18,6 +18,14 @@ namespace libpqxx = idempotency::libpqxx;
 using nlohmann::json;
 using Borrow = std::function<std::shared_ptr<pqxx::connection>()>;
 
+template <typename... Arguments>
+constexpr bool work_takes = std::constructible_from<libpqxx::Work, pqxx::connection&, Arguments...> ==
+                            std::constructible_from<pqxx::work, pqxx::connection&, Arguments...>;
+static_assert(work_takes<> && work_takes<const char*> && work_takes<std::string> && work_takes<std::string_view>);
+#if PQXX_VERSION_MAJOR >= 8
+static_assert(work_takes<pqxx::sl> && work_takes<const char*, pqxx::sl>);
+#endif
+
 /// Writes an effect with COPY.
 void import_effect(const std::string& name, pqxx::transaction_base& transaction) {
 #if PQXX_VERSION_MAJOR >= 7
@@ -27,6 +35,23 @@ void import_effect(const std::string& name, pqxx::transaction_base& transaction)
 #endif
     stream << std::make_tuple(name);
     stream.complete();
+}
+
+/// Reads the effects with COPY.
+int count_effects(pqxx::transaction_base& transaction) {
+    int count = 0;
+#if PQXX_VERSION_MAJOR >= 7
+    for ([[maybe_unused]] const auto& row : transaction.stream<std::string>("SELECT name FROM conformance.effects")) {
+        ++count;
+    }
+#else
+    pqxx::stream_from stream(transaction, "conformance.effects");
+    for (std::tuple<std::string> row; stream >> row;) {
+        ++count;
+    }
+    stream.complete();
+#endif
+    return count;
 }
 
 /// One run of a script. A statement outside of a transaction gets one of its own.
@@ -98,6 +123,14 @@ private:
 #endif
         } else if (verb == "import") {
             import_effect(sql, *transaction);
+        } else if (verb == "export") {
+            results_.push_back(count_effects(*transaction));
+        } else if (verb == "named") {
+            const auto loan = connection();
+            Work work(*loan, std::string("checkout"));
+            results_.push_back(std::string(work.name()));
+            work.exec(sql);
+            work.commit();
         } else if (verb == "catch") {
             try {
                 execute(sql, transaction);
@@ -164,6 +197,18 @@ private:
         }).detach();
     }
 
+    /// Without the library there are no hooks.
+    void add_hook(const std::string& sql) {
+        if constexpr (std::is_same_v<Work, libpqxx::Work>) {
+            libpqxx::Database::context().on_commit([borrow = borrow_, sql] {
+                const auto loan = borrow();
+                Work work(*loan);
+                work.exec(sql);
+                work.commit();
+            });
+        }
+    }
+
     void run_other(const std::string& verb, const std::string& text, const json& actions) {
         if (verb == "hold") {
             held_ = borrow_();
@@ -176,15 +221,13 @@ private:
         } else if (verb == "gate") {  // without a connection of the pool
             pqxx::connection own(text);
             pqxx::nontransaction(own).exec("SELECT conformance.gate()");
+        } else if (verb == "data_layer") {  // the copy that the service is linked with
+            void* const function = dlsym(RTLD_DEFAULT, "write_with_connection");
+            reinterpret_cast<void (*)(pqxx::connection&)>(function)(*connection());
         } else if (verb == "key") {
             results_.push_back(libpqxx::Database::context().key(text).to_string());
         } else if (verb == "hook") {
-            libpqxx::Database::context().on_commit([borrow = borrow_, text] {
-                const auto loan = borrow();
-                Work work(*loan);
-                work.exec(text);
-                work.commit();
-            });
+            add_hook(text);
         } else if (verb == "step") {
             const json results = json::parse(libpqxx::Database::context().step(text, [&] {
                 Script inner(borrow_, pool_, request_);
@@ -209,26 +252,21 @@ public:
 };
 
 std::variant<idempotency::Actor, idempotency::Problem> authenticate(const httplib::Request& request) {
-    if (!request.has_header("User")) {
-        return idempotency::Actor{};
-    }
-    const std::string tenant = request.get_header_value("Tenant");
-    return idempotency::Actor::of(request.get_header_value("User"),
-                                  tenant.empty() ? std::nullopt : std::optional<std::string_view>(tenant));
+    const std::string name = request.get_header_value("Tenant");
+    const auto tenant = name.empty() ? std::nullopt : std::optional<std::string_view>(name);
+    return request.has_header("User") ? idempotency::Actor::of(request.get_header_value("User"), tenant)
+                                      : idempotency::Actor::guest(request.get_header_value("Guest"), tenant);
 }
 
 idempotency::Operation operation(const std::string& name) {
     const bool is_own = name.starts_with("own");
     const bool has_lists = name == "listed" || name == "own";
     return {.action = "conformance." + name,
-            .keyed = true,
-            .key_required = name == "required",
+            .keyed = name == "required",
             .location = name == "location" ? "/orders/{resource_id}" : "",
             .in_steps = name == "steps",
             .ttl = name == "own_short" ? std::chrono::seconds(1) : std::chrono::days(name == "ttl" ? 30 : 0),
             .ignored_fields = name == "ignore" ? std::vector<std::string>{"/sent_at"} : std::vector<std::string>{},
-            .allows_query = true,
-            .binary = true,
             .temporary_statuses = has_lists ? std::vector{410, 423, 503} : std::vector<int>{},
             .replay_cookies = has_lists ? std::vector<std::string>{"basket", "theme"} : std::vector<std::string>{},
             .atomic = is_own ? std::optional(false) : std::nullopt};
@@ -277,7 +315,9 @@ void add_route(httplib::Server& server, const std::string& name, const libpqxx::
         if (request.has_header("Library")) {
             call_data_layer(request, database);
         }
-        Script<libpqxx::Work>([&database] { return database.borrow(); }, pool, request).respond(response);
+        const libpqxx::Database copy = database;
+        const libpqxx::Database& lender = name == "copy" ? copy : database;
+        Script<libpqxx::Work>([&lender] { return lender.borrow(); }, pool, request).respond(response);
         if (name == "stream") {  // it never ends
             response.set_chunked_content_provider("text/plain", [](auto, auto& sink) { return sink.write("A", 1); });
         }
@@ -297,6 +337,37 @@ void add_route(httplib::Server& server, const std::string& name, const libpqxx::
     });
 }
 
+/// Calls Database::handle, as the glue for another server does. The header Rules names the operation.
+httplib::Server::Handler without_adapter(const libpqxx::Database& database, Pool& pool) {
+    return [&database, &pool](const httplib::Request& request, httplib::Response& response) {
+        idempotency::http::Request translated{request.get_header_value("Method"), request.target, {}, request.body};
+        for (const auto& [name, value] : request.headers) {
+            translated.headers.add(name, value);
+        }
+        const auto handler = [&] {
+            httplib::Response own;
+            Script<libpqxx::Work>([&database] { return database.borrow(); }, pool, request).respond(own);
+            return idempotency::http::Response{own.status, {}, own.body};
+        };
+        const idempotency::Operation rules = operation(request.get_header_value("Rules"));
+        idempotency::detail::send_to_httplib(database.handle(rules, authenticate(request), translated, handler),
+                                             response);
+    };
+}
+
+/// The header Blame-Client makes a 422 of an exception. Its body is the type of that.
+void handle_exception(const httplib::Request& request, httplib::Response& response, std::exception_ptr exception) {
+    response.status = 500;
+    try {
+        std::rethrow_exception(std::move(exception));
+    } catch (const std::exception& error) {
+        if (request.has_header("Blame-Client")) {
+            response.status = 422;
+            response.body = typeid(error).name();
+        }
+    }
+}
+
 }  // namespace
 
 int main(int, char** arguments) {
@@ -306,16 +377,34 @@ int main(int, char** arguments) {
     options.local_settings.emplace_back("app.tenant");
     const libpqxx::Database database(borrow, options);
     const libpqxx::Database known(borrow, {.protocol = {.create_principals = false}});
+    const libpqxx::Database renamed(borrow, {.protocol = {.header = "X-Request-Key"}});
+    const libpqxx::Database by_value([arguments] { return pqxx::connection(arguments[1]); });
+    const libpqxx::Database by_address([arguments] {
+        thread_local pqxx::connection connection(arguments[1]);
+        return &connection;
+    });
+    const libpqxx::Database exhausted([] { return std::unique_ptr<pqxx::connection>(); });
 
     httplib::Server server;
     for (const char* name : {"plain", "required", "secret", "location", "ttl", "ignore", "steps", "stream"}) {
         add_route(server, name, database, pool);
     }
-    for (const char* name : {"listed", "own", "own_secret", "own_short", "own_stream"}) {
+    for (const char* name : {"copy", "listed", "own", "own_secret", "own_short", "own_stream"}) {
         add_route(server, name, database, pool);
     }
     add_route(server, "known", known, pool);
-    const auto chosen = [](const httplib::Request& request) { return operation(request.get_header_value("Rules")); };
+    add_route(server, "renamed", renamed, pool);
+    add_route(server, "by_value", by_value, pool);
+    add_route(server, "by_address", by_address, pool);
+    add_route(server, "exhausted", exhausted, pool);
+    add_route(server, "own_exhausted", exhausted, pool);
+    server.Post("/handle", without_adapter(database, pool));
+    server.set_exception_handler(handle_exception);
+    const auto chosen = [](const httplib::Request& request) {
+        idempotency::Operation rules = operation(request.get_header_value("Rules"));
+        rules.keyed = request.get_header_value("Rules") != "query";
+        return rules;
+    };
     server.Post("/chosen",
                 libpqxx::HttplibRoutes(database, authenticate).protect(chosen, [&](auto& request, auto& response) {
                     Script<libpqxx::Work>([&database] { return database.borrow(); }, pool, request).respond(response);

@@ -41,21 +41,23 @@ inline PGconn* raw_of(Connection& connection) {
 /// libpqxx 6 opens a lost connection again, and would commit the rest of a transaction statement by statement.
 inline void allow_reconnecting([[maybe_unused]] Connection& connection, [[maybe_unused]] bool is_allowed) {
 #if PQXX_VERSION_MAJOR < 7
-#include <pqxx/internal/ignore-deprecated-pre.hxx>
+#pragma GCC diagnostic push
+#pragma GCC diagnostic ignored "-Wdeprecated-declarations"
     connection.inhibit_reactivation(!is_allowed);
-#include <pqxx/internal/ignore-deprecated-post.hxx>
+#pragma GCC diagnostic pop
 #endif
 }
 
 /// A pool for libpqxx 6 can rely on that, and lend a connection that is closed.
 inline Connection& opened(Connection& connection) {
 #if PQXX_VERSION_MAJOR < 7
-#include <pqxx/internal/ignore-deprecated-pre.hxx>
+#pragma GCC diagnostic push
+#pragma GCC diagnostic ignored "-Wdeprecated-declarations"
     if (!connection.is_open()) {
         connection.disconnect();
         connection.activate();
     }
-#include <pqxx/internal/ignore-deprecated-post.hxx>
+#pragma GCC diagnostic pop
 #endif
     return connection;
 }

@@ -2,6 +2,7 @@
 #pragma once
 
 #include <string>
+#include <string_view>
 #include <utility>
 #include <vector>
 
@@ -31,6 +32,28 @@ private:
 
     std::vector<std::string> names_;
     std::string columns_;
+};
+
+/// PostgreSQL does not tell SET from SET LOCAL before the real commit, so the commit of a Work undoes both.
+/// This notices a handler that has relied on a plain SET: it writes after that commit, and then resets the setting.
+class PlainSetCheck {
+public:
+    void see_undo(std::string_view name) noexcept {
+        ++undone_;
+        can_change_rows_ |= !name.ends_with("timeout");
+    }
+
+    void see_set() noexcept { ++sets_; }
+    void see_write() noexcept { has_write_ |= can_change_rows_; }
+
+    /// For a RESET: whether it can only be meant for a setting that had ended before a write.
+    [[nodiscard]] bool was_undone_too_early() const noexcept { return has_write_ && sets_ == undone_; }
+
+private:
+    int sets_ = 0;
+    int undone_ = 0;
+    bool can_change_rows_ = false;
+    bool has_write_ = false;
 };
 
 }  // namespace idempotency::libpqxx::detail

@@ -27,8 +27,6 @@ public:
     MarkingTransaction& operator=(const MarkingTransaction&) = delete;
     ~MarkingTransaction() { watched_->end_work(); }
 
-    [[nodiscard]] bool has_failed() const noexcept { return watched_->status() == PQTRANS_INERROR; }
-
     /// After an exception, call roll_back().
     /// @throws what pqxx::work throws, and pqxx::sql_error if the key cannot be marked
     void commit() {
@@ -65,7 +63,9 @@ private:
     [[nodiscard]] own_commits::Attempt& attempt() const noexcept { return watched_->marker().attempt(); }
 
     /// Before the savepoint, a deferred constraint of the handler has failed. If COMMIT has, no transaction is left.
-    [[nodiscard]] bool has_mark_failed() const noexcept { return replies_.has_savepoint && has_failed(); }
+    [[nodiscard]] bool has_mark_failed() const noexcept {
+        return replies_.has_savepoint && watched_->status() == PQTRANS_INERROR;
+    }
 
     /// For a transaction that cannot mark: it is read-only by now, its role lacks privileges, or a parallel one has marked.
     void mark_apart() {

@@ -76,8 +76,10 @@ private:
         for (std::size_t i = 0; i < settings_.size(); ++i) {
             const std::string before = settings_[i].value_or("");
             if (before != setting_in(row, i)) {
-                changes += ", pg_catalog.set_config(" + statements_.quote(session_.local_settings().names()[i]) + ", " +
-                           statements_.quote(before) + ", true)";
+                const std::string& name = session_.local_settings().names()[i];
+                session_.see_undo(name);
+                changes +=
+                    ", pg_catalog.set_config(" + statements_.quote(name) + ", " + statements_.quote(before) + ", true)";
             }
         }
         return changes;

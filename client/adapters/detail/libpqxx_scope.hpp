@@ -9,21 +9,18 @@
 #include <utility>
 #include <vector>
 
+#include "libpqxx_fate.hpp"
 #include "libpqxx_own_commits_marker.hpp"
 #include "libpqxx_session.hpp"
 
 namespace idempotency::libpqxx {
 
 class Context;
-class Database;
 
 namespace detail {
 
-/// The fate of a transaction of the handler. Its hooks ask for that.
-enum class Fate { open, committed, rolled_back };
-
 struct Scope {
-    const Database* database;
+    const void* database;  ///< the state that a Database shares with its copies
     Context* context;
     std::shared_ptr<Session> session;  ///< null without a key, between steps, and with own commits
     bool is_between_steps;

@@ -27,7 +27,7 @@ public:
     Session(std::shared_ptr<pqxx::connection> loan, std::shared_ptr<KnownChecks> checks,
             std::shared_ptr<const LocalSettings> local_settings)
         : loan_(std::move(loan)), checks_(std::move(checks)), local_settings_(std::move(local_settings)) {
-        watch_.emplace(opened(*loan_), *this);
+        watch_.emplace(*loan_, *this);
         prepared_ = Prepared::of(watch_->raw());
         allow_reconnecting(*loan_, false);
     }
@@ -147,6 +147,8 @@ public:
         throw ProgramError(reason);
     }
 
+    [[nodiscard]] bool is_refused() const noexcept { return refusal_ != nullptr; }
+
     // --- The transactions of the handler.
 
     void require_no_work() {
@@ -188,6 +190,9 @@ public:
 
     [[nodiscard]] const LocalSettings& local_settings() const noexcept { return *local_settings_; }
 
+    /// The commit of a Work sets this local setting back.
+    void see_undo(std::string_view name) noexcept { plain_set_.see_undo(name); }
+
     /// The cheapest SQL that runs this query, for libpqxx to send.
     [[nodiscard]] std::string prepared(const std::string& sql) {
         try {
@@ -203,10 +208,6 @@ public:
         if (watch_) {
             watch_->cut();
         }
-    }
-
-    [[nodiscard]] bool has_failed() const noexcept {
-        return watch_ && PQtransactionStatus(watch_->raw()) == PQTRANS_INERROR;
     }
 
 private:
@@ -280,6 +281,7 @@ private:
         const std::string_view tag = PQcmdStatus(const_cast<PGresult*>(result));
         const std::string sqlstate = field(result, PG_DIAG_SQLSTATE);
         checks_.see_command(tag);
+        look_for_plain_set(tag);
         // The error of a deferred trigger has a context. Without one, our own statement has failed.
         if (is_checking_ && checks_.see_error(sqlstate) && field(result, PG_DIAG_CONTEXT).empty()) {
             note_refusal(
@@ -307,6 +309,23 @@ private:
         }
     }
 
+    static bool is_write(std::string_view tag) {
+        const auto is = [tag](std::string_view verb) { return tag.starts_with(verb); };
+        return is("INSERT") || is("UPDATE") || is("DELETE") || is("MERGE") || is("COPY");
+    }
+
+    void look_for_plain_set(std::string_view tag) {
+        if (tag == "SET") {
+            plain_set_.see_set();
+        } else if (is_write(tag)) {
+            plain_set_.see_write();
+        } else if (tag == "RESET" && plain_set_.was_undone_too_early()) {
+            note_refusal(
+                "a handler has reset a setting that had ended with its libpqxx::Work. Send a plain SET in a"
+                " pqxx::nontransaction, and no RESET after SET LOCAL. Or set atomic = false.");
+        }
+    }
+
     void see_error(const std::string& sqlstate) {
         if (sqlstate == "25001" || sqlstate == "3B001" || sqlstate == "IK002") {
             note_refusal(
@@ -328,16 +347,16 @@ private:
         if (tag == "SAVEPOINT") {  // it would have failed without us
             note_refusal("a handler has set a savepoint outside of a libpqxx::Work, or after the end of one");
         }
-        const auto writes = [tag](std::string_view verb) { return tag.starts_with(verb); };
-        has_bare_write_ |=
-            writes("INSERT") || writes("UPDATE") || writes("DELETE") || writes("MERGE") || writes("COPY");
+        has_bare_write_ |= is_write(tag);
         if (has_bare_write_ && column.starts_with("pg_advisory_unlock")) {
             note_refusal(
                 "a handler has released an advisory lock after a write in a pqxx::nontransaction. Write in a libpqxx::Work.");
         }
     }
 
-    [[nodiscard]] bool is_refused() const noexcept { return refusal_ != nullptr; }
+    [[nodiscard]] bool has_failed() const noexcept {
+        return watch_ && PQtransactionStatus(watch_->raw()) == PQTRANS_INERROR;
+    }
 
     void note_refusal(const char* reason) noexcept { refusal_ = is_refused() ? refusal_ : reason; }
 
@@ -352,6 +371,7 @@ private:
     std::shared_ptr<Prepared> prepared_;
     Checks checks_;
     std::shared_ptr<const LocalSettings> local_settings_;
+    PlainSetCheck plain_set_;
     std::string sent_ahead_;  ///< the SQL of a Command that has run before the exchange asks for it
     std::optional<Start> start_;
     protocol::Seen seen_{.has_statement = false};

@@ -4,6 +4,8 @@
 #include <memory>
 #include <optional>
 #include <pqxx/pqxx>
+#include <string>
+#include <string_view>
 #include <utility>
 
 #include "libpqxx_own_commits_transaction.hpp"
@@ -19,14 +21,23 @@ class Work final : public pqxx::dbtransaction {
 public:
     /// @param connection in a keyed request, that of Database::borrow
     /// @throws what pqxx::work throws. ProgramError for another connection, between steps, or while another Work of a keyed request is open.
-    explicit Work(detail::Connection& connection)
-#if PQXX_VERSION_MAJOR >= 7
-        : pqxx::dbtransaction(connection) {
+#if PQXX_VERSION_MAJOR >= 8
+    explicit Work(pqxx::connection& connection, pqxx::sl location = pqxx::sl::current())
+        : Work(connection, "", location) {}
+    Work(pqxx::connection& connection, std::string_view own_name, pqxx::sl location = pqxx::sl::current())
+        : pqxx::dbtransaction(connection, own_name, location) {
+        open();
+    }
+    ~Work() noexcept override { close(); }
+#elif PQXX_VERSION_MAJOR == 7
+    explicit Work(pqxx::connection& connection) : Work(connection, "") {}
+    Work(pqxx::connection& connection, std::string_view own_name) : pqxx::dbtransaction(connection, own_name) {
         open();
     }
     ~Work() noexcept override { close(); }
 #else
-        : namedclass("transaction"), pqxx::dbtransaction(connection, false) {
+    explicit Work(pqxx::connection_base& connection, const std::string& own_name = "")
+        : namedclass("transaction", own_name), pqxx::dbtransaction(connection, false) {
         Begin();
     }
     ~Work() noexcept override { End(); }
@@ -57,6 +68,7 @@ private:
             plain_.emplace(conn());
         }
         if (scope != nullptr) {
+            savepoints_.emplace(conn(), *fate_);
             scope->fates.push_back(fate_);
         }
     }
@@ -90,8 +102,9 @@ private:
     }
 
     void commit_work() {
+        savepoints_.reset();  // the next ones are ours
         // COMMIT rolls a failed transaction back, and libpqxx does not throw then.
-        if ((session_ && session_->has_failed()) || (marking_ && marking_->has_failed())) {
+        if (PQtransactionStatus(detail::raw_of(conn())) == PQTRANS_INERROR) {
             roll_back_work();
             return;
         }
@@ -107,7 +120,7 @@ private:
             roll_back_work();
             throw;
         }
-        end(detail::Fate::committed);
+        end(true);
     }
 
     void roll_back_work() {
@@ -121,24 +134,26 @@ private:
         } catch (const pqxx::failure&) {
             session_->cut();  // its work must not commit with the request
         }
-        end(detail::Fate::rolled_back);
+        end(false);
     }
 
-    void end(detail::Fate fate) noexcept {
-        if (*fate_ != detail::Fate::open) {
+    void end(bool has_committed) noexcept {
+        if (!fate_->is_open()) {
             return;
         }
-        *fate_ = fate;
+        fate_->end(has_committed);
+        savepoints_.reset();
         plain_.reset();
         marking_.reset();
         savepoint_.reset();
         if (session_) {
-            session_->end_work(fate == detail::Fate::committed);
+            session_->end_work(has_committed);
         }
     }
 
-    std::shared_ptr<detail::Fate> fate_ = std::make_shared<detail::Fate>(detail::Fate::open);
-    std::shared_ptr<detail::Session> session_;  ///< in a keyed request in one transaction
+    std::shared_ptr<detail::Fate> fate_ = std::make_shared<detail::Fate>();
+    std::optional<detail::Watch<detail::Fate>> savepoints_;  ///< shows those of a handler to the fate
+    std::shared_ptr<detail::Session> session_;               ///< in a keyed request in one transaction
     std::optional<detail::Savepoint> savepoint_;
     std::optional<detail::MarkingTransaction> marking_;  ///< with own commits, until the key has a mark
     std::optional<pqxx::work> plain_;                    ///< anywhere else

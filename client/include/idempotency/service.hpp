@@ -57,7 +57,8 @@ struct Options {
     /// The driver obeys Query::commits, and so can save a round trip. Else each commit is a Commit of its own.
     bool commits_with_query = false;
     /// With false, the driver leaves a request without a key alone. It gets no Begin, but a Handle outside of a transaction.
-    /// The Respond after that has the handler's response as it is, and the handler never runs again.
+    /// The Respond after that has the handler's response as it is, and the handler never runs again. With Seen::has_inner_commit,
+    /// finish() runs the hooks even after an error response, so the driver has to skip those of work that was rolled back.
     bool transaction_without_key = true;
 };
 
