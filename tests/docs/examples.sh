@@ -252,6 +252,6 @@ while IFS= read -r line; do
   test_that "one test: $line" ends_with 0 '^ok \|\.\.\. ok \|\[       OK \]\| passed' bash -c "${line/#build/$build}"
 done < <(sed -n '/^## Where a new test goes/,/^## Suites/s/^|.*| `\(.*\)` |$/\1/p' CONTRIBUTING.md)
 
-# The suite libpqxx applies the diff of the guide.
+# The suite libpqxx applies the diff of its page.
 first_diff() { awk '/^```/ { inside = $0 == "```diff" && !seen++; next } inside' "$1"; } # PAGE
-test_that 'README.md shows the diff of the C++ guide' diff <(first_diff docs/stage.md) <(first_diff README.md)
+test_that 'README.md shows the diff for libpqxx' diff <(first_diff docs/libpqxx.md) <(first_diff README.md)

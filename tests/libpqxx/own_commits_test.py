@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from bed import ORPHAN, PARENT, block, data_layer, running_service, take_rows, take_work
+from bed import ORPHAN, PARENT, block, data_layer, running_service, take_work
 from client import Response
 from programs import Program
 from script import GATE, HTML, KILL_SESSION, RANDOM, THROW, Action, action, at_commit, failure

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Tests the driver for libpqxx with the installed version: the conformance program, the files *_test.py, and the first diff in docs/stage.md.
-# Prints a line per test. Called by tests/run.sh. The suite matrix runs it with libpqxx 7 and 8.
+# Tests the driver for libpqxx with the installed version: the conformance program, the files *_test.py, the examples, and the compiler's messages.
+# Prints a line per test. Called by tests/run.sh. tests/packaging/versions.sh runs it with libpqxx 6.4, 7 and 8.
 #
 #   run.sh                    with the extension
 #   run.sh portable           with the SQL-only installation, more random handlers, and more cut connections
@@ -10,8 +10,8 @@
 . tests/libpqxx/compile.sh
 here=tests/libpqxx mode=${1:-extension} installation=up programs=100 chosen='' flags=(-O0)
 export PYTHONPATH=tests/vectors:tests/conformance/protocol PYTHONDONTWRITEBYTECODE=1
-offers=own_commits,temporary_statuses,replay_cookies
-lacks=form_keys,guests,has_effect,older_fingerprints,resource_id
+offers=guests,own_commits,temporary_statuses,replay_cookies
+lacks=form_keys,has_effect,older_fingerprints,resource_id
 
 case $mode in
   extension) chosen='not (cut_at and not success)' ;;
@@ -52,7 +52,7 @@ SERVICE=$work/service PROGRAMS=$programs /usr/bin/python3 -m pytest --verbose -p
 
 [ "$mode" = extension ] || exit 0
 cp "$here/shop.cpp" "$work/shop.cpp"
-awk '/^```/ { inside = $0 == "```diff" && !seen++; next } inside' docs/stage.md >"$work/shop.diff"
+awk '/^```/ { inside = $0 == "```diff" && !seen++; next } inside' docs/libpqxx.md >"$work/shop.diff"
 test_that 'the diff of the page applies' "$here/apply.py" "$work/shop.diff" "$work/shop.cpp"
 compile_with_libpqxx "$work/shop.cpp" "$work/shop"
 start_http_server "$work/shop" 'user=service dbname=test'
@@ -61,3 +61,26 @@ two_orders_get() { diff <(echo "$1") <(echo "$(order "${@:2}") $(order "${@:2}")
 key=$(/usr/bin/python3 -c 'import trial; print(trial.new_key())')
 test_that 'the shop replays an order' two_orders_get '{"id": 1} {"id": 1}' --header "Idempotency-Key: $key"
 test_that 'the shop takes orders without a key' two_orders_get '{"id": 2} {"id": 3}'
+
+compile_with_libpqxx client/examples/other_server.cpp "$work/other_server" -Wl,--no-as-needed -lPocoNet -lPocoFoundation
+start_http_server "$work/other_server" 'user=service dbname=test'
+order() { curl --silent --show-error --write-out ' %{http_code}%header{Idempotent-Replay}' --data "$item" "$@" "$url/orders?gift=1"; }
+item=tea keyed=(--header "Idempotency-Key: $key")
+test_that 'another server replays an order' two_orders_get 'Order 4 201 Order 4 201true' "${keyed[@]}" --header 'User: 8'
+test_that 'another server replays for a guest' two_orders_get 'Order 5 201 Order 5 201true' "${keyed[@]}" --header 'Session: 8'
+test_that 'another server takes orders without a key' two_orders_get 'Order 6 201 Order 7 201' --header 'User: 8'
+item=''
+test_that 'another server handles an exception' two_orders_get 'Name an item. 422 Name an item. 422' "${keyed[@]}" --header 'User: 9'
+
+fails_only_with() { # NUMBER MESSAGE SOURCE [FLAG...]
+  ! LC_ALL=C compile_object "$3" /dev/null -fsyntax-only "${@:4}" 2>"$work/errors" || return 1
+  cat "$work/errors"
+  [ "$(grep -c ' error: ' "$work/errors")" = "$1" ] && [ "$(grep -c " error: .*$2" "$work/errors")" = "$1" ]
+}
+test_that 'a wrong pool function gives one message' fails_only_with 7 'needs a function that lends a connection' "$here/wrong_pools.cpp"
+mkdir -p "$work/other/pqxx"
+echo '#include <idempotency/adapters/libpqxx.hpp>' >"$work/other/program.cpp"
+for version in 6.3 9.0; do
+  printf '#define PQXX_VERSION_MAJOR %s\n#define PQXX_VERSION_MINOR %s\n' "${version%.*}" "${version#*.}" >"$work/other/pqxx/pqxx"
+  test_that "libpqxx $version gives one message" fails_only_with 1 'needs libpqxx 6.4, 7 or 8' "$work/other/program.cpp" -I"$work/other"
+done
