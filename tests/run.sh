@@ -19,6 +19,7 @@ test  conformance   600  tests/conformance/run.sh cpp
 test  isolation     300  tests/regress/run.sh isolation
 test  openapi       300  tests/tools/openapi/run.sh
 test  unit          300  ${BUILD:-build}/tests/unit_tests
+test  unit.messages 300  tests/unit/messages.sh
 test  specification  60  tests/conformance/specification.sh
 check released     1800  tests/released/run.sh
 check node         1200  tests/conformance/run.sh node

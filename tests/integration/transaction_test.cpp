@@ -60,6 +60,22 @@ TEST_F(OwnTransaction, TakesValuesOfEveryType) {
     EXPECT_EQ(sqlstate([&] { (void)row["g"]; }), "42703");
 }
 
+TEST_F(OwnTransaction, ReadsABoolAsPostgreSQLDoes) {
+    for (const char* text :
+         {"t", "true", "TRUE", "yes", "y", "on", "1", "f", "false", "False", "no", "n", "off", "0"}) {
+        const idempotency::Row row = transaction.execute("SELECT $1::text, $1::boolean::integer", {text})[0];
+        EXPECT_EQ(row[0].as<bool>(), row[1].as<int>() == 1) << text;
+    }
+    EXPECT_FALSE(transaction.execute("SELECT false", {}, idempotency::Format::binary)[0][0].as<bool>());
+}
+
+TEST_F(OwnTransaction, ReadsNoOtherValueAsABool) {
+    for (const char* text : {"", "2", "paid", "o"}) {
+        EXPECT_EQ(sqlstate([&] { (void)transaction.execute("SELECT $1::text", {text})[0][0].as<bool>(); }), "22P02")
+            << text;
+    }
+}
+
 TEST_F(OwnTransaction, ReturnsABinaryResult) {
     const auto rows = transaction.execute(R"(SELECT '\x00ff'::bytea, true, 7)", {}, idempotency::Format::binary);
     EXPECT_EQ(rows[0][0].text(), std::string_view("\0\xFF", 2));

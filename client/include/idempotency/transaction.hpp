@@ -23,6 +23,23 @@ struct pg_result;  // libpq's PGresult
 
 namespace idempotency {
 
+namespace detail {
+
+template <typename Type>
+concept PlainColumn = std::same_as<Type, std::string> || std::same_as<Type, bool> || std::same_as<Type, Uuid> ||
+    std::floating_point<Type> || requires(const char* text, Type& integer) {
+    std::from_chars(text, text, integer);
+};
+
+/// Such as std::optional. A container has a value_type too, but would take the value for its size.
+template <typename Type>
+concept NullableColumn = std::default_initializable<Type> && std::constructible_from<Type, typename Type::value_type> &&
+    !requires(Type container) {
+    container.size();
+};
+
+}  // namespace detail
+
 /// A parameter of a statement: a text, a number, a UUID, or NULL (std::nullopt).
 class IDEMPOTENCY_EXPORT Parameter {
 public:
@@ -43,7 +60,17 @@ public:
         value_.emplace(text, std::to_chars(text, text + sizeof text, number).ptr);
     }
     template <typename Value>
-    Parameter(const std::optional<Value>& value) : Parameter(value ? Parameter(*value) : Parameter(std::nullopt)) {}
+    Parameter(const std::optional<Value>& value) {
+        constexpr bool is_parameter = std::constructible_from<Parameter, const Value&>;
+        static_assert(
+            is_parameter,
+            "A Parameter is a string, a number, a bool, a Uuid, or a std::optional of one. Convert your value to one of these.");
+        if constexpr (is_parameter) {
+            if (value) {
+                *this = Parameter(*value);
+            }
+        }
+    }
 
     [[nodiscard]] const std::optional<std::string>& value() const noexcept { return value_; }
     [[nodiscard]] bool is_binary() const noexcept { return is_binary_; }
@@ -70,38 +97,36 @@ public:
     [[nodiscard]] std::string_view text() const;
 
     /// The value as a number, a bool, a Uuid or a std::string. Use std::optional of these for a column that can be NULL.
+    /// A bool can also be a string that PostgreSQL reads as one, such as "true" from JSON, or "on" from a setting.
     /// @throws Error 22004 for NULL, 22P02 if the value is something else
     template <typename Type>
     [[nodiscard]] Type as() const {
-        if constexpr (requires { typename Type::value_type; } && !std::same_as<Type, std::string>) {
+        static_assert(
+            detail::PlainColumn<Type> || detail::NullableColumn<Type>,
+            "Value::as reads a number, a bool, a Uuid, a std::string, or a std::optional of one. For another type, convert text().");
+        if constexpr (std::same_as<Type, std::string>) {
+            return std::string(text());
+        } else if constexpr (detail::NullableColumn<Type>) {
             return text_ ? Type(as<typename Type::value_type>()) : Type();
-        } else {
-            const std::string_view given = text();
-            if constexpr (std::same_as<Type, std::string>) {
-                return std::string(given);
-            } else if constexpr (std::same_as<Type, bool>) {
-                return given == "t" || given == "\1";  // the second is binary
-            } else if constexpr (std::same_as<Type, Uuid>) {
-                if (const auto uuid = Uuid::parse(given)) {
-                    return *uuid;
-                }
-            } else if constexpr (std::floating_point<Type>) {
-                if (Type number{}; read(given, number)) {
-                    return number;
-                }
-            } else {
-                Type number{};
-                const auto [end, error] = std::from_chars(given.data(), given.data() + given.size(), number);
-                if (error == std::errc() && end == given.data() + given.size()) {
-                    return number;
-                }
+        } else if constexpr (detail::PlainColumn<Type>) {
+            if (Type value{}; read(text(), value)) {
+                return value;
             }
-            fail();
         }
+        fail();
     }
 
 private:
     [[noreturn]] void fail() const;
+
+    // Each returns false if the text is not such a value.
+    template <typename Integer>
+    [[nodiscard]] static bool read(std::string_view text, Integer& number) {
+        const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), number);
+        return error == std::errc() && end == text.data() + text.size();
+    }
+    [[nodiscard]] static bool read(std::string_view text, bool& truth);
+    [[nodiscard]] static bool read(std::string_view text, Uuid& uuid);
     // Not every standard library has std::from_chars for these.
     [[nodiscard]] static bool read(std::string_view text, float& number);
     [[nodiscard]] static bool read(std::string_view text, double& number);

@@ -1,6 +1,7 @@
 // Parameters of statements, and the rows of their results.
 #include <libpq-fe.h>
 
+#include <algorithm>
 #include <cerrno>
 #include <clocale>
 #include <cmath>
@@ -75,6 +76,23 @@ std::string_view Value::text() const {
 void Value::fail() const {
     throw Error("22P02", "column " + std::string(column_) + " has another type",
                 "Its value is " + std::string(text()) + ".");
+}
+
+bool Value::read(std::string_view text, bool& truth) {
+    using namespace std::string_view_literals;
+    // The last of each is the binary format.
+    static constexpr std::string_view yes[] = {"t", "true", "y", "yes", "on", "1", "\1"};
+    static constexpr std::string_view no[] = {"f", "false", "n", "no", "off", "0", "\0"sv};
+    const auto lower = [](char c) { return c >= 'A' && c <= 'Z' ? c - 'A' + 'a' : c; };
+    const auto is_text = [&](std::string_view word) { return std::ranges::equal(text, word, {}, lower); };
+    truth = std::ranges::any_of(yes, is_text);
+    return truth || std::ranges::any_of(no, is_text);
+}
+
+bool Value::read(std::string_view text, Uuid& uuid) {
+    const std::optional<Uuid> parsed = Uuid::parse(text);
+    uuid = parsed.value_or(Uuid{});
+    return parsed.has_value();
 }
 
 bool Value::read(std::string_view text, float& number) { return read_floating(text, number); }
