@@ -183,6 +183,107 @@ TEST_F(AtBegin, WorksWithoutAKey) {
     EXPECT_EQ(principal, actor.principal_id->to_string());
 }
 
+namespace {
+
+/// A program that names its user in at_begin, with the id that its own tables have.
+class OwnPrincipal : public StageTest {
+protected:
+    OwnPrincipal() {
+        database.value("ALTER TABLE effects ALTER note SET DEFAULT current_setting('app.principal')");
+        queue_at_begin("SELECT set_config('app.principal', '4711', true)", pool);
+    }
+
+    void queue_at_begin(const char* sql, idempotency::Pool& source) {
+        options.at_begin = [sql](Transaction& transaction, const idempotency::Actor&) { transaction.queue(sql); };
+        use(source);
+    }
+
+    static Response insert(const Request&, Context& context) {
+        context.transaction().execute("INSERT INTO effects DEFAULT VALUES");
+        return created();
+    }
+};
+
+}  // namespace
+
+TEST_F(OwnPrincipal, IsTheSameWithAndWithoutAKey) {
+    send(request(""), insert);
+    send(request(new_key()), insert);
+    EXPECT_EQ(notes(), "4711,4711");
+}
+
+TEST_F(OwnPrincipal, StaysInAStep) {
+    operation.in_steps = true;
+    send(request(new_key()), [](const Request&, Context& context) {
+        return Response::json(201, context.step("write", [](Transaction& transaction) {
+            transaction.execute("INSERT INTO effects DEFAULT VALUES");
+            return "{}";
+        }));
+    });
+    EXPECT_EQ(notes(), "4711");
+}
+
+TEST_F(OwnPrincipal, StaysInAnOperationThatIsOneStatement) {
+    operation.statement = "INSERT INTO effects DEFAULT VALUES RETURNING 201 AS status, '{}' AS body";
+    send(request(new_key()), {});
+    EXPECT_EQ(notes(), "4711");
+}
+
+TEST_F(OwnPrincipal, IsThatOfTheKeyIfAtBeginSetsNone) {
+    idempotency::Pool with_default(database.conninfo() + " options=-capp.principal=nobody", 1);
+    for (idempotency::Pool* const source : {&pool, &with_default}) {
+        queue_at_begin("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ", *source);
+        send(request(new_key()), insert);
+    }
+    EXPECT_EQ(notes(), actor.principal_id->to_string() + ',' + actor.principal_id->to_string());
+}
+
+TEST_F(Options, TheHeaderCanHaveAnotherName) {
+    options.header = "X-Request-Key";
+    use(pool);
+    Request renamed = request("");
+    renamed.headers.add(stage->header(), new_key());
+    const Response first = send(renamed, creating());
+    expect_same_response(first, send(renamed, creating()));
+    send(request(new_key()), creating());
+    EXPECT_EQ(keys(), 1) << "Idempotency-Key is not read";
+}
+
+TEST_F(Options, AGuestHasThePrincipalAndTheDerivedKeysOfTheServer) {
+    options.create_principals = true;
+    use(pool);
+    const Handler handler = [](const Request&, Context& context) {
+        write(context.transaction(), context.actor().principal_id->to_string() + context.key("charge").to_string());
+        return created();
+    };
+    for (const std::optional<std::string_view> tenant : {std::optional<std::string_view>(), {"shop"}, {""}, {"\xFF"}}) {
+        actor = idempotency::Actor::guest("cookie", tenant);
+        EXPECT_EQ(send(request(new_key()), handler).status, 201);
+    }
+    EXPECT_EQ(
+        database.value("SELECT count(DISTINCT principal_id) FROM idempotency_keys, effects"
+                       " WHERE note = concat(principal_id, idempotency_key(principal_id::text, key::text, 'charge'))"),
+        "4");
+}
+
+TEST_F(Options, EachGuestHasItsOwnSteps) {
+    options.create_principals = true;
+    use(pool);
+    operation.in_steps = true;
+    const std::string key = new_key();
+    for (const std::string guest : {"a", "b", "a"}) {
+        actor = idempotency::Actor::guest(guest);
+        send(request(key), [&](const Request&, Context& context) {
+            context.step("write", [&](Transaction& transaction) {
+                write(transaction, guest);
+                return "";
+            });
+            return context.problem(503, "bank_is_down", "A test.");
+        });
+    }
+    EXPECT_EQ(notes(), "a,b");
+}
+
 TEST_F(Options, AtBeginCanChooseTheIsolationLevel) {
     options.at_begin = [](idempotency::Transaction& transaction, const idempotency::Actor&) {
         transaction.queue("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE");

@@ -12,6 +12,14 @@
 namespace idempotency {
 namespace {
 
+// idempotency_open sets app.principal. If at_begin has set it, the handler has to see that value, as it does without a key.
+// With NULL, set_config returns the default of the connection, which does not count.
+constexpr std::string_view remember_principal = R"(SELECT pg_catalog.set_config('idempotency_claim.principal',
+    coalesce(nullif(pg_catalog.current_setting('app.principal', true), pg_catalog.set_config('app.principal', NULL, true)), ''), true))";
+constexpr std::string_view restore_principal = R"(SELECT pg_catalog.set_config('app.principal', remembered, true)
+    FROM pg_catalog.current_setting('idempotency_claim.principal') AS remembered
+    WHERE remembered <> '')";
+
 std::vector<Parameter> parameters_of(protocol::Values values, bool ends_with_bytes = false) {
     std::vector<Parameter> parameters;
     parameters.reserve(values.size());
@@ -97,12 +105,20 @@ private:
         if (stage_.options_.at_begin) {
             stage_.options_.at_begin(transaction_.get(), exchange_.actor());
         }
+        if (keeps_principal()) {
+            transaction_.get().queue(remember_principal);
+        }
     }
+
+    [[nodiscard]] bool keeps_principal() const { return stage_.options_.at_begin && exchange_.is_keyed(); }
 
     void end() noexcept override { transaction_.give_back(); }
 
     void command(protocol::Command command) override {
         transaction_.get().queue(command.sql, parameters_of(std::move(command.values)));
+        if (keeps_principal()) {  // a Command comes between each claim and the work of its operation
+            transaction_.get().queue(restore_principal);
+        }
     }
 
     protocol::Values query(protocol::Query query) override {
