@@ -90,6 +90,20 @@ def test_all_others_replay_bytes_and_headers(t: Trial, first: str) -> None:
         assert [(name, replay.header(name)) for name, _ in headers] == headers
 
 
+@pytest.mark.parametrize("tenant", [[], [("Tenant", "shop")]])
+def test_all_packages_replay_a_guest_of_the_stage(t: Trial, tenant: list[tuple[str, str]]) -> None:
+    headers = [("Idempotency-Key", t.key), ("Guest", t.user), ("Script", ORDER), *tenant]
+    request = Request("/plain", [*headers, ("Content-Type", "application/json")], b"{}")
+
+    def post_to(service: str) -> Response:
+        return Call(urllib.parse.urlsplit(URLS[service]), request, timeout=120).response()
+
+    response = post_to("stage")
+    expect_fresh(response)
+    for service in URLS:
+        expect_replay(post_to(service), response)
+
+
 @pytest.mark.parametrize("name", [n for n, v in VECTORS.items() if is_for_every_framework(v)])
 def test_all_packages_replay_a_vector_that_the_stage_has_stored(t: Trial, name: str) -> None:
     response = post(t, "stage", name)

@@ -29,7 +29,7 @@ with_service() { # PROGRAM CONNINFO COMMAND...
 }
 conformance() { # [TEST...]
   "$protocol/check.py" "$url" dbname=stage --with temporary_statuses,replay_cookies \
-    --without form_keys,guests,has_effect,older_fingerprints,resource_id "$@"
+    --without form_keys,has_effect,older_fingerprints,resource_id "$@"
 }
 random_handlers() { "$here/random_handlers.py" "$url" 'user=service dbname=stage' "$@"; } # [FIRST LAST]
 proxied="host=127.0.0.1 port=$port"

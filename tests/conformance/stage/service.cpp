@@ -122,7 +122,8 @@ http::Response handle(Pool& pool, const http::Request& request, Context& context
 
 std::variant<Actor, Problem> authenticate(const http::Request& request) {
     const std::optional<std::string_view> user = request.headers.get("User");
-    return user ? Actor::of(*user, request.headers.get("Tenant")) : Actor{};
+    const std::optional<std::string_view> tenant = request.headers.get("Tenant");
+    return user ? Actor::of(*user, tenant) : Actor::guest(request.headers.get("Guest").value_or(""), tenant);
 }
 
 Operation operation_of(const std::string& route) {
