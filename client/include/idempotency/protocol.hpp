@@ -8,7 +8,7 @@
 //     }
 //
 // blocking.hpp has this loop for drivers that can wait in their thread. An operation with atomic = false gets a 500 here, and needs
-// own_commits.hpp.
+// own_commits.hpp. docs/drivers.md is the guide.
 #pragma once
 
 #include <chrono>

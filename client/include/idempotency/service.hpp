@@ -69,7 +69,7 @@ public:
     /// @throws ProgramError if Options::header is not the name of a header
     explicit Service(Options options = {});
 
-    /// Options::header
+    /// The name of the header with the key.
     [[nodiscard]] const std::string& header() const noexcept;
 
     /// Whether the operation needs a protocol::Exchange, for one transaction. Else it needs an own_commits::Exchange.

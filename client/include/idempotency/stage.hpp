@@ -96,7 +96,7 @@ public:
     /// @throws ProgramError if StageOptions::header is not the name of a header
     explicit Stage(ConnectionSource& source, StageOptions options = {});
 
-    /// StageOptions::header
+    /// The name of the header with the key.
     [[nodiscard]] const std::string& header() const noexcept { return service_.header(); }
 
     /// Responds to one request. Every exception becomes a response.
