@@ -113,7 +113,7 @@ public:
     /// new connection. For a 503, it returns null, or throws pqxx::broken_connection or Error("08001", ...).
     template <typename Function>
     requires(!std::derived_from<Function, Database>) explicit Database(Function borrow, Options options = {})
-        : borrow_(detail::borrow_with(std::move(borrow))), service_(for_this_driver(std::move(options.protocol))) {
+        : borrow_(detail::borrow_with(std::move(borrow))), service_(for_this_driver(options.protocol)) {
         state_->local_settings = std::make_shared<detail::LocalSettings>(std::move(options.local_settings));
     }
 

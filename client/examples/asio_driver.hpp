@@ -185,8 +185,8 @@ using Handler =
 /// The idle connections, and the state that all requests share. It must outlive them.
 class Database {
 public:
-    explicit Database(std::string conninfo, protocol::Options options = {})
-        : conninfo_(std::move(conninfo)), service_(std::move(options)) {}
+    explicit Database(std::string conninfo, const protocol::Options& options = {})
+        : conninfo_(std::move(conninfo)), service_(options) {}
 
     /// Runs the handler for a new key, and returns the stored response for a retry. Every exception becomes a response.
     /// Let it run to its end, even if the client hangs up.

@@ -47,7 +47,7 @@ std::optional<Problem> Call::find_key() {
     if (!std::ranges::all_of(operation.temporary_statuses, [](int status) { return status >= 400 && status <= 599; })) {
         throw ProgramError("Operation::temporary_statuses can only have statuses from 400 to 599");
     }
-    const std::optional<std::string> header = key_of(http, service->options.header);
+    const std::optional<std::string> header = key_of(http, service->header);
     const bool wants_key = operation.in_steps || (operation.keyed && (header || operation.key_required));
     if (!wants_key) {
         return std::nullopt;

@@ -22,13 +22,13 @@ void tell(Observer* observer, Tell what) noexcept {
 
 }  // namespace
 
-Service::Service(Options options) : state_(std::make_shared<State>(std::move(options))) {
+Service::Service(Options options) : state_(std::make_shared<State>(options)) {
     if (!is_header_name(header())) {
         throw ProgramError(R"(the option header has to be the name of a header, such as "X-Request-Key")");
     }
 }
 
-const std::string& Service::header() const noexcept { return state_->options.header; }
+const std::string& Service::header() const noexcept { return state_->header; }
 
 bool Service::is_atomic(const Operation& operation) const noexcept { return state_->is_atomic(operation); }
 

@@ -16,7 +16,7 @@
 namespace idempotency::protocol {
 
 struct Service::State {
-    explicit State(Options given) : options(std::move(given)) {}
+    explicit State(const Options& given) : header(given.header), options(given) {}
 
     [[nodiscard]] bool is_atomic(const Operation& operation) const noexcept;
 
@@ -29,6 +29,7 @@ struct Service::State {
     void warn(const std::string& action, std::string_view text);
 
     // NOLINTBEGIN(*-non-private-member-variables-in-classes): they need no lock of this class
+    const std::string header;  ///< use this, and not the view in the options
     const Options options;
     Turns turns;
     // NOLINTEND(*-non-private-member-variables-in-classes)

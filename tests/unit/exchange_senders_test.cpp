@@ -88,6 +88,18 @@ TEST_F(OtherHeader, TakesThePlaceOfTheUsualOne) {
     EXPECT_FALSE(started().exchange.is_keyed());
 }
 
+TEST_F(OtherHeader, IsCopied) {
+    std::string name = "X-Request-Key";
+    const Service renamed({.header = name});
+    name.front() = 'Y';
+    EXPECT_EQ(renamed.header(), "X-Request-Key");
+}
+
+TEST_F(OtherHeader, LeavesTheOptionsAConstantExpression) {
+    constexpr Options options{.tx_retry_max = 1};
+    EXPECT_EQ(Service(options).header(), "Idempotency-Key");
+}
+
 TEST_F(OtherHeader, HasToBeAName) {
     for (const char* name : {"", "X-Key:", "X Key"}) {
         EXPECT_THROW(Service({.header = name}), ProgramError) << name;

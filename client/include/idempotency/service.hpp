@@ -5,6 +5,7 @@
 #include <memory>
 #include <optional>
 #include <string>
+#include <string_view>
 #include <vector>
 
 #include "idempotency/core/export.hpp"
@@ -30,8 +31,8 @@ struct Query {
     std::string sql;
     Values values = {};
     bool ends_with_bytes = false;  ///< send the last value in PostgreSQL's binary format. Only with Options::is_binary.
-    bool commits =
-        false;  ///< you must commit behind it, before you call done(). Only with Options::commits_with_query.
+    /// You must commit behind it, before you call done(). Only with Options::commits_with_query.
+    bool commits = false;
     /// If not empty, the SQL of a Command that comes next if a handler runs, and that does no harm otherwise. You can ignore this.
     /// To save a round trip, send it behind the query, and skip that Command.
     std::string next_command = {};
@@ -53,7 +54,8 @@ struct Options {
     /// For each operation that is not in steps and has no Operation::atomic. With false, handlers keep their own commits.
     bool atomic = true;
     /// The name of the header with the key. With another one, such as "X-Request-Key", Idempotency-Key is not read.
-    std::string header = "Idempotency-Key";
+    /// The constructor of Service copies it.
+    std::string_view header = "Idempotency-Key";
     /// The driver obeys Query::commits, and so can save a round trip. Else each commit is a Commit of its own.
     bool commits_with_query = false;
     /// With false, the driver leaves a request without a key alone. It gets no Begin, but a Handle outside of a transaction.
