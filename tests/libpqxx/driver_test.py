@@ -278,6 +278,13 @@ def test_stream_does_not_spoil_its_connection(t: Trial, transaction: str, route:
     t.expect_effects("imported", "order")
 
 
+def test_handler_can_end_with_a_stream_in_a_nontransaction(t: Trial) -> None:
+    handler = script(COUNT, block("nontransaction", action("import", "imported")))
+    for _ in range(4):  # until the driver has prepared its statements
+        expect_fresh(t.post(handler, key=new_key()))
+    t.expect_attempts(4)
+
+
 @pytest.mark.parametrize(
     "library, function",
     [

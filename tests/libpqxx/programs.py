@@ -25,11 +25,13 @@ class Program:
         return script(*self.actions, status=self.status, headers=JSON + location)
 
     def _transaction(self) -> Action:
-        match self._chance.choices(["work", "nontransaction", "data_layer"], [8, 1, 1])[0]:
+        kinds = ["work", "nontransaction", "stream", "data_layer"]
+        match self._chance.choices(kinds, [8, 1, 1, 1])[0]:
             case "nontransaction":
                 self.may_be_refused = True
-                statements = [self._write(), self._stream(), self._read()]
-                return self._caught(action("nontransaction", "", *statements))
+                return self._caught(action("nontransaction", "", self._write(), self._read()))
+            case "stream":
+                return action("nontransaction", "", self._stream())
             case "data_layer":
                 return action("data_layer")
         return self._caught(self._block(depth=0))

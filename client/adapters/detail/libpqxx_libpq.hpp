@@ -64,11 +64,16 @@ inline Connection& opened(Connection& connection) {
 
 inline bool is_lost(const PGconn* connection) noexcept { return PQstatus(connection) != CONNECTION_OK; }
 
-/// @throws ProgramError if the connection is in a transaction
-inline void require_idle(PGconn* connection) {
-    if (PQtransactionStatus(connection) == PQTRANS_ACTIVE) {  // libpqxx leaves the end of a COPY unread
+/// libpqxx leaves the end of a COPY unread. Until it is read, the state of the transaction is not known, and no pipeline can begin.
+inline void finish_copy(PGconn* connection) noexcept {
+    if (PQtransactionStatus(connection) == PQTRANS_ACTIVE) {
         PQclear(PQexec(connection, ""));
     }
+}
+
+/// @throws ProgramError if the connection is in a transaction
+inline void require_idle(PGconn* connection) {
+    finish_copy(connection);
     if (PQtransactionStatus(connection) != PQTRANS_IDLE && !is_lost(connection)) {
         throw ProgramError("the pool has lent a connection that is in a transaction");
     }

@@ -96,6 +96,7 @@ public:
             note_refusal("a libpqxx::Work was still open when its handler returned");
         }
         throw_refusal();
+        finish_copy(watch_->raw());
         if (watch_->is_lost()) {
             seen_.has_statement = true;
             seen_.failure = "08006";

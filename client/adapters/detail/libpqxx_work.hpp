@@ -102,9 +102,12 @@ private:
     }
 
     void commit_work() {
+        // The end of a COPY can still be unread.
+        const PGTransactionStatusType state =
+            savepoints_ ? savepoints_->await_status() : PQtransactionStatus(detail::raw_of(conn()));
         savepoints_.reset();  // the next ones are ours
         // COMMIT rolls a failed transaction back, and libpqxx does not throw then.
-        if (PQtransactionStatus(detail::raw_of(conn())) == PQTRANS_INERROR) {
+        if (state == PQTRANS_INERROR) {
             roll_back_work();
             return;
         }
