@@ -157,7 +157,8 @@ def main():
     text = read("docs/configuration.md")
     text = replace(text, "settings", table(["Setting", "Default", "Meaning"], [
         [code(s["name"]), code(s["default"]), f"{s['short_desc']} {s['extra_desc'] or ''}".strip()] for s in settings]))
-    for block, name, file in (("stage", "StageOptions", "stage.hpp"), ("pool", "PoolOptions", "pool.hpp"), ("operation", "Operation", "operation.hpp")):
+    for block, name, file in (("stage", "StageOptions", "stage.hpp"), ("protocol", "Options", "service.hpp"), ("pool", "PoolOptions", "pool.hpp"),
+                              ("operation", "Operation", "operation.hpp")):
         text = replace(text, block, table(["Member", "Default", "Meaning"], options(name, file)))
     pathlib.Path(folder, "configuration.md").write_text(text, encoding="utf-8")
 

@@ -16,8 +16,9 @@ namespace idempotency {
 
 /// An operation of your API.
 struct Operation {
-    std::string action;        ///< its name, stored with the key, e.g. "orders.create"
-    bool keyed = false;        ///< whether it acts on the header Idempotency-Key
+    std::string action;  ///< its name, stored with the key, e.g. "orders.create"
+    /// Whether it acts on the header Idempotency-Key. With libpqxx, an operation without this has an optional key.
+    bool keyed = false;
     bool key_required = true;  ///< whether a keyed operation refuses a request without the header
     std::size_t body_limit = std::size_t{1024} * 1024;  ///< bytes; a larger body gets a 413
     /// The header Location of its 201 responses, e.g. "/api/v1/orders/{resource_id}". Empty: none.
@@ -31,8 +32,9 @@ struct Operation {
     std::chrono::seconds ttl{0};  ///< the life of its keys. 0: the setting idempotency.key_ttl.
     /// Members of a JSON body or fields of a form that can differ in a retry, as JSON Pointers: {"/sent_at", "/items/*/nonce"}
     std::vector<std::string> ignored_fields = {};
-    bool allows_query = false;  ///< whether a request with a key can have a query, which then counts in its fingerprint
-    /// Whether a response can have any bytes. Else it has to be text, and JSON unless it has another Content-Type.
+    /// Whether a request with a key can have a query, which then counts in its fingerprint. With libpqxx it always can.
+    bool allows_query = false;
+    /// Whether a response can have any bytes. Else it has to be text, and JSON unless it has another Content-Type. With libpqxx it always can.
     bool binary = false;
     /// Statuses from 400 to 599 that are never stored, so the retry runs. 401, 428 and 429 are always such statuses.
     std::vector<int> temporary_statuses = {};
