@@ -97,21 +97,38 @@ void guard_purges(Server& server) {
     }
 }
 
-template <typename Request>
-constexpr bool guard_sees_body = requires(Request request) {
-    request.matched_route;
-};
-
 }  // namespace
 
 TEST_F(HttplibProgram, KeepsTheGuardOfItsEarlierRoute) {
     HttplibAdapter::configure(server, 2);
     guard_purges(server);
     server.Post("/orders/purge", own).Post("/orders/batch", own).Post("/orders/([^/]+)", measuring());
+    server.Put("/orders/batch", own);  // without an operation behind it. Only some versions show the body to a guard.
     EXPECT_EQ(post("/orders/purge", ""), "403 ");
-    EXPECT_EQ(post("/orders/batch", "purge"), guard_sees_body<httplib::Request> ? "403 " : "200 5");
+    EXPECT_EQ(post("/orders/batch", "purge"), summary(client().Put("/orders/batch", "purge", "text/plain")));
     EXPECT_EQ(post("/orders/batch", "abc"), "200 3");
     EXPECT_EQ(post("/orders/7", "abc"), "201 3");
+}
+
+TEST_F(HttplibProgram, KeepsTheCookieOfItsHookBesideThoseOfAnOperation) {
+    server.set_pre_routing_handler([](const httplib::Request&, httplib::Response& response) {
+        response.set_header("Set-Cookie", "session=1");
+        return httplib::Server::HandlerResponse::Unhandled;
+    });
+    server.set_post_routing_handler([](const httplib::Request&, httplib::Response& response) {
+        std::string in_order;  // the client has a hash table in some versions
+        for (auto [line, end] = response.headers.equal_range("Set-Cookie"); line != end; ++line) {
+            in_order += line->second + ",";
+        }
+        response.set_header("Cookies", in_order);
+    });
+    server.Post("/orders", adapter.wrap(operation, [](const Request&, Context&) {
+        Response response = created();
+        response.headers.add("set-cookie", "basket=2");
+        response.headers.add("Set-Cookie", "theme=3");
+        return response;
+    }));
+    EXPECT_EQ(client().Post("/orders")->get_header_value("Cookies"), "session=1,basket=2,theme=3,");
 }
 
 TEST_F(HttplibProgram, KeepsTheOrderOfItsRoutes) {
