@@ -7,14 +7,13 @@
 #include <concepts>
 #include <cstddef>
 #include <functional>
-#include <optional>
 #include <string>
 #include <string_view>
 #include <utility>
 #include <variant>
 #include <vector>
 
-#include "detail/httplib_response.hpp"
+#include "detail/httplib_attempts.hpp"
 #include "libpqxx.hpp"
 
 namespace idempotency::libpqxx {
@@ -53,33 +52,36 @@ private:
     void handle(const Operation& operation, const httplib::Server::Handler& handler, const httplib::Request& request,
                 httplib::Response& response) const {
         bool is_untouched = false;
-        std::optional<httplib::Response> attempt;  // of the last run with a key
+        idempotency::detail::HttplibAttempts attempts(response);
         const http::Request translated = from(request, operation.body_limit);
         http::Response result = database_->respond_or_throw(operation, authenticate_(request), translated, [&] {
             is_untouched = !Database::context().is_keyed();
             if (is_untouched) {
                 handler(request, response);
-                return http::Response{status_of(response), {}, {}};
+                return http::Response{idempotency::detail::status_of(response), {}, {}};
             }
-            handler(request, attempt.emplace());
-            if (is_streamed(*attempt)) {
-                Database::context().mark_streamed_response();
+            attempts.begin();
+            handler(request, response);
+            if (httplib_routes::is_streamed(response)) {
+                mark_stream(attempts);
             }
-            return take_from(*attempt);
+            return attempts.take();
         });
         if (is_untouched) {
             return;
         }
         const_cast<httplib::Request&>(request).ranges.clear();  // else httplib would make a 416 after the effect
-        const bool is_own =
-            attempt && result.status == status_of(*attempt) && result.body.empty();  // not a problem of ours
-        if (is_own && is_streamed(*attempt)) {
-            pass_stream(*attempt, response);
-        }
-        idempotency::detail::send_to_httplib(std::move(result), response);
+        attempts.send(std::move(result));
     }
 
-    static int status_of(const httplib::Response& response) { return response.status == -1 ? 200 : response.status; }
+    static void mark_stream(idempotency::detail::HttplibAttempts& attempts) {
+        try {
+            Database::context().mark_streamed_response();
+        } catch (...) {
+            attempts.discard();  // else httplib would send the stream with the error
+            throw;
+        }
+    }
 
     /// Above the limit, it copies just enough for a 413.
     static void append_up_to(std::size_t limit, std::string& body, std::string_view more) {
@@ -146,30 +148,6 @@ private:
             body += "\r\n";
         }
         body += "--" + boundary + "--\r\n";
-    }
-
-    static bool is_streamed(const auto& response) {
-        if constexpr (requires { response.file_content_path_; }) {
-            return response.content_provider_ || !response.file_content_path_.empty();
-        } else {
-            return static_cast<bool>(response.content_provider_);
-        }
-    }
-
-    /// The headers of the target stay.
-    static void pass_stream(httplib::Response& from, httplib::Response& to) {
-        from.headers = std::move(to.headers);
-        to = from;
-        from.content_provider_resource_releaser_ = nullptr;  // else both destructors would call it
-    }
-
-    /// Leaves the response without its body.
-    static http::Response take_from(httplib::Response& response) {
-        http::Response translated{status_of(response), {}, std::move(response.body)};
-        for (const auto& [name, value] : response.headers) {
-            translated.headers.add(name, value);
-        }
-        return translated;
     }
 
     const Database* database_;

@@ -10,6 +10,7 @@
 #include <nlohmann/json.hpp>
 #include <thread>
 
+#include "hooks.hpp"
 #include "pool.hpp"
 
 namespace {
@@ -407,6 +408,17 @@ int main(int, char** arguments) {
     };
     server.Post("/chosen",
                 libpqxx::HttplibRoutes(database, authenticate).protect(chosen, [&](auto& request, auto& response) {
+                    Script<libpqxx::Work>([&database] { return database.borrow(); }, pool, request).respond(response);
+                }));
+    add_hooks(server);
+    const auto optional = [chosen](const httplib::Request& request) {
+        idempotency::Operation rules = chosen(request);
+        rules.key_required = false;
+        return rules;
+    };
+    server.Post("/hooked",
+                libpqxx::HttplibRoutes(database, authenticate).protect(optional, [&](auto& request, auto& response) {
+                    use_hooks(request, response);
                     Script<libpqxx::Work>([&database] { return database.borrow(); }, pool, request).respond(response);
                 }));
     server.Post("/bare", [&](const httplib::Request& request, httplib::Response& response) {

@@ -1,5 +1,5 @@
-// Lets a route of cpp-httplib read its body itself, and still keep its place in the order of routes.
-// Included by httplib.hpp. This is the only file that uses private names of httplib.
+// The only file that uses private names of cpp-httplib. It lets a route read its body itself, and still keep its place in the order of
+// routes. It also tells whether a route streams its response. Used by both adapters for that server.
 #pragma once
 
 #include <httplib.h>
@@ -11,6 +11,11 @@
 #include <string>
 #include <tuple>
 #include <utility>
+
+// The version is only a string, so this looks for a setting of that time. Some older versions work, so it is no error.
+#if !defined(CPPHTTPLIB_VERSION_NUM) && !defined(CPPHTTPLIB_MULTIPART_FORM_DATA_FILE_MAX_COUNT)
+#warning "pg_idempotency supports cpp-httplib 0.11.4 and later. Update httplib.h."
+#endif
 
 /// httplib has two lists of routes per method. It asks the routes that read their body first. For the plain ones it reads the body, takes an
 /// upload apart, and refuses a form of more than 8 KiB. An operation needs the order of a plain route and the bytes of a reading one, and the
@@ -38,6 +43,17 @@ extern template struct Expose<Delete, &Server::delete_handlers_, &Server::delete
 extern template struct Expose<ReadContent, &Server::read_content>;
 // clang-format on
 
+/// Whether httplib will get the body later, from a content provider or a file.
+template <typename Response>
+bool is_streamed(const Response& response) {
+    // It asks for the public name, so that a change of the private one fails to compile.
+    if constexpr (requires(Response other) { other.set_file_content(""); }) {
+        return response.content_provider_ || !response.file_content_path_.empty();
+    } else {
+        return static_cast<bool>(response.content_provider_);
+    }
+}
+
 /// Reads the body as the client sent it, also that of an upload.
 inline bool read_bytes(const httplib::Request& request, const httplib::ContentReader& read,
                        const httplib::ContentReceiver& receive) {
@@ -57,7 +73,11 @@ inline bool read_bytes(const httplib::Request& request, const httplib::ContentRe
 inline bool read_for_plain_route(Server& server, httplib::Request& request, httplib::Response& response,
                                  const httplib::ContentReader& read) {
     httplib::detail::BufferStream body;
-    const auto keep = [&body](const char* data, std::size_t size) { return body.write(data, size) >= 0; };
+    std::size_t length = 0;
+    const auto keep = [&](const char* data, std::size_t size) {
+        length += size;
+        return body.write(data, size) >= 0;
+    };
     if (!read_bytes(request, read, keep)) {
         return false;
     }
@@ -65,7 +85,7 @@ inline bool read_for_plain_route(Server& server, httplib::Request& request, http
     for (const char* name : {"Transfer-Encoding", "Content-Encoding", "Content-Length"}) {
         request.headers.erase(name);  // the body is decoded by now
     }
-    request.headers.emplace("Content-Length", std::to_string(body.get_buffer().size()));
+    request.headers.emplace("Content-Length", std::to_string(length));
     const auto [read_content] = members_of(ReadContent{});
     const bool complete = (server.*read_content)(body, request, response);
     request.headers = sent;
@@ -73,7 +93,7 @@ inline bool read_for_plain_route(Server& server, httplib::Request& request, http
 }
 
 /// A reading route that leaves a request to a plain route if that was registered before it, and matches too.
-/// This is for httplib 0.11, whose patterns are regular expressions. That version runs nothing between its routing and a handler.
+/// This is for httplib before 0.13, whose patterns are regular expressions. It runs nothing between its routing and a handler.
 /// @param earlier how many routes of `plain` were registered before it
 auto in_order(Server& server, const auto& plain, std::size_t earlier, std::regex pattern,
               Server::HandlerWithContentReader handler) {
