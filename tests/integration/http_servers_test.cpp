@@ -292,6 +292,38 @@ TYPED_TEST(HttpServers, CommitAfterTheClientHasHungUp) {
     EXPECT_EQ(this->effects(), 1);
 }
 
+TYPED_TEST(HttpServers, ReadTheKeyFromTheHeaderOfTheOptions) {
+    this->options.header = "X-Request-Key";
+    this->use(this->pool);
+    const httplib::Headers key = {{"x-request-key", new_key()}};
+    const auto upload = [&](const std::string& content) {
+        return this->post(this->creating(), new_key(), key, this->part(content), "multipart/form-data; boundary=x");
+    };
+    EXPECT_EQ(upload("one")->status, 201);
+    EXPECT_EQ(upload("one")->get_header_value("Idempotent-Replay"), "true");
+    EXPECT_EQ(upload("two")->status, 422);
+    EXPECT_EQ(this->effects(), 1);
+}
+
+TYPED_TEST(HttpServers, KeepTheKeysOfGuestsApart) {
+    this->options.create_principals = true;
+    this->use(this->pool);
+    const auto by_cookie = [](const idempotency::http::Request& request) {
+        return idempotency::Actor::guest(request.headers.get("Cookie").value());
+    };
+    const TypeParam server({*this->stage, by_cookie, this->operation, this->creating()});
+    const std::string key = new_key();
+    const auto order_of = [&](const char* cookie) {
+        httplib::Client client("127.0.0.1", server.port());
+        client.set_read_timeout(60, 0);
+        return client.Post("/things", {{"Idempotency-Key", key}, {"Cookie", cookie}}, "{}", "application/json")->body;
+    };
+    const std::string first = order_of("session=a");
+    EXPECT_NE(order_of("session=b"), first);
+    EXPECT_EQ(order_of("session=a"), first);
+    EXPECT_EQ(this->effects(), 2);
+}
+
 using HttplibServers = HttpServers<HttplibServer>;
 using BeastServers = HttpServers<BeastServer>;
 
