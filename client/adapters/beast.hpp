@@ -3,10 +3,16 @@
 
 #include <boost/beast/http/message.hpp>
 #include <boost/beast/http/string_body.hpp>
+#include <boost/version.hpp>
 #include <string>
 #include <utility>
 
 #include "idempotency/stage.hpp"
+
+// Some older versions work, so it is no error.
+#if BOOST_VERSION < 107400
+#warning "pg_idempotency supports the Beast of Boost 1.74 and later. Update Boost."
+#endif
 
 namespace idempotency {
 
