@@ -101,6 +101,7 @@ all   more_rails    600  tests/conformance/apps/rails/protocol.sh portable
 all   versions.node 2400 client/node/test/versions.sh
 all   versions.python 1800 client/python/tests/versions.sh
 all   versions.rails 1800 client/ruby/test/versions.sh
+all   versions.cpp 3600 tests/packaging/versions.sh
 all   coverage     7200  tests/coverage/run.sh
 all   coverage.node 900  tests/coverage/node.sh
 all   coverage.python 900 tests/coverage/python.sh
