@@ -75,7 +75,8 @@ test_that 'another server handles an exception' two_orders_get 'Name an item. 42
 fails_only_with() { # NUMBER MESSAGE SOURCE [FLAG...]
   ! LC_ALL=C compile_object "$3" /dev/null -fsyntax-only "${@:4}" 2>"$work/errors" || return 1
   cat "$work/errors"
-  [ "$(grep -c ' error: ' "$work/errors")" = "$1" ] && [ "$(grep -c " error: .*$2" "$work/errors")" = "$1" ]
+  # GCC 16 explains an error in further lines, which have no line number before that word.
+  [ "$(grep -c '[0-9]: error: ' "$work/errors")" = "$1" ] && [ "$(grep -c "[0-9]: error: .*$2" "$work/errors")" = "$1" ]
 }
 test_that 'a wrong pool function gives one message' fails_only_with 7 'needs a function that lends a connection' "$here/wrong_pools.cpp"
 mkdir -p "$work/other/pqxx"
