@@ -192,9 +192,10 @@ Command undo() { return {"ROLLBACK TO " + savepoint_name(0)}; }
 
 Marks marks_of(const Installation& installation, const std::string& claim) {
     const json members = json::parse(claim);
+    const auto member = [&members](const char* name) { return members.at(name).get<std::string>(); };
     // Statements that travel together cannot have parameters, so nothing but a UUID gets into their text.
-    const auto literal = [&members](const char* name) {
-        return '\'' + Uuid::parse(members.at(name).get<std::string>()).value().to_string() + '\'';
+    const auto literal = [&member](const char* name) {
+        return '\'' + Uuid::parse(member(name)).value().to_string() + '\'';
     };
     const std::string call = "SELECT " + installation.schema + ".idempotency_mark(" + literal("principal_id") + ", " +
                              literal("key") + ", " + literal("attempt");
@@ -206,7 +207,8 @@ Marks marks_of(const Installation& installation, const std::string& claim) {
             .commit = before + call + "); COMMIT",
             .commit_with_effect = before + always + "; COMMIT",
             .recover = "ROLLBACK TO idempotency_mark; SELECT pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL",
-            .before_close = {always},
+            .always = {"SELECT " + installation.schema + ".idempotency_mark($1, $2, $3, true)",
+                       {member("principal_id"), member("key"), member("attempt")}},
             .takeover_time = std::chrono::ceil<std::chrono::seconds>(takeover_time)};
 }
 

@@ -57,7 +57,7 @@ struct Marks {
     std::string commit;
     std::string commit_with_effect;
     std::string recover;
-    protocol::Query before_close;        ///< the mark as one statement
+    protocol::Query always;              ///< the mark as one statement
     std::chrono::seconds takeover_time;  ///< after this time, a retry can take a key without a mark
 };
 

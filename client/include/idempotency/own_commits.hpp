@@ -40,7 +40,7 @@ using protocol::Query;
 using protocol::Respond;
 using protocol::Values;
 
-/// The SQL that marks the key of one attempt. Each text has several statements, so send it as one simple query.
+/// The SQL that marks the key of one attempt. Each string has several statements, so send it as one simple query.
 /// A mark raises IK008 if a retry has taken the key over.
 struct MarkSql {
     /// Marks the key. Run it on a connection that is in no transaction, before anything that you cannot wrap.
@@ -52,6 +52,8 @@ struct MarkSql {
     /// Repairs the transaction if one of those two has failed after its SAVEPOINT. Its row says whether the transaction has written.
     /// If it has, run mark_first on another connection before you commit.
     std::string recover;
+    /// The mark alone, with parameters, for a driver that prepares each statement. It marks even if the transaction has not written.
+    Query mark = {};
 };
 
 /// One run of a handler, as the driver that watches its connections needs it. Threads can share it, and it can outlive its exchange.

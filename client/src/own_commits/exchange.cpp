@@ -134,7 +134,8 @@ Next Exchange::Machine::claimed(const std::string& claim) {
     const store::Marks marks = store::marks_of(*installation_, claim);
     claim_ = claim;
     takeover_time_ = marks.takeover_time;
-    attempt_ = std::make_shared<Attempt>(MarkSql{marks.first, marks.commit, marks.commit_with_effect, marks.recover});
+    attempt_ = std::make_shared<Attempt>(
+        MarkSql{marks.first, marks.commit, marks.commit_with_effect, marks.recover, marks.always});
     is_unsettled_ = true;
     if (in_background_until_) {  // the client has got a 503, so the key has to be free for its retry
         outcome_ = {{503, {}, {}}};
@@ -169,7 +170,7 @@ Next Exchange::Machine::close() {
     phase_ = Phase::closing;
     const Attempt::Notes notes = attempt_->notes();
     if (notes.has_unmarked_write && !notes.has_mark && !is_replaced_) {  // else an error would free the key
-        return then(store::marks_of(*installation_, claim_).before_close, &Machine::marked);
+        return then(attempt_->sql().mark, &Machine::marked);
     }
     const store::Ending ending{.operation = operation_,
                                .sqlstates = notes.sqlstates,
