@@ -112,7 +112,8 @@ all   packages     3600  tests/packaging/packages.sh
 all   toolchains   1800 tests/packaging/toolchains.sh
 all   anywhere     1800 tests/packaging/anywhere.sh
 all   first_hour   7200  tests/packaging/first_hour.sh
-all   drogon       3600  tests/drogon/run.sh
+all   drogon.oldest 3600 tests/drogon/run.sh trixie
+all   drogon.newest 3600 tests/drogon/run.sh forky
 all   matrix      14400  tests/packaging/matrix.sh
 hand  citus        1800  tests/operations/citus.sh
 "

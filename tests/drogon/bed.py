@@ -34,11 +34,13 @@ def accepts(url: urllib.parse.SplitResult) -> bool:
 
 
 @contextlib.contextmanager
-def running(*command: object, loses_connections: bool = False) -> Iterator[Target]:
+def running(
+    *command: object, loses_connections: bool = False, **variables: str
+) -> Iterator[Target]:
     """The program has to end well, which includes the verdict of a sanitizer."""
     # Drogon never frees a transaction whose connection is lost.
     environment = os.environ | {"ASAN_OPTIONS": f"detect_leaks={int(not loses_connections)}"}
-    environment["TSAN_OPTIONS"] = THREAD_SANITIZER
+    environment |= {"TSAN_OPTIONS": THREAD_SANITIZER} | variables
     with tempfile.TemporaryFile() as log, connect(DATABASE) as database, connect(DATABASE) as rival:
         rival.autocommit = False
         with subprocess.Popen(

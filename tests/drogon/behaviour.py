@@ -6,6 +6,7 @@ from script import (
     GATE,
     Action,
     action,
+    commit,
     failure,
     hook,
     in_attempts,
@@ -114,13 +115,25 @@ def transaction_control_in_sql_is_refused(t: Trial) -> None:
 
 @test
 def advisory_lock_of_the_session_is_refused(t: Trial) -> None:
-    expect_refusal(t, sql("SELECT pg_try_advisory_lock(1)"))
+    for call in ("pg_try_advisory_lock(1)", 'pg_catalog."pg_advisory_lock_shared" (1)'):
+        expect_refusal(t, sql(f"SELECT {call}"))
+    expect_refusal(t, sql("DO $$ BEGIN PERFORM PG_ADVISORY_LOCK/**/(1); END $$"))
+
+
+@test
+def name_that_contains_that_of_a_function_is_no_call(t: Trial) -> None:
+    for name in ("asset_config", "set_configs", "advisory_lock", "my_pg_advisory_lock"):
+        read = sql(f"SELECT FROM (SELECT 1) AS {name} (id)")
+        expect_fresh(t.post(script(commit(read), write()), key=new_key()))
+    for name in ("set_config", "pg_advisory_lock"):
+        expect_fresh(t.post(script(commit(write(name)), write()), key=new_key()))
 
 
 @test
 def setting_cannot_outlast_its_transaction(t: Trial) -> None:
     setting = action("commit", "", sql("SET LOCAL app.shop = 'north'"), write())
     expect_refusal(t, setting, write())
+    expect_refusal(t, commit(sql("SELECT pg_catalog.Set_Config ('app.shop', '', true)")), write())
     expect_fresh(t.post(script(setting)))
 
 
@@ -154,6 +167,30 @@ def steps_are_refused(t: Trial) -> None:
 def exception_of_describe_gets_500(t: Trial) -> None:
     expect_fresh(t.post(headers=[("Throw", "yes")]), 500)
     t.expect_attempts(0)
+
+
+@test
+def exception_of_the_handler_goes_to_the_exception_handler(t: Trial) -> None:
+    expect_fresh(t.post(script(write(), action("throw_status", "422"))), 422)
+    t.expect_effects()
+
+
+@test
+def exception_of_the_sender_goes_to_the_exception_handler(t: Trial) -> None:
+    expect_fresh(t.post(user="banned"), 403)
+    t.expect_attempts(0)
+
+
+@test
+def advices_change_the_json_of_a_response_once(t: Trial) -> None:
+    for key in ("", t.key, t.key):
+        response = t.post(route="/commit-callback", key=key, headers=[("Advices", "yes")])
+        expect(response.json(), {"after_handler": 1, "before_sending": 1}, "body")
+
+
+@test
+def client_has_the_type_and_the_connection_string_of_the_pool(t: Trial) -> None:
+    expect_fresh(t.post(route="/client"))
 
 
 @test
@@ -206,6 +243,15 @@ def late_work_fails_after_an_error_response(t: Trial) -> None:
 def parameters_keep_their_values(t: Trial) -> None:
     values = [t.post(route="/parameters", key=key).json() for key in ("", t.key)]
     expect(values, 2 * [r'(-2,70000,1099511627776,1.5,t,"",,"\\x0061")'], "values")
+
+
+def only_the_chosen_header_has_the_key(t: Trial) -> None:
+    for route in ("/plain", "/own"):
+        headers = [("x-request-KEY", new_key())]
+        first = t.post(route=route, key="", headers=headers)
+        expect_replay(t.post(route=route, key="", headers=headers), first)
+        expect_fresh(t.post(route=route))
+        expect_fresh(t.post(route=route))
 
 
 def deadline_ends_a_handler_that_never_responds(t: Trial) -> None:

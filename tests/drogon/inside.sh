@@ -15,6 +15,15 @@ targets=("$program")
     cmake --build "$folder" --parallel "${JOBS:-2}" --target "${targets[@]}"
 } >"$work/built" 2>&1 || { cat "$work/built" && exit 1; }
 
+# A header of that version in front of the real ones.
+has_one_error_with_drogon_1_8() {
+  mkdir -p "$work/old/drogon"
+  printf '#define MAJOR 1\n#define MINOR 8\n#define PATCH 7\n' >"$work/old/drogon/version.h"
+  ends_with 1 'needs Drogon 1.9.0 or later' c++ -std=c++20 -fsyntax-only -I"$work/old" -xc++ - <<<'#include "client/adapters/drogon.hpp"' &&
+    [ "$(grep -c 'error:' "$work/said")" = 1 ]
+}
+test_that "$program: an older Drogon gets one message from the compiler" has_one_error_with_drogon_1_8
+
 start_server -c deadlock_timeout=50ms -c lc_messages=de_DE.UTF-8
 # The server is a copy, and looks for its translations next to itself.
 ln -s /usr/share/locale "$cluster/root/usr/share/locale"

@@ -6,7 +6,7 @@ import random
 
 from bed import Cutter, running
 from script import RANDOM, Action, action, failure, insert, script, write
-from trial import Trial, expect, expect_replay, new_key
+from trial import Trial, expect, expect_problem, expect_replay, new_key
 
 # Each name shows which rows its transaction had before, so the order of statements counts too.
 TALLY = "INSERT INTO conformance.effects SELECT '{0} ' || count(*) FROM conformance.effects WHERE name LIKE '{0} %'"
@@ -40,7 +40,7 @@ class Programs:
             inner = self.actions(depth + 1, verb != "outside")
             # After an error, Drogon never calls the commit callback.
             may_wait = "'catch'" not in str(inner)
-            return action(verb, self.chance.choice(["", "wait"]) if may_wait else "", *inner)
+            return action(verb, self.chance.choice(["drop", "wait"]) if may_wait else "drop", *inner)
         return {
             "sql": action("sql", TALLY.format(owner)),
             "send": action("send", insert(f"sent{next(self.numbers)}")),
@@ -84,6 +84,19 @@ def random_handlers_keep_the_law(t: Trial, count: int) -> None:
     expect(outcomes["201"] > count / 2, True, "most handlers succeed")
 
 
+def own_commits_change_nothing(t: Trial, count: int) -> None:
+    """Each handler responds with a 500. Its retry may run only if it has committed nothing."""
+    for seed in range(count):
+        handler = script(*Programs(seed).actions(), status=500)
+        plain = t.post(handler, "/own", key="")
+        expected = take_effects(t)
+        t.key = new_key()
+        expect(t.post(handler, "/own").json(), plain.json(), f"results and errors for seed {seed}")
+        expect(take_effects(t), expected, f"rows for seed {seed}")
+        if expected:
+            expect_problem(t.post(script(), "/own"), 409, "outcome_unknown")
+
+
 def cut_at_any_message_has_one_effect(program: str) -> None:
     """Each cut gets a new process, since Drogon 1.9.0 can lose the connection's place in its pool."""
     handler = script(write(), action("rollback", "", write("undone")), RANDOM)
@@ -115,11 +128,13 @@ def round_trips_are_those_of_the_page(program: str) -> None:
         contextlib.closing(Trial(service)) as t,
     ):
 
-        def count(key: str) -> int:
+        def count(key: str, route: str = "/plain") -> int:
             cutter.arm(None)
-            t.post(script(write()), key=key)
+            t.post(script(write()), route, key=key)
             t.post(script(write()), key="")  # waits for the connection
             return cutter.round_trips - 1
 
         count(new_key())  # the first request also looks for the functions
         expect([count(""), count(t.key), count(t.key)], [1, 7, 3], "without a key, new, replay")
+        keys = ["", *2 * [new_key()]]
+        expect([count(key, "/own") for key in keys], [1, 17, 5], "the same with own commits")

@@ -1,21 +1,27 @@
 #!/usr/bin/env bash
-# Tests the driver for Drogon in a fresh chroot of Debian 13, since Debian 12 has no Drogon. Prints a line per test.
+# Tests the driver for Drogon in a fresh chroot, since Debian 12 has no Drogon. Prints a line per test.
 # Called by tests/run.sh, as root. Tests what is committed.
+#
+#   run.sh trixie|forky   Debian 13 has the oldest Drogon that we support, and Debian 14 the newest
 . "$(dirname "$0")/../support/lib.sh"
 
+case ${1:-} in
+  trixie) postgresql=17 groups=(conformance handlers) sanitized=service_thread ;;
+  forky) postgresql=18 groups=(conformance handlers middlewares_and_streams) sanitized=service_address ;;
+  *) sed -n '5s/^#   /usage: /p' "$0" >&2 && trap - EXIT && rmdir "$work" && exit 2 ;;
+esac
 [ "$(id -u)" = 0 ] || {
   echo 'this suite makes a chroot, which takes root; run: sudo make check-drogon' >&2
   exit 2
 }
 packages=cmake,g++,make,patch,pkg-config,libdrogon-dev,libjsoncpp-dev,libpq-dev,libssl-dev,nlohmann-json3-dev
-packages+=,locales,postgresql-17,postgresql-server-dev-17,python3-psycopg
-folder=$work/trixie
-tests/support/chroot.sh make "$folder" trixie "$packages" >"$work/made" 2>&1 || { cat "$work/made" && exit 1; }
+packages+=,locales,postgresql-$postgresql,postgresql-server-dev-$postgresql,python3-psycopg
+folder=$work/$1
+tests/support/chroot.sh make "$folder" "$1" "$packages" >"$work/made" 2>&1 || { cat "$work/made" && exit 1; }
 mkdir "$folder/src"
 git archive HEAD | tar --extract --directory "$folder/src"
 
 inside() { tests/support/chroot.sh run "$folder" "cd /src && $*" || failed=1; }
 inside localedef --inputfile de_DE --charmap UTF-8 de_DE.UTF-8
-inside tests/drogon/inside.sh service page conformance handlers messages
-inside tests/drogon/inside.sh service_address conformance handlers messages
-inside tests/drogon/inside.sh service_thread conformance handlers
+inside tests/drogon/inside.sh service page "${groups[@]}" messages
+inside tests/drogon/inside.sh "$sanitized" "${groups[@]}"

@@ -1,4 +1,4 @@
-// The service of tests/conformance/protocol/README.md on Drogon, with more actions and routes for behaviour.py and law.py.
+// The service of tests/conformance/protocol/README.md on Drogon, with more actions and routes for the tests beside it.
 // It listens on a free port of 127.0.0.1, with one thread for all requests.
 #include <drogon/drogon.h>
 
@@ -6,6 +6,10 @@
 #include <idempotency/adapters/drogon.hpp>
 #include <iostream>
 #include <sstream>
+
+#if __has_include(<drogon/RequestStream.h>)
+#include <drogon/RequestStream.h>
+#endif
 
 namespace {
 
@@ -32,6 +36,12 @@ void send(const DbClientPtr& client, const std::string& sql) {
         sql, [](const Result&) {}, [](const DrogonDbException&) {});
 }
 
+/// Drogon can put a lost connection back into its pool, and the next statement on it fails.
+void send_with_retry(const DbClientPtr& client, const std::string& sql) {
+    client->execSqlAsync(
+        sql, [](const Result&) {}, [client, sql](const DrogonDbException&) { send(client, sql); });
+}
+
 /// Drops a transaction, and waits for its commit callback.
 struct Commit : drogon::CallbackAwaiter<bool> {
     explicit Commit(TransactionPtr& ending) : transaction(ending) {}
@@ -54,6 +64,7 @@ struct Commit : drogon::CallbackAwaiter<bool> {
 struct Handler {
     HttpRequestPtr request;
     Json::Value results{Json::arrayValue};
+    int caught = 0;
 
     Task<> run(const Json::Value& actions, DbClientPtr client) {
         for (const Json::Value& action : actions) {
@@ -73,12 +84,23 @@ struct Handler {
             try {
                 co_await client->execSqlCoro(text);
             } catch (const DrogonDbException&) {
+                ++caught;
                 results.append("caught");
             }
         } else if (verb == "commit" || verb == "rollback") {
             co_await in_transaction(action, client);
         } else if (verb == "outside") {  // of the handler's own transaction
             co_await run(action["actions"], db(request));
+        } else if (verb == "beside") {
+            co_await db(request)->execSqlCoro(text);
+        } else if (verb == "ignore") {
+            try {
+                co_await run(action["actions"], client);
+            } catch (...) {}
+        } else if (verb == "mark") {
+            co_await idempotency::mark_effect(request);
+        } else if (verb == "later") {
+            request->attributes()->insert("later", action["actions"]);
         } else if (verb == "sleep") {
             co_await drogon::sleepCoro(trantor::EventLoop::getEventLoopOfCurrentThread(), std::stod(text));
         } else {
@@ -88,12 +110,19 @@ struct Handler {
 
     Task<> in_transaction(const Json::Value& action, DbClientPtr client) {
         TransactionPtr transaction = co_await client->newTransactionCoro();
+        const int caught_before = caught;
         co_await run(action["actions"], transaction);
+        const bool has_failed = caught > caught_before;  // then Drogon never calls the commit callback
         if (action["do"] == "rollback") {
             transaction->rollback();
         } else if (action["text"] == "wait") {
             const bool has_committed = co_await Commit(transaction);
             results.append(has_committed ? "committed" : "not committed");
+        } else if (request->path().starts_with("/own") && action["text"].asString().empty() && !has_failed) {
+            const bool has_committed = co_await Commit(transaction);
+            if (!has_committed) {
+                throw std::runtime_error("not committed");
+            }
         }
     }
 
@@ -104,9 +133,11 @@ struct Handler {
             results.append((*request->getJsonObject())[text]);
             request->getJsonObject()->removeMember(text);
         } else if (verb == "hook") {
-            idempotency::on_commit(request, [own = request, text] { send(db(own), text); });
+            idempotency::on_commit(request, [own = request, text] { send_with_retry(db(own), text); });
         } else if (verb == "key") {
             results.append(idempotency::derived_key(request, text).to_string());
+        } else if (verb == "throw_status") {
+            throw std::runtime_error("status " + text);
         } else {
             throw std::runtime_error(verb);
         }
@@ -117,7 +148,9 @@ HttpResponsePtr response_of(const Json::Value& script, const Json::Value& result
     const HttpResponsePtr response = HttpResponse::newHttpResponse();
     response->setStatusCode(static_cast<drogon::HttpStatusCode>(script["status"].asInt()));
     const std::string hex = script["body"].asString();
-    response->setBody(script["body"].isNull() ? results.toStyledString()
+    Json::StreamWriterBuilder compact;
+    compact["indentation"] = "";
+    response->setBody(script["body"].isNull() ? Json::writeString(compact, results)
                                               : drogon::utils::hexToBinaryString(hex.data(), hex.size()));
     for (const Json::Value& header : script["headers"]) {
         const std::string name = header[0].asString();
@@ -137,12 +170,18 @@ HttpResponsePtr response_of(const Json::Value& script, const Json::Value& result
 Task<HttpResponsePtr> run_script(HttpRequestPtr request) {
     Json::Value script;
     std::istringstream(request->getHeader("Script")) >> script;
-    if (request->path() == "/secret") {
+    if (request->path().ends_with("secret")) {
         idempotency::mark_one_time_secret(request);
     }
     Handler handler{request};
     co_await handler.run(script["actions"], db(request));
     co_return response_of(script, handler.results);
+}
+
+drogon::AsyncTask run_later(HttpRequestPtr request) {
+    const auto actions = request->attributes()->get<Json::Value>("later");
+    Handler handler{request};
+    co_await handler.run(actions, db(request));
 }
 
 /// Responds when the pool has all of its connections, so all earlier work has ended.
@@ -176,17 +215,36 @@ public:
 };
 
 void add_route(const std::string& path, std::function<void(const HttpRequestPtr&, const Reply&)> handler,
-               const std::vector<drogon::internal::HttpConstraint>& constraints = {}) {
-    app().registerHandler(
-        path, [handler](const HttpRequestPtr& request, Reply&& reply) { handler(request, reply); }, constraints);
+               const auto&... filters) {
+    app().registerHandler(path, [handler](const HttpRequestPtr& request, Reply&& reply) { handler(request, reply); },
+                          {filters...});
+}
+
+void add_script_route(const std::string& path, const auto&... filters) {
+    app().registerHandler(path, [](HttpRequestPtr request) { return run_script(std::move(request)); }, {filters...});
+}
+
+/// Writes an order, and then responds.
+void order(const HttpRequestPtr& request, const Reply& reply, const HttpResponsePtr& response) {
+    db(request)->execSqlAsync(
+        insert, [reply, response](const Result&) { reply(response); },
+        [reply](const DrogonDbException&) { reply(with_status(500)); }, "order");
+}
+
+HttpResponsePtr streamed_receipt() {
+    return HttpResponse::newStreamResponse([rest = std::string("receipt")](char* buffer, std::size_t size) mutable {
+        const std::size_t taken = buffer == nullptr ? 0 : rest.copy(buffer, size);
+        rest.erase(0, taken);
+        return taken;
+    });
 }
 
 void add_routes_with_callbacks() {
     add_route("/health", [](const auto&, const Reply& reply) { reply(with_status(200)); });
     add_route("/silent", [](const auto& request, const Reply&) { *db(request) << insert << "order"; });
     app().registerFilter(std::make_shared<RefuseSeen>());
-    add_route("/filtered", [](const auto&, const Reply& reply) { reply(with_status(201)); },
-              {RefuseSeen::classTypeName()});
+    add_route(
+        "/filtered", [](const auto&, const Reply& reply) { reply(with_status(201)); }, RefuseSeen::classTypeName());
     add_route("/commit-callback", [](const auto& request, const Reply& reply) {
         *db(request)->newTransaction([reply](bool ok) { reply(with_status(ok ? 201 : 500)); }) << insert << "order";
     });
@@ -206,9 +264,26 @@ void add_routes_with_callbacks() {
         }
         *client->newTransaction() << insert << "transaction";
     });
-    add_route("/stream", [](const auto& request, const Reply& reply) {
-        *db(request) << insert << "order";
-        reply(HttpResponse::newStreamResponse([](char*, std::size_t) { return std::size_t{0}; }));
+    for (const char* path : {"/stream", "/own_stream"}) {
+        add_route(path, [](const auto& request, const Reply& reply) { order(request, reply, streamed_receipt()); });
+    }
+    add_route("/own_silent", [](const auto&, const Reply&) {});
+    add_route("/own_blocking", [](const auto& request, const Reply& reply) {
+        db(request)->newTransaction()->execSqlSync(insert, "transaction");
+        db(request)->execSqlSync(insert, "statement");
+        reply(with_status(500));
+    });
+    add_route("/own_open", [](const auto& request, const Reply& reply) {
+        const TransactionPtr transaction = db(request)->newTransaction();
+        *transaction << "SELECT conformance.gate()";
+        *transaction << insert << "order";
+        reply(HttpResponse::newRedirectionResponse("/orders/1", drogon::k303SeeOther));
+    });
+    add_route("/client", [](const auto& request, const Reply& reply) {
+        const auto is_like_pool = [](const DbClientPtr& client) {
+            return client->type() == pool->type() && client->connectionInfo() == pool->connectionInfo();
+        };
+        reply(with_status(is_like_pool(db(request)) ? 201 : 500));
     });
     add_route("/parameters", [](const auto& request, const Reply& reply) {
         db(request)->execSqlAsync(
@@ -216,6 +291,90 @@ void add_routes_with_callbacks() {
             [reply](const Result& rows) { reply(HttpResponse::newHttpJsonResponse(rows[0][0].as<std::string>())); },
             [reply](const DrogonDbException&) { reply(with_status(500)); }, short{-2}, 70'000, std::int64_t{1} << 40,
             1.5, true, "", nullptr, std::vector<char>{'\0', 'a'});
+    });
+}
+
+/// Changes the JSON of a response in place.
+void count_in(const HttpResponsePtr& response, const char* member) {
+    Json::Value& count = (*response->getJsonObject())[member];
+    count = count.asInt() + 1;
+}
+
+#if __has_include(<drogon/RequestStream.h>)
+/// Wraps the body, and says in a header how often it has seen the request.
+class Envelope : public drogon::HttpMiddleware<Envelope, false> {
+public:
+    void invoke(const HttpRequestPtr& request, drogon::MiddlewareNextCallback&& next, Reply&& reply) override {
+        request->attributes()->insert("runs", request->attributes()->get<int>("runs") + 1);
+        next([request, reply](const HttpResponsePtr& response) {
+            response->setBody(R"({"data":)" + std::string(response->body()) + '}');
+            response->addHeader("Runs", std::to_string(request->attributes()->get<int>("runs")));
+            reply(response);
+        });
+    }
+};
+
+class CountInJson : public drogon::HttpMiddleware<CountInJson, false> {
+public:
+    void invoke(const HttpRequestPtr&, drogon::MiddlewareNextCallback&& next, Reply&& reply) override {
+        next([reply](const HttpResponsePtr& response) {
+            count_in(response, "middleware");
+            reply(response);
+        });
+    }
+};
+
+void upload(const HttpRequestPtr& request, drogon::RequestStreamPtr&& stream, Reply&& reply) {
+    const auto skip = [](const char*, std::size_t) {};
+    const auto finish = [request, reply](const std::exception_ptr&) { order(request, reply, with_status(201)); };
+    stream->setStreamReader(drogon::RequestStreamReader::newReader(skip, finish));
+}
+
+/// These need more than Drogon 1.9.0.
+void add_routes_of_newest_drogon() {
+    app().registerMiddleware(std::make_shared<Envelope>()).registerMiddleware(std::make_shared<CountInJson>());
+    for (const std::string prefix : {"/", "/own_"}) {
+        add_script_route(prefix + "envelope", Envelope::classTypeName());
+        add_script_route(prefix + "once", Envelope::classTypeName(), "idempotency::DrogonMiddleware");
+        app().registerHandler(prefix + "upload", &upload);
+        add_route(prefix + "async_stream", [](const auto& request, const Reply& reply) {
+            order(request, reply, HttpResponse::newAsyncStreamResponse([](drogon::ResponseStreamPtr stream) {
+                      stream->send("receipt");
+                      stream->close();
+                  }));
+        });
+    }
+    add_route(
+        "/json", [](const auto& request, const Reply& reply) { order(request, reply, with_status(201)); },
+        CountInJson::classTypeName());
+    app().enableRequestStream(std::getenv("REQUEST_STREAMS") != nullptr);
+}
+#else
+void add_routes_of_newest_drogon() {}
+#endif
+
+/// These come after protect, as those of a plugin do.
+void add_advices() {
+    app().registerPostHandlingAdvice([](const HttpRequestPtr& request, const HttpResponsePtr& response) {
+        if (!request->getHeader("Advices").empty()) {
+            count_in(response, "after_handler");
+        }
+    });
+    app().registerPreSendingAdvice([](const HttpRequestPtr& request, const HttpResponsePtr& response) {
+        if (!request->getHeader("Advices").empty()) {
+            count_in(response, "before_sending");
+        }
+        if (request->attributes()->find("later")) {
+            run_later(request);
+        }
+    });
+}
+
+/// The server makes a response of an exception with the message "status" and a number.
+void set_exception_handler() {
+    app().setExceptionHandler([](const std::exception& error, const HttpRequestPtr&, Reply&& reply) {
+        const std::string message = error.what();
+        reply(with_status(message.starts_with("status ") ? std::stoi(message.substr(message.find(' '))) : 500));
     });
 }
 
@@ -227,6 +386,9 @@ void describe(const HttpRequestPtr& request, idempotency::Operation& operation) 
     operation.action = "conformance." + route;
     operation.key_required = route == "required";
     operation.in_steps = route == "steps";
+    if (route.starts_with("own")) {
+        operation.atomic = false;
+    }
     operation.redirects = false;  // as in a new Operation. A redirect has to commit anyway.
     if (route == "location") {
         operation.location = "/orders/{resource_id}";
@@ -234,7 +396,7 @@ void describe(const HttpRequestPtr& request, idempotency::Operation& operation) 
         operation.ttl = std::chrono::days(30);
     } else if (route == "ignore") {
         operation.ignored_fields = {"/sent_at"};
-    } else if (route == "listed") {
+    } else if (route == "listed" || route == "own") {
         operation.temporary_statuses = {410, 423, 503};
         operation.replay_cookies = {"basket", "theme"};
     }
@@ -242,11 +404,15 @@ void describe(const HttpRequestPtr& request, idempotency::Operation& operation) 
 
 idempotency::Actor sender(const HttpRequestPtr& request) {
     const std::string& user = request->getHeader("User");
-    const std::string& tenant = request->getHeader("Tenant");
-    if (user.empty()) {
-        return {};
+    if (user == "banned") {
+        throw std::runtime_error("status 403");
     }
-    return tenant.empty() ? idempotency::Actor::of(user) : idempotency::Actor::of(user, tenant);
+    std::optional<std::string_view> tenant;
+    if (!request->getHeader("Tenant").empty()) {
+        tenant = request->getHeader("Tenant");
+    }
+    return user.empty() ? idempotency::Actor::guest(request->getHeader("Guest"), tenant)
+                        : idempotency::Actor::of(user, tenant);
 }
 
 /// Only /known refuses an unknown principal.
@@ -255,9 +421,13 @@ void protect(bool is_for_known, std::chrono::milliseconds deadline) {
         describe(request, operation);
         operation.keyed = (request->path() == "/known") == is_for_known;
     };
-    idempotency::protect(sender, {.describe = describe_own,
-                                  .client = [] { return pool; },
-                                  .service = {.deadline = deadline, .create_principals = !is_for_known}});
+    idempotency::DrogonOptions options{.describe = describe_own,
+                                       .client = [] { return pool; },
+                                       .service = {.deadline = deadline, .create_principals = !is_for_known}};
+    if (const char* const header = std::getenv("KEY_HEADER")) {
+        options.service.header = header;
+    }
+    idempotency::protect(sender, options);
 }
 
 }  // namespace
@@ -269,15 +439,18 @@ int main(int argc, char** argv) {
     }
     connections = std::stoul(argv[2]);
     pool = drogon::orm::DbClient::newPgClient(argv[1], connections);
-    for (const char* path :
-         {"/plain", "/required", "/secret", "/location", "/ttl", "/known", "/ignore", "/steps", "/listed"}) {
-        app().registerHandler(path, [](HttpRequestPtr request) { return run_script(std::move(request)); });
+    for (const char* path : {"/plain", "/required", "/secret", "/location", "/ttl", "/known", "/ignore", "/steps",
+                             "/listed", "/own", "/own_secret"}) {
+        add_script_route(path);
     }
     app().registerHandler("/drain", [](HttpRequestPtr request) { return drain(std::move(request)); });
     add_routes_with_callbacks();
+    add_routes_of_newest_drogon();
+    set_exception_handler();
     for (const bool is_for_known : {false, true}) {
         protect(is_for_known, std::chrono::milliseconds(std::stoi(argv[3])));
     }
+    add_advices();
     app().registerBeginningAdvice([] {
         app().getLoop()->queueInLoop(
             [] { std::cout << "listening on http://" << app().getListeners().at(0).toIpPort() << std::endl; });

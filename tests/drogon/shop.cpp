@@ -1,4 +1,4 @@
-// A small service on Drogon that knows nothing of keys. The build applies the diff of docs/stage.md to it.
+// A small service on Drogon that knows nothing of keys. The build applies the diff of docs/drogon.md to it.
 #include <drogon/drogon.h>
 
 #include <iostream>
@@ -19,7 +19,10 @@ Task<HttpResponsePtr> create_order(HttpRequestPtr request) {
 void say_where() { std::cout << "listening on http://" << app().getListeners().at(0).toIpPort() << std::endl; }
 
 int main() {
-    app().createDbClient("postgresql", std::getenv("PGHOST"), 5432, "shop", "postgres", "");
+    Json::Value config;
+    config["db_clients"][0]["host"] = std::getenv("PGHOST");
+    config["db_clients"][0]["dbname"] = "shop";
+    app().loadConfigJson(config);
     app().registerBeginningAdvice([] { app().getLoop()->queueInLoop(say_where); });
     app().addListener("127.0.0.1", 0);
     app().registerHandler("/orders", &create_order, {Post});

@@ -5,30 +5,24 @@ import contextlib
 import functools
 import importlib
 import json
+import re
 import sys
 import traceback
 from collections.abc import Callable, Iterator
 
 import behaviour
 import law
+import newest
+import own_commits
 from bed import DATABASE, running
 from check import PARTS
 from client import Response
-from rules import FEATURES_ON_REQUEST, RULES
+from rules import RULES
 from trial import POOL_SIZE, Target, Trial, expect, expect_fresh, expect_replay
 
 Test = tuple[str, Callable[[], None]]
 
-WITHOUT = {
-    "steps",
-    "form_keys",
-    "guests",
-    "resource_id",
-    "older_fingerprints",
-    "has_effect",
-    "command_tags",
-    *FEATURES_ON_REQUEST,
-}
+WITHOUT = {"steps", "form_keys", "resource_id", "older_fingerprints", "has_effect", "command_tags"}
 # These rules need an SQLSTATE, or the second of two header lines. Drogon drops both.
 # behaviour.py tests what happens instead.
 IMPOSSIBLE = {
@@ -47,6 +41,7 @@ IMPOSSIBLE = {
 # The driver checks deferred constraints only at the real commit, as docs/drogon.md says.
 IMPOSSIBLE |= {
     "constraint_is_deferred_again_in_the_next_transaction",
+    "deferred_constraint_is_checked_after_a_single_statement",
     "deferred_constraint_is_checked_where_the_handler_commits",
 }
 # After these, Drogon 1.9.0 aborts at its next reconnect, even without this library. So each gets its own process.
@@ -56,7 +51,14 @@ LOSE_A_CONNECTION = [
     "lost_reply_to_commit_gets_the_first_response",
     "hook_runs_after_a_lost_reply_to_commit",
     "secret_is_shown_after_a_lost_reply_to_commit",
+    "first_response_has_all_cookies_after_a_lost_reply",
+    "own_session_killed_before_the_commit_frees_the_key",
+    "own_lost_reply_to_commit_leaves_a_mark",
+    "own_lost_reply_to_the_claim_does_not_block_the_key",
+    "own_hook_runs_once_after_a_lost_reply_to_close",
 ]
+# This one ends sessions until it is told to stop, and Drogon does not replace them.
+LOSES_MANY_CONNECTIONS = "own_response_is_stored_when_the_database_is_back"
 
 
 class TrustingTrial(Trial):
@@ -83,9 +85,12 @@ def try_on(target: Target, test: Callable[[Trial], None]) -> None:
 
 
 def try_alone(
-    test: Callable[[Trial], None], *command: object, loses_connections: bool = False
+    test: Callable[[Trial], None],
+    *command: object,
+    loses_connections: bool = False,
+    **variables: str,
 ) -> None:
-    with running(*command, loses_connections=loses_connections) as service:
+    with running(*command, loses_connections=loses_connections, **variables) as service:
         with contextlib.closing(TrustingTrial(service)) as trial:
             test(trial)
 
@@ -98,26 +103,46 @@ def conformance(options: argparse.Namespace) -> Iterator[Test]:
         for name, rule in RULES.items():
             if not is_offered(name):
                 print(f"# not offered: {name}")
-            elif name not in LOSE_A_CONNECTION:
+            elif name not in [*LOSE_A_CONNECTION, LOSES_MANY_CONNECTIONS]:
                 yield name, functools.partial(try_on, service, rule.test)
     kills = {name: RULES[name].test for name in LOSE_A_CONNECTION}
-    own = behaviour.new_attempt_has_the_first_json_and_its_own_hooks
-    for name, test in (kills | {own.__name__: own}).items():
+    ours = (
+        behaviour.new_attempt_has_the_first_json_and_its_own_hooks,
+        own_commits.claim_survives_a_lost_reply_to_its_commit,
+        own_commits.close_survives_a_lost_reply_to_its_commit,
+    )
+    for name, test in (kills | {test.__name__: test for test in ours}).items():
         yield name, functools.partial(try_alone, test, *command, loses_connections=True)
+    name, command = LOSES_MANY_CONNECTIONS, [options.service, options.proxied, 16, 30_000]
+    yield name, functools.partial(try_alone, RULES[name].test, *command, loses_connections=True)
 
 
 def handlers(options: argparse.Namespace) -> Iterator[Test]:
     with running(options.service, DATABASE, POOL_SIZE, 30_000) as service:
-        for test in behaviour.TESTS:
+        for test in behaviour.TESTS + own_commits.TESTS:
             yield test.__name__, functools.partial(try_on, service, test)
         generated = functools.partial(law.random_handlers_keep_the_law, count=options.handlers)
         yield "random_handlers_keep_the_law", functools.partial(try_on, service, generated)
+        generated = functools.partial(law.own_commits_change_nothing, count=options.handlers // 2)
+        yield "own_commits_change_nothing", functools.partial(try_on, service, generated)
     for test, deadline in (
         (behaviour.deadline_ends_a_handler_that_never_responds, 500),
         (behaviour.blocking_handler_gets_the_only_connection, 20_000),
     ):
         command = [options.service, DATABASE, 1, deadline]
         yield test.__name__, functools.partial(try_alone, test, *command)
+    test = behaviour.only_the_chosen_header_has_the_key
+    command = [options.service, DATABASE, POOL_SIZE, 30_000]
+    yield test.__name__, functools.partial(try_alone, test, *command, KEY_HEADER="X-Request-Key")
+
+
+def middlewares_and_streams(options: argparse.Namespace) -> Iterator[Test]:
+    command = [options.service, DATABASE, POOL_SIZE, 30_000]
+    with running(*command, REQUEST_STREAMS="on") as service:
+        for test in newest.TESTS:
+            yield test.__name__, functools.partial(try_on, service, test)
+    test = newest.new_attempt_does_not_repeat_the_middlewares_before_ours
+    yield test.__name__, functools.partial(try_alone, test, *command, loses_connections=True)
 
 
 def messages(options: argparse.Namespace) -> Iterator[Test]:
@@ -141,7 +166,10 @@ def page(options: argparse.Namespace) -> Iterator[Test]:
     yield test.__name__, functools.partial(try_alone, test, options.shop)
 
 
-GROUPS = {group.__name__: group for group in (conformance, handlers, messages, page)}
+GROUPS = {
+    group.__name__: group
+    for group in (conformance, handlers, middlewares_and_streams, messages, page)
+}
 
 
 def passes(name: str, test: Callable[[], None]) -> bool:
@@ -163,8 +191,10 @@ def main() -> int:
     )
     parser.add_argument("--proxied", required=True, help="a connection string through proxy.py")
     parser.add_argument("--handlers", type=int, default=500, help="the number of random handlers")
+    parser.add_argument("--only", default="", help="runs the tests whose name has this pattern")
     options = parser.parse_args()
-    results = [passes(*test) for group in options.groups for test in GROUPS[group](options)]
+    tests = (test for group in options.groups for test in GROUPS[group](options))
+    results = [passes(name, test) for name, test in tests if re.search(options.only, name)]
     return 0 if all(results) else 1
 
 

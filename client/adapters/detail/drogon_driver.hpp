@@ -1,4 +1,4 @@
-// Does what an exchange says, with callbacks. It has no rules of the protocol, and no thread waits in it.
+// One transaction: does what an exchange says, with callbacks. It has no rules of the protocol, and no thread waits in it.
 // It runs in Drogon's main loop. So a request can commit while a handler blocks the loop of its HTTP connection.
 #pragma once
 
@@ -10,63 +10,19 @@
 #include <exception>
 #include <functional>
 #include <memory>
-#include <mutex>
-#include <optional>
 #include <utility>
 #include <variant>
 
-#include "drogon_client.hpp"
-#include "drogon_messages.hpp"
+#include "drogon_loan.hpp"
+#include "drogon_request.hpp"
 #include "idempotency/protocol.hpp"
 
 namespace idempotency::on_drogon {
 
-/// The attribute of a keyed request. It leads to the loan of the handler's latest run.
-class Attribute {
-public:
-    static constexpr const char* name = "idempotency";
-
-    /// Null for a request without a key.
-    [[nodiscard]] static std::shared_ptr<Attribute> of(const drogon::HttpRequest& request) {
-        return request.attributes()->get<std::shared_ptr<Attribute>>(name);
-    }
-
-    [[nodiscard]] std::shared_ptr<Loan> loan() const {
-        const std::scoped_lock lock(mutex_);
-        return loan_;
-    }
-
-    void lend(std::shared_ptr<Loan> loan) {
-        const std::scoped_lock lock(mutex_);
-        loan_.swap(loan);
-        has_passed_filters = false;
-    }
-
-    std::atomic<bool> has_passed_filters = false;
-
-private:
-    mutable std::mutex mutex_;
-    std::shared_ptr<Loan> loan_;
-};
-
-/// An exchange with the values that it refers to.
-struct Call {
-    Call(const protocol::Service& service, Operation its_operation, const drogon::HttpRequest& from)
-        : operation(std::move(its_operation)), request(request_of(from)), exchange(service, operation, request) {}
-
-    const Operation operation;
-    const http::Request request;
-    protocol::Exchange exchange;
-};
-
 class Driver : public std::enable_shared_from_this<Driver> {
 public:
-    /// Make it in the event loop of the request.
-    Driver(std::shared_ptr<protocol::Exchange> exchange, orm::DbClientPtr pool, drogon::HttpRequestPtr request,
-           drogon::AdviceCallback send)
-        : exchange_(std::move(exchange)), pool_(std::move(pool)), request_(std::move(request)), send_(std::move(send)) {
-        request_->attributes()->insert(Attribute::name, attribute_);
-    }
+    Driver(std::shared_ptr<protocol::Exchange> exchange, orm::DbClientPtr pool, HeldRequest request)
+        : exchange_(std::move(exchange)), pool_(std::move(pool)), request_(std::move(request)) {}
 
     /// @param first the result of Exchange::start
     void start(protocol::Next first) {
@@ -137,10 +93,7 @@ private:
 
     void borrow() {
         pool_->newTransactionAsync([self = shared_from_this(), turn = turn_](const TransactionPtr& transaction) {
-            const auto link = transaction ? std::make_shared<Link>(transaction) : nullptr;
-            if (link) {
-                link->watch();
-            }
+            const auto link = transaction ? Link::of(transaction) : nullptr;
             self->loop_.queueInLoop([self, turn, link] { self->borrowed(turn, link); });
         });
     }
@@ -158,52 +111,32 @@ private:
     }
 
     void perform(protocol::Query query) {
-        run(std::move(query.sql), query.values, [this, commits = query.commits](protocol::Values row) {
-            if (commits) {
-                row_ = std::move(row);
-                return protocol::Next(protocol::Commit{});
-            }
-            return exchange_->done(std::move(row));
-        });
-    }
-
-    // Drogon's own commit does not tell a lost reply from an error. The chain leaves it an empty transaction to end.
-    void perform(protocol::Commit) {
-        is_committing_ = true;
-        run("COMMIT AND CHAIN", {}, [this](const protocol::Values&) {
-            protocol::Values row = std::move(row_);
-            end_transaction();
-            return exchange_->done(std::move(row));
-        });
-    }
-
-    void run(std::string sql, const protocol::Values& values, std::function<protocol::Next(protocol::Values)> then) {
-        Statement statement{std::move(sql)};
-        for (const std::optional<std::string>& value : values) {
-            statement.values.push_back(value ? Statement::Value(*value) : Statement::Value(nullptr));
-        }
-        statement.on_rows = [resume = resumer(), then = std::move(then)](const orm::Result& rows) {
-            resume([then, row = first_row(rows)] { return then(row); });
+        Statement statement = statement_of(std::move(query));
+        statement.on_rows = [this, resume = resumer()](const orm::Result& rows) {
+            resume([this, row = first_row(rows)] { return exchange_->done(row); });
         };
-        statement.on_error = [resume = resumer(), link = link_, commits = is_committing_](const std::exception_ptr&) {
-            const Error& failure = link->failure().value();
-            const bool is_in_doubt = commits && failure.sqlstate() != Link::unknown_error;
-            resume(
-                [error = is_in_doubt ? Error("08007", failure.what()) : failure]() -> protocol::Next { throw error; });
+        statement.on_error = [resume = resumer(), link = link_](const std::exception_ptr&) {
+            resume([error = link->failure().value()]() -> protocol::Next { throw error; });
         };
         link_->loop().queueInLoop([link = link_, own = std::move(statement)]() mutable { link->run(std::move(own)); });
     }
 
-    static protocol::Values first_row(const orm::Result& rows) {
-        protocol::Values row;
-        for (orm::Row::SizeType column = 0; !rows.empty() && column < rows.columns(); ++column) {
-            const orm::Field field = rows[0][column];
-            row.push_back(field.isNull() ? std::nullopt : std::optional(std::string(field.c_str(), field.length())));
-        }
-        return row;
+    void perform(protocol::Commit) {
+        is_committing_ = true;
+        const auto then = [this, resume = resumer(), link = link_](const std::exception_ptr& error) {
+            if (!error) {
+                return resume([this] {
+                    end_transaction();
+                    return exchange_->done();
+                });
+            }
+            const Error& failure = link->failure().value();
+            const bool is_in_doubt = failure.sqlstate() != Link::unknown_error;
+            resume([own = is_in_doubt ? Error("08007", failure.what()) : failure]() -> protocol::Next { throw own; });
+        };
+        link_->loop().queueInLoop([link = link_, then] { link->commit(then); });
     }
 
-    // An advice cannot hold back the response of its handler. So the request goes through the router again.
     void perform(protocol::Handle) {
         if (loan_) {
             loan_->end(false);
@@ -213,13 +146,11 @@ private:
             std::make_shared<Loan>(pool_, link_, exchange_, [this, resume = resumer()](const Loan::Outcome& outcome) {
                 resume([this, outcome] { return handled(outcome); });
             });
-        request_loop_.queueInLoop([self = shared_from_this(), loan = loan_, is_decided = give_way_if_blocked()] {
+        request_.loop().queueInLoop([self = shared_from_this(), loan = loan_, is_decided = give_way_if_blocked()] {
             if (is_decided->exchange(true)) {
                 return;
             }
-            self->restore_json();
-            self->attribute_->lend(loan);
-            drogon::app().forward(self->request_, [loan](const auto& response) { loan->respond(response); });
+            self->request_.run_handler(loan, [loan](const auto& response) { loan->respond(response); });
         });
     }
 
@@ -236,27 +167,18 @@ private:
         return is_decided;
     }
 
-    /// Drogon parses a body once, and the run before this one may have changed the result.
-    void restore_json() {
-        if (request_->contentType() != drogon::CT_APPLICATION_JSON || !request_->getJsonObject()) {
-            return;
-        }
-        if (json_) {
-            *request_->getJsonObject() = *json_;
-        } else {
-            json_ = *request_->getJsonObject();
-        }
-    }
-
     protocol::Next handled(const Loan::Outcome& outcome) {
         if (const auto* const refusal = std::get_if<ProgramError>(&outcome.seen)) {
             throw *refusal;
         }
         protocol::Seen seen = std::get<protocol::Seen>(outcome.seen);
-        seen.may_be_temporary |= !attribute_->has_passed_filters;  // such as a rate limit
+        seen.may_be_temporary |= !request_.has_passed_filters();  // such as a rate limit
         if (seen.failure == Link::unknown_error && outcome.response->statusCode() < drogon::k400BadRequest) {
             throw ProgramError(
                 "the handler succeeded after a failed statement, but Drogon had rolled back. Use ON CONFLICT, or check first.");
+        }
+        if (is_stream(*outcome.response)) {
+            throw ProgramError("a file or a stream cannot be stored as a response. Use setBody(), or atomic = false.");
         }
         original_ = outcome.response;
         const BasicContext context = loan_->with_context([](const BasicContext& own) { return own; });
@@ -267,19 +189,17 @@ private:
         end_transaction();
         loop_.invalidateTimer(deadline_);
         const int status = respond.response.status;
-        const bool is_replay = respond.response.headers.get("Idempotent-Replay").has_value();
-        const bool is_original = original_ && original_->statusCode() == status && !is_replay;
+        const bool is_original = is_made_from(respond.response, original_);
         const auto response = response_for_drogon(std::move(respond.response), is_original ? original_.get() : nullptr);
         if (loan_) {
             BasicContext context = loan_->end(is_original && status < drogon::k400BadRequest);
             exchange_->finish(context);
         }
-        request_loop_.queueInLoop([send = std::move(send_), response] { send(response); });
+        request_.send(response);
     }
 
     void end_transaction() {
         is_committing_ = false;
-        row_.clear();
         loop_.invalidateTimer(std::exchange(pause_, trantor::InvalidTimerId));
         end(std::exchange(link_, nullptr));
     }
@@ -291,20 +211,15 @@ private:
     }
 
     trantor::EventLoop& loop_ = *drogon::app().getLoop();
-    trantor::EventLoop& request_loop_ = *trantor::EventLoop::getEventLoopOfCurrentThread();
     const std::shared_ptr<protocol::Exchange> exchange_;
     const orm::DbClientPtr pool_;
-    const drogon::HttpRequestPtr request_;
-    const std::shared_ptr<Attribute> attribute_ = std::make_shared<Attribute>();
-    drogon::AdviceCallback send_;
-    std::optional<Json::Value> json_;  ///< only in the loop of the request
+    HeldRequest request_;
 
     int turn_ = 0;  ///< counts the transitions
     trantor::TimerId deadline_ = trantor::InvalidTimerId;
     trantor::TimerId pause_ = trantor::InvalidTimerId;
     std::shared_ptr<Link> link_;
     bool is_committing_ = false;
-    protocol::Values row_;  ///< of a query that waits for its commit
     std::shared_ptr<Loan> loan_;
     drogon::HttpResponsePtr original_;  ///< the response of that loan's handler
 };

@@ -10,64 +10,30 @@
 #include <functional>
 #include <memory>
 #include <optional>
-#include <string>
 #include <utility>
-#include <variant>
-#include <vector>
 
+#include "drogon_statement.hpp"
 #include "idempotency/error.hpp"
 
 namespace idempotency::on_drogon {
 
-namespace orm = drogon::orm;
-
-/// A statement with its own copy of the parameters. One of its two functions is called, once.
-struct Statement {
-    using Value = std::variant<std::nullptr_t, std::string, std::vector<char>>;  ///< NULL, text or binary
-
-    std::string sql;
-    std::vector<Value> values = {};
-    orm::ResultCallback on_rows = [](const orm::Result&) {};
-    std::function<void(const std::exception_ptr&)> on_error = [](const std::exception_ptr&) {};
-
-    void send_to(orm::DbClient& client) && {
-        auto binder = client << std::move(sql);
-        for (Value& value : values) {
-            std::visit([&binder](auto& one) { binder << std::move(one); }, value);
-        }
-        binder >> std::move(on_rows);
-        binder >> std::move(on_error);
-    }
-};
-
-/// The error for a statement that is not run.
-inline std::exception_ptr rolled_back() {
-    return std::make_exception_ptr(orm::TransactionRollback("The transaction has been rolled back"));
-}
-
-/// Make it and use it in the event loop of its connection, and call end() there.
+/// Make it and use it in the event loop of its connection, and call commit() or end() there.
 class Link : public std::enable_shared_from_this<Link> {
 public:
     static constexpr const char* lost = "08006";
     static constexpr const char* timed_out = "57014";
     static constexpr const char* unknown_error = "XX000";
 
-    explicit Link(std::shared_ptr<orm::Transaction> transaction) : transaction_(std::move(transaction)) {}
+    [[nodiscard]] static std::shared_ptr<Link> of(TransactionPtr transaction) {
+        const std::shared_ptr<Link> link(new Link(std::move(transaction)));
+        link->watch();
+        return link;
+    }
 
     [[nodiscard]] trantor::EventLoop& loop() const noexcept { return *loop_; }
 
     /// Why the transaction cannot go on. Drogon rolls all of it back after any error.
     [[nodiscard]] const std::optional<Error>& failure() const noexcept { return failure_; }
-
-    /// Drogon forgets a statement that waits for its turn when the connection is lost. So this looks at the connection until end().
-    void watch() {
-        constexpr double seconds = 0.05;
-        watch_ = loop_->runEvery(seconds, [self = shared_from_this()] {
-            if (self->transaction_ && !self->transaction_->hasAvailableConnections()) {
-                self->fail(lost, "the connection to the database was lost");
-            }
-        });
-    }
 
     /// Runs a statement after those before it.
     void run(Statement statement) {
@@ -80,10 +46,34 @@ public:
         }
     }
 
+    /// Commits after the statements before it, and returns the connection.
+    /// @param then gets the first error, or null
+    void commit(const std::function<void(const std::exception_ptr&)>& then) {
+        const auto on_rows = [this, then](const orm::Result&) {
+            end();
+            then(nullptr);
+        };
+        const auto on_error = [this, then](const std::exception_ptr&) { then(error_); };
+        // Drogon's own commit does not tell a lost reply from an error. The chain leaves it an empty transaction to end.
+        run({"COMMIT AND CHAIN", {}, on_rows, on_error});
+    }
+
     /// Rolls back what is open, and returns the connection.
     void end() { fail("25P01", "the transaction of the request has ended"); }
 
 private:
+    explicit Link(TransactionPtr transaction) : transaction_(std::move(transaction)) {}
+
+    /// Drogon forgets a statement that waits for its turn when the connection is lost. So this looks at the connection until end().
+    void watch() {
+        constexpr double seconds = 0.05;
+        watch_ = loop_->runEvery(seconds, [self = shared_from_this()] {
+            if (self->transaction_ && !self->transaction_->hasAvailableConnections()) {
+                self->fail(lost, "the connection to the database was lost");
+            }
+        });
+    }
+
     /// For Drogon's callbacks. It never frees those of a lost connection, so they own nothing.
     template <typename Argument>
     std::function<void(const Argument&)> callback(void (Link::*function)(const Argument&)) {
@@ -124,7 +114,7 @@ private:
         }
     }
 
-    /// If the server ends a session during a statement, Drogon 1.9.0 never marks the connection as lost.
+    /// If the server ends a session during a statement, Drogon never marks the connection as lost.
     /// The guess is safe on a slow server too: this transaction gets no further statement, and the next one asks for the key.
     void give_up_on_rollback() {
         constexpr double seconds = 2;
@@ -154,13 +144,14 @@ private:
         if (!error_) {
             error_ = std::make_exception_ptr(orm::BrokenConnection(message));
         }
+        std::exception_ptr error = error_;
         for (const Statement& statement : std::exchange(waiting_, {})) {
-            statement.on_error(std::exchange(error_, rolled_back()));
+            statement.on_error(std::exchange(error, rolled_back()));
         }
     }
 
     trantor::EventLoop* const loop_ = trantor::EventLoop::getEventLoopOfCurrentThread();
-    std::shared_ptr<orm::Transaction> transaction_;  ///< until the failure
+    TransactionPtr transaction_;  ///< until the failure
     trantor::TimerId watch_ = trantor::InvalidTimerId;
     std::deque<Statement> waiting_;  ///< the first one runs
     std::exception_ptr error_;       ///< of the first one, as Drogon has reported it

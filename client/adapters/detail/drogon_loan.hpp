@@ -1,132 +1,151 @@
-// The loan of a request's transaction to one run of its handler, which can use it from any thread.
-// The loan ends when the handler has responded and its work has ended. Later work waits for the end of the request.
+// One transaction: its loan to one run of the handler, and the DbClient and the Transaction that the handler gets for it.
 #pragma once
-
-#include <drogon/HttpResponse.h>
 
 #include <atomic>
 #include <functional>
 #include <memory>
-#include <mutex>
-#include <optional>
 #include <utility>
 #include <variant>
-#include <vector>
 
+#include "drogon_client.hpp"
+#include "drogon_run.hpp"
 #include "drogon_work.hpp"
 #include "idempotency/protocol.hpp"
 
 namespace idempotency::on_drogon {
 
-class Loan : public std::enable_shared_from_this<Loan> {
+class Loan final : public Run, public std::enable_shared_from_this<Loan> {
 public:
     struct Outcome {
         drogon::HttpResponsePtr response;
         std::variant<protocol::Seen, ProgramError> seen;
     };
 
-    /// @param exchange stays alive, because the context refers to it
     /// @param on_return is called once, in any thread
-    Loan(orm::DbClientPtr pool, const std::shared_ptr<Link>& link, std::shared_ptr<const protocol::Exchange> exchange,
-         std::function<void(const Outcome&)> on_return)
-        : pool_(std::move(pool)),
+    Loan(orm::DbClientPtr pool, const std::shared_ptr<Link>& link, const std::shared_ptr<protocol::Exchange>& exchange,
+         const std::function<void(const Outcome&)>& on_return)
+        : Run(std::move(pool), exchange, [this, on_return](const auto& response) { report(response, on_return); }),
           loop_(link->loop()),
-          work_(link),
-          exchange_(std::move(exchange)),
-          context_(exchange_->context()),
-          on_return_(std::move(on_return)) {}
+          work_(link) {}
 
-    [[nodiscard]] const orm::DbClientPtr& pool() const noexcept { return pool_; }
+    [[nodiscard]] orm::DbClientPtr client() override;
+    void mark_effect(const Done& then) override { then(nullptr); }
+
     [[nodiscard]] Work::Owner new_owner(bool is_transaction) noexcept { return {++owners_, is_transaction}; }
-
-    /// Keeps the loan open until a call of leave().
-    /// @return false if it is too late for that
-    [[nodiscard]] bool enter() {
-        const std::scoped_lock lock(mutex_);
-        const bool is_open = users_ > 0 && !has_succeeded_.has_value();
-        users_ += is_open ? 1 : 0;
-        return is_open;
-    }
-
-    void leave() {
-        std::unique_lock lock(mutex_);
-        if (--users_ > 0 || !on_return_) {
-            return;
-        }
-        auto call = [then = std::exchange(on_return_, nullptr), response = response_](Work& work) {
-            work.end_settings();
-            then({response, work.outcome()});
-        };
-        lock.unlock();
-        post(std::move(call));
-    }
 
     /// Calls a function in the event loop of the connection, after those before it.
     void post(std::function<void(Work&)> function) {
         loop_.queueInLoop([self = shared_from_this(), call = std::move(function)] { call(self->work_); });
     }
 
-    /// Takes the response of the handler. Only the first one counts.
-    void respond(const drogon::HttpResponsePtr& response) {
-        std::unique_lock lock(mutex_);
-        if (!response_) {
-            response_ = response;
-            lock.unlock();
-            leave();
-        }
-    }
-
-    /// Calls a function with the context, which no other thread uses meanwhile.
-    template <typename Function>
-    auto with_context(Function function) {
-        const std::scoped_lock lock(mutex_);
-        return function(context_);
-    }
-
-    /// Calls a function when the request has ended, or at once if it has. It learns whether this run has succeeded.
-    void after_end(std::function<void(bool)> function) {
-        std::unique_lock lock(mutex_);
-        if (!has_succeeded_.has_value()) {
-            return late_work_.push_back(std::move(function));
-        }
-        const bool has_succeeded = *has_succeeded_;
-        lock.unlock();
-        function(has_succeeded);
-    }
-
-    /// Starts or refuses the late work.
-    /// @return the context with its hooks, which often own the request, and so this loan
-    BasicContext end(bool has_succeeded) {
-        std::unique_lock lock(mutex_);
-        has_succeeded_ = has_succeeded;
-        const auto on_return = std::exchange(on_return_, nullptr);
-        const auto late_work = std::exchange(late_work_, {});
-        BasicContext context = std::move(context_);
-        lock.unlock();
-        for (const auto& function : late_work) {
-            try {
-                function(has_succeeded);
-            } catch (...) {  // must not change the response
-                LOG_ERROR << "idempotency: late work of a handler has thrown an exception";
-            }
-        }
-        return context;
-    }
-
 private:
-    const orm::DbClientPtr pool_;
+    void report(const drogon::HttpResponsePtr& response, const std::function<void(const Outcome&)>& then) {
+        post([response, then](Work& work) {
+            work.end_settings();
+            then({response, work.outcome()});
+        });
+    }
+
     trantor::EventLoop& loop_;
     Work work_;  ///< only in that loop
-    const std::shared_ptr<const protocol::Exchange> exchange_;
     std::atomic<int> owners_ = 0;
-
-    std::mutex mutex_;  ///< for the rest
-    BasicContext context_;
-    std::function<void(const Outcome&)> on_return_;
-    int users_ = 1;  ///< the handler until it responds, and each of its open statements and transactions
-    drogon::HttpResponsePtr response_;
-    std::optional<bool> has_succeeded_;
-    std::vector<std::function<void(bool)>> late_work_;
 };
+
+/// A transaction of the handler. Like Drogon's, it commits when its last owner is gone, and its statements are owners.
+class InnerTransaction final : public TransactionFacade, public std::enable_shared_from_this<InnerTransaction> {
+public:
+    /// @param has_entered the result of Run::enter. Without that, it refuses every statement.
+    InnerTransaction(std::shared_ptr<Loan> loan, bool has_entered)
+        : TransactionFacade(*loan->pool()), loan_(std::move(loan)), is_rolled_back_(!has_entered) {}
+
+    ~InnerTransaction() override {
+        if (is_rolled_back_) {
+            return;
+        }
+        loan_->post([loan = loan_, owner = owner_, then = std::move(on_commit_)](Work& work) {
+            const bool is_kept = work.commit(owner);
+            if (then) {
+                then(is_kept);
+            }
+            loan->leave();
+        });
+    }
+
+    void rollback() override {
+        loan_->post([self = shared_from_this()](Work& work) {
+            if (!std::exchange(self->is_rolled_back_, true)) {
+                work.roll_back(self->owner_, followed_by({}, [loan = self->loan_] { loan->leave(); }));
+            }
+        });
+    }
+
+    void setCommitCallback(const std::function<void(bool)>& on_commit) override { on_commit_ = on_commit; }
+
+private:
+    void begin(const TakeTransaction& then) override { then(shared_from_this()); }
+
+    void run(Statement statement) override {
+        // After an error, Drogon does not call the commit callback.
+        statement.on_error = [self = shared_from_this(), then = std::move(statement.on_error)](const auto& error) {
+            self->rollback();
+            then(error);
+        };
+        loan_->post([self = shared_from_this(), own = std::move(statement)](Work& work) mutable {
+            if (self->is_rolled_back_) {
+                return own.on_error(rolled_back());
+            }
+            work.run(self->owner_, std::move(own));
+        });
+    }
+
+    const std::shared_ptr<Loan> loan_;
+    const Work::Owner owner_ = loan_->new_owner(true);
+    std::function<void(bool)> on_commit_;
+    bool is_rolled_back_;  ///< changes in the event loop of the connection
+};
+
+/// Takes the place of the application's client. After a success, late work goes to that one.
+class LentClient final : public ClientFacade {
+public:
+    explicit LentClient(std::shared_ptr<Loan> loan) : ClientFacade(*loan->pool()), loan_(std::move(loan)) {}
+
+private:
+    void begin(const TakeTransaction& then) override {
+        if (loan_->enter()) {
+            return then(std::make_shared<InnerTransaction>(loan_, true));
+        }
+        loan_->after_end([loan = loan_, then](bool has_succeeded) {
+            if (has_succeeded) {
+                return loan->pool()->newTransactionAsync(then);
+            }
+            log_late_work();
+            then(std::make_shared<InnerTransaction>(loan, false));
+        });
+    }
+
+    void run(Statement statement) override {
+        if (loan_->enter()) {
+            return loan_->post([owner = loan_->new_owner(false),
+                                own = followed_by(std::move(statement), [loan = loan_] { loan->leave(); })](
+                                   Work& work) mutable { work.run(owner, std::move(own)); });
+        }
+        loan_->after_end([pool = loan_->pool(), own = std::move(statement)](bool has_succeeded) mutable {
+            if (has_succeeded) {
+                return std::move(own).send_to(*pool);
+            }
+            log_late_work();
+            own.on_error(rolled_back());
+        });
+    }
+
+    static void log_late_work() {
+        LOG_ERROR << "idempotency: work of a handler did not run, because its request was rolled back before."
+                     " To keep such a write, use app().getDbClient().";
+    }
+
+    const std::shared_ptr<Loan> loan_;
+};
+
+inline orm::DbClientPtr Loan::client() { return std::make_shared<LentClient>(shared_from_this()); }
 
 }  // namespace idempotency::on_drogon

@@ -5,10 +5,12 @@
 #include <drogon/HttpResponse.h>
 
 #include <cstddef>
+#include <optional>
+#include <sstream>
 #include <string>
 #include <string_view>
 
-#include "idempotency/error.hpp"
+#include "drogon_version.hpp"
 #include "idempotency/http.hpp"
 
 namespace idempotency::on_drogon {
@@ -20,6 +22,35 @@ inline http::Request request_of(const drogon::HttpRequest& from) {
         request.headers.add(name, value);
     }
     return request;
+}
+
+/// Whether the request has a body that Drogon keeps for the reader of a stream handler.
+inline bool has_streamed_body(const drogon::HttpRequest& request) {
+    const bool announces_body = !request.getHeader("Transfer-Encoding").empty() ||
+                                request.getHeader("Content-Length").find_first_not_of('0') != std::string::npos;
+    return IDEMPOTENCY_DROGON_VERSION >= 10906 && announces_body && request.body().empty();
+}
+
+/// Whether Drogon gets the body only while it sends the response, from a file or from a function.
+inline bool is_stream(const drogon::HttpResponse& response) {
+#if IDEMPOTENCY_DROGON_VERSION >= 10902
+    if (response.asyncStreamCallback()) {
+        return true;
+    }
+#endif
+    return !response.sendfileName().empty() || response.streamCallback();
+}
+
+/// Drogon's own parser would write a body that is not valid into the log.
+inline std::optional<Json::Value> json_in(const std::string& body) {
+    std::istringstream stream(body);
+    Json::Value json;
+    try {
+        stream >> json;
+    } catch (const Json::Exception&) {
+        return std::nullopt;
+    }
+    return json;
 }
 
 /// The value of Set-Cookie. Drogon makes a whole line of the header.
@@ -37,11 +68,8 @@ inline drogon::Cookie cookie_of(std::string_view header) {
     return cookie;
 }
 
-/// @throws ProgramError for a file or a stream
+/// A stream has no body here.
 inline http::Response response_of(const drogon::HttpResponse& from) {
-    if (!from.sendfileName().empty() || from.streamCallback()) {
-        throw ProgramError("a file or a stream cannot be stored as a response. Use setBody().");
-    }
     http::Response response{from.statusCode(), {}, std::string(from.body())};
     if (const std::string type = from.contentTypeString(); !type.empty() && !response.body.empty()) {
         response.headers.set("Content-Type", type);
@@ -54,6 +82,11 @@ inline http::Response response_of(const drogon::HttpResponse& from) {
     }
     response.headers.remove("Content-Length");
     return response;
+}
+
+/// Whether an exchange sends the response of the handler, and not a replay or a problem in its place.
+inline bool is_made_from(const http::Response& response, const drogon::HttpResponsePtr& original) {
+    return original && original->statusCode() == response.status && !response.headers.get("Idempotent-Replay");
 }
 
 /// @param original the handler's response if this one was made from it, or null

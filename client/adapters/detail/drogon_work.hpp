@@ -92,6 +92,8 @@ public:
     }
 
 private:
+    static constexpr std::string_view session_locks[] = {"pg_advisory_lock", "pg_advisory_lock_shared",
+                                                         "pg_try_advisory_lock", "pg_try_advisory_lock_shared"};
     static constexpr const char* remember_settings = R"(
         SELECT pg_catalog.set_config('idempotency_claim.' || name, pg_catalog.current_setting(name), true)
         FROM pg_catalog.unnest(ARRAY['role', 'statement_timeout']) AS name)";
@@ -99,7 +101,7 @@ private:
         SELECT pg_catalog.set_config(name, pg_catalog.current_setting('idempotency_claim.' || name), true)
         FROM pg_catalog.unnest(ARRAY['role', 'statement_timeout']) AS name)";
 
-    void admit(Owner owner, std::string sql) {
+    void admit(Owner owner, const std::string& text) {
         if (const std::optional<Error>& failure = link_->failure()) {
             if (failure->sqlstate() == Link::unknown_error && !has_run(owner)) {
                 refuse(
@@ -107,18 +109,18 @@ private:
             }
             return;
         }
-        std::ranges::transform(sql, sql.begin(), [](char c) { return c >= 'A' && c <= 'Z' ? c - 'A' + 'a' : c; });
+        const std::string sql = lower_case_of(text);
         if (detail::has_transaction_control(sql)) {
             refuse("the handler has sent a statement such as BEGIN or COMMIT. Use newTransaction().");
         }
-        if (sql.find("advisory_lock") != std::string::npos) {
+        if (std::ranges::any_of(session_locks, [&sql](std::string_view function) { return calls(sql, function); })) {
             refuse("an advisory lock of the session would end before the commit. Use pg_advisory_xact_lock.");
         }
         if (owner_of_setting_ && owner_of_setting_ != owner.number) {
             refuse("a setting would outlast the transaction that has made it. Run all statements in that transaction.");
         }
         const auto is_set = [](std::string_view statement) { return detail::take_keyword(statement, "SET"); };
-        if (std::ranges::any_of(detail::statements_in(sql), is_set) || sql.find("set_config") != std::string::npos) {
+        if (std::ranges::any_of(detail::statements_in(sql), is_set) || calls(sql, "set_config")) {
             admit_setting(owner);
         }
     }

@@ -40,7 +40,7 @@ struct Operation {
     std::vector<int> temporary_statuses = {};
     /// The names of the cookies that are stored with the response, so that a retry gets them too. No other cookie reaches the database.
     std::vector<std::string> replay_cookies = {};
-    /// With false, the handler keeps its own commits, and its first write marks the key. It needs the driver for libpqxx. By default,
+    /// With false, the handler keeps its own commits, and its first write marks the key. It needs libpqxx or Drogon. By default,
     /// protocol::Options::atomic decides.
     std::optional<bool> atomic = {};
 };

@@ -69,6 +69,7 @@ class Trial:
         self.user = str(uuid.uuid4())
         self.key = new_key()
         self.rival = target.rival
+        self.address = target.url.netloc
         self._target = target
         self._calls: list[Call] = []
         self.value("INSERT INTO principals (id) VALUES (%s) RETURNING id", self.user)

@@ -1,0 +1,117 @@
+"""What is special about own commits on Drogon. The conformance program has the rest."""
+from collections.abc import Callable
+from typing import Literal
+
+from proxy import LOSE_REPLY
+from script import THROW, action, commit, in_attempts, insert, notice, script, sql, write
+from trial import Trial, expect, expect_fresh, expect_problem, expect_replay, new_key
+
+TESTS: list[Callable[[Trial], None]] = []
+OWN = "/own"
+
+
+def test(function: Callable[[Trial], None]) -> Callable[[Trial], None]:
+    TESTS.append(function)
+    return function
+
+
+def expect_stream_is_sent_once(t: Trial, route: str) -> None:
+    first = t.post(route=route)
+    expect((first.status, first.body), (200, b"receipt"), "response")
+    expect_problem(t.post(route=route), 409, "response_not_kept")
+    t.expect_effects("order")
+
+
+@test
+def stream_is_sent_once_with_own_commits(t: Trial) -> None:
+    expect_stream_is_sent_once(t, "/own_stream")
+
+
+@test
+def blocking_calls_mark(t: Trial) -> None:
+    expect_fresh(t.post(route="/own_blocking"), 500)
+    expect_problem(t.post(route="/own_blocking"), 409, "outcome_unknown")
+    t.expect_effects("transaction", "statement")
+
+
+@test
+def commit_behind_a_redirect_marks(t: Trial) -> None:
+    redirect = [("Location", "/orders/1")]
+    for work in (action("commit", "drop", write()), action("send", insert("order"))):
+        key = new_key()
+        expect_fresh(t.post(script(work, status=303, headers=redirect), OWN, key=key), 303)
+        expect(t.post(route=OWN, key=key).is_replay, True, "replay")
+        expect(t.take_effects(), ["order"], "effects")
+
+
+@test
+def transaction_that_stays_open_does_not_hold_the_response(t: Trial) -> None:
+    with t.closed_gate():
+        expect_fresh(t.post(route="/own_open"), 303)
+        expect(t.post(route="/own_open").is_replay, True, "replay")
+    t.wait_until(lambda: t.effects() == ["order"], "the commit")
+
+
+@test
+def handler_that_drops_its_callback_frees_the_key(t: Trial) -> None:
+    for _ in range(2):
+        expect_fresh(t.post(route="/own_silent"), 500)
+
+
+@test
+def mark_does_not_disturb_a_role_or_an_isolation_level(t: Trial) -> None:
+    # The snapshot of the transaction is older than the mark of the write beside it.
+    isolated = [sql("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ"), write()]
+    for actions in (
+        [sql("SET LOCAL ROLE pg_monitor"), write()],
+        isolated,
+        [*isolated, action("beside", insert("beside"))],
+    ):
+        key = new_key()
+        expect_fresh(t.post(script(commit(*actions), status=500), OWN, key=key), 500)
+        expect_problem(t.post(route=OWN, key=key), 409, "outcome_unknown")
+        expect(t.take_effects().count("order"), 1, "orders")
+
+
+@test
+def notification_in_a_transaction_marks(t: Trial) -> None:
+    expect_fresh(t.post(script(commit(sql("NOTIFY conformance")), THROW), OWN), 500)
+    expect_problem(t.post(route=OWN), 409, "outcome_unknown")
+
+
+@test
+def statements_keep_their_order_behind_a_mark(t: Trial) -> None:
+    sent = [action("send", text) for text in ("ROLLBACK AND CHAIN", insert("second"))]
+    expect_fresh(t.post(script(commit(write("undone"), *sent)), OWN))
+    t.expect_effects("second")
+
+
+@test
+def handler_goes_on_after_a_failed_statement(t: Trial) -> None:
+    expect_fresh(t.post(script(action("catch", "SELECT 1 / 0"), write()), OWN))
+    t.expect_effects("order")
+
+
+@test
+def marks_leave_no_prepared_statement_per_request(t: Trial) -> None:
+    query = "SELECT count(*) FROM pg_prepared_statements WHERE statement ~ 'idempotency_[m]ark'"
+    for _ in range(10):
+        response = t.post(script(write(), action("query", query)), OWN, key=new_key())
+        expect(int(response.json()[0]) <= 1, True, f"at most one mark in {response}")
+
+
+def expect_lost_reply_is_harmless(t: Trial, moment: Literal["claim", "close"]) -> None:
+    """The conformance program cuts at the end of a transaction, which comes after our commit."""
+    with t.trigger_on_key(moment, in_attempts(1, notice(LOSE_REPLY))):
+        first = t.post(script(write()), OWN)
+        expect_fresh(first)
+    expect_replay(t.post(route=OWN), first)
+    t.expect_effects("order")
+
+
+def claim_survives_a_lost_reply_to_its_commit(t: Trial) -> None:
+    expect_lost_reply_is_harmless(t, "claim")
+
+
+def close_survives_a_lost_reply_to_its_commit(t: Trial) -> None:
+    expect_lost_reply_is_harmless(t, "close")
