@@ -35,6 +35,13 @@ def blocking_calls_mark(t: Trial) -> None:
 
 
 @test
+def mark_effect_takes_a_callback(t: Trial) -> None:
+    for key in ("", t.key):
+        expect_fresh(t.post(route="/own_effect", key=key), 502)
+    expect_problem(t.post(route="/own_effect"), 409, "outcome_unknown")
+
+
+@test
 def commit_behind_a_redirect_marks(t: Trial) -> None:
     redirect = [("Location", "/orders/1")]
     for work in (action("commit", "drop", write()), action("send", insert("order"))):

@@ -268,6 +268,9 @@ void add_routes_with_callbacks() {
         add_route(path, [](const auto& request, const Reply& reply) { order(request, reply, streamed_receipt()); });
     }
     add_route("/own_silent", [](const auto&, const Reply&) {});
+    add_route("/own_effect", [](const auto& request, const Reply& reply) {
+        idempotency::mark_effect(request, [reply](bool is_marked) { reply(with_status(is_marked ? 502 : 500)); });
+    });
     add_route("/own_blocking", [](const auto& request, const Reply& reply) {
         db(request)->newTransaction()->execSqlSync(insert, "transaction");
         db(request)->execSqlSync(insert, "statement");
