@@ -47,9 +47,9 @@ adapter_headers() {
     g++ -std=c++20 -fsyntax-only -I"$work/root/usr/include" $(pkg-config --cflags cpp-httplib libpq prometheus-cpp-core) "$header" || return 1
   done
 }
-# With -MG, the compiler lists a header that it cannot find, without a folder in front.
+# With -MG, the compiler lists a header that it cannot find, without a folder in front. The macros are the version of Drogon.
 missing_headers() {
-  find "$work/root/usr/include" -name '*.hpp' -exec g++ -std=c++20 -x c++ -MM -MG -I"$work/root/usr/include" {} + |
+  find "$work/root/usr/include" -name '*.hpp' -exec g++ -std=c++20 -x c++ -MM -MG -DMAJOR=1 -DMINOR=9 -DPATCH=13 -I"$work/root/usr/include" {} + |
     tr ' ' '\n' | { grep -E '^(idempotency/|core/|detail/|[a-z_]+\.hpp$)' || true; }
 }
 # The build of make is static, and its objects have the visibility that they would have in a shared library.

@@ -13,7 +13,7 @@ from pathlib import Path
 SYMBOL = re.compile(r" GLOBAL +(DEFAULT|HIDDEN) +\d+ (.*)")
 NAMESPACES = re.compile(r"idempotency::(?:[a-z_]+::)*")
 CLASS = re.compile(r"^ *(?:class|struct) (?:IDEMPOTENCY_EXPORT )?(\w+)[^;\n]*\{", re.MULTILINE)
-FUNCTION = re.compile(r"^[a-zA-Z\[][^(\n]*?(\w+)\(", re.MULTILINE)
+FUNCTION = re.compile(r"^(?=[a-zA-Z\[])[^(\n]*?(\w+)\(", re.MULTILINE)
 
 
 def public_names(headers: Path) -> set[str]:
