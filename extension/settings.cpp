@@ -186,13 +186,14 @@ Setting url{"idempotency.error_url",
             "a URL, such as https://example.com/errors#{code}",
             "Link to your documentation, in the member type of errors about keys.",
             "A URL, such as https://example.com/errors#{code}. The code of the error replaces {code}."};
-Setting jsonb{"idempotency.jsonb_limit",
-              "off",
-              read_size_or_off,
-              INT_MAX,
-              "off, or a size below 2 GB, such as 8kB",
-              "Size of the largest JSON response that is stored as jsonb.",
-              "off, or a size such as 8kB. A longer one is stored as it was sent, which takes less time."};
+Setting jsonb{
+    "idempotency.jsonb_limit",
+    "off",
+    read_size_or_off,
+    INT_MAX,
+    "off, or a size below 2 GB, such as 8kB",
+    "Size of the largest JSON response that is stored as jsonb.",
+    "off, or a size such as 8kB. A longer one is stored as it was sent, which takes less time. So is each one above 2 MB."};
 Setting late{"idempotency.refuse_late_retries",
              "off",
              read_switch,

@@ -60,6 +60,7 @@ check installation  600  tests/operations/installation.sh
 check installation.owner 300 tests/operations/schema_owner.sh
 check statements    300  tests/regress/run.sh statements
 check partitioned   300  tests/regress/run.sh partitioned
+check large_json    300  tests/faults/large_json.sh
 check conformance.adapters 600 tests/conformance/run.sh adapters
 check generated     300  make --no-print-directory codegen-check
 check runner        300  tests/static/runner.sh

@@ -63,7 +63,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.4';
-SET LOCAL idempotency_migrate.portable_hash = '58b0c60588708dd820f511271f88b62690006efafa0eb537c84221effcf89259';
+SET LOCAL idempotency_migrate.portable_hash = '5b44e09c4430b5b1dd426e7a824b2dde63049f86f1f5b9673207755b2cf9bdb9';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are no members of the extension, so dumps have
@@ -1327,6 +1327,33 @@ BEGIN
 END
 $$;
 
+-- The members of a body that decide about the response and its headers, if the body is too large
+-- for jsonb. Else NULL. The server takes 40 times the size of a text to make jsonb of it, and
+-- prints the zeros of each exponent. The operator -> of the type json builds no tree.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_members_if_large(body text)
+RETURNS jsonb
+LANGUAGE plpgsql IMMUTABLE
+AS $$
+DECLARE
+  ceiling CONSTANT integer := 2 * 1024 * 1024;
+  size bigint := octet_length(body);
+  valid json := body::json;  -- first, since a string without an end would make the search slow
+BEGIN
+  IF size <= ceiling THEN
+    SELECT size + coalesce(sum(left(token[1], 8)::integer), 0) INTO size
+    FROM regexp_matches(body, $re$"(?:[^"\\]|\\.)*"|[eE][-+]?0*([1-9][0-9]{2,})$re$, 'g') AS token;
+  END IF;
+  IF size <= ceiling THEN
+    RETURN NULL;
+  END IF;
+  RETURN (
+    SELECT coalesce(jsonb_object_agg(name, value::jsonb), '{}')
+    FROM unnest(ARRAY['id', 'version', 'code']) AS name,
+      LATERAL (SELECT (valid -> name)::text OFFSET 0) AS member (value)
+    WHERE octet_length(value) <= 100 AND value ~ '^"|^[^eE]*$');
+END
+$$;
+
 -- Completes the key with a final response, or gives it back. id is NULL for a request without a
 -- key. given has the headers of the handler. Without them, the response is JSON. The body is text
 -- or binary, and never empty. expiry is that of idempotency_store.
@@ -1339,6 +1366,7 @@ LANGUAGE plpgsql
 AS $$
 DECLARE
   size integer := coalesce(octet_length(body), length(binary_body), 0);
+  members jsonb;
   document jsonb;
   named_id text;
   headers json;
@@ -1356,7 +1384,13 @@ BEGIN
 
   IF coalesce(nullif(given ->> 'Content-Type', '') LIKE '%json%', true) THEN
     BEGIN
-      document := body::jsonb;
+      -- Most bodies are short, and have nothing like an exponent.
+      IF given IS NOT NULL
+        AND (size > 2 * 1024 * 1024 OR body ~ '[eE][-+]?[0-9]{3,}([],}[:space:]]|$)')
+      THEN
+        members := @extschema@.idempotency_members_if_large(body);
+      END IF;
+      document := coalesce(members, body::jsonb);
     EXCEPTION WHEN data_exception OR program_limit_exceeded OR statement_too_complex THEN
       IF id IS NOT NULL AND given IS NULL THEN
         RAISE EXCEPTION USING
@@ -1376,6 +1410,7 @@ BEGIN
   IF given IN (
       '{"Content-Type": "application/json"}',
       '{"Content-Type": "application/json; charset=utf-8"}')
+    AND members IS NULL
     AND status / 100 = 2
     AND NOT document ? 'one_time_secret'
     AND current_setting('idempotency.jsonb_limit', true) = 'off'
@@ -1383,7 +1418,8 @@ BEGIN
     is_plain := true; -- the usual case, in less time
   ELSE
     is_plain := given IS NULL
-      OR binary_body IS NULL AND @extschema@.idempotency_is_plain(body, document, given, headers);
+      OR binary_body IS NULL AND members IS NULL
+        AND @extschema@.idempotency_is_plain(body, document, given, headers);
     IF NOT is_plain THEN
       headers := headers::jsonb || given;
     END IF;
@@ -1421,6 +1457,7 @@ GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_succeeds,
   @extschema@.idempotency_is_final_error,
   @extschema@.idempotency_is_plain,
+  @extschema@.idempotency_members_if_large,
   @extschema@.idempotency_end
 TO PUBLIC;
 -- The fingerprint in PL/pgSQL: canonical JSON (RFC 8785). No function here is in the language sql,

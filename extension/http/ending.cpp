@@ -30,13 +30,14 @@ std::string_view body_of(const HandlerResponse& given) {
 }
 
 /// Making jsonb of a long body, and text again, takes longer than all the rest of a request.
-bool is_kept_as_sent(const HandlerResponse& given) {
-    return given.headers && static_cast<std::int64_t>(body_of(given).size()) > settings::jsonb_limit();
+bool is_above_jsonb_limit(std::string_view body) {
+    return static_cast<std::int64_t>(body.size()) > settings::jsonb_limit();
 }
 
 struct Parsed {
     Response response;
     std::optional<Datum> text = {};  ///< of its JSON, if that was printed on the way
+    bool is_kept_as_sent = false;
 };
 
 /// The status, the resource, and the body if it is JSON. Of a body that is kept as it was sent, it has only the outline.
@@ -48,11 +49,13 @@ Parsed parse(const HandlerResponse& given, bool needs_json) {
     }
     Response& response = parsed.response;
     const std::string_view body = body_of(given);
-    if (is_kept_as_sent(given)) {
-        response.body = json_or_nothing(outline_of(body));
-    } else if (const std::optional<ReadJson> usual = read_usual_json(body)) {
+    const bool is_above_limit = given.headers && is_above_jsonb_limit(body);
+    if (const std::optional<ReadJson> usual = is_above_limit ? std::nullopt : read_usual_json(body)) {
         response.body = usual->value;
         parsed.text = usual->text;
+    } else if (is_above_limit || (given.headers && is_too_large_for_jsonb(body))) {
+        response.body = outline_or_nothing(body);
+        parsed.is_kept_as_sent = true;
     } else {
         response.body = needs_json ? json_of(body) : json_or_nothing(body);
     }
@@ -68,9 +71,10 @@ struct Sent {
     bool is_plain;
 };
 
-Sent sent_with(const HandlerResponse& given, const Response& response) {
+Sent sent_with(const HandlerResponse& given, const Parsed& parsed) {
+    const Response& response = parsed.response;
     std::string ours = headers_of(response, given.location).text();
-    if (!given.headers || (!is_kept_as_sent(given) && is_plain(response, body_of(given), *given.headers, ours))) {
+    if (!given.headers || (!parsed.is_kept_as_sent && is_plain(response, body_of(given), *given.headers, ours))) {
         return {std::move(ours), true};
     }
     return {headers_of(response, given.location, *given.headers).text(), false};
@@ -109,7 +113,7 @@ bool is_redirect(int status, const Headers& headers) {
 }
 
 End end_without_key(const HandlerResponse& given) {
-    return {given.succeeds(), sent_with(given, parse(given, false).response).headers, {}};
+    return {given.succeeds(), sent_with(given, parse(given, false)).headers, {}};
 }
 
 End end_request(Oid function, const Uuid& principal_id, const Uuid& key, const HandlerResponse& given) {
@@ -117,8 +121,9 @@ End end_request(Oid function, const Uuid& principal_id, const Uuid& key, const H
         return {};
     }
     check_size(body_of(given).size());
-    const auto [response, text] = parse(given, !given.headers);
-    Sent sent = sent_with(given, response);
+    const Parsed parsed = parse(given, !given.headers);
+    const Response& response = parsed.response;
+    Sent sent = sent_with(given, parsed);
     End end{!given.passes_on_request_in_progress(), std::move(sent.headers), {}};
     if (!end.commits) {
         return end;
@@ -133,7 +138,7 @@ End end_request(Oid function, const Uuid& principal_id, const Uuid& key, const H
         complete(table, principal_id, key, whole_response(response, end.headers, given.body, given.is_binary));
     } else {
         complete(table, principal_id, key, response);
-        end.new_body = response.body && !text ? std::optional(text_of(*response.body)) : text;
+        end.new_body = response.body && !parsed.text ? std::optional(text_of(*response.body)) : parsed.text;
     }
     return end;
 }

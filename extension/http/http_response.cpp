@@ -6,6 +6,7 @@
 #include <cstdlib>
 
 #include "core/final_status.hpp"
+#include "http/json_outline.hpp"
 #include "http/members.hpp"
 #include "pg/arguments.hpp"
 #include "settings.hpp"
@@ -150,6 +151,56 @@ void push_string(JsonbParseState** state, JsonbIteratorToken token, std::string_
     (void)pushJsonbValue(state, token, &value);
 }
 
+/// Returns nothing if a function finds that its text is not JSON. The parser only computes, so its error leaves nothing behind in the
+/// transaction.
+template <typename Parse>
+std::optional<Datum> unless_invalid(Parse parse) {
+    try {
+        return parse();
+    } catch (const pg::ServerError& error) {
+        const int kind = ERRCODE_TO_CATEGORY(error.sqlstate());
+        if (kind == ERRCODE_DATA_EXCEPTION || kind == ERRCODE_PROGRAM_LIMIT_EXCEEDED) {
+            return std::nullopt;
+        }
+        throw;  // a cancelled query, or no memory
+    }
+}
+
+/// The operator -> of the type json. It builds no tree, but copies each token, so it gets memory of its own.
+/// @return an empty text for NULL
+std::string_view text_of_member(Datum json, std::string_view name) {
+    const Datum key = pg::text_datum(name);
+    const std::optional<Datum> value = pg::make([&] {
+        LOCAL_FCINFO(call, 2);
+        InitFunctionCallInfoData(*call, nullptr, 2, InvalidOid, nullptr, nullptr);
+        call->args[0] = {json, false};
+        call->args[1] = {key, false};
+        const MemoryContext tokens = AllocSetContextCreate(CurrentMemoryContext, "JSON tokens", ALLOCSET_DEFAULT_SIZES);
+        const MemoryContext caller = MemoryContextSwitchTo(tokens);
+        const Datum found = json_object_field(call);
+        MemoryContextSwitchTo(caller);
+        const std::optional<Datum> copy = call->isnull ? std::nullopt : std::optional(datumCopy(found, false, -1));
+        MemoryContextDelete(tokens);
+        return copy;
+    });
+    return value ? pg::bytes_of(*value) : std::string_view();
+}
+
+/// An object with only the members that decide about a response and its headers, as far as they are short.
+std::string members_we_read(std::string_view json) {
+    constexpr std::size_t size_max = 100;
+    const Datum text = pg::text_datum(json);
+    JsonObject members;
+    for (const std::string_view name : {"id", "version", "code"}) {
+        const std::string_view value = text_of_member(text, name);
+        const bool is_short = !value.empty() && value.size() <= size_max;
+        if (is_short && (value.starts_with('"') || value.find_first_of("eE") == std::string_view::npos)) {
+            members.add(quoted(name) + ':' + std::string(value));
+        }
+    }
+    return members.text();
+}
+
 /// A stored response.
 /// @param mark more headers, as JSON without the braces
 /// @return nothing for a one-time secret
@@ -276,17 +327,13 @@ std::optional<Datum> json_of(std::string_view body) {
     }
 }
 
-/// The same, or nothing if it is not JSON. jsonb_in only computes, so its error leaves nothing behind in the transaction.
 std::optional<Datum> json_or_nothing(std::string_view body) {
-    try {
-        return json_of(body);
-    } catch (const pg::ServerError& error) {
-        const int kind = ERRCODE_TO_CATEGORY(error.sqlstate());
-        if (kind == ERRCODE_DATA_EXCEPTION || kind == ERRCODE_PROGRAM_LIMIT_EXCEEDED) {
-            return std::nullopt;
-        }
-        throw;  // a cancelled query, or no memory
-    }
+    return unless_invalid([&] { return json_of(body); });
+}
+
+std::optional<Datum> outline_or_nothing(std::string_view body) {
+    const std::string outline = outline_of(body);
+    return unless_invalid([&] { return json_of(is_too_large_for_jsonb(body) ? members_we_read(outline) : outline); });
 }
 
 /// JSON as text, written where the server expects it.

@@ -68,6 +68,10 @@ using Headers = std::map<std::string, std::string, std::less<>>;
 /// The same, or nothing if it is not JSON.
 [[nodiscard]] std::optional<Datum> json_or_nothing(std::string_view body);
 
+/// As much of a body as its headers need, as jsonb. That takes little time and memory, whatever the body is.
+/// @return nothing if its outermost level is not JSON
+[[nodiscard]] std::optional<Datum> outline_or_nothing(std::string_view body);
+
 /// JSON as text.
 [[nodiscard]] Datum text_of(Datum body);
 

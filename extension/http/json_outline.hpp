@@ -1,24 +1,62 @@
-// The outermost level of a long JSON text, which is quick to parse.
-// Used by ending.
+// Looks at a JSON text without parsing it: whether it is too large for jsonb, and its outermost level.
+// Used by ending and http_response.
 #pragma once
 
+#include <algorithm>
 #include <string>
 #include <string_view>
 
 namespace idempotency {
+
+/// The server takes 40 times the size of a text to make jsonb of it. sql/portable/ending.sql has this number too.
+inline constexpr std::size_t jsonb_ceiling = std::size_t{2} * 1024 * 1024;
+
+/// The place of the quote that ends a string, or the end of the text.
+[[nodiscard]] inline std::size_t end_of_string(std::string_view json, std::size_t opening_quote) {
+    std::size_t at = opening_quote + 1;
+    while (at < json.size() && json[at] != '"') {
+        at += json[at] == '\\' ? 2 : 1;
+    }
+    return at;
+}
+
+/// The number at the start of a text, without its sign. It stops growing above the ceiling.
+[[nodiscard]] inline std::size_t magnitude_of(std::string_view text) {
+    std::size_t number = 0;
+    for (const char c : text.substr(text.starts_with('+') || text.starts_with('-') ? 1 : 0)) {
+        if (c < '0' || c > '9') {
+            break;
+        }
+        number = std::min(10 * number + static_cast<std::size_t>(c - '0'), jsonb_ceiling + 1);
+    }
+    return number;
+}
+
+/// Whether a text is above the ceiling, with the zeros that jsonb prints for each exponent of 100 or more.
+[[nodiscard]] inline bool is_too_large_for_jsonb(std::string_view json) {
+    std::size_t size = json.size();
+    for (std::size_t at = 0; at < json.size() && size <= jsonb_ceiling; ++at) {
+        if (json[at] == '"') {
+            at = end_of_string(json, at);
+        } else if (json[at] == 'e' || json[at] == 'E') {
+            const std::size_t zeros = magnitude_of(json.substr(at + 1));
+            size += zeros >= 100 ? zeros : 0;
+        }
+    }
+    return size > jsonb_ceiling;
+}
 
 /// An object with its inner objects and arrays made empty, such as {"id": 7, "lines": []}. An array becomes an empty one.
 /// It checks nothing: what it leaves out may not be JSON.
 [[nodiscard]] inline std::string outline_of(std::string_view json) {
     std::string outline;
     std::size_t kept_from = 0;
-    int depth = json.starts_with('[') ? 1 : 0;
+    const std::size_t first = json.find_first_not_of(" \t\r\n");
+    int depth = first != std::string_view::npos && json[first] == '[' ? 1 : 0;
     for (std::size_t at = 0; at < json.size(); ++at) {
         const char c = json[at];
         if (c == '"') {
-            for (++at; at < json.size() && json[at] != '"'; ++at) {
-                at += json[at] == '\\' ? 1 : 0;
-            }
+            at = end_of_string(json, at);
         } else if ((c == '{' || c == '[') && ++depth == 2) {
             outline.append(json.substr(kept_from, at + 1 - kept_from));
             kept_from = json.size();
