@@ -42,6 +42,7 @@ check node.protocol 900  tests/conformance/apps/express/protocol.sh express
 check python.protocol 600 tests/conformance/apps/flask/protocol.sh fastapi
 check rails.protocol 600 tests/conformance/apps/rails/protocol.sh
 check recipes       600  tests/docs/recipes.py
+check recipes.postgrest 300 tests/docs/postgrest.py
 check migrations    600  tests/operations/migrations.sh
 check install      1800  tests/packaging/install.sh
 check rails         600  tests/conformance/run.sh rails

@@ -25,6 +25,8 @@ ROOT = pathlib.Path(__file__).resolve().parents[2]
 PAGE = ROOT.joinpath(*sys.argv[1:], "docs/recipes.md").read_text()
 IS_1_0 = sys.argv[-1].endswith("/1.0")  # its programs keep what they could do then
 BLOCKS = {title: re.findall(r"^```(\w+)\n(.*?)^```$", text, re.M | re.S) for title, text in re.findall(r"^## (.*?)$(.*?)(?=^## |\Z)", PAGE, re.M | re.S)}
+if not sys.argv[1:]:
+    del BLOCKS["Add the header to PostgREST"]  # postgrest.py runs today's recipe
 SCHEMA = """
     CREATE TABLE orders (id serial PRIMARY KEY, sku text, quantity integer, payments integer NOT NULL DEFAULT 0);
     CREATE TABLE payments (charge integer, amount integer, id uuid UNIQUE);
@@ -383,7 +385,7 @@ def sell_to_ai_agents(folder, db):
 
 
 def add_the_header_to_postgrest(_, db):
-    """PostgREST sets these settings, calls the function in one transaction, and reads the status and the headers."""
+    """The recipe of 1.0 to 1.3. PostgREST sets these settings, calls the function in one transaction, and reads the status and the headers."""
     principal = db.execute("INSERT INTO principals VALUES (gen_random_uuid()) RETURNING id::text").fetchone()[0]
     for _, text in BLOCKS["Add the header to PostgREST"]:
         db.execute(text)
