@@ -82,6 +82,7 @@ all   payments      600  tests/conformance/run.sh payments
 all   next          900  tests/conformance/run.sh next
 all   prisma        600  tests/conformance/prisma.sh
 all   schema_tools  600  tests/conformance/schema_tools.sh
+all   schema_tools.goose 900 tests/operations/goose.sh
 all   shop          300  tests/docs/shop.sh
 all   forms         300  tests/conformance/forms.sh
 all   memory        600  tests/faults/memory.sh
