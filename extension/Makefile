@@ -44,7 +44,7 @@ include $(PGXS)
 
 # After PGXS, whose first target is the one that make without a name builds.
 released = ../sql/partitions.sql ../sql/shared.sql ../sql/install.sql
-new = ../sql/labels.sql ../sql/own_commits.sql ../sql/cookies.sql ../sql/deferred.sql
+new = ../sql/labels.sql ../sql/own_commits.sql ../sql/cookies.sql ../sql/deferred.sql ../sql/drop_partitions.sql
 pg_idempotency--$(version).sql: ../sql/pg_idempotency.sql $(released) $(new)
 	cat $^ >$@
 # An update replaces the released objects in place, and leaves their grants as the operator has set them.

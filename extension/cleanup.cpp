@@ -1,5 +1,7 @@
 // idempotency_cleanup: deletes expired keys, batch after batch. If the table is partitioned, this maintains its partitions first.
+#include <algorithm>
 #include <string>
+#include <vector>
 
 #include "key_table.hpp"
 #include "pg/as_owner.hpp"
@@ -31,7 +33,7 @@ void require_own_transaction(FunctionCallInfo fcinfo) {
     }
 }
 
-/// The table idempotency_keys, or its default partition. It holds until the end of the transaction that has locked it.
+/// The table idempotency_keys, or one of its partitions. It holds until the end of the transaction that has locked it.
 struct Table {
     std::string schema;  ///< quoted
     std::string name;    ///< with the schema
@@ -80,19 +82,27 @@ Table lock_table(Oid function) {
     return table;
 }
 
-/// Locks the table whose keys are deleted one by one. Of a partitioned table, that is the default partition.
-/// @return nothing if there is none
-std::optional<Table> lock_table_of_single_keys(Oid function) {
+/// Locks the table or the partition whose keys are deleted one by one.
+/// @param oid as an earlier transaction has found it
+/// @return nothing if it has no rows of its own, or no longer belongs to idempotency_keys
+std::optional<Table> lock_table_with_rows(Oid function, Oid oid) {
     Table table = lock_table(function);
     if (table.kind != RELKIND_PARTITIONED_TABLE) {
         return table;
     }
-    const Oid partition = pg::call([&] { return get_default_partition_oid(table.oid); });
-    if (!OidIsValid(partition)) {
-        return std::nullopt;
-    }
-    pg::call([&] { LockRelationOid(partition, RowExclusiveLock); });
-    return table_of(partition);
+    const bool has_rows = pg::call([&] {
+        Relation partition = try_table_open(oid, RowExclusiveLock);
+        if (partition == nullptr) {
+            return false;
+        }
+        List* const ancestors = get_partition_ancestors(oid);
+        const bool found = list_member_oid(ancestors, table.oid) && partition->rd_rel->relkind == RELKIND_RELATION &&
+                           RelationGetNumberOfBlocks(partition) > 0;
+        list_free(ancestors);
+        table_close(partition, NoLock);
+        return found;
+    });
+    return has_rows ? std::optional(table_of(oid)) : std::nullopt;
 }
 
 /// Each batch and each partition has a transaction of its own, in which it finds its table again.
@@ -119,7 +129,7 @@ void run_as_owner(const Table& table, Step step) {
     SPI_freetuptable(SPI_tuptable);  // else every step would take memory until the procedure ends
 }
 
-/// Adds, empties and drops partitions, one after the other.
+/// Adds and empties partitions, one after the other.
 void maintain_partitions(Oid function, TimestampTz now) {
     int added = 0;
     int emptied = 0;
@@ -140,6 +150,20 @@ void maintain_partitions(Oid function, TimestampTz now) {
     pg::call([&] { ereport(NOTICE, errmsg("partitions of idempotency_keys added: %d, emptied: %d", added, emptied)); });
 }
 
+/// Drops the partitions that are empty. Now and then, this makes new requests wait until the running ones have ended.
+void drop_partitions(Oid function) {
+    begin_transaction();
+    if (!has_sql_of("1.4")) {
+        return;  // before that version, idempotency_maintain_partition has dropped them
+    }
+    const Table table = lock_table(function);
+    const int wait_ms = std::min(1000, settings::wait_timeout() / 2);  // a request fails after wait_timeout
+    run_as_owner(table, [&] {
+        pg::execute("SELECT " + table.schema + ".idempotency_drop_partitions($1, $2)",
+                    {{REGCLASSOID, ObjectIdGetDatum(table.oid)}, {INT4OID, Int32GetDatum(wait_ms)}});
+    });
+}
+
 std::string sql_to_delete_batch(const Table& table) {
     return "WITH deleted AS (DELETE FROM " + table.name +
            " WHERE ctid OPERATOR(pg_catalog.=) ANY (ARRAY(SELECT ctid FROM " + table.name +
@@ -151,11 +175,11 @@ std::string sql_to_delete_batch(const Table& table) {
 
 /// Deletes the keys that expired in some time, in batches. Keys that another transaction uses are passed over.
 /// @return how many
-std::int64_t delete_expired(Oid function, TimestampTz from, TimestampTz until, std::int64_t batch_size) {
+std::int64_t delete_expired(Oid function, Oid oid, TimestampTz from, TimestampTz until, std::int64_t batch_size) {
     std::int64_t deleted = 0;
     for (std::int64_t batch = batch_size; batch == batch_size; deleted += batch) {
         begin_transaction();
-        const std::optional<Table> table = lock_table_of_single_keys(function);
+        const std::optional<Table> table = lock_table_with_rows(function, oid);
         if (!table) {
             break;
         }
@@ -204,14 +228,14 @@ bool is_distributed(const Table& table) {
 
 /// Deletes all expired keys. While an old transaction runs, the index keeps the entries of keys that were deleted before, and each search reads them again.
 /// So this goes back from now in growing steps, and leaves the rest to the next cleanup if a step takes a second for nothing.
-std::int64_t delete_all_expired(Oid function, TimestampTz now, std::int64_t batch_size) {
+std::int64_t delete_all_expired(Oid function, Oid oid, TimestampTz now, std::int64_t batch_size) {
     constexpr std::int64_t last_step = 365 * USECS_PER_DAY;
     std::int64_t deleted = 0;
     TimestampTz until = now;
     for (std::int64_t step = 5 * USECS_PER_MINUTE; until != DT_NOBEGIN; step *= 2) {
         const TimestampTz from = step < last_step ? until - step : DT_NOBEGIN;
         const TimestampTz began = GetCurrentTimestamp();
-        const std::int64_t found = delete_expired(function, from, until, batch_size);
+        const std::int64_t found = delete_expired(function, oid, from, until, batch_size);
         deleted += found;
         if (found == 0 && GetCurrentTimestamp() - began > USECS_PER_SEC) {
             break;
@@ -219,6 +243,47 @@ std::int64_t delete_all_expired(Oid function, TimestampTz now, std::int64_t batc
         until = from;
     }
     return deleted;
+}
+
+/// Deletes the expired keys that have not gone with their partition. A single live key keeps a partition, and the first one can get such keys for ever.
+std::int64_t delete_in_partitions(Oid function, TimestampTz now, std::int64_t batch_size) {
+    begin_transaction();
+    const Table table = lock_table(function);
+    const Oid default_partition = pg::call([&] { return get_default_partition_oid(table.oid); });
+    const List* const tree = pg::call([&] { return find_all_inheritors(table.oid, NoLock, nullptr); });
+    std::vector<Oid> partitions;
+    for (int i = 1; i < list_length(tree); ++i) {  // the first one is the table itself
+        partitions.push_back(list_nth_oid(tree, i));
+    }
+
+    // Emptying a partition costs far less, so its keys wait for that. With one ttl, the last key expires an interval after the first.
+    // A request that comes late, or an attempt with own commits, can add a day. The doctor allows the same time.
+    TimestampTz overdue = DT_NOBEGIN;
+    run_as_owner(table, [&] {
+        pg::execute("SELECT $1 - current_setting('idempotency.partition_interval')::interval - interval '24 hours'",
+                    {{TIMESTAMPTZOID, TimestampTzGetDatum(now)}});
+        overdue = DatumGetTimestampTz(*pg::column(1));
+    });
+
+    std::int64_t deleted = 0;
+    for (const Oid partition : partitions) {
+        deleted += delete_all_expired(function, partition, partition == default_partition ? now : overdue, batch_size);
+    }
+    return deleted;
+}
+
+/// @return how many keys it has deleted one by one
+std::int64_t clean_up(Oid function, TimestampTz now, std::int64_t batch_size) {
+    const Table table = lock_table(function);
+    if (table.kind == RELKIND_PARTITIONED_TABLE) {
+        maintain_partitions(function, now);
+        drop_partitions(function);
+        return delete_in_partitions(function, now, batch_size);
+    }
+    if (is_distributed(table)) {
+        return delete_on_shards(function, now, batch_size);
+    }
+    return delete_all_expired(function, table.oid, now, batch_size);
 }
 
 }  // namespace
@@ -232,12 +297,7 @@ PG_ENTRY(idempotency_cleanup, VOIDOID, INT4OID) {
     const Oid function = fcinfo->flinfo->fn_oid;
     // A request may outlive its key, and a retry that waits for it has to find the response: the key stays for as long as a retry waits.
     const TimestampTz now = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), -settings::wait_timeout());
-    const Table table = lock_table(function);
-    const auto delete_all = is_distributed(table) ? delete_on_shards : delete_all_expired;
-    if (table.kind == RELKIND_PARTITIONED_TABLE) {
-        maintain_partitions(function, now);
-    }
-    const std::int64_t deleted = delete_all(function, now, batch_size);
+    const std::int64_t deleted = clean_up(function, now, batch_size);
     pg::call([&] { ereport(NOTICE, errmsg("expired idempotency keys deleted: " INT64_FORMAT, deleted)); });
     return Datum{};
 }

@@ -1,4 +1,4 @@
--- The part of the cleanup that maintains a partitioned table. Only the extension has it.
+-- The part of the cleanup that adds and empties partitions. Only the extension has it.
 
 -- idempotency_cleanup calls this with the privileges of the owner of the table, and with
 -- search_path = pg_catalog, pg_temp.
@@ -17,7 +17,22 @@ DECLARE
     moment / length * length);
   bounds uuid[] := ARRAY(
     SELECT rpad(lpad(to_hex(time), 12, '0'), 32, '0')
-    FROM unnest(ARRAY[moment, starts, (starts / length + 1) * length]) AS time);
+    FROM unnest(ARRAY[moment, starts, (starts / length + 1) * length, moment / length * length])
+      AS time);
+  -- The keys of that moment, of the two ends of a new partition, and of the start of this interval.
+  present uuid := bounds[1];
+  new_from uuid := bounds[2];
+  new_to uuid := bounds[3];
+  end_of_past uuid := bounds[4];
+  -- Subscribers of the table as a whole get neither the TRUNCATE of a partition, nor the rows of a
+  -- table that becomes one. A key that stays there stops them when a client uses it again.
+  is_published boolean := EXISTS (
+    SELECT FROM pg_publication AS p, pg_class AS c
+    WHERE c.oid = keys AND pubviaroot
+    AND (puballtables
+      OR p.oid IN (SELECT prpubid FROM pg_publication_rel WHERE prrelid = keys)
+      OR p.oid IN (SELECT pnpubid FROM pg_publication_namespace WHERE pnnspid = relnamespace)));
+  needed_after timestamptz := CASE WHEN is_published THEN '-infinity' ELSE at END;
   partition regclass;
   default_partition regclass := (
     SELECT nullif(partdefid, 0) FROM pg_partitioned_table WHERE partrelid = keys);
@@ -37,6 +52,16 @@ BEGIN
   LIMIT 1;
 
   IF partition IS NULL AND starts < moment + 2 * length THEN
+    IF default_partition IS NOT NULL THEN
+      EXECUTE format('SELECT EXISTS (SELECT FROM %s WHERE key >= %L AND key < %L)',
+        default_partition, new_from, new_to)
+      INTO found_keys;
+    END IF;
+    IF found_keys AND is_published THEN
+      reached := new_to; -- the default partition keeps the keys of this interval
+      RETURN;
+    END IF;
+
     -- Created apart and attached: CREATE TABLE ... PARTITION OF would lock the table against
     -- requests.
     EXECUTE format(
@@ -57,51 +82,40 @@ BEGIN
       EXECUTE format('REVOKE %s ON %s FROM %s', given.privilege_type, new_partition, given.role);
     END LOOP;
 
-    IF default_partition IS NOT NULL THEN
-      EXECUTE format('SELECT EXISTS (SELECT FROM %s WHERE key >= %L AND key < %L)',
-        default_partition, bounds[2], bounds[3])
-      INTO found_keys;
-      IF found_keys THEN
-        EXECUTE format('LOCK TABLE %s IN ACCESS EXCLUSIVE MODE', default_partition);
-        EXECUTE format(
-          'WITH moved AS (DELETE FROM %s WHERE key >= %L AND key < %L RETURNING *) '
-            'INSERT INTO %s SELECT * FROM moved',
-          default_partition, bounds[2], bounds[3], new_partition);
-      END IF;
+    IF found_keys THEN
+      EXECUTE format('LOCK TABLE %s IN ACCESS EXCLUSIVE MODE', default_partition);
+      EXECUTE format(
+        'WITH moved AS (DELETE FROM %s WHERE key >= %L AND key < %L RETURNING *) '
+          'INSERT INTO %s SELECT * FROM moved',
+        default_partition, new_from, new_to, new_partition);
     END IF;
     EXECUTE format('ALTER TABLE %s ATTACH PARTITION %s FOR VALUES FROM (%L) TO (%L)',
-      keys, new_partition, bounds[2], bounds[3]);
+      keys, new_partition, new_from, new_to);
     added := 1;
-    reached := bounds[3];
-  ELSIF reached <= bounds[1] THEN
-    EXECUTE format('SELECT EXISTS (SELECT FROM %s WHERE expires_at > %L)', partition, at)
+    reached := new_to;
+  ELSIF reached <= present AND pg_relation_size(partition) > 0 THEN
+    EXECUTE format('SELECT EXISTS (SELECT FROM %s WHERE expires_at > %L)', partition, needed_after)
     INTO found_keys;
     IF found_keys THEN
       RETURN;
     END IF;
 
-    -- Emptying it frees the space at once. Dropping it needs a moment without any request, since
-    -- they lock all partitions.
-    IF pg_relation_size(partition) = 0 THEN
-      EXECUTE format('LOCK TABLE ONLY %s IN ACCESS EXCLUSIVE MODE', keys);
-    END IF;
+    -- Emptying it frees the space at once, and only requests that use this partition wait for that.
     EXECUTE format('LOCK TABLE %s IN ACCESS EXCLUSIVE MODE', partition);
-    EXECUTE format('SELECT EXISTS (SELECT FROM %s WHERE expires_at > %L)', partition, at)
+    EXECUTE format('SELECT EXISTS (SELECT FROM %s WHERE expires_at > %L)', partition, needed_after)
     INTO found_keys; -- of a late retry
-    IF NOT found_keys AND pg_relation_size(partition) = 0 THEN
-      EXECUTE format('DROP TABLE %s', partition);
-    ELSIF NOT found_keys THEN
+    IF NOT found_keys THEN
       EXECUTE format('TRUNCATE %s', partition);
       emptied := 1;
-      reached := previous;
     END IF;
   END IF;
 EXCEPTION WHEN lock_not_available OR deadlock_detected THEN
-  -- Requests are in the way. The next cleanup tries again.
-  reached := CASE WHEN partition IS NOT NULL THEN reached END;
+  -- Requests or a dump are in the way, probably of the other expired partitions too. Each try holds
+  -- up requests, so leave them all to the next cleanup.
+  reached := CASE WHEN partition IS NOT NULL THEN greatest(reached, end_of_past) END;
 END
 $$;
 
 COMMENT ON FUNCTION idempotency_maintain_partition IS
-'Part of idempotency_cleanup: adds, empties or drops the next partition after the one that ends '
-'with the key reached.';
+'Part of idempotency_cleanup: adds or empties the next partition after the one that ends with '
+'the key reached.';

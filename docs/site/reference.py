@@ -22,9 +22,9 @@ TASKS = {
 }
 OLDER = "begin_request end_request end_with_headers"
 INTERNAL = (
-    "add_principal adds_as_owner check_by_name end_attempt end_form install_grants install_roles"
-    " install_tables install_warnings is_of_other_kind may_have_written meet_attempt own_principals"
-    " store_cookies take_draft with_cookies"
+    "add_principal adds_as_owner check_by_name drop_partitions end_attempt end_form install_grants"
+    " install_roles install_tables install_warnings is_of_other_kind may_have_written meet_attempt"
+    " own_principals store_cookies take_draft with_cookies"
 )
 
 

@@ -18,6 +18,7 @@ extern "C" {
 #include <catalog/pg_am.h>
 #include <catalog/pg_class.h>
 #include <catalog/pg_constraint.h>
+#include <catalog/pg_inherits.h>
 #include <catalog/pg_proc.h>
 #include <catalog/pg_type.h>
 #include <commands/async.h>

@@ -52,6 +52,35 @@ sql "$publisher dbname=parted" "SET idempotency.partition_interval = '2 days'" '
    SELECT '$principal', rpad(lpad(to_hex((extract(epoch FROM now() + interval '3 days') * 1000)::bigint), 12, '0'), 32, '0')::uuid, 'x', sha256('x'), now()"
 test_that 'partitioned: the publisher has one more partition' [ "$(partitions "$publisher")" -gt "$(partitions "$subscriber")" ]
 test_that 'partitioned: a key in it arrives' becomes 1 "$subscriber dbname=parted" 'SELECT count(*) FROM idempotency_keys'
+# PostgreSQL publishes neither the TRUNCATE of a partition, nor the rows of a table that becomes one.
+add_key() { # MADE LIFE: times from the beginning of this test
+  sql "$publisher dbname=parted" "INSERT INTO idempotency_keys (principal_id, key, action, request_sha256, expires_at)
+    VALUES ('$principal', $(key_at "$1"), 'x', sha256('x'), now() + interval '$2')"
+}
+began=$(date +%s)
+key_at() { echo "rpad(lpad(to_hex(($began + extract(epoch FROM interval '$1'))::bigint * 1000), 12, '0'), 32, '0')::uuid"; }
+keys_are_the_same() { # or the subscriber has stopped
+  local keys='SELECT key, expires_at FROM idempotency_keys ORDER BY key' position
+  position=$(sql "$publisher" 'SELECT pg_current_wal_lsn()')
+  until is t "$publisher" "SELECT replay_lsn >= '$position' FROM pg_stat_replication WHERE application_name = 'parted'" >/dev/null; do
+    is 0 "$subscriber" "SELECT apply_error_count FROM pg_stat_subscription_stats WHERE subname = 'parted'" || return 1
+    sleep 0.05
+  done
+  is "$(sql "$publisher dbname=parted" "$keys")" "$subscriber dbname=parted" "$keys"
+}
+add_key '7 days' '1 day'
+sql "$publisher dbname=parted" "SET idempotency.partition_interval = '7 days'" 'CALL idempotency_cleanup()'
+test_that 'partitioned: a key that came before its partition stays' keys_are_the_same
+sql "$publisher dbname=parted" 'DROP TABLE idempotency_keys_first' \
+  "CREATE TABLE past PARTITION OF idempotency_keys FOR VALUES FROM (MINVALUE) TO ($(key_at '-1 day'))"
+add_key '-2 days' '-1 hour'
+sql "$publisher dbname=parted" 'CALL idempotency_cleanup()' \
+  "SELECT FROM idempotency_save_final('$principal', $(key_at '-2 days'), 'x', sha256('x'), 404)"
+test_that 'partitioned: a late retry does not stop the subscriber' keys_are_the_same
+sql "$publisher dbname=parted" "UPDATE idempotency_keys SET expires_at = now() - interval '2 days' WHERE key = $(key_at '-2 days')" \
+  'CALL idempotency_cleanup()' 'CALL idempotency_cleanup()'
+test_that 'partitioned: an expired partition goes' is t "$publisher dbname=parted" "SELECT to_regclass('past') IS NULL"
+test_that 'partitioned: its keys go there too' keys_are_the_same
 sql "$subscriber dbname=parted" 'DROP SUBSCRIPTION parted'
 
 # Left for the cleanup there.

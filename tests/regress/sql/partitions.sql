@@ -42,6 +42,30 @@ SELECT add_key('0', '1 day');
 :rows_by_partition;
 CALL idempotency_cleanup();
 :rows_by_partition;
+-- A live key keeps its partition, but not the keys that expired more than a day and an interval ago. They go in batches, from each partition.
+CREATE TABLE first PARTITION OF idempotency_keys FOR VALUES FROM (MINVALUE) TO (key_at('-30 days'));
+CREATE TABLE second PARTITION OF idempotency_keys FOR VALUES FROM (key_at('-29 days')) TO (key_at('-20 days'));
+SELECT count(*)
+FROM unnest('{-40 days, -25 days, 1 day}'::interval[]) AS made,
+  unnest('{1 year, -47 hours, -49 hours, -50 hours, -3 years}'::interval[]) WITH ORDINALITY AS lives (life, n),
+  add_key(made - n * interval '1 minute', life);
+CALL idempotency_cleanup(2);
+SELECT count(*) FILTER (WHERE expires_at < now()) AS expired, count(*) FILTER (WHERE expires_at > now() + '2 days') AS live FROM idempotency_keys;
+DELETE FROM idempotency_keys WHERE expires_at NOT BETWEEN now() AND now() + '2 days';
+CALL idempotency_cleanup();
+SELECT to_regclass('first'), to_regclass('second');
+
+-- One cleanup drops at most 50 empty partitions, since requests wait for it.
+DO $$ BEGIN
+  FOR n IN 1..52 LOOP
+    EXECUTE format('CREATE TABLE past_%s PARTITION OF idempotency_keys FOR VALUES FROM (%L) TO (%L)', n, key_at(-(n + 3) * interval '24h'), key_at(-(n + 2) * interval '24h'));
+  END LOOP;
+END $$;
+CALL idempotency_cleanup();
+SELECT count(*) FROM pg_tables WHERE tablename ~ '^past_';
+CALL idempotency_cleanup();
+SELECT count(*) FROM pg_tables WHERE tablename ~ '^past_';
+
 -- Partitions belong to the owner of the table, no matter who calls the cleanup.
 CREATE ROLE keys_owner;
 GRANT ALL ON SCHEMA public TO keys_owner;

@@ -1,0 +1,72 @@
+-- The part of the cleanup that drops empty partitions. Only the extension has it.
+
+-- A DROP needs a moment without any request, and new requests queue up behind it while it waits.
+-- A busy table has no such moment. So this waits once for several partitions, and notes the attempt
+-- in a comment on the newest one. If the wait was in vain, the next one needs as many new ones.
+CREATE FUNCTION idempotency_drop_partitions(keys regclass, wait_ms integer DEFAULT 0)
+RETURNS void
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+SET lock_timeout = '50ms'
+AS $$
+DECLARE
+  worth_a_wait constant integer := 4;
+  most_at_once constant integer := 50;
+  note constant text := 'Empty. idempotency_cleanup has waited in vain to drop it.';
+  present text := lpad(to_hex((extract(epoch FROM now()) * 1000)::bigint), 12, '0');
+  unused regclass[] := '{}'; -- the newest first
+  partition regclass;
+  waits boolean;
+  found_keys boolean;
+BEGIN
+  FOR partition IN
+    SELECT oid
+    FROM pg_inherits
+    JOIN pg_class ON oid = inhrelid,
+      substring(pg_get_expr(relpartbound, 0) FROM 'TO [(]''(.{36})') AS ends
+    WHERE inhparent = keys AND relkind = 'r' AND ends::uuid <= rpad(present, 32, '0')::uuid
+    ORDER BY ends::uuid DESC
+  LOOP
+    IF pg_relation_size(partition) = 0 THEN
+      unused := unused || partition;
+    END IF;
+    EXIT WHEN cardinality(unused) = most_at_once;
+  END LOOP;
+  IF unused = '{}' THEN
+    RETURN;
+  END IF;
+
+  waits := wait_ms > 0 AND cardinality(unused) >= worth_a_wait AND NOT EXISTS (
+    SELECT FROM unnest(unused[:worth_a_wait]) AS oid WHERE obj_description(oid, 'pg_class') = note);
+  IF waits THEN
+    EXECUTE format('COMMENT ON TABLE %s IS %L', unused[1], note);
+  END IF;
+
+  BEGIN
+    PERFORM set_config('lock_timeout', wait_ms::text, true);
+    EXECUTE format('LOCK TABLE ONLY %s IN ACCESS EXCLUSIVE MODE %s',
+      keys, CASE WHEN NOT waits THEN 'NOWAIT' END);
+    SET LOCAL lock_timeout = '50ms';
+    FOREACH partition IN ARRAY unused LOOP
+      EXECUTE format('LOCK TABLE %s IN ACCESS EXCLUSIVE MODE', partition);
+      EXECUTE format('SELECT EXISTS (SELECT FROM %s)', partition)
+      INTO found_keys; -- of a late retry
+      -- The size also tells of a key that the snapshot of the caller does not see.
+      IF NOT found_keys AND pg_relation_size(partition) = 0 THEN
+        EXECUTE format('DROP TABLE %s', partition);
+      END IF;
+    END LOOP;
+  EXCEPTION WHEN lock_not_available OR deadlock_detected THEN
+    NULL; -- the note stays
+  END;
+EXCEPTION WHEN lock_not_available OR deadlock_detected THEN
+  NULL; -- another cleanup is at work
+END
+$$;
+
+COMMENT ON FUNCTION idempotency_drop_partitions IS
+'Part of idempotency_cleanup: drops up to 50 empty partitions of the past. If four have piled up '
+'since it last waited, it waits up to wait_ms for running requests.';
+
+-- It does nothing that its caller could not do with DROP TABLE.
+GRANT EXECUTE ON FUNCTION idempotency_drop_partitions TO PUBLIC;
