@@ -9,21 +9,24 @@ constexpr std::string_view rights_on_jobs =
     "GRANT USAGE ON SCHEMA cron TO {role};\n"
     "GRANT SELECT ON cron.job, cron.job_run_details TO {role};";
 
+// idempotency_stats reads the index on expires_at, and stops counting at 10,000. Keys wait for their partition as long as extension/cleanup.cpp lets them.
 constexpr std::string_view expired_sql = R"(
 WITH {key_table}, lag AS (
   SELECT now() - stats.earliest_expiry AS lag, CASE WHEN stats.expired < 10000 THEN stats.expired::text ELSE '10,000 or more' END AS expired,
-    greatest(2 * coalesce(current_setting('idempotency.cleanup_interval', true), '5min')::interval, interval '1 minute') AS allowed
-  FROM idempotency_stats() AS stats
+    greatest(2 * coalesce(current_setting('idempotency.cleanup_interval', true), '5min')::interval, interval '1 minute') AS allowed,
+    CASE WHEN partitioned THEN coalesce(current_setting('idempotency.partition_interval', true), '6h')::interval + '24 hours' ELSE '0' END AS for_partition
+  FROM key_table, idempotency_stats() AS stats
 )
 SELECT 'ok', format('expired keys that wait for the cleanup: %s', expired) || CASE WHEN partitioned THEN '; most go with their partition' ELSE '' END, ''
 FROM key_table, lag
 UNION ALL
-SELECT CASE WHEN lag > interval '1 day' THEN 'critical' ELSE 'warning' END,
+SELECT CASE WHEN lag > for_partition + '1 day' THEN 'critical' ELSE 'warning' END,
   format('the cleanup does not keep up; expired keys: %s, the oldest %s ago', expired, date_trunc('second', lag)),
   format('CALL %I.idempotency_cleanup();', schema)
-FROM key_table, lag WHERE lag > allowed AND NOT partitioned AND NOT hidden{or_hidden_rows})";
+FROM key_table, lag WHERE lag > for_partition + allowed AND NOT hidden{or_hidden_rows})";
 
 // A partition is compared with the table's rows in its range; the server looks only into that one.
+// The cleanup waits for requests once per four empty partitions, so twelve are three waits in vain. It empties no published partition that has keys.
 constexpr std::string_view partitions_sql = R"(
 WITH {key_table}, bound AS (
   SELECT format('%I.%I', n.nspname, c.relname) AS name, pg_get_expr(c.relpartbound, c.oid) AS text
@@ -34,6 +37,9 @@ WITH {key_table}, bound AS (
   FROM bound WHERE text <> 'DEFAULT'
 ), partition AS (
   SELECT range.*, to_timestamp(('x0000' || translate(left(end_key::text, 13), '-', ''))::bit(64)::bigint / 1000.0) AS until FROM range
+), past AS (
+  SELECT (SELECT expires_at FROM idempotency_keys WHERE key >= p.first_key AND key < p.end_key ORDER BY expires_at DESC LIMIT 1) AS last_expiry
+  FROM key_table AS t, partition AS p WHERE p.until < now() - interval '1 hour' AND NOT t.hidden
 ), now_key AS (
   SELECT rpad(lpad(to_hex((extract(epoch FROM now()) * 1000)::bigint), 12, '0'), 32, '0')::uuid AS key
 ), state AS (
@@ -49,13 +55,17 @@ FROM key_table AS t, state AS s, LATERAL (VALUES
    CASE WHEN has_default THEN 'no partition holds the keys of now: they go to the default partition, whose rows are deleted one by one'
      ELSE 'no partition holds the keys of now: idempotency_begin fails' END),
   (CASE WHEN has_now AND until < now() + step THEN 'warning' END, format('the last partition ends at %s', until)),
-  (CASE WHEN NOT t.hidden AND EXISTS (
-     SELECT FROM partition AS p, LATERAL (
-       SELECT max(expires_at) AS last FROM idempotency_keys WHERE key >= p.first_key AND key < p.end_key) AS k
-     WHERE p.until < now() AND coalesce(k.last, p.until) < now() - interval '1 hour' - 2 * coalesce(current_setting('idempotency.cleanup_interval', true), '5min')::interval)
+  (CASE WHEN EXISTS (
+     SELECT FROM past WHERE last_expiry < now() - interval '1 hour' - 2 * coalesce(current_setting('idempotency.cleanup_interval', true), '5min')::interval)
+   AND NOT EXISTS (SELECT FROM pg_publication_tables WHERE schemaname = t.schema AND tablename = 'idempotency_keys')
    THEN 'warning' END, 'there are partitions whose keys have all expired')
 ) AS problem (status, found)
-WHERE t.partitioned AND problem.status IS NOT NULL{or_hidden_rows})";
+WHERE t.partitioned AND problem.status IS NOT NULL
+UNION ALL
+SELECT 'warning', format('empty partitions that the cleanup could not drop: %s', count(*)),
+  format(E'-- Choose the time: new requests wait until the running ones have ended. Each call drops up to 50.\n'
+    'BEGIN;\nSET LOCAL lock_timeout = ''5s'';\nLOCK TABLE ONLY %1$s;\nSELECT %2$I.idempotency_drop_partitions(%1$L);\nCOMMIT;', t.name, t.schema)
+FROM key_table AS t, past WHERE last_expiry IS NULL GROUP BY t.name, t.schema HAVING count(*) >= 12{or_hidden_rows})";
 
 constexpr std::string_view publication_sql = R"(
 WITH {key_table}, {part}

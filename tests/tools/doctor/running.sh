@@ -94,8 +94,9 @@ grep -q 'SET ROLE cleaner' "$work/remedy" || { echo 'not ok it_is_typed_as_that_
 sql postgres "$(ran succeeded 'CALL')"
 test_that the_next_run_counts is_ok cleanup_job
 
-# Partitions.
+# Partitions. The scheduled cleanup could mend them first.
 database=shop
+sql postgres "UPDATE cron.job SET schedule = '0 0 1 1 *'"
 fault no_partition_ahead warning partitions 'the last partition ends at' "ALTER DATABASE shop SET idempotency.partition_interval = '7d'"
 sql shop 'ALTER DATABASE shop RESET idempotency.partition_interval'
 detach_all="DO \$\$ DECLARE part regclass; BEGIN
@@ -107,9 +108,33 @@ fault no_partition_at_all critical partitions 'no partition holds the keys of no
 fault a_partition_that_should_be_gone warning partitions 'there are partitions whose keys have all expired' "
   CREATE TABLE idempotency_keys_old PARTITION OF idempotency_keys FOR VALUES FROM ('01890000-0000-0000-0000-000000000000') TO ('01900000-0000-0000-0000-000000000000');
   $(expired '1 day')"
+old_partition="CREATE TABLE idempotency_keys_old PARTITION OF idempotency_keys FOR VALUES FROM (MINVALUE) TO ('01900000-0000-0000-0000-000000000000')"
+sql shop "$old_partition" "$(expired '1 day')" "INSERT INTO idempotency_keys (principal_id, key, action, request_sha256, expires_at)
+  SELECT '00000000-0000-7000-8000-000000000001', lpad(n::text, 32, '0')::uuid, 'x', sha256('x'), now() + interval '1 day' FROM generate_series(1, 20000) AS n"
+test_that an_expired_key_may_wait_for_its_partition is_ok expired
+rows_read() { # by the sessions that have ended
+  becomes f shop "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE datname = 'shop' AND backend_type = 'client backend' AND pid <> pg_backend_pid())"
+  sql shop "SELECT seq_tup_read + (SELECT sum(idx_tup_read) FROM pg_stat_user_indexes WHERE relid = t.relid)
+    FROM pg_stat_user_tables AS t WHERE relname = 'idempotency_keys_old'"
+}
+before=$(rows_read)
+diagnose >/dev/null || true
+test_that it_reads_few_rows_of_a_large_partition [ $(($(rows_read) - before)) -lt 1000 ]
+fault a_live_key_keeps_expired_ones warning expired 'the cleanup does not keep up; expired keys: 1, the oldest 1 day 12:00' \
+  "UPDATE idempotency_keys SET expires_at = now() - interval '36 hours' WHERE expires_at < now()"
+fault a_live_key_keeps_expired_ones_for_days critical expired 'the cleanup does not keep up; expired keys: 1, the oldest 39 days' "$(expired '39 days')"
+sql shop 'TRUNCATE idempotency_keys_old' "$(expired '1 day')" 'SET client_min_messages = error' \
+  'CREATE PUBLICATION whole FOR TABLE idempotency_keys WITH (publish_via_partition_root = true)'
+test_that a_published_partition_stays_longer is_ok partitions
+sql shop 'DROP PUBLICATION whole' 'TRUNCATE idempotency_keys_old'
+test_that an_empty_partition_is_no_fault is_ok partitions
+fault empty_partitions_pile_up warning partitions 'empty partitions that the cleanup could not drop: 13' "DO \$\$ BEGIN FOR n IN 11..22 LOOP
+  EXECUTE format('CREATE TABLE past_%s PARTITION OF idempotency_keys FOR VALUES FROM (%L) TO (%L)', n, rpad('019' || n, 32, '0'), rpad('019' || n, 32, 'f'));
+  END LOOP; END \$\$"
 
 fault a_publication_of_partitions warning publication 'the publication move has the partitions one by one' 'SET client_min_messages = error; CREATE PUBLICATION move FOR TABLE idempotency_keys'
 sql shop 'DROP PUBLICATION move'
+sql postgres "UPDATE cron.job SET schedule = '*/5 * * * *'"
 
 # Sessions. The first request holds its key, a retry waits for it.
 database=postgres
