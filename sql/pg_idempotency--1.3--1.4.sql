@@ -1,6 +1,6 @@
 -- From version 1.3 to 1.4. The released functions keep their names, arguments, results, owners,
 -- grants and C symbols. The build appends the functions of the files that both installations share,
--- and of partitions.sql.
+-- and of partitions.sql and drop_partitions.sql.
 \echo Use "ALTER EXTENSION pg_idempotency UPDATE" to load this file. \quit
 
 CREATE FUNCTION idempotency_mark(
@@ -94,6 +94,8 @@ DECLARE
   command text := format('CALL %s.idempotency_cleanup(NULL::integer)', home);
   cron_version text := (SELECT extversion FROM pg_extension WHERE extname = 'pg_cron');
   cron_database text := (SELECT setting FROM pg_settings WHERE name = 'cron.database_name');
+  -- Few roles may read that setting, but all may ask whether a library has defined it.
+  cron_is_loaded boolean := 'NO_SHOW_ALL' <> ALL (pg_settings_get_flags('cron.database_name'));
   -- pg_cron knows seconds since version 1.5. In another database, it has the version that the
   -- server offers.
   has_seconds boolean := string_to_array(
@@ -130,11 +132,14 @@ BEGIN
         'CALL idempotency_cleanup() works without it.',
       HINT = CASE
         WHEN cron_database = current_database() THEN 'CREATE EXTENSION pg_cron;'
-        WHEN cron_database IS NOT NULL THEN format(
-          'Run this in the database %I: '
-            'SELECT cron.schedule_in_database(%L, %L, %L, %L, username => %L);',
-          cron_database, 'idempotency_cleanup ' || current_database(), schedule, command,
-          current_database(), CURRENT_USER)
+        WHEN cron_is_loaded THEN format(
+          '%s: SELECT cron.schedule_in_database(%L, %L, %L, %L, username => %L);',
+          coalesce(
+            'Run this in the database ' || quote_ident(cron_database),
+            'As a superuser, create the extension pg_cron in the database that '
+              'cron.database_name names, usually postgres. Run this there'),
+          'idempotency_cleanup ' || current_database(), schedule, command, current_database(),
+          CURRENT_USER)
         ELSE format(
           'Install postgresql-%s-cron, add pg_cron to shared_preload_libraries, '
             'set cron.database_name to this database, restart the server, '

@@ -33,6 +33,9 @@ elsewhere=$(sql app "SET idempotency.cleanup_interval = '1min'; SELECT idempoten
   sed -n 's/^HINT:  Run this in the database postgres: //p') || true
 test_that in_another_database_the_hint_is_a_statement_for_that_one [ "$elsewhere" = \
   "SELECT cron.schedule_in_database('idempotency_cleanup app', '*/1 * * * *', 'CALL public.idempotency_cleanup(NULL::integer)', 'app', username => 'postgres');" ]
+test_that a_role_that_cannot_see_where_pg_cron_is_gets_the_statement_too \
+  refuses "${elsewhere/\'postgres\'/\'worker\'}" 'dbname=app user=worker' \
+  "SET idempotency.cleanup_interval = '1min'; SELECT idempotency_schedule_cleanup()"
 test_that the_statement_works sql postgres "$elsewhere"
 migrations/migrate portable dbname=app >/dev/null # so that one job runs the function in PL/pgSQL
 schedules_as_hinted() { # ROLE DATABASE: every minute
