@@ -2,7 +2,7 @@
 from collections.abc import Callable
 from typing import Literal
 
-from proxy import LOSE_REPLY
+from proxy import LOSE_END, LOSE_REPLY
 from script import THROW, action, commit, in_attempts, insert, notice, script, sql, write
 from trial import Trial, expect, expect_fresh, expect_problem, expect_replay, new_key
 
@@ -107,10 +107,16 @@ def marks_leave_no_prepared_statement_per_request(t: Trial) -> None:
         expect(int(response.json()[0]) <= 1, True, f"at most one mark in {response}")
 
 
-def expect_lost_reply_is_harmless(t: Trial, moment: Literal["claim", "close"]) -> None:
+def expect_lost_reply_is_harmless(
+    t: Trial, moment: Literal["claim", "close"], loss: str = LOSE_REPLY
+) -> None:
     """The conformance program cuts at the end of a transaction, which comes after our commit."""
-    with t.trigger_on_key(moment, in_attempts(1, notice(LOSE_REPLY))):
+    with t.trigger_on_key(moment, in_attempts(1, notice(loss))):
         first = t.post(script(write()), OWN)
+        if moment == "claim" and first.status == 500:
+            # Drogon's pool has given the lost connection to the handler. The key has to be free.
+            t.expect_effects()
+            first = t.post(script(write()), OWN)
         expect_fresh(first)
     expect_replay(t.post(route=OWN), first)
     t.expect_effects("order")
@@ -118,6 +124,10 @@ def expect_lost_reply_is_harmless(t: Trial, moment: Literal["claim", "close"]) -
 
 def claim_survives_a_lost_reply_to_its_commit(t: Trial) -> None:
     expect_lost_reply_is_harmless(t, "claim")
+
+
+def claim_survives_a_lost_end_of_its_transaction(t: Trial) -> None:
+    expect_lost_reply_is_harmless(t, "claim", LOSE_END)
 
 
 def close_survives_a_lost_reply_to_its_commit(t: Trial) -> None:

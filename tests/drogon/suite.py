@@ -44,6 +44,8 @@ IMPOSSIBLE |= {
     "deferred_constraint_is_checked_after_a_single_statement",
     "deferred_constraint_is_checked_where_the_handler_commits",
 }
+# Drogon's pool can lend a lost connection once more. own_commits.py has this rule, and allows for that.
+IMPOSSIBLE |= {"own_lost_reply_to_the_claim_does_not_block_the_key"}
 # After these, Drogon 1.9.0 aborts at its next reconnect, even without this library. So each gets its own process.
 LOSE_A_CONNECTION = [
     "killed_session_runs_again",
@@ -54,7 +56,6 @@ LOSE_A_CONNECTION = [
     "first_response_has_all_cookies_after_a_lost_reply",
     "own_session_killed_before_the_commit_frees_the_key",
     "own_lost_reply_to_commit_leaves_a_mark",
-    "own_lost_reply_to_the_claim_does_not_block_the_key",
     "own_hook_runs_once_after_a_lost_reply_to_close",
 ]
 # This one ends sessions until it is told to stop, and Drogon does not replace them.
@@ -109,6 +110,7 @@ def conformance(options: argparse.Namespace) -> Iterator[Test]:
     ours = (
         behaviour.new_attempt_has_the_first_json_and_its_own_hooks,
         own_commits.claim_survives_a_lost_reply_to_its_commit,
+        own_commits.claim_survives_a_lost_end_of_its_transaction,
         own_commits.close_survives_a_lost_reply_to_its_commit,
     )
     for name, test in (kills | {test.__name__: test for test in ours}).items():
