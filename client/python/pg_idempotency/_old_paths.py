@@ -30,7 +30,7 @@ MODULES = {
     "fastapi_routing": "_adapters.fastapi_routing",
     "form_parts": "_fingerprint.form_parts",
     "lent": "_adapters.lent",
-    "locks": "_transaction.guard",
+    "locks": "_transaction.advisory_locks",
     "loop_runner": "_adapters.loop_runner",
     "messages": "_exchange.messages",
     "private": "_adapters.private",
