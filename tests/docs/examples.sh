@@ -60,6 +60,7 @@ compiles() { # CPP-FILE...: each in a scope of its own
 }
 
 for block in $(find "$blocks" -name '*.sh' | sort -V); do
+  ! grep -q 'goose Up' "$block" || continue # tests/operations/goose.sh types it
   while IFS= read -r line; do
     line=${line%%#*}
     line=${line%"${line##*[![:space:]]}"}
@@ -225,12 +226,13 @@ statements_make_sense() { # PAGE...
   local line
   while IFS= read -r line; do
     test_that "in a sentence: $line" makes_sense "$line"
-  done < <(in_sentences 'SELECT .*\(|CALL |ALTER [A-Z]+ [a-z]' "$@")
+  done < <(in_sentences 'SELECT .*\(|CALL |ALTER [A-Z]+ [a-z]' "$@" | grep -vF keyed.claim) # postgrest.py runs that body of a function
 }
 for_packages='/docs/packages[.]md$|/client/[a-z]+/README[.]md$'
 mapfile -t package_pages < <(printf '%s\n' "${pages[@]}" | grep -E "$for_packages")
 mapfile -t other_pages < <(printf '%s\n' "${pages[@]}" | grep -vE "$for_packages")
 sql postgres 'SELECT idempotency_schedule_cleanup()' >/dev/null # one of them ends it
+sql postgres 'CREATE ROLE authenticated'
 for wrong in "SELECT idempotency_configure('key_ttl', 'soon')" 'SELECT idempotency_nonsense()'; do
   test_that "a wrong statement is seen: $wrong" ends_with 1 ERROR makes_sense "$wrong"
 done
