@@ -163,11 +163,13 @@ for (const [name, { admin, run, check }] of Object.entries(installations)) {
       await pool.query('INSERT INTO tree VALUES (NULL)');
       return (await pool.query(SEARCHES)).rows[0].count - before;
     };
-    const searchesWithFullCaches = () => run(handler, newKey()).then(() => run(handler, newKey()));
-    const few = await searchesWithFullCaches();
-    for (let n = 0; n < 20; n++) await admin.query(tree(`other_${n}`));
-    const many = await searchesWithFullCaches();
-    assert.ok(many <= few, `${many} searches beside 20 more tables, and ${few} before`);
+    const untouched = 400;
+    for (let n = 0; n < untouched; n++) await admin.query(tree(`other_${n}`));
+    // The count varies with the transactions of other tests, and with the earlier writes of this
+    // session. The suite cost has a server of its own, and compares exact counts.
+    await run(handler, newKey()); // fills the caches
+    const searches = await run(handler, newKey());
+    assert.ok(searches < untouched, `${searches} searches beside ${untouched} untouched tables`);
   });
 }
 
