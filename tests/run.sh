@@ -140,6 +140,10 @@ if server_programs=$("${PG_CONFIG:-pg_config}" --bindir 2>/dev/null); then PATH=
 
 work=$(mktemp -d)
 complete=
+show_failures() { # LOG: its end, and the failed tests before that
+  head -n -300 "$1" | grep --text --extended-regexp --max-count 5 --after-context 30 "$fail" || true
+  tail -n 300 "$1"
+}
 finish() {
   local name good bad passed=0 failed=0
   trap - EXIT
@@ -149,7 +153,7 @@ finish() {
     read -r name good bad <"$result"
     passed=$((passed + good)) failed=$((failed + bad))
     # Failures come last, where people look.
-    [ "$bad" = 0 ] || { echo && echo "=== $name: $bad failed" && tail -n 300 "$work/$name.log"; }
+    [ "$bad" = 0 ] || { echo && echo "=== $name: $bad failed" && show_failures "$work/$name.log"; }
   done
   [ -n "$complete" ] || failed=$((failed + 1))
   rm -rf "$work"

@@ -14,6 +14,7 @@ test_that 'a suite passes' ends_with 0 '^2 passed, 0 failed$' run_suite 600 'ech
 for script in 'echo "not ok two"' 'exit 3' 'echo "a.py::test_b SKIPPED"' 'echo "[  FAILED  ] A.B (1 ms)"' 'echo "test a ... FAILED 1 ms"' 'sleep 600 &'; do
   test_that "the runner sees: $script" ends_with 1 '^1 passed, 1 failed$' run_suite 600 "echo 'ok one'; $script"
 done
+test_that 'the runner shows an early failure in a long log' ends_with 1 '^not ok early$' run_suite 600 'echo "not ok early"; seq 1000'
 test_that 'the runner sees a suite without tests' ends_with 1 '^0 passed, 1 failed$' run_suite 600 true
 test_that 'the runner sees a suite that hangs' ends_with 1 'reached its time limit' run_suite 1 'exec sleep 600'
 test_that 'the runner refuses an unknown suite' ends_with 2 'there is no suite' tests/run.sh nonsense
