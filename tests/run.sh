@@ -118,7 +118,7 @@ all   first_hour   7200  tests/packaging/first_hour.sh
 all   drogon.oldest 3600 tests/drogon/run.sh trixie
 all   drogon.newest 3600 tests/drogon/run.sh forky
 all   matrix      14400  tests/packaging/matrix.sh
-hand  citus        1800  tests/operations/citus.sh
+hand  citus        1800  tests/operations/citus/run.sh
 "
 chosen='' lists=''
 [ "${1:-}" != --list ] || { lists=yes && shift; }
