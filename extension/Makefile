@@ -10,7 +10,7 @@ core = canonical_json.o canonical_json_parser.o canonical_number.o fingerprint.o
 http = open.o close.o protocol.o members.o refusals.o ending.o effect.o http_response.o principals.o rest_of_message.o \
        own_commits.o cookies.o json_reader.o
 OBJS = module.o settings.o begin.o complete.o mark.o deferred.o request.o fingerprint.o cleanup.o key_table.o direct_write.o labels.o started_keys.o \
-       $(addprefix http/, $(http)) pg/boundary.o pg/arguments.o pg/spi.o $(addprefix ../client/core/, $(core))
+       citus.o $(addprefix http/, $(http)) pg/boundary.o pg/arguments.o pg/spi.o $(addprefix ../client/core/, $(core))
 
 REGRESS = setup claims request responses protocol users steps drafts own_commits cookies deferred late_retries effects find settings fingerprint commit_guard rest_of_message arguments odd_input maintenance privileges search_path extension direct_write table_owner partitions
 REGRESS_OPTS = --inputdir=../tests/regress

@@ -79,6 +79,7 @@ Claim claim(const KeyTable& table, const Request& request) {
         limit.emplace().set("lock_timeout", std::to_string(settings::wait_timeout()).c_str());
     }
     const TimestampTz began = GetCurrentTimestamp();
+    std::optional<citus::KeyLock> lock = table.lock_for_citus(request);
     bool has_steps = false;
     for (int tries = 0; tries < tries_max; ++tries) {
         if (const std::optional<StartedRow> row = table.insert(request)) {
@@ -93,7 +94,11 @@ Claim claim(const KeyTable& table, const Request& request) {
             table.remove_in_steps(request);  // a rollback brings it back
             has_steps = true;
         } else if (row) {
-            return outcome_of(*row);
+            const Claim found = outcome_of(*row);
+            if (lock && found.outcome == Outcome::replay) {  // after another outcome, the caller may replace the row
+                lock->release();
+            }
+            return found;
         }
         pg::check_for_interrupts();
     }

@@ -77,14 +77,18 @@ bool shows_new_index(const pg::ServerError& error) {
            std::strstr(error.data()->detail, "(principal_id, key)=") != nullptr;
 }
 
+[[noreturn]] void fail_as_in_progress() {
+    pg::fail(sqlstates::request_in_progress, "the first request with this key is still running",
+             "Another transaction is using the key, and the wait for it reached lock_timeout.",
+             "Roll back, and retry later with the same key.");
+}
+
 /// Says in our own words what an error of one of our statements means, or raises it again as it is.
 [[noreturn]] void explain(const pg::ServerError& error, const ErrorSource& source, const char* schema) {
     // If the parser waits for the table, the error has the statement.
     const bool has_statement = error.data() != nullptr && error.data()->internalquery != nullptr;
     if (error.sqlstate() == ERRCODE_LOCK_NOT_AVAILABLE && source.is_wait_for_row() && !has_statement) {
-        pg::fail(sqlstates::request_in_progress, "the first request with this key is still running",
-                 "Another transaction is using the key, and the wait for it reached lock_timeout.",
-                 "Roll back, and retry later with the same key.");
+        fail_as_in_progress();
     }
     if (!source.is_trigger() && shows_new_partition(error)) {
         pg::fail(ERRCODE_T_R_SERIALIZATION_FAILURE, "the partition for this key was added at the same moment",
@@ -176,6 +180,20 @@ bool KeyTable::insert_attempt(const Request& request, const Attempt& attempt) co
                            {TIMESTAMPTZOID, TimestampTzGetDatum(attempt.keep_until)},
                            attempt.id,
                            {TIMESTAMPTZOID, TimestampTzGetDatum(request.expires_at)}}) > 0;
+}
+
+std::optional<citus::KeyLock> KeyTable::lock_for_citus(const Request& request) const {
+    if (!citus::is_installed() || !citus::manages(pg::call([&] { return lock_keys(schema_); }))) {
+        return std::nullopt;
+    }
+    try {
+        return citus::KeyLock(request.principal_id, request.key);
+    } catch (const pg::ServerError& error) {
+        if (error.sqlstate() == ERRCODE_LOCK_NOT_AVAILABLE) {
+            fail_as_in_progress();
+        }
+        throw;
+    }
 }
 
 std::optional<StartedRow> KeyTable::insert(const Request& request) const {

@@ -6,6 +6,7 @@
 #include <optional>
 #include <string>
 
+#include "citus.hpp"
 #include "core/uuid.hpp"
 #include "key_row.hpp"
 #include "pg/spi.hpp"
@@ -41,6 +42,11 @@ public:
     explicit KeyTable(Oid function) : function_(function), schema_(schema_of(function)) {}
 
     [[nodiscard]] const char* schema() const noexcept { return schema_; }
+
+    /// Waits for another transaction that uses the key, if insert would have to do that on a worker.
+    /// @return nothing for a table that Citus does not manage
+    /// @throws pg::ServerError IK001 if the wait reached its limit
+    [[nodiscard]] std::optional<citus::KeyLock> lock_for_citus(const Request& request) const;
 
     /// Inserts a row in progress. If another transaction is using the key, this waits until that transaction ends.
     /// @return nothing if there is a row already

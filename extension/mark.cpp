@@ -1,4 +1,5 @@
 // idempotency_mark: notes in the key of an attempt with own commits that its handler has written. sql/own_commits.sql describes the row.
+#include "citus.hpp"
 #include "key_table.hpp"
 #include "pg/as_owner.hpp"
 #include "sqlstates.hpp"
@@ -24,12 +25,22 @@ LockedTable lock_table(const char* schema) {
     return locked;
 }
 
+/// In doubt it is true.
+bool has_written() {
+    return TransactionIdIsValid(GetTopTransactionIdIfAny()) ||
+           (citus::is_installed() && (!citus::written_tables().empty() || citus::may_have_delegated()));
+}
+
 /// It works for every role, because a handler can change its role. The id of the attempt is the permission.
 /// @return false if the key does not belong to this attempt
-bool mark(const LockedTable& table, pg::Parameters key_and_attempt) {
+bool mark(const LockedTable& table, const Uuid& principal_id, const Uuid& key, const Uuid& attempt) {
     static pg::Statement first_mark(
-        "UPDATE %s.idempotency_keys SET response_status = 101, expires_at = (response_body ->> 'keep_until')::timestamptz"
-        " WHERE principal_id = $1 AND key = $2 AND resource_id = $3 AND state = 'in_progress' AND response_status = 100");
+        "UPDATE %s.idempotency_keys SET response_status = 101"
+        " WHERE principal_id = $1 AND key = $2 AND resource_id = $3 AND state = 'in_progress' AND response_status = 100"
+        " RETURNING CASE WHEN response_body ? 'first_status' THEN response_body ->> 'keep_until' END");
+    // The end of an attempt has shortened the life of its row. Citus cannot cast a column to a time within an UPDATE.
+    static pg::Statement prolong(
+        "UPDATE %s.idempotency_keys SET expires_at = $3::timestamptz WHERE principal_id = $1 AND key = $2");
     static pg::Statement earlier_mark(
         "SELECT FROM %s.idempotency_keys"
         " WHERE principal_id = $1 AND key = $2 AND resource_id = $3 AND state = 'in_progress' AND response_status = 101");
@@ -39,8 +50,13 @@ bool mark(const LockedTable& table, pg::Parameters key_and_attempt) {
     pg::call([] {
         (void)set_config_option("enable_seqscan", "off", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
     });
-    return first_mark.execute(table.schema, key_and_attempt, pg::Sees::now) > 0 ||
-           earlier_mark.execute(table.schema, key_and_attempt, pg::Sees::now) > 0;
+    if (first_mark.execute(table.schema, {principal_id, key, attempt}, pg::Sees::now) == 0) {
+        return earlier_mark.execute(table.schema, {principal_id, key, attempt}, pg::Sees::now) > 0;
+    }
+    if (const std::optional<Datum> keep_until = pg::column(1)) {
+        prolong.execute(table.schema, {principal_id, key, {TEXTOID, keep_until}}, pg::Sees::now);
+    }
+    return true;
 }
 
 }  // namespace
@@ -53,7 +69,7 @@ PG_ENTRY(idempotency_mark, BOOLOID, UUIDOID, UUIDOID, UUIDOID, BOOLOID) {
     const Uuid key = arguments.uuid(1, "key");
     const Uuid attempt = arguments.uuid(2, "attempt");
     const bool always = !arguments.is_null(3) && DatumGetBool(arguments.datum(3));
-    if (!always && !TransactionIdIsValid(GetTopTransactionIdIfAny())) {
+    if (!always && !has_written()) {
         return BoolGetDatum(false);
     }
     const char* const schema = schema_of(fcinfo->flinfo->fn_oid);
@@ -61,7 +77,7 @@ PG_ENTRY(idempotency_mark, BOOLOID, UUIDOID, UUIDOID, UUIDOID, BOOLOID) {
     if (table.schema == nullptr) {
         pg::fail(sqlstates::table_not_expected, "table idempotency_keys is missing", {}, hint_to_install(schema));
     }
-    if (!mark(table, {principal_id, key, attempt})) {
+    if (!mark(table, principal_id, key, attempt)) {
         pg::fail(sqlstates::attempt_replaced, "this attempt no longer holds its idempotency key",
                  "A retry has taken the key over, or the request has ended.",
                  "Roll back. If the handler is only slow, set idempotency.takeover_after higher.");

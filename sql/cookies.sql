@@ -9,20 +9,23 @@ RETURNS void
 LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
+DECLARE
+  of_key text := 'principal_id = $1 AND key = $2';
+  status smallint;
+  body jsonb;
 BEGIN
   IF response #> '{cookies,0}' IS NULL OR response @> '{"secret": true}' THEN
     RETURN;
   END IF;
-  -- A positive status belongs to plain JSON, which has no place for them.
-  EXECUTE format($query$
-    UPDATE %s
-    SET response_status = -abs(response_status),
-      response_body = jsonb_build_object('cookies', $4) || CASE
-        WHEN response_status < 0 THEN response_body
-        ELSE jsonb_strip_nulls(jsonb_build_object('headers', $3, 'body', response_body::text))
-      END
-    WHERE principal_id = $1 AND key = $2$query$, keys)
-  USING principal, id, headers, response -> 'cookies';
+  -- Two statements, since Citus refuses these functions within an UPDATE.
+  EXECUTE format('SELECT response_status, response_body FROM %s WHERE %s', keys, of_key)
+  INTO status, body
+  USING principal, id;
+  IF status > 0 THEN -- that of plain JSON, which has no place for them
+    body := jsonb_strip_nulls(jsonb_build_object('headers', headers, 'body', body::text));
+  END IF;
+  EXECUTE format('UPDATE %s SET response_status = $3, response_body = $4 WHERE %s', keys, of_key)
+  USING principal, id, -abs(status), jsonb_build_object('cookies', response -> 'cookies') || body;
 END
 $$;
 

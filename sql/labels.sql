@@ -60,6 +60,7 @@ SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
   is_draft text := $sql$principal_id = $1 AND key = $2 AND starts_with(action, '(draft) ')$sql$;
+  taken record;
 BEGIN
   EXECUTE format('SELECT EXISTS (SELECT FROM %s WHERE %s)', keys, is_draft)
   INTO was_draft
@@ -68,16 +69,20 @@ BEGIN
     RETURN;
   END IF;
 
-  -- The body is a string there, so that the JSON null stays apart from no body.
   EXECUTE format($query$
     DELETE FROM %s
     WHERE %s AND request_sha256 <> $3
-    RETURNING json_build_object('action', action, 'request_sha256', request_sha256,
-      'response_status', response_status, 'response_body', response_body::text,
-      'resource_id', resource_id, 'created_at', created_at, 'expires_at', expires_at)$query$,
-    keys, is_draft)
-  INTO draft
+    RETURNING action, request_sha256, response_status, response_body, resource_id, created_at,
+      expires_at$query$, keys, is_draft)
+  INTO taken
   USING principal, id, fingerprint;
+  IF taken.action IS NOT NULL THEN
+    -- The body is a string there, so that the JSON null stays apart from no body.
+    draft := json_build_object('action', taken.action, 'request_sha256', taken.request_sha256,
+      'response_status', taken.response_status, 'response_body', taken.response_body::text,
+      'resource_id', taken.resource_id, 'created_at', taken.created_at,
+      'expires_at', taken.expires_at);
+  END IF;
 END
 $$;
 

@@ -109,6 +109,7 @@ DECLARE
   of_key text := 'principal_id = $1 AND key = $2';
   is_marked boolean := has_mark OR response @> '{"has_effect": true}' OR claim ? 'has_steps';
   is_stored boolean;
+  expiry timestamptz;
   verdict text;
 BEGIN
   IF has_mark IS NULL THEN
@@ -138,15 +139,20 @@ BEGIN
   IF verdict = 'store' THEN
     RETURN verdict;
   ELSIF verdict <> 'free' THEN
-    -- A key without a mark is free, but its row stays for a late write of the handler.
+    IF is_marked THEN -- a statement of its own, since Citus refuses this cast within an UPDATE
+      EXECUTE format('SELECT response_body ->> ''keep_until'' FROM %s WHERE %s', keys, of_key)
+      INTO expiry
+      USING principal, id;
+    ELSE -- the key is free, but its row stays for a late write of the handler
+      expiry := clock_timestamp() + make_interval(secs => (claim ->> 'takeover_seconds')::integer);
+    END IF;
     EXECUTE format($query$
       UPDATE %s
       SET response_status = CASE WHEN $3 THEN 101 ELSE 100 END,
         response_body = response_body || jsonb_build_object('first_status', $4),
-        expires_at = CASE WHEN $3 THEN (response_body ->> 'keep_until')::timestamptz ELSE $5 END
+        expires_at = $5
       WHERE %s$query$, keys, of_key)
-    USING principal, id, is_marked, status,
-      clock_timestamp() + make_interval(secs => (claim ->> 'takeover_seconds')::integer);
+    USING principal, id, is_marked, status, expiry;
   ELSIF claim ? 'replaced_draft' AND NOT is_marked THEN
     EXECUTE format('SELECT %s.idempotency_end_form($1, $2, $3, $4, false, false, $5)',
       (SELECT relnamespace::regnamespace FROM pg_class WHERE oid = keys))
@@ -200,14 +206,15 @@ DECLARE
   home regnamespace := coalesce(
     (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
     to_regnamespace('@extschema@'));
+  takeover_after interval;
   deleted bigint;
 BEGIN
+  EXECUTE format('SELECT %s.idempotency_setting(''takeover_after'')', home) INTO takeover_after;
   EXECUTE format($query$
-    DELETE FROM %1$s.idempotency_keys
+    DELETE FROM %s.idempotency_keys
     WHERE principal_id = $1 AND key = $2 AND state = 'in_progress' AND response_status = 101
-    AND coalesce((response_body ->> 'first_status')::integer >= 500,
-      created_at <= $3 - %1$s.idempotency_setting('takeover_after')::interval)$query$, home)
-  USING principal_id, key, clock_timestamp();
+    AND coalesce((response_body ->> 'first_status')::integer >= 500, created_at <= $3)$query$, home)
+  USING principal_id, key, clock_timestamp() - takeover_after;
   GET DIAGNOSTICS deleted = ROW_COUNT;
   RETURN deleted > 0;
 END

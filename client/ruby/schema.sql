@@ -63,7 +63,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.4';
-SET LOCAL idempotency_migrate.portable_hash = '5b44e09c4430b5b1dd426e7a824b2dde63049f86f1f5b9673207755b2cf9bdb9';
+SET LOCAL idempotency_migrate.portable_hash = 'f1259a58a803f8b1c238266a518b470a154b0feba79121baad9933c3cfba15eb';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are no members of the extension, so dumps have
@@ -3153,10 +3153,10 @@ SELECT
   activity.query
 FROM pg_catalog.pg_locks AS waiting
 JOIN pg_catalog.pg_stat_activity AS activity ON activity.pid = waiting.pid
-WHERE waiting.locktype = 'transactionid'
-AND NOT waiting.granted
+WHERE NOT waiting.granted
 AND activity.datname = pg_catalog.current_database()
-AND activity.backend_xid IS NULL -- begin waits before it writes
+AND (waiting.locktype = 'userlock' -- with Citus
+  OR waiting.locktype = 'transactionid' AND activity.backend_xid IS NULL) -- before begin writes
 AND EXISTS (
   SELECT FROM pg_catalog.pg_locks AS used
   JOIN pg_catalog.pg_class AS keys ON keys.oid = used.relation AND keys.relname = 'idempotency_keys'
@@ -3227,6 +3227,7 @@ SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
   is_draft text := $sql$principal_id = $1 AND key = $2 AND starts_with(action, '(draft) ')$sql$;
+  taken record;
 BEGIN
   EXECUTE format('SELECT EXISTS (SELECT FROM %s WHERE %s)', keys, is_draft)
   INTO was_draft
@@ -3235,16 +3236,20 @@ BEGIN
     RETURN;
   END IF;
 
-  -- The body is a string there, so that the JSON null stays apart from no body.
   EXECUTE format($query$
     DELETE FROM %s
     WHERE %s AND request_sha256 <> $3
-    RETURNING json_build_object('action', action, 'request_sha256', request_sha256,
-      'response_status', response_status, 'response_body', response_body::text,
-      'resource_id', resource_id, 'created_at', created_at, 'expires_at', expires_at)$query$,
-    keys, is_draft)
-  INTO draft
+    RETURNING action, request_sha256, response_status, response_body, resource_id, created_at,
+      expires_at$query$, keys, is_draft)
+  INTO taken
   USING principal, id, fingerprint;
+  IF taken.action IS NOT NULL THEN
+    -- The body is a string there, so that the JSON null stays apart from no body.
+    draft := json_build_object('action', taken.action, 'request_sha256', taken.request_sha256,
+      'response_status', taken.response_status, 'response_body', taken.response_body::text,
+      'resource_id', taken.resource_id, 'created_at', taken.created_at,
+      'expires_at', taken.expires_at);
+  END IF;
 END
 $$;
 
@@ -3403,6 +3408,7 @@ DECLARE
   of_key text := 'principal_id = $1 AND key = $2';
   is_marked boolean := has_mark OR response @> '{"has_effect": true}' OR claim ? 'has_steps';
   is_stored boolean;
+  expiry timestamptz;
   verdict text;
 BEGIN
   IF has_mark IS NULL THEN
@@ -3432,15 +3438,20 @@ BEGIN
   IF verdict = 'store' THEN
     RETURN verdict;
   ELSIF verdict <> 'free' THEN
-    -- A key without a mark is free, but its row stays for a late write of the handler.
+    IF is_marked THEN -- a statement of its own, since Citus refuses this cast within an UPDATE
+      EXECUTE format('SELECT response_body ->> ''keep_until'' FROM %s WHERE %s', keys, of_key)
+      INTO expiry
+      USING principal, id;
+    ELSE -- the key is free, but its row stays for a late write of the handler
+      expiry := clock_timestamp() + make_interval(secs => (claim ->> 'takeover_seconds')::integer);
+    END IF;
     EXECUTE format($query$
       UPDATE %s
       SET response_status = CASE WHEN $3 THEN 101 ELSE 100 END,
         response_body = response_body || jsonb_build_object('first_status', $4),
-        expires_at = CASE WHEN $3 THEN (response_body ->> 'keep_until')::timestamptz ELSE $5 END
+        expires_at = $5
       WHERE %s$query$, keys, of_key)
-    USING principal, id, is_marked, status,
-      clock_timestamp() + make_interval(secs => (claim ->> 'takeover_seconds')::integer);
+    USING principal, id, is_marked, status, expiry;
   ELSIF claim ? 'replaced_draft' AND NOT is_marked THEN
     EXECUTE format('SELECT %s.idempotency_end_form($1, $2, $3, $4, false, false, $5)',
       (SELECT relnamespace::regnamespace FROM pg_class WHERE oid = keys))
@@ -3494,14 +3505,15 @@ DECLARE
   home regnamespace := coalesce(
     (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
     to_regnamespace('@extschema@'));
+  takeover_after interval;
   deleted bigint;
 BEGIN
+  EXECUTE format('SELECT %s.idempotency_setting(''takeover_after'')', home) INTO takeover_after;
   EXECUTE format($query$
-    DELETE FROM %1$s.idempotency_keys
+    DELETE FROM %s.idempotency_keys
     WHERE principal_id = $1 AND key = $2 AND state = 'in_progress' AND response_status = 101
-    AND coalesce((response_body ->> 'first_status')::integer >= 500,
-      created_at <= $3 - %1$s.idempotency_setting('takeover_after')::interval)$query$, home)
-  USING principal_id, key, clock_timestamp();
+    AND coalesce((response_body ->> 'first_status')::integer >= 500, created_at <= $3)$query$, home)
+  USING principal_id, key, clock_timestamp() - takeover_after;
   GET DIAGNOSTICS deleted = ROW_COUNT;
   RETURN deleted > 0;
 END
@@ -3529,20 +3541,23 @@ RETURNS void
 LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
+DECLARE
+  of_key text := 'principal_id = $1 AND key = $2';
+  status smallint;
+  body jsonb;
 BEGIN
   IF response #> '{cookies,0}' IS NULL OR response @> '{"secret": true}' THEN
     RETURN;
   END IF;
-  -- A positive status belongs to plain JSON, which has no place for them.
-  EXECUTE format($query$
-    UPDATE %s
-    SET response_status = -abs(response_status),
-      response_body = jsonb_build_object('cookies', $4) || CASE
-        WHEN response_status < 0 THEN response_body
-        ELSE jsonb_strip_nulls(jsonb_build_object('headers', $3, 'body', response_body::text))
-      END
-    WHERE principal_id = $1 AND key = $2$query$, keys)
-  USING principal, id, headers, response -> 'cookies';
+  -- Two statements, since Citus refuses these functions within an UPDATE.
+  EXECUTE format('SELECT response_status, response_body FROM %s WHERE %s', keys, of_key)
+  INTO status, body
+  USING principal, id;
+  IF status > 0 THEN -- that of plain JSON, which has no place for them
+    body := jsonb_strip_nulls(jsonb_build_object('headers', headers, 'body', body::text));
+  END IF;
+  EXECUTE format('UPDATE %s SET response_status = $3, response_body = $4 WHERE %s', keys, of_key)
+  USING principal, id, -abs(status), jsonb_build_object('cookies', response -> 'cookies') || body;
 END
 $$;
 

@@ -220,7 +220,8 @@ private:
     }
 
     [[nodiscard]] bool has_written() const {
-        return is_undone_ ? effect::was_attempted(started_) : effect::may_remain(started_, schema_of(function_));
+        const char* const schema = schema_of(function_);
+        return is_undone_ ? effect::was_attempted(started_, schema) : effect::may_remain(started_, schema);
     }
 
     void require_undone() const {

@@ -7,10 +7,10 @@
 namespace idempotency::effect {
 
 /// Whether the operation has sent a notification, or has run a command that writes or locks rows. It counts even if it was rolled back.
-[[nodiscard]] bool was_attempted(const StartedRow& started);
+/// @param schema of the extension
+[[nodiscard]] bool was_attempted(const StartedRow& started, const char* schema);
 
 /// The same, but false if all of that was rolled back or only locked rows. In doubt it is true. This reads pg_locks, which takes longer.
-/// @param schema of the extension
 [[nodiscard]] bool may_remain(const StartedRow& started, const char* schema);
 
 /// Whether a savepoint has written or locked rows since the key was started, and was not rolled back. In doubt it is false.

@@ -87,7 +87,8 @@ bool leaves_key_free(Oid function, const Uuid& principal_id, const Uuid& key, co
     }
     const StartedRow& started = started_row(principal_id, key);
     // Most redirects follow a write, so they are not worth the closer look.
-    return given.is_redirect ? !effect::was_attempted(started) : !effect::may_remain(started, schema_of(function));
+    const char* const schema = schema_of(function);
+    return given.is_redirect ? !effect::was_attempted(started, schema) : !effect::may_remain(started, schema);
 }
 
 }  // namespace

@@ -2,6 +2,7 @@
 // Called by open and close, and by the server's callbacks.
 #include "http/rest_of_message.hpp"
 
+#include "citus.hpp"
 #include "pg/boundary.hpp"
 #include "sqlstates.hpp"
 
@@ -34,8 +35,13 @@ void on_end_of_transaction() {
     }
 }
 
+bool has_written() {
+    return TransactionIdIsValid(GetTopTransactionIdIfAny()) ||
+           (citus::is_installed() && !citus::written_tables().empty());
+}
+
 void refuse_write() {
-    if (state == State::rolled_back && TransactionIdIsValid(GetTopTransactionIdIfAny())) {
+    if (state == State::rolled_back && has_written()) {
         pg::fail(sqlstates::effect_mismatch, "a handler has written after it rolled back its request",
                  "The write would commit without the idempotency key, and a retry would repeat it.",
                  "Roll back to a savepoint of your own instead.");

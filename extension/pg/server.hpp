@@ -19,10 +19,12 @@ extern "C" {
 #include <catalog/pg_class.h>
 #include <catalog/pg_constraint.h>
 #include <catalog/pg_inherits.h>
+#include <catalog/pg_namespace.h>
 #include <catalog/pg_proc.h>
 #include <catalog/pg_type.h>
 #include <commands/async.h>
 #include <commands/trigger.h>
+#include <common/hashfn.h>
 #include <executor/executor.h>
 #include <executor/spi.h>
 #include <fmgr.h>

@@ -57,6 +57,11 @@ CREATE FUNCTION end_attempt(number integer, status integer, more jsonb DEFAULT '
 $$;
 
 -- As if the attempt had been silent for longer than idempotency.takeover_after.
-CREATE FUNCTION age(n integer) RETURNS text LANGUAGE sql AS $$
-  UPDATE idempotency_keys SET created_at = created_at - interval '6 minutes' WHERE key = key(n) RETURNING 'silent'
+CREATE FUNCTION age(n integer) RETURNS text LANGUAGE plpgsql AS $$
+DECLARE
+  began timestamptz := (SELECT created_at FROM idempotency_keys WHERE key = key(n));
+BEGIN
+  UPDATE idempotency_keys SET created_at = began - interval '6 minutes' WHERE key = key(n);
+  RETURN CASE WHEN FOUND THEN 'silent' END;
+END
 $$;

@@ -30,11 +30,11 @@ SELECT form(4, 'preview');
 SELECT form(4, 'a'), save('after a preview'), close('{"status": 201}'), form(4, 'b');
 -- A validation between two clicks does not make the second one run.
 SELECT form(5, 'a', :script), save('htmx'), close('{"status": 201}', 'null');
-CREATE TABLE before AS SELECT * FROM idempotency_keys WHERE key = key(5);
+CREATE TABLE before AS SELECT to_jsonb(k) AS draft FROM idempotency_keys AS k WHERE key = key(5);
 SELECT form(5, 'validate', :script), close('{"status": 200}', '"valid"');
 SELECT form(5, 'validate', :script), close(:page, '<p>valid</p>');
 SELECT form(5, 'cancel', :script), close(:done);
-SELECT form(5, 'a', :script), (SELECT k.* = before.* FROM idempotency_keys AS k JOIN before USING (key));
+SELECT form(5, 'a', :script), (SELECT to_jsonb(k) FROM idempotency_keys AS k WHERE key = key(5)) = (TABLE before);
 -- A draft with an older fingerprint replays.
 SELECT form(5, 'newer', jsonb_build_object('older_fingerprints', ARRAY[encode(sha256('a'), 'hex')]));
 -- A key in the header has no drafts, and replaces none.
