@@ -23,7 +23,13 @@ struct Finding {
 };
 
 /// A check makes sense only if this is there.
-enum class Needs { nothing, extension, table };
+enum class Needs {
+    nothing,
+    extension,
+    table,
+    local_table,        ///< one whose rows are on this server
+    distributed_table,  ///< by Citus
+};
 
 struct Check {
     std::string_view name;

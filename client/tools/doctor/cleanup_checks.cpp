@@ -183,7 +183,7 @@ std::vector<Check> cleanup_checks(std::chrono::seconds patience) {
          .rights = rights_on_jobs},
         {.name = "partitions",
          .about = "partitions for now and ahead, none that should be gone",
-         .needs = Needs::table,
+         .needs = Needs::local_table,
          .loads_library = true,
          .in_schema = true,
          .sql = partitions_sql,

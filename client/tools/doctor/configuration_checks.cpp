@@ -164,6 +164,20 @@ FROM pg_trigger WHERE tgrelid IN (SELECT oid FROM part) AND NOT tgisinternal AND
 AND tgtype & 7 = 7  -- BEFORE INSERT FOR EACH ROW
 )";
 
+// Citus commits a worker before the coordinator, and in two phases only if it knows that both have written.
+constexpr std::string_view citus_sql = R"(
+SELECT 'ok', 'Citus manages every table, so a key and its effect commit together', ''
+UNION ALL
+SELECT 'warning',
+  format('tables that Citus does not manage: %s. If a handler writes to one, its key can commit without that write', count(*)),
+  string_agg(format('SELECT citus_add_local_table_to_metadata(%L, cascade_via_foreign_keys => true);', c.oid::regclass), E'\n' ORDER BY c.oid)
+FROM pg_class AS c
+WHERE c.relkind IN ('r', 'p') AND NOT c.relispartition AND c.relpersistence <> 't'
+AND c.oid >= 16384  -- not of the system
+AND c.oid NOT IN (SELECT logicalrelid FROM pg_dist_partition) AND NOT relation_is_a_known_shard(c.oid)
+AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass AND objid = c.oid AND deptype = 'e')
+HAVING count(*) > 0)";
+
 }  // namespace
 
 std::vector<Check> configuration_checks() {
@@ -188,6 +202,10 @@ std::vector<Check> configuration_checks() {
          .about = "no trigger changes the keys, and the foreign key is checked",
          .needs = Needs::table,
          .sql = triggers_sql},
+        {.name = "citus",
+         .about = "with Citus, a key and its effect commit together",
+         .needs = Needs::distributed_table,
+         .sql = citus_sql},
     };
 }
 

@@ -25,7 +25,9 @@ constexpr std::string_view undefined_table = "42P01";
 constexpr std::string_view names_sql = R"(
 WITH {key_table}
 SELECT quote_ident(n.nspname), quote_ident(CURRENT_USER), EXISTS (SELECT FROM key_table), current_database(),
-  current_setting('server_version_num')::integer / 10000
+  current_setting('server_version_num')::integer / 10000,
+  EXISTS (SELECT FROM key_table AS t JOIN pg_trigger ON tgrelid = t.oid JOIN pg_proc AS p ON p.oid = tgfoid
+    WHERE p.proname = 'citus_truncate_trigger')
 FROM installed AS n
 WHERE has_schema_privilege(n.oid, 'USAGE'))";
 
@@ -35,7 +37,24 @@ struct Names {
     bool has_table = false;
     std::string database;
     std::string server_version;
+    bool is_distributed = false;  ///< the table, by Citus
 };
+
+bool is_met(Needs needs, const std::optional<Names>& names) {
+    switch (needs) {
+        case Needs::nothing:
+            return true;
+        case Needs::extension:
+            return names.has_value();
+        case Needs::table:
+            return names && names->has_table;
+        case Needs::local_table:
+            return names && names->has_table && !names->is_distributed;
+        case Needs::distributed_table:
+            return names && names->is_distributed;
+    }
+    return false;
+}
 
 std::string text(const Row& row, std::size_t column) {
     return row[column].as<std::optional<std::string>>().value_or("");
@@ -242,12 +261,11 @@ std::vector<Finding> examine(const Options& options) {
     try {
         const Rows rows = database.read(names_sql, {});
         if (!rows.empty()) {
-            names = {text(rows[0], 0), text(rows[0], 1), text(rows[0], 2) == "t", text(rows[0], 3), text(rows[0], 4)};
+            const Row row = rows[0];
+            names = {text(row, 0), text(row, 1), text(row, 2) == "t", text(row, 3), text(row, 4), text(row, 5) == "t"};
         }
         for (const Check& check : all_checks(options)) {
-            const bool makes_sense =
-                check.needs == Needs::nothing || (names && (check.needs == Needs::extension || names->has_table));
-            if (!makes_sense || std::ranges::count(options.skipped, check.name) > 0) {
+            if (!is_met(check.needs, names) || std::ranges::count(options.skipped, check.name) > 0) {
                 continue;
             }
             try {
