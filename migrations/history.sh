@@ -76,7 +76,12 @@ statements() { # FOLDER FILE Up|Down
   # Our migrations name no schema.
   echo "SELECT FROM set_config('search_path', current_setting('idempotency_migrate.home') || ', '"
   echo "  || current_setting('idempotency_migrate.search_path'), true) \\gset"
-  [[ $2:$3 == 00003_*:Down ]] || section "$1/$2" "$3"
+  case $2:$3 in
+    00003_*:Down) ;;
+    00005_*:Up) steps distribute ;; # the migration knows only our own table of principals
+    00005_*:Down) steps undistribute ;;
+    *) section "$1/$2" "$3" ;;
+  esac
 }
 
 # Runs one section of a file in a transaction, unless that has been done.

@@ -1,5 +1,20 @@
 -- The numbers of our migrations whose result is in the database, however it got there. A history
 -- could be that of the application, or tell of a table that somebody has dropped since.
+DO $$
+DECLARE
+  is_distributed boolean := false;
+BEGIN
+  IF to_regclass('pg_catalog.pg_dist_partition') IS NOT NULL THEN
+    is_distributed := EXISTS (
+      SELECT FROM pg_catalog.pg_dist_partition
+      WHERE partmethod = 'h'
+      AND logicalrelid = to_regclass(
+        current_setting('idempotency_migrate.home') || '.idempotency_keys'));
+  END IF;
+  PERFORM set_config('idempotency_migrate.is_distributed', is_distributed::text, true);
+END
+$$;
+
 WITH installation AS (
   SELECT to_regclass(home || '.principals') AS principals, (
     SELECT attrelid
@@ -25,8 +40,7 @@ SELECT ARRAY(
     (2, keys IS NOT NULL),
     (3, current_setting('idempotency_migrate.installed') <> 'none'),
     (4, EXISTS (SELECT FROM pg_partitioned_table WHERE partrelid = keys)),
-    -- Citus puts this trigger on each table that it distributes.
-    (5, EXISTS (SELECT FROM pg_trigger WHERE tgrelid = keys AND tgname LIKE 'truncate_trigger%'))
+    (5, current_setting('idempotency_migrate.is_distributed')::boolean)
   ) AS migration (number, is_applied)
   WHERE is_applied
 )

@@ -1,0 +1,37 @@
+-- Migration 00005, also for a table of principals that the application has distributed, and for
+-- keys without a foreign key.
+
+-- A foreign key to a reference table takes one connection a worker for the whole transaction.
+SET LOCAL citus.multi_shard_modify_mode = 'sequential';
+DO $$
+DECLARE
+  principals regclass;
+  foreign_key text;
+  placement record;
+  colocate_with text := 'default';
+BEGIN
+  SELECT confrelid, pg_get_constraintdef(oid) INTO principals, foreign_key
+  FROM pg_constraint
+  WHERE conrelid = 'idempotency_keys'::regclass AND conname = 'idempotency_keys_principal_id_fkey';
+
+  -- Citus wants foreign keys added after the tables are distributed.
+  IF foreign_key IS NOT NULL THEN
+    ALTER TABLE idempotency_keys DROP CONSTRAINT idempotency_keys_principal_id_fkey;
+    SELECT partmethod = 'h' AS is_distributed, partmethod = 'n' AND repmodel = 't' AS is_reference
+    INTO placement
+    FROM pg_dist_partition
+    WHERE logicalrelid = principals;
+    IF placement.is_distributed THEN
+      colocate_with := principals;
+    ELSIF placement.is_reference IS NOT TRUE THEN
+      PERFORM create_reference_table(principals);
+    END IF;
+  END IF;
+  PERFORM create_distributed_table(
+    'idempotency_keys', 'principal_id', colocate_with => colocate_with);
+  IF foreign_key IS NOT NULL THEN
+    EXECUTE 'ALTER TABLE idempotency_keys ADD CONSTRAINT idempotency_keys_principal_id_fkey '
+      || foreign_key;
+  END IF;
+END
+$$;

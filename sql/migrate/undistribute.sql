@@ -1,0 +1,24 @@
+-- Takes back distribute.sql. A table of principals that is not ours stays where it is.
+SET LOCAL citus.multi_shard_modify_mode = 'sequential';
+DO $$
+DECLARE
+  principals regclass;
+  foreign_key text;
+  is_ours boolean := idempotency_own_principals() IS NOT NULL; -- while the foreign key is there
+BEGIN
+  SELECT confrelid, pg_get_constraintdef(oid) INTO principals, foreign_key
+  FROM pg_constraint
+  WHERE conrelid = 'idempotency_keys'::regclass AND conname = 'idempotency_keys_principal_id_fkey';
+
+  ALTER TABLE idempotency_keys DROP CONSTRAINT IF EXISTS idempotency_keys_principal_id_fkey;
+  PERFORM undistribute_table('idempotency_keys');
+  IF foreign_key IS NULL THEN
+    RETURN;
+  END IF;
+  IF is_ours THEN
+    PERFORM undistribute_table(principals);
+  END IF;
+  EXECUTE 'ALTER TABLE idempotency_keys ADD CONSTRAINT idempotency_keys_principal_id_fkey '
+    || foreign_key;
+END
+$$;
