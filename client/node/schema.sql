@@ -63,7 +63,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.4';
-SET LOCAL idempotency_migrate.portable_hash = 'f1259a58a803f8b1c238266a518b470a154b0feba79121baad9933c3cfba15eb';
+SET LOCAL idempotency_migrate.portable_hash = '0daeeebf3c7214384d91462655219eb882a7de4bc24e4cd073f22d71e17d28b7';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are no members of the extension, so dumps have
@@ -3078,9 +3078,12 @@ BEGIN
   IF principals IS NULL THEN
     RETURN false;
   END IF;
-  EXECUTE format('INSERT INTO %s (id) VALUES ($1) ON CONFLICT DO NOTHING', principals) USING id;
+  -- For ON CONFLICT, Citus would want the privilege UPDATE too.
+  EXECUTE format('INSERT INTO %s (id) VALUES ($1)', principals) USING id;
   RETURN true;
-EXCEPTION WHEN insufficient_privilege OR integrity_constraint_violation THEN
+EXCEPTION WHEN unique_violation THEN
+  RETURN true; -- a concurrent request was faster
+WHEN insufficient_privilege OR integrity_constraint_violation THEN
   RAISE WARNING 'could not add the principal of a request' USING
     DETAIL = SQLERRM || '.',
     HINT = format('Insert it before the request, or run: GRANT INSERT ON %s TO %I;',

@@ -67,12 +67,17 @@ test_that 'a page after a read leaves the key free' frees "$read"
 test_that 'own commits: a read does not mark the key' marks f "$read"
 test_that "a read can follow the handler's ROLLBACK" after_rollback is 0 "SELECT 0 FROM ($read) AS visit"
 
-joins_through() { # NODE
-  new_request "\"user\": \"new on $1\""
-  is commit_and_again "$(on "$1" "$database")" "SELECT next FROM idempotency_open('$request')" && retry_gets run
+joins_through() { # NODE [ROLE]
+  new_request "\"user\": \"new $*\""
+  is commit_and_again "$(on "$1" "$database") user=${2:-postgres}" "SELECT next FROM idempotency_open('$request')" && retry_gets run
 }
 test_that 'a new user is added' joins_through coordinator
 test_that 'a new user is added through a worker' joins_through worker1
+sql "$database" 'CREATE ROLE shop LOGIN IN ROLE idempotency_app'
+test_that 'the role of an application adds a new user' joins_through coordinator shop
+sql "$database" 'CREATE ROLE inserter LOGIN IN ROLE idempotency_app' 'GRANT INSERT ON principals TO inserter'
+test_that 'so does a role with INSERT on principals' joins_through coordinator inserter
+test_that 'a concurrent request may have been faster' is t "$database" 'SET ROLE inserter' "SELECT idempotency_add_principal('$who')"
 
 undone='{"status": 422, "undone": true}'
 new_request
