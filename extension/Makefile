@@ -12,9 +12,9 @@ http = open.o close.o protocol.o members.o refusals.o ending.o effect.o http_res
 OBJS = module.o settings.o begin.o complete.o mark.o deferred.o request.o fingerprint.o cleanup.o key_table.o direct_write.o labels.o started_keys.o \
        citus.o $(addprefix http/, $(http)) pg/boundary.o pg/arguments.o pg/spi.o $(addprefix ../client/core/, $(core))
 
-REGRESS = setup claims request responses protocol users steps drafts own_commits cookies deferred late_retries effects find settings fingerprint commit_guard rest_of_message arguments odd_input maintenance privileges search_path extension direct_write table_owner partitions
+REGRESS = setup claims request responses protocol users steps drafts own_commits erase cookies deferred late_retries effects find settings fingerprint commit_guard rest_of_message arguments odd_input maintenance privileges search_path extension direct_write table_owner partitions
 REGRESS_OPTS = --inputdir=../tests/regress
-ISOLATION = waits protocol drafts own_commits serializable late_rows principal waiting cleanup maintenance partitions
+ISOLATION = waits protocol drafts own_commits erase serializable late_rows principal waiting cleanup maintenance partitions
 ISOLATION_OPTS = --inputdir=../tests/isolation --use-existing
 
 PG_CONFIG ?= pg_config
@@ -44,7 +44,7 @@ include $(PGXS)
 
 # After PGXS, whose first target is the one that make without a name builds.
 released = ../sql/partitions.sql ../sql/shared.sql ../sql/install.sql
-new = ../sql/labels.sql ../sql/own_commits.sql ../sql/cookies.sql ../sql/deferred.sql ../sql/drop_partitions.sql
+new = ../sql/labels.sql ../sql/own_commits.sql ../sql/cookies.sql ../sql/deferred.sql ../sql/drop_partitions.sql ../sql/erase.sql
 pg_idempotency--$(version).sql: ../sql/pg_idempotency.sql $(released) $(new)
 	cat $^ >$@
 # An update replaces the released objects in place, and leaves their grants as the operator has set them.

@@ -456,7 +456,7 @@ COMMENT ON FUNCTION idempotency_stats IS
 
 -- The build appends partitions.sql, which has a step of the cleanup, shared.sql, which has the view
 -- idempotency_waiting and inner functions, install.sql, which has idempotency_install,
--- labels.sql, own_commits.sql, cookies.sql, deferred.sql and drop_partitions.sql.
+-- labels.sql, own_commits.sql, cookies.sql, deferred.sql, drop_partitions.sql and erase.sql.
 
 -- Privileges. idempotency_install grants the first two lists to idempotency_app and
 -- idempotency_worker.

@@ -18,13 +18,13 @@ TASKS = {
     "Keep own commits": "mark unknown_outcomes release",
     "Make keys and fingerprints": "key key_of_header fingerprint",
     "Install and configure": "install version configure setting",
-    "Clean up and monitor": "cleanup schedule_cleanup stats",
+    "Clean up and monitor": "cleanup schedule_cleanup erase stats",
 }
 OLDER = "begin_request end_request end_with_headers"
 INTERNAL = (
-    "add_principal adds_as_owner check_by_name drop_partitions end_attempt end_form install_grants"
-    " install_roles install_tables install_warnings is_of_other_kind may_have_written meet_attempt"
-    " own_principals store_cookies take_draft with_cookies"
+    "add_principal adds_as_owner check_by_name drop_partitions end_attempt end_form erase_keys"
+    " install_grants install_roles install_tables install_warnings is_of_other_kind keys_of_guest"
+    " may_have_written meet_attempt own_principals store_cookies take_draft with_cookies"
 )
 
 

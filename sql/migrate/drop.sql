@@ -9,9 +9,9 @@ DECLARE
     AND current_setting('idempotency_migrate.wanted', true) IS NOT DISTINCT FROM 'portable';
   -- Programs use these, so they are replaced in place. Each name lacks its prefix idempotency_.
   released text[] := '{begin, begin_request, check_deferred, check_statement, cleanup, close,
-    complete, configure, end_request, end_with_headers, find_request, fingerprint, has_deferrable,
-    install, key, key_of_header, mark, open, release, save_final, schedule_cleanup, setting, stats,
-    unknown_outcomes, version, waiting,
+    complete, configure, end_request, end_with_headers, erase, find_request, fingerprint,
+    has_deferrable, install, key, key_of_header, mark, open, release, save_final, schedule_cleanup,
+    setting, stats, unknown_outcomes, version, waiting,
     begin_result, claim_result, end_result, ending, http_response, next}';
   before json := current_setting('idempotency_migrate.before');
   statement text;

@@ -43,7 +43,7 @@ case $suite in
   partitioned)
     new_database partitioned migrations migrations/partitioned
     add_helpers
-    run_tests regress/pg_regress --use-existing claims request protocol steps cookies own_commits
+    run_tests regress/pg_regress --use-existing claims request protocol steps cookies own_commits erase
     ;;
   statements)
     new_database statements migrations
@@ -57,7 +57,7 @@ case $suite in
       sql postgres 'DROP DATABASE IF EXISTS schema' 'CREATE DATABASE schema' 'ALTER DATABASE schema SET search_path = public, idempotency'
       migrations/migrate "$installation" dbname=schema --schema idempotency
       add_helpers
-      run_tests regress/pg_regress --use-existing request responses protocol steps effects cookies
+      run_tests regress/pg_regress --use-existing request responses protocol steps effects cookies erase
     done
     ;;
   random)

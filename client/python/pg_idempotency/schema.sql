@@ -63,7 +63,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.4';
-SET LOCAL idempotency_migrate.portable_hash = '0daeeebf3c7214384d91462655219eb882a7de4bc24e4cd073f22d71e17d28b7';
+SET LOCAL idempotency_migrate.portable_hash = '9b53828668d1361ba742991e4ae931cafab2cb3583670e66e6094fe50f9ac2b9';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are no members of the extension, so dumps have
@@ -3760,6 +3760,213 @@ GRANT EXECUTE ON ROUTINE
   @extschema@.idempotency_check_by_name,
   @extschema@.idempotency_check_statement
 TO PUBLIC;
+-- Erases what the table of keys holds about one person. Both installations have these functions.
+--
+-- They derive principals and keys as idempotency_open does. They never delete from principals: that
+-- would cascade to the keys of running requests, and maybe to rows of the application.
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_keys_of_guest(home regnamespace, guest text, headers text[])
+RETURNS uuid[]
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  key_format text;
+  given uuid[];
+  stored uuid[];
+BEGIN
+  -- A service may have another format than this session. This one accepts the keys of all.
+  EXECUTE format('SELECT %s.idempotency_setting(''key_format'')', home) INTO key_format;
+  PERFORM set_config('idempotency.key_format', 'text', true);
+  EXECUTE format('SELECT ARRAY(SELECT %s.idempotency_key_of_header(unnest($1)))', home)
+  INTO given
+  USING headers;
+  PERFORM set_config('idempotency.key_format', key_format, true);
+  IF array_position(given, NULL) IS NOT NULL THEN
+    RAISE invalid_parameter_value USING
+      MESSAGE = 'keys has a value that is not an idempotency key',
+      DETAIL = format('It is element %s.', array_position(given, NULL)),
+      HINT = 'Pass each key as the guest has sent it, in the header or in the hidden field.';
+  END IF;
+
+  -- The libraries pass the hash of the id, and the caller may have either.
+  EXECUTE format($query$
+    SELECT array_agg(
+      overlay(overlay(hash::text PLACING left(key, 15) FROM 1) PLACING substr(key, 20, 1) FROM 20))
+    FROM unnest($1) AS id, unnest($2) AS key, %s.idempotency_key('guest', id, key) AS hash$query$,
+    home)
+  INTO stored
+  USING ARRAY[guest, encode(sha256(convert_to(guest, 'UTF8')), 'hex')], given::text[];
+  RETURN stored;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_keys_of_guest IS
+'Part of idempotency_erase: the keys under which these headers of a guest can be stored.';
+
+-- A request that is running keeps what stops a concurrent retry from repeating its work:
+--
+--   a row in progress   until its attempt has ended, however long that takes. It has no response.
+--   its steps           until none has begun for takeover_after. Only time tells a request between
+--                       two steps (status 102) from one that was given up.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_erase_keys(
+  home regnamespace, principal uuid, requests uuid[], OUT erased bigint, OUT kept bigint)
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  is_held text := $sql$(state = 'in_progress' AND response_body -> 'first_status' IS NULL)$sql$;
+  is_unfinished text := format('(%s OR response_status = 102)', is_held);
+  all_keys uuid[];
+  unfinished uuid[];
+  actions text[];
+  parts record;
+  silent_since timestamptz;
+BEGIN
+  -- Only these keys can go, so a request that commits its first step meanwhile loses nothing.
+  EXECUTE format($query$
+    SELECT array_agg(key) FILTER (WHERE $2), array_agg(key) FILTER (WHERE $2 AND %s),
+      array_agg(DISTINCT action)
+    FROM %s.idempotency_keys
+    WHERE principal_id = $1$query$, is_unfinished, home)
+  INTO all_keys, unfinished, actions
+  USING principal, requests IS NULL;
+
+  -- The parts of a request are its own key and those that its steps can have. The name of a step
+  -- follows one of the spaces in its action. This statement reads no table, because Citus would
+  -- then run it on a worker, which lacks the grants on our functions.
+  EXECUTE format($query$
+    WITH step AS (
+      SELECT DISTINCT substr(action, place + 1) AS name
+      FROM unnest($3) AS action, generate_series(1, length(action)) AS place
+      WHERE substr(action, place, 1) = ' '
+    ), part AS (
+      SELECT request, request AS key FROM unnest($2) AS request
+      UNION ALL
+      SELECT request, %s.idempotency_key($1::text, request::text, 'step ' || name)
+      FROM unnest($2) AS request, step
+    )
+    SELECT array_agg(request) AS requests, array_agg(key) AS keys FROM part$query$, home)
+  INTO parts
+  USING principal, coalesce(requests, unfinished), actions;
+
+  EXECUTE format('SELECT $1 - %s.idempotency_setting(''takeover_after'')::interval', home)
+  INTO silent_since
+  USING clock_timestamp();
+
+  -- With ANY in place of a join, it stays fast even if the statistics expect few keys.
+  EXECUTE format($query$
+    WITH running AS (
+      SELECT unnest(array_agg(key))
+      FROM unnest($3, $4) AS part (request, key)
+      JOIN %1$s.idempotency_keys USING (key)
+      WHERE principal_id = $1 AND key = ANY ($4)
+      GROUP BY request
+      HAVING bool_or(%2$s) AND max(created_at) > $5
+    ), deleted AS (
+      DELETE FROM %1$s.idempotency_keys
+      WHERE principal_id = $1 AND key = ANY ($2) AND key NOT IN (TABLE running) AND NOT %3$s
+      RETURNING key
+    )
+    SELECT (SELECT count(*) FROM deleted), count(*) - (SELECT count(*) FROM deleted)
+    FROM %1$s.idempotency_keys
+    WHERE principal_id = $1 AND key = ANY ($2)$query$, home, is_unfinished, is_held)
+  INTO erased, kept
+  USING principal, coalesce(all_keys, parts.keys), parts.requests, parts.keys, silent_since;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_erase_keys IS
+'Part of idempotency_erase: deletes the keys of these requests and of their steps. If requests is '
+'null, it deletes all keys of the principal.';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_erase(
+  user_id text, tenants text[] DEFAULT NULL, guest boolean DEFAULT false, keys text[] DEFAULT NULL)
+RETURNS TABLE (tenant text, principal_id uuid, erased bigint, kept bigint)
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  -- The schema of the extension can be renamed, and the name in this text stays.
+  home regnamespace := coalesce(
+    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
+    to_regnamespace('@extschema@'));
+  key_table regclass := home || '.idempotency_keys';
+  is_uuid boolean := user_id COLLATE "C" ~* '^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$';
+  requests uuid[];
+  parts text[];
+  principal uuid;
+BEGIN
+  IF coalesce(user_id, '') = '' OR guest IS NULL THEN
+    RAISE null_value_not_allowed USING
+      MESSAGE = CASE WHEN guest IS NULL THEN 'guest must not be null'
+        ELSE 'user_id must not be null or empty' END,
+      DETAIL = 'These two arguments say whose responses are erased.',
+      HINT = 'Pass the members "user" and "guest" as idempotency_open gets them.';
+  ELSIF guest AND coalesce(cardinality(keys), 0) = 0 THEN
+    RAISE invalid_parameter_value USING
+      MESSAGE = 'a guest cannot be found without its keys',
+      DETAIL = 'The table has only a hash of its id together with each key.',
+      HINT = 'Pass the keys that it has sent: keys => ARRAY[...]. Or wait until they expire.';
+  ELSIF NOT guest AND keys IS NOT NULL THEN
+    RAISE invalid_parameter_value USING
+      MESSAGE = 'keys is only for a guest',
+      DETAIL = 'The function erases all keys of a user.',
+      HINT = 'Leave keys out, or pass guest => true.';
+  END IF;
+
+  IF NOT has_table_privilege(key_table, 'DELETE') THEN
+    RAISE insufficient_privilege USING
+      MESSAGE = 'permission denied to erase stored responses',
+      DETAIL = format('The role %I may not delete from idempotency_keys.', CURRENT_USER),
+      HINT = 'Call the function as a member of idempotency_app.';
+  ELSIF row_security_active(key_table) THEN
+    RAISE insufficient_privilege USING
+      MESSAGE = 'row-level security could hide stored responses',
+      DETAIL = format('The policies of idempotency_keys apply to the role %I.', CURRENT_USER),
+      HINT = 'Call the function as a member of idempotency_app that owns the table, '
+        'or that has BYPASSRLS.';
+  END IF;
+
+  IF guest THEN
+    EXECUTE format('SELECT %s.idempotency_keys_of_guest($1, $2, $3)', home)
+    INTO requests
+    USING home, user_id, keys;
+  ELSIF is_uuid THEN
+    user_id := user_id::uuid::text;
+  END IF;
+
+  FOR tenant IN
+    SELECT NULL UNION SELECT unnest(tenants) COLLATE "C" ORDER BY 1 NULLS FIRST
+  LOOP
+    parts := CASE WHEN guest THEN ARRAY['guests', tenant] ELSE ARRAY['user', tenant, user_id] END;
+    IF is_uuid AND NOT guest AND tenant IS NULL THEN
+      principal := user_id;
+    ELSE
+      EXECUTE format('SELECT %s.idempotency_key(VARIADIC $1)', home)
+      INTO principal
+      USING array_remove(parts, NULL);
+    END IF;
+    EXECUTE format('SELECT * FROM %s.idempotency_erase_keys($1, $2, $3)', home)
+    INTO erased, kept
+    USING home, principal, requests;
+    principal_id := CASE WHEN NOT guest THEN principal END; -- all guests share theirs
+    RETURN NEXT;
+  END LOOP;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_erase IS
+'Deletes the stored responses of a user, in these tenants and without a tenant. For a guest, pass '
+'the keys that it has sent. Returns a row for each tenant. kept counts the keys of requests that '
+'may be running, so call it again later. A retry of an erased request runs again.';
+
+-- They do nothing that their caller could not do with DELETE.
+GRANT EXECUTE ON FUNCTION
+  @extschema@.idempotency_keys_of_guest,
+  @extschema@.idempotency_erase_keys,
+  @extschema@.idempotency_erase
+TO PUBLIC;
 $portable$;
 -- The objects of the SQL-only installations 1.0 and 1.2, which had no list of their own. This file
 -- never grows. Each name lacks its prefix idempotency_.
@@ -3982,9 +4189,9 @@ DECLARE
     AND current_setting('idempotency_migrate.wanted', true) IS NOT DISTINCT FROM 'portable';
   -- Programs use these, so they are replaced in place. Each name lacks its prefix idempotency_.
   released text[] := '{begin, begin_request, check_deferred, check_statement, cleanup, close,
-    complete, configure, end_request, end_with_headers, find_request, fingerprint, has_deferrable,
-    install, key, key_of_header, mark, open, release, save_final, schedule_cleanup, setting, stats,
-    unknown_outcomes, version, waiting,
+    complete, configure, end_request, end_with_headers, erase, find_request, fingerprint,
+    has_deferrable, install, key, key_of_header, mark, open, release, save_final, schedule_cleanup,
+    setting, stats, unknown_outcomes, version, waiting,
     begin_result, claim_result, end_result, ending, http_response, next}';
   before json := current_setting('idempotency_migrate.before');
   statement text;
