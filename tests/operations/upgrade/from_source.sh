@@ -29,6 +29,13 @@ leaves_attempts_alone() { # DATABASE FIRST-STATUS-OR-NULL
   ! grep -vE '^[^ ]+ [^ ]+ (409|422) ' "$work/refusals" && is "$effects" "$1" 'SELECT count(*) FROM effects'
 }
 
+# No row of principals stands for the guests of this tenant.
+new_guest() { send 1 /orders --json '{"sku": "A-1"}' --header "Cart: first of $service" --header 'Tenant: new'; }
+new_guests_replay() {
+  with_each_service unlocked new_guest >"$work/retries"
+  [ "$(grep -c ' 201 .* replay= ' "$work/new-guests")" = 3 ] && diff <(sed 's/ replay= / replay=true /' "$work/new-guests") "$work/retries"
+}
+
 before_1_0=99940bd
 declare -A services_of=([2a03edb]=1.3 [19745f7]=1.2)
 [ $# != 0 ] || set -- 2a03edb 19745f7 66b7b13 $before_1_0
@@ -85,6 +92,12 @@ for commit in "$@"; do
   done
   if [ -n "$services" ]; then
     test_that "$commit, portable: migrate up" update portable
+    if [ "$services" = 1.3 ]; then
+      sql postgres 'CREATE DATABASE unlocked TEMPLATE partitioned'
+      drop_foreign_key unlocked
+      test_that "$commit: its packages work without the foreign key" goes_on unlocked "$work/first-partitioned"
+      with_each_service unlocked new_guest >"$work/new-guests"
+    fi
     test_that "$commit: its packages work with the new database" goes_on partitioned "$work/first-partitioned"
     test_that "$commit: they run no handler beside own commits" leaves_attempts_alone partitioned NULL
     test_that "$commit: nor after an unknown outcome" leaves_attempts_alone partitioned 500
@@ -92,6 +105,7 @@ for commit in "$@"; do
     for database in plain portable; do
       test_that "$commit, $database: redirects, forms and uploads replay, and steps go on" goes_on "$database" "$work/first-$database"
     done
+    [ "$services" != 1.3 ] || test_that "$commit: the guests of its packages replay without the foreign key" new_guests_replay
   fi
   echo "$calls SELECT 'last';" >&3
   exec 3>&-

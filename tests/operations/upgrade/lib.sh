@@ -1,4 +1,4 @@
-# The keys that an older version stores, and how a test sees that they replay. Sourced by run.sh and from_source.sh.
+# The keys that an older version stores, and how a test sees that they replay. Sourced by the scripts of this folder.
 # shellcheck shell=bash
 . "$(dirname "${BASH_SOURCE[0]}")/../../support/lib.sh"
 
@@ -38,6 +38,35 @@ TEXT
 begins() { is started "$1" BEGIN "${@:2}" "$begin" ROLLBACK; } # DATABASE STATEMENT...
 update() {                                                     # DATABASE
   migrations/migrate up "dbname=$1" && is "$version" "$1" 'SELECT idempotency_version()' && [ "$(migrations/migrate up "dbname=$1")" = 'nothing to do' ]
+}
+
+schema_1_3=tests/released/1.3/client/node/schema.sql
+# Version 1.3 needs no checkout. For the schema idempotency, its packages run schema.sql with two other values.
+install_1_3() { # DATABASE extension|portable public|idempotency
+  local control as_package="s/\(new_schema = \)'public'/\1'idempotency'/; s/\(edition = \)'portable'/\1'any'/"
+  local run=(psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname "$1")
+  # Meanwhile, the server offers that version of the extension.
+  control=$cluster/root$("$pg_config" --sharedir)/extension/pg_idempotency.control
+  sed -i "s/^default_version = .*/default_version = '1.3'/" "$control"
+  case $2/$3 in
+    extension/public) sql "$1" 'CREATE EXTENSION IF NOT EXISTS pg_idempotency' 'SELECT idempotency_install()' >/dev/null ;;
+    portable/public) "${run[@]}" --file "$schema_1_3" ;;
+    */idempotency) sed "1,/^-- The packages run/{$as_package}" "$schema_1_3" | "${run[@]}" ;;
+  esac
+  sed -i "s/^default_version = .*/default_version = '$version'/" "$control"
+}
+# Its users update in the way in which they installed. In an empty database, this makes a new installation.
+install_this_version() { # DATABASE extension|portable public|idempotency
+  case $2/$3 in
+    extension/public) sql "$1" 'CREATE EXTENSION IF NOT EXISTS pg_idempotency' 'ALTER EXTENSION pg_idempotency UPDATE' 'SELECT idempotency_install()' ;;
+    portable/public) psql --no-psqlrc --quiet --dbname "$1" --file client/node/schema.sql ;;
+    */idempotency) PGDATABASE=$1 "$work/node/node_modules/.bin/pg-idempotency" install ;;
+  esac
+}
+
+# The command of the manual for many guests.
+drop_foreign_key() { # DATABASE
+  sql "$1" "SET lock_timeout = '5s'" 'ALTER TABLE idempotency_keys DROP CONSTRAINT idempotency_keys_principal_id_fkey'
 }
 
 # The definition, the comment, the owner and the grants of each of our objects.

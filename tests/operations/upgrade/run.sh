@@ -4,7 +4,6 @@
 . "$(dirname "$0")/lib.sh"
 
 goose_table='CREATE TABLE goose_db_version (id serial PRIMARY KEY, version_id bigint, is_applied boolean, tstamp timestamp DEFAULT now())'
-schema_1_3=tests/released/1.3/client/node/schema.sql
 
 # The migrations never change. Only the functions that the third one installs do.
 install_released() { # DATABASE VERSION extension|portable
@@ -13,28 +12,6 @@ install_released() { # DATABASE VERSION extension|portable
   new_database "$1"
   sed -s "/+goose Down/,\$d; s|^CREATE EXTENSION .*|$functions|" migrations/0000[1-3]_*.sql | psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname "$1"
   sql "$1" "$goose_table" 'INSERT INTO goose_db_version (version_id, is_applied) SELECT generate_series(0, 3), true'
-}
-# Version 1.3 needs no checkout. For the schema idempotency, its packages run schema.sql with two other values.
-install_1_3() { # DATABASE extension|portable public|idempotency
-  local control as_package="s/\(new_schema = \)'public'/\1'idempotency'/; s/\(edition = \)'portable'/\1'any'/"
-  local run=(psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname "$1")
-  # Meanwhile, the server offers that version of the extension.
-  control=$cluster/root$("$pg_config" --sharedir)/extension/pg_idempotency.control
-  sed -i "s/^default_version = .*/default_version = '1.3'/" "$control"
-  case $2/$3 in
-    extension/public) sql "$1" 'CREATE EXTENSION IF NOT EXISTS pg_idempotency' 'SELECT idempotency_install()' >/dev/null ;;
-    portable/public) "${run[@]}" --file "$schema_1_3" ;;
-    */idempotency) sed "1,/^-- The packages run/{$as_package}" "$schema_1_3" | "${run[@]}" ;;
-  esac
-  sed -i "s/^default_version = .*/default_version = '$version'/" "$control"
-}
-# Its users update in the way in which they installed. In an empty database, this makes a new installation.
-install_this_version() { # DATABASE extension|portable public|idempotency
-  case $2/$3 in
-    extension/public) sql "$1" 'CREATE EXTENSION IF NOT EXISTS pg_idempotency' 'ALTER EXTENSION pg_idempotency UPDATE' 'SELECT idempotency_install()' ;;
-    portable/public) psql --no-psqlrc --quiet --dbname "$1" --file client/node/schema.sql ;;
-    */idempotency) PGDATABASE=$1 "$work/node/node_modules/.bin/pg-idempotency" install ;;
-  esac
 }
 has_installation() { # DATABASE VERSION extension|portable
   is "$2|$3" "$1" "SELECT idempotency_version(), CASE count(*) WHEN 0 THEN 'portable' ELSE 'extension' END FROM pg_extension WHERE extname = 'pg_idempotency'"
