@@ -33,6 +33,7 @@ check portable_http 600  tests/conformance/run.sh portable
 check python        900  tests/conformance/run.sh python
 check upgrade       600  tests/operations/upgrade/run.sh
 check upgrade.dependents 300 tests/operations/upgrade/dependents.sh
+check upgrade.guests 600 tests/operations/upgrade/guests.sh
 check stage         600  tests/conformance/stage/run.sh
 check libpqxx       900  tests/libpqxx/run.sh
 check cost          900  tests/bench/cost.py
