@@ -9,6 +9,7 @@ namespace {
 
 struct LockedTable {
     const char* schema = nullptr;  ///< by its present name
+    Oid id = InvalidOid;
     Oid owner = InvalidOid;
 };
 
@@ -20,7 +21,7 @@ LockedTable lock_table(const char* schema) {
         return {};
     }
     Relation table = table_open(keys, NoLock);
-    const LockedTable locked{get_namespace_name(RelationGetNamespace(table)), table->rd_rel->relowner};
+    const LockedTable locked{get_namespace_name(RelationGetNamespace(table)), keys, table->rd_rel->relowner};
     table_close(table, NoLock);
     return locked;
 }
@@ -45,7 +46,9 @@ bool mark(const LockedTable& table, const Uuid& principal_id, const Uuid& key, c
         "SELECT FROM %s.idempotency_keys"
         " WHERE principal_id = $1 AND key = $2 AND resource_id = $3 AND state = 'in_progress' AND response_status = 101");
     const pg::Spi spi;
-    const pg::AsOwner as_owner(table.owner, SECURITY_NOFORCE_RLS);
+    // Citus has a connection to the worker for each role, and allows only one of them to write there.
+    const bool as_caller = citus::is_installed() && citus::manages(table.id);
+    const pg::AsOwner as_owner(as_caller ? GetUserId() : table.owner, SECURITY_NOFORCE_RLS);
     // A scan of a small table would make SERIALIZABLE transactions conflict with the requests of other keys.
     pg::call([] {
         (void)set_config_option("enable_seqscan", "off", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);

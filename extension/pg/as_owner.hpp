@@ -1,5 +1,5 @@
 // The privileges of a table's owner, for the length of a scope.
-// Used by cleanup and principals.
+// Used by cleanup, mark and principals.
 #pragma once
 
 #include <exception>

@@ -8,7 +8,9 @@ who=01890a5d-ac96-7b7c-8f89-37c3d0a6c0cc
 sql "$database" "INSERT INTO principals VALUES ('$who')" \
   'CREATE TABLE visits (owner uuid, n integer)' \
   "SELECT create_distributed_table('visits', 'owner', colocate_with => 'idempotency_keys')" \
-  "INSERT INTO visits VALUES ('$who', 0)" >/dev/null
+  "INSERT INTO visits VALUES ('$who', 0)" \
+  'CREATE ROLE shop LOGIN IN ROLE idempotency_app' 'GRANT ALL ON visits TO shop' >/dev/null
+shop="dbname=$database user=shop" # Citus has a connection for each role
 
 new_request() { # [MEMBERS]: sets $request
   request=$(sql "$database" "SELECT jsonb_build_object('user', '$who', 'action', 'visit', 'fingerprint', repeat('ab', 32),
@@ -16,7 +18,7 @@ new_request() { # [MEMBERS]: sets $request
 }
 # Runs the request with this handler. Prints what close says, or the SQLSTATE of an error.
 handle() { # HANDLER RESPONSE [BEFORE-THE-SAVEPOINT]
-  psql --no-psqlrc --quiet --tuples-only --no-align --set ON_ERROR_STOP=1 --set VERBOSITY=sqlstate --dbname "$database" 2>&1 <<SQL | sed 's/.*ERROR: *//'
+  psql --no-psqlrc --quiet --tuples-only --no-align --set ON_ERROR_STOP=1 --set VERBOSITY=sqlstate --dbname "$shop" 2>&1 <<SQL | sed 's/.*ERROR: *//'
 BEGIN;
 SELECT claim FROM idempotency_open('$request') \gset
 ${3:-}
@@ -30,7 +32,7 @@ COMMIT;
 SQL
 }
 closes_with() { [ "$(handle "${@:2}" | tee /dev/stderr)" = "$1" ]; } # EXPECTED HANDLER RESPONSE [BEFORE-THE-SAVEPOINT]
-retry_gets() { is "$1" "$database" BEGIN "SELECT coalesce(status::text, next) FROM idempotency_open('$request')" ROLLBACK; }
+retry_gets() { is "$1" "$shop" BEGIN "SELECT coalesce(status::text, next) FROM idempotency_open('$request')" ROLLBACK; }
 
 redirect='{"status": 303, "headers": {"Location": "/done"}}'
 page='{"status": 200, "headers": {"Content-Type": "text/html"}}'
@@ -45,38 +47,34 @@ frees() { # HANDLER
 marks() { # EXPECTED STATEMENT [BEGIN]
   local claim
   new_request "\"attempt\": \"$who\""
-  claim=$(sql "$database" "SELECT format('%L, %L', claim ->> 'principal_id', claim ->> 'key') FROM idempotency_open('$request')")
-  [ "$(sql "$database" "${3:-BEGIN}" "$2" "SELECT idempotency_mark($claim, '$who')" COMMIT | tail -n 1)" = "$1" ]
+  claim=$(sql "$shop" "SELECT format('%L, %L', claim ->> 'principal_id', claim ->> 'key') FROM idempotency_open('$request')")
+  [ "$(sql "$shop" "${3:-BEGIN}" "$2" "SELECT idempotency_mark($claim, '$who')" COMMIT | tail -n 1)" = "$1" ]
 }
 # One message, as a driver sends several statements of a handler.
-after_rollback() { new_request && "$1" "$2" "$database" BEGIN "SELECT FROM idempotency_open('$request')" "ROLLBACK; $3"; }
+after_rollback() { new_request && "$1" "$2" "$shop" BEGIN "SELECT FROM idempotency_open('$request')" "ROLLBACK; $3"; }
 
 read="SELECT n FROM visits WHERE owner = '$who' LIMIT 1"
 insert="INSERT INTO visits VALUES ('$who', 0)"
-declare -A writes=(
-  [INSERT]=$insert
-  ['an UPDATE within WITH']="WITH changed AS (UPDATE visits SET n = n + 1 WHERE owner = '$who' RETURNING n) SELECT * FROM changed"
-  [COPY]="COPY visits (owner) FROM PROGRAM 'echo $who'"
-)
-for name in "${!writes[@]}"; do
-  test_that "a redirect or page after $name on a worker is stored" stores "${writes[$name]}"
-  test_that "own commits: $name on a worker marks the key" marks t "${writes[$name]}"
-  test_that "$name on a worker cannot commit after the handler's ROLLBACK" after_rollback refuses IK007 "${writes[$name]}"
-done
+test_write() { # NAME STATEMENT
+  test_that "a redirect or page after $1 on a worker is stored" stores "$2"
+  test_that "own commits: $1 on a worker marks the key" marks t "$2"
+  test_that "$1 on a worker cannot commit after the handler's ROLLBACK" after_rollback refuses IK007 "$2"
+}
+test_write INSERT "$insert"
+test_write 'an UPDATE within WITH' "WITH changed AS (UPDATE visits SET n = n + 1 WHERE owner = '$who' RETURNING n) SELECT * FROM changed"
+shop=$database test_write COPY "COPY visits (owner) FROM PROGRAM 'echo $who'" # which needs a superuser
 test_that 'a page after a read leaves the key free' frees "$read"
 test_that 'own commits: a read does not mark the key' marks f "$read"
 test_that "a read can follow the handler's ROLLBACK" after_rollback is 0 "SELECT 0 FROM ($read) AS visit"
 
 joins_through() { # NODE [ROLE]
   new_request "\"user\": \"new $*\""
-  is commit_and_again "$(on "$1" "$database") user=${2:-postgres}" "SELECT next FROM idempotency_open('$request')" && retry_gets run
+  is commit_and_again "$(on "$1" "$database") user=${2:-shop}" "SELECT next FROM idempotency_open('$request')" && retry_gets run
 }
 test_that 'a new user is added' joins_through coordinator
 test_that 'a new user is added through a worker' joins_through worker1
-sql "$database" 'CREATE ROLE shop LOGIN IN ROLE idempotency_app'
-test_that 'the role of an application adds a new user' joins_through coordinator shop
 sql "$database" 'CREATE ROLE inserter LOGIN IN ROLE idempotency_app' 'GRANT INSERT ON principals TO inserter'
-test_that 'so does a role with INSERT on principals' joins_through coordinator inserter
+test_that 'a role with INSERT on principals adds one too' joins_through coordinator inserter
 test_that 'a concurrent request may have been faster' is t "$database" 'SET ROLE inserter' "SELECT idempotency_add_principal('$who')"
 
 undone='{"status": 422, "undone": true}'
@@ -92,7 +90,7 @@ test_that 'own commits: a read-only transaction does not' marks f "$read" 'BEGIN
 sql "$database" 'DROP FUNCTION visit'
 
 # A second session, which stays in its transaction until it is told otherwise.
-coproc first { psql --no-psqlrc --quiet --tuples-only --no-align --dbname "$database"; }
+coproc first { psql --no-psqlrc --quiet --tuples-only --no-align --dbname "$shop"; }
 in_first() { # SQL
   local line
   printf '%s\n' "$1" '\echo done' >&"${first[1]}"
@@ -114,6 +112,9 @@ test_that 'a retry that waits gets the first response' grep -x 201 "$work/retry"
 in_first "BEGIN; SELECT FROM idempotency_open('$request');"
 test_that 'a replay does not wait for another one' is 201 "$database" "$soon" "SELECT status FROM idempotency_open('$request')"
 echo '\quit' >&"${first[1]}"
+
+erases() { is 1 "$shop" "SELECT bool_or(erased > 0)::integer FROM idempotency_erase('$who')" && retry_gets run; }
+test_that 'an erased request runs again' erases
 
 test_that 'a transaction with many keys holds few locks' is 32 "$database" BEGIN \
   "DO \$\$ BEGIN PERFORM idempotency_begin('$who', gen_random_uuid(), 'a', sha256('a')) FROM generate_series(1, 100); END \$\$" \
