@@ -202,11 +202,23 @@ Marks marks_of(const Installation& installation, const std::string& claim) {
     const std::string always = call + ", true)";
     // A deferred constraint can wait for a parallel transaction of the handler, so it must not do that with the lock on the key.
     const std::string before = "SET CONSTRAINTS ALL IMMEDIATE; SAVEPOINT idempotency_mark; ";
+    // With Citus, a write on a worker gives the transaction no id. It leaves a lock, except in a function with force_delegation.
+    // query_to_xml lets the text name a table that only Citus has.
+    const char* const has_written = R"(
+        SELECT CASE
+          WHEN pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL THEN true
+          WHEN pg_catalog.to_regclass('pg_catalog.pg_dist_object') IS NULL THEN false
+          ELSE pg_catalog.query_to_xml($$
+            SELECT FROM pg_catalog.pg_locks
+            WHERE pid = pg_catalog.pg_backend_pid() AND mode = 'RowExclusiveLock'
+            UNION ALL
+            SELECT FROM pg_catalog.pg_dist_object WHERE force_delegation$$, false, true, '')::text <> ''
+        END)";
     const std::chrono::duration<double> takeover_time(members.at("takeover_seconds").get<double>());
     return {.first = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED, READ WRITE; " + always,
             .commit = before + call + "); COMMIT",
             .commit_with_effect = before + always + "; COMMIT",
-            .recover = "ROLLBACK TO idempotency_mark; SELECT pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL",
+            .recover = "ROLLBACK TO idempotency_mark; " + std::string(has_written),
             .always = {"SELECT " + installation.schema + ".idempotency_mark($1, $2, $3, true)",
                        {member("principal_id"), member("key"), member("attempt")}},
             .takeover_time = std::chrono::ceil<std::chrono::seconds>(takeover_time)};

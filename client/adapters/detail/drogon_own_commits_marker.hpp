@@ -145,8 +145,18 @@ public:
     }
 
 private:
+    /// With Citus, a write on a worker gives the transaction no id. It leaves a lock, except in a function with force_delegation.
+    /// query_to_xml lets the text name a table that only Citus has.
     static constexpr const char* read_state = R"(
-        SELECT pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL AS has_written,
+        SELECT CASE
+            WHEN pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL THEN true
+            WHEN pg_catalog.to_regclass('pg_catalog.pg_dist_object') IS NULL THEN false
+            ELSE pg_catalog.query_to_xml($$
+              SELECT FROM pg_catalog.pg_locks
+              WHERE pid = pg_catalog.pg_backend_pid() AND mode = 'RowExclusiveLock'
+              UNION ALL
+              SELECT FROM pg_catalog.pg_dist_object WHERE force_delegation$$, false, true, '')::text <> ''
+          END AS has_written,
           pg_catalog.current_setting('transaction_isolation') = 'read committed'
           AND pg_catalog.current_setting('transaction_read_only') = 'off'
           AND CURRENT_USER = SESSION_USER AS is_plain)";

@@ -137,7 +137,8 @@ class OwnCommitsRequest {
     const { store, shortTransactions } = this.#parts.shared;
     const call = store.markCallOf(claim);
     const alone = () => shortTransactions.runBesideHandler([{ text: `SELECT ${call(true)}` }]);
-    return new Attempt({ call, alone: () => this.#withAttempts(alone) });
+    const { isOnCitus } = store;
+    return new Attempt({ call, alone: () => this.#withAttempts(alone), isOnCitus });
   }
 
   /**

@@ -19,8 +19,18 @@ const { treatmentOf } = require('./treatment.js');
 // A deferred constraint can wait for a parallel transaction of the handler, which must not wait for
 // our mark meanwhile. So the mark is the last lock that a transaction takes.
 const BEFORE_MARK = ['SET CONSTRAINTS ALL IMMEDIATE', 'SAVEPOINT idempotency_mark'];
-const UNDO_MARK_AND_ASK = `ROLLBACK TO idempotency_mark;
-  SELECT WHERE pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL`;
+// With Citus, a write on a worker gives the transaction no id. It leaves a lock, except in a
+// function with force_delegation. query_to_xml lets the text name a table that only Citus has.
+const HAS_WRITTEN = `CASE
+  WHEN pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL THEN true
+  WHEN pg_catalog.to_regclass('pg_catalog.pg_dist_object') IS NULL THEN false
+  ELSE pg_catalog.query_to_xml($$
+    SELECT FROM pg_catalog.pg_locks
+    WHERE pid = pg_catalog.pg_backend_pid() AND mode = 'RowExclusiveLock'
+    UNION ALL
+    SELECT FROM pg_catalog.pg_dist_object WHERE force_delegation$$, false, true, '')::text <> ''
+END`;
+const UNDO_MARK_AND_ASK = `ROLLBACK TO idempotency_mark; SELECT WHERE ${HAS_WRITTEN}`;
 // The answer to "SELECT WHERE" is its command tag, which no type parser of the application changes.
 const YES = 'SELECT 1';
 
@@ -140,16 +150,22 @@ class WatchedClient {
     const mark = `SELECT WHERE ${attempt.markCall(this.#hasNotified)}`;
     const commands = [...BEFORE_MARK, mark, 'COMMIT'];
     // BEGIN takes the statement before it into the transaction. If that fails, none is left open.
+    // But a worker of Citus would have committed that statement by then.
+    const beginsFirst = query && attempt.isOnCitus;
+    if (beginsFirst) await this.#send('BEGIN');
     const { result, tags, error } = await (query
-      ? this.#wire.runAfter(query, ['BEGIN', ...commands])
+      ? this.#wire.runAfter(query, beginsFirst ? commands : ['BEGIN', ...commands])
       : this.#wire.run(commands));
 
     if (tags.at(-1) === 'COMMIT' && tags.at(-2) === YES) attempt.stopWatching();
     if (!error) return result;
     // The server is still at work, and the handler has asked not to wait for it.
-    if (isDriverTimeout(error)) throw error;
+    if (isDriverTimeout(error)) {
+      if (beginsFirst) this.#wire.rollBackAfterwards();
+      throw error;
+    }
     const hasStatementFailed = query && tags.length === 0;
-    if (hasStatementFailed) throw error;
+    if (hasStatementFailed && !beginsFirst) throw error;
     const hasMarkFailed = tags.at(-1) === 'SAVEPOINT';
     if (!hasMarkFailed) return this.#rollBackAndThrow(error);
 

@@ -382,6 +382,11 @@ class Wire {
     return /** @type {Status} */ (this.#status);
   }
 
+  /** Ends the transaction that a running query leaves open if it fails. It does not wait. */
+  rollBackAfterwards() {
+    this.#send({ text: 'ROLLBACK', query_timeout: NO_TIMEOUT }).catch(() => {});
+  }
+
   /**
    * @param {Query} query
    * @returns {Shape}

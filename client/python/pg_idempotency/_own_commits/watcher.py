@@ -25,7 +25,18 @@ SAVEPOINT = f"idempotency_mark_{secrets.token_hex(4)}"  # no savepoint of a hand
 # A deferred constraint can wait for another transaction of the handler, which would wait for the
 # mark. A deferred trigger can also be the first to write.
 BEFORE_MARK = ("SET CONSTRAINTS ALL IMMEDIATE", f"SAVEPOINT {SAVEPOINT}")
-HAS_WRITTEN = "SELECT 1 WHERE pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL"
+# With Citus, a write on a worker gives the transaction no id. It leaves a lock, except in a
+# function with force_delegation. query_to_xml lets the text name a table that only Citus has.
+HAS_WRITTEN = """
+SELECT 1 WHERE CASE
+  WHEN pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL THEN true
+  WHEN pg_catalog.to_regclass('pg_catalog.pg_dist_object') IS NULL THEN false
+  ELSE pg_catalog.query_to_xml($$
+    SELECT FROM pg_catalog.pg_locks
+    WHERE pid = pg_catalog.pg_backend_pid() AND mode = 'RowExclusiveLock'
+    UNION ALL
+    SELECT FROM pg_catalog.pg_dist_object WHERE force_delegation$$, false, true, '')::text <> ''
+END"""
 CONNECTION_FAILURE = "08006"
 FAILED_TRANSACTION = "25P02"
 

@@ -14,7 +14,18 @@ COMMIT = re.compile(r"(COMMIT|END)( WORK| TRANSACTION)?")
 QUERY = re.compile(r"[( ]*(SELECT|INSERT|UPDATE|DELETE|MERGE|WITH|VALUES|TABLE)\b")
 HARMLESS = re.compile(r"(BEGIN|START|ROLLBACK|ABORT|SAVEPOINT|RELEASE|SET|RESET|SHOW)\b")
 NOTIFICATION = re.compile(r"\b(NOTIFY|PG_NOTIFY)\b")
-HAS_WRITTEN = "SELECT pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL"
+# With Citus, a write on a worker gives the transaction no id. It leaves a lock, except in a
+# function with force_delegation. query_to_xml lets the text name a table that only Citus has.
+HAS_WRITTEN = """
+SELECT CASE
+  WHEN pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL THEN true
+  WHEN pg_catalog.to_regclass('pg_catalog.pg_dist_object') IS NULL THEN false
+  ELSE pg_catalog.query_to_xml($$
+    SELECT FROM pg_catalog.pg_locks
+    WHERE pid = pg_catalog.pg_backend_pid() AND mode = 'RowExclusiveLock'
+    UNION ALL
+    SELECT FROM pg_catalog.pg_dist_object WHERE force_delegation$$, false, true, '')::text <> ''
+END"""
 
 
 class Watcher:

@@ -7,8 +7,21 @@ class PgIdempotency
       # A deferred trigger can write, or wait for a lock. The mark has to come after both.
       CHECK = 'SET CONSTRAINTS ALL IMMEDIATE'.freeze
       SAVEPOINT = 'SAVEPOINT idempotency_mark'.freeze
-      HAS_WRITTEN = 'SELECT pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL'.freeze
-      SERVER_VERSION_MIN = 130_000 # for that function
+      # With Citus, a write on a worker gives the transaction no id. It leaves a lock, except in a
+      # function with force_delegation. query_to_xml lets the text name a table that only Citus has.
+      HAS_WRITTEN = <<~SQL.freeze
+        SELECT CASE
+          WHEN pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL THEN true
+          WHEN pg_catalog.to_regclass('pg_catalog.pg_dist_object') IS NULL THEN false
+          ELSE pg_catalog.query_to_xml($$
+            SELECT FROM pg_catalog.pg_locks
+            WHERE pid = pg_catalog.pg_backend_pid() AND mode = 'RowExclusiveLock'
+            UNION ALL
+            SELECT FROM pg_catalog.pg_dist_object WHERE force_delegation$$,
+            false, true, '')::text <> ''
+        END
+      SQL
+      SERVER_VERSION_MIN = 130_000 # for pg_current_xact_id_if_assigned
       MARK_POSITION = 2
 
       def initialize(driver, attempt)
