@@ -9,8 +9,14 @@ const { LocalState } = require('./local_state.js');
 const GUARDED_WRITES_MAX = 50;
 
 // A savepoint that has written holds a lock on its own transaction id, until it ends.
-const COUNT_WRITERS = `SELECT count(*) FROM pg_catalog.pg_locks
-  WHERE locktype = 'transactionid' AND pid = pg_catalog.pg_backend_pid()`;
+// With Citus it gets no id. A lock on the table shows the write, but not which savepoint made it.
+const COUNT_WRITERS = `SELECT count(*) FILTER (WHERE locktype = 'transactionid'),
+    count(*) FILTER (WHERE mode = 'RowExclusiveLock'
+      AND pg_catalog.to_regclass('pg_catalog.pg_dist_object') IS NOT NULL
+      AND (SELECT relkind IN ('r', 'p') AND NOT starts_with(relname, 'idempotency_keys')
+        FROM pg_catalog.pg_class WHERE oid = relation))
+  FROM pg_catalog.pg_locks
+  WHERE pid = pg_catalog.pg_backend_pid()`;
 
 const OWN_COMMITS = 'With the rule atomic: false, a handler has no such limit.';
 
@@ -188,13 +194,14 @@ class Session {
 
   /**
    * Runs commands that end a savepoint. Resolves with whether anything was written in there.
+   * With Citus, an earlier write of the request counts too.
    * @param {string[]} commands
    */
   async endAndAsk(commands) {
     const rows = await this.command([COUNT_WRITERS, ...commands, COUNT_WRITERS]);
-    const before = rows[rows.length - commands.length - 2];
-    const after = rows[rows.length - 1];
-    return Number(after[0]) < Number(before[0]);
+    const [before, tablesOfCitus] = rows[rows.length - commands.length - 2];
+    const [after] = rows[rows.length - 1];
+    return Number(after) < Number(before) || Number(tablesOfCitus) > 0;
   }
 
   /**

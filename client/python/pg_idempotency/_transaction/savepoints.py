@@ -23,6 +23,8 @@ SELECT count(*) FILTER (WHERE locktype = 'transactionid'),
 FROM pg_locks
 LEFT JOIN pg_class ON pg_class.oid = relation
 WHERE pid = pg_backend_pid()"""
+WRITE_LOCKS_AND_CITUS = f"""
+SELECT *, to_regclass('pg_catalog.pg_dist_object') IS NOT NULL FROM ({WRITE_LOCKS}) AS locks"""
 
 
 @dataclasses.dataclass(eq=False)
@@ -150,10 +152,10 @@ class Savepoints:
         self._unsent.append(f"RELEASE SAVEPOINT {self._stack[0].name}")
         self._send()
 
-    def has_written(self, index: int = 0) -> bool:
+    def has_written(self, index: int = 0, in_doubt: bool = False) -> bool:
         """Asks the server about a savepoint and those inside of it."""
         self._send()
-        return self._driver.is_postgresql and has_written(self._driver.rows, index + 1)
+        return self._driver.is_postgresql and has_written(self._driver.rows, index + 1, in_doubt)
 
     def has_written_in(self, work: Work) -> bool:
         """Like writes_of(), but it asks the server if the statements do not tell."""
@@ -162,7 +164,9 @@ class Savepoints:
             return False
         if writes is Writes.YES and not work.uses_driver:  # with the driver, we only assume it
             return True
-        return not self._driver.has_failed() and self.has_written(self._first_of(work))
+        if self._driver.has_failed():
+            return False
+        return self.has_written(self._first_of(work), in_doubt=work.uses_driver)
 
     def _push(self, work: Work | None) -> None:
         name = f"{self._prefix}_{len(self._stack)}"
@@ -205,7 +209,8 @@ class Savepoints:
             return False
         is_beside_open_work = any(savepoint.owner for savepoint in self._stack)
         if top.writes is Writes.MAYBE and is_beside_open_work:
-            top.writes = Writes.YES if self.has_written(len(self._stack) - 1) else Writes.NO
+            may_have_written = self.has_written(len(self._stack) - 1, in_doubt=True)
+            top.writes = Writes.YES if may_have_written else Writes.NO
         # A session that has only read needs no savepoint, and so its rollback undoes nothing.
         return top.owner is None or top.writes is not Writes.YES
 
@@ -275,7 +280,11 @@ class Savepoints:
                 savepoint.owner.must_commit |= savepoint.writes is not Writes.NO
 
 
-def has_written(run: Run, depth: int) -> bool:
-    """Asks the server whether a savepoint has written. The outermost one has the depth 1."""
-    levels_with_id, written_tables = run(WRITE_LOCKS)[0]
-    return bool(levels_with_id > depth and written_tables > 0)
+def has_written(run: Run, depth: int, in_doubt: bool = False) -> bool:
+    """Asks the server whether a savepoint has written. The outermost one has the depth 1.
+
+    With Citus, a write on a worker gives no savepoint an id. So once the transaction has written
+    a table, the server cannot tell, and the result is in_doubt.
+    """
+    levels_with_id, written_tables, is_on_citus = run(WRITE_LOCKS_AND_CITUS)[0]
+    return bool(written_tables > 0 and (levels_with_id > depth or (is_on_citus and in_doubt)))

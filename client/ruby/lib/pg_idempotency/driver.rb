@@ -12,9 +12,12 @@ class PgIdempotency
     PREPARED_TEXTS_MAX = 2000
     FIND_PREPARED = 'SELECT statement FROM pg_catalog.pg_prepared_statements WHERE name = $1'.freeze
     # A savepoint gets an id when it writes, and has a lock on it until it ends.
+    # With Citus it gets none, so its lock on the table stands for it.
     WRITERS = <<~SQL.freeze
-      SELECT transactionid::text FROM pg_catalog.pg_locks
-      WHERE locktype = 'transactionid' AND pid = pg_catalog.pg_backend_pid()
+      SELECT coalesce(transactionid::text, 'table ' || relation) FROM pg_catalog.pg_locks
+      WHERE pid = pg_catalog.pg_backend_pid()
+      AND (locktype = 'transactionid' OR mode = 'RowExclusiveLock'
+        AND pg_catalog.to_regclass('pg_catalog.pg_dist_object') IS NOT NULL)
     SQL
 
     # Extends a PG::Connection. All statements pass it, also those on raw_connection.
