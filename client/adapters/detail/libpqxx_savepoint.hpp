@@ -42,6 +42,7 @@ public:
 
 private:
     /// Gives each advisory lock of the session to the transaction: the writes that it guards are not visible yet.
+    /// A lock with an objsubid above 2 belongs to Citus.
     static constexpr const char* keep_advisory_locks = R"(, (
         SELECT pg_catalog.count(CASE
             WHEN objsubid = 1 AND mode = 'ShareLock'
@@ -50,7 +51,7 @@ private:
             WHEN mode = 'ShareLock' THEN pg_catalog.pg_try_advisory_xact_lock_shared(classid::int4, objid::int4)
             ELSE pg_catalog.pg_try_advisory_xact_lock(classid::int4, objid::int4) END)
         FROM pg_catalog.pg_locks
-        WHERE locktype = 'advisory' AND pid = pg_catalog.pg_backend_pid()))";
+        WHERE locktype = 'advisory' AND pid = pg_catalog.pg_backend_pid() AND objsubid <= 2))";
 
     /// A statement whose row has this column, and then the local settings.
     std::string select(const char* column, const char* from) {
@@ -63,7 +64,7 @@ private:
         return select("held", R"(
             FROM (SELECT EXISTS (
               SELECT FROM pg_catalog.pg_locks
-              WHERE locktype = 'advisory' AND pid = pg_catalog.pg_backend_pid())) AS locks (held))");
+              WHERE locktype = 'advisory' AND pid = pg_catalog.pg_backend_pid() AND objsubid <= 2)) AS locks (held))");
     }
 
     static const char* setting_in(const pqxx::result& row, std::size_t index) {

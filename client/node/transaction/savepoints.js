@@ -30,6 +30,7 @@ const { reasons } = require('./session.js');
 /**
  * Takes each advisory lock of this session again, until the end of the transaction. A handler
  * releases one after its COMMIT, which is only a savepoint. The next holder would not see the rows.
+ * A lock with an objsubid above 2 belongs to Citus.
  */
 const HOLD_LOCKS = `DO $$ BEGIN
   PERFORM CASE
@@ -40,7 +41,7 @@ const HOLD_LOCKS = `DO $$ BEGIN
   END
   FROM pg_catalog.pg_locks,
     LATERAL (SELECT mode = 'ShareLock', (classid::bigint << 32) | objid::bigint) AS l (is_shared, key)
-  WHERE locktype = 'advisory' AND pid = pg_backend_pid() AND granted;
+  WHERE locktype = 'advisory' AND pid = pg_backend_pid() AND granted AND objsubid <= 2;
 END $$`;
 
 // The server caches the ids of 64 savepoints that have written, and two of those are ours.

@@ -12,7 +12,7 @@ namespace idempotency {
 namespace {
 
 /// Takes each advisory lock of the session once more, until the end of the transaction. If a handler released its lock before our commit, the
-/// next holder would not see its rows.
+/// next holder would not see its rows. A lock with an objsubid above 2 belongs to Citus.
 constexpr std::string_view keep_advisory_locks = R"(
     SELECT CASE
         WHEN objsubid = 1 AND mode = 'ExclusiveLock' THEN pg_try_advisory_xact_lock(classid::bigint << 32 | objid::bigint)
@@ -21,7 +21,7 @@ constexpr std::string_view keep_advisory_locks = R"(
         ELSE pg_try_advisory_xact_lock_shared(classid::integer, objid::integer)
     END
     FROM pg_locks
-    WHERE locktype = 'advisory' AND pid = pg_backend_pid())";
+    WHERE locktype = 'advisory' AND pid = pg_backend_pid() AND objsubid <= 2)";
 
 }  // namespace
 

@@ -7,10 +7,11 @@ from typing import NamedTuple
 from pg_idempotency._sql.driver import Run
 from pg_idempotency._sql.sql_text import text_of
 
+# A lock with an objsubid above 2 belongs to Citus.
 ADVISORY_LOCKS = """
 SELECT CAST(classid AS bigint), CAST(objid AS bigint), objsubid, mode
 FROM pg_locks
-WHERE pid = pg_backend_pid() AND locktype = 'advisory' AND granted"""
+WHERE pid = pg_backend_pid() AND locktype = 'advisory' AND granted AND objsubid <= 2"""
 
 
 class Lock(NamedTuple):

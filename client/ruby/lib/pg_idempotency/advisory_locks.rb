@@ -5,6 +5,7 @@ class PgIdempotency
   class AdvisoryLocks
     FUNCTION = /advisory_(?:un)?lock/i
     # It never waits, because the session has these locks. objsubid is 1 for a key of one number.
+    # A lock with an objsubid above 2 belongs to Citus.
     KEEP = <<~SQL.freeze
       SELECT CASE
         WHEN objsubid = 1 AND exclusive THEN pg_try_advisory_xact_lock(key)
@@ -15,7 +16,7 @@ class PgIdempotency
       FROM pg_locks,
         LATERAL (SELECT classid::bigint << 32 | objid::bigint, mode = 'ExclusiveLock')
           AS lock (key, exclusive)
-      WHERE locktype = 'advisory' AND pid = pg_backend_pid() AND granted
+      WHERE locktype = 'advisory' AND pid = pg_backend_pid() AND granted AND objsubid <= 2
     SQL
 
     def initialize

@@ -4,6 +4,7 @@ import re
 from sql_text import statements_of
 from store import Connection
 
+# A lock with an objsubid above 2 belongs to Citus.
 KEEP_ADVISORY_LOCKS = """
 SELECT CASE
   WHEN objsubid = 1 AND mode = 'ShareLock' THEN pg_advisory_xact_lock_shared(whole)
@@ -11,7 +12,7 @@ SELECT CASE
   WHEN mode = 'ShareLock' THEN pg_advisory_xact_lock_shared(classid::integer, objid::integer)
   ELSE pg_advisory_xact_lock(classid::integer, objid::integer) END
 FROM pg_catalog.pg_locks, CAST(classid::bigint << 32 | objid::bigint AS bigint) AS whole
-WHERE locktype = 'advisory' AND pid = pg_backend_pid()"""
+WHERE locktype = 'advisory' AND pid = pg_backend_pid() AND objsubid <= 2"""
 
 SET = re.compile(r"(?:RE)?SET (LOCAL |SESSION )?(TIME ZONE|[\w.]+\b(?!\.))")
 SET_CONFIG = re.compile(r"set_config\('([\w.]+)', *'[^']*', *(true|false)\)", re.IGNORECASE)
