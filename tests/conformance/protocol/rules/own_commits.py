@@ -39,10 +39,10 @@ def claim_in_another_process(t: Trial) -> None:
 
 
 def let_takeover_time_pass(t: Trial) -> None:
-    update = """UPDATE idempotency_keys
-                SET created_at = created_at - idempotency_setting('takeover_after')::interval
-                WHERE key = %s RETURNING true"""
-    expect(t.value(update, t.key), True, "the key is committed")
+    # Two statements, since Citus refuses this arithmetic within an UPDATE.
+    earlier = t.value("SELECT now() - idempotency_setting('takeover_after')::interval")
+    update = "UPDATE idempotency_keys SET created_at = %s WHERE key = %s RETURNING true"
+    expect(t.value(update, earlier, t.key), True, "the key is committed")
 
 
 @rule("own_commits")

@@ -1,0 +1,65 @@
+#!/usr/bin/env bash
+# Runs the tests of libraries.py against each library, with the keys and the effects on the workers. Prints a line per test.
+# Called by run.sh. It starts a cluster of its own.
+#
+#   PG_CONFIG=... libraries.sh [reference|express|django|flask|fastapi|rails|stage|libpqxx ...]    with Citus installed for PG_CONFIG
+. "$(dirname "$0")/../../support/lib.sh"
+. tests/operations/citus/cluster.sh
+. tests/libpqxx/compile.sh
+protocol=tests/conformance/protocol
+export PYTHONPATH=tests/vectors:$protocol:$python_apps PYTHONDONTWRITEBYTECODE=1 RUBYLIB=client/ruby/lib
+
+usage() { sed -n '5s/^#   /usage: /p' "$0" >&2 && trap - EXIT && rmdir "$work" && exit 2; }
+has_citus || usage
+[ $# != 0 ] || set -- reference express django flask fastapi rails stage libpqxx
+for library; do
+  [[ $library =~ ^(reference|express|django|flask|fastapi|rails|stage|libpqxx)$ ]] || usage
+done
+
+start_citus
+start_protocol_proxy
+new_citus_database test
+migrations/migrate up dbname=test >/dev/null
+psql --no-psqlrc --quiet --dbname test --file "$protocol/setup.sql"
+sql test 'DROP TRIGGER conformance_delete_principal ON principals' # a reference table can have none
+distribute_keys dbname=test >/dev/null
+# Citus connects to the workers as the current role, so clerk needs LOGIN.
+sql test 'CREATE ROLE service LOGIN IN ROLE idempotency_app' 'CREATE ROLE clerk LOGIN ROLE service' \
+  'REVOKE USAGE ON SCHEMA public FROM PUBLIC' 'GRANT USAGE ON SCHEMA public TO service' \
+  "SELECT create_distributed_table('conformance.effects', 'name')" \
+  'CREATE TABLE conformance.orders (principal_id uuid)' 'GRANT ALL ON conformance.orders TO PUBLIC' \
+  "SELECT create_distributed_table('conformance.orders', 'principal_id', colocate_with => 'idempotency_keys')" \
+  "CREATE FUNCTION conformance.write(name text) RETURNS void LANGUAGE sql AS 'INSERT INTO conformance.effects VALUES (name)'" \
+  "SELECT create_distributed_function('conformance.write(text)', 'name', colocate_with => 'conformance.effects')" >/dev/null
+proxied="host=127.0.0.1 port=$port user=service dbname=test"
+
+conforms() { # FEATURES COMMAND...
+  start_http_server env PGHOST=127.0.0.1 PGPORT="$port" PGUSER=service PGDATABASE=test "${@:2}"
+  tests/operations/citus/libraries.py "$url" dbname=test --with "replay_cookies,$1" | sed -E "s/^(not )?ok /&$library: /" ||
+    { failed=1 && tail -n 40 "$work/server"; }
+  stop_service "$server" 2>/dev/null
+}
+
+for library; do
+  case $library in
+    reference) conforms own_commits,side_work "$protocol/reference/service.py" "$proxied" ;;
+    express)
+      install_node_services >/dev/null
+      conforms own_commits,side_work node "$work/apps/express/protocol_express.mjs"
+      ;;
+    django) conforms own_commits gunicorn --bind 127.0.0.1:0 --threads 8 protocol_django:app ;;
+    flask)
+      conforms own_commits gunicorn --bind 127.0.0.1:0 --threads 8 protocol_flask:app
+      test_that 'flask: a rollback undoes the write of a function beside another connection' \
+        env PGUSER=service PGDATABASE=test tests/operations/citus/sessions.py
+      ;;
+    fastapi) conforms own_commits gunicorn --bind 127.0.0.1:0 --worker-class uvicorn.workers.UvicornWorker protocol_fastapi:app ;;
+    rails) conforms own_commits DATABASE_URL=postgresql:///test?pool=4 puma --bind tcp://127.0.0.1:0 "$apps/rails/protocol_rails.ru" ;;
+    stage) conforms temporary_statuses "$build/tests/stage_service" "$proxied" ;;
+    libpqxx)
+      compile_object tests/libpqxx/data_layer.cpp "$work/data_layer.o" -O0
+      compile_with_libpqxx tests/libpqxx/service.cpp "$work/service" -O0 "-Wl,$work/data_layer.o"
+      conforms own_commits "$work/service" "$proxied"
+      ;;
+  esac
+done
