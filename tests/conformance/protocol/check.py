@@ -47,6 +47,14 @@ def make_parser() -> argparse.ArgumentParser:
     parser.add_argument("conninfo", help="the connection string of its test database")
     parser.add_argument("tests", nargs="*", default=[], help="the tests to run (default: all)")
     parser.add_argument(
+        "--also",
+        type=http_url,
+        action="append",
+        default=[],
+        metavar="URL",
+        help="another process of the service. The requests with one key go to each process in turn",
+    )
+    parser.add_argument(
         "--with",
         dest="offered",
         type=features,
@@ -104,11 +112,14 @@ def main() -> int:
     for name in arguments.tests:
         if name not in RULES:
             parser.error(f"there is no test {name}. A run without names prints all of them.")
+    urls, conninfo = [arguments.url, *arguments.also], arguments.conninfo
+    if len({url.path.rstrip("/") for url in urls}) > 1:
+        parser.error("all URLs need the same path, because it is part of the fingerprint")
     try:
-        url, conninfo = arguments.url, arguments.conninfo
-        with contextlib.closing(http.client.HTTPConnection(url.netloc, timeout=30)) as service:
-            service.connect()
-        target = Target(url, connect(conninfo), connect(conninfo), arguments.timeout)
+        for url in urls:
+            with contextlib.closing(http.client.HTTPConnection(url.netloc, timeout=30)) as service:
+                service.connect()
+        target = Target(urls, connect(conninfo), connect(conninfo), arguments.timeout)
     except (OSError, http.client.InvalidURL) as error:
         parser.error(f"cannot connect to the service: {error}")
     except (psycopg.Error, Failure) as error:

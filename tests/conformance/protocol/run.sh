@@ -52,6 +52,11 @@ case ${1:-default} in
     test_that 'a wrong URL is refused' ends_with 2 'is not a URL' "$here/check.py" ftp://127.0.0.1 dbname=portable
     test_that 'a database without setup.sql is refused' ends_with 2 'run setup.sql' "$here/check.py" "$url" dbname=postgres
     test_that 'the library says what to do in an empty database' ends_with 1 'install or update' "$here/reference/service.py" dbname=postgres
+    test_that 'processes with different paths are refused' ends_with 2 'the same path' check --also "$url/other"
+    first=$url
+    start_http_server "$here/reference/service.py" 'dbname=portable options=-cdefault_transaction_read_only=on'
+    test_that 'a retry goes to the other process' \
+      ends_with 1 'replay in .*status=503' "$here/check.py" "$first" dbname=portable --also "$url" retry_gets_the_stored_response
     start_http_server "$here/reference/service.py" dbname=portable
     test_that 'a service without the proxy cannot pass its tests' \
       ends_with 1 'does not connect through proxy.py' check secret_stays_out_of_the_database

@@ -52,7 +52,8 @@ CREATE FUNCTION conformance.delete_principal() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path FROM CURRENT AS $$
 BEGIN
   PERFORM nextval('conformance.attempts');
-  DELETE FROM principals WHERE id = NEW.id;
+  -- On Citus, the table of this trigger is a shard.
+  EXECUTE format('DELETE FROM %s WHERE id = $1', TG_RELID::regclass) USING NEW.id;
   RETURN NULL;
 END $$;
 CREATE CONSTRAINT TRIGGER conformance_delete_principal AFTER INSERT ON principals

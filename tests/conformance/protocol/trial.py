@@ -1,4 +1,5 @@
 """The tools of a test: a user and a key of its own, requests, and a view of the database."""
+import collections
 import contextlib
 import json
 import secrets
@@ -27,7 +28,7 @@ class Failure(Exception):
 
 @dataclass
 class Target:
-    url: urllib.parse.SplitResult
+    urls: list[urllib.parse.SplitResult]  # one for each process of the service
     database: Connection
     rival: Connection  # plays another process of the service
     timeout: float
@@ -69,9 +70,10 @@ class Trial:
         self.user = str(uuid.uuid4())
         self.key = new_key()
         self.rival = target.rival
-        self.address = target.url.netloc
+        self.processes = len(target.urls)
         self._target = target
         self._calls: list[Call] = []
+        self._requests_by_key: collections.Counter[str] = collections.Counter()
         self.value("INSERT INTO principals (id) VALUES (%s) RETURNING id", self.user)
         self.value("SELECT setval('conformance.attempts', 1, false)")
         target.database.execute("DELETE FROM conformance.effects")
@@ -93,15 +95,22 @@ class Trial:
         headers: Headers = (),
     ) -> Call:
         """Sends a request, by default with the test's key and user. An empty one is left out."""
+        key = self.key if key is None else key
         usual = [
-            ("Idempotency-Key", self.key if key is None else key),
+            ("Idempotency-Key", key),
             ("User", self.user if user is None else user),
             ("Content-Type", content_type),
             ("Script", handler),
         ]
         request = Request(self.path(route), [*(h for h in usual if h[1]), *headers], body)
-        self._calls.append(Call(self._target.url, request, self._target.timeout))
+        self._calls.append(Call(self._next_url(key), request, self._target.timeout))
         return self._calls[-1]
+
+    def _next_url(self, key: str) -> urllib.parse.SplitResult:
+        """A retry goes to the next process. New keys go to the first, so they can fill its pool."""
+        url = self._target.urls[self._requests_by_key[key] % self.processes]
+        self._requests_by_key[key] += 1
+        return url
 
     def post(self, handler: str = ORDER, route: str = "/plain", **request: Any) -> Response:
         """Takes the arguments of start, and waits for the response."""
@@ -126,7 +135,7 @@ class Trial:
         return str(claim)
 
     def path(self, route: str) -> str:
-        return self._target.url.path.rstrip("/") + route
+        return self._target.urls[0].path.rstrip("/") + route
 
     def value(self, query: str, *parameters: object) -> Any:
         row = self._target.database.execute(query, parameters).fetchone()
@@ -218,6 +227,10 @@ class Trial:
 
     def wait_at_gate(self, handlers: int = 1) -> None:
         self.wait_until(lambda: self.waiting("advisory") >= handlers, f"{handlers} at the gate")
+
+    def waiting_for_keys(self) -> int:
+        """On Citus the row is on a worker, so a retry waits for a lock on the coordinator."""
+        return self.waiting("transactionid") + self.waiting("userlock")
 
     def waiting(self, lock_type: str) -> int:
         """Counts the sessions of this database that wait for a lock of this type."""

@@ -3,7 +3,8 @@ from proxy import LOSE_REPLY
 from rules import rule
 from script import COUNT, GATE, JSON, KILL_SESSION, RANDOM
 from script import at_commit, hook, in_attempts, notice, script, sql, write
-from trial import POOL_SIZE, Trial, expect, expect_fresh, expect_problem, expect_replay, new_key
+from trial import POOL_SIZE, Failure, Trial
+from trial import expect, expect_fresh, expect_problem, expect_replay, new_key
 
 LOSE_FIRST_REPLY = sql(in_attempts(1, notice(LOSE_REPLY)))
 
@@ -107,7 +108,10 @@ def copies_leave_the_pool_to_others_until_they_get_409(t: Trial) -> None:
         other = t.start(key=new_key())
 
         def all_have_responses() -> bool:
-            expect(t.waiting("transactionid"), 0, "copies that wait in the database")
+            # Each other process has to send one of its copies to the database.
+            waiting = t.waiting_for_keys()
+            if waiting >= t.processes:
+                raise Failure(f"{waiting} copies wait in the database")
             return all(call.has_response() for call in [other, *copies])
 
         t.wait_until(all_have_responses, "the responses to the copies and to another request")

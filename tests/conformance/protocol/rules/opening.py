@@ -204,7 +204,7 @@ def retry_waits_for_another_process(t: Trial) -> None:
         if retry.has_response():  # on a slow machine, we can miss the whole wait
             expect_problem(retry.response(), 409, "request_in_progress")
             retry.send()
-        return t.waiting("transactionid") > 0
+        return t.waiting_for_keys() > 0
 
     t.wait_until(retry_waits, "a session that waits for the key")
     response = json.dumps({"status": 201, "headers": {"Content-Type": "application/json"}})
