@@ -1,0 +1,42 @@
+#!/usr/bin/env bash
+# Runs the conformance program against two processes of the Express service on a Citus cluster. Prints a line per test.
+# Called by run.sh: conformance.sh [TEST...]
+. "$(dirname "$0")/../../support/lib.sh"
+. tests/operations/citus/cluster.sh
+program=tests/conformance/protocol
+export PYTHONPATH=tests/vectors PYTHONDONTWRITEBYTECODE=1
+
+start_citus
+new_citus_database test
+distribute_keys dbname=test >/dev/null
+# With a deferred trigger on principals, the role adds users itself. Citus wants UPDATE for that too.
+sql test 'CREATE ROLE service LOGIN IN ROLE idempotency_app' 'GRANT INSERT, UPDATE ON principals TO service'
+
+# Four tests put triggers on our tables. Citus runs those on the shards.
+for node in coordinator worker1 worker2; do
+  sql "$(on "$node" test)" 'SET citus.enable_ddl_propagation = off' 'ALTER DATABASE test SET citus.enable_unsafe_triggers = on'
+done
+psql --no-psqlrc --quiet --dbname test --file "$program/setup.sql"
+# The program cannot reset the count of attempts on a worker. There it stays at the first one, since a key is claimed and stored only once.
+for node in worker1 worker2; do
+  sql "$(on "$node" test)" 'CREATE SEQUENCE conformance.attempts MINVALUE 0 MAXVALUE 1 CYCLE' 'GRANT ALL ON conformance.attempts TO PUBLIC'
+done
+
+# An effect in one transaction is colocated with its key. With own commits it is on any worker, so some of those commits have two phases.
+sql test "ALTER TABLE conformance.effects ADD principal_id uuid NOT NULL
+            DEFAULT coalesce(nullif(current_setting('app.principal', true), '')::uuid, gen_random_uuid())" \
+  "SELECT create_distributed_table('conformance.effects', 'principal_id', colocate_with => 'idempotency_keys')" >/dev/null
+
+install_node_services >/dev/null
+start_protocol_proxy
+start_service() {
+  start_http_server env PGHOST=127.0.0.1 PGPORT="$port" PGUSER=service PGDATABASE=test node "$work/apps/express/protocol_express.mjs"
+}
+start_service
+first=$url
+mv "$work/server" "$work/first_server"
+start_service
+
+# The Node package has no options for the features that are left out, with or without Citus.
+"$program/check.py" "$first" dbname=test --also "$url" --with own_commits,temporary_statuses,replay_cookies,side_work,late_work \
+  --without older_fingerprints,has_effect,resource_id "$@" || { failed=1 && tail -n 40 "$work/first_server" "$work/server"; }
