@@ -1,13 +1,15 @@
 #!/usr/bin/python3
-"""Records what clients see while everything around them fails: record.py [--own-commits] FILE SECONDS FOLDER [COMMAND...]
+"""Records what clients see while everything around them fails: record.py [--own-commits] [--citus] FILE SECONDS FOLDER [COMMAND...]
 
 Twelve clients share keys. Some send other bodies, hang up, or come back later. At the same time sessions are ended, the service is killed, PostgreSQL crashes,
 its standby is promoted, and tables are vacuumed. It goes on for SECONDS, and until each of these has happened. FOLDER/db is a link to the cluster that is the
 primary. COMMAND starts a service of the conformance program. Without one, the clients call the SQL functions.
-With --own-commits, the service runs twice, and a retry in one process takes a key over from a slow handler in the other. Called by tests/histories/run.sh."""
+With --own-commits, the service runs twice, and a retry in one process takes a key over from a slow handler in the other.
+With --citus, the service runs twice too, and workers are killed in place of the crash and the promotion. FOLDER has their clusters.
+Called by tests/histories/run.sh and tests/operations/citus/history.sh."""
+import argparse
 import collections
 import http.client
-import itertools
 import json
 import os
 import pathlib
@@ -22,6 +24,7 @@ import uuid
 from typing import Any, Callable, Optional, Sequence
 
 import psycopg
+from databases import Citus, Database, Replicated
 from handlers import GATE_LOCK, PRINCIPAL, is_in_steps, script_for, script_with_own_commits
 
 CLIENTS = 12
@@ -196,67 +199,6 @@ class Recorder:
             thread.join()
 
 
-class Database:
-    """The primary, its synchronous standby, and the accidents that they have."""
-
-    def __init__(self, folder: pathlib.Path) -> None:
-        self.folder, self.conninfo = folder, f"host={folder}/db port=5432 user=postgres dbname=postgres"
-        self.names = (f"s{number}" for number in itertools.count(1))
-        self.add_standby()
-
-    def execute(self, *statements: str) -> Any:
-        """Runs statements once the server takes connections. Returns the first value of the last one."""
-        while True:
-            try:
-                with psycopg.connect(self.conninfo, autocommit=True) as connection:
-                    for statement in statements:
-                        result = connection.execute(statement)
-                    return (result.fetchone() or [None])[0] if result.description else None
-            except psycopg.OperationalError:
-                time.sleep(0.05)
-
-    def cluster(self, *arguments: str) -> None:
-        subprocess.run(["tests/support/cluster.sh", *arguments], stdout=subprocess.DEVNULL, check=True)
-
-    def add_standby(self) -> None:
-        self.standby = self.folder / next(self.names)
-        self.cluster("standby", str(self.standby), str(self.folder / "db"))
-        # From here on, a client hears of a commit only after the standby has it.
-        self.execute("ALTER SYSTEM SET synchronous_standby_names = '*'", "SELECT pg_reload_conf()")
-        while self.execute("SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'sync'") != 1:
-            time.sleep(0.05)
-
-    def end_session(self) -> None:
-        self.execute("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE backend_type = 'client backend' AND state <> 'idle' AND pid <> pg_backend_pid()"
-                     " ORDER BY random() LIMIT 1")
-
-    def vacuum(self) -> None:
-        self.execute("VACUUM idempotency_keys", "VACUUM orders")
-
-    def crash(self) -> None:
-        """The server ends all sessions and recovers if one of them is killed."""
-        os.kill(self.execute("SELECT pid FROM pg_stat_activity WHERE backend_type = 'background writer'"), signal.SIGKILL)
-
-    def promote(self) -> None:
-        """An ended session may have committed without the standby, so that one has to catch up."""
-        self.execute("SELECT pg_switch_wal()")
-        while not self.execute("SELECT bool_and(replay_lsn >= pg_current_wal_lsn()) FROM pg_stat_replication"):
-            time.sleep(0.01)
-        old = (self.folder / "db").resolve()
-        self.cluster("stop", str(old))
-        link = self.folder / "new"
-        link.symlink_to(self.standby)
-        link.replace(self.folder / "db")
-        self.execute("SELECT pg_promote()", "ALTER SYSTEM RESET synchronous_standby_names", "SELECT pg_reload_conf()")
-        self.add_standby()
-
-    def effects(self) -> dict[str, list[str]]:
-        while self.execute("SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()"):
-            time.sleep(0.05)  # a session that lost its client may still commit
-        with psycopg.connect(self.conninfo) as connection:
-            return {sku: ids for sku, ids in connection.execute("SELECT sku, array_agg(id::text) FROM orders GROUP BY sku")}
-
-
 def take_over(recorder: Recorder, database: Database, slow: Service, other: Service) -> None:
     """Holds a handler before its write until a retry in the other process has succeeded. Then lets it go on."""
     with psycopg.connect(database.conninfo, autocommit=True) as gate:
@@ -276,15 +218,20 @@ def take_over(recorder: Recorder, database: Database, slow: Service, other: Serv
 
 
 def main() -> None:
-    has_own_commits = sys.argv[1:2] == ["--own-commits"]
-    arguments = sys.argv[2:] if has_own_commits else sys.argv[1:]
-    if len(arguments) < (4 if has_own_commits else 3):
-        print("usage: record.py [--own-commits] FILE SECONDS FOLDER [COMMAND...]", file=sys.stderr)
-        sys.exit(2)
-    name, seconds, folder, *command = arguments
-    database = Database(pathlib.Path(folder))
-    logs = ["service.log", "other_service.log"] if has_own_commits else ["service.log"]
-    services = [Service(command, pathlib.Path(folder, log), has_own_commits) for log in logs if command]
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--own-commits", action="store_true")
+    parser.add_argument("--citus", action="store_true")
+    parser.add_argument("file")
+    parser.add_argument("seconds", type=float)
+    parser.add_argument("folder", type=pathlib.Path)
+    parser.add_argument("command", nargs=argparse.REMAINDER)
+    arguments = parser.parse_args()
+    name, folder, command, has_own_commits = arguments.file, arguments.folder, arguments.command, arguments.own_commits
+    if has_own_commits and not command:
+        parser.error("own commits need the command of a service")
+    database = Citus(folder) if arguments.citus else Replicated(folder)
+    logs = ["service.log", "other_service.log"] if has_own_commits or arguments.citus else ["service.log"]
+    services = [Service(command, folder / log, has_own_commits) for log in logs if command]
     faults: collections.Counter[str] = collections.Counter()
 
     def strike(fault: str, action: Callable[[], None]) -> None:
@@ -297,23 +244,23 @@ def main() -> None:
         service.start()
 
     with open(name, "w", encoding="utf-8") as file:
-        end = time.monotonic() + float(seconds)
+        end = time.monotonic() + arguments.seconds
         clients = [SqlClient(database.conninfo) for _ in range(CLIENTS)]
         senders = [services[number % len(services)].send if services else client.send for number, client in enumerate(clients)]
         recorder = Recorder(file, senders, has_steps=bool(services) and not has_own_commits, has_own_commits=has_own_commits)
-        while not faults["promoted standbys"] or time.monotonic() < end:
+        while not faults or time.monotonic() < end:
             if has_own_commits:
                 strike("takeovers from a running handler", lambda: take_over(recorder, database, *services))
-            for _ in range(2 if has_own_commits else 4):  # two services take longer
+            for _ in range(2 if len(services) > 1 else 4):  # two services take longer
                 for _ in range(10):
                     recorder.wait_for(10 if has_own_commits else 20)
                     strike("ended sessions", database.end_session)
                 strike("vacuums", database.vacuum)
                 if services:
                     strike("killed services", restart)
-            strike("crashes of PostgreSQL", database.crash)
-            recorder.wait_for(100)
-            strike("promoted standbys", database.promote)
+            for fault, action in database.outages():
+                strike(fault, action)
+                recorder.wait_for(100)
         recorder.stop()
         for client in clients:
             client.close()

@@ -1,0 +1,132 @@
+"""The databases of a history, and the accidents that they have."""
+import abc
+import functools
+import itertools
+import os
+import pathlib
+import signal
+import subprocess
+import time
+from typing import Any, Callable
+
+import psycopg
+
+Outage = tuple[str, Callable[[], None]]  # its name in the summary, and what causes it
+OTHER_SESSIONS = """pg_stat_activity
+                    WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()"""
+
+
+def cluster(*arguments: str) -> None:
+    subprocess.run(["tests/support/cluster.sh", *arguments], stdout=subprocess.DEVNULL, check=True)
+
+
+class Database(abc.ABC):
+    def __init__(self, conninfo: str) -> None:
+        self.conninfo = conninfo
+
+    @abc.abstractmethod
+    def outages(self) -> list[Outage]:
+        """Returns those of one round."""
+
+    def execute(self, *statements: str) -> Any:
+        """Waits for the server, runs the statements, and returns the value of the last one."""
+        while True:
+            try:
+                with psycopg.connect(self.conninfo, autocommit=True) as connection:
+                    for statement in statements:
+                        result = connection.execute(statement)
+                    return (result.fetchone() or [None])[0] if result.description else None
+            except psycopg.OperationalError:
+                time.sleep(0.05)
+
+    def end_session(self) -> None:
+        self.execute(
+            f"""SELECT pg_terminate_backend(pid) FROM {OTHER_SESSIONS} AND state <> 'idle'
+                ORDER BY random() LIMIT 1"""
+        )
+
+    def vacuum(self) -> None:
+        self.execute("VACUUM idempotency_keys", "VACUUM orders")
+
+    def may_still_commit(self) -> bool:
+        """A session can outlive its client. The nodes of Citus keep sessions with each other."""
+        query = f"SELECT count(*) FROM {OTHER_SESSIONS} AND application_name NOT LIKE 'citus%'"
+        return bool(self.execute(query))
+
+    def effects(self) -> dict[str, list[str]]:
+        while self.may_still_commit():
+            time.sleep(0.05)
+        query = "SELECT sku, array_agg(id::text) FROM orders GROUP BY sku"
+        with psycopg.connect(self.conninfo) as connection:
+            return {sku: ids for sku, ids in connection.execute(query)}
+
+
+class Replicated(Database):
+    """A primary and its synchronous standby. The link db in the folder leads to the primary."""
+
+    def __init__(self, folder: pathlib.Path) -> None:
+        super().__init__(f"host={folder}/db port=5432 user=postgres dbname=postgres")
+        self.folder = folder
+        self.names = (f"s{number}" for number in itertools.count(1))
+        self.add_standby()
+
+    def outages(self) -> list[Outage]:
+        return [("crashes of PostgreSQL", self.crash), ("promoted standbys", self.promote)]
+
+    def add_standby(self) -> None:
+        self.standby = self.folder / next(self.names)
+        cluster("standby", str(self.standby), str(self.folder / "db"))
+        # From here on, a client hears of a commit only after the standby has it.
+        self.execute("ALTER SYSTEM SET synchronous_standby_names = '*'", "SELECT pg_reload_conf()")
+        synchronous = "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'sync'"
+        while self.execute(synchronous) != 1:
+            time.sleep(0.05)
+
+    def crash(self) -> None:
+        """The server ends all sessions and recovers if one of them is killed."""
+        query = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'background writer'"
+        os.kill(self.execute(query), signal.SIGKILL)
+
+    def promote(self) -> None:
+        """An ended session may have committed without the standby, so that one has to catch up."""
+        self.execute("SELECT pg_switch_wal()")
+        caught_up = "SELECT bool_and(replay_lsn >= pg_current_wal_lsn()) FROM pg_stat_replication"
+        while not self.execute(caught_up):
+            time.sleep(0.01)
+        old = (self.folder / "db").resolve()
+        cluster("stop", str(old))
+        link = self.folder / "new"
+        link.symlink_to(self.standby)
+        link.replace(self.folder / "db")
+        self.execute(
+            "SELECT pg_promote()",
+            "ALTER SYSTEM RESET synchronous_standby_names",
+            "SELECT pg_reload_conf()",
+        )
+        self.add_standby()
+
+
+class Citus(Database):
+    """The variables of libpq name the coordinator. The folder has a cluster for each worker."""
+
+    def __init__(self, folder: pathlib.Path) -> None:
+        super().__init__("")
+        self.workers = sorted(folder.glob("worker*"))
+
+    def outages(self) -> list[Outage]:
+        kills = [functools.partial(self.kill, worker) for worker in self.workers]
+        return [("killed workers", kill) for kill in 3 * kills]
+
+    @staticmethod
+    def kill(worker: pathlib.Path) -> None:
+        """An immediate stop is a crash: the worker finishes nothing, and has to recover."""
+        pg_ctl = f"{(worker / 'bindir').read_text().strip()}/pg_ctl"
+        files = [f"--pgdata={worker}/data", f"--log={worker}/log"]
+        cluster("as", str(worker), pg_ctl, *files, "--mode=immediate", "--wait", "restart")
+
+    def may_still_commit(self) -> bool:
+        """Citus finishes the prepared transactions of a killed worker in the background."""
+        query = """SELECT bool_or(result <> 'f') FROM run_command_on_workers($$
+                     SELECT EXISTS (SELECT FROM pg_prepared_xacts)
+                       OR EXISTS (SELECT FROM pg_stat_activity WHERE backend_xid IS NOT NULL)$$)"""
+        return super().may_still_commit() or bool(self.execute(query))
