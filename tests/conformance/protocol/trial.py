@@ -20,6 +20,7 @@ Connection = psycopg.Connection[tuple[Any, ...]]
 POOL_SIZE = 4
 GATE_LOCK = 4711  # as in setup.sql
 DAY = 86400
+RESET_ATTEMPTS = "SELECT setval('conformance.attempts', 1, false)"
 
 
 class Failure(Exception):
@@ -75,7 +76,7 @@ class Trial:
         self._calls: list[Call] = []
         self._requests_by_key: collections.Counter[str] = collections.Counter()
         self.value("INSERT INTO principals (id) VALUES (%s) RETURNING id", self.user)
-        self.value("SELECT setval('conformance.attempts', 1, false)")
+        self.value(RESET_ATTEMPTS)
         target.database.execute("DELETE FROM conformance.effects")
 
     def close(self) -> None:
@@ -215,6 +216,8 @@ class Trial:
     def trigger_on_key(self, moment: Literal["claim", "close"], statement: str) -> Iterator[None]:
         """Runs the statement in each transaction that claims the test's key, or stores it."""
         event, state = ("INSERT", "in_progress") if moment == "claim" else ("UPDATE", "completed")
+        if self.value("SELECT to_regproc('run_command_on_workers')"):  # Citus runs it on a worker
+            self.value("SELECT count(*) FROM run_command_on_workers(%s)", RESET_ATTEMPTS)
         self._target.database.execute(
             f"""CREATE TRIGGER conformance AFTER {event} ON idempotency_keys FOR EACH ROW
                 WHEN (NEW.key = '{self.key}' AND NEW.state = '{state}')

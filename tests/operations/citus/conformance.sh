@@ -16,10 +16,11 @@ sql test 'CREATE ROLE service LOGIN IN ROLE idempotency_app' 'GRANT INSERT, UPDA
 for node in coordinator worker1 worker2; do
   sql "$(on "$node" test)" 'SET citus.enable_ddl_propagation = off' 'ALTER DATABASE test SET citus.enable_unsafe_triggers = on'
 done
+sql test 'ALTER ROLE service SET citus.worker_min_messages = log' # or their INFO would not reach the proxy
 psql --no-psqlrc --quiet --dbname test --file "$program/setup.sql"
-# The program cannot reset the count of attempts on a worker. There it stays at the first one, since a key is claimed and stored only once.
+# Those triggers count attempts, and Citus does not copy a sequence to the workers.
 for node in worker1 worker2; do
-  sql "$(on "$node" test)" 'CREATE SEQUENCE conformance.attempts MINVALUE 0 MAXVALUE 1 CYCLE' 'GRANT ALL ON conformance.attempts TO PUBLIC'
+  sql "$(on "$node" test)" 'CREATE SEQUENCE conformance.attempts' 'GRANT ALL ON conformance.attempts TO PUBLIC'
 done
 
 # An effect in one transaction is colocated with its key. With own commits it is on any worker, so some of those commits have two phases.
