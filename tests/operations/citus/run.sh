@@ -17,3 +17,9 @@ start_citus
 . "$here/server.sh"
 new_citus_database existing
 CITUS=$(on coordinator existing) "$here/existing.sh" || failed=1
+
+# Each of these has a cluster of its own.
+for node in coordinator worker1 worker2; do
+  test_that "no crash in the log of $node" tests/support/cluster.sh stop "$work/$node"
+done
+for script in libraries conformance round_trips history; do "$here/$script.sh" || failed=1; done
