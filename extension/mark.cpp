@@ -32,6 +32,17 @@ bool has_written() {
            (citus::is_installed() && (!citus::written_tables().empty() || citus::may_have_delegated()));
 }
 
+/// The owner, except with Citus. That has a connection to a worker for each role, and lets only one of them write to the same shards.
+Oid role_for(const LockedTable& table) {
+    if (!citus::is_installed() || !citus::manages(table.id)) {
+        return table.owner;
+    }
+    constexpr AclMode needed = ACL_SELECT | ACL_UPDATE;
+    const bool may_mark =
+        pg::call([&] { return pg_class_aclmask(table.id, GetUserId(), needed, ACLMASK_ALL) == needed; });
+    return may_mark ? GetUserId() : table.owner;
+}
+
 /// It works for every role, because a handler can change its role. The id of the attempt is the permission.
 /// @return false if the key does not belong to this attempt
 bool mark(const LockedTable& table, const Uuid& principal_id, const Uuid& key, const Uuid& attempt) {
@@ -46,9 +57,7 @@ bool mark(const LockedTable& table, const Uuid& principal_id, const Uuid& key, c
         "SELECT FROM %s.idempotency_keys"
         " WHERE principal_id = $1 AND key = $2 AND resource_id = $3 AND state = 'in_progress' AND response_status = 101");
     const pg::Spi spi;
-    // Citus has a connection to the worker for each role, and allows only one of them to write there.
-    const bool as_caller = citus::is_installed() && citus::manages(table.id);
-    const pg::AsOwner as_owner(as_caller ? GetUserId() : table.owner, SECURITY_NOFORCE_RLS);
+    const pg::AsOwner as_owner(role_for(table), SECURITY_NOFORCE_RLS);
     // A scan of a small table would make SERIALIZABLE transactions conflict with the requests of other keys.
     pg::call([] {
         (void)set_config_option("enable_seqscan", "off", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
