@@ -1,259 +1,144 @@
 #!/usr/bin/env bash
-# Runs the examples in client/examples, README.md, docs and the pages of the packages: commands, SQL with its output, C++, Python and Ruby.
-# Prints a line per example. Called by tests/run.sh. The suites recipes and languages run the programs of those pages.
+# Pastes each page of the manual into a new database, as reader.sh describes, and runs the programs in client/examples. Prints a line per example.
+# Called by tests/run.sh. The suites for packages.md, the READMEs of the packages, the recipes and the languages run the programs of those pages.
 #
-#   examples.sh [FOLDER]   runs those of another release, which are in FOLDER as they were here
+#   examples.sh PAGE...   runs only these pages
+#   examples.sh FOLDER    runs the manual of a release
+[ ! -d "${1:-}" ] || exec "$(dirname "$0")/released_examples.sh" "$1"
 . "$(dirname "$0")/../support/lib.sh"
-folder=${1:-.} compare=diff
-[ "$folder" = . ] || compare=same_facts
+. tests/docs/reader.sh
 
-start_server -c fsync=on # the doctor says so if it is off
-export PATH=$build:$PATH
-
+start_server -c cron.database_name=shop
 install_library
-# The examples, with a free port.
-port=$(python3 -c 'import socket; s = socket.socket(); s.bind(("127.0.0.1", 0)); print(s.getsockname()[1])')
-cp -r "$folder/client/examples" "$work/examples"
-sed -i "s/8080/$port/; s/shop'/shop_py'/" "$work/examples"/hello.{cpp,mjs,py}
+export PATH=$build:$PATH PYTHONDONTWRITEBYTECODE=1
+pages=("$@")
+[ $# -gt 0 ] || mapfile -t pages < <(find README.md docs -name '*.md' | grep -vE '/(site/.*|packages.md|recipes.md|CHANGELOG.md)$' | sort)
 
-# The blocks 1.sh, 2.sql, ... in the order of the pages.
-mapfile -t pages < <(find "$folder"/README.md "$folder"/docs/*.md "$folder"/client/*/README.md ! -name recipes.md)
+# Roles belong to the server, so those of the last page have to go too.
+start_afresh() {
+  sql postgres 'DROP DATABASE IF EXISTS shop WITH (FORCE)' 'DROP DATABASE IF EXISTS hello WITH (FORCE)' 'DROP DATABASE IF EXISTS empty'
+  psql --no-psqlrc --quiet <<<"SELECT format('DROP ROLE %I', rolname) FROM pg_roles WHERE rolname !~ '^(pg_|postgres$)' \gexec"
+}
+install() { migrations/migrate up "dbname=$1" --schema "$2" >/dev/null; }                     # DATABASE SCHEMA
+in_blocks() { awk '/^ *```/ { shown = !shown; next } shown' "$2" | grep -E "$1" >/dev/null; } # PATTERN PAGE
+installs() { in_blocks '^createdb shop|CREATE EXTENSION .*pg_idempotency' "$1"; }             # PAGE
+
+# A page that is for every language sends its requests to the service of any library.
+start_hello() { # SCHEMA
+  new_database hello
+  install hello "$1"
+  sql hello 'CREATE TABLE orders (sku text, quantity integer)'
+  sed 's|///shop|///hello|' "$checkout/client/examples/hello.py" >"$work/hello.py"
+  PYTHONPATH=client/python /usr/bin/python3 "$work/hello.py" >"$work/hello.log" 2>&1 &
+  service=$!
+  wait_for_service || { cat "$work/hello.log" && return 1; }
+}
+read_page() { # PAGE SCHEMA
+  local first_line=1 service=''
+  start_afresh
+  if [ "$2" = public ] && installs "$1"; then
+    in_blocks '^createdb shop' "$1" || type_command 'createdb shop'
+  else
+    type_command 'createdb shop'
+    install shop "$2"
+    # The user of a package skips the installation of the page.
+    ! installs "$1" || first_line=$(grep -nF --max-count=1 "$for_packages" "$1" | cut -d : -f 1)
+  fi
+  if in_blocks '^\$ curl ' "$1" && ! in_blocks ' &$' "$1"; then start_hello "$2"; fi
+  paste_page "$1 in the schema $2" "$1" "$first_line" || failed=1
+  [ -z "$service" ] || stop_service "$service"
+}
+is_for_packages() { # PAGE
+  [[ ! $1 =~ /(stage|libpqxx|drogon|drivers)\.md$ ]] && { ! installs "$1" || grep -qF "$for_packages" "$1"; }
+}
+has_code() { grep -qE '^ *```(sql|sh|console)|`(SELECT|CALL|ALTER|CREATE|VACUUM|REINDEX|make|migrations/migrate) ' "$1"; } # PAGE
+
+own_transaction() {
+  # shellcheck disable=SC2046
+  g++ -std=c++20 client/examples/own_transaction.cpp -o "$work/own" $(pkg-config --cflags --libs idempotency libpq) &&
+    "$work/own" >"$work/first" && "$work/own" >"$work/second" &&
+    diff <(cat "$work/first" <(echo 'Idempotent-Replay: true') | sort) <(sort "$work/second")
+}
+# The state in which a page leaves its database.
+check_results() { # PAGE SCHEMA
+  if grep -qF ./hello "$1"; then
+    test_that 'own_transaction.cpp: a retry gets the first response' own_transaction
+    test_that 'the programs in C++ made one order each' is $'A-1|1\nB-2|1' shop 'SELECT sku, count(*) FROM orders GROUP BY 1 ORDER BY 1'
+  elif in_blocks '^\$ curl ' "$1"; then
+    test_that "$1 in the schema $2: its requests made one order" is 1 hello 'SELECT count(*) FROM orders'
+  fi
+  if [ "$1" = docs/getting-started.md ]; then
+    test_that "$1 in the schema $2: a random UUID is a key afterwards" \
+      is t shop "SELECT $2.idempotency_key_of_header(gen_random_uuid()::text) IS NOT NULL"
+  fi
+}
+for page in "${pages[@]}"; do
+  has_code "$page" || continue
+  for schema in public idempotency; do
+    [ "$schema" = public ] || is_for_packages "$page" || continue
+    read_page "$page" "$schema"
+    check_results "$page" "$schema"
+  done
+done
+
 blocks=$work/blocks
-mkdir "$blocks"
-awk -v work="$blocks" '
-  FNR == 1 { n++ } # the last block of a page does not belong to the first one of the next
-  /^```[a-z]+$/ { n++; sub(/python/, "py"); file = work "/" n "." substr($0, 4); printf "" > file; next }
-  /^```$/ { if (file) close(file); file = ""; next }
-  file { print > file }' "${pages[@]}"
-
-run_command() { # LINE
-  case $1 in
-    'make '*) make --dry-run "$(awk '{ print $2 }' <<<"$1")" ;;
-    'sudo make install') make --dry-run install ;;
-    'sudo pg_createcluster '* | 'sudo -u postgres '*) ;; # tests/packaging/first_hour.sh types them
-    'pip install '*client/python)
-      cp -rL client/python "$work/package" # pip builds in the folder
-      /usr/bin/python3 -m pip install --no-index --no-build-isolation --no-deps --target "$work/site" "$work/package"
-      ;;
-    'npm install '*) (cd "$work/examples" && bash -euo pipefail -c "${1//\~\/pg_idempotency/$OLDPWD}") ;;
-    'g++ '*) (cd "$work" && bash -euo pipefail -c "${1//client\/examples/examples}") ;;
-    *) bash -euo pipefail -c "${1//client\/examples/$folder/client/examples}" ;;
-  esac
-}
-sql_prints() { # SQL-FILE TEXT-FILE
-  psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname shop --file "$1" 2>&1 | sed 's/[[:space:]]*$//' >"$work/printed"
-  diff "$2" "$work/printed"
-}
-sql_returns() { # SQL-FILE: each result is in a comment
-  psql --no-psqlrc --quiet --tuples-only --no-align --set ON_ERROR_STOP=1 --dbname shop --file "$1" 2>&1 | diff <(sed -n 's/.*-- returns //p' "$1") -
-}
+for page in "${pages[@]}"; do
+  mkdir -p "$blocks/$page"
+  awk -v folder="$blocks/$page" -f tests/docs/parts.awk "$page"
+done
 compiles() { # CPP-FILE...: each in a scope of its own
   local file
   {
     echo '#include <idempotency/adapters/httplib.hpp>'
+    echo 'idempotency::http::Response create_order(const idempotency::http::Request&, idempotency::Context&);'
     echo 'void example(httplib::Server& server, const idempotency::Authenticate& authenticate, const idempotency::HttplibAdapter& adapter) {'
-    for file in "$@"; do echo '{' && cat "$file" && echo '}'; done
+    for file in "$@"; do printf '{\n#line 1 "%s"\n%s\n}\n' "${file#"$blocks/"}" "$(cat "$file")"; done
     echo '}'
   } >"$work/example.cpp"
   # shellcheck disable=SC2046
   g++ -std=c++20 -Wall -Wextra -fsyntax-only $(pkg-config --cflags idempotency cpp-httplib) "$work/example.cpp"
 }
+# The headers take the time, so all blocks are compiled together.
+mapfile -t fragments < <(find "$blocks" -name '*.cpp' -exec grep -L 'int main' {} + | sort)
+[ "${#fragments[@]}" = 0 ] || test_that "the ${#fragments[@]} blocks of C++ compile" compiles "${fragments[@]}"
+while IFS= read -r block; do
+  test_that "${block#"$blocks/"} is client/examples/hello.cpp" diff client/examples/hello.cpp "$block"
+done < <(find "$blocks" -name '*.cpp' -exec grep -l 'int main' {} +)
+while IFS= read -r block; do
+  test_that "${block#"$blocks/"} runs" /usr/bin/python3 "$block"
+done < <(find "$blocks" -name '*.python')
+[ $# = 0 ] || exit 0
 
-for block in $(find "$blocks" -name '*.sh' | sort -V); do
-  ! grep -q 'goose Up' "$block" || continue # tests/operations/goose.sh types it
-  while IFS= read -r line; do
-    line=${line%%#*}
-    line=${line%"${line##*[![:space:]]}"}
-    [ -z "$line" ] || test_that "command: $line" run_command "$line"
-  done <"$block"
-done
-# SQL without output next to it is for operators. It runs in a database with pg_cron and both kinds of tables.
-sql_runs() { # SQL-FILE
-  psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname postgres --file "$1"
+test_that 'a page shows client/examples/hello.cpp' grep -rq --include='*.cpp' 'int main' "$blocks"
+
+# The reader notices each kind of mistake.
+notices() { # PATTERN LINE...: the lines of a page
+  printf '%s\n' "${@:2}" >"$work/wrong.md"
+  ! paste_page wrong "$work/wrong.md" 1 >"$work/noticed" && grep -e "$1" "$work/noticed"
 }
-prepare_operators_database() {
-  psql --no-psqlrc --quiet --dbname postgres --command 'CREATE EXTENSION IF NOT EXISTS pg_cron' && migrations/migrate up dbname=postgres &&
-    migrations/migrate up dbname=postgres migrations/partitioned
-}
-test_that 'SQL: the database for operators' prepare_operators_database
-for block in $(find "$blocks" -name '*.sql' | sort -V); do
-  text=$blocks/$(($(basename "$block" .sql) + 1)).text
-  if [ -e "$text" ]; then
-    test_that "SQL: $(head -n 1 "$block")" sql_prints "$block" "$text"
-  elif grep -q -e '-- returns ' "$block"; then
-    test_that "SQL: $(head -n 1 "$block")" sql_returns "$block"
-  else
-    test_that "SQL: $(head -n 1 "$block")" sql_runs "$block"
-  fi
-done
-
-# The console block of a page, with a program that listens at $port.
-hello() { # CONSOLE-FILE COMMAND...
-  "${@:2}" &
-  until curl --silent --output /dev/null "http://127.0.0.1:$port"; do kill -0 $! || return 1; done
-  sed -n "s/8080/$port/; /hello/d; s/^\\$ //p" "$1" >"$work/console.sh"
-  bash -euo pipefail "$work/console.sh" >"$work/console" || return 1
-  stop_service $! # the next program takes its port
-  # Headers and reasons can have another case, and JSON other spaces.
-  diff --ignore-case --ignore-all-space <(grep -v '^\$' "$1") <(tr -d '\r' <"$work/console" | grep -iE '^(HTTP/|Idempotent-Replay|\{)')
-}
-for database in shop_py shop_js shop_rb; do
-  new_database "$database" migrations
-  sql "$database" 'CREATE TABLE orders (sku text NOT NULL, quantity integer NOT NULL)'
-done
-sed -i 's/shop_py/shop_js/' "$work/examples/hello.mjs"
-export PYTHONPATH=$work/site PYTHONDONTWRITEBYTECODE=1
-sed 's/shop/shop_py/' "$(grep -l 'FastAPI()' "$blocks"/*.py)" >"$work/readme.py"
-console=$(grep -lF ./hello "$blocks"/*.console)
-test_that 'hello.cpp: a retry gets the first response' hello "$console" "$work/hello"
-test_that 'hello.py: a retry gets the first response' hello "$console" /usr/bin/python3 "$work/examples/hello.py"
-test_that 'FastAPI: a retry gets the first response' hello "$console" /usr/bin/python3 -m uvicorn --app-dir "$work" --port "$port" readme:app
-test_that 'hello.mjs: a retry gets the first response' hello "$(grep -lF hello.mjs "$blocks"/*.console)" node "$work/examples/hello.mjs"
-if [ -e "$folder/client/ruby" ]; then # version 1.0 has no page for Ruby
-  cp "$(grep -l '^run ' "$blocks"/*.ruby)" "$work/config.ru"
-  test_that 'Rails: a retry gets the first response' hello "$console" \
-    env RUBYLIB=client/ruby/lib DATABASE_URL=postgresql:///shop_rb puma --bind "tcp://127.0.0.1:$port" "$work/config.ru"
-  test_that 'the one in Ruby made an order' is 1 shop_rb 'SELECT count(*) FROM orders'
-fi
-test_that 'the services in Python made one order each' is 2 shop_py 'SELECT count(*) FROM orders'
-test_that 'and so did the one in Node' is 1 shop_js 'SELECT count(*) FROM orders'
-# The client of the manual. The server loses its first request, is busy or times out at the next two, and is still at work at the fourth.
-# The next write gets a replay.
-client_retries() {
-  cp client/examples/client.mjs "$work"
-  cat >"$work/retries.mjs" <<'JS'
-import assert from 'node:assert/strict';
-import { webcrypto } from 'node:crypto';
-import { createServer } from 'node:http';
-import { write } from './client.mjs';
-
-globalThis.crypto ??= webcrypto; // Node 18 does not have it
-
-const keys = [];
-const responses = [undefined, [503], [408], [409, { 'Retry-After': '1' }], [201], [409, { 'Retry-After': '1', 'Idempotent-Replay': 'true' }], [201]];
-const server = createServer((request, response) => {
-  keys.push(request.headers['idempotency-key']);
-  const next = responses.shift();
-  if (next) response.writeHead(...next).end();
-  else request.socket.destroy();
-}).listen(0, '127.0.0.1', async () => {
-  const { status } = await write(`http://127.0.0.1:${server.address().port}/`, {});
-  assert.deepEqual([status, keys.length, new Set(keys).size], [201, 5, 1]);
-  assert.equal((await write(`http://127.0.0.1:${server.address().port}/`, {})).status, 409);
-  assert.match(keys[0], /^[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$/);
-  process.exit();
-});
-JS
-  node "$work/retries.mjs"
-}
-[ "$folder" != . ] || test_that 'client.mjs retries with one key until there is a final response' client_retries
-own_transaction() {
-  # shellcheck disable=SC2046
-  g++ -std=c++20 "$folder/client/examples/own_transaction.cpp" -o "$work/own" $(pkg-config --cflags --libs idempotency libpq) &&
-    "$work/own" >"$work/first" && "$work/own" >"$work/second" && cat "$work/first" "$work/second" &&
-    diff <(cat "$work/first" <(echo 'Idempotent-Replay: true') | sort) <(sort "$work/second")
-}
-test_that 'own_transaction.cpp: a retry gets the first response' own_transaction
-test_that 'the examples made one order each' is $'A-1|1\nB-2|1\nC-3|1' dbname=shop 'SELECT sku, count(*) FROM orders GROUP BY sku ORDER BY sku'
-
-reads_the_vectors() { # PYTHON-FILE
-  cat "$1" - >"$work/example.py" <<'PYTHON'
-
-import sys
-sys.dont_write_bytecode = True
-sys.path.insert(0, "tests/vectors")
-import strict_json
-
-def canonical_or_none(body):
-    try:
-        return strict_json.canonical(body)
-    except strict_json.Refused:
-        return None
-
-check("tests/vectors/fingerprint.json", canonical_or_none)
-PYTHON
-  python3 "$work/example.py"
-}
-for block in $(grep -LE 'def check|FastAPI|Flask' "$blocks"/*.py | sort -V); do
-  test_that "Python: $(head -n 1 "$block")" /usr/bin/python3 "$block"
-done
-for block in $(grep -l 'def check' "$blocks"/*.py | sort -V); do
-  test_that "Python: $(head -n 1 "$block")" reads_the_vectors "$block"
-done
-# The headers take the time, so the blocks are compiled one by one only to name the one that fails.
-mapfile -t fragments < <(grep -L 'int main' "$blocks"/*.cpp | sort -V)
-check=compiles
-if compiles "${fragments[@]}" >"$work/log" 2>&1; then check=true; fi
-for block in "${fragments[@]}"; do
-  test_that "C++: $(head -n 1 "$block")" "$check" "$block"
-done
+mistake() { if notices "${@:2}" >/dev/null; then ok "$1 is seen"; else not_ok "$1 is seen" && cat "$work/noticed"; fi; } # NAME PATTERN LINE...
+start_afresh
+type_command 'createdb shop'
+install shop idempotency
+mistake 'a function without its schema' 42883 '`SELECT idempotency_version()`'
+mistake 'a wrong statement in a sentence' 22023 "\`$for_packages\` and \`SELECT idempotency_configure('key_ttl', 'soon')\`"
+mistake 'a missing table in an indented block' 42P01 '  ```sql' '  TABLE orders;' '  ```'
+mistake 'a wrong result' '^> 1' '```sql' 'SELECT 1; -- returns 2' '```'
+mistake 'a wrong output' '^> one' '```sh' 'echo one' '```' '' '```text' 'two' '```'
+mistake 'a wrong console' '^> one' '```console' '$ echo \' '  one' 'two' '```'
+mistake 'a command that fails' 'this fails: false' '```sh' 'false' 'true' '```'
+mistake 'a wrong suite' 'there is no suite' '`make check-nonsense`'
 
 new_database story migrations
 story() {
-  local schema=client/examples/orders/schema.sql
-  [ "$folder" = . ] || schema=$folder/tests/orders/schema.sql
-  export PGDATABASE=story
-  psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --file "$schema" \
+  psql --no-psqlrc --quiet --dbname story --set ON_ERROR_STOP=1 --file client/examples/orders/schema.sql \
     --command "INSERT INTO principals VALUES ('01890a5d-ac96-7b7c-8f89-37c3d0a6c0aa'), ('01890a5d-ac96-7b7c-8f89-37c3d0a6c0bb')"
-  psql --no-psqlrc --quiet <"$folder/client/examples/story.sql" >"$work/story" 2>&1
-  "$compare" "$folder/client/examples/story.out" "$work/story"
+  PGDATABASE=story psql --no-psqlrc --quiet <client/examples/story.sql 2>&1 | diff client/examples/story.out -
 }
 test_that 'psql: the story' story
-
-[ "$folder" = . ] || exit 0
 test_that 'make demo' client/examples/demo.sh
-
-# The pages show some programs as they are in client/examples.
-is_shown() { # FILE
-  local block
-  for block in "$blocks"/*; do ! cmp -s "$1" "$block" || return 0; done
-  echo 'Copy the file into the page that shows it.'
-  return 1
-}
-for file in hello.cpp hello.py client.mjs; do
-  test_that "a page shows client/examples/$file" is_shown "client/examples/$file"
-done
-
-# The short examples in sentences. A word such as pid stands for a value there, so a missing column is no error.
-in_sentences() { # BEGINNING PAGE...
-  awk '/^```/ { shown = !shown; next } !shown' "${@:2}" | grep -oE "\`($1)[^\`]*\`" | tr -d '`' | sort -u
-}
-makes_sense() { # STATEMENT
-  psql --no-psqlrc --quiet --set VERBOSITY=verbose --dbname postgres --command "$1" >"$work/said" 2>&1 || true
-  ! grep -E '^(ERROR|psql):  ?' "$work/said" | grep -v '^ERROR:  42703'
-}
-statements_make_sense() { # PAGE...
-  local line
-  while IFS= read -r line; do
-    test_that "in a sentence: $line" makes_sense "$line"
-  done < <(in_sentences 'SELECT .*\(|CALL |ALTER [A-Z]+ [a-z]' "$@" | grep -vF keyed.claim) # postgrest.py runs that body of a function
-}
-for_packages='/docs/packages[.]md$|/client/[a-z]+/README[.]md$'
-mapfile -t package_pages < <(printf '%s\n' "${pages[@]}" | grep -E "$for_packages")
-mapfile -t other_pages < <(printf '%s\n' "${pages[@]}" | grep -vE "$for_packages")
-sql postgres 'SELECT idempotency_schedule_cleanup()' >/dev/null # one of them ends it
-sql postgres 'CREATE ROLE authenticated'
-for wrong in "SELECT idempotency_configure('key_ttl', 'soon')" 'SELECT idempotency_nonsense()'; do
-  test_that "a wrong statement is seen: $wrong" ends_with 1 ERROR makes_sense "$wrong"
-done
-test_that 'a wrong suite is seen' ends_with 2 'there is no suite' make --dry-run check-nonsense
-statements_make_sense "${other_pages[@]}"
-while IFS= read -r line; do
-  test_that "in a sentence: $line" make --dry-run "${line#make }"
-done < <(in_sentences 'make [a-z]' "${pages[@]}")
-
-# The packages install into the schema idempotency, which is not in the search path. pg_cron works in this database only.
-sql template1 'DROP DATABASE postgres WITH (FORCE)' 'CREATE DATABASE postgres'
-sql postgres 'CREATE EXTENSION pg_cron'
-migrations/migrate up dbname=postgres --schema idempotency >/dev/null
-test_that 'a function without its schema is seen' ends_with 1 'ERROR:  42883' makes_sense "SELECT idempotency_configure('key_format', 'text')"
-statements_make_sense "${package_pages[@]}"
 
 # The commands of CONTRIBUTING.md that run one test.
 while IFS= read -r line; do
   test_that "one test: $line" ends_with 0 '^ok \|\.\.\. ok \|\[       OK \]\| passed' bash -c "${line/#build/$build}"
 done < <(sed -n '/^## Where a new test goes/,/^## Suites/s/^|.*| `\(.*\)` |$/\1/p' CONTRIBUTING.md)
-
-# The suite libpqxx applies the diff of its page.
-first_diff() { awk '/^```/ { inside = $0 == "```diff" && !seen++; next } inside' "$1"; } # PAGE
-test_that 'README.md shows the diff for libpqxx' diff <(first_diff docs/libpqxx.md) <(first_diff README.md)

@@ -1,0 +1,144 @@
+# A reader who pastes a page from top to bottom into a terminal and into psql. examples.sh sources this file after lib.sh.
+#
+# - sql blocks run in the database shop, in one session per heading. A text block right below is the exact output. So are the comments
+#   "-- returns ...". Other SQL only has to succeed.
+# - After the page has shown `SET search_path = idempotency, public;`, each session begins with it.
+# - sh and console blocks run in one shell per page, in a folder like the checkout. Port 8080 is replaced with a free one.
+# - Statements and commands inside of a sentence run too. A word such as pid stands for a value there, so an unknown column is no error.
+# shellcheck shell=bash
+
+for_packages='SET search_path = idempotency, public;'
+port=$(python3 -c 'import socket; s = socket.socket(); s.bind(("127.0.0.1", 0)); print(s.getsockname()[1])')
+project=$PWD
+checkout=$work/pg_idempotency
+mkdir -p "$checkout/client"
+ln -s "$PWD"/{Makefile,extension,migrations,sql,tests} "$checkout"
+cp -r client/{examples,python,ruby} "$checkout/client" # pip builds in the folder
+ln -s "$PWD/client/node" "$checkout/client"
+sed -i "s/8080/$port/" "$checkout"/client/examples/hello.*
+
+open_session() {
+  close_session
+  coproc session { psql --no-psqlrc --quiet --set VERBOSITY=verbose --dbname shop 2>&1; }
+}
+close_session() {
+  local pid=${session_PID:-}
+  [ -z "$pid" ] || { printf '%s\n' '\quit' >&"${session[1]}" && wait "$pid"; }
+}
+# Prints what psql prints. The last line of the input tells when it has finished.
+type_sql() { # SQL
+  local line
+  [ -n "${session_PID:-}" ] || open_session
+  printf '%s\n' "$first_statement" "$1" ';' '\pset format aligned' '\pset tuples_only off' '\echo :end' >&"${session[1]}"
+  while IFS= read -r line <&"${session[0]}" && [ "$line" != :end ]; do printf '%s\n' "$line"; done
+  [ "$line" = :end ]
+}
+paste_sql() { # FILE
+  if [ -e "$1.out" ]; then
+    type_sql "$(cat "$1")" >"$work/printed" && diff --ignore-trailing-space "$1.out" "$work/printed"
+  elif grep -q -e '-- returns ' "$1"; then
+    type_sql "$(printf '%s\n' '\pset format unaligned' '\pset tuples_only on' && cat "$1")" >"$work/printed" &&
+      diff <(sed -n 's/.*-- returns //p' "$1") "$work/printed"
+  else
+    type_sql "$(cat "$1")" >"$work/printed" && ! grep -A 3 '^ERROR:' "$work/printed"
+  fi
+}
+statement_works() { # STATEMENT
+  type_sql "$1" >"$work/printed" && ! grep '^ERROR:' "$work/printed" | grep -v '^ERROR:  42703'
+}
+
+wait_for_service() {
+  until curl --silent --output /dev/null "http://127.0.0.1:$port"; do kill -0 "$service" && sleep 0.05 || return 1; done
+}
+type_command() { # COMMAND
+  local command=${1//8080/$port}
+  command=${command//\~\/pg_idempotency/$checkout}
+  case $command in
+    'make '* | 'sudo make '*) (cd "$project" && eval "make --dry-run ${command#*make }") >/dev/null ;;
+    # These need a fresh machine, and tests/packaging/first_hour.sh types them.
+    'sudo '* | 'docker '*) ;;
+    'createdb shop') createdb shop && sql shop 'CREATE EXTENSION pg_cron' ;;
+    'pip install '*)
+      eval "/usr/bin/python3 -m pip install --no-index --no-build-isolation --no-deps --target '$work/site' ${command#pip install }"
+      ;;
+    'npm install '*) (cd "$(mktemp -d -p "$work")" && echo '{}' >package.json && eval "$command") ;;
+    'bundle add '*) (cd "$(mktemp -d -p "$work")" && touch Gemfile && eval "$command") ;;
+    *' &') eval "$command" >/dev/null && service=$! && wait_for_service ;;
+    *) eval "$command" ;;
+  esac
+}
+# Debian's ruby has Bundler, but not under this name.
+bundle() { ruby -e 'load Gem.bin_path("bundler", "bundle")' -- "$@"; }
+
+# Types the commands of a block, and writes the other lines to $work/shown. A command goes on until the shell accepts it.
+type_block() { # FILE PROMPT
+  local line typed=''
+  : >"$work/shown"
+  while IFS= read -r line <&3; do
+    if [ -z "$typed" ] && [[ $line != "$2"* ]]; then
+      printf '%s\n' "$line" >>"$work/shown"
+      continue
+    fi
+    if [ -z "$typed" ]; then typed=${line#"$2"}; else typed+=$'\n'$line; fi
+    [[ $typed != *\\ ]] && bash -n <<<"$typed" 2>/dev/null || continue
+    type_command "$typed" </dev/null || { echo "this fails: $typed" >&2 && return 1; }
+    typed=''
+  done 3<"$1"
+  [ -z "$typed" ]
+}
+paste_sh() { # FILE
+  type_block "$1" '' >"$work/printed" || { cat "$work/printed" && return 1; }
+  [ ! -e "$1.out" ] || diff "$1.out" "$work/printed"
+}
+paste_console() { # FILE
+  type_block "$1" '$ ' >"$work/printed" || { cat "$work/printed" && return 1; }
+  # A page leaves out the other headers of a response.
+  ! grep -q '^HTTP/' "$work/shown" || sed -i -nE 's/\r//; /^(HTTP\/|Idempotent-Replay|\{)/Ip' "$work/printed"
+  diff --ignore-case --ignore-trailing-space --ignore-blank-lines "$work/shown" "$work/printed"
+}
+
+# Another way to install is an alternative to that of the page, so it gets an empty database.
+in_empty_database() { # COMMAND...
+  sql postgres 'DROP DATABASE IF EXISTS empty' 'CREATE DATABASE empty' && "$@"
+}
+paste_sentence() { # NAME CODE
+  case $2 in
+    "$for_packages") first_statement=$2 ;;
+    # These need a cluster with Citus, and PostgREST's own schema.
+    *migrations/citus* | *keyed.claim*) ;;
+    'make '[a-z]*) test_that "$1" type_command "$2" ;;
+    'migrations/migrate '*dbname=shop*) test_that "$1" in_empty_database type_command "${2/dbname=shop/dbname=empty}" ;;
+    *'CREATE EXTENSION '*pg_idempotency*\;*) test_that "$1" in_empty_database sql empty "$2" ;;
+    'SELECT '*\(* | 'SELECT '*' FROM '* | 'CALL '[a-z]* | 'VACUUM '[a-z]* | 'REINDEX '[A-Z]* | 'ALTER '[A-Z]*' '[a-z]*)
+      test_that "$1" statement_works "$2"
+      ;;
+  esac
+}
+
+# Prints a line per part. A subshell, so that a page cannot use the variables of another one.
+paste_page() ( # NAME PAGE FIRST-LINE
+  local part name code parts first_statement='' service=''
+  parts=$(mktemp -d -p "$work")
+  awk -v folder="$parts" -f tests/docs/parts.awk "$2"
+  cd "$checkout"
+  for part in "$parts"/*; do
+    name=${part##*/} name=$((10#${name%%[._]*}))
+    [ "$name" -ge "$3" ] || continue
+    IFS= read -r code <"$part" || true
+    name="$1, line $name: $code"
+    case $part in
+      *.heading) close_session ;;
+      *.sentence) paste_sentence "$name" "$code" ;;
+      *.sql)
+        ! grep -qF "$for_packages" "$part" || first_statement=$for_packages
+        test_that "$name" paste_sql "$part"
+        ;;
+      # tests/operations/goose.sh and tests/tools type the blocks that are left out here.
+      *.sh) grep -q '^goose ' "$part" || test_that "$name" paste_sh "$part" ;;
+      *.console) grep -qE '^\$ idempotency-(doctor|verify)' "$part" || test_that "$name" paste_console "$part" ;;
+    esac
+  done
+  close_session
+  [ -z "$service" ] || stop_service "$service"
+  exit "$failed"
+)
