@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Writes what the pages show of the product itself, or says what of it is stale: the SQL reference, the settings and options, and the
+# Writes what the pages show of the product itself, or says what of it is stale: the SQL reference, the settings, and the
 # diagrams. It also takes the picture of the shop, which it cannot compare. Called by make codegen and make codegen-check, after make build.
 #
 #   generated.sh write|check

@@ -44,7 +44,7 @@ read_page() { # PAGE SCHEMA
     # The user of a package skips the installation of the page.
     ! installs "$1" || first_line=$(grep -nF --max-count=1 "$for_packages" "$1" | cut -d : -f 1)
   fi
-  if in_blocks '^\$ curl ' "$1" && ! in_blocks ' &$' "$1"; then start_hello "$2"; fi
+  if in_blocks '\bcurl ' "$1" && ! in_blocks ' &$' "$1"; then start_hello "$2"; fi
   paste_page "$1 in the schema $2" "$1" "$first_line" || failed=1
   [ -z "$service" ] || stop_service "$service"
 }
@@ -59,17 +59,26 @@ own_transaction() {
     "$work/own" >"$work/first" && "$work/own" >"$work/second" &&
     diff <(cat "$work/first" <(echo 'Idempotent-Replay: true') | sort) <(sort "$work/second")
 }
+close_with_json=$(
+  cat <<'SQL'
+SELECT convert_from(coalesce(closed.body, '{"b":1,"a":2}'), 'UTF8')
+FROM idempotency_open(jsonb_build_object('user', '1', 'key', gen_random_uuid(), 'action', 'a', 'fingerprint', repeat('0', 64))) AS opened,
+  idempotency_close(opened.claim, '{"status": 201, "headers": {"Content-Type": "application/json"}}', '{"b":1,"a":2}') AS closed
+SQL
+)
 # The state in which a page leaves its database.
 check_results() { # PAGE SCHEMA
   if grep -qF ./hello "$1"; then
     test_that 'own_transaction.cpp: a retry gets the first response' own_transaction
     test_that 'the programs in C++ made one order each' is $'A-1|1\nB-2|1' shop 'SELECT sku, count(*) FROM orders GROUP BY 1 ORDER BY 1'
-  elif in_blocks '^\$ curl ' "$1"; then
+  elif in_blocks '\bcurl ' "$1"; then
     test_that "$1 in the schema $2: its requests made one order" is 1 hello 'SELECT count(*) FROM orders'
   fi
   if [ "$1" = docs/getting-started.md ]; then
     test_that "$1 in the schema $2: a random UUID is a key afterwards" \
       is t shop "SELECT $2.idempotency_key_of_header(gen_random_uuid()::text) IS NOT NULL"
+    test_that "$1 in the schema $2: JSON keeps its bytes afterwards" is '{"b":1,"a":2}' "dbname=shop options=-csearch_path=$2" \
+      "INSERT INTO principals VALUES (idempotency_key('user', '1'))" BEGIN "$close_with_json" ROLLBACK
   fi
 }
 for page in "${pages[@]}"; do
@@ -100,7 +109,7 @@ compiles() { # CPP-FILE...: each in a scope of its own
 }
 # The headers take the time, so all blocks are compiled together.
 mapfile -t fragments < <(find "$blocks" -name '*.cpp' -exec grep -L 'int main' {} + | sort)
-[ "${#fragments[@]}" = 0 ] || test_that "the ${#fragments[@]} blocks of C++ compile" compiles "${fragments[@]}"
+[ "${#fragments[@]}" = 0 ] || test_that "the blocks of C++ compile" compiles "${fragments[@]}"
 while IFS= read -r block; do
   test_that "${block#"$blocks/"} is client/examples/hello.cpp" diff client/examples/hello.cpp "$block"
 done < <(find "$blocks" -name '*.cpp' -exec grep -l 'int main' {} +)

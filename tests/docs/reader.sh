@@ -62,7 +62,7 @@ type_command() { # COMMAND
       eval "/usr/bin/python3 -m pip install --no-index --no-build-isolation --no-deps --target '$work/site' ${command#pip install }"
       ;;
     'npm install '*) (cd "$(mktemp -d -p "$work")" && echo '{}' >package.json && eval "$command") ;;
-    'bundle add '*) (cd "$(mktemp -d -p "$work")" && touch Gemfile && eval "$command") ;;
+    *'>>Gemfile') (cd "$(mktemp -d -p "$work")" && eval "$command" && bundle install --local) ;;
     *' &') eval "$command" >/dev/null && service=$! && wait_for_service ;;
     *) eval "$command" ;;
   esac
