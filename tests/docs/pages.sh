@@ -35,7 +35,7 @@ undocumented_suites() {
 pages_without_a_place() {
   local page
   while IFS= read -r page; do
-    grep -qx "${page%.md}" docs/site/navigation.md || echo "$page: not in docs/site/navigation.md"
+    grep -qxE "${page%.md}|.* <${page%.md}>" docs/site/navigation.md || echo "$page: not in docs/site/navigation.md"
   done < <(find docs -name '*.md' -not -path 'docs/site/*')
 }
 
