@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# A newcomer with a fresh Debian types the commands of README.md and docs/getting-started.md word by word, as an ordinary user, then those of the packages for Node and Python.
+# A newcomer with a fresh Debian types the commands of README.md, of the installation and of docs/getting-started.md word by word, as an
+# ordinary user, and the first screens for C++, Node and Python.
 # Prints each command with its time.
 # Called by tests/run.sh, as root: first_hour.sh [RELEASE]
 . "$(dirname "$0")/../support/lib.sh"
@@ -19,47 +20,55 @@ echo 'dev ALL=(ALL) NOPASSWD: ALL' >"$machine/etc/sudoers.d/dev"
 git clone --quiet . "$home/pg_idempotency"
 [ ! -e /root/.npmrc ] || cp /root/.npmrc "$home/.npmrc"
 
-# The commands of a page in their order, but for make test, which tests this project. SQL goes through psql.
+# The commands of a page in their order, except for make test, which tests this project. An indented line continues a command.
+# All SQL goes through one psql at the end.
 commands_of() { # PAGE
   awk '
+    function flush() { if (command != "" && command != "make test") printf "%s%c", command, 0; command = "" }
     /^```(sh|console|sql)$/ { kind = substr($0, 4); next }
-    /^```$/ { if (kind == "sql") print "psql --no-psqlrc --set ON_ERROR_STOP=1 shop <<SQL\n" text "SQL\0"; kind = text = ""; next }
-    kind == "sh" { sub(/ +#.*/, "") } kind == "console" { if (!sub(/^\$ /, "")) next }
-    kind == "sql" { text = text $0 "\n" } kind ~ /sh|console/ && $0 != "make test" { print $0 "\0" }' "$1"
+    /^```$/ { flush(); kind = ""; next }
+    kind == "sql" { sql = sql $0 "\n" }
+    kind !~ /sh|console/ { next }
+    /^ / { command = command "\n" $0; next }
+    { flush() }
+    kind == "sh" { sub(/ +#.*/, ""); command = $0 }
+    kind == "console" && sub(/^\$ /, "") { command = $0 }
+    END { if (sql) printf "psql --no-psqlrc --set ON_ERROR_STOP=1 shop <<\"SQL\"\n%sSQL%c", sql, 0 }' "$1"
 }
+section() { awk -v heading="## $2" '/^## / { shown = $0 == heading } shown' "$1"; } # PAGE HEADING
+first_screen() { sed '/^## /,$d' "$1"; }                                            # PAGE
+typed() { printf '%s\0' "$@"; }                                                     # COMMAND...
 {
-  commands_of <(sed '/^## /,$d' README.md)
+  commands_of <(first_screen README.md)
+  commands_of <(section docs/operating.md Install)
+  typed 'dropdb --if-exists shop'
+  commands_of <(section docs/stage.md 'A new service')
+  commands_of <(section README.md 'A request and its replay')
   commands_of docs/getting-started.md
-  commands_of <(sed -n '/^## /,$p' README.md)
-  tr '\n' '\0' <<'TYPED'
-replays
-kill $!; wait
-sudo apt-get install -y nodejs npm
-mkdir ~/express && cd ~/express && cp ~/pg_idempotency/client/examples/hello.mjs .
-TYPED
-  commands_of client/node/README.md
-  tr '\n' '\0' <<'TYPED'
-replays
-kill $!; wait
-sudo apt-get install -y python3-venv
-python3 -m venv ~/django && cd ~/django && . bin/activate && cp ~/pg_idempotency/tests/packaging/django_project.py .
-pip install django 'psycopg[binary]'
-TYPED
-  commands_of client/python/README.md
-  tr '\n' '\0' <<'TYPED'
-python django_project.py runserver --noreload 8080 &
-replays
-TYPED
+  typed replays 'kill $!; wait' 'dropdb --force shop && createdb shop'
+  commands_of <(section README.md 'In SQL')
+
+  typed 'dropdb --force shop' 'sudo apt-get install -y nodejs npm' \
+    'mkdir ~/express && cd ~/express && cp ~/pg_idempotency/client/examples/hello.mjs .'
+  commands_of <(first_screen client/node/README.md)
+  typed replays 'kill $!; wait'
+
+  typed 'dropdb --force shop' 'sudo apt-get install -y python3-venv' \
+    'mkdir ~/flask && cd ~/flask && cp ~/pg_idempotency/client/examples/hello.py .'
+  commands_of <(first_screen client/python/README.md)
+  typed replays 'kill $!; wait'
+  typed "pip install django 'psycopg[binary]'" 'cp ~/pg_idempotency/tests/packaging/django_project.py .' \
+    'python django_project.py runserver --noreload 8080 &' replays
 } >"$home/typed"
 cat >"$home/type" <<'SHELL'
 cd ~/pg_idempotency
 listens() { until curl --silent --output /dev/null http://127.0.0.1:8080; do kill -0 $! && sleep 0.1 || return 1; done; }
 replays() { # the second request gets the first response
-  curl "${request[@]}" http://127.0.0.1:8080/orders
-  curl "${request[@]}" http://127.0.0.1:8080/orders | grep -i '^Idempotent-Replay: true'
+  local order=("${request[@]}" --json '{"sku":"A-1","quantity":2}' http://127.0.0.1:8080/orders)
+  curl "${order[@]}"
+  curl "${order[@]}" | grep -i '^Idempotent-Replay: true'
 }
 while IFS= read -r -d '' line <&3; do
-  line=${line#$'\n'}
   began=$SECONDS
   { eval "$line" && { [[ $line != *' &' ]] || listens; }; } >~/log 2>&1 </dev/null || { echo "not ok $line"; tail -n 30 ~/log; exit 1; }
   echo "ok $((SECONDS - began)) s: ${line%%$'\n'*}"
