@@ -15,6 +15,8 @@ await test('two presses pay twice without a key, and once with it', async () => 
   await shows('#without .charges', '2 payments for 1 purchase');
   await shows('#with ol', 'the stored response');
   await shows('#with .charges', '1 payment for 1 purchase');
+  await shows('#without .label', 'Balance');
+  await shows('#with .label', 'Balance');
   await shows('#without .balance', '90 €');
   await shows('#with .balance', '95 €');
   await shows('#row', 'state: completed');
