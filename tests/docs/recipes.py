@@ -27,6 +27,7 @@ IS_1_0 = sys.argv[-1].endswith("/1.0")  # its programs keep what they could do t
 BLOCKS = {title: re.findall(r"^```(\w+)\n(.*?)^```$", text, re.M | re.S) for title, text in re.findall(r"^## (.*?)$(.*?)(?=^## |\Z)", PAGE, re.M | re.S)}
 if not sys.argv[1:]:
     del BLOCKS["Add the header to PostgREST"]  # postgrest.py runs today's recipe
+# The pages of 1.0 and 1.2 do not show their tables.
 SCHEMA = """
     CREATE TABLE orders (id serial PRIMARY KEY, sku text, quantity integer, payments integer NOT NULL DEFAULT 0);
     CREATE TABLE payments (charge integer, amount integer, id uuid UNIQUE);
@@ -476,6 +477,16 @@ def see_if_it_happened(_, db):
     assert {said(name) for name in (request(503), key(), "0189", "")} | {said(key(), uuid.uuid4())} == {"not known yet"}
 
 
+def install(folder):
+    """Today's page runs where a package puts the functions, outside of the search path."""
+    if sys.argv[1:]:
+        subprocess.run(["migrations/migrate", "up", "dbname=shop"], stdout=subprocess.DEVNULL, check=True)
+    else:
+        subprocess.run(["npx", "pg-idempotency", "install"], cwd=folder, stdout=subprocess.DEVNULL, check=True)
+    with psycopg.connect(autocommit=True) as db:
+        db.execute(SCHEMA if sys.argv[1:] else re.search("`(ALTER DATABASE .*?)`", PAGE)[1])
+
+
 def main():
     os.chdir(ROOT)
     failed = False
@@ -486,11 +497,10 @@ def main():
         try:
             os.environ.update(PGHOST=str(folder / "c"), PGPORT="5432", PGUSER="postgres", PGDATABASE="shop", PYTHONPATH=str(ROOT / "client/python"), PYTHONDONTWRITEBYTECODE="1")
             subprocess.run(["psql", "--quiet", "--dbname", "postgres", "--command", "CREATE DATABASE shop"], check=True)
-            subprocess.run(["migrations/migrate", "up", "dbname=shop"], stdout=subprocess.DEVNULL, check=True)
             package = subprocess.run(["npm", "pack", "--silent", "--pack-destination", name, "./client/node"], stdout=subprocess.PIPE, text=True, check=True).stdout.strip()
             subprocess.run(["npm", "install", "--silent", "--no-audit", "--no-fund", "--prefix", name, folder / package, "pg", "express", "zod", "@modelcontextprotocol/sdk"], check=True)
+            install(folder)
             with psycopg.connect(autocommit=True) as db:
-                db.execute(SCHEMA)
                 db.execute(re.search(r"^```sql\n(.*?)^```$", PAGE, re.M | re.S)[1])
                 for title, recipe in {title: globals()[title.lower().replace(" ", "_")] for title in BLOCKS}.items():
                     try:
