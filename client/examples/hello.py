@@ -1,22 +1,29 @@
-"""A service with one keyed route. Clients can retry POST /orders, and get one order and one response."""
-from flask import Flask, abort, request
+from flask import Flask, abort, g, request
+from pg_idempotency import install
 from pg_idempotency.flask import idempotency
 from sqlalchemy import create_engine, text
 
+engine = create_engine('postgresql+psycopg2:///shop')
+with engine.begin() as connection:
+    install(connection)  # the functions and tables, usually in a migration
+
 app = Flask(__name__)
-Session = idempotency(app, create_engine('postgresql:///shop'), principal=lambda request: 'the only user', transaction_without_key=False)
+Session = idempotency(app, engine, principal=lambda request: g.user_id,
+                      transaction_without_key=False)
 
 
 @app.before_request
 def authenticate():
     if request.headers.get('Authorization') != 'Bearer secret':
         abort(401)
+    g.user_id = 42  # look up your own users here
 
 
 @app.post('/orders')
 def create_order():
     with Session.begin() as session:
-        session.execute(text('INSERT INTO orders VALUES (:sku, :quantity)'), request.json)
+        insert = text('INSERT INTO orders VALUES (:sku, :quantity)')
+        session.execute(insert, request.json)
     return request.json, 201
 
 

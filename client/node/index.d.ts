@@ -36,22 +36,29 @@ export interface Wrappers {
   ): (request: any, response: any, next: (error?: any) => void) => void;
   /**
    * Wraps the last handler of each route that an application or a router of Express has now. Use it
-   * if your routes have their own middleware for authentication.
+   * if your routes have their own middleware for authentication. It covers nested routers, but not
+   * mounted applications.
    */
   idempotentRoutes<Router>(router: Router): Router;
   /**
    * Wraps a handler that gets a Request and returns a Response: export const POST = keyed(...).
-   * The first argument can also have the Request, as in Hono, SvelteKit and Remix.
+   * The first argument can also have the Request, as in Hono, SvelteKit and Remix. Do not wrap a
+   * form action that returns data. To forward a long upload, pass request.body to fetch(), not the
+   * request itself: with a key, a body of more than 64 MB waits in a temporary file.
    */
   keyed<Handler extends (...args: any[]) => unknown>(handler: Handler): Handler;
   /**
    * Returns registerTool() for an MCP server. In one run of an agent, a tool has one effect for the
-   * same arguments, and each call gets the first result.
+   * same arguments, and each call gets the first result, with a note that it is an old one.
+   * The arguments count as the agent sent them, before the defaults and transforms of your schema.
+   * A result that has isError, or does not fit outputSchema, rolls back, and the next call runs.
+   * The last argument of the callback has the member idempotency. Rules per route do not apply.
    */
   idempotentTool<Register>(server: { registerTool: Register }): Register;
   /**
    * Wraps a handler that calls other services. It runs in steps, see request.idempotency.step(),
-   * and holds no connection between them.
+   * and holds no connection between them. Behind another wrapper, its route needs the rule
+   * atomic: true, and middleware between the two must not write or lock a row.
    */
   inSteps<Handler extends (...args: any[]) => unknown>(handler: Handler): Handler;
   /** A plugin for Fastify. It works for the routes that you add after it. */
@@ -98,7 +105,8 @@ export function typeOrmOptions(pool: object): { driver: object };
 
 /**
  * Returns your options for MikroORM 7.1 or later, with more: it uses the pool of idempotency(), and
- * its schema tools ignore the schema idempotency.
+ * its schema tools ignore the schema idempotency. If you chose another schema, add that to
+ * schemaGenerator.ignoreSchema.
  */
 export function mikroOrmOptions<Own extends object = object>(
   pool: object,
@@ -182,6 +190,16 @@ export interface Rules {
   /**
    * With true, the key, the effect and the response commit in one transaction. With false, the
    * handler keeps its own commits, and no retry repeats a write that it has committed.
+   *
+   * With false:
+   * - Outside a transaction, a cursor, COPY, CALL and a query with several statements count as a
+   *   write, even if they only read.
+   * - If a mark needs a second connection and the pool is full for half a second, the package opens
+   *   one beside the pool.
+   * - A stream reaches the client as it comes, and is stored when it ends. JSON is first held back
+   *   for up to 10 seconds, and other types for 0.2 seconds, except server-sent events. A stream has
+   *   10 seconds to end after its client has gone. Otherwise, and after 64 MB, retries get a 409
+   *   response_not_kept if the handler has written.
    */
   atomic?: boolean;
   /** Statuses from 400 to 599 that are not stored, so that the retry runs, such as [409]. */
@@ -198,7 +216,10 @@ export interface Rules {
   oneTimeSecret?: boolean;
   /** JSON Pointers to the fields that can differ in a retry, such as '/card/cipher'. */
   ignoredFields?: readonly string[];
-  /** The handler, or each step, runs at most once per request. A conflict is then a 503. */
+  /**
+   * The handler, or each step, runs at most once per request. A conflict is then a 503. It is the
+   * default with Sequelize and MikroORM, because their objects do not notice a rollback.
+   */
   singleAttempt?: boolean;
 }
 
@@ -266,7 +287,7 @@ export interface Idempotency {
    * retry has taken the key over. Without a key, or in one transaction, it does nothing.
    */
   markEffect(): Promise<void>;
-  /** 1, and one more each time that the database asks for a new attempt. */
+  /** 1, and one more for each new attempt. It can be 0 in a request without a key. */
   readonly attempt: number;
 }
 

@@ -1,8 +1,6 @@
 """A payment provider for test_payments.py. It gives one result per key, and can have accidents."""
 from __future__ import annotations
 
-import http.server
-import json
 import uuid
 from collections.abc import Callable
 
@@ -46,14 +44,3 @@ class Bank:
 
 
 bank = Bank()
-
-
-class Provider(http.server.BaseHTTPRequestHandler):
-    """The bank behind HTTP, for the program in the README of the package."""
-
-    def do_POST(self) -> None:
-        payment = json.loads(self.rfile.read(int(self.headers['Content-Length'])))
-        charge = bank.charge(self.headers['Idempotency-Key'], payment['amount'])
-        self.send_response(402 if charge is None else 200)
-        self.end_headers()
-        self.wfile.write(json.dumps({'declined': True} if charge is None else {'id': charge}).encode())

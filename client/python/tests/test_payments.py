@@ -4,7 +4,6 @@ from __future__ import annotations
 import asyncio
 import concurrent.futures
 import functools
-import http.server
 import json
 import os
 import pathlib
@@ -16,7 +15,7 @@ import django.db
 import psycopg2
 import pytest
 from asgiref.sync import sync_to_async
-from bank import DECLINED, Bank, BankError, Provider, bank
+from bank import DECLINED, Bank, BankError, bank
 from database import new_key, sql
 from django.http import Http404, HttpRequest, HttpResponse, JsonResponse
 from django.shortcuts import redirect as django_redirect
@@ -480,17 +479,24 @@ def test_django_async_view() -> None:
     assert is_paid(send_to_django('/async', 100, new_key()))
 
 
-def test_readme_in_flask(monkeypatch) -> None:
-    page = README.read_text()
-    program, = [block.partition('```')[0] for block in page.split('```python\n') if '@in_steps' in block]
-    names = {'__name__': 'payments'}
-    exec(program.replace('postgresql:///shop', 'postgresql://'), names)
-    with http.server.ThreadingHTTPServer(('127.0.0.1', 0), Provider) as server:
-        threads.submit(server.serve_forever)
-        monkeypatch.setenv('PROVIDER', f'http://127.0.0.1:{server.server_port}')
-        client, key = names['app'].test_client(), new_key()
-        responses = [client.post('/payments', json={'amount': 100}, headers={'Idempotency-Key': key}) for _ in range(2)]
-        declined = client.post('/payments', json={'amount': DECLINED}, headers={'Idempotency-Key': new_key()})
-        server.shutdown()
+def test_readme_in_flask() -> None:
+    app = Flask('payments')
+    Session = pg_idempotency.flask.idempotency(app, create_engine('postgresql://'), lambda request: 42, transaction_without_key=False)
+
+    def find_or_insert_payment(key: str, amount: int) -> dict:
+        with Session.begin() as session:
+            session.execute(text(RESERVE), {'id': key, 'amount': amount})
+            return {'id': key, 'amount': amount, 'charge': session.scalar(text('SELECT charge FROM payments WHERE id = :id'), {'id': key})}
+
+    def mark_paid(payment: dict, charge: str) -> dict:
+        with Session.begin() as session:
+            session.execute(text(FINISH), {'id': payment['id'], 'charge': charge})
+        return {**payment, 'charge': charge}
+
+    program, = [block.partition('```')[0] for block in README.read_text().split('```python\n') if '@in_steps' in block]
+    exec(program, {'app': app, 'in_steps': in_steps, 'request': request, 'bank': bank, 'find_or_insert_payment': find_or_insert_payment, 'mark_paid': mark_paid})
+    client, key = app.test_client(), new_key()
+    responses = [client.post('/payments', json={'amount': 100}, headers={'Idempotency-Key': key}) for _ in range(2)]
+    declined = client.post('/payments', json={'amount': DECLINED}, headers={'Idempotency-Key': new_key()})
     assert [response.status_code for response in (*responses, declined)] == [201, 201, 422] and bank.calls == 2
     assert responses[0].data == responses[1].data and responses[0].json['charge'] in payments()

@@ -33,7 +33,7 @@ class PgIdempotency
   def self.current = Current.request&.context
 
   # principal gets the Rack environment, and returns the id of the user that the key belongs to.
-  # The README has the other options, and sig/pg_idempotency.rbs their types.
+  # options.rb has the other options, and sig/pg_idempotency.rbs their types.
   def initialize(app, principal:, **options)
     @app = app
     @options = Options.of(principal: principal, **options)

@@ -1,4 +1,14 @@
-# The options of the gem, which the README describes.
+# The options of the gem. The functions get the Rack environment. In a controller they need no
+# argument, except for on_event.
+#
+#   principal, guest, tenant   functions that return an id or nil, see docs/packages.md
+#   routes                     rules by pattern, or a function that returns the rules or nil
+#   atomic                     with false, routes keep their own commits unless a rule says otherwise
+#   header                     another name for the header
+#   connection_class           the class that calls connects_to for the database with the keys
+#   create_principals          with false, unknown users get a 401 and are not added to principals
+#   action                     a function that names the operation, by default its method and path
+#   on_event                   gets each Event of a keyed request: kind, action, status and error
 require 'pg_idempotency/routes'
 
 class PgIdempotency
