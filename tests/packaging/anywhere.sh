@@ -1,13 +1,14 @@
 #!/usr/bin/env bash
-# Installs each part outside of the checkout, from a git URL and from its package, and sends a request twice: the second one gets the first response. The
-# tables and functions come from the SQL in the package, as on a managed server. Prints a line per way.
+# Installs each part outside of the checkout, from a git URL and from its package, and sends a request twice: the second one gets the first response.
+# The packages follow the first screen of their README with that source, so their own commands install the functions and tables. Prints a line per way.
 # Called by tests/run.sh.
 . "$(dirname "$0")/../support/lib.sh"
 
 start_server
+. tests/docs/first_screen.sh
+rm -r "$checkout" # a page that still names it fails
 git clone --quiet --bare . "$work/project.git"
 url=git+file://$work/project.git
-port=$(python3 -c 'import socket; s = socket.socket(); s.bind(("127.0.0.1", 0)); print(s.getsockname()[1])')
 
 database_from() { # FOLDER: makes the database shop from the one schema.sql below it
   local schema
@@ -24,27 +25,15 @@ replays() { # COMMAND...: a service on $port
   stop_service $! # the next service takes its port
   grep -qi '^Idempotent-Replay: true' "$work/retry" && is 1 shop 'SELECT count(*) FROM orders'
 }
-node_service() { # PACKAGE
-  rm -rf "$work/node" && mkdir "$work/node" && sed "s/8080/$port/" client/examples/hello.mjs >"$work/node/hello.mjs" &&
-    npm install --silent --no-audit --no-fund --prefix "$work/node" pg express "$1" && database_from "$work/node/node_modules/pg-idempotency" &&
-    replays node "$work/node/hello.mjs"
+node_service() { # NAME PACKAGE
+  open_terminal "$1" && follow node "s|--install-links ||; s|~/pg_idempotency/client/node|$2|" && has_one_order shop
 }
-python_service() { # PACKAGE
-  rm -rf "$work/python" && sed "s/8080/$port/" client/examples/hello.py >"$work/hello.py" &&
-    /usr/bin/python3 -m pip install --quiet --no-deps --no-build-isolation --target "$work/python" "$1" && database_from "$work/python" &&
-    PYTHONPATH=$work/python replays /usr/bin/python3 "$work/hello.py"
+python_service() { # NAME PACKAGE
+  open_terminal "$1" && follow python "s|~/pg_idempotency/client/python|'$2'|" && has_one_order shop
 }
-awk '/^```/ { shown = 0 } /^# A service/ { shown = 1 } shown' client/ruby/README.md >"$work/config.ru"
-bundled_service() {
-  local -x BUNDLE_GEMFILE=$work/Gemfile GEM_HOME=$work/bundled
-  tests/support/packages.sh ruby-bundler
-  printf '%s\n' "gem 'pg_idempotency', git: 'file://$work/project.git', glob: 'client/ruby/*.gemspec'" \
-    "%w[activerecord pg puma railties].each { |name| gem name }" >"$BUNDLE_GEMFILE"
-  bundle install && database_from "$(bundle info --path pg_idempotency)" && replays bundle exec puma --bind "tcp://127.0.0.1:$port" "$work/config.ru"
-}
-ruby_service() { # GEM
-  gem install --local --ignore-dependencies --install-dir "$work/gems" "$1" && database_from "$work/gems" &&
-    RUBYLIB=$(echo "$work"/gems/gems/*/lib) replays puma --bind "tcp://127.0.0.1:$port" "$work/config.ru"
+rails_service() { # NAME SOURCE-IN-THE-GEMFILE [GEM]
+  open_terminal "$1" && new_rails_application && { [ $# = 2 ] || typed "gem install --local --ignore-dependencies $3"; } &&
+    follow ruby "s|path: '~/pg_idempotency/client/ruby'|$2|" && has_one_order shop_development
 }
 # The whole CMakeLists.txt of a service.
 cpp_service() {
@@ -63,13 +52,14 @@ CMAKE
     replays "$work/cpp/build/hello"
 }
 
-test_that 'Node: npm install with the URL' node_service "$url"
-test_that 'Node: the package' node_service "$work/$(npm pack --silent --pack-destination "$work" ./client/node)"
-test_that 'Python: pip install with the URL' python_service "$url#subdirectory=client/python"
+test_that 'Node: npm install with the URL' node_service node_url "$url"
+test_that 'Node: the package' node_service node_package "$work/$(npm pack --silent --pack-destination "$work" ./client/node)"
+test_that 'Python: pip install with the URL' python_service python_url "$url$(in_sentence client/python/README.md subdirectory)"
 git clone --quiet . "$work/source" # pip builds in the folder
 test_that 'Python: the wheel is built' /usr/bin/python3 -m pip wheel --quiet --no-deps --no-build-isolation --wheel-dir "$work" "$work/source/client/python"
-test_that 'Python: the wheel' python_service "$(find "$work" -maxdepth 1 -name '*.whl')"
-test_that 'C++: FetchContent' cpp_service
+test_that 'Python: the wheel' python_service python_wheel "$(find "$work" -maxdepth 1 -name '*.whl')"
 test_that 'Ruby: the gem is built' env --chdir=client/ruby gem build pg_idempotency.gemspec --output "$work/built.gem"
-test_that 'Ruby: the gem' ruby_service "$work/built.gem"
-test_that 'Ruby: a Gemfile with the URL' bundled_service
+test_that 'Ruby: the gem' rails_service ruby_gem "'>= 1'" "$work/built.gem"
+test_that 'Ruby: a Gemfile with the URL' rails_service ruby_url "git: '${url#git+}', $(in_sentence client/ruby/README.md glob:)"
+end_service
+test_that 'C++: FetchContent' cpp_service
