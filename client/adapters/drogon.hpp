@@ -35,7 +35,8 @@
 
 namespace idempotency {
 
-/// Says who has sent a request. It is called after the filters of the route, in the event loop, so it must not block.
+/// Says who has sent a request. It is called after the filters of the route and your earlier advices, in the event
+/// loop, so it must not block.
 /// The key of an Actor without a principal has no effect. A Problem is sent as the response. An exception goes to Drogon's
 /// exception handler.
 using DrogonSender = std::function<std::variant<Actor, Problem>(const drogon::HttpRequestPtr&)>;
@@ -54,6 +55,8 @@ struct DrogonOptions {
 
 #if IDEMPOTENCY_DROGON_HAS_MIDDLEWARES
 /// Name it last among the filters and middlewares of a route, and those before it run only once for a keyed request. It needs protect().
+/// Without it, they run again for each attempt, so one that changes the request or writes a row does so twice. A
+/// refusal in the second run passes the earlier middlewares twice.
 ///
 ///     app().registerHandler("/orders", &create_order, {Post, "RateLimit", "idempotency::DrogonMiddleware"});
 class DrogonMiddleware final : public drogon::HttpMiddleware<DrogonMiddleware, false> {
@@ -212,6 +215,10 @@ private:
 
 /// Protects each request with an Idempotency-Key, except for GET, HEAD and OPTIONS. Other requests run as before.
 /// Call it before app().run(), and after you have registered your own advices: a replay skips the later ones.
+///
+/// We store the response of your handler. Your middlewares then change it once, for the first request and for each
+/// replay. An exception of a handler goes to Drogon's exception handler, whose error response rolls the request back.
+/// setClientMaxBodySize limits the body, and DrogonOptions::describe can set a lower Operation::body_limit.
 /// @throws ProgramError if the header of the options is not the name of one
 inline void protect(DrogonSender sender, DrogonOptions options = {}) {
     drogon::app().registerPreHandlingAdvice(on_drogon::Advice(std::move(sender), std::move(options)));
@@ -228,6 +235,30 @@ inline void protect(DrogonSender sender, DrogonOptions options = {}) {
 
 /// The database for a handler. In a keyed request, its statements run in the transaction of the key. With own commits, they
 /// commit as usual, and the first write marks the key. Call it before you respond.
+///
+/// **In one transaction:**
+/// - A transaction of the handler is a savepoint. That costs one round trip, and its rollback costs another. You can
+///   respond in its commit callback. Its setTimeout has no effect, and the timeout of the client counts.
+/// - SET LOCAL or set_config(..., true) outside of your transactions lasts for the request, and costs two more round
+///   trips. Deferred triggers do not run with a role that you set there.
+/// - The response waits for your open statements and transactions. Work that begins after that waits for the commit,
+///   and then uses the pool. It fails after an error response. A later call of db() can belong to the next attempt.
+///
+/// **With own commits:**
+/// - The handler can go on after a failed statement, and has no deadline. After a failed statement and without a mark,
+///   no response is stored, so the retry runs.
+/// - Before the mark, a statement costs five round trips if it only reads, and seven if it writes. After the mark, each
+///   one costs what it does without a key.
+/// - The service opens one more connection when it first has to mark a key apart from a transaction: for mark_effect(),
+///   a statement such as CALL, or a transaction that is read-only, has another role, or is stricter than READ
+///   COMMITTED.
+/// - The response waits for statements and transactions that began before the mark. After two seconds, we mark the key
+///   and send the response.
+/// - A stream or a file is sent as usual, and retries get response_not_kept.
+/// - app().quit() does not wait for a key that could not be closed while the database was gone. That key stays in
+///   progress, as after a crash.
+///
+/// execSqlSync and futures work on the result, and the driver itself never blocks an event loop.
 /// @return the client itself for a request without a key, and if it is not the one of DrogonOptions::client
 [[nodiscard]] inline drogon::orm::DbClientPtr db(const drogon::HttpRequestPtr& request,
                                                  drogon::orm::DbClientPtr client = drogon::app().getDbClient()) {

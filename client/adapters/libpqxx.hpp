@@ -57,6 +57,11 @@ public:
     }
 
     /// As BasicContext::on_commit. If a Work or a subtransaction is open, the function is called only if that one commits.
+    /// With libpqxx 6, a subtransaction begins with its first statement, so add its hooks after that. If you send
+    /// savepoints as SQL, hooks assume that RELEASE and ROLLBACK TO each end the innermost one.
+    ///
+    /// With own commits, hooks run if the status is below 400. If the database is gone by then, they run only if the
+    /// key has a mark. Without a key, a hook outside of a Work runs if the status is below 400.
     void on_commit(std::function<void()> call) {
         const detail::Scope* const scope = detail::find_scope();
         if (scope == nullptr) {  // a hook adds a hook
@@ -73,6 +78,7 @@ public:
     }
 
     /// Runs a function once for this key, and commits its work with its result. A retry gets that result. It needs Operation::in_steps.
+    /// Such a handler can open a Work only in its steps.
     /// @throws what the function throws, and Error for an error of the database
     std::string step(std::string_view name, const Step& run) const {
         if (!operation().in_steps) {
@@ -105,10 +111,39 @@ struct Options {
 
 /// Your pool, and the requests that run on it. Threads can share it. Its last copy has to end before the pool: it waits for keys with own
 /// commits that are still being closed, after the database was gone.
+///
+/// **A keyed request in one transaction** can commit, abort or drop several Work objects one after the other, catch
+/// their errors, and use pqxx::subtransaction and the streams of libpqxx.
+/// - Work::commit checks deferred constraints, and throws the usual exception of libpqxx. If the database has a
+///   deferrable constraint, it needs version 1.4. Otherwise a keyed request gets a 500 before its handler runs.
+/// - An advisory lock that you hold during Work::commit is held until the request commits, even if you release it.
+/// - Keep a request below about 60 committed Work objects that write. PostgreSQL caches 64 subtransactions per session,
+///   and above that all other sessions read more slowly until the request ends.
+/// - With libpqxx 6, automatic reconnection is off during the request, and on after it.
+///
+/// **Costs**, besides the round trips in docs/libpqxx.md:
+/// - A Work that changes one of Options::local_settings or holds an advisory lock adds one round trip. A success after
+///   a pqxx::nontransaction adds one, or up to three if that has changed the role.
+/// - A libpq before version 14 has no pipelines, so a new key takes 9 round trips instead of 4.
+/// - From the second keyed request on a connection, our statements stay prepared. Preparing takes one round trip each.
+///   Behind a pooler such as PgBouncer, or after DISCARD ALL, nothing is prepared, and the server needs more time.
+/// - Each Work::commit reads pg_locks, which takes longer with many sessions or locks. The Stage sees your SQL, and
+///   reads pg_locks only for a handler that uses advisory locks.
+///
+/// **Your data layer can be a shared library**, even with hidden visibility. If you load it with dlopen, link your
+/// program with -rdynamic. Without that flag, or if a version script hides our variables, that library has to call
+/// borrow() before it opens a Work or asks for the context. Otherwise a keyed request gets a 500.
 class Database {
 public:
     using Handler = std::function<http::Response()>;
 
+    /// Takes a function that lends a connection to one thread. It must replace a connection that is no longer open.
+    /// - For a pool with acquire and release, return a std::shared_ptr whose deleter calls release, and remove that
+    ///   call from your handlers.
+    /// - For a thread_local connection, return its address.
+    /// - Do not share one connection between threads, since a keyed request needs its own. You can return
+    ///   pqxx::connection(conninfo), but connecting takes milliseconds, even without a key.
+    ///
     /// @param borrow a PoolFunction. It returns a smart pointer or a guard that gives its connection back in its destructor, or a
     /// new connection. For a 503, it returns null, or throws pqxx::broken_connection or Error("08001", ...).
     template <typename Function>
@@ -153,6 +188,7 @@ public:
     /// Runs the handler for a new key, and returns the stored response for a retry. In one transaction, it runs the handler again after
     /// a conflict or a lost connection.
     /// Without a key it calls the handler once, and sends no statement.
+    /// With a key, the response gets a Correlation-Id. A stored one gets Cache-Control: no-store by default.
     /// @param operation needs only an action. Then a key is optional, and has no effect on GET, HEAD and OPTIONS. With `keyed`, it is
     /// required unless `key_required` is false. Queries, redirects and any response are always allowed.
     /// @param sender the result of your authentication

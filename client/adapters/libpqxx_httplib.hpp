@@ -19,6 +19,10 @@
 namespace idempotency::libpqxx {
 
 /// Makes plain handlers for httplib::Server, so the order of your routes and the limits of your server stay.
+///
+/// Your handler gets the response as the server and its hooks have prepared it, with their headers and user_data. A new
+/// attempt starts from that state again. Only the headers that the handler adds or changes are stored, since your hooks
+/// also run for a retry. So a retry gets a header of a hook even if the handler had removed it.
 class HttplibRoutes {
 public:
     /// Says who has sent a request, or refuses it. An exception goes to the server.
@@ -40,6 +44,7 @@ public:
 
     /// The same for a path with several operations, such as that of GraphQL.
     /// @param operation_of returns the Operation for a request. Unless that is keyed, the key has no effect. An exception goes to the server.
+    /// For an optional key, also set key_required to false.
     template <std::invocable<const httplib::Request&> OperationOf>
     [[nodiscard]] httplib::Server::Handler protect(OperationOf operation_of, httplib::Server::Handler handler) const {
         return [routes = *this, operation_of = std::move(operation_of), handler = std::move(handler)](

@@ -68,6 +68,8 @@ public:
 
     /// Calls a function after the commit, for jobs and emails. The connection is back in its pool by then. Inside of a step, it is the commit of
     /// that step. The function is not called for work that was rolled back, and never twice. It can add another one. An exception is logged.
+    /// If the reply to COMMIT is lost, the library asks the server. If that fails too, the function is not called, and
+    /// the log says so.
     void on_commit(std::function<void()> call) { calls_.push_back(std::move(call)); }
     [[nodiscard]] const std::vector<std::function<void()>>& calls() const noexcept { return calls_; }
 

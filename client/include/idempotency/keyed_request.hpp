@@ -26,6 +26,7 @@ struct IDEMPOTENCY_EXPORT KeyedRequest {
 };
 
 /// Claims the key. If another transaction is using it, this waits for the end of that one.
+/// Like end_request, it finds the functions through the search_path, and also works with a database before version 1.3.
 /// @return nothing: run the operation, then call end_request. Else the response to send: roll back.
 /// @throws Error
 [[nodiscard]] IDEMPOTENCY_EXPORT std::optional<http::Response> begin_request(Transaction& transaction,
@@ -47,6 +48,10 @@ IDEMPOTENCY_EXPORT bool end_request(Transaction& transaction, const KeyedRequest
 /// Runs an operation that is one SQL statement, in one round trip with BEGIN, begin, end and COMMIT. The statement reads `body` (json),
 /// `principal_id` and `path` from the table `request`. It returns one row with a `status` and a `body`, and perhaps `one_time_secret`:
 ///     INSERT INTO orders SELECT r.* FROM request, json_populate_record(NULL::orders, body) AS r RETURNING 201 AS status, to_json(orders) AS body
+///
+/// The statement can begin with WITH, for example to write to several tables. If its status is an error, the effect is
+/// rolled back. The stage sends a 404 if there is no row, and a 400 that is not stored if PostgreSQL cannot read a
+/// value of the request.
 /// @return nothing if the key is not new or the response is an error; nothing was committed then, and begin_request says what to do
 [[nodiscard]] IDEMPOTENCY_EXPORT std::optional<http::Response> run_statement(Transaction& transaction,
                                                                              const KeyedRequest& request,

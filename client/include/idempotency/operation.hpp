@@ -71,6 +71,8 @@ struct IDEMPOTENCY_EXPORT Actor {
 
     /// The actor for a visitor who has not signed in. One guest never gets the response of another one, or of a user.
     /// All guests of a tenant have the same principal_id, so do not use it as the owner of your own rows.
+    /// Without create_principals, insert it into principals once: idempotency_key('guests'), or
+    /// idempotency_key('guests', tenant).
     /// @param id secret, and the same in each retry, such as the value of a session cookie. Only its hash reaches the database.
     /// With an empty one, the actor is anonymous.
     [[nodiscard]] static Actor guest(std::string_view id, std::optional<std::string_view> tenant = std::nullopt);

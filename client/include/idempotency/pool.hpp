@@ -14,6 +14,8 @@
 namespace idempotency {
 
 /// Lends libpq connections. Must be safe to call from several threads.
+/// With a source of yours, the stage sends BEGIN before the handler runs, so the handler can also use that connection
+/// directly. That costs one more round trip than a Pool.
 class IDEMPOTENCY_EXPORT ConnectionSource {
 public:
     virtual ~ConnectionSource() = default;

@@ -41,6 +41,8 @@ public:
         : BasicContext(operation, actor, correlation_id, key, attempt, request_id), work_(std::move(work)) {}
 
     /// The transaction of the request. It commits together with a success, and is rolled back after an error.
+    /// If a keyed success ran no statement on its connection, the log warns once per operation.
+    /// A hook must not keep its PGconn*, because the connection is back in the pool by then.
     /// @throws std::logic_error in a handler in steps
     [[nodiscard]] Transaction& transaction() const;
 
@@ -67,6 +69,10 @@ private:
 
 /// The code of an operation. It may run again if the database asks for a new attempt, so it must have no effect outside of the transaction,
 /// except with context.key(). An exception becomes a 500.
+///
+/// It cannot stream. It gets an upload as the client sent it. Plain JSON without headers of its own is stored as
+/// jsonb. A 201 gets the Location of the operation, and a success gets an ETag if its JSON has an integer "version".
+/// With Operation::redirects, a 3xx after a write is a 500, unless it is a 301, 302 or 303 with a Location.
 using Handler = std::function<http::Response(const http::Request&, Context&)>;
 
 /// Finds out who sends a request, or refuses it (401, 403).
@@ -90,6 +96,12 @@ struct StageOptions {
 };
 
 /// Runs operations. One stage serves a whole application, from any number of threads.
+///
+/// It finds the schema of the functions by itself. If the database has no tables, or no functions of version 1.3, a
+/// keyed request gets a 500 before its handler runs.
+///
+/// In a request with a key, the setting app.principal is the principal. If StageOptions::at_begin sets another value,
+/// the handler sees that one, and the key is still claimed with the principal.
 class IDEMPOTENCY_EXPORT Stage {
 public:
     /// @param source must outlive the stage
@@ -100,6 +112,7 @@ public:
     [[nodiscard]] const std::string& header() const noexcept { return service_.header(); }
 
     /// Responds to one request. Every exception becomes a response.
+    /// @param request has the target as the client sent it, and the decompressed body. The fingerprint covers both.
     [[nodiscard]] http::Response handle(const Operation& operation, const Authenticate& authenticate,
                                         const http::Request& request, const Handler& handler = {}) const;
 

@@ -187,6 +187,12 @@ private:
 ///
 /// A statement that cannot be sent throws an Error at once, and changes nothing: 54023 it has too many parameters, 54000 it is too large, 22021
 /// it contains a NUL byte, 55006 a statement that you sent yourself is not done.
+///
+/// In a handler of the stage:
+/// - With a key, COMMIT or ROLLBACK as SQL is a 500 that commits nothing. Without a key, they end the transaction of
+///   the request. If the BEGIN and ROLLBACK of a helper undo earlier statements, a success becomes a 500.
+/// - If you take an advisory lock of the session here, and a statement or the request fails, the stage releases all
+///   advisory locks of that connection.
 class IDEMPOTENCY_EXPORT Transaction {
 public:
     /// Uses a transaction that the application has opened on its own connection. The application can end it, or call commit().
@@ -200,6 +206,15 @@ public:
     ///
     /// On the connection of a handler, it sets a savepoint at once. A rollback then undoes only the work of this object, and commit() leaves
     /// that work to the transaction of the request. That commit() checks deferred constraints, and ends SET LOCAL of role and search_path.
+    /// - It also ends SET CONSTRAINTS, except for two constraints with one name and different modes. Other local
+    ///   settings last until the request ends. To change role or search_path for the session, use SET, not set_config.
+    /// - A hook that you add inside does not run after a rollback.
+    /// - A savepoint cannot change the isolation level. Choose that in StageOptions::at_begin.
+    /// - PostgreSQL caches 64 subtransactions per session. If a request commits more than about 60 that write, all
+    ///   other sessions read more slowly until it ends. Write many rows in one transaction.
+    /// - If the database has a deferrable constraint, commit() needs version 1.4 there, even without a key. So does a
+    ///   keyed handler that sets a role. Otherwise the request gets a 500 and commits nothing.
+    ///
     /// @throws Error if the savepoint cannot be set
     [[nodiscard]] static Transaction begin(pg_conn* connection);
 
@@ -231,6 +246,10 @@ public:
     Rows execute_and_commit(std::string_view sql, std::vector<Parameter> parameters, Format result = Format::text);
 
     /// The libpq connection inside this transaction, for statements of your own.
+    ///
+    /// The stage cannot see their text. After a ROLLBACK there, it closes the connection. The extension refuses a write
+    /// in the rest of that string, but the SQL-only installation commits it. An advisory lock that you release there
+    /// ends at once, so use pg_advisory_xact_lock. The stage cannot end a role that you set there, so use execute().
     [[nodiscard]] pg_conn* native_handle();
 
     /// The SQLSTATE of the last error if it stopped this transaction, or an empty string if it can go on.
