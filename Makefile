@@ -68,7 +68,7 @@ check check-all check-% bench lint: PACKAGES = $(packages_for_check)
 demo docs codegen: ORDERS = ON
 demo: PACKAGES = $(packages_for_orders) postgresql-VERSION-cron
 docs codegen: PACKAGES = $(packages_for_docs)
-check-shop check-forms check-site: PACKAGES = $(packages_for_check) $(packages_for_docs)
+check-shop check-browser check-forms check-site: PACKAGES = $(packages_for_check) $(packages_for_docs)
 check-assertions: PACKAGES = $(packages_for_check) $(packages_for_postgresql)
 check-all: PACKAGES = $(packages_for_check) $(packages_for_docs) $(packages_for_postgresql)
 

@@ -42,7 +42,10 @@ export default typescript.config(
   },
   {
     // These scripts have functions that run in a browser.
-    files: ['tests/{support/browser,conformance/forms,docs/shop,docs/site}.mjs'],
+    files: [
+      'tests/{support/browser,conformance/forms,docs/shop,docs/site,docs/client_browser}.mjs',
+      'client/examples/client.mjs',
+    ],
     languageOptions: { globals: globals.browser },
   },
 );

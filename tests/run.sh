@@ -42,6 +42,7 @@ check node.random   600  client/node/test/random/run.sh
 check node.protocol 900  tests/conformance/apps/express/protocol.sh express
 check python.protocol 600 tests/conformance/apps/flask/protocol.sh fastapi
 check rails.protocol 600 tests/conformance/apps/rails/protocol.sh
+check client        300  tests/docs/client.mjs
 check recipes       600  tests/docs/recipes.py
 check recipes.postgrest 300 tests/docs/postgrest.py
 check migrations    600  tests/operations/migrations.sh
@@ -85,6 +86,7 @@ all   prisma        600  tests/conformance/prisma.sh
 all   schema_tools  600  tests/conformance/schema_tools.sh
 all   schema_tools.goose 900 tests/operations/goose.sh
 all   shop          300  tests/docs/shop.sh
+all   browser       900  tests/docs/client_browser.sh
 all   forms         300  tests/conformance/forms.sh
 all   memory        600  tests/faults/memory.sh
 all   transfer      900  tests/operations/transfer/run.sh

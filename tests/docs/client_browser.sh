@@ -1,0 +1,13 @@
+#!/usr/bin/env bash
+# Runs the script of docs/clients.md with client/examples/client.mjs in a real browser, against a
+# service with keys. Prints a line per test. Called by tests/run.sh.
+. "$(dirname "$0")/../support/lib.sh"
+
+start_server
+new_database shop migrations
+sql shop 'CREATE TABLE orders (customer text, sku text, quantity integer)'
+npm install --silent --no-audit --no-fund --install-links --prefix "$work" \
+  puppeteer-core express pg ./client/node
+cp tests/docs/client_browser.mjs tests/support/browser.mjs client/examples/client.mjs "$work"
+awk '/^```/ { inside = $0 == "```js"; next } inside' docs/clients.md >"$work/page.mjs"
+PGDATABASE=shop node "$work/client_browser.mjs" || failed=1
