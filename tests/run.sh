@@ -26,6 +26,7 @@ check node         1200  tests/conformance/run.sh node
 check histories     $((900 + 10 * ${HISTORIES_SECONDS:-0})) tests/histories/run.sh
 check cron          300  tests/operations/cron.sh
 check examples      900  tests/docs/examples.sh
+check examples.packages 900 tests/docs/packages.sh
 check node.package  900  npm test --prefix client/node
 check python.package 900 /usr/bin/python3 -m pytest --verbose client/python/tests
 check doctor       1200  tests/tools/doctor/run.sh

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Judges what clients saw: judge.py FILE... Each line of a file is a request or, at the end, the effects of a key. docs/histories.md describes them.
+"""Judges what clients saw: judge.py FILE... Each line of a file is a request or, at the end, the effects of a key. README.md describes them.
 
 The rule: a key is unused, or it has the response of its first request. Its effect is in the table once, if and only if that response is a success.
 With own commits, an error can follow the effect. The key then has it once, and never becomes free again. A key without an effect has no unknown outcome.
