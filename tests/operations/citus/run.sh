@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # Everything on Citus. Called by make check-citus.
 # It starts a coordinator and two workers on loopback, if Citus is installed for PG_CONFIG. With CITUS="host=... dbname=...", it runs
-# existing.sh on a cluster of yours.
+# ../citus.sh on a cluster of yours.
 here=$(dirname "$(realpath "$0")")
-[ -z "${CITUS:-}" ] || exec "$here/existing.sh"
+[ -z "${CITUS:-}" ] || exec "$here/../citus.sh"
 . "$here/../../support/lib.sh"
 . "$here/cluster.sh"
 if ! has_citus; then
@@ -16,7 +16,7 @@ start_citus
 . "$here/installation.sh"
 . "$here/server.sh"
 new_citus_database existing
-CITUS=$(on coordinator existing) "$here/existing.sh" || failed=1
+CITUS=$(on coordinator existing) "$here/../citus.sh" || failed=1
 
 # Each of these has a cluster of its own.
 for node in coordinator worker1 worker2; do

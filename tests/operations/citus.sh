@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs the SQL tests of claims and responses, those of waiting, and the HTTP conformance suite on a Citus cluster.
-# Called by run.sh, with CITUS="host=... dbname=...": an empty database on the coordinator, which has the extension citus and its workers.
-. "$(dirname "$0")/../../support/lib.sh"
+# Called by citus/run.sh, with CITUS="host=... dbname=...": an empty database on the coordinator, which has the extension citus and its workers.
+. "$(dirname "$0")/../support/lib.sh"
 
 conninfo=${CITUS:-}
 [ -n "$conninfo" ] || { echo 'usage: make check-citus CITUS="host=... dbname=... user=..."' >&2; exit 2; }
