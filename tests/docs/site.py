@@ -99,7 +99,8 @@ result("no_dash_but_the_hyphen", [f"{file.name}: {line}" for file, page in pages
 headers = [*pathlib.Path("client/include/idempotency").glob("*.h*"), *pathlib.Path("client/adapters").glob("*.hpp")]
 result("every_public_header_has_a_page", missing({header.name for header in headers}, "reference/cpp.html"))
 result("every_public_class_is_there", [name for header in headers if header.suffix == ".hpp" for name in missing(
-    names_in(r"(?m)^(?:class|struct|enum class) (?:IDEMPOTENCY_EXPORT )?(\w+)[^;]*$", header), f"reference/{header.stem}.html")])
+    names_in(r"(?m)^(?:class|struct|enum class) (?:IDEMPOTENCY_EXPORT )?(\w+)[^;]*$", header) or names_in(r"(?m)^#define (\w+)", header),
+    f"reference/{header.stem}.html")])
 scripts = pathlib.Path("sql").glob("pg_idempotency--*.sql")
 steps = {"idempotency_maintain_partition"}  # of idempotency_cleanup
 result("every_sql_function_and_view_is_there", missing(names_in(r"CREATE (?:FUNCTION|PROCEDURE|VIEW) (\w+)", *scripts) - steps, "docs/sql.html"))
