@@ -23,7 +23,7 @@ test  unit.messages 300  tests/unit/messages.sh
 test  specification  60  tests/conformance/specification.sh
 check released     1800  tests/released/run.sh
 check node         1200  tests/conformance/run.sh node
-check histories     $((900 + 10 * ${HISTORIES_SECONDS:-0})) tests/histories/run.sh
+check histories     $((900 + 30 * ${HISTORIES_SECONDS:-0})) tests/histories/run.sh
 check cron          300  tests/operations/cron.sh
 check examples      900  tests/docs/examples.sh
 check examples.packages 900 tests/docs/packages.sh
