@@ -49,8 +49,8 @@ def running(
             try:
                 assert process.stdout is not None
                 url = next(line for line in process.stdout if b"listening on" in line).split()[-1]
-                target = Target(urllib.parse.urlsplit(url.decode()), database, rival, 30)
-                while process.poll() is None and not accepts(target.url):
+                target = Target([urllib.parse.urlsplit(url.decode())], database, rival, 30)
+                while process.poll() is None and not accepts(target.urls[0]):
                     time.sleep(0.01)
                 yield target
             except Exception as error:

@@ -24,7 +24,7 @@ def running_service(conninfo: str, log: Path, name: str = "test") -> Iterator[Ta
         url = urllib.parse.urlsplit(service.stdout.readline().split()[-1].decode())
         database = psycopg.connect(dbname=name, autocommit=True)
         try:
-            yield Target(url, database, psycopg.connect(dbname=name), timeout=120)
+            yield Target([url], database, psycopg.connect(dbname=name), timeout=120)
             assert service.poll() is None, log.read_text()
         finally:
             service.terminate()
