@@ -36,8 +36,9 @@ INI
       chown -R "$user" "$dir"
       as_user=(setpriv --reuid="$user" --regid="$(id -g "$user")" --clear-groups --inh-caps=-all)
     fi
-    # It goes into the background once it accepts connections.
     PATH=$PATH:/usr/sbin "${as_user[@]}" env pgbouncer --daemon --quiet "$dir/ini" </dev/null >/dev/null 2>&1 || { cat "$dir/log" >&2; exit 1; }
+    # It goes into the background first, and writes this file once it accepts connections.
+    timeout 60 bash -c 'until [ -s "$0" ]; do sleep 0.05; done' "$dir/pid" || { cat "$dir/log" >&2; exit 1; }
     printf 'host=%s port=6432 user=postgres\n' "$dir"
     ;;
   stop)
