@@ -72,7 +72,7 @@ async function serve() {
   const app = express().use(express.json());
   app.post('/payments', (mode === 'steps' ? inSteps : idempotent)(pay));
   app.post('/notes', idempotent(async (req, res) => {
-    await pool.query("INSERT INTO notes VALUES ('x')");
+    await pool.query("INSERT INTO payment_notes VALUES ('x')");
     res.sendStatus(204);
   }));
   app.use((error, req, res, next) => res.status(error.status ?? 500).json({ message: error.message }));
@@ -129,7 +129,7 @@ async function writeNotes(port, run) {
 async function measure() {
   const database = new pg.Client();
   await database.connect();
-  await database.query('DROP TABLE IF EXISTS payments, notes; CREATE TABLE payments (id uuid PRIMARY KEY, amount integer, charge text); CREATE TABLE notes (note text)');
+  await database.query('DROP TABLE IF EXISTS payments, payment_notes; CREATE TABLE payments (id uuid PRIMARY KEY, amount integer, charge text); CREATE TABLE payment_notes (note text)');
   const bank = await startBank();
   const probe = createServer().listen(0, '127.0.0.1');
   await once(probe, 'listening');
