@@ -10,7 +10,7 @@ import sqlalchemy
 from database import effects, insert, sql
 from django.db import connections, transaction
 from django.test import override_settings
-from services import WITH_SQLALCHEMY, Response
+from services import PATIENCE, WITH_SQLALCHEMY, Response
 from ways import transaction_of
 
 
@@ -103,8 +103,11 @@ def test_handler_that_waits_too_long_gets_a_warning(service, caplog, monkeypatch
     @service.handle
     def handler(context):
         context.write("order")
-        pid = context.execute("SELECT pg_backend_pid()")
+        # Only while it waits for a result does psycopg 3 send a message that can stop the timer.
+        pid = context.execute("SELECT pg_backend_pid() FROM pg_sleep(0.1)")
+        deadline = time.monotonic() + PATIENCE
         while sql("SELECT pid FROM pg_stat_activity WHERE pid = %s", pid):
+            assert time.monotonic() < deadline, "the server has not ended the session"
             time.sleep(0.05)
         context.write("late")
 

@@ -8,6 +8,8 @@ from __future__ import annotations
 import abc
 import datetime
 import decimal
+import functools
+import inspect
 import re
 import sys
 import uuid
@@ -75,11 +77,12 @@ class Pipeline(Batch):
             return self._cursor.execute(*self._arguments)
         errors: list[Exception] = []
         try:
-            with self._driver.native.cursor() as ours, self._driver.native.pipeline():
+            with self._driver.native.cursor() as ours, self._driver.native.pipeline() as pipeline:
                 try:
                     self._queue(ours)
                 except Exception as error:  # or psycopg would log that it has skipped the rest
                     errors.append(error)
+                _end_without_flush(pipeline)
         except Exception as error:
             errors.append(error)
         if errors:
@@ -92,6 +95,25 @@ class Pipeline(Batch):
         self._cursor.execute(*self._arguments)
         if self._after is not None:
             ours.execute(self._after, prepare=False)
+
+
+def _end_without_flush(pipeline: Any) -> None:
+    """Newer versions of psycopg end a pipeline with Sync and Flush, although Sync flushes too.
+
+    Each message stops the server's timer for idle_in_transaction_session_timeout, and only Sync
+    starts it again. So a handler that hangs would keep its key and its locks.
+    """
+    fetch = pipeline._fetch_gen
+    pipeline._fetch_gen = lambda flush: fetch(flush=False)
+
+
+@functools.lru_cache(maxsize=None)
+def _has_known_pipelines() -> bool:
+    """_end_without_flush needs a method that psycopg does not document."""
+    kind = sys.modules["psycopg"].Pipeline
+    fetch = getattr(kind, "_fetch_gen", None)
+    is_known = fetch is not None and list(inspect.signature(fetch).parameters) == ["self", "flush"]
+    return is_known and kind.is_supported()
 
 
 def _cause_of_skipping(error: BaseException) -> BaseException:
@@ -172,8 +194,7 @@ def batch_of(driver: Driver, cursor: Any, text: Text, arguments: tuple[Any, ...]
         is_safe = text.writes is Writes.NO and not has_quoted_value
         return PrefixedRead(driver, cursor, arguments) if is_safe else None
     if _has_execute_of(cursor, "psycopg", "Cursor"):
-        is_free = sys.modules["psycopg"].Pipeline.is_supported()
-        is_free = is_free and not driver.native.pgconn.pipeline_status
+        is_free = _has_known_pipelines() and not driver.native.pgconn.pipeline_status
         # In a pipeline, the server would take that for a parameter.
         is_safe = is_free and "$" not in text.statements[0]
         return Pipeline(driver, cursor, arguments) if is_safe else None
