@@ -115,6 +115,7 @@ if [ -e "$work/shop" ]; then
   start_http_server "$work/shop" dbname=drivers
   test_that '1.3: its shop replays an order' diff <(echo '{"id": 1} {"id": 1} {"id": 2}') <(echo "$(order "${key[@]}") $(order "${key[@]}") $(order)")
   APPLICATION=$url run_commands "$added/commands"
+  APPLICATION=$url run_commands "$added/../1.4/commands"
   stop_service "$server"
 fi
 
@@ -124,3 +125,12 @@ mkdir "$work/rails"
 test_that '1.3: the README and the new options of the gem' env --chdir "$work/rails" PGDATABASE=shop_rb RUBYLIB="$PWD/client/ruby/lib" ruby "$added/options.rb"
 cp "$added/options.mjs" "$work/node"
 README=$added/client/node/README.md PGDATABASE=shop_js node --test --test-reporter=tap "$work/node/options.mjs" || failed=1
+
+# Version 1.4 added own commits. tests/operations/upgrade/run.sh runs its services.
+added=$PWD/tests/released/1.4
+new_database own_commits migrations
+new_database own_commits_django
+own_commits() { compile_with_a_driver "$added/drivers.cpp" "$work/own_commits" idempotency && PGDATABASE=own_commits "$work/own_commits"; }
+test_that '1.4: guests, the header and own commits in C++' own_commits
+test_that '1.4: the new settings for Django' \
+  env PGDATABASE=own_commits_django PYTHONPATH=client/python PYTHONDONTWRITEBYTECODE=1 /usr/bin/python3 "$added/options.py"

@@ -37,6 +37,7 @@ start_server
 names=$(sed -nE 's/^CREATE (FUNCTION|PROCEDURE) (idempotency_[a-z_]+).*/\2/p' sql/pg_idempotency.sql | paste -s -d ,)
 for folder in tests/released/[0-9]*; do
   old=${folder##*/}
+  [ "$old" != "$version" ] || continue
   install_released "$old"
   add_dependents
   sql "$database" "CREATE TABLE before AS $documented"

@@ -84,17 +84,22 @@ is_like() { # FRESH-DATABASE DATABASE
 }
 
 # Formats 2 and 3: three services store redirects, forms, uploads, and requests in steps. Those of 1.3 also have tenants, guests and binary bodies.
+# Those of 1.4 have own commits and cookies.
 . tests/released/1.3/stored/requests.sh
+. tests/released/1.4/stored/requests.sh
 create_effects() { sql "$1" 'CREATE TABLE effects (id serial PRIMARY KEY, name text)'; } # DATABASE
 use_packages() {                                                                         # FOLDER: has the folders node, python and ruby
   rm -rf "$work/node" && mkdir "$work/node"
   npm install --silent --no-audit --no-fund --install-links --prefix "$work/node" express@5 multer@2 pg "$1/node"
   export PYTHONPATH=$1/python RUBYLIB=$1/ruby/lib PYTHONDONTWRITEBYTECODE=1
 }
-use_services() { # 1.2|1.3
+use_services() { # 1.2|1.3|1.4
   release=${1/./_} stored=$PWD/tests/released/$1/stored
   shown_headers='%header{location} %header{content-type}'
-  [ "$1" = 1.2 ] || shown_headers+=' %header{content-disposition} %header{etag}'
+  case $1 in
+    1.3) shown_headers+=' %header{content-disposition} %header{etag}' ;;
+    1.4) shown_headers+=' %header{set-cookie}' ;;
+  esac
 }
 send() { # KEY-NUMBER PATH CURL-OPTION...: prints the response in one line. Without a number, the request has no header.
   curl --silent --show-error ${1:+--header "Idempotency-Key: $(key "$1")"} "${@:3}" "$url$2" --output "$work/body" \
@@ -124,19 +129,25 @@ with_each_service() { # DATABASE COMMAND...
   done
 }
 # Each request gets its first response again. Those in steps, whose bank was down, go on with their second step.
+# A payment with own commits runs again, unless its outcome is unknown.
 goes_on() { # DATABASE FILE-WITH-FIRST-RESPONSES
-  local half_done=' /steps | /orders\?taken '
+  local half_done=' /steps | /orders\?taken | /payments\?'
   with_each_service "$1" "requests_$release" up >"$work/retries"
   diff <(grep -vE "$half_done" "$2" | sed 's/ replay= / replay=true /') <(grep -vE "$half_done" "$work/retries") || return 1
   grep -E "$half_done" "$work/retries"
-  "finished_the_steps_$release" "$1"
+  "finished_the_rest_$release" "$1"
 }
-finished_the_steps_1_2() { # DATABASE
+finished_the_rest_1_2() { # DATABASE
   [ "$(grep -c ' /steps 201 .* same key: true' "$work/retries")" = 2 ] &&
     is '20|12' "$1" 'SELECT count(*), count(*) FILTER (WHERE name ~ '"'redirect|upload'"') FROM effects'
 }
-finished_the_steps_1_3() { # DATABASE
+finished_the_rest_1_3() { # DATABASE
   [ "$(grep -c ' /steps 201 .* same key: true' "$work/retries")" = 6 ] &&
     [ "$(grep -c ' /orders?taken 422 .*idempotency_key_reuse' "$work/retries")" = 3 ] &&
     is '69|9|9' "$1" "SELECT count(*), count(*) FILTER (WHERE name ~ 'reserve'), count(*) FILTER (WHERE name ~ 'finish') FROM effects"
+}
+finished_the_rest_1_4() { # DATABASE
+  [ "$(grep -c ' /payments?marked 409 .*outcome_unknown' "$work/retries")" = 3 ] &&
+    [ "$(grep -cE ' /payments\?(unmarked|temporary) 201 ' "$work/retries")" = 6 ] &&
+    is '12|6' "$1" "SELECT count(*), count(*) FILTER (WHERE name ~ 'payment') FROM effects"
 }

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Databases with the SQL of each released version get this one, in both installations. Every stored key replays, and the result is like a new installation.
-# Called by tests/run.sh. It needs no old commit: the rows that versions 1.2 and 1.3 stored are in tests/released.
+# Called by tests/run.sh. It needs no old commit: the rows that versions 1.2 to 1.4 stored are in tests/released.
 . "$(dirname "$0")/lib.sh"
 
 goose_table='CREATE TABLE goose_db_version (id serial PRIMARY KEY, version_id bigint, is_applied boolean, tstamp timestamp DEFAULT now())'
@@ -80,6 +80,13 @@ for installation in extension portable; do
     test_that "$name: every key replays the same response" replays "$database"
     PGUSER=service test_that "$name: tenants, guests, bytes, forms and uploads replay, and steps go on" goes_on "$database" "$stored/responses"
   done
+done
+
+use_services 1.4
+for installation in extension portable; do
+  create_effects "$installation"
+  psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname "$installation" --file "$stored/rows.sql" >/dev/null
+  test_that "$installation 1.4: own commits and cookies replay, and an unknown outcome stays" goes_on "$installation" "$stored/responses"
 done
 
 # The comparison sees each kind of difference.

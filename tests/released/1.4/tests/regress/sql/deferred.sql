@@ -1,0 +1,52 @@
+-- The check of deferred constraints. random_deferred.py compares it with COMMIT on generated programs.
+\a \t
+\set VERBOSITY sqlstate
+SELECT idempotency_check_statement(), idempotency_check_statement(true);
+-- The answer follows each change at once, also one that is rolled back. Our own trigger does not count.
+CREATE TABLE shelves (id integer PRIMARY KEY);
+CREATE TABLE books (shelf integer CONSTRAINT on_shelf REFERENCES shelves);
+SELECT idempotency_has_deferrable();
+BEGIN;
+ALTER TABLE books ALTER CONSTRAINT on_shelf DEFERRABLE;
+SELECT idempotency_has_deferrable();
+ROLLBACK;
+SELECT idempotency_has_deferrable();
+ALTER TABLE books ALTER CONSTRAINT on_shelf DEFERRABLE INITIALLY DEFERRED;
+SELECT idempotency_has_deferrable();
+-- A check that was rolled back is due again, although nothing has been written since.
+BEGIN;
+SELECT start(1);
+INSERT INTO books VALUES (1);
+SAVEPOINT beside;
+INSERT INTO shelves VALUES (1);
+CALL idempotency_check_deferred();
+ROLLBACK TO beside;
+CALL idempotency_check_deferred();
+ROLLBACK;
+-- A constraint that is made after a check has its own initial mode.
+BEGIN;
+INSERT INTO shelves VALUES (1);
+CALL idempotency_check_deferred();
+CREATE TEMPORARY TABLE places (number integer UNIQUE DEFERRABLE);
+CALL idempotency_check_deferred();
+INSERT INTO places VALUES (1), (1);
+ROLLBACK;
+-- A trigger runs with the search path of the handler, and an open key still cannot commit.
+CREATE FUNCTION show_path() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN INSERT INTO public.paths VALUES (current_setting('search_path')); RETURN NULL; END $$;
+CREATE TABLE paths (path text UNIQUE DEFERRABLE);
+CREATE CONSTRAINT TRIGGER show_path AFTER INSERT ON shelves INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION show_path();
+BEGIN;
+SELECT start(1);
+SET LOCAL search_path = nowhere, public;
+INSERT INTO shelves VALUES (1);
+CALL idempotency_check_deferred();
+SELECT path, current_setting('search_path') FROM paths;
+COMMIT;
+-- It needs no statistics.
+BEGIN;
+SET LOCAL track_counts = off;
+INSERT INTO books VALUES (1);
+CALL idempotency_check_deferred();
+ROLLBACK;
+DROP TABLE books, shelves, paths;
+DROP FUNCTION show_path;
