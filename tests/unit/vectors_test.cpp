@@ -35,7 +35,7 @@ TEST_F(Vectors, DerivedKeys) {
     for (const json& vector : vectors_in("keys.json", "derived")) {
         const std::vector<std::string> strings = vector["parts"];
         const std::vector<std::string_view> parts(strings.begin(), strings.end());
-        EXPECT_EQ(derived_key(parts).to_string(), vector["key"]) << vector["name"];
+        EXPECT_EQ(derived_key(parts).to_string(), vector["key"].get<std::string>()) << vector["name"];
     }
 }
 
@@ -44,7 +44,7 @@ TEST_F(Vectors, PrincipalsOfUsers) {
         const std::string id = vector["id"];
         const Actor actor =
             vector["tenant"].is_null() ? Actor::of(id) : Actor::of(id, vector["tenant"].get<std::string>());
-        EXPECT_EQ(actor.principal_id.value().to_string(), vector["principal"]) << vector["name"];
+        EXPECT_EQ(actor.principal_id.value().to_string(), vector["principal"].get<std::string>()) << vector["name"];
     }
 }
 
