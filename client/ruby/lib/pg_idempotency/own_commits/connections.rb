@@ -1,6 +1,7 @@
 # Finds a connection for a short transaction of ours, whatever the handler does with its own.
 require 'pg_idempotency/compat/own_commits'
 require 'pg_idempotency/driver'
+require 'pg_idempotency/failure'
 
 class PgIdempotency
   class OwnCommits
@@ -50,6 +51,10 @@ class PgIdempotency
         on_adapter(adapter, statement)
       rescue ActiveRecord::ConnectionTimeoutError
         beyond_pool(statement)
+      rescue PG::Error => e
+        # From Rails 7.2 on, the pool does not check a connection that was in use a moment ago.
+        Compat.discard(adapter) if adapter && Failure.of(e).lost?
+        raise
       ensure
         @pool.checkin(adapter) if adapter && @pool.connections.include?(adapter)
       end
