@@ -71,6 +71,7 @@ class Trial:
         self.user = str(uuid.uuid4())
         self.key = new_key()
         self.rival = target.rival
+        self.address = target.urls[0].netloc
         self.processes = len(target.urls)
         self._target = target
         self._calls: list[Call] = []
