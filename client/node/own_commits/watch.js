@@ -196,6 +196,8 @@ class WatchedClient {
       // This connection saves us a second one, unless its role or its settings are in the way.
       const { error } = await this.#wire.run([`SELECT WHERE ${attempt.markCall(true)}`]);
       if (!error) attempt.stopWatching();
+      // On a lost connection the statement cannot run, and a mark would refuse its retry for nothing.
+      else await this.#wire.askStatus().catch(() => Promise.reject(error));
     }
     await attempt.markAlone().catch((refusal) => this.#rollBackAndThrow(refusal));
   }

@@ -127,6 +127,21 @@ test("if the reply to the handler's commit is lost, the retry does not repeat it
   assert.deepEqual([await send(), await send(), await rows()], ['500', '409 outcome_unknown', 1]);
 });
 
+test('a notification that a lost connection never sends leaves the key free', async () => {
+  const { send } = service(async ({ run, pool: own }) => {
+    if (run > 1) return 201;
+    const client = await own.connect();
+    const { stream } = client.connection;
+    const write = stream.write.bind(stream);
+    stream.write = (bytes) =>
+      bytes.includes('idempotency_mark') ? stream.destroy() : write(bytes);
+    await assert.rejects(client.query('NOTIFY lost'));
+    client.release(true);
+    return 500;
+  });
+  assert.deepEqual([await send(), await send()], ['500', '201']);
+});
+
 test('if the database is lost before the close, the client gets its response, and later a replay', async () => {
   const outage = poolWithOutage();
   let hooks = 0;
