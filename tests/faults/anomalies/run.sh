@@ -11,7 +11,8 @@ wrapped=$(nm --dynamic --defined-only "$work/faults.so" | sed -n 's/.* __wrap_/-
 tar -c --exclude='*.so' extension client/core sql tests/support | tar -x -C "$work"
 make -s -C "$work/extension" PG_CONFIG="$pg_config" INSTRUMENT="$wrapped"
 cluster=$work/c
-IDEMPOTENCY_TEST_CONNINFO=$("$work/tests/support/cluster.sh" start "$cluster")
+# While autovacuum locks a partition, the cleanup leaves it to its next run. The tests expect each run to be complete.
+IDEMPOTENCY_TEST_CONNINFO=$("$work/tests/support/cluster.sh" start "$cluster" -c autovacuum=off)
 export IDEMPOTENCY_TEST_CONNINFO
 test_that 'the extension calls the wrappers' grep __wrap_ <(nm --dynamic "$work/extension/pg_idempotency.so")
 LD_PRELOAD="$work/faults.so" tests/support/cluster.sh restart "$cluster"
