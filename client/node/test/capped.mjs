@@ -1,6 +1,8 @@
-// Sends 400 MB through the package, and prints the result. bodies.test.mjs runs it under a memory
-// cap: capped.mjs upload|response KEY
+// Sends 400 MB through the package under a memory cap, and prints the result. bodies.test.mjs runs
+// it: capped.mjs upload|response KEY
+import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
+import { readFileSync } from 'node:fs';
 import { request } from 'node:http';
 import { Readable } from 'node:stream';
 import express from 'express';
@@ -9,6 +11,7 @@ import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
 
 const SIZE = 400 * 1024 * 1024;
+const MEMORY_TO_ADD = 250 * 1024 * 1024;
 const CHUNK_SIZE = 1024 * 1024;
 const [kind, key] = process.argv.slice(2);
 const options = { principal: () => 'capped', transactionWithoutKey: false, onEvent() {} };
@@ -63,6 +66,10 @@ async function response() {
   const ofKeyed = await POST(new Request('http://shop.test/', post)).catch(() => ({ status: 500 }));
   return [ofExpress.statusCode, ofFastify.statusCode, ofKeyed.status];
 }
+
+// What Node reserves at its start counts too, and depends on its version.
+const reserved = 1024 * Number(/VmData:\s*(\d+)/.exec(readFileSync('/proc/self/status', 'utf8'))[1]);
+execFileSync('prlimit', [`--pid=${process.pid}`, `--data=${reserved + MEMORY_TO_ADD}`]);
 
 const results = await { upload, response }[kind]();
 process.stdout.write(`${results.join(' ')}\n`, () => process.exit());
