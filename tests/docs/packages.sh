@@ -170,6 +170,7 @@ end_service
 # Rails.
 
 rails_tests_pass() {
+  echo "Rails.application.configure { $(in_sentence "$guide" verify_foreign_keys) if Rails::VERSION::MAJOR >= 7 }" >>"$terminal/shop/config/environments/test.rb"
   block "$guide" IntegrationTest >"$terminal/shop/test/retry_test.rb" && cp tests/docs/rails_shop_test.rb "$terminal/shop/test" &&
     ends_with 0 '^4 runs, .* 0 failures, 0 errors' typed '(PARALLEL_WORKERS=1 bin/rails test)'
 }
