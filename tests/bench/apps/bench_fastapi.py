@@ -3,6 +3,7 @@
 import json
 import os
 from pathlib import Path
+from typing import Any
 
 from fastapi import FastAPI
 from fastapi.responses import JSONResponse
@@ -32,7 +33,7 @@ def add_route(name: str, statements: list[str], response: str) -> None:
     orders = json.loads(response)
 
     @app.post(f"/transaction/{name}")
-    async def create(order: dict[str, str]) -> JSONResponse:
+    async def create(order: dict[str, Any]) -> JSONResponse:
         async with sessions.begin() as session:
             for sql in texts:
                 await session.execute(sql, {"sku": order["sku"]})
