@@ -144,3 +144,13 @@ def test_commit_through_the_driver_before_a_read_is_no_success(service):
         execute("SELECT 1")
 
     assert service.post().status == 500
+
+
+@only_django
+def test_statement_that_is_larger_than_the_buffer_of_its_socket(service):
+    @service.handle
+    def handler(context):
+        with django.db.connection.cursor() as cursor:
+            cursor.execute("INSERT INTO effects SELECT length(%s)", ["x" * 20_000_000])
+
+    assert (service.post().status, effects()) == (201, ["20000000"])

@@ -13,7 +13,7 @@ import inspect
 import re
 import sys
 import uuid
-from typing import Any, Callable, ContextManager, Mapping, Optional, Sequence
+from typing import Any, Callable, ContextManager, Iterator, Mapping, Optional, Sequence
 
 from pg_idempotency._sql.driver import Driver, LentCursor, is_server_side, lend
 from pg_idempotency._sql.sql_text import Text, Writes
@@ -104,16 +104,24 @@ def _end_without_flush(pipeline: Any) -> None:
     starts it again. So a handler that hangs would keep its key and its locks.
     """
     fetch = pipeline._fetch_gen
-    pipeline._fetch_gen = lambda flush: fetch(flush=False)
+
+    def send_and_fetch(flush: bool) -> Iterator[Any]:
+        # The end of a large statement is still in the buffer of libpq.
+        if pipeline.pgconn.status == sys.modules["psycopg.pq"].ConnStatus.OK:
+            yield from sys.modules["psycopg.generators"].send(pipeline.pgconn)
+        yield from fetch(flush=False)
+
+    pipeline._fetch_gen = send_and_fetch
 
 
 @functools.lru_cache(maxsize=None)
 def _has_known_pipelines() -> bool:
-    """_end_without_flush needs a method that psycopg does not document."""
+    """_end_without_flush needs a method and a function that psycopg does not document."""
     kind = sys.modules["psycopg"].Pipeline
     fetch = getattr(kind, "_fetch_gen", None)
     is_known = fetch is not None and list(inspect.signature(fetch).parameters) == ["self", "flush"]
-    return is_known and kind.is_supported()
+    can_send = hasattr(sys.modules.get("psycopg.generators"), "send")
+    return is_known and can_send and kind.is_supported()
 
 
 def _cause_of_skipping(error: BaseException) -> BaseException:
