@@ -94,6 +94,9 @@ module RandomHandlers
     # A statement whose result nobody has read can still be running, and a lock can be left.
     def finish(handler)
       handler.finish
+      Thing.connection_pool.connections.each do |adapter| # the gem has put the handler's back
+        PgIdempotency::Compat::OwnCommits.peek_at_raw_connection(adapter)&.discard_results
+      end
       Thing.connection.execute('SELECT pg_advisory_unlock_all()') if Thing.connection_pool.active_connection?
     rescue ActiveRecord::ActiveRecordError, PG::Error
       nil # its connection was cut
