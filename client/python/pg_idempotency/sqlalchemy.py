@@ -182,7 +182,7 @@ class EngineTransaction(Transaction):
             self._set_isolation_level(self._connection.default_isolation_level)
         return Driver(pooled.dbapi_connection, pooled.driver_connection, is_postgresql)
 
-    def _set_isolation_level(self, level: str) -> None:
+    def _set_isolation_level(self, level: Any) -> None:
         """After an execution option, SQLAlchemy 1.4 would forget the AUTOCOMMIT of its engine."""
         self.engine.dialect.set_isolation_level(self._connection.connection.dbapi_connection, level)
 

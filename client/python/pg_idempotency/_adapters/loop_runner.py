@@ -32,7 +32,7 @@ class LoopRunner(Runner):
         """A plain endpoint runs in a thread, where nothing can be awaited."""
         return Runner() if running_task() is None else self
 
-    def query_for_caller(self, function: Callable[[], None]) -> object:
+    def query_for_caller(self, function: Callable[[], object]) -> object:
         if running_task() is not None:
             return self.query(function)
         if self._has_async_engine and self._task is not None:

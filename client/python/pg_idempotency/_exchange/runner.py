@@ -23,7 +23,7 @@ class Runner:
         """Returns the runner that suits the current thread."""
         return self
 
-    def query_for_caller(self, function: Callable[[], None]) -> object:
+    def query_for_caller(self, function: Callable[[], object]) -> object:
         """query() for code of the handler. Returns an awaitable if the caller can await."""
         return function()
 
