@@ -1,5 +1,6 @@
 # The connection of a request's thread, which the models of its handler use too.
 require 'pg_idempotency/compat'
+require 'pg_idempotency/compat/own_commits'
 require 'pg_idempotency/driver'
 
 class PgIdempotency
@@ -24,6 +25,13 @@ class PgIdempotency
     end
 
     def open_transactions = Compat.active_connection_of(pool)&.open_transactions || 0
+
+    # From Rails 7.2 on, the pool does not check a connection that was in use a moment ago.
+    def discard_if_lost
+      adapter = Compat.active_connection_of(pool) or return
+      raw = Compat::OwnCommits.peek_at_raw_connection(adapter) or return
+      Compat.discard(adapter) if Driver.new(raw).lost?
+    end
 
     def release
       pool.release_connection if @is_ours

@@ -160,7 +160,10 @@ class PgIdempotency
 
     # Rails does not put a connection with an open transaction back either.
     def release_connection
-      @lease.release if @lease.open_transactions.zero?
+      return unless @lease.open_transactions.zero?
+
+      @lease.discard_if_lost # our close may have lost it
+      @lease.release
     end
   end
 end
