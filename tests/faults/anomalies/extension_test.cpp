@@ -156,7 +156,10 @@ protected:
         const bool failed = count.value != "0";
         EXPECT_TRUE(failed || reply.sqlstate.empty()) << reply.error;
         if (!reply.sqlstate.empty()) {
-            EXPECT_EQ(reply.sqlstate, kind.sqlstate) << reply.error;
+            // The server's regular expressions have a SQLSTATE of their own for a malloc that fails.
+            const bool is_of_regex =
+                kind.name == "server_malloc" && reply.error.find("regular expression") != std::string::npos;
+            EXPECT_EQ(reply.sqlstate, is_of_regex ? "2201B" : kind.sqlstate) << reply.error;
             EXPECT_TRUE(kind.error.empty() || reply.error == kind.error) << reply.error;
             expect_that("(" + script.undone +
                         ") AND NOT EXISTS (SELECT FROM pg_locks WHERE pid = " + session.process_id() + ")");
