@@ -6,7 +6,9 @@ grow with tables that it does not touch. Called by tests/run.sh: cost.py [PATTER
 """
 
 import contextlib
+import importlib.util
 import re
+import subprocess
 import sys
 import tempfile
 from dataclasses import dataclass
@@ -34,6 +36,27 @@ class Case:
     trips: Trips
 
 
+def django_has_pipelines() -> bool:
+    """From version 4.2 on, it prefers psycopg 3."""
+    django = importlib.import_module("django")
+    return bool(django.VERSION >= (4, 2) and importlib.util.find_spec("psycopg"))
+
+
+def pings_of_rails() -> int:
+    """From version 7.2 on, its pool does not check a connection that was in use a moment ago."""
+    program = "puts ActiveRecord.gem_version.segments.take(2)"
+    version = subprocess.check_output(["ruby", "-r", "active_record/gem_version", "-e", program])
+    return int(tuple(map(int, version.split())) < (7, 2))
+
+
+if django_has_pipelines():
+    DJANGO, DJANGO_OWN = Trips(8, 13, 13, 13), Trips(8, 12, 12, 12)
+else:
+    DJANGO, DJANGO_OWN = Trips(8, 16, 19, 19), Trips(8, 13, 13, 13)
+PINGS = pings_of_rails()
+RAILS = Trips(*(count + PINGS for count in (8, 10, 10, 10)))
+RAILS_IN_TRANSACTION = Trips(*(count + PINGS for count in (10, 12, 12, 12)))
+
 ONE, OWN = "one transaction", "own commits"
 # Both installations have the same numbers. If you lower one, look for it in the manual too.
 CASES = [
@@ -42,12 +65,12 @@ CASES = [
     Case("Express", "Express", ONE, "autocommit", Trips(8, 10, 10, 10)),
     Case("Express in a transaction", "Express", ONE, "transaction", Trips(10, 12, 12, 12)),
     Case("Express with own commits", "Express", OWN, "autocommit", Trips(8, 10, 10, 10)),
-    Case("Django", "Django", ONE, "autocommit", Trips(8, 16, 19, 19)),
+    Case("Django", "Django", ONE, "autocommit", DJANGO),
     Case("Django with atomic", "Django", ONE, "transaction", Trips(10, 14, 15, 15)),
-    Case("Django with own commits", "Django", OWN, "autocommit", Trips(8, 13, 13, 13)),
+    Case("Django with own commits", "Django", OWN, "autocommit", DJANGO_OWN),
     Case("FastAPI", "FastAPI", ONE, "transaction", Trips(10, 13, 14, 14)),
-    Case("Rails", "Rails", ONE, "autocommit", Trips(9, 11, 11, 11)),
-    Case("Rails in a transaction", "Rails", ONE, "transaction", Trips(11, 13, 13, 13)),
+    Case("Rails", "Rails", ONE, "autocommit", RAILS),
+    Case("Rails in a transaction", "Rails", ONE, "transaction", RAILS_IN_TRANSACTION),
 ]
 MANY = 200
 WARM_UP = 6  # requests. The server plans a prepared statement anew in its first five runs.
