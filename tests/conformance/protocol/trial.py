@@ -71,7 +71,6 @@ class Trial:
         self.user = str(uuid.uuid4())
         self.key = new_key()
         self.rival = target.rival
-        self.address = target.urls[0].netloc
         self.processes = len(target.urls)
         self._target = target
         self._calls: list[Call] = []
@@ -135,6 +134,10 @@ class Trial:
         [(next_step, claim)] = self.rival.execute(query, [json.dumps(request)]).fetchall()
         expect(next_step, "run", "next in the other process")
         return str(claim)
+
+    @property
+    def address(self) -> str:
+        return self._target.urls[0].netloc
 
     def path(self, route: str) -> str:
         return self._target.urls[0].path.rstrip("/") + route
