@@ -12,7 +12,7 @@ cp tests/conformance/forms.mjs tests/support/browser.mjs tests/conformance/apps/
 
 # The application prints its URL. GET /form has a form with the fields sku and idempotency_key. POST /form adds a row to the table records, and
 # redirects to /thanks.
-fill_in() { # FRAMEWORK COMMAND...
+fill_in() {         # FRAMEWORK COMMAND...
   : >"$work/server" # it has the URL of the last application
   "${@:2}" >"$work/server" 2>&1 &
   local server=$! url
