@@ -43,10 +43,10 @@ def django_has_pipelines() -> bool:
 
 
 def pings_of_rails() -> int:
-    """From version 7.2 on, its pool does not check a connection that was in use a moment ago."""
-    program = "puts ActiveRecord.gem_version.segments.take(2)"
-    version = subprocess.check_output(["ruby", "-r", "active_record/gem_version", "-e", program])
-    return int(tuple(map(int, version.split())) < (7, 2))
+    """With verify_timeout, its pool does not check a connection that was in use a moment ago."""
+    adapter = "ActiveRecord::ConnectionAdapters::AbstractAdapter"
+    program = f"puts {adapter}.method_defined?(:verify_timeout) ? 0 : 1"
+    return int(subprocess.check_output(["ruby", "-r", "active_record", "-e", program]))
 
 
 if django_has_pipelines():
