@@ -12,8 +12,9 @@ cp tests/conformance/forms.mjs tests/support/browser.mjs tests/conformance/apps/
 
 # The application prints its URL. GET /form has a form with the fields sku and idempotency_key. POST /form adds a row to the table records, and
 # redirects to /thanks.
-fill_in() {         # FRAMEWORK COMMAND...
-  : >"$work/server" # it has the URL of the last application
+fill_in() { # FRAMEWORK COMMAND...
+  # It still has the URL of the last application.
+  : >"$work/server"
   "${@:2}" >"$work/server" 2>&1 &
   local server=$! url
   until url=$(grep --only-matching 'http://[^ ]*' "$work/server"); do kill -0 "$server" && sleep 0.05; done
