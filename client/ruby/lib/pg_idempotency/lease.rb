@@ -26,7 +26,7 @@ class PgIdempotency
 
     def open_transactions = Compat.active_connection_of(pool)&.open_transactions || 0
 
-    # From Rails 7.2 on, the pool does not check a connection that was in use a moment ago.
+    # In newer versions of Rails, the pool does not check a connection that was in use a moment ago.
     def discard_if_lost
       adapter = Compat.active_connection_of(pool) or return
       raw = Compat::OwnCommits.peek_at_raw_connection(adapter) or return

@@ -52,7 +52,7 @@ class PgIdempotency
       rescue ActiveRecord::ConnectionTimeoutError
         beyond_pool(statement)
       rescue PG::Error => e
-        # From Rails 7.2 on, the pool does not check a connection that was in use a moment ago.
+        # In newer versions of Rails, the pool does not check a connection that was in use a moment ago.
         Compat.discard(adapter) if adapter && Failure.of(e).lost?
         raise
       ensure
