@@ -40,7 +40,8 @@ class FrameworkResponse(Protocol):
         """We change them in place."""
 
 
-R = TypeVar("R", bound=FrameworkResponse, covariant=True)
+R = TypeVar("R", bound=FrameworkResponse)
+R_co = TypeVar("R_co", bound=FrameworkResponse, covariant=True)  # for OwnResponse
 
 
 @dataclasses.dataclass(frozen=True)
@@ -147,20 +148,20 @@ class HandlerResponse(Generic[R]):
 
 
 @dataclasses.dataclass(frozen=True)
-class Response(Generic[R]):
+class Response(Generic[R_co]):
     """The response for the client: a new one, or changes to that of the handler."""
 
     status: int
     headers: Mapping[str, Any] = dataclasses.field(default_factory=dict)  # as in a Reply
     body: bytes | None = None  # None keeps that of the original
-    original: R | None = None
+    original: R_co | None = None
 
     def render(
         self,
-        create: Callable[[int], R],
+        create: Callable[[int], R_co],
         body_attribute: str,
         add_cookie: Callable[[Any, str], None] = lambda response, cookie: None,
-    ) -> R:
+    ) -> R_co:
         """Returns the object for the framework. create makes an empty one with a status."""
         response = create(self.status) if self.original is None else self.original
         if self.body is not None:
