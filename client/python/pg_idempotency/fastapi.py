@@ -27,7 +27,7 @@ from pg_idempotency._exchange.messages import SAFE_METHODS, HandlerResponse, Key
 from pg_idempotency._exchange.messages import is_refusal
 from pg_idempotency._exchange.routes import HEADER, RouteOptions, Routes, Rules, checked_header
 from pg_idempotency._exchange.unkeyed import Unchosen, chosen
-from pg_idempotency._fingerprint.bodies import TooLarge
+from pg_idempotency._fingerprint.bodies import Body, TooLarge
 from pg_idempotency.context import as_current
 from pg_idempotency.exchange import NO_USER, Exchange
 from pg_idempotency.failure import Doomed
@@ -215,7 +215,7 @@ class Call:
         self._admission = contextlib.AsyncExitStack()
         self._form_keys: list[str] = []
         self._recording: asgi.Recording | None = None  # once we need the body
-        self._end = contextlib.AsyncExitStack()  # if FastAPI has none that ends after the response
+        self._body_to_close: Body | None = None  # if FastAPI has no stack that does it
         self._exchange: Exchange[Response] = Exchange(
             options.database,
             LoopRunner(options.database.is_async, self._admit),
@@ -226,10 +226,15 @@ class Call:
 
     async def respond(self) -> Response:
         try:
-            return await self._respond()
+            response = await self._respond()
+            if self._body_to_close is not None and response.background is not None:
+                response.background = asgi.closing_after(response.background, self._body_to_close)
+                self._body_to_close = None
+            return response
         finally:
             await self._admission.aclose()
-            await self._end.aclose()
+            if self._body_to_close is not None:
+                self._body_to_close.close()
 
     async def _respond(self) -> Response:
         if self._request.method in SAFE_METHODS:
@@ -266,7 +271,11 @@ class Call:
         """Reads the body once. It stays until the end of background tasks, which can read it."""
         if self._recording is None:
             self._recording = asgi.Recording(self._request)
-            (private.fastapi_stack(self._request) or self._end).callback(self._recording.body.close)
+            stack = private.fastapi_stack(self._request)
+            if stack is None:
+                self._body_to_close = self._recording.body
+            else:
+                stack.callback(self._recording.body.close)
             await self._recording.read()
         return self._recording
 

@@ -355,7 +355,9 @@ def test_background_task_can_read_the_body(service):
 
         tasks.add_task(read)
 
+    before = open_temporary_files()
     assert (service.post(body=b"x" * 2 * MB).status, seen) == (200, [2 * MB])
+    assert open_temporary_files() <= before
 
 
 @pytest.mark.parametrize("kind", ["fastapi"])

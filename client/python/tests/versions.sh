@@ -28,14 +28,17 @@ passes_with() { # NAME PYTHON DRIVER PACKAGE...
   test_that "the $1 versions" env DRIVER="$3" "$work/$1/bin/python" -m pytest --quiet --tb=short --show-capture=no "${arguments[@]}"
 }
 
-# From 0.137 to 0.141, FastAPI serves included routers in a way that neither the oldest nor the newest version has.
-routers_pass_with() { # PACKAGE
+# Some versions of FastAPI do what neither the oldest nor the newest one does.
+passes_between() { # PACKAGE FILE WORD: the tests of the file with that word in their name
   "$work/newest/bin/pip" install --quiet --disable-pip-version-check "$1"
-  test_that "the routers of $1" env DRIVER=psycopg "$work/newest/bin/python" -m pytest --quiet --tb=short client/python/tests/test_fastapi_protect.py -k router
+  test_that "$1: $3" env DRIVER=psycopg "$work/newest/bin/python" -m pytest --quiet --tb=short "client/python/tests/$2" -k "$3"
 }
 
 arguments=("${@:2}")
 [ $# -gt 1 ] || arguments=(client/python/tests --override-ini 'python_files=test_*.py ninja_auth.py')
 [ "${1:-oldest}" != oldest ] || passes_with oldest "$(pythons | sed -n 1p)" psycopg2 "${oldest[@]}"
 [ "${1:-newest}" != newest ] || passes_with newest "$(pythons | tail -n 1)" psycopg "${newest[@]}"
-[ "${1:-newest}" != newest ] || [ $# -gt 1 ] || routers_pass_with fastapi==0.141.1
+if [ "${1:-newest}" = newest ] && [ $# -le 1 ]; then
+  passes_between fastapi==0.141.1 test_fastapi_protect.py router # 0.137 to 0.141 serve included routers in their own way
+  passes_between fastapi==0.115.11 test_bodies.py fastapi        # 0.106 to 0.117 have no stack that ends after the response
+fi

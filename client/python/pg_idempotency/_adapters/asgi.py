@@ -7,6 +7,7 @@ import collections
 import contextlib
 from typing import Any, AsyncIterator
 
+from starlette.background import BackgroundTask, BackgroundTasks
 from starlette.concurrency import run_in_threadpool
 from starlette.datastructures import UploadFile
 from starlette.requests import Request
@@ -57,6 +58,16 @@ class Recording:
             return {"type": "http.request", "body": piece, "more_body": has_more}
 
         return Request(self._request.scope, receive)
+
+
+def closing_after(background: BackgroundTask, body: Body) -> BackgroundTasks:
+    """The same tasks. The body is closed after them, also if one fails."""
+
+    async def run() -> None:
+        with contextlib.closing(body):
+            await background()
+
+    return BackgroundTasks([BackgroundTask(run)])
 
 
 def objects_of_middleware(request: Request) -> list[object]:

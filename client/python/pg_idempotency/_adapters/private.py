@@ -408,7 +408,7 @@ def fastapi_set_stack(request: Request, stack: contextlib.AsyncExitStack) -> Non
 
 
 def fastapi_stack(request: Request) -> contextlib.AsyncExitStack | None:
-    """The stack that ends after the response."""
+    """The stack that ends after the response. FastAPI 0.106 to 0.117 have none."""
     return next((request.scope[name] for name in FASTAPI_STACKS if name in request.scope), None)
 
 
