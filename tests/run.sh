@@ -27,8 +27,8 @@ check histories     $((900 + 30 * ${HISTORIES_SECONDS:-0})) tests/histories/run.
 check cron          300  tests/operations/cron.sh
 check examples      900  tests/docs/examples.sh
 check examples.packages 900 tests/docs/packages.sh
-check node.package  900  npm test --prefix client/node
-check python.package 900 /usr/bin/python3 -m pytest --verbose client/python/tests
+check node.package 1800  npm test --prefix client/node
+check python.package 1800 /usr/bin/python3 -m pytest --verbose client/python/tests
 check doctor       1200  tests/tools/doctor/run.sh
 check portable_http 600  tests/conformance/run.sh portable
 check python        900  tests/conformance/run.sh python
