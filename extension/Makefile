@@ -2,10 +2,8 @@
 EXTENSION = ../sql/pg_idempotency
 MODULE_big = pg_idempotency
 version := $(shell sed -n "s/^default_version = '\(.*\)'/\1/p" ../sql/pg_idempotency.control)
-# The build appends partitions.sql and the files of both installations to the newest scripts. A release keeps the built update script.
-update = pg_idempotency--1.3--1.4.sql
-DATA = $(filter-out ../sql/$(update), $(wildcard ../sql/pg_idempotency--*.sql))
-DATA_built = pg_idempotency--$(version).sql $(update)
+DATA = $(wildcard ../sql/pg_idempotency--*.sql)
+DATA_built = pg_idempotency--$(version).sql
 core = canonical_json.o canonical_json_parser.o canonical_number.o fingerprint.o key.o uuid.o
 http = open.o close.o protocol.o members.o refusals.o ending.o effect.o http_response.o principals.o rest_of_message.o \
        own_commits.o cookies.o json_reader.o
@@ -43,15 +41,9 @@ PGXS := $(shell $(PG_CONFIG) --pgxs)
 include $(PGXS)
 
 # After PGXS, whose first target is the one that make without a name builds.
-released = ../sql/partitions.sql ../sql/shared.sql ../sql/install.sql
-new = ../sql/labels.sql ../sql/own_commits.sql ../sql/cookies.sql ../sql/deferred.sql ../sql/drop_partitions.sql ../sql/erase.sql
-pg_idempotency--$(version).sql: ../sql/pg_idempotency.sql $(released) $(new)
+parts = pg_idempotency partitions shared install labels own_commits cookies deferred drop_partitions erase
+$(DATA_built): $(parts:%=../sql/%.sql)
 	cat $^ >$@
-# An update replaces the released objects in place, and leaves their grants as the operator has set them.
-$(update): ../sql/$(update) $(released) $(new)
-	cp $< $@
-	sed -E 's/^CREATE (FUNCTION|VIEW) /CREATE OR REPLACE \1 /; /^GRANT .*;$$/d; /^GRANT /,/;$$/d' $(released) >>$@
-	cat $(new) >>$@
 
 settings.o: override CPPFLAGS += -DIDEMPOTENCY_VERSION='"$(version)"'
 settings.o: ../sql/pg_idempotency.control
