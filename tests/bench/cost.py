@@ -42,20 +42,22 @@ def django_has_pipelines() -> bool:
     return bool(django.VERSION >= (4, 2) and importlib.util.find_spec("psycopg"))
 
 
-def pings_of_rails() -> int:
-    """With verify_timeout, its pool does not check a connection that was in use a moment ago."""
+def rails_has(method: str) -> bool:
     adapter = "ActiveRecord::ConnectionAdapters::AbstractAdapter"
-    program = f"puts {adapter}.method_defined?(:verify_timeout) ? 0 : 1"
-    return int(subprocess.check_output(["ruby", "-r", "active_record", "-e", program]))
+    program = f"puts {adapter}.method_defined?(:{method})"
+    return subprocess.check_output(["ruby", "-r", "active_record", "-e", program]) == b"true\n"
 
 
 if django_has_pipelines():
     DJANGO, DJANGO_OWN = Trips(8, 13, 13, 13), Trips(8, 12, 12, 12)
 else:
     DJANGO, DJANGO_OWN = Trips(8, 16, 19, 19), Trips(8, 13, 13, 13)
-PINGS = pings_of_rails()
+# With verify_timeout, Rails does not ping a connection that was in use a moment ago.
+# With connection_retries, it needs no ping before its own BEGIN, because it can repeat that.
+PINGS = 0 if rails_has("verify_timeout") else 1
+PINGS_BEFORE_BEGIN = 0 if rails_has("connection_retries") else 1
 RAILS = Trips(*(count + PINGS for count in (8, 10, 10, 10)))
-RAILS_IN_TRANSACTION = Trips(*(count + PINGS for count in (10, 12, 12, 12)))
+RAILS_IN_TRANSACTION = Trips(10 + PINGS_BEFORE_BEGIN, 12 + PINGS, 12 + PINGS, 12 + PINGS)
 
 ONE, OWN = "one transaction", "own commits"
 # Both installations have the same numbers. If you lower one, look for it in the manual too.
