@@ -62,8 +62,8 @@ END
 $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
-SET LOCAL idempotency_migrate.version = '1.4';
-SET LOCAL idempotency_migrate.portable_hash = '9b53828668d1361ba742991e4ae931cafab2cb3583670e66e6094fe50f9ac2b9';
+SET LOCAL idempotency_migrate.version = '1.5';
+SET LOCAL idempotency_migrate.portable_hash = '902d0d9a50a1dd9a07f5d3f0de859fb3c8721281488f608c68f90fbd9bf213de';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are no members of the extension, so dumps have
@@ -393,10 +393,10 @@ RETURN value LIKE '________-____-____-____-____________' AND value NOT LIKE '%-%
 -- Settings.
 
 -- Services of 1.3 and idempotency-doctor read the version from the text of this function, so its body keeps this shape.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_version() RETURNS text LANGUAGE sql STABLE AS $$SELECT '1.4'$$;
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_version() RETURNS text LANGUAGE sql STABLE AS $$SELECT '1.5'$$;
 
 -- migrate reads the version from the name of this constraint. That runs no code, and works after a dump without data or comments.
-CREATE DOMAIN @extschema@.idempotency_installed_version AS text CONSTRAINT "1.4" CHECK (true);
+CREATE DOMAIN @extschema@.idempotency_installed_version AS text CONSTRAINT "1.5" CHECK (true);
 
 -- Only a superuser can store settings that PostgreSQL does not know with ALTER DATABASE.
 CREATE TABLE IF NOT EXISTS @extschema@.idempotency_settings (name text PRIMARY KEY, value text NOT NULL);

@@ -94,7 +94,7 @@ test_that 'node: the command checks an installation' checks_installation shop "$
 test_that 'a test can forget the keys' forgets_keys
 test_that 'a rollout can begin with one route' rolls_out_one_route
 test_that 'SQL-only: the cleanup runs' run_sentence "$guide" CALL 'dbname=shop user=reader'
-test_that 'SQL-only: the owner can use the keys' is '1.4|t' 'dbname=shop user=reader' "$(block "$guide" has_table_privilege)"
+test_that 'SQL-only: the owner can use the keys' is '1.5|t' 'dbname=shop user=reader' "$(block "$guide" has_table_privilege)"
 test_that 'SQL-only: the installation can be taken out' is_taken_out shop reader
 test_that 'the service runs without it, and ignores the key' runs_without_package
 end_service
@@ -106,7 +106,7 @@ test_that 'extension: it is there' is idempotency postgres "SELECT extnamespace:
 test_that 'a function without its schema is seen' refuses 42883 postgres "SELECT idempotency_configure('key_format', 'text')"
 test_that 'extension: a role without privileges is seen' refuses 42501 user=app "$(block "$guide" has_table_privilege)"
 test_that 'extension: the grant runs' run_sentence "$guide" GRANT postgres
-test_that 'extension: that role can use the keys' is '1.4|t' user=app "$(block "$guide" has_table_privilege)"
+test_that 'extension: that role can use the keys' is '1.5|t' user=app "$(block "$guide" has_table_privilege)"
 # All other statements in sentences, so that a new one is run too. Those that undo something follow.
 while IFS= read -r statement; do
   test_that "extension: $statement" sql postgres "$statement"

@@ -33,7 +33,7 @@ whole_extension() {
 }
 extension_files() {
   local file
-  for file in pg_idempotency.so pg_idempotency.control pg_idempotency--1.0.sql pg_idempotency--1.2--1.3.sql pg_idempotency--1.3--1.4.sql pg_idempotency--1.4.sql; do
+  for file in pg_idempotency.so pg_idempotency.control pg_idempotency--1.0.sql pg_idempotency--1.2--1.3.sql pg_idempotency--1.3--1.4.sql pg_idempotency--1.4--1.5.sql pg_idempotency--1.5.sql; do
     [ -n "$(find "$work/root" -name "$file")" ] || { echo "$file is missing"; return 1; }
   done
 }

@@ -1,0 +1,4543 @@
+-- pg_idempotency for a server on which nobody can install an extension. Run it as the owner
+-- of the database, also to update: psql -d shop -f schema.sql
+-- `migrations/migrate script` wrote it. `migrate up` goes on from here.
+\set ON_ERROR_STOP on
+BEGIN;
+SET LOCAL idempotency_migrate.new_schema = 'public';
+SET LOCAL idempotency_migrate.wanted = 'portable';
+-- +pg_idempotency Begin
+-- Finds the installation, wherever it is. The other files of this folder run after it, in the same
+-- transaction. They are plain SQL, and migrations/installation.sh puts them together.
+--
+-- They pass values in settings of the transaction, whose names begin with idempotency_migrate:
+--   new_schema    where a new installation goes; empty for the first schema of the search path
+--   home          the schema of the installation, quoted
+--   installed     its kind: extension, portable or none
+--   search_path   that of the caller
+DO $$
+DECLARE
+  search_path text := pg_catalog.current_setting('search_path');
+  visible name[] := pg_catalog.current_schemas(false);
+  new_schema text := pg_catalog.current_setting('idempotency_migrate.new_schema');
+  home text;
+  installed text;
+BEGIN
+  -- A function of somebody else must not run with the privileges of the caller.
+  SET LOCAL search_path = pg_catalog, pg_temp;
+
+  SELECT quote_ident(nspname), kind INTO home, installed
+  FROM (
+    SELECT 1, 'extension', extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'
+    UNION ALL
+    -- An application may have one of these names, but not a function and a type. One of each is
+    -- enough, so an installation that has lost an object is found too.
+    SELECT 2, 'portable', pronamespace
+    FROM pg_proc
+    JOIN pg_type ON typnamespace = pronamespace
+    WHERE proname IN ('idempotency_check_completed', 'idempotency_objects')
+    AND typname IN ('idempotency_begin_result', 'idempotency_end_result')
+    UNION ALL
+    -- The keys have outlived their functions.
+    SELECT 3, 'none', relnamespace
+    FROM pg_class
+    WHERE relname = 'idempotency_keys'
+    AND obj_description(oid, 'pg_class') LIKE '% the functions of pg_idempotency.'
+    UNION ALL
+    -- Only the first migration is applied. That does not keep anybody from choosing another schema.
+    SELECT 4, 'none', relnamespace
+    FROM pg_class
+    WHERE relname = 'principals' AND new_schema = ''
+    AND (obj_description(oid, 'pg_class') LIKE 'Who sends requests; idempotency keys %'
+      OR oid IN (SELECT conrelid FROM pg_constraint WHERE conname = 'made_by_pg_idempotency'))
+  ) AS found (rank, kind, schema)
+  JOIN pg_namespace AS n ON n.oid = schema
+  ORDER BY rank, array_position(new_schema::name || visible, nspname), nspname
+  LIMIT 1;
+
+  home := coalesce(home, quote_ident(coalesce(nullif(new_schema, ''), visible[1], 'public')));
+  PERFORM set_config('idempotency_migrate.home', home, true),
+    set_config('idempotency_migrate.installed', coalesce(installed, 'none'), true),
+    set_config('idempotency_migrate.search_path', search_path, true);
+END
+$$;
+SET LOCAL idempotency_migrate.switch = 'false';
+SET LOCAL idempotency_migrate.changes = '';
+SET LOCAL idempotency_migrate.version = '1.4';
+SET LOCAL idempotency_migrate.portable_hash = '9b53828668d1361ba742991e4ae931cafab2cb3583670e66e6094fe50f9ac2b9';
+SET LOCAL idempotency_migrate.portable = $portable$
+-- idempotency_install() and its steps: the tables, the roles and their privileges. Both
+-- installations have these functions. The tables are no members of the extension, so dumps have
+-- their rows.
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_tables(home regnamespace)
+RETURNS SETOF text
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  keys text := home || '.idempotency_keys';
+  principals text := home || '.principals';
+  add_constraint text := format(
+    'ALTER TABLE %s ADD CONSTRAINT made_by_pg_idempotency CHECK (true) NOT VALID', principals);
+  create_keys text;
+  missing text;
+BEGIN
+  -- The comment of the migration says that the table is ours. A constraint says the same, and it
+  -- outlives another comment and a dump without comments.
+  IF obj_description(to_regclass(principals), 'pg_class')
+      LIKE 'Who sends requests; idempotency keys %'
+    AND NOT EXISTS (
+      SELECT FROM pg_constraint
+      WHERE conrelid = to_regclass(principals) AND conname = 'made_by_pg_idempotency')
+  THEN
+    BEGIN
+      EXECUTE add_constraint;
+      RETURN NEXT 'added the constraint made_by_pg_idempotency to ' || principals;
+    EXCEPTION WHEN insufficient_privilege THEN
+      NULL; -- the comment still counts
+    END;
+  END IF;
+
+  IF to_regclass(keys) IS NOT NULL THEN
+    SELECT string_agg(name, ', ') INTO missing
+    FROM unnest('{principal_id, key, action, request_sha256, state, response_status, response_body,
+      resource_id, created_at, expires_at}'::name[]) AS name
+    WHERE name NOT IN (SELECT attname FROM pg_attribute WHERE attrelid = keys::regclass);
+    IF missing IS NOT NULL THEN
+      RAISE SQLSTATE 'IK005' USING
+        MESSAGE = 'table idempotency_keys has an unexpected definition',
+        DETAIL = format('%s lacks these columns: %s.', keys, missing),
+        HINT = 'If the table belongs to your application, install pg_idempotency in a schema of '
+          'its own: run migrations/migrate up --schema idempotency. If you have created the '
+          'extension, drop it first.';
+    END IF;
+    RETURN;
+  END IF;
+
+  -- The comments are those of the migrations.
+  IF to_regclass(principals) IS NULL THEN
+    EXECUTE format('CREATE TABLE %s (id uuid PRIMARY KEY)', principals);
+    EXECUTE format('COMMENT ON TABLE %s IS %L', principals,
+      'Who sends requests; idempotency keys are valid per principal.');
+    EXECUTE add_constraint;
+    RETURN NEXT 'created the table ' || principals;
+  END IF;
+
+  create_keys := $table$
+    CREATE TABLE %s (
+      principal_id    uuid        NOT NULL %s,
+      key             uuid        NOT NULL,
+      action          text        NOT NULL,
+      request_sha256  bytea       NOT NULL,
+      state           text        NOT NULL DEFAULT 'in_progress'
+                                  CHECK (state IN ('in_progress', 'completed')),
+      response_status smallint,
+      response_body   jsonb,
+      resource_id     uuid,
+      created_at      timestamptz NOT NULL DEFAULT now(),
+      expires_at      timestamptz NOT NULL,
+      PRIMARY KEY (principal_id, key)
+    )$table$;
+  -- The server knows best whether the principals of an application fit. For a foreign key that is
+  -- added later, it would read them, and so run code of their owner with our privileges.
+  BEGIN
+    EXECUTE format(create_keys, keys, format('REFERENCES %s (id) ON DELETE CASCADE', principals));
+  EXCEPTION WHEN undefined_column OR datatype_mismatch OR invalid_foreign_key OR wrong_object_type
+  THEN
+    EXECUTE format(create_keys, keys, '');
+    RAISE WARNING '% has no foreign key to %, so it accepts every principal', keys, principals
+      USING DETAIL = 'The table of your application has no unique column id of the type uuid.',
+      HINT = 'In a schema of its own, pg_idempotency has its own table of principals.';
+  END;
+  EXECUTE format('CREATE INDEX ON %s (expires_at)', keys);
+  EXECUTE format('COMMENT ON TABLE %s IS %L', keys,
+    'Idempotency keys with the final response to each request. '
+    'Written by the functions of pg_idempotency.');
+  RETURN NEXT 'created the table ' || keys;
+
+  BEGIN
+    EXECUTE format('ALTER TABLE %s ALTER response_body SET COMPRESSION lz4', keys);
+  EXCEPTION WHEN feature_not_supported THEN
+    NULL; -- this server is built without lz4
+  END;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_install_tables IS
+'Part of idempotency_install: creates the tables that are missing.';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_roles()
+RETURNS SETOF text
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  role text;
+BEGIN
+  FOREACH role IN ARRAY ARRAY['idempotency_app', 'idempotency_worker'] LOOP
+    CONTINUE WHEN to_regrole(role) IS NOT NULL;
+    BEGIN
+      EXECUTE format('CREATE ROLE %I NOLOGIN', role);
+      RETURN NEXT 'created the role ' || role;
+    EXCEPTION
+      WHEN duplicate_object OR unique_violation THEN
+        NULL; -- roles belong to the cluster, and another database was faster
+      WHEN insufficient_privilege THEN
+        RAISE WARNING 'the role % does not exist, and you may not create it', role
+          USING DETAIL = 'Only the owner of the table can use the functions.';
+    END;
+  END LOOP;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_install_roles IS
+'Part of idempotency_install: creates the roles that are missing.';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_grants(home regnamespace)
+RETURNS SETOF text
+LANGUAGE sql STABLE STRICT PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+  WITH role (app, worker) AS (
+    SELECT to_regrole('idempotency_app'), to_regrole('idempotency_worker')
+  ), on_table (grantee, name, privilege) AS (
+    SELECT app, 'idempotency_keys', unnest('{SELECT, INSERT, UPDATE, DELETE}'::text[]) FROM role
+    UNION ALL
+    SELECT worker, unnest('{idempotency_keys, idempotency_waiting}'::text[]), 'SELECT' FROM role
+  ), on_routine (grantee, signature) AS (
+    -- Only the SQL-only installation has the last one of each list.
+    SELECT app, unnest(ARRAY[
+      'begin(uuid, uuid, text, bytea, interval, timestamptz)',
+      'complete(uuid, uuid, integer, jsonb, uuid)',
+      'save_final(uuid, uuid, text, bytea, integer, jsonb, uuid, interval, timestamptz)',
+      'key(text[])',
+      'begin_request(uuid, text, text, bytea, text, text, interval, timestamptz)',
+      'end_request(uuid, text, integer, text, boolean, uuid, text)',
+      'fingerprint(text, text, bytea)',
+      'fingerprint(text, text, text)',
+      'add_own_principal(uuid)'])
+    FROM role
+    UNION ALL
+    SELECT worker, unnest(ARRAY[
+      'stats()', 'schedule_cleanup()', 'cleanup(integer)', 'delete_expired(integer)'])
+    FROM role
+  )
+  SELECT format('USAGE ON SCHEMA %s TO %s', home, grantee)
+  FROM role, unnest(ARRAY[app, worker]) AS grantee
+  WHERE NOT has_schema_privilege(grantee, home, 'USAGE')
+  UNION ALL
+  SELECT format('%s ON TABLE %s TO %s', privilege, relation, grantee)
+  FROM on_table, to_regclass(home || '.' || name) AS relation
+  WHERE NOT has_table_privilege(grantee, relation, privilege)
+  UNION ALL
+  SELECT format('EXECUTE ON ROUTINE %s TO %s', routine, grantee)
+  FROM on_routine, to_regprocedure(home || '.idempotency_' || signature) AS routine
+  WHERE NOT has_function_privilege(grantee, routine, 'EXECUTE')
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_install_grants IS
+'Part of idempotency_install: lists the privileges that idempotency_app and idempotency_worker '
+'lack.';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_warnings(home regnamespace)
+RETURNS void
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  keys regclass := to_regclass(home || '.idempotency_keys');
+  principals regclass := to_regclass(home || '.principals');
+  own_principals regclass;
+  stranger record;
+BEGIN
+  EXECUTE format('SELECT %s.idempotency_own_principals()', home) INTO own_principals;
+
+  -- It looks like our table. It may have lost its comment before it got the constraint.
+  IF own_principals IS NULL
+    AND NOT has_table_privilege(to_regrole('idempotency_app'), principals, 'INSERT')
+    AND EXISTS (SELECT FROM pg_constraint WHERE conrelid = keys AND confrelid = principals)
+    AND NOT EXISTS (
+      SELECT FROM pg_attribute
+      WHERE attrelid = principals AND attnum > 1 AND NOT attisdropped)
+  THEN
+    RAISE WARNING 'new users get a 401 until they have a row in %', principals
+      USING DETAIL = 'Nothing says that pg_idempotency has created this table.',
+      HINT = format('If it has, run: ALTER TABLE %s ADD CONSTRAINT made_by_pg_idempotency '
+        'CHECK (true) NOT VALID;', principals);
+  END IF;
+
+  -- Services may depend on such privileges, so this takes none away.
+  FOR stranger IN
+    SELECT coalesce(nullif(held.grantee, 0)::regrole::text, 'PUBLIC') AS name,
+      string_agg(DISTINCT c.oid::regclass::text, ', ') AS tables
+    FROM pg_class AS c
+    CROSS JOIN aclexplode(c.relacl) AS held
+    JOIN pg_default_acl AS d ON d.defaclobjtype = 'r' AND d.defaclnamespace IN (0, home)
+    JOIN aclexplode(d.defaclacl) AS given USING (grantee, privilege_type)
+    WHERE c.relnamespace = home
+    AND (coalesce(pg_partition_root(c.oid), c.oid) = keys
+      OR c.relname = 'idempotency_settings' AND privilege_type <> 'SELECT'
+      OR c.oid = own_principals)
+    AND NOT c.relrowsecurity
+    AND held.grantee <> c.relowner
+    AND NOT EXISTS (
+      SELECT FROM pg_roles
+      WHERE rolname IN ('idempotency_app', 'idempotency_worker')
+      AND pg_has_role(nullif(held.grantee, 0), oid, 'MEMBER'))
+    GROUP BY held.grantee
+  LOOP
+    RAISE WARNING 'default privileges give % access to %', stranger.name, stranger.tables
+      USING DETAIL = 'These tables hold the stored responses, and decide whether a retry runs.',
+      HINT = format('If it is the role of your service, grant it idempotency_app. '
+        'Otherwise run: REVOKE ALL ON %s FROM %s;', stranger.tables, stranger.name);
+  END LOOP;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_install_warnings IS
+'Part of idempotency_install: warns if default privileges have opened the tables to other roles, '
+'or if new users cannot be added.';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_install()
+RETURNS SETOF text
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  extension_home regnamespace := (
+    SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency');
+  home regnamespace := coalesce(extension_home, to_regnamespace('@extschema@'));
+  missing_grants text := format('SELECT %s.idempotency_install_grants($1)', home);
+  hint text := 'Run the installation as the owner of that object, or as a superuser.';
+  missing text;
+  is_refused boolean;
+BEGIN
+  PERFORM pg_advisory_xact_lock(7236844159040310118); -- two installations take turns
+
+  IF extension_home IS NULL AND to_regclass(home || '.idempotency_keys') IS NULL THEN
+    RAISE SQLSTATE 'IK005' USING
+      MESSAGE = 'table idempotency_keys is missing',
+      DETAIL = 'A trigger of the SQL-only installation is gone with it.',
+      HINT = 'Run migrations/migrate up, or schema.sql again.';
+  END IF;
+  RETURN QUERY EXECUTE format('SELECT %s.idempotency_install_tables($1)', home) USING home;
+  RETURN QUERY EXECUTE format('SELECT %s.idempotency_install_roles()', home);
+
+  FOR missing IN EXECUTE missing_grants USING home LOOP
+    BEGIN
+      EXECUTE 'GRANT ' || missing;
+    EXCEPTION WHEN insufficient_privilege THEN
+      NULL; -- in other cases GRANT only warns, so the next statement looks at the result
+    END;
+    EXECUTE format('SELECT $2 IN (%s)', missing_grants) INTO is_refused USING home, missing;
+    IF NOT is_refused THEN
+      RETURN NEXT 'granted ' || missing;
+    ELSIF missing LIKE 'USAGE %' THEN
+      -- Installations before 1.3 work without it, and must get their update.
+      RAISE WARNING 'you may not grant %', missing USING HINT = hint;
+    ELSE
+      RAISE insufficient_privilege USING MESSAGE = 'you may not grant ' || missing, HINT = hint;
+    END IF;
+  END LOOP;
+
+  EXECUTE format('SELECT %s.idempotency_install_warnings($1)', home) USING home;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_install IS
+'Creates the tables in the schema of the functions, and the roles idempotency_app and '
+'idempotency_worker with their privileges. You can run it again: it adds what is missing, and '
+'returns a row for each change.';
+
+-- They have the privileges of their caller.
+GRANT EXECUTE ON FUNCTION
+  @extschema@.idempotency_install,
+  @extschema@.idempotency_install_tables,
+  @extschema@.idempotency_install_roles,
+  @extschema@.idempotency_install_grants,
+  @extschema@.idempotency_install_warnings
+TO PUBLIC;
+SELECT @extschema@.idempotency_install_tables('@extschema@');
+-- The functions of pg_idempotency in PL/pgSQL, for servers on which nobody can install an extension. They have the same names, arguments and results,
+-- and use the same table. `migrations/migrate portable` installs them, as the owner of the database. docs/operating.md lists the differences.
+-- This file has the keys and the settings. The folder portable and the files that both installations share have the rest.
+--
+-- The owner of the schema can rename it, and replace anything in it. So a function with SECURITY DEFINER calls none of ours, and touches a table only if
+-- that table's owner has the privileges of the function anyway. Even a read can run code of that owner.
+
+DO $$
+BEGIN
+  IF EXISTS (SELECT FROM pg_partitioned_table WHERE partrelid = '@extschema@.idempotency_keys'::regclass) THEN
+    RAISE feature_not_supported USING MESSAGE = 'the table idempotency_keys is partitioned', DETAIL = 'Only the extension maintains partitions.',
+      HINT = 'Run migrations/migrate down with the folder migrations/partitioned first.';
+  END IF;
+END
+$$;
+
+-- Keys.
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_require(argument text, value text) RETURNS void LANGUAGE plpgsql IMMUTABLE AS $$
+BEGIN
+  IF value IS NULL THEN
+    RAISE null_value_not_allowed USING MESSAGE = argument || ' must not be null', DETAIL = format('The function needs a value for the argument "%s".', argument),
+      HINT = format('Pass a value, for example by name: %s => ...', argument);
+  END IF;
+END
+$$;
+
+-- Whether a text is a UUID in its usual form. A regular expression would take longer.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_is_uuid(value text) RETURNS boolean LANGUAGE sql STABLE
+RETURN value LIKE '________-____-____-____-____________' AND value NOT LIKE '%-%-%-%-%-%'
+  AND pg_catalog.btrim(pg_catalog.convert_to(value, 'UTF8'), '0123456789abcdef-ABCDEF') = '';
+
+-- Settings.
+
+-- Services of 1.3 and idempotency-doctor read the version from the text of this function, so its body keeps this shape.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_version() RETURNS text LANGUAGE sql STABLE AS $$SELECT '1.4'$$;
+
+-- migrate reads the version from the name of this constraint. That runs no code, and works after a dump without data or comments.
+CREATE DOMAIN @extschema@.idempotency_installed_version AS text CONSTRAINT "1.4" CHECK (true);
+
+-- Only a superuser can store settings that PostgreSQL does not know with ALTER DATABASE.
+CREATE TABLE IF NOT EXISTS @extschema@.idempotency_settings (name text PRIMARY KEY, value text NOT NULL);
+GRANT SELECT ON @extschema@.idempotency_settings TO PUBLIC;
+
+-- The value of a setting. The first call in a session takes it from the table, or from the defaults, and keeps it for the session.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_read_setting(name text) RETURNS text LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  setting text := 'idempotency.' || name;
+  defaults jsonb := '{"key_ttl": "1d", "key_format": "uuidv7", "wait_timeout": "10s", "cleanup_interval": "5min", "cleanup_batch_size": "1000", "response_limit": "64MB",
+    "reuse_status": "422", "error_url": "about:blank", "jsonb_limit": "off", "refuse_late_retries": "off", "takeover_after": "5min"}';
+  value text := nullif(current_setting(setting, true), '');
+  is_valid boolean;
+BEGIN
+  IF NOT defaults ? name THEN
+    RAISE undefined_object USING MESSAGE = format('there is no setting %s', setting), HINT = 'Pass the name without its prefix, such as ''key_ttl''.';
+  ELSIF value IS NULL THEN
+    value := set_config(setting, coalesce((SELECT s.value FROM @extschema@.idempotency_settings AS s WHERE s.name = idempotency_read_setting.name), defaults ->> name), false);
+  END IF;
+  value := btrim(value, E' \t\r\n');
+  BEGIN
+    CASE name
+      WHEN 'key_format' THEN
+        value := lower(value);
+        is_valid := value IN ('uuidv7', 'uuid', 'text');
+      WHEN 'cleanup_batch_size' THEN is_valid := value::integer > 0;
+      WHEN 'reuse_status' THEN is_valid := value IN ('422', '409');
+      WHEN 'error_url' THEN is_valid := value ~ '^\S+$';
+      WHEN 'response_limit' THEN is_valid := pg_size_bytes(value) BETWEEN 1 AND 2147483647;
+      WHEN 'jsonb_limit' THEN
+        value := CASE lower(value) WHEN 'off' THEN 'off' ELSE value END;
+        is_valid := CASE value WHEN 'off' THEN true ELSE pg_size_bytes(value) BETWEEN 1 AND 2147483647 END;
+      WHEN 'refuse_late_retries' THEN
+        value := CASE WHEN value::boolean THEN 'on' ELSE 'off' END;
+        is_valid := true;
+      ELSE
+        IF value ~* '^[+]?[0-9.]+(e[-+]?[0-9]+)?$' THEN
+          value := value::numeric || CASE name WHEN 'wait_timeout' THEN ' ms' ELSE ' s' END;
+        END IF;
+        is_valid := extract(epoch FROM value::interval) BETWEEN 1e-6 AND CASE name WHEN 'wait_timeout' THEN 2147483.647 WHEN 'cleanup_interval' THEN 86400 ELSE 2147483647 END;
+    END CASE;
+  EXCEPTION WHEN data_exception THEN
+    is_valid := false;
+  END;
+  IF NOT is_valid THEN
+    RAISE invalid_parameter_value USING MESSAGE = format('invalid value for the setting %s: "%s"', setting, current_setting(setting)),
+      DETAIL = format('It must be %s.', CASE name WHEN 'key_format' THEN 'uuidv7, uuid or text' WHEN 'cleanup_batch_size' THEN 'a positive number'
+        WHEN 'reuse_status' THEN '422 or 409' WHEN 'error_url' THEN 'a URL, such as https://example.com/errors#{code}'
+        WHEN 'jsonb_limit' THEN 'off, or a size below 2 GB, such as 8kB' WHEN 'refuse_late_retries' THEN 'on or off'
+        WHEN 'response_limit' THEN 'a size below 2 GB, such as 64MB' WHEN 'cleanup_interval' THEN 'a duration of at most one day' ELSE 'a duration, such as 36 hours' END),
+      HINT = format('Set it to another value where you have set this one, for example: SELECT %s.idempotency_configure(%L, %L);',
+        '@extschema@', name, defaults ->> name);
+  END IF;
+  RETURN set_config('idempotency_valid.' || name, value, false);
+END
+$$;
+
+-- A value that this session has found valid is not read again. The planner puts this expression in the place of each call.
+-- It is still long, and its result has to be parsed. So a request first compares a setting with its
+-- default, and comes here for any other value.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_setting(name text) RETURNS text LANGUAGE sql
+RETURN CASE
+  WHEN pg_catalog.current_setting('idempotency.' || name, true) = nullif(pg_catalog.current_setting('idempotency_valid.' || name, true), '')
+  THEN pg_catalog.current_setting('idempotency.' || name)
+  ELSE @extschema@.idempotency_read_setting(name)
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_configure(name text, value text) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+#variable_conflict use_variable
+BEGIN
+  PERFORM @extschema@.idempotency_require('name', name);
+  DELETE FROM @extschema@.idempotency_settings AS s WHERE s.name = name;
+  IF value IS NOT NULL THEN
+    INSERT INTO @extschema@.idempotency_settings VALUES (name, value) ON CONFLICT ON CONSTRAINT idempotency_settings_pkey DO UPDATE SET value = excluded.value;
+  END IF;
+  PERFORM set_config('idempotency.' || name, '', false), @extschema@.idempotency_setting(name);
+  -- New sessions would prefer a value from ALTER DATABASE to that of the table.
+  IF EXISTS (SELECT FROM pg_db_role_setting JOIN pg_database AS d ON d.oid = setdatabase, unnest(setconfig) AS setting
+    WHERE datname = current_database() AND setrole = 0 AND starts_with(setting, format('idempotency.%s=', name))) THEN
+    EXECUTE format('ALTER DATABASE %I RESET idempotency.%I', current_database(), name);
+  END IF;
+END
+$$;
+
+-- An update keeps these types, because views of the application and requests that are running use them.
+DO $$
+DECLARE
+  name text;
+  columns text;
+BEGIN
+  FOR name, columns IN VALUES
+    -- PL/pgSQL cannot have an argument and a result of the same name, but a row can have such a column.
+    ('begin_result', 'outcome text, response_status smallint, response_body jsonb, resource_id uuid, expires_at timestamptz'),
+    ('end_result', 'stored boolean, headers json, body text'),
+    -- The results of inner functions.
+    ('claim_result', 'outcome text, response_status smallint, response_body jsonb, resource_id uuid, expires_at timestamptz, '
+      'created_at timestamptz, has_steps boolean'),
+    ('http_response', 'status integer, headers json, body text, binary_body bytea'),
+    ('ending', 'stored boolean, headers json, new_body text, is_in_savepoint boolean'),
+    ('next', 'next text, status integer, headers json, body bytea, claim json')
+  LOOP
+    name := '@extschema@.idempotency_' || name;
+    IF to_regtype(name) IS NULL THEN
+      EXECUTE format('CREATE TYPE %s AS (%s)', name, columns);
+    END IF;
+    EXECUTE format('GRANT USAGE ON TYPE %s TO PUBLIC', name); -- migrate notices this change if the type is not ours
+  END LOOP;
+END
+$$;
+
+-- When the client made a UUIDv7, by its own clock.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_time_in(key uuid) RETURNS timestamptz LANGUAGE plpgsql STABLE AS $$
+DECLARE
+  milliseconds bigint := ('x' || left(replace(key::text, '-', ''), 12))::bit(48)::bigint;
+BEGIN
+  RETURN CASE WHEN key::text ~ '^.{14}7.{4}[89ab]' THEN to_timestamp(milliseconds / 1000) + milliseconds % 1000 * interval '1 ms' END;
+END
+$$;
+
+-- Claims a key. The primary key of the table is the lock: if another transaction is using the key, the INSERT waits until that one ends.
+-- A row in progress has the status 0. Nobody can commit it, so a transaction that sees one has started that key itself. A row with the status 102 belongs
+-- to a request that has steps, but no response yet. own_commits.sql describes 100 and 101.
+-- With an attempt, the new row has the status 100 at once.
+--
+-- Besides the outcomes of idempotency_begin there are too_old and too_new, by the time in dated_key. For HTTP there are waited and unknown_principal, in
+-- place of errors. PL/pgSQL prepares each expression again in each transaction, so a new key passes few of them.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_claim(
+  principal uuid, id uuid, action text, sha256 bytea, ttl interval, at timestamptz, is_http boolean,
+  dated_key uuid, attempt uuid DEFAULT NULL)
+RETURNS @extschema@.idempotency_claim_result LANGUAGE plpgsql AS $$
+DECLARE
+  result @extschema@.idempotency_claim_result;
+  called_at timestamptz;
+  ends_at timestamptz;
+  made_at timestamptz;
+  deadline timestamptz;
+  is_too_new boolean;
+  has_steps boolean;
+  status smallint := '0';
+  keep_until timestamptz;
+  times jsonb;
+  wait_timeout text;
+  before timestamptz;
+  place tid;
+  stored record;
+  ignored text; -- an assignment takes less time than PERFORM
+  error_message text;
+  error_detail text;
+  error_context text;
+BEGIN
+  IF current_setting('lock_timeout') = '0' THEN
+    wait_timeout := current_setting('idempotency.wait_timeout', true);
+    IF wait_timeout IS DISTINCT FROM '10s' THEN
+      wait_timeout := ceil(
+        extract(epoch FROM @extschema@.idempotency_setting('wait_timeout')::interval) * 1000);
+    END IF;
+  END IF;
+  IF (principal IS NOT NULL AND id IS NOT NULL AND action <> '' AND length(sha256) = 32) IS NOT TRUE THEN
+    PERFORM @extschema@.idempotency_require('principal_id', principal::text), @extschema@.idempotency_require('key', id::text),
+      @extschema@.idempotency_require('action', action), @extschema@.idempotency_require('request_sha256', sha256::text);
+    IF action = '' THEN
+      RAISE invalid_parameter_value USING MESSAGE = 'action must not be empty', HINT = 'Pass the name of the operation, such as ''orders.create''.';
+    END IF;
+    RAISE invalid_parameter_value USING MESSAGE = 'request_sha256 must have 32 bytes', DETAIL = format('It has %s.', length(sha256)),
+      HINT = 'Pass idempotency_fingerprint(method, path, body), or another SHA-256 value.';
+  END IF;
+
+  -- A row that is not visible yet belongs to a request that ran at the same time. It never counts as expired. So the clock is read after the row.
+  -- SERIALIZABLE never sees such a row, and this read would make it conflict with the requests of other keys.
+  IF current_setting('transaction_isolation') <> 'serializable' THEN
+    SELECT k.created_at INTO before FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = principal AND k.key = id;
+  END IF;
+  called_at := coalesce(at, clock_timestamp());
+  IF ttl IS NULL AND current_setting('idempotency.key_ttl', true) = '1d' THEN
+    ttl := interval '24 hours';
+  ELSIF ttl IS NULL THEN
+    ttl := make_interval(
+      secs => extract(epoch FROM @extschema@.idempotency_setting('key_ttl')::interval));
+  END IF;
+  ends_at := called_at + ttl;
+  IF ends_at <= called_at THEN
+    IF NOT isfinite(called_at) THEN
+      RAISE invalid_parameter_value USING MESSAGE = '"at" must be finite', HINT = 'Leave it out to use the server''s clock.';
+    END IF;
+    RAISE invalid_parameter_value USING MESSAGE = 'ttl must be positive', HINT = 'Pass an interval such as ''24 hours'', or leave it out to use idempotency.key_ttl.';
+  END IF;
+  IF current_setting('idempotency.refuse_late_retries', true) IS DISTINCT FROM 'off' THEN
+    IF @extschema@.idempotency_setting('refuse_late_retries') = 'on' THEN
+      -- The key lives at least until its deadline. So a wrong clock never leaves a time in which it
+      -- is neither known nor refused.
+      made_at := @extschema@.idempotency_time_in(dated_key);
+      is_too_new := made_at > ends_at;
+      deadline := made_at + ttl;
+      ends_at := greatest(ends_at, deadline);
+    END IF;
+  END IF;
+  IF attempt IS NOT NULL THEN
+    keep_until := greatest(ends_at,
+      called_at + make_interval(hours => 24, secs => @extschema@.idempotency_takeover_seconds()));
+    times := jsonb_build_object('expires_at', ends_at, 'keep_until', keep_until);
+    status := 100;
+  END IF;
+
+  LOCK TABLE @extschema@.idempotency_keys IN ROW EXCLUSIVE MODE; -- so that the INSERT waits for keys only
+  IF to_regproc('@extschema@.idempotency_check_completed') IS NULL THEN
+    RAISE serialization_failure USING MESSAGE = 'the functions of pg_idempotency were replaced at the same moment', HINT = 'Run the transaction again.';
+  END IF;
+
+  FOR tries IN 1..1000 LOOP
+    BEGIN
+      ignored := CASE WHEN wait_timeout IS NOT NULL THEN set_config('lock_timeout', wait_timeout, true) END;
+      IF has_steps THEN -- a rollback brings that row back
+        DELETE FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = principal AND k.key = id AND k.response_status = 102 AND k.request_sha256 = sha256;
+      END IF;
+      INSERT INTO @extschema@.idempotency_keys (principal_id, key, action, request_sha256,
+        response_status, response_body, resource_id, created_at, expires_at)
+      VALUES (principal, id, action, sha256,
+        status, times, attempt, called_at, coalesce(keep_until, ends_at))
+      ON CONFLICT (principal_id, key) DO NOTHING
+      RETURNING ctid INTO place;
+      ignored := CASE WHEN wait_timeout IS NOT NULL THEN set_config('lock_timeout', '0', true) END;
+    EXCEPTION WHEN lock_not_available OR foreign_key_violation OR unique_violation THEN
+      GET STACKED DIAGNOSTICS error_message = MESSAGE_TEXT, error_detail = PG_EXCEPTION_DETAIL, error_context = PG_EXCEPTION_CONTEXT;
+      IF SQLSTATE = '55P03' AND error_context LIKE '%FOR KEY SHARE%' THEN
+        RAISE; -- it waited for the row of the principal
+      ELSIF SQLSTATE = '23505' THEN
+        IF error_detail NOT LIKE '%(principal_id, key)=%' THEN
+          RAISE; -- an index of the owner's
+        END IF;
+        RAISE serialization_failure USING MESSAGE = 'another request inserted this key at the same moment',
+          DETAIL = 'A unique index on the table idempotency_keys is being built.', HINT = 'Run the transaction again.';
+      ELSIF is_http THEN
+        result.outcome := CASE SQLSTATE WHEN '55P03' THEN 'waited' ELSE 'unknown_principal' END;
+        RETURN result;
+      ELSIF SQLSTATE = '55P03' THEN
+        RAISE SQLSTATE 'IK001' USING MESSAGE = 'the first request with this key is still running',
+          DETAIL = 'Another transaction is using the key, and the wait for it reached lock_timeout.', HINT = 'Roll back, and retry later with the same key.';
+      END IF;
+      RAISE foreign_key_violation USING MESSAGE = error_message, DETAIL = error_detail, HINT = 'Insert the principal first, or pass the id of an existing one.';
+    END;
+    IF FOUND THEN
+      IF deadline IS NOT NULL THEN
+        -- The clock is read again, since the cleanup may have deleted the key meanwhile.
+        IF has_steps IS NULL AND (is_too_new OR coalesce(at, clock_timestamp()) >= deadline) THEN
+          DELETE FROM @extschema@.idempotency_keys AS k
+          WHERE k.principal_id = principal AND k.key = id;
+          result.outcome := CASE WHEN is_too_new THEN 'too_new' ELSE 'too_old' END;
+          RETURN result;
+        END IF;
+      END IF;
+      ignored := set_config('idempotency_claim.place', place::text, true);
+      RETURN ('started', NULL, NULL, NULL, ends_at, called_at, has_steps)::@extschema@.idempotency_claim_result;
+    END IF;
+
+    SELECT k.*, k.state <> 'completed' AND k.response_status IS NOT DISTINCT FROM 0 AS is_ours INTO stored
+    FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = principal AND k.key = id;
+    IF NOT FOUND THEN
+      CONTINUE; -- it was deleted in between
+    ELSIF stored.expires_at <= called_at AND NOT stored.is_ours
+      AND (stored.created_at = before OR current_setting('transaction_isolation') = 'serializable') THEN
+      DELETE FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = principal AND k.key = id AND k.expires_at <= called_at;
+      CONTINUE;
+    END IF;
+    result.outcome := CASE WHEN stored.state <> 'completed' THEN 'in_progress' WHEN stored.request_sha256 <> sha256 THEN 'reuse' ELSE 'replay' END;
+    IF result.outcome <> 'replay' THEN
+      RETURN result;
+    ELSIF stored.response_status IS DISTINCT FROM 102 THEN
+      result := ('replay', stored.response_status, stored.response_body, stored.resource_id, stored.expires_at, stored.created_at, NULL);
+      RETURN result;
+    END IF;
+    has_steps := true;
+  END LOOP;
+  RAISE object_not_in_prerequisite_state USING MESSAGE = 'table idempotency_keys does not keep the key', DETAIL = 'Its row was neither inserted nor found, 1000 times.',
+    HINT = 'Look for a trigger, a rule or a row-level security policy on the table that drops or hides rows.';
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_require_in_time(outcome text) RETURNS void LANGUAGE plpgsql IMMUTABLE AS $$
+BEGIN
+  IF outcome = 'too_old' THEN
+    RAISE SQLSTATE 'IK006' USING MESSAGE = 'the key is too old', DETAIL = 'It is unknown and older than its ttl, so its first request may have been forgotten.',
+      HINT = 'Check whether the first request took effect before you use a new key.';
+  ELSIF outcome = 'too_new' THEN
+    RAISE SQLSTATE 'IK006' USING MESSAGE = 'the time in the key is too far ahead', DETAIL = 'It is more than one ttl after the time of the server.',
+      HINT = 'Correct the clock of the client.';
+  END IF;
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_begin(principal_id uuid, key uuid, action text, request_sha256 bytea, ttl interval DEFAULT NULL, at timestamptz DEFAULT NULL)
+RETURNS @extschema@.idempotency_begin_result LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  claim @extschema@.idempotency_claim_result := @extschema@.idempotency_claim(principal_id, key, action, request_sha256, ttl, at, false, key);
+BEGIN
+  IF claim.outcome <> 'started' THEN
+    PERFORM @extschema@.idempotency_require_in_time(claim.outcome);
+  END IF;
+  RETURN (claim.outcome, claim.response_status, claim.response_body, claim.resource_id, claim.expires_at);
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_check_size(bytes integer) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+  largest bigint := pg_size_bytes(@extschema@.idempotency_setting('response_limit'));
+BEGIN
+  IF bytes > largest THEN
+    RAISE program_limit_exceeded USING MESSAGE = 'the response is too large to be stored',
+      DETAIL = format('It has %s bytes, and idempotency.response_limit allows %s.', bytes, largest),
+      HINT = 'Return the id of the resource instead of its content, or set idempotency.response_limit higher.';
+  END IF;
+END
+$$;
+
+-- Where the row of a key is that this transaction started. Usually it is the one of the last claim. A search in the index would make SERIALIZABLE
+-- transactions conflict with the requests of other keys, and so would a scan of a small table.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_place(principal uuid, id uuid) RETURNS tid LANGUAGE plpgsql SET enable_seqscan = off AS $$
+DECLARE
+  place tid := nullif(current_setting('idempotency_claim.place', true), '');
+BEGIN
+  PERFORM FROM @extschema@.idempotency_keys AS k WHERE k.ctid = place AND (k.principal_id, k.key, k.state, k.response_status) = (principal, id, 'in_progress', 0);
+  IF NOT FOUND THEN
+    SELECT k.ctid INTO place FROM @extschema@.idempotency_keys AS k WHERE (k.principal_id, k.key, k.state, k.response_status) = (principal, id, 'in_progress', 0);
+  END IF;
+  IF place IS NULL THEN
+    RAISE SQLSTATE 'IK003' USING MESSAGE = 'this transaction has no such key in progress',
+      DETAIL = 'Only the transaction that started a key can complete it, and only once.',
+      HINT = 'Call idempotency_begin first, and complete the key if the outcome is started.';
+  END IF;
+  RETURN place;
+END
+$$;
+
+-- Completes a key, and returns whether it did so inside of a savepoint.
+-- A negative status says that response_body is a whole response: {"headers": {NAME: VALUE}, "body": TEXT}, or "base64" in place of "body".
+-- The row of an attempt with own commits needs expiry, when its response will expire.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_store(
+  principal_id uuid, key uuid, response_status integer, response_body jsonb, resource_id uuid,
+  expiry timestamptz DEFAULT NULL)
+RETURNS boolean
+LANGUAGE plpgsql SET enable_seqscan = off AS $$
+#variable_conflict use_column
+DECLARE
+  place tid := nullif(current_setting('idempotency_claim.place', true), '');
+  writer xid;
+BEGIN
+  FOR tries IN 1..2 LOOP
+    -- A request may outlive its ttl. The life of its key then starts now, so that a retry still finds the response.
+    UPDATE @extschema@.idempotency_keys AS k
+    SET state = 'completed', response_status = $3, response_body = $4, resource_id = $5,
+      expires_at = CASE
+        WHEN coalesce(expiry, k.expires_at) > clock_timestamp() THEN coalesce(expiry, k.expires_at)
+        ELSE clock_timestamp() + (coalesce(expiry, k.expires_at) - k.created_at)
+      END
+    WHERE k.ctid = place AND k.principal_id = $1 AND k.key = $2
+    AND (k.response_status = 0 OR expiry IS NOT NULL)
+    RETURNING k.xmin INTO writer;
+    IF FOUND THEN
+      RETURN writer <> xid(pg_current_xact_id());
+    END IF;
+    place := @extschema@.idempotency_place($1, $2);
+  END LOOP;
+  RAISE SQLSTATE 'IK003' USING MESSAGE = 'this transaction has no such key in progress', DETAIL = 'Its row is there, but could not be updated.',
+    HINT = 'Look for a trigger, a rule or a row-level security policy on the table that drops or hides rows.';
+END
+$$;
+
+-- The errors that are stored. client/core/final_status.hpp has the same list for C++. The planner puts it in the place of each call.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_final_errors() RETURNS integer[] LANGUAGE sql IMMUTABLE
+RETURN ARRAY[400, 403, 404, 409, 410, 412, 413, 415, 422];
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_complete(principal_id uuid, key uuid, response_status integer, response_body jsonb DEFAULT NULL, resource_id uuid DEFAULT NULL)
+RETURNS jsonb LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+  IF $3 IS NULL THEN
+    PERFORM @extschema@.idempotency_require('response_status', NULL);
+  ELSIF $3 NOT BETWEEN 200 AND 299 AND $3 <> ALL (@extschema@.idempotency_final_errors()) THEN
+    RAISE SQLSTATE 'IK004' USING MESSAGE = format('status %s is not final', $3),
+      DETAIL = (
+        SELECT format('Final are 200 to 299, %s and %s.', array_to_string(trim_array(errors, 1), ', '), errors[cardinality(errors)])
+        FROM @extschema@.idempotency_final_errors() AS errors),
+      HINT = 'ROLLBACK, so that a retry runs the operation again.';
+  END IF;
+  PERFORM @extschema@.idempotency_check_size(pg_column_size($4)), @extschema@.idempotency_store($1, $2, $3, $4, $5);
+  RETURN $4;
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_save_final(principal_id uuid, key uuid, action text, request_sha256 bytea, response_status integer, response_body jsonb DEFAULT NULL,
+  resource_id uuid DEFAULT NULL, ttl interval DEFAULT NULL, at timestamptz DEFAULT NULL)
+RETURNS @extschema@.idempotency_begin_result LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  claim @extschema@.idempotency_claim_result;
+  result @extschema@.idempotency_begin_result;
+BEGIN
+  IF response_status BETWEEN 200 AND 299 THEN
+    RAISE SQLSTATE 'IK004' USING MESSAGE = 'idempotency_save_final stores errors only', DETAIL = 'A success has to commit together with its effect.',
+      HINT = 'Call idempotency_complete for it.';
+  END IF;
+  claim := @extschema@.idempotency_claim(principal_id, key, action, request_sha256, ttl, at, false, key);
+  PERFORM @extschema@.idempotency_require_in_time(claim.outcome);
+  result := (claim.outcome, claim.response_status, claim.response_body, claim.resource_id, claim.expires_at);
+  IF result.outcome = 'started' THEN
+    PERFORM @extschema@.idempotency_complete(principal_id, key, response_status, response_body, resource_id);
+    result := ('replay', response_status, response_body, resource_id, result.expires_at);
+  END IF;
+  RETURN result;
+END
+$$;
+
+-- The check before COMMIT. It runs with the rights of the owner, from whom no policy hides a row.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_check_completed() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER
+SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+DECLARE
+  place tid;
+BEGIN
+  PERFORM FROM pg_class WHERE oid = TG_RELID AND pg_has_role(relowner, CURRENT_USER, 'MEMBER');
+  IF NOT FOUND OR TG_RELID IS DISTINCT FROM to_regclass('@extschema@.idempotency_keys') THEN
+    RAISE insufficient_privilege USING MESSAGE = 'the functions of pg_idempotency do not belong to the owner of the table idempotency_keys',
+      DETAIL = 'The table has a new owner, or the schema a new name.', HINT = 'Run migrations/migrate up as a superuser, or as a member of both roles.';
+  END IF;
+  place := currtid2('@extschema@.idempotency_keys', NEW.ctid); -- of the newest version of the row; see idempotency_place
+  PERFORM FROM @extschema@.idempotency_keys AS k WHERE k.ctid = place AND k.state = 'in_progress'
+  AND coalesce(k.response_status, 0) NOT IN (100, 101); -- those of an attempt with own commits
+  IF FOUND THEN
+    RAISE SQLSTATE 'IK002' USING MESSAGE = 'an idempotency key is still in progress', DETAIL = 'This transaction started a key and did not complete it.',
+      HINT = 'Call idempotency_complete or idempotency_end_request before COMMIT, or ROLLBACK.';
+  END IF;
+  RETURN NULL;
+END
+$$;
+
+CREATE CONSTRAINT TRIGGER idempotency_check_completed AFTER INSERT OR UPDATE ON @extschema@.idempotency_keys DEFERRABLE INITIALLY DEFERRED
+FOR EACH ROW WHEN (NEW.response_status = 0) EXECUTE FUNCTION @extschema@.idempotency_check_completed();
+
+-- A UUIDv8 with bits of the SHA-256 of the parts, each with its length.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_key(VARIADIC parts text[]) RETURNS uuid LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  part text;
+  bytes bytea := '';
+  hash bytea;
+BEGIN
+  IF array_position(parts, NULL) IS NOT NULL THEN
+    RAISE null_value_not_allowed USING MESSAGE = 'parts must have values, and none of them null', HINT = 'Use coalesce for a value that may be null.';
+  ELSIF parts IS NULL OR cardinality(parts) = 0 THEN
+    RETURN NULL;
+  END IF;
+  FOREACH part IN ARRAY parts LOOP
+    bytes := bytes || convert_to(concat(length(convert_to(part, 'UTF8')), ':', part), 'UTF8');
+  END LOOP;
+  hash := sha256(bytes);
+  hash := set_byte(set_byte(hash, 6, get_byte(hash, 6) & 15 | 128), 8, get_byte(hash, 8) & 63 | 128);
+  RETURN encode(substr(hash, 1, 16), 'hex')::uuid;
+END
+$$;
+
+-- These need the privileges of their caller on the tables, or are triggers. The default privileges of a database may lack this grant.
+GRANT EXECUTE ON FUNCTION @extschema@.idempotency_require, @extschema@.idempotency_version, @extschema@.idempotency_setting, @extschema@.idempotency_configure,
+  @extschema@.idempotency_is_uuid, @extschema@.idempotency_read_setting, @extschema@.idempotency_time_in, @extschema@.idempotency_require_in_time, @extschema@.idempotency_place,
+  @extschema@.idempotency_claim, @extschema@.idempotency_check_size, @extschema@.idempotency_store, @extschema@.idempotency_final_errors,
+  @extschema@.idempotency_check_completed TO PUBLIC;
+REVOKE ALL ON FUNCTION @extschema@.idempotency_begin, @extschema@.idempotency_complete, @extschema@.idempotency_save_final, @extschema@.idempotency_key FROM PUBLIC;
+-- idempotency_close in PL/pgSQL: takes the response of a handler or the result of a step, and tells
+-- the library what to do next.
+
+-- Binds the key of a request to its fingerprint. That waits until a step ends, since steps can run
+-- beside and inside of each other. Returns the response of the request if the step must not commit,
+-- or else NULL.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_bind_request(principal uuid, id uuid, given jsonb)
+RETURNS @extschema@.idempotency_http_response
+LANGUAGE plpgsql
+AS $$
+DECLARE
+  fingerprint bytea := decode(given ->> 'fingerprint', 'hex');
+  claim @extschema@.idempotency_claim_result;
+BEGIN
+  PERFORM FROM @extschema@.idempotency_keys AS k
+  WHERE k.principal_id = principal AND k.key = id
+  AND k.response_status = 102
+  AND k.request_sha256 = fingerprint
+  AND k.expires_at > clock_timestamp();
+  IF FOUND THEN
+    RETURN NULL;
+  END IF;
+
+  claim := @extschema@.idempotency_claim(
+    principal, id, given ->> 'action', fingerprint, (given ->> 'ttl')::interval, NULL, true, id);
+  IF claim.outcome = 'reuse' AND given ? 'is_form' THEN
+    claim := (@extschema@.idempotency_claim_over_draft(
+      principal, id, given ->> 'action', fingerprint, (given ->> 'ttl')::interval, NULL)).claim;
+  END IF;
+  IF claim.outcome <> 'started' THEN
+    RETURN @extschema@.idempotency_response(
+      claim, given ->> 'location', given ->> 'correlation_id');
+  END IF;
+  PERFORM @extschema@.idempotency_store(principal, id, 102, NULL, NULL);
+  RETURN NULL;
+END
+$$;
+
+-- Whether a savepoint has written since the key was claimed, and was not rolled back. It then holds
+-- a lock on its number.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_savepoint_has_written(claimed_by xid)
+RETURNS boolean
+LANGUAGE plpgsql
+AS $$
+BEGIN
+  RETURN EXISTS (
+    SELECT FROM pg_locks
+    WHERE pid = pg_backend_pid()
+    AND locktype = 'transactionid'
+    AND age(transactionid) < age(claimed_by));
+END
+$$;
+
+-- The next step after a response that is not a success. NULL if it is stored now.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_after_error(
+  principal uuid, id uuid, status integer, given jsonb, response jsonb, claim jsonb)
+RETURNS text
+LANGUAGE plpgsql
+SET enable_seqscan = off
+AS $$
+DECLARE
+  place tid := @extschema@.idempotency_place(principal, id);
+  is_undone boolean := response @> '{"undone": true}';
+  sqlstates text[] := ARRAY(
+    SELECT jsonb_array_elements_text(nullif(response -> 'sqlstates', 'null')));
+  has_hook boolean := response @> '{"has_effect": true}' AND NOT claim ? 'has_steps'; -- steps stay
+  claimed_by xid := (SELECT k.xmin FROM @extschema@.idempotency_keys AS k WHERE k.ctid = place);
+  is_not_modified boolean;
+  has_written boolean;
+BEGIN
+  IF sqlstates && '{40001,40P01,55P03}' THEN
+    RETURN 'again';
+  END IF;
+
+  -- Such a redirect is rolled back, but its client may end at a success.
+  IF status / 100 = 3 THEN
+    is_not_modified := status = 304
+      AND NOT is_undone
+      AND NOT @extschema@.idempotency_savepoint_has_written(claimed_by);
+    has_written := @extschema@.idempotency_has_run_command(principal, id)
+      AND (is_undone OR @extschema@.idempotency_may_have_written('@extschema@.idempotency_keys'));
+    -- An UPDATE may have found no row. The last check has written, and so shows whether the handler
+    -- had a savepoint at all.
+    is_not_modified := is_not_modified
+      AND @extschema@.idempotency_savepoint_has_written(claimed_by);
+    IF has_hook OR has_written AND NOT is_not_modified THEN
+      RAISE SQLSTATE 'IK004' USING
+        MESSAGE = format('status %s after a write is not final', status),
+        DETAIL = 'The write or hook would be dropped, '
+          'although the client may follow the redirect to a success.',
+        HINT = 'Redirect with 303 and a Location.';
+    END IF;
+  END IF;
+
+  IF claim ? 'is_form'
+    OR response @> '{"temporary": true}'
+    OR NOT @extschema@.idempotency_is_final_error(status, given, response @> '{"secret": true}')
+    -- After a temporary error, a later retry can succeed.
+    OR EXISTS (
+      SELECT FROM unnest(sqlstates) AS code
+      WHERE left(code, 2) IN ('08', '53', '57') OR code IN ('25006', 'IK001'))
+  THEN
+    RETURN 'send';
+  ELSIF NOT is_undone THEN
+    RETURN 'undo';
+  END IF;
+  IF @extschema@.idempotency_savepoint_has_written(claimed_by) THEN
+    RAISE SQLSTATE 'IK007' USING
+      MESSAGE = 'the effect of the handler was not rolled back',
+      DETAIL = 'The response is an error and has the member "undone", '
+        'but its savepoint has written.',
+      HINT = 'Run ROLLBACK TO SAVEPOINT before you close with "undone".';
+  END IF;
+  RETURN NULL;
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_close(claim json, response jsonb, body bytea DEFAULT NULL)
+RETURNS @extschema@.idempotency_next
+LANGUAGE plpgsql
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  opened jsonb := claim::jsonb;
+  principal uuid := opened ->> 'principal_id';
+  id uuid := coalesce(opened ->> 'step_key', opened ->> 'key');
+  status integer;
+  given jsonb;
+  is_secret boolean;
+  resource_id uuid;
+  content text;
+  step text;
+  refusal @extschema@.idempotency_http_response;
+  ending @extschema@.idempotency_ending;
+  has_effect boolean;
+  concerns_drafts boolean;
+  ignored text;
+BEGIN
+  -- The usual response has only these two members, which one expression can check.
+  IF (id IS NOT NULL
+    AND principal IS NOT NULL
+    AND jsonb_typeof(response -> 'status') = 'number'
+    AND coalesce(jsonb_typeof(response -> 'headers') = 'object', true)
+    AND response - '{status,headers}'::text[] = '{}') IS NOT TRUE
+  THEN
+    PERFORM @extschema@.idempotency_check_close(opened, response);
+    is_secret := response @> '{"secret": true}' AND NOT opened ? 'step_key';
+    resource_id := CASE WHEN NOT opened ? 'step_key' THEN response ->> 'resource_id' END;
+  END IF;
+
+  IF opened ? 'step_key' THEN
+    status := 200;
+    given := '{}';
+  ELSE
+    IF response ->> 'status' NOT LIKE '___' OR response -> 'status' < '100' THEN
+      PERFORM @extschema@.idempotency_refuse_member(
+        'response', 'status', 'an integer of three digits');
+    END IF;
+    status := (response -> 'status')::integer;
+    given := @extschema@.idempotency_given_headers(
+      coalesce(nullif(response -> 'headers', 'null'), '{}'));
+  END IF;
+  IF is_secret THEN -- the library has the true headers
+    given := jsonb_strip_nulls(jsonb_build_object('Location', given -> 'Location'));
+    body := NULL;
+  END IF;
+  BEGIN
+    content := convert_from(body, 'UTF8');
+  EXCEPTION WHEN data_exception THEN
+    NULL; -- it is binary
+  END;
+  IF opened ? 'attempt' THEN
+    RETURN @extschema@.idempotency_close_attempt(opened, response, status, given,
+      nullif(content, ''), CASE WHEN content IS NULL THEN body END);
+  END IF;
+
+  IF NOT @extschema@.idempotency_succeeds(status, given) THEN
+    step := @extschema@.idempotency_after_error(principal, id, status, given, response, opened);
+    IF step IS NOT NULL THEN
+      RETURN (step, NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
+    END IF;
+  ELSIF response @> '{"undone": true}' THEN
+    PERFORM @extschema@.idempotency_place(principal, id);
+    RAISE SQLSTATE 'IK007' USING
+      MESSAGE = 'the handler reports a success, but its effect was rolled back',
+      DETAIL = 'A statement of the handler has failed outside of a savepoint of its own.',
+      HINT = 'Respond with an error, or run that statement in a savepoint.';
+  ELSIF opened ? 'step_key' THEN
+    ignored := @extschema@.idempotency_place(principal, id);
+    refusal := @extschema@.idempotency_bind_request(principal, (opened ->> 'key')::uuid, opened);
+    IF refusal.status IS NOT NULL THEN
+      RETURN @extschema@.idempotency_with_response('send', refusal);
+    END IF;
+  ELSIF opened ? 'is_form' AND NOT opened ? 'has_steps' THEN
+    -- idempotency_end looks for the effect of a page or a redirect. That works only once, so it
+    -- gets this answer if there is one.
+    IF opened ? 'replaced_draft'
+      OR status < 300 AND NOT opened ? 'by_script' AND NOT @extschema@.idempotency_is_page(given)
+    THEN
+      has_effect := response @> '{"has_effect": true}'
+        OR @extschema@.idempotency_has_run_command(principal, id)
+          AND @extschema@.idempotency_may_have_written('@extschema@.idempotency_keys');
+    END IF;
+    concerns_drafts := has_effect IS NOT NULL OR status < 300 AND opened ? 'by_script';
+  END IF;
+
+  ending := @extschema@.idempotency_end(principal, id, status,
+    nullif(content, ''), CASE WHEN content IS NULL THEN body END, given, is_secret,
+    has_effect IS TRUE OR opened ? 'has_steps' OR response @> '{"has_effect": true}',
+    resource_id, opened ->> 'location');
+  IF NOT ending.stored THEN
+    RETURN ('send', NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
+  ELSIF is_secret AND given ? 'Location' THEN
+    ending.headers := ending.headers::jsonb - 'Location';
+  ELSIF response ? 'cookies' THEN
+    PERFORM @extschema@.idempotency_store_cookies(
+      '@extschema@.idempotency_keys', principal, id, ending.headers, response);
+  END IF;
+  IF concerns_drafts THEN
+    PERFORM @extschema@.idempotency_end_form('@extschema@.idempotency_keys', principal, id, status,
+      opened ? 'by_script', has_effect IS NOT FALSE, opened ->> 'replaced_draft');
+  END IF;
+
+  -- A write that follows would commit although the response does not know of it. The end of the
+  -- savepoint lifts this, so deferred triggers can still write. Without a savepoint they could not.
+  ignored := CASE
+    WHEN ending.is_in_savepoint THEN set_config('transaction_read_only', 'on', true)
+  END;
+  RETURN (
+    'commit', status, ending.headers, convert_to(ending.new_body, 'UTF8'), NULL
+  )::@extschema@.idempotency_next;
+END
+$$;
+
+-- Refuses the arguments of idempotency_close that make no sense.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_check_close(claim jsonb, response jsonb)
+RETURNS void
+LANGUAGE plpgsql
+AS $$
+BEGIN
+  IF jsonb_typeof(claim) IS DISTINCT FROM 'object' THEN
+    PERFORM @extschema@.idempotency_check_members('claim', claim, '{}');
+  END IF;
+  PERFORM @extschema@.idempotency_check_members('response', response, '{
+    "status": "a number",
+    "headers": "an object",
+    "sqlstates": "an array of strings",
+    "undone": "true or false",
+    "secret": "true or false",
+    "resource_id": "a string",
+    "has_effect": "true or false",
+    "temporary": "true or false",
+    "incomplete": "true or false",
+    "cookies": "an array of strings"}');
+  IF NOT claim ? 'attempt' AND response @> '{"incomplete": true}' THEN
+    PERFORM @extschema@.idempotency_refuse_member(
+      'response', 'incomplete', 'left out in one transaction');
+  END IF;
+  IF NOT claim ? 'step_key' AND response ->> 'status' IS NULL THEN
+    PERFORM @extschema@.idempotency_miss_member('response', 'status');
+  ELSIF NOT claim ? 'step_key'
+    AND NOT @extschema@.idempotency_is_uuid(response ->> 'resource_id')
+  THEN
+    PERFORM @extschema@.idempotency_refuse_member('response', 'resource_id', 'a UUID');
+  END IF;
+  PERFORM @extschema@.idempotency_miss_member('claim', name)
+  FROM unnest(ARRAY['principal_id', 'key']) AS name
+  WHERE claim ->> name IS NULL;
+END
+$$;
+
+-- They need the privileges of their caller on the table.
+GRANT EXECUTE ON FUNCTION
+  @extschema@.idempotency_bind_request,
+  @extschema@.idempotency_savepoint_has_written,
+  @extschema@.idempotency_after_error,
+  @extschema@.idempotency_close,
+  @extschema@.idempotency_check_close
+TO PUBLIC;
+-- The check of deferred constraints. The extension has these two in C, and ../deferred.sql has what
+-- both installations share.
+
+-- Each deferrable constraint has such a trigger. To read 4 MB of them costs more than the checks.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_has_deferrable()
+RETURNS boolean
+LANGUAGE plpgsql STABLE PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  RETURN pg_relation_size('pg_trigger') > 4194304 OR EXISTS (
+    SELECT FROM pg_trigger WHERE tgdeferrable AND tgname <> 'idempotency_check_completed');
+END
+$$;
+
+CREATE OR REPLACE PROCEDURE @extschema@.idempotency_check_deferred(every boolean DEFAULT false)
+LANGUAGE plpgsql
+AS $$
+BEGIN
+  CALL @extschema@.idempotency_check_by_name(every);
+END
+$$;
+
+GRANT EXECUTE ON ROUTINE
+  @extschema@.idempotency_has_deferrable,
+  @extschema@.idempotency_check_deferred
+TO PUBLIC;
+-- The end of an HTTP request in PL/pgSQL: whether the response of its handler is stored, and in
+-- which form.
+
+-- The headers of a handler, but for those of one connection, of one browser, or of this moment.
+-- Several of one name mean the same as one (RFC 9110).
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_given_headers(headers jsonb)
+RETURNS jsonb
+LANGUAGE plpgsql IMMUTABLE
+AS $$
+DECLARE
+  type text := coalesce(headers ->> 'content-type', headers ->> 'Content-Type');
+  given jsonb := jsonb_object(ARRAY['Content-Type', type]);
+  spellings jsonb;
+  name text;
+  items jsonb;
+  names text[] := '{}';
+  contents text[] := '{}';
+  place integer;
+  wrong text;
+BEGIN
+  IF type IS NOT NULL AND headers IN (given, jsonb_object(ARRAY['content-type', type])) THEN
+    RETURN given; -- many responses have no other header
+  ELSIF headers IS NULL THEN
+    PERFORM @extschema@.idempotency_require('headers', NULL);
+  ELSIF jsonb_typeof(headers) <> 'object' THEN
+    RAISE invalid_parameter_value USING
+      MESSAGE = 'headers must be a JSON object',
+      HINT = 'Pass the headers of the response, such as {"Content-Type": "text/html"}.';
+  END IF;
+
+  -- A query would take longer to start than these loops take.
+  spellings := jsonb_path_query_array(headers, '$.keyvalue().key');
+  FOR n IN 0..jsonb_array_length(spellings) - 1 LOOP
+    name := spellings ->> n;
+    items := jsonb_path_query_array(headers -> name, 'lax $[*]'); -- one value, or those of an array
+    name := CASE lower(name) WHEN 'etag' THEN 'ETag' ELSE initcap(name) END;
+    FOR m IN 0..jsonb_array_length(items) - 1 LOOP
+      IF jsonb_typeof(items -> m) <> 'string' THEN
+        wrong := least(wrong, name);
+      ELSIF name NOT IN ('Connection', 'Content-Length', 'Date', 'Keep-Alive', 'Server',
+        'Set-Cookie', 'Trailer', 'Transfer-Encoding', 'Upgrade', 'X-Powered-By')
+      THEN
+        place := coalesce(array_position(names, name), cardinality(names) + 1);
+        names[place] := name;
+        contents[place] := concat_ws(', ', contents[place], items ->> m);
+      END IF;
+    END LOOP;
+  END LOOP;
+  IF wrong IS NOT NULL THEN
+    RAISE invalid_parameter_value USING
+      MESSAGE = format('the header %s must be a string', wrong),
+      DETAIL = 'Each member of the argument headers is a string, or an array of strings.',
+      HINT = 'Convert the value to text.';
+  END IF;
+  RETURN jsonb_object(names, contents);
+END
+$$;
+
+-- Whether a command has written or locked rows since a key was started. It counts even if it was
+-- rolled back.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_has_run_command(principal uuid, id uuid)
+RETURNS boolean
+LANGUAGE plpgsql
+SET enable_seqscan = off
+AS $$
+DECLARE
+  place tid := @extschema@.idempotency_place(principal, id);
+  -- The server numbers the commands that write or lock rows. The first ones are the INSERT of the
+  -- key, and the check of its principal.
+  first_command bigint := (
+    SELECT k.cmin::text FROM @extschema@.idempotency_keys AS k WHERE k.ctid = place);
+  -- Only checks that have surely run count. One too many would hide a write.
+  checks bigint := (
+    SELECT count(*)
+    FROM pg_trigger
+    WHERE tgrelid = '@extschema@.idempotency_keys'::regclass
+    AND tgfoid = '"RI_FKey_check_ins"'::regproc
+    AND tgenabled = 'O'
+    AND NOT tgdeferrable
+    AND (SELECT conkey FROM pg_constraint WHERE oid = tgconstraint) = (
+      SELECT ARRAY[attnum] FROM pg_attribute WHERE attrelid = tgrelid AND attname = 'principal_id')
+    AND current_setting('session_replication_role') <> 'replica');
+  this_command bigint;
+  ignored text;
+BEGIN
+  UPDATE @extschema@.idempotency_keys AS k
+  SET response_status = 0
+  WHERE k.ctid = place
+  RETURNING k.cmin::text, k.ctid INTO this_command, place;
+  ignored := set_config('idempotency_claim.place', place::text, true);
+  RETURN this_command <> first_command + checks + 1;
+END
+$$;
+
+-- Completes the key of a page or a redirect, but only if the operation may have had an effect. Else
+-- the next request with the key runs. Returns what idempotency_store does.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_store_page(
+  principal uuid, id uuid, status integer, whole jsonb, resource_id uuid)
+RETURNS boolean
+LANGUAGE plpgsql
+AS $$
+DECLARE
+  has_effect boolean := @extschema@.idempotency_has_run_command(principal, id);
+  is_in_savepoint boolean :=
+    @extschema@.idempotency_store(principal, id, -status, whole, resource_id);
+BEGIN
+  -- Most redirects follow a write, so they are not worth the closer look.
+  IF has_effect AND status < 300 THEN
+    has_effect := @extschema@.idempotency_may_have_written('@extschema@.idempotency_keys');
+  END IF;
+  IF NOT has_effect THEN
+    DELETE FROM @extschema@.idempotency_keys AS k
+    WHERE k.principal_id = principal AND k.key = id;
+  END IF;
+  RETURN is_in_savepoint;
+END
+$$;
+
+-- The planner puts these expressions in the place of each call. given has the headers of the
+-- handler, or is NULL.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_is_page(given jsonb)
+RETURNS boolean
+LANGUAGE sql IMMUTABLE
+RETURN (given ->> 'Content-Type' LIKE ANY ('{text/html%,application/xhtml%}')) IS TRUE;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_succeeds(status integer, given jsonb)
+RETURNS boolean
+LANGUAGE sql IMMUTABLE
+RETURN status BETWEEN 200 AND 299 OR (status BETWEEN 301 AND 303 AND given ? 'Location') IS TRUE;
+
+-- An error page leaves nothing behind, so the corrected form can use the key. Nor does an error
+-- with a secret.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_is_final_error(
+  status integer, given jsonb, is_secret boolean)
+RETURNS boolean
+LANGUAGE sql IMMUTABLE
+RETURN status = ANY (@extschema@.idempotency_final_errors())
+  AND NOT @extschema@.idempotency_is_page(given)
+  AND is_secret IS NOT TRUE;
+
+-- Whether a retry gets the same response from its JSON alone. ours are the headers that are made
+-- from it.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_is_plain(body text, document jsonb, given jsonb, ours json)
+RETURNS boolean
+LANGUAGE plpgsql
+AS $$
+BEGIN
+  IF (document IS NULL) <> (body IS NULL) OR document -> 'one_time_secret' IS NOT NULL THEN
+    RETURN false; -- the second one could be taken for the mark of a spent secret
+  ELSIF current_setting('idempotency.jsonb_limit', true) IS DISTINCT FROM 'off' THEN
+    IF octet_length(body)
+      > pg_size_bytes(nullif(@extschema@.idempotency_setting('jsonb_limit'), 'off'))
+    THEN
+      RETURN false;
+    END IF;
+  END IF;
+  RETURN given - 'Content-Type' <@ ours::jsonb
+    AND (NOT given ? 'Content-Type'
+      OR regexp_replace(given ->> 'Content-Type', '[ ;]*charset=utf-8$', '', 'i')
+        IS NOT DISTINCT FROM ours ->> 'Content-Type');
+END
+$$;
+
+-- The members of a body that decide about the response and its headers, if the body is too large
+-- for jsonb. Else NULL. The server takes 40 times the size of a text to make jsonb of it, and
+-- prints the zeros of each exponent. The operator -> of the type json builds no tree.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_members_if_large(body text)
+RETURNS jsonb
+LANGUAGE plpgsql IMMUTABLE
+AS $$
+DECLARE
+  ceiling CONSTANT integer := 2 * 1024 * 1024;
+  size bigint := octet_length(body);
+  valid json := body::json;  -- first, since a string without an end would make the search slow
+BEGIN
+  IF size <= ceiling THEN
+    SELECT size + coalesce(sum(left(token[1], 8)::integer), 0) INTO size
+    FROM regexp_matches(body, $re$"(?:[^"\\]|\\.)*"|[eE][-+]?0*([1-9][0-9]{2,})$re$, 'g') AS token;
+  END IF;
+  IF size <= ceiling THEN
+    RETURN NULL;
+  END IF;
+  RETURN (
+    SELECT coalesce(jsonb_object_agg(name, value::jsonb), '{}')
+    FROM unnest(ARRAY['id', 'version', 'code']) AS name,
+      LATERAL (SELECT (valid -> name)::text OFFSET 0) AS member (value)
+    WHERE octet_length(value) <= 100 AND value ~ '^"|^[^eE]*$');
+END
+$$;
+
+-- Completes the key with a final response, or gives it back. id is NULL for a request without a
+-- key. given has the headers of the handler. Without them, the response is JSON. The body is text
+-- or binary, and never empty. expiry is that of idempotency_store.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_end(
+  principal uuid, id uuid, status integer, body text, binary_body bytea, given jsonb,
+  is_secret boolean, has_effect boolean, resource_id uuid, location text,
+  expiry timestamptz DEFAULT NULL)
+RETURNS @extschema@.idempotency_ending
+LANGUAGE plpgsql
+AS $$
+DECLARE
+  size integer := coalesce(octet_length(body), length(binary_body), 0);
+  members jsonb;
+  document jsonb;
+  named_id text;
+  headers json;
+  is_plain boolean;
+  whole jsonb;
+  ignored text;
+BEGIN
+  IF size > 64 * 1024 * 1024
+    OR current_setting('idempotency.response_limit', true) IS DISTINCT FROM '64MB'
+  THEN
+    IF id IS NOT NULL THEN
+      ignored := @extschema@.idempotency_check_size(size);
+    END IF;
+  END IF;
+
+  IF coalesce(nullif(given ->> 'Content-Type', '') LIKE '%json%', true) THEN
+    BEGIN
+      -- Most bodies are short, and have nothing like an exponent.
+      IF given IS NOT NULL
+        AND (size > 2 * 1024 * 1024 OR body ~ '[eE][-+]?[0-9]{3,}([],}[:space:]]|$)')
+      THEN
+        members := @extschema@.idempotency_members_if_large(body);
+      END IF;
+      document := coalesce(members, body::jsonb);
+    EXCEPTION WHEN data_exception OR program_limit_exceeded OR statement_too_complex THEN
+      IF id IS NOT NULL AND given IS NULL THEN
+        RAISE EXCEPTION USING
+          ERRCODE = SQLSTATE,
+          MESSAGE = 'the response body cannot be stored as JSON',
+          DETAIL = SQLERRM || '.',
+          HINT = 'Return JSON from the operation, or no body.';
+      END IF;
+    END;
+  END IF;
+  named_id := document ->> 'id';
+  IF resource_id IS NULL AND length(named_id) = 36 THEN
+    resource_id := CASE WHEN @extschema@.idempotency_is_uuid(named_id) THEN named_id::uuid END;
+  END IF;
+  headers := @extschema@.idempotency_headers(status, document, resource_id, location, false);
+  -- Plain JSON is stored as such, so that people can query it.
+  IF given IN (
+      '{"Content-Type": "application/json"}',
+      '{"Content-Type": "application/json; charset=utf-8"}')
+    AND members IS NULL
+    AND status / 100 = 2
+    AND NOT document ? 'one_time_secret'
+    AND current_setting('idempotency.jsonb_limit', true) = 'off'
+  THEN
+    is_plain := true; -- the usual case, in less time
+  ELSE
+    is_plain := given IS NULL
+      OR binary_body IS NULL AND members IS NULL
+        AND @extschema@.idempotency_is_plain(body, document, given, headers);
+    IF NOT is_plain THEN
+      headers := headers::jsonb || given;
+    END IF;
+  END IF;
+
+  -- An operation may pass on the problem of another service, whose request is still running. This
+  -- one has no final response yet either.
+  IF id IS NULL OR status = 409 AND document ->> 'code' = 'request_in_progress' THEN
+    RETURN (@extschema@.idempotency_succeeds(status, given), headers, NULL::text, NULL::boolean);
+  ELSIF is_secret THEN -- always with a status of 2xx, by which it is found
+    RETURN (true, headers, NULL::text,
+      @extschema@.idempotency_store(principal, id, CASE WHEN status < 300 THEN status ELSE 200 END,
+        '{"one_time_secret": true}', resource_id, expiry));
+  ELSIF is_plain THEN
+    RETURN (true, headers, document::text,
+      @extschema@.idempotency_store(principal, id, status, document, resource_id, expiry));
+  END IF;
+
+  whole := jsonb_strip_nulls(
+    jsonb_build_object('headers', headers, 'body', body, 'base64', encode(binary_body, 'base64')));
+  IF NOT has_effect AND (status / 100 = 3 OR @extschema@.idempotency_is_page(given)) THEN
+    RETURN (true, headers, NULL::text,
+      @extschema@.idempotency_store_page(principal, id, status, whole, resource_id));
+  END IF;
+  RETURN (true, headers, NULL::text,
+    @extschema@.idempotency_store(principal, id, -status, whole, resource_id, expiry));
+END
+$$;
+
+GRANT EXECUTE ON FUNCTION
+  @extschema@.idempotency_given_headers,
+  @extschema@.idempotency_has_run_command,
+  @extschema@.idempotency_store_page,
+  @extschema@.idempotency_is_page,
+  @extschema@.idempotency_succeeds,
+  @extschema@.idempotency_is_final_error,
+  @extschema@.idempotency_is_plain,
+  @extschema@.idempotency_members_if_large,
+  @extschema@.idempotency_end
+TO PUBLIC;
+-- The fingerprint in PL/pgSQL: canonical JSON (RFC 8785). No function here is in the language sql,
+-- because PostgreSQL would parse and plan it again in each request.
+
+-- The shortest digits of the double that is nearest to a number, laid out as in ECMAScript.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_canonical_number(number text)
+RETURNS text
+LANGUAGE plpgsql IMMUTABLE
+AS $$
+DECLARE
+  value double precision;
+  sign text := CASE WHEN number LIKE '-%' THEN '-' ELSE '' END;
+  parts text[];
+  digits text;
+  point integer; -- the value is 0.DIGITS times ten to the power of point
+  shorter text;
+BEGIN
+  IF number ~ '^(0|-?[1-9]\d{0,14})$' THEN
+    RETURN number;
+  END IF;
+  BEGIN
+    value := ltrim(number, '-');
+  EXCEPTION WHEN numeric_value_out_of_range THEN
+    IF number ~ '[eE]-' OR number ~ '^-?0\.0[^eE]*$' THEN
+      RETURN '0';
+    END IF;
+    RAISE;
+  END;
+  IF value = 0 THEN
+    RETURN '0';
+  END IF;
+  parts := regexp_match(value::text, '^(\d+)\.?(\d*)e?(.*)$');
+  digits := ltrim(parts[1] || parts[2], '0');
+  point := length(digits) - length(parts[2]) + coalesce(nullif(parts[3], ''), '0')::integer;
+  digits := rtrim(digits, '0');
+  -- The server's digits are one too many if the shortest ones lie half way between two doubles.
+  shorter := round(('0.' || digits)::numeric, greatest(length(digits) - 1, 1));
+  IF length(digits) > 15
+    AND point < 300
+    AND (shorter || 'e' || point)::double precision = value
+  THEN
+    point := point + left(shorter, 1)::integer;
+    digits := trim('0' FROM replace(shorter, '.', ''));
+  END IF;
+  RETURN sign || CASE
+    WHEN point BETWEEN 1 AND 21 THEN rpad(left(digits, point), point, '0')
+      || coalesce('.' || nullif(substr(digits, point + 1), ''), '')
+    WHEN point BETWEEN -5 AND 0 THEN '0.' || repeat('0', -point) || digits
+    ELSE left(digits, 1)
+      || coalesce('.' || nullif(substr(digits, 2), ''), '')
+      || 'e' || CASE WHEN point > 0 THEN '+' ELSE '' END || point - 1
+  END;
+END
+$$;
+
+-- U+0000 cannot be in a text: idempotency_canonical_json has put U+0001 U+0001 in its place, and
+-- U+0001 U+0002 in place of U+0001.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_canonical_string(value text)
+RETURNS text
+LANGUAGE plpgsql IMMUTABLE
+AS $$
+BEGIN
+  IF strpos(value, E'\u0001') = 0 THEN
+    RETURN to_json(value)::text;
+  END IF;
+  RETURN (
+    SELECT '"' || string_agg(substr(part, 2, length(part) - 2), '\u0000' ORDER BY number) || '"'
+    FROM (
+      SELECT to_json(replace(part, E'\u0001\u0002', E'\u0001'))::text AS part, number
+      FROM string_to_table(value, E'\u0001\u0001') WITH ORDINALITY AS parts (part, number)
+    ) AS escaped);
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_canonical_value(value json, depth integer DEFAULT 1)
+RETURNS text
+LANGUAGE plpgsql IMMUTABLE
+AS $$
+DECLARE
+  canonical text;
+  has_duplicate boolean;
+BEGIN
+  IF depth > 500 THEN -- the server's stack has room for about 650
+    RAISE statement_too_complex USING MESSAGE = 'nesting too deep';
+  END IF;
+  CASE json_typeof(value)
+    WHEN 'object' THEN
+      -- Members are ordered by their UTF-16 code units: characters from U+E000 to U+FFFF come last.
+      SELECT
+        '{' || coalesce(string_agg(
+          @extschema@.idempotency_canonical_string(name)
+            || ':' || @extschema@.idempotency_canonical_value(member, depth + 1),
+          ','
+          ORDER BY CASE
+            WHEN name !~ '[\uE000-\U0010FFFF]' THEN name
+            ELSE (
+              SELECT string_agg(
+                chr(CASE
+                  WHEN code < 57344 THEN code
+                  WHEN code < 65536 THEN code + 1048576
+                  ELSE code - 8192
+                END),
+                '' ORDER BY number)
+              FROM (
+                SELECT ascii(c) AS code, number
+                FROM regexp_split_to_table(name, '') WITH ORDINALITY AS characters (c, number)
+              ) AS codes)
+          END COLLATE "C"), '') || '}',
+        count(*) > count(DISTINCT name)
+      INTO canonical, has_duplicate
+      FROM json_each(value) AS members (name, member);
+      IF has_duplicate THEN
+        RAISE duplicate_json_object_key_value USING MESSAGE = 'duplicate member name';
+      END IF;
+    WHEN 'array' THEN
+      SELECT '[' || coalesce(string_agg(
+        @extschema@.idempotency_canonical_value(item, depth + 1), ',' ORDER BY number), '') || ']'
+      INTO canonical
+      FROM json_array_elements(value) WITH ORDINALITY AS items (item, number);
+    WHEN 'string' THEN
+      canonical := @extschema@.idempotency_canonical_string(value #>> '{}');
+    WHEN 'number' THEN
+      canonical := @extschema@.idempotency_canonical_number(btrim(value::text, E' \t\n\r'));
+    ELSE
+      canonical := btrim(value::text, E' \t\n\r');
+  END CASE;
+  RETURN canonical;
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_canonical_json(document text)
+RETURNS text
+LANGUAGE plpgsql IMMUTABLE STRICT
+SET search_path = pg_catalog, pg_temp
+SET extra_float_digits = 1
+AS $$
+DECLARE
+  value json;
+BEGIN
+  value := CASE
+    WHEN strpos(document, '\u000') = 0 THEN document
+    ELSE replace(replace(replace(document,
+      '\\', '\u005c'),
+      '\u0001', '\u0001\u0002'),
+      '\u0000', '\u0001\u0001')
+  END;
+  RETURN @extschema@.idempotency_canonical_value(value);
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_fingerprint(method text, path text, body bytea)
+RETURNS bytea
+LANGUAGE plpgsql IMMUTABLE
+SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  IF method IS NULL OR path IS NULL THEN
+    PERFORM @extschema@.idempotency_require('method', method),
+      @extschema@.idempotency_require('path', path);
+  ELSIF method = '' THEN
+    RAISE invalid_parameter_value USING
+      MESSAGE = 'method must not be empty',
+      HINT = 'Pass the method of the request, such as ''POST''.';
+  ELSIF path !~ '^/[^?#]*$' THEN
+    RAISE invalid_parameter_value USING
+      MESSAGE = 'path must start with a slash and have no query',
+      DETAIL = 'The fingerprint covers the path as the client sent it, up to the question mark.',
+      HINT = 'Pass a path such as ''/api/v1/orders''.';
+  END IF;
+  BEGIN
+    body := convert_to(@extschema@.idempotency_canonical_json(convert_from(body, 'UTF8')), 'UTF8');
+  EXCEPTION WHEN data_exception OR statement_too_complex THEN
+    NULL; -- it counts as it is
+  END;
+  RETURN sha256(
+    convert_to(upper(method COLLATE "C") || E'\n' || path || E'\n', 'UTF8') || coalesce(body, ''));
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_fingerprint(method text, path text, body text DEFAULT NULL)
+RETURNS bytea
+LANGUAGE plpgsql IMMUTABLE
+AS $$
+BEGIN
+  RETURN @extschema@.idempotency_fingerprint($1, $2, pg_catalog.convert_to($3, 'UTF8'));
+END
+$$;
+
+GRANT EXECUTE ON FUNCTION
+  @extschema@.idempotency_canonical_number,
+  @extschema@.idempotency_canonical_string,
+  @extschema@.idempotency_canonical_value,
+  @extschema@.idempotency_canonical_json
+TO PUBLIC;
+REVOKE ALL ON FUNCTION
+  @extschema@.idempotency_fingerprint(text, text, bytea),
+  @extschema@.idempotency_fingerprint(text, text, text)
+FROM PUBLIC;
+-- The header Idempotency-Key, and the HTTP functions of versions 1.0 and 1.2, in PL/pgSQL.
+
+-- Whether a header is a key in every format, as it stands. The planner puts this expression in the
+-- place of each call.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_is_uuidv7(value text)
+RETURNS boolean
+LANGUAGE sql STABLE
+RETURN value LIKE '______________7%'
+  AND pg_catalog.strpos('89ab', pg_catalog.substr(value, 20, 1)) > 0
+  AND @extschema@.idempotency_is_uuid(value);
+
+-- The value of a header Idempotency-Key, bare or as a quoted string (RFC 9651), whose parameters
+-- are ignored. NULL if it does not have the format.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_key_of_header(
+  value text, format text DEFAULT @extschema@.idempotency_setting('key_format'))
+RETURNS uuid
+LANGUAGE plpgsql STABLE
+-- With the paths of its callers in turn, the server would plan it again each time.
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  bare text;
+  is_quoted boolean;
+BEGIN
+  IF @extschema@.idempotency_is_uuidv7(value) THEN
+    RETURN value::uuid;
+  END IF;
+
+  bare := btrim(value, E' \t');
+  is_quoted := bare LIKE '"%';
+  IF is_quoted THEN
+    -- The string, the name of a parameter, and a line for each type that its value can have.
+    bare := substring(bare FROM
+      '^"((?:[ !#-\[\]-~]|\\["\\])*)"'
+      '(?:; *[a-z*][a-z0-9_.*-]*(?:=(?:'
+        '-?\d{1,12}\.\d{1,3}'
+        '|-?\d{1,15}'
+        '|"(?:[ !#-\[\]-~]|\\["\\])*"'
+        '|[A-Za-z*][-!#$%&''*+.^_`|~0-9A-Za-z:/]*'
+        '|:[A-Za-z0-9+/=]*:'
+        '|\?[01]'
+        '|@-?\d{1,15}'
+        '|%"(?:[ !#$&-~]|%[0-9a-f]{2})*"'
+      '))?)*$');
+    bare := regexp_replace(bare, '\\(.)', '\1', 'g');
+  END IF;
+
+  IF @extschema@.idempotency_is_uuid(bare)
+    AND bare <> '00000000-0000-0000-0000-000000000000'
+    AND (format <> 'uuidv7'
+      OR substr(bare, 15, 1) = '7' AND strpos('89abAB', substr(bare, 20, 1)) > 0)
+  THEN
+    RETURN bare::uuid;
+  ELSIF NOT is_quoted AND bare !~ '^[!#-+.-~-]*$' THEN -- a comma separates two keys
+    RETURN NULL;
+  ELSIF length(bare) BETWEEN 1 AND 255
+    AND (format = 'text'
+      OR is_quoted AND bare ~ '^\d{1,20}$') -- some browsers send such a number with each form
+  THEN
+    RETURN @extschema@.idempotency_key(bare);
+  END IF;
+  RETURN NULL;
+END
+$$;
+
+-- Whether the client has sent this very key, and it is of the kind that steps have. A key of the
+-- format text has that version too, but it is a hash.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_could_be_step(key uuid, given text)
+RETURNS boolean
+LANGUAGE sql IMMUTABLE
+RETURN key::text LIKE '______________8%'
+  AND pg_catalog.strpos(pg_catalog.lower(given), key::text) > 0;
+
+-- If the application is killed, its key is free again within a second. PostgreSQL on Windows
+-- refuses this parameter.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_watch_client()
+RETURNS text
+LANGUAGE sql
+RETURN CASE
+  WHEN pg_catalog.current_setting('client_connection_check_interval') = '0'
+    AND pg_catalog.current_setting('dynamic_shared_memory_type') <> 'windows'
+  THEN pg_catalog.set_config('client_connection_check_interval', '1s', true)
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_as_text(
+  response @extschema@.idempotency_http_response,
+  OUT status integer, OUT headers json, OUT body text)
+LANGUAGE plpgsql
+AS $$
+BEGIN
+  IF response.binary_body IS NOT NULL THEN
+    RAISE feature_not_supported USING
+      MESSAGE = 'the stored response is binary',
+      DETAIL = 'idempotency_close has stored it, and this function returns only text.',
+      HINT = 'Update the library of this service.';
+  END IF;
+  status := response.status;
+  headers := response.headers;
+  body := response.body;
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_begin_request(
+  principal_id uuid,
+  key text,
+  action text,
+  request_sha256 bytea,
+  location text DEFAULT NULL,
+  correlation_id text DEFAULT NULL,
+  ttl interval DEFAULT NULL,
+  at timestamptz DEFAULT NULL,
+  OUT status integer,
+  OUT headers json,
+  OUT body text
+)
+LANGUAGE plpgsql
+SET search_path = pg_catalog, pg_temp
+AS $$
+#variable_conflict use_variable
+DECLARE
+  id uuid := @extschema@.idempotency_key_of_header(key);
+  could_be_step boolean := @extschema@.idempotency_could_be_step(id, key);
+  label text := '';
+  claim @extschema@.idempotency_claim_result;
+  ignored text;
+BEGIN
+  IF principal_id IS NULL OR key IS NULL THEN
+    RETURN; -- the header has no effect
+  ELSIF id IS NULL THEN
+    SELECT p.status, p.headers, p.body INTO status, headers, body
+    FROM @extschema@.idempotency_problem('validation_failed', correlation_id, key) AS p;
+    RETURN;
+  END IF;
+
+  -- Libraries of 1.2 run their steps with this function, always in the format text.
+  IF could_be_step AND action <> '' AND @extschema@.idempotency_setting('key_format') <> 'text' THEN
+    label := '(header) ';
+  END IF;
+  claim := @extschema@.idempotency_claim(
+    principal_id, id, label || action, request_sha256, ttl, at, true, id);
+  IF claim.outcome = 'started' THEN
+    ignored := @extschema@.idempotency_watch_client();
+    RETURN;
+  ELSIF claim.outcome = 'replay'
+    AND could_be_step
+    AND @extschema@.idempotency_is_of_other_kind(
+      '@extschema@.idempotency_keys', principal_id, id, action, false)
+  THEN
+    claim.outcome := 'reuse';
+  END IF;
+
+  SELECT * INTO status, headers, body
+  FROM @extschema@.idempotency_as_text(
+    @extschema@.idempotency_response(claim, location, correlation_id));
+  IF claim.outcome IN ('waited', 'unknown_principal') THEN
+    RAISE EXCEPTION USING
+      ERRCODE = CASE claim.outcome WHEN 'waited' THEN 'IK001' ELSE '23503' END,
+      MESSAGE = CASE claim.outcome
+        WHEN 'waited' THEN 'the first request with this key is still running'
+        ELSE 'the principal does not exist'
+      END,
+      DETAIL = (
+        SELECT row_to_json(response)
+        FROM (SELECT status AS status, headers AS headers, body AS body) AS response),
+      HINT = 'Roll back, and send the response in the detail.';
+  END IF;
+END
+$$;
+
+-- A function with the privileges of its owner cannot see who calls it. The check of its argument
+-- can.
+CREATE DOMAIN @extschema@.idempotency_id_from_reader AS uuid
+CONSTRAINT caller_may_read_idempotency_keys
+CHECK (pg_catalog.has_any_column_privilege('@extschema@.idempotency_keys'::text, 'SELECT'));
+
+-- Whether the foreign keys of the table accept a principal. The caller may have no privileges on
+-- the table of principals.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_has_principal(id @extschema@.idempotency_id_from_reader)
+RETURNS boolean
+LANGUAGE plpgsql STABLE SECURITY DEFINER
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  query text;
+  is_there boolean;
+BEGIN
+  FOR query IN
+    SELECT format('SELECT EXISTS (SELECT FROM %s %s WHERE %I = $1)',
+      CASE WHEN relkind <> 'p' THEN 'ONLY' END, confrelid::regclass, theirs.attname)
+    FROM pg_constraint
+    JOIN pg_class AS principals ON principals.oid = confrelid
+    JOIN pg_attribute AS ours ON ours.attrelid = conrelid AND ARRAY[ours.attnum] = conkey
+    JOIN pg_attribute AS theirs ON theirs.attrelid = confrelid AND theirs.attnum = confkey[1]
+    WHERE conrelid = '@extschema@.idempotency_keys'::regclass
+    AND contype = 'f'
+    AND conparentid = 0
+    AND ours.attname = 'principal_id'
+    -- If the owner cannot see all principals, or must not run code of their owner, the claim of the
+    -- key decides.
+    AND has_column_privilege(confrelid, theirs.attnum, 'SELECT')
+    AND NOT row_security_active(confrelid)
+    AND pg_has_role(principals.relowner, CURRENT_USER, 'MEMBER')
+  LOOP
+    EXECUTE query INTO is_there USING id::uuid;
+    IF NOT is_there THEN
+      RETURN false;
+    END IF;
+  END LOOP;
+  RETURN true;
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_find_request(
+  principal_id uuid,
+  key text,
+  request_sha256 bytea DEFAULT NULL,
+  location text DEFAULT NULL,
+  correlation_id text DEFAULT NULL,
+  at timestamptz DEFAULT NULL,
+  OUT status integer,
+  OUT headers json,
+  OUT body text
+)
+LANGUAGE plpgsql STABLE
+SET search_path = pg_catalog, pg_temp
+AS $$
+#variable_conflict use_variable
+DECLARE
+  id uuid := @extschema@.idempotency_key_of_header(key);
+  stored record;
+  claim @extschema@.idempotency_claim_result;
+BEGIN
+  IF principal_id IS NULL OR key IS NULL THEN
+    RETURN; -- the header has no effect
+  ELSIF id IS NULL THEN
+    SELECT p.status, p.headers, p.body INTO status, headers, body
+    FROM @extschema@.idempotency_problem('validation_failed', correlation_id, key) AS p;
+    RETURN;
+  ELSIF length(request_sha256) <> 32 THEN
+    RAISE invalid_parameter_value USING
+      MESSAGE = 'request_sha256 must have 32 bytes',
+      DETAIL = format('It has %s.', length(request_sha256)),
+      HINT = 'Pass idempotency_fingerprint(method, path, body), or another SHA-256 value.';
+  ELSIF NOT isfinite(at) THEN
+    RAISE invalid_parameter_value USING
+      MESSAGE = '"at" must be finite',
+      HINT = 'Leave it out to use the server''s clock.';
+  END IF;
+
+  SELECT * INTO stored
+  FROM @extschema@.idempotency_keys AS k
+  WHERE k.principal_id = principal_id AND k.key = id;
+  IF NOT FOUND THEN
+    IF NOT @extschema@.idempotency_has_principal(principal_id) THEN
+      SELECT p.status, p.headers, p.body INTO status, headers, body
+      FROM @extschema@.idempotency_problem('unknown_principal', correlation_id) AS p;
+    END IF;
+  ELSIF stored.expires_at <= coalesce(at, clock_timestamp()) THEN
+    RETURN;
+  ELSIF stored.state = 'in_progress' AND stored.response_status IN (100, 101) THEN -- own commits
+    SELECT p.status, p.headers, p.body INTO status, headers, body
+    FROM @extschema@.idempotency_problem('request_in_progress', correlation_id) AS p;
+  ELSIF stored.state = 'completed' THEN
+    claim := (
+      CASE WHEN stored.request_sha256 <> request_sha256 THEN 'reuse' ELSE 'replay' END,
+      stored.response_status, stored.response_body, stored.resource_id, NULL, NULL, NULL);
+    IF claim.outcome = 'replay' AND claim.response_status = 102 THEN
+      RETURN; -- its steps have begun
+    ELSIF @extschema@.idempotency_could_be_step(id, key)
+      AND @extschema@.idempotency_is_of_other_kind(
+        '@extschema@.idempotency_keys', principal_id, id, NULL, false)
+    THEN
+      claim.outcome := 'reuse';
+    END IF;
+    SELECT * INTO status, headers, body
+    FROM @extschema@.idempotency_as_text(
+      @extschema@.idempotency_response(claim, location, correlation_id));
+  END IF;
+END
+$$;
+
+-- given has the headers of the handler. Without them, the response is JSON.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_end_text(
+  principal_id uuid, key text, status integer, body text, one_time_secret boolean,
+  resource_id uuid, location text, given jsonb)
+RETURNS @extschema@.idempotency_end_result
+LANGUAGE plpgsql
+AS $$
+DECLARE
+  id uuid;
+  ending @extschema@.idempotency_ending;
+BEGIN
+  IF status IS NULL THEN
+    PERFORM @extschema@.idempotency_require('status', NULL);
+  END IF;
+  id := CASE WHEN principal_id IS NOT NULL THEN @extschema@.idempotency_key_of_header(key) END;
+  IF id IS NOT NULL
+    AND NOT @extschema@.idempotency_succeeds(status, given)
+    AND NOT @extschema@.idempotency_is_final_error(status, given, one_time_secret)
+  THEN
+    RETURN (false, '{}'::json, nullif(body, ''));
+  END IF;
+  ending := @extschema@.idempotency_end(principal_id, id,
+    status, nullif(body, ''), NULL, given, one_time_secret, false, resource_id, location);
+  RETURN (ending.stored, ending.headers, coalesce(ending.new_body, nullif(body, '')));
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_end_request(
+  principal_id uuid,
+  key text,
+  status integer,
+  body text DEFAULT NULL,
+  one_time_secret boolean DEFAULT false,
+  resource_id uuid DEFAULT NULL,
+  location text DEFAULT NULL
+)
+RETURNS @extschema@.idempotency_end_result
+LANGUAGE plpgsql
+SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  RETURN @extschema@.idempotency_end_text(
+    principal_id, key, status, body, one_time_secret, resource_id, location, NULL);
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_end_with_headers(
+  principal_id uuid,
+  key text,
+  status integer,
+  body text DEFAULT NULL,
+  one_time_secret boolean DEFAULT false,
+  resource_id uuid DEFAULT NULL,
+  location text DEFAULT NULL,
+  headers json DEFAULT '{}'
+)
+RETURNS @extschema@.idempotency_end_result
+LANGUAGE plpgsql
+SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  RETURN @extschema@.idempotency_end_text(
+    principal_id, key, status, body, one_time_secret, resource_id, location,
+    @extschema@.idempotency_given_headers(headers::jsonb));
+END
+$$;
+
+GRANT EXECUTE ON FUNCTION
+  @extschema@.idempotency_is_uuidv7,
+  @extschema@.idempotency_key_of_header,
+  @extschema@.idempotency_could_be_step,
+  @extschema@.idempotency_watch_client,
+  @extschema@.idempotency_as_text,
+  @extschema@.idempotency_has_principal,
+  @extschema@.idempotency_find_request,
+  @extschema@.idempotency_end_text,
+  @extschema@.idempotency_end_with_headers
+TO PUBLIC;
+REVOKE ALL ON FUNCTION
+  @extschema@.idempotency_begin_request,
+  @extschema@.idempotency_end_request
+FROM PUBLIC;
+-- The cleanup and the statistics in PL/pgSQL.
+
+-- Deletes one batch with the privileges of the owner of the table. A retry may still wait for the
+-- request of a key that has just expired. It uses the settings that its caller has read.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_delete_expired(batch_size integer)
+RETURNS integer
+LANGUAGE plpgsql SECURITY DEFINER
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  moment timestamptz := clock_timestamp() - greatest(
+    coalesce(nullif(current_setting('idempotency_valid.wait_timeout', true), ''), '10s')::interval,
+    '0');
+  deleted integer;
+BEGIN
+  IF batch_size < 1 THEN
+    RAISE invalid_parameter_value USING
+      MESSAGE = 'batch_size must be positive',
+      HINT = 'Leave it out to use idempotency.cleanup_batch_size.';
+  ELSIF (
+    SELECT count(*) < 5
+    FROM pg_attribute
+    WHERE attrelid = '@extschema@.idempotency_keys'::regclass
+    AND attname IN ('principal_id', 'key', 'request_sha256', 'response_status', 'expires_at'))
+  THEN
+    -- An application may have a table of the same name, with rows that expire too.
+    RAISE SQLSTATE 'IK005' USING
+      MESSAGE = 'table idempotency_keys has an unexpected definition',
+      DETAIL = 'It lacks some of our columns, so the cleanup deletes nothing.',
+      HINT = 'Run SELECT @extschema@.idempotency_install(); which says what to do.';
+  ELSIF (
+    SELECT pg_get_userbyid(relowner) <> CURRENT_USER
+    FROM pg_class
+    WHERE oid = '@extschema@.idempotency_keys'::regclass)
+  THEN
+    RAISE insufficient_privilege USING
+      MESSAGE = 'the functions of pg_idempotency do not belong to '
+        'the owner of the table idempotency_keys',
+      HINT = 'Run migrations/migrate up as a superuser, or as a member of both roles.';
+  END IF;
+
+  DELETE FROM @extschema@.idempotency_keys
+  WHERE ctid = ANY (ARRAY(
+    SELECT ctid
+    FROM @extschema@.idempotency_keys
+    WHERE expires_at <= moment
+    ORDER BY expires_at
+    LIMIT coalesce(
+      batch_size,
+      nullif(current_setting('idempotency_valid.cleanup_batch_size', true), '')::integer,
+      1000)
+    FOR UPDATE SKIP LOCKED));
+  GET DIAGNOSTICS deleted = ROW_COUNT;
+  RETURN deleted;
+END
+$$;
+
+CREATE OR REPLACE PROCEDURE @extschema@.idempotency_cleanup(batch_size integer DEFAULT NULL)
+LANGUAGE plpgsql
+AS $$
+DECLARE
+  deleted integer;
+  total bigint := 0;
+BEGIN
+  PERFORM @extschema@.idempotency_setting('wait_timeout');
+  IF batch_size IS NULL THEN
+    PERFORM @extschema@.idempotency_setting('cleanup_batch_size');
+  END IF;
+  LOOP
+    deleted := @extschema@.idempotency_delete_expired(batch_size);
+    COMMIT;
+    EXIT WHEN deleted OPERATOR(pg_catalog.=) 0;
+    total := total OPERATOR(pg_catalog.+) deleted;
+  END LOOP;
+  RAISE NOTICE 'expired idempotency keys deleted: %', total;
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_stats(
+  OUT keys bigint,
+  OUT expired bigint,
+  OUT earliest_expiry timestamptz,
+  OUT table_bytes bigint,
+  OUT index_bytes bigint
+)
+LANGUAGE sql STABLE
+SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT greatest(reltuples, 0), count(k.expires_at), min(k.expires_at),
+    pg_table_size(oid), pg_indexes_size(oid)
+  FROM pg_class
+  LEFT JOIN (
+    SELECT expires_at
+    FROM @extschema@.idempotency_keys
+    WHERE expires_at <= now()
+    ORDER BY expires_at
+    LIMIT 10000) AS k ON true
+  WHERE oid = '@extschema@.idempotency_keys'::regclass
+  GROUP BY oid, reltuples
+$$;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_schedule_cleanup()
+RETURNS bigint
+LANGUAGE plpgsql
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  schedule text := '*/5 * * * *';
+  command text := 'CALL @extschema@.idempotency_cleanup(NULL::integer)';
+  -- Null also if the caller may not read this setting, as on a managed server.
+  cron_database text := (SELECT setting FROM pg_settings WHERE name = 'cron.database_name');
+  from_there text := format('SELECT cron.schedule_in_database(%L, %L, %L, %L);',
+    'idempotency_cleanup ' || current_database(), schedule, command, current_database());
+BEGIN
+  IF to_regnamespace('cron') IS NULL THEN
+    RAISE undefined_object USING
+      MESSAGE = 'extension pg_cron is not installed in this database',
+      DETAIL = 'The scheduled cleanup is a job of pg_cron. '
+        'CALL idempotency_cleanup() works without it.',
+      HINT = CASE
+        WHEN cron_database = current_database() THEN 'CREATE EXTENSION pg_cron;'
+        WHEN cron_database IS NOT NULL THEN
+          format('Run this in the database %I: %s', cron_database, from_there)
+        ELSE 'Create the extension pg_cron in the database that cron.database_name names, '
+          'usually postgres. Run this there: ' || from_there
+      END;
+  END IF;
+  RETURN cron.schedule('idempotency_cleanup', schedule, command);
+END
+$$;
+
+REVOKE ALL ON FUNCTION
+  @extschema@.idempotency_stats(),
+  @extschema@.idempotency_schedule_cleanup(),
+  @extschema@.idempotency_delete_expired(integer)
+FROM PUBLIC;
+REVOKE ALL ON PROCEDURE @extschema@.idempotency_cleanup(integer) FROM PUBLIC;
+-- idempotency_open in PL/pgSQL: claims the key of an HTTP request or of one of its steps, and tells
+-- the library what to do next.
+
+-- The values of the hidden field as one key. Different ones become a list, which is refused as two
+-- headers are.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_form_key(fields jsonb)
+RETURNS text
+LANGUAGE plpgsql IMMUTABLE
+AS $$
+BEGIN
+  IF fields -> 1 IS NULL THEN
+    RETURN nullif(fields ->> 0, ''); -- the usual case, without a query
+  END IF;
+  RETURN (
+    SELECT string_agg(DISTINCT field, ', ')
+    FROM jsonb_array_elements_text(fields) AS field
+    WHERE field <> '');
+END
+$$;
+
+-- Only idempotency_app may call it. It has to check again that the table is ours, without
+-- idempotency_own_principals.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_add_own_principal(id uuid)
+RETURNS boolean
+LANGUAGE plpgsql SECURITY DEFINER
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  principals regclass := to_regclass('@extschema@.principals');
+BEGIN
+  PERFORM FROM pg_class
+  WHERE oid = principals AND pg_get_userbyid(relowner) = CURRENT_USER
+  AND (
+    EXISTS (
+      SELECT FROM pg_constraint
+      WHERE conrelid = principals AND conname = 'made_by_pg_idempotency')
+    OR obj_description(principals, 'pg_class') LIKE 'Who sends requests; idempotency keys %')
+  AND NOT EXISTS (
+    SELECT FROM pg_attribute
+    WHERE attrelid = principals AND attnum > 1 AND NOT attisdropped);
+  IF NOT FOUND THEN
+    RAISE WARNING 'could not add the principal of a request' USING
+      DETAIL = 'The table principals and the functions of pg_idempotency have different owners.',
+      HINT = 'Run migrations/migrate up as a superuser, or as a member of both roles.';
+    RETURN false;
+  END IF;
+  EXECUTE format('INSERT INTO %s (id) VALUES ($1) ON CONFLICT DO NOTHING', principals) USING id;
+  RETURN true;
+EXCEPTION WHEN insufficient_privilege OR integrity_constraint_violation THEN
+  RAISE WARNING 'could not add the principal of a request' USING
+    DETAIL = SQLERRM || '.',
+    HINT = 'Insert it before the request.';
+  RETURN false;
+END
+$$;
+
+-- Claims the key of a form after the outcome reuse. If its row is a draft, this request takes its
+-- place.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_claim_over_draft(
+  principal uuid, id uuid, action text, fingerprint bytea, ttl interval, attempt uuid,
+  OUT claim @extschema@.idempotency_claim_result, OUT replaced_draft text)
+LANGUAGE plpgsql
+AS $$
+DECLARE
+  was_draft boolean;
+BEGIN
+  FOR tries IN 1..100 LOOP -- more than the requests of one form that run at the same time
+    SELECT * INTO was_draft, replaced_draft
+    FROM @extschema@.idempotency_take_draft(
+      '@extschema@.idempotency_keys', principal, id, fingerprint);
+    -- Also without a draft: the first click of a double click may have replaced it just now.
+    claim := @extschema@.idempotency_claim(
+      principal, id, action, fingerprint, ttl, NULL, true, id, attempt);
+    EXIT WHEN claim.outcome <> 'reuse' OR NOT was_draft;
+  END LOOP;
+END
+$$;
+
+-- The next step if the key was not started.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_next_after(
+  claim @extschema@.idempotency_claim_result, request jsonb, previous json, principal uuid)
+RETURNS @extschema@.idempotency_next
+LANGUAGE plpgsql
+AS $$
+DECLARE
+  location text := request ->> 'location';
+  response @extschema@.idempotency_http_response;
+  is_added boolean;
+BEGIN
+  IF claim.outcome = 'unknown_principal'
+    AND request -> 'create_principal' IS DISTINCT FROM 'false'
+  THEN
+    IF @extschema@.idempotency_adds_as_owner() THEN
+      is_added := @extschema@.idempotency_add_own_principal(principal);
+    ELSE
+      is_added := @extschema@.idempotency_add_principal(principal);
+    END IF;
+    IF is_added THEN
+      RETURN ('commit_and_again', NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
+    END IF;
+  END IF;
+
+  -- After a failover, another transaction can have the number of the caller's.
+  IF claim.outcome = 'replay' AND claim.created_at = (previous ->> 'created_at')::timestamptz THEN
+    IF pg_xact_status((previous ->> 'xid')::xid8) = 'committed' THEN
+      RETURN @extschema@.idempotency_with_response('committed',
+        @extschema@.idempotency_first_response(claim, location));
+    END IF;
+  END IF;
+
+  response := @extschema@.idempotency_response(claim, location, request ->> 'correlation_id');
+  IF claim.outcome = 'replay' AND request -> 'replay_cookies' = 'true' THEN
+    response.headers := @extschema@.idempotency_with_cookies(
+      response.headers, claim.response_status, claim.response_body);
+  END IF;
+  RETURN @extschema@.idempotency_with_response(
+    CASE
+      WHEN request ->> 'step' IS NOT NULL AND response.status = 200 THEN 'skip'
+      WHEN request ->> 'attempt' IS NOT NULL AND claim.outcome = 'in_progress' THEN 'wait'
+      ELSE 'send'
+    END,
+    response);
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_open(request jsonb, previous json DEFAULT NULL)
+RETURNS @extschema@.idempotency_next
+LANGUAGE plpgsql
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  user_id text := request ->> 'user';
+  is_guest boolean;
+  guest text;
+  principal uuid;
+  form_key text;
+  given_key text;
+  key uuid;
+  step_key uuid;
+  attempt uuid;
+  meeting record;
+  action text;
+  fingerprint bytea;
+  older bytea[];
+  ttl interval;
+  candidate bytea;
+  is_usual_key boolean;
+  is_labelled boolean := false;
+  over_draft record;
+  replaced_draft text;
+  claim @extschema@.idempotency_claim_result;
+  opened text;
+  ignored text;
+BEGIN
+  -- The usual request has only strings, which one expression can check.
+  IF (
+    CASE jsonb_typeof(request) WHEN 'object' THEN
+      request
+        - '{user,key,action,fingerprint,location,correlation_id,tenant,ttl,step,attempt}'::text[]
+        = '{}'
+      AND NOT request @? 'strict $.* ? (@.type() != "string" && @ != null)'
+    END) IS NOT TRUE
+  THEN
+    PERFORM @extschema@.idempotency_check_members('request', request, '{
+      "user": "a string",
+      "key": "a string",
+      "action": "a string",
+      "fingerprint": "a string",
+      "location": "a string",
+      "correlation_id": "a string",
+      "tenant": "a string",
+      "ttl": "a string",
+      "step": "a string",
+      "attempt": "a string",
+      "form_keys": "an array of strings",
+      "older_fingerprints": "an array of strings",
+      "create_principal": "true or false",
+      "guest": "true or false",
+      "replay_cookies": "true or false",
+      "by_script": "true or false"}');
+    form_key := @extschema@.idempotency_form_key(request -> 'form_keys');
+    is_guest := request -> 'guest' = 'true';
+  END IF;
+  IF request ? 'attempt' THEN
+    attempt := @extschema@.idempotency_attempt_of(request);
+  END IF;
+
+  IF @extschema@.idempotency_is_uuid(user_id) THEN
+    principal := user_id::uuid;
+  END IF;
+  IF is_guest THEN -- visitors come and go, so they share one principal
+    guest := coalesce(nullif(user_id, ''), @extschema@.idempotency_miss_member('request', 'user'));
+    principal := @extschema@.idempotency_key(
+      VARIADIC array_remove(ARRAY['guests', request ->> 'tenant'], NULL));
+  ELSIF principal IS NULL OR request ->> 'tenant' IS NOT NULL THEN
+    user_id := coalesce(
+      principal::text,
+      nullif(user_id, ''),
+      @extschema@.idempotency_miss_member('request', 'user'));
+    principal := @extschema@.idempotency_key(
+      VARIADIC array_remove(ARRAY['user', request ->> 'tenant', user_id], NULL));
+  END IF;
+  ignored := set_config('app.principal', principal::text, true)
+    || @extschema@.idempotency_watch_client();
+
+  -- The hidden field counts more than the header, which some browsers add by themselves.
+  given_key := coalesce(form_key, request ->> 'key', '');
+  IF current_setting('idempotency.key_format', true) = 'uuidv7' THEN
+    is_usual_key := @extschema@.idempotency_is_uuidv7(given_key);
+  END IF;
+  IF is_usual_key THEN
+    key := given_key::uuid;
+  ELSE
+    key := @extschema@.idempotency_key_of_header(given_key);
+    IF key IS NULL THEN
+      RETURN @extschema@.idempotency_with_response('send', @extschema@.idempotency_problem(
+        'validation_failed', request ->> 'correlation_id', given_key));
+    END IF;
+  END IF;
+  IF is_guest THEN
+    -- It keeps its time, its version and its variant, for partitions and late retries.
+    key := overlay(
+      overlay(
+        @extschema@.idempotency_key('guest', guest, key::text)::text
+        PLACING left(key::text, 15) FROM 1)
+      PLACING substr(key::text, 20, 1) FROM 20);
+  END IF;
+
+  action := coalesce(
+    nullif(request ->> 'action', ''),
+    @extschema@.idempotency_miss_member('request', 'action'));
+  fingerprint := @extschema@.idempotency_fingerprint_of('fingerprint', coalesce(
+    nullif(request ->> 'fingerprint', ''),
+    @extschema@.idempotency_miss_member('request', 'fingerprint')));
+  IF request ?| '{older_fingerprints,step,ttl}' THEN
+    IF request ? 'older_fingerprints' THEN
+      older := ARRAY(
+        SELECT @extschema@.idempotency_fingerprint_of('older_fingerprints', digits)
+        FROM jsonb_array_elements_text(nullif(request -> 'older_fingerprints', 'null')) AS digits);
+    END IF;
+    IF request ->> 'step' IS NOT NULL THEN
+      step_key := @extschema@.idempotency_key(
+        principal::text, key::text, 'step ' || (request ->> 'step'));
+      action := action || ' ' || (request ->> 'step');
+    END IF;
+    ttl := (request ->> 'ttl')::interval;
+  END IF;
+
+  IF is_usual_key IS NOT TRUE THEN
+    is_labelled := step_key IS NULL AND @extschema@.idempotency_could_be_step(key, given_key);
+    IF is_labelled THEN
+      action := '(header) ' || action;
+    END IF;
+  END IF;
+
+  claim := @extschema@.idempotency_claim(
+    principal, coalesce(step_key, key), action, fingerprint, ttl, NULL, true, key, attempt);
+  IF claim.outcome <> 'started' THEN
+    FOREACH candidate IN ARRAY coalesce(older, '{}') LOOP
+      EXIT WHEN claim.outcome <> 'reuse';
+      claim := @extschema@.idempotency_claim(
+        principal, coalesce(step_key, key), action, candidate, ttl, NULL, true, key, attempt);
+    END LOOP;
+    IF claim.outcome = 'in_progress' THEN
+      meeting := @extschema@.idempotency_meet_attempt('@extschema@.idempotency_keys', principal,
+        coalesce(step_key, key), fingerprint, attempt, @extschema@.idempotency_takeover_seconds());
+      IF meeting.verdict = 'free' THEN
+        claim := @extschema@.idempotency_claim(
+          principal, coalesce(step_key, key), action, fingerprint, ttl, NULL, true, key, attempt);
+      ELSIF meeting.verdict <> 'running' THEN
+        RETURN @extschema@.idempotency_after_attempt(
+          meeting.verdict, meeting.first_status, request ->> 'correlation_id');
+      END IF;
+    END IF;
+    IF claim.outcome = 'reuse' AND form_key IS NOT NULL AND step_key IS NULL THEN
+      over_draft := @extschema@.idempotency_claim_over_draft(
+        principal, key, action, fingerprint, ttl, attempt);
+      claim := over_draft.claim;
+      replaced_draft := over_draft.replaced_draft;
+    END IF;
+    IF claim.outcome = 'replay'
+      AND (is_labelled OR step_key IS NOT NULL)
+      AND @extschema@.idempotency_is_of_other_kind('@extschema@.idempotency_keys',
+        principal, coalesce(step_key, key), request ->> 'action', step_key IS NOT NULL)
+    THEN
+      claim.outcome := 'reuse';
+    END IF;
+    IF claim.outcome <> 'started' THEN
+      RETURN @extschema@.idempotency_next_after(claim, request, previous, principal);
+    END IF;
+  END IF;
+
+  -- xid and created_at tell this claim from every other one.
+  opened := format('{"principal_id": "%s", "key": "%s", "xid": "%s", "created_at": %s}',
+    principal, key, pg_current_xact_id(), to_json(claim.created_at));
+  IF request ?| '{location,step,form_keys,attempt}' OR claim.has_steps THEN
+    opened := opened::jsonb || @extschema@.idempotency_passed_on(
+      request, step_key, form_key IS NOT NULL, claim.has_steps, replaced_draft, attempt);
+  END IF;
+  RETURN ('run', NULL, NULL, NULL, opened::json)::@extschema@.idempotency_next;
+END
+$$;
+
+-- The members that only some claims have. The end of a step needs most, since it binds the key of
+-- the request.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_passed_on(
+  request jsonb, step_key uuid, is_form boolean, has_steps boolean, replaced_draft text,
+  attempt uuid)
+RETURNS jsonb
+LANGUAGE plpgsql
+AS $$
+DECLARE
+  members jsonb := jsonb_build_object(
+    'location', request -> 'location',
+    'is_form', nullif(is_form, false),
+    'has_steps', has_steps,
+    'by_script', nullif(is_form AND request -> 'by_script' = 'true', false),
+    'replaced_draft', replaced_draft);
+BEGIN
+  IF step_key IS NOT NULL THEN
+    members := members || jsonb_build_object(
+      'step_key', step_key,
+      'action', request -> 'action',
+      'fingerprint', request -> 'fingerprint',
+      'ttl', request -> 'ttl',
+      'correlation_id', request -> 'correlation_id');
+  ELSIF attempt IS NOT NULL THEN
+    members := members || jsonb_build_object(
+      'attempt', attempt,
+      'takeover_seconds', @extschema@.idempotency_takeover_seconds(),
+      'correlation_id', request -> 'correlation_id');
+  END IF;
+  RETURN jsonb_strip_nulls(members);
+END
+$$;
+
+-- They need the privileges of their caller on the table.
+GRANT EXECUTE ON FUNCTION
+  @extschema@.idempotency_form_key,
+  @extschema@.idempotency_claim_over_draft,
+  @extschema@.idempotency_next_after,
+  @extschema@.idempotency_open,
+  @extschema@.idempotency_passed_on
+TO PUBLIC;
+REVOKE ALL ON FUNCTION @extschema@.idempotency_add_own_principal FROM PUBLIC;
+-- Own commits in PL/pgSQL: the mark, and the ways from idempotency_open and idempotency_close to
+-- the rules in sql/own_commits.sql.
+
+-- Every role can call it, because a handler can change its role. The id of the attempt is the
+-- permission. A scan of a small table would make SERIALIZABLE transactions conflict.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_mark(
+  principal_id uuid, key uuid, attempt uuid, always boolean DEFAULT false)
+RETURNS boolean
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
+SET search_path = pg_catalog, pg_temp
+SET enable_seqscan = off
+AS $$
+DECLARE
+  missing text := CASE
+    WHEN principal_id IS NULL THEN 'principal_id'
+    WHEN key IS NULL THEN 'key'
+    WHEN attempt IS NULL THEN 'attempt'
+  END;
+BEGIN
+  IF missing IS NOT NULL THEN
+    RAISE null_value_not_allowed USING
+      MESSAGE = missing || ' must not be null',
+      DETAIL = format('The function needs a value for the argument "%s".', missing),
+      HINT = format('Pass a value, for example by name: %s => ...', missing);
+  ELSIF always IS NOT TRUE AND pg_current_xact_id_if_assigned() IS NULL THEN
+    RETURN false;
+  END IF;
+
+  PERFORM FROM pg_class
+  WHERE oid = to_regclass('@extschema@.idempotency_keys')
+  AND pg_has_role(relowner, CURRENT_USER, 'MEMBER');
+  IF NOT FOUND THEN
+    RAISE insufficient_privilege USING
+      MESSAGE = 'the functions of pg_idempotency do not belong to '
+        'the owner of the table idempotency_keys',
+      HINT = 'Run migrations/migrate up as a superuser, or as a member of both roles.';
+  END IF;
+
+  UPDATE @extschema@.idempotency_keys AS k
+  SET response_status = 101, expires_at = (k.response_body ->> 'keep_until')::timestamptz
+  WHERE k.principal_id = $1 AND k.key = $2 AND k.resource_id = attempt
+  AND k.state = 'in_progress' AND k.response_status = 100;
+  IF NOT FOUND THEN
+    PERFORM FROM @extschema@.idempotency_keys AS k
+    WHERE k.principal_id = $1 AND k.key = $2 AND k.resource_id = attempt
+    AND k.state = 'in_progress' AND k.response_status = 101;
+  END IF;
+  IF NOT FOUND THEN
+    RAISE SQLSTATE 'IK008' USING
+      MESSAGE = 'this attempt no longer holds its idempotency key',
+      DETAIL = 'A retry has taken the key over, or the request has ended.',
+      HINT = 'Roll back. If the handler is only slow, set idempotency.takeover_after higher.';
+  END IF;
+  RETURN true;
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_takeover_seconds()
+RETURNS integer
+LANGUAGE plpgsql
+AS $$
+BEGIN
+  RETURN ceil(extract(epoch FROM @extschema@.idempotency_setting('takeover_after')::interval));
+END
+$$;
+
+-- The member attempt of a request, or NULL.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_attempt_of(request jsonb)
+RETURNS uuid
+LANGUAGE plpgsql
+AS $$
+DECLARE
+  attempt text := request ->> 'attempt';
+BEGIN
+  IF NOT @extschema@.idempotency_is_uuid(attempt) THEN
+    PERFORM @extschema@.idempotency_refuse_member('request', 'attempt', 'a UUID');
+  ELSIF attempt IS NOT NULL AND request ->> 'step' IS NOT NULL THEN
+    PERFORM @extschema@.idempotency_refuse_member('request', 'attempt', 'left out for a step');
+  END IF;
+  RETURN attempt;
+END
+$$;
+
+-- The next step of a request that has met an attempt which has written and ended.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_after_attempt(
+  verdict text, first_status integer, correlation_id text)
+RETURNS @extschema@.idempotency_next
+LANGUAGE plpgsql
+AS $$
+DECLARE
+  problem @extschema@.idempotency_http_response := @extschema@.idempotency_problem(
+    CASE verdict WHEN 'reuse' THEN 'idempotency_key_reuse' ELSE verdict END, correlation_id);
+BEGIN
+  IF verdict <> 'reuse' AND first_status IS NOT NULL THEN
+    problem.body := format('%s,"first_status":%s}', left(problem.body, -1), first_status);
+  END IF;
+  RETURN @extschema@.idempotency_with_response('send', problem);
+END
+$$;
+
+-- Ends an attempt with own commits. The arguments are those of idempotency_close, as it has read
+-- them.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_close_attempt(
+  claim jsonb, response jsonb, status integer, given jsonb, body text, binary_body bytea)
+RETURNS @extschema@.idempotency_next
+LANGUAGE plpgsql
+AS $$
+DECLARE
+  keys regclass := '@extschema@.idempotency_keys';
+  principal uuid := claim ->> 'principal_id';
+  id uuid := claim ->> 'key';
+  is_secret boolean := response @> '{"secret": true}';
+  is_success boolean := @extschema@.idempotency_succeeds(status, given);
+  kind text := CASE
+    WHEN is_success AND (status >= 300 OR @extschema@.idempotency_is_page(given)) THEN 'page'
+    WHEN is_success THEN 'success'
+    WHEN @extschema@.idempotency_is_final_error(status, given, is_secret) THEN 'final_error'
+    ELSE 'other'
+  END;
+  can_be_stored boolean := status >= 200
+    AND (is_success OR NOT is_secret)
+    AND NOT response @> '{"incomplete": true}'
+    AND coalesce(octet_length(body), length(binary_body), 0)
+      <= pg_size_bytes(@extschema@.idempotency_setting('response_limit'));
+  has_mark boolean;
+  verdict text;
+  times jsonb;
+  place tid;
+  ending @extschema@.idempotency_ending;
+  stored @extschema@.idempotency_claim_result;
+  ignored text;
+BEGIN
+  ignored := set_config('app.principal', principal::text, true);
+  -- This waits for a mark that is about to commit.
+  SELECT k.response_status = 101, k.ctid, k.response_body INTO has_mark, place, times
+  FROM @extschema@.idempotency_keys AS k
+  WHERE k.principal_id = principal AND k.key = id
+  AND k.resource_id = (claim ->> 'attempt')::uuid AND k.state = 'in_progress'
+  FOR UPDATE;
+  verdict := @extschema@.idempotency_end_attempt(
+    keys, claim, response, kind, can_be_stored, has_mark);
+  IF verdict = 'replaced' THEN
+    RETURN @extschema@.idempotency_with_response('watch',
+      @extschema@.idempotency_problem('request_in_progress', claim ->> 'correlation_id'));
+  ELSIF verdict = 'stored_before' THEN
+    SELECT k.response_status, k.response_body, k.resource_id
+    INTO stored.response_status, stored.response_body, stored.resource_id
+    FROM @extschema@.idempotency_keys AS k
+    WHERE k.principal_id = principal AND k.key = id;
+    RETURN @extschema@.idempotency_with_response('stored',
+      @extschema@.idempotency_first_response(stored, claim ->> 'location'));
+  ELSIF verdict <> 'store' THEN
+    RETURN (verdict, NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
+  END IF;
+
+  ignored := set_config('idempotency_claim.place', place::text, true);
+  ending := @extschema@.idempotency_end(principal, id, status, body, binary_body, given, is_secret,
+    true, (response ->> 'resource_id')::uuid, claim ->> 'location',
+    (times ->> 'expires_at')::timestamptz);
+  IF NOT ending.stored THEN -- it passes on the request_in_progress of another service
+    verdict := @extschema@.idempotency_end_attempt(keys, claim, response, kind, false, has_mark);
+    RETURN (verdict, NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
+  ELSIF is_secret AND given ? 'Location' THEN
+    ending.headers := ending.headers::jsonb - 'Location';
+  ELSIF response ? 'cookies' THEN
+    PERFORM @extschema@.idempotency_store_cookies(keys, principal, id, ending.headers, response);
+  END IF;
+  IF claim ? 'is_form' AND is_success THEN
+    PERFORM @extschema@.idempotency_end_form(keys, principal, id, status,
+      claim ? 'by_script', has_mark OR response @> '{"has_effect": true}' OR claim ? 'has_steps',
+      claim ->> 'replaced_draft');
+  END IF;
+  RETURN (
+    'stored', status, ending.headers, convert_to(ending.new_body, 'UTF8'), NULL
+  )::@extschema@.idempotency_next;
+END
+$$;
+
+GRANT EXECUTE ON FUNCTION
+  @extschema@.idempotency_mark,
+  @extschema@.idempotency_takeover_seconds,
+  @extschema@.idempotency_attempt_of,
+  @extschema@.idempotency_after_attempt,
+  @extschema@.idempotency_close_attempt
+TO PUBLIC;
+-- The parts that idempotency_open and idempotency_close share: the checks of their arguments, and
+-- their result. docs/protocol.md describes both functions.
+
+-- Refuses an argument that is not an object of known members. kinds has the kind of each, as the
+-- error names it.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_check_members(argument text, object jsonb, kinds jsonb)
+RETURNS void
+LANGUAGE plpgsql IMMUTABLE
+AS $$
+DECLARE
+  name text;
+  value jsonb;
+  kind text;
+BEGIN
+  IF jsonb_typeof(object) IS DISTINCT FROM 'object' THEN
+    RAISE invalid_parameter_value USING
+      MESSAGE = argument || ' must be a JSON object',
+      HINT = 'docs/protocol.md lists the members.';
+  END IF;
+  FOR name, value IN SELECT * FROM jsonb_each(object) LOOP
+    kind := CASE jsonb_typeof(value)
+      WHEN 'string' THEN 'a string'
+      WHEN 'number' THEN 'a number'
+      WHEN 'boolean' THEN 'true or false'
+      WHEN 'object' THEN 'an object'
+      WHEN 'array' THEN
+        CASE WHEN NOT value @? 'strict $[*] ? (@.type() != "string")' THEN 'an array of strings' END
+    END;
+    IF value = 'null' OR kind = kinds ->> name THEN
+      CONTINUE;
+    ELSIF kinds ? name THEN
+      PERFORM @extschema@.idempotency_refuse_member(argument, name, kinds ->> name);
+    END IF;
+    RAISE invalid_parameter_value USING
+      MESSAGE = format('%s has the unknown member "%s"', argument, name),
+      DETAIL = 'The library may be newer than the functions in this database.',
+      HINT = 'Correct the name, or update pg_idempotency in this database.';
+  END LOOP;
+END
+$$;
+
+-- These two always raise an error. They return text, so that they can stand for a value.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_refuse_member(argument text, name text, expected text)
+RETURNS text
+LANGUAGE plpgsql
+AS $$
+BEGIN
+  RAISE invalid_parameter_value USING
+    MESSAGE = format('the member "%s" of %s must be %s', name, argument, expected),
+    HINT = 'docs/protocol.md lists the members.';
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_miss_member(argument text, name text)
+RETURNS text
+LANGUAGE plpgsql
+AS $$
+BEGIN
+  RAISE null_value_not_allowed USING
+    MESSAGE = format('%s needs the member "%s"', argument, name),
+    HINT = 'docs/protocol.md lists the members.';
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_fingerprint_of(name text, digits text)
+RETURNS bytea
+LANGUAGE plpgsql
+AS $$
+BEGIN
+  IF length(digits) = 64 AND btrim(convert_to(digits, 'UTF8'), '0123456789abcdefABCDEF') = '' THEN
+    RETURN decode(digits, 'hex');
+  END IF;
+  RETURN @extschema@.idempotency_refuse_member('request', name, '64 hexadecimal digits');
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_with_response(
+  step text, response @extschema@.idempotency_http_response)
+RETURNS @extschema@.idempotency_next
+LANGUAGE plpgsql
+AS $$
+BEGIN
+  RETURN (step, response.status, response.headers,
+    coalesce(response.binary_body, convert_to(response.body, 'UTF8')), NULL::json);
+END
+$$;
+
+GRANT EXECUTE ON FUNCTION
+  @extschema@.idempotency_check_members,
+  @extschema@.idempotency_refuse_member,
+  @extschema@.idempotency_miss_member,
+  @extschema@.idempotency_fingerprint_of,
+  @extschema@.idempotency_with_response
+TO PUBLIC;
+-- The responses that the server makes, in PL/pgSQL: our problem documents, and stored responses
+-- with their headers.
+
+-- An error of ours (RFC 9457).
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_problem(
+  code text, correlation_id text, key text DEFAULT NULL)
+RETURNS @extschema@.idempotency_http_response
+LANGUAGE plpgsql STABLE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  status integer;
+  headers json;
+  body text;
+  title text;
+  detail text;
+  errors json;
+  reason text;
+  hint text;
+BEGIN
+  CASE code
+    WHEN 'validation_failed' THEN
+      status := 400;
+      title := 'Bad Request';
+      detail := format('The header Idempotency-Key must be %s.',
+        CASE @extschema@.idempotency_setting('key_format')
+          WHEN 'uuidv7' THEN 'one UUID of version 7'
+          WHEN 'uuid' THEN 'one UUID'
+          ELSE '1 to 255 visible characters'
+        END);
+      errors := json_build_array(row_to_json(e))
+      FROM (
+        SELECT
+          '#header/Idempotency-Key' AS pointer,
+          CASE key WHEN '' THEN 'required' ELSE 'invalid_format' END AS code,
+          detail) AS e;
+      IF @extschema@.idempotency_key_of_header(key, 'text') IS NOT NULL THEN
+        hint := format(
+          'To accept such keys, run: SELECT %s.idempotency_configure(%L, %L); '
+            'Then let the service reconnect.',
+          '@extschema@',
+          'key_format',
+          CASE
+            WHEN @extschema@.idempotency_key_of_header(key, 'uuid') IS NULL THEN 'text'
+            ELSE 'uuid'
+          END);
+      END IF;
+    WHEN 'clock_ahead' THEN
+      status := 400;
+      title := 'Bad Request';
+      detail := 'The time in the header Idempotency-Key is too far ahead. Correct your clock.';
+      errors := json_build_array(row_to_json(e))
+      FROM (SELECT '#header/Idempotency-Key' AS pointer, code, detail) AS e;
+      code := 'validation_failed';
+    WHEN 'idempotency_key_expired' THEN
+      status := 410;
+      title := 'Gone';
+      detail := 'This Idempotency-Key is too old. '
+        'Check whether its first request took effect before you send a new one.';
+    WHEN 'unknown_principal' THEN
+      status := 401;
+      title := 'Unauthorized';
+      detail := 'The principal of this request does not exist.';
+    WHEN 'request_in_progress' THEN
+      status := 409;
+      title := 'Conflict';
+      detail := 'The first request with this Idempotency-Key is still running. '
+        'Retry later with the same key.';
+    WHEN 'outcome_unknown' THEN
+      status := 409;
+      title := 'Conflict';
+      detail := 'The first request with this Idempotency-Key has changed data, and did not finish. '
+        'Check its result before you send a new key.';
+    WHEN 'response_not_kept' THEN
+      status := 409;
+      title := 'Conflict';
+      detail := 'The first request with this Idempotency-Key has finished, '
+        'but its response could not be stored. Its status is in first_status.';
+    WHEN 'conflict' THEN
+      status := 409;
+      title := 'Conflict';
+      detail := 'The first response had a secret that is shown only once.';
+      reason := 'one_time_secret';
+      hint := 'create a new one';
+    WHEN 'idempotency_key_reuse' THEN
+      status := @extschema@.idempotency_setting('reuse_status');
+      title := CASE status WHEN 409 THEN 'Conflict' ELSE 'Unprocessable Content' END;
+      detail := 'This Idempotency-Key belongs to another request. Use a new key for a new request.';
+  END CASE;
+
+  headers := json_strip_nulls(row_to_json(h))
+  FROM (
+    SELECT
+      'application/problem+json' AS "Content-Type",
+      CASE code WHEN 'request_in_progress' THEN '1' END AS "Retry-After",
+      CASE code WHEN 'conflict' THEN 'true' END AS "Idempotent-Replay",
+      CASE code WHEN 'conflict' THEN 'no-store' END AS "Cache-Control") AS h;
+  body := json_strip_nulls(row_to_json(p))
+  FROM (
+    SELECT
+      replace(@extschema@.idempotency_setting('error_url'), '{code}', code) AS type,
+      title, status, detail, code, errors, reason, hint,
+      nullif(correlation_id, '') AS correlation_id) AS p;
+  RETURN (status, headers, body, NULL::bytea);
+END
+$$;
+
+-- The headers that the first response and its replays have in common. PostgreSQL would plan a
+-- function in SQL again in each request.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_headers(
+  status integer, body jsonb, resource_id uuid, location text, is_replay boolean)
+RETURNS json
+LANGUAGE plpgsql IMMUTABLE
+AS $$
+BEGIN
+  IF status / 100 = 2 AND NOT body ? 'version' AND location IS NULL THEN
+    -- The same as below, in less time.
+    RETURN CASE
+      WHEN is_replay THEN json
+        '{"Content-Type":"application/json","Cache-Control":"no-store","Idempotent-Replay":"true"}'
+      ELSE '{"Content-Type":"application/json","Cache-Control":"no-store"}'
+    END;
+  END IF;
+  RETURN json_strip_nulls(json_build_object(
+    'Content-Type', CASE
+      WHEN body IS NOT NULL THEN
+        CASE WHEN status / 100 = 2 THEN 'application/json' ELSE 'application/problem+json' END
+    END,
+    'ETag', CASE
+      WHEN status / 100 = 2
+        AND jsonb_typeof(body -> 'version') = 'number'
+        AND body ->> 'version' ~ '^-?\d+$'
+      THEN format('"%s"', body ->> 'version')
+    END,
+    'Location', CASE
+      WHEN status = 201 THEN replace(nullif(location, ''), '{resource_id}', resource_id::text)
+    END,
+    'Cache-Control', 'no-store',
+    'Idempotent-Replay', CASE WHEN is_replay THEN 'true' END));
+END
+$$;
+
+-- A stored response, as a retry gets it or as its first request sent it. NULL for a one-time
+-- secret.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_restore(
+  claim @extschema@.idempotency_claim_result, location text, is_replay boolean)
+RETURNS @extschema@.idempotency_http_response
+LANGUAGE plpgsql
+AS $$
+DECLARE
+  result @extschema@.idempotency_http_response;
+  stored jsonb := claim.response_body;
+BEGIN
+  -- Somebody may have edited the row, so each of its values can be anything.
+  result.status := abs(claim.response_status::integer);
+  IF coalesce(result.status, 0) NOT BETWEEN 200 AND 599 THEN
+    RAISE object_not_in_prerequisite_state USING
+      MESSAGE = 'the stored response has no valid status',
+      DETAIL = 'Somebody has changed response_status in the row of this key.',
+      HINT = 'Correct the row in idempotency_keys. If you delete it, the request runs again.';
+  ELSIF claim.response_status < 0 THEN
+    -- Some headers describe the request that they came with. A retry gets its own.
+    SELECT coalesce(jsonb_object_agg(name, value), '{}')
+      || CASE WHEN is_replay THEN jsonb '{"Idempotent-Replay": "true"}' ELSE '{}' END
+    INTO result.headers
+    FROM jsonb_each(
+      CASE jsonb_typeof(stored -> 'headers') WHEN 'object' THEN stored -> 'headers' END
+    ) AS h (name, value)
+    WHERE jsonb_typeof(value) = 'string'
+    AND name !~ '^(Retry-After$|Correlation-Id$|Ratelimit|X-Ratelimit)';
+    IF jsonb_typeof(stored -> 'base64') = 'string' AND stored ->> 'base64' <> '' THEN
+      result.binary_body := decode(stored ->> 'base64', 'base64');
+    ELSIF jsonb_typeof(stored -> 'body') = 'string' THEN
+      result.body := nullif(stored ->> 'body', '');
+    END IF;
+  ELSIF claim.response_status < 300 AND stored = '{"one_time_secret": true}' THEN
+    RETURN NULL;
+  ELSE
+    result.headers := @extschema@.idempotency_headers(
+      result.status, stored, claim.resource_id, location, is_replay);
+    result.body := stored;
+  END IF;
+  RETURN result;
+END
+$$;
+
+-- A stored response as its first request sent it. Of a one-time secret, it has only our headers.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_first_response(
+  claim @extschema@.idempotency_claim_result, location text)
+RETURNS @extschema@.idempotency_http_response
+LANGUAGE plpgsql
+AS $$
+DECLARE
+  without_secret @extschema@.idempotency_http_response := (
+    claim.response_status,
+    @extschema@.idempotency_headers(
+      claim.response_status, NULL, claim.resource_id, location, false),
+    NULL,
+    NULL);
+BEGIN
+  RETURN coalesce(@extschema@.idempotency_restore(claim, location, false), without_secret);
+END
+$$;
+
+-- The response to a request whose key was not started.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_response(
+  claim @extschema@.idempotency_claim_result, location text, correlation_id text)
+RETURNS @extschema@.idempotency_http_response
+LANGUAGE plpgsql
+AS $$
+BEGIN
+  RETURN coalesce(
+    CASE claim.outcome
+      WHEN 'replay' THEN @extschema@.idempotency_restore(claim, location, true)
+    END,
+    @extschema@.idempotency_problem(CASE claim.outcome
+      WHEN 'replay' THEN 'conflict'
+      WHEN 'reuse' THEN 'idempotency_key_reuse'
+      WHEN 'too_old' THEN 'idempotency_key_expired'
+      WHEN 'too_new' THEN 'clock_ahead'
+      WHEN 'unknown_principal' THEN 'unknown_principal'
+      ELSE 'request_in_progress'
+    END, correlation_id));
+END
+$$;
+
+GRANT EXECUTE ON FUNCTION
+  @extschema@.idempotency_problem,
+  @extschema@.idempotency_headers,
+  @extschema@.idempotency_restore,
+  @extschema@.idempotency_first_response,
+  @extschema@.idempotency_response
+TO PUBLIC;
+-- The SQL that is the same in the extension and in the SQL-only installation. The server, or
+-- migrations/migrate, fills in the schema.
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_may_have_written(keys regclass)
+RETURNS boolean
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+SET enable_seqscan = off
+AS $$
+BEGIN
+  -- Any lock above that of a read counts as a write, since it stays until the commit or rollback.
+  -- The exception is RowShareLock, which SELECT FOR UPDATE takes without changing a row.
+  --
+  -- The table of keys has its own rule. The claim has written there, so the lock of a write proves
+  -- nothing. But RowShareLock counts: a library of 1.2 reports the effect of a step by locking the
+  -- row of that step.
+  PERFORM FROM pg_locks
+  WHERE pid = pg_backend_pid() AND locktype = 'relation' AND mode <> 'AccessShareLock'
+  AND (mode = 'RowShareLock') = (coalesce(pg_partition_root(relation), relation) = keys)
+  AND NOT EXISTS (
+    SELECT FROM pg_class WHERE oid = relation AND relkind IN ('i', 'I', 'S', 't')
+    OFFSET 0);  -- one search for each lock, and no join with all tables
+  IF FOUND OR NOT current_setting('track_counts')::boolean THEN
+    RETURN true;
+  END IF;
+  -- A write to a system catalog may have released its lock. Their OIDs are below 16384.
+  RETURN EXISTS (
+    SELECT FROM pg_class
+    WHERE oid < 16384 AND relkind = 'r'
+    AND pg_stat_get_xact_tuples_inserted(oid)
+      + pg_stat_get_xact_tuples_updated(oid)
+      + pg_stat_get_xact_tuples_deleted(oid) > 0);
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_may_have_written IS
+'False if this transaction has surely kept no write outside of the table of keys. '
+'idempotency_end_with_headers asks this before it stores a page.';
+
+GRANT EXECUTE ON FUNCTION @extschema@.idempotency_may_have_written TO PUBLIC;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_add_principal(id uuid)
+RETURNS boolean
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  -- The schema of the extension can be renamed, and the name in this text stays.
+  home regnamespace := coalesce(
+    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
+    to_regnamespace('@extschema@'));
+  -- A table of another name, such as the users of the application, is not ours to fill.
+  principals regclass := (
+    SELECT confrelid
+    FROM pg_constraint
+    JOIN pg_class ON pg_class.oid = confrelid
+    WHERE conrelid = to_regclass(home || '.idempotency_keys')
+    AND contype = 'f'
+    AND relname = 'principals'
+    LIMIT 1);
+BEGIN
+  IF principals IS NULL THEN
+    RETURN false;
+  END IF;
+  -- For ON CONFLICT, Citus would want the privilege UPDATE too.
+  EXECUTE format('INSERT INTO %s (id) VALUES ($1)', principals) USING id;
+  RETURN true;
+EXCEPTION WHEN unique_violation THEN
+  RETURN true; -- a concurrent request was faster
+WHEN insufficient_privilege OR integrity_constraint_violation THEN
+  RAISE WARNING 'could not add the principal of a request' USING
+    DETAIL = SQLERRM || '.',
+    HINT = format('Insert it before the request, or run: GRANT INSERT ON %s TO %I;',
+      principals, CURRENT_USER);
+  RETURN false;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_add_principal IS
+'Part of idempotency_open: inserts a principal with the privileges of its caller. False if that '
+'is not possible.';
+
+GRANT EXECUTE ON FUNCTION @extschema@.idempotency_add_principal TO PUBLIC;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_own_principals()
+RETURNS regclass
+LANGUAGE sql STABLE PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+  -- If the application has made or extended the table, a row may be an account there.
+  SELECT confrelid
+  FROM
+    coalesce(
+      (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
+      to_regnamespace('@extschema@')) AS home,
+    to_regclass(home::regnamespace || '.principals') AS principals,
+    pg_constraint
+  WHERE conrelid = to_regclass(home::regnamespace || '.idempotency_keys') AND confrelid = principals
+  -- The migration makes only the comment. idempotency_install adds the constraint.
+  AND (
+    EXISTS (
+      SELECT FROM pg_constraint
+      WHERE conrelid = principals AND conname = 'made_by_pg_idempotency')
+    OR obj_description(principals, 'pg_class') LIKE 'Who sends requests; idempotency keys %')
+  AND NOT EXISTS (
+    SELECT FROM pg_attribute
+    WHERE attrelid = principals AND attnum > 1 AND NOT attisdropped)
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_own_principals IS
+'The table of principals if it is the one that pg_idempotency has created, or else null.';
+
+-- A body without quotes is bound to the functions that it calls, not to their names.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_adds_as_owner()
+RETURNS boolean
+LANGUAGE sql STABLE PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
+RETURN (
+  pg_catalog.pg_has_role(pg_catalog.to_regrole('idempotency_app'), 'USAGE')
+  AND NOT pg_catalog.has_table_privilege(@extschema@.idempotency_own_principals(), 'INSERT')
+) IS TRUE;
+
+COMMENT ON FUNCTION @extschema@.idempotency_adds_as_owner IS
+'Whether idempotency_open adds a principal with the privileges of the owner of that table. It '
+'does so for idempotency_app, and only in our own table.';
+
+GRANT EXECUTE ON FUNCTION
+  @extschema@.idempotency_own_principals(),
+  @extschema@.idempotency_adds_as_owner()
+TO PUBLIC;
+
+CREATE OR REPLACE VIEW @extschema@.idempotency_waiting WITH (security_invoker = true) AS
+SELECT
+  waiting.pid,
+  activity.usename AS role,
+  activity.application_name,
+  activity.client_addr,
+  waiting.waitstart AS waiting_since,
+  pg_catalog.pg_blocking_pids(waiting.pid) AS blocked_by,
+  activity.query
+FROM pg_catalog.pg_locks AS waiting
+JOIN pg_catalog.pg_stat_activity AS activity ON activity.pid = waiting.pid
+WHERE NOT waiting.granted
+AND activity.datname = pg_catalog.current_database()
+AND (waiting.locktype = 'userlock' -- with Citus
+  OR waiting.locktype = 'transactionid' AND activity.backend_xid IS NULL) -- before begin writes
+AND EXISTS (
+  SELECT FROM pg_catalog.pg_locks AS used
+  JOIN pg_catalog.pg_class AS keys ON keys.oid = used.relation AND keys.relname = 'idempotency_keys'
+  WHERE used.pid = waiting.pid
+);
+
+COMMENT ON VIEW @extschema@.idempotency_waiting IS
+'Sessions of this database that wait in idempotency_begin, and the sessions that block them.';
+-- Rows of idempotency_keys that are more than the response to one request. A label before the
+-- action says so, because the table cannot get another column:
+--
+--   (header)   the client has chosen a key that could be that of a step
+--   (draft)    the response to a preview or an autosave, which does not spend the key of its form
+--
+-- Both installations call these functions, with the privileges of their own caller.
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_is_of_other_kind(
+  keys regclass, principal uuid, id uuid, action text, is_step boolean)
+RETURNS boolean
+LANGUAGE plpgsql STABLE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  labels text := '^(\((header|draft)\) )+';
+  stored text;
+  fingerprint bytea;
+  has_request boolean;
+BEGIN
+  EXECUTE format('SELECT action, request_sha256 FROM %s WHERE principal_id = $1 AND key = $2', keys)
+  INTO stored, fingerprint
+  USING principal, id;
+
+  -- The action of a step can be anything, since the C++ library of 1.2 used that of the request.
+  IF is_step THEN
+    RETURN (stored ~ labels) IS TRUE;
+  END IF;
+
+  -- All other libraries add the name of the step to the action. Those of 1.2 pass the key of a step
+  -- as they pass a header, so either of the two can be the step.
+  IF action IS NOT NULL THEN
+    RETURN (starts_with(stored, action || ' ')
+      OR starts_with(action, regexp_replace(stored, labels, '') || ' ')) IS TRUE;
+  END IF;
+
+  -- A lookup has no action. It has found a step if there is a request that the row belongs to.
+  IF stored ~ labels OR strpos(stored, ' ') = 0 THEN
+    RETURN false;
+  END IF;
+  EXECUTE format($query$
+    SELECT EXISTS (
+      SELECT FROM %s
+      WHERE principal_id = $1 AND request_sha256 = $2
+      AND starts_with($3, regexp_replace(action, $4, '') || ' '))$query$, keys)
+  INTO has_request
+  USING principal, fingerprint, stored, labels;
+  RETURN has_request;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_is_of_other_kind IS
+'Whether a header has found the row of a step, or a step that of a header. A client can compute '
+'the key of a step.';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_take_draft(
+  keys regclass, principal uuid, id uuid, fingerprint bytea, OUT was_draft boolean, OUT draft text)
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  is_draft text := $sql$principal_id = $1 AND key = $2 AND starts_with(action, '(draft) ')$sql$;
+  taken record;
+BEGIN
+  EXECUTE format('SELECT EXISTS (SELECT FROM %s WHERE %s)', keys, is_draft)
+  INTO was_draft
+  USING principal, id;
+  IF NOT was_draft THEN
+    RETURN;
+  END IF;
+
+  EXECUTE format($query$
+    DELETE FROM %s
+    WHERE %s AND request_sha256 <> $3
+    RETURNING action, request_sha256, response_status, response_body, resource_id, created_at,
+      expires_at$query$, keys, is_draft)
+  INTO taken
+  USING principal, id, fingerprint;
+  IF taken.action IS NOT NULL THEN
+    -- The body is a string there, so that the JSON null stays apart from no body.
+    draft := json_build_object('action', taken.action, 'request_sha256', taken.request_sha256,
+      'response_status', taken.response_status, 'response_body', taken.response_body::text,
+      'resource_id', taken.resource_id, 'created_at', taken.created_at,
+      'expires_at', taken.expires_at);
+  END IF;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_take_draft IS
+'Part of idempotency_open: deletes the draft of another request, and returns it. With was_draft '
+'alone, a concurrent request was faster.';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_end_form(
+  keys regclass, principal uuid, id uuid, status integer, by_script boolean, has_effect boolean,
+  replaced_draft text)
+RETURNS void
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  -- A validation can come between the two clicks of a double click, and the second has to replay.
+  IF replaced_draft IS NOT NULL AND NOT has_effect THEN
+    EXECUTE format('DELETE FROM %s WHERE principal_id = $1 AND key = $2', keys) USING principal, id;
+    EXECUTE format($query$
+      INSERT INTO %s (principal_id, key, action, request_sha256, state, response_status,
+        response_body, resource_id, created_at, expires_at)
+      SELECT $1, $2, action, request_sha256, 'completed', response_status,
+        response_body::jsonb, resource_id, created_at, expires_at
+      FROM json_to_record($3) AS draft (
+        action text, request_sha256 bytea, response_status smallint, response_body text,
+        resource_id uuid, created_at timestamptz, expires_at timestamptz)$query$, keys)
+    USING principal, id, replaced_draft::json;
+  -- The person still sees the form, or nothing has happened.
+  ELSIF status < 300 AND (by_script OR NOT has_effect) THEN
+    EXECUTE format($query$
+      UPDATE %s
+      SET action = '(draft) ' || action
+      WHERE principal_id = $1 AND key = $2$query$, keys)
+    USING principal, id;
+  END IF;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_end_form IS
+'Part of idempotency_close, after the success of a form: makes its row a draft, or brings back '
+'the draft that it has replaced.';
+
+GRANT EXECUTE ON FUNCTION
+  @extschema@.idempotency_is_of_other_kind,
+  @extschema@.idempotency_take_draft,
+  @extschema@.idempotency_end_form
+TO PUBLIC;
+-- The keys of handlers that keep their own commits. docs/protocol.md has the rules.
+--
+-- Such a key is committed while it is in progress. The table cannot get another column, so its row
+-- uses those that are empty until there is a response:
+--
+--   resource_id      the random id of the attempt that holds the key
+--   response_status  100 at first, and 101 once the handler has committed a write: the mark
+--   response_body    expires_at    when a stored response will expire, by its ttl
+--                    keep_until    how long the row stays if it gets none
+--                    first_status  of a response that was not stored; the attempt has ended then
+--
+-- However short the ttl is, neither a retry nor the cleanup may take a running attempt for gone. So
+-- keep_until is at least a day after the time of a takeover, and the row begins with that expiry.
+--
+-- Both installations call these functions, with the privileges of their own caller. Their
+-- statements are planned in each call, so each installation has those of the usual request itself:
+-- the claim, the mark, and the storing of the response.
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_meet_attempt(
+  keys regclass, principal uuid, id uuid, fingerprint bytea, attempt uuid, takeover_seconds integer,
+  OUT verdict text, OUT first_status integer)
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  holder record;
+  is_silent boolean;
+  is_locked boolean;
+BEGIN
+  verdict := 'running';
+  EXECUTE format($query$
+    SELECT resource_id AS attempt, response_status = 101 AS is_marked, request_sha256, created_at,
+      (response_body ->> 'first_status')::integer AS first_status
+    FROM %s
+    WHERE principal_id = $1 AND key = $2
+    AND state = 'in_progress' AND response_status IN (100, 101)$query$, keys)
+  INTO holder
+  USING principal, id;
+  IF holder.attempt IS NULL THEN
+    RETURN; -- it has ended just now, or the row is not that of an attempt
+  END IF;
+  first_status := holder.first_status;
+  is_silent := holder.created_at + make_interval(secs => takeover_seconds) <= clock_timestamp();
+
+  IF holder.is_marked THEN
+    verdict := CASE
+      WHEN first_status IS NULL AND NOT is_silent THEN 'running'
+      WHEN holder.request_sha256 <> fingerprint THEN 'reuse'
+      WHEN first_status < 500 THEN 'response_not_kept'
+      ELSE 'outcome_unknown'
+    END;
+    RETURN;
+  END IF;
+
+  -- Any request can follow a failure. Only one with own commits follows a silent attempt, or its
+  -- own claim whose reply was lost.
+  IF first_status IS NULL AND (attempt IS NULL OR NOT is_silent AND attempt <> holder.attempt) THEN
+    RETURN;
+  END IF;
+
+  -- A mark that is about to commit holds this lock, and so does a retry that was faster.
+  EXECUTE format($query$
+    SELECT true
+    FROM %s
+    WHERE principal_id = $1 AND key = $2 AND resource_id = $3
+    AND state = 'in_progress' AND response_status = 100
+    FOR UPDATE SKIP LOCKED$query$, keys)
+  INTO is_locked
+  USING principal, id, holder.attempt;
+  IF is_locked THEN
+    EXECUTE format('DELETE FROM %s WHERE principal_id = $1 AND key = $2', keys) USING principal, id;
+    verdict := 'free';
+  END IF;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_meet_attempt IS
+'Part of idempotency_open, for a key in progress: says whether its attempt is running or has '
+'ended, and frees the key if that attempt has committed nothing and a retry can take over.';
+
+-- The caller has locked the row of the attempt, and has_mark is null if there is none. kind says
+-- what one transaction would do with the response:
+--
+--   success       store it
+--   page          store it if it has an effect; a redirect is one too
+--   final_error   store it, except for a form
+--   other         leave the key free
+--
+-- The verdict is the reply of idempotency_close, send or watch, or else one of these:
+--
+--   store           store it in that row
+--   stored_before   an earlier call has stored it, whose reply was lost
+--   replaced        a retry has the key, so this attempt cannot have succeeded
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_end_attempt(
+  keys regclass, claim jsonb, response jsonb, kind text, can_be_stored boolean, has_mark boolean)
+RETURNS text
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  principal uuid := claim ->> 'principal_id';
+  id uuid := claim ->> 'key';
+  status integer := response ->> 'status';
+  is_temporary boolean := status IN (401, 428, 429)
+    OR status >= 400 AND response @> '{"temporary": true}';
+  -- The handler may have hidden it in any response, as GraphQL does.
+  had_temporary_error boolean := response @? '$.sqlstates[*] ? (
+    @ like_regex "^(40001|40P01|55P03|25006|IK001|08...|53...|57...)$")';
+  of_key text := 'principal_id = $1 AND key = $2';
+  is_marked boolean := has_mark OR response @> '{"has_effect": true}' OR claim ? 'has_steps';
+  is_stored boolean;
+  expiry timestamptz;
+  verdict text;
+BEGIN
+  IF has_mark IS NULL THEN
+    EXECUTE format(
+      'SELECT state = ''completed'' FROM %s WHERE %s AND created_at = $3', keys, of_key)
+    INTO is_stored
+    USING principal, id, (claim ->> 'created_at')::timestamptz;
+    RETURN CASE
+      WHEN is_stored THEN 'stored_before'
+      WHEN is_temporary THEN 'send'
+      WHEN status < 400 THEN 'replaced'
+      ELSE 'watch'
+    END;
+  END IF;
+
+  verdict := CASE
+    WHEN is_temporary THEN 'free'
+    WHEN is_marked AND status < 500 AND can_be_stored THEN 'store'
+    WHEN is_marked THEN 'send'
+    WHEN had_temporary_error OR status >= 500 THEN 'watch'
+    WHEN kind = 'success' AND can_be_stored THEN 'store'
+    WHEN kind = 'final_error' AND can_be_stored AND NOT claim ? 'is_form' THEN 'store'
+    WHEN status < 400 OR claim ? 'replaced_draft' THEN 'free'
+    ELSE 'watch'
+  END;
+
+  IF verdict = 'store' THEN
+    RETURN verdict;
+  ELSIF verdict <> 'free' THEN
+    IF is_marked THEN -- a statement of its own, since Citus refuses this cast within an UPDATE
+      EXECUTE format('SELECT response_body ->> ''keep_until'' FROM %s WHERE %s', keys, of_key)
+      INTO expiry
+      USING principal, id;
+    ELSE -- the key is free, but its row stays for a late write of the handler
+      expiry := clock_timestamp() + make_interval(secs => (claim ->> 'takeover_seconds')::integer);
+    END IF;
+    EXECUTE format($query$
+      UPDATE %s
+      SET response_status = CASE WHEN $3 THEN 101 ELSE 100 END,
+        response_body = response_body || jsonb_build_object('first_status', $4),
+        expires_at = $5
+      WHERE %s$query$, keys, of_key)
+    USING principal, id, is_marked, status, expiry;
+  ELSIF claim ? 'replaced_draft' AND NOT is_marked THEN
+    EXECUTE format('SELECT %s.idempotency_end_form($1, $2, $3, $4, false, false, $5)',
+      (SELECT relnamespace::regnamespace FROM pg_class WHERE oid = keys))
+    USING keys, principal, id, status, claim ->> 'replaced_draft';
+    verdict := 'send';
+  ELSE
+    EXECUTE format('DELETE FROM %s WHERE %s', keys, of_key) USING principal, id;
+    verdict := 'send';
+  END IF;
+  RETURN verdict;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_end_attempt IS
+'Part of idempotency_close: decides what becomes of the key of an attempt with own commits.';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_unknown_outcomes()
+RETURNS TABLE (
+  principal_id uuid, key uuid, action text, created_at timestamptz, first_status integer)
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  -- The schema of the extension can be renamed, and the name in this text stays.
+  home regnamespace := coalesce(
+    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
+    to_regnamespace('@extschema@'));
+BEGIN
+  RETURN QUERY EXECUTE format($query$
+    SELECT principal_id, key, action, created_at, first_status
+    FROM %1$s.idempotency_keys, CAST(response_body ->> 'first_status' AS integer) AS first_status
+    WHERE state = 'in_progress' AND response_status = 101
+    AND coalesce(first_status >= 500, created_at <= $1 - (
+      SELECT %1$s.idempotency_setting('takeover_after')::interval))
+    ORDER BY created_at$query$, home)
+  USING clock_timestamp();
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_unknown_outcomes IS
+'The keys whose handler has committed a write of its own, and has then failed or gone silent. '
+'Their retries get outcome_unknown. first_status is null if there was no response. It reads the '
+'whole table.';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_release(principal_id uuid, key uuid)
+RETURNS boolean
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  home regnamespace := coalesce(
+    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
+    to_regnamespace('@extschema@'));
+  takeover_after interval;
+  deleted bigint;
+BEGIN
+  EXECUTE format('SELECT %s.idempotency_setting(''takeover_after'')', home) INTO takeover_after;
+  EXECUTE format($query$
+    DELETE FROM %s.idempotency_keys
+    WHERE principal_id = $1 AND key = $2 AND state = 'in_progress' AND response_status = 101
+    AND coalesce((response_body ->> 'first_status')::integer >= 500, created_at <= $3)$query$, home)
+  USING principal_id, key, clock_timestamp() - takeover_after;
+  GET DIAGNOSTICS deleted = ROW_COUNT;
+  RETURN deleted > 0;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_release IS
+'Frees a key that idempotency_unknown_outcomes lists, so that its retry runs the handler again. '
+'Undo the writes of the first request before. Returns false for any other key.';
+
+-- They need the privileges of their caller on the table.
+GRANT EXECUTE ON FUNCTION
+  @extschema@.idempotency_meet_attempt,
+  @extschema@.idempotency_end_attempt,
+  @extschema@.idempotency_unknown_outcomes,
+  @extschema@.idempotency_release
+TO PUBLIC;
+-- The cookies that a route has named for its retries. They stand in the member "cookies" of a whole
+-- response, apart from its headers, so only a library that asks for them gets them.
+--
+-- Both installations call these functions, with the privileges of their own caller.
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_store_cookies(
+  keys regclass, principal uuid, id uuid, headers json, response jsonb)
+RETURNS void
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  of_key text := 'principal_id = $1 AND key = $2';
+  status smallint;
+  body jsonb;
+BEGIN
+  IF response #> '{cookies,0}' IS NULL OR response @> '{"secret": true}' THEN
+    RETURN;
+  END IF;
+  -- Two statements, since Citus refuses these functions within an UPDATE.
+  EXECUTE format('SELECT response_status, response_body FROM %s WHERE %s', keys, of_key)
+  INTO status, body
+  USING principal, id;
+  IF status > 0 THEN -- that of plain JSON, which has no place for them
+    body := jsonb_strip_nulls(jsonb_build_object('headers', headers, 'body', body::text));
+  END IF;
+  EXECUTE format('UPDATE %s SET response_status = $3, response_body = $4 WHERE %s', keys, of_key)
+  USING principal, id, -abs(status), jsonb_build_object('cookies', response -> 'cookies') || body;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_store_cookies IS
+'Part of idempotency_close: adds the named cookies to the response that it has just stored.';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_with_cookies(
+  headers json, response_status integer, response_body jsonb)
+RETURNS json
+LANGUAGE sql IMMUTABLE PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT CASE
+    WHEN response_status < 0 AND jsonb_typeof(response_body -> 'cookies') = 'array'
+    THEN (headers::jsonb || jsonb_build_object('Set-Cookie', response_body -> 'cookies'))::json
+    ELSE headers
+  END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_with_cookies IS
+'Part of idempotency_open: the headers of a replay, with the cookies of its stored response.';
+
+GRANT EXECUTE ON FUNCTION
+  @extschema@.idempotency_store_cookies,
+  @extschema@.idempotency_with_cookies
+TO PUBLIC;
+-- The check of deferred constraints where a handler would have committed. The release of a
+-- savepoint does not run it, and SET CONSTRAINTS ALL cannot be taken back. So this names the
+-- constraints of the tables that were written. Both installations have these functions.
+
+-- It has no SET clause, because the triggers need the settings of the handler. And it calls nothing
+-- of ours, because a role without privileges on our schema runs its text in a DO block.
+CREATE OR REPLACE PROCEDURE @extschema@.idempotency_check_by_name(every boolean)
+LANGUAGE plpgsql
+AS $$
+DECLARE
+  handler_path pg_catalog.text := pg_catalog.current_setting('search_path');
+  handler_scans pg_catalog.text := pg_catalog.current_setting('enable_seqscan');
+  handler_plans pg_catalog.text := pg_catalog.current_setting('plan_cache_mode');
+  has_counters boolean;
+  tables pg_catalog.oid[];
+  due pg_catalog.oid[];
+  checked pg_catalog.oid[] := '{}';
+  names record;
+  defer_again pg_catalog.text;
+BEGIN
+  LOOP
+    PERFORM pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true);
+    has_counters := current_setting('track_counts')::boolean;
+
+    -- There are two exact ways to the written tables, and this takes the cheaper one. pg_trigger
+    -- grows with the schema. pg_locks grows with the other transactions, and makes them wait.
+    IF every THEN
+      tables := ARRAY(SELECT DISTINCT tgrelid FROM pg_trigger WHERE tgdeferrable);
+    ELSIF has_counters AND pg_relation_size('pg_trigger')
+      <= 32768 + 16384 * (SELECT count(*) FROM pg_snapshot_xip(pg_current_snapshot()))
+    THEN
+      tables := ARRAY(
+        SELECT DISTINCT tgrelid
+        FROM pg_trigger
+        WHERE tgdeferrable
+        AND tgname <> 'idempotency_check_completed'
+        AND pg_stat_get_xact_tuples_inserted(tgrelid) + pg_stat_get_xact_tuples_updated(tgrelid)
+          + pg_stat_get_xact_tuples_deleted(tgrelid) > 0);
+    ELSE
+      tables := ARRAY(
+        SELECT relation FROM pg_locks WHERE pid = pg_backend_pid() AND mode = 'RowExclusiveLock');
+    END IF;
+    EXIT WHEN cardinality(tables) = 0;
+
+    -- The next two plans are kept for the session, however the catalogs grow.
+    PERFORM set_config('enable_seqscan', 'off', true),
+      set_config('plan_cache_mode', 'force_generic_plan', true);
+    -- An INSERT leaves the foreign keys alone that refer to its table. 4 is the bit of INSERT.
+    due := ARRAY(
+      SELECT tgconstraint
+      FROM unnest(tables) AS written (oid),
+        LATERAL (SELECT * FROM pg_trigger WHERE tgrelid = written.oid OFFSET 0) AS triggers
+      WHERE tgdeferrable
+      AND tgname <> 'idempotency_check_completed'
+      AND tgconstraint <> ALL (checked)
+      AND (every OR NOT has_counters OR tgtype::integer & 4 <> 0
+        OR pg_stat_get_xact_tuples_updated(tgrelid) > 0
+        OR pg_stat_get_xact_tuples_deleted(tgrelid) > 0));
+    EXIT WHEN cardinality(due) = 0;
+    checked := checked || due;
+
+    -- A name stands for all constraints of its schema that have it, and for those of the
+    -- partitions. A row that moves to another partition has its check at the top.
+    WITH RECURSIVE upwards AS (
+      SELECT c.*
+      FROM unnest(due) AS own (oid), LATERAL (
+        SELECT conname, connamespace, conparentid, contype
+        FROM pg_constraint WHERE oid = own.oid OFFSET 0) AS c
+      UNION
+      SELECT c.*
+      FROM upwards, LATERAL (
+        SELECT conname, connamespace, conparentid, contype
+        FROM pg_constraint WHERE oid = upwards.conparentid OFFSET 0) AS c
+    )
+    SELECT
+      string_agg(name, ',') FILTER (WHERE all_deferred OR NOT any_deferred) AS alike,
+      string_agg(name, ',') FILTER (WHERE any_deferred AND NOT all_deferred) AS unlike,
+      string_agg(name, ',') FILTER (WHERE all_deferred) AS deferred,
+      bool_or(contype = 't') AS may_write
+    INTO names
+    FROM upwards AS top,
+      format('%s.%I', connamespace::regnamespace, conname) AS name,
+      LATERAL (
+        SELECT bool_and(condeferred) AS all_deferred, bool_or(condeferred) AS any_deferred
+        FROM pg_constraint AS namesake
+        WHERE namesake.conname = top.conname AND namesake.connamespace = top.connamespace) AS modes
+    WHERE conparentid = 0::oid
+    AND has_schema_privilege(connamespace, 'USAGE')
+    AND NOT pg_is_other_temp_schema(connamespace);
+    defer_again := concat(defer_again, 'SET CONSTRAINTS ' || names.deferred || ' DEFERRED;');
+
+    PERFORM set_config('search_path', handler_path, true),
+      set_config('enable_seqscan', handler_scans, true),
+      set_config('plan_cache_mode', handler_plans, true);
+    IF names.alike IS NOT NULL THEN
+      EXECUTE pg_catalog.format('SET CONSTRAINTS %s IMMEDIATE', names.alike);
+    END IF;
+    -- No command gives different modes to the constraints of one name, but a rollback brings them
+    -- back. Their checks are then due again, at the latest at the real commit.
+    IF names.unlike IS NOT NULL THEN
+      BEGIN
+        EXECUTE pg_catalog.format('SET CONSTRAINTS %s IMMEDIATE', names.unlike);
+        RAISE SQLSTATE 'IKEND';
+      EXCEPTION WHEN SQLSTATE 'IKEND' THEN
+        NULL;
+      END;
+    END IF;
+    EXIT WHEN names.may_write IS NOT TRUE; -- a trigger of the application can make more checks due
+  END LOOP;
+
+  IF defer_again IS NOT NULL THEN
+    EXECUTE defer_again;
+  END IF;
+  PERFORM pg_catalog.set_config('search_path', handler_path, true),
+    pg_catalog.set_config('enable_seqscan', handler_scans, true),
+    pg_catalog.set_config('plan_cache_mode', handler_plans, true);
+END
+$$;
+
+COMMENT ON PROCEDURE @extschema@.idempotency_check_by_name IS
+'Part of idempotency_check_deferred: sets the constraints of the written tables to IMMEDIATE, and '
+'back.';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_check_statement(every boolean DEFAULT false)
+RETURNS text
+LANGUAGE plpgsql STABLE STRICT PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  -- The schema of the extension can be renamed, and the name in this text stays.
+  home regnamespace := coalesce(
+    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
+    to_regnamespace('@extschema@'));
+  entry oid := format('%s.idempotency_check_deferred(boolean)', home)::regprocedure;
+  by_name oid := format('%s.idempotency_check_by_name(boolean)', home)::regprocedure;
+  command text := format('CALL %s.idempotency_check_deferred(%s)', home, every::text);
+BEGIN
+  IF has_schema_privilege('public', home::oid, 'USAGE')
+    AND has_function_privilege('public', entry, 'EXECUTE')
+    AND has_function_privilege('public', by_name, 'EXECUTE')
+  THEN
+    RETURN command;
+  END IF;
+  -- The handler can take a role that may not call it. Every role may read its text.
+  RETURN 'DO ' || quote_literal(format($block$
+    BEGIN
+      IF pg_catalog.has_schema_privilege(%1$L::pg_catalog.oid, 'USAGE')
+        AND pg_catalog.has_function_privilege(%2$L::pg_catalog.oid, 'EXECUTE')
+        AND pg_catalog.has_function_privilege(%3$L::pg_catalog.oid, 'EXECUTE')
+      THEN
+        %4$s;
+      ELSE
+        EXECUTE (
+          SELECT pg_catalog.format('DO %%L', pg_catalog.concat(%5$L, prosrc, '; END'))
+          FROM pg_catalog.pg_proc
+          WHERE proname OPERATOR(pg_catalog.=) 'idempotency_check_by_name'
+          AND pronamespace OPERATOR(pg_catalog.=) %6$L::pg_catalog.regnamespace::pg_catalog.oid
+          AND proargtypes OPERATOR(pg_catalog.=) '16');
+      END IF;
+    END$block$,
+    home::oid, entry, by_name, command,
+    format('DECLARE every boolean := %s; BEGIN', every::text), home));
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_check_statement IS
+'A statement that does what idempotency_check_deferred does, and that every role may run. A '
+'library asks for it once, and sends it where a handler would have committed.';
+
+GRANT EXECUTE ON ROUTINE
+  @extschema@.idempotency_check_by_name,
+  @extschema@.idempotency_check_statement
+TO PUBLIC;
+-- Erases what the table of keys holds about one person. Both installations have these functions.
+--
+-- They derive principals and keys as idempotency_open does. They never delete from principals: that
+-- would cascade to the keys of running requests, and maybe to rows of the application.
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_keys_of_guest(home regnamespace, guest text, headers text[])
+RETURNS uuid[]
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  key_format text;
+  given uuid[];
+  stored uuid[];
+BEGIN
+  -- A service may have another format than this session. This one accepts the keys of all.
+  EXECUTE format('SELECT %s.idempotency_setting(''key_format'')', home) INTO key_format;
+  PERFORM set_config('idempotency.key_format', 'text', true);
+  EXECUTE format('SELECT ARRAY(SELECT %s.idempotency_key_of_header(unnest($1)))', home)
+  INTO given
+  USING headers;
+  PERFORM set_config('idempotency.key_format', key_format, true);
+  IF array_position(given, NULL) IS NOT NULL THEN
+    RAISE invalid_parameter_value USING
+      MESSAGE = 'keys has a value that is not an idempotency key',
+      DETAIL = format('It is element %s.', array_position(given, NULL)),
+      HINT = 'Pass each key as the guest has sent it, in the header or in the hidden field.';
+  END IF;
+
+  -- The libraries pass the hash of the id, and the caller may have either.
+  EXECUTE format($query$
+    SELECT array_agg(
+      overlay(overlay(hash::text PLACING left(key, 15) FROM 1) PLACING substr(key, 20, 1) FROM 20))
+    FROM unnest($1) AS id, unnest($2) AS key, %s.idempotency_key('guest', id, key) AS hash$query$,
+    home)
+  INTO stored
+  USING ARRAY[guest, encode(sha256(convert_to(guest, 'UTF8')), 'hex')], given::text[];
+  RETURN stored;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_keys_of_guest IS
+'Part of idempotency_erase: the keys under which these headers of a guest can be stored.';
+
+-- A request that is running keeps what stops a concurrent retry from repeating its work:
+--
+--   a row in progress   until its attempt has ended, however long that takes. It has no response.
+--   its steps           until none has begun for takeover_after. Only time tells a request between
+--                       two steps (status 102) from one that was given up.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_erase_keys(
+  home regnamespace, principal uuid, requests uuid[], OUT erased bigint, OUT kept bigint)
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  is_held text := $sql$(state = 'in_progress' AND response_body -> 'first_status' IS NULL)$sql$;
+  is_unfinished text := format('(%s OR response_status = 102)', is_held);
+  all_keys uuid[];
+  unfinished uuid[];
+  actions text[];
+  parts record;
+  silent_since timestamptz;
+BEGIN
+  -- Only these keys can go, so a request that commits its first step meanwhile loses nothing.
+  EXECUTE format($query$
+    SELECT array_agg(key) FILTER (WHERE $2), array_agg(key) FILTER (WHERE $2 AND %s),
+      array_agg(DISTINCT action)
+    FROM %s.idempotency_keys
+    WHERE principal_id = $1$query$, is_unfinished, home)
+  INTO all_keys, unfinished, actions
+  USING principal, requests IS NULL;
+
+  -- The parts of a request are its own key and those that its steps can have. The name of a step
+  -- follows one of the spaces in its action. This statement reads no table, because Citus would
+  -- then run it on a worker, which lacks the grants on our functions.
+  EXECUTE format($query$
+    WITH step AS (
+      SELECT DISTINCT substr(action, place + 1) AS name
+      FROM unnest($3) AS action, generate_series(1, length(action)) AS place
+      WHERE substr(action, place, 1) = ' '
+    ), part AS (
+      SELECT request, request AS key FROM unnest($2) AS request
+      UNION ALL
+      SELECT request, %s.idempotency_key($1::text, request::text, 'step ' || name)
+      FROM unnest($2) AS request, step
+    )
+    SELECT array_agg(request) AS requests, array_agg(key) AS keys FROM part$query$, home)
+  INTO parts
+  USING principal, coalesce(requests, unfinished), actions;
+
+  EXECUTE format('SELECT $1 - %s.idempotency_setting(''takeover_after'')::interval', home)
+  INTO silent_since
+  USING clock_timestamp();
+
+  -- With ANY in place of a join, it stays fast even if the statistics expect few keys.
+  EXECUTE format($query$
+    WITH running AS (
+      SELECT unnest(array_agg(key))
+      FROM unnest($3, $4) AS part (request, key)
+      JOIN %1$s.idempotency_keys USING (key)
+      WHERE principal_id = $1 AND key = ANY ($4)
+      GROUP BY request
+      HAVING bool_or(%2$s) AND max(created_at) > $5
+    ), deleted AS (
+      DELETE FROM %1$s.idempotency_keys
+      WHERE principal_id = $1 AND key = ANY ($2) AND key NOT IN (TABLE running) AND NOT %3$s
+      RETURNING key
+    )
+    SELECT (SELECT count(*) FROM deleted), count(*) - (SELECT count(*) FROM deleted)
+    FROM %1$s.idempotency_keys
+    WHERE principal_id = $1 AND key = ANY ($2)$query$, home, is_unfinished, is_held)
+  INTO erased, kept
+  USING principal, coalesce(all_keys, parts.keys), parts.requests, parts.keys, silent_since;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_erase_keys IS
+'Part of idempotency_erase: deletes the keys of these requests and of their steps. If requests is '
+'null, it deletes all keys of the principal.';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_erase(
+  user_id text, tenants text[] DEFAULT NULL, guest boolean DEFAULT false, keys text[] DEFAULT NULL)
+RETURNS TABLE (tenant text, principal_id uuid, erased bigint, kept bigint)
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  -- The schema of the extension can be renamed, and the name in this text stays.
+  home regnamespace := coalesce(
+    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
+    to_regnamespace('@extschema@'));
+  key_table regclass := home || '.idempotency_keys';
+  is_uuid boolean := user_id COLLATE "C" ~* '^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$';
+  requests uuid[];
+  parts text[];
+  principal uuid;
+BEGIN
+  IF coalesce(user_id, '') = '' OR guest IS NULL THEN
+    RAISE null_value_not_allowed USING
+      MESSAGE = CASE WHEN guest IS NULL THEN 'guest must not be null'
+        ELSE 'user_id must not be null or empty' END,
+      DETAIL = 'These two arguments say whose responses are erased.',
+      HINT = 'Pass the members "user" and "guest" as idempotency_open gets them.';
+  ELSIF guest AND coalesce(cardinality(keys), 0) = 0 THEN
+    RAISE invalid_parameter_value USING
+      MESSAGE = 'a guest cannot be found without its keys',
+      DETAIL = 'The table has only a hash of its id together with each key.',
+      HINT = 'Pass the keys that it has sent: keys => ARRAY[...]. Or wait until they expire.';
+  ELSIF NOT guest AND keys IS NOT NULL THEN
+    RAISE invalid_parameter_value USING
+      MESSAGE = 'keys is only for a guest',
+      DETAIL = 'The function erases all keys of a user.',
+      HINT = 'Leave keys out, or pass guest => true.';
+  END IF;
+
+  IF NOT has_table_privilege(key_table, 'DELETE') THEN
+    RAISE insufficient_privilege USING
+      MESSAGE = 'permission denied to erase stored responses',
+      DETAIL = format('The role %I may not delete from idempotency_keys.', CURRENT_USER),
+      HINT = 'Call the function as a member of idempotency_app.';
+  ELSIF row_security_active(key_table) THEN
+    RAISE insufficient_privilege USING
+      MESSAGE = 'row-level security could hide stored responses',
+      DETAIL = format('The policies of idempotency_keys apply to the role %I.', CURRENT_USER),
+      HINT = 'Call the function as a member of idempotency_app that owns the table, '
+        'or that has BYPASSRLS.';
+  END IF;
+
+  IF guest THEN
+    EXECUTE format('SELECT %s.idempotency_keys_of_guest($1, $2, $3)', home)
+    INTO requests
+    USING home, user_id, keys;
+  ELSIF is_uuid THEN
+    user_id := user_id::uuid::text;
+  END IF;
+
+  FOR tenant IN
+    SELECT NULL UNION SELECT unnest(tenants) COLLATE "C" ORDER BY 1 NULLS FIRST
+  LOOP
+    parts := CASE WHEN guest THEN ARRAY['guests', tenant] ELSE ARRAY['user', tenant, user_id] END;
+    IF is_uuid AND NOT guest AND tenant IS NULL THEN
+      principal := user_id;
+    ELSE
+      EXECUTE format('SELECT %s.idempotency_key(VARIADIC $1)', home)
+      INTO principal
+      USING array_remove(parts, NULL);
+    END IF;
+    EXECUTE format('SELECT * FROM %s.idempotency_erase_keys($1, $2, $3)', home)
+    INTO erased, kept
+    USING home, principal, requests;
+    principal_id := CASE WHEN NOT guest THEN principal END; -- all guests share theirs
+    RETURN NEXT;
+  END LOOP;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_erase IS
+'Deletes the stored responses of a user, in these tenants and without a tenant. For a guest, pass '
+'the keys that it has sent. Returns a row for each tenant. kept counts the keys of requests that '
+'may be running, so call it again later. A retry of an erased request runs again.';
+
+-- They do nothing that their caller could not do with DELETE.
+GRANT EXECUTE ON FUNCTION
+  @extschema@.idempotency_keys_of_guest,
+  @extschema@.idempotency_erase_keys,
+  @extschema@.idempotency_erase
+TO PUBLIC;
+$portable$;
+-- The objects of the SQL-only installations 1.0 and 1.2, which had no list of their own. This file
+-- never grows. Each name lacks its prefix idempotency_.
+--
+--   released   a line for each object of the version that is installed
+DO $$
+DECLARE
+  of_both text[] := ARRAY[
+    'begin(uuid,uuid,text,bytea,interval,timestamp with time zone)',
+    'begin_request(uuid,text,text,bytea,text,text,interval,timestamp with time zone)',
+    'begin_result',
+    'canonical_json(text)',
+    'canonical_number(text)',
+    'canonical_string(text)',
+    'canonical_value(json,integer)',
+    'check_completed ON idempotency_keys',
+    'check_completed()',
+    'claim(uuid,uuid,text,bytea,interval,timestamp with time zone,boolean,text)',
+    'cleanup(integer)',
+    'complete(uuid,uuid,integer,jsonb,uuid)',
+    'delete_expired(integer)',
+    'end_request(uuid,text,integer,text,boolean,uuid,text)',
+    'end_result',
+    'fingerprint(text,text,bytea)',
+    'fingerprint(text,text,text)',
+    'headers(integer,jsonb,uuid,text,boolean)',
+    'key(text[])',
+    'require(text,text)',
+    'save_final(uuid,uuid,text,bytea,integer,jsonb,uuid,interval,timestamp with time zone)',
+    'schedule_cleanup()',
+    'stats()',
+    'waiting'];
+  of_1_0 text[] := ARRAY[
+    'key_of_header(text)',
+    'problem(text,text,boolean)'];
+  of_1_2 text[] := ARRAY[
+    'check_size(integer)',
+    'configure(text,text)',
+    'end(uuid,uuid,integer,text,boolean,uuid,text,jsonb)',
+    'end_with_headers(uuid,text,integer,text,boolean,uuid,text,json)',
+    'find_request(uuid,text,bytea,text,text,timestamp with time zone)',
+    'given_headers(json)',
+    'has_principal(uuid)',
+    'key_of_header(text,text)',
+    'problem(text,text,text)',
+    'response(idempotency_begin_result,text,text)',
+    'setting(text)',
+    'store(uuid,uuid,integer,jsonb,uuid)',
+    'store_page(uuid,uuid,integer,jsonb,uuid)',
+    'version()'];
+  is_1_2 boolean := to_regprocedure(current_setting('idempotency_migrate.home')
+    || '.idempotency_store_page(uuid, uuid, integer, jsonb, uuid)') IS NOT NULL;
+BEGIN
+  PERFORM set_config(
+    'idempotency_migrate.released', string_agg('idempotency_' || name, E'\n'), true)
+  FROM unnest(of_both || CASE WHEN is_1_2 THEN of_1_2 ELSE of_1_0 END) AS name;
+END
+$$;
+-- Finds the functions, types, views and triggers that are ours, with their owners and privileges.
+-- An application may have others whose names begin with idempotency_ too.
+--
+--   catalog   a query for all such objects in the schema $1; xmin changes with their definition
+--   before    its rows as JSON, each with is_ours
+--   lost      whether an object of the SQL-only installation is missing
+SET LOCAL idempotency_migrate.catalog = $$
+  SELECT oid, xmin::text, kind, name, object, replace(object, $1 || '.', '') AS signature,
+    owner, acl
+  FROM (
+    SELECT oid, xmin, 'ROUTINE', proname, oid::regprocedure::text, proowner,
+      coalesce(proacl, acldefault('f', proowner)), pronamespace
+    FROM pg_proc
+    UNION ALL
+    SELECT oid, xmin, 'VIEW', relname, oid::regclass::text, relowner,
+      coalesce(relacl, acldefault('r', relowner)), relnamespace
+    FROM pg_class
+    WHERE relkind = 'v'
+    UNION ALL
+    SELECT t.oid, t.xmin, 'TYPE', typname, t.oid::regtype::text, typowner, NULL, typnamespace
+    FROM pg_type AS t
+    LEFT JOIN pg_class AS c ON c.oid = typrelid
+    WHERE coalesce(relkind, 'c') = 'c'
+    UNION ALL
+    SELECT t.oid, t.xmin, 'TRIGGER', tgname, format('%I ON %s', tgname, tgrelid::regclass), NULL,
+      NULL, relnamespace
+    FROM pg_trigger AS t
+    JOIN pg_class AS c ON c.oid = tgrelid
+  ) AS objects (oid, xmin, kind, name, object, owner, acl, schema)
+  WHERE schema = to_regnamespace($1) AND name LIKE 'idempotency\_%'
+$$;
+
+DO $$
+DECLARE
+  home text := current_setting('idempotency_migrate.home');
+  is_portable boolean := current_setting('idempotency_migrate.installed') = 'portable';
+  -- Since 1.3, the SQL-only installation lists its objects. This reads the list, and runs no code
+  -- of it.
+  listed text[] := (
+    SELECT string_to_array(split_part(prosrc, '''', 2), E'\n')
+    FROM pg_proc
+    WHERE oid = to_regprocedure(home || '.idempotency_objects()'));
+  released text[] := string_to_array(current_setting('idempotency_migrate.released'), E'\n');
+  before json;
+  lost boolean;
+BEGIN
+  EXECUTE format($query$
+    SELECT coalesce(json_agg(objects), '[]'), NOT coalesce(array_agg(signature) @> $2, false)
+    FROM (
+      SELECT *, signature = ANY ($2) OR oid IN (
+        SELECT objid
+        FROM pg_depend
+        JOIN pg_extension AS e ON e.oid = refobjid AND e.tableoid = refclassid
+        WHERE extname = 'pg_idempotency' AND deptype = 'e') AS is_ours
+      FROM (%s) AS catalog
+    ) AS objects$query$, current_setting('idempotency_migrate.catalog'))
+  INTO before, lost
+  USING home, CASE WHEN is_portable THEN coalesce(listed, released) ELSE '{}' END;
+
+  PERFORM set_config('idempotency_migrate.before', before::text, true),
+    set_config('idempotency_migrate.lost', lost::text, true);
+END
+$$;
+-- Creates the schema of a new installation.
+DO $$
+DECLARE
+  home text := current_setting('idempotency_migrate.home');
+BEGIN
+  -- Such a name would end a string in the functions. The server has this rule for extensions.
+  IF (parse_ident(home))[1] ~ '["$''\\]' THEN
+    RAISE invalid_name USING MESSAGE = format('pg_idempotency cannot use the schema %s', home),
+      HINT = 'Choose a name without quotes, dollar signs and backslashes.';
+  END IF;
+  -- IF NOT EXISTS would need the privilege to create it in any case.
+  IF to_regnamespace(home) IS NULL THEN
+    EXECUTE format('CREATE SCHEMA %s', home);
+  END IF;
+END
+$$;
+-- Decides whether the functions have to be replaced.
+--
+--   wanted    the kind of a new installation, or "any" for the extension if the caller can have it;
+--             afterwards, the one that this database will have
+--   switch    whether an installation of the other kind changes to it
+--   version   of the functions that this SQL brings
+--   replace   the decision
+DO $$
+DECLARE
+  home text := current_setting('idempotency_migrate.home');
+  installed text := current_setting('idempotency_migrate.installed');
+  wanted text := current_setting('idempotency_migrate.wanted');
+  our_version text := current_setting('idempotency_migrate.version');
+  -- Null before 1.4. Those versions are older in any case.
+  installed_version text := (
+    SELECT conname
+    FROM pg_constraint
+    WHERE contypid = to_regtype(home || '.idempotency_installed_version'));
+  is_current boolean;
+BEGIN
+  IF installed <> 'none' AND NOT current_setting('idempotency_migrate.switch')::boolean THEN
+    wanted := installed;
+  ELSIF wanted = 'any' THEN
+    wanted := 'portable';
+    -- Only a trial tells whether a managed server lets this role create it.
+    IF EXISTS (
+      SELECT FROM pg_available_extensions
+      WHERE name = 'pg_idempotency'
+      AND string_to_array(default_version, '.')::integer[]
+        >= string_to_array(our_version, '.')::integer[])
+    THEN
+      BEGIN
+        EXECUTE format('CREATE EXTENSION pg_idempotency SCHEMA %s', home);
+        wanted := 'extension';
+        RAISE SQLSTATE 'IK000'; -- rolls the trial back
+      EXCEPTION WHEN SQLSTATE 'IK000' OR insufficient_privilege OR undefined_file THEN
+        NULL;
+      END;
+    END IF;
+  END IF;
+
+  IF installed <> wanted THEN
+    is_current := false;
+  ELSIF installed = 'extension' THEN
+    -- Commits before 1.0 had other functions, and no update script leads away from them.
+    is_current := to_regprocedure(home || '.idempotency_begin_request'
+      '(uuid, text, text, bytea, text, text, interval, timestamptz)') IS NOT NULL;
+    IF NOT is_current THEN
+      SET LOCAL idempotency_migrate.before = '[]'; -- their privileges had another meaning
+    END IF;
+  ELSIF string_to_array(installed_version, '.')::integer[]
+    > string_to_array(our_version, '.')::integer[]
+  THEN
+    -- Each service brings a copy of this SQL, and one that is updated later must not go back.
+    RAISE NOTICE 'the functions have version %, which is newer, so they stay', installed_version;
+    is_current := true;
+  ELSE
+    is_current := NOT current_setting('idempotency_migrate.lost')::boolean
+      AND obj_description(to_regprocedure(home || '.idempotency_version()'), 'pg_proc')
+        IS NOT DISTINCT FROM current_setting('idempotency_migrate.portable_hash') || ' in ' || home
+      -- The cleanup has to belong to the owner of the table, if the caller can change that.
+      AND NOT EXISTS (
+        SELECT FROM pg_proc AS p, pg_class AS c
+        WHERE p.oid = to_regprocedure(home || '.idempotency_delete_expired(integer)')
+        AND c.oid = to_regclass(home || '.idempotency_keys')
+        AND proowner <> relowner
+        AND pg_has_role(proowner, 'USAGE')
+        AND pg_has_role(relowner, 'USAGE'));
+  END IF;
+
+  PERFORM set_config('idempotency_migrate.wanted', wanted, true),
+    set_config('idempotency_migrate.replace', (NOT is_current)::text, true);
+END
+$$;
+-- Removes the functions of either installation. The keys and the settings stay. An update of the
+-- SQL-only installation removes only inner functions, whose arguments and results can differ in
+-- each version.
+DO $$
+DECLARE
+  keys regclass := to_regclass(current_setting('idempotency_migrate.home') || '.idempotency_keys');
+  installed text := current_setting('idempotency_migrate.installed');
+  is_update boolean := installed = 'portable'
+    AND current_setting('idempotency_migrate.wanted', true) IS NOT DISTINCT FROM 'portable';
+  -- Programs use these, so they are replaced in place. Each name lacks its prefix idempotency_.
+  released text[] := '{begin, begin_request, check_deferred, check_statement, cleanup, close,
+    complete, configure, end_request, end_with_headers, erase, find_request, fingerprint,
+    has_deferrable, install, key, key_of_header, mark, open, release, save_final, schedule_cleanup,
+    setting, stats, unknown_outcomes, version, waiting,
+    begin_result, claim_result, end_result, ending, http_response, next}';
+  before json := current_setting('idempotency_migrate.before');
+  statement text;
+  dependents text;
+BEGIN
+  IF installed = 'none' OR NOT current_setting('idempotency_migrate.replace')::boolean THEN
+    RETURN;
+  END IF;
+
+  -- Requests wait from here on. After a switch, those that have begun with the old functions run
+  -- again.
+  IF keys IS NOT NULL THEN
+    EXECUTE format('LOCK TABLE %s IN ACCESS EXCLUSIVE MODE', keys);
+  END IF;
+  IF installed = 'extension' THEN
+    DROP EXTENSION pg_idempotency;
+    RETURN;
+  END IF;
+
+  IF is_update THEN
+    FOR statement IN
+      SELECT format('DROP %s %s', kind, object)
+      FROM json_to_recordset(before) AS before (
+        oid oid, kind text, name text, object text, signature text, owner oid, is_ours boolean)
+      WHERE is_ours
+      AND (substr(name, length('idempotency_') + 1) <> ALL (released)
+        OR signature = 'idempotency_key_of_header(text)' -- an inner function of 1.0
+        OR NOT pg_has_role(owner, 'USAGE')) -- the owner of the schema may only drop it
+      ORDER BY array_position('{TRIGGER, VIEW, ROUTINE, TYPE}', kind), oid DESC
+    LOOP
+      BEGIN
+        EXECUTE statement;
+      EXCEPTION WHEN dependent_objects_still_exist THEN
+        NULL; -- so it is replaced in place too
+      END;
+    END LOOP;
+    RETURN;
+  END IF;
+
+  -- One statement can drop objects that depend on each other, except for triggers.
+  FOR statement IN
+    SELECT format('DROP %s %s', kind, string_agg(object, ', '))
+    FROM json_to_recordset(before) AS before (kind text, object text, is_ours boolean)
+    WHERE is_ours
+    GROUP BY kind, CASE kind WHEN 'TRIGGER' THEN object END
+    ORDER BY array_position('{TRIGGER, VIEW, ROUTINE, TYPE}', kind)
+  LOOP
+    EXECUTE statement;
+  END LOOP;
+EXCEPTION WHEN dependent_objects_still_exist THEN
+  -- The hint of the server would remove a policy or a view of the application.
+  GET STACKED DIAGNOSTICS dependents = PG_EXCEPTION_DETAIL;
+  RAISE dependent_objects_still_exist USING
+    MESSAGE = 'the functions of pg_idempotency cannot be dropped, '
+      'because other objects depend on them',
+    DETAIL = dependents,
+    HINT = 'Stop your services, save the definitions of these objects, and drop them. '
+      'After a switch, create them again before your services start.';
+END
+$$;
+-- Creates or updates the extension.
+--
+--   changes   a line for each change, for the operator
+DO $$
+DECLARE
+  home text := current_setting('idempotency_migrate.home');
+  version text;
+  newest text;
+BEGIN
+  IF current_setting('idempotency_migrate.wanted') <> 'extension' THEN
+    RETURN;
+  END IF;
+  IF current_setting('idempotency_migrate.replace')::boolean THEN
+    BEGIN
+      EXECUTE format('CREATE EXTENSION pg_idempotency SCHEMA %s', home);
+    EXCEPTION WHEN undefined_file OR feature_not_supported OR insufficient_privilege THEN
+      RAISE USING ERRCODE = SQLSTATE, MESSAGE = SQLERRM,
+        HINT = 'If this server does not offer the extension, or you may not install it, '
+          'run: migrate portable CONNINFO';
+    END;
+    RETURN;
+  END IF;
+
+  SELECT installed_version, default_version INTO version, newest
+  FROM pg_available_extensions
+  WHERE name = 'pg_idempotency';
+  IF version <> newest THEN
+    BEGIN
+      ALTER EXTENSION pg_idempotency UPDATE;
+    EXCEPTION WHEN insufficient_privilege THEN
+      RAISE insufficient_privilege USING MESSAGE = SQLERRM,
+        DETAIL = format('The extension has version %s.', version),
+        HINT = 'As its owner, run: ALTER EXTENSION pg_idempotency UPDATE;';
+    END;
+    PERFORM set_config('idempotency_migrate.changes',
+      format('updated the extension from %s to %s', version, newest), true);
+  END IF;
+END
+$$;
+-- Creates or replaces the SQL-only installation, lists its objects, and gives them to the owner of
+-- the table.
+--
+--   portable        its SQL
+--   portable_hash   tells one version of that from another
+DO $$
+DECLARE
+  home text := current_setting('idempotency_migrate.home');
+  settings regclass := to_regclass(home || '.idempotency_settings');
+  -- These two queries get the schema as $1, and the objects from before as $2.
+  strangers text := 'SELECT oid, xmin, object
+    FROM json_to_recordset($2) AS before (oid oid, xmin text, object text, is_ours boolean)
+    WHERE NOT is_ours';
+  our_objects text := format(
+    'SELECT * FROM (%s) AS catalog WHERE oid NOT IN (SELECT oid FROM (%s) AS s)',
+    current_setting('idempotency_migrate.catalog'), strangers);
+  overwritten text;
+  before json := current_setting('idempotency_migrate.before');
+  messages text := current_setting('client_min_messages');
+  detail text;
+  hint text;
+  list text;
+  owner regrole;
+  made record;
+BEGIN
+  IF current_setting('idempotency_migrate.wanted') <> 'portable'
+    OR NOT current_setting('idempotency_migrate.replace')::boolean
+  THEN
+    RETURN;
+  END IF;
+
+  -- Everybody may read our settings, so that must not be a table of the application.
+  IF settings IS NOT NULL AND '{name, value}' <> ARRAY(
+    SELECT attname FROM pg_attribute WHERE attrelid = settings AND attnum BETWEEN 1 AND 2
+    ORDER BY attnum)
+  THEN
+    RAISE duplicate_table USING MESSAGE = format('%s is not a table of pg_idempotency', settings),
+      HINT = 'Install in a schema of its own: migrations/migrate portable --schema idempotency';
+  END IF;
+
+  BEGIN
+    SET LOCAL client_min_messages = warning;
+    EXECUTE replace(current_setting('idempotency_migrate.portable'), '@' || 'extschema@', home);
+    PERFORM set_config('client_min_messages', messages, true);
+    EXECUTE format(
+      'SELECT s.object FROM (%s) AS s JOIN (%s) AS catalog USING (oid) '
+        'WHERE s.xmin <> catalog.xmin',
+      strangers, current_setting('idempotency_migrate.catalog'))
+    INTO overwritten
+    USING home, before;
+    IF overwritten IS NOT NULL THEN
+      RAISE duplicate_object USING
+        MESSAGE = format('%s is not an object of pg_idempotency', overwritten);
+    END IF;
+  EXCEPTION WHEN OTHERS THEN
+    -- The context of the first error would be all of that SQL.
+    GET STACKED DIAGNOSTICS detail = PG_EXCEPTION_DETAIL, hint = PG_EXCEPTION_HINT;
+    RAISE USING ERRCODE = SQLSTATE, MESSAGE = SQLERRM,
+      DETAIL = coalesce(nullif(detail, ''), format('The schema is %s.', home)),
+      HINT = coalesce(nullif(hint, ''), 'Use a schema that you own, and in which the application '
+        'has no such name: migrations/migrate portable --schema idempotency');
+  END;
+  -- The functions have the name of the schema in their text, so a new name needs an update too.
+  EXECUTE format('COMMENT ON FUNCTION %s.idempotency_version() IS %L',
+    home, current_setting('idempotency_migrate.portable_hash') || ' in ' || home);
+
+  -- The list is a function, so that it is also in a dump without data or comments.
+  EXECUTE format('SELECT string_agg(signature, $3 ORDER BY signature) FROM (%s) AS o', our_objects)
+  INTO list
+  USING home, before, E'\n';
+  EXECUTE format('CREATE FUNCTION %s.idempotency_objects() RETURNS text '
+    'LANGUAGE sql IMMUTABLE PARALLEL SAFE AS %L',
+    home, format('SELECT %L', list || E'\nidempotency_objects()'));
+  EXECUTE format('COMMENT ON FUNCTION %s.idempotency_objects() IS %L',
+    home, 'The objects of the SQL-only installation. An update replaces these, and no others.');
+  EXECUTE format('GRANT EXECUTE ON FUNCTION %s.idempotency_objects() TO PUBLIC', home);
+
+  -- The cleanup has the privileges of its owner. Somebody else may be running this update.
+  SELECT relowner INTO owner FROM pg_class WHERE oid = to_regclass(home || '.idempotency_keys');
+  BEGIN
+    FOR made IN EXECUTE our_objects || ' AND owner <> $3' USING home, before, owner LOOP
+      EXECUTE format('ALTER %s %s OWNER TO %s', made.kind, made.object, owner);
+    END LOOP;
+    EXECUTE format('ALTER TABLE %s.idempotency_settings OWNER TO %s', home, owner);
+  EXCEPTION WHEN insufficient_privilege THEN
+    RAISE WARNING 'the functions do not belong to the owner of the table idempotency_keys'
+      USING DETAIL = SQLERRM || '.',
+      HINT = 'The cleanup needs that. Run migrations/migrate up as a superuser.';
+  END;
+END
+$$;
+-- After the functions were replaced, each role can use what it could use before, and no more.
+-- Our two roles keep a function that PUBLIC loses.
+DO $$
+DECLARE
+  ours regrole[] := array_remove(
+    ARRAY[to_regrole('idempotency_app'), to_regrole('idempotency_worker')], NULL);
+  pair record;
+  item record;
+BEGIN
+  IF NOT current_setting('idempotency_migrate.replace')::boolean THEN
+    RETURN;
+  END IF;
+
+  -- The name is the same in every version and installation, even where the arguments differ.
+  FOR pair IN EXECUTE format($query$
+    WITH before AS (
+      SELECT * FROM json_to_recordset($2)
+        AS before (oid oid, name name, signature text, owner oid, acl aclitem[], is_ours boolean)
+    )
+    SELECT DISTINCT ON (new.oid) new.owner, new.acl, old.acl AS old_acl,
+      CASE new.kind WHEN 'VIEW' THEN 'TABLE ' ELSE 'ROUTINE ' END || new.object AS object,
+      CASE new.kind WHEN 'VIEW' THEN 'SELECT' ELSE 'EXECUTE' END AS privilege,
+      (SELECT oid FROM pg_roles WHERE oid = old.owner AND rolsuper) AS old_superuser
+    FROM (%s) AS new
+    JOIN before AS old ON old.name = new.name AND old.is_ours AND old.acl IS NOT NULL
+    WHERE new.acl IS NOT NULL AND new.oid NOT IN (SELECT oid FROM before WHERE NOT is_ours)
+    ORDER BY new.oid, old.signature = new.signature DESC
+    $query$, current_setting('idempotency_migrate.catalog'))
+    USING current_setting('idempotency_migrate.home'),
+      current_setting('idempotency_migrate.before')::json
+  LOOP
+    FOR item IN
+      SELECT grantee FROM aclexplode(pair.acl)
+      WHERE grantee <> pair.owner AND grantee <> ALL (ours::oid[])
+      EXCEPT
+      SELECT grantee FROM aclexplode(pair.old_acl)
+    LOOP
+      EXECUTE format('REVOKE ALL ON %s FROM %s',
+        pair.object, coalesce(nullif(item.grantee, 0)::regrole::text, 'PUBLIC'));
+      IF item.grantee = 0 AND ours <> '{}' THEN
+        EXECUTE format('GRANT %s ON %s TO %s',
+          pair.privilege, pair.object, array_to_string(ours, ', '));
+      END IF;
+    END LOOP;
+
+    FOR item IN
+      SELECT grantee, is_grantable FROM aclexplode(pair.old_acl)
+      WHERE privilege_type = pair.privilege AND grantee IS DISTINCT FROM pair.old_superuser
+    LOOP
+      EXECUTE format('GRANT %s ON %s TO %s %s',
+        pair.privilege, pair.object, coalesce(nullif(item.grantee, 0)::regrole::text, 'PUBLIC'),
+        CASE WHEN item.is_grantable THEN 'WITH GRANT OPTION' END);
+    END LOOP;
+  END LOOP;
+END
+$$;
+-- Moves the settings when the kind of installation changes. The extension keeps those of a database
+-- where ALTER DATABASE does, and the SQL-only installation keeps them in a table.
+DO $$
+DECLARE
+  settings regclass := to_regclass(
+    current_setting('idempotency_migrate.home') || '.idempotency_settings');
+  installed text := current_setting('idempotency_migrate.installed');
+  wanted text := current_setting('idempotency_migrate.wanted');
+  of_database jsonb := (
+    SELECT coalesce(jsonb_object_agg(pair[1], pair[2]), '{}')
+    FROM pg_db_role_setting
+    JOIN pg_database AS d ON d.oid = setdatabase
+    CROSS JOIN unnest(setconfig) AS item
+    CROSS JOIN regexp_match(item, '^idempotency[.]([^=]+)=(.*)$') AS pair
+    WHERE datname = current_database() AND setrole = 0 AND pair IS NOT NULL);
+  name text;
+  value text;
+BEGIN
+  IF installed = 'portable' AND wanted = 'extension' AND settings IS NOT NULL THEN
+    FOR name, value IN EXECUTE format('DELETE FROM %s RETURNING name, value', settings) LOOP
+      CONTINUE WHEN of_database ? name; -- a value from ALTER DATABASE came first, and still does
+      EXECUTE format('ALTER DATABASE %I SET idempotency.%I = %L', current_database(), name, value);
+      SET LOCAL idempotency_migrate.changes =
+        'the settings hold in new connections, so let your services reconnect';
+    END LOOP;
+  ELSIF installed = 'extension' AND wanted = 'portable' THEN
+    EXECUTE format('DELETE FROM %s', settings);
+    FOR name, value IN SELECT * FROM jsonb_each_text(of_database) LOOP
+      EXECUTE format('INSERT INTO %s VALUES ($1, $2)', settings) USING name, value;
+      EXECUTE format('ALTER DATABASE %I RESET idempotency.%I', current_database(), name);
+    END LOOP;
+  END IF;
+END
+$$;
+-- Adds the tables, roles and privileges that are missing, and notes all changes.
+DO $$
+DECLARE
+  home text := current_setting('idempotency_migrate.home');
+  replaced text;
+  added text;
+BEGIN
+  IF to_regprocedure(home || '.idempotency_install()') IS NULL THEN
+    RAISE object_not_in_prerequisite_state USING
+      MESSAGE = 'the files of pg_idempotency on the server are older than migrate',
+      HINT = 'Install the new files on the server first.';
+  END IF;
+  IF current_setting('idempotency_migrate.replace')::boolean THEN
+    replaced := 'replaced the functions with those of the ' ||
+      CASE current_setting('idempotency_migrate.wanted')
+        WHEN 'extension' THEN 'extension'
+        ELSE 'SQL-only installation'
+      END;
+  END IF;
+  EXECUTE format('SELECT string_agg(change, $1) FROM %s.idempotency_install() AS change', home)
+  INTO added
+  USING E'\n';
+  PERFORM set_config('idempotency_migrate.changes', concat_ws(E'\n',
+    replaced, nullif(current_setting('idempotency_migrate.changes', true), ''), added), true);
+END
+$$;
+-- Checks that the installation works: it runs a request, and rolls it back.
+DO $$
+DECLARE
+  home text := current_setting('idempotency_migrate.home');
+  keys regclass := home || '.idempotency_keys';
+  principal uuid := gen_random_uuid();
+  -- A UUIDv7 of this moment, for which a partitioned table needs a partition.
+  key uuid := lpad(to_hex((extract(epoch FROM now()) * 1000)::bigint), 12, '0')
+    || '70008000000000000000';
+  -- Policies and triggers of the application may expect a real request.
+  is_guarded boolean := row_security_active(keys) OR EXISTS (
+    SELECT FROM pg_trigger
+    WHERE tgrelid = keys AND NOT tgisinternal AND tgname <> 'idempotency_check_completed');
+  -- A default or a check of another owner must not run with the privileges of the caller.
+  is_trusted boolean := (
+    SELECT pg_has_role(relowner, CURRENT_USER, 'MEMBER') FROM pg_class WHERE oid = keys);
+BEGIN
+  EXECUTE format('SELECT count(%s.idempotency_setting(name)) FROM unnest($1) AS name', home)
+  USING '{key_ttl, key_format, wait_timeout, response_limit, reuse_status, error_url}'::text[];
+  IF is_guarded OR NOT is_trusted OR NOT has_table_privilege(keys, 'INSERT') THEN
+    RETURN;
+  END IF;
+
+  BEGIN
+    EXECUTE format(
+      'SELECT %1$s.idempotency_begin($1, $2, $3, %1$s.idempotency_fingerprint($4, $5))', home)
+    USING principal, key, 'migrate', 'POST', '/';
+    EXECUTE format('SELECT %s.idempotency_complete($1, $2, 204)', home) USING principal, key;
+    RAISE transaction_rollback;
+  EXCEPTION
+    -- The server checks the foreign key last, so the table has taken the row by then.
+    WHEN foreign_key_violation OR transaction_rollback THEN
+      NULL;
+    -- The owner of the table need not be allowed to call the extension.
+    WHEN insufficient_privilege THEN
+      NULL;
+  END;
+END
+$$;
+DO $$ BEGIN PERFORM set_config('search_path',
+  current_setting('idempotency_migrate.search_path'), true); END $$;
+-- +pg_idempotency End
+COMMIT;
