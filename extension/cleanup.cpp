@@ -116,9 +116,10 @@ void begin_transaction() {
 }
 
 /// Runs `step` with the privileges of the table's owner: triggers and default values of the table may run code of its owner.
+/// No policy applies, even a forced one, because it would hide the expired keys of all other principals.
 template <typename Step>
 void run_as_owner(const Table& table, Step step) {
-    const pg::AsOwner as_owner(table.owner);
+    const pg::AsOwner as_owner(table.owner, SECURITY_NOFORCE_RLS);
     const pg::LocalSettings settings;
     settings.set("lock_timeout", "50ms");   // requests never wait longer behind the cleanup
     settings.set("jit", "off");             // the next settings make a cheap plan look expensive
