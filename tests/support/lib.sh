@@ -17,6 +17,7 @@ finish() {
   trap - EXIT
   for job in $(jobs -p); do kill "$job" 2>/dev/null || true; done
   [ "$status" = 0 ] || not_ok "$(basename "$0") ended early with exit status $status"
+  [ ! -e "$work/pooler/pid" ] || tests/support/pgbouncer.sh stop "$work/pooler"
   for cluster in "$work"/*/bindir; do
     [ ! -e "$cluster" ] || tests/support/cluster.sh stop "${cluster%/bindir}" || not_ok 'no crash in the server log'
   done
@@ -108,9 +109,19 @@ refuses() { # TEXT DATABASE-OR-CONNINFO STATEMENT...: one of them fails, and the
   grep -qF -e "$1" "$work/said"
 }
 # The proxy of the conformance program, in front of the server. Sets $port.
+# With POOLER=pgbouncer, PgBouncer stands between the two. It gives each transaction the next of its connections, as the role "service".
 start_protocol_proxy() {
+  local target=("$PGHOST" "$PGPORT")
+  case ${POOLER:-} in
+    '') ;;
+    pgbouncer)
+      tests/support/pgbouncer.sh start "$work/pooler" "host=$PGHOST" service >/dev/null
+      target=("$work/pooler" 6432)
+      ;;
+    *) echo "POOLER has to be pgbouncer or empty, not $POOLER" >&2 && exit 2 ;;
+  esac
   : >"$work/proxy"
-  tests/conformance/protocol/proxy.py "$PGHOST" "$PGPORT" >"$work/proxy" &
+  tests/conformance/protocol/proxy.py "${target[@]}" >"$work/proxy" &
   until port=$(grep -oE '[0-9]+$' "$work/proxy"); do kill -0 $! && sleep 0.05; done
 }
 # A server with that proxy, and a database for the conformance program, which the role "service" can use.
@@ -119,7 +130,8 @@ start_protocol_server() { # DATABASE extension|portable
   start_protocol_proxy
   new_database "$1"
   migrations/migrate "${2/extension/up}" "dbname=$1" >/dev/null
-  sql "$1" 'CREATE ROLE service LOGIN IN ROLE idempotency_app' 'GRANT INSERT ON principals TO service'
+  sql "$1" 'CREATE ROLE service LOGIN IN ROLE idempotency_app' 'GRANT INSERT ON principals TO service' \
+    'CREATE ROLE conformance_visitor ROLE service'
   psql --no-psqlrc --quiet --dbname "$1" --file tests/conformance/protocol/setup.sql
 }
 # The C++ library as users have it, but under its own prefix, which pkg-config then names.

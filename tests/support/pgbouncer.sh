@@ -2,8 +2,8 @@
 # A throw-away PgBouncer in transaction mode, in front of a throw-away cluster. Needs the package pgbouncer.
 # Called by tests/conformance/run.sh.
 #
-#   pgbouncer.sh start DIR CONNINFO   makes DIR, starts it, prints the connection string that goes through it
-#   pgbouncer.sh stop DIR             stops it and removes DIR
+#   pgbouncer.sh start DIR CONNINFO [ROLE]   makes DIR, starts it, prints the connection string that goes through it
+#   pgbouncer.sh stop DIR                    stops it and removes DIR
 set -euo pipefail
 
 usage() { sed -n '5,6s/^#   /usage: /p' "$0" >&2; exit 2; }
@@ -16,13 +16,14 @@ case $verb in
     mkdir "$dir"
     cat >"$dir/ini" <<INI
 [databases]
-* = host=$host port=5432 user=postgres
+* = host=$host port=5432 user=${4:-postgres}
 [pgbouncer]
 listen_addr =
 listen_port = 6432
 unix_socket_dir = $dir
 auth_type = any
 pool_mode = transaction
+server_round_robin = 1
 default_pool_size = 40
 max_client_conn = 1000
 ignore_startup_parameters = extra_float_digits
@@ -39,7 +40,7 @@ INI
     PATH=$PATH:/usr/sbin "${as_user[@]}" env pgbouncer --daemon --quiet "$dir/ini" </dev/null >/dev/null 2>&1 || { cat "$dir/log" >&2; exit 1; }
     # It goes into the background first, and writes this file once it accepts connections.
     timeout 60 bash -c 'until [ -s "$0" ]; do sleep 0.05; done' "$dir/pid" || { cat "$dir/log" >&2; exit 1; }
-    printf 'host=%s port=6432 user=postgres\n' "$dir"
+    printf 'host=%s port=6432 user=%s\n' "$dir" "${4:-postgres}"
     ;;
   stop)
     kill "$(cat "$dir/pid")"

@@ -8,6 +8,7 @@ import contextlib
 import http.client
 import importlib
 import math
+import os
 import sys
 import traceback
 import urllib.parse
@@ -17,7 +18,7 @@ from rules import FEATURES, FEATURES_ON_REQUEST, RULES
 from trial import Connection, Failure, Target, Trial
 
 PARTS = ["opening", "guests", "requests", "closing", "transaction", "errors", "accidents", "steps"]
-PARTS += ["savepoints", "own_commits", "mark", "listed"]
+PARTS += ["savepoints", "own_commits", "mark", "listed", "messages", "prepared_session"]
 
 
 def http_url(text: str) -> urllib.parse.SplitResult:
@@ -127,6 +128,8 @@ def main() -> int:
     target.rival.autocommit = False
 
     lacking = set(FEATURES_ON_REQUEST).difference(arguments.offered).union(arguments.without)
+    if os.environ.get("POOLER"):
+        lacking.add("sessions")
     results = []
     names = arguments.tests or list(RULES)
     for name in names:

@@ -2,6 +2,7 @@
 import http.client
 import json
 import select
+import socket
 import time
 import urllib.parse
 from dataclasses import dataclass
@@ -15,6 +16,7 @@ class Request:
     target: str
     headers: Headers
     body: bytes
+    is_whole: bool = True  # otherwise only the first half of the body is sent
 
 
 @dataclass(frozen=True)
@@ -53,8 +55,15 @@ class Call:
         self._connection.putrequest("POST", self._request.target)
         for name, value in self._request.headers:
             self._connection.putheader(name, value)
-        self._connection.putheader("Content-Length", str(len(self._request.body)))
-        self._connection.endheaders(self._request.body)
+        body = self._request.body
+        self._connection.putheader("Content-Length", str(len(body)))
+        self._connection.endheaders(body if self._request.is_whole else body[: len(body) // 2])
+
+    def break_off(self) -> None:
+        """Ends the request early, and waits until the service responds or hangs up."""
+        self._connection.sock.shutdown(socket.SHUT_WR)
+        select.select([self._connection.sock], [], [], self._timeout)
+        self.close()
 
     def has_response(self) -> bool:
         """Says whether the first byte of the response has arrived."""

@@ -18,6 +18,31 @@ SEND_UNREAD = (
     "with contextlib.nullcontext(self._connection) as transaction:",
 )
 
+# SET TRANSACTION reaches the transaction of the request, because no savepoint encloses it.
+KEEP_READ_ONLY = (
+    "        if controls_transaction(statement):",
+    """        if statement.startswith("SET TRANSACTION"):
+            self._check = statement
+            self.savepoint = contextlib.nullcontext
+            return self._connection.execute(statement)
+        if controls_transaction(statement):""",
+)
+
+# The turn of a key begins before its body has arrived.
+READ_IN_TURN = (
+    "body = self.rfile.read(length)",
+    """with vars(self.server).setdefault(self.headers["Idempotency-Key"], threading.Lock()):
+            body = self.rfile.read(length)""",
+)
+
+# The library takes a connection of the pool, although the request has prepared one.
+IGNORE_PREPARED = ("if prepared is None:", "if True:")
+
+
+def for_both(test: str, right: str, wrong: str) -> list[Fault]:
+    return [Fault(test, right, wrong), Fault(f"own_{test}", right, wrong)]
+
+
 FAULTS = [
     # Open
     Fault(
@@ -243,7 +268,10 @@ FAULTS = [
     Fault("released_advisory_lock_is_held_until_the_commit", '"pg_advisory_unlock" in', '"?" in'),
     Fault("rollback_does_not_take_other_work_along", "if self._is_in_transaction:", "if False:"),
     Fault("late_work_gets_a_connection_of_its_own", "self._has_responded = True", "pass"),
-    Fault("handler_runs_to_its_end_after_a_hang_up", "route, script.respond)", STOP_AT_HANG_UP),
+    Fault("local_role_ends_where_the_handler_commits", "settings.end()", "pass"),
+    Fault("read_only_transaction_leaves_later_writes_alone", *KEEP_READ_ONLY),
+    Fault("read_only_transaction_can_be_the_last", *KEEP_READ_ONLY),
+    Fault("error_that_the_library_caused_is_not_stored", '"2D000", ', ""),
     # Own commits: the claim and the end
     Fault(
         "own_retry_gets_the_stored_response",
@@ -269,7 +297,6 @@ FAULTS = [
         "if False:  # otherwise",
     ),
     Fault("own_success_is_not_sent_after_a_takeover", "if closed.status is None", "if True"),
-    Fault("own_handler_runs_to_its_end_after_a_hang_up", "route, script.respond)", STOP_AT_HANG_UP),
     Fault(
         "own_exception_before_a_write_frees_the_key",
         'response = problem(500, "internal_error")\n        hooks',
@@ -323,6 +350,12 @@ FAULTS = [
         "connection.execute(HAS_WRITTEN).fetchall()[0][0]",
         "False",
     ),
+    Fault("own_write_after_a_read_only_transaction_marks", "if has_marked:", "if True:"),
+    Fault(
+        "own_write_under_a_local_role_marks",
+        "return self._commit(connection)",
+        "return connection.execute(text)",
+    ),
     Fault("own_reads_and_rollbacks_do_not_mark", "always=False", "always=True"),
     Fault(
         "own_mark_is_undone_with_a_failed_commit",
@@ -339,6 +372,33 @@ FAULTS = [
     Fault("own_late_write_after_a_success_commits", "        watcher.stop()\n", ""),
     Fault("own_late_write_after_a_failure_marks", 'claim["takeover_seconds"]', "0"),
     Fault("own_late_write_after_a_retry_is_refused", 'claim["takeover_seconds"]', "0"),
+    # A client that goes away, and the headers of a response
+    *for_both("json_that_breaks_off_spends_nothing", "if len(body) < length:", "if False:"),
+    *for_both("form_that_breaks_off_spends_nothing", "if len(body) < length:", "if False:"),
+    *for_both("upload_that_breaks_off_spends_nothing", "if len(body) < length:", "if False:"),
+    *for_both("stalled_upload_does_not_block_its_retry", *READ_IN_TURN),
+    *for_both("handler_runs_to_its_end_after_a_hang_up", "route, script.respond)", STOP_AT_HANG_UP),
+    *for_both("content_length_of_the_handler_cuts_nothing", '== "content-length"', '== ""'),
+    *for_both(
+        "latin_1_in_a_header_arrives_as_without_a_key",
+        "json.dumps(response), body]",
+        r'json.dumps(response).replace(r"\u00e9", r"?"), body]',
+    ),
+    # A connection that the application has prepared
+    Fault("waiting_retry_keeps_the_prepared_session", *IGNORE_PREPARED),
+    Fault("steps_keep_the_prepared_session", *IGNORE_PREPARED),
+    Fault(
+        "lost_prepared_session_is_not_replaced",
+        "if prepared is None:",
+        "if prepared is None or prepared.closed:",
+    ),
+    Fault("own_handler_keeps_the_prepared_session", *IGNORE_PREPARED),
+    Fault("own_waiting_retry_keeps_the_prepared_session", *IGNORE_PREPARED),
+    Fault(
+        "own_burst_with_early_connections_does_not_lock_up_the_pool",
+        "def _open(self) -> Reply:\n        with self._store.connection()",
+        "def _open(self) -> Reply:\n        with self._store._lend(self._store._pool)",
+    ),
     # Rules that are lists
     Fault("listed_4xx_frees_the_key", "status in route.temporary_statuses", "status in ()"),
     Fault("own_listed_5xx_frees_the_key", "status in route.temporary_statuses", "status == 423"),

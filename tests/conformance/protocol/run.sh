@@ -8,7 +8,7 @@
 . "$(dirname "$0")/../../support/lib.sh"
 here=tests/conformance/protocol
 export PYTHONPATH=tests/vectors PYTHONDONTWRITEBYTECODE=1
-on_request=own_commits,temporary_statuses,replay_cookies,side_work,late_work
+on_request=own_commits,temporary_statuses,replay_cookies,side_work,late_work,roles,early_connection,early_transaction
 
 case ${1:-default} in
   default | extension | portable | faults) ;;
@@ -17,7 +17,7 @@ esac
 
 start_server -c deadlock_timeout=50ms
 start_protocol_proxy
-sql postgres 'CREATE ROLE service LOGIN'
+sql postgres 'CREATE ROLE service LOGIN' 'CREATE ROLE conformance_visitor ROLE service'
 
 prepare() { # extension|portable: a database of that name. Sets $proxied for the service.
   new_database "$1"

@@ -93,5 +93,16 @@ COUNT = sql(in_attempts(0, ""))
 GATE = sql(WAIT_AT_GATE)
 RANDOM = action("query", "SELECT gen_random_uuid()::text")
 THROW = action("throw")
+READ_ONLY = sql("SET TRANSACTION READ ONLY")
+AS_VISITOR = sql("SET LOCAL ROLE conformance_visitor")
+NOTE_ROLE = sql(
+    """INSERT INTO conformance.effects VALUES (
+         CASE current_user WHEN 'conformance_visitor' THEN 'visitor' ELSE 'service' END)"""
+)
+# Its row says whether the search_path has been set to the schema conformance.
+NOTE_PATH = sql(
+    """INSERT INTO conformance.effects VALUES (
+         CASE current_setting('search_path') WHEN 'conformance' THEN 'local' ELSE 'usual' END)"""
+)
 # Each run of this handler has an effect, and a response of its own.
 ORDER = script(COUNT, write(), RANDOM)

@@ -13,7 +13,7 @@ from typing import Any, Literal
 import psycopg
 from client import Call, Request, Response
 from proxy import FORBIDDEN
-from script import GATE, ORDER, Headers, hook, quote, script, sql, write
+from script import ORDER, Headers, hook, quote, script, sql
 
 Connection = psycopg.Connection[tuple[Any, ...]]
 
@@ -94,6 +94,7 @@ class Trial:
         key: str | None = None,
         user: str | None = None,
         headers: Headers = (),
+        is_whole: bool = True,
     ) -> Call:
         """Sends a request, by default with the test's key and user. An empty one is left out."""
         key = self.key if key is None else key
@@ -103,7 +104,7 @@ class Trial:
             ("Content-Type", content_type),
             ("Script", handler),
         ]
-        request = Request(self.path(route), [*(h for h in usual if h[1]), *headers], body)
+        request = Request(self.path(route), [*(h for h in usual if h[1]), *headers], body, is_whole)
         self._calls.append(Call(self._next_url(key), request, self._target.timeout))
         return self._calls[-1]
 
@@ -175,17 +176,6 @@ class Trial:
 
     def expect_attempts(self, count: int) -> None:
         expect(self.attempts(), count, "attempts")
-
-    def expect_replay_after_hang_up(self, route: str) -> None:
-        with self.closed_gate():
-            call = self.start(script(write("before"), GATE, write("after")), route)
-            self.wait_at_gate()
-            call.close()
-            # Meanwhile the service can notice that its client is gone.
-            expect_fresh(self.post(script(), route, key=new_key()))
-        retry = self.start(ORDER, route).final_response()
-        expect((retry.status, retry.is_replay), (201, True), f"status, replay of {retry}")
-        self.expect_effects("before", "after")
 
     def expect_nothing_committed(self) -> None:
         self.expect_effects()

@@ -136,11 +136,21 @@ class Exchange(BaseHTTPRequestHandler):
         route = ROUTES.get(self.path.partition("?")[0])
         if route is None:
             return self.send_error(404)
+        length = int(self.headers.get("Content-Length", "0"))
+        body = self.rfile.read(length)
+        if len(body) < length:
+            return self.send_error(400)
+        with contextlib.ExitStack() as middleware:
+            if statement := self.headers["Prepare"]:
+                middleware.enter_context(self.server.library.store.prepared_connection(statement))
+            self._respond(route, body)
+
+    def _respond(self, route: Route, body: bytes) -> None:
         request = Request(
             method=self.command,
             target=self.path,
             content_type=self.headers.get("Content-Type", ""),
-            body=self.rfile.read(int(self.headers.get("Content-Length", "0"))),
+            body=body,
             key_lines=self.headers.get_all("Idempotency-Key") or [],
             user=self.headers["User"],
             guest=self.headers["Guest"],
@@ -157,6 +167,8 @@ class Exchange(BaseHTTPRequestHandler):
     def _send(self, response: Response) -> None:
         self.send_response_only(response.status)
         for name, values in response.headers.items():
+            if name.lower() == "content-length":  # the server may have replaced the body
+                continue
             for value in [values] if isinstance(values, str) else values:
                 self.send_header(name, value)
         if response.status not in (204, 304):  # else a client takes a body that is cut off as whole

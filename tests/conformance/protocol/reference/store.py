@@ -2,6 +2,7 @@
 import contextlib
 import json
 import queue
+import threading
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
@@ -41,12 +42,22 @@ def new_slots(count: int) -> Slots:
     return slots
 
 
+@contextlib.contextmanager
+def rolling_back(connection: Connection) -> Iterator[Connection]:
+    try:
+        yield connection
+    finally:
+        with contextlib.suppress(psycopg.OperationalError):  # it is lost, and so closed
+            connection.rollback()
+
+
 class Store:
     def __init__(self, conninfo: str, pool_size: int) -> None:
         self._conninfo = conninfo
         self._pool = new_slots(pool_size)
         # Handlers can hold the whole pool while each of them waits for a mark.
         self._spare = new_slots(1)
+        self._thread = threading.local()
         with self.connection() as connection:
             found = connection.execute(FIND_SCHEMA).fetchone()
             if found is None:
@@ -63,7 +74,25 @@ class Store:
 
     def connection(self) -> contextlib.AbstractContextManager[Connection]:
         """Lends a connection. At the end it rolls back a transaction that is still open."""
-        return self._lend(self._pool)
+        prepared = getattr(self._thread, "prepared", None)
+        if prepared is None:
+            return self._lend(self._pool)
+        if prepared.closed:  # a new session would lack what the application has set
+            raise psycopg.OperationalError("the prepared connection is lost")
+        return rolling_back(prepared)
+
+    @contextlib.contextmanager
+    def prepared_connection(self, statement: str) -> Iterator[None]:
+        """A middleware takes a connection, and all work of this thread has to use that one."""
+        with self._lend(self._pool) as connection:
+            connection.execute(statement)
+            self._thread.prepared = connection
+            try:
+                yield
+            finally:
+                self._thread.prepared = None
+                with contextlib.suppress(psycopg.OperationalError):
+                    connection.execute("RESET search_path")
 
     @contextlib.contextmanager
     def _lend(self, slots: Slots) -> Iterator[Connection]:
@@ -73,11 +102,9 @@ class Store:
                 connection = psycopg.connect(
                     self._conninfo, autocommit=True, prepare_threshold=None
                 )
-            yield connection
+            with rolling_back(connection):
+                yield connection
         finally:
-            if connection is not None:
-                with contextlib.suppress(psycopg.OperationalError):  # it is lost, and so closed
-                    connection.rollback()
             slots.put(connection)
 
     def open(self, connection: Connection, request: Members, previous: Members | None) -> Reply:

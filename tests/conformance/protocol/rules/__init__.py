@@ -5,13 +5,15 @@ from dataclasses import dataclass
 from trial import Trial
 
 Test = Callable[[Trial], None]
+RouteTest = Callable[[Trial, str], None]
 
 # A library can lack these. README.md says what each one means.
 FEATURES = """catch causes command_tags correlation_id create_principal derived_keys form_keys
     guests has_effect hooks ignored_fields location older_fingerprints optional_key proxy queries
-    required_key resource_id secrets steps tenant transactions ttl uploads""".split()
-# These came with version 1.4. A service that was written before has none of their routes.
-FEATURES_ON_REQUEST = "late_work own_commits replay_cookies side_work temporary_statuses".split()
+    required_key resource_id secrets sessions steps tenant transactions ttl uploads""".split()
+# These came with versions 1.4 and 1.5. A service that was written before does not offer them.
+FEATURES_ON_REQUEST = """early_connection early_transaction late_work own_commits replay_cookies
+    roles side_work temporary_statuses""".split()
 FEATURES += FEATURES_ON_REQUEST
 
 
@@ -30,6 +32,18 @@ def rule(*needs: str, name: str | None = None) -> Callable[[Test], Test]:
     def add(test: Test) -> Test:
         assert set(needs) <= set(FEATURES) and (name or test.__name__) not in RULES
         RULES[name or test.__name__] = Rule(test, frozenset(needs))
+        return test
+
+    return add
+
+
+def rule_for_both(*needs: str, name: str | None = None) -> Callable[[RouteTest], RouteTest]:
+    """Adds a test for the route /plain, and one with the prefix own_ for the route /own."""
+
+    def add(test: RouteTest) -> RouteTest:
+        plain_name = name or test.__name__
+        rule(*needs, name=plain_name)(lambda t: test(t, "/plain"))
+        rule("own_commits", *needs, name=f"own_{plain_name}")(lambda t: test(t, "/own"))
         return test
 
     return add

@@ -2,12 +2,12 @@
 from proxy import LOSE_REPLY
 from rules import rule
 from rules.own_commits import OWN, expect_failure, expect_outcome_unknown, expect_retry_runs, retry
-from script import ALWAYS, COUNT, GATE, KILL_SESSION, RANDOM, THROW, Action, action, at_commit
-from script import commit, failure, in_attempts, insert, later, notice, rollback, script, sql, write
+from script import ALWAYS, AS_VISITOR, COUNT, GATE, KILL_SESSION, NOTE_ROLE, RANDOM, READ_ONLY
+from script import THROW, Action, action, at_commit, commit, failure, in_attempts, insert, later
+from script import notice, rollback, script, sql, write
 from trial import POOL_SIZE, Trial, expect, expect_fresh, expect_problem, new_key
 
 MARK = action("mark")
-READ_ONLY = sql("SET TRANSACTION READ ONLY")
 # PostgreSQL runs the query of such a cursor during COMMIT, and so after the mark.
 FAIL_AT_COMMIT = sql(f"DECLARE held CURSOR WITH HOLD FOR {in_attempts(ALWAYS, failure('23505'))}")
 
@@ -44,6 +44,10 @@ add_handler("second_statement_of_a_text_marks", sql(f"SHOW role; {insert('order'
 add_handler("commit_as_text_marks", rollback(write(), sql("/* now */ END")))
 add_handler("commit_and_chain_marks", rollback(write(), sql("COMMIT AND CHAIN")))
 add_handler("read_only_after_a_write_marks", commit(write(), READ_ONLY))
+add_handler("write_after_a_read_only_transaction_marks", commit(READ_ONLY), write())
+add_handler(
+    "write_under_a_local_role_marks", commit(AS_VISITOR, NOTE_ROLE), needs=("transactions", "roles")
+)
 add_handler("deferred_trigger_runs_once", commit(at_commit(insert("audit"))))
 add_handler("violated_constraint_fails_the_commit", commit(write(), at_commit(failure("23505"))))
 add_handler(

@@ -119,11 +119,6 @@ def own_success_is_not_sent_after_a_takeover(t: Trial) -> None:
 
 
 @rule("own_commits")
-def own_handler_runs_to_its_end_after_a_hang_up(t: Trial) -> None:
-    t.expect_replay_after_hang_up(OWN)
-
-
-@rule("own_commits")
 def own_exception_before_a_write_frees_the_key(t: Trial) -> None:
     expect_failure(t.post(script(RANDOM, THROW), OWN))
     expect_retry_runs(t)

@@ -7,21 +7,28 @@ from rules import rule
 from script import HTML, ORDER, script, write
 from trial import Trial, expect, expect_fresh, expect_problem, expect_replay, new_key
 
+FORM = "application/x-www-form-urlencoded"
+
 
 def post_form(t: Trial, fields: str, handler: str = ORDER, key: str | None = None) -> Response:
-    content_type = "application/x-www-form-urlencoded"
-    return t.post(handler, body=fields.encode(), content_type=content_type, key=key)
+    return t.post(handler, body=fields.encode(), content_type=FORM, key=key)
 
 
-def post_upload(
-    t: Trial, boundary: str, content: bytes, field: str = "title=a", key: str | None = None
-) -> Response:
+def upload(boundary: str, content: bytes, field: str = "title=a") -> tuple[str, bytes]:
+    """Returns the Content-Type and the body of a request with one field and one file."""
     name, value = field.split("=")
     start = f"--{boundary}\r\nContent-Disposition: form-data; name="
     head = f'{start}"{name}"\r\n\r\n{value}\r\n{start}"file"; filename="a.png"\r\n'
     head += "Content-Type: image/png\r\n\r\n"
     body = head.encode() + content + f"\r\n--{boundary}--\r\n".encode()
-    return t.post(body=body, content_type=f"multipart/form-data; boundary={boundary}", key=key)
+    return f"multipart/form-data; boundary={boundary}", body
+
+
+def post_upload(
+    t: Trial, boundary: str, content: bytes, field: str = "title=a", key: str | None = None
+) -> Response:
+    content_type, body = upload(boundary, content, field)
+    return t.post(body=body, content_type=content_type, key=key)
 
 
 def expect_reuse(response: Response) -> None:
@@ -143,7 +150,7 @@ def autosave_does_not_spend_the_key_of_its_form(t: Trial) -> None:
     def send(text: str, mode: str) -> Response:
         return t.post(
             body=f"idempotency_key={t.key}&text={text}".encode(),
-            content_type="application/x-www-form-urlencoded",
+            content_type=FORM,
             key="",
             headers=[("Sec-Fetch-Mode", mode)],
         )

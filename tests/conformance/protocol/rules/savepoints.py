@@ -4,17 +4,15 @@ A library may refuse the handlers that it cannot serve. The request then commits
 """
 import random
 
-from rules import rule
-from script import COUNT, GATE, THROW, Action, action, at_commit, commit, failure, in_attempts
-from script import insert, later, rollback, script, sql, write
+from rules import rule, rule_for_both
+from script import AS_VISITOR, COUNT, GATE, NOTE_PATH, NOTE_ROLE, RANDOM, READ_ONLY, THROW, Action
+from script import action, at_commit, commit, failure, in_attempts, insert, later, rollback, script
+from script import sql, write
 from trial import Trial, expect, expect_fresh, new_key
 
 # Its row says how many others there were when it ran.
 TALLY = "INSERT INTO conformance.effects SELECT 'saw ' || count(*) FROM conformance.effects"
-NOTE_PATH = sql(
-    """INSERT INTO conformance.effects VALUES (
-         CASE current_setting('search_path') WHEN 'conformance' THEN 'local' ELSE 'usual' END)"""
-)
+CATCH_COMMIT_OF_A_PROCEDURE = action("catch", f"DO $$ BEGIN {insert('order')}; COMMIT; END $$")
 
 
 def expect_rows_or_refusal(t: Trial, handler: str, *effects: str) -> None:
@@ -66,6 +64,31 @@ def local_set_config_ends_where_the_handler_commits(t: Trial) -> None:
     expect_rows_or_refusal(t, script(commit(setting, NOTE_PATH), NOTE_PATH), "local", "usual")
 
 
+@rule_for_both("transactions", "roles")
+def local_role_ends_where_the_handler_commits(t: Trial, route: str) -> None:
+    """Row-level security needs this handler, so a library may not refuse it."""
+    as_visitor = commit(AS_VISITOR, NOTE_ROLE)
+    expect_fresh(t.post(script(as_visitor), route))
+    expect_fresh(t.post(script(as_visitor, NOTE_ROLE), route, key=new_key()))
+    t.expect_effects("visitor", "visitor", "service")
+
+
+@rule("transactions")
+def read_only_transaction_leaves_later_writes_alone(t: Trial) -> None:
+    expect_rows_or_refusal(t, script(commit(READ_ONLY, RANDOM), commit(write())), "order")
+
+
+@rule("transactions")
+def read_only_transaction_can_be_the_last(t: Trial) -> None:
+    expect_rows_or_refusal(t, script(commit(write()), commit(READ_ONLY, RANDOM)), "order")
+
+
+@rule("catch")
+def error_that_the_library_caused_is_not_stored(t: Trial) -> None:
+    expect_fresh(t.post(script(CATCH_COMMIT_OF_A_PROCEDURE, status=422)), 500)
+    t.expect_nothing_committed()
+
+
 @rule("transactions")
 def deferred_constraint_is_checked_where_the_handler_commits(t: Trial) -> None:
     handler = script(commit(at_commit(TALLY), write("first")), write("second"))
@@ -86,7 +109,7 @@ def failure_of_the_real_commit_gets_500(t: Trial) -> None:
     t.expect_nothing_committed()
 
 
-@rule()
+@rule("sessions")
 def released_advisory_lock_is_held_until_the_commit(t: Trial) -> None:
     number = random.getrandbits(30) + 10_000  # a refused handler can leave its lock behind
     lock, unlock = (sql(f"SELECT pg_advisory_{verb}({number})") for verb in ("lock", "unlock"))
@@ -97,11 +120,6 @@ def released_advisory_lock_is_held_until_the_commit(t: Trial) -> None:
         is_free = t.value("SELECT pg_try_advisory_xact_lock(%s)", number)
     expect_fresh(call.response(), 500 if is_refused else 201)
     expect(is_free and not is_refused, False, "the lock was free before the commit")
-
-
-@rule()
-def handler_runs_to_its_end_after_a_hang_up(t: Trial) -> None:
-    t.expect_replay_after_hang_up("/plain")
 
 
 @rule("transactions", "side_work")
@@ -129,10 +147,7 @@ def add_comparison(name: str, *actions: Action) -> None:
         expect_rows_or_refusal(t, script(*actions), *t.take_effects())
 
 
-add_comparison(
-    "caught_commit_of_a_procedure_loses_no_write",
-    action("catch", f"DO $$ BEGIN {insert('order')}; COMMIT; END $$"),
-)
+add_comparison("caught_commit_of_a_procedure_loses_no_write", CATCH_COMMIT_OF_A_PROCEDURE)
 add_comparison("deferred_constraint_is_checked_after_a_single_statement", at_commit(TALLY), write())
 add_comparison(
     "failed_transaction_of_the_handler_commits_nothing",

@@ -1,0 +1,70 @@
+"""With either guarantee: a client that goes away, and the headers of a response."""
+from rules import rule_for_both
+from rules.requests import FORM, upload
+from script import GATE, JSON, ORDER, script, write
+from trial import Trial, expect, expect_fresh, expect_replay, new_key
+
+TEXT = b"a" * 20_000
+UPLOAD_TYPE, UPLOAD = upload("first", TEXT)
+
+
+def add_broken_body(kind: str, content_type: str, body: bytes, *needs: str) -> None:
+    @rule_for_both(*needs, name=f"{kind}_that_breaks_off_spends_nothing")
+    def test(t: Trial, route: str) -> None:
+        t.start(ORDER, route, body=body, content_type=content_type, is_whole=False).break_off()
+        expect_fresh(t.post(ORDER, route, body=body, content_type=content_type))
+        t.expect_effects("order")
+
+
+add_broken_body("json", "application/json", b'{"text": "%s"}' % TEXT)
+add_broken_body("form", FORM, b"text=" + TEXT)
+add_broken_body("upload", UPLOAD_TYPE, UPLOAD, "uploads")
+
+
+@rule_for_both("uploads")
+def stalled_upload_does_not_block_its_retry(t: Trial, route: str) -> None:
+    t.start(ORDER, route, body=UPLOAD, content_type=UPLOAD_TYPE, is_whole=False)
+    # Meanwhile the service can begin to read the upload.
+    expect_fresh(t.post(script(), route, key=new_key()))
+    expect_fresh(t.post(ORDER, route, body=UPLOAD, content_type=UPLOAD_TYPE))
+    t.expect_effects("order")
+
+
+@rule_for_both()
+def handler_runs_to_its_end_after_a_hang_up(t: Trial, route: str) -> None:
+    with t.closed_gate():
+        call = t.start(script(write("before"), GATE, write("after")), route)
+        t.wait_at_gate()
+        call.close()
+        # Meanwhile the service can notice that its client is gone.
+        expect_fresh(t.post(script(), route, key=new_key()))
+    retry = t.start(ORDER, route).final_response()
+    expect((retry.status, retry.is_replay), (201, True), f"status, replay of {retry}")
+    t.expect_effects("before", "after")
+
+
+@rule_for_both()
+def content_length_of_the_handler_cuts_nothing(t: Trial, route: str) -> None:
+    """The server can send JSON in its own spelling, which is longer or shorter."""
+    for body in (b'{"id":1,"item":"tea"}', b'{ "id" : 1 , "item" : "tea" }'):
+        key = new_key()
+        handler = script(write(), headers=JSON + [("Content-Length", str(len(body)))], body=body)
+        first = t.post(handler, route, key=key)
+        expect_fresh(first)
+        expect(first.json(), {"id": 1, "item": "tea"}, "body")
+        expect_replay(t.post(ORDER, route, key=key), first)
+
+
+@rule_for_both("optional_key")
+def latin_1_in_a_header_arrives_as_without_a_key(t: Trial, route: str) -> None:
+    """The bytes of the file name are valid UTF-8, so a library must not confuse the two."""
+    headers = [("Location", "/caf\xe9"), ("Content-Disposition", 'inline; filename="caf\xc3\xa9"')]
+    handler = script(write(), headers=JSON + headers)
+    plain = t.post(handler, route, key="")
+    first = t.post(handler, route)
+    expect_fresh(first)
+    replay = t.post(ORDER, route)
+    expect_replay(replay, first)
+    for name, _ in headers:
+        expect(first.header(name), plain.header(name), name)
+        expect(replay.header(name), plain.header(name), f"{name} of the replay")
