@@ -18,15 +18,8 @@ SEND_UNREAD = (
     "with contextlib.nullcontext(self._connection) as transaction:",
 )
 
-# SET TRANSACTION reaches the transaction of the request, because no savepoint encloses it.
-KEEP_READ_ONLY = (
-    "        if controls_transaction(statement):",
-    """        if statement.startswith("SET TRANSACTION"):
-            self._check = statement
-            self.savepoint = contextlib.nullcontext
-            return self._connection.execute(statement)
-        if controls_transaction(statement):""",
-)
+# SET TRANSACTION READ ONLY outlasts the handler's transaction, so each retry gets a 503.
+KEEP_READ_ONLY = ("self._refuse(str(error))", "raise psycopg.errors.ReadOnlySqlTransaction()")
 
 # The turn of a key begins before its body has arrived.
 READ_IN_TURN = (
