@@ -1,6 +1,6 @@
 # The cookies that a response sets. Rails adds most of them later, in a middleware above ours.
 require 'pg_idempotency/compat'
-require 'pg_idempotency/request'
+require 'pg_idempotency/header_text'
 
 class PgIdempotency
   module Cookies
@@ -14,7 +14,7 @@ class PgIdempotency
 
     def all(env, response)
       headers = [response.headers['Set-Cookie'], Compat.cookies_of_jar(env)].flatten.compact
-      headers.flat_map { |header| Request.text(header).split("\n") }
+      headers.flat_map { |header| HeaderText.encode(header).split("\n") }
     end
   end
 end

@@ -2,8 +2,8 @@
 require 'json'
 require 'stringio'
 require 'pg_idempotency/compat'
+require 'pg_idempotency/header_text'
 require 'pg_idempotency/keys'
-require 'pg_idempotency/request'
 
 class PgIdempotency
   # A response of Rack whose body is complete.
@@ -133,7 +133,7 @@ class PgIdempotency
 
     # Puts the headers and the body of the server on top of ours.
     def amend(reply)
-      reply.headers.each do |name, value|
+      HeaderText.decode(reply.headers).each do |name, value|
         headers[name] = Compat::RACK_3 ? value : Array(value).join("\n")
       end
       reply.body ? replace(reply.body) : self
@@ -160,7 +160,7 @@ class PgIdempotency
     # Rack has several headers of one name as lines or as an array. A cookie can be a credential.
     def header_lists
       headers.reject { |name, _value| name.casecmp?('Set-Cookie') }.transform_values do |value|
-        Array(value).flat_map { |text| Request.text(text).split("\n") }
+        Array(value).flat_map { |text| HeaderText.encode(text).split("\n") }
       end
     end
 
