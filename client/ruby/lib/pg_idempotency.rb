@@ -19,7 +19,8 @@ class PgIdempotency
   SAFE_METHODS = %w[GET HEAD OPTIONS TRACE].freeze
 
   # Installs or updates the functions and tables, in the transaction of the caller if there is one.
-  # An installation that exists stays in its schema. Call it in a migration:
+  # An installation that exists stays in its schema. On another database than PostgreSQL, it only
+  # prints a warning. Call it in a migration:
   #
   #   def up = PgIdempotency.install(connection)
   def self.install(connection, schema: Installation::SCHEMA)

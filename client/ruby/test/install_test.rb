@@ -36,9 +36,14 @@ class InstallTest < RequestTest
     assert_includes dump, %(PgIdempotency.install(connection, schema: "Our keys"))
   end
 
-  def test_another_database_is_refused_by_name
-    error = assert_raises(ArgumentError) { PgIdempotency.install(Struct.new(:adapter_name).new('SQLite')) }
-    assert_match(/needs PostgreSQL.*SQLite/, error.message)
+  def test_a_migration_on_another_database_only_warns
+    assert_output('', /needs PostgreSQL.*SQLite/) { PgIdempotency.install(Struct.new(:adapter_name).new('SQLite')) }
+  end
+
+  def test_the_warnings_of_the_server_reach_the_terminal
+    new_database.execute('CREATE ROLE stranger; ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO stranger')
+    _output, errors = capture_subprocess_io { PgIdempotency.install(connection) }
+    assert_match(/WARNING: .* stranger .*HINT: /m, errors)
   end
 
   def test_schema_rb_has_one_line_for_the_installation

@@ -30,8 +30,10 @@ class PgIdempotency
     SQL
 
     def self.run(connection, schema)
+      # An application can support several databases, and has to start on all of them.
       unless connection.respond_to?(:raw_connection) && connection.raw_connection.is_a?(PG::Connection)
-        raise ArgumentError, "pg_idempotency needs PostgreSQL and the gem pg, but the adapter is #{connection.adapter_name}."
+        return warn("pg_idempotency is not installed, because it needs PostgreSQL and the adapter is #{connection.adapter_name}. " \
+                    'A request with a key will fail, so turn the gem off for this database.')
       end
 
       connection.transaction do
