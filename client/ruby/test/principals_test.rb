@@ -37,6 +37,14 @@ class PrincipalsTest < RequestTest
     end
   end
 
+  def test_records_with_a_text_keep_their_principal_and_get_one_warning
+    [Item, Class.new(Item)].each do |model|
+      post(user: model.new(id: 7).tap { |record| def record.to_s = id.to_s })
+    end
+    assert_equal observe("SELECT idempotency_key('user', '7')"), principals.uniq
+    assert_equal 1, log.scan(/share their keys.*prefix/).size
+  end
+
   def test_false_means_no_user
     assert_outcome 201, %w[a], post(user: false) { add('a') }
     assert_empty stored_keys

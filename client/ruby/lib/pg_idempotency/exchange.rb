@@ -75,10 +75,11 @@ class PgIdempotency
 
     def id_from(option, owner)
       id = @options[option]&.call(@env) or return
-      return id if Keys.identifies?(id)
+      remedy = "Return the id of the #{owner}. If there are several models, give each a prefix, as in \"admin:7\"."
+      raise TypeError, "#{route}: #{option} returned a #{id.class}, whose text does not identify a #{owner}. #{remedy}" unless Keys.identifies?(id)
 
-      raise TypeError, "#{route}: #{option} returned a #{id.class}, whose text does not " \
-                       "identify a #{owner}. Return the id of the #{owner}."
+      @log.warn("got a record from #{option}, so all records with the same to_s share their keys. #{remedy}") if id.is_a?(ActiveRecord::Base)
+      id
     end
 
     def without_key
