@@ -6,7 +6,7 @@ class PgIdempotency
     TIMED_OUT = %w[25P03 25P04].freeze
     # Such as VACUUM, or a procedure that commits.
     NEEDS_NO_TRANSACTION = %w[25001 2D000].freeze
-    BROKEN_RULES = %w[IK004 IK007].freeze
+    BROKEN_RULES = %w[IK003 IK004 IK007].freeze
 
     # Returns nil for any other exception.
     def self.of(exception)

@@ -41,10 +41,15 @@ class PgIdempotency
 
         @key.mark
         stop_watching
-      rescue StandardError
-        # The key may have been closed a moment ago, and then this work needs no mark.
-        raise if @close_lock.synchronize { watching? }
+      rescue StandardError => e
+        return unless needs_mark?
+
+        note(e)
+        raise
       end
+
+      # Ask after a mark has failed. The key may have been closed a moment ago, which ends the watch.
+      def needs_mark? = @close_lock.synchronize { watching? }
 
       # A statement of the handler has failed.
       def note(error)

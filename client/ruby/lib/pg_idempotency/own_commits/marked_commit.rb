@@ -23,6 +23,7 @@ class PgIdempotency
       SQL
       SERVER_VERSION_MIN = 130_000 # for pg_current_xact_id_if_assigned
       MARK_POSITION = 2
+      KEY_GONE = 'IK008'.freeze
 
       def initialize(driver, attempt)
         @driver = driver
@@ -64,16 +65,22 @@ class PgIdempotency
       end
 
       def after_commands(results, text)
-        return mark_apart_and_commit("ROLLBACK TO #{SAVEPOINT}", text) if mark_failed?(results)
+        return after_failed_mark(results.last, text) if mark_failed?(results)
 
         results.each(&:check)
         @attempt.stop_watching if true?(results[MARK_POSITION])
         results.last
       end
 
-      # The reason can be a role without privileges, a read-only transaction, a serialization
-      # failure, or a takeover. Only the last one also fails on another connection.
       def mark_failed?(results) = results.size == MARK_POSITION + 1 && @driver.failed?
+
+      # After a missing privilege, a read-only transaction or a serialization failure, another
+      # connection can mark. If the key is gone, this very transaction may have deleted it with its
+      # principal, and the other connection would wait for that lock.
+      def after_failed_mark(result, text)
+        result.check if result.error_field(PG::PG_DIAG_SQLSTATE) == KEY_GONE && @attempt.needs_mark?
+        mark_apart_and_commit("ROLLBACK TO #{SAVEPOINT}", text)
+      end
 
       def mark_apart_and_commit(preparation, text)
         @attempt.mark if true?(@driver.run(preparation, HAS_WRITTEN))
