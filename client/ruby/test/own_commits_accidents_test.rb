@@ -19,6 +19,16 @@ class OwnCommitsAccidentsTest < OwnCommitsCase
     end
   end
 
+  def test_a_prepared_session_that_is_lost_during_the_claim_is_not_replaced
+    with_known_user do |proxy|
+      Item.connection.execute("SET app.tenant = 'acme'")
+      proxy.lose(:reply) { |bytes| CLAIM.match?(bytes) }
+      assert_outcome(503, [], own { add('a') })
+      background.wait
+      assert_equal :ran, retried
+    end
+  end
+
   def test_a_commit_that_does_not_arrive_leaves_the_key_free
     with_known_user do |proxy|
       proxy.lose(:request) { |bytes| MARK.match?(bytes) }

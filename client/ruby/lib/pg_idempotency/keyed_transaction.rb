@@ -13,7 +13,8 @@ class PgIdempotency
     NO_STATEMENT = 'ran no statement in its transaction. If it wrote to the database, it used ' \
                    'another connection, and a retry can write again.'.freeze
     IDLED = 'lost its connection, because it waited for something else for longer than ' \
-            'idle_in_transaction_session_timeout.'.freeze
+            'idle_in_transaction_session_timeout. Raise that setting, or give the route the ' \
+            'rule atomic: false.'.freeze
     HOOKS_LOST = 'may have committed, but its hooks did not run.'.freeze
     SINGLE = 'The route has a single attempt, which has failed.'.freeze
     CHANGED = 'The handler cannot run again, because it has changed a record that was loaded before it.'.freeze
@@ -83,6 +84,7 @@ class PgIdempotency
         raise Exhausted, SINGLE unless @may_run
         raise Exhausted, CHANGED if @has_run && !earlier_records.unchanged?
 
+        @lease.check_session
         @has_run = true
         @may_run = !@single_attempt
         @events.report(:started)

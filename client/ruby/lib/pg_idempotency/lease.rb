@@ -2,15 +2,20 @@
 require 'pg_idempotency/compat'
 require 'pg_idempotency/compat/own_commits'
 require 'pg_idempotency/driver'
+require 'pg_idempotency/errors'
 
 class PgIdempotency
   class Lease
+    LOST = 'The connection that the application had taken before the key was claimed is lost. ' \
+           'A new one could lack its tenant or role, so the client has to retry.'.freeze
+
     attr_reader :pool
 
     def initialize(pool)
       @pool = pool.extend(Compat::Pool)
       # An earlier middleware may have prepared that connection, for example for a tenant.
-      @is_ours = !pool.active_connection?
+      @prepared = Compat.active_connection_of(pool)
+      @has_lost_prepared = false
     end
 
     def connection = Compat.connection_of(pool)
@@ -30,11 +35,21 @@ class PgIdempotency
     def discard_if_lost
       adapter = Compat.active_connection_of(pool) or return
       raw = Compat::OwnCommits.peek_at_raw_connection(adapter) or return
-      Compat.discard(adapter) if Driver.new(raw).lost?
+      discard(adapter) if Driver.new(raw).lost?
+    end
+
+    def discard(adapter)
+      @has_lost_prepared = true if adapter.equal?(@prepared)
+      Compat.discard(adapter)
+    end
+
+    # Call it before code of the handler runs. Raises Exhausted if that would get another session.
+    def check_session
+      raise Exhausted, LOST if @has_lost_prepared
     end
 
     def release
-      pool.release_connection if @is_ours
+      pool.release_connection unless @prepared
     end
   end
 end

@@ -56,6 +56,7 @@ class PgIdempotency
       outcome = @keyed.for_step(Request.text(name)).run(EarlierRecords.of_step(@env)) do |attempt|
         attempt.transaction.lend { Result.new(block.call) }
       end
+      @lease.check_session # the step may have committed although its connection was lost
       value_of(outcome)
     rescue StandardError => e
       # A response that follows from such an error must not be stored.

@@ -128,7 +128,7 @@ class PgIdempotency
       ensure # a timeout must not leave an open transaction in the pool
         @state = :rolled_back if UNFINISHED.include?(@state)
         watch(@outer_guard)
-        is_reusable ? @adapter.clear_query_cache : Compat.discard(@adapter)
+        is_reusable ? @adapter.clear_query_cache : @lease.discard(@adapter)
         @lease.release
       end
     end

@@ -28,6 +28,29 @@ class Routes
   def call(env) = (env['PATH_INFO'] == '/known' ? @known : @usual).call(env)
 end
 
+# Prepares the connection of a request before the gem sees it, as a middleware for tenants does.
+class Prepare
+  def initialize(app)
+    @app = app
+  end
+
+  def call(env)
+    statement = env['HTTP_PREPARE'] or return @app.call(env)
+    ActiveRecord::Base.connection.execute(statement)
+    @app.call(env)
+  ensure
+    reset if statement
+  end
+
+  private
+
+  def reset
+    ActiveRecord::Base.connection.execute('RESET search_path')
+  rescue ActiveRecord::ActiveRecordError
+    nil
+  end
+end
+
 class Conformance < Rails::Application
   config.load_defaults Rails::VERSION::STRING.to_f
   config.api_only = true
@@ -37,6 +60,7 @@ class Conformance < Rails::Application
   config.logger = Logger.new($stdout)
   config.log_level = :warn
   config.middleware.delete Rack::ETag
+  config.middleware.use Prepare
   config.middleware.use Routes
 end
 
@@ -98,7 +122,7 @@ ENDPOINT = lambda do |env|
   script = JSON.parse(request.headers['Script'])
   results = Script.new(request).run(script['actions'])
   headers = script['headers'].group_by(&:first).transform_values do |pairs|
-    pairs.map(&:last).join("\n")
+    pairs.map(&:last).join("\n").encode(Encoding::ISO_8859_1).b
   end
   body = script['body'] ? [script['body']].pack('H*') : JSON.generate(results)
   [script['status'], headers, [body]]

@@ -46,6 +46,7 @@ class PgIdempotency
       def now = Process.clock_gettime(Process::CLOCK_MONOTONIC)
 
       def open_with_attempts(statement)
+        @lease.check_session
         driver = @lease.driver(@log)
         driver.healthy? ? open_enclosed(driver, statement) : open_and_commit(driver, statement)
       rescue StandardError => e
@@ -68,7 +69,7 @@ class PgIdempotency
 
         [reply, CommittedKey.new(reply.claim, @store, @connections, driver.database)]
       rescue PG::Error => e
-        Failure.of(e).lost? ? Compat.discard(adapter) : @is_in_doubt = was_in_doubt
+        Failure.of(e).lost? ? @lease.discard(adapter) : @is_in_doubt = was_in_doubt
         raise
       end
 
