@@ -27,7 +27,7 @@ SET LOCAL idempotency_migrate.catalog = $$
     FROM pg_trigger AS t
     JOIN pg_class AS c ON c.oid = tgrelid
   ) AS objects (oid, xmin, kind, name, object, owner, acl, schema)
-  WHERE schema = to_regnamespace($1) AND name LIKE 'idempotency\_%'
+  WHERE schema = to_regnamespace($1) AND starts_with(name, 'idempotency_')
 $$;
 
 DO $$
