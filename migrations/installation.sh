@@ -40,7 +40,7 @@ installing() { # SWITCHES: the parameter wanted comes before it
   portable
   echo '$portable$;'
   steps released objects create_schema plan drop create_extension create_portable \
-    keep_privileges keep_settings complete
+    keep_privileges keep_settings complete empty_coordinator
 }
 
 removing() {

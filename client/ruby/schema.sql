@@ -4054,7 +4054,7 @@ SET LOCAL idempotency_migrate.catalog = $$
     FROM pg_trigger AS t
     JOIN pg_class AS c ON c.oid = tgrelid
   ) AS objects (oid, xmin, kind, name, object, owner, acl, schema)
-  WHERE schema = to_regnamespace($1) AND name LIKE 'idempotency\_%'
+  WHERE schema = to_regnamespace($1) AND starts_with(name, 'idempotency_')
 $$;
 
 DO $$
@@ -4094,7 +4094,7 @@ DECLARE
   home text := current_setting('idempotency_migrate.home');
 BEGIN
   -- Such a name would end a string in the functions. The server has this rule for extensions.
-  IF (parse_ident(home))[1] ~ '["$''\\]' THEN
+  IF (parse_ident(home))[1] ~ E'["$''\\\\]' THEN
     RAISE invalid_name USING MESSAGE = format('pg_idempotency cannot use the schema %s', home),
       HINT = 'Choose a name without quotes, dollar signs and backslashes.';
   END IF;
@@ -4143,6 +4143,20 @@ BEGIN
         NULL;
       END;
     END IF;
+  END IF;
+
+  -- An SQL-only installation that was there first still gets its updates, with a warning.
+  IF wanted = 'portable' AND installed <> 'portable'
+    AND EXISTS (SELECT FROM pg_extension WHERE extname = 'citus')
+  THEN
+    RAISE feature_not_supported USING
+      MESSAGE = 'Citus needs the extension pg_idempotency',
+      DETAIL = 'Citus cannot distribute the keys of the SQL-only installation, so a retry could '
+        'repeat a write on a worker.',
+      HINT = 'Install the files of the extension on every node. Then run as a superuser: '
+        'migrations/migrate up CONNINFO, and migrations/migrate up CONNINFO migrations/citus. '
+        'The folder migrations is in the sources of pg_idempotency, and in /usr/share/idempotency '
+        'with idempotency-tools.';
   END IF;
 
   IF installed <> wanted THEN
@@ -4269,8 +4283,12 @@ BEGIN
       EXECUTE format('CREATE EXTENSION pg_idempotency SCHEMA %s', home);
     EXCEPTION WHEN undefined_file OR feature_not_supported OR insufficient_privilege THEN
       RAISE USING ERRCODE = SQLSTATE, MESSAGE = SQLERRM,
-        HINT = 'If this server does not offer the extension, or you may not install it, '
-          'run: migrate portable CONNINFO';
+        HINT = CASE WHEN EXISTS (SELECT FROM pg_extension WHERE extname = 'citus')
+          THEN 'Citus needs the extension. Install its files on every node, and run this as a '
+            'superuser.'
+          ELSE 'If this server does not offer the extension, or you may not install it, '
+            'run: migrate portable CONNINFO'
+        END;
     END;
     RETURN;
   END IF;
@@ -4496,6 +4514,31 @@ BEGIN
   USING E'\n';
   PERFORM set_config('idempotency_migrate.changes', concat_ws(E'\n',
     replaced, nullif(current_setting('idempotency_migrate.changes', true), ''), added), true);
+END
+$$;
+-- When Citus distributes a table, it leaves a copy of the rows on the coordinator, which neither
+-- the cleanup nor an erasure reaches. Each update looks for that copy, because goose and earlier
+-- versions of migrate have left it.
+DO $$
+DECLARE
+  keys regclass := to_regclass(current_setting('idempotency_migrate.home') || '.idempotency_keys');
+BEGIN
+  IF to_regclass('pg_catalog.pg_dist_partition') IS NULL THEN
+    RETURN;
+  END IF;
+  IF pg_relation_size(keys) > 0
+    AND EXISTS (SELECT FROM pg_dist_partition WHERE logicalrelid = keys AND partmethod = 'h')
+  THEN
+    PERFORM truncate_local_data_after_distributing_table(keys);
+    PERFORM set_config('idempotency_migrate.changes', concat_ws(E'\n',
+      nullif(current_setting('idempotency_migrate.changes'), ''),
+      'removed the old copy of the keys from the coordinator'), true);
+  END IF;
+EXCEPTION WHEN insufficient_privilege THEN
+  RAISE WARNING 'the coordinator still has the responses from before the keys were distributed'
+    USING DETAIL = SQLERRM || '.',
+    HINT = format('As a superuser, run: SELECT truncate_local_data_after_distributing_table(%L);',
+      keys);
 END
 $$;
 -- Checks that the installation works: it runs a request, and rolls it back.

@@ -10,6 +10,15 @@ DECLARE
   placement record;
   colocate_with text := 'default';
 BEGIN
+  -- Citus would advise to drop the trigger that keeps a key from committing without its response.
+  IF current_setting('idempotency_migrate.installed') = 'portable' THEN
+    RAISE feature_not_supported USING
+      MESSAGE = 'Citus needs the extension pg_idempotency',
+      DETAIL = 'Citus cannot distribute the keys of the SQL-only installation.',
+      HINT = 'Install the files of the extension on every node. Then run as a superuser: '
+        'migrations/migrate extension CONNINFO, and this migration again.';
+  END IF;
+
   SELECT confrelid, pg_get_constraintdef(oid) INTO principals, foreign_key
   FROM pg_constraint
   WHERE conrelid = 'idempotency_keys'::regclass AND conname = 'idempotency_keys_principal_id_fkey';

@@ -39,6 +39,20 @@ BEGIN
     END IF;
   END IF;
 
+  -- An SQL-only installation that was there first still gets its updates, with a warning.
+  IF wanted = 'portable' AND installed <> 'portable'
+    AND EXISTS (SELECT FROM pg_extension WHERE extname = 'citus')
+  THEN
+    RAISE feature_not_supported USING
+      MESSAGE = 'Citus needs the extension pg_idempotency',
+      DETAIL = 'Citus cannot distribute the keys of the SQL-only installation, so a retry could '
+        'repeat a write on a worker.',
+      HINT = 'Install the files of the extension on every node. Then run as a superuser: '
+        'migrations/migrate up CONNINFO, and migrations/migrate up CONNINFO migrations/citus. '
+        'The folder migrations is in the sources of pg_idempotency, and in /usr/share/idempotency '
+        'with idempotency-tools.';
+  END IF;
+
   IF installed <> wanted THEN
     is_current := false;
   ELSIF installed = 'extension' THEN
