@@ -206,17 +206,27 @@ std::int64_t delete_on_shards(Oid function, TimestampTz now, std::int64_t batch_
             quote_literal_cstr(timestamptz_to_str(now)), batch_size);
     });
     std::int64_t deleted = 0;
+    std::string failures;
     for (std::int64_t largest = batch_size; largest == batch_size;) {
         begin_transaction();
         const Table table = lock_table(function);
         run_as_owner(table, [&] {
             pg::execute(
-                "SELECT pg_catalog.sum(n)::pg_catalog.int8, pg_catalog.max(n) FROM (SELECT result::pg_catalog.int8 AS n"
-                " FROM pg_catalog.run_command_on_shards($1, $2)) AS shards",
+                "SELECT sum(n)::int8, max(n), coalesce(string_agg(DISTINCT result, '; ') FILTER (WHERE NOT success), '')"
+                " FROM (SELECT *, CASE WHEN success THEN result::int8 ELSE 0 END AS n"
+                " FROM run_command_on_shards($1, $2)) AS shards",
                 {{REGCLASSOID, ObjectIdGetDatum(table.oid)}, command});
             deleted += DatumGetInt64(*pg::column(1));
             largest = DatumGetInt64(*pg::column(2));
+            failures = pg::bytes_of(*pg::column(3));
         });
+    }
+    // Only now, so that one worker that is down does not keep the others from being cleaned.
+    if (!failures.empty()) {
+        pg::fail(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+                 "the cleanup could not delete the expired keys of every shard",
+                 "It has deleted " + std::to_string(deleted) + " keys. Citus reports: " + failures,
+                 "Check that all workers are running. The next cleanup deletes the rest.");
     }
     return deleted;
 }
