@@ -5,7 +5,7 @@
 CREATE FUNCTION idempotency_maintain_partition(
   keys regclass, at timestamptz, previous uuid,
   OUT reached uuid, OUT added integer, OUT emptied integer)
-LANGUAGE plpgsql
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 AS $$
 DECLARE
   -- A partition has the keys of some time. A UUIDv7 begins with that time: 48 bits of milliseconds.
@@ -19,13 +19,15 @@ DECLARE
     SELECT rpad(lpad(to_hex(time), 12, '0'), 32, '0')
     FROM unnest(ARRAY[moment, starts, (starts / length + 1) * length, moment / length * length])
       AS time);
+  -- The next cleanup may be a day away. With short intervals, 24 partitions have to do.
+  horizon bigint := moment + least(24 * 60 * 60 * 1000, 24 * length) + 2 * length;
   -- The keys of that moment, of the two ends of a new partition, and of the start of this interval.
   present uuid := bounds[1];
   new_from uuid := bounds[2];
   new_to uuid := bounds[3];
   end_of_past uuid := bounds[4];
-  -- Subscribers of the table as a whole get neither the TRUNCATE of a partition, nor the rows of a
-  -- table that becomes one. A key that stays there stops them when a client uses it again.
+  -- Subscribers of the table as a whole do not get the TRUNCATE of a partition. A key that stays
+  -- there stops them when a client uses it again.
   is_published boolean := EXISTS (
     SELECT FROM pg_publication AS p, pg_class AS c
     WHERE c.oid = keys AND pubviaroot
@@ -51,14 +53,16 @@ BEGIN
   ORDER BY ends COLLATE "C"
   LIMIT 1;
 
-  IF partition IS NULL AND starts < moment + 2 * length THEN
+  IF partition IS NULL AND starts < horizon THEN
     IF default_partition IS NOT NULL THEN
       EXECUTE format('SELECT EXISTS (SELECT FROM %s WHERE key >= %L AND key < %L)',
         default_partition, new_from, new_to)
       INTO found_keys;
     END IF;
-    IF found_keys AND is_published THEN
-      reached := new_to; -- the default partition keeps the keys of this interval
+    -- The default partition then keeps the keys of this interval. Requests would have to wait while
+    -- they move, and a statement that has waited would look for its key in the old place.
+    IF found_keys THEN
+      reached := new_to;
       RETURN;
     END IF;
 
@@ -82,13 +86,6 @@ BEGIN
       EXECUTE format('REVOKE %s ON %s FROM %s', given.privilege_type, new_partition, given.role);
     END LOOP;
 
-    IF found_keys THEN
-      EXECUTE format('LOCK TABLE %s IN ACCESS EXCLUSIVE MODE', default_partition);
-      EXECUTE format(
-        'WITH moved AS (DELETE FROM %s WHERE key >= %L AND key < %L RETURNING *) '
-          'INSERT INTO %s SELECT * FROM moved',
-        default_partition, new_from, new_to, new_partition);
-    END IF;
     EXECUTE format('ALTER TABLE %s ATTACH PARTITION %s FOR VALUES FROM (%L) TO (%L)',
       keys, new_partition, new_from, new_to);
     added := 1;
@@ -113,9 +110,14 @@ EXCEPTION WHEN lock_not_available OR deadlock_detected THEN
   -- Requests or a dump are in the way, probably of the other expired partitions too. Each try holds
   -- up requests, so leave them all to the next cleanup.
   reached := CASE WHEN partition IS NOT NULL THEN greatest(reached, end_of_past) END;
+WHEN check_violation THEN
+  reached := new_to; -- a key of this interval has reached the default partition just now
 END
 $$;
 
 COMMENT ON FUNCTION idempotency_maintain_partition IS
 'Part of idempotency_cleanup: adds or empties the next partition after the one that ends with '
 'the key reached.';
+
+-- It does nothing that its caller could not do with ALTER TABLE and TRUNCATE.
+GRANT EXECUTE ON FUNCTION idempotency_maintain_partition TO PUBLIC;

@@ -21,8 +21,7 @@ COMMIT;
 RESET client_min_messages;
 :rows_by_partition;
 SELECT start(1), pg_relation_filenode('idempotency_keys_first') = :filenode;
--- Maintained: partitions for the next two intervals, and expired keys of the default partition go row by row.
-CALL idempotency_cleanup();
+-- Maintained: partitions for the next day and two more intervals, and expired keys of the default partition go row by row.
 SET idempotency.partition_interval = '1d';
 CALL idempotency_cleanup();
 SELECT add_key('2 days', '1 day');
@@ -35,9 +34,20 @@ CALL idempotency_cleanup();
 UPDATE idempotency_keys_first SET expires_at = now() - interval '1 minute';
 CALL idempotency_cleanup();
 :rows_by_partition;
--- Keys that came to the default partition while there was no other are moved to the new one.
-SELECT 'DROP TABLE ' || string_agg(relid::regclass::text, ', ') AS drop_all FROM pg_partition_tree('idempotency_keys') WHERE relid::regclass::text ~ '[0-9]{14}$' \gset
-:drop_all;
+-- With one cleanup a day and the default interval, each key has its partition.
+\set drop_all 'SELECT ''DROP TABLE '' || string_agg(relid::text, '', '') AS drop FROM pg_partition_tree(''idempotency_keys'') WHERE relid::text ~ ''[0-9]{14}$'''
+:drop_all \gset
+:drop;
+RESET idempotency.partition_interval;
+CALL idempotency_cleanup();
+BEGIN;
+SELECT count(*) FROM generate_series(0, 25) AS hours, add_key(hours * interval '1 hour', '1 day');
+:rows_by_partition;
+ROLLBACK;
+SET idempotency.partition_interval = '1d';
+-- Keys that came to the default partition while there was no other stay there. Requests would wait for a move, and then miss their key.
+:drop_all \gset
+:drop;
 SELECT add_key('0', '1 day');
 :rows_by_partition;
 CALL idempotency_cleanup();
