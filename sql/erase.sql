@@ -56,37 +56,62 @@ DECLARE
   is_held text := $sql$(state = 'in_progress' AND response_body -> 'first_status' IS NULL)$sql$;
   is_unfinished text := format('(%s OR response_status = 102)', is_held);
   all_keys uuid[];
-  unfinished uuid[];
   actions text[];
-  parts record;
+  candidates record;
+  steps record;
+  -- The parts of a request are its own key and those of its steps. Two columns of one list.
+  part_requests uuid[];
+  part_keys uuid[];
   silent_since timestamptz;
 BEGIN
   -- Only these keys can go, so a request that commits its first step meanwhile loses nothing.
-  EXECUTE format($query$
-    SELECT array_agg(key) FILTER (WHERE $2), array_agg(key) FILTER (WHERE $2 AND %s),
-      array_agg(DISTINCT action)
-    FROM %s.idempotency_keys
-    WHERE principal_id = $1$query$, is_unfinished, home)
-  INTO all_keys, unfinished, actions
-  USING principal, requests IS NULL;
+  IF requests IS NULL THEN
+    EXECUTE format($query$
+      SELECT coalesce(array_agg(key), '{}'), array_agg(key) FILTER (WHERE %s)
+      FROM %s.idempotency_keys
+      WHERE principal_id = $1$query$, is_unfinished, home)
+    INTO all_keys, requests
+    USING principal;
+  END IF;
+  part_requests := requests;
+  part_keys := requests;
 
-  -- The parts of a request are its own key and those that its steps can have. The name of a step
-  -- follows one of the spaces in its action. This statement reads no table, because Citus would
-  -- then run it on a worker, which lacks the grants on our functions.
-  EXECUTE format($query$
-    WITH step AS (
-      SELECT DISTINCT substr(action, place + 1) AS name
-      FROM unnest($3) AS action, generate_series(1, length(action)) AS place
-      WHERE substr(action, place, 1) = ' '
-    ), part AS (
-      SELECT request, request AS key FROM unnest($2) AS request
-      UNION ALL
-      SELECT request, %s.idempotency_key($1::text, request::text, 'step ' || name)
-      FROM unnest($2) AS request, step
-    )
-    SELECT array_agg(request) AS requests, array_agg(key) AS keys FROM part$query$, home)
-  INTO parts
-  USING principal, coalesce(requests, unfinished), actions;
+  -- The key of a step is a hash, of version 8, and the name of the step follows one of the spaces
+  -- in its action. All guests share one principal, so there can be many actions to try.
+  FOR actions IN EXECUTE format($query$
+    SELECT array_agg(action)
+    FROM (
+      SELECT action, row_number() OVER () * $2 / 10000 AS batch
+      FROM %s.idempotency_keys
+      WHERE principal_id = $1 AND substr(key::text, 15, 1) = '8' AND $2 > 0
+      GROUP BY action) AS numbered
+    GROUP BY batch$query$, home)
+    USING principal, cardinality(requests)
+  LOOP
+    -- This statement reads no table, because Citus would then run it on a worker, which lacks the
+    -- grants on our functions.
+    EXECUTE format($query$
+      WITH step AS (
+        SELECT DISTINCT substr(action, place + 1) AS name
+        FROM unnest($3) AS action, generate_series(1, length(action)) AS place
+        WHERE substr(action, place, 1) = ' '
+      )
+      SELECT array_agg(request) AS requests,
+        array_agg(%s.idempotency_key($1::text, request::text, 'step ' || name)) AS keys
+      FROM unnest($2) AS request, step$query$, home)
+    INTO candidates
+    USING principal, requests, actions;
+
+    EXECUTE format($query$
+      SELECT array_agg(request) AS requests, array_agg(key) AS keys
+      FROM unnest($2, $3) AS part (request, key)
+      JOIN %s.idempotency_keys USING (key)
+      WHERE principal_id = $1 AND key = ANY ($3)$query$, home)
+    INTO steps
+    USING principal, candidates.requests, candidates.keys;
+    part_requests := part_requests || steps.requests;
+    part_keys := part_keys || steps.keys;
+  END LOOP;
 
   EXECUTE format('SELECT $1 - %s.idempotency_setting(''takeover_after'')::interval', home)
   INTO silent_since
@@ -110,7 +135,7 @@ BEGIN
     FROM %1$s.idempotency_keys
     WHERE principal_id = $1 AND key = ANY ($2)$query$, home, is_unfinished, is_held)
   INTO erased, kept
-  USING principal, coalesce(all_keys, parts.keys), parts.requests, parts.keys, silent_since;
+  USING principal, coalesce(all_keys, part_keys), part_requests, part_keys, silent_since;
 END
 $$;
 

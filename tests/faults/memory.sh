@@ -81,6 +81,17 @@ else
   not_ok "cleanup: $before kB for 2000 keys, $after kB for 200000"
 fi
 
+# Erasing one guest needs little memory, although all guests share a principal. Their actions have paths, and their keys look like those of steps.
+peak_of_erasure() { # KEYS OF OTHER GUESTS
+  sql postgres "INSERT INTO principals VALUES (idempotency_key('guests')) ON CONFLICT DO NOTHING" "TRUNCATE idempotency_keys" \
+    "INSERT INTO idempotency_keys (principal_id, key, action, request_sha256, expires_at)
+     SELECT idempotency_key('guests'), idempotency_key(n::text), format('POST /carts/%s/items', n), '', 'infinity' FROM generate_series(1, $1) AS n"
+  session --command "SELECT substring(pg_read_file('/proc/self/status') FROM 'VmHWM:\s*(\d+) kB')
+    FROM idempotency_erase('eve', guest => true, keys => ARRAY(SELECT generate_series(1, 20)::text))"
+}
+before=$(peak_of_erasure 2000) after=$(peak_of_erasure 20000)
+test_that "erasing a guest beside 20000 keys: $((after - before)) kB more than beside 2000" test $((after - before)) -lt 16384
+
 # The orders server: each request has a key of its own.
 psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --file client/examples/orders/schema.sql
 "$build/orders_server" --conninfo "$conninfo" --listen 127.0.0.1:0 >"$work/server" 2>&1 &

@@ -72,6 +72,13 @@ TABLE remaining;
 DELETE FROM idempotency_keys WHERE response_body = '"max"';
 SELECT sum(erased) FROM idempotency_erase('max', '{a}', true, ARRAY[key(3)::text]);
 DELETE FROM idempotency_keys;
+-- Its steps are found among more actions of other guests than one batch takes.
+SELECT store('pays', 1, '{"user": "eve", "guest": true, "step": "pay"}'), store('eve', 1, '{"user": "eve", "guest": true}');
+SELECT DISTINCT store('other', n, jsonb_build_object('user', 'max', 'guest', true, 'step', 'pay', 'action', 'POST /carts/' || n))
+FROM generate_series(1, 30) AS n;
+SELECT erased FROM idempotency_erase('eve', guest => true, keys => ARRAY(SELECT key(generate_series(1, 400))::text));
+SELECT count(*) FROM idempotency_keys;
+DELETE FROM idempotency_keys;
 -- Libraries pass the hash of an id. A service may have another key_format than this session.
 SET idempotency.key_format = text;
 SELECT store('x', 0, jsonb_build_object(
