@@ -13,7 +13,7 @@ LANGUAGE plpgsql STABLE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  labels text := '^(\((header|draft)\) )+';
+  labels text := '^([(](header|draft)[)] )+';
   stored text;
   fingerprint bytea;
   has_request boolean;

@@ -14,13 +14,13 @@ DECLARE
   point integer; -- the value is 0.DIGITS times ten to the power of point
   shorter text;
 BEGIN
-  IF number ~ '^(0|-?[1-9]\d{0,14})$' THEN
+  IF number ~ '^(0|-?[1-9][0-9]{0,14})$' THEN
     RETURN number;
   END IF;
   BEGIN
     value := ltrim(number, '-');
   EXCEPTION WHEN numeric_value_out_of_range THEN
-    IF number ~ '[eE]-' OR number ~ '^-?0\.0[^eE]*$' THEN
+    IF number ~ '[eE]-' OR number ~ '^-?0[.]0[^eE]*$' THEN
       RETURN '0';
     END IF;
     RAISE;
@@ -28,7 +28,7 @@ BEGIN
   IF value = 0 THEN
     RETURN '0';
   END IF;
-  parts := regexp_match(value::text, '^(\d+)\.?(\d*)e?(.*)$');
+  parts := regexp_match(value::text, '^([0-9]+)[.]?([0-9]*)e?(.*)$');
   digits := ltrim(parts[1] || parts[2], '0');
   point := length(digits) - length(parts[2]) + coalesce(nullif(parts[3], ''), '0')::integer;
   digits := rtrim(digits, '0');
@@ -63,7 +63,7 @@ BEGIN
     RETURN to_json(value)::text;
   END IF;
   RETURN (
-    SELECT '"' || string_agg(substr(part, 2, length(part) - 2), '\u0000' ORDER BY number) || '"'
+    SELECT '"' || string_agg(substr(part, 2, length(part) - 2), E'\\u0000' ORDER BY number) || '"'
     FROM (
       SELECT to_json(replace(part, E'\u0001\u0002', E'\u0001'))::text AS part, number
       FROM string_to_table(value, E'\u0001\u0001') WITH ORDINALITY AS parts (part, number)
@@ -91,7 +91,7 @@ BEGIN
             || ':' || @extschema@.idempotency_canonical_value(member, depth + 1),
           ','
           ORDER BY CASE
-            WHEN name !~ '[\uE000-\U0010FFFF]' THEN name
+            WHEN name !~ E'[\\uE000-\\U0010FFFF]' THEN name
             ELSE (
               SELECT string_agg(
                 chr(CASE
@@ -137,11 +137,11 @@ DECLARE
   value json;
 BEGIN
   value := CASE
-    WHEN strpos(document, '\u000') = 0 THEN document
+    WHEN strpos(document, E'\\u000') = 0 THEN document
     ELSE replace(replace(replace(document,
-      '\\', '\u005c'),
-      '\u0001', '\u0001\u0002'),
-      '\u0000', '\u0001\u0001')
+      E'\\\\', E'\\u005c'),
+      E'\\u0001', E'\\u0001\\u0002'),
+      E'\\u0000', E'\\u0001\\u0001')
   END;
   RETURN @extschema@.idempotency_canonical_value(value);
 END

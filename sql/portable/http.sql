@@ -31,18 +31,18 @@ BEGIN
   IF is_quoted THEN
     -- The string, the name of a parameter, and a line for each type that its value can have.
     bare := substring(bare FROM
-      '^"((?:[ !#-\[\]-~]|\\["\\])*)"'
+      E'^"((?:[ !#-\\[\\]-~]|\\\\["\\\\])*)"'
       '(?:; *[a-z*][a-z0-9_.*-]*(?:=(?:'
-        '-?\d{1,12}\.\d{1,3}'
-        '|-?\d{1,15}'
-        '|"(?:[ !#-\[\]-~]|\\["\\])*"'
+        '-?[0-9]{1,12}[.][0-9]{1,3}'
+        '|-?[0-9]{1,15}'
+        '|"(?:[ !#-\\[\\]-~]|\\\\["\\\\])*"'
         '|[A-Za-z*][-!#$%&''*+.^_`|~0-9A-Za-z:/]*'
         '|:[A-Za-z0-9+/=]*:'
-        '|\?[01]'
-        '|@-?\d{1,15}'
+        '|[?][01]'
+        '|@-?[0-9]{1,15}'
         '|%"(?:[ !#$&-~]|%[0-9a-f]{2})*"'
       '))?)*$');
-    bare := regexp_replace(bare, '\\(.)', '\1', 'g');
+    bare := regexp_replace(bare, E'\\\\(.)', E'\\1', 'g');
   END IF;
 
   IF @extschema@.idempotency_is_uuid(bare)
@@ -55,7 +55,7 @@ BEGIN
     RETURN NULL;
   ELSIF length(bare) BETWEEN 1 AND 255
     AND (format = 'text'
-      OR is_quoted AND bare ~ '^\d{1,20}$') -- some browsers send such a number with each form
+      OR is_quoted AND bare ~ '^[0-9]{1,20}$') -- some browsers send such a number with each form
   THEN
     RETURN @extschema@.idempotency_key(bare);
   END IF;

@@ -129,7 +129,7 @@ BEGIN
     'ETag', CASE
       WHEN status / 100 = 2
         AND jsonb_typeof(body -> 'version') = 'number'
-        AND body ->> 'version' ~ '^-?\d+$'
+        AND body ->> 'version' ~ '^-?[0-9]+$'
       THEN format('"%s"', body ->> 'version')
     END,
     'Location', CASE
