@@ -2,15 +2,21 @@
 
 -- Deletes one batch with the privileges of the owner of the table. A retry may still wait for the
 -- request of a key that has just expired. It uses the settings that its caller has read.
+--
+-- While an old transaction runs, such as a dump, the index keeps the entries of deleted keys. So a
+-- batch begins at the time in idempotency_cleanup.reached, and leaves its own end there.
 CREATE FUNCTION @extschema@.idempotency_delete_expired(batch_size integer)
 RETURNS integer
 LANGUAGE plpgsql SECURITY DEFINER
 SET search_path = pg_catalog, pg_temp
+SET DateStyle = ISO
 AS $$
 DECLARE
   moment timestamptz := clock_timestamp() - greatest(
     coalesce(nullif(current_setting('idempotency_valid.wait_timeout', true), ''), '10s')::interval,
     '0');
+  reached timestamptz :=
+    coalesce(nullif(current_setting('idempotency_cleanup.reached', true), ''), '-infinity');
   deleted integer;
 BEGIN
   IF batch_size < 1 THEN
@@ -37,20 +43,40 @@ BEGIN
       MESSAGE = 'the functions of pg_idempotency do not belong to '
         'the owner of the table idempotency_keys',
       HINT = 'Run migrations/migrate up as a superuser, or as a member of both roles.';
+  ELSIF row_security_active('@extschema@.idempotency_keys') AND (
+    -- Only the extension can pass a forced policy. One for a single principal would hide all keys.
+    SELECT count(DISTINCT command) < 3
+    FROM pg_policy
+    JOIN unnest('{r, w, d}'::"char"[]) AS command ON polcmd IN (command, '*'),
+      pg_get_expr(polqual, polrelid) AS condition
+    WHERE polrelid = '@extschema@.idempotency_keys'::regclass
+    AND polpermissive
+    AND EXISTS (SELECT FROM unnest(polroles) AS role WHERE role = 0 OR pg_has_role(role, 'USAGE'))
+    AND (condition NOT LIKE '%principal_id%' OR condition LIKE '% OR %'))
+  THEN
+    RAISE insufficient_privilege USING
+      MESSAGE = 'row-level security hides the expired keys from the cleanup',
+      DETAIL = 'The policies of idempotency_keys are forced on its owner, and none of them lets '
+        'the owner read, lock and delete the keys of all principals.',
+      HINT = format('Run: CREATE POLICY expired_keys ON %s TO %I USING (expires_at < now());',
+        '@extschema@.idempotency_keys', CURRENT_USER);
   END IF;
 
-  DELETE FROM @extschema@.idempotency_keys
-  WHERE ctid = ANY (ARRAY(
-    SELECT ctid
-    FROM @extschema@.idempotency_keys
-    WHERE expires_at <= moment
-    ORDER BY expires_at
-    LIMIT coalesce(
-      batch_size,
-      nullif(current_setting('idempotency_valid.cleanup_batch_size', true), '')::integer,
-      1000)
-    FOR UPDATE SKIP LOCKED));
-  GET DIAGNOSTICS deleted = ROW_COUNT;
+  WITH batch AS (
+    DELETE FROM @extschema@.idempotency_keys
+    WHERE ctid = ANY (ARRAY(
+      SELECT ctid
+      FROM @extschema@.idempotency_keys
+      WHERE expires_at BETWEEN reached AND moment
+      ORDER BY expires_at
+      LIMIT coalesce(
+        batch_size,
+        nullif(current_setting('idempotency_valid.cleanup_batch_size', true), '')::integer,
+        1000)
+      FOR UPDATE SKIP LOCKED))
+    RETURNING expires_at)
+  SELECT count(*), coalesce(max(expires_at), reached) INTO deleted, reached FROM batch;
+  PERFORM set_config('idempotency_cleanup.reached', reached::text, true);
   RETURN deleted;
 END
 $$;
@@ -61,13 +87,16 @@ AS $$
 DECLARE
   deleted integer;
   total bigint := 0;
+  reached pg_catalog.text;
 BEGIN
   PERFORM @extschema@.idempotency_setting('wait_timeout');
   IF batch_size IS NULL THEN
     PERFORM @extschema@.idempotency_setting('cleanup_batch_size');
   END IF;
   LOOP
+    PERFORM pg_catalog.set_config('idempotency_cleanup.reached', reached, true);
     deleted := @extschema@.idempotency_delete_expired(batch_size);
+    reached := pg_catalog.current_setting('idempotency_cleanup.reached');
     COMMIT;
     EXIT WHEN deleted OPERATOR(pg_catalog.=) 0;
     total := total OPERATOR(pg_catalog.+) deleted;
