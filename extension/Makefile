@@ -2,15 +2,17 @@
 EXTENSION = ../sql/pg_idempotency
 MODULE_big = pg_idempotency
 version := $(shell sed -n "s/^default_version = '\(.*\)'/\1/p" ../sql/pg_idempotency.control)
-DATA = $(wildcard ../sql/pg_idempotency--*.sql)
-DATA_built = pg_idempotency--$(version).sql
+# The build appends the changed and the new files to the update script. A release keeps the result.
+update = pg_idempotency--1.4--1.5.sql
+DATA = $(filter-out ../sql/$(update), $(wildcard ../sql/pg_idempotency--*.sql))
+DATA_built = pg_idempotency--$(version).sql $(update)
 core = canonical_json.o canonical_json_parser.o canonical_number.o fingerprint.o key.o uuid.o
 http = open.o close.o protocol.o members.o refusals.o ending.o effect.o http_response.o principals.o rest_of_message.o \
        own_commits.o cookies.o json_reader.o
 OBJS = module.o settings.o begin.o complete.o mark.o deferred.o request.o fingerprint.o cleanup.o key_table.o direct_write.o labels.o started_keys.o \
        citus.o $(addprefix http/, $(http)) pg/boundary.o pg/arguments.o pg/spi.o $(addprefix ../client/core/, $(core))
 
-REGRESS = setup claims request responses protocol users steps drafts own_commits erase cookies deferred late_retries effects find settings fingerprint commit_guard rest_of_message arguments odd_input maintenance privileges search_path extension direct_write table_owner partitions
+REGRESS = setup claims request responses protocol users steps drafts own_commits deleted_principal erase cookies deferred late_retries effects find settings fingerprint commit_guard rest_of_message arguments odd_input maintenance privileges row_security search_path extension direct_write table_owner partitions
 REGRESS_OPTS = --inputdir=../tests/regress
 ISOLATION = waits protocol drafts own_commits erase serializable late_rows principal waiting cleanup maintenance partitions
 ISOLATION_OPTS = --inputdir=../tests/isolation --use-existing
@@ -41,9 +43,17 @@ PGXS := $(shell $(PG_CONFIG) --pgxs)
 include $(PGXS)
 
 # After PGXS, whose first target is the one that make without a name builds.
-parts = pg_idempotency partitions shared install labels own_commits cookies deferred drop_partitions erase
-$(DATA_built): $(parts:%=../sql/%.sql)
+parts = pg_idempotency partitions shared install labels own_commits cookies deferred drop_partitions erase deleted_principal
+pg_idempotency--$(version).sql: $(parts:%=../sql/%.sql)
 	cat $^ >$@
+
+# An update replaces the released functions in place, and leaves their grants as the operator has set them.
+changed = $(patsubst %,../sql/%.sql,partitions install labels own_commits erase)
+new = ../sql/deleted_principal.sql
+$(update): ../sql/$(update) $(changed) $(new)
+	cp $< $@
+	sed -E 's/^CREATE FUNCTION /CREATE OR REPLACE FUNCTION /; /^GRANT .*;$$/d; /^GRANT /,/;$$/d' $(changed) >>$@
+	cat $(new) >>$@
 
 settings.o: override CPPFLAGS += -DIDEMPOTENCY_VERSION='"$(version)"'
 settings.o: ../sql/pg_idempotency.control

@@ -62,9 +62,22 @@ void check_size(std::size_t bytes) {
     }
 }
 
-void complete(const KeyTable& table, const Uuid& principal_id, const Uuid& key, const Response& response) {
-    if (!table.complete(started_row(principal_id, key), principal_id, key, response)) {
+void require_no_retry(const char* schema, const Uuid& principal_id, std::optional<Datum> claim) {
+    static pg::Statement is_deleted("SELECT WHERE %s.idempotency_principal_is_deleted($1, $2)");
+    static pg::Statement require("SELECT %s.idempotency_require_no_retry($1, $2, $3)");
+    const pg::Spi spi;
+    if (!has_sql_of("1.5") || is_deleted.execute(schema, {keys_parameter(schema), principal_id}, pg::Sees::now) == 0) {
         fail_not_in_progress();
+    }
+    const Oid home = pg::call([&] { return get_namespace_oid(schema, false); });
+    require.execute(schema, {{REGNAMESPACEOID, ObjectIdGetDatum(home)}, principal_id, {JSONBOID, claim}},
+                    pg::Sees::now);
+}
+
+void complete(const KeyTable& table, const Uuid& principal_id, const Uuid& key, const Response& response,
+              std::optional<Datum> claim) {
+    if (!table.complete(started_row(principal_id, key), principal_id, key, response)) {
+        require_no_retry(table.schema(), principal_id, claim);
     }
     started_keys::complete(principal_id, key);
 }

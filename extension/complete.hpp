@@ -9,9 +9,16 @@ namespace idempotency {
 /// @throws pg::ServerError 54000 if a response of this size is larger than idempotency.response_limit
 void check_size(std::size_t bytes);
 
-/// Stores the final response of a key that this transaction started.
+/// Stores the final response of a key that this transaction started. If the transaction has deleted the principal, and so the key, it may
+/// commit without a stored response if no retry can run.
+/// @param claim the jsonb that idempotency_close was given, which tells what a retry would do
 /// @throws pg::ServerError IK003 if this transaction has no such key in progress
-void complete(const KeyTable& table, const Uuid& principal_id, const Uuid& key, const Response& response);
+void complete(const KeyTable& table, const Uuid& principal_id, const Uuid& key, const Response& response,
+              std::optional<Datum> claim = std::nullopt);
+
+/// For a key whose row is gone. sql/deleted_principal.sql has the rule.
+/// @throws pg::ServerError IK003 unless its principal was deleted, and its retry is sure to get a 401
+void require_no_retry(const char* schema, const Uuid& principal_id, std::optional<Datum> claim);
 
 /// The row of a key that this transaction started.
 /// @throws pg::ServerError IK003 if this transaction has no such key in progress

@@ -2,6 +2,7 @@
 #include "citus.hpp"
 #include "key_table.hpp"
 #include "pg/as_owner.hpp"
+#include "pg/local_settings.hpp"
 #include "sqlstates.hpp"
 
 namespace idempotency {
@@ -43,9 +44,21 @@ Oid role_for(const LockedTable& table) {
     return may_mark ? GetUserId() : table.owner;
 }
 
+[[noreturn]] void fail_without_key(const LockedTable& table, const Uuid& principal_id, const Uuid& key) {
+    static pg::Statement any_attempt("SELECT FROM %s.idempotency_keys WHERE principal_id = $1 AND key = $2");
+    if (any_attempt.execute(table.schema, {principal_id, key}, pg::Sees::now) == 0) {
+        pg::fail(sqlstates::attempt_replaced, "the idempotency key of this attempt is gone",
+                 "The key was deleted with its principal, or the request has ended.",
+                 "Roll back. If the handler deletes its own user, call mark_effect() before that.");
+    }
+    pg::fail(sqlstates::attempt_replaced, "this attempt no longer holds its idempotency key",
+             "A retry has taken the key over, or the request has ended.",
+             "Roll back. If the handler is only slow, set idempotency.takeover_after higher.");
+}
+
 /// It works for every role, because a handler can change its role. The id of the attempt is the permission.
-/// @return false if the key does not belong to this attempt
-bool mark(const LockedTable& table, const Uuid& principal_id, const Uuid& key, const Uuid& attempt) {
+/// @throws pg::ServerError IK008 if the key does not belong to this attempt
+void mark(const LockedTable& table, const Uuid& principal_id, const Uuid& key, const Uuid& attempt) {
     static pg::Statement first_mark(
         "UPDATE %s.idempotency_keys SET response_status = 101"
         " WHERE principal_id = $1 AND key = $2 AND resource_id = $3 AND state = 'in_progress' AND response_status = 100"
@@ -58,17 +71,20 @@ bool mark(const LockedTable& table, const Uuid& principal_id, const Uuid& key, c
         " WHERE principal_id = $1 AND key = $2 AND resource_id = $3 AND state = 'in_progress' AND response_status = 101");
     const pg::Spi spi;
     const pg::AsOwner as_owner(role_for(table), SECURITY_NOFORCE_RLS);
+    const pg::LocalSettings settings;
     // A scan of a small table would make SERIALIZABLE transactions conflict with the requests of other keys.
-    pg::call([] {
-        (void)set_config_option("enable_seqscan", "off", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
-    });
-    if (first_mark.execute(table.schema, {principal_id, key, attempt}, pg::Sees::now) == 0) {
-        return earlier_mark.execute(table.schema, {principal_id, key, attempt}, pg::Sees::now) > 0;
+    settings.set("enable_seqscan", "off");
+    // An open transaction of the same handler holds the row if it has deleted the principal. The server cannot see that deadlock.
+    if (LockTimeout == 0) {
+        settings.set("lock_timeout", "1min");
     }
-    if (const std::optional<Datum> keep_until = pg::column(1)) {
+    if (first_mark.execute(table.schema, {principal_id, key, attempt}, pg::Sees::now) == 0) {
+        if (earlier_mark.execute(table.schema, {principal_id, key, attempt}, pg::Sees::now) == 0) {
+            fail_without_key(table, principal_id, key);
+        }
+    } else if (const std::optional<Datum> keep_until = pg::column(1)) {
         prolong.execute(table.schema, {principal_id, key, {TEXTOID, keep_until}}, pg::Sees::now);
     }
-    return true;
 }
 
 }  // namespace
@@ -89,10 +105,6 @@ PG_ENTRY(idempotency_mark, BOOLOID, UUIDOID, UUIDOID, UUIDOID, BOOLOID) {
     if (table.schema == nullptr) {
         pg::fail(sqlstates::table_not_expected, "table idempotency_keys is missing", {}, hint_to_install(schema));
     }
-    if (!mark(table, principal_id, key, attempt)) {
-        pg::fail(sqlstates::attempt_replaced, "this attempt no longer holds its idempotency key",
-                 "A retry has taken the key over, or the request has ended.",
-                 "Roll back. If the handler is only slow, set idempotency.takeover_after higher.");
-    }
+    mark(table, principal_id, key, attempt);
     return BoolGetDatum(true);
 }

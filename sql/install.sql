@@ -148,7 +148,7 @@ AS $$
       'end_request(uuid, text, integer, text, boolean, uuid, text)',
       'fingerprint(text, text, bytea)',
       'fingerprint(text, text, text)',
-      'add_own_principal(uuid)'])
+      'add_own_principal(' || to_regtype(home || '.idempotency_id_from_app') || ')'])
     FROM role
     UNION ALL
     SELECT worker, unnest(ARRAY[
@@ -183,6 +183,22 @@ DECLARE
   own_principals regclass;
   stranger record;
 BEGIN
+  -- Citus commits in two phases only if it manages each table that the transaction has written.
+  -- The inner query cannot be planned without Citus.
+  IF to_regclass('pg_catalog.pg_dist_partition') IS NOT NULL THEN
+    IF NOT EXISTS (SELECT FROM pg_dist_partition WHERE logicalrelid = keys AND partmethod = 'h')
+    THEN
+      RAISE WARNING 'Citus needs the extension pg_idempotency and its migration for Citus'
+        USING DETAIL = format('%s is not distributed. If a handler writes to a distributed table, '
+          'a retry can write a second time.', keys),
+        HINT = 'Run: '
+          || CASE WHEN EXISTS (SELECT FROM pg_extension WHERE extname = 'pg_idempotency') THEN ''
+            ELSE 'migrations/migrate extension CONNINFO, as a superuser. Then: ' END
+          || 'migrations/migrate up CONNINFO migrations/citus. The folder migrations is in the '
+          'sources of pg_idempotency, and in /usr/share/idempotency with idempotency-tools.';
+    END IF;
+  END IF;
+
   EXECUTE format('SELECT %s.idempotency_own_principals()', home) INTO own_principals;
 
   -- It looks like our table. It may have lost its comment before it got the constraint.
@@ -224,12 +240,31 @@ BEGIN
       HINT = format('If it is the role of your service, grant it idempotency_app. '
         'Otherwise run: REVOKE ALL ON %s FROM %s;', stranger.tables, stranger.name);
   END LOOP;
+
+  -- The cleanup needs no privilege on the table, because it runs with those of the owner.
+  FOR stranger IN
+    SELECT grantee::regrole AS name, string_agg(DISTINCT p.oid::regprocedure::text, ', ') AS routines
+    FROM pg_proc AS p
+    CROSS JOIN aclexplode(p.proacl) AS held
+    JOIN pg_default_acl AS d ON d.defaclobjtype = 'f' AND d.defaclnamespace IN (0, home)
+    JOIN aclexplode(d.defaclacl) AS given USING (grantee)
+    WHERE p.pronamespace = home
+    AND p.proname IN ('idempotency_cleanup', 'idempotency_delete_expired')
+    AND grantee NOT IN (0, p.proowner)
+    AND pg_has_role(nullif(grantee, 0), to_regrole('idempotency_worker'), 'MEMBER') IS NOT TRUE
+    GROUP BY grantee
+  LOOP
+    RAISE WARNING 'default privileges let % call %', stranger.name, stranger.routines
+      USING DETAIL = 'The cleanup deletes expired keys with the privileges of the table''s owner.',
+      HINT = format('If that role runs the cleanup, grant it idempotency_worker. '
+        'Otherwise run: REVOKE ALL ON ROUTINE %s FROM %s;', stranger.routines, stranger.name);
+  END LOOP;
 END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_install_warnings IS
-'Part of idempotency_install: warns if default privileges have opened the tables to other roles, '
-'or if new users cannot be added.';
+'Part of idempotency_install: warns if Citus needs its migration, if new users cannot be added, '
+'or if default privileges have opened the tables or the cleanup to other roles.';
 
 CREATE FUNCTION @extschema@.idempotency_install()
 RETURNS SETOF text

@@ -90,7 +90,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_meet_attempt IS
 --
 --   store           store it in that row
 --   stored_before   an earlier call has stored it, whose reply was lost
---   replaced        a retry has the key, so this attempt cannot have succeeded
+--   replaced        this attempt has lost its key or its write, so it cannot have succeeded
 CREATE FUNCTION @extschema@.idempotency_end_attempt(
   keys regclass, claim jsonb, response jsonb, kind text, can_be_stored boolean, has_mark boolean)
 RETURNS text
@@ -108,7 +108,9 @@ DECLARE
     @ like_regex "^(40001|40P01|55P03|25006|IK001|08...|53...|57...)$")';
   of_key text := 'principal_id = $1 AND key = $2';
   is_marked boolean := has_mark OR response @> '{"has_effect": true}' OR claim ? 'has_steps';
+  was_refused boolean := response @> '{"sqlstates": ["IK008"]}'; -- a commit of the handler
   is_stored boolean;
+  is_deleted boolean;
   expiry timestamptz;
   verdict text;
 BEGIN
@@ -117,9 +119,16 @@ BEGIN
       'SELECT state = ''completed'' FROM %s WHERE %s AND created_at = $3', keys, of_key)
     INTO is_stored
     USING principal, id, (claim ->> 'created_at')::timestamptz;
+    -- If the handler has deleted its user, the key went too, and no retry has replaced it.
+    IF is_stored IS NULL AND NOT was_refused THEN
+      EXECUTE format('SELECT %s.idempotency_principal_is_deleted($1, $2)',
+        (SELECT relnamespace::regnamespace FROM pg_class WHERE oid = keys))
+      INTO is_deleted
+      USING keys, principal;
+    END IF;
     RETURN CASE
       WHEN is_stored THEN 'stored_before'
-      WHEN is_temporary THEN 'send'
+      WHEN is_temporary OR is_deleted THEN 'send'
       WHEN status < 400 THEN 'replaced'
       ELSE 'watch'
     END;
@@ -129,7 +138,8 @@ BEGIN
     WHEN is_temporary THEN 'free'
     WHEN is_marked AND status < 500 AND can_be_stored THEN 'store'
     WHEN is_marked THEN 'send'
-    WHEN had_temporary_error OR status >= 500 THEN 'watch'
+    WHEN was_refused AND status < 400 THEN 'replaced'
+    WHEN was_refused OR had_temporary_error OR status >= 500 THEN 'watch'
     WHEN kind = 'success' AND can_be_stored THEN 'store'
     WHEN kind = 'final_error' AND can_be_stored AND NOT claim ? 'is_form' THEN 'store'
     WHEN status < 400 OR claim ? 'replaced_draft' THEN 'free'
@@ -206,9 +216,11 @@ DECLARE
   home regnamespace := coalesce(
     (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
     to_regnamespace('@extschema@'));
+  earlier_principal text := current_setting('app.principal', true);
   takeover_after interval;
   deleted bigint;
 BEGIN
+  PERFORM set_config('app.principal', principal_id::text, true); -- for row-level security
   EXECUTE format('SELECT %s.idempotency_setting(''takeover_after'')', home) INTO takeover_after;
   EXECUTE format($query$
     DELETE FROM %s.idempotency_keys
@@ -216,6 +228,7 @@ BEGIN
     AND coalesce((response_body ->> 'first_status')::integer >= 500, created_at <= $3)$query$, home)
   USING principal_id, key, clock_timestamp() - takeover_after;
   GET DIAGNOSTICS deleted = ROW_COUNT;
+  PERFORM set_config('app.principal', earlier_principal, true);
   RETURN deleted > 0;
 END
 $$;

@@ -454,9 +454,8 @@ COMMENT ON FUNCTION idempotency_stats IS
 'How many keys there are (estimated by the last ANALYZE), how many of them have expired (counted '
 'up to 10,000) and since when, and their size.';
 
--- The build appends partitions.sql, which has a step of the cleanup, shared.sql, which has the view
--- idempotency_waiting and inner functions, install.sql, which has idempotency_install,
--- labels.sql, own_commits.sql, cookies.sql, deferred.sql, drop_partitions.sql and erase.sql.
+-- The build appends the other files that extension/Makefile lists. Among them, shared.sql has the
+-- view idempotency_waiting, and install.sql has idempotency_install.
 
 -- Privileges. idempotency_install grants the first two lists to idempotency_app and
 -- idempotency_worker.

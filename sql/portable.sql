@@ -60,11 +60,11 @@ BEGIN
   BEGIN
     CASE name
       WHEN 'key_format' THEN
-        value := lower(value);
+        value := lower(value COLLATE "C");
         is_valid := value IN ('uuidv7', 'uuid', 'text');
       WHEN 'cleanup_batch_size' THEN is_valid := value::integer > 0;
       WHEN 'reuse_status' THEN is_valid := value IN ('422', '409');
-      WHEN 'error_url' THEN is_valid := value ~ '^\S+$';
+      WHEN 'error_url' THEN is_valid := value ~ '^[^[:space:]]+$';
       WHEN 'response_limit' THEN is_valid := pg_size_bytes(value) BETWEEN 1 AND 2147483647;
       WHEN 'jsonb_limit' THEN
         value := CASE lower(value) WHEN 'off' THEN 'off' ELSE value END;
@@ -351,7 +351,7 @@ END
 $$;
 
 -- Where the row of a key is that this transaction started. Usually it is the one of the last claim. A search in the index would make SERIALIZABLE
--- transactions conflict with the requests of other keys, and so would a scan of a small table.
+-- transactions conflict with the requests of other keys, and so would a scan of a small table. NULL if the row was deleted with its principal.
 CREATE FUNCTION @extschema@.idempotency_place(principal uuid, id uuid) RETURNS tid LANGUAGE plpgsql SET enable_seqscan = off AS $$
 DECLARE
   place tid := nullif(current_setting('idempotency_claim.place', true), '');
@@ -361,6 +361,9 @@ BEGIN
     SELECT k.ctid INTO place FROM @extschema@.idempotency_keys AS k WHERE (k.principal_id, k.key, k.state, k.response_status) = (principal, id, 'in_progress', 0);
   END IF;
   IF place IS NULL THEN
+    IF current_setting('idempotency_claim.place', true) <> '' AND @extschema@.idempotency_principal_is_deleted('@extschema@.idempotency_keys', principal) THEN
+      RETURN NULL;
+    END IF;
     RAISE SQLSTATE 'IK003' USING MESSAGE = 'this transaction has no such key in progress',
       DETAIL = 'Only the transaction that started a key can complete it, and only once.',
       HINT = 'Call idempotency_begin first, and complete the key if the outcome is started.';
@@ -371,10 +374,10 @@ $$;
 
 -- Completes a key, and returns whether it did so inside of a savepoint.
 -- A negative status says that response_body is a whole response: {"headers": {NAME: VALUE}, "body": TEXT}, or "base64" in place of "body".
--- The row of an attempt with own commits needs expiry, when its response will expire.
+-- The row of an attempt with own commits needs expiry, when its response will expire. claim is that of idempotency_close.
 CREATE FUNCTION @extschema@.idempotency_store(
   principal_id uuid, key uuid, response_status integer, response_body jsonb, resource_id uuid,
-  expiry timestamptz DEFAULT NULL)
+  expiry timestamptz DEFAULT NULL, claim jsonb DEFAULT NULL)
 RETURNS boolean
 LANGUAGE plpgsql SET enable_seqscan = off AS $$
 #variable_conflict use_column
@@ -397,6 +400,10 @@ BEGIN
       RETURN writer <> xid(pg_current_xact_id());
     END IF;
     place := @extschema@.idempotency_place($1, $2);
+    IF place IS NULL THEN
+      PERFORM @extschema@.idempotency_require_no_retry('@extschema@', $1, claim);
+      RETURN false;
+    END IF;
   END LOOP;
   RAISE SQLSTATE 'IK003' USING MESSAGE = 'this transaction has no such key in progress', DETAIL = 'Its row is there, but could not be updated.',
     HINT = 'Look for a trigger, a rule or a row-level security policy on the table that drops or hides rows.';
@@ -446,7 +453,7 @@ BEGIN
 END
 $$;
 
--- The check before COMMIT. It runs with the rights of the owner, from whom no policy hides a row.
+-- The check before COMMIT. It runs with the rights of the owner, from whom only a forced policy hides a row.
 CREATE FUNCTION @extschema@.idempotency_check_completed() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER
 SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 DECLARE

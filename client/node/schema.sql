@@ -63,7 +63,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.5';
-SET LOCAL idempotency_migrate.portable_hash = '902d0d9a50a1dd9a07f5d3f0de859fb3c8721281488f608c68f90fbd9bf213de';
+SET LOCAL idempotency_migrate.portable_hash = '337151858b1714db33a8d2e33f116f841b74c9dfc0bcf5b9b97ad54604fa347b';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are no members of the extension, so dumps have
@@ -215,7 +215,7 @@ AS $$
       'end_request(uuid, text, integer, text, boolean, uuid, text)',
       'fingerprint(text, text, bytea)',
       'fingerprint(text, text, text)',
-      'add_own_principal(uuid)'])
+      'add_own_principal(' || to_regtype(home || '.idempotency_id_from_app') || ')'])
     FROM role
     UNION ALL
     SELECT worker, unnest(ARRAY[
@@ -250,6 +250,22 @@ DECLARE
   own_principals regclass;
   stranger record;
 BEGIN
+  -- Citus commits in two phases only if it manages each table that the transaction has written.
+  -- The inner query cannot be planned without Citus.
+  IF to_regclass('pg_catalog.pg_dist_partition') IS NOT NULL THEN
+    IF NOT EXISTS (SELECT FROM pg_dist_partition WHERE logicalrelid = keys AND partmethod = 'h')
+    THEN
+      RAISE WARNING 'Citus needs the extension pg_idempotency and its migration for Citus'
+        USING DETAIL = format('%s is not distributed. If a handler writes to a distributed table, '
+          'a retry can write a second time.', keys),
+        HINT = 'Run: '
+          || CASE WHEN EXISTS (SELECT FROM pg_extension WHERE extname = 'pg_idempotency') THEN ''
+            ELSE 'migrations/migrate extension CONNINFO, as a superuser. Then: ' END
+          || 'migrations/migrate up CONNINFO migrations/citus. The folder migrations is in the '
+          'sources of pg_idempotency, and in /usr/share/idempotency with idempotency-tools.';
+    END IF;
+  END IF;
+
   EXECUTE format('SELECT %s.idempotency_own_principals()', home) INTO own_principals;
 
   -- It looks like our table. It may have lost its comment before it got the constraint.
@@ -291,12 +307,31 @@ BEGIN
       HINT = format('If it is the role of your service, grant it idempotency_app. '
         'Otherwise run: REVOKE ALL ON %s FROM %s;', stranger.tables, stranger.name);
   END LOOP;
+
+  -- The cleanup needs no privilege on the table, because it runs with those of the owner.
+  FOR stranger IN
+    SELECT grantee::regrole AS name, string_agg(DISTINCT p.oid::regprocedure::text, ', ') AS routines
+    FROM pg_proc AS p
+    CROSS JOIN aclexplode(p.proacl) AS held
+    JOIN pg_default_acl AS d ON d.defaclobjtype = 'f' AND d.defaclnamespace IN (0, home)
+    JOIN aclexplode(d.defaclacl) AS given USING (grantee)
+    WHERE p.pronamespace = home
+    AND p.proname IN ('idempotency_cleanup', 'idempotency_delete_expired')
+    AND grantee NOT IN (0, p.proowner)
+    AND pg_has_role(nullif(grantee, 0), to_regrole('idempotency_worker'), 'MEMBER') IS NOT TRUE
+    GROUP BY grantee
+  LOOP
+    RAISE WARNING 'default privileges let % call %', stranger.name, stranger.routines
+      USING DETAIL = 'The cleanup deletes expired keys with the privileges of the table''s owner.',
+      HINT = format('If that role runs the cleanup, grant it idempotency_worker. '
+        'Otherwise run: REVOKE ALL ON ROUTINE %s FROM %s;', stranger.routines, stranger.name);
+  END LOOP;
 END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_install_warnings IS
-'Part of idempotency_install: warns if default privileges have opened the tables to other roles, '
-'or if new users cannot be added.';
+'Part of idempotency_install: warns if Citus needs its migration, if new users cannot be added, '
+'or if default privileges have opened the tables or the cleanup to other roles.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_install()
 RETURNS SETOF text
@@ -420,11 +455,11 @@ BEGIN
   BEGIN
     CASE name
       WHEN 'key_format' THEN
-        value := lower(value);
+        value := lower(value COLLATE "C");
         is_valid := value IN ('uuidv7', 'uuid', 'text');
       WHEN 'cleanup_batch_size' THEN is_valid := value::integer > 0;
       WHEN 'reuse_status' THEN is_valid := value IN ('422', '409');
-      WHEN 'error_url' THEN is_valid := value ~ '^\S+$';
+      WHEN 'error_url' THEN is_valid := value ~ '^[^[:space:]]+$';
       WHEN 'response_limit' THEN is_valid := pg_size_bytes(value) BETWEEN 1 AND 2147483647;
       WHEN 'jsonb_limit' THEN
         value := CASE lower(value) WHEN 'off' THEN 'off' ELSE value END;
@@ -711,7 +746,7 @@ END
 $$;
 
 -- Where the row of a key is that this transaction started. Usually it is the one of the last claim. A search in the index would make SERIALIZABLE
--- transactions conflict with the requests of other keys, and so would a scan of a small table.
+-- transactions conflict with the requests of other keys, and so would a scan of a small table. NULL if the row was deleted with its principal.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_place(principal uuid, id uuid) RETURNS tid LANGUAGE plpgsql SET enable_seqscan = off AS $$
 DECLARE
   place tid := nullif(current_setting('idempotency_claim.place', true), '');
@@ -721,6 +756,9 @@ BEGIN
     SELECT k.ctid INTO place FROM @extschema@.idempotency_keys AS k WHERE (k.principal_id, k.key, k.state, k.response_status) = (principal, id, 'in_progress', 0);
   END IF;
   IF place IS NULL THEN
+    IF current_setting('idempotency_claim.place', true) <> '' AND @extschema@.idempotency_principal_is_deleted('@extschema@.idempotency_keys', principal) THEN
+      RETURN NULL;
+    END IF;
     RAISE SQLSTATE 'IK003' USING MESSAGE = 'this transaction has no such key in progress',
       DETAIL = 'Only the transaction that started a key can complete it, and only once.',
       HINT = 'Call idempotency_begin first, and complete the key if the outcome is started.';
@@ -731,10 +769,10 @@ $$;
 
 -- Completes a key, and returns whether it did so inside of a savepoint.
 -- A negative status says that response_body is a whole response: {"headers": {NAME: VALUE}, "body": TEXT}, or "base64" in place of "body".
--- The row of an attempt with own commits needs expiry, when its response will expire.
+-- The row of an attempt with own commits needs expiry, when its response will expire. claim is that of idempotency_close.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_store(
   principal_id uuid, key uuid, response_status integer, response_body jsonb, resource_id uuid,
-  expiry timestamptz DEFAULT NULL)
+  expiry timestamptz DEFAULT NULL, claim jsonb DEFAULT NULL)
 RETURNS boolean
 LANGUAGE plpgsql SET enable_seqscan = off AS $$
 #variable_conflict use_column
@@ -757,6 +795,10 @@ BEGIN
       RETURN writer <> xid(pg_current_xact_id());
     END IF;
     place := @extschema@.idempotency_place($1, $2);
+    IF place IS NULL THEN
+      PERFORM @extschema@.idempotency_require_no_retry('@extschema@', $1, claim);
+      RETURN false;
+    END IF;
   END LOOP;
   RAISE SQLSTATE 'IK003' USING MESSAGE = 'this transaction has no such key in progress', DETAIL = 'Its row is there, but could not be updated.',
     HINT = 'Look for a trigger, a rule or a row-level security policy on the table that drops or hides rows.';
@@ -806,7 +848,7 @@ BEGIN
 END
 $$;
 
--- The check before COMMIT. It runs with the rights of the owner, from whom no policy hides a row.
+-- The check before COMMIT. It runs with the rights of the owner, from whom only a forced policy hides a row.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_check_completed() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER
 SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 DECLARE
@@ -1025,7 +1067,12 @@ BEGIN
     body := NULL;
   END IF;
   BEGIN
-    content := convert_from(body, 'UTF8');
+    -- A body that is far too long to be stored passes as binary, which needs no copy.
+    content := CASE
+      WHEN length(body) <= 64 * 1024 * 1024
+        OR length(body) <= pg_size_bytes(@extschema@.idempotency_setting('response_limit'))
+      THEN convert_from(body, 'UTF8')
+    END;
   EXCEPTION WHEN data_exception THEN
     NULL; -- it is binary
   END;
@@ -1046,7 +1093,9 @@ BEGIN
       DETAIL = 'A statement of the handler has failed outside of a savepoint of its own.',
       HINT = 'Respond with an error, or run that statement in a savepoint.';
   ELSIF opened ? 'step_key' THEN
-    ignored := @extschema@.idempotency_place(principal, id);
+    IF @extschema@.idempotency_place(principal, id) IS NULL THEN
+      PERFORM @extschema@.idempotency_require_no_retry('@extschema@', principal, opened); -- fails
+    END IF;
     refusal := @extschema@.idempotency_bind_request(principal, (opened ->> 'key')::uuid, opened);
     IF refusal.status IS NOT NULL THEN
       RETURN @extschema@.idempotency_with_response('send', refusal);
@@ -1067,7 +1116,7 @@ BEGIN
   ending := @extschema@.idempotency_end(principal, id, status,
     nullif(content, ''), CASE WHEN content IS NULL THEN body END, given, is_secret,
     has_effect IS TRUE OR opened ? 'has_steps' OR response @> '{"has_effect": true}',
-    resource_id, opened ->> 'location');
+    resource_id, opened ->> 'location', NULL, opened);
   IF NOT ending.stored THEN
     RETURN ('send', NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
   ELSIF is_secret AND given ? 'Location' THEN
@@ -1199,10 +1248,11 @@ BEGIN
   FOR n IN 0..jsonb_array_length(spellings) - 1 LOOP
     name := spellings ->> n;
     items := jsonb_path_query_array(headers -> name, 'lax $[*]'); -- one value, or those of an array
-    name := CASE lower(name) WHEN 'etag' THEN 'ETag' ELSE initcap(name) END;
+    -- The locale of the database can have other capitals, as Turkish has for i.
+    name := CASE lower(name COLLATE "C") WHEN 'etag' THEN 'ETag' ELSE initcap(name COLLATE "C") END;
     FOR m IN 0..jsonb_array_length(items) - 1 LOOP
       IF jsonb_typeof(items -> m) <> 'string' THEN
-        wrong := least(wrong, name);
+        wrong := least(wrong, name COLLATE "C");
       ELSIF name NOT IN ('Connection', 'Content-Length', 'Date', 'Keep-Alive', 'Server',
         'Set-Cookie', 'Trailer', 'Transfer-Encoding', 'Upgrade', 'X-Powered-By')
       THEN
@@ -1249,6 +1299,9 @@ DECLARE
   this_command bigint;
   ignored text;
 BEGIN
+  IF place IS NULL THEN
+    RETURN true; -- the command that has deleted the principal
+  END IF;
   UPDATE @extschema@.idempotency_keys AS k
   SET response_status = 0
   WHERE k.ctid = place
@@ -1261,14 +1314,14 @@ $$;
 -- Completes the key of a page or a redirect, but only if the operation may have had an effect. Else
 -- the next request with the key runs. Returns what idempotency_store does.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_store_page(
-  principal uuid, id uuid, status integer, whole jsonb, resource_id uuid)
+  principal uuid, id uuid, status integer, whole jsonb, resource_id uuid, claim jsonb)
 RETURNS boolean
 LANGUAGE plpgsql
 AS $$
 DECLARE
   has_effect boolean := @extschema@.idempotency_has_run_command(principal, id);
   is_in_savepoint boolean :=
-    @extschema@.idempotency_store(principal, id, -status, whole, resource_id);
+    @extschema@.idempotency_store(principal, id, -status, whole, resource_id, NULL, claim);
 BEGIN
   -- Most redirects follow a write, so they are not worth the closer look.
   IF has_effect AND status < 300 THEN
@@ -1345,6 +1398,8 @@ BEGIN
   END IF;
   IF size <= ceiling THEN
     RETURN NULL;
+  ELSIF json_typeof(valid) <> 'object' THEN
+    RETURN '{}'; -- each search of a long array would take memory for all of its elements
   END IF;
   RETURN (
     SELECT coalesce(jsonb_object_agg(name, value::jsonb), '{}')
@@ -1356,11 +1411,11 @@ $$;
 
 -- Completes the key with a final response, or gives it back. id is NULL for a request without a
 -- key. given has the headers of the handler. Without them, the response is JSON. The body is text
--- or binary, and never empty. expiry is that of idempotency_store.
+-- or binary, and never empty. expiry and claim are those of idempotency_store.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_end(
   principal uuid, id uuid, status integer, body text, binary_body bytea, given jsonb,
   is_secret boolean, has_effect boolean, resource_id uuid, location text,
-  expiry timestamptz DEFAULT NULL)
+  expiry timestamptz DEFAULT NULL, claim jsonb DEFAULT NULL)
 RETURNS @extschema@.idempotency_ending
 LANGUAGE plpgsql
 AS $$
@@ -1432,20 +1487,20 @@ BEGIN
   ELSIF is_secret THEN -- always with a status of 2xx, by which it is found
     RETURN (true, headers, NULL::text,
       @extschema@.idempotency_store(principal, id, CASE WHEN status < 300 THEN status ELSE 200 END,
-        '{"one_time_secret": true}', resource_id, expiry));
+        '{"one_time_secret": true}', resource_id, expiry, claim));
   ELSIF is_plain THEN
     RETURN (true, headers, document::text,
-      @extschema@.idempotency_store(principal, id, status, document, resource_id, expiry));
+      @extschema@.idempotency_store(principal, id, status, document, resource_id, expiry, claim));
   END IF;
 
   whole := jsonb_strip_nulls(
     jsonb_build_object('headers', headers, 'body', body, 'base64', encode(binary_body, 'base64')));
   IF NOT has_effect AND (status / 100 = 3 OR @extschema@.idempotency_is_page(given)) THEN
     RETURN (true, headers, NULL::text,
-      @extschema@.idempotency_store_page(principal, id, status, whole, resource_id));
+      @extschema@.idempotency_store_page(principal, id, status, whole, resource_id, claim));
   END IF;
   RETURN (true, headers, NULL::text,
-    @extschema@.idempotency_store(principal, id, -status, whole, resource_id, expiry));
+    @extschema@.idempotency_store(principal, id, -status, whole, resource_id, expiry, claim));
 END
 $$;
 
@@ -1476,13 +1531,13 @@ DECLARE
   point integer; -- the value is 0.DIGITS times ten to the power of point
   shorter text;
 BEGIN
-  IF number ~ '^(0|-?[1-9]\d{0,14})$' THEN
+  IF number ~ '^(0|-?[1-9][0-9]{0,14})$' THEN
     RETURN number;
   END IF;
   BEGIN
     value := ltrim(number, '-');
   EXCEPTION WHEN numeric_value_out_of_range THEN
-    IF number ~ '[eE]-' OR number ~ '^-?0\.0[^eE]*$' THEN
+    IF number ~ '[eE]-' OR number ~ '^-?0[.]0[^eE]*$' THEN
       RETURN '0';
     END IF;
     RAISE;
@@ -1490,7 +1545,7 @@ BEGIN
   IF value = 0 THEN
     RETURN '0';
   END IF;
-  parts := regexp_match(value::text, '^(\d+)\.?(\d*)e?(.*)$');
+  parts := regexp_match(value::text, '^([0-9]+)[.]?([0-9]*)e?(.*)$');
   digits := ltrim(parts[1] || parts[2], '0');
   point := length(digits) - length(parts[2]) + coalesce(nullif(parts[3], ''), '0')::integer;
   digits := rtrim(digits, '0');
@@ -1525,7 +1580,7 @@ BEGIN
     RETURN to_json(value)::text;
   END IF;
   RETURN (
-    SELECT '"' || string_agg(substr(part, 2, length(part) - 2), '\u0000' ORDER BY number) || '"'
+    SELECT '"' || string_agg(substr(part, 2, length(part) - 2), E'\\u0000' ORDER BY number) || '"'
     FROM (
       SELECT to_json(replace(part, E'\u0001\u0002', E'\u0001'))::text AS part, number
       FROM string_to_table(value, E'\u0001\u0001') WITH ORDINALITY AS parts (part, number)
@@ -1553,7 +1608,7 @@ BEGIN
             || ':' || @extschema@.idempotency_canonical_value(member, depth + 1),
           ','
           ORDER BY CASE
-            WHEN name !~ '[\uE000-\U0010FFFF]' THEN name
+            WHEN name !~ E'[\\uE000-\\U0010FFFF]' THEN name
             ELSE (
               SELECT string_agg(
                 chr(CASE
@@ -1599,11 +1654,11 @@ DECLARE
   value json;
 BEGIN
   value := CASE
-    WHEN strpos(document, '\u000') = 0 THEN document
+    WHEN strpos(document, E'\\u000') = 0 THEN document
     ELSE replace(replace(replace(document,
-      '\\', '\u005c'),
-      '\u0001', '\u0001\u0002'),
-      '\u0000', '\u0001\u0001')
+      E'\\\\', E'\\u005c'),
+      E'\\u0001', E'\\u0001\\u0002'),
+      E'\\u0000', E'\\u0001\\u0001')
   END;
   RETURN @extschema@.idempotency_canonical_value(value);
 END
@@ -1690,18 +1745,18 @@ BEGIN
   IF is_quoted THEN
     -- The string, the name of a parameter, and a line for each type that its value can have.
     bare := substring(bare FROM
-      '^"((?:[ !#-\[\]-~]|\\["\\])*)"'
+      E'^"((?:[ !#-\\[\\]-~]|\\\\["\\\\])*)"'
       '(?:; *[a-z*][a-z0-9_.*-]*(?:=(?:'
-        '-?\d{1,12}\.\d{1,3}'
-        '|-?\d{1,15}'
-        '|"(?:[ !#-\[\]-~]|\\["\\])*"'
+        '-?[0-9]{1,12}[.][0-9]{1,3}'
+        '|-?[0-9]{1,15}'
+        '|"(?:[ !#-\\[\\]-~]|\\\\["\\\\])*"'
         '|[A-Za-z*][-!#$%&''*+.^_`|~0-9A-Za-z:/]*'
         '|:[A-Za-z0-9+/=]*:'
-        '|\?[01]'
-        '|@-?\d{1,15}'
+        '|[?][01]'
+        '|@-?[0-9]{1,15}'
         '|%"(?:[ !#$&-~]|%[0-9a-f]{2})*"'
       '))?)*$');
-    bare := regexp_replace(bare, '\\(.)', '\1', 'g');
+    bare := regexp_replace(bare, E'\\\\(.)', E'\\1', 'g');
   END IF;
 
   IF @extschema@.idempotency_is_uuid(bare)
@@ -1714,7 +1769,7 @@ BEGIN
     RETURN NULL;
   ELSIF length(bare) BETWEEN 1 AND 255
     AND (format = 'text'
-      OR is_quoted AND bare ~ '^\d{1,20}$') -- some browsers send such a number with each form
+      OR is_quoted AND bare ~ '^[0-9]{1,20}$') -- some browsers send such a number with each form
   THEN
     RETURN @extschema@.idempotency_key(bare);
   END IF;
@@ -2024,15 +2079,21 @@ FROM PUBLIC;
 
 -- Deletes one batch with the privileges of the owner of the table. A retry may still wait for the
 -- request of a key that has just expired. It uses the settings that its caller has read.
+--
+-- While an old transaction runs, such as a dump, the index keeps the entries of deleted keys. So a
+-- batch begins at the time in idempotency_cleanup.reached, and leaves its own end there.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_delete_expired(batch_size integer)
 RETURNS integer
 LANGUAGE plpgsql SECURITY DEFINER
 SET search_path = pg_catalog, pg_temp
+SET DateStyle = ISO
 AS $$
 DECLARE
   moment timestamptz := clock_timestamp() - greatest(
     coalesce(nullif(current_setting('idempotency_valid.wait_timeout', true), ''), '10s')::interval,
     '0');
+  reached timestamptz :=
+    coalesce(nullif(current_setting('idempotency_cleanup.reached', true), ''), '-infinity');
   deleted integer;
 BEGIN
   IF batch_size < 1 THEN
@@ -2059,20 +2120,40 @@ BEGIN
       MESSAGE = 'the functions of pg_idempotency do not belong to '
         'the owner of the table idempotency_keys',
       HINT = 'Run migrations/migrate up as a superuser, or as a member of both roles.';
+  ELSIF row_security_active('@extschema@.idempotency_keys') AND (
+    -- Only the extension can pass a forced policy. One for a single principal would hide all keys.
+    SELECT count(DISTINCT command) < 3
+    FROM pg_policy
+    JOIN unnest('{r, w, d}'::"char"[]) AS command ON polcmd IN (command, '*'),
+      pg_get_expr(polqual, polrelid) AS condition
+    WHERE polrelid = '@extschema@.idempotency_keys'::regclass
+    AND polpermissive
+    AND EXISTS (SELECT FROM unnest(polroles) AS role WHERE role = 0 OR pg_has_role(role, 'USAGE'))
+    AND (condition NOT LIKE '%principal_id%' OR condition LIKE '% OR %'))
+  THEN
+    RAISE insufficient_privilege USING
+      MESSAGE = 'row-level security hides the expired keys from the cleanup',
+      DETAIL = 'The policies of idempotency_keys are forced on its owner, and none of them lets '
+        'the owner read, lock and delete the keys of all principals.',
+      HINT = format('Run: CREATE POLICY expired_keys ON %s TO %I USING (expires_at < now());',
+        '@extschema@.idempotency_keys', CURRENT_USER);
   END IF;
 
-  DELETE FROM @extschema@.idempotency_keys
-  WHERE ctid = ANY (ARRAY(
-    SELECT ctid
-    FROM @extschema@.idempotency_keys
-    WHERE expires_at <= moment
-    ORDER BY expires_at
-    LIMIT coalesce(
-      batch_size,
-      nullif(current_setting('idempotency_valid.cleanup_batch_size', true), '')::integer,
-      1000)
-    FOR UPDATE SKIP LOCKED));
-  GET DIAGNOSTICS deleted = ROW_COUNT;
+  WITH batch AS (
+    DELETE FROM @extschema@.idempotency_keys
+    WHERE ctid = ANY (ARRAY(
+      SELECT ctid
+      FROM @extschema@.idempotency_keys
+      WHERE expires_at BETWEEN reached AND moment
+      ORDER BY expires_at
+      LIMIT coalesce(
+        batch_size,
+        nullif(current_setting('idempotency_valid.cleanup_batch_size', true), '')::integer,
+        1000)
+      FOR UPDATE SKIP LOCKED))
+    RETURNING expires_at)
+  SELECT count(*), coalesce(max(expires_at), reached) INTO deleted, reached FROM batch;
+  PERFORM set_config('idempotency_cleanup.reached', reached::text, true);
   RETURN deleted;
 END
 $$;
@@ -2083,13 +2164,16 @@ AS $$
 DECLARE
   deleted integer;
   total bigint := 0;
+  reached pg_catalog.text;
 BEGIN
   PERFORM @extschema@.idempotency_setting('wait_timeout');
   IF batch_size IS NULL THEN
     PERFORM @extschema@.idempotency_setting('cleanup_batch_size');
   END IF;
   LOOP
+    PERFORM pg_catalog.set_config('idempotency_cleanup.reached', reached, true);
     deleted := @extschema@.idempotency_delete_expired(batch_size);
+    reached := pg_catalog.current_setting('idempotency_cleanup.reached');
     COMMIT;
     EXIT WHEN deleted OPERATOR(pg_catalog.=) 0;
     total := total OPERATOR(pg_catalog.+) deleted;
@@ -2177,9 +2261,14 @@ BEGIN
 END
 $$;
 
--- Only idempotency_app may call it. It has to check again that the table is ours, without
--- idempotency_own_principals.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_add_own_principal(id uuid)
+-- Default privileges or a restore can let every role call the next function. It has the privileges
+-- of its owner and cannot see who calls it, but the check of its argument can.
+CREATE DOMAIN @extschema@.idempotency_id_from_app AS uuid
+CONSTRAINT caller_is_idempotency_app
+CHECK (pg_catalog.pg_has_role(pg_catalog.to_regrole('idempotency_app'), 'USAGE') IS TRUE);
+
+-- It has to check again that the table is ours, without idempotency_own_principals.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_add_own_principal(id @extschema@.idempotency_id_from_app)
 RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER
 SET search_path = pg_catalog, pg_temp
@@ -2203,7 +2292,8 @@ BEGIN
       HINT = 'Run migrations/migrate up as a superuser, or as a member of both roles.';
     RETURN false;
   END IF;
-  EXECUTE format('INSERT INTO %s (id) VALUES ($1) ON CONFLICT DO NOTHING', principals) USING id;
+  EXECUTE format('INSERT INTO %s (id) VALUES ($1) ON CONFLICT DO NOTHING', principals)
+  USING id::uuid;
   RETURN true;
 EXCEPTION WHEN insufficient_privilege OR integrity_constraint_violation THEN
   RAISE WARNING 'could not add the principal of a request' USING
@@ -2452,7 +2542,7 @@ BEGIN
   -- xid and created_at tell this claim from every other one.
   opened := format('{"principal_id": "%s", "key": "%s", "xid": "%s", "created_at": %s}',
     principal, key, pg_current_xact_id(), to_json(claim.created_at));
-  IF request ?| '{location,step,form_keys,attempt}' OR claim.has_steps THEN
+  IF request ?| '{location,step,form_keys,attempt,create_principal}' OR claim.has_steps THEN
     opened := opened::jsonb || @extschema@.idempotency_passed_on(
       request, step_key, form_key IS NOT NULL, claim.has_steps, replaced_draft, attempt);
   END IF;
@@ -2474,6 +2564,7 @@ DECLARE
     'is_form', nullif(is_form, false),
     'has_steps', has_steps,
     'by_script', nullif(is_form AND request -> 'by_script' = 'true', false),
+    'create_principal', nullif(request -> 'create_principal', 'true'),
     'replaced_draft', replaced_draft);
 BEGIN
   IF step_key IS NOT NULL THEN
@@ -2520,6 +2611,10 @@ DECLARE
     WHEN key IS NULL THEN 'key'
     WHEN attempt IS NULL THEN 'attempt'
   END;
+  has_policies boolean;
+  earlier_principal text;
+  earlier_timeout text := current_setting('lock_timeout');
+  ignored text; -- an assignment takes less time than PERFORM
 BEGIN
   IF missing IS NOT NULL THEN
     RAISE null_value_not_allowed USING
@@ -2527,7 +2622,20 @@ BEGIN
       DETAIL = format('The function needs a value for the argument "%s".', missing),
       HINT = format('Pass a value, for example by name: %s => ...', missing);
   ELSIF always IS NOT TRUE AND pg_current_xact_id_if_assigned() IS NULL THEN
-    RETURN false;
+    IF to_regclass('pg_catalog.pg_dist_object') IS NULL THEN
+      RETURN false;
+    END IF;
+    -- A write on a worker of Citus leaves only a lock here, and a function that Citus has
+    -- delegated to a worker leaves nothing.
+    IF NOT EXISTS (
+        SELECT FROM pg_locks
+        JOIN pg_class ON oid = relation
+        WHERE pid = pg_backend_pid() AND mode = 'RowExclusiveLock' AND relkind IN ('r', 'p'))
+      AND (current_setting('transaction_read_only')::boolean
+        OR NOT EXISTS (SELECT FROM pg_dist_object WHERE distribution_argument_index IS NOT NULL))
+    THEN
+      RETURN false;
+    END IF;
   END IF;
 
   PERFORM FROM pg_class
@@ -2540,6 +2648,17 @@ BEGIN
       HINT = 'Run migrations/migrate up as a superuser, or as a member of both roles.';
   END IF;
 
+  -- With FORCE ROW LEVEL SECURITY, the policies apply to the owner too.
+  has_policies := row_security_active('@extschema@.idempotency_keys');
+  IF has_policies THEN
+    earlier_principal := current_setting('app.principal', true);
+    PERFORM set_config('app.principal', principal_id::text, true);
+  END IF;
+
+  -- An open transaction of the same handler holds the row if it has deleted the principal. The
+  -- server cannot see that deadlock.
+  ignored := CASE earlier_timeout WHEN '0' THEN set_config('lock_timeout', '1min', true) END;
+
   UPDATE @extschema@.idempotency_keys AS k
   SET response_status = 101, expires_at = (k.response_body ->> 'keep_until')::timestamptz
   WHERE k.principal_id = $1 AND k.key = $2 AND k.resource_id = attempt
@@ -2550,10 +2669,22 @@ BEGIN
     AND k.state = 'in_progress' AND k.response_status = 101;
   END IF;
   IF NOT FOUND THEN
+    PERFORM FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = $1 AND k.key = $2;
+    IF NOT FOUND THEN
+      RAISE SQLSTATE 'IK008' USING
+        MESSAGE = 'the idempotency key of this attempt is gone',
+        DETAIL = 'The key was deleted with its principal, or the request has ended.',
+        HINT = 'Roll back. If the handler deletes its own user, call mark_effect() before that.';
+    END IF;
     RAISE SQLSTATE 'IK008' USING
       MESSAGE = 'this attempt no longer holds its idempotency key',
       DETAIL = 'A retry has taken the key over, or the request has ended.',
       HINT = 'Roll back. If the handler is only slow, set idempotency.takeover_after higher.';
+  END IF;
+
+  ignored := set_config('lock_timeout', earlier_timeout, true);
+  IF has_policies THEN
+    PERFORM set_config('app.principal', earlier_principal, true);
   END IF;
   RETURN true;
 END
@@ -2912,7 +3043,7 @@ BEGIN
     'ETag', CASE
       WHEN status / 100 = 2
         AND jsonb_typeof(body -> 'version') = 'number'
-        AND body ->> 'version' ~ '^-?\d+$'
+        AND body ->> 'version' ~ '^-?[0-9]+$'
       THEN format('"%s"', body ->> 'version')
     END,
     'Location', CASE
@@ -3183,7 +3314,7 @@ LANGUAGE plpgsql STABLE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  labels text := '^(\((header|draft)\) )+';
+  labels text := '^([(](header|draft)[)] )+';
   stored text;
   fingerprint bytea;
   has_request boolean;
@@ -3392,7 +3523,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_meet_attempt IS
 --
 --   store           store it in that row
 --   stored_before   an earlier call has stored it, whose reply was lost
---   replaced        a retry has the key, so this attempt cannot have succeeded
+--   replaced        this attempt has lost its key or its write, so it cannot have succeeded
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_end_attempt(
   keys regclass, claim jsonb, response jsonb, kind text, can_be_stored boolean, has_mark boolean)
 RETURNS text
@@ -3410,7 +3541,9 @@ DECLARE
     @ like_regex "^(40001|40P01|55P03|25006|IK001|08...|53...|57...)$")';
   of_key text := 'principal_id = $1 AND key = $2';
   is_marked boolean := has_mark OR response @> '{"has_effect": true}' OR claim ? 'has_steps';
+  was_refused boolean := response @> '{"sqlstates": ["IK008"]}'; -- a commit of the handler
   is_stored boolean;
+  is_deleted boolean;
   expiry timestamptz;
   verdict text;
 BEGIN
@@ -3419,9 +3552,16 @@ BEGIN
       'SELECT state = ''completed'' FROM %s WHERE %s AND created_at = $3', keys, of_key)
     INTO is_stored
     USING principal, id, (claim ->> 'created_at')::timestamptz;
+    -- If the handler has deleted its user, the key went too, and no retry has replaced it.
+    IF is_stored IS NULL AND NOT was_refused THEN
+      EXECUTE format('SELECT %s.idempotency_principal_is_deleted($1, $2)',
+        (SELECT relnamespace::regnamespace FROM pg_class WHERE oid = keys))
+      INTO is_deleted
+      USING keys, principal;
+    END IF;
     RETURN CASE
       WHEN is_stored THEN 'stored_before'
-      WHEN is_temporary THEN 'send'
+      WHEN is_temporary OR is_deleted THEN 'send'
       WHEN status < 400 THEN 'replaced'
       ELSE 'watch'
     END;
@@ -3431,7 +3571,8 @@ BEGIN
     WHEN is_temporary THEN 'free'
     WHEN is_marked AND status < 500 AND can_be_stored THEN 'store'
     WHEN is_marked THEN 'send'
-    WHEN had_temporary_error OR status >= 500 THEN 'watch'
+    WHEN was_refused AND status < 400 THEN 'replaced'
+    WHEN was_refused OR had_temporary_error OR status >= 500 THEN 'watch'
     WHEN kind = 'success' AND can_be_stored THEN 'store'
     WHEN kind = 'final_error' AND can_be_stored AND NOT claim ? 'is_form' THEN 'store'
     WHEN status < 400 OR claim ? 'replaced_draft' THEN 'free'
@@ -3508,9 +3649,11 @@ DECLARE
   home regnamespace := coalesce(
     (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
     to_regnamespace('@extschema@'));
+  earlier_principal text := current_setting('app.principal', true);
   takeover_after interval;
   deleted bigint;
 BEGIN
+  PERFORM set_config('app.principal', principal_id::text, true); -- for row-level security
   EXECUTE format('SELECT %s.idempotency_setting(''takeover_after'')', home) INTO takeover_after;
   EXECUTE format($query$
     DELETE FROM %s.idempotency_keys
@@ -3518,6 +3661,7 @@ BEGIN
     AND coalesce((response_body ->> 'first_status')::integer >= 500, created_at <= $3)$query$, home)
   USING principal_id, key, clock_timestamp() - takeover_after;
   GET DIAGNOSTICS deleted = ROW_COUNT;
+  PERFORM set_config('app.principal', earlier_principal, true);
   RETURN deleted > 0;
 END
 $$;
@@ -3818,37 +3962,62 @@ DECLARE
   is_held text := $sql$(state = 'in_progress' AND response_body -> 'first_status' IS NULL)$sql$;
   is_unfinished text := format('(%s OR response_status = 102)', is_held);
   all_keys uuid[];
-  unfinished uuid[];
   actions text[];
-  parts record;
+  candidates record;
+  steps record;
+  -- The parts of a request are its own key and those of its steps. Two columns of one list.
+  part_requests uuid[];
+  part_keys uuid[];
   silent_since timestamptz;
 BEGIN
   -- Only these keys can go, so a request that commits its first step meanwhile loses nothing.
-  EXECUTE format($query$
-    SELECT array_agg(key) FILTER (WHERE $2), array_agg(key) FILTER (WHERE $2 AND %s),
-      array_agg(DISTINCT action)
-    FROM %s.idempotency_keys
-    WHERE principal_id = $1$query$, is_unfinished, home)
-  INTO all_keys, unfinished, actions
-  USING principal, requests IS NULL;
+  IF requests IS NULL THEN
+    EXECUTE format($query$
+      SELECT coalesce(array_agg(key), '{}'), array_agg(key) FILTER (WHERE %s)
+      FROM %s.idempotency_keys
+      WHERE principal_id = $1$query$, is_unfinished, home)
+    INTO all_keys, requests
+    USING principal;
+  END IF;
+  part_requests := requests;
+  part_keys := requests;
 
-  -- The parts of a request are its own key and those that its steps can have. The name of a step
-  -- follows one of the spaces in its action. This statement reads no table, because Citus would
-  -- then run it on a worker, which lacks the grants on our functions.
-  EXECUTE format($query$
-    WITH step AS (
-      SELECT DISTINCT substr(action, place + 1) AS name
-      FROM unnest($3) AS action, generate_series(1, length(action)) AS place
-      WHERE substr(action, place, 1) = ' '
-    ), part AS (
-      SELECT request, request AS key FROM unnest($2) AS request
-      UNION ALL
-      SELECT request, %s.idempotency_key($1::text, request::text, 'step ' || name)
-      FROM unnest($2) AS request, step
-    )
-    SELECT array_agg(request) AS requests, array_agg(key) AS keys FROM part$query$, home)
-  INTO parts
-  USING principal, coalesce(requests, unfinished), actions;
+  -- The key of a step is a hash, of version 8, and the name of the step follows one of the spaces
+  -- in its action. All guests share one principal, so there can be many actions to try.
+  FOR actions IN EXECUTE format($query$
+    SELECT array_agg(action)
+    FROM (
+      SELECT action, row_number() OVER () * $2 / 10000 AS batch
+      FROM %s.idempotency_keys
+      WHERE principal_id = $1 AND substr(key::text, 15, 1) = '8' AND $2 > 0
+      GROUP BY action) AS numbered
+    GROUP BY batch$query$, home)
+    USING principal, cardinality(requests)
+  LOOP
+    -- This statement reads no table, because Citus would then run it on a worker, which lacks the
+    -- grants on our functions.
+    EXECUTE format($query$
+      WITH step AS (
+        SELECT DISTINCT substr(action, place + 1) AS name
+        FROM unnest($3) AS action, generate_series(1, length(action)) AS place
+        WHERE substr(action, place, 1) = ' '
+      )
+      SELECT array_agg(request) AS requests,
+        array_agg(%s.idempotency_key($1::text, request::text, 'step ' || name)) AS keys
+      FROM unnest($2) AS request, step$query$, home)
+    INTO candidates
+    USING principal, requests, actions;
+
+    EXECUTE format($query$
+      SELECT array_agg(request) AS requests, array_agg(key) AS keys
+      FROM unnest($2, $3) AS part (request, key)
+      JOIN %s.idempotency_keys USING (key)
+      WHERE principal_id = $1 AND key = ANY ($3)$query$, home)
+    INTO steps
+    USING principal, candidates.requests, candidates.keys;
+    part_requests := part_requests || steps.requests;
+    part_keys := part_keys || steps.keys;
+  END LOOP;
 
   EXECUTE format('SELECT $1 - %s.idempotency_setting(''takeover_after'')::interval', home)
   INTO silent_since
@@ -3872,7 +4041,7 @@ BEGIN
     FROM %1$s.idempotency_keys
     WHERE principal_id = $1 AND key = ANY ($2)$query$, home, is_unfinished, is_held)
   INTO erased, kept
-  USING principal, coalesce(all_keys, parts.keys), parts.requests, parts.keys, silent_since;
+  USING principal, coalesce(all_keys, part_keys), part_requests, part_keys, silent_since;
 END
 $$;
 
@@ -3966,6 +4135,79 @@ GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_keys_of_guest,
   @extschema@.idempotency_erase_keys,
   @extschema@.idempotency_erase
+TO PUBLIC;
+-- A handler can delete the principal of its own request, as "delete my account" does if principals
+-- is the application's table. The foreign key then deletes the running key too, so nothing is left
+-- to stop a retry. Both installations call these functions when they miss the row of a key.
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_principal_is_deleted(keys regclass, principal uuid)
+RETURNS boolean
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  -- The caller may not be able to read the principals, so this asks the foreign key.
+  EXECUTE format($query$
+    INSERT INTO %s (principal_id, key, action, request_sha256, expires_at)
+    VALUES ($1, $2, '', '', '-infinity')$query$, keys)
+  USING principal, gen_random_uuid();
+  RAISE SQLSTATE 'IK000'; -- rolls the trial back
+EXCEPTION
+  WHEN foreign_key_violation THEN RETURN true;
+  WHEN OTHERS THEN RETURN false;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_principal_is_deleted IS
+'Part of idempotency_close: whether the table of keys would refuse a key of this principal.';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_require_no_retry(
+  home regnamespace, principal uuid, claim jsonb)
+RETURNS void
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+SET client_min_messages = error -- the trial warns if it cannot add the principal
+AS $$
+DECLARE
+  message constant text := 'the request has deleted its own principal';
+  retry_can_add boolean;
+BEGIN
+  IF claim IS NULL OR claim ? 'step_key' THEN
+    RAISE SQLSTATE 'IK003' USING
+      MESSAGE = message,
+      DETAIL = 'The idempotency key was deleted with the principal, so its result cannot be stored.',
+      HINT = 'Delete the principal after the key is completed, and never in a step.';
+  ELSIF claim -> 'create_principal' = 'false' THEN
+    RETURN;
+  END IF;
+
+  BEGIN
+    EXECUTE format(
+      'SELECT %1$s.idempotency_adds_as_owner() OR %1$s.idempotency_add_principal($1)', home)
+    INTO retry_can_add
+    USING principal;
+    RAISE SQLSTATE 'IK000'; -- rolls the trial back
+  EXCEPTION WHEN SQLSTATE 'IK000' THEN
+    NULL;
+  END;
+  IF retry_can_add THEN
+    RAISE SQLSTATE 'IK003' USING
+      MESSAGE = message,
+      DETAIL = 'The idempotency key was deleted with the principal. '
+        'A retry would add the principal again, and run the handler a second time.',
+      HINT = 'Switch create_principal off for this route, or delete the principal in a hook.';
+  END IF;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_require_no_retry IS
+'Part of idempotency_close, for a request that has deleted its principal: raises IK003 unless its '
+'retry is sure to get a 401. claim is null for the functions that have none.';
+
+-- They have the privileges of their caller, and leave nothing behind.
+GRANT EXECUTE ON FUNCTION
+  @extschema@.idempotency_principal_is_deleted,
+  @extschema@.idempotency_require_no_retry
 TO PUBLIC;
 $portable$;
 -- The objects of the SQL-only installations 1.0 and 1.2, which had no list of their own. This file

@@ -32,8 +32,8 @@ OTHERS = {
     "These are internal": (
         "add_principal adds_as_owner check_by_name drop_partitions end_attempt end_form erase_keys"
         " install_grants install_roles install_tables install_warnings is_of_other_kind"
-        " keys_of_guest may_have_written meet_attempt own_principals store_cookies take_draft"
-        " with_cookies"
+        " keys_of_guest maintain_partition may_have_written meet_attempt own_principals"
+        " principal_is_deleted require_no_retry store_cookies take_draft with_cookies"
     ),
 }
 

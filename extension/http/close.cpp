@@ -62,6 +62,7 @@ void add_body(HandlerResponse& given, const pg::Arguments& arguments) {
 
 HandlerResponse handler_response(const Members& claim, const Members& response, const pg::Arguments& arguments) {
     HandlerResponse given;
+    given.claim = claim.datum();
     given.status = status_of(response);
     JsonbContainer* const headers = response.object("headers");
     given.headers = headers != nullptr ? headers_in(headers) : Headers();
@@ -193,6 +194,9 @@ private:
                 [&] { return bind_to_steps(KeyTable(function_), request, claim_.boolean("is_form")); });
             return response_to(bound, claim_.string("location").value_or(""), correlation_id);
         } catch (const pg::ServerError& error) {
+            if (error.sqlstate() == ERRCODE_FOREIGN_KEY_VIOLATION) {
+                require_no_retry(schema_of(function_), principal_id_, claim_.datum());  // fails for a step
+            }
             if (error.sqlstate() != sqlstates::request_in_progress) {
                 throw;
             }

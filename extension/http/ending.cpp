@@ -132,13 +132,14 @@ End end_request(Oid function, const Uuid& principal_id, const Uuid& key, const H
 
     const KeyTable table(function);
     if (given.is_secret) {
-        complete(table, principal_id, key, spent_secret(response));
+        complete(table, principal_id, key, spent_secret(response), given.claim);
     } else if (leaves_key_free(function, principal_id, key, given)) {
         give_back(table, principal_id, key);
     } else if (!sent.is_plain) {
-        complete(table, principal_id, key, whole_response(response, end.headers, given.body, given.is_binary));
+        const Response whole = whole_response(response, end.headers, given.body, given.is_binary);
+        complete(table, principal_id, key, whole, given.claim);
     } else {
-        complete(table, principal_id, key, response);
+        complete(table, principal_id, key, response, given.claim);
         end.new_body = response.body && !parsed.text ? std::optional(text_of(*response.body)) : parsed.text;
     }
     return end;

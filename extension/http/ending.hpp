@@ -21,7 +21,8 @@ struct HandlerResponse {
     bool has_effect = false;       ///< outside of this transaction
     bool is_final_anyway = false;  ///< whatever its status is, because its handler has committed a write
     std::optional<Uuid> resource_id;
-    std::string_view location;  ///< of a 201, with {resource_id}
+    std::string_view location;   ///< of a 201, with {resource_id}
+    std::optional<Datum> claim;  ///< jsonb, if the response comes from idempotency_close
 
     /// Whether its effect commits.
     [[nodiscard]] bool succeeds() const;

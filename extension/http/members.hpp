@@ -27,7 +27,7 @@ public:
 
     /// @param argument its name in errors
     /// @param object jsonb, or nothing for NULL
-    /// @param known at most 16. Any other member is refused, so that an option of a newer library is never ignored.
+    /// @param known at most 20. Any other member is refused, so that an option of a newer library is never ignored.
     Members(const char* argument, std::optional<Datum> object, std::span<const Known> known);
 
     [[nodiscard]] std::optional<std::string_view> string(std::string_view name) const;
@@ -52,7 +52,7 @@ private:
     std::string argument_;
     std::span<const Known> known_;
     Jsonb* document_;
-    std::array<std::optional<JsonbValue>, 16> values_;  ///< in the order of known_
+    std::array<std::optional<JsonbValue>, 20> values_;  ///< in the order of known_
 };
 
 [[nodiscard]] inline std::string_view string_of(const JsonbValue& value) noexcept {

@@ -262,6 +262,9 @@ private:
         if (replaced_draft) {
             text.add("replaced_draft", *replaced_draft);
         }
+        if (!members_.boolean("create_principal", true)) {
+            text.add(R"("create_principal":false)");
+        }
         if (is_form_ && members_.boolean("by_script")) {
             text.add(R"("by_script":true)");
         }

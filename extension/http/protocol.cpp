@@ -19,6 +19,7 @@ constexpr Members::Known claim_members[] = {{"principal_id", string},
                                             {"is_form", boolean},
                                             {"has_steps", boolean},
                                             {"by_script", boolean},
+                                            {"create_principal", boolean},
                                             {"replaced_draft", string},
                                             // Together they tell this claim from every other one.
                                             {"xid", string},

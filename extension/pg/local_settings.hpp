@@ -1,5 +1,5 @@
 // Settings of the server that hold for a scope, as those of a function with a SET clause do.
-// Used by begin and cleanup.
+// Used by begin, mark and cleanup.
 #pragma once
 
 #include <exception>

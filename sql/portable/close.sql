@@ -165,7 +165,12 @@ BEGIN
     body := NULL;
   END IF;
   BEGIN
-    content := convert_from(body, 'UTF8');
+    -- A body that is far too long to be stored passes as binary, which needs no copy.
+    content := CASE
+      WHEN length(body) <= 64 * 1024 * 1024
+        OR length(body) <= pg_size_bytes(@extschema@.idempotency_setting('response_limit'))
+      THEN convert_from(body, 'UTF8')
+    END;
   EXCEPTION WHEN data_exception THEN
     NULL; -- it is binary
   END;
@@ -186,7 +191,9 @@ BEGIN
       DETAIL = 'A statement of the handler has failed outside of a savepoint of its own.',
       HINT = 'Respond with an error, or run that statement in a savepoint.';
   ELSIF opened ? 'step_key' THEN
-    ignored := @extschema@.idempotency_place(principal, id);
+    IF @extschema@.idempotency_place(principal, id) IS NULL THEN
+      PERFORM @extschema@.idempotency_require_no_retry('@extschema@', principal, opened); -- fails
+    END IF;
     refusal := @extschema@.idempotency_bind_request(principal, (opened ->> 'key')::uuid, opened);
     IF refusal.status IS NOT NULL THEN
       RETURN @extschema@.idempotency_with_response('send', refusal);
@@ -207,7 +214,7 @@ BEGIN
   ending := @extschema@.idempotency_end(principal, id, status,
     nullif(content, ''), CASE WHEN content IS NULL THEN body END, given, is_secret,
     has_effect IS TRUE OR opened ? 'has_steps' OR response @> '{"has_effect": true}',
-    resource_id, opened ->> 'location');
+    resource_id, opened ->> 'location', NULL, opened);
   IF NOT ending.stored THEN
     RETURN ('send', NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
   ELSIF is_secret AND given ? 'Location' THEN

@@ -33,10 +33,11 @@ BEGIN
   FOR n IN 0..jsonb_array_length(spellings) - 1 LOOP
     name := spellings ->> n;
     items := jsonb_path_query_array(headers -> name, 'lax $[*]'); -- one value, or those of an array
-    name := CASE lower(name) WHEN 'etag' THEN 'ETag' ELSE initcap(name) END;
+    -- The locale of the database can have other capitals, as Turkish has for i.
+    name := CASE lower(name COLLATE "C") WHEN 'etag' THEN 'ETag' ELSE initcap(name COLLATE "C") END;
     FOR m IN 0..jsonb_array_length(items) - 1 LOOP
       IF jsonb_typeof(items -> m) <> 'string' THEN
-        wrong := least(wrong, name);
+        wrong := least(wrong, name COLLATE "C");
       ELSIF name NOT IN ('Connection', 'Content-Length', 'Date', 'Keep-Alive', 'Server',
         'Set-Cookie', 'Trailer', 'Transfer-Encoding', 'Upgrade', 'X-Powered-By')
       THEN
@@ -83,6 +84,9 @@ DECLARE
   this_command bigint;
   ignored text;
 BEGIN
+  IF place IS NULL THEN
+    RETURN true; -- the command that has deleted the principal
+  END IF;
   UPDATE @extschema@.idempotency_keys AS k
   SET response_status = 0
   WHERE k.ctid = place
@@ -95,14 +99,14 @@ $$;
 -- Completes the key of a page or a redirect, but only if the operation may have had an effect. Else
 -- the next request with the key runs. Returns what idempotency_store does.
 CREATE FUNCTION @extschema@.idempotency_store_page(
-  principal uuid, id uuid, status integer, whole jsonb, resource_id uuid)
+  principal uuid, id uuid, status integer, whole jsonb, resource_id uuid, claim jsonb)
 RETURNS boolean
 LANGUAGE plpgsql
 AS $$
 DECLARE
   has_effect boolean := @extschema@.idempotency_has_run_command(principal, id);
   is_in_savepoint boolean :=
-    @extschema@.idempotency_store(principal, id, -status, whole, resource_id);
+    @extschema@.idempotency_store(principal, id, -status, whole, resource_id, NULL, claim);
 BEGIN
   -- Most redirects follow a write, so they are not worth the closer look.
   IF has_effect AND status < 300 THEN
@@ -179,6 +183,8 @@ BEGIN
   END IF;
   IF size <= ceiling THEN
     RETURN NULL;
+  ELSIF json_typeof(valid) <> 'object' THEN
+    RETURN '{}'; -- each search of a long array would take memory for all of its elements
   END IF;
   RETURN (
     SELECT coalesce(jsonb_object_agg(name, value::jsonb), '{}')
@@ -190,11 +196,11 @@ $$;
 
 -- Completes the key with a final response, or gives it back. id is NULL for a request without a
 -- key. given has the headers of the handler. Without them, the response is JSON. The body is text
--- or binary, and never empty. expiry is that of idempotency_store.
+-- or binary, and never empty. expiry and claim are those of idempotency_store.
 CREATE FUNCTION @extschema@.idempotency_end(
   principal uuid, id uuid, status integer, body text, binary_body bytea, given jsonb,
   is_secret boolean, has_effect boolean, resource_id uuid, location text,
-  expiry timestamptz DEFAULT NULL)
+  expiry timestamptz DEFAULT NULL, claim jsonb DEFAULT NULL)
 RETURNS @extschema@.idempotency_ending
 LANGUAGE plpgsql
 AS $$
@@ -266,20 +272,20 @@ BEGIN
   ELSIF is_secret THEN -- always with a status of 2xx, by which it is found
     RETURN (true, headers, NULL::text,
       @extschema@.idempotency_store(principal, id, CASE WHEN status < 300 THEN status ELSE 200 END,
-        '{"one_time_secret": true}', resource_id, expiry));
+        '{"one_time_secret": true}', resource_id, expiry, claim));
   ELSIF is_plain THEN
     RETURN (true, headers, document::text,
-      @extschema@.idempotency_store(principal, id, status, document, resource_id, expiry));
+      @extschema@.idempotency_store(principal, id, status, document, resource_id, expiry, claim));
   END IF;
 
   whole := jsonb_strip_nulls(
     jsonb_build_object('headers', headers, 'body', body, 'base64', encode(binary_body, 'base64')));
   IF NOT has_effect AND (status / 100 = 3 OR @extschema@.idempotency_is_page(given)) THEN
     RETURN (true, headers, NULL::text,
-      @extschema@.idempotency_store_page(principal, id, status, whole, resource_id));
+      @extschema@.idempotency_store_page(principal, id, status, whole, resource_id, claim));
   END IF;
   RETURN (true, headers, NULL::text,
-    @extschema@.idempotency_store(principal, id, -status, whole, resource_id, expiry));
+    @extschema@.idempotency_store(principal, id, -status, whole, resource_id, expiry, claim));
 END
 $$;
 

@@ -18,9 +18,14 @@ BEGIN
 END
 $$;
 
--- Only idempotency_app may call it. It has to check again that the table is ours, without
--- idempotency_own_principals.
-CREATE FUNCTION @extschema@.idempotency_add_own_principal(id uuid)
+-- Default privileges or a restore can let every role call the next function. It has the privileges
+-- of its owner and cannot see who calls it, but the check of its argument can.
+CREATE DOMAIN @extschema@.idempotency_id_from_app AS uuid
+CONSTRAINT caller_is_idempotency_app
+CHECK (pg_catalog.pg_has_role(pg_catalog.to_regrole('idempotency_app'), 'USAGE') IS TRUE);
+
+-- It has to check again that the table is ours, without idempotency_own_principals.
+CREATE FUNCTION @extschema@.idempotency_add_own_principal(id @extschema@.idempotency_id_from_app)
 RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER
 SET search_path = pg_catalog, pg_temp
@@ -44,7 +49,8 @@ BEGIN
       HINT = 'Run migrations/migrate up as a superuser, or as a member of both roles.';
     RETURN false;
   END IF;
-  EXECUTE format('INSERT INTO %s (id) VALUES ($1) ON CONFLICT DO NOTHING', principals) USING id;
+  EXECUTE format('INSERT INTO %s (id) VALUES ($1) ON CONFLICT DO NOTHING', principals)
+  USING id::uuid;
   RETURN true;
 EXCEPTION WHEN insufficient_privilege OR integrity_constraint_violation THEN
   RAISE WARNING 'could not add the principal of a request' USING
@@ -293,7 +299,7 @@ BEGIN
   -- xid and created_at tell this claim from every other one.
   opened := format('{"principal_id": "%s", "key": "%s", "xid": "%s", "created_at": %s}',
     principal, key, pg_current_xact_id(), to_json(claim.created_at));
-  IF request ?| '{location,step,form_keys,attempt}' OR claim.has_steps THEN
+  IF request ?| '{location,step,form_keys,attempt,create_principal}' OR claim.has_steps THEN
     opened := opened::jsonb || @extschema@.idempotency_passed_on(
       request, step_key, form_key IS NOT NULL, claim.has_steps, replaced_draft, attempt);
   END IF;
@@ -315,6 +321,7 @@ DECLARE
     'is_form', nullif(is_form, false),
     'has_steps', has_steps,
     'by_script', nullif(is_form AND request -> 'by_script' = 'true', false),
+    'create_principal', nullif(request -> 'create_principal', 'true'),
     'replaced_draft', replaced_draft);
 BEGIN
   IF step_key IS NOT NULL THEN

@@ -16,6 +16,10 @@ DECLARE
     WHEN key IS NULL THEN 'key'
     WHEN attempt IS NULL THEN 'attempt'
   END;
+  has_policies boolean;
+  earlier_principal text;
+  earlier_timeout text := current_setting('lock_timeout');
+  ignored text; -- an assignment takes less time than PERFORM
 BEGIN
   IF missing IS NOT NULL THEN
     RAISE null_value_not_allowed USING
@@ -23,7 +27,20 @@ BEGIN
       DETAIL = format('The function needs a value for the argument "%s".', missing),
       HINT = format('Pass a value, for example by name: %s => ...', missing);
   ELSIF always IS NOT TRUE AND pg_current_xact_id_if_assigned() IS NULL THEN
-    RETURN false;
+    IF to_regclass('pg_catalog.pg_dist_object') IS NULL THEN
+      RETURN false;
+    END IF;
+    -- A write on a worker of Citus leaves only a lock here, and a function that Citus has
+    -- delegated to a worker leaves nothing.
+    IF NOT EXISTS (
+        SELECT FROM pg_locks
+        JOIN pg_class ON oid = relation
+        WHERE pid = pg_backend_pid() AND mode = 'RowExclusiveLock' AND relkind IN ('r', 'p'))
+      AND (current_setting('transaction_read_only')::boolean
+        OR NOT EXISTS (SELECT FROM pg_dist_object WHERE distribution_argument_index IS NOT NULL))
+    THEN
+      RETURN false;
+    END IF;
   END IF;
 
   PERFORM FROM pg_class
@@ -36,6 +53,17 @@ BEGIN
       HINT = 'Run migrations/migrate up as a superuser, or as a member of both roles.';
   END IF;
 
+  -- With FORCE ROW LEVEL SECURITY, the policies apply to the owner too.
+  has_policies := row_security_active('@extschema@.idempotency_keys');
+  IF has_policies THEN
+    earlier_principal := current_setting('app.principal', true);
+    PERFORM set_config('app.principal', principal_id::text, true);
+  END IF;
+
+  -- An open transaction of the same handler holds the row if it has deleted the principal. The
+  -- server cannot see that deadlock.
+  ignored := CASE earlier_timeout WHEN '0' THEN set_config('lock_timeout', '1min', true) END;
+
   UPDATE @extschema@.idempotency_keys AS k
   SET response_status = 101, expires_at = (k.response_body ->> 'keep_until')::timestamptz
   WHERE k.principal_id = $1 AND k.key = $2 AND k.resource_id = attempt
@@ -46,10 +74,22 @@ BEGIN
     AND k.state = 'in_progress' AND k.response_status = 101;
   END IF;
   IF NOT FOUND THEN
+    PERFORM FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = $1 AND k.key = $2;
+    IF NOT FOUND THEN
+      RAISE SQLSTATE 'IK008' USING
+        MESSAGE = 'the idempotency key of this attempt is gone',
+        DETAIL = 'The key was deleted with its principal, or the request has ended.',
+        HINT = 'Roll back. If the handler deletes its own user, call mark_effect() before that.';
+    END IF;
     RAISE SQLSTATE 'IK008' USING
       MESSAGE = 'this attempt no longer holds its idempotency key',
       DETAIL = 'A retry has taken the key over, or the request has ended.',
       HINT = 'Roll back. If the handler is only slow, set idempotency.takeover_after higher.';
+  END IF;
+
+  ignored := set_config('lock_timeout', earlier_timeout, true);
+  IF has_policies THEN
+    PERFORM set_config('app.principal', earlier_principal, true);
   END IF;
   RETURN true;
 END

@@ -38,10 +38,12 @@ for installation in extension portable; do
 
   check '10 MB of records' "$as_sent" \
     "$(object_with "'\"lines\":[' || repeat('{\"id\":12345,\"sku\":\"A-1\",\"qty\":2,\"price\":19.99,\"ok\":true},', 184000) || '0]'")"
-  check '10 MB in an array' 'as sent|||t|t' "' [' || repeat('0,', 5000000) || '0]'"
+  check '14 MB in an array' 'as sent|||t|t' "' [' || repeat('0,', 7000000) || '0]'"
   check '10 MB of members on the outermost level' "$as_sent" "$(object_with "repeat('\"a\":0,', 1700000) || '\"b\":0'")"
   check '10 MB in one string' "$as_sent" "$(object_with "'\"file\":\"' || repeat('x', 10000000) || '\"'")"
   check '10 MB that are not JSON' 'as sent|||t|t' "'{' || repeat('\"a\":0,', 1700000)"
+  test_that "$installation: a body above the limit is refused before it is copied" \
+    ends_with 3 'too large to be stored' store "$installation" "repeat('x', 70000000)"
   check 'large exponents' "$as_sent" "$(object_with "'\"a\":[' || repeat('1e131071,', 3000) || '0]'")"
   check 'large negative exponents' "$as_sent" "$(object_with "'\"a\":[' || repeat('1E-0016000 ,', 20000) || '0]'")"
   check 'a version with a large exponent' 'as sent|||t|t' "'{\"a\":[' || repeat('1e131071,', 20) || '0], \"version\": 1e131071}'"

@@ -208,6 +208,11 @@ test_that default_privileges_get_a_warning \
   ends_with 0 'default privileges give api access to .*idempotency_keys.*idempotency_settings' run_script
 sql "$database" "$(grep -o 'REVOKE .*' "$work/said")"
 test_that its_hint_ends_the_warning finds_nothing run_script
+next_database 'ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT ALL ON FUNCTIONS TO api'
+test_that default_privileges_on_the_cleanup_get_a_warning \
+  ends_with 0 'default privileges let api call .*idempotency_cleanup.*idempotency_delete_expired' run_script
+sql "$database" "$(grep -o 'REVOKE .*' "$work/said")"
+test_that its_hint_ends_that_warning_too finds_nothing run_script
 
 readable_partitions() { # ROLE
   sql "$database" "SELECT count(*) FILTER (WHERE has_table_privilege('$1', relid, 'SELECT')) || ' of ' || count(*)

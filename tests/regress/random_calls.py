@@ -33,6 +33,8 @@ HEADERS = {
     "link": ["<c>", "<d>"],
     "content-length": "2",
     "Vary": [],
+    "X-Request-Id": "7",
+    "X-RATELIMIT_2nd": "7",
 }
 TEXTS = [
     "",
@@ -52,6 +54,7 @@ TEXTS = [
 BODIES = [None, b"\xff\xd8\xff", b"a\0b", *(text.encode() for text in TEXTS)]
 WRONG = [None, "", "x", 7, 2.5, True, [], ["x"], [1], {}]
 WORK = ["SELECT 1", "INSERT INTO effects DEFAULT VALUES", "SELECT FROM principals FOR SHARE"]
+LEAVE = f"DELETE FROM principals WHERE id <> '{PRINCIPAL}'"
 SETTINGS = {
     "jsonb_limit": "20 bytes",
     "refuse_late_retries": "on",
@@ -125,7 +128,7 @@ class Generator(random.Random):
         key = self.key(number)
         options = {
             "user": self.choice(["4711", PRINCIPAL.upper(), f"user {number}"]),
-            "key": self.choice([f'"{key}"', key.upper(), "order-1", f"{key}, {key}"]),
+            "key": self.choice([f'"{key}"', f'"{key}";v=1.5', key.upper(), "order-1", f"{key}, {key}"]),
             "tenant": self.choice(["a", ""]),
             "form_keys": self.choices(["", key, key, self.key(number)], k=2),
             "ttl": "2 hours",
@@ -184,7 +187,7 @@ class Installations:
         self.run("COMMIT" if step in ("commit", "commit_and_again") else "ROLLBACK")
 
     def handle(self, request: Facts) -> str:
-        work = self.generator.choice(WORK)
+        work = self.generator.choice(WORK) if self.generator.random() < 0.9 else LEAVE
         response, body = self.generator.response(), self.generator.choice(BODIES)
         self.run("SAVEPOINT operation")
         self.run(work)

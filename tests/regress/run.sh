@@ -43,7 +43,7 @@ case $suite in
   partitioned)
     new_database partitioned migrations migrations/partitioned
     add_helpers
-    run_tests regress/pg_regress --use-existing claims request protocol steps cookies own_commits erase
+    run_tests regress/pg_regress --use-existing claims request protocol steps cookies own_commits deleted_principal erase
     ;;
   statements)
     new_database statements migrations
@@ -62,7 +62,9 @@ case $suite in
     ;;
   random)
     new_database extension migrations
-    new_database portable
+    # PL/pgSQL depends on the locale and on the syntax of strings, and the extension does not. Turkish has other capitals for i.
+    sql postgres "CREATE DATABASE portable TEMPLATE template0 LOCALE_PROVIDER icu ICU_LOCALE 'tr-TR'" \
+      'ALTER DATABASE portable SET standard_conforming_strings = off'
     migrations/migrate portable dbname=portable >/dev/null
     new_database released
     sed -s '/+goose Down/,$d' migrations/0000[12]_*.sql | cat - tests/released/1.2/portable.sql | psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname released

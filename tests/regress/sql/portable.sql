@@ -31,6 +31,11 @@ CALL idempotency_cleanup();
 ALTER TABLE idempotency_keys OWNER TO :owner;
 -- A role that cannot read the keys cannot find out which principals exist.
 SELECT left(try($$SELECT idempotency_has_principal('00000000-0000-7000-8000-000000000001')$$, 'other_owner'), 5);
+-- Nor can it add one, even if default privileges or a restore let it call the function.
+BEGIN;
+GRANT EXECUTE ON FUNCTION idempotency_add_own_principal TO other_owner;
+SELECT left(try('SELECT idempotency_add_own_principal(key(1))', 'other_owner'), 5);
+ROLLBACK;
 DROP ROLE other_owner;
 -- The owner can have any name.
 BEGIN;
@@ -40,3 +45,23 @@ ALTER FUNCTION idempotency_delete_expired OWNER TO "Shop.owner@example";
 SELECT idempotency_delete_expired(1);
 ROLLBACK;
 DELETE FROM idempotency_keys;
+-- Each batch of the cleanup begins where the last one has ended. A dump would keep the index entries of the deleted keys, and
+-- so does an open transaction, such as this one.
+INSERT INTO idempotency_keys (principal_id, key, action, request_sha256, state, expires_at)
+SELECT '00000000-0000-7000-8000-000000000001', key(n), 'a', '', 'completed', now() - n * interval '1 minute'
+FROM generate_series(1, 2000) AS n;
+ANALYZE idempotency_keys;
+BEGIN;
+SELECT pg_stat_get_xact_tuples_returned('idempotency_keys_expires_at_idx'::regclass) AS before \gset
+SELECT sum(idempotency_delete_expired(20)) FROM generate_series(1, 100);
+SELECT pg_stat_get_xact_tuples_returned('idempotency_keys_expires_at_idx'::regclass) - :before < 5000 AS is_linear;
+COMMIT;
+-- A session in which a backslash begins an escape gets the same results. It reads the functions anew.
+SELECT $$SELECT idempotency_key_of_header('"a' || chr(92) || '"b";v=1.5', 'text'), idempotency_key_of_header('"17"'),
+  idempotency_fingerprint('POST', '/', translate('{"^u0000^u0001^^u0000": [15, 1.50e2], "^uE000": 1, "^uD83D^uDE00": 2}', '^', chr(92))),
+  idempotency_headers(200, '{"version": 7}', NULL, NULL, false)::text, idempotency_read_setting('error_url')$$ AS query \gset
+CREATE TABLE usual (a, b, c, d, e) AS :query;
+\connect
+SET standard_conforming_strings = off;
+TABLE usual EXCEPT :query;
+DROP TABLE usual;

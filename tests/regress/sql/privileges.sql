@@ -22,6 +22,8 @@ INSERT INTO attempts (statement) VALUES
   ($$SELECT idempotency_mark(key(1), key(1), key(1), true)$$),
   ($$SELECT idempotency_meet_attempt('idempotency_keys', key(1), key(1), '', key(1), 1)$$),
   ($$SELECT idempotency_end_attempt('idempotency_keys', '{}', '{}', 'other', false, NULL)$$),
+  ($$SELECT idempotency_principal_is_deleted('idempotency_keys', key(1))$$),
+  ($$SELECT idempotency_require_no_retry('public', key(1), '{}')$$),
   ($$SELECT idempotency_unknown_outcomes()$$),
   ($$SELECT idempotency_release(key(1), key(1))$$),
   ($$SELECT idempotency_erase('ann')$$),

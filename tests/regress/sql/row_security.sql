@@ -1,0 +1,54 @@
+-- The policies of the manual, forced on a service whose role owns the table.
+\a \t
+\set SHOW_CONTEXT never
+SELECT relowner::regrole AS owner FROM pg_class WHERE relname = 'idempotency_keys' \gset
+CREATE ROLE regress_shop IN ROLE idempotency_app, idempotency_worker;
+CREATE PROCEDURE give_to(owner regrole) LANGUAGE plpgsql AS $$
+DECLARE
+  routine regprocedure;
+BEGIN
+  EXECUTE format('ALTER TABLE idempotency_keys OWNER TO %s', owner);
+  FOR routine IN SELECT oid FROM pg_proc WHERE proname LIKE 'idempotency%' AND prosecdef LOOP
+    EXECUTE format('ALTER ROUTINE %s OWNER TO %s', routine, owner);
+  END LOOP;
+END
+$$;
+CALL give_to('regress_shop');
+ALTER TABLE idempotency_keys ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+CREATE POLICY own_keys ON idempotency_keys TO idempotency_app
+USING (principal_id = nullif(current_setting('app.principal', true), '')::uuid);
+CREATE POLICY all_keys ON idempotency_keys FOR SELECT TO idempotency_worker USING (true);
+SET ROLE regress_shop;
+-- The transaction of a handler has no app.principal, or one of its own, which stays.
+SELECT attempt(1, 11);
+BEGIN;
+SET LOCAL app.principal = '00000000-0000-7000-8000-000000000002';
+SELECT mark(1, 11), current_setting('app.principal');
+COMMIT;
+SELECT mark(1, 11);
+SELECT end_attempt(11, 500);
+-- An operator releases the key that the list shows.
+SELECT idempotency_release(principal_id, key), current_setting('app.principal') FROM idempotency_unknown_outcomes();
+SELECT attempt(1, 12), end_attempt(12, 201);
+RESET ROLE;
+-- The cleanup deletes the expired keys. In PL/pgSQL it cannot pass the policies, so it asks for one.
+UPDATE idempotency_keys SET expires_at = '2020-01-01';
+SELECT to_regproc('idempotency_delete_expired') IS NOT NULL AS is_sql_only \gset
+\set ECHO none
+\if :is_sql_only
+SELECT substring(try('SELECT idempotency_delete_expired(1)') FROM '^42501 .*(CREATE POLICY [^;]*;)') AS remedy \gset
+:remedy
+\endif
+\set ECHO all
+SET ROLE regress_shop;
+CALL idempotency_cleanup();
+RESET ROLE;
+SET client_min_messages = warning;
+DROP POLICY IF EXISTS expired_keys ON idempotency_keys;
+DROP POLICY own_keys ON idempotency_keys;
+DROP POLICY all_keys ON idempotency_keys;
+ALTER TABLE idempotency_keys DISABLE ROW LEVEL SECURITY, NO FORCE ROW LEVEL SECURITY;
+CALL give_to(:'owner');
+DROP PROCEDURE give_to;
+DROP ROLE regress_shop;
+DELETE FROM idempotency_keys;
