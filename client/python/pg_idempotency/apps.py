@@ -13,7 +13,7 @@ from django.conf import settings
 from django.db import connections, router
 from django.db.models.signals import pre_migrate
 
-from pg_idempotency.installation import SCHEMA, script
+from pg_idempotency.installation import SCHEMA, script, showing_warnings
 
 
 class IdempotencyConfig(AppConfig):  # type: ignore[misc]
@@ -26,5 +26,5 @@ class IdempotencyConfig(AppConfig):  # type: ignore[misc]
 def _install(app_config: Any, using: str, **_: object) -> None:
     connection = connections[using]
     if connection.vendor == "postgresql" and router.allow_migrate(using, app_config.label):
-        with connection.cursor() as cursor:
+        with connection.cursor() as cursor, showing_warnings(connection.connection):
             cursor.execute(script(getattr(settings, "IDEMPOTENCY_SCHEMA", SCHEMA)))

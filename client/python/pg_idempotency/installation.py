@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import pkgutil
-from typing import Any
+import warnings
+from typing import Any, Iterator
 
 from pg_idempotency._old_paths import keep_old_names
 from pg_idempotency._quoting import literal
@@ -12,6 +13,8 @@ from pg_idempotency._quoting import literal
 SCHEMA = "idempotency"
 # Around these annotations, schema.sql has its transaction and its values for psql.
 BEGIN, END = "-- +pg_idempotency Begin", "-- +pg_idempotency End"
+# psycopg 2 has them in the language of the server. If that is not English, notices are shown too.
+LOWER_SEVERITIES = ("DEBUG", "LOG", "INFO", "NOTICE")
 
 
 def install(connection: Any, schema: str = SCHEMA) -> None:
@@ -19,17 +22,18 @@ def install(connection: Any, schema: str = SCHEMA) -> None:
 
     It uses the extension if the server has it and the role may install it, and else the same
     functions in PL/pgSQL. An existing installation is updated, and stays in its schema. It runs in
-    your transaction, or commits one of its own. Raises RuntimeError unless this is PostgreSQL.
+    your transaction, or commits one of its own. A warning of the server becomes a RuntimeWarning.
+    On another database than PostgreSQL it does nothing, so the same migration can run on SQLite.
     """
     if not hasattr(connection, "exec_driver_sql") or hasattr(connection, "run_sync"):
         raise TypeError(
             "install() needs a Connection of SQLAlchemy, such as op.get_bind(). Alembic has none "
             "with --sql. For an AsyncConnection, await connection.run_sync(install)."
         )
-    vendor = connection.dialect.name
-    if vendor != "postgresql":
-        raise RuntimeError(f"pg_idempotency needs PostgreSQL, and this database is {vendor}.")
-    with contextlib.nullcontext() if connection.in_transaction() else connection.begin():
+    if connection.dialect.name != "postgresql":
+        return
+    transaction = contextlib.nullcontext() if connection.in_transaction() else connection.begin()
+    with transaction, showing_warnings(connection.connection.driver_connection):
         if connection.dialect.driver == "asyncpg":
             _run_with_asyncpg(connection, script(schema))
         else:
@@ -46,6 +50,40 @@ def script(schema: str) -> str:
         "SET LOCAL idempotency_migrate.wanted = 'any';\n"
         f"{text[text.index(BEGIN):text.index(END)]}"
     )
+
+
+@contextlib.contextmanager
+def showing_warnings(native: Any) -> Iterator[None]:
+    """Shows the warnings of the server on a connection of psycopg or asyncpg, which drop them.
+
+    They become warnings of Python, because the usual env.py of Alembic turns our logger off.
+    """
+    texts: list[str] = []
+
+    def note(severity: str, message: str, detail: str | None, hint: str | None) -> None:
+        lines = {severity: message, "DETAIL": detail, "HINT": hint}
+        texts.append("\n".join(f"{name}:  {text}" for name, text in lines.items() if text))
+
+    def from_psycopg(one: Any) -> None:
+        note(one.severity_nonlocalized, one.message_primary, one.message_detail, one.message_hint)
+
+    def from_asyncpg(_: object, one: Any) -> None:
+        note(one.severity_en, one.message, one.detail, one.hint)
+
+    with contextlib.ExitStack() as stack:
+        if hasattr(native, "add_notice_handler"):
+            native.add_notice_handler(from_psycopg)
+            stack.callback(native.remove_notice_handler, from_psycopg)
+        elif hasattr(native, "add_log_listener"):
+            native.add_log_listener(from_asyncpg)
+            stack.callback(native.remove_log_listener, from_asyncpg)
+        elif hasattr(native, "get_dsn_parameters"):
+            stack.callback(setattr, native, "notices", native.notices)
+            native.notices = texts
+        yield
+    for text in texts:
+        if not text.startswith(LOWER_SEVERITIES):
+            warnings.warn(f"pg_idempotency: {text.strip()}", RuntimeWarning)
 
 
 def _run_with_asyncpg(connection: Any, statements: str) -> None:

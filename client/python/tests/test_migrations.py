@@ -108,9 +108,39 @@ def test_owner_who_cannot_install_extensions_gets_the_functions(database):
     assert sql(HOMES, database=database) == ["idempotency"]
 
 
-def test_another_database_system_is_refused_by_name():
+def test_revision_does_nothing_on_another_database_system():
     with sqlalchemy.create_engine("sqlite://").connect() as connection:
-        with pytest.raises(RuntimeError, match="needs PostgreSQL, and this database is sqlite"):
+        upgrade(connection)
+        assert sqlalchemy.inspect(connection).get_table_names() == []
+
+
+def upgrade_with_asyncpg(database):
+    async def migrate():
+        url, arguments = f"postgresql+asyncpg:///{database}", {"host": os.environ["PGHOST"]}
+        engine = create_async_engine(url, connect_args=arguments, poolclass=NullPool)
+        async with engine.begin() as connection:
+            await connection.run_sync(upgrade)
+
+    asyncio.run(migrate())
+
+
+@pytest.mark.parametrize("way", ["Alembic", "Alembic with asyncpg", "Django"])
+def test_warnings_of_the_server_reach_the_user(database, migrate, way):
+    sql("ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO pg_monitor", database=database)
+    with pytest.warns(RuntimeWarning, match="(?s)default privileges give pg_monitor.*HINT"):
+        if way == "Django":
+            migrate()
+        elif way == "Alembic":
+            with engine_of(database).connect() as connection:
+                upgrade(connection)
+        else:
+            upgrade_with_asyncpg(database)
+
+
+@pytest.mark.filterwarnings("error::RuntimeWarning")
+def test_usual_installation_and_update_give_no_warning(database):
+    for _ in range(2):
+        with engine_of(database).connect() as connection:
             upgrade(connection)
 
 
