@@ -9,7 +9,7 @@ import hashlib
 import re
 import uuid
 
-from pg_idempotency.log import RequestLog
+from pg_idempotency.log import RequestLog, warn_once
 
 UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.IGNORECASE)
 ADDRESS = re.compile(r" at 0x[0-9a-f]+", re.IGNORECASE)
@@ -43,6 +43,25 @@ def principal_id(user_id: object) -> str:
 
 class Guest(str):
     """Takes the place of a user. It is the hash of a visitor's id, which can be a credential."""
+
+
+class Models:
+    """Those whose rows one function has returned. Rows with equal ids share their keys."""
+
+    def __init__(self, function: str) -> None:
+        self._function = function
+        self._first: str | None = None
+
+    def note(self, model: str) -> None:
+        self._first = first = self._first or model
+        if model != first:
+            prefix = model.rpartition(".")[2].lower()
+            warn_once(
+                self._function,
+                f"returned rows of {first} and of {model}. If two of them have the same id, one "
+                "can get the stored response of the other. For one of these models, return an id "
+                f"with a prefix, such as '{prefix}:1'. Its earlier keys then no longer replay.",
+            )
 
 
 def checked_user(principal: object, log: RequestLog) -> str | None:

@@ -3,8 +3,10 @@ import sys
 import types
 import uuid
 
+import fastapi
 import pytest
 from database import effects, new_key, sql, stored_keys
+from django.contrib.auth.models import Group, User
 from django.core.exceptions import PermissionDenied
 from django.test import override_settings
 
@@ -117,3 +119,19 @@ def test_setting_of_django_names_the_principal(
         responses = [service.post(key, headers={"Authorization": token}) for _ in range(2)]
     assert [response.status for response in responses] == [status, status]
     assert (service.runs, principals()) == (runs, stored)
+
+
+@pytest.mark.parametrize("kind", ["django", "fastapi"])
+def test_rows_of_two_models_get_one_warning_and_keep_their_keys(start, kind, caplog):
+    def principal(request: fastapi.Request):
+        return {"user": User, "group": Group}[request.headers["Model"]](id=1)
+
+    service = start(kind, principal=None if kind == "django" else fastapi.Depends(principal))
+    service.handle(lambda context: None)
+    warnings = []
+    with override_settings(IDEMPOTENCY_PRINCIPAL=principal):
+        for model in ("user", "user", "group", "user", "group"):
+            assert service.post(headers={"Model": model}).status == 201
+            warnings.append(caplog.text.count("such as 'group:1'"))
+    assert warnings == [0, 0, 1, 1, 1]
+    assert set(principals()) == set(sql("SELECT idempotency_key('user', '1')::text"))

@@ -1,5 +1,6 @@
 """Django REST framework authenticates in the view, so the middleware has to ask it for the user."""
 import types
+from unittest import mock
 
 import pytest
 from database import effects, insert, new_key, sql, stored_keys
@@ -23,6 +24,10 @@ class Token(authentication.TokenAuthentication):
     def authenticate_credentials(self, key):
         if key == "wrong":
             raise exceptions.AuthenticationFailed()
+        if key == "forbidden":
+            raise exceptions.PermissionDenied()
+        if key == "throttled":
+            raise exceptions.Throttled(wait=7)
         if key == "bug":
             raise LookupError("a bug in the authentication")
         return user_named(key), key
@@ -124,6 +129,27 @@ def test_wrong_token_gets_the_response_of_the_view():
     response = post("/token", new_key(), "wrong")
     assert (response.status_code, response.headers["WWW-Authenticate"]) == (401, "Token")
     assert (effects(), stored_keys()) == ([], 0)
+
+
+def user_of_token(request):
+    return Token().authenticate(request)[0]
+
+
+@pytest.mark.parametrize("function", [None, user_of_token], ids=["default", "setting"])
+@pytest.mark.parametrize("token", ["wrong", "forbidden", "throttled"])
+def test_exception_of_the_authentication_gets_its_response_without_a_key(function, token):
+    without_key = Client().post("/token", HTTP_AUTHORIZATION=f"Token {token}")
+    with override_settings(IDEMPOTENCY_PRINCIPAL=function):
+        response = post("/token", new_key(), token)
+    assert (response.status_code, response.json()) == (without_key.status_code, without_key.json())
+    assert response.get("Retry-After") == without_key.get("Retry-After")
+    assert (effects(), stored_keys()) == ([], 0)
+
+
+def test_view_does_not_run_without_its_key_after_a_passing_failure(monkeypatch):
+    results = [exceptions.Throttled(), (user_named("ada"), "token")]
+    monkeypatch.setattr(Token, "authenticate_credentials", mock.Mock(side_effect=results))
+    assert (post("/token", new_key(), "ada").status_code, effects()) == (429, [])
 
 
 def test_bug_in_the_authentication_is_not_taken_for_an_anonymous_request(caplog):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import inspect
 import sys
 import uuid
@@ -10,13 +11,15 @@ from typing import Any, cast
 from asgiref.sync import async_to_sync
 from django.conf import settings
 from django.core.exceptions import PermissionDenied
-from django.http import HttpRequest
+from django.http import HttpRequest, JsonResponse
 from django.utils.module_loading import import_string
 
 from pg_idempotency._adapters import private
 from pg_idempotency._adapters.django_view import Refused
 from pg_idempotency._exchange.messages import is_refusal
-from pg_idempotency.keys import derived_key
+from pg_idempotency.keys import Models, derived_key
+
+_models_of = functools.lru_cache(maxsize=None)(Models)
 
 
 def user_id_of(request: HttpRequest) -> object:
@@ -26,7 +29,7 @@ def user_id_of(request: HttpRequest) -> object:
         return _id_from(import_string(function) if isinstance(function, str) else function, request)
     operation = private.ninja_operation(request.resolver_match.func, request.method)
     if operation is None:
-        return getattr(user_of(request), "pk", None)
+        return _pk_of(user_of(request), "The authentication")
     if not operation.auth_callbacks:
         return getattr(getattr(request, "user", None), "pk", None)
     return _ninja_user_id(request, operation)
@@ -45,7 +48,9 @@ def user_of(request: HttpRequest) -> Any:
     try:
         return instance.initialize_request(request).user or user  # UNAUTHENTICATED_USER can be None
     except Exception as error:
-        if not hasattr(error, "status_code"):
+        if _is_of_rest_framework(error):
+            _stop_unless_refusal(error)
+        elif not is_refusal(getattr(error, "status_code", 500)):
             raise
         return user  # the view sends the error
     finally:
@@ -56,11 +61,36 @@ def _id_from(function: Any, request: HttpRequest) -> object:
     """The function of the application returns a user, an id or None."""
     try:
         user = function(request)
-        return getattr(user, "pk", user) if user else None
+        if not user:
+            return None
+        return _pk_of(user, "IDEMPOTENCY_PRINCIPAL") if hasattr(user, "pk") else user
     except Exception as error:
-        if not _refuses_credentials(error):
+        if _is_of_rest_framework(error):
+            _stop_unless_refusal(error)
+        elif not _refuses_credentials(error):
             raise  # it may pass a moment later, and the view would then run without its key
         return None  # the view sends the error
+
+
+def _pk_of(user: Any, function: str) -> object:
+    for label in private.django_model_labels(user)[:1]:
+        _models_of(function).note(label)
+    return getattr(user, "pk", None)
+
+
+def _is_of_rest_framework(error: Exception) -> bool:
+    module = sys.modules.get("rest_framework.exceptions")
+    return module is not None and isinstance(error, module.APIException)
+
+
+def _stop_unless_refusal(error: Any) -> None:
+    """Responds as REST framework would, because the view could pass and run without its key."""
+    if is_refusal(error.status_code):
+        return
+    detail, wait = error.detail, getattr(error, "wait", None)
+    content = detail if isinstance(detail, (list, dict)) else {"detail": detail}
+    headers = {"Retry-After": str(wait)} if wait else {}
+    raise Refused(JsonResponse(content, safe=False, status=error.status_code, headers=headers))
 
 
 def _refuses_credentials(error: Exception) -> bool:

@@ -12,6 +12,7 @@ from fastapi.routing import APIRoute
 from pg_idempotency._adapters import private
 from pg_idempotency._adapters.fastapi_routing import Endpoint
 from pg_idempotency.failure import Doomed
+from pg_idempotency.keys import Models
 
 RESULT = "pg_idempotency.result"  # in the scope
 
@@ -22,6 +23,7 @@ class Dependency:
     def __init__(self, depends: params.Depends) -> None:
         self._depends = depends
         self._handlers: dict[tuple[Any, str], Endpoint] = {}  # by application and path
+        self._models = Models(f"Depends({getattr(depends.dependency, '__name__', '...')})")
 
     async def solve(self, request: Request, path: str) -> object:
         """Returns the id. It can use up the body. Dependencies that yield have ended by then."""
@@ -36,12 +38,20 @@ class Dependency:
 
     def _handler_for(self, app: Any, path: str) -> Endpoint:
         async def endpoint(request: Request, idempotency_result: Any = self._depends) -> Response:
-            request.scope[RESULT] = getattr(idempotency_result, "id", idempotency_result)
+            request.scope[RESULT] = self._id_of(idempotency_result)
             return Response()
 
         route = APIRoute(path, endpoint, methods=["POST"], dependency_overrides_provider=app)
         handler: Endpoint = route.get_route_handler()
         return handler
+
+    def _id_of(self, result: Any) -> object:
+        if not hasattr(result, "id"):
+            return result
+        # The subclasses of a model of SQLAlchemy take their ids from its table.
+        mapper = getattr(result, "__mapper__", None)
+        self._models.note((mapper.base_mapper.class_ if mapper else type(result)).__name__)
+        return result.id
 
 
 def _checked(result: object) -> object:
