@@ -12,14 +12,16 @@ from asgiref.sync import async_to_sync, sync_to_async
 from django.conf import settings
 from django.core.exceptions import RequestDataTooBig
 from django.core.handlers.asgi import ASGIHandler
+from django.core.signals import request_started
 from django.db import DEFAULT_DB_ALIAS, connections, router, transaction
 from django.http import HttpRequest, HttpResponse
 from django.urls import Resolver404, resolve
 
 from pg_idempotency import Handler
-from pg_idempotency._adapters import django_request, hang_ups, private
+from pg_idempotency._adapters import django_request, hang_ups, private, wsgi_input
+from pg_idempotency._adapters.django_lease import Lease
 from pg_idempotency._adapters.django_own_commits import DjangoConnections
-from pg_idempotency._adapters.django_transaction import DjangoDatabase
+from pg_idempotency._adapters.django_transaction import HOW_TO_INSTALL, DjangoDatabase
 from pg_idempotency._adapters.django_users import user_id_of
 from pg_idempotency._adapters.django_users import user_of as user_of  # noqa: F401 (for subclasses)
 from pg_idempotency._adapters.django_view import Refused, View, rendered
@@ -33,6 +35,7 @@ from pg_idempotency.exchange import NO_USER, Exchange
 from pg_idempotency.forms import OwnField, idempotency_field
 from pg_idempotency.keys import checked_guest, checked_tenant, checked_user
 from pg_idempotency.log import warn_once
+from pg_idempotency.store import Store
 
 ANONYMOUS = (
     "got an Idempotency-Key in an anonymous request, where it has no effect. If your views "
@@ -50,8 +53,22 @@ NO_MIDDLEWARE = (
 Principal = Callable[[HttpRequest], object]
 Run = Callable[[], HttpResponse]  # a view with its arguments
 
-_databases: dict[str, DjangoDatabase] = {}  # by alias
-hang_ups.watch_clients(ASGIHandler, HEADER)  # a subclass need not call our __init__
+_stores: dict[str, Store] = {}  # by alias
+
+
+@functools.lru_cache(maxsize=None)
+def _watch_clients(header: str) -> None:
+    """A client can hang up while it sends its body, or while the view runs."""
+
+    def count_body(environ: dict[str, Any] | None = None, **_: object) -> None:
+        if environ is not None:  # on ASGI, Django notices a body that breaks off
+            wsgi_input.count_body(environ, header)
+
+    request_started.connect(count_body, weak=False)
+    hang_ups.watch_clients(ASGIHandler, header)
+
+
+_watch_clients(HEADER)  # a subclass need not call our __init__
 
 
 class IdempotencyMiddleware:
@@ -71,7 +88,7 @@ class IdempotencyMiddleware:
     def __init__(self, get_response: Callable[[HttpRequest], HttpResponse]) -> None:
         self.get_response = get_response
         self._routes  # an invalid option fails at start-up
-        hang_ups.watch_clients(ASGIHandler, checked_header(self.header))
+        _watch_clients(checked_header(self.header))
 
     @functools.cached_property
     def _routes(self) -> Routes:
@@ -111,16 +128,12 @@ class IdempotencyMiddleware:
         except Resolver404:
             return self.get_response(request)
         request.resolver_match = match
-        if self.using not in _databases:
-            _databases.setdefault(self.using, DjangoDatabase(self.using))
         path = wsgi_bytes_of(django_request.path_of(request))
         rules = self._routes.rules_of(request, request.method, path)
         route = Route.of(f"{request.method} /{match.route}", match.func, rules)
-        correlation_id = request.headers.get("Correlation-Id")
-        exchange: Exchange[HttpResponse] = Exchange(
-            _databases[self.using], Runner(), route, correlation_id, DjangoConnections(self.using)
-        )
-        view = request.idempotency_view = View(request, exchange, self.get_response)
+        lease = Lease(self.using)
+        exchange = _exchange_on(lease, Runner(), route, request.headers.get("Correlation-Id"))
+        view = request.idempotency_view = View(request, exchange, lease, self.get_response)
         request.idempotency = exchange.context()
         if rules.exclude:
             return rendered(
@@ -148,20 +161,15 @@ class IdempotencyMiddleware:
             route = dataclasses.replace(route, in_steps=True)
         is_savepoint = connections[self.using].in_atomic_block and not route.in_steps
         runner = LaterHooks(outer.exchange) if is_savepoint else Runner()
-        exchange: Exchange[HttpResponse] = Exchange(
-            _databases[self.using],
-            runner,
-            route,
-            outer.exchange.correlation_id,
-            DjangoConnections(self.using),
-        )
+        lease = Lease(self.using)  # the decorators above ours may have prepared the connection
+        exchange = _exchange_on(lease, runner, route, outer.exchange.correlation_id)
 
         def get_response(request: HttpRequest) -> HttpResponse:
             view.is_reached = True
             response = run()
             return response.render() if hasattr(response, "render") else response
 
-        view = View(request, exchange, get_response)
+        view = View(request, exchange, lease, get_response)
         view.form_keys, view.reason_to_ignore = outer.form_keys, NO_USER
         outer.reason_to_ignore = None
         try:
@@ -208,16 +216,18 @@ class IdempotencyMiddleware:
         exchange, header = view.exchange, request.headers.get(self.header)
         if not exchange.route.wants_key(header, view.form_keys):
             return None
-        user = checked_user(principal(request), exchange.log)
-        user = user or checked_guest(self.guest(request), exchange.log)
-        if user is None:
-            return None
+        with view.lease.watching_authentication():
+            user = checked_user(principal(request), exchange.log)
+            user = user or checked_guest(self.guest(request), exchange.log)
+            if user is None:
+                return None
+            tenant = checked_tenant(self.tenant(request), exchange.log)
         try:
             return KeyedRequest.of(
                 django_request.described(request),
                 exchange.route.rules,
                 user=user,
-                tenant=checked_tenant(self.tenant(request), exchange.log),
+                tenant=tenant,
                 header=header,
                 form_keys=view.form_keys,
                 location=self.location(request),
@@ -273,6 +283,14 @@ def idempotent(principal: Principal) -> Callable[[Handler], Handler]:
         return cast(Handler, decorated)
 
     return decorate
+
+
+def _exchange_on(
+    lease: Lease, runner: Runner, route: Route, correlation_id: str | None
+) -> Exchange[HttpResponse]:
+    store = _stores.get(lease.using) or _stores.setdefault(lease.using, Store(HOW_TO_INSTALL))
+    database = DjangoDatabase(store, lease)
+    return Exchange(database, runner, route, correlation_id, DjangoConnections(lease))
 
 
 def _run_second_view(exchange: Exchange[HttpResponse], run: Run) -> HttpResponse:

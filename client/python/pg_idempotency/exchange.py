@@ -120,7 +120,7 @@ class Exchange(Generic[R]):
         return is_stopped or self.handling.is_temporary(error)
 
     async def _respond(self, request: KeyedRequest, handler: Handler[R]) -> Response[R]:
-        identity = self._database, request.identity
+        identity = self._database.store, request.identity
         if not await self._take_turn(identity):
             detail = "A request with this key is still running. Retry later."
             error_url = self._database.store.error_url
@@ -144,7 +144,10 @@ class Exchange(Generic[R]):
         """Returns False if a concurrent retry has waited for as long as it would in the server."""
         if _turns.try_turn(identity):
             return True
-        await self._runner.query(self._database.release_connection)
+        if self._connections is None or self.route.rules.atomic or self.route.in_steps:
+            await self._runner.query(self._database.release_connection)
+        else:  # own commits leave the application's sessions as they are
+            await self._runner.query(self._connections.release)
         return await _turns.wait_for_turn(identity, self._runner, self._database.store.wait_timeout)
 
     async def _run(
@@ -153,7 +156,10 @@ class Exchange(Generic[R]):
         """Chooses the way in which the handler runs."""
         vendor = self._database.vendor
         if vendor != "postgresql":
-            raise Doomed(f"An Idempotency-Key needs PostgreSQL, and this database is {vendor}.")
+            raise Doomed(
+                f"An Idempotency-Key needs PostgreSQL, and this database is {vendor}. To ignore "
+                "keys on this database, give all routes the rule exclude."
+            )
         members = request_members(self.route, request, self.correlation_id)
         if self.route.in_steps:
             self._steps = Steps(self.handling, members)

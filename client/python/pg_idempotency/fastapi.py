@@ -6,13 +6,13 @@ import contextlib
 import dataclasses
 import functools
 import inspect
-from typing import Any, Callable, Coroutine, Union
+import sys
+from typing import TYPE_CHECKING, Any, Callable, Coroutine, Union, cast
 
 from fastapi import FastAPI, Request, Response, params
 from fastapi.exceptions import RequestValidationError
 from fastapi.routing import APIRoute
 from sqlalchemy.engine import Engine
-from sqlalchemy.ext.asyncio import AsyncEngine, AsyncSession
 from sqlalchemy.orm import sessionmaker
 from starlette.concurrency import run_in_threadpool
 from starlette.exceptions import HTTPException
@@ -35,6 +35,9 @@ from pg_idempotency.forms import LATE_FIELD, OwnField
 from pg_idempotency.keys import checked_guest, checked_tenant, checked_user
 from pg_idempotency.log import warn_once
 from pg_idempotency.sqlalchemy import EngineDatabase, share
+
+if TYPE_CHECKING:
+    from sqlalchemy.ext.asyncio import AsyncEngine
 
 Source = Union[Callable[[Request], object], params.Depends]  # of a principal or a tenant
 OTHER_ROUTE = (
@@ -141,8 +144,8 @@ def _options(
     atomic: bool,
 ) -> Options:
     hang_ups.watch_clients(FastAPI, checked_header(header))
-    if isinstance(engine, AsyncEngine):
-        database = share(engine.sync_engine, is_async=True)
+    if _is_async(engine):
+        database = share(cast("AsyncEngine", engine).sync_engine, is_async=True)
     else:
         database = share(engine)
     return Options(
@@ -158,12 +161,20 @@ def _options(
     )
 
 
+def _is_async(engine: object) -> bool:
+    """Importing AsyncEngine needs greenlet, which a synchronous application may not have."""
+    module = sys.modules.get("sqlalchemy.ext.asyncio")
+    return module is not None and isinstance(engine, module.AsyncEngine)
+
+
 def _session_maker(engine: Engine | AsyncEngine) -> Any:
-    if isinstance(engine, AsyncEngine):
-        # SQLAlchemy 1.4 has no async_sessionmaker, and the types of 2 allow only that here.
-        maker: Any = sessionmaker
-        return maker(engine, class_=AsyncSession, expire_on_commit=False)
-    return sessionmaker(engine)
+    # SQLAlchemy 1.4 has no async_sessionmaker, and the types of 2 allow no AsyncEngine here.
+    maker: Any = sessionmaker
+    if not _is_async(engine):
+        return maker(engine)
+    from sqlalchemy.ext.asyncio import AsyncSession
+
+    return maker(engine, class_=AsyncSession, expire_on_commit=False)
 
 
 def _wrapped(
@@ -240,7 +251,7 @@ class Call:
         if self._request.method in SAFE_METHODS:
             await self._admit()
             return await self._endpoint(self._request)
-        with as_current(self._exchange.context()):
+        with as_current(self._exchange.context()), sessions.keeping_settings():
             return await self._respond_to_write()
 
     async def _respond_to_write(self) -> Response:

@@ -27,6 +27,7 @@ from pg_idempotency._transaction.guard import Guard, unservable
 from pg_idempotency._transaction.scheduler import Scheduler, TaskScheduler, running_task
 from pg_idempotency.failure import DatabaseFailure, Doomed, looks_lost
 from pg_idempotency.log import RequestLog
+from pg_idempotency.store import Store
 from pg_idempotency.transaction import Database, State, Transaction
 
 # The same in each request, because asyncpg prepares each statement.
@@ -48,7 +49,8 @@ OPEN_CONNECTION = (
     "the handler, or use engine.begin(). To discard the writes, call rollback() or close()."
 )
 OPEN_SESSION = (
-    "left writes without a commit, so they were rolled back. Commit in the handler, not after it."
+    "left writes without a commit, so they were rolled back. Commit in the handler, not after it, "
+    "or give the route the rule atomic: False."
 )
 
 _current: contextvars.ContextVar[EngineTransaction | None]
@@ -74,12 +76,13 @@ def share(engine: object, is_async: bool = False) -> EngineDatabase:
 
 class EngineDatabase(Database):
     def __init__(self, engine: Engine, is_async: bool) -> None:
-        super().__init__(HOW_TO_INSTALL)
+        super().__init__(Store(HOW_TO_INSTALL))
         self.engine = engine
         self.is_async = is_async
         self.connect_alone: Callable[..., Connection] = engine.connect
         setattr(engine, "connect", self._connect)
         event.listen(engine, "set_connection_execution_options", _check_options)
+        event.listen(engine, "after_cursor_execute", sessions.note_statement)
         if is_async:
             _watch_raw_connections()
 
@@ -211,7 +214,7 @@ class EngineTransaction(Transaction):
         if has_open_writes and self.is_step:
             raise Doomed(OPEN_STEP)
         if has_undone_writes:  # a handler for version 1.2 expects that the request commits them
-            raise Doomed(OPEN_CONNECTION)
+            raise unservable(OPEN_CONNECTION)
         if has_open_writes:
             self.log.warn(OPEN_SESSION)
 
@@ -305,10 +308,14 @@ def _note_session(session: Session, _: object, connection: Connection) -> None:
         return
     transaction = _current.get()
     if transaction is None or not transaction.lender.is_lent():
-        sessions.note_open_session(session)
+        sessions.note_open_session(session, connection)
+        sessions.restore_settings(session, connection)
         return
+    is_first = session not in transaction.sessions  # a later one follows the handler's own commit
     transaction.sessions.pop(session, None)
     transaction.sessions[session] = running_task()
+    if is_first:
+        sessions.restore_settings(session, connection)
 
 
 event.listen(Engine, "begin", _warn_of_other_connection)

@@ -7,7 +7,8 @@ import json
 from typing import Callable, Generic
 
 from pg_idempotency._exchange.handler import Attempt, Ending, Handler, Handling, Outcome
-from pg_idempotency._exchange.handler import Unavailable, failed, run_hooks, unavailable
+from pg_idempotency._exchange.handler import LOST_SESSION, Unavailable, failed, run_hooks
+from pg_idempotency._exchange.handler import unavailable
 from pg_idempotency._exchange.keyed_transaction import KeyedTransaction
 from pg_idempotency._exchange.messages import R, HandlerResponse, OwnResponse, response_in
 from pg_idempotency._exchange.runner import Runner
@@ -89,7 +90,10 @@ class Steps(Generic[R]):
         )
         try:
             outcome = await transaction.run(operation)
-            return await self._result_of(outcome, runner, log)
+            result = await self._result_of(outcome, runner, log)
+            if self._database.has_lost_session:  # with the reply to its COMMIT
+                raise Unavailable(LOST_SESSION)
+            return result
         except Unavailable as error:
             raise self._stop(log, unavailable(log, error)) from error
         except Doomed as doom:

@@ -33,11 +33,13 @@ MANY_COMMITS = (
 )
 ABANDONED = (
     "A timeout has responded for the handler, so it cannot use the database any more. Raise that "
-    "timeout, or start long jobs with request.idempotency.on_commit()."
+    "timeout, start long jobs with request.idempotency.on_commit(), or give the route the rule "
+    "atomic: False."
 )
 WAITED_TOO_LONG = (
     "lost its connection, because it waited for something else for longer than "
-    "idle_in_transaction_session_timeout."
+    "idle_in_transaction_session_timeout. Raise that timeout, run the handler in steps, or give "
+    "the route the rule atomic: False."
 )
 
 
@@ -58,8 +60,13 @@ class Database(abc.ABC):
     # Then a thread keeps its connection between steps, and a step inside of a step is a savepoint.
     has_connection_per_thread = False
 
-    def __init__(self, how_to_install: str) -> None:
-        self.store = Store(how_to_install)
+    def __init__(self, store: Store) -> None:
+        self.store = store
+
+    @property
+    def has_lost_session(self) -> bool:
+        """Whether one that earlier code may have prepared is gone. No handler may run then."""
+        return False
 
     @property
     @abc.abstractmethod

@@ -13,6 +13,7 @@ import resource
 import zlib
 
 import fastapi
+import flask
 import pytest
 from database import effects, fail_with, new_key, sql
 from django.core.handlers.asgi import ASGIHandler
@@ -177,6 +178,36 @@ def test_long_body_needs_little_memory_and_leaves_no_file(shop, length):
     assert (response.status, response.text) == (201, str(80 * MB))
     assert stored_fingerprints() == [sha256_of(shop, *megabytes(80, b"1"))]
     assert shop.kind == "django-asgi" or open_temporary_files() <= before  # Django has its own
+
+
+@pytest.mark.parametrize("is_parsed_before", [False, True])
+@pytest.mark.parametrize("server_kind", ["django", "flask"])
+def test_upload_that_breaks_off_in_the_parser_of_the_framework_spends_nothing(
+    shop, is_parsed_before
+):
+    def principal(request):
+        return "someone" if not is_parsed_before or request.FILES is not None else None
+
+    shop.principal = principal
+    if shop.kind == "flask" and is_parsed_before:
+        shop.app.before_request(lambda: flask.request.files and None)
+    respond_with(shop, size_of_file)
+    key, (pieces, length) = new_key(), upload(megabytes(1))
+    with override_settings(DATA_UPLOAD_MAX_MEMORY_SIZE=1000):
+        assert (send(shop, key, MULTIPART, pieces[:8], length).status, shop.runs) == (400, 0)
+        assert send(shop, key, MULTIPART, pieces, length).status == 201
+
+
+@pytest.mark.parametrize("server_kind", ["django"])
+def test_body_that_the_application_has_made_shorter_has_not_broken_off(shop):
+    def principal(request):
+        request._body = request.body.strip()
+        request._stream = io.BytesIO(request.body)
+        return "someone"
+
+    shop.principal = principal
+    shop.handle(lambda context: None)
+    assert send(shop, new_key(), JSON, [b"{}  "], 4).status == 201
 
 
 def test_endless_response_is_not_collected_beyond_its_limit(shop):

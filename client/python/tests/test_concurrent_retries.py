@@ -13,7 +13,7 @@ import pg_idempotency.django
 @pytest.fixture
 def settings(monkeypatch):
     """The test would run out of patience before this wait_timeout is over."""
-    monkeypatch.setattr(pg_idempotency.django, "_databases", {})  # they keep the settings
+    monkeypatch.setattr(pg_idempotency.django, "_stores", {})  # they keep the settings
     sql("SELECT idempotency_configure('wait_timeout', '1h')")
     sql("SELECT idempotency_configure('error_url', 'https://example.com/errors#{code}')")
     sql(f"ALTER DATABASE {DATABASE} SET lock_timeout = '300ms'")

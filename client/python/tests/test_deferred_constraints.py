@@ -36,7 +36,7 @@ def database(request, monkeypatch):
     with monkeypatch.context() as patch:
         patch.setenv("PGDATABASE", name)
         patch.setitem(django.db.connection.settings_dict, "NAME", name)
-        patch.setattr("pg_idempotency.django._databases", {})
+        patch.setattr("pg_idempotency.django._stores", {})
         yield
         django.db.connection.close()
         sql("DROP TABLE IF EXISTS orders, invoices; DELETE FROM effects; DELETE FROM customers")

@@ -1,8 +1,12 @@
 """Databases and drivers that the package cannot use."""
+import subprocess
+import sys
+
 import flask
 import psycopg2.pool
 import pytest
 import sqlalchemy
+from conftest import ROOT
 from database import DATABASE, effects, insert, new_key, sql
 from django.db import ConnectionHandler, connection, connections
 from services import URL
@@ -73,6 +77,20 @@ def test_key_on_another_database_system_is_refused_by_name(on_sqlite, caplog):
 
     assert [on_sqlite.post(key).status for key in (False, True)] == [201, 500]
     assert "needs PostgreSQL, and this database is sqlite" in caplog.text
+    assert "rule exclude" in caplog.text
+
+
+WITHOUT_GREENLET = """
+import sys
+sys.modules["greenlet"] = None
+import fastapi, pg_idempotency.fastapi, sqlalchemy
+pg_idempotency.fastapi.protect(fastapi.FastAPI(), sqlalchemy.create_engine("sqlite://"), str)
+assert "sqlalchemy.ext.asyncio" not in sys.modules  # SQLAlchemy 2.1 cannot import it then
+"""
+
+
+def test_synchronous_engine_needs_no_greenlet():
+    subprocess.run([sys.executable, "-c", WITHOUT_GREENLET], cwd=ROOT / "client/python", check=True)
 
 
 class Extension:

@@ -360,7 +360,7 @@ def test_limits_of_one_transaction_name_the_rule(start, kind, caplog):
 
 
 def test_database_before_own_commits_gets_the_command(service, kind, caplog, monkeypatch):
-    monkeypatch.setattr("pg_idempotency.django._databases", {})
+    monkeypatch.setattr("pg_idempotency.django._stores", {})
     service.handle(lambda context: None)
     sql("ALTER FUNCTION idempotency_mark RENAME TO renamed")
     try:

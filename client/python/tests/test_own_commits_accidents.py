@@ -5,7 +5,9 @@ import concurrent.futures
 import contextlib
 import contextvars
 import os
+import re
 import threading
+import time
 
 import django.db
 import pytest
@@ -20,7 +22,9 @@ from wire import LOSE_REPLY, LOSE_REQUEST
 
 from pg_idempotency import exchange
 from pg_idempotency._own_commits import exchange as own_commits
+from pg_idempotency._own_commits.connections import Connections
 from pg_idempotency.failure import sqlstate_of
+from pg_idempotency.store import Store
 
 WITH_THREADS = ["django", "flask", "fastapi"]
 STATES = "SELECT CAST(state AS text) FROM idempotency_keys"
@@ -41,6 +45,7 @@ def several_processes(monkeypatch):
 def warm_up(service):
     """The server adds the principal, and the package finds the functions."""
     service.post(key="invalid key \x7f")
+    django.db.connections.close_all()  # as a server does after each request
     sql("INSERT INTO principals VALUES (idempotency_key('user', 'someone')) ON CONFLICT DO NOTHING")
 
 
@@ -189,7 +194,7 @@ def test_retry_in_another_process_waits_for_the_response(wire, service, several_
 
 
 def test_claim_outlives_a_short_ttl(start, kind, several_processes, monkeypatch):
-    monkeypatch.setattr("pg_idempotency.django._databases", {})
+    monkeypatch.setattr("pg_idempotency.django._stores", {})
     pause, key = Pause(), new_key()
     with configured("wait_timeout", "50 ms"):
         service = start(kind, atomic=False, routes={"/**": {"ttl": "10 ms"}})
@@ -217,13 +222,14 @@ def test_lost_call_is_repeated(wire, service, word, fate, monkeypatch):
     assert (retry.is_replay, retry.text, effects()) == (True, first.text, ["hook", "order"])
 
 
-def test_claim_whose_handler_never_ran_is_given_back(wire, service):
+def test_claim_whose_handler_never_ran_is_given_back(wire, service, kind):
     service.handle(lambda context: context.write("order"))
     warm_up(service)
     key = new_key()
+    last_word = b"COMMIT;" if kind == "fastapi-async" else key.encode()  # of the claim
 
     def fate_of(data):
-        if key.encode() not in data:
+        if last_word not in data:
             return "pass"
         wire.go_down()
         return LOSE_REPLY
@@ -304,3 +310,40 @@ def pgbouncer(monkeypatch):
 def test_mark_works_behind_pgbouncer(pgbouncer, service):
     assert is_spent_by(service, lambda context: context.write("order"))
     assert effects() == ["order"]
+
+
+@pytest.mark.parametrize("kind", ["fastapi-async"])
+def test_asyncpg_sends_our_statements_only_in_transactions(wire, service):
+    """It prepares each one in a round trip of its own, after which a pooler can change the server."""
+    service.handle(lambda context: context.mark_effect())
+    assert service.post().status == 201
+    is_in_transaction, calls = False, []
+    for message in wire.sent:
+        if message.startswith(b"Q"):
+            is_in_transaction = b"BEGIN" in message
+        elif re.search(rb"idempotency_(open|mark|close)\(", message):
+            calls.append(is_in_transaction)
+    assert calls == [True, True, True]
+
+
+@pytest.mark.parametrize("kind", ["django", "flask"])
+def test_late_write_between_the_close_and_its_reply_commits(service, monkeypatch):
+    is_closed, has_failed, late = threading.Event(), threading.Event(), []
+    close = Store.close
+
+    def close_slowly(*arguments):
+        reply = close(*arguments)
+        is_closed.set()
+        assert has_failed.wait(PATIENCE)
+        return reply
+
+    @service.handle
+    def handler(context):
+        late.append(in_thread(lambda: is_closed.wait(PATIENCE) and context.write("late")))
+        late[0].add_done_callback(lambda _: has_failed.set())
+
+    monkeypatch.setattr(Store, "close", close_slowly)
+    monkeypatch.setattr(Connections, "pause", lambda *_: has_failed.set() or time.sleep(0))
+    assert service.post().status == 201
+    late[0].result(PATIENCE)
+    assert effects() == ["late"]

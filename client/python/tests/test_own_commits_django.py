@@ -181,6 +181,44 @@ def test_each_way_to_write_marks(service, way, block):
     assert is_spent_by(service, work) == is_spent
 
 
+def host_for_a_monitor(execute, statement, values, many, context):
+    """As Sentry does around each statement."""
+    for native in (context["cursor"].connection, context["connection"].connection):
+        if hasattr(native, "get_dsn_parameters"):
+            native.get_dsn_parameters()
+        assert native.info.host
+    return execute(statement, values, many, context)
+
+
+@pytest.mark.parametrize("block", [contextlib.nullcontext, transaction.atomic])
+def test_monitor_that_looks_at_the_connection_neither_marks_nor_connects(service, block):
+    connected = []
+
+    def receiver(**_):
+        connected.append(True)
+
+    def work(context):
+        connection_created.connect(receiver)
+        with connection.execute_wrapper(host_for_a_monitor), block():
+            context.execute("SELECT count(*) FROM effects")
+        connection_created.disconnect(receiver)
+
+    assert (is_spent_by(service, work), connected) == (False, [])
+
+
+def test_wrapper_that_writes_with_the_driver_marks_and_is_named(service, caplog):
+    def audit(execute, statement, values, many, context):
+        write_with_the_driver(context["cursor"].connection)
+        return execute(statement, values, many, context)
+
+    def work(context):
+        with connection.execute_wrapper(audit):
+            context.execute("SELECT 1")
+
+    assert (is_spent_by(service, work), effects()) == (True, ["order"])
+    assert f"{__name__} used the connection of the driver" in caplog.text
+
+
 def test_receiver_of_connection_created_does_not_mark(service):
     def receiver(connection, **_):
         connection.connection.cursor().execute("SET application_name = 'shop'")

@@ -176,6 +176,7 @@ def test_success_with_a_write_on_an_open_connection_commits_nothing(
     service.handle(lambda context: context.write("first") or leave_open(service, statement))
     assert (service.post(keyed).status, effects()) == (500, [])
     assert "neither committed nor closed" in caplog.text
+    assert "atomic: False" in caplog.text
 
 
 @pytest.mark.parametrize(

@@ -9,9 +9,12 @@ from typing import Any, Callable, ContextManager, Iterator, Mapping, Sequence, T
 
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.backends.utils import CursorWrapper
 
 from pg_idempotency._adapters import private
+from pg_idempotency._adapters.django_lease import Lease
 from pg_idempotency._own_commits.connections import Connections
+from pg_idempotency._own_commits.raw_access import StandIn, mark_for
 from pg_idempotency._own_commits.statements import Call, is_plain_read
 from pg_idempotency._own_commits.watcher import Watcher, active_watcher, watched_by
 from pg_idempotency._sql.driver import Driver, LentCursor, lend
@@ -34,8 +37,9 @@ _lock = threading.Lock()
 
 
 class DjangoConnections(Connections):
-    def __init__(self, using: str) -> None:
-        self._using = using
+    def __init__(self, lease: Lease) -> None:
+        self._lease = lease
+        self._using = lease.using
 
     def watch(self) -> None:
         with _lock:
@@ -56,9 +60,7 @@ class DjangoConnections(Connections):
             return _run_on(second, function)
 
     def release(self) -> None:
-        connection = connections[self._using]
-        if not connection.in_atomic_block:
-            connection.close()
+        self._lease.release()
 
     def end_background_work(self) -> None:
         connections.close_all()
@@ -114,9 +116,8 @@ class WatchedCursor(LentCursor):
     _connection: Any  # of Django
 
     def __getattr__(self, name: str) -> Any:
-        if name == "connection":
-            _before_raw_access(self._connection)
-        return super().__getattr__(name)
+        member = super().__getattr__(name)
+        return _native_for_caller(self._connection, member) if name == "connection" else member
 
     def _execute(self, method: str, arguments: tuple[Any, ...], options: dict[str, Any]) -> Any:
         if method == "execute" and self._has_read(arguments, options):
@@ -190,8 +191,8 @@ class DjangoWatch:
                 watcher.note_failure(error)
             raise
 
-    def before_raw_access(self, connection: Any) -> None:
-        _before_raw_access(connection)
+    def native_for_caller(self, connection: Any, native: Any) -> Any:
+        return _native_for_caller(connection, native)
 
 
 @functools.lru_cache(maxsize=None)  # once, when the first route needs it
@@ -216,8 +217,21 @@ def _statement(connection: Any, text: Text, call: Call) -> ContextManager[None]:
     return watcher.statement(_driver_of(connection), text, call, _has_keys(watcher, connection))
 
 
-def _before_raw_access(connection: Any) -> None:
-    """We would not see what the application does with the connection of the driver."""
-    watcher = _watcher()
-    if watcher is not None and not private.is_called_by(FRAMEWORK, or_method_of=connection):
-        watcher.mark_first()
+def _native_for_caller(connection: Any, native: Any) -> Any:
+    """Monitoring libraries look at the connection around each statement, which must not mark."""
+    if _watcher() is None:
+        return native
+    module = private.calling_module(but=FRAMEWORK, or_method_of=connection)
+    if module is None:
+        return native
+
+    def before_use() -> None:
+        watcher = _watcher()
+        if watcher is not None and module is not None:
+            mark_for(watcher, module)
+
+    # Some functions of psycopg 2 are written in C and refuse a stand-in, so a view does not get one.
+    if hasattr(native, "pgconn") or private.is_inside_method_of(CursorWrapper):
+        return StandIn(native, before_use)
+    before_use()
+    return native

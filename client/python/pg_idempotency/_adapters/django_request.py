@@ -8,12 +8,12 @@ import sys
 from typing import Callable
 
 from django.conf import settings
-from django.core.exceptions import RequestDataTooBig
+from django.core.exceptions import BadRequest, RequestDataTooBig
 from django.http import HttpRequest, QueryDict, UnreadablePostError
 from django.http.multipartparser import MultiPartParserError
 from django.http.request import RawPostDataException
 
-from pg_idempotency._adapters import private
+from pg_idempotency._adapters import private, wsgi_input
 from pg_idempotency._exchange.routes import wsgi_path_of
 from pg_idempotency._fingerprint import bodies, form_parts
 from pg_idempotency._fingerprint.bodies import MULTIPART, URLENCODED, Body
@@ -47,7 +47,7 @@ def has_unread_field(request: HttpRequest) -> bool:
 
 
 def described(request: HttpRequest) -> Request:
-    """Returns the request for the fingerprint. Raises TooLarge or RequestDataTooBig."""
+    """Returns the request for the fingerprint. Raises TooLarge, RequestDataTooBig or BadRequest."""
     request = private.django_plain_request(request)
     _check_length(request)
     rewind(request)  # the authentication may have read it
@@ -58,6 +58,8 @@ def described(request: HttpRequest) -> Request:
     form = _upload_of(request, body) if request.content_type == MULTIPART else None
     if body is not None and body.size == 0 and _is_chunked_on_wsgi(request):
         body = _keep(request, WSGI_INPUT, request.META["wsgi.input"].read, _limit_of(request))
+    if wsgi_input.has_broken_off(request.META):
+        raise BadRequest(wsgi_input.BROKEN_OFF)
     rewind(request)
     return Request(
         method=request.method,

@@ -13,12 +13,14 @@ from typing import Any, Callable, ContextManager, Iterator, Mapping, Sequence
 from django.db import connections, router
 
 from pg_idempotency._adapters import private
+from pg_idempotency._adapters.django_lease import Lease
 from pg_idempotency._sql.driver import Driver, LentCursor
 from pg_idempotency._sql.sql_text import Text, Writes, either_writes
 from pg_idempotency._transaction.batch import Batch, lend_batching
 from pg_idempotency._transaction.guard import Guard
 from pg_idempotency._transaction.savepoints import Work
 from pg_idempotency.log import RequestLog
+from pg_idempotency.store import Store
 from pg_idempotency.transaction import Database, Hook, State, Transaction
 
 HOW_TO_INSTALL = "Add 'pg_idempotency' to INSTALLED_APPS, and run manage.py migrate."
@@ -37,23 +39,27 @@ ROLLBACK_WITHOUT_ATOMIC = (
 
 
 class DjangoDatabase(Database):
+    """An alias as one request sees it."""
+
     has_connection_per_thread = True
 
-    def __init__(self, using: str) -> None:
-        super().__init__(HOW_TO_INSTALL)
-        self.using = using
+    def __init__(self, store: Store, lease: Lease) -> None:
+        super().__init__(store)
+        self.lease = lease
 
     @property
     def vendor(self) -> str:
-        return str(connections[self.using].vendor)
+        return str(connections[self.lease.using].vendor)
+
+    @property
+    def has_lost_session(self) -> bool:
+        return self.lease.is_lost
 
     def transaction(self, log: RequestLog) -> Transaction:
         return DjangoTransaction(self, log)
 
     def release_connection(self) -> None:
-        connection = connections[self.using]
-        if not connection.in_atomic_block and not private.django_is_lent(connection):
-            connection.close()
+        self.lease.release()
 
 
 class DjangoTransaction(Transaction):
@@ -62,7 +68,8 @@ class DjangoTransaction(Transaction):
     def __init__(self, database: DjangoDatabase, log: RequestLog) -> None:
         # A step can run inside of another one, so each has names of its own.
         super().__init__(database.store, log, f"idempotency_{secrets.token_hex(4)}")
-        self._connection = connections[database.using]
+        self._lease = database.lease
+        self._connection = connections[database.lease.using]
         self._driver: Driver | None = None
         self._work: Work | None = None  # None in autocommit mode
         self._is_autocommit = True
@@ -129,7 +136,7 @@ class DjangoTransaction(Transaction):
         except Exception:  # the end of the connection rolls back and releases the locks
             self._driver.dbapi.close()
             if not private.django_is_lent(self._connection):
-                self._connection.close()
+                self._lease.discard()
 
     # Django calls the following methods in place of those of the driver.
 

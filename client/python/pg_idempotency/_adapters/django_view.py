@@ -13,6 +13,7 @@ from django.db import DatabaseError, InterfaceError
 from django.http import Http404, HttpRequest, HttpResponse
 
 from pg_idempotency._adapters import django_request, hang_ups, private
+from pg_idempotency._adapters.django_lease import Lease
 from pg_idempotency._exchange.messages import HandlerResponse, KeyedRequest, Response, WholeBody
 from pg_idempotency._exchange.messages import name_of_cookie
 from pg_idempotency._exchange.runner import run_blocking
@@ -45,9 +46,11 @@ class View:
         self,
         request: HttpRequest,
         exchange: Exchange[HttpResponse],
+        lease: Lease,
         get_response: Callable[[HttpRequest], HttpResponse],
     ):
         self.exchange = exchange
+        self.lease = lease
         self.form_keys: list[str] = []
         self.is_reached = False
         self.reason_to_ignore: str | None = None  # a warning, if the request has a key

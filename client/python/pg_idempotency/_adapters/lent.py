@@ -15,10 +15,9 @@ from pg_idempotency._adapters import private
 from pg_idempotency._sql.driver import Hidden, is_server_side
 from pg_idempotency._sql.sql_text import Text, Writes, either_writes
 from pg_idempotency._transaction.batch import Batch, lend_batching
-from pg_idempotency._transaction.guard import Guard
+from pg_idempotency._transaction.guard import Guard, unservable
 from pg_idempotency._transaction.local_state import ISOLATION_LEVELS, is_stricter, isolation_level
 from pg_idempotency._transaction.savepoints import Work
-from pg_idempotency.failure import Doomed
 from pg_idempotency.transaction import State, Transaction
 
 if TYPE_CHECKING:
@@ -152,7 +151,7 @@ class LentConnection(private.SQLAlchemyAdapter):
 
     def commit(self) -> None:
         if self._has_lost_writes:
-            raise Doomed(TOO_LATE)
+            raise unservable(TOO_LATE)
         if self._own is not None:
             self._own.commit()
         self._commit_driver_in_autocommit_mode()
@@ -216,7 +215,7 @@ class LentConnection(private.SQLAlchemyAdapter):
     def _connect_alone(self) -> None:
         self._lender.transaction.refuse_if_abandoned()
         if self._has_lost_writes:
-            raise Doomed(TOO_LATE)
+            raise unservable(TOO_LATE)
         self._scheduler.wait_for_request()
         self._own = self._lender.engine.raw_connection()
 
@@ -225,7 +224,7 @@ class LentConnection(private.SQLAlchemyAdapter):
         work.uses_driver = self._uses_driver
         self._scheduler.wait_for_connection(work)
         if work is not self._work:
-            raise Doomed(TOO_LATE)
+            raise unservable(TOO_LATE)
         work.writes = either_writes(work.writes, writes)
         return work
 
@@ -276,7 +275,7 @@ class LentConnection(private.SQLAlchemyAdapter):
         self, text: Text, batch: Batch | None = None, has_cursor: bool = False
     ) -> Iterator[str | None]:
         if not self._lender.is_lent():
-            raise Doomed(TOO_LATE)
+            raise unservable(TOO_LATE)
         self._commit_driver_in_autocommit_mode()
         self._work_of_driver = None
         # The rollback of another task would end a row lock or a server-side cursor.

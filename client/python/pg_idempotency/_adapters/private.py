@@ -10,6 +10,7 @@ import contextlib
 import functools
 import inspect
 import sys
+from types import FrameType
 from typing import TYPE_CHECKING, Any, Callable, ContextManager, Iterator, Mapping, Protocol
 
 if TYPE_CHECKING:
@@ -19,20 +20,36 @@ if TYPE_CHECKING:
     from starlette.types import Receive, Send
 
 
-def is_called_by(packages: tuple[str, ...], or_method_of: object = None) -> bool:
-    """Whether the nearest caller outside of our package belongs to one of these.
+def calling_module(but: tuple[str, ...] = (), or_method_of: object = None) -> str | None:
+    """The module of the nearest caller. Returns None if it belongs to one of those packages."""
+    frame = next(_callers(), None)
+    if frame is None:  # the framework has started a greenlet for us
+        return None
+    module = _module_of(frame)
+    if module.partition(".")[0] in but:
+        return None
+    is_method = or_method_of is not None and frame.f_locals.get("self") is or_method_of
+    return None if is_method else module
 
-    Wrappers that only pass an attribute on do not count.
-    """
+
+def is_inside_method_of(kind: type) -> bool:
+    """Whether such a method is among the callers, or a function that has replaced one."""
+    methods = (frame for frame in _callers() if "self" in frame.f_code.co_varnames[:1])
+    return any(issubclass(type(frame.f_locals.get("self")), kind) for frame in methods)
+
+
+def _callers() -> Iterator[FrameType]:
+    """Those outside of our package. Wrappers that only pass an attribute on do not count."""
     frame = inspect.currentframe()
     while frame is not None:
-        package = frame.f_globals.get("__name__", "").partition(".")[0]
-        if package != "pg_idempotency" and frame.f_code.co_name != "__getattr__":
-            if package in packages:
-                return True
-            return or_method_of is not None and frame.f_locals.get("self") is or_method_of
+        is_ours = _module_of(frame).partition(".")[0] == "pg_idempotency"
+        if not is_ours and frame.f_code.co_name != "__getattr__":
+            yield frame
         frame = frame.f_back
-    return True  # the framework has started a greenlet for us
+
+
+def _module_of(frame: FrameType) -> str:
+    return str(frame.f_globals.get("__name__", ""))
 
 
 # Django
@@ -171,8 +188,8 @@ class DjangoWatch(Protocol):
     def connecting(self) -> ContextManager[None]:
         """Encloses connect()."""
 
-    def before_raw_access(self, connection: Any) -> None:
-        """Somebody reads connection.connection, which is not None."""
+    def native_for_caller(self, connection: Any, native: Any) -> Any:
+        """Returns what a reader of connection.connection gets, unless that is None."""
 
 
 def django_watch(kind: Any, watch: DjangoWatch) -> None:
@@ -195,9 +212,8 @@ def django_watch(kind: Any, watch: DjangoWatch) -> None:
         on_commit(self, func, *arguments, **options)
 
     def get_native(self: Any) -> Any:
-        if django_native(self) is not None:
-            watch.before_raw_access(self)
-        return django_native(self)
+        native = django_native(self)
+        return None if native is None else watch.native_for_caller(self, native)
 
     def set_native(self: Any, native: Any) -> None:
         vars(self)["connection"] = native
@@ -213,6 +229,11 @@ def django_watch(kind: Any, watch: DjangoWatch) -> None:
 def django_native(connection: Any) -> Any:
     """connection.connection, without telling the watch."""
     return vars(connection).get("connection")
+
+
+def django_awaits_health_check(connection: Any) -> bool:
+    """With CONN_HEALTH_CHECKS, that tells that this request has not used it yet."""
+    return getattr(connection, "health_check_enabled", False) and not connection.health_check_done
 
 
 def django_is_lent(connection: Any) -> bool:

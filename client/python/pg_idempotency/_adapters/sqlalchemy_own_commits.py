@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+import asyncio
 import functools
 import os
 import threading
-from typing import Any, Callable, TypeVar
+from typing import Any, Callable, Mapping, Sequence, TypeVar
 
 from sqlalchemy import event, text
 from sqlalchemy.engine import Engine
 from sqlalchemy.orm import Session
+from sqlalchemy.util import await_only
 
 from pg_idempotency._adapters import private
 from pg_idempotency._own_commits.connections import Connections
+from pg_idempotency._own_commits.raw_access import mark_for
 from pg_idempotency._own_commits.statements import Call
 from pg_idempotency._own_commits.watcher import Watcher, active_watcher, watched_by
 from pg_idempotency._sql.driver import Driver
@@ -66,9 +69,23 @@ class EngineConnections(Connections):
                 self._is_watching = True
 
     def run_alone(self, function: Callable[[Query], T]) -> T:
+        # asyncpg prepares a statement in a round trip of its own. Only a transaction keeps a pooler
+        # such as PgBouncer from choosing another server for the next one.
+        level = "READ COMMITTED" if self._engine.dialect.driver == "asyncpg" else "AUTOCOMMIT"
         with self._engine_for_us().connect() as connection:
-            alone = connection.execution_options(isolation_level="AUTOCOMMIT")
-            return function(lambda sql, values: list(alone.execute(text(sql), dict(values))))
+            alone = connection.execution_options(isolation_level=level)
+
+            def query(sql: str, values: Mapping[str, object]) -> Sequence[Sequence[Any]]:
+                with alone.begin():
+                    return list(alone.execute(text(sql), dict(values)))
+
+            return function(query)
+
+    def pause(self, seconds: float) -> None:
+        if self.is_async:
+            await_only(asyncio.sleep(seconds))
+        else:
+            super().pause(seconds)
 
     def is_for(self, engine: Engine) -> bool:
         """The results of engine.execution_options() have the same dialect."""
@@ -156,12 +173,12 @@ class EngineWatch:
     def before_raw_access(self, engine: Engine) -> None:
         """We would not see what the application does with the connection of the driver."""
         watcher = _watcher_for(engine)
-        if watcher is None or private.is_called_by(FRAMEWORK):
+        if watcher is None or (module := private.calling_module(but=FRAMEWORK)) is None:
             return
         if engine.dialect.is_async and not private.sqlalchemy_can_await():
             warn_once(watcher.action, UNSEEN_DRIVER)
         else:
-            watcher.mark_first()
+            mark_for(watcher, module)
 
 
 def _watcher_for(engine: Engine) -> Watcher | None:

@@ -23,6 +23,7 @@ from pg_idempotency.store import Facts, Reply
 from pg_idempotency.transaction import Database, Hook, Transaction
 
 TIMED_OUT = "a timeout has responded for the handler, so its writes are rolled back"
+LOST_SESSION = "the connection is lost, and a new one would lack what earlier code has set on it"
 OBJECTS_MAX = 200
 # Other private attributes are caches or services. These lead to the models of Django.
 WATCHED_PRIVATE = ("_wrapped", "_state", "_prefetched_objects_cache")

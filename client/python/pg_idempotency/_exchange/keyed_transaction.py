@@ -18,7 +18,8 @@ from pg_idempotency.transaction import Database, Transaction
 
 NO_STATEMENT = (
     "ran no statement in its transaction. If it wrote to the database, it used another connection, "
-    "and a retry can write again."
+    "and a retry can write again. If it took that connection before the key was claimed, give the "
+    "route the rule atomic: False."
 )
 
 T = TypeVar("T")
@@ -102,6 +103,8 @@ class KeyedTransaction(Generic[T]):
             number += 1
 
     def _may_run(self) -> bool:
+        if self._database.has_lost_session:
+            return False
         return not self._has_run or self._may_run_again()
 
     async def _attempt(self, attempt: Attempt[T], operation: Operation[T] | None) -> Outcome[T]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import abc
+import time
 from typing import Callable, TypeVar
 
 from pg_idempotency.store import Query
@@ -25,8 +26,12 @@ class Connections(abc.ABC):
         """Whether the handler would run in a transaction that somebody else commits after it."""
         return False
 
+    def pause(self, seconds: float) -> None:
+        """Waits where a statement of the handler would."""
+        time.sleep(seconds)
+
     def release(self) -> None:
-        """Gives back the connection that run_alone() has kept. No handler is running."""
+        """Gives back a connection that the handler will not miss. No handler is running."""
 
     def end_background_work(self) -> None:
         """Closes the connections that belong to its thread."""

@@ -9,7 +9,8 @@ from typing import Awaitable, Callable, Generic, TypeVar
 
 from pg_idempotency import retry
 from pg_idempotency._exchange import messages
-from pg_idempotency._exchange.handler import Attempt, Handler, Handling, Outcome, Unavailable
+from pg_idempotency._exchange.handler import LOST_SESSION, Attempt, Handler, Handling, Outcome
+from pg_idempotency._exchange.handler import Unavailable
 from pg_idempotency._exchange.messages import R, HandlerResponse
 from pg_idempotency._own_commits.connections import Connections
 from pg_idempotency._own_commits.watcher import Watcher, watched_by
@@ -64,6 +65,8 @@ class OwnCommits(Generic[R]):
         watcher = self.watcher = Watcher(self._connections, marks, self._log.action)
         self._log.report("started")
         try:
+            if self._handling.database.has_lost_session:
+                raise Unavailable(LOST_SESSION)
             with watched_by(watcher):
                 response = await handler()
             facts = await self._facts_of(response, watcher)
@@ -185,6 +188,7 @@ class OwnCommits(Generic[R]):
                 await self._handling.run_hooks()
 
         watcher.stop(after_seconds=takeover_seconds + BACKGROUND_SECONDS)
+        watcher.is_closing = True
         try:
             return await close(CLOSE_SECONDS)
         except Unavailable:
@@ -192,6 +196,8 @@ class OwnCommits(Generic[R]):
             self._in_background(close_later)
         except Exception as error:
             self._log.error(NOT_CLOSED, error)
+        finally:
+            watcher.is_closing = False
         return NO_REPLY
 
     async def _close_once(self, claim: str, facts: Facts) -> Reply:

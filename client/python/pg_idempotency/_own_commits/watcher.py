@@ -39,6 +39,8 @@ SELECT 1 WHERE CASE
 END"""
 CONNECTION_FAILURE = "08006"
 FAILED_TRANSACTION = "25P02"
+KEY_IS_NOT_OURS = "IK008"
+CLOSE_PATIENCE = 5.0  # seconds. The close may itself be waiting for the caller.
 
 _current: contextvars.ContextVar[Watcher | None] = contextvars.ContextVar("watcher", default=None)
 
@@ -66,6 +68,7 @@ class Watcher:
         self.connections = connections
         self.action = action
         self.sqlstates: set[str] = set()  # of the statements of the handler that have failed
+        self.is_closing = False  # the reply of idempotency_close is still to come
         self._marks = marks
         self._deadline = math.inf
         self._writing: set[int] = set()  # the ids of connections with a write that is not committed
@@ -94,7 +97,7 @@ class Watcher:
             except Exception as error:
                 decision = retry.decide(DatabaseFailure(error, looks_lost(error)))
                 is_last = decision is not retry.Decision.RUN_AGAIN or number == retry.ATTEMPTS
-                if is_last and self.is_active:
+                if is_last and self._is_active_after_close():
                     self.note_failure(error)
                     raise
 
@@ -135,6 +138,13 @@ class Watcher:
         elif looks_lost(error):
             self.sqlstates.add(CONNECTION_FAILURE)
 
+    def _is_active_after_close(self) -> bool:
+        """The mark of late work fails as soon as the key is closed, maybe before we know that."""
+        deadline = time.monotonic() + CLOSE_PATIENCE
+        while self.is_closing and self.is_active and time.monotonic() < deadline:
+            self.connections.pause(0.005)
+        return self.is_active
+
     def _treatment_of(self, driver: Driver, text: Text, call: Call) -> Treatment:
         if not self.is_active:
             return Treatment.UNTOUCHED
@@ -156,6 +166,9 @@ class Watcher:
                 is_marked = has_written and has_keys
             except Exception as error:
                 has_written, is_marked = _has_written_despite(error, driver), False
+                # On another connection, that mark could wait for a lock of this transaction.
+                if sqlstate_of(error) == KEY_IS_NOT_OURS and self._is_active_after_close():
+                    raise
             if has_written and not is_marked:
                 self.mark_first()
             if not driver.has_left_transaction:

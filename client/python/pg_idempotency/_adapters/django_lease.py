@@ -1,0 +1,50 @@
+"""The connection of Django in one request, and whether the package may close it."""
+
+from __future__ import annotations
+
+from typing import Any, Callable, ContextManager
+
+from django.db import connections
+
+from pg_idempotency._adapters import private
+from pg_idempotency._sql.sql_text import Writes, text_of
+
+
+class Lease:
+    """A request that waits closes its connection, unless earlier code may have prepared it.
+
+    A new session would lack the search_path or the role of a tenant, and the view would not notice.
+    """
+
+    def __init__(self, using: str) -> None:
+        self.using = using
+        self.is_lost = False  # the prepared session has ended
+        connection = connections[using]
+        is_unused = private.django_awaits_health_check(connection)
+        self._prepared = None if is_unused else private.django_native(connection)
+
+    def watching_authentication(self) -> ContextManager[None]:
+        """Reading a user leaves a new connection to us, but any other statement may prepare it."""
+        watching: ContextManager[None] = connections[self.using].execute_wrapper(self._execute)
+        return watching
+
+    def release(self) -> None:
+        connection = connections[self.using]
+        if connection.in_atomic_block or private.django_is_lent(connection):
+            return
+        if not self._is_prepared() or getattr(self._prepared, "closed", False):
+            self.discard()
+
+    def discard(self) -> None:
+        """Closes the connection in any case."""
+        self.is_lost |= self._is_prepared()
+        connections[self.using].close()
+
+    def _is_prepared(self) -> bool:
+        native = private.django_native(connections[self.using])
+        return native is not None and native is self._prepared
+
+    def _execute(self, execute: Callable[..., Any], sql: object, *arguments: Any) -> Any:
+        if not isinstance(sql, str) or text_of(sql).writes is not Writes.NO:
+            self._prepared = private.django_native(connections[self.using])
+        return execute(sql, *arguments)
