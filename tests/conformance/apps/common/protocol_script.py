@@ -124,19 +124,27 @@ class EngineScript(Script):
         self._engine = engine
         self._connection = None
 
+    def has_autocommit(self):
+        """Whether a statement with own commits can run without a transaction."""
+        return True
+
+    def connect(self):
+        return self._engine.connect()
+
     @contextlib.contextmanager
     def transaction(self):
         outer = self._connection
-        with outer.begin_nested() if outer else self._engine.begin() as begun:
-            self._connection = outer or begun
-            try:
-                yield
-            finally:
-                self._connection = outer
+        with contextlib.nullcontext(outer) if outer else self.connect() as connection:
+            with connection.begin_nested() if outer else connection.begin():
+                self._connection = connection
+                try:
+                    yield
+                finally:
+                    self._connection = outer
 
     def execute(self, statement):
-        if self._connection is None and self._route.startswith("own"):
-            with self._engine.connect() as connection:
+        if self._connection is None and self._route.startswith("own") and self.has_autocommit():
+            with self.connect() as connection:
                 return _value_of(
                     connection.execution_options(isolation_level="AUTOCOMMIT"), statement
                 )

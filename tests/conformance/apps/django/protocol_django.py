@@ -7,6 +7,7 @@ import json
 import os
 
 import django
+import monitoring
 from django.conf import settings
 
 settings.configure(
@@ -14,10 +15,11 @@ settings.configure(
     DATABASES={
         "default": {"ENGINE": "django.db.backends.postgresql", "NAME": os.environ["PGDATABASE"]}
     },
-    MIDDLEWARE=[f"{__name__}.Keyed"],
+    MIDDLEWARE=[f"{__name__}.preparing", f"{__name__}.Keyed"],
     ROOT_URLCONF=__name__,
     SECRET_KEY="tests",
 )
+monitoring.start("Django", "Psycopg")
 django.setup()
 
 from django.core.wsgi import get_wsgi_application
@@ -27,6 +29,17 @@ from django.urls import path
 from protocol_script import ROUTES, RULES, Script, for_route, location
 
 from pg_idempotency.django import IdempotencyMiddleware
+
+
+def preparing(get_response):
+    """Django closes the connection after each request, so there is nothing to reset."""
+
+    def middleware(request):
+        if "Prepare" in request.headers:
+            connection.cursor().execute(request.headers["Prepare"])
+        return get_response(request)
+
+    return middleware
 
 
 class Keyed(IdempotencyMiddleware):

@@ -4,19 +4,26 @@ gunicorn --worker-class uvicorn.workers.UvicornWorker protocol_fastapi:app
 """
 import os
 
-from fastapi import FastAPI, Request, Response
+import fastapi
+import monitoring
+import sqlalchemy.ext.asyncio
+from fastapi import Request, Response
 from protocol_script import ROUTES, RULES, EngineScript, for_route, location
-from sqlalchemy.ext.asyncio import create_async_engine
 from sqlalchemy.util import await_only, greenlet_spawn
 
 from pg_idempotency.fastapi import idempotency
 
-app = FastAPI()
-engine = create_async_engine(
+# Behind a pooler, a prepared statement does not outlast its transaction.
+POOLED = {"statement_cache_size": 0, "prepared_statement_cache_size": 0}
+HAS_POOLER = bool(os.environ.get("POOLER"))
+
+monitoring.start("FastAPI", "SQLAlchemy", "AsyncPG")
+app = fastapi.FastAPI()
+engine = sqlalchemy.ext.asyncio.create_async_engine(
     "postgresql+asyncpg://",
     pool_size=4,
     max_overflow=0,
-    connect_args={"host": os.environ["PGHOST"]},
+    connect_args={"host": os.environ["PGHOST"], **(POOLED if HAS_POOLER else {})},
 )
 _, app.router.route_class = idempotency(
     engine,
@@ -35,6 +42,9 @@ class FastAPIScript(EngineScript):
     def __init__(self, request, route):
         super().__init__(engine.sync_engine, request.idempotency, route, request.headers["Script"])
         self._request = request
+
+    def has_autocommit(self):
+        return not HAS_POOLER  # it could run the statement elsewhere than asyncpg has prepared it
 
     def take(self, member):
         return await_only(self._request.json()).pop(member)

@@ -2,14 +2,19 @@
 
 gunicorn --threads 64 protocol_flask:app
 """
-from flask import Flask, Response, request
+import contextlib
+
+import flask
+import monitoring
+import sqlalchemy
+from flask import Response, g, request
 from protocol_script import ROUTES, RULES, EngineScript, for_route, location
-from sqlalchemy import create_engine
 
 from pg_idempotency.flask import idempotency
 
-app = Flask(__name__)
-engine = create_engine("postgresql+psycopg2://", pool_size=4, max_overflow=0)
+monitoring.start("Flask", "SQLAlchemy", "Psycopg2")
+app = flask.Flask(__name__)
+engine = sqlalchemy.create_engine("postgresql+psycopg2://", pool_size=4, max_overflow=0)
 idempotency(
     app,
     engine,
@@ -22,7 +27,28 @@ idempotency(
 )
 
 
+@app.before_request
+def prepare():
+    if "Prepare" in request.headers:
+        g.connection = engine.connect()
+        with g.connection.begin():
+            g.connection.exec_driver_sql(request.headers["Prepare"])
+
+
+@app.teardown_request
+def give_back(error):
+    if "connection" in g:
+        with g.connection, g.connection.begin():
+            g.connection.exec_driver_sql("RESET search_path")
+
+
 class FlaskScript(EngineScript):
+    def has_autocommit(self):
+        return "connection" not in g  # that mode would last for the whole request
+
+    def connect(self):
+        return contextlib.nullcontext(g.connection) if "connection" in g else super().connect()
+
     def take(self, member):
         return request.json.pop(member)
 
