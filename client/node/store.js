@@ -75,8 +75,7 @@ const textsFor = (schema) => ({
   settings: `SELECT 1000 * extract(epoch FROM coalesce(
       nullif(current_setting('lock_timeout')::interval, '0'),
       ${schema}.idempotency_setting('wait_timeout')::interval)),
-    ${schema}.idempotency_setting('error_url'),
-    pg_catalog.to_regclass('pg_catalog.pg_dist_object') IS NOT NULL`,
+    ${schema}.idempotency_setting('error_url')`,
 });
 
 /**
@@ -103,8 +102,6 @@ class Store {
   waitTimeout = 10_000;
   /** @type {string | null} The address of a problem, with {code} in it. */
   errorUrl = null;
-  /** Whether the database has the extension citus. */
-  isOnCitus = false;
 
   /**
    * Begins the transaction, and claims the key. This waits if another request is using that key.
@@ -214,10 +211,9 @@ class Store {
     const schema = await findSchema(connection, 'idempotency_open');
     if (!schema) throw installationError(NO_FUNCTIONS);
     const texts = textsFor(schema);
-    const [[waitTimeout, errorUrl, isOnCitus]] = await connection.run([{ text: texts.settings }]);
+    const [[waitTimeout, errorUrl]] = await connection.run([{ text: texts.settings }]);
     this.waitTimeout = Number(waitTimeout);
     this.errorUrl = errorUrl;
-    this.isOnCitus = isOnCitus === 't';
     this.#texts = texts;
     return texts;
   }

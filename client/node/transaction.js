@@ -5,12 +5,12 @@ const { AsyncLocalStorage } = require('node:async_hooks');
 const { Connection } = require('./transaction/connection.js');
 const { RunningCursor } = require('./transaction/cursor.js');
 const { DeferredConstraints } = require('./transaction/deferred.js');
-const { isCursor } = require('./postgres/driver.js');
+const { QueryReplaced, isCursor } = require('./postgres/driver.js');
 const { Guard, statementsOf } = require('./transaction/guard.js');
 const { Link, OVER } = require('./transaction/link.js');
 const { Savepoints } = require('./transaction/savepoints.js');
 const { Scheduler } = require('./transaction/scheduler.js');
-const { Session } = require('./transaction/session.js');
+const { Session, limitError, reasons } = require('./transaction/session.js');
 const { withResolvers, within } = require('./waiting.js');
 
 /** @typedef {import('./postgres/driver.js').Statement} Statement */
@@ -138,11 +138,7 @@ class Transaction {
     this.#closeIfFinished();
     while (this.#state === 'finishing') {
       await within(PATIENCE, new Promise((resolve) => (this.#onClosing = () => resolve(true))));
-      if (this.hasBeenQuiet(PATIENCE)) {
-        throw new Error(
-          'pg-idempotency: the handler has responded, but did not end its transaction',
-        );
-      }
+      if (this.hasBeenQuiet(PATIENCE)) throw limitError(reasons.unendedTransaction);
     }
   }
 
@@ -306,13 +302,18 @@ class Transaction {
   }
 
   /**
-   * Ends a transaction that a client has left open at its release.
+   * The handler has released a client. This ends a transaction that it has left open.
    * @param {Link} link
    */
-  rollBack(link) {
-    if (this.isInTransaction(link) || this.#scheduler.hasBegin) {
-      this.query(link, ['ROLLBACK']).catch(() => {});
-    }
+  onRelease(link) {
+    const { connection } = this;
+    const mayBeOpen = this.isInTransaction(link) || this.#scheduler.hasBegin;
+    if (this.queries === 'run' && mayBeOpen)
+      this.#scheduler.add({ link, run: () => this.#guard.rollBackReleased(link) }).catch(() => {});
+    // A link that is still in use would take the notes of the others for its own.
+    if (!connection.isTaken || this.#links.some(({ isReleased }) => !isReleased)) return;
+    for (const one of this.#links) one.leaveNotesOn(connection.driver.client);
+    this.#links = this.#links.filter(({ holdsLock }) => holdsLock);
   }
 
   /**
@@ -331,7 +332,9 @@ class Transaction {
   /** @type {import('./transaction/guard.js').Send} */
   #send(link, before, query, after) {
     if (isCursor(query[0])) return this.#sendCursor(link, before, query);
-    return this.connection.send(before, query, after);
+    return this.connection.send(before, query, after).catch((error) => {
+      throw error instanceof QueryReplaced ? this.session.doom(error) : error;
+    });
   }
 
   /** @type {import('./transaction/guard.js').Send} */

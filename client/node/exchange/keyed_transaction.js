@@ -100,7 +100,7 @@ class KeyedRequest {
       const status = result === 'passed' ? undefined : result.status;
       const text =
         `redirects with ${status} after a write, which cannot be stored. ` +
-        'Redirect with 303 and a Location.';
+        'Redirect with 303 and a Location, or give the route the rule atomic: false.';
       throw route.logged(route.error(text, { cause: error }));
     }
   }

@@ -137,8 +137,7 @@ class OwnCommitsRequest {
     const { store, shortTransactions } = this.#parts.shared;
     const call = store.markCallOf(claim);
     const alone = () => shortTransactions.runBesideHandler([{ text: `SELECT ${call(true)}` }]);
-    const { isOnCitus } = store;
-    return new Attempt({ call, alone: () => this.#withAttempts(alone), isOnCitus });
+    return new Attempt({ call, alone: () => this.#withAttempts(alone) });
   }
 
   /**

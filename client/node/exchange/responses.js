@@ -232,7 +232,8 @@ function warnIfIdle(route, transaction, response) {
   if (transaction.isUsed || response.status > 303 || isPageWithForm(response)) return;
   route.warn(
     'ran no statement in its transaction. If it writes to the database, use the pool that ' +
-      'idempotency() returns, and AsyncResource.bind() for functions that a shared queue calls.',
+      'idempotency() returns, and AsyncResource.bind() for functions that a shared queue calls. ' +
+      'If earlier middleware takes its client, give the route the rule atomic: false.',
   );
 }
 

@@ -6,7 +6,6 @@
  * @typedef {object} Mark
  * @property {(always: boolean) => string} call the SQL expression that marks in a transaction
  * @property {() => Promise<unknown>} alone marks in a transaction of its own
- * @property {boolean} isOnCitus
  */
 
 class Attempt {
@@ -29,10 +28,6 @@ class Attempt {
 
   get isWatched() {
     return performance.now() < this.#watchedUntil;
-  }
-
-  get isOnCitus() {
-    return this.#mark.isOnCitus;
   }
 
   get hasResponded() {

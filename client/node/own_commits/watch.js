@@ -2,6 +2,7 @@
 // Watches the clients of a pool, and adds the mark to each commit of a handler until one has written.
 // All other queries pass through.
 const {
+  QueryReplaced,
   Wire,
   failCursor,
   isCursor,
@@ -149,23 +150,25 @@ class WatchedClient {
   async #commit(attempt, query) {
     const mark = `SELECT WHERE ${attempt.markCall(this.#hasNotified)}`;
     const commands = [...BEFORE_MARK, mark, 'COMMIT'];
-    // BEGIN takes the statement before it into the transaction. If that fails, none is left open.
-    // But a worker of Citus would have committed that statement by then.
-    const beginsFirst = query && attempt.isOnCitus;
-    if (beginsFirst) await this.#send('BEGIN');
+    // BEGIN has to come first, because a worker of Citus commits a statement outside of a block at once.
     const { result, tags, error } = await (query
-      ? this.#wire.runAfter(query, beginsFirst ? commands : ['BEGIN', ...commands])
+      ? this.#wire.beginAndRun(query, commands)
       : this.#wire.run(commands));
 
     if (tags.at(-1) === 'COMMIT' && tags.at(-2) === YES) attempt.stopWatching();
     if (!error) return result;
     // The server is still at work, and the handler has asked not to wait for it.
     if (isDriverTimeout(error)) {
-      if (beginsFirst) this.#wire.rollBackAfterwards();
+      if (query) this.#wire.rollBackAfterwards();
       throw error;
     }
+    // The copy may have committed a write.
+    if (error instanceof QueryReplaced) await attempt.markAlone().catch(ignore);
     const hasStatementFailed = query && tags.length === 0;
-    if (hasStatementFailed && !beginsFirst) throw error;
+    if (hasStatementFailed) {
+      await this.#wire.run(['ROLLBACK']);
+      throw error;
+    }
     const hasMarkFailed = tags.at(-1) === 'SAVEPOINT';
     if (!hasMarkFailed) return this.#rollBackAndThrow(error);
 

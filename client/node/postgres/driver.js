@@ -43,6 +43,17 @@ const NO_TIMEOUT = 2 ** 31 - 1;
 // Several statements, or a COPY.
 const NEEDS_SIMPLE_PROTOCOL = /;\s*\S|\bfrom\s+stdin\b/i;
 
+/** The driver has run a copy of a query of ours, without the commands around it. */
+class QueryReplaced extends Error {
+  constructor() {
+    super(
+      'pg-idempotency: something that wraps client.query(), such as a monitoring library, has ' +
+        'replaced a query object by a copy, so this package cannot protect that query. ' +
+        'Make it pass on objects that have a method submit(), or turn it off for pg.',
+    );
+  }
+}
+
 /**
  * @param {any} connection
  * @param {string[]} commands
@@ -155,6 +166,7 @@ function sharingQueryClass(Query) {
     tag;
     /** @type {string[]} Those of the commands after it. */
     tags = [];
+    isSubmitted = false;
 
     /**
      * @param {Query} query
@@ -166,6 +178,8 @@ function sharingQueryClass(Query) {
       this.#commands = commands;
       this.#ahead = commands.before.length;
       this.text = text;
+      // To add its SQL comment, OpenTelemetry replaces a query whose name is undefined by a copy.
+      this.name ??= null;
       this.query_timeout = query[0].query_timeout;
     }
 
@@ -175,6 +189,7 @@ function sharingQueryClass(Query) {
 
     /** @param {any} connection */
     submit(connection) {
+      this.isSubmitted = true;
       // The simple protocol, which this query would have used, has no binary results.
       if (!super.requiresPreparation()) this.binary = false;
       this.requiresPreparation = () => true;
@@ -242,9 +257,12 @@ function runSharing({ client, send }, ...args) {
   sharingClasses.set(Query, Sharing);
   const sharing = new Sharing(...args);
   return new Promise((resolve) => {
-    send.call(client, sharing, (/** @type {unknown} */ error) =>
-      resolve({ tag: sharing.tag, tags: sharing.tags, result: sharing.result, error }),
-    );
+    send.call(client, sharing, (/** @type {unknown} */ error) => {
+      const { tag, tags, result, isSubmitted, callback } = sharing;
+      // The client gives its callback to a query before it refuses that or gives up on it.
+      const isOurs = isSubmitted || (error && callback);
+      resolve({ tag, tags, result, error: isOurs ? error : new QueryReplaced() });
+    });
   });
 }
 
@@ -317,13 +335,12 @@ class Driver {
   }
 
   /**
-   * Whether commands can go before a query in its round trip. A query with a name can follow them
-   * only once the server has it, because the client would take their replies for its own.
+   * Whether commands can go before a query in its round trip.
    * @param {Query} query
    */
   canFollow(query) {
     const { name, text } = query[0] ?? {};
-    return canLead(query) && (!name || this.client.connection.parsedStatements[name] === text);
+    return canLead(query) && needsNoParse(this.client, name, text);
   }
 
   /**
@@ -421,14 +438,19 @@ class Wire {
   }
 
   /**
-   * Runs a plain query and then commands, in one round trip. The result is that of the query.
+   * Runs BEGIN, a plain query and then commands, in one round trip if the query allows that. The
+   * result is that of the query.
    * @param {Query} query
-   * @param {string[]} commands
+   * @param {string[]} after
    * @returns {Promise<Outcome>}
    */
-  runAfter(query, commands) {
-    const via = { client: this.#client, send: this.#send };
-    return runSharing(via, query, this.shapeOf(query).text ?? '', { before: [], after: commands });
+  async beginAndRun(query, after) {
+    const client = this.#client;
+    const text = this.shapeOf(query).text ?? '';
+    const isShared = hasValidValues(query) && needsNoParse(client, query[0].name, text);
+    if (!isShared) await this.#send('BEGIN');
+    const before = isShared ? ['BEGIN'] : [];
+    return runSharing({ client, send: this.#send }, query, text, { before, after });
   }
 }
 
@@ -455,14 +477,30 @@ function withoutCallback([first, second, third]) {
 const newClientOf = (pool) => new pool.Client(pool.options);
 
 /**
- * Whether commands can go after a query in its round trip. The client refuses some queries before it
- * sends them.
+ * The client refuses a query with other values before it sends anything.
  * @param {Query} query
  */
-function canLead([first, values = first?.values]) {
+const hasValidValues = ([first, values = first?.values]) => !values || Array.isArray(values);
+
+/**
+ * A query with a name can follow commands only once the server has it, because the client would take
+ * their replies for its own.
+ * @param {any} client
+ * @param {string | undefined} name
+ * @param {string} text
+ */
+const needsNoParse = (client, name, text) =>
+  !name || client.connection.parsedStatements[name] === text;
+
+/**
+ * Whether commands can go after a query in its round trip.
+ * @param {Query} query
+ */
+function canLead(query) {
+  const [first] = query;
   const text = first?.text ?? first;
   const isPlain = typeof text === 'string' && !first.rows && !isCursor(first);
-  return isPlain && (!values || Array.isArray(values)) && !NEEDS_SIMPLE_PROTOCOL.test(text);
+  return isPlain && hasValidValues(query) && !NEEDS_SIMPLE_PROTOCOL.test(text);
 }
 
 /**
@@ -521,6 +559,7 @@ const canFollow = (query) => canLead(query) && !query[0].name;
 
 module.exports = {
   Driver,
+  QueryReplaced,
   Wire,
   canFollow,
   canLead,

@@ -174,7 +174,7 @@ test('a read and a commit take one round trip each, and after the mark nothing i
   const mark = 'SET SAVEPOINT SELECT COMMIT';
   assert.match(
     trips.join(' '),
-    RegExp(`^SELECT BEGIN ${mark} \\| BEGIN \\| INSERT \\| ${mark} \\| INSERT \\|`),
+    RegExp(`^BEGIN SELECT ${mark} \\| BEGIN \\| INSERT \\| ${mark} \\| INSERT \\|`),
   );
 });
 

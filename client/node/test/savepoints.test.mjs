@@ -174,6 +174,68 @@ test('a client that was released with an error runs nothing more', () =>
     await attempt(client, sql('credit'), 'COMMIT');
   }));
 
+test('clients that are in use together keep their properties apart', () =>
+  commits([], async (pool, client) => {
+    const [isOpen, isDone] = [Symbol('isOpen'), Symbol('isDone')];
+    client[isOpen] = true;
+    const other = await pool.connect();
+    assert.equal(other[isOpen], undefined);
+    other[isOpen] = false;
+    Object.defineProperty(other, isDone, { value: true });
+    other.release();
+    assert.deepEqual([client[isOpen], client[isDone]], [true, undefined]);
+  }));
+
+test('a connection keeps its properties for the next request, but not a wrapped query()', async () => {
+  const handler = async (req, res, pool) => {
+    const client = await pool.connect();
+    const { query } = client;
+    let count = 0;
+    client.query = (...args) => ++count && query.apply(client, args);
+    if (!client.hasPrepared) await client.query('PREPARE one AS SELECT 1');
+    client.hasPrepared = true;
+    await client.query('EXECUTE one');
+    res.json({ count });
+    client.release();
+  };
+  const send = await serve(handler, { poolOptions: { max: 1 } });
+  const [first, second] = [await send(newKey()), await send(newKey())];
+  assert.deepEqual([first.json, second.json], [{ count: 2 }, { count: 1 }]);
+});
+
+for (const rest of [['COMMIT'], [sql('credit'), 'ROLLBACK']]) {
+  test(`a client that was released in its transaction cannot go on to ${rest.at(-1)}`, () =>
+    fails(/Release it after COMMIT.*atomic: false/, async (pool, client) => {
+      await attempt(client, 'BEGIN', sql('debit'));
+      client.release();
+      await attempt(client, ...rest);
+    }));
+}
+
+test('a client can be released before its COMMIT has run, or before its ROLLBACK', () =>
+  commits(['after', 'kept'], async (pool, client) => {
+    await attempt(client, 'BEGIN', sql('kept'));
+    await Promise.all([client.query('COMMIT'), client.release()]);
+    await client.query(sql('after'));
+    const other = await pool.connect();
+    await attempt(other, 'BEGIN', sql('lost'));
+    other.release();
+    await other.query('ROLLBACK');
+  }));
+
+const LIMITS = {
+  'a failed statement after many writes': [...Array(51).fill(sql('many')), FAIL],
+  'a procedure that commits': ['DO $$ BEGIN COMMIT; END $$'],
+  VACUUM: ['VACUUM effects'],
+  'an isolation level in BEGIN': ['BEGIN ISOLATION LEVEL SERIALIZABLE', 'COMMIT'],
+  'an isolation level after BEGIN': ['BEGIN', 'SET TRANSACTION ISOLATION LEVEL SERIALIZABLE', 'COMMIT'],
+  'a syntax error after a COMMIT in one text': ['BEGIN; COMMIT; SELEC'],
+};
+for (const [limit, queries] of Object.entries(LIMITS)) {
+  test(`the error for ${limit} names the rule that lifts the limit`, () =>
+    fails(/atomic: false/, (pool, client) => attempt(client, ...queries)));
+}
+
 const circular = {};
 circular.self = circular;
 const brokenQueries = {

@@ -23,6 +23,8 @@ const {
 
 // The tag of a command that has changed at least one row.
 const HAS_CHANGED_ROWS = /^(INSERT|UPDATE|DELETE|MERGE).* [1-9]/;
+// The errors of a statement such as VACUUM, and of a procedure that commits.
+const NEEDS_OWN_TRANSACTION = ['25001', '2D000'];
 
 /** @param {Query} query */
 function valuesOf([first, values = first?.values]) {
@@ -51,6 +53,8 @@ class Guard {
   #savepoints;
   #deferred;
   #send;
+  /** @type {Set<object>} The links that were released in a transaction, which we have rolled back. */
+  #rolledBack = new Set();
 
   /**
    * @param {object} parts
@@ -91,6 +95,16 @@ class Guard {
   }
 
   /**
+   * Rolls back the transaction that a link has left open at its release, if there is one.
+   * @param {object} link
+   */
+  async rollBackReleased(link) {
+    if (!this.#savepoints.isInTransaction(link)) return;
+    await this.run(link, statementsOf(['ROLLBACK']));
+    this.#rolledBack.add(link);
+  }
+
+  /**
    * As in PostgreSQL, the statements outside of BEGIN and COMMIT share an implicit transaction, and
    * the first error ends the text.
    * @param {object} link
@@ -119,7 +133,7 @@ class Guard {
     } catch (/** @type {any} */ error) {
       if (isImplicit) await control('ROLLBACK');
       // PostgreSQL would have found a syntax error before it ran any of the statements.
-      if (error.code === '42601' && results.length > 0) this.#session.doom(error);
+      if (error.code === '42601' && results.length > 0) this.#session.doomAfter(error);
       throw error;
     }
   }
@@ -133,6 +147,9 @@ class Guard {
     const savepoints = this.#savepoints;
     await savepoints.check();
     if (session.failure) return savepoints.refuse(link, statement.control);
+    // The handler believes that its transaction is still open, as it would be in a pool.
+    if (this.#rolledBack.delete(link) && statement.control?.command !== 'ROLLBACK')
+      throw session.doom(reasons.usedAfterRelease);
     const { owner } = savepoints;
     if (savepoints.isInTransaction(link) && owner?.link !== link)
       throw session.doom(reasons.overlap);
@@ -175,8 +192,8 @@ class Guard {
       }
       return result;
     } catch (/** @type {any} */ error) {
-      if (error.code === '25001') session.doom(error); // a savepoint cannot have an isolation level
-      throw error;
+      // A savepoint cannot have an isolation level.
+      throw error.code === '25001' ? session.doomAfter(error) : error;
     }
   }
 
@@ -258,8 +275,7 @@ class Guard {
       return result;
     } catch (/** @type {any} */ error) {
       if (error.code === '25006' && isBeside) throw session.doom(reasons.readOnlyBeside);
-      if (error.code === '2D000') session.doom(error); // a procedure has tried to commit
-      throw error;
+      throw NEEDS_OWN_TRANSACTION.includes(error.code) ? session.doomAfter(error) : error;
     }
   }
 

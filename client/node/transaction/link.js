@@ -46,6 +46,8 @@ class Link {
   #locks = 0;
   /** The pool closes a client that is released with an error. */
   #isDiscarded = false;
+  /** @type {any} The properties that the handler has set on its client. */
+  #notes;
 
   isReleased = false;
 
@@ -72,14 +74,28 @@ class Link {
   }
 
   /**
-   * The client of the request, with the query() and the release() of this link.
+   * The client of the request, with the query() and the release() of this link. Properties that the
+   * handler sets stay with the link, because query builders note there whether a transaction is open.
    * @param {any} client
    */
   asClient(client) {
+    this.#notes = Object.assign(Object.create(client), { query: this.query, release: this.release });
     /** @type {ProxyHandler<any>['get']} */
-    const get = (target, name) =>
-      name === 'query' || name === 'release' ? this[name] : member(target, name);
-    return new Proxy(client, { get });
+    const get = (notes, name) => (Object.hasOwn(notes, name) ? notes[name] : member(client, name));
+    return new Proxy(this.#notes, { get });
+  }
+
+  /**
+   * A pool gives the next borrower a client with its notes, such as which statements it has prepared.
+   * @param {object} client
+   */
+  leaveNotesOn(client) {
+    if (this.#isDiscarded) return;
+    const notes = Object.getOwnPropertyDescriptors(this.#notes);
+    for (const name of Reflect.ownKeys(notes)) {
+      if (name !== 'query' && name !== 'release')
+        Reflect.defineProperty(client, name, Reflect.get(notes, name));
+    }
   }
 
   query = queryFunction(async (query) => {
@@ -104,11 +120,10 @@ class Link {
     this.isReleased = true;
     this.#isDiscarded = Boolean(error);
     const transaction = this.#transaction;
-    if (transaction.queries === 'run') {
-      this.#locks = 0; // they stay in the session, as they do in a pool
-      transaction.rollBack(this);
-      return;
-    }
+    const isRunning = transaction.queries === 'run';
+    if (isRunning) this.#locks = 0; // they stay in the session, as they do in a pool
+    transaction.onRelease(this);
+    if (isRunning) return;
     // Queries that wait for the outcome come first. Closing a connection releases its locks.
     const giveBack = async () => (await this.#own)?.release(error || this.#locks > 0);
     transaction

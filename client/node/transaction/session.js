@@ -20,12 +20,23 @@ const COUNT_WRITERS = `SELECT count(*) FILTER (WHERE locktype = 'transactionid')
 
 const OWN_COMMITS = 'With the rule atomic: false, a handler has no such limit.';
 
+/**
+ * The error for a handler that has met a limit of one transaction.
+ * @param {string} reason
+ * @param {ErrorOptions} [options]
+ */
+const limitError = (reason, options) =>
+  new Error(`pg-idempotency: ${reason} ${OWN_COMMITS}`, options);
+
 /** Why a request cannot have the effect that it would have without this package. */
 const reasons = {
   lostWork:
     'a transaction of the handler has failed, and its rollback would undo a write from outside of ' +
     'it. Write before or after that transaction, or on its client.',
   overlap: 'two transactions of one request overlap. Run one after the other.',
+  usedAfterRelease:
+    'the handler has released a client in the middle of its transaction, which rolled that back, ' +
+    'and has used the client again. Release it after COMMIT.',
   tooManyWrites:
     `a statement has failed after ${GUARDED_WRITES_MAX} writes, so this request cannot go on. ` +
     'Put the writes into a transaction.',
@@ -42,6 +53,7 @@ const reasons = {
     'SET LOCAL was sent from outside of an open transaction of the handler, whose end would undo ' +
     'it. Send it before that transaction, or on its client.',
   noSavepoint: 'a savepoint has failed, so this request cannot go on. Retry it.',
+  unendedTransaction: 'the handler has responded, but did not end its transaction.',
   openCursor:
     'a cursor is open on the connection of this request. ' +
     'Close it first, or read it from the original pool.',
@@ -139,20 +151,30 @@ class Session {
 
   /**
    * From now on, only an error response is possible.
-   * @param {unknown} reason a message or an error
+   * @param {unknown} reason the message for a limit of one transaction, or an error
    */
   fail(reason) {
-    this.failure ??= typeof reason === 'string' ? new Error(`pg-idempotency: ${reason}`) : reason;
+    this.failure ??= typeof reason === 'string' ? limitError(reason) : reason;
   }
 
   /**
    * Fails the request, even if the handler catches the error that this returns.
-   * @param {unknown} reason a message or an error
+   * @param {unknown} reason the message for a limit of one transaction, or an error
    */
   doom(reason) {
-    this.fail(typeof reason === 'string' ? `${reason} ${OWN_COMMITS}` : reason);
+    this.fail(reason);
     this.isDoomed = true;
     return this.failure;
+  }
+
+  /**
+   * Dooms the request after an error of the server that would have had no such effect outside of
+   * our transaction.
+   * @param {any} error
+   */
+  doomAfter(error) {
+    const limit = limitError(`${error.message}, in the one transaction of this request.`, { cause: error });
+    return this.doom(Object.assign(limit, { code: error.code }));
   }
 
   /**
@@ -186,7 +208,9 @@ class Session {
       return await this.connection.run(
         all.map((one) => (typeof one === 'string' ? { text: one } : one)),
       );
-    } catch (error) {
+    } catch (/** @type {any} */ error) {
+      // A savepoint cannot have the isolation level that the handler's BEGIN asks for.
+      if (error.code === '25001') throw this.doomAfter(error);
       this.doom(error);
       throw error;
     }
@@ -216,4 +240,4 @@ class Session {
   }
 }
 
-module.exports = { GUARDED_WRITES_MAX, Session, StatementSavepoint, reasons };
+module.exports = { GUARDED_WRITES_MAX, Session, StatementSavepoint, limitError, reasons };
