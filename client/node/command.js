@@ -2,7 +2,7 @@
 'use strict';
 // The command npx pg-idempotency.
 const { parseArgs } = require('node:util');
-const { install, isSchemaName } = require('./install.js');
+const { install, isSchemaName, print } = require('./install.js');
 
 const USAGE = `Usage: npx pg-idempotency install [--schema NAME]
 
@@ -25,17 +25,11 @@ function readArguments() {
   }
 }
 
-/** @param {any} report an error or a warning. A refused connection may have only a code. */
-function print({ message, code, detail, hint }) {
-  console.error([`pg-idempotency: ${message || code}`, detail, hint].filter(Boolean).join('\n'));
-}
-
 /** @param {string | undefined} schema */
 async function connectAndInstall(schema) {
   const { Client } = require('pg');
   const client = new Client({ connectionString: process.env.DATABASE_URL || undefined });
   client.on('error', () => {}); // the query gets it too
-  client.on('notice', (notice) => notice.severity === 'WARNING' && print(notice));
   try {
     await client.connect();
     await install(client, { schema });

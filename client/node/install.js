@@ -17,6 +17,29 @@ const isSchemaName = (name) =>
  */
 const literal = (text) => `E'${text.replace(/['\\]/g, '$&$&')}'`;
 
+/** @param {any} report an error or a warning. A refused connection may have only a code. */
+function print({ message, code, detail, hint }) {
+  console.error([`pg-idempotency: ${message || code}`, detail, hint].filter(Boolean).join('\n'));
+}
+
+/**
+ * Runs a text, and prints the warnings of the server. Only a client gets those, so a pool lends one.
+ * @param {any} database
+ * @param {string} text
+ */
+async function runWithWarnings(database, text) {
+  const isPool = typeof database.totalCount === 'number';
+  const client = isPool ? await database.connect() : database;
+  const ignore = () => {}; // the query gets the error too
+  client.on?.('notice', print).on('error', ignore);
+  try {
+    await client.query(text);
+  } finally {
+    client.off?.('notice', print).off('error', ignore);
+    if (isPool) client.release();
+  }
+}
+
 /** @type {typeof import('./index.js').install} */
 async function install(database, { schema = 'idempotency' } = {}) {
   if (typeof database?.query !== 'function')
@@ -26,9 +49,11 @@ async function install(database, { schema = 'idempotency' } = {}) {
   const body = BODY.exec(await readFile(join(__dirname, 'schema.sql'), 'utf8'))?.[1];
   if (!body) throw new Error('pg-idempotency: schema.sql is damaged. Install the package again.');
   // The server runs one text in the open transaction, or else in one of its own.
-  await database.query(`SET LOCAL idempotency_migrate.new_schema = ${literal(schema)};
+  const text = `SET LOCAL client_min_messages = warning;
+    SET LOCAL idempotency_migrate.new_schema = ${literal(schema)};
     SET LOCAL idempotency_migrate.wanted = 'any';
-    ${body}`);
+    ${body}`;
+  await runWithWarnings(database, text);
 }
 
-module.exports = { install, isSchemaName };
+module.exports = { install, isSchemaName, print };

@@ -71,6 +71,20 @@ test('install() belongs to the transaction of its caller', async () => {
   assert.deepEqual([inside, await homes(pool)], [['Our Keys'], []]);
 });
 
+test('install() and the command show the warnings of the server', async (t) => {
+  const { database, pool } = await newDatabase();
+  await pool.query(`CREATE FUNCTION warns() RETURNS event_trigger LANGUAGE plpgsql
+    AS $$ BEGIN RAISE WARNING 'mind this' USING HINT = 'Do that.'; RAISE NOTICE 'chatter'; END $$;
+    CREATE EVENT TRIGGER warns ON ddl_command_start WHEN TAG IN ('CREATE SCHEMA') EXECUTE FUNCTION warns()`);
+  const warning = 'pg-idempotency: mind this\nDo that.';
+  const printed = new Set();
+  t.mock.method(console, 'error', (line) => printed.add(line));
+  await install(pool);
+  assert.deepEqual([...printed], [warning]);
+  await pool.query('DROP SCHEMA idempotency CASCADE');
+  assert.ok((await command(['install'], { PGDATABASE: database })).stderr.includes(warning));
+});
+
 test('install() passes the name of a schema as it is', async () => {
   const { pool } = await newDatabase();
   await assert.rejects(install(pool, { schema: "a'b\\c" }), { message: `pg_idempotency cannot use the schema "a'b\\c"` });
