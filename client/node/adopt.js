@@ -1,6 +1,7 @@
 'use strict';
 // Takes over a pool or a Knex that the application has made. It keeps its address, its size, its
 // types and its hooks, and the application goes on using it.
+const { promisify } = require('node:util');
 const { warn } = require('./log.js');
 const { watchPool } = require('./own_commits/watch.js');
 const { current, isInside } = require('./transaction.js');
@@ -52,7 +53,8 @@ function chooserFor(original) {
 function adoptPool(own) {
   watchPool(own);
   const { options, Client } = own;
-  const members = { options, Client, connect: own.connect.bind(own), query: own.query.bind(own) };
+  const [connect, query, emit] = ['connect', 'query', 'emit'].map((name) => own[name]?.bind(own));
+  const members = { options, Client, connect, query, emit };
   const original = poolWith(members, () => own.ending);
   /** @type {() => any} */
   const choose = chooserFor(original);
@@ -82,6 +84,13 @@ function adoptKnex(client) {
   async function connectOutside() {
     const connection = await client.acquireRawConnection();
     const release = () => void client.destroyRawConnection(connection).catch(() => {});
+    const afterCreate = client.config.pool?.afterCreate;
+    try {
+      if (afterCreate) await promisify(afterCreate)(connection);
+    } catch (error) {
+      release();
+      throw error;
+    }
     return { client: connection, release };
   }
 

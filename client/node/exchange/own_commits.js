@@ -27,6 +27,7 @@ const CLOSE_PATIENCE = 3000;
 /** The milliseconds for which a call is repeated while the database is gone. */
 const OUTAGE_MAX = 60_000;
 const OUTAGE_PAUSE_MAX = 2000;
+const SHORT_WAIT = { text: "SET LOCAL lock_timeout = '200ms'" };
 
 const IN_STEPS =
   'runs in steps, which cannot be combined with own commits. Give this route the rule atomic: true.';
@@ -136,8 +137,12 @@ class OwnCommitsRequest {
   #attemptOf(claim) {
     const { store, shortTransactions } = this.#parts.shared;
     const call = store.markCallOf(claim);
-    const alone = () => shortTransactions.runBesideHandler([{ text: `SELECT ${call(true)}` }]);
-    return new Attempt({ call, alone: () => this.#withAttempts(alone) });
+    const mark = { text: `SELECT ${call(true)}` };
+    const alone = (/** @type {boolean} */ waits) =>
+      waits
+        ? this.#withAttempts(() => shortTransactions.run([mark]))
+        : shortTransactions.run([SHORT_WAIT, mark]);
+    return new Attempt({ call, alone });
   }
 
   /**

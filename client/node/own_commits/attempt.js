@@ -5,7 +5,7 @@
 /**
  * @typedef {object} Mark
  * @property {(always: boolean) => string} call the SQL expression that marks in a transaction
- * @property {() => Promise<unknown>} alone marks in a transaction of its own
+ * @property {(waits: boolean) => Promise<unknown>} alone marks in a transaction of its own
  */
 
 class Attempt {
@@ -57,11 +57,14 @@ class Attempt {
     this.#closing = closing;
   }
 
-  /** Marks in a transaction of its own. If this throws, the effect must not happen. */
-  async markAlone() {
+  /**
+   * Marks in a transaction of its own. If this throws, the effect must not happen.
+   * @param {{ waits?: boolean }} [manner] whether it waits for a transaction that has locked the key
+   */
+  async markAlone({ waits = true } = {}) {
     if (!this.isWatched) return;
     this.isUsed = true;
-    this.#marking ??= this.#mark.alone().finally(() => (this.#marking = undefined));
+    this.#marking ??= this.#mark.alone(waits).finally(() => (this.#marking = undefined));
     try {
       await this.#marking;
       this.stopWatching();

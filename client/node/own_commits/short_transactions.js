@@ -14,7 +14,14 @@ const { Queue, within } = require('../waiting.js');
 // A stricter level would make concurrent retries fail, where they should wait.
 const BEGIN = { text: 'BEGIN ISOLATION LEVEL READ COMMITTED' };
 const COMMIT = { text: 'COMMIT' };
+/** The milliseconds after which we stop waiting for the pool alone. */
 const POOL_PATIENCE = 500;
+/** The milliseconds that the pool gets after the server has refused a spare connection. */
+const LAST_PATIENCE = 10_000;
+/** The milliseconds after which an idle spare connection is closed. */
+const SPARE_IDLE_MAX = 1000;
+
+const ignore = () => {};
 
 /**
  * Gives a SQLSTATE to an error of the network or of the pool, because that decides what follows.
@@ -27,15 +34,69 @@ function withSqlstate(error, code) {
 }
 
 /**
- * A connection with the settings of a pool, which does not count towards its size.
+ * A connection with the settings and the setup of a pool, which does not count towards its size.
  * @param {Pool} pool
  * @returns {Promise<Loan>}
  */
 async function connectOutside(pool) {
   if (pool.connectOutside) return pool.connectOutside();
-  const client = newClientOf(pool);
+  const client = newClientOf(pool).on('error', ignore);
   await client.connect();
-  return { client, release: () => void client.end().catch(() => {}) };
+  try {
+    // The application may choose a role or a search_path there.
+    await Reflect.get(pool.options, 'onConnect')?.(client);
+    pool.emit('connect', client);
+  } catch (error) {
+    client.end().catch(ignore);
+    throw error;
+  }
+  const release = () => {
+    client.end().catch(ignore);
+    pool.emit('remove', client);
+  };
+  return { client, release };
+}
+
+/** One connection outside of the pool, which stays open only while it is needed. */
+class Spare {
+  #pool;
+  #queue = new Queue(1);
+  /** @type {Loan | undefined} */
+  #loan;
+  /** @type {NodeJS.Timeout | undefined} */
+  #idleTimer;
+
+  /** @param {Pool} pool */
+  constructor(pool) {
+    this.#pool = pool;
+  }
+
+  get isOpen() {
+    return this.#loan !== undefined;
+  }
+
+  /** @returns {Promise<Loan>} */
+  async borrow() {
+    await this.#queue.enter(Infinity);
+    clearTimeout(this.#idleTimer);
+    try {
+      this.#loan ??= await connectOutside(this.#pool);
+    } catch (error) {
+      this.#queue.leave();
+      throw error;
+    }
+    const release = (/** @type {boolean} */ discards) => {
+      if (discards) this.#close();
+      else this.#idleTimer = setTimeout(() => this.#close(), SPARE_IDLE_MAX);
+      this.#queue.leave();
+    };
+    return { client: this.#loan.client, release };
+  }
+
+  #close() {
+    this.#loan?.release(true);
+    this.#loan = undefined;
+  }
 }
 
 /**
@@ -60,12 +121,12 @@ async function use({ client, release }, work) {
 
 class ShortTransactions {
   #pool;
-  /** There is at most one connection outside of the pool. */
-  #outside = new Queue(1);
+  #spare;
 
   /** @param {Pool} pool */
   constructor(pool) {
     this.#pool = pool;
+    this.#spare = new Spare(pool);
   }
 
   /** Whether the application has closed the pool. */
@@ -79,32 +140,9 @@ class ShortTransactions {
    * @param {(driver: Driver, rows: Row[]) => void} [onCommit] called while the connection is ours
    */
   run(statements, onCommit) {
-    return this.#transaction(() => this.#borrow(), statements, onCommit);
-  }
-
-  /**
-   * The same for a handler that waits while it holds a connection. If such handlers hold all
-   * connections of the pool, none would ever become free.
-   * @param {Statement[]} statements
-   */
-  runBesideHandler(statements) {
-    return this.#transaction(async () => {
-      const borrowing = this.#borrow();
-      if (await within(POOL_PATIENCE, borrowing)) return borrowing;
-      borrowing.then(({ release }) => release(false)).catch(() => {});
-      return this.#borrowOutside();
-    }, statements);
-  }
-
-  /**
-   * @param {() => Promise<Loan>} take
-   * @param {Statement[]} statements
-   * @param {(driver: Driver, rows: Row[]) => void} [onCommit]
-   */
-  #transaction(take, statements, onCommit) {
     // These statements are not the handler's, so they are not watched.
     return scope.run(undefined, async () => {
-      const loan = await take().catch((error) => {
+      const loan = await this.#take().catch((error) => {
         throw withSqlstate(error, NO_CONNECTION);
       });
       return use(loan, async (driver) => {
@@ -115,24 +153,35 @@ class ShortTransactions {
     });
   }
 
+  /**
+   * Takes a connection of the pool, or else the spare one. A request may hold a connection while it
+   * waits for us, and if such requests fill the pool, none would ever become free.
+   * @returns {Promise<Loan>}
+   */
+  async #take() {
+    const pooled = this.#borrow();
+    const early = await within(this.#spare.isOpen ? 0 : POOL_PATIENCE, pooled);
+    if (early) return early;
+
+    const spare = this.#spare.borrow().catch(async (error) => {
+      await within(LAST_PATIENCE, pooled);
+      throw error;
+    });
+    /** @type {Loan | undefined} */
+    let first;
+    try {
+      first = await Promise.race([pooled, spare]);
+      return first;
+    } finally {
+      for (const one of [pooled, spare])
+        one.then((loan) => loan !== first && loan.release(false), ignore);
+    }
+  }
+
   /** @returns {Promise<Loan>} */
   async #borrow() {
     const client = await this.#pool.connect();
     return { client, release: (discards) => client.release(discards) };
-  }
-
-  /** @returns {Promise<Loan>} */
-  async #borrowOutside() {
-    await this.#outside.enter(Infinity);
-    const loan = await connectOutside(this.#pool).catch((error) => {
-      this.#outside.leave();
-      throw error;
-    });
-    const release = () => {
-      loan.release(true);
-      this.#outside.leave();
-    };
-    return { client: loan.client, release };
   }
 }
 

@@ -34,6 +34,7 @@ END`;
 const UNDO_MARK_AND_ASK = `ROLLBACK TO idempotency_mark; SELECT WHERE ${HAS_WRITTEN}`;
 // The answer to "SELECT WHERE" is its command tag, which no type parser of the application changes.
 const YES = 'SELECT 1';
+const KEY_NOT_FOUND = 'IK008';
 
 const ignore = () => {};
 
@@ -180,13 +181,18 @@ class WatchedClient {
    * The mark cannot be made in this transaction. That may be read-only, have a role without
    * privileges, a snapshot that is too old, or another database.
    * @param {Attempt} attempt
-   * @param {unknown} errorOfMark
+   * @param {any} errorOfMark
    */
   async #commitWithOutsideMark(attempt, errorOfMark) {
     const { tags, error } = await this.#wire.run([UNDO_MARK_AND_ASK]);
     if (error) return this.#rollBackAndThrow(errorOfMark);
-    if (tags.at(-1) === YES || this.#hasNotified)
-      await attempt.markAlone().catch((refusal) => this.#rollBackAndThrow(refusal));
+    if (tags.at(-1) === YES || this.#hasNotified) {
+      // This transaction may have deleted the key with its user, and another would wait for it for ever.
+      const isUnseen = errorOfMark.code === KEY_NOT_FOUND;
+      await attempt
+        .markAlone({ waits: !isUnseen })
+        .catch((refusal) => this.#rollBackAndThrow(isUnseen ? errorOfMark : refusal));
+    }
     return this.#send('COMMIT');
   }
 

@@ -195,6 +195,24 @@ test('a client that was borrowed before the request is watched', async () => {
   );
 });
 
+test('a transaction whose snapshot is older than the key commits and marks', async () => {
+  const pool = newPool();
+  protect(pool, { principal: ignore });
+  await withClient(pool, async (client) => {
+    await client.query('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1');
+    const work = ({ write }) => write(client).then(() => client.query('COMMIT'));
+    assert.ok(await marks(work, { pool }));
+  });
+});
+
+test('the connection outside of a full pool gets the setup of that pool', async () => {
+  await sqlRow('CREATE ROLE doorman LOGIN NOINHERIT IN ROLE postgres');
+  const pool = newPool({ max: 1, user: 'doorman' });
+  pool.on('connect', (client) => client.query('SET ROLE postgres'));
+  const { send, errors } = service(() => 201, { pool });
+  await withClient(pool, async () => assert.deepEqual([await send(), errors], ['201', []]));
+});
+
 test('the callback of a request without a key does not mark the request that opened its socket', async () => {
   const pool = newPool();
   const isMarked = await marks(
