@@ -7,8 +7,9 @@ const { OwnCommitsRequest } = require('./exchange/own_commits.js');
 const { contentTooLarge, problem, unavailable } = require('./exchange/responses.js');
 const { Route } = require('./exchange/route.js');
 const { respondWithoutKey } = require('./exchange/unkeyed.js');
-const { fingerprintsOf, hasStream, snapshotOf } = require('./http/body.js');
+const { endBody, fingerprintsOf, hasStream, snapshotOf } = require('./http/body.js');
 const { isByScript, keysInForm, readable } = require('./http/form.js');
+const { hideAbort } = require('./http/held.js');
 const { ContentTooLarge } = require('./http/spool.js');
 const { guestOf, passable, principalOf, principalOfGuests, textOfId } = require('./key.js');
 const { Unavailable } = require('./retry.js');
@@ -192,14 +193,17 @@ class Exchange {
     const handler = new Handler(adapter, route, { request, isKeyed: this.isKeyed });
     const parts = { shared: this.#shared, request, route, context: this.#context, handler };
     const identity = this.#identity;
+    const showAbort = identity && hideAbort(request, this.hasOwnCommits);
     /** @type {Result} */
     let result;
     try {
-      if (identity) result = await this.#respondInTurn(parts, identity);
+      if (identity) result = await this.#respondWithKey(parts, identity);
       else result = await respondWithoutKey(parts, this.#principal);
     } catch (error) {
       result = await handler.respondToError(error);
     }
+    showAbort?.(handler.isInterrupted);
+    endBody(request, { isPassedOn: result === 'passed' });
     this.#warnOfLateForm();
     if (result === 'passed' || !result.isOurs) return result;
     const ours = this.#formKeys.length > 0 ? readable(result) : result;
@@ -208,10 +212,35 @@ class Exchange {
   }
 
   /**
+   * Throws the errors that the application's error handler has to respond to.
    * @param {Parts} parts
    * @param {Identity} identity
    */
-  async #respondInTurn(parts, identity) {
+  async #respondWithKey(parts, identity) {
+    const { request, route } = parts;
+    const isStream = hasStream(request); // before the fingerprint reads it
+    try {
+      // The body comes before the turn, so that an upload that stalls does not block its retry.
+      const fingerprints = await fingerprintsOf(request, [...(route.rules.ignoredFields ?? [])]);
+      const opening = { ...identity, ...route.members, ...fingerprints };
+      return await this.#inTurn(identity, (turn) => {
+        if (this.hasOwnCommits) return new OwnCommitsRequest(parts, opening).respond(turn);
+        const body = { isStream, snapshot: snapshotOf(request) };
+        return new KeyedRequest(parts, opening, body).respond();
+      });
+    } catch (error) {
+      if (error instanceof Unavailable) return unavailable(route, error);
+      if (error instanceof ContentTooLarge) return this.refuseBody(error);
+      throw error;
+    }
+  }
+
+  /**
+   * Responds after the earlier requests of this process that have the same key.
+   * @param {Identity} identity
+   * @param {(turn: Turn) => Promise<Result>} respond
+   */
+  async #inTurn(identity, respond) {
     const { turns, store } = this.#shared;
     const key = identity.form_keys?.[0] ?? identity.key;
     const name = JSON.stringify([this.#principal, identity.guest && identity.user, key]);
@@ -220,31 +249,9 @@ class Exchange {
       return problem(this.#route, 'request_in_progress', { errorUrl: store.errorUrl });
     }
     try {
-      return await this.#respondWithKey(parts, identity, turn);
+      return await respond(turn);
     } finally {
       turn.end();
-    }
-  }
-
-  /**
-   * Throws the errors that the application's error handler has to respond to.
-   * @param {Parts} parts
-   * @param {Identity} identity
-   * @param {Turn} turn
-   */
-  async #respondWithKey(parts, identity, turn) {
-    const { request, route } = parts;
-    const isStream = hasStream(request); // before the fingerprint reads it
-    try {
-      const fingerprints = await fingerprintsOf(request, [...(route.rules.ignoredFields ?? [])]);
-      const opening = { ...identity, ...route.members, ...fingerprints };
-      if (this.hasOwnCommits) return await new OwnCommitsRequest(parts, opening).respond(turn);
-      const body = { isStream, snapshot: snapshotOf(request) };
-      return await new KeyedRequest(parts, opening, body).respond();
-    } catch (error) {
-      if (error instanceof Unavailable) return unavailable(route, error);
-      if (error instanceof ContentTooLarge) return this.refuseBody(error);
-      throw error;
     }
   }
 

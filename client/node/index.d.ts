@@ -44,7 +44,8 @@ export interface Wrappers {
    * Wraps a handler that gets a Request and returns a Response: export const POST = keyed(...).
    * The first argument can also have the Request, as in Hono, SvelteKit and Remix. Do not wrap a
    * form action that returns data. To forward a long upload, pass request.body to fetch(), not the
-   * request itself: with a key, a body of more than 64 MB waits in a temporary file.
+   * request itself: with a key, a body of more than 64 MB waits in a temporary file. With a key,
+   * request.signal fires only after the handler has responded, or when we give up on its stream.
    */
   keyed<Handler extends (...args: any[]) => unknown>(handler: Handler): Handler;
   /**

@@ -79,6 +79,18 @@ const textsFor = (schema) => ({
 });
 
 /**
+ * In Node, each character of a header is a byte. Libraries in other languages store UTF-8 as it is,
+ * and other bytes as U+EF80 to U+EFFF, and Node would refuse to send either.
+ * @param {string} name
+ * @param {unknown} value
+ */
+function asBytes(name, value) {
+  if (typeof value !== 'string' || !/[\u0100-\uffff]/.test(value)) return value;
+  const hasStandIns = /[\uef80-\uefff]/.test(value);
+  return Buffer.from(value, hasStandIns ? 'latin1' : 'utf8').toString('latin1');
+}
+
+/**
  * @param {Row} row
  * @returns {Reply}
  */
@@ -86,7 +98,7 @@ function replyOf([next, status, headers, body, claim]) {
   return {
     next: /** @type {Reply['next']} */ (next),
     status: status === null ? undefined : Number(status),
-    headers: JSON.parse(headers ?? '{}'),
+    headers: JSON.parse(headers ?? '{}', asBytes),
     body: body === null ? undefined : Buffer.from(body, 'base64'),
     claim: claim ?? undefined,
   };

@@ -91,6 +91,11 @@ class Transaction {
     return this.queries === 'wait' || this.queries === 'pool';
   }
 
+  /** Whether the request has failed without its handler, which may still run. */
+  get isInterrupted() {
+    return this.#state === 'interrupted';
+  }
+
   /** Whether a transaction of the handler has waited in vain for the end of another one. */
   get hasWaitedForTimer() {
     return this.#scheduler.hasWaitedForTimer;

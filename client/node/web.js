@@ -2,7 +2,7 @@
 // Handlers that take a Request and return a Response, as in Next.js, Hono, Remix and SvelteKit.
 const { Readable } = require('node:stream');
 const { Exchange, isProtected, isWrite } = require('./exchange.js');
-const { BODY_MAX, STREAM_PATIENCE, isTimeoutResult } = require('./http/held.js');
+const { BODY_MAX, STREAM_PATIENCE, isTimeoutResult, whenAborted } = require('./http/held.js');
 const { recordStream } = require('./http/recorded.js');
 const { RequestBody, likeExpress, requestOf } = require('./http/web_request.js');
 const { printable, warn } = require('./log.js');
@@ -227,9 +227,10 @@ async function respond(exchange, run) {
  * A stream is returned while it is still being recorded.
  * @param {Exchange} exchange
  * @param {() => Promise<Response>} run
+ * @param {AbortSignal} hangUp fires when the client has gone
  * @returns {Promise<Response>}
  */
-function withOwnCommits(exchange, run) {
+function withOwnCommits(exchange, run, hangUp) {
   return new Promise((resolve, reject) => {
     const record = async () => {
       const own = await run();
@@ -237,9 +238,11 @@ function withOwnCommits(exchange, run) {
       const headers = headersOf(own);
       if (!own.body) return { own, given: { status, headers } };
       const source = Readable.fromWeb(own.body);
-      const content = await recordStream(source, headers['content-type'], (stream) =>
-        resolve(new Response(webStreamOf(stream), { status, statusText, headers: own.headers })),
-      );
+      const content = await recordStream(source, headers['content-type'], (stream) => {
+        // A framework does not cancel a response whose client had gone before it began.
+        whenAborted(hangUp, () => stream.destroy());
+        resolve(new Response(webStreamOf(stream), { status, statusText, headers: own.headers }));
+      });
       return { own, given: { status, headers, ...content } };
     };
     respond(exchange, record).then(resolve, reject);
@@ -265,7 +268,7 @@ async function handle(shared, { request, body, first, call }) {
   if (body.refusal) return responseOf(exchange.refuseBody(body.refusal), undefined);
   if (exchange.isLeftAlone) return withoutTransaction(exchange, call);
   const run = async () => checked(await call().catch(redirectOf), action);
-  if (exchange.hasOwnCommits) return withOwnCommits(exchange, run);
+  if (exchange.hasOwnCommits) return withOwnCommits(exchange, run, request.signal);
   return respond(exchange, async (attempt) => {
     if (attempt > 1) body.rewind();
     const own = await run();

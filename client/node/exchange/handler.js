@@ -2,6 +2,7 @@
 // The handler of the application, as an adapter offers it: how to start it, how to get its response
 // before the client does, and whether it may run again.
 const { EventEmitter } = require('node:events');
+const { hasStream } = require('../http/body.js');
 const { PATIENCE_WITH_KEY } = require('../http/held.js');
 
 /** @typedef {import('../http/messages.js').Request} Request */
@@ -120,9 +121,13 @@ class Handler {
   #request;
   #socket;
   #patience;
+  /** @type {any} The stream of a keyed request, if the handler has to read its body from there. */
+  #body;
 
   /** Whether the framework lets it run again. */
   canRunAgain = true;
+  /** Whether we have given up on it, as on a stream that does not end. */
+  isInterrupted = false;
 
   /**
    * @param {Adapter} adapter
@@ -136,6 +141,7 @@ class Handler {
     // In HTTP/2, the socket of a request is a proxy whose off() misses the listeners of its once().
     const { httpVersionMajor, stream, socket } = request.raw ?? request;
     this.#socket = httpVersionMajor === 2 ? stream : socket;
+    if (isKeyed && hasStream(request)) this.#body = request.raw ?? request;
     this.#patience = isKeyed ? PATIENCE_WITH_KEY : PATIENCE_WITHOUT_KEY;
   }
 
@@ -157,6 +163,7 @@ class Handler {
       transaction.stop();
       throw error;
     } finally {
+      this.isInterrupted = transaction.isInterrupted;
       if (transaction.hasWaitedForTimer) this.#route.warn(INNER_TRANSACTION);
       if (transaction.hasTooManySavepoints) this.#route.warn(TOO_MANY_SAVEPOINTS);
     }
@@ -171,7 +178,7 @@ class Handler {
     const { held, run, pass } = this.#adapter;
     try {
       const response = await held.next(run);
-      if (response) return response;
+      if (response) return this.#checked(response);
       if (!isUsed() || !pass) return 'passed';
       // The next handler responds to this work.
       return (await held.next(pass)) ?? 'passed';
@@ -189,7 +196,7 @@ class Handler {
     const { held, fail, pass } = this.#adapter;
     if (pass) this.canRunAgain = false;
     const response = await held.next(() => fail(error));
-    return response ? { ...response, followsException: true } : 'passed';
+    return response ? { ...this.#checked(response), followsException: true } : 'passed';
   }
 
   /**
@@ -200,6 +207,17 @@ class Handler {
     const { held, skip } = this.#adapter;
     held.reset();
     await held.next((resolve) => skip(response, resolve));
+  }
+
+  /**
+   * When a client hangs up, Node discards what the handler has not read of its body. A 4xx would
+   * then blame a request that was whole, and its retry would get that, so it counts as a failure.
+   * @param {Response} response
+   */
+  #checked(response) {
+    const hasLostBody = this.#body && this.#socket.destroyed && !this.#body.readableEnded;
+    const isRefusal = response.status >= 400 && response.status < 500;
+    return hasLostBody && isRefusal ? { ...response, status: 500 } : response;
   }
 
   /**
@@ -222,7 +240,7 @@ class Handler {
     } finally {
       endWatch();
     }
-    if (response) return response;
+    if (response) return this.#checked(response);
     if (!transaction.isUsed || !pass) return 'passed';
     // The next handler responds to this work.
     this.canRunAgain = false;

@@ -2,13 +2,15 @@
 // Finds the body of a request for its fingerprint: as it was sent, or else as a parser has left it.
 const { IncomingMessage } = require('node:http');
 const { Http2ServerRequest } = require('node:http2');
+const { Readable } = require('node:stream');
 const { promisify } = require('node:util');
 const { gunzip, inflate } = require('node:zlib');
 const { coveredBody, coveredForm, hashOf, hashOfStream, targetOf } = require('../fingerprint.js');
+const { isUrlEncoded } = require('../fingerprint/parts.js');
 const { BODY_MAX } = require('./held.js');
 const { olderFingerprintsOf } = require('./older.js');
 const { jsonOf, parsedForm, unsupportedBody } = require('./parsed.js');
-const { ContentTooLarge, Spool } = require('./spool.js');
+const { CHUNK_SIZE, FILE_MAX, Spool, tooLong, tooMuchText } = require('./spool.js');
 const { coveredStream, largeUploadOf } = require('./upload.js');
 
 /** @typedef {import('./messages.js').Request} Request */
@@ -16,13 +18,14 @@ const { coveredStream, largeUploadOf } = require('./upload.js');
 const BODY_IS_GONE =
   'the body of this request is not available. Parse it before this package runs, or keep its bytes in ' +
   'req.rawBody.';
-const TOO_LARGE =
-  'got an unread body of more than 64 MB with a key. For more, put multer() before this package.';
 const DECODERS = new Map([
   ['gzip', promisify(gunzip)],
   ['x-gzip', promisify(gunzip)],
   ['deflate', promisify(inflate)],
 ]);
+
+/** @type {WeakMap<object, Spool>} The temporary files from which requests get their bodies. */
+const spools = new WeakMap();
 
 /** @param {Request} request */
 const isMultipart = ({ headers }) => /^multipart\//i.test(headers['content-type'] ?? '');
@@ -62,22 +65,74 @@ const isUnread = (stream) =>
 const hasArrived = (stream) =>
   stream instanceof IncomingMessage ? stream.complete : stream.stream.readableEnded;
 
+const aborted = () =>
+  Object.assign(new Error('pg-idempotency: the request was aborted'), { status: 400 });
+
+/**
+ * Writes a long body into a temporary file, which endBody() removes. Throws ContentTooLarge.
+ * @param {IncomingMessage | Http2ServerRequest} stream
+ * @param {Readable} source of its bytes
+ */
+async function spoolFor(stream, source) {
+  if (isUrlEncoded(stream.headers['content-type'] ?? '')) throw tooMuchText();
+  const spool = await Spool.of(source);
+  spools.set(stream, spool);
+  return spool;
+}
+
+/**
+ * Reads a body into a temporary file, and lets the request read from there. Throws ContentTooLarge.
+ * @param {IncomingMessage | Http2ServerRequest} stream whose end has not arrived
+ * @param {Buffer[]} chunks that were read from it
+ */
+async function divert(stream, chunks) {
+  // Node pushes into this source instead, because the request must not end before the handler reads it.
+  const source = new Readable({ read: (size) => stream._read(size), highWaterMark: CHUNK_SIZE });
+  source.on('error', () => {}); // its reader gets the error too
+  const abort = () => source.destroy(aborted());
+  for (const chunk of chunks.splice(0)) source.push(chunk);
+  while (stream.readableLength > 0) source.push(stream.read());
+  stream.once('close', abort).push = (chunk) => source.push(chunk);
+  const spool = await spoolFor(stream, source).finally(() => {
+    Reflect.deleteProperty(stream.off('close', abort), 'push');
+  });
+
+  const stored = spool.chunks();
+  stream._read = () => {
+    stored.next().then(
+      ({ value }) => stream.push(value ?? null),
+      (error) => stream.destroy(error),
+    );
+  };
+  stream.push(Buffer.alloc(0)); // it ends the read that the source has served
+  return spool;
+}
+
 /**
  * The fingerprint needs an unread body before the handler reads it. So this reads all bytes, and
  * puts them back before the stream can end. Throws ContentTooLarge.
  * @param {IncomingMessage | Http2ServerRequest} stream
- * @returns {Promise<Buffer>}
+ * @returns {Promise<Buffer | Spool>}
  */
 function peek(stream) {
   return new Promise((resolve, reject) => {
     /** @type {Buffer[]} */
     const chunks = [];
     let size = 0;
+    const length = Number(stream.headers['content-length']);
     const stop = () => stream.off('readable', read).off('close', abort);
 
     function abort() {
       stop();
-      reject(Object.assign(new Error('pg-idempotency: the request was aborted'), { status: 400 }));
+      reject(aborted());
+    }
+
+    function moveToFile() {
+      divert(stop(), chunks).then(resolve, (error) => {
+        stream.push(Buffer.alloc(0));
+        stream.resume(); // a client may send the rest before it reads the response
+        reject(error);
+      });
     }
 
     function read() {
@@ -86,22 +141,44 @@ function peek(stream) {
         chunks.push(chunk);
         size += chunk.length;
       }
-      if (size > BODY_MAX) {
-        stop().resume();
-        reject(new ContentTooLarge(TOO_LARGE));
-      } else if (hasArrived(stream)) {
+      if (hasArrived(stream)) {
         const body = Buffer.concat(chunks);
         stop().unshift(body);
-        resolve(body);
+        // A long body has the same fingerprint, however its last bytes arrive.
+        resolve(size > BODY_MAX ? spoolFor(stream, Readable.from([body])) : body);
+      } else if (size > BODY_MAX) {
+        moveToFile();
       }
     }
 
     if (stream.destroyed) abort();
-    else if (Number(stream.headers['content-length']) > BODY_MAX)
-      reject(new ContentTooLarge(TOO_LARGE));
+    else if (length > FILE_MAX) reject(tooLong());
     else if (hasArrived(stream)) read();
+    else if (length > BODY_MAX) moveToFile();
     else stream.on('readable', read).on('close', abort);
   });
+}
+
+/**
+ * After the exchange: removes the temporary file of a request, as soon as nobody reads from it.
+ * @param {Request} request
+ * @param {{ isPassedOn: boolean }} facts whether later handlers may begin to read it
+ */
+function endBody(request, { isPassedOn }) {
+  /** @type {any} */
+  const stream = request.raw ?? request;
+  const spool = spools.get(stream);
+  if (!spool) return;
+  const socket = stream.httpVersionMajor === 2 ? stream.stream : stream.socket;
+  const close = () => {
+    socket?.off('close', close);
+    spool.close().catch(() => {});
+  };
+  if (stream.destroyed || socket.destroyed) return close();
+  stream.once('close', close);
+  socket.once('close', close);
+  // Node discards a body that nobody has begun to read, but we have.
+  if (!isPassedOn && stream.readableFlowing === null) stream.resume();
 }
 
 /**
@@ -207,4 +284,4 @@ function snapshotOf(request) {
   return isParsed && !rawBody && !isMultipart(request) ? jsonOf(body) : undefined;
 }
 
-module.exports = { fingerprintsOf, hasStream, isUnread, peek, snapshotOf };
+module.exports = { endBody, fingerprintsOf, hasStream, isUnread, peek, snapshotOf };

@@ -180,6 +180,67 @@ function hideHangUp(response, onClose) {
   };
 }
 
+/**
+ * Node reads a file name as UTF-8 if it knows the length of the body at that moment, which changes its
+ * bytes. So this writes such a head before the body, with the length last. Returns the body to send.
+ * @param {NodeResponse} response
+ * @param {Buffer | string | undefined} body
+ */
+function keepFileName(response, body) {
+  if (!body?.length) return undefined;
+  if (!/[\x80-\xff]/.test(String(response.getHeader('Content-Disposition')))) return body;
+  const length = response.getHeader('Content-Length');
+  response.removeHeader('Content-Length');
+  if (length) response.setHeader('Content-Length', length);
+  response.writeHead(response.statusCode);
+  return Buffer.from(body); // a string would make Node send the head as UTF-8
+}
+
+/**
+ * Gives a request a signal that does not fire if the client hangs up, because a keyed handler has to
+ * run to its end. Returns the function that ends this, after which the signal follows the original.
+ * @param {import('./messages.js').Request} request
+ * @param {boolean} hasOwnCommits then nothing else ends a handler that waits only for its signal
+ * @returns {((hasGivenUp: boolean) => void) | undefined} nothing if the request has no signal
+ */
+function hideAbort(request, hasOwnCommits) {
+  /** @type {any} */
+  const owner = request.asked?.[0] ?? request;
+  // In Express and Fastify, a signal that the application has put on the request is its own affair.
+  if (!request.isWeb && Object.hasOwn(owner, 'signal')) return undefined;
+  const original = owner.signal;
+  if (typeof original?.addEventListener !== 'function') return undefined;
+
+  const controller = new AbortController();
+  Object.defineProperty(owner, 'signal', {
+    value: controller.signal,
+    writable: true,
+    configurable: true,
+  });
+  const fire = () => controller.abort(original.reason);
+  let isHiding = true;
+  /** @type {NodeJS.Timeout | undefined} */
+  let timer;
+  whenAborted(original, () => {
+    if (!isHiding) fire();
+    else if (hasOwnCommits) timer = setTimeout(fire, PATIENCE_WITH_KEY).unref();
+  });
+  return (hasGivenUp) => {
+    isHiding = false;
+    clearTimeout(timer);
+    if (hasGivenUp || original.aborted) fire();
+  };
+}
+
+/**
+ * @param {AbortSignal} signal
+ * @param {() => void} call
+ */
+function whenAborted(signal, call) {
+  if (signal.aborted) call();
+  else signal.addEventListener('abort', call, { once: true });
+}
+
 class HeldResponse {
   #response;
   #original;
@@ -279,7 +340,7 @@ class HeldResponse {
     this.release();
     if (body?.length) response.setHeader('Content-Length', Buffer.byteLength(body));
     else response.removeHeader('Content-Length');
-    response.end(body?.length ? body : undefined);
+    response.end(keepFileName(response, body));
     // The handler of a stream that has failed may go on.
     if (this.#hasRefusedStream || this.#isFlowing) response.write = () => false;
   }
@@ -438,13 +499,16 @@ module.exports = {
   afterEnd,
   applyHead,
   canBeTimeout,
+  hideAbort,
   hideHangUp,
   isETagOfExpress,
   isInTimer,
   isTimeoutError,
   isTimeoutResponse,
   isTimeoutResult,
+  keepFileName,
   mute,
   setHeaders,
+  whenAborted,
   withEarlierCookies,
 };

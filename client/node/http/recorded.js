@@ -12,6 +12,7 @@ const {
   canBeTimeout,
   hideHangUp,
   isETagOfExpress,
+  keepFileName,
   setHeaders,
   withEarlierCookies,
 } = require('./held.js');
@@ -237,7 +238,7 @@ class RecordedResponse {
       setHeaders(response, isOurs ? withEarlierCookies(headers, this.#before.headers) : headers);
       if (body?.length && !response.hasHeader('Transfer-Encoding'))
         response.setHeader('Content-Length', Buffer.byteLength(body));
-      this.#original.end.call(response, body?.length ? body : undefined);
+      this.#original.end.call(response, keepFileName(response, body));
     } finally {
       this.#allowDestroy();
     }

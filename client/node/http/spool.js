@@ -79,4 +79,4 @@ async function* chunksOf(body) {
     yield body.subarray(start, start + CHUNK_SIZE);
 }
 
-module.exports = { ContentTooLarge, FILE_MAX, Spool, chunksOf, tooLong, tooMuchText };
+module.exports = { CHUNK_SIZE, ContentTooLarge, FILE_MAX, Spool, chunksOf, tooLong, tooMuchText };

@@ -181,7 +181,22 @@ for (const type of ['application/json', 'application/octet-stream']) {
   });
 }
 
-test('Express: a length of more than 64 MB gets its 413 before the body is sent', async () => {
+test('Fastify: in HTTP/2, a handler reads a body of more than 64 MB', async (t) => {
+  const app = Fastify({ http2: true });
+  app.addContentTypeParser('*', async () => undefined); // the handler reads it
+  await app.register(made.fastify);
+  app.post('/', async ({ raw }) => sha256(await buffer(raw)));
+  const session = connect(await app.listen({ host: '127.0.0.1', port: 0 }));
+  t.after(() => {
+    session.close();
+    return app.close();
+  });
+  const body = Buffer.alloc(65 * MB, 'abcdefg');
+  const headers = { ':method': 'POST', 'idempotency-key': newKey(), 'content-type': 'text/csv' };
+  assert.equal(await text(session.request(headers).end(body)), sha256(body));
+});
+
+test('Express: a length of more than 2 GB gets its 413 before the body is sent', async () => {
   const server = express().use(made.idempotent(assert.fail)).listen(0, '127.0.0.1');
   await once(server, 'listening');
   fetchFrom(server);
@@ -189,7 +204,7 @@ test('Express: a length of more than 64 MB gets its 413 before the body is sent'
   const request = httpRequest({
     host: '127.0.0.1',
     port,
-    ...post(newKey(), undefined, { 'Content-Length': 65 * MB }),
+    ...post(newKey(), undefined, { 'Content-Length': 2048 * MB + 1 }),
   });
   request.flushHeaders();
   const [response] = await once(request, 'response');

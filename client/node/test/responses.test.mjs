@@ -11,6 +11,19 @@ const rows = newRows();
 const elsewhere = { Location: '/elsewhere' };
 const isReplay = ({ headers }) => headers.has('idempotent-replay');
 
+test('a header that a library in another language has stored is replayed with its bytes', async () => {
+  const key = newKey();
+  const send = await serve((req, res) => res.status(201).set({ A: 'first', B: 'second' }).json({}));
+  await send(key);
+  await sqlRow(
+    `UPDATE idempotency_keys SET response_body =
+      replace(replace(response_body::text, 'first', '\uefe9'), 'second', '\u20ac')::jsonb WHERE key = $1`,
+    key,
+  );
+  const { headers } = await send(key);
+  assert.deepEqual([headers.get('a'), headers.get('b')], ['\xe9', '\xe2\x82\xac']);
+});
+
 for (const entry of someEntries('Express')) {
   test(`${entry}: a keyed redirect that would drop a write is a 500 that names the remedy`, async () => {
     const replies = [307, 308, 300].map((status) => ({ status, headers: elsewhere }));

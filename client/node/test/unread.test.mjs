@@ -1,14 +1,28 @@
 // Bodies that the handler reads itself, as with uploads in GraphQL.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
+import { once } from 'node:events';
+import { readdirSync, readlinkSync } from 'node:fs';
 import { buffer } from 'node:stream/consumers';
 import { test } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import express from 'express';
 import multer from 'multer';
-import { effects, insert, newKey, serve } from './support.mjs';
+import { protect } from 'pg-idempotency';
+import { fetchFrom } from './entries.mjs';
+import { newPool } from './own_commits.mjs';
+import { effects, insert, newKey, principal, serve } from './support.mjs';
 
 const before = [(req, res, next) => next()];
+
+/** Serves a handler with no parser in front of it. Resolves with a function like fetch(). */
+async function listen(handler, options) {
+  const protection = protect(newPool(), { principal: () => principal, onEvent() {}, ...options });
+  const server = express().use(protection, handler).listen(0, '127.0.0.1');
+  await once(server, 'listening');
+  return fetchFrom(server);
+}
 
 function upload(content) {
   const form = new FormData();
@@ -51,11 +65,52 @@ test('a handler that has read the body does not run again', async () => {
   assert.deepEqual([(await send(newKey())).status, runs], [503, 1]);
 });
 
-test('an unread body of more than 64 MB gets a 413', async () => {
-  const send = await serve((req, res) => res.json({}), { before });
-  const { status, json } = await send(newKey(), upload(Buffer.alloc(64 * 1024 * 1024)));
-  assert.deepEqual([status, json.code], [413, 'content_too_large']);
+/** The temporary files of the package that this process has open. */
+const openFiles = () =>
+  readdirSync('/proc/self/fd').filter((name) => {
+    try {
+      return readlinkSync(`/proc/self/fd/${name}`).includes('/pg-idempotency-');
+    } catch {
+      return false; // it has been closed meanwhile
+    }
+  });
+
+test('an upload of more than 64 MB waits in a temporary file, with or without a length', async () => {
+  const content = Buffer.alloc(65 * 1024 * 1024, 'abcdefg');
+  const handler = async (req, res) => {
+    await promisify(multer().single('file'))(req, res);
+    res.status(201).json(req.file.buffer.equals(content));
+  };
+  const request = await listen(handler, { atomic: false });
+  const form = new Response(upload(content));
+  const bytes = Buffer.from(await form.arrayBuffer());
+  const headers = { 'Content-Type': form.headers.get('content-type'), 'Idempotency-Key': newKey() };
+  const send = async (body) => {
+    const response = await request({ method: 'POST', headers, body, duplex: 'half' }, '/');
+    return [response.status, response.headers.has('idempotent-replay'), await response.json()];
+  };
+  assert.deepEqual(await send(bytes), [201, false, true]);
+  assert.deepEqual(await send(new Response(bytes).body), [201, true, true]);
+  while (openFiles().length > 0) await sleep(10);
 });
+
+for (const atomic of [true, false]) {
+  test(`with atomic: ${atomic}, a hang-up that takes the body from its parser spends no key`, async () => {
+    const leaving = new AbortController();
+    const handler = async (req, res) => {
+      if (!leaving.signal.aborted) {
+        leaving.abort();
+        await new Promise((resolve) => req.once('close', resolve));
+      }
+      express.json()(req, res, () => res.status(req.body?.sku ? 201 : 400).json({}));
+    };
+    const request = await listen(handler, { atomic });
+    const headers = { 'Content-Type': 'application/json', 'Idempotency-Key': newKey() };
+    const init = { method: 'POST', headers, body: '{"sku": "A"}' };
+    await assert.rejects(request({ ...init, signal: leaving.signal }, '/'));
+    assert.equal((await request(init, '/')).status, 201);
+  });
+}
 
 test('a body that a middleware has read and not kept is refused', async () => {
   const send = await serve((req, res) => res.json({}), { before: [(req, res, next) => buffer(req).then(() => next())] });

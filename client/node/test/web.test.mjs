@@ -200,14 +200,25 @@ test('a handler runs in steps, also inside of keyed()', async () => {
   assert.equal((await inSteps(async () => new Response())(request())).status, 400);
 });
 
-test('a client that has gone does not stop its request', async () => {
+test('a client that has gone does not stop its request, and the signal fires afterwards', async () => {
   const leaving = new AbortController();
   const key = newKey();
+  const sent = request(key, { signal: leaving.signal });
   const response = await keyed(async ({ signal }) => {
     leaving.abort();
-    if (!signal.aborted) await once(signal, 'abort');
     await insert(pool, key);
+    signal.throwIfAborted();
     return new Response('done');
-  })(request(key, { signal: leaving.signal }));
+  })(sent);
+  assert.ok(sent.signal.aborted);
   assert.deepEqual([await response.text(), await effects(key)], ['done', 1]);
+});
+
+const endlessEvents = () =>
+  new Response(new ReadableStream(), { headers: { 'Content-Type': 'text/event-stream' } });
+
+test('the signal fires when one transaction refuses an endless stream', async () => {
+  const sent = request(newKey());
+  await assert.rejects(keyed(endlessEvents)(sent), /responds with a stream/);
+  assert.ok(sent.signal.aborted);
 });

@@ -79,7 +79,10 @@ class Link {
    * @param {any} client
    */
   asClient(client) {
-    this.#notes = Object.assign(Object.create(client), { query: this.query, release: this.release });
+    this.#notes = Object.assign(Object.create(client), {
+      query: this.query,
+      release: this.release,
+    });
     /** @type {ProxyHandler<any>['get']} */
     const get = (notes, name) => (Object.hasOwn(notes, name) ? notes[name] : member(client, name));
     return new Proxy(this.#notes, { get });

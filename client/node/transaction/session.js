@@ -173,7 +173,9 @@ class Session {
    * @param {any} error
    */
   doomAfter(error) {
-    const limit = limitError(`${error.message}, in the one transaction of this request.`, { cause: error });
+    const limit = limitError(`${error.message}, in the one transaction of this request.`, {
+      cause: error,
+    });
     return this.doom(Object.assign(limit, { code: error.code }));
   }
 

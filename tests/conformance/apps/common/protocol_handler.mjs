@@ -41,6 +41,24 @@ export function routesWith(principal) {
   }));
 }
 
+/**
+ * Takes a client before the package runs, as a middleware for row-level security would, and keeps it
+ * until the response has finished. Resolves with a pool that lends only that client.
+ * @param {string | undefined} statement the header Prepare
+ * @param {import('node:http').ServerResponse} response
+ */
+export async function prepareEarly(statement, response) {
+  if (!statement) return undefined;
+  const client = await original.connect();
+  response.once('close', async () => {
+    await client.query('RESET search_path').catch(ignore);
+    client.release();
+  });
+  await client.query(statement);
+  const query = (...args) => client.query(...args);
+  return { query, connect: async () => ({ query, release() {} }) };
+}
+
 async function inTransaction(pool, end, work) {
   const client = await pool.connect();
   try {
@@ -91,7 +109,9 @@ const ACTIONS = {
 async function runAll(actions, place) {
   const results = [];
   for (const action of actions) {
-    const inner = (database = place.database) => runAll(action.actions, { ...place, database });
+    place.signal?.throwIfAborted();
+    const inner = (database = place.database) =>
+      runAll(action.actions, { ...place, database, signal: undefined });
     results.push(...((await ACTIONS[action.do](action.text, place, inner)) ?? []));
   }
   return results;
@@ -100,13 +120,16 @@ async function runAll(actions, place) {
 /**
  * Does what the header Script says. Resolves with the status, the pairs of headers, and the body.
  * @param {ReturnType<typeof routesWith>[number]} route
- * @param {{ script: string, own: object, json: () => unknown, responded: Promise<unknown> }} request
+ * @param {{ script: string, own: object, json: () => unknown, responded: Promise<unknown>,
+ *   signal?: AbortSignal, early?: object }} request
  */
-export async function runScript({ name, pool }, { script, own, json, responded }) {
+export async function runScript(route, { script, early, ...request }) {
+  const { name } = route;
+  const pool = early ?? route.pool;
   const { actions, status, headers, body } = JSON.parse(script);
-  if (name.endsWith('secret')) own.oneTimeSecret();
+  if (name.endsWith('secret')) request.own.oneTimeSecret();
   const rest = name === 'steps' ? actions.slice(leadingStatements(actions).length) : actions;
-  const results = await runAll(rest, { pool, database: pool, own, json, responded });
+  const results = await runAll(rest, { ...request, pool, database: pool });
   return {
     status,
     headers,

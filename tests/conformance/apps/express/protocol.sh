@@ -6,13 +6,15 @@
 #   protocol.sh express|fastify|hono [TEST...]   one of them
 #
 # INSTALLATION=portable uses the SQL-only installation. NODE_PACKAGES names other versions to install.
+# MONITORING=sentry|opentelemetry|sqlcommenter runs the services beside that library, and
+# POOLER=pgbouncer behind that pooler.
 . "$(dirname "$0")/../../../support/lib.sh"
 here=tests/conformance/protocol
 export PYTHONPATH=tests/vectors PYTHONDONTWRITEBYTECODE=1
 
 # The package has no options for these.
 without=older_fingerprints,has_effect,resource_id
-with=own_commits,temporary_statuses,replay_cookies,side_work,late_work
+with=own_commits,temporary_statuses,replay_cookies,side_work,late_work,roles,early_connection
 declare -A services=(
   [express]=express/protocol_express.mjs
   [fastify]=fastify/protocol_fastify.mjs
@@ -21,13 +23,22 @@ declare -A services=(
 
 conforms() { # FRAMEWORK [TEST...]
   start_http_server env PGHOST=127.0.0.1 PGPORT="$port" PGUSER=service PGDATABASE=test \
-    node "$work/apps/${services[$1]}"
+    node "${preload[@]}" "$work/apps/${services[$1]}"
   "$here/check.py" "$url" dbname=test --with "$with" --without "$without" "${@:2}" |
     sed -E "s/^(not )?ok /&$1: /" ||
     { failed=1 && tail -n 40 "$work/server"; }
   kill "$server"
   wait "$server" || true
 }
+
+preload=()
+case ${MONITORING:-} in
+  '') ;;
+  sentry) NODE_PACKAGES+=' @sentry/node' ;;
+  opentelemetry | sqlcommenter) NODE_PACKAGES+=' @opentelemetry/auto-instrumentations-node @opentelemetry/sdk-node' ;;
+  *) echo "MONITORING is sentry, opentelemetry or sqlcommenter" >&2 && exit 2 ;;
+esac
+[ -z "${MONITORING:-}" ] || preload=(--import "$work/apps/common/monitoring.mjs")
 
 install_node_services >/dev/null
 if [ -n "${NODE_PACKAGES:-}" ]; then

@@ -3,6 +3,7 @@ import { once } from 'node:events';
 import multer from 'multer';
 import {
   groupHeaders,
+  prepareEarly,
   routesWith,
   runBeforeSteps,
   runScript,
@@ -16,6 +17,12 @@ app.use(
   multer().any(),
   express.raw({ type: (req) => !req.is('multipart/form-data') }),
 );
+app.use((req, res, next) => {
+  prepareEarly(req.headers.prepare, res).then((early) => {
+    res.locals.early = early;
+    next();
+  }, next);
+});
 
 for (const route of routesWith((req) => req.headers.user)) {
   const respond = async (req, res) => {
@@ -24,6 +31,7 @@ for (const route of routesWith((req) => req.headers.user)) {
       own: req.idempotency,
       json: () => req.body,
       responded: once(res, 'close'),
+      early: res.locals.early,
     };
     const { status, headers, body } = await runScript(route, request);
     res.writeHead(status, groupHeaders(headers)).end(body);

@@ -5,6 +5,7 @@ import multipart from '@fastify/multipart';
 import Fastify from 'fastify';
 import {
   groupHeaders,
+  prepareEarly,
   routesWith,
   runBeforeSteps,
   runScript,
@@ -16,6 +17,9 @@ const app = Fastify();
 app.addContentTypeParser(FORM, { parseAs: 'string' }, async (request, text) => parse(text));
 app.addContentTypeParser('*', { parseAs: 'buffer' }, async (request, bytes) => bytes);
 await app.register(multipart, { attachFieldsToBody: true });
+app.addHook('preHandler', async (request, reply) => {
+  request.early = await prepareEarly(request.headers.prepare, reply.raw);
+});
 
 for (const route of routesWith((request) => request.headers.user)) {
   const respond = async (request, reply) => {
@@ -24,6 +28,9 @@ for (const route of routesWith((request) => request.headers.user)) {
       own: request.idempotency,
       json: () => request.body,
       responded: once(reply.raw, 'close'),
+      // Without a key, Fastify also fires this signal when it has read the body.
+      signal: request.headers['idempotency-key'] ? request.signal : undefined,
+      early: request.early,
     };
     const { status, headers, body } = await runScript(route, given);
     return reply

@@ -2,9 +2,18 @@
 import { once } from 'node:events';
 import { serve } from '@hono/node-server';
 import { Hono } from 'hono';
-import { routesWith, runBeforeSteps, runScript } from '../common/protocol_handler.mjs';
+import {
+  prepareEarly,
+  routesWith,
+  runBeforeSteps,
+  runScript,
+} from '../common/protocol_handler.mjs';
 
 const app = new Hono().onError((error, c) => c.text(error.message, 500));
+app.use(async (c, next) => {
+  c.set('early', await prepareEarly(c.req.header('prepare'), c.env.outgoing));
+  await next();
+});
 
 for (const route of routesWith((request) => request.headers.get('user'))) {
   const respond = async (c) => {
@@ -13,6 +22,8 @@ for (const route of routesWith((request) => request.headers.get('user'))) {
       own: c.req.raw.idempotency,
       json: () => c.req.json(),
       responded: once(c.env.outgoing, 'close'),
+      signal: c.req.raw.signal,
+      early: c.get('early'),
     };
     const { status, headers, body } = await runScript(route, request);
     return new Response(body.length > 0 ? body : null, { status, headers });
