@@ -43,16 +43,16 @@ PGXS := $(shell $(PG_CONFIG) --pgxs)
 include $(PGXS)
 
 # After PGXS, whose first target is the one that make without a name builds.
-parts = pg_idempotency partitions shared install labels own_commits cookies deferred drop_partitions erase deleted_principal
+parts = pg_idempotency stats partitions shared install labels own_commits cookies deferred drop_partitions erase deleted_principal
 pg_idempotency--$(version).sql: $(parts:%=../sql/%.sql)
 	cat $^ >$@
 
 # An update replaces the released functions in place, and leaves their grants as the operator has set them.
-changed = $(patsubst %,../sql/%.sql,partitions install labels own_commits erase)
+changed = $(patsubst %,../sql/%.sql,stats partitions install labels own_commits erase)
 new = ../sql/deleted_principal.sql
 $(update): ../sql/$(update) $(changed) $(new)
 	cp $< $@
-	sed -E 's/^CREATE FUNCTION /CREATE OR REPLACE FUNCTION /; /^GRANT .*;$$/d; /^GRANT /,/;$$/d' $(changed) >>$@
+	sed -E 's/^CREATE FUNCTION /CREATE OR REPLACE FUNCTION /; /^(GRANT|REVOKE) .*;$$/d; /^GRANT /,/;$$/d' $(changed) >>$@
 	cat $(new) >>$@
 
 settings.o: override CPPFLAGS += -DIDEMPOTENCY_VERSION='"$(version)"'

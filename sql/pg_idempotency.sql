@@ -398,62 +398,6 @@ COMMENT ON FUNCTION idempotency_schedule_cleanup IS
 'Runs idempotency_cleanup every idempotency.cleanup_interval, as the pg_cron job '
 'idempotency_cleanup. Returns its job id. cron.unschedule(''idempotency_cleanup'') ends it.';
 
--- Monitor.
-
-CREATE FUNCTION idempotency_stats(
-  OUT keys bigint,
-  OUT expired bigint,
-  OUT earliest_expiry timestamptz,
-  OUT table_bytes bigint,
-  OUT index_bytes bigint
-)
-LANGUAGE plpgsql STABLE PARALLEL SAFE
-SET search_path = pg_catalog, pg_temp
-AS $$
-DECLARE
-  name regclass := (
-    SELECT format('%I.idempotency_keys', nspname)::regclass
-    FROM pg_extension
-    JOIN pg_namespace AS n ON n.oid = extnamespace
-    WHERE extname = 'pg_idempotency');
-  until timestamptz := now();
-  step interval := '5 minutes';
-  began timestamptz;
-  found bigint;
-  earliest timestamptz;
-BEGIN
-  SELECT sum(greatest(reltuples, 0)), sum(pg_table_size(oid)), sum(pg_indexes_size(oid))
-  INTO keys, table_bytes, index_bytes
-  FROM pg_class
-  WHERE relkind = 'r' AND (oid = name OR oid IN (SELECT relid FROM pg_partition_tree(name)));
-  expired := 0;
-  -- Back from now in growing steps, as the cleanup does: an old transaction keeps the index entries
-  -- of deleted keys, which take long to read.
-  WHILE until > '-infinity' LOOP
-    began := clock_timestamp();
-    EXECUTE format(
-      'SELECT count(*), min(expires_at) FROM ('
-        'SELECT expires_at FROM %s WHERE expires_at > $1 AND expires_at <= $2 '
-        'ORDER BY expires_at LIMIT $3) AS k',
-      name)
-    INTO found, earliest
-    USING
-      CASE WHEN step < '1 year' THEN until - step ELSE '-infinity' END,
-      until,
-      greatest(10000 - expired, 1);
-    EXIT WHEN found = 0 AND clock_timestamp() - began > '100 milliseconds';
-    expired := least(expired + found, 10000);
-    earliest_expiry := coalesce(earliest, earliest_expiry);
-    until := CASE WHEN step < '1 year' THEN until - step ELSE '-infinity' END;
-    step := step * 2;
-  END LOOP;
-END
-$$;
-
-COMMENT ON FUNCTION idempotency_stats IS
-'How many keys there are (estimated by the last ANALYZE), how many of them have expired (counted '
-'up to 10,000) and since when, and their size.';
-
 -- The build appends the other files that extension/Makefile lists. Among them, shared.sql has the
 -- view idempotency_waiting, and install.sql has idempotency_install.
 
@@ -464,7 +408,7 @@ REVOKE ALL ON FUNCTION
   idempotency_begin, idempotency_complete, idempotency_save_final, idempotency_key,
   idempotency_begin_request, idempotency_end_request,
   idempotency_fingerprint(text, text, bytea), idempotency_fingerprint(text, text, text),
-  idempotency_stats, idempotency_schedule_cleanup
+  idempotency_schedule_cleanup
 FROM PUBLIC;
 REVOKE ALL ON PROCEDURE idempotency_cleanup FROM PUBLIC;
 

@@ -1,0 +1,72 @@
+-- idempotency_stats() of the extension. sql/portable/maintenance.sql has the SQL-only one.
+
+CREATE FUNCTION idempotency_stats(
+  OUT keys bigint,
+  OUT expired bigint,
+  OUT earliest_expiry timestamptz,
+  OUT table_bytes bigint,
+  OUT index_bytes bigint
+)
+LANGUAGE plpgsql STABLE PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  name regclass := (
+    SELECT format('%I.idempotency_keys', nspname)::regclass
+    FROM pg_extension
+    JOIN pg_namespace AS n ON n.oid = extnamespace
+    WHERE extname = 'pg_idempotency');
+  until timestamptz := now();
+  step interval := '5 minutes';
+  began timestamptz;
+  found bigint;
+  earliest timestamptz;
+BEGIN
+  SELECT sum(greatest(reltuples, 0)), sum(pg_table_size(oid)), sum(pg_indexes_size(oid))
+  INTO keys, table_bytes, index_bytes
+  FROM pg_class
+  WHERE relkind = 'r' AND (oid = name OR oid IN (SELECT relid FROM pg_partition_tree(name)));
+  expired := 0;
+  -- Back from now in growing steps, as the cleanup does: an old transaction keeps the index entries
+  -- of deleted keys, which take long to read.
+  WHILE until > '-infinity' LOOP
+    began := clock_timestamp();
+    EXECUTE format(
+      'SELECT count(*), min(expires_at) FROM ('
+        'SELECT expires_at FROM %s WHERE expires_at > $1 AND expires_at <= $2 '
+        'ORDER BY expires_at LIMIT $3) AS k',
+      name)
+    INTO found, earliest
+    USING
+      CASE WHEN step < '1 year' THEN until - step ELSE '-infinity' END,
+      until,
+      greatest(10000 - expired, 1);
+    EXIT WHEN found = 0 AND clock_timestamp() - began > '100 milliseconds';
+    expired := least(expired + found, 10000);
+    earliest_expiry := coalesce(earliest, earliest_expiry);
+    until := CASE WHEN step < '1 year' THEN until - step ELSE '-infinity' END;
+    step := step * 2;
+  END LOOP;
+
+  -- Citus keeps the rows in shards. The inner query cannot be planned without Citus.
+  IF to_regclass('pg_catalog.pg_dist_partition') IS NOT NULL THEN
+    IF EXISTS (SELECT FROM pg_dist_partition WHERE logicalrelid = name) THEN
+      SELECT sum(greatest(sizes[1], 0)), sum(sizes[2]), sum(sizes[3])
+      INTO keys, table_bytes, index_bytes
+      FROM run_command_on_shards(name, -- a worker has its own search path
+        'SELECT ARRAY[reltuples::pg_catalog.int8, '
+          'pg_catalog.pg_table_size(oid), pg_catalog.pg_indexes_size(oid)] '
+        'FROM pg_catalog.pg_class WHERE oid OPERATOR(pg_catalog.=) %L::pg_catalog.regclass',
+        parallel => false) AS shard,
+        CAST(shard.result AS bigint[]) AS sizes;
+    END IF;
+  END IF;
+END
+$$;
+
+COMMENT ON FUNCTION idempotency_stats IS
+'How many keys there are (estimated by the last ANALYZE), how many of them have expired (counted '
+'up to 10,000) and since when, and their size.';
+
+-- idempotency_install grants it to idempotency_worker.
+REVOKE ALL ON FUNCTION idempotency_stats FROM PUBLIC;
