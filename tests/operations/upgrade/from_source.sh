@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Servers that run 1.3, 1.2, 1.0 and a commit before it get this version: every stored key replays the same response, and requests go on. Prints a line
+# Servers that run 1.4, 1.3, 1.2, 1.0 and a commit before it get this version: every stored key replays the same response, and requests go on. Prints a line
 # per claim. The old versions come from git, and are compiled.
 # Called by tests/run.sh. from_source.sh COMMIT... starts only from these commits.
 . "$(dirname "$0")/lib.sh"
@@ -16,7 +16,7 @@ start_old_server() { # COMMIT
   export PGHOST=$cluster PGPORT=5432 PGUSER=postgres PGDATABASE=postgres
 }
 install_this_version() { make -s -C extension DESTDIR="$cluster/root" install >/dev/null; }
-# The packages of 1.3 make this call.
+# The packages make this call since 1.3.
 open_and_close="SELECT closed.next FROM idempotency_open($(request_of "$principal")) AS opened, idempotency_close(opened.claim, '{\"status\": 204}') AS closed"
 
 # Turns every key into that of a handler with own commits which has written, and sends all requests again.
@@ -37,8 +37,8 @@ new_guests_replay() {
 }
 
 before_1_0=99940bd
-declare -A services_of=([2a03edb]=1.3 [19745f7]=1.2)
-[ $# != 0 ] || set -- 2a03edb 19745f7 66b7b13 $before_1_0
+declare -A services_of=([24e096da]=1.4 [2a03edb]=1.3 [19745f7]=1.2)
+[ $# != 0 ] || set -- 24e096da 2a03edb 19745f7 66b7b13 $before_1_0
 for commit in "$@"; do
   services=${services_of[$commit]:-}
   start_old_server "$commit"
@@ -66,7 +66,7 @@ for commit in "$@"; do
   psql --no-psqlrc --quiet --dbname plain <"$work/pool-$commit" >"$work/pooled" 2>&1 &
   exec 3>"$work/pool-$commit"
   calls="BEGIN; $begin; ROLLBACK;"
-  [ "$services" != 1.3 ] || calls+=" BEGIN; $open_and_close; ROLLBACK; BEGIN; $add_a_user; ROLLBACK;"
+  [[ $services < 1.3 ]] || calls+=" BEGIN; $open_and_close; ROLLBACK; BEGIN; $add_a_user; ROLLBACK;"
   echo "$calls SELECT 'first';" >&3
   until grep -q first "$work/pooled"; do sleep 0.05; done
 
@@ -99,8 +99,10 @@ for commit in "$@"; do
       with_each_service unlocked new_guest >"$work/new-guests"
     fi
     test_that "$commit: its packages work with the new database" goes_on partitioned "$work/first-partitioned"
-    test_that "$commit: they run no handler beside own commits" leaves_attempts_alone partitioned NULL
-    test_that "$commit: nor after an unknown outcome" leaves_attempts_alone partitioned 500
+    if [[ $services < 1.4 ]]; then
+      test_that "$commit: they run no handler beside own commits" leaves_attempts_alone partitioned NULL
+      test_that "$commit: nor after an unknown outcome" leaves_attempts_alone partitioned 500
+    fi
     use_packages "$PWD/client"
     for database in plain portable; do
       test_that "$commit, $database: redirects, forms and uploads replay, and steps go on" goes_on "$database" "$work/first-$database"

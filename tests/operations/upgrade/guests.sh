@@ -49,7 +49,7 @@ sql postgres 'CREATE TABLE locked AS SELECT' BEGIN 'SELECT FROM locked FOR SHARE
 
 for database in extension portable partitioned; do
   new_database "$database"
-  install_1_3 "$database" "${database/partitioned/extension}" public
+  install_as_package "$database" "${database/partitioned/extension}" public 1.3
   create_effects "$database"
   sql "$database" 'GRANT idempotency_app TO service' 'GRANT ALL ON effects, effects_id_seq TO service'
   psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname "$database" --file "$stored/rows.sql" >/dev/null

@@ -40,18 +40,18 @@ update() {                                                     # DATABASE
   migrations/migrate up "dbname=$1" && is "$version" "$1" 'SELECT idempotency_version()' && [ "$(migrations/migrate up "dbname=$1")" = 'nothing to do' ]
 }
 
-schema_1_3=tests/released/1.3/client/node/schema.sql
-# Version 1.3 needs no checkout. For the schema idempotency, its packages run schema.sql with two other values.
-install_1_3() { # DATABASE extension|portable public|idempotency
+schema_of() { echo "tests/released/$1/client/node/schema.sql"; } # VERSION
+# From version 1.3 on, an installation needs no checkout. For the schema idempotency, the packages of 1.3 run schema.sql with two other values.
+install_as_package() { # DATABASE extension|portable public|idempotency VERSION
   local control as_package="s/\(new_schema = \)'public'/\1'idempotency'/; s/\(edition = \)'portable'/\1'any'/"
   local run=(psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname "$1")
   # Meanwhile, the server offers that version of the extension.
   control=$cluster/root$("$pg_config" --sharedir)/extension/pg_idempotency.control
-  sed -i "s/^default_version = .*/default_version = '1.3'/" "$control"
+  sed -i "s/^default_version = .*/default_version = '$4'/" "$control"
   case $2/$3 in
     extension/public) sql "$1" 'CREATE EXTENSION IF NOT EXISTS pg_idempotency' 'SELECT idempotency_install()' >/dev/null ;;
-    portable/public) "${run[@]}" --file "$schema_1_3" ;;
-    */idempotency) sed "1,/^-- The packages run/{$as_package}" "$schema_1_3" | "${run[@]}" ;;
+    portable/public) "${run[@]}" --file "$(schema_of "$4")" ;;
+    */idempotency) sed "1,/^-- The packages run/{$as_package}" "$(schema_of "$4")" | "${run[@]}" ;;
   esac
   sed -i "s/^default_version = .*/default_version = '$version'/" "$control"
 }

@@ -58,7 +58,7 @@ for installation in extension portable; do
     all_combinations || [ "$schema" = "${usual_schema[$installation]}" ] || continue
     database=${installation}_1_3_$schema fresh=${installation}_$schema name="$installation 1.3 in $schema" owner=${installer[$installation]}
     sql postgres "CREATE DATABASE $database OWNER $owner" "CREATE DATABASE $fresh OWNER $owner"
-    PGUSER=$owner install_1_3 "$database" "$installation" "$schema"
+    PGUSER=$owner install_as_package "$database" "$installation" "$schema" 1.3
     PGUSER=$owner install_this_version "$fresh" "$installation" "$schema" >/dev/null 2>&1
     # Only the statements of this script have the schema in their search path.
     for each in "$database" "$fresh"; do sql postgres "ALTER ROLE postgres IN DATABASE $each SET search_path = public, $schema"; done
@@ -72,7 +72,7 @@ for installation in extension portable; do
     test_that "$name: it has this version" has_installation "$database" "$version" "$installation"
     test_that "$name: definitions, comments and grants are those of a new database" is_like "$fresh" "$database"
     # A service that is updated later still runs its migrations.
-    PGUSER=$owner test_that "$name: its schema.sql still runs" psql --no-psqlrc --quiet --dbname "$database" --file "$schema_1_3"
+    PGUSER=$owner test_that "$name: its schema.sql still runs" psql --no-psqlrc --quiet --dbname "$database" --file "$(schema_of 1.3)"
     test_that "$name: and changes nothing" is_like "$fresh" "$database"
     test_that "$name: the settings stay" is '30 days' "$database" "SELECT idempotency_setting('key_ttl')"
     test_that "$name: a new user is added" is commit_and_again "$database" 'SET ROLE service' "$add_a_user"
@@ -84,9 +84,19 @@ done
 
 use_services 1.4
 for installation in extension portable; do
-  create_effects "$installation"
-  psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname "$installation" --file "$stored/rows.sql" >/dev/null
-  test_that "$installation 1.4: own commits and cookies replay, and an unknown outcome stays" goes_on "$installation" "$stored/responses"
+  database=${installation}_1_4 name="$installation 1.4"
+  new_database "$database"
+  install_as_package "$database" "$installation" public 1.4
+  test_that "$name: it is installed" has_installation "$database" 1.4 "$installation"
+  store "$database"
+  create_effects "$database"
+  psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname "$database" --file "$stored/rows.sql" >/dev/null
+  test_that "$name: the update" install_this_version "$database" "$installation" public
+  test_that "$name: its schema.sql still runs" psql --no-psqlrc --quiet --dbname "$database" --file "$(schema_of 1.4)"
+  test_that "$name: definitions, comments and grants are those of a new database" is_like "$installation" "$database"
+  test_that "$name: a new user is added" is commit_and_again "$database" 'SET ROLE service' "$add_a_user"
+  test_that "$name: every key replays the same response" replays "$database"
+  test_that "$name: own commits and cookies replay, and an unknown outcome stays" goes_on "$database" "$stored/responses"
 done
 
 # The comparison sees each kind of difference.
