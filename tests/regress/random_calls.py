@@ -34,7 +34,7 @@ HEADERS = {
     "content-length": "2",
     "Vary": [],
     "X-Request-Id": "7",
-    "X-RATELIMIT_2nd": "7",
+    "X-FIRST_2nd": "7",
 }
 TEXTS = [
     "",
