@@ -335,9 +335,7 @@ FAULTS = [
         'result = connection.execute("COMMIT")',
         'has_marked and self.stop()\n        result = connection.execute("COMMIT")',
     ),
-    Fault(
-        "own_read_only_after_a_write_marks", "if connection.closed:\n                raise", "raise"
-    ),
+    Fault("own_read_only_after_a_write_marks", "error.sqlstate == KEY_IS_GONE", "True"),
     Fault(
         "own_read_only_after_a_write_marks",
         "connection.execute(HAS_WRITTEN).fetchall()[0][0]",
@@ -392,6 +390,12 @@ FAULTS = [
         "def _open(self) -> Reply:\n        with self._store.connection()",
         "def _open(self) -> Reply:\n        with self._store._lend(self._store._pool)",
     ),
+    # A request that deletes its own user
+    Fault("user_can_delete_the_own_account", "route.create_principal", "None"),
+    Fault("account_stays_if_a_retry_would_add_it_again", "route.create_principal", "False"),
+    Fault("own_user_can_delete_the_own_account_after_a_mark", ", watcher.mark_first)", ")"),
+    Fault("own_account_stays_if_its_deletion_is_the_first_write", '"IK008"', '""'),
+    Fault("own_success_is_not_sent_after_a_refused_deletion", "watcher.sqlstates", "[]"),
     # Rules that are lists
     Fault("listed_4xx_frees_the_key", "status in route.temporary_statuses", "status in ()"),
     Fault("own_listed_5xx_frees_the_key", "status in route.temporary_statuses", "status == 423"),

@@ -61,5 +61,9 @@ DEFERRABLE INITIALLY DEFERRED FOR EACH ROW
 WHEN (NEW.id = '00000000-0000-4000-8000-00000000dead')
 EXECUTE FUNCTION conformance.delete_principal();
 
+-- Deletes an account, and with it the key of the running request.
+CREATE FUNCTION conformance.delete_user(user_id uuid) RETURNS void
+LANGUAGE sql SECURITY DEFINER SET search_path FROM CURRENT AS 'DELETE FROM principals WHERE id = user_id';
+
 GRANT USAGE ON SCHEMA conformance TO PUBLIC;
 GRANT ALL ON conformance.effects, conformance.at_commit, conformance.attempts TO PUBLIC;

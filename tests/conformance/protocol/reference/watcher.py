@@ -10,6 +10,7 @@ from session import Cursor
 from sql_text import controls_transaction, statements_of
 from store import Connection, Members, Store
 
+KEY_IS_GONE = "IK008"
 COMMIT = re.compile(r"(COMMIT|END)( WORK| TRANSACTION)?")
 QUERY = re.compile(r"[( ]*(SELECT|INSERT|UPDATE|DELETE|MERGE|WITH|VALUES|TABLE)\b")
 HARMLESS = re.compile(r"(BEGIN|START|ROLLBACK|ABORT|SAVEPOINT|RELEASE|SET|RESET|SHOW)\b")
@@ -111,8 +112,9 @@ class Watcher:
         """Says whether the transaction has the mark."""
         try:
             return self._store.mark(connection, self._claim, always=False)
-        except psycopg.Error:
-            if connection.closed:
+        except psycopg.Error as error:
+            # This transaction can have deleted the key, and another connection would wait for it.
+            if connection.closed or (error.sqlstate == KEY_IS_GONE and self._is_watching):
                 raise
         connection.execute("ROLLBACK TO idempotency_mark")
         if connection.execute(HAS_WRITTEN).fetchall()[0][0]:
