@@ -118,7 +118,7 @@ PARTS = {
             "deferred_constraints outside_writes",
             "own_commits": "own_commits own_commits/*",
             "store": "store turns retry driver bundle pipeline check_statements installation lease",
-            "http": "request response form cookies",
+            "http": "request response form cookies header_text",
             "fingerprint": "fingerprint fingerprint/* older_fingerprint",
             "base": "log events limits compat compat/attachments compat/own_commits current "
             "sql_text failure keys errors",
