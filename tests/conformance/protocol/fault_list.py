@@ -286,8 +286,8 @@ FAULTS = [
     ),
     Fault(
         "own_handler_commits_nothing_after_a_takeover",
-        "if self._is_watching:  # otherwise",
-        "if False:  # otherwise",
+        "# This transaction can have deleted the key,",
+        'return not connection.execute("ROLLBACK TO idempotency_mark")  #',
     ),
     Fault("own_success_is_not_sent_after_a_takeover", "if closed.status is None", "if True"),
     Fault(
