@@ -29,6 +29,14 @@ class OwnCommitsAccidentsTest < OwnCommitsCase
     end
   end
 
+  def test_steps_do_not_go_on_after_their_prepared_session_is_lost_in_a_commit
+    with_known_user do |proxy|
+      Item.connection.execute("SET app.tenant = 'acme'")
+      proxy.lose(:reply) { |bytes| CLOSE.match?(bytes) }
+      assert_outcome(503, %w[step], post('/payments') { step('add') { add('step') } && add('between') })
+    end
+  end
+
   def test_a_commit_that_does_not_arrive_leaves_the_key_free
     with_known_user do |proxy|
       proxy.lose(:request) { |bytes| MARK.match?(bytes) }
