@@ -27,8 +27,8 @@ enum class Needs {
     nothing,
     extension,
     table,
-    local_table,        ///< one whose rows are on this server
-    distributed_table,  ///< by Citus
+    local_table,  ///< one whose rows are on this server
+    citus,        ///< and the table, whether Citus manages it or not
 };
 
 struct Check {
@@ -41,6 +41,7 @@ struct Check {
     /// Rows of (status, found, remedy). A row that is ok counts when it is the only one.
     /// Names of fragments stand in braces. It sees pg_catalog alone; with Needs::table the extension's schema behind it.
     std::string_view sql;
+    std::string_view sql_with_workers{};  ///< replaces `sql` if Citus manages the table
     std::vector<idempotency::Parameter> parameters{};
 
     /// Rows of (status, found, remedy, statement) that count only if the statement fails. Its error says why.

@@ -27,6 +27,7 @@ FROM key_table, lag WHERE lag > for_partition + allowed AND NOT hidden{or_hidden
 
 // A partition is compared with the table's rows in its range; the server looks only into that one.
 // The cleanup waits for requests once per four empty partitions, so twelve are three waits in vain. It empties no published partition that has keys.
+// It adds no partition for an interval whose first keys went to the default partition, so nothing can be done until the next one begins.
 constexpr std::string_view partitions_sql = R"(
 WITH {key_table}, bound AS (
   SELECT format('%I.%I', n.nspname, c.relname) AS name, pg_get_expr(c.relpartbound, c.oid) AS text
@@ -36,7 +37,9 @@ WITH {key_table}, bound AS (
     coalesce(substring(text FROM 'TO \(''([0-9a-f-]+)''\)'), 'ffffffff-ffff-ffff-ffff-ffffffffffff')::uuid AS end_key
   FROM bound WHERE text <> 'DEFAULT'
 ), partition AS (
-  SELECT range.*, to_timestamp(('x0000' || translate(left(end_key::text, 13), '-', ''))::bit(64)::bigint / 1000.0) AS until FROM range
+  SELECT range.*, to_timestamp(('x0000' || translate(left(end_key::text, 13), '-', ''))::bit(64)::bigint / 1000.0) AS until,
+    to_timestamp(('x0000' || translate(left(first_key::text, 13), '-', ''))::bit(64)::bigint / 1000.0) AS since
+  FROM range
 ), past AS (
   SELECT (SELECT expires_at FROM idempotency_keys WHERE key >= p.first_key AND key < p.end_key ORDER BY expires_at DESC LIMIT 1) AS last_expiry
   FROM key_table AS t, partition AS p WHERE p.until < now() - interval '1 hour' AND NOT t.hidden
@@ -45,13 +48,16 @@ WITH {key_table}, bound AS (
 ), state AS (
   SELECT EXISTS (SELECT FROM partition, now_key WHERE key >= first_key AND key < end_key) AS has_now,
     EXISTS (SELECT FROM bound WHERE text = 'DEFAULT') AS has_default, (SELECT max(until) FROM partition) AS until,
+    (SELECT min(since) FROM partition WHERE since > now()) AS next_begins,
     coalesce(current_setting('idempotency.partition_interval', true), '1d')::interval AS step
 )
-SELECT 'ok', CASE WHEN partitioned THEN format('partitions up to %s', until) ELSE 'the table is not partitioned' END, '' FROM key_table, state
+SELECT 'ok', CASE WHEN NOT partitioned THEN 'the table is not partitioned' WHEN has_now THEN format('partitions up to %s', until)
+  ELSE format('partitions from %s up to %s; until then, keys go to the default partition', next_begins, until) END, ''
+FROM key_table, state
 UNION ALL
 SELECT problem.status, problem.found, format('CALL %I.idempotency_cleanup();', t.schema)
 FROM key_table AS t, state AS s, LATERAL (VALUES
-  (CASE WHEN NOT has_now AND has_default THEN 'warning' WHEN NOT has_now THEN 'critical' END,
+  (CASE WHEN has_now THEN NULL WHEN NOT has_default THEN 'critical' WHEN next_begins IS NULL OR next_begins > now() + step THEN 'warning' END,
    CASE WHEN has_default THEN 'no partition holds the keys of now: they go to the default partition, whose rows are deleted one by one'
      ELSE 'no partition holds the keys of now: idempotency_begin fails' END),
   (CASE WHEN has_now AND until < now() + step THEN 'warning' END, format('the last partition ends at %s', until)),

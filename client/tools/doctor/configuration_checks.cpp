@@ -23,6 +23,7 @@ WITH {key_table}, granted (role, object, privilege) AS (VALUES
   ('idempotency_worker', 'idempotency_waiting', 'SELECT'),
   ('idempotency_worker', 'idempotency_stats', 'EXECUTE'),
   ('idempotency_worker', 'idempotency_cleanup', 'EXECUTE'),
+  ('idempotency_worker', 'idempotency_delete_expired', 'EXECUTE'),
   ('idempotency_worker', 'idempotency_schedule_cleanup', 'EXECUTE')
 ), object AS (
   SELECT p.proname AS name, 'ROUTINE ' || p.oid::regprocedure AS label, coalesce(p.proacl, acldefault('f', p.proowner)) AS acl
@@ -56,14 +57,26 @@ WITH {key_table}, granted (role, object, privilege) AS (VALUES
   FROM our_table AS t, aclexplode(t.relacl) AS held JOIN pg_roles AS r ON r.oid = held.grantee
   WHERE r.oid <> t.relowner
   AND NOT EXISTS (SELECT FROM pg_roles AS ours WHERE ours.rolname IN (SELECT role FROM granted) AND pg_has_role(r.oid, ours.oid, 'MEMBER'))
+), cleaner AS (  -- the cleanup has the privileges of the table's owner
+  SELECT r.rolname, p.oid::regprocedure::text AS label, EXISTS (
+      SELECT FROM pg_default_acl, aclexplode(defaclacl) AS given
+      WHERE defaclobjtype = 'f' AND defaclnamespace IN (0, n.oid) AND given.grantee = r.oid) AS by_default
+  FROM installed AS n JOIN pg_proc AS p ON p.pronamespace = n.oid, aclexplode(p.proacl) AS held JOIN pg_roles AS r ON r.oid = held.grantee
+  WHERE p.proname IN ('idempotency_cleanup', 'idempotency_delete_expired') AND r.oid <> p.proowner
+  AND pg_has_role(r.oid, to_regrole('idempotency_worker'), 'MEMBER') IS NOT TRUE
 )
 SELECT 'ok', concat('idempotency_app and idempotency_worker have what the migrations give, and PUBLIC has nothing',
+  '; other roles that can run the cleanup: ' || (SELECT string_agg(DISTINCT quote_ident(rolname), ', ') FROM cleaner),
   '; other roles with privileges on the keys: ' || string_agg(DISTINCT quote_ident(rolname), ', ')), ''
 FROM stranger WHERE relname = 'idempotency_keys'
 UNION ALL
 SELECT 'warning', format('default privileges give %I access to %s', rolname, string_agg(DISTINCT label, ', ')),
   format(E'-- If it is the role of your service: GRANT idempotency_app TO %1$I;\nREVOKE ALL ON %2$s FROM %1$I;', rolname, string_agg(DISTINCT label, ', '))
 FROM stranger WHERE by_default GROUP BY rolname
+UNION ALL
+SELECT 'warning', format('default privileges let %I call %s', rolname, string_agg(DISTINCT label, ', ')),
+  format(E'-- If that role runs the cleanup: GRANT idempotency_worker TO %1$I;\nREVOKE ALL ON ROUTINE %2$s FROM %1$I;', rolname, string_agg(DISTINCT label, ', '))
+FROM cleaner WHERE by_default GROUP BY rolname
 UNION ALL
 SELECT 'warning', format('new users get a 401 until they have a row in %s: nothing says that pg_idempotency has created it', c.oid::regclass),
   format(E'-- If it has:\nALTER TABLE %s ADD CONSTRAINT made_by_pg_idempotency CHECK (true) NOT VALID;', c.oid::regclass)
@@ -83,9 +96,32 @@ SELECT CASE WHEN o.name = 'idempotency_keys' THEN 'critical' ELSE 'warning' END,
   format('PUBLIC has %s on %s', string_agg(DISTINCT a.privilege_type, ', '), o.label), format('REVOKE ALL ON %s FROM PUBLIC;', o.label)
 FROM object AS o, aclexplode(o.acl) AS a WHERE a.grantee = 0 GROUP BY o.name, o.label)";
 
+// A service that owns the table need not be a member of idempotency_app, so the owner counts as the service if no other role can be.
+// sql/portable/maintenance.sql has the same rule for the policies that the cleanup needs.
 constexpr std::string_view row_security_sql = R"(
-WITH {key_table}
+WITH {key_table}, guarded AS (
+  SELECT t.oid, t.name, c.relowner, c.relforcerowsecurity AS is_forced FROM key_table AS t JOIN pg_class AS c USING (oid) WHERE t.relrowsecurity
+), writer AS (
+  SELECT r.rolname, pg_has_role(r.oid, t.relowner, 'USAGE') AS is_owner, pg_has_role(r.oid, to_regrole('idempotency_app'), 'USAGE') AS is_app
+  FROM guarded AS t, pg_roles AS r WHERE r.rolcanlogin AND NOT r.rolsuper AND has_table_privilege(r.oid, t.oid, 'INSERT')
+), cleanup AS (  -- only the extension can pass a forced policy
+  SELECT format('CREATE POLICY expired_keys ON %s TO %I USING (expires_at < now());', t.name, owner.rolname) AS missing_policy
+  FROM installed AS n, guarded AS t JOIN pg_roles AS owner ON owner.oid = t.relowner
+  WHERE n.portable AND NOT owner.rolsuper AND NOT owner.rolbypassrls AND (
+    SELECT count(DISTINCT command) < 3
+    FROM pg_policy JOIN unnest('{r, w, d}'::"char"[]) AS command ON polcmd IN (command, '*'), pg_get_expr(polqual, polrelid) AS condition
+    WHERE polrelid = t.oid AND polpermissive AND (condition NOT LIKE '%principal_id%' OR condition LIKE '% OR %')
+    AND EXISTS (SELECT FROM unnest(polroles) AS role WHERE role = 0 OR pg_has_role(owner.oid, role, 'USAGE')))
+)
 SELECT 'ok', CASE WHEN relrowsecurity THEN 'on, with a policy for idempotency_app' ELSE 'off' END, '' FROM key_table
+UNION ALL
+SELECT 'critical', 'forced row-level security hides the expired keys from the cleanup, so responses stay for ever', missing_policy
+FROM guarded, cleanup WHERE is_forced
+UNION ALL
+SELECT 'warning', format('the policies have no effect on %I, because it has the privileges of the table''s owner', rolname),
+  concat_ws(E'\n', CASE WHEN NOT is_app THEN format('GRANT idempotency_app TO %I;', rolname) END, (SELECT missing_policy FROM cleanup),
+    format('ALTER TABLE %s FORCE ROW LEVEL SECURITY;', t.name))
+FROM guarded AS t, writer WHERE NOT is_forced AND is_owner AND (is_app OR NOT EXISTS (SELECT FROM writer WHERE NOT is_owner))
 UNION ALL
 SELECT 'critical', 'row-level security is on, and no policy shows idempotency_app its rows: idempotency_begin raises 42501',
   format('CREATE POLICY own_keys ON %s TO idempotency_app USING (principal_id = current_setting(''app.principal'', true)::uuid);', t.name)
@@ -165,15 +201,39 @@ AND tgtype & 7 = 7  -- BEFORE INSERT FOR EACH ROW
 )";
 
 // Citus commits a worker before the coordinator, and in two phases only if it knows that both have written.
+// $1: the folder of the migrations
 constexpr std::string_view citus_sql = R"(
+WITH {key_table}, placement AS (
+  SELECT t.oid, t.name, t.partitioned, n.portable, p.logicalrelid IS NOT NULL AS is_managed, p.partmethod IS NOT DISTINCT FROM 'h' AS is_distributed,
+    EXISTS (SELECT FROM pg_dist_partition WHERE colocationid <> 0) AS has_tables_on_workers
+  FROM installed AS n, key_table AS t LEFT JOIN pg_dist_partition AS p ON p.logicalrelid = t.oid
+)
 SELECT 'ok', 'Citus manages every table, so a key and its effect commit together', ''
+UNION ALL
+SELECT CASE WHEN can_double THEN 'critical' ELSE 'warning' END,
+  concat(CASE WHEN portable THEN 'Citus needs the extension, and this is the SQL-only installation'
+      ELSE format('Citus needs its migration: %s is not distributed', name) END,
+    CASE WHEN can_double THEN '. A retry can repeat a write on a worker'
+      WHEN NOT has_tables_on_workers THEN '. Change that before you distribute a table, or retries can write twice' END),
+  concat_ws(E'\n',
+    CASE WHEN portable THEN format(E'-- Every node needs the files of the extension.\n$ %s/migrate extension "$CONNINFO"', $1::text) END,
+    CASE WHEN partitioned THEN format(E'-- Distributed keys cannot have partitions.\n$ %1$s/migrate down "$CONNINFO" %1$s/partitioned', $1::text) END,
+    format(E'-- Requests wait while this copies the keys to the workers.\n$ %1$s/migrate up "$CONNINFO" %1$s/citus', $1::text))
+FROM placement, LATERAL (SELECT has_tables_on_workers AND (portable OR NOT is_managed)) AS risk (can_double)
+WHERE NOT is_distributed
+UNION ALL
+SELECT 'warning', 'the coordinator still has the responses from before the keys were distributed, and neither the cleanup nor an erasure reaches them',
+  format('$ %s/migrate up "$CONNINFO"', $1::text)
+FROM placement WHERE is_distributed AND pg_relation_size(oid) > 0
 UNION ALL
 SELECT 'warning',
   format('tables that Citus does not manage: %s. If a handler writes to one, its key can commit without that write', count(*)),
   string_agg(format('SELECT citus_add_local_table_to_metadata(%L, cascade_via_foreign_keys => true);', c.oid::regclass), E'\n' ORDER BY c.oid)
 FROM pg_class AS c
 WHERE c.relkind IN ('r', 'p') AND NOT c.relispartition AND c.relpersistence <> 't'
+AND EXISTS (SELECT FROM placement WHERE is_managed)
 AND c.oid >= 16384  -- not of the system
+AND c.relname <> 'idempotency_settings'  -- no handler writes to it
 AND c.oid NOT IN (SELECT logicalrelid FROM pg_dist_partition) AND NOT relation_is_a_known_shard(c.oid)
 AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass AND objid = c.oid AND deptype = 'e')
 HAVING count(*) > 0)";
@@ -204,8 +264,9 @@ std::vector<Check> configuration_checks() {
          .sql = triggers_sql},
         {.name = "citus",
          .about = "with Citus, a key and its effect commit together",
-         .needs = Needs::distributed_table,
-         .sql = citus_sql},
+         .needs = Needs::citus,
+         .sql = citus_sql,
+         .parameters = {IDEMPOTENCY_MIGRATIONS}},
     };
 }
 

@@ -27,7 +27,8 @@ WITH {key_table}
 SELECT quote_ident(n.nspname), quote_ident(CURRENT_USER), EXISTS (SELECT FROM key_table), current_database(),
   current_setting('server_version_num')::integer / 10000,
   EXISTS (SELECT FROM key_table AS t JOIN pg_trigger ON tgrelid = t.oid JOIN pg_proc AS p ON p.oid = tgfoid
-    WHERE p.proname = 'citus_truncate_trigger')
+    WHERE p.proname = 'citus_truncate_trigger'),
+  EXISTS (SELECT FROM pg_extension WHERE extname = 'citus')
 FROM installed AS n
 WHERE has_schema_privilege(n.oid, 'USAGE'))";
 
@@ -38,6 +39,7 @@ struct Names {
     std::string database;
     std::string server_version;
     bool is_distributed = false;  ///< the table, by Citus
+    bool has_citus = false;
 };
 
 bool is_met(Needs needs, const std::optional<Names>& names) {
@@ -50,8 +52,8 @@ bool is_met(Needs needs, const std::optional<Names>& names) {
             return names && names->has_table;
         case Needs::local_table:
             return names && names->has_table && !names->is_distributed;
-        case Needs::distributed_table:
-            return names && names->is_distributed;
+        case Needs::citus:
+            return names && names->has_table && names->has_citus;
     }
     return false;
 }
@@ -131,6 +133,12 @@ constexpr std::string_view loaders[] = {"SELECT idempotency_setting('cleanup_int
 /// No connection, or it was lost.
 bool is_unreachable(const Error& error) { return error.sqlstate().starts_with("08"); }
 
+/// Citus reports a worker that is down with the SQLSTATE of a lost connection.
+/// @throws Error if the coordinator is down too
+bool is_only_a_worker_down(Database& database, const std::optional<Names>& names) {
+    return names && names->has_citus && !database.read("SELECT 1", {}).empty();
+}
+
 bool was_cancelled(const Error& error) { return error.sqlstate().starts_with("57"); }
 
 /// The server has no library, or one that does not fit it: class 58, XX000.
@@ -165,13 +173,15 @@ std::vector<Finding> with_trials(Database& database, const Check& check, const s
 
 std::vector<Finding> look(Database& database, const Check& check, const Names& names) {
     const std::string search_path = check.in_schema ? names.schema : "";
+    const std::string_view sql =
+        names.is_distributed && !check.sql_with_workers.empty() ? check.sql_with_workers : check.sql;
     if (!check.loads_library) {
-        return findings_of(check, database.read(check.sql, check.parameters, search_path));
+        return findings_of(check, database.read(sql, check.parameters, search_path));
     }
     std::optional<Error> first_error;
     for (const std::string_view loader : loaders) {
         try {
-            const Rows rows = database.read(check.sql, check.parameters, search_path, loader);
+            const Rows rows = database.read(sql, check.parameters, search_path, loader);
             return with_trials(database, check, search_path, findings_of(check, rows));
         } catch (const Error& error) {
             if (is_unreachable(error) || was_cancelled(error)) {
@@ -262,7 +272,13 @@ std::vector<Finding> examine(const Options& options) {
         const Rows rows = database.read(names_sql, {});
         if (!rows.empty()) {
             const Row row = rows[0];
-            names = {text(row, 0), text(row, 1), text(row, 2) == "t", text(row, 3), text(row, 4), text(row, 5) == "t"};
+            names = {.schema = text(row, 0),
+                     .role = text(row, 1),
+                     .has_table = text(row, 2) == "t",
+                     .database = text(row, 3),
+                     .server_version = text(row, 4),
+                     .is_distributed = text(row, 5) == "t",
+                     .has_citus = text(row, 6) == "t"};
         }
         for (const Check& check : all_checks(options)) {
             if (!is_met(check.needs, names) || std::ranges::count(options.skipped, check.name) > 0) {
@@ -273,7 +289,7 @@ std::vector<Finding> examine(const Options& options) {
                                                                : look(database, check, names.value_or(Names{}));
                 findings.insert(findings.end(), found.begin(), found.end());
             } catch (const Error& error) {
-                if (is_unreachable(error)) {
+                if (is_unreachable(error) && !is_only_a_worker_down(database, names)) {
                     throw;
                 }
                 findings.push_back(could_not_look(check, error, names.value_or(Names{})));

@@ -35,6 +35,26 @@ fault policies_are_missing critical row_security 'no policy shows idempotency_ap
   'ALTER TABLE idempotency_keys ENABLE ROW LEVEL SECURITY'
 sql postgres 'ALTER TABLE idempotency_keys DISABLE ROW LEVEL SECURITY'
 
+# The role of the service has installed the SQL-only functions, as the packages do.
+sql postgres 'CREATE ROLE service LOGIN' 'CREATE ROLE api' 'CREATE DATABASE of_the_service OWNER service'
+database=of_the_service
+migrations/migrate portable "$(role=service conninfo)" >/dev/null
+finds_and_mends() { ends_with "$1" "$2" diagnose_only "$3" && mends "$3"; } # STATUS PATTERN CHECK
+sql "$database" 'ALTER TABLE idempotency_keys ENABLE ROW LEVEL SECURITY' \
+  "CREATE POLICY own_keys ON idempotency_keys TO idempotency_app USING (principal_id = nullif(current_setting('app.principal', true), '')::uuid)"
+test_that policies_have_no_effect_on_the_owner finds_and_mends 1 'warning  row_security .*no effect on service' row_security
+sql "$database" 'DROP POLICY IF EXISTS expired_keys ON idempotency_keys'
+test_that forced_policies_stop_the_cleanup finds_and_mends 2 'critical row_security .*hides the expired keys from the cleanup' row_security
+test_that then_the_cleanup_runs sql "$database" 'CALL idempotency_cleanup()'
+sql "$database" 'GRANT EXECUTE ON FUNCTION idempotency_delete_expired TO PUBLIC'
+test_that everybody_deletes_expired_keys finds_and_mends 1 'warning  grants .*PUBLIC has EXECUTE on ROUTINE public.idempotency_delete_expired' grants
+sql "$database" 'GRANT EXECUTE ON FUNCTION idempotency_delete_expired TO api'
+test_that other_roles_that_run_the_cleanup_are_listed ends_with 0 'other roles that can run the cleanup: api$' diagnose_only grants
+sql "$database" 'ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT ALL ON FUNCTIONS TO api'
+test_that default_privileges_open_the_cleanup finds_and_mends 1 'warning  grants .*let api call public.idempotency_delete_expired' grants
+database=postgres
+sql postgres 'DROP DATABASE of_the_service' 'DROP ROLE service, api'
+
 fault a_setting_that_does_not_exist warning settings 'there is no setting idempotency.key_tll, which DATABASE postgres sets' \
   "ALTER DATABASE postgres SET idempotency.key_tll = '2h'"
 fault a_duration_that_is_none critical settings 'set for DATABASE postgres: invalid value .*idempotency.key_ttl.*"two days".* It must be a duration' \

@@ -104,6 +104,9 @@ detach_all="DO \$\$ DECLARE part regclass; BEGIN
     EXECUTE format('ALTER TABLE idempotency_keys DETACH PARTITION %s', part); EXECUTE format('DROP TABLE %s', part);
   END LOOP; END \$\$"
 fault no_partition_for_now warning partitions 'no partition holds the keys of now: they go to the default partition' "$detach_all"
+fault the_default_partition_has_keys_of_now warning partitions 'no partition holds the keys of now' "$detach_all;
+  INSERT INTO idempotency_keys (principal_id, key, action, request_sha256, expires_at)
+  SELECT id, rpad(lpad(to_hex((extract(epoch FROM now()) * 1000)::bigint), 12, '0'), 32, '0')::uuid, 'x', sha256('x'), now() + interval '1 day' FROM principals"
 fault no_partition_at_all critical partitions 'no partition holds the keys of now: idempotency_begin fails' "$detach_all; DROP TABLE idempotency_keys_default"
 fault a_partition_that_should_be_gone warning partitions 'there are partitions whose keys have all expired' "
   CREATE TABLE idempotency_keys_old PARTITION OF idempotency_keys FOR VALUES FROM ('01890000-0000-0000-0000-000000000000') TO ('01900000-0000-0000-0000-000000000000');
