@@ -4,7 +4,7 @@ from rules.requests import FORM, upload
 from script import GATE, JSON, ORDER, script, write
 from trial import Trial, expect, expect_fresh, expect_replay, new_key
 
-TEXT = b"a" * 20_000
+TEXT = b"a" * 4000  # cpp-httplib refuses a form above 8 KB
 UPLOAD_TYPE, UPLOAD = upload("first", TEXT)
 
 
