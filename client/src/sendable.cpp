@@ -116,6 +116,7 @@ void drop_forbidden_body(http::Response& response) noexcept {
     if (response.status == 204 || response.status == 205 || response.status == 304) {
         response.body.clear();
         response.headers.remove("Content-Type");
+        response.headers.remove("Content-Length");
     }
 }
 

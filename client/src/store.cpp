@@ -10,6 +10,7 @@
 
 #include "program_error.hpp"
 #include "fingerprint.hpp"
+#include "header_text.hpp"
 #include "request_ids.hpp"
 #include "sendable.hpp"
 #include "statement.hpp"
@@ -82,8 +83,8 @@ std::string sender_facts_of(const Actor& actor) {
     return R"("guest":true,"user":)" + string_of(id_sha256) + (tenant ? R"(,"tenant":)" + string_of(*tenant) : "");
 }
 
-/// The lines of Set-Cookie that a retry gets.
-std::vector<std::string_view> replayed_cookies(const Operation& operation, const http::Response& response) {
+/// The lines of Set-Cookie that a retry gets, as text.
+std::vector<std::string> replayed_cookies(const Operation& operation, const http::Response& response) {
     std::vector<std::string_view> lines = response.headers.all("Set-Cookie");
     std::erase_if(lines, [&](std::string_view line) {
         std::string_view name = line.substr(0, line.find('='));
@@ -91,14 +92,16 @@ std::vector<std::string_view> replayed_cookies(const Operation& operation, const
         name.remove_prefix(std::min(name.find_first_not_of(" \t"), name.size()));
         return std::ranges::find(operation.replay_cookies, name) == operation.replay_cookies.end();
     });
-    return lines;
+    std::vector<std::string> texts;
+    std::ranges::transform(lines, std::back_inserter(texts), text_of_header);
+    return texts;
 }
 
 /// The members headers and cookies. Any other cookie can be a credential, and PostgreSQL logs the parameters of slow statements.
 std::string header_facts_of(const Operation& operation, const http::Response& response) {
     http::Response without_cookies{response.status, response.headers, {}};
     without_cookies.headers.remove("Set-Cookie");
-    const std::vector<std::string_view> cookies = replayed_cookies(operation, response);
+    const std::vector<std::string> cookies = replayed_cookies(operation, response);
     return ",\"headers\":" + headers_of(without_cookies) + (cookies.empty() ? "" : ",\"cookies\":" + text_of(cookies));
 }
 
@@ -160,7 +163,7 @@ std::string facts_of(const Operation& operation, const http::Request& request, c
         facts += R"(,"older_fingerprints":)" + text_of(fingerprints.older);
     }
     if (!operation.location.empty()) {
-        facts += R"(,"location":)" + string_of(operation.location);
+        facts += R"(,"location":)" + string_of(text_of_header(operation.location));
     }
     if (operation.ttl.count() != 0) {
         facts += R"(,"ttl":")" + std::to_string(operation.ttl.count()) + R"( seconds")";
@@ -283,12 +286,17 @@ const Headers& headers_in(std::string_view text) {
         Headers headers;
         for (const auto& [name, values] : object.items()) {
             for (const json& value : values) {  // a string is its own only element
-                headers.emplace(name, value.get<std::string>());
+                headers.emplace(name, bytes_of_header(value.get_ref<const std::string&>()));
             }
         }
         last = {std::string(text), std::move(headers)};
     }
     return last.second;
+}
+
+void replace_body(http::Response& response, std::string stored) {
+    response.body = std::move(stored);
+    response.headers.remove("Content-Length");
 }
 
 void apply(Result result, http::Response& response) {
@@ -301,7 +309,7 @@ void apply(Result result, http::Response& response) {
         }
     }
     if (result.body) {
-        response.body = *std::move(result.body);
+        replace_body(response, *std::move(result.body));
     }
 }
 
@@ -340,11 +348,11 @@ int integer_in(std::string_view bytes) {
 std::string headers_of(const http::Response& response) {
     if (std::distance(response.headers.begin(), response.headers.end()) == 1) {  // most have only a Content-Type
         const auto& [name, value] = *response.headers.begin();
-        return '{' + string_of(name) + ":[" + string_of(value) + "]}";
+        return '{' + string_of(name) + ":[" + string_of(text_of_header(value)) + "]}";
     }
-    std::map<std::string, std::vector<std::string_view>> headers;
+    std::map<std::string, std::vector<std::string>> headers;
     for (const auto& [name, value] : response.headers) {
-        headers[name].push_back(value);
+        headers[name].push_back(text_of_header(value));
     }
     return text_of(headers);
 }

@@ -89,6 +89,9 @@ inline constexpr std::string_view key_is_not_new = "22004";
 
 [[nodiscard]] Result result_in(const Installation& installation, protocol::Values row);
 
+/// Gives a response the body that the server has stored. Its length can differ, because jsonb has its own spacing.
+void replace_body(http::Response& response, std::string stored);
+
 /// Puts the headers and the body of a result on top of a response.
 void apply(Result result, http::Response& response);
 

@@ -1,0 +1,50 @@
+// Converts between the bytes of a header and the text that the server stores.
+#include "header_text.hpp"
+
+#include "sendable.hpp"
+
+namespace idempotency {
+namespace {
+
+// In UTF-8, each of U+EF80 to U+EFFF is one of these, and then a byte with the six lowest bits.
+constexpr std::string_view below_c0 = "\xEE\xBE";
+constexpr std::string_view from_c0 = "\xEE\xBF";
+
+bool looks_escaped(std::string_view bytes) {
+    return bytes.find(below_c0) != std::string_view::npos || bytes.find(from_c0) != std::string_view::npos;
+}
+
+}  // namespace
+
+std::string text_of_header(std::string_view bytes) {
+    if (is_text(bytes) && !looks_escaped(bytes)) {
+        return std::string(bytes);
+    }
+    std::string text;
+    for (const char c : bytes) {
+        const auto byte = static_cast<unsigned char>(c);
+        if (byte < 0x80) {
+            text += c;
+        } else {
+            text += byte < 0xC0 ? below_c0 : from_c0;
+            text += static_cast<char>(byte & ~0x40);
+        }
+    }
+    return text;
+}
+
+std::string bytes_of_header(std::string_view text) {
+    std::string bytes;
+    while (!text.empty()) {
+        if (text.size() >= 3 && looks_escaped(text.substr(0, 2))) {
+            bytes += static_cast<char>(text.starts_with(from_c0) ? text[2] | 0x40 : text[2]);
+            text.remove_prefix(3);
+        } else {
+            bytes += text.front();
+            text.remove_prefix(1);
+        }
+    }
+    return bytes;
+}
+
+}  // namespace idempotency

@@ -1,0 +1,16 @@
+// The value of a header can have any bytes, such as a file name in Latin-1, but the server stores text. These functions convert without loss.
+#pragma once
+
+#include <string>
+#include <string_view>
+
+namespace idempotency {
+
+/// UTF-8 stays as it is, so every version replays it. In any other value, the bytes 80 to FF become U+EF80 to U+EFFF, which Unicode leaves
+/// to private use.
+[[nodiscard]] std::string text_of_header(std::string_view bytes);
+
+/// The reverse of text_of_header.
+[[nodiscard]] std::string bytes_of_header(std::string_view text);
+
+}  // namespace idempotency
