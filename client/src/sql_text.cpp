@@ -211,6 +211,10 @@ bool may_set_role(std::string_view sql) {
     return (take_keyword(sql, "SET") || mentions_function(sql, "SET_CONFIG")) && mentions(sql, "ROLE");
 }
 
+bool may_set_read_only(std::string_view sql) {
+    return (take_keyword(sql, "SET") || mentions_function(sql, "SET_CONFIG")) && mentions(sql, "ONLY");
+}
+
 bool sets_for_session(std::string_view sql, std::string_view name) {
     if (take_keyword(sql, "SET")) {
         (void)take_keyword(sql, "SESSION");

@@ -20,6 +20,7 @@ namespace idempotency {
 [[nodiscard]] bool releases_advisory_lock(std::string_view sql);
 
 [[nodiscard]] bool may_set_role(std::string_view sql);
+[[nodiscard]] bool may_set_read_only(std::string_view sql);
 
 /// Whether it is SET without LOCAL, or RESET, for this setting.
 /// @param name in upper case

@@ -171,6 +171,9 @@ std::string with_request(std::string_view statement, std::string_view then) {
     return sql.append(then);
 }
 
+// All other queries of an exchange begin with SELECT.
+bool is_made_with_request(std::string_view sql) { return sql.starts_with("WITH "); }
+
 bool is_about(const http::Request& request, const Error& error) {
     // Texts that are too long or no value of their type. All other errors of class 22, such as a division by zero, come from a calculation.
     constexpr std::array<std::string_view, 7> unreadable{"22001", "22003", "22007", "22008", "22021", "22P02", "22P05"};

@@ -16,6 +16,9 @@ namespace idempotency {
 /// @param then      a SELECT that reads from response
 [[nodiscard]] std::string with_request(std::string_view statement, std::string_view then);
 
+/// Whether a query of an exchange comes from with_request, and so contains text of the application.
+[[nodiscard]] bool is_made_with_request(std::string_view sql);
+
 /// Whether the statement failed because it could not read a value of the request. If it read the value in a table, that is a fault of
 /// the application.
 [[nodiscard]] bool is_about(const http::Request& request, const Error& error);

@@ -14,6 +14,8 @@ class SharedConnection : public ::testing::Test, public idempotency::ConnectionS
 protected:
     using Transaction = idempotency::Transaction;
 
+    SharedConnection() { Transaction::prepare_statements(connection.get(), true); }
+
     PGconn* acquire() override { return connection.get(); }
     void release(PGconn*) noexcept override { run(clean.c_str()); }
 

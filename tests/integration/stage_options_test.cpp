@@ -55,18 +55,56 @@ protected:
 
 }  // namespace
 
+TEST_F(PreparedStatements, AreOnlyOursByDefault) {
+    for (int i = 0; i < 3; ++i) {
+        EXPECT_EQ(send(request(new_key()), counting()).status, 201);
+    }
+    EXPECT_EQ(count, 7);  // BEGIN, schema, settings, open, SAVEPOINT, close, COMMIT
+}
+
+TEST_F(PreparedStatements, DoNotKeepTheOldTypeOfAColumn) {
+    const Handler writing = [](const Request& made, Context& context) {
+        write(context.transaction(), made.body);
+        return created();
+    };
+    for (const std::string& key : {new_key(), std::string()}) {
+        database.value("TRUNCATE effects; ALTER TABLE effects ALTER note TYPE real USING 0");
+        EXPECT_EQ(send(request("", "1"), writing).status, 201);
+        database.value("TRUNCATE effects; ALTER TABLE effects ALTER note TYPE numeric");
+        EXPECT_EQ(send(request(key, "1234567.89"), writing).status, 201);
+        EXPECT_EQ(database.value("SELECT note FROM effects"), "1234567.89");
+    }
+}
+
+TEST_F(PreparedStatements, DoNotKeepTheTimeOfTheFirstRequest) {
+    const std::string insert = "INSERT INTO effects VALUES ('now'::timestamptz)";
+    options.at_begin = [&](Transaction& transaction, const idempotency::Actor&) { transaction.queue(insert); };
+    use(single);
+    operation.statement = insert + " RETURNING 201 AS status, '{}' AS body";
+    for (int i = 0; i < 2; ++i) {
+        EXPECT_EQ(send(request(new_key()), {}).status, 201);
+        single.run([&](Transaction& transaction) { transaction.execute_and_commit(insert, {}); });
+    }
+    EXPECT_EQ(database.value("SELECT string_agg(rows::text, ',' ORDER BY note::timestamptz)"
+                             " FROM (SELECT note, count(*) AS rows FROM effects GROUP BY note) AS times"),
+              "2,1,2,1");
+}
+
 TEST_F(PreparedStatements, AreMadeOnceUnlessTurnedOff) {
+    single.prepare_all_statements();
     for (int i = 0; i < 3; ++i) {
         EXPECT_EQ(send(request(new_key()), counting()).status, 201);
     }
     EXPECT_EQ(count, 9);  // BEGIN, set_config, schema, settings, open, the two of the handler, close, COMMIT
     idempotency::Pool another(database.conninfo(), 1, {.transaction_pooler = true});
+    another.prepare_all_statements();
     use(another);
     EXPECT_EQ(send(request(new_key()), counting()).status, 201);
     EXPECT_EQ(count, 0);
 }
 
 TEST_F(PreparedStatements, AreLimitedInNumber) {
+    single.prepare_all_statements();
     send(request(new_key()), [&](const Request& made, Context& context) {
         for (int i = 0; i < 300; ++i) {
             EXPECT_EQ(context.transaction().execute("SELECT " + std::to_string(i))[0][0].as<int>(), i);
@@ -77,6 +115,7 @@ TEST_F(PreparedStatements, AreLimitedInNumber) {
 }
 
 TEST_F(PreparedStatements, ThatNoLongerFitAreMadeAnew) {
+    single.prepare_all_statements();
     const auto after = [&](const std::string& statement) {
         return [&, statement](const Request& made, Context& context) {
             context.transaction().execute(statement);
@@ -92,6 +131,7 @@ TEST_F(PreparedStatements, ThatNoLongerFitAreMadeAnew) {
 }
 
 TEST_F(PreparedStatements, ThatAreForgottenDoNotFillTheServersMemory) {
+    single.prepare_all_statements();
     for (int i = 0; i < 40; ++i) {
         send(request(new_key()), [](const Request&, Context& context) {
             for (int j = 0; j < 100; ++j) {

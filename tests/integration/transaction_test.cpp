@@ -42,7 +42,31 @@ protected:
     Transaction transaction{connection.get()};
 };
 
+enum Colour { red, green, blue };
+
+template <typename... Types>
+constexpr bool none_is_a_parameter = (!std::constructible_from<Parameter, Types> && ...);
+static_assert(none_is_a_parameter<char, wchar_t, char8_t, char16_t, char32_t>, "it would become a number");
+static_assert(none_is_a_parameter<Colour, int*, const std::string*, const unsigned char*>, "it would become true");
+static_assert(std::convertible_to<std::int8_t, Parameter> && std::convertible_to<char*, Parameter>);
+
+/// A nullable wrapper of an application, with a size like a container.
+struct Maybe {
+    using value_type = int;
+    Maybe() = default;
+    explicit Maybe(int given) : value(given) {}
+    [[nodiscard]] std::size_t size() const { return value ? 1 : 0; }
+    std::optional<int> value;
+};
+
 }  // namespace
+
+TEST_F(OwnTransaction, ReadsANullableWrapperThatHasASize) {
+    const idempotency::Row row = transaction.execute("SELECT 7, NULL")[0];
+    EXPECT_EQ(row[0].as<Maybe>().value, 7);
+    EXPECT_EQ(row[1].as<Maybe>().size(), 0U);
+    static_assert(!idempotency::detail::NullableColumn<std::vector<int>>);
+}
 
 TEST_F(OwnTransaction, TakesValuesOfEveryType) {
     const auto rows = transaction.execute(
@@ -180,6 +204,15 @@ TEST_F(OwnTransaction, CanBeRolledBackAfterCopy) {
         run("ROLLBACK");
         run("BEGIN");
         EXPECT_EQ(transaction.execute("SELECT 1")[0][0].as<int>(), 1);
+    }
+}
+
+TEST_F(OwnTransaction, RunsAfterTheApplicationHasReadSingleRows) {
+    for (const char* sql : {"SELECT 1", "SELECT WHERE false"}) {
+        ASSERT_EQ(PQsendQuery(connection.get(), sql), 1);
+        ASSERT_EQ(PQsetSingleRowMode(connection.get()), 1);
+        while (Result(PQgetResult(connection.get()), PQclear)) {}
+        EXPECT_EQ(transaction.execute("SELECT generate_series(1, 3)").size(), 3U);
     }
 }
 

@@ -57,6 +57,10 @@ public:
     Pool(const Pool&) = delete;
     Pool& operator=(const Pool&) = delete;
 
+    /// From now on your statements are prepared too, as Transaction::prepare_statements describes. It has no effect with
+    /// PoolOptions::transaction_pooler.
+    void prepare_all_statements();
+
     [[nodiscard]] pg_conn* acquire() override;
     void release(pg_conn* connection) noexcept override;
     /// Waits until the deadline or for `acquire_timeout`, whichever ends first.

@@ -7,10 +7,12 @@
 #include <concepts>
 #include <cstddef>
 #include <cstdint>
+#include <iterator>
 #include <memory>
 #include <optional>
 #include <string>
 #include <string_view>
+#include <type_traits>
 #include <utility>
 #include <vector>
 
@@ -31,12 +33,31 @@ concept PlainColumn = std::same_as<Type, std::string> || std::same_as<Type, bool
     std::from_chars(text, text, integer);
 };
 
-/// Such as std::optional. A container has a value_type too, but would take the value for its size.
+/// A nullable wrapper can have begin() and size() too, but it converts to bool.
 template <typename Type>
-concept NullableColumn = std::default_initializable<Type> && std::constructible_from<Type, typename Type::value_type> &&
-    !requires(Type container) {
+concept Container = !std::constructible_from<bool, Type> && requires(Type container) {
+    std::ranges::begin(container);
     container.size();
 };
+
+/// Such as std::optional. A container has a value_type too, but would take the value for its size.
+template <typename Type>
+concept NullableColumn =
+    std::default_initializable<Type> && std::constructible_from<Type, typename Type::value_type> && !Container<Type>;
+
+/// Without signed char and unsigned char, which are the numbers std::int8_t and std::uint8_t.
+template <typename Type>
+concept Character = std::same_as<Type, char> || std::same_as<Type, wchar_t> || std::same_as<Type, char8_t> ||
+    std::same_as<Type, char16_t> || std::same_as<Type, char32_t>;
+
+template <typename Type>
+concept Number = (std::integral<Type> && !Character<Type>) || std::floating_point<Type>;
+
+template <typename Type>
+concept Enum = std::is_enum_v<Type>;
+
+template <typename Type>
+concept PointerToNoText = std::is_pointer_v<Type> && !std::convertible_to<Type, const char*>;
 
 }  // namespace detail
 
@@ -54,11 +75,18 @@ public:
     Parameter(const char* text) : Parameter(std::string(text)) {}
     Parameter(const Uuid& uuid) : value_(uuid.to_string()) {}
     Parameter(bool value) : value_(value ? "true" : "false") {}
-    template <typename Number>
-    requires(std::integral<Number> || std::floating_point<Number>) Parameter(Number number) {
+    template <detail::Number Number>
+    Parameter(Number number) {
         char text[64];
         value_.emplace(text, std::to_chars(text, text + sizeof text, number).ptr);
     }
+    // C++ would turn the character 'A' into 65, and an enum or a pointer into true.
+    template <detail::Character Character>
+    Parameter(Character) = delete;  // pass a string, or cast it to int
+    template <detail::Enum Enum>
+    Parameter(Enum) = delete;  // pass its name, or cast it to int
+    template <detail::PointerToNoText Pointer>
+    Parameter(Pointer) = delete;  // pass the value that it points to
     template <typename Value>
     Parameter(const std::optional<Value>& value) {
         constexpr bool is_parameter = std::constructible_from<Parameter, const Value&>;
@@ -224,8 +252,14 @@ public:
     /// Only what you run on native_handle() yourself has no limit.
     [[nodiscard]] static Transaction begin(pg_conn* connection, std::chrono::steady_clock::time_point deadline);
 
-    /// Whether the library prepares the statements that it sends on this connection. It does by default, and that is faster. Switch it off
-    /// after you connect through PgBouncer with pool_mode = transaction, or a similar pooler. PoolOptions::transaction_pooler does it for a Pool.
+    /// By default the library prepares its own statements on a connection, and sends yours as PQexecParams does.
+    ///
+    /// With true it prepares yours too, so PostgreSQL parses each text only once. But a prepared statement keeps the types of its parameters
+    /// and the values of literals such as 'now'. So name the type of each parameter ($1::numeric), or reconnect when a column changes its
+    /// type. Otherwise PostgreSQL converts through the old type, and can store a rounded value. Pool::prepare_all_statements does it for a Pool.
+    ///
+    /// With false it prepares nothing. You need that behind PgBouncer with pool_mode = transaction, or a similar pooler.
+    /// PoolOptions::transaction_pooler does it for a Pool.
     static void prepare_statements(pg_conn* connection, bool prepares);
 
     Transaction(const Transaction&) = delete;

@@ -22,6 +22,7 @@ bool outdates_checks(std::string_view sqlstate, const PGresult* result) {
 
 void note_result(PGconn* connection, const PGresult* result, ConnectionState& state) {
     ++state.results;
+    state.may_be_in_row_mode |= PQpipelineStatus(connection) == PQ_PIPELINE_OFF;
     const std::string_view command = PQcmdStatus(const_cast<PGresult*>(result));
     if (state.request && state.request->is_in_keyed_handler && PQpipelineStatus(connection) == PQ_PIPELINE_OFF) {
         state.request->guard_libpq(connection, command);

@@ -47,15 +47,17 @@ private:
 
 struct ConnectionState {
     std::map<std::string, std::string, std::less<>> prepared;  ///< SQL text to the name of the prepared statement
-    unsigned names_given = 0;        ///< since the server last forgot all of them; a name is not used twice
-    bool prepares = true;            ///< false behind a transaction pooler
-    bool can_notice_leaving = true;  ///< whether the server knows client_connection_check_interval
-    std::string at_begin;            ///< a statement for the beginning of each transaction, or empty
-    std::string last_error;          ///< the SQLSTATE of the last error that was not a consequence of another one
-    bool was_reset = false;          ///< PQreset has connected again, without the settings of the pool
-    bool is_open = true;             ///< false after PQfinish
-    bool stores_headers = false;     ///< the database is known to have idempotency_end_with_headers
-    unsigned results = 0;            ///< how many came so far, also for the application's own statements
+    unsigned names_given = 0;               ///< since the server last forgot all of them; a name is not used twice
+    bool prepares = true;                   ///< false behind a transaction pooler
+    bool prepares_for_application = false;  ///< its statements are prepared too, and not only ours
+    bool may_be_in_row_mode = true;         ///< a query ran outside of our pipelines, perhaps with PQsetSingleRowMode
+    bool can_notice_leaving = true;         ///< whether the server knows client_connection_check_interval
+    std::string at_begin;                   ///< a statement for the beginning of each transaction, or empty
+    std::string last_error;       ///< the SQLSTATE of the last error that was not a consequence of another one
+    bool was_reset = false;       ///< PQreset has connected again, without the settings of the pool
+    bool is_open = true;          ///< false after PQfinish
+    bool stores_headers = false;  ///< the database is known to have idempotency_end_with_headers
+    unsigned results = 0;         ///< how many came so far, also for the application's own statements
     RollbackWatch rollbacks;
     std::optional<detail::DeferredChecks> deferred_checks;  ///< once a handler has needed them
     std::shared_ptr<RequestScope> request;                  ///< null unless the stage has borrowed the connection

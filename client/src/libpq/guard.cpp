@@ -45,6 +45,8 @@ void Transaction::State::guard_request(RequestScope& request, const Statement& s
         remember_role();
         request.has_set_role = true;
     }
+    // In an inner transaction, the release of its savepoint ends that mode.
+    request.has_set_read_only |= request.is_in_keyed_handler && request.savepoints.empty() && may_set_read_only(sql);
     for (RequestScope::Savepoint& savepoint : request.savepoints) {
         std::erase_if(savepoint.settings, [&](const auto& setting) { return sets_for_session(sql, setting.first); });
     }

@@ -11,6 +11,7 @@
 #include "sendable.hpp"
 #include "statement.hpp"
 #include "store.hpp"
+#include "transaction_state.hpp"
 
 namespace idempotency {
 namespace {
@@ -62,10 +63,12 @@ std::vector<Parameter> parameters_of(auto&&... values) {
     return parameters;
 }
 
-std::vector<Parameter> begin_parameters(const KeyedRequest& request) {
-    return parameters_of(Parameter::binary(bytes_of(request.principal_id.bytes)), request.key, request.action,
-                         Parameter::binary(bytes_of(request.fingerprint)), text_or_null(request.location),
-                         text_or_null(request.correlation_id));
+Statement begin_statement(const KeyedRequest& request) {
+    return {std::string(begin_sql),
+            parameters_of(Parameter::binary(bytes_of(request.principal_id.bytes)), request.key, request.action,
+                          Parameter::binary(bytes_of(request.fingerprint)), text_or_null(request.location),
+                          text_or_null(request.correlation_id)),
+            Format::binary};
 }
 
 /// The parts of a response that go to the server.
@@ -84,11 +87,12 @@ Rows call_end(Transaction& transaction, const KeyedRequest& request, Ending endi
     if (ending.headers) {
         parameters.emplace_back(*ending.headers);
     }
-    const std::string_view sql = ending.headers ? end_with_headers_sql : end_sql;
+    Statement end{std::string(ending.headers ? end_with_headers_sql : end_sql), std::move(parameters), Format::binary};
+    TransactionAccess::State& state = *TransactionAccess::state(transaction);
     if (then == Then::commit) {
-        return transaction.execute_and_commit(sql, std::move(parameters), Format::binary);
+        return state.execute_and_commit(std::move(end));
     }
-    return transaction.execute(sql, std::move(parameters), Format::binary);
+    return state.execute(std::move(end));
 }
 
 /// The secret can be in the body or in any header, so the server gets neither.
@@ -115,7 +119,7 @@ bool end_with_secret(Transaction& transaction, const KeyedRequest& request, http
 
 std::optional<http::Response> begin_request(Transaction& transaction, const KeyedRequest& request) {
     try {
-        const Rows rows = transaction.execute(begin_sql, begin_parameters(request), Format::binary);
+        const Rows rows = TransactionAccess::state(transaction)->execute(begin_statement(request));
         const auto columns = store::columns_of(rows[0][0].text());
         if (!columns[0]) {
             return std::nullopt;
@@ -147,13 +151,13 @@ bool end_request(Transaction& transaction, const KeyedRequest& request, http::Re
     const Rows rows = call_end(transaction, request, {response.status, std::move(body), std::move(headers)}, then);
     const auto columns = store::columns_of(rows[0][0].text());
     set_headers(response, store::headers_in(columns[1].value_or("{}")));
-    response.body = columns[2].value_or("");
+    store::replace_body(response, std::string(columns[2].value_or("")));
     return columns[0] == "\1";
 }
 
 std::optional<http::Response> run_statement(Transaction& transaction, const KeyedRequest& request,
                                             const std::string& statement, const http::Request& input) {
-    transaction.queue(begin_sql, begin_parameters(request));
+    TransactionAccess::state(transaction)->enqueue(begin_statement(request));
     // Without a success the second function gets no status, and its error rolls everything back, also if the key is not new.
     constexpr std::string_view end =
         "SELECT status::integer, idempotency_end_request($2, $4, CASE WHEN status < 300 THEN status END, body, one_time_secret, NULL, $5)"

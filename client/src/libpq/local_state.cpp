@@ -4,6 +4,7 @@
 #include <string_view>
 #include <utility>
 
+#include "request_ids.hpp"
 #include "transaction_state.hpp"
 
 namespace idempotency {
@@ -77,6 +78,9 @@ void Transaction::State::end_local_settings(const Settings& before) {
 }
 
 void Transaction::State::remember_role() { queue.push_back({std::string(save_role), {}}); }
+
+// PostgreSQL refuses SET TRANSACTION READ WRITE by now, but the mode ends with the savepoint in which it was set.
+void Transaction::State::end_read_only() { queue.push_back({"RELEASE " + savepoint_name(0), {}}); }
 
 void Transaction::State::end_role() {
     if (std::optional<Statement> check = deferred_check(/*has_set_constraints=*/false)) {

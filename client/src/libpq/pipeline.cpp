@@ -43,10 +43,14 @@ public:
 
     [[nodiscard]] bool is_late() const noexcept { return is_late_; }
 
-    /// Waits until PQgetResult has something to say.
+    /// Call it before PQgetResult, which would wait beyond the deadline.
     /// @return false after the deadline
-    [[nodiscard]] bool wait_for_result() {
-        while (deadline_ != no_deadline && PQstatus(connection_) == CONNECTION_OK) {
+    [[nodiscard]] bool wait_for_result() { return deadline_ == no_deadline || wait_while_busy(); }
+
+    /// Waits until libpq has a result, or knows that no further one will come.
+    /// @return false after the deadline
+    [[nodiscard]] bool wait_while_busy() {
+        while (PQstatus(connection_) == CONNECTION_OK) {
             const int unsent = PQflush(connection_);
             if (unsent < 0 || PQisBusy(connection_) == 0) {
                 break;
@@ -108,8 +112,18 @@ bool has_succeeded(ExecStatusType status) {
     return status == PGRES_COMMAND_OK || status == PGRES_TUPLES_OK || status == PGRES_EMPTY_QUERY;
 }
 
-/// For each result that will come: the SQL text that was prepared, or null if a statement ran.
-using Expected = std::vector<const std::string*>;
+/// A message that we have sent, and that gets a result.
+struct Sent {
+    enum class Kind {
+        preparation,
+        statement,      ///< as text, or prepared in this pipeline
+        old_statement,  ///< prepared in an earlier pipeline
+    };
+
+    Kind kind;
+    const std::string* new_text = nullptr;  ///< the entry that a preparation has added to ConnectionState::prepared
+};
+using Expected = std::vector<Sent>;
 
 /// The parameters of a statement as libpq wants them.
 struct Values {
@@ -137,18 +151,27 @@ std::string name_of(const std::string& sql, unsigned number) {
     return std::string(name_prefix) + derived_key(parts).to_string() + '_' + std::to_string(number);
 }
 
-/// Sends the statements, and prepares those that are new.
+/// Sends the statements, and prepares those that are new, if their Author allows it.
 /// @return nothing if libpq could not
 std::optional<Expected> send(PGconn* connection, const std::vector<Statement>& statements) {
     ConnectionState& state = state_of(connection);
     Expected expected;
-    expected.reserve(2 * statements.size() + 1);
+    expected.reserve(2 * statements.size() + 2);
+    // libpq applies the single-row mode of the last query to the first message of a pipeline, so that message must have no rows.
+    if (std::exchange(state.may_be_in_row_mode, false)) {
+        expected.push_back({Sent::Kind::preparation});
+        if (PQsendPrepare(connection, "", "", 0, nullptr) == 0) {
+            return std::nullopt;
+        }
+    }
     Values values;
-    for (const auto& [sql, parameters, result] : statements) {
-        auto known = state.prepared.find(sql);
-        if (state.prepares && known == state.prepared.end() && state.prepared.size() < prepared_statements_max) {
+    for (const auto& [sql, parameters, result, author] : statements) {
+        const bool prepares = state.prepares && (author == Author::library || state.prepares_for_application);
+        auto known = prepares ? state.prepared.find(sql) : state.prepared.end();
+        const bool is_old = known != state.prepared.end();
+        if (prepares && !is_old && state.prepared.size() < prepared_statements_max) {
             known = state.prepared.emplace(sql, name_of(sql, ++state.names_given)).first;
-            expected.push_back(&sql);
+            expected.push_back({Sent::Kind::preparation, &sql});
             if (PQsendPrepare(connection, known->second.c_str(), sql.c_str(), 0, nullptr) == 0) {
                 return std::nullopt;
             }
@@ -156,8 +179,8 @@ std::optional<Expected> send(PGconn* connection, const std::vector<Statement>& s
         values.take(parameters);
         const int count = static_cast<int>(parameters.size());
         const int format = result == Format::binary ? 1 : 0;
-        expected.push_back(nullptr);
-        const int sent = state.prepares && known != state.prepared.end()
+        expected.push_back({is_old ? Sent::Kind::old_statement : Sent::Kind::statement});
+        const int sent = known != state.prepared.end()
                              ? PQsendQueryPrepared(connection, known->second.c_str(), count, values.texts.data(),
                                                    values.lengths.data(), values.formats.data(), format)
                              : PQsendQueryParams(connection, sql.c_str(), count, nullptr, values.texts.data(),
@@ -166,7 +189,8 @@ std::optional<Expected> send(PGconn* connection, const std::vector<Statement>& s
             return std::nullopt;
         }
     }
-    expected.push_back(nullptr);  // the synchronisation point, where a transaction without BEGIN can still fail
+    // The synchronisation point, where a transaction without BEGIN can still fail.
+    expected.push_back({Sent::Kind::statement});
     return PQpipelineSync(connection) == 1 ? std::optional(std::move(expected)) : std::nullopt;
 }
 
@@ -180,8 +204,7 @@ void end_copy(PGconn* connection, ExecStatusType status, Limited& limited) {
 }
 
 /// Whether an error says that a statement which was prepared before does not fit any more, or not to this session.
-/// @param failed the position of the result with the error
-bool is_about_preparation(PGconn* connection, const PGresult* result, const Expected& expected, std::size_t failed) {
+bool is_about_preparation(PGconn* connection, const PGresult* result, const Sent& failed) {
     const std::string sqlstate = field(result, PG_DIAG_SQLSTATE);
     const bool names_ours = field(result, PG_DIAG_MESSAGE_PRIMARY).find(name_prefix) != std::string::npos;
     if (sqlstate == "42P05" && names_ours) {
@@ -189,9 +212,8 @@ bool is_about_preparation(PGconn* connection, const PGresult* result, const Expe
         state_of(connection).prepares = false;
         return true;
     }
-    const bool is_new = expected[failed] != nullptr || (failed > 0 && expected[failed - 1] != nullptr);
     const std::string source = field(result, PG_DIAG_SOURCE_FUNCTION);
-    return !is_new &&
+    return failed.kind == Sent::Kind::old_statement &&
            ((sqlstate == "26000" && names_ours) ||
             // "cached plan must not change result type" has the SQLSTATE of everything that is not supported.
             (sqlstate == "0A000" && (source.empty() || source == "RevalidateCachedQuery")));
@@ -200,8 +222,8 @@ bool is_about_preparation(PGconn* connection, const PGresult* result, const Expe
 /// After an error the server ignores the rest, so what was to be prepared there is not.
 void forget_unprepared(PGconn* connection, const Expected& expected, std::size_t failed) {
     for (std::size_t i = failed; i < expected.size(); ++i) {
-        if (expected[i] != nullptr) {
-            state_of(connection).prepared.erase(*expected[i]);
+        if (expected[i].new_text != nullptr) {
+            state_of(connection).prepared.erase(*expected[i].new_text);
         }
     }
 }
@@ -237,12 +259,12 @@ Reply receive(PGconn* connection, const Expected& expected, Limited& limited) {
         } else if (has_succeeded(status)) {
             reply.last_command = PQcmdStatus(result.get());
             reply.has_committed |= reply.last_command == "COMMIT";
-            if (expected[successes++] == nullptr) {
+            if (expected[successes++].kind != Sent::Kind::preparation) {
                 reply.results.emplace_back(result.release());
             }
         } else {
             reply.error = error_in(result.get());
-            reply.is_outdated = is_about_preparation(connection, result.get(), expected, successes);
+            reply.is_outdated = is_about_preparation(connection, result.get(), expected[successes]);
             forget_unprepared(connection, expected, successes);
             if (reply.is_outdated) {
                 state_of(connection).prepared.clear();  // most likely the others do not fit, either
@@ -261,7 +283,14 @@ Error connection_is_busy() {
 
 }  // namespace
 
-void check_connection_is_free(const PGconn* connection) {
+void read_end_of_reply(PGconn* connection, TimePoint deadline) {
+    if (PQtransactionStatus(connection) == PQTRANS_ACTIVE && PQpipelineStatus(connection) == PQ_PIPELINE_OFF) {
+        (void)Limited(connection, deadline).wait_while_busy();  // after the deadline, the connection is still busy
+    }
+}
+
+void check_connection_is_free(PGconn* connection, TimePoint deadline) {
+    read_end_of_reply(connection, deadline);
     if (PQtransactionStatus(connection) == PQTRANS_ACTIVE) {
         throw connection_is_busy();
     }
@@ -292,6 +321,7 @@ Reply run_pipeline(PGconn* connection, const std::vector<Statement>& statements,
     if (PQstatus(connection) != CONNECTION_OK) {
         throw Error("08006", "connection lost: " + message_of(connection));  // also for COMMIT: nobody has sent it
     }
+    read_end_of_reply(connection, deadline);
     if (PQpipelineStatus(connection) != PQ_PIPELINE_OFF || PQenterPipelineMode(connection) == 0) {
         throw connection_is_busy();
     }

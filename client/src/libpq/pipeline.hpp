@@ -24,17 +24,26 @@ using TimePoint = std::chrono::steady_clock::time_point;
 /// libpq waits as long as it takes. That is the fast way.
 constexpr TimePoint no_deadline = TimePoint::max();
 
+/// Who wrote the text of a statement. A prepared statement keeps the types of its parameters and the values of literals such as 'now', so
+/// the application's statements are prepared only if it asks for that.
+enum class Author { library, application };
+
 struct Statement {
     std::string sql;
     std::vector<Parameter> parameters;
     Format result = Format::text;
+    Author author = Author::library;
 };
 
 /// @throws Error if no server would take the statement. Once it was sent, that would cost the connection.
 void check_statement(const Statement& statement);
 
+/// An application can stop reading after its last result, because PQexec would read the end of the reply. This reads that end, and leaves
+/// any result that the application has not read.
+void read_end_of_reply(PGconn* connection, TimePoint deadline);
+
 /// @throws Error 55006 if the application is not done with a statement of its own
-void check_connection_is_free(const PGconn* connection);
+void check_connection_is_free(PGconn* connection, TimePoint deadline);
 
 /// The server's reply to one pipeline.
 struct Reply {

@@ -113,6 +113,7 @@ struct Pool::State {
     std::vector<Handle> idle;
     std::size_t open = 0;    ///< idle, lent and being made
     std::size_t making = 0;  ///< of these, the last ones
+    bool prepares_all = false;
 
     /// An idle connection that still works, or null. Needs the mutex.
     Handle take_idle();
@@ -133,6 +134,11 @@ Pool::~Pool() {
     // Here, and not at some time in a thread that still has the state.
     const std::scoped_lock lock(state_->mutex);
     state_->idle.clear();
+}
+
+void Pool::prepare_all_statements() {
+    const std::scoped_lock lock(state_->mutex);
+    state_->prepares_all = true;
 }
 
 Handle Pool::State::take_idle() {
@@ -200,6 +206,7 @@ PGconn* Pool::acquire_before(TimePoint deadline) {
     std::unique_lock lock(state.mutex);
     for (bool in_time = true;; in_time = state.changed.wait_until(lock, deadline) == std::cv_status::no_timeout) {
         if (Handle connection = state.take_idle()) {
+            state_of(connection.get()).prepares_for_application |= state.prepares_all;
             return connection.release();
         }
         if (ours && ours->error) {

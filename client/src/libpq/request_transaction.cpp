@@ -3,6 +3,7 @@
 
 #include <memory>
 
+#include "core/final_status.hpp"
 #include "transaction_state.hpp"
 
 namespace idempotency {
@@ -19,6 +20,15 @@ void release_locks_after_error(const TransactionAccess::State& state) noexcept {
     if (session.request->has_advisory_lock && has_failed && session.is_open &&
         PQpipelineStatus(state.connection) == PQ_PIPELINE_OFF) {
         run_command(state.connection, "SELECT pg_catalog.pg_advisory_unlock_all()", state.deadline);
+    }
+}
+
+/// The claim of a key comes first in the transaction, so it can be the cause of these errors. A response to them must not be stored.
+void require_no_error_of_ours(std::string_view sqlstate) {
+    if (sqlstate == "25001" || sqlstate == "2D000") {
+        throw ProgramError(
+            "a statement of the handler needs a transaction of its own, such as SET TRANSACTION or a procedure that"
+            " commits. Choose the isolation level in StageOptions::at_begin, and let no procedure commit.");
     }
 }
 
@@ -81,19 +91,28 @@ void RequestTransaction::enter_handler(bool holds_key, std::vector<std::function
 }
 
 void RequestTransaction::leave_handler(int status, protocol::Seen& seen) {
-    const ConnectionState& session = session_of(transaction_);
+    TransactionAccess::State& state = *TransactionAccess::state(transaction_);
+    const ConnectionState& session = *state.session;
     RequestScope& request = *session.request;
-    request.is_doomed |= request.savepoints.size() > TransactionAccess::state(transaction_)->level;
+    read_end_of_reply(state.connection, state.deadline);  // it tells whether the transaction has failed
+    request.is_doomed |= request.savepoints.size() > state.level;
     seen.has_statement = activity() != activity_before_;
     seen.failure = transaction_.failure();
     if (!session.last_error.empty()) {  // a savepoint has cured those before it
         seen.sqlstates = {session.last_error};
     }
+    if (request.holds_key && is_final_error(status)) {
+        require_no_error_of_ours(session.last_error);
+    }
     seen.has_inner_commit = request.has_inner_commit;
     if (is_outermost()) {
         request.is_in_keyed_handler = false;
-        if (request.has_set_role && status < 400 && seen.failure.empty()) {  // else the rollback ends it
-            TransactionAccess::state(transaction_)->end_role();
+        const bool keeps_work = status < 400 && seen.failure.empty();  // else the rollback ends its settings
+        if (keeps_work && request.has_set_read_only) {
+            state.end_read_only();
+        }
+        if (keeps_work && request.has_set_role) {
+            state.end_role();
         }
     }
 }

@@ -8,6 +8,7 @@
 #include "program_error.hpp"
 #include "request_transaction.hpp"
 #include "statement.hpp"
+#include "transaction_state.hpp"
 
 namespace idempotency {
 namespace {
@@ -106,28 +107,31 @@ private:
             stage_.options_.at_begin(transaction_.get(), exchange_.actor());
         }
         if (keeps_principal()) {
-            transaction_.get().queue(remember_principal);
+            state().enqueue({std::string(remember_principal), {}});
         }
     }
 
     [[nodiscard]] bool keeps_principal() const { return stage_.options_.at_begin && exchange_.is_keyed(); }
 
+    /// Our own statements go past the public functions, which would not prepare them.
+    [[nodiscard]] TransactionAccess::State& state() { return *TransactionAccess::state(transaction_.get()); }
+
     void end() noexcept override { transaction_.give_back(); }
 
     void command(protocol::Command command) override {
-        transaction_.get().queue(command.sql, parameters_of(std::move(command.values)));
+        state().enqueue({std::move(command.sql), parameters_of(std::move(command.values))});
         if (keeps_principal()) {  // a Command comes between each claim and the work of its operation
-            transaction_.get().queue(restore_principal);
+            state().enqueue({std::string(restore_principal), {}});
         }
     }
 
     protocol::Values query(protocol::Query query) override {
-        Transaction& transaction = transaction_.get();
-        std::vector<Parameter> parameters = parameters_of(std::move(query.values), query.ends_with_bytes);
-        const Rows rows = query.commits
-                              ? transaction.execute_and_commit(query.sql, std::move(parameters), Format::binary)
-                              // cppcheck-suppress accessMoved ; only one of the two runs
-                              : transaction.execute(query.sql, std::move(parameters), Format::binary);
+        const Author author = is_made_with_request(query.sql) ? Author::application : Author::library;
+        Statement statement{std::move(query.sql), parameters_of(std::move(query.values), query.ends_with_bytes),
+                            Format::binary, author};
+        const Rows rows = query.commits ? state().execute_and_commit(std::move(statement))
+                                        // cppcheck-suppress accessMoved ; only one of the two runs
+                                        : state().execute(std::move(statement));
         protocol::Values row;
         for (std::size_t column = 0; !rows.empty() && column < rows.columns(); ++column) {
             row.push_back(rows[0][column].as<std::optional<std::string>>());

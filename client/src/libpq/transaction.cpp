@@ -100,7 +100,7 @@ void Transaction::State::use() {
 void Transaction::State::use_to_send() {
     use();
     if (!stop) {
-        check_connection_is_free(connection);
+        check_connection_is_free(connection, deadline);
     }
 }
 
@@ -255,6 +255,73 @@ void Transaction::State::flush_queue() {
     }
 }
 
+Rows Transaction::State::execute(Statement statement) {
+    use_to_send();
+    if (has_savepoint && only_ends_transaction(statement.sql)) {  // it means the inner transaction
+        commits_transaction(statement.sql) ? release_savepoint() : roll_back_savepoint();
+        return Rows(nullptr);
+    }
+    add(std::move(statement));
+    return flush(false).back();
+}
+
+void Transaction::State::enqueue(Statement statement) {
+    if (has_savepoint && only_ends_transaction(statement.sql)) {
+        execute(std::move(statement));
+        return;
+    }
+    use();
+    add(std::move(statement));
+}
+
+void Transaction::State::commit() {
+    use_to_send();
+    if (has_savepoint) {
+        release_savepoint();
+        return;
+    }
+    if (outer) {  // it has ended, and COMMIT would be that of the request
+        if (stop) {
+            throw Error(*stop);
+        }
+        flush_queue();
+        return;
+    }
+    if (!is_open() && queue.size() == opening && !obstacle()) {
+        queue.clear();  // nothing happened in it
+        opening = 0;
+        return;
+    }
+    add_commit();
+    flush(true);
+}
+
+Rows Transaction::State::execute_and_commit(Statement statement) {
+    if (outer) {
+        Rows rows = execute(std::move(statement));
+        commit();
+        return rows;
+    }
+    use_to_send();
+    add(std::move(statement));
+    // The server runs the statements of one flush as one transaction, also without BEGIN and COMMIT. Only commands such as SAVEPOINT need these.
+    const bool needs_no_block =
+        queue.front().sql == "BEGIN" && std::all_of(queue.begin() + 1, queue.end(), [](const Statement& one) {
+            return one.sql.starts_with("SELECT ") || one.sql.starts_with("WITH ");
+        });
+    if (needs_no_block) {
+        queue.erase(queue.begin());
+    }
+    const std::size_t size = queue.size();
+    if (!needs_no_block) {
+        add_commit();
+    }
+    // cppcheck-suppress duplicateExpression ; add_commit adds to the queue
+    const std::size_t behind = queue.size() - size;
+    const std::vector<Rows> results = flush(true);
+    return results[results.size() - behind - 1];
+}
+
 Transaction::Transaction(PGconn* connection)
     : Transaction(std::make_unique<State>(connection, /*owned=*/false, no_deadline)) {}
 
@@ -266,7 +333,11 @@ Transaction Transaction::begin(PGconn* connection, TimePoint deadline) {
     return Transaction(State::begin(connection, deadline));
 }
 
-void Transaction::prepare_statements(PGconn* connection, bool prepares) { state_of(connection).prepares = prepares; }
+void Transaction::prepare_statements(PGconn* connection, bool prepares) {
+    ConnectionState& state = state_of(connection);
+    state.prepares = prepares;
+    state.prepares_for_application = prepares;
+}
 
 Transaction::~Transaction() {
     State& state = *state_;
@@ -290,72 +361,17 @@ Transaction::~Transaction() {
 }
 
 Rows Transaction::execute(std::string_view sql, std::vector<Parameter> parameters, Format result) {
-    state_->use_to_send();
-    if (state_->has_savepoint && only_ends_transaction(sql)) {  // it means the inner transaction
-        commits_transaction(sql) ? state_->release_savepoint() : state_->roll_back_savepoint();
-        return Rows(nullptr);
-    }
-    state_->add({std::string(sql), std::move(parameters), result});
-    return state_->flush(false).back();
+    return state_->execute({std::string(sql), std::move(parameters), result, Author::application});
 }
 
 void Transaction::queue(std::string_view sql, std::vector<Parameter> parameters) {
-    if (state_->has_savepoint && only_ends_transaction(sql)) {
-        execute(sql);
-        return;
-    }
-    state_->use();
-    state_->add({std::string(sql), std::move(parameters)});
+    state_->enqueue({std::string(sql), std::move(parameters), Format::text, Author::application});
 }
 
-void Transaction::commit() {
-    State& state = *state_;
-    state.use_to_send();
-    if (state.has_savepoint) {
-        state.release_savepoint();
-        return;
-    }
-    if (state.outer) {  // it has ended, and COMMIT would be that of the request
-        if (state.stop) {
-            throw Error(*state.stop);
-        }
-        state.flush_queue();
-        return;
-    }
-    if (!state.is_open() && state.queue.size() == state.opening && !state.obstacle()) {
-        state.queue.clear();  // nothing happened in it
-        state.opening = 0;
-        return;
-    }
-    state.add_commit();
-    state.flush(true);
-}
+void Transaction::commit() { state_->commit(); }
 
 Rows Transaction::execute_and_commit(std::string_view sql, std::vector<Parameter> parameters, Format result) {
-    if (state_->outer) {
-        Rows rows = execute(sql, std::move(parameters), result);
-        commit();
-        return rows;
-    }
-    state_->use_to_send();
-    state_->add({std::string(sql), std::move(parameters), result});
-    std::vector<Statement>& queue = state_->queue;
-    // The server runs the statements of one flush as one transaction, also without BEGIN and COMMIT. Only commands such as SAVEPOINT need these.
-    const bool needs_no_block =
-        queue.front().sql == "BEGIN" && std::all_of(queue.begin() + 1, queue.end(), [](const Statement& one) {
-            return one.sql.starts_with("SELECT ") || one.sql.starts_with("WITH ");
-        });
-    if (needs_no_block) {
-        queue.erase(queue.begin());
-    }
-    const std::size_t size = queue.size();
-    if (!needs_no_block) {
-        state_->add_commit();
-    }
-    // cppcheck-suppress duplicateExpression ; add_commit adds to the queue
-    const std::size_t behind = queue.size() - size;
-    const std::vector<Rows> results = state_->flush(true);
-    return results[results.size() - behind - 1];
+    return state_->execute_and_commit({std::string(sql), std::move(parameters), result, Author::application});
 }
 
 PGconn* Transaction::native_handle() {

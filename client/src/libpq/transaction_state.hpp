@@ -52,6 +52,12 @@ struct Transaction::State {
         return (is_expected || !is_own) && PQtransactionStatus(connection) != PQTRANS_IDLE;
     }
 
+    // The functions of Transaction, for statements of either Author.
+    Rows execute(Statement statement);
+    void enqueue(Statement statement);
+    void commit();
+    Rows execute_and_commit(Statement statement);
+
     /// Each call of the application begins with this.
     void use();
     /// Like use(), for a call that sends the queue.
@@ -75,6 +81,8 @@ struct Transaction::State {
     // In local_state.cpp.
     /// Queues the end of a role that the handler has set. That role may have no privileges on the keys.
     void end_role();
+    /// Queues the end of a read-only mode that the handler has set, since the response could not be stored in it.
+    void end_read_only();
 
 private:
     /// Sends the queue, and reads the settings whose SET LOCAL an inner transaction has to end.
@@ -130,6 +138,7 @@ struct RequestScope {
     bool is_in_keyed_handler = false;   ///< the statements come from the handler, and the key is open
     bool has_advisory_lock = false;     ///< the handler has asked for one of the session
     bool has_set_role = false;
+    bool has_set_read_only = false;
     bool has_own_rollback = false;  ///< the handler has sent ROLLBACK or ROLLBACK TO with libpq
     bool was_cut = false;           ///< that has ended the transaction, so we have cut the connection
     /// A deferred constraint of an outer transaction did not hold when an inner one wanted to commit. Nothing may commit then.

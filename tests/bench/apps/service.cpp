@@ -97,6 +97,7 @@ idempotency::Operation as_one_statement(const Handler& handler, idempotency::Poo
 
 void serve_with_stage(Service& service, bool is_one_statement) {
     idempotency::Pool pool("", static_cast<std::size_t>(service.connections));
+    pool.prepare_all_statements();  // as the ways of by_hand.hpp do
     const idempotency::Stage stage(pool);
     const idempotency::HttplibAdapter adapter(stage, [](const idempotency::http::Request& request) {
         return idempotency::Actor{idempotency::Uuid::parse(request.headers.get("User").value())};

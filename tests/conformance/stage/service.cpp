@@ -4,22 +4,17 @@
 
 #include <csignal>
 #include <cstdio>
+#include <cstdlib>
 #include <idempotency/adapters/httplib.hpp>
 #include <nlohmann/json.hpp>
 #include <thread>
+
+#include "../apps/cpp/script_bytes.hpp"
 
 namespace {
 
 using namespace idempotency;
 using nlohmann::json;
-
-std::string bytes_of(const std::string& hex) {
-    std::string bytes;
-    for (std::size_t at = 0; at < hex.size(); at += 2) {
-        bytes += static_cast<char>(std::stoi(hex.substr(at, 2), nullptr, 16));
-    }
-    return bytes;
-}
 
 void run_with_libpq(PGconn* connection, const std::string& sql) {
     const std::unique_ptr<PGresult, void (*)(PGresult*)> result(PQexec(connection, sql.c_str()), PQclear);
@@ -113,9 +108,9 @@ http::Response handle(Pool& pool, const http::Request& request, Context& context
     Script script{pool, request, context};
     script.run_all(given["actions"], nullptr);
     http::Response response{
-        given["status"], {}, given["body"].is_null() ? script.results.dump() : bytes_of(given["body"])};
+        given["status"], {}, given["body"].is_null() ? script.results.dump() : script_bytes::of_body(given["body"])};
     for (const json& header : given["headers"]) {
-        response.headers.add(header[0], header[1]);
+        response.headers.add(header[0], script_bytes::of_header(header[1]));
     }
     return response;
 }
@@ -160,7 +155,9 @@ int main(int count, char** arguments) {
     sigaddset(&end, SIGTERM);
     pthread_sigmask(SIG_BLOCK, &end, nullptr);
 
-    Pool pool(arguments[1], 4, {.lock_timeout = std::chrono::seconds(2)});
+    const char* const pooler = std::getenv("POOLER");
+    const bool has_pooler = pooler != nullptr && *pooler != '\0';
+    Pool pool(arguments[1], 4, {.lock_timeout = std::chrono::seconds(2), .transaction_pooler = has_pooler});
     const Stage for_anybody(pool, {.log_messages = true, .create_principals = true});
     const Stage for_known(pool, {.log_messages = true});
     httplib::Server server;
