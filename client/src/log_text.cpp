@@ -98,6 +98,12 @@ std::string on_one_line(std::string_view text) {
     return line;
 }
 
+/// The message and the hint of this error say what to do, and have no value of the request.
+bool has_deleted_its_principal(const Error& error) {
+    return error.sqlstate() == sqlstate::key_not_in_progress &&
+           std::string_view(error.what()).find("own principal") != std::string_view::npos;
+}
+
 /// The remedy for an error whose message is not logged or does not have one. Empty for most.
 std::string remedy_for(const Error& error) {
     const std::string& code = error.sqlstate();
@@ -110,7 +116,8 @@ std::string remedy_for(const Error& error) {
         return ". A rule of this operation needs version 1.4 of pg_idempotency in the database. " +
                std::string(how_to_install);
     }
-    if (code == "25P01" || code == sqlstate::key_left_in_progress || code == sqlstate::key_not_in_progress) {
+    const bool is_key_lost = code == sqlstate::key_left_in_progress || code == sqlstate::key_not_in_progress;
+    if (code == "25P01" || (is_key_lost && !has_deleted_its_principal(error))) {
         return ". A handler must not end the transaction of its request. Open an inner one as your driver does (Transaction::begin with Stage),"
                " and end it before you use the outer one again.";
     }
@@ -122,7 +129,7 @@ std::string remedy_for(const Error& error) {
 std::string log_text(const Error& error, bool with_message) {
     const std::string& sqlstate = error.sqlstate();
     // Without a connection, no statement was sent that could have a value.
-    if (with_message || sqlstate == "08001") {
+    if (with_message || sqlstate == "08001" || has_deleted_its_principal(error)) {
         const std::string hint = error.hint().empty() ? "" : ". " + error.hint();
         return on_one_line(sqlstate + ": " + error.what() + hint) + remedy_for(error);
     }

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "core/sqlstate.hpp"
 #include "machine.hpp"
 #include "request_ids.hpp"
 #include "retry.hpp"
@@ -171,6 +172,11 @@ Next Exchange::Machine::close() {
     const Attempt::Notes notes = attempt_->notes();
     if (notes.has_unmarked_write && !notes.has_mark && !is_replaced_) {  // else an error would free the key
         return then(attempt_->sql().mark, &Machine::marked);
+    }
+    if (std::ranges::find(notes.sqlstates, sqlstate::attempt_replaced) != notes.sqlstates.end()) {
+        call_.warn(
+            "a commit was refused, because its idempotency key was gone (IK008). Either a retry had taken the key over, or the"
+            " handler deleted its own user. Before such a delete, call mark_effect().");
     }
     const store::Ending ending{.operation = operation_,
                                .sqlstates = notes.sqlstates,
