@@ -141,6 +141,9 @@ public:
     /// - For a pool with acquire and release, return a std::shared_ptr whose deleter calls release, and remove that
     ///   call from your handlers.
     /// - For a thread_local connection, return its address.
+    /// - If a request already holds a connection when it reaches us, such as one that your authentication has taken,
+    ///   return that connection. If we took a second one from the pool, a burst of requests would wait for each other.
+    ///   Return null if it is no longer open, because a new session would lack what you have set, such as a tenant.
     /// - Do not share one connection between threads, since a keyed request needs its own. You can return
     ///   pqxx::connection(conninfo), but connecting takes milliseconds, even without a key.
     ///
@@ -189,8 +192,8 @@ public:
     /// a conflict or a lost connection.
     /// Without a key it calls the handler once, and sends no statement.
     /// With a key, the response gets a Correlation-Id. A stored one gets Cache-Control: no-store by default.
-    /// @param operation needs only an action. Then a key is optional, and has no effect on GET, HEAD and OPTIONS. With `keyed`, it is
-    /// required unless `key_required` is false. Queries, redirects and any response are always allowed.
+    /// @param operation needs only an action. Then a key is optional, and has no effect on GET, HEAD, OPTIONS and TRACE. With `keyed`,
+    /// it is required unless `key_required` is false. Queries, redirects and any response are always allowed.
     /// @param sender the result of your authentication
     /// @throws the exception of the handler, after the rollback. A temporary error of the database becomes a 503 instead. If the
     /// operation requires a key or is in steps, each other exception becomes a 500.
@@ -219,7 +222,7 @@ private:
 
     /// An operation that does not say `keyed` gets an optional key.
     static Operation with_key(Operation operation, std::string_view method) {
-        const bool is_safe = method == "GET" || method == "HEAD" || method == "OPTIONS";
+        const bool is_safe = method == "GET" || method == "HEAD" || method == "OPTIONS" || method == "TRACE";
         if (!operation.keyed && !is_safe) {
             operation.keyed = true;
             operation.key_required = false;

@@ -7,6 +7,7 @@
 #include <concepts>
 #include <cstddef>
 #include <functional>
+#include <limits>
 #include <string>
 #include <string_view>
 #include <utility>
@@ -34,7 +35,8 @@ public:
 
     /// The handler to register with the server. With a key and one transaction, yours cannot stream its response.
     /// Its exception goes to the server after the rollback, except for a temporary error of the database, and in steps.
-    /// @param operation as for Database::handle
+    /// @param operation as for Database::handle. Its body_limit applies to an upload only if it requires a key, so limit uploads with
+    /// set_payload_max_length.
     [[nodiscard]] httplib::Server::Handler protect(Operation operation, httplib::Server::Handler handler) const {
         return [routes = *this, operation = std::move(operation), handler = std::move(handler)](
                    const httplib::Request& request, httplib::Response& response) {
@@ -54,8 +56,16 @@ public:
     }
 
 private:
-    void handle(const Operation& operation, const httplib::Server::Handler& handler, const httplib::Request& request,
+    static bool requires_key(const Operation& operation) {
+        return operation.in_steps || (operation.keyed && operation.key_required);
+    }
+
+    void handle(Operation operation, const httplib::Server::Handler& handler, const httplib::Request& request,
                 httplib::Response& response) const {
+        // httplib leaves no body of an upload, so one without a key meets no limit of ours. A key must not make it fail.
+        if (request.is_multipart_form_data() && !requires_key(operation)) {
+            operation.body_limit = std::numeric_limits<std::size_t>::max();
+        }
         bool is_untouched = false;
         idempotency::detail::HttplibAttempts attempts(response);
         const http::Request translated = from(request, operation.body_limit);

@@ -1,6 +1,12 @@
 // The SQL of a service in a shared library with hidden visibility. service.cpp calls these functions by their names.
 #include <idempotency/adapters/libpqxx.hpp>
 
+// An application can have these names, and still use our namespace.
+struct ConnectionHandle {};
+struct Loan {};
+using namespace idempotency::libpqxx;
+static_assert(std::is_class_v<ConnectionHandle> && std::is_class_v<Loan>);
+
 namespace {
 
 namespace libpqxx = idempotency::libpqxx;

@@ -15,6 +15,7 @@ from wire import Wire
 
 MEBIBYTE = 1 << 20
 MEMORY_CAP = [("Memory-Cap", str(16 * MEBIBYTE))]
+UPLOAD = "multipart/form-data; boundary=x"
 SQL_TEXTS = json.loads(Path("tests/vectors/sql_text.json").read_text())["texts"]
 
 
@@ -22,6 +23,11 @@ def expect_refusal(t: Trial, response: Response, log: Path, reason: str) -> None
     expect_fresh(response, 500)
     t.expect_nothing_committed()
     assert reason in log.read_text()
+
+
+def upload_of(size: int) -> bytes:
+    head = b'--x\r\nContent-Disposition: form-data; name="f"; filename="f"\r\n\r\n'
+    return head + b"a" * size + b"\r\n--x--\r\n"
 
 
 def test_random_handlers_commit_the_same_or_nothing(t: Trial) -> None:
@@ -204,13 +210,38 @@ def test_streamed_response_is_not_collected_under_a_memory_cap(t: Trial, log: Pa
     expect_refusal(t, t.post(route="/stream", headers=MEMORY_CAP), log, "streamed")
 
 
-@pytest.mark.parametrize("content_type", ["text/plain", "multipart/form-data; boundary=x"])
-def test_long_body_gets_413_under_a_memory_cap(t: Trial, content_type: str) -> None:
-    head = b'--x\r\nContent-Disposition: form-data; name="f"; filename="f"\r\n\r\n'
-    body = head + b"a" * (70 * MEBIBYTE) + b"\r\n--x--\r\n"
-    response = t.post(body=body, content_type=content_type, headers=MEMORY_CAP)
+@pytest.mark.parametrize("route, content_type", [("/plain", "text/plain"), ("/required", UPLOAD)])
+def test_long_body_gets_413_under_a_memory_cap(t: Trial, route: str, content_type: str) -> None:
+    body = upload_of(70 * MEBIBYTE)
+    response = t.post(route=route, body=body, content_type=content_type, headers=MEMORY_CAP)
     expect_problem(response, 413, "content_too_large")
     t.expect_nothing_committed()
+
+
+@pytest.mark.parametrize("route", ["/plain", "/own"])
+def test_optional_key_does_not_limit_an_upload(t: Trial, route: str) -> None:
+    def post(size: int, key: str | None = None) -> Response:
+        return t.post(route=route, body=upload_of(size), content_type=UPLOAD, key=key)
+
+    expect_fresh(post(2 * MEBIBYTE, key=""))
+    first = post(2 * MEBIBYTE)
+    expect_fresh(first)
+    expect_replay(post(2 * MEBIBYTE), first)
+    assert post(2 * MEBIBYTE + 1).status == 422
+
+
+@pytest.mark.parametrize(
+    "statement, reason",
+    [("PREPARE twice AS SELECT", "exists already"), (failure("23505"), "went on after an error")],
+    ids=["prepare", "other"],
+)
+@pytest.mark.parametrize("transaction", ["nontransaction", "commit"])
+def test_error_outside_of_a_work_is_named_in_the_log(
+    t: Trial, log: Path, statement: str, reason: str, transaction: str
+) -> None:
+    failing = block("ignore", block("nontransaction", sql(statement), sql(statement)))
+    handler = script(failing, block("ignore", block(transaction, write())), status=422)
+    expect_refusal(t, t.post(handler), log, reason)
 
 
 def test_deeply_nested_json_is_replayed(t: Trial) -> None:

@@ -36,7 +36,7 @@ def test_operation_that_says_keyed_requires_a_key(t: Trial) -> None:
     t.expect_effects()
 
 
-@pytest.mark.parametrize("method", ["GET", "HEAD", "OPTIONS"])
+@pytest.mark.parametrize("method", ["GET", "HEAD", "OPTIONS", "TRACE"])
 def test_key_of_a_safe_method_is_ignored(t: Trial, method: str) -> None:
     for _ in range(2):
         expect_fresh(handle(t, method=method))

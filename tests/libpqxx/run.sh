@@ -10,7 +10,7 @@
 . tests/libpqxx/compile.sh
 here=tests/libpqxx mode=${1:-extension} installation=up programs=100 chosen='' flags=(-O0)
 export PYTHONPATH=tests/vectors:tests/conformance/protocol PYTHONDONTWRITEBYTECODE=1
-offers=guests,own_commits,temporary_statuses,replay_cookies
+offers=guests,own_commits,temporary_statuses,replay_cookies,roles,early_connection,early_transaction
 lacks=form_keys,has_effect,older_fingerprints,resource_id
 
 case $mode in
@@ -37,7 +37,7 @@ g++ "${flags[@]}" -shared "$work/data_layer.o" -o "$work/plugin.so" -Wl,--versio
 compile_with_libpqxx "$here/service.cpp" "$work/service" "${flags[@]}" -Wl,--no-as-needed,"$work/linked.so"
 
 start_server -c deadlock_timeout=50ms
-sql postgres 'CREATE ROLE service LOGIN'
+sql postgres 'CREATE ROLE service LOGIN' 'CREATE ROLE conformance_visitor ROLE service'
 new_database test
 migrations/migrate "$installation" dbname=test >/dev/null
 sql test 'GRANT idempotency_app TO service' 'GRANT INSERT ON principals TO service'

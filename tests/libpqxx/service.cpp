@@ -10,6 +10,7 @@
 #include <nlohmann/json.hpp>
 #include <thread>
 
+#include "../conformance/apps/cpp/script_bytes.hpp"
 #include "hooks.hpp"
 #include "pool.hpp"
 
@@ -67,9 +68,9 @@ public:
         run(script["actions"], nullptr);
         response.status = script["status"];
         for (const json& header : script["headers"]) {
-            add_last(response.headers, header[0], header[1]);
+            add_last(response.headers, header[0], script_bytes::of_header(header[1]));
         }
-        response.body = script["body"].is_null() ? results_.dump() : bytes_of(script["body"]);
+        response.body = script["body"].is_null() ? results_.dump() : script_bytes::of_body(script["body"]);
     }
 
 private:
@@ -79,14 +80,6 @@ private:
         for (auto next = std::next(line); next != headers.equal_range(name).second; ++next, ++line) {
             std::swap(line->second, next->second);
         }
-    }
-
-    static std::string bytes_of(const std::string& hex) {
-        std::string bytes;
-        for (std::size_t at = 0; at < hex.size(); at += 2) {
-            bytes += static_cast<char>(std::stoi(hex.substr(at, 2), nullptr, 16));
-        }
-        return bytes;
     }
 
     void run(const json& actions, pqxx::transaction_base* transaction) {
@@ -308,6 +301,26 @@ private:
     rlimit before_{};
 };
 
+/// The middleware for the header Prepare. It takes a connection before the library does, and keeps it for the whole request.
+class EarlyConnection {
+public:
+    EarlyConnection(Pool& pool, const std::string& statement) {
+        const std::shared_ptr<pqxx::connection> loan = pool.borrow();
+        pqxx::nontransaction(*loan).exec(statement);
+        of_this_thread = loan;
+    }
+    EarlyConnection(const EarlyConnection&) = delete;
+    EarlyConnection& operator=(const EarlyConnection&) = delete;
+    ~EarlyConnection() {
+        const std::shared_ptr<pqxx::connection> loan = std::exchange(of_this_thread, nullptr);
+        try {
+            pqxx::nontransaction(*loan).exec("RESET search_path");
+        } catch (const pqxx::failure&) {}
+    }
+
+    static inline thread_local std::shared_ptr<pqxx::connection> of_this_thread;
+};
+
 void add_route(httplib::Server& server, const std::string& name, const libpqxx::Database& database, Pool& pool) {
     const auto handler = [&database, &pool, name](const httplib::Request& request, httplib::Response& response) {
         if (name.ends_with("secret")) {
@@ -328,10 +341,14 @@ void add_route(httplib::Server& server, const std::string& name, const libpqxx::
         }
     };
     const auto protect = libpqxx::HttplibRoutes(database, authenticate).protect(operation(name), handler);
-    server.Post("/" + name, [protect](const httplib::Request& request, httplib::Response& response) {
+    server.Post("/" + name, [protect, &pool](const httplib::Request& request, httplib::Response& response) {
         std::optional<MemoryCap> cap;  // httplib has read the body by now
         if (request.has_header("Memory-Cap")) {
             cap.emplace(std::stoul(request.get_header_value("Memory-Cap")));
+        }
+        std::optional<EarlyConnection> early;
+        if (request.has_header("Prepare")) {
+            early.emplace(pool, request.get_header_value("Prepare"));
         }
         protect(request, response);
         Script<libpqxx::Work>::open_.reset();
@@ -373,7 +390,13 @@ void handle_exception(const httplib::Request& request, httplib::Response& respon
 
 int main(int, char** arguments) {
     Pool pool(arguments[1], 4);
-    const Borrow borrow = [&pool] { return pool.borrow(); };
+    const Borrow borrow = [&pool] {
+        const std::shared_ptr<pqxx::connection> early = EarlyConnection::of_this_thread;
+        if (!early) {
+            return pool.borrow();
+        }
+        return early->is_open() ? early : nullptr;
+    };
     libpqxx::Options options;
     options.local_settings.emplace_back("app.tenant");
     const libpqxx::Database database(borrow, options);

@@ -38,7 +38,7 @@ public:
         try {
             send_commit(watched_->has_notified() ? attempt().sql().commit_with_effect : attempt().sql().commit);
         } catch (const pqxx::sql_error&) {
-            if (!has_mark_failed()) {
+            if (!can_mark_apart()) {
                 throw;
             }
             mark_apart();
@@ -62,9 +62,11 @@ public:
 private:
     [[nodiscard]] own_commits::Attempt& attempt() const noexcept { return watched_->marker().attempt(); }
 
-    /// Before the savepoint, a deferred constraint of the handler has failed. If COMMIT has, no transaction is left.
-    [[nodiscard]] bool has_mark_failed() const noexcept {
-        return replies_.has_savepoint && watched_->status() == PQTRANS_INERROR;
+    /// Whether the mark has failed, and could work on another connection.
+    /// Before the savepoint, a deferred constraint of the handler has failed. If COMMIT has, no transaction is left. After IK008 the key is
+    /// gone, and if this transaction has deleted it together with its user, another connection would wait for this one.
+    [[nodiscard]] bool can_mark_apart() const noexcept {
+        return replies_.has_savepoint && watched_->status() == PQTRANS_INERROR && replies_.sqlstate != "IK008";
     }
 
     /// For a transaction that cannot mark: it is read-only by now, its role lacks privileges, or a parallel one has marked.
@@ -87,7 +89,7 @@ private:
             if (watched_->is_lost()) {
                 throw pqxx::in_doubt_error(failure.what());
             }
-            if (!has_mark_failed()) {
+            if (!can_mark_apart()) {
                 attempt().note_error(replies_.sqlstate);
             }
             throw;

@@ -13,6 +13,8 @@
 
 namespace idempotency::libpqxx {
 
+namespace detail {
+
 /// A smart pointer, a pointer or a guard whose `*` is a connection.
 template <typename T>
 concept ConnectionHandle = requires(T& handle) {
@@ -23,9 +25,11 @@ concept ConnectionHandle = requires(T& handle) {
 template <typename T>
 concept Loan = std::is_object_v<T> &&(std::derived_from<T, pqxx::connection> || ConnectionHandle<T>);
 
+}  // namespace detail
+
 /// Takes a connection from your pool, or opens one. Several threads call it at once.
 template <typename T>
-concept PoolFunction = std::invocable<const T&> && Loan<std::invoke_result_t<const T&>>;
+concept PoolFunction = std::invocable<const T&> && detail::Loan<std::invoke_result_t<const T&>>;
 
 namespace detail {
 

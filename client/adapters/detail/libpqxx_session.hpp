@@ -93,7 +93,8 @@ public:
     [[nodiscard]] protocol::Seen leave_handler() {
         is_in_handler_ = false;
         if (has_work_) {
-            note_refusal("a libpqxx::Work was still open when its handler returned");
+            note_refusal(
+                "a libpqxx::Work was still open when its handler returned. End it first, or set atomic = false.");
         }
         throw_refusal();
         finish_copy(watch_->raw());
@@ -101,7 +102,7 @@ public:
             seen_.has_statement = true;
             seen_.failure = "08006";
         } else if (has_failed()) {
-            seen_.failure = seen_.sqlstates.empty() ? "25P02" : seen_.sqlstates.back();
+            seen_.failure = last_error();
         }
         return seen_;
     }
@@ -163,6 +164,9 @@ public:
     /// @return the values of the local settings if the Work can use first_savepoint
     [[nodiscard]] std::optional<protocol::Values> begin_work() {
         require_no_work();
+        if (has_failed() && !has_temporary_error()) {
+            refuse(why_it_cannot_go_on());
+        }
         // The server cannot take it back for two constraints that have one name and different modes.
         if (has_set_constraints_) {
             refuse(
@@ -328,30 +332,50 @@ private:
     }
 
     void see_error(const std::string& sqlstate) {
-        if (sqlstate == "25001" || sqlstate == "3B001" || sqlstate == "IK002") {
+        if (sqlstate == "25001" || sqlstate == "2D000" || sqlstate == "3B001" || sqlstate == "IK002") {
             note_refusal(
-                "a statement of the handler needs a transaction of its own, such as SET TRANSACTION or SET CONSTRAINTS"
-                " ALL IMMEDIATE, or its savepoint is gone. With atomic = false, it has one.");
+                "a statement of the handler needs a transaction of its own, such as SET TRANSACTION, SET CONSTRAINTS"
+                " ALL IMMEDIATE or a procedure that commits, or its savepoint is gone. With atomic = false, it has one.");
         }
         if (sqlstate != "25P02") {
             seen_.sqlstates.push_back(sqlstate);
         } else if (!has_work_) {  // it would have run without us, and it may have been pg_advisory_unlock
             may_keep_lock_ = true;
-            note_refusal(
-                "a handler went on after an error in a pqxx::nontransaction. Use a libpqxx::Work for that statement.");
+            note_refusal(why_it_cannot_go_on());
         }
     }
+
+    /// Whether the last error is one after which the request runs again, or its client is told to retry.
+    [[nodiscard]] bool has_temporary_error() const {
+        const std::string sqlstate = last_error();
+        return Error(sqlstate, "").retryable() || sqlstate.starts_with("53") || sqlstate.starts_with("57");
+    }
+
+    /// Outside of a Work there is no savepoint to return to, so an error there ends the transaction of the request.
+    [[nodiscard]] const char* why_it_cannot_go_on() const {
+        if (last_error() == "42P05") {
+            return "a handler has prepared a statement that exists already, and went on after that error. Prepare it only"
+                   " when your pool opens a connection, or set atomic = false.";
+        }
+        return "a handler went on after an error in a pqxx::nontransaction or in prepare(). Use a libpqxx::Work for that"
+               " statement, or set atomic = false.";
+    }
+
+    [[nodiscard]] std::string last_error() const { return seen_.sqlstates.empty() ? "25P02" : seen_.sqlstates.back(); }
 
     /// A statement of a pqxx::nontransaction. It has no commit at which we could keep the advisory locks.
     void see_bare_statement(std::string_view tag, std::string_view column) {
         has_bare_statement_ = true;
         if (tag == "SAVEPOINT") {  // it would have failed without us
-            note_refusal("a handler has set a savepoint outside of a libpqxx::Work, or after the end of one");
+            note_refusal(
+                "a handler has set a savepoint outside of a libpqxx::Work, or after the end of one. Open a Work, or set"
+                " atomic = false.");
         }
         has_bare_write_ |= is_write(tag);
         if (has_bare_write_ && column.starts_with("pg_advisory_unlock")) {
             note_refusal(
-                "a handler has released an advisory lock after a write in a pqxx::nontransaction. Write in a libpqxx::Work.");
+                "a handler has released an advisory lock after a write in a pqxx::nontransaction. Write in a"
+                " libpqxx::Work, or set atomic = false.");
         }
     }
 

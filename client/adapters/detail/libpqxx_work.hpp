@@ -86,14 +86,16 @@ private:
         if (&conn() != session.loan().get()) {
             session.refuse(
                 "a libpqxx::Work of a keyed request is on another connection. Get it from Database::borrow. For a write"
-                " that is not part of the request, use pqxx::work.");
+                " that is not part of the request, use pqxx::work on a connection of a second pool, or set atomic = false.");
         }
         std::optional<protocol::Values> at_start = session.begin_work();
         try {
             savepoint_.emplace(conn(), session, std::move(at_start));
         } catch (const pqxx::usage_error&) {
             session.end_work(false);
-            session.refuse("a keyed request has one connection, and another transaction of libpqxx is open on it");
+            session.refuse(
+                "a keyed request has one connection, and another transaction of libpqxx is open on it. End that one"
+                " first, or set atomic = false.");
         } catch (...) {
             session.end_work(false);
             throw;
