@@ -240,7 +240,7 @@ inline void protect(DrogonSender sender, DrogonOptions options = {}) {
 /// - A transaction of the handler is a savepoint. That costs one round trip, and its rollback costs another. You can
 ///   respond in its commit callback. Its setTimeout has no effect, and the timeout of the client counts.
 /// - SET LOCAL or set_config(..., true) outside of your transactions lasts for the request, and costs two more round
-///   trips. Deferred triggers do not run with a role that you set there.
+///   trips. In a transaction it costs three. Deferred triggers do not run with a role that you set.
 /// - The response waits for your open statements and transactions. Work that begins after that waits for the commit,
 ///   and then uses the pool. It fails after an error response. A later call of db() can belong to the next attempt.
 ///

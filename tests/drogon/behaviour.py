@@ -138,6 +138,22 @@ def setting_cannot_outlast_its_transaction(t: Trial) -> None:
 
 
 @test
+def transaction_cannot_go_on_without_its_role(t: Trial) -> None:
+    role = sql("SET LOCAL ROLE pg_monitor")
+    expect_refusal(t, commit(role, action("outside", "", write()), write()))
+
+
+@test
+def settings_of_the_last_transaction_do_not_stop_our_statements(t: Trial) -> None:
+    # The role has no privileges on the keys.
+    settings = sql("SET LOCAL ROLE pg_monitor"), sql("SELECT set_config('app.shop', 'north', true)")
+    undone = action("rollback", "", write("undone"), *settings)
+    last = action("commit", "wait", *settings, write(), sql("SET TRANSACTION READ ONLY"))
+    expect_fresh(t.post(script(undone, last)))
+    t.expect_effects("order")
+
+
+@test
 def setting_outside_of_a_transaction_lasts_for_the_request(t: Trial) -> None:
     # The role has no privileges on the keys.
     settings = sql("SET LOCAL ROLE pg_monitor"), sql("SELECT set_config('app.shop', 'north', true)")

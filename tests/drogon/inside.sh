@@ -29,6 +29,7 @@ start_server -c deadlock_timeout=50ms -c lc_messages=de_DE.UTF-8
 ln -s /usr/share/locale "$cluster/root/usr/share/locale"
 tests/support/cluster.sh restart "$cluster"
 test_that "$program: the messages of the server are German" refuses 'Division durch Null' postgres 'SELECT 1 / 0'
+sql postgres 'CREATE ROLE conformance_visitor'
 new_database shop
 migrations/migrate up dbname=shop >/dev/null
 psql --no-psqlrc --quiet --dbname shop --file tests/conformance/protocol/setup.sql

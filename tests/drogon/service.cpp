@@ -11,6 +11,8 @@
 #include <drogon/RequestStream.h>
 #endif
 
+#include "../conformance/apps/cpp/script_bytes.hpp"
+
 namespace {
 
 using drogon::app;
@@ -147,14 +149,13 @@ struct Handler {
 HttpResponsePtr response_of(const Json::Value& script, const Json::Value& results) {
     const HttpResponsePtr response = HttpResponse::newHttpResponse();
     response->setStatusCode(static_cast<drogon::HttpStatusCode>(script["status"].asInt()));
-    const std::string hex = script["body"].asString();
     Json::StreamWriterBuilder compact;
     compact["indentation"] = "";
     response->setBody(script["body"].isNull() ? Json::writeString(compact, results)
-                                              : drogon::utils::hexToBinaryString(hex.data(), hex.size()));
+                                              : script_bytes::of_body(script["body"].asString()));
     for (const Json::Value& header : script["headers"]) {
         const std::string name = header[0].asString();
-        const std::string value = header[1].asString();
+        const std::string value = script_bytes::of_header(header[1].asString());
         if (name == "Content-Type") {
             response->setContentTypeString(value);
         } else if (name == "Set-Cookie") {

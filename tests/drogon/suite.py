@@ -23,6 +23,7 @@ from trial import POOL_SIZE, Target, Trial, expect, expect_fresh, expect_replay
 Test = tuple[str, Callable[[], None]]
 
 WITHOUT = {"steps", "form_keys", "resource_id", "older_fingerprints", "has_effect", "command_tags"}
+WITHOUT |= {"early_connection", "early_transaction"}  # a client of Drogon lends no single connection
 # These rules need an SQLSTATE, or the second of two header lines. Drogon drops both.
 # behaviour.py tests what happens instead.
 IMPOSSIBLE = {
@@ -31,6 +32,7 @@ IMPOSSIBLE = {
     "caught_error_can_become_a_final_error",
     "conflict_behind_an_error_response_runs_again",
     "conflict_during_commit_runs_again",
+    "error_that_the_library_caused_is_not_stored",
     "fourth_attempt_can_succeed",
     "hook_runs_once_after_a_conflict_and_a_retry",
     "new_attempt_gets_the_request_as_it_was_sent",

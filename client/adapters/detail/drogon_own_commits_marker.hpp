@@ -164,7 +164,14 @@ private:
     /// @param is_plain neither the role nor the mode of the transaction can make the mark fail
     void mark_and_commit(const std::shared_ptr<Link>& link, bool is_plain, const Done& then) const {
         if (is_plain && attempt_->needs_mark()) {
-            link->run(statement_of(attempt_->sql().mark));
+            Statement mark = statement_of(attempt_->sql().mark);
+            // Drogon drops the SQLSTATE. But in a plain transaction, the server refuses a mark because the key is gone.
+            mark.on_error = [attempt = attempt_, link](const std::exception_ptr&) {
+                if (link->failure().value().sqlstate() == Link::unknown_error) {
+                    attempt->note_error("IK008");
+                }
+            };
+            link->run(std::move(mark));
             return link->commit([attempt = attempt_, then](const std::exception_ptr& error) {
                 if (!error) {
                     attempt->note_mark();

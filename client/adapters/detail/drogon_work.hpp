@@ -66,13 +66,19 @@ public:
         if (owner_of_setting_ == owner.number) {
             owner_of_setting_.reset();
         }
+        if (owner_of_first_setting_ == owner.number) {
+            owner_of_first_setting_.reset();
+        }
         end.sql = "ROLLBACK TO " + savepoint_of(owner);
         link_->run(std::move(end));
     }
 
-    /// Call it after the handler. Its role and its timeout must not stop our own statements.
+    /// Call it after the handler. Its role, its timeout and its read-only mode must not stop our own statements.
     void end_settings() {
-        if (has_setting_of_request_) {
+        if (owner_of_setting_) {  // only the end of its savepoint can end SET TRANSACTION READ ONLY
+            link_->run({"RELEASE " + savepoint_of({*owner_of_setting_, true})});
+        }
+        if (owner_of_first_setting_) {
             link_->run({restore_settings});
         }
     }
@@ -116,27 +122,53 @@ private:
         if (std::ranges::any_of(session_locks, [&sql](std::string_view function) { return calls(sql, function); })) {
             refuse("an advisory lock of the session would end before the commit. Use pg_advisory_xact_lock.");
         }
+        if (std::ranges::find(owners_without_role_, owner.number) != owners_without_role_.end()) {
+            refuse("a transaction with SET LOCAL ROLE went on after a statement outside of it. Run that one after it.");
+        }
         if (owner_of_setting_ && owner_of_setting_ != owner.number) {
-            refuse("a setting would outlast the transaction that has made it. Run all statements in that transaction.");
+            end_setting_of_transaction();
         }
         const auto is_set = [](std::string_view statement) { return detail::take_keyword(statement, "SET"); };
         if (std::ranges::any_of(detail::statements_in(sql), is_set) || calls(sql, "set_config")) {
-            admit_setting(owner);
+            admit_setting(owner, sql);
         }
     }
 
+    /// A statement follows outside of that transaction. We cannot wait for its commit, since Drogon's callbacks can still own it.
+    void end_setting_of_transaction() {
+        if (!has_only_local_role_) {
+            return refuse(
+                "a setting would outlast the transaction that has made it. Run all statements in that transaction.");
+        }
+        link_->run({restore_settings});
+        owners_without_role_.push_back(*std::exchange(owner_of_setting_, std::nullopt));
+        owner_of_first_setting_.reset();
+    }
+
+    [[nodiscard]] static bool sets_local_role(std::string_view sql) {
+        return detail::statements_in(sql).size() == 1 && detail::take_keyword(sql, "SET") &&
+               detail::take_keyword(sql, "LOCAL") && detail::take_keyword(sql, "ROLE");
+    }
+
     /// Outside of the handler's transactions, a setting lasts for the request.
-    void admit_setting(Owner owner) {
+    void admit_setting(Owner owner, std::string_view sql) {
+        if (refusal_) {
+            return;
+        }
         if (owner.is_transaction) {
             owner_of_setting_ = owner.number;
-        } else if (!refusal_ && !std::exchange(has_setting_of_request_, true)) {
+        }
+        if (!owner_of_first_setting_) {
+            owner_of_first_setting_ = owner.number;
+            has_only_local_role_ = true;
             link_->run({remember_settings});
         }
+        has_only_local_role_ &= owner.is_transaction && sets_local_role(sql);
     }
 
     void refuse(const char* reason) {
         if (!refusal_) {
-            refusal_.emplace(reason);
+            refusal_.emplace(std::string(reason) + " Or set atomic = false.");
         }
     }
 
@@ -151,8 +183,11 @@ private:
     std::shared_ptr<Link> link_;
     std::vector<int> owners_;  ///< of the statements that no rollback has undone, in their order
     std::optional<int> owner_of_setting_;
+    /// remember_settings ran just before that setting, so a rollback can undo both.
+    std::optional<int> owner_of_first_setting_;
+    std::vector<int> owners_without_role_;  ///< transactions whose SET LOCAL ROLE we have ended
     std::optional<ProgramError> refusal_;
-    bool has_setting_of_request_ = false;
+    bool has_only_local_role_ = false;  ///< no other setting was made since remember_settings, so we can end it
     bool has_statement_ = false;
     bool has_inner_commit_ = false;
 };
