@@ -13,7 +13,6 @@ import resource
 import zlib
 
 import fastapi
-import flask
 import pytest
 from database import effects, fail_with, new_key, sql
 from django.core.handlers.asgi import ASGIHandler
@@ -186,11 +185,11 @@ def test_upload_that_breaks_off_in_the_parser_of_the_framework_spends_nothing(
     shop, is_parsed_before
 ):
     def principal(request):
-        return "someone" if not is_parsed_before or request.FILES is not None else None
+        if is_parsed_before:
+            getattr(request, "files" if shop.kind == "flask" else "FILES")
+        return "someone"
 
     shop.principal = principal
-    if shop.kind == "flask" and is_parsed_before:
-        shop.app.before_request(lambda: flask.request.files and None)
     respond_with(shop, size_of_file)
     key, (pieces, length) = new_key(), upload(megabytes(1))
     with override_settings(DATA_UPLOAD_MAX_MEMORY_SIZE=1000):

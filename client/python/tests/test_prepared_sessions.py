@@ -111,7 +111,11 @@ def test_function_that_may_have_set_a_tenant_is_named(start: Start, caplog: Any)
 def test_django_keeps_a_connection_only_if_the_authentication_has_prepared_it(
     start: Start, statement: str, is_kept: bool
 ) -> None:
-    service = start("django", principal=lambda request: service.execute(statement + ";SELECT 1"))
+    def principal(request: object) -> str:
+        connection.cursor().execute(statement)
+        return "someone"
+
+    service = start("django", principal=principal)
 
     @service.handle_in_steps
     def handler(context: Any) -> None:
