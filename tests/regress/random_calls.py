@@ -76,6 +76,8 @@ class Database:
         self.claim: Facts | None = None
         self.run("CREATE TABLE effects ()")
         self.run("INSERT INTO principals VALUES (%s)", PRINCIPAL)
+        # Until its statistics are flushed, that write to the catalogs counts as one of the handler.
+        self.run("SELECT pg_stat_force_next_flush()")
 
     def run(self, sql: str, *values: Any) -> list[Row] | str:
         """The rows, or the error."""
