@@ -33,7 +33,9 @@ class Gateway
 
   def call(env)
     env['HTTP_CORRELATION_ID'] ||= SecureRandom.uuid
-    env['user'] = Principal.find_by(id: env['HTTP_AUTHORIZATION'].to_s[/\Abearer +(.*)/i, 1])
+    id = env['HTTP_AUTHORIZATION'].to_s[/\Abearer +(.*)/i, 1]
+    # If the request kept this connection, its loss would be a 503 and not another attempt.
+    env['user'] = Principal.connection_pool.with_connection { Principal.find_by(id: id) }
     response = refusal(env)&.response(env) || @app.call(env)
     response[1]['Correlation-Id'] = env['HTTP_CORRELATION_ID']
     response
