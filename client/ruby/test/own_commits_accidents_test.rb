@@ -37,6 +37,15 @@ class OwnCommitsAccidentsTest < OwnCommitsCase
     end
   end
 
+  def test_a_transaction_whose_snapshot_is_older_than_the_claim_marks
+    other = PG.connect(dbname: 'shop', host: Item.connection.raw_connection.host)
+    other.exec('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1')
+    outcome = retry_after_failure { other.exec("INSERT INTO items (name) VALUES ('a')") && other.exec('COMMIT') }
+    assert_equal [:outcome_unknown, %w[a]], [outcome, items]
+  ensure
+    other&.close
+  end
+
   def test_a_commit_that_does_not_arrive_leaves_the_key_free
     with_known_user do |proxy|
       proxy.lose(:request) { |bytes| MARK.match?(bytes) }

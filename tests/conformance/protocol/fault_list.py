@@ -286,8 +286,8 @@ FAULTS = [
     ),
     Fault(
         "own_handler_commits_nothing_after_a_takeover",
-        "# This transaction can have deleted the key,",
-        'return not connection.execute("ROLLBACK TO idempotency_mark")  #',
+        "if self._is_watching:  # otherwise",
+        "if False:  # otherwise",
     ),
     Fault("own_success_is_not_sent_after_a_takeover", "if closed.status is None", "if True"),
     Fault(
@@ -335,7 +335,7 @@ FAULTS = [
         'result = connection.execute("COMMIT")',
         'has_marked and self.stop()\n        result = connection.execute("COMMIT")',
     ),
-    Fault("own_read_only_after_a_write_marks", "error.sqlstate == KEY_IS_GONE", "True"),
+    Fault("own_read_only_after_a_write_marks", "refusal = error", "raise"),
     Fault(
         "own_read_only_after_a_write_marks",
         "connection.execute(HAS_WRITTEN).fetchall()[0][0]",

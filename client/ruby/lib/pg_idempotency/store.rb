@@ -112,9 +112,10 @@ class PgIdempotency
     end
 
     # It has no parameters, so that it can travel with the COMMIT of a handler.
-    def mark_text(claim, always: false)
+    def mark_text(claim, always: false, lock_timeout: nil)
       ids = [claim.principal_id, claim.key, claim.attempt].map { |uuid| "'#{uuid}'" }
-      "SELECT #{@schema}.idempotency_mark(#{ids.join(', ')}, #{always})"
+      setting = " FROM pg_catalog.set_config('lock_timeout', '#{lock_timeout}', true)" if lock_timeout
+      "SELECT #{@schema}.idempotency_mark(#{ids.join(', ')}, #{always})#{setting}"
     end
 
     private

@@ -124,8 +124,10 @@ class Store:
         arguments = [claim["principal_id"], claim["key"], claim["attempt"], always]
         return bool(connection.execute(call, arguments).fetchall()[0][0])
 
-    def mark_alone(self, claim: Members) -> None:
-        with self._lend(self._spare) as connection:
+    def mark_alone(self, claim: Members, lock_timeout: str | None) -> None:
+        with self._lend(self._spare) as connection, connection.transaction():
+            if lock_timeout is not None:
+                connection.execute(f"SET LOCAL lock_timeout = {quote(lock_timeout)}")
             self.mark(connection, claim, always=True)
 
     def derived_key_query(self, claim: Members, purpose: str) -> str:

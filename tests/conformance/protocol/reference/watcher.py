@@ -10,7 +10,7 @@ from session import Cursor
 from sql_text import controls_transaction, statements_of
 from store import Connection, Members, Store
 
-KEY_IS_GONE = "IK008"
+KEY_NOT_FOUND = "IK008"
 COMMIT = re.compile(r"(COMMIT|END)( WORK| TRANSACTION)?")
 QUERY = re.compile(r"[( ]*(SELECT|INSERT|UPDATE|DELETE|MERGE|WITH|VALUES|TABLE)\b")
 HARMLESS = re.compile(r"(BEGIN|START|ROLLBACK|ABORT|SAVEPOINT|RELEASE|SET|RESET|SHOW)\b")
@@ -53,12 +53,12 @@ class Watcher:
                 self.sqlstates.append(sqlstate)
             raise
 
-    def mark_first(self) -> None:
+    def mark_first(self, lock_timeout: str | None = None) -> None:
         """Commits the mark on a connection of its own. Raises IK008 after a takeover."""
         if not self._is_watching:
             return
         try:
-            self._store.mark_alone(self._claim)
+            self._store.mark_alone(self._claim, lock_timeout)
         except psycopg.Error:
             if self._is_watching:  # otherwise the key was closed meanwhile
                 raise
@@ -113,12 +113,17 @@ class Watcher:
         try:
             return self._store.mark(connection, self._claim, always=False)
         except psycopg.Error as error:
-            # This transaction can have deleted the key, and another connection would wait for it.
-            if connection.closed or (error.sqlstate == KEY_IS_GONE and self._is_watching):
+            if connection.closed:
                 raise
+            refusal = error
         connection.execute("ROLLBACK TO idempotency_mark")
         if connection.execute(HAS_WRITTEN).fetchall()[0][0]:
-            self.mark_first()
+            # This transaction can have deleted the key, and the other connection waits for it.
+            lock_timeout = "200ms" if refusal.sqlstate == KEY_NOT_FOUND else None
+            try:
+                self.mark_first(lock_timeout)
+            except psycopg.errors.LockNotAvailable:
+                raise refusal from None
         return False
 
 

@@ -39,7 +39,7 @@ def own_user_can_delete_the_own_account_after_a_mark(t: Trial) -> None:
 
 @rule("own_commits", "transactions")
 def own_account_stays_if_its_deletion_is_the_first_write(t: Trial) -> None:
-    """A second try of the mark on another connection would wait for the handler's own lock."""
+    """A second try of the mark on another connection must not wait for the handler's own lock."""
     for deletion in (delete_user(t), commit(delete_user(t))):
         expect_failure(t.post(script(deletion), OWN))
         expect_user(t, exists=True)

@@ -36,20 +36,18 @@ class PgIdempotency
       def stop_watching = watch_for(-Float::INFINITY)
 
       # Marks the key in a transaction of its own. Raises IK008 if a retry has taken it over.
-      def mark
+      def mark(lock_timeout: nil)
         return unless watching?
 
-        @key.mark
+        @key.mark(lock_timeout)
         stop_watching
       rescue StandardError => e
-        return unless needs_mark?
+        # The key may have been closed a moment ago, and then this work needs no mark.
+        return unless @close_lock.synchronize { watching? }
 
         note(e)
         raise
       end
-
-      # Ask after a mark has failed. The key may have been closed a moment ago, which ends the watch.
-      def needs_mark? = @close_lock.synchronize { watching? }
 
       # A statement of the handler has failed.
       def note(error)

@@ -19,7 +19,7 @@ class PgIdempotency
       # The SQL that marks the key if its transaction has written. It is nil for another database.
       def mark_text(driver) = (@store.mark_text(claim) if driver.database == @database)
 
-      def mark = commit(@store.mark_text(claim, always: true))
+      def mark(lock_timeout) = commit(@store.mark_text(claim, always: true, lock_timeout: lock_timeout))
       def close(facts, body) = Store::Reply.of(commit(@store.close(claim, facts, body)))
 
       private

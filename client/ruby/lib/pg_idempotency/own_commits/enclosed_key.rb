@@ -35,7 +35,7 @@ class PgIdempotency
       def committed? = false
       def mark_text(_driver) = nil
 
-      def mark
+      def mark(_lock_timeout)
         @is_marked = true
       end
 

@@ -23,7 +23,8 @@ class PgIdempotency
       SQL
       SERVER_VERSION_MIN = 130_000 # for pg_current_xact_id_if_assigned
       MARK_POSITION = 2
-      KEY_GONE = 'IK008'.freeze
+      KEY_NOT_FOUND = 'IK008'.freeze
+      BRIEFLY = '200ms'.freeze
 
       def initialize(driver, attempt)
         @driver = driver
@@ -59,7 +60,7 @@ class PgIdempotency
       end
 
       def commit(text)
-        return mark_apart_and_commit(CHECK, text) unless mark_text
+        return mark_apart_and_commit(text) unless mark_text
 
         after_commands(@driver.results(*commands(text)), text)
       end
@@ -74,16 +75,25 @@ class PgIdempotency
 
       def mark_failed?(results) = results.size == MARK_POSITION + 1 && @driver.failed?
 
-      # After a missing privilege, a read-only transaction or a serialization failure, another
-      # connection can mark. If the key is gone, this very transaction may have deleted it with its
-      # principal, and the other connection would wait for that lock.
+      # After a missing privilege, a read-only transaction, a serialization failure or a snapshot
+      # from before the claim, another connection can mark.
       def after_failed_mark(result, text)
-        result.check if result.error_field(PG::PG_DIAG_SQLSTATE) == KEY_GONE && @attempt.needs_mark?
-        mark_apart_and_commit("ROLLBACK TO #{SAVEPOINT}", text)
+        if true?(@driver.run("ROLLBACK TO #{SAVEPOINT}", HAS_WRITTEN))
+          result.error_field(PG::PG_DIAG_SQLSTATE) == KEY_NOT_FOUND ? mark_briefly(result) : @attempt.mark
+        end
+        @driver.run(text)
       end
 
-      def mark_apart_and_commit(preparation, text)
-        @attempt.mark if true?(@driver.run(preparation, HAS_WRITTEN))
+      # This transaction may have deleted the key with its principal, and then the other connection
+      # waits for its lock. The refusal explains that better than the timeout.
+      def mark_briefly(refusal)
+        @attempt.mark(lock_timeout: BRIEFLY)
+      rescue PG::LockNotAvailable
+        refusal.check
+      end
+
+      def mark_apart_and_commit(text)
+        @attempt.mark if true?(@driver.run(CHECK, HAS_WRITTEN))
         @driver.run(text)
       end
 
