@@ -23,11 +23,13 @@ start_citus() {
 
 # An empty database on all nodes. Citus does not create it on the workers.
 new_citus_database() { # NAME
+  sql postgres "CREATE DATABASE $1"
+  add_citus "$1"
+}
+add_citus() { # DATABASE: which only the coordinator has
   local node
-  for node in coordinator worker1 worker2; do
-    sql "$(on "$node" postgres)" "CREATE DATABASE $1"
-    sql "$(on "$node" "$1")" 'CREATE EXTENSION citus'
-  done
+  for node in worker1 worker2; do sql "$(on "$node" postgres)" "CREATE DATABASE $1"; done
+  for node in coordinator worker1 worker2; do sql "$(on "$node" "$1")" 'CREATE EXTENSION citus'; done
   sql "$1" "SELECT citus_set_coordinator_host('127.0.0.1', ${ports[coordinator]})" \
     "SELECT citus_add_node('127.0.0.1', ${ports[worker1]})" "SELECT citus_add_node('127.0.0.1', ${ports[worker2]})" >/dev/null
 }

@@ -1,7 +1,8 @@
 #!/usr/bin/python3
 """The conformance program, with the tests in which it matters that the rows are on workers.
 
-Called by libraries.sh. It takes the arguments of check.py, and adds this selection to them.
+Called by libraries.sh. It takes the arguments of check.py, and adds this selection unless they
+name a rule.
 """
 import sys
 
@@ -111,5 +112,6 @@ def citus_locks_do_not_become_those_of_the_application(t: Trial) -> None:
 
 
 if __name__ == "__main__":
-    sys.argv += OF_THE_PROTOCOL + [name for name in check.RULES if name.startswith("citus_")]
+    if not set(sys.argv) & set(check.RULES):
+        sys.argv += OF_THE_PROTOCOL + [name for name in check.RULES if name.startswith("citus_")]
     sys.exit(check.main())

@@ -40,12 +40,27 @@ conforms() { # FEATURES COMMAND...
   stop_service "$server" 2>/dev/null
 }
 
+# The first request tells the service that the database has no Citus.
+survives_the_arrival_of_citus() { # COMMAND...
+  new_database late migrations
+  psql --no-psqlrc --quiet --dbname late --file "$protocol/setup.sql"
+  start_http_server env PGHOST=127.0.0.1 PGPORT="$port" PGUSER=service PGDATABASE=late "$@"
+  test_that "$library: a service starts before Citus" "$protocol/check.py" "$url" dbname=late --with own_commits own_single_write_marks
+  add_citus late
+  sql late 'DROP TRIGGER conformance_delete_principal ON principals' "SELECT create_distributed_table('conformance.effects', 'name')" >/dev/null
+  PGOPTIONS=--client-min-messages=warning distribute_keys dbname=late >/dev/null
+  test_that "$library: then a write commits only with its mark" \
+    tests/operations/citus/libraries.py "$url" dbname=late --with own_commits citus_single_write_commits_only_with_its_mark
+  stop_service "$server" 2>/dev/null
+}
+
 for library; do
   case $library in
     reference) conforms own_commits,side_work "$protocol/reference/service.py" "$proxied" ;;
     express)
       install_node_services >/dev/null
       conforms own_commits,side_work node "$work/apps/express/protocol_express.mjs"
+      survives_the_arrival_of_citus node "$work/apps/express/protocol_express.mjs"
       ;;
     django) conforms own_commits gunicorn --bind 127.0.0.1:0 --threads 8 protocol_django:app ;;
     flask)

@@ -15,6 +15,8 @@ fi
 start_citus
 . "$here/installation.sh"
 . "$here/server.sh"
+BUILD=$build CITUS_PORTS="${ports[coordinator]} ${ports[worker1]} ${ports[worker2]}" \
+  /usr/bin/python3 -m pytest --verbose -p no:cacheprovider tests/operations/citus || failed=1
 new_citus_database existing
 CITUS=$(on coordinator existing) "$here/../citus.sh" || failed=1
 

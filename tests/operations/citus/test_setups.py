@@ -1,0 +1,139 @@
+"""Citus needs the extension and its migration. These tests leave out one or the other."""
+
+from __future__ import annotations
+
+import json
+import re
+import uuid
+
+import pytest
+from conftest import MIGRATE, Database, run, succeeds
+
+SCHEMA = "client/node/schema.sql"
+RELEASED_SCHEMA = "tests/released/1.4/client/node/schema.sql"
+NEEDS_EXTENSION = "ERROR:  Citus needs the extension"
+WARNING = "WARNING:  Citus needs the extension pg_idempotency and its migration"
+
+
+@pytest.fixture
+def sql_only(database: Database) -> Database:
+    """Its owner has installed version 1.4 before Citus came."""
+    succeeds(database.run_script(RELEASED_SCHEMA, user=database.name))
+    database.add_citus()
+    return database
+
+
+def test_a_new_sql_only_installation_is_refused(database: Database) -> None:
+    database.add_citus()
+    for user in "postgres", database.name:
+        assert NEEDS_EXTENSION in database.migrate("portable", user=user).stdout
+        assert NEEDS_EXTENSION in database.run_script(SCHEMA, user=user).stdout
+    assert database.sql("SELECT to_regclass('idempotency_keys')") is None
+
+
+def test_a_role_that_may_not_create_the_extension_is_not_sent_to_sql_only(
+    database: Database,
+) -> None:
+    database.add_citus()
+    said = database.migrate("up", user=database.name).stdout
+    assert "HINT:  Citus needs the extension" in said
+    assert "portable" not in said
+
+
+def test_a_package_takes_the_extension_or_nothing(database: Database) -> None:
+    database.add_citus()
+    template = succeeds(run(MIGRATE, "template", "--schema", "idempotency"))
+    script = f"BEGIN; {template} COMMIT;"
+    psql = "psql", "--no-psqlrc", "--quiet"
+    assert NEEDS_EXTENSION in run(*psql, database.conninfo(database.name), stdin=script).stdout
+    assert WARNING in succeeds(run(*psql, database.conninfo(), stdin=script))
+
+
+def test_the_extension_cannot_be_switched_to_sql_only(undistributed: Database) -> None:
+    assert NEEDS_EXTENSION in undistributed.migrate("portable").stdout
+
+
+@pytest.mark.parametrize("as_superuser", [False, True])
+def test_an_older_sql_only_installation_is_updated_with_a_warning(
+    sql_only: Database, as_superuser: bool
+) -> None:
+    sql_only.distribute_orders()
+    user = "postgres" if as_superuser else sql_only.name
+    said = succeeds(sql_only.run_script(SCHEMA, user=user))
+    assert WARNING in said
+    assert "migrate extension" in said
+    assert sql_only.sql("SELECT idempotency_version()") != "1.4"
+
+
+def test_sql_only_keys_cannot_be_distributed(sql_only: Database) -> None:
+    assert NEEDS_EXTENSION in sql_only.migrate("up", "migrations/citus").stdout
+
+
+@pytest.mark.parametrize("write", ["INSERT INTO orders VALUES (1)", "SELECT add_order(1)"])
+def test_the_sql_only_mark_is_not_skipped_after_a_write_on_a_worker(
+    sql_only: Database, write: str
+) -> None:
+    sql_only.distribute_orders()
+    succeeds(sql_only.migrate("up"))
+    sql_only.sql(
+        "CREATE FUNCTION add_order(shop integer) RETURNS void LANGUAGE plpgsql"
+        " AS 'BEGIN INSERT INTO public.orders VALUES (shop); END'"
+    )
+    sql_only.sql(
+        "SELECT create_distributed_function("
+        "'add_order(integer)', 'shop', colocate_with => 'orders', force_delegation => true)"
+    )
+    attempt = str(uuid.uuid4())
+    request = {
+        "user": "ada",
+        "key": "01890a5d-ac96-7b7c-8f89-37c3d0a6c0aa",
+        "action": "orders.create",
+        "fingerprint": "ab" * 32,
+        "attempt": attempt,
+    }
+    opening = f"SELECT claim FROM idempotency_open('{json.dumps(request)}')"
+    claim = sql_only.sql(opening) or sql_only.sql(opening)  # the first call may only add the user
+    with sql_only.connect() as handler, handler.transaction():
+        handler.execute(write)
+        handler.execute(
+            "SELECT idempotency_mark(%s, %s, %s)", [claim["principal_id"], claim["key"], attempt]
+        )
+    assert sql_only.sql("SELECT response_status FROM idempotency_keys") == 101
+
+
+def test_the_doctor_leads_from_sql_only_to_distributed_keys(sql_only: Database) -> None:
+    succeeds(sql_only.migrate("up"))
+    assert re.search("warning +citus +Citus needs the extension", sql_only.doctor().stdout)
+    sql_only.distribute_orders()
+    report = sql_only.doctor()
+    assert re.search("critical +citus +Citus needs the extension", report.stdout)
+    sql_only.follow_advice(report)
+    succeeds(sql_only.doctor())
+
+
+def test_installers_warn_until_the_keys_are_distributed(undistributed: Database) -> None:
+    def said_by_installers() -> list[str]:
+        install = "SELECT idempotency_install()"
+        return [
+            succeeds(undistributed.migrate("up")),
+            succeeds(undistributed.run_script(SCHEMA)),
+            succeeds(run("psql", "--no-psqlrc", undistributed.conninfo(), stdin=install)),
+        ]
+
+    assert all(WARNING in said and "migrations/citus" in said for said in said_by_installers())
+    assert "WARNING" not in succeeds(undistributed.migrate("up", "migrations/citus"))
+    assert not any("WARNING" in said for said in said_by_installers())
+
+
+@pytest.mark.parametrize("is_partitioned", [False, True])
+def test_the_doctor_finds_keys_that_are_not_distributed(
+    undistributed: Database, is_partitioned: bool
+) -> None:
+    if is_partitioned:
+        succeeds(undistributed.migrate("up", "migrations/partitioned"))
+    assert re.search("warning +citus +Citus needs its migration", undistributed.doctor().stdout)
+    undistributed.distribute_orders()
+    report = undistributed.doctor()
+    assert re.search("critical +citus +Citus needs its migration", report.stdout)
+    undistributed.follow_advice(report)
+    succeeds(undistributed.doctor())
