@@ -67,7 +67,7 @@ SELECT 'unknown', format('which prepared transactions hold a key on %s: %s', nam
 FROM node WHERE NOT success
 UNION ALL
 SELECT 'warning', format('the prepared transaction %L of the role %I has held a key on %s for %s', gid, owner, name, date_trunc('second', age)),
-  CASE WHEN gid LIKE 'citus\_%' THEN E'-- Citus ends it as the other nodes have ended. It does so every citus.recover_2pc_interval.\nSELECT recover_prepared_transactions();'
+  CASE WHEN gid LIKE 'citus\_%' THEN E'-- Only Citus knows whether it has to commit. It runs this by itself every citus.recover_2pc_interval.\nSELECT recover_prepared_transactions();'
     ELSE format(E'-- Connect to %s.\n', name) || {end_prepared} END
 FROM holder WHERE age > $1::interval)";
 
