@@ -156,7 +156,8 @@ class Store {
       const next = row.length > 0 ? replyOf(row).next : undefined;
       if (next === 'commit' && error.code === READ_ONLY) {
         throw new Error(
-          `pg-idempotency: something wrote after the response was stored: ${error.message}`,
+          `pg-idempotency: something wrote after the response was stored: ${error.message}. ` +
+            'With the rule atomic: false, a handler has no such limit.',
         );
       }
       const wasExpected = error.code === NOT_CLOSED && next !== undefined && next !== 'commit';

@@ -39,7 +39,8 @@ function lenderOf(pool) {
   return async () => {
     if (!(await queue.enter(pool.options.connectionTimeoutMillis || Infinity))) {
       const error = new Error(
-        'pg-idempotency: no connection became free within connectionTimeoutMillis',
+        'pg-idempotency: no connection became free within connectionTimeoutMillis. ' +
+          'With the rule atomic: false, a request holds none while its handler runs.',
       );
       throw Object.assign(error, { code: TOO_MANY_CONNECTIONS });
     }
