@@ -1,6 +1,5 @@
 // Tests of keyed(), for handlers that take a Request and return a Response.
 import assert from 'node:assert/strict';
-import { once } from 'node:events';
 import { after, test } from 'node:test';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { setFlagsFromString } from 'node:v8';
