@@ -51,6 +51,7 @@ SELECT next, status, CAST(headers AS text), body
 FROM {schema}.idempotency_close(
   CAST(CAST(:claim AS text) AS json), CAST(CAST(:response AS text) AS jsonb),
   CAST(:body AS bytea))"""
+SHORT_LOCK_TIMEOUT = "pg_catalog.set_config('lock_timeout', '200ms', true) IS NOT NULL"
 
 MISSING_OBJECT = ("42883", "42P01", "3F000", "IK005")
 NOT_INSTALLED = (
@@ -124,6 +125,7 @@ class Marks:
 
     if_written: str
     always: str
+    unless_locked: str  # it waits only for a moment, and then fails
 
 
 class Store:
@@ -177,8 +179,12 @@ class Store:
     def marks_of(self, claim: str) -> Marks:
         members = json.loads(claim)
         ids = ", ".join(literal(members[name]) for name in ("principal_id", "key", "attempt"))
-        call = f"SELECT 1 WHERE {self._last_schema}.idempotency_mark({ids}"
-        return Marks(if_written=f"{call})", always=f"{call}, true)")
+        call = f"{self._last_schema}.idempotency_mark({ids}"
+        return Marks(
+            if_written=f"SELECT 1 WHERE {call})",
+            always=f"SELECT 1 WHERE {call}, true)",
+            unless_locked=f"SELECT 1 WHERE CASE WHEN {SHORT_LOCK_TIMEOUT} THEN {call}, true) END",
+        )
 
     def close(self, query: Query, claim: str, facts: Facts) -> Reply:
         statement = CLOSE.format(schema=self._last_schema)

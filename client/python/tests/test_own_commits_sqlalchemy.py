@@ -31,6 +31,23 @@ def test_session_that_only_reads_does_not_mark(service):
     assert not is_spent_by(service, work)
 
 
+@pytest.mark.parametrize("kind", ["flask"])
+def test_session_whose_snapshot_is_older_than_the_claim_marks(start, kind):
+    service = start(kind, atomic=False, engine_options={"isolation_level": "REPEATABLE READ"})
+    session = service.session()
+
+    @service.app.before_request
+    def authenticate():
+        session.execute(text("TABLE effects"))
+
+    def work(context):
+        session.execute(text(insert("order")))
+        session.commit()
+
+    with session:
+        assert (is_spent_by(service, work), effects()) == (True, ["order"])
+
+
 def test_listener_for_after_commit_marks(service):
     emails = []
 

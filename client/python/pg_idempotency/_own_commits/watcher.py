@@ -138,6 +138,16 @@ class Watcher:
         elif looks_lost(error):
             self.sqlstates.add(CONNECTION_FAILURE)
 
+    def _try_mark_apart(self) -> bool:
+        """Returns whether a transaction that has not found its key may commit.
+
+        Its snapshot may be older than the claim. Or it has deleted the key, and holds its lock.
+        """
+        with contextlib.suppress(Exception), watched_by(None):
+            self.connections.run_alone(lambda query: query(self._marks.unless_locked, {}))
+            self.stop()
+        return not self._is_active_after_close()
+
     def _is_active_after_close(self) -> bool:
         """The mark of late work fails as soon as the key is closed, maybe before we know that."""
         deadline = time.monotonic() + CLOSE_PATIENCE
@@ -166,8 +176,7 @@ class Watcher:
                 is_marked = has_written and has_keys
             except Exception as error:
                 has_written, is_marked = _has_written_despite(error, driver), False
-                # On another connection, that mark could wait for a lock of this transaction.
-                if sqlstate_of(error) == KEY_IS_NOT_OURS and self._is_active_after_close():
+                if sqlstate_of(error) == KEY_IS_NOT_OURS and not self._try_mark_apart():
                     raise
             if has_written and not is_marked:
                 self.mark_first()
