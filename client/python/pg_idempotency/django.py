@@ -19,7 +19,7 @@ from django.urls import Resolver404, resolve
 
 from pg_idempotency import Handler
 from pg_idempotency._adapters import django_request, hang_ups, private, wsgi_input
-from pg_idempotency._adapters.django_lease import Lease
+from pg_idempotency._adapters.django_lease import Lease, begin_request
 from pg_idempotency._adapters.django_own_commits import DjangoConnections
 from pg_idempotency._adapters.django_transaction import HOW_TO_INSTALL, DjangoDatabase
 from pg_idempotency._adapters.django_users import user_id_of
@@ -68,7 +68,15 @@ def _watch_clients(header: str) -> None:
     hang_ups.watch_clients(ASGIHandler, header)
 
 
-_watch_clients(HEADER)  # a subclass need not call our __init__
+def _begin_request(environ: dict[str, Any] | None = None, **_: object) -> None:
+    if environ is not None and environ.get("REQUEST_METHOD") not in SAFE_METHODS:
+        for using in list(_stores):
+            begin_request(using)
+
+
+# A subclass need not call our __init__.
+_watch_clients(HEADER)
+request_started.connect(_begin_request)
 
 
 class IdempotencyMiddleware:

@@ -45,7 +45,6 @@ def several_processes(monkeypatch):
 def warm_up(service):
     """The server adds the principal, and the package finds the functions."""
     service.post(key="invalid key \x7f")
-    django.db.connections.close_all()  # as a server does after each request
     sql("INSERT INTO principals VALUES (idempotency_key('user', 'someone')) ON CONFLICT DO NOTHING")
 
 

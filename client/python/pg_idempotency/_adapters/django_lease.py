@@ -10,6 +10,12 @@ from pg_idempotency._adapters import private
 from pg_idempotency._sql.sql_text import Writes, text_of
 
 
+def begin_request(using: str) -> None:
+    """A connection that CONN_MAX_AGE has kept counts as prepared only once this request uses it."""
+    if private.django_native(connections[using]) is not None:
+        private.django_note_unused(connections[using])
+
+
 class Lease:
     """A request that waits closes its connection, unless earlier code may have prepared it.
 
@@ -20,7 +26,7 @@ class Lease:
         self.using = using
         self.is_lost = False  # the prepared session has ended
         connection = connections[using]
-        is_unused = private.django_awaits_health_check(connection)
+        is_unused = private.django_is_unused(connection)
         self._prepared = None if is_unused else private.django_native(connection)
 
     def watching_authentication(self) -> ContextManager[None]:

@@ -231,9 +231,24 @@ def django_native(connection: Any) -> Any:
     return vars(connection).get("connection")
 
 
-def django_awaits_health_check(connection: Any) -> bool:
-    """With CONN_HEALTH_CHECKS, that tells that this request has not used it yet."""
-    return getattr(connection, "health_check_enabled", False) and not connection.health_check_done
+class DjangoUnused:
+    """Replaces ensure_connection() until its next call. Django calls it before each use."""
+
+    def __init__(self, connection: Any) -> None:
+        self._connection = connection
+
+    def __call__(self) -> None:
+        vars(self._connection).pop("ensure_connection", None)
+        self._connection.ensure_connection()
+
+
+def django_note_unused(connection: Any) -> None:
+    vars(connection).setdefault("ensure_connection", DjangoUnused(connection))
+
+
+def django_is_unused(connection: Any) -> bool:
+    """Since django_note_unused()."""
+    return isinstance(vars(connection).get("ensure_connection"), DjangoUnused)
 
 
 def django_is_lent(connection: Any) -> bool:

@@ -145,8 +145,14 @@ urlpatterns = [path('health', health), path('api/v1/orders', orders), path('api/
 
 
 def authenticate(get_response):
+    # With a cache, as for sessions. After a middleware has used the connection, its loss is a 503, and the view does not run again.
+    known = set()
+
     def middleware(request):
-        request.user = Principal.objects.filter(id=rules.bearer_of(request.headers.get('Authorization'))).first()
+        bearer = rules.bearer_of(request.headers.get('Authorization'))
+        if bearer not in known:
+            known.update(bearer for _ in Principal.objects.filter(id=bearer))
+        request.user = Principal.from_db('default', ['id'], [uuid.UUID(str(bearer))]) if bearer in known else None
         if request.user is None and request.path != '/health':
             return problem(request, rules.Problem(401, 'unauthorized', 'Send Authorization: Bearer with the id of a principal.'))
         return get_response(request)
