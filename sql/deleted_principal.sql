@@ -37,7 +37,8 @@ BEGIN
   IF claim IS NULL OR claim ? 'step_key' THEN
     RAISE SQLSTATE 'IK003' USING
       MESSAGE = message,
-      DETAIL = 'The idempotency key was deleted with the principal, so its result cannot be stored.',
+      DETAIL = 'The idempotency key was deleted with the principal, '
+        'so its result cannot be stored.',
       HINT = 'Delete the principal after the key is completed, and never in a step.';
   ELSIF claim -> 'create_principal' = 'false' THEN
     RETURN;

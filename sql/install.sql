@@ -243,7 +243,8 @@ BEGIN
 
   -- The cleanup needs no privilege on the table, because it runs with those of the owner.
   FOR stranger IN
-    SELECT grantee::regrole AS name, string_agg(DISTINCT p.oid::regprocedure::text, ', ') AS routines
+    SELECT grantee::regrole AS name,
+      string_agg(DISTINCT p.oid::regprocedure::text, ', ') AS routines
     FROM pg_proc AS p
     CROSS JOIN aclexplode(p.proacl) AS held
     JOIN pg_default_acl AS d ON d.defaclobjtype = 'f' AND d.defaclnamespace IN (0, home)

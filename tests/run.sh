@@ -42,6 +42,8 @@ check across        600  tests/conformance/across/run.sh
 check node.random   600  client/node/test/random/run.sh
 check node.protocol 900  tests/conformance/apps/express/protocol.sh express
 check python.protocol 600 tests/conformance/apps/flask/protocol.sh fastapi
+check python.django 900 tests/conformance/apps/flask/protocol.sh django
+check python.flask  900 tests/conformance/apps/flask/protocol.sh flask
 check rails.protocol 600 tests/conformance/apps/rails/protocol.sh
 check client        300  tests/docs/client.mjs
 check recipes       600  tests/docs/recipes.py
@@ -105,6 +107,16 @@ all   more_node.orms 1800 env RANDOM_HANDLERS=3000 client/node/test/random/run.s
 all   more_node.apps 900 client/node/test/apps/run.sh
 all   more_python  1800  env INSTALLATION=portable tests/conformance/apps/flask/protocol.sh
 all   more_rails    600  tests/conformance/apps/rails/protocol.sh portable
+all   monitoring.node_sentry 900 env MONITORING=sentry tests/conformance/apps/express/protocol.sh express
+all   monitoring.node_opentelemetry 900 env MONITORING=opentelemetry tests/conformance/apps/express/protocol.sh express
+all   monitoring.node_comments 900 env MONITORING=sqlcommenter tests/conformance/apps/express/protocol.sh express
+all   monitoring.python_sentry 1800 env MONITORING=sentry tests/conformance/apps/flask/protocol.sh
+all   monitoring.python_opentelemetry 1800 env MONITORING=opentelemetry tests/conformance/apps/flask/protocol.sh
+all   monitoring.python_comments 1800 env MONITORING=opentelemetry SQL_COMMENTS=1 tests/conformance/apps/flask/protocol.sh
+all   pooler.node   900  env POOLER=pgbouncer tests/conformance/apps/express/protocol.sh express
+all   pooler.python 1800 env POOLER=pgbouncer tests/conformance/apps/flask/protocol.sh
+all   pooler.rails  900  env POOLER=pgbouncer tests/conformance/apps/rails/protocol.sh
+all   pooler.stage  900  env POOLER=pgbouncer tests/conformance/stage/run.sh protocol
 all   versions.node 2400 client/node/test/versions.sh
 all   versions.python 1800 client/python/tests/versions.sh
 all   versions.rails 1800 client/ruby/test/versions.sh

@@ -63,7 +63,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.5';
-SET LOCAL idempotency_migrate.portable_hash = '337151858b1714db33a8d2e33f116f841b74c9dfc0bcf5b9b97ad54604fa347b';
+SET LOCAL idempotency_migrate.portable_hash = 'ac433a7f8efec7374231b08b64db222d330af3d93ec18e500153507d5d4bbe2d';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are no members of the extension, so dumps have
@@ -310,7 +310,8 @@ BEGIN
 
   -- The cleanup needs no privilege on the table, because it runs with those of the owner.
   FOR stranger IN
-    SELECT grantee::regrole AS name, string_agg(DISTINCT p.oid::regprocedure::text, ', ') AS routines
+    SELECT grantee::regrole AS name,
+      string_agg(DISTINCT p.oid::regprocedure::text, ', ') AS routines
     FROM pg_proc AS p
     CROSS JOIN aclexplode(p.proacl) AS held
     JOIN pg_default_acl AS d ON d.defaclobjtype = 'f' AND d.defaclnamespace IN (0, home)
@@ -4175,7 +4176,8 @@ BEGIN
   IF claim IS NULL OR claim ? 'step_key' THEN
     RAISE SQLSTATE 'IK003' USING
       MESSAGE = message,
-      DETAIL = 'The idempotency key was deleted with the principal, so its result cannot be stored.',
+      DETAIL = 'The idempotency key was deleted with the principal, '
+        'so its result cannot be stored.',
       HINT = 'Delete the principal after the key is completed, and never in a step.';
   ELSIF claim -> 'create_principal' = 'false' THEN
     RETURN;
