@@ -241,6 +241,14 @@ def test_write_of_a_shared_library_marks_the_key(t: Trial, library: str, functio
     expect_retry_not_to_run(t)
 
 
+def test_work_in_another_database_with_our_functions_marks_the_key(t: Trial) -> None:
+    subprocess.run(["createdb", "archive"], check=True)
+    subprocess.run(["migrations/migrate", "portable", "dbname=archive"], check=True)
+    archive = action("other_database", "dbname=archive", sql("CREATE TABLE copies ()"))
+    expect_fresh(t.post(script(archive, status=502), "/own"), 502)
+    expect_problem(t.post(route="/own"), 409, "outcome_unknown")
+
+
 def test_statement_that_commits_by_itself_is_reported(t: Trial, log: Path) -> None:
     index = sql("CREATE INDEX CONCURRENTLY ON pg_temp.scratch (n)")
     statements = sql("CREATE TEMP TABLE scratch (n int)"), index, sql("DROP TABLE scratch")

@@ -215,6 +215,9 @@ private:
         } else if (verb == "gate") {  // without a connection of the pool
             pqxx::connection own(text);
             pqxx::nontransaction(own).exec("SELECT conformance.gate()");
+        } else if (verb == "other_database") {
+            pqxx::connection own(text);
+            run_in<Work>(own, actions, "commit");
         } else if (verb == "data_layer") {  // the copy that the service is linked with
             void* const function = dlsym(RTLD_DEFAULT, "write_with_connection");
             reinterpret_cast<void (*)(pqxx::connection&)>(function)(*connection());

@@ -82,6 +82,9 @@ private:
 /// An attempt, and the way to mark its key first. Threads can share it.
 class Marker {
 public:
+    /// How long a mark waits for the lock on its key.
+    enum class Wait { as_usual, briefly };
+
     /// @param conninfo of the connection that has claimed the key
     Marker(std::shared_ptr<own_commits::Attempt> attempt, std::shared_ptr<SpareConnection> spare, std::string conninfo)
         : attempt_(std::move(attempt)), spare_(std::move(spare)), conninfo_(std::move(conninfo)) {}
@@ -90,12 +93,13 @@ public:
 
     /// Commits the mark now, if the attempt needs one.
     /// @throws Error, with IK008 if a retry has taken the key over. Then the effect must not happen.
-    void mark_first() const {
+    void mark_first(Wait wait = Wait::as_usual) const {
         if (!attempt_->needs_mark()) {
             return;
         }
         try {
-            spare_->run(conninfo_, attempt_->sql().mark_first);
+            const char* const limit = wait == Wait::briefly ? "SET LOCAL lock_timeout = '200ms'; " : "";
+            spare_->run(conninfo_, limit + attempt_->sql().mark_first);
             attempt_->note_mark();
         } catch (const Error& error) {
             if (attempt_->needs_mark()) {  // else the response was stored meanwhile, or another thread has marked

@@ -37,11 +37,11 @@ public:
         }
         try {
             send_commit(watched_->has_notified() ? attempt().sql().commit_with_effect : attempt().sql().commit);
-        } catch (const pqxx::sql_error&) {
-            if (!can_mark_apart()) {
+        } catch (const pqxx::sql_error& refusal) {
+            if (!has_mark_failed()) {
                 throw;
             }
-            mark_apart();
+            mark_apart(refusal);
             send_commit("COMMIT");
             return;
         }
@@ -62,22 +62,27 @@ public:
 private:
     [[nodiscard]] own_commits::Attempt& attempt() const noexcept { return watched_->marker().attempt(); }
 
-    /// Whether the mark has failed, and could work on another connection.
-    /// Before the savepoint, a deferred constraint of the handler has failed. If COMMIT has, no transaction is left. After IK008 the key is
-    /// gone, and if this transaction has deleted it together with its user, another connection would wait for this one.
-    [[nodiscard]] bool can_mark_apart() const noexcept {
-        return replies_.has_savepoint && watched_->status() == PQTRANS_INERROR && replies_.sqlstate != "IK008";
+    /// Before the savepoint, a deferred constraint of the handler has failed. If COMMIT has, no transaction is left.
+    [[nodiscard]] bool has_mark_failed() const noexcept {
+        return replies_.has_savepoint && watched_->status() == PQTRANS_INERROR;
     }
 
-    /// For a transaction that cannot mark: it is read-only by now, its role lacks privileges, or a parallel one has marked.
-    void mark_apart() {
+    /// For a transaction that cannot mark: it is read-only by now, its role lacks privileges, a parallel one has marked, or it runs in
+    /// another database.
+    void mark_apart(const pqxx::sql_error& refusal) {
+        // It may have deleted the key together with its user. Then it holds the lock that the other connection needs.
+        const bool may_hold_key = replies_.sqlstate == "IK008";
         const bool has_written = send(attempt().sql().recover)[0][0].as<bool>();
         if (!has_written && !watched_->has_notified()) {
             return;
         }
         try {
-            watched_->marker().mark_first();
+            watched_->marker().mark_first(may_hold_key ? Marker::Wait::briefly : Marker::Wait::as_usual);
         } catch (const Error& error) {  // a handler expects the exceptions of libpqxx from commit()
+            if (may_hold_key) {
+                attempt().note_error("IK008");
+                throw pqxx::sql_error(refusal.what(), "COMMIT", "IK008");
+            }
             throw pqxx::sql_error(error.what(), "COMMIT", error.sqlstate().c_str());
         }
     }
@@ -89,7 +94,7 @@ private:
             if (watched_->is_lost()) {
                 throw pqxx::in_doubt_error(failure.what());
             }
-            if (!can_mark_apart()) {
+            if (!has_mark_failed()) {
                 attempt().note_error(replies_.sqlstate);
             }
             throw;
