@@ -66,7 +66,7 @@ for commit in "$@"; do
   psql --no-psqlrc --quiet --dbname plain <"$work/pool-$commit" >"$work/pooled" 2>&1 &
   exec 3>"$work/pool-$commit"
   calls="BEGIN; $begin; ROLLBACK;"
-  [[ $services < 1.3 ]] || calls+=" BEGIN; $open_and_close; ROLLBACK; BEGIN; $add_a_user; ROLLBACK;"
+  [[ $services != 1.[34] ]] || calls+=" BEGIN; $open_and_close; ROLLBACK; BEGIN; $add_a_user; ROLLBACK;"
   echo "$calls SELECT 'first';" >&3
   until grep -q first "$work/pooled"; do sleep 0.05; done
 
@@ -99,7 +99,7 @@ for commit in "$@"; do
       with_each_service unlocked new_guest >"$work/new-guests"
     fi
     test_that "$commit: its packages work with the new database" goes_on partitioned "$work/first-partitioned"
-    if [[ $services < 1.4 ]]; then
+    if [ "$services" != 1.4 ]; then
       test_that "$commit: they run no handler beside own commits" leaves_attempts_alone partitioned NULL
       test_that "$commit: nor after an unknown outcome" leaves_attempts_alone partitioned 500
     fi
