@@ -66,9 +66,9 @@ std::optional<std::int64_t> read_milliseconds(std::string& value) { return read_
 
 /// One more than the KeyFormat.
 std::optional<std::int64_t> read_format(std::string& value) {
-    constexpr std::string_view formats[] = {"uuidv7", "uuid", "text"};
     std::ranges::transform(value, value.begin(), [](unsigned char c) { return pg_ascii_tolower(c); });
-    return std::ranges::find(formats, value) - formats + 1;
+    const std::optional<KeyFormat> format = key_format_named(value);
+    return format ? std::optional(static_cast<std::int64_t>(*format) + 1) : std::nullopt;
 }
 
 /// The status that the HTTP drafts want, or that of protocols such as UCP.
@@ -115,6 +115,14 @@ constexpr std::int64_t seconds_max = INT_MAX * USECS_PER_SEC;
 constexpr std::int64_t milliseconds_max = INT_MAX * std::int64_t{1000};
 constexpr const char* a_duration = "a duration, such as 36 hours";
 
+std::optional<std::int64_t> read_seconds_or_off(std::string& value) {
+    if (pg_strcasecmp(value.c_str(), "off") != 0) {
+        return read_seconds(value);
+    }
+    value = "off";
+    return milliseconds_max;
+}
+
 Setting ttl{"idempotency.key_ttl",
             "1d",
             read_seconds,
@@ -145,6 +153,14 @@ Setting takeover{
     a_duration,
     "How long a handler with own commits counts as running.",
     "A duration. After this time a retry takes its key over, or gets outcome_unknown if the handler has written."};
+Setting idle{
+    "idempotency.idle_timeout",
+    "30min",
+    read_seconds_or_off,
+    milliseconds_max,
+    "off, or a duration, such as 2 hours",
+    "How long the transaction of a request can be idle if idle_in_transaction_session_timeout is 0.",
+    "off, or a duration. After this time PostgreSQL ends the session, which frees the key and the locks of its handler."};
 Setting interval{"idempotency.cleanup_interval",
                  "5min",
                  read_seconds,
@@ -201,8 +217,8 @@ Setting late{"idempotency.refuse_late_retries",
              "on or off",
              "Refuses an unknown UUIDv7 that is older than its ttl.",
              "on or off. Such a key may have been forgotten, and its request would run again."};
-Setting* const all[] = {&ttl,       &format, &wait,  &takeover, &interval, &batch_size,
-                        &partition, &limit,  &reuse, &url,      &jsonb,    &late};
+Setting* const all[] = {&ttl,       &format, &wait,  &takeover, &idle,  &interval, &batch_size,
+                        &partition, &limit,  &reuse, &url,      &jsonb, &late};
 
 /// @param value gets the form that SQL can cast
 std::optional<std::int64_t> read(const Setting& setting, std::string& value) {
@@ -296,6 +312,7 @@ void define() {
     define_one<format>();
     define_one<wait>();
     define_one<takeover>();
+    define_one<idle>();
     define_one<interval>();
     define_one<batch_size>();
     define_one<partition>();
@@ -311,10 +328,17 @@ void define() {
     is_loading = false;
 }
 
+std::optional<KeyFormat> key_format_named(std::string_view name) {
+    constexpr std::string_view names[] = {"uuidv7", "uuid", "text"};  // by KeyFormat
+    const auto* const found = std::ranges::find(names, name);
+    return found != std::end(names) ? std::optional(static_cast<KeyFormat>(found - names)) : std::nullopt;
+}
+
 std::int64_t key_ttl() { return value_of(ttl); }
 KeyFormat key_format() { return static_cast<KeyFormat>(value_of(format) - 1); }
 int wait_timeout() { return static_cast<int>((value_of(wait) + 999) / 1000); }
 std::int64_t takeover_after() { return value_of(takeover); }
+int idle_timeout() { return value_of(idle) == milliseconds_max ? 0 : static_cast<int>((value_of(idle) + 999) / 1000); }
 int cleanup_batch_size() { return static_cast<int>(value_of(batch_size)); }
 std::int64_t response_limit() { return value_of(limit); }
 std::int64_t jsonb_limit() { return value_of(jsonb); }

@@ -4,6 +4,7 @@
 #pragma once
 
 #include <cstdint>
+#include <optional>
 #include <string>
 #include <string_view>
 
@@ -16,11 +17,15 @@ void define();
 
 // Each of these throws pg::ServerError 22023 if the value makes no sense.
 
+/// @param name a value of idempotency.key_format, in lower case
+[[nodiscard]] std::optional<KeyFormat> key_format_named(std::string_view name);
+
 [[nodiscard]] std::int64_t key_ttl();  ///< microseconds: life of a key
 [[nodiscard]] KeyFormat key_format();  ///< which values the header may have
 [[nodiscard]] int wait_timeout();  ///< milliseconds: how long a retry waits for the first request if lock_timeout is 0
 [[nodiscard]] std::int64_t takeover_after();  ///< microseconds: how long an attempt with own commits can be silent
-[[nodiscard]] int cleanup_batch_size();       ///< keys that the cleanup deletes in one transaction
+[[nodiscard]] int idle_timeout();        ///< milliseconds: how long the transaction of a request can be idle; 0 is off
+[[nodiscard]] int cleanup_batch_size();  ///< keys that the cleanup deletes in one transaction
 [[nodiscard]] std::int64_t response_limit();  ///< bytes of a response that is stored
 [[nodiscard]] std::int64_t jsonb_limit();     ///< bytes of a JSON response that is stored as jsonb
 [[nodiscard]] bool refuses_late_retries();    ///< whether an unknown UUIDv7 has to be younger than its ttl

@@ -47,7 +47,7 @@ CREATE FUNCTION @extschema@.idempotency_read_setting(name text) RETURNS text LAN
 DECLARE
   setting text := 'idempotency.' || name;
   defaults jsonb := '{"key_ttl": "1d", "key_format": "uuidv7", "wait_timeout": "10s", "cleanup_interval": "5min", "cleanup_batch_size": "1000", "response_limit": "64MB",
-    "reuse_status": "422", "error_url": "about:blank", "jsonb_limit": "off", "refuse_late_retries": "off", "takeover_after": "5min"}';
+    "reuse_status": "422", "error_url": "about:blank", "jsonb_limit": "off", "refuse_late_retries": "off", "takeover_after": "5min", "idle_timeout": "30min"}';
   value text := nullif(current_setting(setting, true), '');
   is_valid boolean;
 BEGIN
@@ -73,10 +73,13 @@ BEGIN
         value := CASE WHEN value::boolean THEN 'on' ELSE 'off' END;
         is_valid := true;
       ELSE
-        IF value ~* '^[+]?[0-9.]+(e[-+]?[0-9]+)?$' THEN
+        IF name = 'idle_timeout' AND lower(value) = 'off' THEN
+          RETURN set_config('idempotency_valid.' || name, 'off', false);
+        ELSIF value ~* '^[+]?[0-9.]+(e[-+]?[0-9]+)?$' THEN
           value := value::numeric || CASE name WHEN 'wait_timeout' THEN ' ms' ELSE ' s' END;
         END IF;
-        is_valid := extract(epoch FROM value::interval) BETWEEN 1e-6 AND CASE name WHEN 'wait_timeout' THEN 2147483.647 WHEN 'cleanup_interval' THEN 86400 ELSE 2147483647 END;
+        is_valid := extract(epoch FROM value::interval) BETWEEN 1e-6 AND CASE
+          WHEN name IN ('wait_timeout', 'idle_timeout') THEN 2147483.647 WHEN name = 'cleanup_interval' THEN 86400 ELSE 2147483647 END;
     END CASE;
   EXCEPTION WHEN data_exception THEN
     is_valid := false;
@@ -85,7 +88,7 @@ BEGIN
     RAISE invalid_parameter_value USING MESSAGE = format('invalid value for the setting %s: "%s"', setting, current_setting(setting)),
       DETAIL = format('It must be %s.', CASE name WHEN 'key_format' THEN 'uuidv7, uuid or text' WHEN 'cleanup_batch_size' THEN 'a positive number'
         WHEN 'reuse_status' THEN '422 or 409' WHEN 'error_url' THEN 'a URL, such as https://example.com/errors#{code}'
-        WHEN 'jsonb_limit' THEN 'off, or a size below 2 GB, such as 8kB' WHEN 'refuse_late_retries' THEN 'on or off'
+        WHEN 'jsonb_limit' THEN 'off, or a size below 2 GB, such as 8kB' WHEN 'refuse_late_retries' THEN 'on or off' WHEN 'idle_timeout' THEN 'off, or a duration, such as 2 hours'
         WHEN 'response_limit' THEN 'a size below 2 GB, such as 64MB' WHEN 'cleanup_interval' THEN 'a duration of at most one day' ELSE 'a duration, such as 36 hours' END),
       HINT = format('Set it to another value where you have set this one, for example: SELECT %s.idempotency_configure(%L, %L);',
         '@extschema@', name, defaults ->> name);

@@ -63,7 +63,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.5';
-SET LOCAL idempotency_migrate.portable_hash = 'ac433a7f8efec7374231b08b64db222d330af3d93ec18e500153507d5d4bbe2d';
+SET LOCAL idempotency_migrate.portable_hash = '09b7cb20e55f680d5f2aaa728cf79e8f8992d9b7c9bc5e63b83e29d5c4c6ea65';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are no members of the extension, so dumps have
@@ -443,7 +443,7 @@ CREATE OR REPLACE FUNCTION @extschema@.idempotency_read_setting(name text) RETUR
 DECLARE
   setting text := 'idempotency.' || name;
   defaults jsonb := '{"key_ttl": "1d", "key_format": "uuidv7", "wait_timeout": "10s", "cleanup_interval": "5min", "cleanup_batch_size": "1000", "response_limit": "64MB",
-    "reuse_status": "422", "error_url": "about:blank", "jsonb_limit": "off", "refuse_late_retries": "off", "takeover_after": "5min"}';
+    "reuse_status": "422", "error_url": "about:blank", "jsonb_limit": "off", "refuse_late_retries": "off", "takeover_after": "5min", "idle_timeout": "30min"}';
   value text := nullif(current_setting(setting, true), '');
   is_valid boolean;
 BEGIN
@@ -469,10 +469,13 @@ BEGIN
         value := CASE WHEN value::boolean THEN 'on' ELSE 'off' END;
         is_valid := true;
       ELSE
-        IF value ~* '^[+]?[0-9.]+(e[-+]?[0-9]+)?$' THEN
+        IF name = 'idle_timeout' AND lower(value) = 'off' THEN
+          RETURN set_config('idempotency_valid.' || name, 'off', false);
+        ELSIF value ~* '^[+]?[0-9.]+(e[-+]?[0-9]+)?$' THEN
           value := value::numeric || CASE name WHEN 'wait_timeout' THEN ' ms' ELSE ' s' END;
         END IF;
-        is_valid := extract(epoch FROM value::interval) BETWEEN 1e-6 AND CASE name WHEN 'wait_timeout' THEN 2147483.647 WHEN 'cleanup_interval' THEN 86400 ELSE 2147483647 END;
+        is_valid := extract(epoch FROM value::interval) BETWEEN 1e-6 AND CASE
+          WHEN name IN ('wait_timeout', 'idle_timeout') THEN 2147483.647 WHEN name = 'cleanup_interval' THEN 86400 ELSE 2147483647 END;
     END CASE;
   EXCEPTION WHEN data_exception THEN
     is_valid := false;
@@ -481,7 +484,7 @@ BEGIN
     RAISE invalid_parameter_value USING MESSAGE = format('invalid value for the setting %s: "%s"', setting, current_setting(setting)),
       DETAIL = format('It must be %s.', CASE name WHEN 'key_format' THEN 'uuidv7, uuid or text' WHEN 'cleanup_batch_size' THEN 'a positive number'
         WHEN 'reuse_status' THEN '422 or 409' WHEN 'error_url' THEN 'a URL, such as https://example.com/errors#{code}'
-        WHEN 'jsonb_limit' THEN 'off, or a size below 2 GB, such as 8kB' WHEN 'refuse_late_retries' THEN 'on or off'
+        WHEN 'jsonb_limit' THEN 'off, or a size below 2 GB, such as 8kB' WHEN 'refuse_late_retries' THEN 'on or off' WHEN 'idle_timeout' THEN 'off, or a duration, such as 2 hours'
         WHEN 'response_limit' THEN 'a size below 2 GB, such as 64MB' WHEN 'cleanup_interval' THEN 'a duration of at most one day' ELSE 'a duration, such as 36 hours' END),
       HINT = format('Set it to another value where you have set this one, for example: SELECT %s.idempotency_configure(%L, %L);',
         '@extschema@', name, defaults ->> name);
@@ -2385,6 +2388,7 @@ DECLARE
   principal uuid;
   form_key text;
   given_key text;
+  key_format text := request ->> 'key_format';
   key uuid;
   step_key uuid;
   attempt uuid;
@@ -2399,21 +2403,22 @@ DECLARE
   over_draft record;
   replaced_draft text;
   claim @extschema@.idempotency_claim_result;
+  idle_timeout text;
   opened text;
   ignored text;
 BEGIN
   -- The usual request has only strings, which one expression can check.
   IF (
     CASE jsonb_typeof(request) WHEN 'object' THEN
-      request
-        - '{user,key,action,fingerprint,location,correlation_id,tenant,ttl,step,attempt}'::text[]
-        = '{}'
+      request - '{user, key, key_format, action, fingerprint, location, correlation_id, tenant,
+        ttl, step, attempt}'::text[] = '{}'
       AND NOT request @? 'strict $.* ? (@.type() != "string" && @ != null)'
     END) IS NOT TRUE
   THEN
     PERFORM @extschema@.idempotency_check_members('request', request, '{
       "user": "a string",
       "key": "a string",
+      "key_format": "a string",
       "action": "a string",
       "fingerprint": "a string",
       "location": "a string",
@@ -2455,16 +2460,19 @@ BEGIN
 
   -- The hidden field counts more than the header, which some browsers add by themselves.
   given_key := coalesce(form_key, request ->> 'key', '');
-  IF current_setting('idempotency.key_format', true) = 'uuidv7' THEN
+  IF key_format NOT IN ('uuidv7', 'uuid', 'text') THEN
+    PERFORM @extschema@.idempotency_refuse_member('request', 'key_format', 'uuidv7, uuid or text');
+  ELSIF key_format IS NOT NULL OR current_setting('idempotency.key_format', true) = 'uuidv7' THEN
     is_usual_key := @extschema@.idempotency_is_uuidv7(given_key);
   END IF;
   IF is_usual_key THEN
     key := given_key::uuid;
   ELSE
-    key := @extschema@.idempotency_key_of_header(given_key);
+    key_format := coalesce(key_format, @extschema@.idempotency_setting('key_format'));
+    key := @extschema@.idempotency_key_of_header(given_key, key_format);
     IF key IS NULL THEN
       RETURN @extschema@.idempotency_with_response('send', @extschema@.idempotency_problem(
-        'validation_failed', request ->> 'correlation_id', given_key));
+        'validation_failed', request ->> 'correlation_id', given_key, key_format));
     END IF;
   END IF;
   IF is_guest THEN
@@ -2538,6 +2546,17 @@ BEGIN
     IF claim.outcome <> 'started' THEN
       RETURN @extschema@.idempotency_next_after(claim, request, previous, principal);
     END IF;
+  END IF;
+
+  -- A handler can wait for something that waits for its locks, such as a second connection. The
+  -- server cannot see that deadlock.
+  IF attempt IS NULL AND current_setting('idle_in_transaction_session_timeout') = '0' THEN
+    idle_timeout := current_setting('idempotency.idle_timeout', true);
+    IF idle_timeout IS DISTINCT FROM '30min' THEN
+      idle_timeout := coalesce(ceil(1000 * extract(
+        epoch FROM nullif(@extschema@.idempotency_setting('idle_timeout'), 'off')::interval)), 0);
+    END IF;
+    ignored := set_config('idle_in_transaction_session_timeout', idle_timeout, true);
   END IF;
 
   -- xid and created_at tell this claim from every other one.
@@ -2918,7 +2937,7 @@ TO PUBLIC;
 
 -- An error of ours (RFC 9457).
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_problem(
-  code text, correlation_id text, key text DEFAULT NULL)
+  code text, correlation_id text, key text DEFAULT NULL, key_format text DEFAULT NULL)
 RETURNS @extschema@.idempotency_http_response
 LANGUAGE plpgsql STABLE
 SET search_path = pg_catalog, pg_temp
@@ -2937,8 +2956,9 @@ BEGIN
     WHEN 'validation_failed' THEN
       status := 400;
       title := 'Bad Request';
+      key_format := coalesce(key_format, @extschema@.idempotency_setting('key_format'));
       detail := format('The header Idempotency-Key must be %s.',
-        CASE @extschema@.idempotency_setting('key_format')
+        CASE key_format
           WHEN 'uuidv7' THEN 'one UUID of version 7'
           WHEN 'uuid' THEN 'one UUID'
           ELSE '1 to 255 visible characters'
@@ -2950,15 +2970,10 @@ BEGIN
           CASE key WHEN '' THEN 'required' ELSE 'invalid_format' END AS code,
           detail) AS e;
       IF @extschema@.idempotency_key_of_header(key, 'text') IS NOT NULL THEN
-        hint := format(
-          'To accept such keys, run: SELECT %s.idempotency_configure(%L, %L); '
-            'Then let the service reconnect.',
-          '@extschema@',
-          'key_format',
-          CASE
-            WHEN @extschema@.idempotency_key_of_header(key, 'uuid') IS NULL THEN 'text'
-            ELSE 'uuid'
-          END);
+        hint := 'Make the key with a generator of ' || CASE key_format
+          WHEN 'uuid' THEN 'UUIDs, such as randomUUID in JavaScript.'
+          ELSE 'UUIDv7. Most generators make version 4 by default.'
+        END;
       END IF;
     WHEN 'clock_ahead' THEN
       status := 400;

@@ -23,6 +23,7 @@ using enum Members::Kind;
 
 constexpr Members::Known request_members[] = {{"user", string},
                                               {"key", string},
+                                              {"key_format", string},
                                               {"action", string},
                                               {"fingerprint", string},
                                               {"location", string},
@@ -85,6 +86,30 @@ GivenKey given_key(const Members& request) {
     const auto other = std::ranges::find_if(fields, [&](std::string_view field) { return field != fields.front(); });
     // Different values become a list, which is refused as two headers are.
     return {std::string(fields.front()) + (other != fields.end() ? ", " + std::string(*other) : ""), true};
+}
+
+KeyFormat key_format_of(const Members& request) {
+    const std::optional<std::string_view> name = request.string("key_format");
+    if (!name) {
+        return settings::key_format();
+    }
+    const std::optional<KeyFormat> format = settings::key_format_named(*name);
+    if (!format) {
+        request.refuse("key_format", "uuidv7, uuid or text");
+    }
+    return *format;
+}
+
+/// A handler can wait for something that waits for its locks, such as a second connection. The server cannot see that deadlock.
+void limit_idle_time() {
+    if (IdleInTransactionSessionTimeout != 0) {
+        return;
+    }
+    const std::string milliseconds = std::to_string(settings::idle_timeout());
+    pg::call([&] {
+        (void)set_config_option("idle_in_transaction_session_timeout", milliseconds.c_str(), PGC_USERSET, PGC_S_SESSION,
+                                GUC_ACTION_LOCAL, true, 0, false);
+    });
 }
 
 Uuid key_of_step(const Uuid& principal_id, const Uuid& key, std::string_view name) {
@@ -293,15 +318,19 @@ Next open(FunctionCallInfo fcinfo) {
     const Uuid principal_id = principal_of(request);
     announce(principal_id);
     const GivenKey given = given_key(request);
-    const std::optional<Uuid> key = parse_key(given.value, settings::key_format());
+    const KeyFormat format = key_format_of(request);
+    const std::optional<Uuid> key = parse_key(given.value, format);
     if (!key) {
         rest_of_message::expect_handler(false);
-        return with_response("send", invalid_key(schema_of(fcinfo->flinfo->fn_oid), given.value,
-                                                 request.string("correlation_id").value_or("")));
+        return with_response("send", invalid_key(given.value, format, request.string("correlation_id").value_or("")));
     }
     const Uuid own_key = request.boolean("guest") ? key_of_guest(request.required_string("user"), *key) : *key;
     Next next = Opening(fcinfo->flinfo->fn_oid, request, principal_id, own_key, given).next(previous);
-    rest_of_message::expect_handler(next.name == "run" && !request.string("attempt"));
+    const bool has_handler_in_transaction = next.name == "run" && !request.string("attempt");
+    if (has_handler_in_transaction) {
+        limit_idle_time();
+    }
+    rest_of_message::expect_handler(has_handler_in_transaction);
     return next;
 }
 

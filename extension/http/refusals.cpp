@@ -33,19 +33,14 @@ HttpResponse key_from_future(std::string_view correlation_id) {
                       correlation_id);
 }
 
-/// The member hint, if another format would accept this key. It names the strictest one.
-std::string hint_for(const char* schema, std::string_view value) {
+/// The member hint, if the client has sent a key that only has the wrong format. The library tells the operator how to accept it.
+std::string_view hint_for(std::string_view value, KeyFormat format) {
     if (!parse_key(value, KeyFormat::text)) {
         return {};
     }
-    const char* const format = parse_key(value, KeyFormat::uuid) ? "uuid" : "text";
-    const char* const hint = pg::call([&] {
-        return psprintf(
-            "To accept such keys, run: SELECT %s.idempotency_configure('key_format', '%s'); Then let the service reconnect.",
-            quote_identifier(schema), format);
-    });
-    const std::string object = JsonObject().add("hint", hint).text();
-    return object.substr(1, object.size() - 2);
+    return format == KeyFormat::uuid
+               ? R"("hint":"Make the key with a generator of UUIDs, such as randomUUID in JavaScript.")"
+               : R"("hint":"Make the key with a generator of UUIDv7. Most generators make version 4 by default.")";
 }
 
 std::string member_for(std::optional<int> first_status) {
@@ -54,11 +49,11 @@ std::string member_for(std::optional<int> first_status) {
 
 }  // namespace
 
-HttpResponse invalid_key(const char* schema, std::string_view value, std::string_view correlation_id) {
+HttpResponse invalid_key(std::string_view value, KeyFormat format, std::string_view correlation_id) {
     constexpr std::string_view formats[] = {"one UUID of version 7", "one UUID", "1 to 255 visible characters"};
     const std::string detail =
-        "The header Idempotency-Key must be " + std::string(formats[static_cast<int>(settings::key_format())]) + ".";
-    return bad_header(value.empty() ? "required" : "invalid_format", detail, hint_for(schema, value), correlation_id);
+        "The header Idempotency-Key must be " + std::string(formats[static_cast<int>(format)]) + ".";
+    return bad_header(value.empty() ? "required" : "invalid_format", detail, hint_for(value, format), correlation_id);
 }
 
 HttpResponse key_reuse(std::string_view correlation_id) {

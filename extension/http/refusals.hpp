@@ -6,13 +6,13 @@
 #include <string_view>
 
 #include "begin.hpp"
+#include "core/key.hpp"
 #include "http/http_response.hpp"
 
 namespace idempotency {
 
-/// @param schema of the functions, for the hint
 /// @param value of the header, empty if there is none
-[[nodiscard]] HttpResponse invalid_key(const char* schema, std::string_view value, std::string_view correlation_id);
+[[nodiscard]] HttpResponse invalid_key(std::string_view value, KeyFormat format, std::string_view correlation_id);
 [[nodiscard]] HttpResponse key_reuse(std::string_view correlation_id);
 [[nodiscard]] HttpResponse request_in_progress(std::string_view correlation_id);
 [[nodiscard]] HttpResponse unknown_principal(std::string_view correlation_id);

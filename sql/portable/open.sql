@@ -141,6 +141,7 @@ DECLARE
   principal uuid;
   form_key text;
   given_key text;
+  key_format text := request ->> 'key_format';
   key uuid;
   step_key uuid;
   attempt uuid;
@@ -155,21 +156,22 @@ DECLARE
   over_draft record;
   replaced_draft text;
   claim @extschema@.idempotency_claim_result;
+  idle_timeout text;
   opened text;
   ignored text;
 BEGIN
   -- The usual request has only strings, which one expression can check.
   IF (
     CASE jsonb_typeof(request) WHEN 'object' THEN
-      request
-        - '{user,key,action,fingerprint,location,correlation_id,tenant,ttl,step,attempt}'::text[]
-        = '{}'
+      request - '{user, key, key_format, action, fingerprint, location, correlation_id, tenant,
+        ttl, step, attempt}'::text[] = '{}'
       AND NOT request @? 'strict $.* ? (@.type() != "string" && @ != null)'
     END) IS NOT TRUE
   THEN
     PERFORM @extschema@.idempotency_check_members('request', request, '{
       "user": "a string",
       "key": "a string",
+      "key_format": "a string",
       "action": "a string",
       "fingerprint": "a string",
       "location": "a string",
@@ -211,16 +213,19 @@ BEGIN
 
   -- The hidden field counts more than the header, which some browsers add by themselves.
   given_key := coalesce(form_key, request ->> 'key', '');
-  IF current_setting('idempotency.key_format', true) = 'uuidv7' THEN
+  IF key_format NOT IN ('uuidv7', 'uuid', 'text') THEN
+    PERFORM @extschema@.idempotency_refuse_member('request', 'key_format', 'uuidv7, uuid or text');
+  ELSIF key_format IS NOT NULL OR current_setting('idempotency.key_format', true) = 'uuidv7' THEN
     is_usual_key := @extschema@.idempotency_is_uuidv7(given_key);
   END IF;
   IF is_usual_key THEN
     key := given_key::uuid;
   ELSE
-    key := @extschema@.idempotency_key_of_header(given_key);
+    key_format := coalesce(key_format, @extschema@.idempotency_setting('key_format'));
+    key := @extschema@.idempotency_key_of_header(given_key, key_format);
     IF key IS NULL THEN
       RETURN @extschema@.idempotency_with_response('send', @extschema@.idempotency_problem(
-        'validation_failed', request ->> 'correlation_id', given_key));
+        'validation_failed', request ->> 'correlation_id', given_key, key_format));
     END IF;
   END IF;
   IF is_guest THEN
@@ -294,6 +299,17 @@ BEGIN
     IF claim.outcome <> 'started' THEN
       RETURN @extschema@.idempotency_next_after(claim, request, previous, principal);
     END IF;
+  END IF;
+
+  -- A handler can wait for something that waits for its locks, such as a second connection. The
+  -- server cannot see that deadlock.
+  IF attempt IS NULL AND current_setting('idle_in_transaction_session_timeout') = '0' THEN
+    idle_timeout := current_setting('idempotency.idle_timeout', true);
+    IF idle_timeout IS DISTINCT FROM '30min' THEN
+      idle_timeout := coalesce(ceil(1000 * extract(
+        epoch FROM nullif(@extschema@.idempotency_setting('idle_timeout'), 'off')::interval)), 0);
+    END IF;
+    ignored := set_config('idle_in_transaction_session_timeout', idle_timeout, true);
   END IF;
 
   -- xid and created_at tell this claim from every other one.

@@ -3,7 +3,7 @@
 
 -- An error of ours (RFC 9457).
 CREATE FUNCTION @extschema@.idempotency_problem(
-  code text, correlation_id text, key text DEFAULT NULL)
+  code text, correlation_id text, key text DEFAULT NULL, key_format text DEFAULT NULL)
 RETURNS @extschema@.idempotency_http_response
 LANGUAGE plpgsql STABLE
 SET search_path = pg_catalog, pg_temp
@@ -22,8 +22,9 @@ BEGIN
     WHEN 'validation_failed' THEN
       status := 400;
       title := 'Bad Request';
+      key_format := coalesce(key_format, @extschema@.idempotency_setting('key_format'));
       detail := format('The header Idempotency-Key must be %s.',
-        CASE @extschema@.idempotency_setting('key_format')
+        CASE key_format
           WHEN 'uuidv7' THEN 'one UUID of version 7'
           WHEN 'uuid' THEN 'one UUID'
           ELSE '1 to 255 visible characters'
@@ -35,15 +36,10 @@ BEGIN
           CASE key WHEN '' THEN 'required' ELSE 'invalid_format' END AS code,
           detail) AS e;
       IF @extschema@.idempotency_key_of_header(key, 'text') IS NOT NULL THEN
-        hint := format(
-          'To accept such keys, run: SELECT %s.idempotency_configure(%L, %L); '
-            'Then let the service reconnect.',
-          '@extschema@',
-          'key_format',
-          CASE
-            WHEN @extschema@.idempotency_key_of_header(key, 'uuid') IS NULL THEN 'text'
-            ELSE 'uuid'
-          END);
+        hint := 'Make the key with a generator of ' || CASE key_format
+          WHEN 'uuid' THEN 'UUIDs, such as randomUUID in JavaScript.'
+          ELSE 'UUIDv7. Most generators make version 4 by default.'
+        END;
       END IF;
     WHEN 'clock_ahead' THEN
       status := 400;

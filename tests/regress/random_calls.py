@@ -136,6 +136,7 @@ class Generator(random.Random):
             "ttl": "2 hours",
             "older_fingerprints": [self.fingerprint(), self.fingerprint()],
             "correlation_id": 'c"1',
+            "key_format": self.choice(["uuidv7", "uuid", "text"]),
             "create_principal": self.random() < 0.5,
         }
         usual = {"step": self.choice(["reserve", "charge"]), "location": "/orders/{resource_id}"}

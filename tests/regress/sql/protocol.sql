@@ -122,6 +122,33 @@ SELECT open(14), close('{"status": 200}', '{"short":true}');
 COMMIT;
 SELECT open(13);
 SELECT response_status FROM idempotency_keys WHERE key IN (key(13), key(14)) ORDER BY key;
+-- A service can have a format of keys of its own. The 400 names that format, and tells the client what to send.
+BEGIN;
+SELECT open(0, '{"key": "order-1", "key_format": "text"}'), close('{"status": 200}', '1');
+SELECT open(0, '{"key": "order-1", "key_format": "text"}'), open(0, '{"key": "order-1"}'), idempotency_setting('key_format');
+SELECT open(0, '{"key": "order-2", "key_format": "text", "step": "pay"}'), close('{}', '2');
+SET LOCAL idempotency.key_format = text;
+SELECT format, problem ->> 'detail', problem ->> 'hint'
+FROM unnest('{uuidv7, uuid, text}'::text[], ARRAY['order-1', 'order-1', 'a b']) AS given (format, key),
+  idempotency_open(request(0) || jsonb_build_object('key', key, 'key_format', format)),
+  CAST(convert_from(body, 'UTF8') AS json) AS problem;
+SELECT try($$SELECT open(16, '{"key_format": "any"}')$$);
+ROLLBACK;
+-- The transaction of a handler cannot stay idle for good. A limit of the session counts more, and own commits have no such transaction.
+SELECT open(16), current_setting('idle_in_transaction_session_timeout'), close('{"status": 200}');
+SHOW idle_in_transaction_session_timeout;
+CREATE FUNCTION idle_limit(name text, value text, more jsonb) RETURNS text LANGUAGE sql AS $$
+  SELECT set_config(name, value, true);
+  SELECT open(17, more);
+  SELECT current_setting('idle_in_transaction_session_timeout');
+$$;
+SELECT name, value, more, left(try(format('SELECT idle_limit(%L, %L, %L)', name, value, more)), 70)
+FROM (VALUES
+  ('idempotency.idle_timeout', '2 hours', '{}'), ('idempotency.idle_timeout', '90', '{"step": "pay"}'),
+  ('idempotency.idle_timeout', 'Off', '{}'), ('idempotency.idle_timeout', '1h', jsonb_build_object('attempt', key(1))),
+  ('idle_in_transaction_session_timeout', '5h', '{}')) AS cases (name, value, more);
+SELECT left(try($$SELECT idle_limit('idempotency.idle_timeout', 'never', '{}')$$), 5);
+DROP FUNCTION idle_limit;
 -- Arguments that make no sense.
 SELECT try(format('SELECT open(%L::jsonb)', wrong)) FROM (VALUES (NULL), ('[]'), (request(1) - 'user'), (request(1) || '{"user": 4711}'),
   (request(1) || '{"action": ""}'), (request(1) || '{"fingerprint": "abc"}'), (request(1) || '{"older_fingerprints": [1]}'),

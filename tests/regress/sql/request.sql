@@ -42,7 +42,7 @@ SELECT key, begin_request(key) LIKE '400%"pointer":"#header/Idempotency-Key"%' F
   (''), (' '), ('not-a-key'), ('9b0c2d6a-1111-4222-8333-444455556666'), (format('%s, %s', key(7), key(7))), (format('%s,%s', key(7), key(7))),
   (format('{%s}', key(7))), (format('urn:uuid:%s', key(7))), (replace(key(7)::text, '-', '')), (format('"%s', key(7)))) AS wrong (key);
 SELECT begin_request('');
-SELECT replace(begin_request('clkyoesmbgybucifusbbtdsbohtyuuwz'), 'SELECT idempotency.', 'SELECT public.'); -- the hint names the schema
+SELECT begin_request('clkyoesmbgybucifusbbtdsbohtyuuwz');
 -- Other formats, with the examples of the IETF draft. Text that is not a UUID becomes one.
 SET idempotency.key_format = uuid;
 SELECT key, left(try(format('SELECT begin_request(%L)', key)), 3) FROM (VALUES ('8e03978e-40d5-43e8-bc93-6894a57f9324'), ('clkyoesmbgybucifusbbtdsbohtyuuwz'), ('00000000-0000-0000-0000-000000000000')) AS k (key);
