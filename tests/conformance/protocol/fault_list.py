@@ -31,6 +31,9 @@ READ_IN_TURN = (
 # The library takes a connection of the pool, although the request has prepared one.
 IGNORE_PREPARED = ("if prepared is None:", "if True:")
 
+# The library takes a session that PostgreSQL has ended for idling for any lost connection.
+RUN_AGAIN_AFTER_IDLING = ("if connection.closed and 0 < limit", "if False and 0 < limit")
+
 
 def for_both(test: str, right: str, wrong: str) -> list[Fault]:
     return [Fault(test, right, wrong), Fault(f"own_{test}", right, wrong)]
@@ -411,4 +414,27 @@ FAULTS = [
         "cookie.startswith(route.replay_cookies)",
     ),
     Fault("other_cookies_stay_out_of_the_database", ' if n.lower() != "set-cookie"}', "}"),
+    # A service that accepts any key, and has own commits by default
+    *for_both("any_key_is_replayed", "        **key_format,\n", ""),
+    Fault(
+        "any_key_is_replayed_after_steps",
+        'self._request | {"step": name}',
+        'self._request | {"step": name, "key_format": None}',
+    ),
+    Fault("key_format_holds_only_for_its_service", "if route.key_format else {}", 'if route.key_format else {"key_format": "text"}'),
+    Fault("own_listed_500_frees_the_key", "status in route.temporary_statuses", "status == 503"),
+    Fault(
+        "own_listed_500_frees_the_key_after_an_exception",
+        'self._route.action)\n            response = problem(',
+        "self._route.action)\n            self._route = Route('')\n            response = problem(",
+    ),
+    Fault(
+        "atomic_route_among_own_commits_is_one_transaction",
+        "if not route.is_atomic:",
+        "if not route.is_atomic or route.key_format:",
+    ),
+    # A handler that is idle for too long
+    Fault("idle_handler_gets_503_and_does_not_run_again", *RUN_AGAIN_AFTER_IDLING),
+    Fault("idle_handler_that_goes_on_gets_503_and_does_not_run_again", *RUN_AGAIN_AFTER_IDLING),
+    Fault("idle_step_gets_503_and_does_not_run_again", *RUN_AGAIN_AFTER_IDLING),
 ]

@@ -8,7 +8,7 @@
 . "$(dirname "$0")/../../support/lib.sh"
 here=tests/conformance/protocol
 export PYTHONPATH=tests/vectors PYTHONDONTWRITEBYTECODE=1
-on_request=own_commits,temporary_statuses,replay_cookies,side_work,late_work,roles,early_connection,early_transaction
+on_request=own_commits,temporary_statuses,replay_cookies,side_work,late_work,roles,early_connection,early_transaction,key_format,idle_timeout
 
 case ${1:-default} in
   default | extension | portable | faults) ;;

@@ -208,13 +208,13 @@ class Trial:
 
     @contextlib.contextmanager
     def trigger_on_key(self, moment: Literal["claim", "close"], statement: str) -> Iterator[None]:
-        """Runs the statement in each transaction that claims the test's key, or stores it."""
+        """Runs the statement in each transaction that claims or stores a key of the test's user."""
         event, state = ("INSERT", "in_progress") if moment == "claim" else ("UPDATE", "completed")
         if self.value("SELECT to_regproc('run_command_on_workers')"):  # Citus runs it on a worker
             self.value("SELECT count(*) FROM run_command_on_workers(%s)", RESET_ATTEMPTS)
         self._target.database.execute(
             f"""CREATE TRIGGER conformance AFTER {event} ON idempotency_keys FOR EACH ROW
-                WHEN (NEW.key = '{self.key}' AND NEW.state = '{state}')
+                WHEN (NEW.principal_id = '{self.user}' AND NEW.state = '{state}')
                 EXECUTE FUNCTION conformance.run_argument({quote(statement)})"""
         )
         try:

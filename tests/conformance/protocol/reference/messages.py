@@ -18,6 +18,7 @@ class Route:
     has_steps: bool = False
     has_effect: bool = False
     create_principal: bool = True
+    key_format: str | None = None
     ttl: str | None = None
     location: str | None = None
     ignore: tuple[str, ...] = ()
@@ -114,9 +115,11 @@ def sender_members(request: Request) -> Members:
 def request_members(request: Request, route: Route) -> Members:
     # A database of version 1.3 would refuse this member, even with the value false.
     cookies = {"replay_cookies": True} if route.replay_cookies else {}
+    key_format = {"key_format": route.key_format} if route.key_format else {}  # since 1.5
     return {
         **sender_members(request),
         **cookies,
+        **key_format,
         "action": route.action,
         "fingerprint": fingerprint(request, route),
         "key": passable(",".join(request.key_lines)) if request.key_lines else None,

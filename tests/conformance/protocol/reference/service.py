@@ -4,6 +4,7 @@ import argparse
 import contextlib
 import json
 import threading
+import time
 from dataclasses import dataclass
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
@@ -33,6 +34,11 @@ ROUTES = {
     "/listed": Route("conformance.listed", **LISTS),
     "/own": Route("conformance.own", is_atomic=False, **LISTS),
     "/own_secret": Route("conformance.own_secret", is_atomic=False, has_secret=True),
+    "/any/plain": Route("conformance.any_plain", key_format="text"),
+    "/any/steps": Route("conformance.any_steps", key_format="text", has_steps=True),
+    "/any/own": Route(
+        "conformance.any_own", key_format="text", is_atomic=False, temporary_statuses=(500,)
+    ),
 }
 
 
@@ -114,6 +120,8 @@ class Script:
             case "ignore", _:
                 with contextlib.suppress(Exception):
                     self._run_all(place, actions)
+            case "sleep", _:
+                time.sleep(int(text) / 1000)
             case "throw", _:
                 raise RuntimeError("planned")
             case _:

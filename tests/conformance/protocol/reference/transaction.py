@@ -1,7 +1,7 @@
 """One keyed transaction of the reference library, with its attempts: open, run, close, commit."""
 import contextlib
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
 import psycopg
@@ -71,7 +71,8 @@ class KeyedTransaction:
         shared = SharedConnection(connection, Pool(self._store), self._store.check_statement)
         with contextlib.closing(shared):
             session = Session(shared, opened.claim)
-            closed = self._run_and_close(connection, shared, session)
+            with not_again_after_idling(connection):
+                closed = self._run_and_close(connection, shared, session)
             if closed.next != "commit":
                 return Outcome(closed)
 
@@ -100,6 +101,20 @@ class KeyedTransaction:
         connection.execute(f"ROLLBACK TO {savepoint}")
         session.hooks.clear()
         return self._store.close(connection, session.claim, response | {"undone": True}, body)
+
+
+@contextlib.contextmanager
+def not_again_after_idling(connection: Connection) -> Iterator[None]:
+    """psycopg can report 25P03 as a lost connection, so the time has to tell the two apart."""
+    query = "SELECT current_setting('idle_in_transaction_session_timeout')::interval"
+    began = time.monotonic()
+    [(limit,)] = connection.execute(query).fetchall()
+    try:
+        yield
+    except Exception:
+        if connection.closed and 0 < limit.total_seconds() < time.monotonic() - began:
+            raise Exhausted("see idempotency.idle_timeout, or use atomic: false") from None
+        raise
 
 
 def commit(connection: Connection) -> None:

@@ -12,8 +12,8 @@ FEATURES = """catch causes command_tags correlation_id create_principal derived_
     guests has_effect hooks ignored_fields location older_fingerprints optional_key proxy queries
     required_key resource_id secrets sessions steps tenant transactions ttl uploads""".split()
 # These came with versions 1.4 and 1.5. A service that was written before does not offer them.
-FEATURES_ON_REQUEST = """early_connection early_transaction late_work own_commits replay_cookies
-    roles side_work temporary_statuses""".split()
+FEATURES_ON_REQUEST = """early_connection early_transaction idle_timeout key_format late_work
+    own_commits replay_cookies roles side_work temporary_statuses""".split()
 FEATURES += FEATURES_ON_REQUEST
 
 
