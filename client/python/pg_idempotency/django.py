@@ -26,12 +26,13 @@ from pg_idempotency._adapters.django_users import user_id_of
 from pg_idempotency._adapters.django_users import user_of as user_of  # noqa: F401 (for subclasses)
 from pg_idempotency._adapters.django_view import Refused, View, rendered
 from pg_idempotency._exchange import unkeyed
+from pg_idempotency._exchange.choices import Unchosen, chosen_atomic
 from pg_idempotency._exchange.messages import SAFE_METHODS, KeyedRequest, Response, Route
-from pg_idempotency._exchange.routes import HEADER, RouteOptions, Routes, checked_header
+from pg_idempotency._exchange.routes import HEADER, KeyFormat, RouteOptions, Routes, checked_header
 from pg_idempotency._exchange.routes import wsgi_bytes_of
 from pg_idempotency._exchange.runner import Runner, run_blocking
 from pg_idempotency._fingerprint.bodies import TooLarge
-from pg_idempotency.exchange import NO_USER, Exchange
+from pg_idempotency.exchange import NO_USER, SECOND_VIEW, Exchange
 from pg_idempotency.forms import OwnField, idempotency_field
 from pg_idempotency.keys import checked_guest, checked_tenant, checked_user
 from pg_idempotency.log import warn_once
@@ -39,11 +40,8 @@ from pg_idempotency.store import Store
 
 ANONYMOUS = (
     "got an Idempotency-Key in an anonymous request, where it has no effect. If your views "
-    "authenticate users, use the decorator idempotent, or override IdempotencyMiddleware.principal."
-)
-SECOND_VIEW = (
-    "called a second view with the decorator idempotent. The key covers only the first one, so a "
-    "retry runs this one again. Put the decorator on the view that calls both."
+    "authenticate, as with a token in request.auth of REST framework, set IDEMPOTENCY_PRINCIPAL to "
+    "a function that returns the caller's id, or use the decorator idempotent."
 )
 NO_MIDDLEWARE = (
     "got an Idempotency-Key, which has no effect, because the decorator idempotent needs "
@@ -90,7 +88,10 @@ class IdempotencyMiddleware:
     using: str = DEFAULT_DB_ALIAS
     # The default is the setting IDEMPOTENCY_ROUTES. A method routes(request) works too.
     routes: RouteOptions | None = None
-    atomic: bool | None = None  # the default is the setting IDEMPOTENCY_ATOMIC, or else True
+    # The default is the setting IDEMPOTENCY_ATOMIC. Without either it is True, and the log warns.
+    atomic: bool | None = None
+    # The default is the setting IDEMPOTENCY_KEY_FORMAT, or else key_format in PostgreSQL.
+    key_format: KeyFormat | None = None
     header: str = HEADER
 
     def __init__(self, get_response: Callable[[HttpRequest], HttpResponse]) -> None:
@@ -102,10 +103,12 @@ class IdempotencyMiddleware:
     def _routes(self) -> Routes:
         """A subclass need not call our __init__."""
         routes = getattr(settings, "IDEMPOTENCY_ROUTES", None)
-        atomic = getattr(settings, "IDEMPOTENCY_ATOMIC", True)
+        atomic = getattr(settings, "IDEMPOTENCY_ATOMIC", Unchosen.TRUE)
+        key_format = getattr(settings, "IDEMPOTENCY_KEY_FORMAT", None)
         return Routes(
             routes if self.routes is None else self.routes,
-            atomic if self.atomic is None else self.atomic,
+            chosen_atomic(atomic if self.atomic is None else self.atomic, "IDEMPOTENCY_ATOMIC = "),
+            key_format if self.key_format is None else self.key_format,
         )
 
     def principal(self, request: HttpRequest) -> object:
@@ -138,7 +141,8 @@ class IdempotencyMiddleware:
         request.resolver_match = match
         path = wsgi_bytes_of(django_request.path_of(request))
         rules = self._routes.rules_of(request, request.method, path)
-        route = Route.of(f"{request.method} /{match.route}", match.func, rules)
+        action = f"{request.method} /{match.route}"
+        route = Route.of(action, match.func, rules, self._routes.key_format)
         lease = Lease(self.using)
         exchange = _exchange_on(lease, Runner(), route, request.headers.get("Correlation-Id"))
         view = request.idempotency_view = View(request, exchange, lease, self.get_response)

@@ -29,9 +29,14 @@ from pg_idempotency.failure import Doomed
 from pg_idempotency.keys import Guest, derived_key
 from pg_idempotency.log import RequestLog
 from pg_idempotency.steps import Steps
+from pg_idempotency.store import Reply
 from pg_idempotency.transaction import Database, Hook
 
 NO_USER = "got an Idempotency-Key, which has no effect, because principal() returned None."
+SECOND_VIEW = (
+    "called a second view with the decorator idempotent. The key covers only the first one, so a "
+    "retry runs this one again. Put the decorator on the view that calls both."
+)
 UNKNOWN_PRINCIPAL = (
     "cannot add a row to the table principals, so a new user gets a 401. The log of PostgreSQL has "
     "the reason. Usually the role needs INSERT on that table."
@@ -39,6 +44,17 @@ UNKNOWN_PRINCIPAL = (
 LOST_COOKIE = (
     "set a cookie for a guest, which a retry does not get. If it is needed, as for a basket, put its "
     "name into the rule replay_cookies."
+)
+WRONG_KEY_FORMAT = (
+    "refused a key because of its format. To accept any key, set key_format='text', or in Django "
+    "IDEMPOTENCY_KEY_FORMAT = 'text'. With 'uuid', keys can be UUIDs of any version."
+)
+ANY_KEY = "1 to 255 visible characters"  # in the detail of a 400, if the format is text already
+OUTCOME_UNKNOWN = (
+    "refused a retry with outcome_unknown, because the first request had committed a write and then "
+    "failed. To let retries run, give the route the rule atomic: True, so that a failure undoes its "
+    "writes. Or, if those writes are safe to repeat, add the status of the failure to its rule "
+    "temporary_statuses. An exception counts as 500."
 )
 
 _turns = Turns()
@@ -192,9 +208,19 @@ class Exchange(Generic[R]):
             return response_in(reply)
         if reply.status == 400 and request.may_have_own_field:
             raise forms.OwnField  # only the server knows the format of keys
-        if reply.status == 401:
-            self.log.warn(UNKNOWN_PRINCIPAL)
+        self._advise_operator(reply)
         return self._refusal(response_in(reply))
+
+    def _advise_operator(self, refusal: Reply) -> None:
+        """The response tells only the client what to do."""
+        document = json.loads(refusal.body or b"{}")
+        codes = [error["code"] for error in document.get("errors") or ()]
+        if refusal.status == 401:
+            self.log.warn(UNKNOWN_PRINCIPAL)
+        elif "invalid_format" in codes and ANY_KEY not in document["detail"]:
+            self.log.warn(WRONG_KEY_FORMAT)
+        elif document.get("code") == "outcome_unknown" and not self.route.rules.atomic:
+            self.log.warn(OUTCOME_UNKNOWN)
 
     def _refusal(self, response: OwnResponse) -> OwnResponse:
         self.log.report("refused", response.status)

@@ -23,10 +23,12 @@ from pg_idempotency._adapters.fastapi_routing import Endpoint, WrapRoutes
 from pg_idempotency._adapters.loop_runner import LoopRunner
 from pg_idempotency._adapters.sqlalchemy_own_commits import EngineConnections
 from pg_idempotency._exchange import messages, unkeyed
+from pg_idempotency._exchange.choices import Unchosen, chosen_atomic, chosen_transaction_without_key
+from pg_idempotency._exchange.choices import warn_at_start
 from pg_idempotency._exchange.messages import SAFE_METHODS, HandlerResponse, KeyedRequest, WholeBody
 from pg_idempotency._exchange.messages import is_refusal
-from pg_idempotency._exchange.routes import HEADER, RouteOptions, Routes, Rules, checked_header
-from pg_idempotency._exchange.unkeyed import Unchosen, chosen
+from pg_idempotency._exchange.routes import HEADER, KeyFormat, RouteOptions, Routes, Rules
+from pg_idempotency._exchange.routes import checked_header
 from pg_idempotency._fingerprint.bodies import Body, TooLarge
 from pg_idempotency.context import as_current
 from pg_idempotency.exchange import NO_USER, Exchange
@@ -43,6 +45,13 @@ Source = Union[Callable[[Request], object], params.Depends]  # of a principal or
 OTHER_ROUTE = (
     "got an Idempotency-Key, which has no effect, because this is not a plain route of FastAPI. "
     "Make it one, or give it the rule exclude."
+)
+SYNCHRONOUS_ENGINE = (
+    "runs routes in one transaction on a synchronous engine. If any async def endpoint or "
+    "dependency uses that engine, requests with a key can freeze the process: it blocks the event "
+    "loop while it waits for a lock or a connection, whose holder needs the loop to commit. Use the "
+    "engine only in plain def functions, use an asynchronous engine, or set atomic=False for all "
+    "routes."
 )
 LARGE_BODY = 2**14  # bytes, whose fingerprint would stall the event loop
 
@@ -70,7 +79,8 @@ def idempotency(
     guest: Source = lambda request: None,
     tenant: Source = lambda request: None,
     header: str = HEADER,
-    atomic: bool = True,
+    atomic: bool | Unchosen = Unchosen.TRUE,
+    key_format: KeyFormat | None = None,
 ) -> tuple[Any, type[APIRoute]]:
     """Returns a session maker and a route class.
 
@@ -88,9 +98,12 @@ def idempotency(
     returns the secret id of the visitor, or None.
 
     With atomic=False, endpoints keep their own commits, unless a rule of that name says otherwise.
+    True is the default, and the log warns of it unless you pass it. key_format is 'text' for any
+    key, 'uuid' or 'uuidv7'. It overrides the setting of that name in PostgreSQL.
     """
+    table = Routes(routes, chosen_atomic(atomic), key_format)
     options = _options(
-        engine, principal, location, transaction_without_key, routes, guest, tenant, header, atomic
+        engine, principal, location, transaction_without_key, table, guest, tenant, header
     )
 
     class Route(APIRoute):
@@ -113,7 +126,8 @@ def protect(
     guest: Source = lambda request: None,
     tenant: Source = lambda request: None,
     header: str = HEADER,
-    atomic: bool = True,
+    atomic: bool | Unchosen = Unchosen.TRUE,
+    key_format: KeyFormat | None = None,
 ) -> Any:
     """Makes all routes of an application follow the header, also those of included routers.
 
@@ -124,8 +138,9 @@ def protect(
     id, or an object with the attribute id. If that of the principal refuses the request with a 4xx,
     the key has no effect.
     """
+    table = Routes(routes, chosen_atomic(atomic), key_format)
     options = _options(
-        engine, principal, location, transaction_without_key, routes, guest, tenant, header, atomic
+        engine, principal, location, transaction_without_key, table, guest, tenant, header
     )
     wrap, on_miss = functools.partial(_wrapped, options), functools.partial(_warn_of_miss, options)
     app.add_middleware(WrapRoutes, wrap=wrap, on_miss=on_miss)
@@ -137,24 +152,27 @@ def _options(
     principal: Source,
     location: Callable[[Request], str | None],
     transaction_without_key: bool | Unchosen,
-    routes: RouteOptions | None,
+    routes: Routes,
     guest: Source,
     tenant: Source,
     header: str,
-    atomic: bool,
 ) -> Options:
     hang_ups.watch_clients(FastAPI, checked_header(header))
     if _is_async(engine):
         database = share(cast("AsyncEngine", engine).sync_engine, is_async=True)
     else:
         database = share(engine)
+        if routes.has_atomic_route:
+            warn_at_start(SYNCHRONOUS_ENGINE)
     return Options(
         database=database,
         connections=EngineConnections.of(database.engine, database.is_async),
         principal=Dependency(principal) if isinstance(principal, params.Depends) else principal,
         location=location,
-        transaction_without_key=chosen(transaction_without_key, atomic),
-        routes=Routes(routes, atomic),
+        transaction_without_key=chosen_transaction_without_key(
+            transaction_without_key, routes.has_atomic_route
+        ),
+        routes=routes,
         guest=Dependency(guest) if isinstance(guest, params.Depends) else guest,
         tenant=Dependency(tenant) if isinstance(tenant, params.Depends) else tenant,
         header=header,
@@ -183,19 +201,23 @@ def _wrapped(
     needs_threads = not options.database.is_async and not _is_coroutine_function(route.endpoint)
 
     async def respond(request: Request) -> Response:
-        rules = await _rules_of(options.routes, request)
+        rules = await _rules_of(options, request)
         return await Call(options, route, endpoint, request, rules, needs_threads).respond()
 
     return respond
 
 
-async def _rules_of(routes: Routes, request: Request) -> Rules:
+async def _rules_of(options: Options, request: Request) -> Rules:
+    routes = options.routes
     if request.method in SAFE_METHODS:
         return Rules()
     if routes.function is None:
         return routes.rules_for(request.method, asgi.path_of(request))
     result = routes.function(request)
-    return routes.rules_in(await result if inspect.isawaitable(result) else result)
+    rules = routes.rules_in(await result if inspect.isawaitable(result) else result)
+    if rules.atomic and not options.database.is_async:
+        warn_at_start(SYNCHRONOUS_ENGINE)  # the start could not know what the function returns
+    return rules
 
 
 def _warn_of_miss(options: Options, request: Request) -> None:
@@ -227,10 +249,11 @@ class Call:
         self._form_keys: list[str] = []
         self._recording: asgi.Recording | None = None  # once we need the body
         self._body_to_close: Body | None = None  # if FastAPI has no stack that does it
+        action = f"{request.method} {route.path_format}"
         self._exchange: Exchange[Response] = Exchange(
             options.database,
             LoopRunner(options.database.is_async, self._admit),
-            messages.Route.of(f"{request.method} {route.path_format}", route.endpoint, rules),
+            messages.Route.of(action, route.endpoint, rules, options.routes.key_format),
             request.headers.get("Correlation-Id"),
             options.connections,
         )

@@ -299,7 +299,8 @@ def _warn_of_other_connection(connection: Connection) -> None:
     if transaction and transaction.state is State.LENT and _lent_behind(connection) is None:
         transaction.log.warn(
             "began a transaction on another connection. "
-            f"It is outside the transaction of the request: {connection.engine}"
+            f"It is outside the transaction of the request: {connection.engine}. If it needs the "
+            "rows or the locks of the request, give the route the rule atomic: False."
         )
 
 

@@ -54,6 +54,8 @@ FROM {schema}.idempotency_close(
 SHORT_LOCK_TIMEOUT = "pg_catalog.set_config('lock_timeout', '200ms', true) IS NOT NULL"
 
 MISSING_OBJECT = ("42883", "42P01", "3F000", "IK005")
+INVALID_ARGUMENT = "22023"
+UNKNOWN_MEMBER = "unknown member"
 NOT_INSTALLED = (
     "The functions or tables of pg_idempotency are missing in this database, or older than this "
     "package."
@@ -201,7 +203,7 @@ class Store:
         try:
             yield
         except Exception as error:
-            if sqlstate_of(error) not in MISSING_OBJECT:
+            if sqlstate_of(error) not in MISSING_OBJECT and not _is_unknown_member(error):
                 raise
             self._forget()  # they may come back in another schema
             raise Doomed(self._not_installed) from error
@@ -239,6 +241,12 @@ class Store:
             return None
         ((usual, after_set_constraints),) = query(CHECK_STATEMENTS.format(schema=schema), {})
         return Checks(usual, after_set_constraints, self._forget)
+
+
+def _is_unknown_member(error: Exception) -> bool:
+    """Whether an older database has refused a member of the request, such as key_format."""
+    message = str(error).partition("\n")[0]
+    return sqlstate_of(error) == INVALID_ARGUMENT and UNKNOWN_MEMBER in message
 
 
 def _has(query: Query, schema: str, function: str) -> bool:

@@ -37,9 +37,10 @@ ABANDONED = (
     "atomic: False."
 )
 WAITED_TOO_LONG = (
-    "lost its connection, because it waited for something else for longer than "
-    "idle_in_transaction_session_timeout. Raise that timeout, run the handler in steps, or give "
-    "the route the rule atomic: False."
+    "lost its connection, because its transaction was idle for longer than "
+    "idle_in_transaction_session_timeout, or than idempotency.idle_timeout if the former is 0. It "
+    "may have waited for another service, or for its own locks on a second connection. Give the "
+    "route the rule atomic: False, run the handler in steps, or raise that timeout."
 )
 
 
@@ -98,6 +99,7 @@ class Transaction(abc.ABC):
         self._is_nested = False  # in a transaction of the application
         self._store = store
         self._prefix = prefix
+        self._idle_timeout = math.inf  # seconds
         self._idle_deadline = math.inf  # after it, the server may have ended an idle session
 
     @abc.abstractmethod
@@ -130,8 +132,8 @@ class Transaction(abc.ABC):
             driver = self._connect()
             self.guard = Guard(driver, self._prefix)
             reply = self._store.open(self._query, request, previous)
+            self._idle_timeout = reply.idle_timeout or math.inf
         self.guard.expect_deferrable_constraints(reply.has_deferrable_constraints, reply.checks)
-        self._idle_deadline = time.monotonic() + (reply.idle_timeout or math.inf)
         return reply
 
     @contextlib.contextmanager
@@ -254,18 +256,19 @@ class Transaction(abc.ABC):
         failures = self.guard.failures if self.guard else []
         losses = (failure for failure in failures if failure.is_lost)
         unseen = DatabaseFailure(ConnectionError("the connection is closed"), is_lost=True)
-        return self._explained(next(losses, unseen))
+        return self._explained(next(losses, unseen), time.monotonic())
 
-    def _explained(self, failure: DatabaseFailure) -> DatabaseFailure:
+    def _explained(self, failure: DatabaseFailure, idle_until: float) -> DatabaseFailure:
         """Some drivers do not say that the server has ended a session that was idle."""
-        is_unexplained = failure.is_lost and failure.sqlstate in (None, "08003", "25P03")
-        if is_unexplained and not failure.during_commit and time.monotonic() > self._idle_deadline:
+        is_unexplained = failure.is_lost and failure.sqlstate in (None, "08003")
+        if failure.sqlstate == "25P03" or (is_unexplained and idle_until > self._idle_deadline):
             self.log.warn(WAITED_TOO_LONG)
             failure.sqlstate = "25P03"
         return failure
 
     @contextlib.contextmanager
     def _own_statements(self) -> Iterator[None]:
+        start = time.monotonic()
         try:
             yield
         except (Doomed, DatabaseFailure):
@@ -274,4 +277,5 @@ class Transaction(abc.ABC):
             is_lost = self.guard.driver.is_closed if self.guard else looks_lost(error)
             failure = DatabaseFailure(error, is_lost)
             failure.during_commit = self.state is State.COMMITTING
-            raise self._explained(failure) from error
+            raise self._explained(failure, idle_until=start) from error
+        self._idle_deadline = start + self._idle_timeout  # the reply may have reached us late

@@ -10,6 +10,7 @@ Build the extension first: make -C extension. Then, in the folder of the package
 import collections
 import functools
 import gc
+import logging
 import os
 import pathlib
 import shutil
@@ -150,6 +151,13 @@ def own_database(server, request):
 @pytest.fixture(autouse=True)
 def empty_tables(server):
     sql("DELETE FROM effects; DELETE FROM idempotency_keys")
+
+
+@pytest.fixture(autouse=True)
+def no_warnings_of_the_start(monkeypatch):
+    """They come once per process, so they would fail whichever test runs first."""
+    filters = [lambda record: not record.getMessage().startswith("pg_idempotency runs ")]
+    monkeypatch.setattr(logging.getLogger("pg_idempotency"), "filters", filters)
 
 
 @pytest.fixture

@@ -1,12 +1,4 @@
 """Warnings, and texts from clients in the log."""
-import fastapi
-import flask
-import pytest
-import sqlalchemy
-from services import URL
-
-import pg_idempotency.fastapi
-import pg_idempotency.flask
 import pg_idempotency.log
 
 
@@ -41,26 +33,3 @@ def test_warnings_for_invented_methods_do_not_fill_the_memory(start, monkeypatch
     for method in "A", "B", "C", "D", "A":
         service.post(method=method)
     assert len(lines_of(caplog)) == 5  # the first one was forgotten
-
-
-@pytest.mark.parametrize("kind", ["flask", "fastapi"])
-@pytest.mark.parametrize("choice", [True, False, None])
-def test_transaction_without_a_key_gets_a_warning_unless_it_is_chosen(
-    kind, choice, monkeypatch, caplog
-):
-    monkeypatch.setattr(pg_idempotency.log, "_warned", {})
-    engine = sqlalchemy.create_engine(URL)
-
-    def install(**options):
-        if kind == "flask":
-            pg_idempotency.flask.idempotency(flask.Flask(__name__), engine, str, **options)
-        else:
-            pg_idempotency.fastapi.idempotency(engine, str, **options)
-
-    install(transaction_without_key=choice)
-    pg_idempotency.fastapi.protect(fastapi.FastAPI(), engine, str)
-    assert lines_of(caplog) == []
-    install()
-    install()
-    (line,) = lines_of(caplog)
-    assert "failed logins" in line and "transaction_without_key=False" in line

@@ -174,6 +174,17 @@ def test_django_updates_an_older_installation(database, migrate):
     assert sql(HOMES, database=database) == ["public"]
 
 
+@pytest.mark.parametrize("atomic", [True, False])
+def test_key_format_on_an_older_database_says_to_update_it(database, start, atomic, caplog):
+    released = PACKAGE / "../../tests/released/1.2/portable.sql"
+    subprocess.run(["psql", "-Xq", "-d", database, "-f", released], check=True, capture_output=True)
+    options = {"url": f"{URL}/{database}"}
+    service = start("flask", engine_options=options, atomic=atomic, key_format="text")
+    service.handle(lambda context: None)
+    assert (service.post().status, service.runs) == (500, 0)
+    assert "older than this package" in caplog.text
+
+
 def test_django_asks_the_routers(database, migrate):
     class Router:
         def allow_migrate(self, alias, app_label, **hints):

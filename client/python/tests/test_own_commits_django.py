@@ -93,7 +93,7 @@ def names_in_readme(beginning, **names):
 def test_setting_and_view_of_the_readme_charge_once(start):
     charges = []
     pay = names_in_readme("def pay(", charge_card=charges.append)["pay"]
-    atomic = names_in_readme("IDEMPOTENCY_ATOMIC")["IDEMPOTENCY_ATOMIC"]
+    atomic = names_in_readme("INSTALLED_APPS", INSTALLED_APPS=[], MIDDLEWARE=[])["IDEMPOTENCY_ATOMIC"]
     with override_settings(IDEMPOTENCY_ATOMIC=atomic):
         assert is_spent_by(start("django"), lambda context: pay(context.request))
     assert len(charges) == 1

@@ -2,16 +2,18 @@
 
 Others are with their subject, in test_forms, test_log, test_responses and test_sqlalchemy.
 """
-import time
 import uuid
 
 import pytest
 import sqlalchemy
-from database import effects, insert, sql
+from database import DATABASE, effects, insert, new_key, sql
 from django.db import connections, transaction
 from django.test import override_settings
-from services import PATIENCE, WITH_SQLALCHEMY, Response
+from own_commits import PAGE, configured, wait_until
+from services import WITH_SQLALCHEMY, Response
 from ways import transaction_of
+
+from pg_idempotency.transaction import Transaction
 
 
 def warnings_in(caplog):
@@ -95,25 +97,97 @@ def test_transaction_of_another_engine_gets_a_warning(service, caplog):
     assert service.path in line and "began a transaction on another connection" in line
 
 
-@pytest.mark.parametrize("kind", ["flask", "fastapi"])
-def test_handler_that_waits_too_long_gets_a_warning(service, caplog, monkeypatch):
-    """The error of psycopg2 does not say why the server has ended the session."""
-    monkeypatch.setenv("PGOPTIONS", "-c idle_in_transaction_session_timeout=2s")
+@pytest.fixture(params=["of PostgreSQL", "ours"])
+def short_idle_timeout(request):
+    """Name it before the service, because only new sessions get it."""
+    connections.close_all()
+    if request.param == "ours":
+        with configured("idle_timeout", "1s"):
+            yield
+        return
+    sql(f"ALTER DATABASE {DATABASE} SET idle_in_transaction_session_timeout = '1s'")
+    yield
+    sql(f"ALTER DATABASE {DATABASE} RESET idle_in_transaction_session_timeout")
+
+
+def wait_for_end_of_session(pid):
+    wait_until(lambda: not sql("SELECT pid FROM pg_stat_activity WHERE pid = %s", pid))
+
+
+@pytest.mark.parametrize("waits", ["before a write", "before the response", "before the commit"])
+def test_transaction_that_is_idle_for_too_long_gets_a_503_and_a_warning(
+    short_idle_timeout, service, waits, caplog, monkeypatch
+):
+    """The drivers do not always say why the server has ended the session."""
+    pids, commit = [], Transaction.commit
+
+    def commit_after_blocked_event_loop(self):
+        if pids and waits == "before the commit":
+            wait_for_end_of_session(pids[-1])
+        commit(self)
+
+    monkeypatch.setattr(Transaction, "commit", commit_after_blocked_event_loop)
 
     @service.handle
     def handler(context):
         context.write("order")
         # Only while it waits for a result does psycopg 3 send a message that can stop the timer.
-        pid = context.execute("SELECT pg_backend_pid() FROM pg_sleep(0.1)")
-        deadline = time.monotonic() + PATIENCE
-        while sql("SELECT pid FROM pg_stat_activity WHERE pid = %s", pid):
-            assert time.monotonic() < deadline, "the server has not ended the session"
-            time.sleep(0.05)
-        context.write("late")
+        pids.append(context.execute("SELECT pg_backend_pid() FROM pg_sleep(0.1)"))
+        if waits != "before the commit":
+            wait_for_end_of_session(pids[-1])
+        if waits == "before a write":
+            context.write("late")
 
     assert (service.post().status, service.runs, effects()) == (503, 1, [])
     (line,) = warnings_in(caplog)
     assert service.path in line and "longer than idle_in_transaction_session_timeout" in line
+    assert "idempotency.idle_timeout" in line and "atomic: False" in line
+
+
+@pytest.mark.parametrize(
+    "handler, count",
+    [
+        (lambda context: None, 1),
+        (lambda context: context.write(uuid.uuid4().hex), 0),
+        (lambda context: context.execute("SELECT max(name) FROM effects"), 0),
+        (lambda context: context.mark_effect(), 0),
+        (lambda context: Response(200, PAGE, "<form>"), 0),
+        (lambda context: Response(404), 0),
+    ],
+    ids=["nothing", "write", "read", "mark_effect", "page", "error"],
+)
+def test_success_with_own_commits_gets_a_warning_if_we_saw_nothing(
+    start, kind, handler, count, caplog
+):
+    service = start(kind, atomic=False)
+    service.handle(handler)
+    assert service.post().status < 500 and service.post().status < 500
+    assert ["mark_effect()" in line for line in warnings_in(caplog)] == [True] * count
+
+
+@pytest.mark.parametrize(
+    "rules, statuses, writes, warnings",
+    [
+        ({}, [500, 409, 409], 1, 1),
+        ({"atomic": True}, [500, 201, 201], 1, 0),
+        ({"temporary_statuses": [500]}, [500, 201, 201], 2, 0),
+    ],
+)
+def test_unknown_outcome_logs_two_remedies_that_work_after_an_exception(
+    start, kind, rules, statuses, writes, warnings, caplog
+):
+    service, key = start(kind, atomic=False, routes={"/**": rules}), new_key()
+
+    @service.handle
+    def handler(context):
+        context.write(f"address {service.runs}")
+        if service.runs == 1:
+            raise RuntimeError("the order has failed")
+
+    assert ([service.post(key).status for _ in statuses], len(effects())) == (statuses, writes)
+    lines = [line for line in warnings_in(caplog) if "outcome_unknown" in line]
+    has_both = ["atomic: True" in line and "temporary_statuses" in line for line in lines]
+    assert has_both == [True] * warnings
 
 
 def test_role_that_cannot_add_a_principal_gets_a_warning(start, kind, caplog, monkeypatch):

@@ -138,6 +138,7 @@ class WatchedCursor(LentCursor):
         driver = _driver_of(self._connection)
         if not driver.can_prefix(cursor) or not is_plain_read(self._text):
             return False
+        watcher.has_seen_work = True
         try:
             cursor.execute(READ_ONLY + arguments[0], *arguments[1:])
         except Exception as error:

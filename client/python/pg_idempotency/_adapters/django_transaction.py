@@ -208,7 +208,8 @@ class DjangoTransaction(Transaction):
         if Text(str(sql)).writes is Writes.YES:
             self.log.warn(
                 f"wrote to another database, {other.alias}. "
-                "That is outside the transaction of the request."
+                "That is outside the transaction of the request, so a retry can write there again. "
+                "With the rule atomic: False, the package watches all databases."
             )
         elif self._has_written and self._is_replica(other) and "FROM" in str(sql).upper():
             self.log.warn(

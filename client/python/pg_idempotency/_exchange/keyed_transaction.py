@@ -37,7 +37,7 @@ async def run_handler(
             response = await handler()
         if response.error is not None and handling.is_temporary(response.error):
             raise response.error  # the framework has made a response of it
-        if _is_success(response) and attempt.transaction and not attempt.transaction.is_used:
+        if response.should_have_written and attempt.transaction and not attempt.transaction.is_used:
             handling.log.warn(NO_STATEMENT)
         return handling.finish(attempt, response)
 
@@ -45,11 +45,6 @@ async def run_handler(
         handling.database, handling.runner, handling.log, members, handling.before_first_run()
     )
     return await transaction.run(operation)
-
-
-def _is_success(response: HandlerResponse[R]) -> bool:
-    may_be_form_again = response.status == 200 and response.is_page
-    return response.status <= 303 and not may_be_form_again
 
 
 class KeyedTransaction(Generic[T]):

@@ -10,7 +10,7 @@ import time
 from typing import Any, Callable, Generic, Iterable, Mapping, NoReturn, Protocol, Sequence, TypeVar
 
 from pg_idempotency import forms
-from pg_idempotency._exchange.routes import Rules
+from pg_idempotency._exchange.routes import KeyFormat, Rules
 from pg_idempotency.fingerprint import Request, fingerprints_of
 from pg_idempotency.keys import UUID, Guest
 from pg_idempotency.store import Facts, Members, Reply
@@ -51,11 +51,14 @@ class Route:
     action: str
     in_steps: bool = False
     rules: Rules = Rules()
+    key_format: KeyFormat | None = None  # None leaves it to the setting of the server
 
     @classmethod
-    def of(cls, action: str, handler: object, rules: Rules) -> Route:
+    def of(
+        cls, action: str, handler: object, rules: Rules, key_format: KeyFormat | None = None
+    ) -> Route:
         """Reads the mark of the decorator in_steps."""
-        return cls(action, getattr(handler, "in_steps", False), rules)
+        return cls(action, getattr(handler, "in_steps", False), rules, key_format)
 
     def wants_key(self, header: str | None, form_keys: Sequence[str]) -> bool:
         """Whether a request follows the protocol, if it has a user."""
@@ -132,6 +135,11 @@ class HandlerResponse(Generic[R]):
     def is_page(self) -> bool:
         types = (value for name, value in self.headers if name.lower() == "content-type")
         return "html" in next(types, "")
+
+    @property
+    def should_have_written(self) -> bool:
+        """Whether it is a success. A page with a 200 may only show the form again."""
+        return self.status <= 303 and not (self.status == 200 and self.is_page)
 
     @property
     def cookies(self) -> list[str]:
@@ -271,6 +279,7 @@ def request_members(route: Route, request: KeyedRequest, correlation_id: str) ->
         "fingerprint": request.fingerprint,
         "older_fingerprints": list(request.older_fingerprints),
         "key": _passable(request.header or ""),
+        "key_format": route.key_format,
         "form_keys": [_passable(key) for key in request.form_keys],
         "by_script": request.is_form and request.is_by_script,
         "location": request.location,

@@ -1,4 +1,4 @@
-"""The path of a request, and the options routes and header.
+"""The path of a request, and the options routes, atomic, key_format and header.
 
 docs/packages.md describes the patterns and the rules.
 """
@@ -8,7 +8,7 @@ from __future__ import annotations
 import dataclasses
 import datetime
 import re
-from typing import Any, Callable, Mapping, Sequence, Union
+from typing import Any, Callable, Literal, Mapping, Sequence, Union, get_args
 from urllib.parse import unquote_to_bytes
 
 from pg_idempotency.fingerprint import steps_of
@@ -21,6 +21,7 @@ ORIGIN = re.compile(rb"\A[A-Za-z]+://[^/]*")  # a client can send a whole URL
 
 # Rules by pattern, or a function of the request that returns its rules or None.
 RouteOptions = Union[Mapping[str, Mapping[str, Any]], Callable[[Any], Any]]
+KeyFormat = Literal["uuidv7", "uuid", "text"]
 
 
 @dataclasses.dataclass(frozen=True)
@@ -41,17 +42,28 @@ KNOWN_RULES = f"The rules are {', '.join(RULES)}."
 
 
 class Routes:
-    """Raises ValueError if a pattern or a rule is invalid."""
+    """Raises ValueError if a pattern, a rule or an option is invalid."""
 
-    def __init__(self, routes: RouteOptions | None, atomic: bool = True) -> None:
+    def __init__(
+        self, routes: RouteOptions | None, atomic: bool = True, key_format: KeyFormat | None = None
+    ) -> None:
         if not isinstance(atomic, bool):
             raise ValueError("atomic must be True or False.")
+        if key_format not in (None, *get_args(KeyFormat)):
+            raise ValueError(f"key_format must be 'uuidv7', 'uuid' or 'text', not {key_format!r}.")
+        self.key_format = key_format
         self._defaults: dict[str, Any] = {"atomic": atomic}
         self.function = routes if callable(routes) else None
         table = {} if routes is None or callable(routes) else routes
         if not isinstance(table, Mapping):
             raise ValueError("routes must be a dictionary from patterns to rules, or a function.")
         self._entries = [_entry_of(pattern, rules) for pattern, rules in table.items()]
+
+    @property
+    def has_atomic_route(self) -> bool:
+        """Whether the default or a pattern chooses one transaction. A function may do so later."""
+        all_rules = [self._defaults, *(rules for _, rules in self._entries)]
+        return any(rules.get("atomic") for rules in all_rules)
 
     def rules_of(self, request: object, method: str, target: bytes) -> Rules:
         """Asks the function, or else the patterns."""

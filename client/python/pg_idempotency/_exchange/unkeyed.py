@@ -2,32 +2,11 @@
 
 from __future__ import annotations
 
-import enum
-
 from pg_idempotency._exchange.handler import Handler, Handling, failed, unavailable
 from pg_idempotency._exchange.keyed_transaction import decision_on, run_in
 from pg_idempotency._exchange.messages import R, OwnResponse, Response
 from pg_idempotency.failure import DatabaseFailure, Doomed
-from pg_idempotency.log import RequestLog, warn_once
-
-TRANSACTION_BY_DEFAULT = (
-    "runs requests without a key in one transaction too, so an error response rolls back all their "
-    "writes, even a count of failed logins. Pass transaction_without_key=False to leave them alone, "
-    "or transaction_without_key=True to keep this without a warning."
-)
-
-
-class Unchosen(enum.Enum):
-    """The default of transaction_without_key in idempotency()."""
-
-    TRUE = enum.auto()
-
-
-def chosen(transaction_without_key: bool | Unchosen, atomic: bool = True) -> bool:
-    """Warns if the user has left that option to its default. Own commits ignore it."""
-    if transaction_without_key is Unchosen.TRUE and atomic:
-        warn_once("idempotency()", TRANSACTION_BY_DEFAULT)
-    return bool(transaction_without_key)
+from pg_idempotency.log import RequestLog
 
 
 async def respond_without_transaction(handling: Handling[R], handler: Handler[R]) -> Response[R]:

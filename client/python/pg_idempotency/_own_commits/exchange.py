@@ -31,6 +31,11 @@ OPEN_WRITES = (
     "responded with a success before it had committed its writes. A retry gets that response, even "
     "if they never commit. Commit in the handler, not after it."
 )
+NO_STATEMENT = (
+    "succeeded without a statement that the package could see. If it writes through another "
+    "connection, driver or service, a retry after a failure writes again. Call "
+    "request.idempotency.mark_effect() before such a write."
+)
 NOT_CLOSED = (
     "could not close the key. Retries get request_in_progress until idempotency.takeover_after"
 )
@@ -70,9 +75,9 @@ class OwnCommits(Generic[R]):
             with watched_by(watcher):
                 response = await handler()
             facts = await self._facts_of(response, watcher)
-        except BaseException:
+        except BaseException as error:
             attempt.hooks.clear()
-            failure = Facts({"status": 500}, None)
+            failure = self._facts_of_exception(error)
             await self._runner.to_its_end(self._close(opened.claim, failure, watcher))
             raise
         if facts.is_error:
@@ -150,7 +155,19 @@ class OwnCommits(Generic[R]):
             claim, facts = opened.claim, Facts({"status": 503}, None)
             await self._patiently(lambda: self._close_once(claim, facts), BACKGROUND_SECONDS)
 
+    def _facts_of_exception(self, error: BaseException) -> Facts:
+        """A handler that was cancelled may go on in its thread, so its retry must not run yet."""
+        has_ended = isinstance(error, Exception)
+        is_temporary = has_ended and 500 in self._handling.route.rules.temporary_statuses
+        return Facts({"status": 500}, None).adding(temporary=is_temporary)
+
     async def _facts_of(self, response: HandlerResponse[R], watcher: Watcher) -> Facts:
+        if (
+            response.should_have_written
+            and not watcher.has_seen_work
+            and not response.is_incomplete
+        ):
+            self._log.warn(NO_STATEMENT)
         has_open_writes = response.status < 400 and watcher.has_open_writes
         if has_open_writes:
             self._log.warn(OPEN_WRITES)

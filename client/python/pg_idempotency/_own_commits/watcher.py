@@ -69,6 +69,7 @@ class Watcher:
         self.action = action
         self.sqlstates: set[str] = set()  # of the statements of the handler that have failed
         self.is_closing = False  # the reply of idempotency_close is still to come
+        self.has_seen_work = False  # a statement or a mark of the handler
         self._marks = marks
         self._deadline = math.inf
         self._writing: set[int] = set()  # the ids of connections with a write that is not committed
@@ -87,6 +88,7 @@ class Watcher:
 
     def mark_first(self) -> None:
         """Marks in a transaction of its own. Raises IK008 if a retry has taken the key over."""
+        self.has_seen_work = True
         for number in range(1, retry.ATTEMPTS + 1):
             if not self.is_active:  # another thread has marked, or the key is closed
                 return
@@ -104,6 +106,7 @@ class Watcher:
     @contextlib.contextmanager
     def statement(self, driver: Driver, text: Text, call: Call, has_keys: bool) -> Iterator[None]:
         """Encloses a statement. has_keys says that it goes to the database that has the key."""
+        self.has_seen_work = True
         treatment = self._treatment_of(driver, text, call)
         if treatment is Treatment.MARK_FIRST:
             self.mark_first()
@@ -123,6 +126,7 @@ class Watcher:
         self._writing.discard(id(driver.native))
         with self._noting_failures():
             if driver.is_postgresql and driver.may_have_work_to_commit:
+                self.has_seen_work = True  # maybe on a cursor from before the handler
                 self._commit(driver, send_commit, has_keys)
             else:
                 send_commit()

@@ -1,6 +1,7 @@
 """The handler of tests/conformance/protocol/README.md, for the services in Python."""
 import contextlib
 import json
+import time
 
 import pg_idempotency
 from pg_idempotency._exchange.messages import Route
@@ -16,6 +17,13 @@ RULES = {
     "/own": {"atomic": False, **LISTED},
     "/own_secret": {"atomic": False},
 }
+# A second instance of the package serves these routes, with the options of the first example.
+ANY_ROUTES = ("any/own", "any/plain", "any/steps")
+ANY_OPTIONS = {
+    "key_format": "text",
+    "atomic": False,
+    "routes": {"/any/own": {"temporary_statuses": [500]}, "/any/plain": {"atomic": True}},
+}
 
 
 def location(path):
@@ -29,7 +37,7 @@ Route.of = lambda action, *others: _route_of(action.replace("POST /", "conforman
 
 def for_route(name, view):
     """Gives a view the rules of its route. Each route needs a view of its own."""
-    return pg_idempotency.in_steps(view) if name == "steps" else view
+    return pg_idempotency.in_steps(view) if name.endswith("steps") else view
 
 
 class Script:
@@ -37,7 +45,7 @@ class Script:
 
     def __init__(self, idempotency, route, header):
         self.idempotency = idempotency
-        self._route = route
+        self._route = route.rpartition("/")[2]
         self._script = json.loads(header)
 
     def execute(self, statement):
@@ -56,6 +64,9 @@ class Script:
 
     def mark_effect(self):
         self.idempotency.mark_effect()
+
+    def sleep(self, seconds):
+        time.sleep(seconds)
 
     def add_hook(self, statement):
         self.idempotency.on_commit(lambda: self.execute(statement))
@@ -109,6 +120,8 @@ class Script:
             self.add_hook(text)
         elif do == "mark":
             self.mark_effect()
+        elif do == "sleep":
+            self.sleep(int(text) / 1000)
         elif do == "ignore":
             with contextlib.suppress(Exception):
                 self._run_all(actions)

@@ -15,7 +15,7 @@ settings.configure(
     DATABASES={
         "default": {"ENGINE": "django.db.backends.postgresql", "NAME": os.environ["PGDATABASE"]}
     },
-    MIDDLEWARE=[f"{__name__}.preparing", f"{__name__}.Keyed"],
+    MIDDLEWARE=[f"{__name__}.preparing", f"{__name__}.Both"],
     ROOT_URLCONF=__name__,
     SECRET_KEY="tests",
 )
@@ -26,7 +26,7 @@ from django.core.wsgi import get_wsgi_application
 from django.db import connection, transaction
 from django.http import HttpResponse
 from django.urls import path
-from protocol_script import ROUTES, RULES, Script, for_route, location
+from protocol_script import ANY_OPTIONS, ANY_ROUTES, ROUTES, RULES, Script, for_route, location
 
 from pg_idempotency.django import IdempotencyMiddleware
 
@@ -44,6 +44,7 @@ def preparing(get_response):
 
 class Keyed(IdempotencyMiddleware):
     routes = RULES
+    atomic = True
 
     def principal(self, request):
         return request.headers.get("User")
@@ -56,6 +57,18 @@ class Keyed(IdempotencyMiddleware):
 
     def location(self, request):
         return location(request.path)
+
+
+class Both(Keyed):
+    """Hands the paths under /any/ to a second instance. Its hooks for views serve both."""
+
+    def __init__(self, get_response):
+        super().__init__(get_response)
+        self._second = type("Second", (Keyed,), ANY_OPTIONS)(get_response)
+
+    def __call__(self, request):
+        respond = self._second if request.path.startswith("/any/") else super().__call__
+        return respond(request)
 
 
 class DjangoScript(Script):
@@ -92,5 +105,5 @@ def view_of(route):
     return for_route(route, view)
 
 
-urlpatterns = [path(route, view_of(route)) for route in ROUTES]
+urlpatterns = [path(route, view_of(route)) for route in ROUTES + ANY_ROUTES]
 app = get_wsgi_application()

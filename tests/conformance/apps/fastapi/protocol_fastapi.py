@@ -2,13 +2,14 @@
 
 gunicorn --worker-class uvicorn.workers.UvicornWorker protocol_fastapi:app
 """
+import asyncio
 import os
 
 import fastapi
 import monitoring
 import sqlalchemy.ext.asyncio
 from fastapi import Request, Response
-from protocol_script import ROUTES, RULES, EngineScript, for_route, location
+from protocol_script import ANY_OPTIONS, ANY_ROUTES, ROUTES, RULES, EngineScript, for_route, location
 from sqlalchemy.util import await_only, greenlet_spawn
 
 from pg_idempotency.fastapi import idempotency
@@ -24,15 +25,6 @@ engine = sqlalchemy.ext.asyncio.create_async_engine(
     pool_size=4,
     max_overflow=0,
     connect_args={"host": os.environ["PGHOST"], **(POOLED if HAS_POOLER else {})},
-)
-_, app.router.route_class = idempotency(
-    engine,
-    principal=lambda request: request.headers.get("User"),
-    location=lambda request: location(request.url.path),
-    transaction_without_key=False,
-    routes=RULES,
-    guest=lambda request: request.headers.get("Guest"),
-    tenant=lambda request: request.headers.get("Tenant"),
 )
 
 
@@ -58,6 +50,9 @@ class FastAPIScript(EngineScript):
     def mark_effect(self):
         await_only(self.idempotency.mark_effect())
 
+    def sleep(self, seconds):
+        await_only(asyncio.sleep(seconds))
+
     def add_hook(self, statement):
         async def run():
             await greenlet_spawn(self.execute, statement)
@@ -76,5 +71,19 @@ def endpoint_of(route):
     return for_route(route, endpoint)
 
 
-for name in ROUTES:
-    app.add_api_route(f"/{name}", endpoint_of(name), methods=["POST"])
+def add_routes(names, **options):
+    _, app.router.route_class = idempotency(
+        engine,
+        principal=lambda request: request.headers.get("User"),
+        location=lambda request: location(request.url.path),
+        transaction_without_key=False,
+        guest=lambda request: request.headers.get("Guest"),
+        tenant=lambda request: request.headers.get("Tenant"),
+        **options,
+    )
+    for name in names:
+        app.add_api_route(f"/{name}", endpoint_of(name), methods=["POST"])
+
+
+add_routes(ROUTES, routes=RULES, atomic=True)
+add_routes(ANY_ROUTES, **ANY_OPTIONS)

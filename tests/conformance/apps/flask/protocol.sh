@@ -13,7 +13,7 @@ program=tests/conformance/protocol
 export PYTHONPATH=$python_apps PYTHONDONTWRITEBYTECODE=1
 # The package has no option for these yet. The commit() of its drivers does not return the command tag.
 without=create_principal,older_fingerprints,has_effect,resource_id,command_tags
-with=own_commits,temporary_statuses,replay_cookies,roles
+with=own_commits,temporary_statuses,replay_cookies,roles,key_format,idle_timeout
 declare -A with_in=([django]=',early_connection,early_transaction' [flask]=',early_connection' [fastapi]='')
 
 case ${MONITORING:-} in

@@ -8,26 +8,14 @@ import flask
 import monitoring
 import sqlalchemy
 from flask import Response, g, request
-from protocol_script import ROUTES, RULES, EngineScript, for_route, location
+from protocol_script import ANY_OPTIONS, ANY_ROUTES, ROUTES, RULES, EngineScript, for_route, location
 
 from pg_idempotency.flask import idempotency
 
 monitoring.start("Flask", "SQLAlchemy", "Psycopg2")
-app = flask.Flask(__name__)
 engine = sqlalchemy.create_engine("postgresql+psycopg2://", pool_size=4, max_overflow=0)
-idempotency(
-    app,
-    engine,
-    principal=lambda request: request.headers.get("User"),
-    location=lambda request: location(request.path),
-    transaction_without_key=False,
-    routes=RULES,
-    guest=lambda request: request.headers.get("Guest"),
-    tenant=lambda request: request.headers.get("Tenant"),
-)
 
 
-@app.before_request
 def prepare():
     if "Prepare" in request.headers:
         g.connection = engine.connect()
@@ -35,7 +23,6 @@ def prepare():
             g.connection.exec_driver_sql(request.headers["Prepare"])
 
 
-@app.teardown_request
 def give_back(error):
     if "connection" in g:
         with g.connection, g.connection.begin():
@@ -61,5 +48,29 @@ def view_of(route):
     return for_route(route, view)
 
 
-for name in ROUTES:
-    app.add_url_rule(f"/{name}", name, view_of(name), methods=["POST"])
+def application(names, **options):
+    app = flask.Flask(__name__)
+    idempotency(
+        app,
+        engine,
+        principal=lambda request: request.headers.get("User"),
+        location=lambda request: location(request.path),
+        transaction_without_key=False,
+        guest=lambda request: request.headers.get("Guest"),
+        tenant=lambda request: request.headers.get("Tenant"),
+        **options,
+    )
+    app.before_request(prepare)
+    app.teardown_request(give_back)
+    for name in names:
+        app.add_url_rule(f"/{name}", name, view_of(name), methods=["POST"])
+    return app
+
+
+first = application(ROUTES, routes=RULES, atomic=True)
+second = application(ANY_ROUTES, **ANY_OPTIONS)
+
+
+def app(environ, start_response):
+    chosen = second if environ["PATH_INFO"].startswith("/any/") else first
+    return chosen(environ, start_response)
