@@ -8,8 +8,14 @@ with engine.begin() as connection:
     install(connection)  # the functions and tables, usually in a migration
 
 app = Flask(__name__)
-Session = idempotency(app, engine, principal=lambda request: g.user_id,
-                      transaction_without_key=False)
+Session = idempotency(
+    app, engine,
+    principal=lambda request: g.user_id,  # whose key it is
+    key_format='text',  # accept any key
+    atomic=False,  # views commit as they always did
+    routes={'POST /orders': {'atomic': True}},  # this one is all or nothing
+    transaction_without_key=False,  # leave requests without a key alone
+)
 
 
 @app.before_request

@@ -11,6 +11,9 @@ from pg_idempotency.django import IdempotencyMiddleware
 
 
 class Keyed(IdempotencyMiddleware):
+    atomic = True
+    key_format = 'text'
+
     def principal(self, request: HttpRequest) -> str:
         return 'the only user'
 
