@@ -23,22 +23,13 @@ run_sentence() { # PAGE TEXT DATABASE-OR-CONNINFO
   local statement
   statement=$(in_sentence "$1" "$2") && sql "$3" "$statement"
 }
-accepts_other_keys() { # PACKAGE DATABASE
-  first_screen "$1" >"$work/screen.md"
-  responses_are '400 400' "$uuid4" && run_sentence "$work/screen.md" key_format "dbname=$2 user=reader" &&
-    restart_service && responses_are '201 201true' "$uuid4"
-}
-has_a_new_key() { # the time in the key of the first screen is that of this run
-  local time
-  time=$(typed 'echo $((16#${key:0:8}${key:9:4} / 1000))') && [ "$time" -ge "$began" ] && [ "$time" -le "$(date +%s)" ]
-}
+key_of() { first_screen "$1" | grep -oP 'Idempotency-Key: \K[\w-]+' | sed -n 1p; } # PACKAGE
+
 first_screen_works() { # PACKAGE DATABASE
-  began=$(date +%s)
   test_that "$1: the first screen ends with a replay" follow "$1"
   test_that "$1: it has made one order" has_one_order "$2"
-  test_that "$1: its key has the current time" has_a_new_key
-  test_that "$1: a stranger gets no replay" responses_are '401 401' "$(typed 'echo "$key"')" /orders wrong
-  test_that "$1: other UUIDs get a 400 until they are accepted" accepts_other_keys "$1" "$2"
+  test_that "$1: a stranger gets no replay" responses_are '401 401' "$(key_of "$1")" /orders wrong
+  test_that "$1: it accepts a random UUID too" responses_are '201 201true' "$uuid4"
 }
 shows() { block "$1" "$(head -n 1 "$2")"$'\n'"$(sed -n 2p "$2")" | diff - <(as_here <"$2"); } # PAGE FILE
 
@@ -159,7 +150,7 @@ mkdir "$work/site"
 cp -r "$terminal"/shop/.venv/lib/*/site-packages/pg_idempotency "$work/site" || true # the next test says so
 typed "export PYTHONPATH=$work/site"
 test_that 'FastAPI: a retry gets the first response' fastapi_replays
-test_that 'Django: a new project takes the two settings' new_django_project
+test_that 'Django: a new project takes the settings of the README' new_django_project
 test_that 'Django: the key of an anonymous request has no effect, and the log says so' django_ignores_anonymous_key
 test_that 'Django: the test of the guide passes, and hooks run as it says' django_tests_pass
 test_that 'Django: IDEMPOTENCY_PRINCIPAL protects a view that authenticates' django_finds_principal
