@@ -167,7 +167,7 @@ rails_tests_pass() {
 }
 # Warden is not here, so a middleware takes its place.
 middleware_replays() {
-  sed -i '/^  idempotent /d' "$terminal/shop/app/controllers/orders_controller.rb" &&
+  sed -i '/^  idempotent /,/^$/d' "$terminal/shop/app/controllers/orders_controller.rb" &&
     {
       echo 'Rails.application.configure do'
       echo "config.middleware.use(Rack::Config) { |env| env['warden'] = Struct.new(:user).new(Order.new(id: 7)) }"

@@ -11,10 +11,11 @@ require 'pg_idempotency/rails'
 
 # A middleware for config/application.rb:
 #
-#   config.middleware.use PgIdempotency, principal: ->(env) { env['warden'].user&.id }
+#   config.middleware.use PgIdempotency, principal: ->(env) { env['warden'].user&.id },
+#     key_format: :text, atomic: false, routes: { 'POST /orders' => { atomic: true } }
 #
-# It runs a request with a key in one transaction, which also holds the key and the response. With
-# atomic: false, the request keeps its own commits. Other requests run as they would without it.
+# With atomic: false, a request with a key keeps its own commits. With atomic: true, it runs in one
+# transaction, which also holds the key and the response. Other requests run as they would without it.
 class PgIdempotency
   SAFE_METHODS = %w[GET HEAD OPTIONS TRACE].freeze
 
@@ -38,6 +39,7 @@ class PgIdempotency
   def initialize(app, principal:, **options)
     @app = app
     @options = Options.of(principal: principal, **options)
+    Log.warn_at_start(NOT_CHOSEN) unless options.key?(:atomic)
   end
 
   def call(env)

@@ -72,7 +72,8 @@ class InstallTest < RequestTest
 
   def test_the_generated_migration_reaches_the_test_database
     Dir.mktmpdir do |root|
-      Server.run({ 'DATABASE_URL' => nil, 'RAILS_ENV' => 'development' }, RbConfig.ruby, File.join(__dir__, 'support/new_application.rb'), chdir: root)
+      output = Server.run({ 'DATABASE_URL' => nil, 'RAILS_ENV' => 'development' }, RbConfig.ruby, File.join(__dir__, 'support/new_application.rb'), chdir: root)
+      assert_includes output, "atomic: false, routes: { 'POST /orders' => { atomic: true } }"
       assert_equal 1, Dir[File.join(root, 'db/migrate/*')].size
     end
     OtherRecord.establish_connection('postgresql:///new_test')

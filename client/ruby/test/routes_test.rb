@@ -116,9 +116,13 @@ class RoutesTest < RequestTest
     assert_raises(ArgumentError) { rack_app(header: 'Request Key:') }
   end
 
+  def test_an_unknown_key_format_is_an_error_at_the_start
+    assert_match(/key_format has to be/, assert_raises(ArgumentError) { rack_app(key_format: :any) }.message)
+  end
+
   def test_the_rules_of_the_readme
     config = Struct.new(:middleware).new(ActionDispatch::MiddlewareStack.new)
-    Struct.new(:config).new(config).instance_eval(readme_block('routes: {'))
+    Struct.new(:config).new(config).instance_eval(readme_block('config.middleware'))
     warden = Struct.new(:user).new(Item.new(id: 7))
     assert_equal 400, post('/orders/1/payments.json', app: config.middleware.build(Shop.routes), key: nil, env: { 'warden' => warden }).status
   end

@@ -135,7 +135,7 @@ class TemporaryErrorsTest < RequestTest
       sql('SELECT 1')
     end
     assert_equal [503, 1, []], [response.status, runs, items]
-    assert_includes log, 'items#create lost its connection, because it waited'
+    assert_match(/items#create lost its connection, .* idempotency.idle_timeout.* atomic: false/, log)
   ensure
     ENV.delete('PGOPTIONS')
     Item.connection_pool.disconnect!

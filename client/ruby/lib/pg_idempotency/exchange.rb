@@ -13,6 +13,10 @@ require 'pg_idempotency/response'
 class PgIdempotency
   class Exchange
     NO_STATEMENT = KeyedTransaction::NO_STATEMENT # its name in version 1.3
+    WRONG_FORMAT = 'refused a key because of its format. To accept any key, pass the option key_format: :text.'.freeze
+    UNKNOWN_OUTCOME = 'failed after a write, so its retries get a 409 outcome_unknown. To undo the writes of a ' \
+                      'failure, give the route the rule atomic: true. Or, if it can safely run again, give it ' \
+                      'the rule temporary_statuses: [500].'.freeze
 
     def initialize(app, env, options)
       @app = app
@@ -157,6 +161,7 @@ class PgIdempotency
         **user,
         tenant: id_from(:tenant, 'tenant')&.then { |tenant| Keys.user(tenant) },
         ttl: @rules.ttl,
+        key_format: @options.key_format,
         replay_cookies: (true if @rules.replay_cookies.present?),
         action: Request.text(@events.action),
         create_principal: (false unless @options.create_principals)
@@ -168,7 +173,10 @@ class PgIdempotency
       @events&.report(:failed, status: is_unavailable ? 503 : 500, error: error)
       return problem(:service_unavailable, error) if is_unavailable
 
-      advice = Failure.of(error)&.advice
+      failure = Failure.of(error)
+      raise Store::MISSING if failure&.unknown_member?('key_format')
+
+      advice = failure&.advice
       raise advice ? Refused.new("#{route} committed nothing: #{advice}") : error
     end
 
@@ -184,8 +192,15 @@ class PgIdempotency
     # A browser gets a page if it sent a form.
     def in_place_of_handler(response)
       @request.forget_handler
+      log_remedy(response)
       page = Form.page(response.problem_code)
       page && @request.form_key? ? response.show(page) : response
+    end
+
+    # The response tells the client what to do, and the log tells the operator.
+    def log_remedy(response)
+      @log.warn(WRONG_FORMAT) if response.needs_uuid?
+      @log.warn(UNKNOWN_OUTCOME) if !atomic? && response.problem_code == 'outcome_unknown'
     end
   end
 end

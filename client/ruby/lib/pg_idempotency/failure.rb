@@ -1,4 +1,6 @@
 # Errors of the database, as the driver reports them.
+require 'pg_idempotency/limits'
+
 class PgIdempotency
   # An exception that comes from the database, also if another one has it as its cause.
   class Failure
@@ -7,6 +9,8 @@ class PgIdempotency
     # Such as VACUUM, or a procedure that commits.
     NEEDS_NO_TRANSACTION = %w[25001 2D000].freeze
     BROKEN_RULES = %w[IK003 IK004 IK007].freeze
+    # Such as a 307 after a write. With own commits, the write stays and the client gets the response.
+    OF_ONE_TRANSACTION = 'IK004'.freeze
 
     # Returns nil for any other exception.
     def self.of(exception)
@@ -30,6 +34,11 @@ class PgIdempotency
     def ends_session? = lost? || TIMED_OUT.include?(sqlstate)
     def needs_no_transaction? = NEEDS_NO_TRANSACTION.include?(sqlstate)
 
+    # The functions in the database are older than this member of a request.
+    def unknown_member?(name)
+      sqlstate == '22023' && field(PG::PG_DIAG_MESSAGE_PRIMARY).include?(%(unknown member "#{name}"))
+    end
+
     # A migration has changed a table since the statement was prepared.
     def stale_plan?
       sqlstate == '0A000' && field(PG::PG_DIAG_SOURCE_FUNCTION) == 'RevalidateCachedQuery'
@@ -39,7 +48,8 @@ class PgIdempotency
     def advice
       return unless BROKEN_RULES.include?(sqlstate)
 
-      "#{field(PG::PG_DIAG_MESSAGE_PRIMARY)}. #{field(PG::PG_DIAG_MESSAGE_HINT)}"
+      remedy = Limits::OWN_COMMITS if sqlstate == OF_ONE_TRANSACTION
+      ["#{field(PG::PG_DIAG_MESSAGE_PRIMARY)}.", field(PG::PG_DIAG_MESSAGE_HINT), *remedy].join(' ')
     end
 
     private

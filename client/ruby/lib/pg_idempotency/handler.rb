@@ -52,6 +52,9 @@ class PgIdempotency
 
     def response_of(status, headers, bytes) = with_rules(Response.of_handler(status, headers, bytes))
 
+    # The argument response of idempotency_close for a run that has ended without a response.
+    def facts_of_failure(status) = { status: status, temporary: (true if temporary?(status)) }.compact
+
     # Call it when the server has stored this response.
     def stored(response)
       return if !@for_guest || @rules.replay_cookies
@@ -64,9 +67,11 @@ class PgIdempotency
 
     private
 
+    def temporary?(status) = @rules.temporary_statuses&.include?(status)
+
     def with_rules(response)
       response.secret = @has_secret
-      response.temporary = true if @rules.temporary_statuses&.include?(response.status)
+      response.temporary = true if temporary?(response.status)
       response.cookies = Cookies.named(@rules.replay_cookies, @env, response) if @rules.replay_cookies.present?
       response
     end

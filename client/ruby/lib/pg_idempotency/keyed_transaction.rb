@@ -1,6 +1,7 @@
 # The protocol of docs/protocol.md for a request or a step: open, run, close and commit, with all
 # attempts. The server says what comes next.
 require 'pg_idempotency/earlier_records'
+require 'pg_idempotency/limits'
 require 'pg_idempotency/retry'
 require 'pg_idempotency/steps'
 require 'pg_idempotency/store'
@@ -11,13 +12,16 @@ class PgIdempotency
     UNDONE = 'ended with an error, which rolled back a write that it had committed. To keep ' \
              'such a write, give the route the rule atomic: false, or make it on another connection.'.freeze
     NO_STATEMENT = 'ran no statement in its transaction. If it wrote to the database, it used ' \
-                   'another connection, and a retry can write again.'.freeze
+                   'another connection, and a retry can write again. With the rule atomic: false, ' \
+                   'the gem watches all connections of the gem pg.'.freeze
     IDLED = 'lost its connection, because it waited for something else for longer than ' \
-            'idle_in_transaction_session_timeout. Raise that setting, or give the route the ' \
-            'rule atomic: false.'.freeze
+            'idempotency.idle_timeout, or idle_in_transaction_session_timeout if that is set. ' \
+            'Raise that setting.'.freeze
+    WAIT_BETWEEN_STEPS = 'Or let the controller wait between its steps.'.freeze
     HOOKS_LOST = 'may have committed, but its hooks did not run.'.freeze
     SINGLE = 'The route has a single attempt, which has failed.'.freeze
-    CHANGED = 'The handler cannot run again, because it has changed a record that was loaded before it.'.freeze
+    CHANGED = 'The handler cannot run again, because it has changed a record that was loaded before it. ' \
+              'Load the record in the handler, or give the route the rule atomic: false.'.freeze
 
     Attempt = Struct.new(:transaction, :claim, :number, keyword_init: true)
 
@@ -212,7 +216,7 @@ class PgIdempotency
 
     def after_error(error, transaction)
       raise error if transaction&.state == :left # each step has attempts of its own
-      raise Exhausted, "#{@log.route} #{IDLED}" if idled?(error, transaction)
+      raise Exhausted, "#{@log.route} #{IDLED} #{remedy_for_idling}" if idled?(error, transaction)
 
       unless @retry.temporary?(error)
         @log.warn(UNDONE) if transaction&.undid_a_commit?
@@ -227,6 +231,8 @@ class PgIdempotency
       failure = Failure.of(error) or return false
       failure.sqlstate == '25P03' || (failure.lost? && transaction&.idled?)
     end
+
+    def remedy_for_idling = @request[:step] ? WAIT_BETWEEN_STEPS : Limits::OWN_COMMITS
 
     # After a COMMIT without a reply, the next attempt only asks for its outcome.
     def again(error)

@@ -8,12 +8,21 @@ class PgIdempotency
   class Log
     WARNED = Concurrent::Set.new
     WARNED_MAX = 1000
+    WARNED_AT_START = Concurrent::Set.new
     ROUTE_LENGTH_MAX = 200
     ID_IN_PATH = %r{(?<=/)(?:\d+|[\h-]{16,})(?=/|\z)}
 
     def self.printable(text)
       valid = text.to_s.dup.force_encoding(Encoding::UTF_8).scrub
       valid.gsub(/[[:cntrl:]\u2028\u2029]/) { |character| character.dump[1..-2] }
+    end
+
+    # Once per process. Active Record may not be loaded yet, and Rails decides when to do that.
+    def self.warn_at_start(text)
+      return unless WARNED_AT_START.add?(text)
+
+      logger = defined?(::Rails.logger) ? ::Rails.logger : ActiveRecord::Base.logger
+      (logger || Logger.new($stderr)).warn(text)
     end
 
     def initialize(env)

@@ -4,6 +4,7 @@
 #   principal, guest, tenant   functions that return an id or nil, see docs/packages.md
 #   routes                     rules by pattern, or a function that returns the rules or nil
 #   atomic                     with false, routes keep their own commits unless a rule says otherwise
+#   key_format                 :uuidv7, :uuid or :text, in place of the setting of the database
 #   header                     another name for the header
 #   connection_class           the class that calls connects_to for the database with the keys
 #   create_principals          with false, unknown users get a 401 and are not added to principals
@@ -12,16 +13,25 @@
 require 'pg_idempotency/routes'
 
 class PgIdempotency
+  KEY_FORMATS = %w[uuidv7 uuid text].freeze
+  NOT_CHOSEN = 'pg_idempotency runs each request with a key in one transaction, because the option atomic is not set. ' \
+               'An error response then undoes all writes of the request, even a count of failed logins, and its ' \
+               'locks are held until it responds. Pass atomic: false, and give the rule atomic: true to the routes ' \
+               'that you have checked. Or pass atomic: true to keep one transaction for all routes.'.freeze
+  private_constant :KEY_FORMATS, :NOT_CHOSEN
+
   Options = Struct.new(:principal, :guest, :tenant, :connection_class, :create_principals, :action,
-                       :on_event, :routes, :header, :atomic, keyword_init: true) do
+                       :on_event, :routes, :header, :atomic, :key_format, keyword_init: true) do
     # Raises an ArgumentError if one is missing, unknown or invalid.
     def self.of(principal:, guest: nil, tenant: nil, connection_class: 'ActiveRecord::Base', create_principals: true,
-                action: nil, on_event: nil, routes: {}, header: 'Idempotency-Key', atomic: true)
+                action: nil, on_event: nil, routes: {}, header: 'Idempotency-Key', key_format: nil, atomic: true)
       raise ArgumentError, "header: #{header.inspect} is not the name of a header" unless header.is_a?(String) && header.match?(/\A[\w-]+\z/)
       raise ArgumentError, 'atomic has to be true or false' unless [true, false].include?(atomic)
+      raise ArgumentError, 'key_format has to be :uuidv7, :uuid or :text' unless key_format.nil? || KEY_FORMATS.include?(key_format.to_s)
 
       new(principal: principal, guest: guest, tenant: tenant, connection_class: connection_class, create_principals: create_principals,
-          action: action, on_event: on_event, routes: routes.respond_to?(:call) ? routes : Routes.new(routes), header: header, atomic: atomic)
+          action: action, on_event: on_event, routes: routes.respond_to?(:call) ? routes : Routes.new(routes), header: header, atomic: atomic,
+          key_format: key_format&.to_s)
     end
 
     def pool = Object.const_get(connection_class.to_s).connection_pool

@@ -6,8 +6,8 @@ class PgIdempotency
   class OutsideWrites < Current::Group
     READS = /\A\s*(SELECT|BEGIN|COMMIT|ROLLBACK|SAVEPOINT|RELEASE|SHOW|SET)\b/i
     WARNING = 'wrote to another database or in another thread, which is outside the transaction ' \
-              'of the request. Write there in after_commit, or name the database in ' \
-              'connection_class.'.freeze
+              'of the request. Write there in after_commit, name the database in ' \
+              'connection_class, or give the route the rule atomic: false.'.freeze
 
     # find_log returns the Log for as long as the handler has a transaction.
     def self.watch(find_log)

@@ -12,6 +12,8 @@ require 'pg_idempotency/retry'
 class PgIdempotency
   class OwnCommits
     NOT_CLOSED = 'could not close its key, so a retry may not get this response.'.freeze
+    NO_STATEMENT = 'succeeded without a statement that the gem could see. If it writes in another way, call ' \
+                   'request.idempotency.mark_effect first, or a retry after a failure can write again.'.freeze
     FIRST_USE = Mutex.new
 
     # kind is :responded with the response of the handler, or :replaced with one of the server.
@@ -69,7 +71,7 @@ class PgIdempotency
       is_reported = true
       after_exception(e)
     ensure
-      close({ status: @status_without_response }) unless is_reported # a timeout, or a throw
+      close(@handler.facts_of_failure(@status_without_response)) unless is_reported # a timeout, or a throw
     end
 
     # Devise leaves a controller in this way after a failed login, and responds with a 401.
@@ -102,6 +104,7 @@ class PgIdempotency
     end
 
     def close_with(response)
+      @log.warn(NO_STATEMENT) unless @attempt.used? || response.error? || response.page_with_form?
       response.incomplete = true if response.size > Response::Buffer::SIZE_MAX
       response.temporary = true if response.unrouted? && response.error?
       response.effect = true if @attempt.hooks? && !response.error?
@@ -116,7 +119,7 @@ class PgIdempotency
 
     # If a retry has taken the key over, the exception is most likely the refusal of the mark.
     def after_exception(error)
-      reply = close({ status: 500 })
+      reply = close(@handler.facts_of_failure(500))
       @events.report(:failed, status: 500, error: error)
       raise error unless reply && replaces?(reply)
 

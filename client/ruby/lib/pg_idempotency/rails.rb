@@ -30,9 +30,10 @@ class PgIdempotency
     # Claims the key here, so put it after the callbacks that authenticate. It takes the options of
     # the middleware, and its functions except for on_event run in the controller:
     #
-    #   idempotent principal: -> { current_user&.id }
+    #   idempotent principal: -> { current_user&.id }, key_format: :text, atomic: false
     def idempotent(principal:, **options)
       checked = Options.of(principal: principal, **options)
+      Log.warn_at_start(NOT_CHOSEN) unless options.key?(:atomic)
       include Callbacks
       private define_method(:idempotency_options) { checked }
       around_action :claim_idempotency_key

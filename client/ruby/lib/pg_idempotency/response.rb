@@ -118,6 +118,9 @@ class PgIdempotency
     def size = @body.bytesize
     def error? = status >= 400
 
+    # A controller shows a form again after invalid input, which needs no statement.
+    def page_with_form? = headers['Content-Type'].to_s.start_with?('text/html') && @body.b.match?(/<form[\s>]/i)
+
     # No route has matched, so another application may get the request.
     def unrouted? = headers['X-Cascade'] == 'pass'
 
@@ -151,6 +154,13 @@ class PgIdempotency
     # Returns nothing for a response of the handler.
     def problem_code
       member('code') if headers['Content-Type'] == PROBLEM_TYPE && !headers['Idempotent-Replay']
+    end
+
+    # Whether the server has refused a key that the format text might accept.
+    def needs_uuid?
+      return false unless status == 400 && problem_code
+
+      Array(member('errors')).any? { |error| error['code'] == 'invalid_format' } && !@body.include?('visible characters')
     end
 
     def to_a = [status, headers, [@body.dup.force_encoding(Encoding::UTF_8)]]

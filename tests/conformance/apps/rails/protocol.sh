@@ -7,7 +7,7 @@
 protocol=tests/conformance/protocol
 installation=${1:-extension}
 missing=location,older_fingerprints,has_effect,resource_id
-offered=own_commits,temporary_statuses,replay_cookies,roles,early_connection,early_transaction
+offered=own_commits,temporary_statuses,replay_cookies,roles,early_connection,early_transaction,key_format,idle_timeout
 export PYTHONDONTWRITEBYTECODE=1
 
 start_protocol_server test "$installation"

@@ -19,13 +19,24 @@ class Routes
     routes: { '/required' => { key_required: true }, '/ttl' => { ttl: '30 days' }, '/ignore' => { ignored_fields: ['/sent_at'] },
               '/listed' => LISTED, '/own' => { atomic: false, **LISTED }, '/own_secret' => { atomic: false } }
   }.freeze
+  ANY_KEY = {
+    key_format: :text, atomic: false,
+    routes: { '/any/plain' => { atomic: true }, '/any/steps' => { atomic: true }, '/any/own' => { temporary_statuses: [500] } }
+  }.freeze
 
   def initialize(app)
     @usual = PgIdempotency.new(app, **OPTIONS)
     @known = PgIdempotency.new(app, **OPTIONS, create_principals: false)
+    @any_key = PgIdempotency.new(app, **OPTIONS.merge(ANY_KEY))
   end
 
-  def call(env) = (env['PATH_INFO'] == '/known' ? @known : @usual).call(env)
+  def call(env)
+    case env['PATH_INFO']
+    when '/known' then @known.call(env)
+    when %r{\A/any/} then @any_key.call(env)
+    else @usual.call(env)
+    end
+  end
 end
 
 # Prepares the connection of a request before the gem sees it, as a middleware for tenants does.
@@ -80,6 +91,7 @@ class Script
 
   def do_sql(action) = execute(action['text']) && nil
   def do_query(action) = execute(action['text']).getvalue(0, 0).to_s
+  def do_sleep(action) = sleep(action['text'].to_i / 1000.0) && nil
   def do_throw(_action) = raise('planned')
   def do_take(action) = @request.request_parameters.delete(action['text'])
   def do_commit(action) = ActiveRecord::Base.transaction { run(action['actions']) }
@@ -118,7 +130,7 @@ end
 ENDPOINT = lambda do |env|
   request = ActionDispatch::Request.new(env)
   request.idempotency.one_time_secret if request.path.end_with?('secret')
-  request.idempotency.in_steps if request.path == '/steps'
+  request.idempotency.in_steps if request.path.end_with?('/steps')
   script = JSON.parse(request.headers['Script'])
   results = Script.new(request).run(script['actions'])
   headers = script['headers'].group_by(&:first).transform_values do |pairs|
@@ -130,7 +142,7 @@ end
 
 Conformance.initialize!
 Conformance.routes.draw do
-  %w[plain required secret ttl known ignore steps listed own own_secret].each { |route| post route, to: ENDPOINT }
+  %w[plain required secret ttl known ignore steps listed own own_secret any/plain any/steps any/own].each { |route| post route, to: ENDPOINT }
 end
 
 run Conformance

@@ -7,6 +7,17 @@ class PgIdempotency
   class InstallGenerator < Rails::Generators::Base
     include ActiveRecord::Generators::Migration
 
+    NEXT_STEP = <<~TEXT.freeze
+
+      Run bin/rails db:migrate. If no controller has this line yet, add it after your authentication:
+
+        idempotent principal: -> { current_user&.id }, key_format: :text,
+                   atomic: false, routes: { 'POST /orders' => { atomic: true } }
+
+      With atomic: false, your controllers commit as they do today. Give atomic: true to a route
+      whose writes should all be undone when it fails.
+    TEXT
+
     desc 'Writes a migration that installs or updates the functions and tables of pg_idempotency.'
     source_root __dir__
     class_option :schema, type: :string, default: Installation::SCHEMA, desc: 'The schema of a new installation'
@@ -15,6 +26,10 @@ class PgIdempotency
     # Rails refuses a second migration with the same name, and a newer gem needs one.
     def write_migration
       migration_template 'migration.rb.tt', File.join(db_migrate_path, "install_pg_idempotency_#{Installation.digest}.rb")
+    end
+
+    def show_next_step
+      say NEXT_STEP if behavior == :invoke
     end
   end
 end

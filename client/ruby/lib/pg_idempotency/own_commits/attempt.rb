@@ -22,6 +22,7 @@ class PgIdempotency
         @events = events
         @log = log
         @watch_until = Float::INFINITY
+        @is_used = false
         @sqlstates = []
         @hooks = []
         @hooks_state = :waiting # then :due or :dropped
@@ -32,11 +33,19 @@ class PgIdempotency
       def watching? = now < @watch_until
       def outlives_connection? = @key.committed?
 
+      # Whether the handler has sent a statement that we watched, or has marked the key.
+      def used? = @is_used
+
+      def note_use
+        @is_used = true
+      end
+
       # A mark has committed, or the key is closed for good.
       def stop_watching = watch_for(-Float::INFINITY)
 
       # Marks the key in a transaction of its own. Raises IK008 if a retry has taken it over.
       def mark(lock_timeout: nil)
+        note_use
         return unless watching?
 
         @key.mark(lock_timeout)

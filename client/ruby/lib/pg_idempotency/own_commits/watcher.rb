@@ -33,6 +33,7 @@ class PgIdempotency
             attempt = Attempt.watching
             return super(*arguments, &block) if attempt.nil? || Thread.current[UNWATCHED]
 
+            attempt.note_use
             call = WatchedCall.new(self, attempt, Bundle.new(self, name, arguments)) { super(*arguments, &nil) }
             result = Watcher.unwatched { call.noting_errors { wrapper.call(call, *arguments) } }
             block && result.is_a?(PG::Result) ? Watcher.pass_on(result, &block) : result
