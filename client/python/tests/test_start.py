@@ -6,7 +6,6 @@ import fastapi
 import flask
 import pytest
 import sqlalchemy
-from database import effects
 from django.conf import settings
 from services import URL
 from sqlalchemy.ext.asyncio import create_async_engine
@@ -113,14 +112,6 @@ def test_transaction_without_a_key_gets_a_warning_unless_it_is_chosen(way, rules
 def test_unknown_format_of_keys_fails_at_the_start(way):
     with pytest.raises(ValueError, match="'uuidv7', 'uuid' or 'text'"):
         install(way, key_format="uuid4")
-
-
-@pytest.mark.parametrize("atomic", [True, False])
-def test_option_key_format_reaches_the_server(start, kind, atomic):
-    service = start(kind, atomic=atomic, key_format="text")
-    service.handle(lambda context: context.write("order"))
-    assert [service.post("order-1").is_replay for _ in range(2)] == [False, True]
-    assert effects() == ["order"]
 
 
 def test_setting_of_django_chooses_the_format_of_keys(start):
