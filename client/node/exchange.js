@@ -18,7 +18,11 @@ const { isInside } = require('./transaction.js');
 
 /** @typedef {import('./exchange/handler.js').Result} Result */
 /** @typedef {import('./http/messages.js').Request} Request */
-/** @typedef {Required<Omit<import('./index.js').Options, 'isolationLevel' | 'routes'>>} Options */
+/** @typedef {import('./index.js').Options} Given */
+/**
+ * @typedef {Required<Omit<Given, 'isolationLevel' | 'keyFormat' | 'routes'>>
+ *   & Pick<Given, 'keyFormat'>} Options
+ */
 /** @typedef {import('./exchange/turns.js').Turn} Turn */
 /**
  * All requests of one idempotency() share this.

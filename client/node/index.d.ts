@@ -145,8 +145,16 @@ export interface Options {
    * return the rules instead.
    */
   routes?: Record<string, Rules> | RuleFunction;
-  /** The rule atomic for all routes that do not have it. The default is true. */
+  /**
+   * The rule atomic for all routes that do not have it. Choose false for an existing application.
+   * The default is true, and the log warns at the start until you have set this option.
+   */
   atomic?: boolean;
+  /**
+   * Which keys this service accepts: only a UUIDv7, any UUID, or any text of 1 to 255 visible
+   * characters. The default is the database's setting key_format, which begins as 'uuidv7'.
+   */
+  keyFormat?: 'uuidv7' | 'uuid' | 'text';
   /** The name of the operation in the table and in events. The default is the method and path. */
   action?(request: any): string;
   /**
@@ -203,7 +211,10 @@ export interface Rules {
    *   response_not_kept if the handler has written.
    */
   atomic?: boolean;
-  /** Statuses from 400 to 599 that are not stored, so that the retry runs, such as [409]. */
+  /**
+   * Statuses from 400 to 599 that are not stored, so that the retry runs, such as [409]. With own
+   * commits, [500] lets the retry run after an exception too, and it repeats the earlier writes.
+   */
   temporaryStatuses?: readonly number[];
   /** The names of the cookies that are stored with a response, and that a retry gets too. */
   replayCookies?: readonly string[];

@@ -27,10 +27,16 @@ const { ambient, checkPool, databaseOf, poolsWithMemory } = require('./transacti
 const { Running } = require('./waiting.js');
 const { webWrapper } = require('./web.js');
 
-const UNCHOSEN_DEFAULT =
-  'opens a transaction for requests without a key too, and an error response rolls it back. That ' +
-  'also undoes a count of failed logins. Set the option transactionWithoutKey to false, or to ' +
-  'true if you want this.';
+const KEY_FORMATS = ['uuidv7', 'uuid', 'text'];
+
+const UNCHOSEN_MODE =
+  'runs each handler in one transaction if its request has a key. In code that was not written ' +
+  'for this, events leave before their rows, and an error response undoes a count of failed ' +
+  'logins. Set the option atomic to false and give single routes the rule atomic: true, or set ' +
+  'the option to true if you want this everywhere.';
+const UNCHOSEN_WITHOUT_KEY =
+  'opens a transaction for requests without a key too, so an error response undoes a count of ' +
+  'failed logins. Set the option transactionWithoutKey to false, or to true if you want this.';
 
 /** @type {Omit<import('./exchange.js').Options, 'principal' | 'header' | 'guest' | 'tenant'>} */
 const defaults = {
@@ -62,6 +68,7 @@ function optionsOf(given) {
     atomic = defaults.atomic,
     header = 'Idempotency-Key',
     guest = () => undefined,
+    keyFormat,
     tenant = () => undefined,
   } = given ?? {};
   if (!isToken(header))
@@ -70,6 +77,10 @@ function optionsOf(given) {
     );
   if (typeof atomic !== 'boolean')
     throw new TypeError('pg-idempotency: the option atomic has to be true or false.');
+  if (keyFormat !== undefined && !KEY_FORMATS.includes(keyFormat))
+    throw new TypeError(
+      "pg-idempotency: the option keyFormat has to be 'uuidv7', 'uuid' or 'text'.",
+    );
   for (const [name, value] of Object.entries({ guest, tenant })) {
     if (typeof value !== 'function')
       throw new TypeError(
@@ -133,7 +144,8 @@ function idempotency(pool, given) {
   checkPool(pool);
   const wrappers = wrappersOf(pool, given, { asksWithoutKey: true });
   const hasChosen = Object.hasOwn(given ?? {}, 'transactionWithoutKey') || given?.atomic === false;
-  if (!hasChosen) warn('idempotency()', UNCHOSEN_DEFAULT);
+  if (given?.atomic === undefined) warn('idempotency()', UNCHOSEN_MODE);
+  if (!hasChosen) warn('idempotency()', UNCHOSEN_WITHOUT_KEY);
   watchPool(pool);
   return { pool: ambient(pool), ...wrappers };
 }
@@ -162,6 +174,7 @@ function protect(pools, given) {
     { ...given, transactionWithoutKey },
     { asksWithoutKey: transactionWithoutKey },
   );
+  if (given.atomic === undefined) warn('protect()', UNCHOSEN_MODE);
   return Object.assign(wrappers.middleware, wrappers);
 }
 

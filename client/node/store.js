@@ -25,6 +25,7 @@ const {
  * @property {string} fingerprint
  * @property {string[]} [older_fingerprints]
  * @property {string} [key]
+ * @property {string} [key_format]
  * @property {string[]} [form_keys]
  * @property {boolean} [by_script]
  * @property {string} [location]
@@ -104,6 +105,13 @@ function replyOf([next, status, headers, body, claim]) {
   };
 }
 
+/**
+ * Whether the database is older than an option, such as keyFormat, that the request carries.
+ * @param {any} error of idempotency_open
+ */
+const isUnknownMember = (error) =>
+  error.code === INVALID_ARGUMENT && error.message.includes('has the unknown member');
+
 class Store {
   /** @type {ReturnType<typeof textsFor> | undefined} */
   #texts;
@@ -182,7 +190,7 @@ class Store {
       this.#mark = texts.mark;
       return replyOf(row);
     } catch (/** @type {any} */ error) {
-      if (error.code !== INVALID_ARGUMENT) throw this.#explained(error);
+      if (error.code !== INVALID_ARGUMENT || isUnknownMember(error)) throw this.#explained(error);
       const [[count]] = await transactions.run([{ text: HAS_OWN_COMMITS, values: [texts.schema] }]);
       throw count === '0' ? installationError(NO_FUNCTIONS, error) : error;
     }
@@ -214,6 +222,7 @@ class Store {
   /** @param {any} error of idempotency_open */
   #explained(error) {
     if (error.code === NO_TABLE) return installationError(error.message, error);
+    if (isUnknownMember(error)) return installationError(NO_FUNCTIONS, error);
     if (!IS_GONE.includes(error.code)) return error;
     this.#texts = undefined; // the next request looks for them again
     return installationError(NO_FUNCTIONS, error);

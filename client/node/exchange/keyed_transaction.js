@@ -52,6 +52,12 @@ const {
  */
 
 const REDIRECT_AFTER_WRITE = 'IK004';
+const IDLE_TIMEOUT = '25P03';
+
+const WAS_IDLE =
+  'has left its transaction idle for too long, so PostgreSQL has rolled it back. The limit is ' +
+  'idle_in_transaction_session_timeout, or else the setting idempotency.idle_timeout. If the ' +
+  'handler waits for a second connection or another service, give the route the rule atomic: false.';
 
 /** @type {Reply} It takes the place of the server's reply if the work wants nothing stored. */
 const ROLLED_BACK = { next: 'send', headers: {} };
@@ -369,6 +375,7 @@ class KeyedTransaction {
    */
   #afterError(transaction, error) {
     const { connection, session } = transaction;
+    if (connection.sqlstate === IDLE_TIMEOUT) this.#parts.route.warn(WAS_IDLE);
     const isClosed = this.#closed?.transaction === transaction;
     if (isClosed && connection.isInDoubt) {
       // The next attempt asks the server whether this COMMIT has succeeded.

@@ -12,6 +12,7 @@ const {
   hidesException,
   responseOfServer,
   storedResponse,
+  warnIfUnwatched,
   warnOfLostCookie,
 } = require('./responses.js');
 
@@ -34,8 +35,6 @@ const IN_STEPS =
 
 /** @type {Facts} It frees a key that has no mark. */
 const NOT_RUN = { response: { status: 503 } };
-/** @type {Facts} */
-const EXCEPTION = { response: { status: 500 } };
 
 class OwnCommitsRequest {
   #parts;
@@ -125,6 +124,7 @@ class OwnCommitsRequest {
     const own = { idempotency: context.idempotency, attempt };
     const isUsed = () => attempt.isUsed || !context.hooks.isEmpty;
     const result = await scope.run(own, () => handler.respondUntouched(isUsed));
+    if (result !== 'passed') warnIfUnwatched(route, attempt, result);
 
     const closing = this.#close(attempt, claim, this.#factsOf(result, attempt));
     shared.running.add(closing.then((reply) => this.#runHooks(reply, result)));
@@ -153,7 +153,7 @@ class OwnCommitsRequest {
   #factsOf(result, attempt) {
     const { route, context } = this.#parts;
     if (result === 'passed') return NOT_RUN;
-    if (hidesException(result)) return EXCEPTION;
+    if (hidesException(result)) return factsOf({ status: 500, headers: {} }, false, route.rules);
     const { response, body } = factsOf(result, context.hasSecret, route.rules);
     if (result.isIncomplete) response.incomplete = true;
     if (attempt.sqlstates.size > 0) response.sqlstates = [...attempt.sqlstates];

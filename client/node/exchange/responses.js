@@ -11,6 +11,13 @@ const { isUuid } = require('../key.js');
 
 const JSON_MAX = 1e6;
 
+const WRONG_FORMAT =
+  "has refused a key because of its format. To accept any key, set the option keyFormat to 'text'.";
+const UNKNOWN_OUTCOME =
+  'has failed after a write, so retries with that key get a 409 outcome_unknown. To let them run, ' +
+  'give the route the rule atomic: true, which undoes the writes of a failure, or ' +
+  'temporaryStatuses: [500], with which a retry repeats them.';
+
 const PROBLEMS = {
   validation_failed: { status: 400, detail: 'This operation needs the header Idempotency-Key.' },
   request_in_progress: {
@@ -76,8 +83,23 @@ function contentTooLarge(route, error, errorUrl) {
  * @returns {Response}
  */
 function responseOfServer(route, { status = 500, headers, body }) {
-  route.report(headers['Idempotent-Replay'] ? 'replayed' : 'refused', { status });
-  return { status, headers, body, isOurs: true };
+  const response = { status, headers, body, isOurs: true };
+  const isReplay = Boolean(headers['Idempotent-Replay']);
+  route.report(isReplay ? 'replayed' : 'refused', { status });
+  if (!isReplay) adviseOperator(route, documentOf(response) ?? {});
+  return response;
+}
+
+/**
+ * A problem tells the client what it can do. What the operator can change goes into the log.
+ * @param {Route} route
+ * @param {{ code?: string, detail?: string, errors?: { code: string, detail?: string }[] }} problem
+ */
+function adviseOperator(route, problem) {
+  if (problem.code === 'outcome_unknown') route.warn(UNKNOWN_OUTCOME);
+  const hasWrongFormat = problem.errors?.some(({ code }) => code === 'invalid_format');
+  const acceptsText = JSON.stringify(problem).includes('1 to 255 visible characters');
+  if (hasWrongFormat && !acceptsText) route.warn(WRONG_FORMAT);
 }
 
 /** @param {Response} response */
@@ -223,17 +245,38 @@ function warnOfLostCookie(route, response) {
 }
 
 /**
+ * Whether a response claims a success, and so has probably written something.
+ * @param {Response} response
+ */
+const claimsSuccess = (response) => response.status <= 303 && !isPageWithForm(response);
+
+/**
  * The handler may have written on a connection that the key does not cover.
  * @param {Route} route
  * @param {import('../transaction.js').Transaction} transaction
  * @param {Response} response
  */
 function warnIfIdle(route, transaction, response) {
-  if (transaction.isUsed || response.status > 303 || isPageWithForm(response)) return;
+  if (transaction.isUsed || !claimsSuccess(response)) return;
   route.warn(
     'ran no statement in its transaction. If it writes to the database, use the pool that ' +
-      'idempotency() returns, and AsyncResource.bind() for functions that a shared queue calls. ' +
-      'If earlier middleware takes its client, give the route the rule atomic: false.',
+      'protect() got or that idempotency() returns, and AsyncResource.bind() for functions that a ' +
+      'shared queue calls. If earlier middleware takes its client, give the route the rule ' +
+      'atomic: false.',
+  );
+}
+
+/**
+ * With own commits, the handler may have written through a driver or a pool that we do not watch.
+ * @param {Route} route
+ * @param {import('../own_commits/attempt.js').Attempt} attempt
+ * @param {Response} response
+ */
+function warnIfUnwatched(route, attempt, response) {
+  if (attempt.isUsed || response.followsException || !claimsSuccess(response)) return;
+  route.warn(
+    'ran no statement on a pool that this package watches, so a retry after a failure can repeat ' +
+      'its writes. Pass the pool that it uses to protect(), or await markEffect() before it writes.',
   );
 }
 
@@ -250,6 +293,7 @@ module.exports = {
   storedResponse,
   unavailable,
   warnIfIdle,
+  warnIfUnwatched,
   warnOfLostCookie,
   warnOfUndoneCommit,
 };

@@ -220,6 +220,7 @@ class Route {
       location: textOf(this.location),
       correlation_id: textOf(this.correlationId),
       ttl: this.rules.ttl,
+      key_format: this.#options.keyFormat,
       replay_cookies: this.rules.replayCookies?.length ? true : undefined,
       create_principal: this.#options.createPrincipals ? undefined : false,
     };

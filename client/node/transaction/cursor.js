@@ -109,7 +109,10 @@ class RunningCursor {
     }
     cursor.close();
     // The handler would take an empty result for the end of the rows.
-    const error = new Error('pg-idempotency: this cursor was closed at the end of its request');
+    const error = new Error(
+      'pg-idempotency: this cursor was closed at the end of its request. If it has to outlive ' +
+        'the response, give the route the rule atomic: false.',
+    );
     /** @type {(rows: number, callback?: (error: Error) => void) => unknown} */
     cursor.read = (rows, callback) =>
       callback ? process.nextTick(callback, error) : Promise.reject(error);

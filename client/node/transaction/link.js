@@ -8,7 +8,9 @@ const { locksAfter } = require('../postgres/sql_text.js');
 
 /** @typedef {import('./connection.js').Loan} Loan */
 
-const OVER = 'pg-idempotency: the transaction of this request has ended';
+const OVER =
+  'pg-idempotency: the transaction of this request has ended. If the handler has to go on after ' +
+  'a failure or a timeout, give the route the rule atomic: false.';
 
 /**
  * Reads a member of the object behind a proxy.

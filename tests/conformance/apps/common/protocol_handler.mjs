@@ -1,4 +1,5 @@
 // The handler of the conformance services in Node. tests/conformance/protocol/README.md describes it.
+import { setTimeout as sleep } from 'node:timers/promises';
 import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
 
@@ -6,6 +7,15 @@ import { idempotency } from 'pg-idempotency';
 const original = new pg.Pool({ max: 5 });
 
 const LISTED = { temporaryStatuses: [410, 423, 503], replayCookies: ['basket', 'theme'] };
+const ANY_KEY = {
+  keyFormat: 'text',
+  atomic: false,
+  routes: {
+    '/any/own': { temporaryStatuses: [500] },
+    '/any/plain': { atomic: true },
+    '/any/steps': { atomic: true },
+  },
+};
 const OPTIONS = {
   plain: {},
   required: { routes: { 'POST /required': { keyRequired: true } } },
@@ -18,6 +28,9 @@ const OPTIONS = {
   listed: { routes: { '/listed': LISTED } },
   own: { routes: { '/own': { ...LISTED, atomic: false } } },
   own_secret: { atomic: false },
+  'any/own': ANY_KEY,
+  'any/plain': ANY_KEY,
+  'any/steps': ANY_KEY,
 };
 
 /**
@@ -31,6 +44,7 @@ export function routesWith(principal) {
   return Object.entries(OPTIONS).map(([name, options]) => ({
     name,
     path: `/${name}`,
+    hasSteps: name.endsWith('steps'),
     ...idempotency(original, {
       principal,
       guest,
@@ -101,6 +115,7 @@ const ACTIONS = {
   key: (text, { own }) => [own.key(text)],
   step: (text, { own }, inner) => own.step(text, inner),
   ignore: (text, place, inner) => inner().catch(ignore),
+  sleep: (text) => sleep(Number(text)),
   mark: (text, { own }) => own.markEffect(),
   beside: (text, { pool }) => pool.query(text).then(ignore),
   later: (text, { responded }, inner) => void responded.then(() => inner()).catch(ignore),
@@ -128,7 +143,7 @@ export async function runScript(route, { script, early, ...request }) {
   const pool = early ?? route.pool;
   const { actions, status, headers, body } = JSON.parse(script);
   if (name.endsWith('secret')) request.own.oneTimeSecret();
-  const rest = name === 'steps' ? actions.slice(leadingStatements(actions).length) : actions;
+  const rest = route.hasSteps ? actions.slice(leadingStatements(actions).length) : actions;
   const results = await runAll(rest, { ...request, pool, database: pool });
   return {
     status,

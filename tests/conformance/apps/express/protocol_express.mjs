@@ -41,7 +41,7 @@ for (const route of routesWith((req) => req.headers.user)) {
     await runBeforeSteps(route, req.headers.script);
     await inSteps(req, res, next);
   };
-  app.post(route.path, route.idempotent(route.name === 'steps' ? respondInSteps : respond));
+  app.post(route.path, route.idempotent(route.hasSteps ? respondInSteps : respond));
 }
 
 const server = app.listen(0, '127.0.0.1', () => {

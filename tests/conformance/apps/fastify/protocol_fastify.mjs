@@ -46,7 +46,7 @@ for (const route of routesWith((request) => request.headers.user)) {
   // Each route has other options, so it gets a scope of its own.
   await app.register(async (scope) => {
     await scope.register(route.fastify);
-    scope.post(route.path, route.name === 'steps' ? respondInSteps : respond);
+    scope.post(route.path, route.hasSteps ? respondInSteps : respond);
   });
 }
 

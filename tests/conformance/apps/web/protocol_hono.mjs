@@ -33,7 +33,7 @@ for (const route of routesWith((request) => request.headers.get('user'))) {
     await runBeforeSteps(route, c.req.header('script'));
     return inSteps(c);
   };
-  app.post(route.path, route.keyed(route.name === 'steps' ? respondInSteps : respond));
+  app.post(route.path, route.keyed(route.hasSteps ? respondInSteps : respond));
 }
 
 serve({ fetch: app.fetch, hostname: '127.0.0.1', port: 0 }, ({ port }) => {
