@@ -5,7 +5,13 @@ const { promisify } = require('node:util');
 const { warn } = require('./log.js');
 const { watchPool } = require('./own_commits/watch.js');
 const { current, isInside } = require('./transaction.js');
-const { ambient, isPool, originals, poolsWithMemory } = require('./transaction/pool.js');
+const {
+  ambient,
+  isPool,
+  originals,
+  poolsOfConnectedPrisma,
+  poolsWithMemory,
+} = require('./transaction/pool.js');
 
 /** @typedef {import('./own_commits/short_transactions.js').Pool} Pool */
 
@@ -62,6 +68,7 @@ function adoptPool(own) {
     own[name] = (/** @type {unknown[]} */ ...args) => choose()[name](...args);
   }
   originals.set(own, original); // the functions for ORMs take it too
+  if (poolsOfConnectedPrisma.has(own)) poolsOfConnectedPrisma.add(original);
   return original;
 }
 
@@ -121,7 +128,8 @@ function adopt(own) {
   if (!isKnex && !isPool(own)) {
     throw new TypeError(
       'pg-idempotency: protect() needs a pool of the package pg, or Knex with the client pg. ' +
-        'Pass the one that your handlers write through.',
+        'Pass the one that your handlers write through, which is db.$client in Drizzle. For ' +
+        'another driver, pass a new pg.Pool, set atomic to false, and await markEffect() first.',
     );
   }
   const owner = isKnex ? own.client : own;

@@ -17,6 +17,7 @@ const { current } = require('./transaction.js');
  * @param {Parameters<Middleware>} args
  */
 async function handle(shared, handler, [request, response, next]) {
+  request.originalUrl ??= request.url; // node:http has no router that would set it
   const { url, baseUrl, params } = request;
   const exchange = await Exchange.begin(shared, request);
   if (exchange.isLeftAlone) {

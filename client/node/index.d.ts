@@ -1,5 +1,5 @@
-// The header Idempotency-Key for Express, Fastify, NestJS, Next.js, Hono and others, and tools for
-// AI agents.
+// The header Idempotency-Key for Express, Fastify, NestJS, Next.js, Hono, Koa and others, and tools
+// for AI agents.
 
 /**
  * Protects the handlers of an application that has its pool already: app.use(protect(pool, options)).
@@ -28,7 +28,7 @@ export function current(): Idempotency | undefined;
 
 /** The ways to protect handlers. */
 export interface Wrappers {
-  /** Protects all that follows it in Express, such as a GraphQL server. That runs only once. */
+  /** Protects all that follows it in Express or node:http, such as GraphQL. That runs only once. */
   middleware(request: any, response: any, next: (error?: any) => void): void;
   /** Wraps a handler or a router of Express: app.use('/api/v1', idempotent(api)). */
   idempotent(
@@ -64,6 +64,16 @@ export interface Wrappers {
   inSteps<Handler extends (...args: any[]) => unknown>(handler: Handler): Handler;
   /** A plugin for Fastify. It works for the routes that you add after it. */
   fastify(instance: any): Promise<void>;
+  /**
+   * Protects all that follows it in Hono: app.use(hono). That runs only once, so a deadlock is a
+   * 503. The options get the Request and the context, and handlers find c.req.raw.idempotency.
+   */
+  hono(context: any, next: () => Promise<void>): Promise<void>;
+  /**
+   * Protects all that follows it in Koa: app.use(koa). That runs only once, so a deadlock is a 503.
+   * The options get the context in place of a request, and handlers find ctx.idempotency.
+   */
+  koa(context: any, next: () => Promise<unknown>): Promise<unknown>;
   /** An interceptor for NestJS on Express: app.useGlobalInterceptors(interceptor). */
   interceptor: { intercept(context: any, next: any): Promise<any> };
   /**
@@ -115,8 +125,8 @@ export function mikroOrmOptions<Own extends object = object>(
 ): Own & { driverOptions: object; schemaGenerator: { ignoreSchema: string[] } };
 
 /**
- * Keeps Prisma from joining the reads of several requests, and returns it. Its adapter has to use
- * the pool that idempotency() has returned.
+ * Keeps Prisma from joining the reads of several requests, and returns it. Pass the pool of its
+ * adapter: the one that you give to protect(), before or after this call, or that of idempotency().
  */
 export function connectPrisma<Prisma extends object>(prisma: Prisma, pool: object): Prisma;
 

@@ -8,6 +8,8 @@ const { fastifyPlugin } = require('./fastify.js');
 const { pathOf } = require('./fingerprint.js');
 const { formPages, idempotencyField } = require('./http/form.js');
 const { install } = require('./install.js');
+const { honoMiddleware } = require('./internal/hono.js');
+const { koaMiddleware } = require('./internal/koa.js');
 const { printable, warn } = require('./log.js');
 const { nestInterceptor } = require('./nest.js');
 const {
@@ -131,6 +133,9 @@ function wrappersOf(pool, given, { asksWithoutKey }) {
     ),
     idempotentTool: toolWrapper(shared),
     fastify: fastifyPlugin(shared),
+    // Their next() cannot run twice.
+    hono: honoMiddleware(webWrapper(overriding({ singleAttempt: true }))),
+    koa: koaMiddleware(overriding({ singleAttempt: true })),
     interceptor: nestInterceptor(shared),
     drain: () => shared.running.drain(),
   };

@@ -2,7 +2,12 @@
 // ORMs that need more than a pool. These functions give them ours, and keep their own setup.
 const { promisify } = require('node:util');
 const { member } = require('./transaction/link.js');
-const { originalOf, poolsOfConnectedPrisma, poolsWithMemory } = require('./transaction/pool.js');
+const {
+  isUnclaimed,
+  originalOf,
+  poolsOfConnectedPrisma,
+  poolsWithMemory,
+} = require('./transaction/pool.js');
 
 /** @typedef {import('pg').Pool} Pool */
 /** @typedef {import('pg').PoolClient} Client */
@@ -177,7 +182,8 @@ function connectPrisma(db, pool) {
   const loader = db?._requestHandler?.dataloader?.options;
   if (typeof loader?.batchBy !== 'function')
     throw new TypeError('pg-idempotency: connectPrisma() needs a PrismaClient of version 7.');
-  poolsOfConnectedPrisma.add(originalOf(pool));
+  // protect() may get this pool later.
+  poolsOfConnectedPrisma.add(isUnclaimed(pool) ? pool : originalOf(pool));
   const { batchBy } = loader;
   loader.batchBy = (/** @type {any} */ query) => (query.transaction ? batchBy(query) : undefined);
   return db;

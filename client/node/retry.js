@@ -96,5 +96,5 @@ module.exports = {
   decideOn,
   isSqlstate,
   pauseAfter,
-  sqlstateOf, // only because version 1.3 exported it
+  sqlstateOf,
 };

@@ -5,6 +5,8 @@ const { Exchange, isProtected, isWrite } = require('./exchange.js');
 const { BODY_MAX, STREAM_PATIENCE, isTimeoutResult, whenAborted } = require('./http/held.js');
 const { recordStream } = require('./http/recorded.js');
 const { RequestBody, likeExpress, requestOf } = require('./http/web_request.js');
+const { withAskedArguments } = require('./internal/asked.js');
+const { replaceResponse } = require('./internal/hono.js');
 const { printable, warn } = require('./log.js');
 const { current } = require('./transaction.js');
 
@@ -12,14 +14,6 @@ const { current } = require('./transaction.js');
 /** @typedef {import('./http/messages.js').Response} Given */
 /** @typedef {import('./steps.js').AnyHandler} AnyHandler */
 
-const CALLBACKS = /** @type {const} */ ([
-  'action',
-  'correlationId',
-  'guest',
-  'location',
-  'principal',
-  'tenant',
-]);
 const FORM_WAS_READ =
   'got a form that was read before keyed(), so a key in its hidden field has no effect. ' +
   'Read that of request.clone() there.';
@@ -283,13 +277,7 @@ async function handle(shared, { request, body, first, call }) {
  */
 function webWrapper(shared) {
   // The functions of the application get its own Request, and the first argument of its handler.
-  const options = { ...shared.options };
-  for (const name of CALLBACKS) {
-    /** @type {AnyHandler} */
-    const ask = ({ asked }) => Reflect.apply(shared.options[name], shared.options, asked);
-    options[name] = ask;
-  }
-  const own = { ...shared, options };
+  const own = withAskedArguments(shared);
 
   return (handler) =>
     /** @this {unknown} */
@@ -304,7 +292,13 @@ function webWrapper(shared) {
       const call = async () => handler.apply(this, args);
       if (isProtected() || !isWrite(request)) return call();
       const body = new RequestBody(request, first.req);
-      return handle(own, { request, body, first, call }).finally(() => body.close());
+      const response = await handle(own, { request, body, first, call }).finally(() =>
+        body.close(),
+      );
+      // After next(), Hono would send the response in its context, whose body we have read.
+      if (first.finalized && isResponse(response) && response !== first.res)
+        replaceResponse(first, response);
+      return response;
     };
 }
 

@@ -81,7 +81,8 @@ PARTS = {
         (".js",),
         node_imports,
         {
-            "adapters": "index express fastify nest web tool mcp orms adopt install command renamed",
+            "adapters": "index express fastify nest web tool mcp orms adopt install command renamed"
+            " internal/asked internal/hono internal/koa",
             "exchange": "exchange exchange/* steps store",
             "http": "http/*",
             "transaction": "transaction transaction/*",

@@ -54,12 +54,12 @@ export type Request = NodeRequest & {
   file?: unknown;
   files?: object;
 
-  // Fastify
+  // Fastify and Koa
   raw?: NodeRequest;
 
   // keyed()
   isWeb?: boolean;
-  /** The arguments for the options: the Request, and the first argument of the handler. */
+  /** The arguments for the options: the Request and the handler's first one, or Koa's context. */
   asked?: [globalThis.Request, { locals?: unknown; var?: unknown }];
 };
 

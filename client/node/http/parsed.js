@@ -58,18 +58,19 @@ function jsonOf(value) {
   }
 }
 
-/** @param {any} file a Buffer, or a file of multer or of @fastify/multipart */
+/** @param {any} file a Buffer, or a file of multer, formidable or @fastify/multipart */
 async function computeHash(file) {
   const hash = createHash('sha256');
   const content = Buffer.isBuffer(file) ? file : (file.buffer ?? (await file.toBuffer?.()));
   if (content) return hash.update(content).digest('hex');
-  if (!file.path) {
+  const path = file.path ?? file.filepath;
+  if (!path) {
     throw unsupportedBody(
       'the files of this upload are kept somewhere else, so nobody can tell them apart. ' +
         'Store them in the handler, or upload them without a key.',
     );
   }
-  for await (const chunk of createReadStream(file.path)) hash.update(chunk);
+  for await (const chunk of createReadStream(path)) hash.update(chunk);
   return hash.digest('hex');
 }
 
@@ -86,6 +87,19 @@ function hashOfFile(file) {
  */
 function filesOfMulter({ file, files }) {
   return [file, ...Object.values(files ?? {}).flat()].filter(Boolean);
+}
+
+/** @param {any} file */
+const isFileOfFormidable = (file) => typeof file?.filepath === 'string' && !file.path;
+
+/**
+ * Such a file does not know the name of its field. A file input that was left empty does not count.
+ * @param {Request} request
+ */
+function filesOfFormidable({ files }) {
+  return Object.entries(files ?? {})
+    .flatMap(([name, some]) => [some].flat().map((file) => ({ name, file })))
+    .filter(({ file }) => isFileOfFormidable(file) && (file.originalFilename || file.size > 0));
 }
 
 /**
@@ -162,10 +176,15 @@ async function parsedForm(request, isMultipart) {
   }
   // @fastify/multipart has functions of the same names.
   for (const file of filesOfMulter(request).filter((one) => typeof one === 'object')) {
+    if (isFileOfFormidable(file)) continue;
     const [name, fileName] = [file.fieldname, file.originalname ?? file.name].map((text) =>
       bytesInMulter(text ?? ''),
     );
     form.files.push({ name, fileName, sha256: await hashOfFile(file) });
+  }
+  for (const { name, file } of filesOfFormidable(request)) {
+    const fileName = bytesOf(file.originalFilename ?? '');
+    form.files.push({ name: bytesOf(name), fileName, sha256: await hashOfFile(file) });
   }
   return form;
 }

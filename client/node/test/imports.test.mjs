@@ -67,6 +67,13 @@ for (const { source, folder, prefix } of installations) {
     assert.equal(require.resolve(`${prefix}/command`), join(installed, 'command.js'));
   });
 
+  test(`from ${source}, the files in internal/ cannot be imported`, () => {
+    for (const file of readdirSync(join(installed, 'internal'))) {
+      const code = 'ERR_PACKAGE_PATH_NOT_EXPORTED';
+      assert.throws(() => require(`${prefix}/internal/${file}`), { code });
+    }
+  });
+
   test(`from ${source}, TypeScript finds the types under each moduleResolution`, () => {
     for (const [name, [moduleResolution, kind]] of Object.entries(resolutions)) {
       for (const path of [...mainPaths, `${prefix}/index`, `${prefix}/index.js`]) {

@@ -22,6 +22,8 @@ const PRISMA_CHECKS = 100;
 
 /** @type {WeakMap<Pool, Pool>} */
 const originals = new WeakMap();
+/** @type {WeakSet<Pool>} An ORM that used one of these would write outside of the transaction. */
+const poolsBehindProxy = new WeakSet();
 
 /** @type {WeakSet<Pool>} Their ORM remembers what it has saved, and a rollback does not tell it. */
 const poolsWithMemory = new WeakSet();
@@ -113,7 +115,7 @@ function prismaDetector(pool) {
     checksLeft = 0;
     process.emitWarning(
       'Prisma can run reads of several requests in the transaction of one of them. ' +
-        'Pass its client to connectPrisma().',
+        'Call connectPrisma(prisma, pool) with the pool of its adapter.',
     );
   };
 }
@@ -167,6 +169,7 @@ function ambient(pool) {
     },
   });
   originals.set(proxy, pool);
+  poolsBehindProxy.add(pool);
   return proxy;
 }
 
@@ -177,14 +180,23 @@ function ambient(pool) {
 function originalOf(pool) {
   const original = originals.get(pool);
   if (original) return original;
-  throw new TypeError('pg-idempotency: give your ORM the pool that idempotency() returns.');
+  throw new TypeError(
+    'pg-idempotency: call protect(pool) first, or give your ORM the pool that idempotency() returns.',
+  );
 }
+
+/**
+ * Whether it is a pool that neither protect() nor idempotency() has got so far.
+ * @param {Pool} pool
+ */
+const isUnclaimed = (pool) => isPool(pool) && !originals.has(pool) && !poolsBehindProxy.has(pool);
 
 module.exports = {
   ambient,
   checkPool,
   databaseOf,
   isPool,
+  isUnclaimed,
   originalOf,
   originals,
   poolsOfConnectedPrisma,

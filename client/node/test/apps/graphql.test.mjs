@@ -19,7 +19,7 @@ after(() => Promise.all(toClose.map((close) => close())));
 
 async function serve({ routes, hasMiddleware, first = () => {} } = {}) {
   const original = new pg.Pool();
-  const { pool, middleware, interceptor } = idempotency(original, { principal: () => principal, routes, transactionWithoutKey: true, onEvent() {} });
+  const { pool, middleware, interceptor } = idempotency(original, { principal: () => principal, routes, atomic: true, transactionWithoutKey: true, onEvent() {} });
   const name = randomUUID();
   class Orders {
     count() {

@@ -2,8 +2,8 @@
 # Runs the conformance program against the Node package. Prints a line per test.
 # Called by tests/run.sh and client/node/test/versions.sh.
 #
-#   protocol.sh                                  Express, Fastify and Hono, with the extension
-#   protocol.sh express|fastify|hono [TEST...]   one of them
+#   protocol.sh                                  all services, with the extension
+#   protocol.sh SERVICE [TEST...]                express, fastify, hono, hono_middleware or koa
 #
 # INSTALLATION=portable uses the SQL-only installation. NODE_PACKAGES names other versions to install.
 # MONITORING=sentry|opentelemetry|sqlcommenter runs the services beside that library, and
@@ -15,14 +15,20 @@ export PYTHONPATH=tests/vectors PYTHONDONTWRITEBYTECODE=1
 # The package has no options for these.
 without=older_fingerprints,has_effect,resource_id
 with=own_commits,temporary_statuses,replay_cookies,side_work,late_work,roles,early_connection
+with+=,key_format,idle_timeout
 declare -A services=(
   [express]=express/protocol_express.mjs
   [fastify]=fastify/protocol_fastify.mjs
   [hono]=web/protocol_hono.mjs
+  [hono_middleware]=web/protocol_hono.mjs
+  [koa]=koa/protocol_koa.mjs
 )
 
 conforms() { # FRAMEWORK [TEST...]
-  start_http_server env PGHOST=127.0.0.1 PGPORT="$port" PGUSER=service PGDATABASE=test \
+  local without=$without
+  # Their next() cannot run twice.
+  case $1 in hono_middleware | koa) without+=,second_attempt ;; esac
+  start_http_server env SERVICE="$1" PGHOST=127.0.0.1 PGPORT="$port" PGUSER=service PGDATABASE=test \
     node "${preload[@]}" "$work/apps/${services[$1]}"
   "$here/check.py" "$url" dbname=test --with "$with" --without "$without" "${@:2}" |
     sed -E "s/^(not )?ok /&$1: /" ||
@@ -52,5 +58,5 @@ start_protocol_server test "${INSTALLATION:-extension}"
 if [ $# != 0 ]; then
   conforms "$@"
 else
-  for framework in express fastify hono; do conforms "$framework"; done
+  for framework in express fastify hono hono_middleware koa; do conforms "$framework"; done
 fi

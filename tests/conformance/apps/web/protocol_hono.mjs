@@ -1,4 +1,5 @@
-// The conformance service on keyed() and Hono. ../express/protocol.sh starts it.
+// The conformance service on Hono, with keyed() or with the middleware.
+// ../express/protocol.sh starts it.
 import { once } from 'node:events';
 import { serve } from '@hono/node-server';
 import { Hono } from 'hono';
@@ -33,7 +34,9 @@ for (const route of routesWith((request) => request.headers.get('user'))) {
     await runBeforeSteps(route, c.req.header('script'));
     return inSteps(c);
   };
-  app.post(route.path, route.keyed(route.hasSteps ? respondInSteps : respond));
+  const handler = route.hasSteps ? respondInSteps : respond;
+  if (process.env.SERVICE === 'hono_middleware') app.post(route.path, route.hono, handler);
+  else app.post(route.path, route.keyed(handler));
 }
 
 serve({ fetch: app.fetch, hostname: '127.0.0.1', port: 0 }, ({ port }) => {

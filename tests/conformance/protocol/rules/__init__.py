@@ -10,7 +10,8 @@ RouteTest = Callable[[Trial, str], None]
 # A library can lack these. README.md says what each one means.
 FEATURES = """catch causes command_tags correlation_id create_principal derived_keys form_keys
     guests has_effect hooks ignored_fields location older_fingerprints optional_key proxy queries
-    required_key resource_id secrets sessions steps tenant transactions ttl uploads""".split()
+    required_key resource_id second_attempt secrets sessions steps tenant transactions ttl
+    uploads""".split()
 # These came with versions 1.4 and 1.5. A service that was written before does not offer them.
 FEATURES_ON_REQUEST = """early_connection early_transaction idle_timeout key_format late_work
     own_commits replay_cookies roles side_work temporary_statuses""".split()

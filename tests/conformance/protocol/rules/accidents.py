@@ -9,14 +9,14 @@ from trial import expect, expect_fresh, expect_problem, expect_replay, new_key
 LOSE_FIRST_REPLY = sql(in_attempts(1, notice(LOSE_REPLY)))
 
 
-@rule()
+@rule("second_attempt")
 def killed_session_runs_again(t: Trial) -> None:
     expect_fresh(t.post(script(write(), sql(in_attempts(1, KILL_SESSION)))))
     t.expect_effects("order")
     t.expect_attempts(2)
 
 
-@rule()
+@rule("second_attempt")
 def session_killed_during_commit_runs_again(t: Trial) -> None:
     expect_fresh(t.post(script(write(), at_commit(in_attempts(1, KILL_SESSION)))))
     t.expect_effects("order")
@@ -49,7 +49,7 @@ def secret_is_shown_after_a_lost_reply_to_commit(t: Trial) -> None:
     expect((response.status, response.body), (201, b'["T"]'), "response")
 
 
-@rule()
+@rule("second_attempt")
 def victim_of_a_deadlock_runs_again(t: Trial) -> None:
     left, right = (sql(f"SELECT pg_advisory_xact_lock({number})") for number in (1, 2))
     with t.closed_gate():

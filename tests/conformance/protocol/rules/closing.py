@@ -126,7 +126,7 @@ def success_after_a_caught_error_never_lacks_its_write(t: Trial) -> None:
         t.expect_nothing_committed()
 
 
-@rule("catch")
+@rule("catch", "second_attempt")
 def conflict_behind_an_error_response_runs_again(t: Trial) -> None:
     post_twice(t, script(action("catch", in_attempts(1, failure("40P01"))), status=409), 409)
     t.expect_attempts(2)
@@ -138,7 +138,7 @@ def error_response_after_a_timeout_is_not_stored(t: Trial) -> None:
     t.expect_nothing_committed()
 
 
-@rule("catch")
+@rule("catch", "second_attempt")
 def again_counts_as_an_attempt(t: Trial) -> None:
     handler = script(action("catch", in_attempts(ALWAYS, failure("40001"))), status=409)
     expect_fresh(t.post(handler), 503)

@@ -12,6 +12,8 @@ DECISIONS = Path(__file__).resolve().parents[3] / "vectors" / "decisions.json"
 
 def add_decision(name: str, sqlstate: str | None, attempts: int, status: int) -> None:
     needs = [] if sqlstate else ["proxy"]
+    if attempts > 1:
+        needs.append("second_attempt")
     statement = failure(sqlstate) if sqlstate else f"SELECT '{FORBIDDEN.decode()}'"
 
     @rule(*needs, name="decision_" + name.replace(" ", "_").replace("-", "_"))
@@ -27,20 +29,20 @@ for decision in json.loads(DECISIONS.read_text())["decisions"]:
     add_decision(decision["name"], decision["sqlstate"], decision["attempts"], decision["status"])
 
 
-@rule()
+@rule("second_attempt")
 def fourth_attempt_can_succeed(t: Trial) -> None:
     expect_fresh(t.post(script(write(), sql(in_attempts(3, failure("40001"))))))
     t.expect_effects("order")
 
 
-@rule()
+@rule("second_attempt")
 def conflict_during_commit_runs_again(t: Trial) -> None:
     expect_fresh(t.post(script(write(), at_commit(in_attempts(1, failure("40001"))))))
     t.expect_effects("order")
     t.expect_attempts(2)
 
 
-@rule()
+@rule("second_attempt")
 def new_attempt_gets_the_request_as_it_was_sent(t: Trial) -> None:
     handler = script(action("take", "sku"), sql(in_attempts(1, failure("40001"))))
     response = t.post(handler, body=b'{"sku": "A"}')
@@ -54,7 +56,7 @@ def message_of_an_error_does_not_count(t: Trial) -> None:
     t.expect_attempts(1)
 
 
-@rule("causes")
+@rule("causes", "second_attempt")
 def wrapped_conflict_runs_again(t: Trial) -> None:
     expect_fresh(t.post(script(write(), action("wrap", in_attempts(1, failure("40P01"))))))
     t.expect_effects("order")

@@ -134,7 +134,7 @@ def new_user_does_not_wait_for_the_first_request(t: Trial) -> None:
     expect_fresh(first.response())
 
 
-@rule()
+@rule("second_attempt")
 def adding_a_principal_is_not_an_attempt(t: Trial) -> None:
     handler = script(sql(in_attempts(3, failure("40001"))), write())
     expect_fresh(t.post(handler, user=str(uuid.uuid4())))

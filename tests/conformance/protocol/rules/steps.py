@@ -50,7 +50,7 @@ def failed_step_is_rolled_back_and_runs_again(t: Trial) -> None:
     t.expect_effects("reserve", "charge")
 
 
-@rule("steps")
+@rule("steps", "second_attempt")
 def step_runs_again_after_a_conflict(t: Trial) -> None:
     conflict = sql(in_attempts(1, failure("40001")))
     expect_fresh(t.post(script(RESERVE, step("charge", write("charge"), conflict)), "/steps"))

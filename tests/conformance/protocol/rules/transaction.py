@@ -100,7 +100,7 @@ def hook_runs_after_the_commit(t: Trial) -> None:
     t.expect_effects_after_hooks("order", "hook")
 
 
-@rule("hooks")
+@rule("hooks", "second_attempt")
 def hook_runs_once_after_a_conflict_and_a_retry(t: Trial) -> None:
     handler = script(hook(), write(), sql(in_attempts(1, failure("40001"))))
     first = t.post(handler)

@@ -1,0 +1,76 @@
+'use strict';
+// Hono: protects all that follows a middleware. Hono keeps one response in its context, with the
+// headers of all middleware. Those of earlier middleware belong to each request, so they are not
+// stored, and a replay gets the current ones.
+const { decide, sqlstateOf } = require('../retry.js');
+
+/** @typedef {[name: string, value: string][]} Pairs */
+/** @typedef {import('../steps.js').AnyHandler} AnyHandler */
+
+/** @type {(pairs: Pairs, pair: Pairs[number]) => boolean} */
+const includes = (pairs, [name, value]) => pairs.some((one) => one[0] === name && one[1] === value);
+
+/**
+ * Hono would mix the headers of its last response into the new one.
+ * @param {any} context
+ * @param {Response} response
+ */
+function replaceResponse(context, response) {
+  context.res = undefined;
+  context.res = response;
+}
+
+/**
+ * @param {Response} response
+ * @param {Pairs} earlier
+ */
+function withoutEarlier({ body, status, statusText, headers }, earlier) {
+  const added = [...headers].filter((pair) => !includes(earlier, pair));
+  return new Response(body, { status, statusText, headers: added });
+}
+
+/**
+ * The headers of the handler win. Its cookies come last, so that they win in a browser too.
+ * @param {Headers} headers
+ * @param {Pairs} earlier
+ */
+function addEarlier(headers, earlier) {
+  const kept = earlier.filter(([name]) => name === 'set-cookie' || !headers.has(name));
+  const cookies = [...headers].filter(([name]) => name === 'set-cookie');
+  headers.delete('set-cookie');
+  for (const [name, value] of [...kept, ...cookies]) headers.append(name, value);
+}
+
+/**
+ * @param {(handler: AnyHandler) => AnyHandler} keyed whose rules allow a single attempt
+ * @returns {(context: any, next: () => Promise<void>) => Promise<void>}
+ */
+const honoMiddleware = (keyed) => async (context, next) => {
+  /** @type {Pairs} */
+  const earlier = [...context.newResponse(null).headers];
+  let isLeftAlone = false;
+
+  const runRest = async () => {
+    isLeftAlone = !context.req.raw.idempotency?.attempt;
+    await next();
+    const { res, error } = context;
+    if (isLeftAlone) return res;
+    // Hono has called its error handler already. Its page or redirect must not commit, and a
+    // temporary error of the database has to become a 503.
+    if (error && (res.status < 400 || decide(sqlstateOf(error)) !== 'fail')) throw error;
+    return withoutEarlier(res, earlier);
+  };
+
+  try {
+    const response = await keyed(runRest)(context);
+    if (isLeftAlone) return;
+    addEarlier(response.headers, earlier);
+    replaceResponse(context, response);
+  } catch (error) {
+    // The response of the error handler must not get the cookies of work that was rolled back.
+    if (!isLeftAlone) replaceResponse(context, new Response(null, { headers: earlier }));
+    throw error;
+  }
+};
+
+module.exports = { honoMiddleware, replaceResponse };

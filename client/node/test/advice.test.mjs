@@ -1,0 +1,136 @@
+// What the package tells the operator: at the start, and when a route needs another option or rule.
+import assert from 'node:assert/strict';
+import { spawnSync } from 'node:child_process';
+import { once } from 'node:events';
+import { test } from 'node:test';
+import express from 'express';
+import { connectPrisma, idempotency, protect } from 'pg-idempotency';
+import { fetchFrom } from './entries.mjs';
+import { newPool, service } from './own_commits.mjs';
+import { insert, newKey, principal } from './support.mjs';
+
+const warnings = [];
+process.removeAllListeners('warning').on('warning', ({ message }) => warnings.push(message));
+
+/** Resolves with the warnings that have come since the last call. */
+async function newWarnings() {
+  await new Promise(setImmediate);
+  return warnings.splice(0);
+}
+
+async function assertOneWarning(pattern) {
+  const found = await newWarnings();
+  assert.equal(found.length, 1, found.join('\n'));
+  assert.match(found[0], pattern);
+}
+
+/** Each warning comes once per route, so each test has a route of its own. */
+const serviceOf = (t, handler, options) => service(handler, { action: () => t.name, ...options });
+
+for (const way of ['protect', 'idempotency']) {
+  test(`${way}() warns once at the start until the option atomic is set`, () => {
+    const counts = [undefined, true, false].map((atomic) => {
+      const options = `{ principal: () => 1, transactionWithoutKey: false, atomic: ${atomic} }`;
+      const start = `require('pg-idempotency').${way}(new (require('pg').Pool)(), ${options});`;
+      const cwd = new URL('.', import.meta.url);
+      const { stderr } = spawnSync(process.execPath, ['--eval', start + start], { cwd });
+      return String(stderr).match(/failed logins.*atomic to false.*atomic: true/g)?.length ?? 0;
+    });
+    assert.deepEqual(counts, [1, 0, 0]);
+  });
+}
+
+test('an unknown keyFormat is refused at the start', () => {
+  assert.throws(() => service(() => {}, { keyFormat: 'uuidv4' }), /'uuidv7', 'uuid' or 'text'/);
+});
+
+test('a key of another format names keyFormat once', async (t) => {
+  const { send } = serviceOf(t, () => {});
+  for (const key of ['first', 'second'])
+    assert.equal(await send({ 'Idempotency-Key': key }), '400 validation_failed');
+  await assertOneWarning(/option keyFormat to 'text'/);
+});
+
+test('a key that no format accepts names no option', async (t) => {
+  const { send } = serviceOf(t, () => {}, { keyFormat: 'text' });
+  assert.equal(await send({ 'Idempotency-Key': 'k'.repeat(256) }), '400 validation_failed');
+  assert.deepEqual(await newWarnings(), []);
+});
+
+for (const atomic of [true, false]) {
+  test(`a database that does not know keyFormat has to be updated (atomic: ${atomic})`, async (t) => {
+    // The server refuses this member in the way in which 1.4 refuses key_format.
+    const stringify = JSON.stringify;
+    t.mock.method(JSON, 'stringify', (value) =>
+      stringify(value?.key_format ? { ...value, from_the_future: true } : value),
+    );
+    const { send, errors } = serviceOf(t, () => {}, { keyFormat: 'text', atomic });
+    assert.equal(await send(), '500');
+    assert.match(errors[0].message, /older than this package.*npx pg-idempotency install/);
+  });
+}
+
+test('an unknown outcome names both remedies once', async (t) => {
+  const { send } = serviceOf(t, ({ write }) => write().then(() => 500));
+  const unknown = '409 outcome_unknown';
+  assert.deepEqual([await send(), await send(), await send()], ['500', unknown, unknown]);
+  await assertOneWarning(/atomic: true.*temporaryStatuses: \[500\]/);
+});
+
+test('a temporary 500 also covers an exception that ends in a redirect', async () => {
+  const pool = newPool();
+  const routes = { '/': { temporaryStatuses: [500] } };
+  const { idempotent } = protect(pool, { principal: () => principal, atomic: false, routes });
+  const fail = () => insert(pool, 'address').then(() => Promise.reject(new Error('sold out')));
+  const app = express().post('/', idempotent(fail));
+  app.use((error, req, res, next) => (res.headersSent ? next(error) : res.redirect(303, '/sorry')));
+  const server = app.listen(0, '127.0.0.1');
+  await once(server, 'listening');
+  const init = { method: 'POST', headers: { 'Idempotency-Key': newKey() }, redirect: 'manual' };
+  const request = fetchFrom(server);
+  const [first, retry] = [await request(init, '/'), await request(init, '/')];
+  assert.deepEqual([first.status, retry.status], [303, 303]);
+  assert.equal(retry.headers.has('idempotent-replay'), false);
+});
+
+test('a success without a watched statement names markEffect() once', async (t) => {
+  const other = newPool();
+  const { send } = serviceOf(t, ({ write }) => write(other));
+  for (const key of [newKey(), newKey()]) await send({ 'Idempotency-Key': key });
+  await assertOneWarning(/no statement on a pool that this package watches.*markEffect\(\)/);
+});
+
+const HARMLESS = {
+  'a read': ({ pool }) => pool.query('SELECT 1'),
+  'markEffect()': ({ markEffect }) => markEffect(),
+  'an error response': () => 422,
+  'a page with a form': () => new Response('<form>', { headers: { 'Content-Type': 'text/html' } }),
+};
+for (const [name, handler] of Object.entries(HARMLESS)) {
+  test(`with own commits, ${name} causes no warning`, async (t) => {
+    await serviceOf(t, handler).send();
+    assert.deepEqual(await newWarnings(), []);
+  });
+}
+
+test('a handler that waits for its own lock gets a 503, and the log says why', async (t) => {
+  const other = newPool();
+  const pool = newPool({ options: '-c idempotency.idle_timeout=1s' });
+  const lock = 'SELECT pg_advisory_xact_lock(84)';
+  const handler = () => pool.query(lock).then(() => other.query(lock));
+  const { send, runs } = serviceOf(t, handler, { pool, atomic: true });
+  assert.deepEqual([await send(), runs()], ['503 service_unavailable', 1]);
+  await assertOneWarning(/its own lock.*idempotency\.idle_timeout.*atomic: false/);
+});
+
+test('connectPrisma() takes a pool before protect(), but not the one behind idempotency()', () => {
+  const prisma = { _requestHandler: { dataloader: { options: { batchBy() {} } } } };
+  const pool = newPool();
+  assert.equal(connectPrisma(prisma, pool), prisma);
+  idempotency(pool, { principal: () => principal, atomic: false });
+  assert.throws(() => connectPrisma(prisma, pool), /the pool that idempotency\(\) returns/);
+});
+
+test('protect() says where Drizzle keeps its pool', () => {
+  assert.throws(() => protect({ $client: newPool() }, { principal: () => 1 }), /db\.\$client/);
+});

@@ -1,0 +1,62 @@
+// The conformance service on Koa, whose uploads formidable parses. ../express/protocol.sh starts it.
+import { once } from 'node:events';
+import { rm } from 'node:fs/promises';
+import Koa from 'koa';
+import { koaBody } from 'koa-body';
+import {
+  groupHeaders,
+  prepareEarly,
+  routesWith,
+  runBeforeSteps,
+  runScript,
+} from '../common/protocol_handler.mjs';
+
+const app = new Koa();
+app.silent = true;
+app.use(
+  koaBody({
+    jsonStrict: false,
+    text: false,
+    multipart: true,
+    formidable: { allowEmptyFiles: true, minFileSize: 0 },
+  }),
+);
+app.use(async (ctx, next) => {
+  ctx.state.early = await prepareEarly(ctx.headers.prepare, ctx.res);
+  try {
+    await next();
+  } finally {
+    for (const file of Object.values(ctx.request.files ?? {}).flat()) await rm(file.filepath);
+  }
+});
+
+for (const route of routesWith((ctx) => ctx.headers.user)) {
+  const respond = async (ctx) => {
+    const request = {
+      script: ctx.headers.script,
+      own: ctx.idempotency,
+      json: () => ctx.request.body,
+      responded: once(ctx.res, 'close'),
+      early: ctx.state.early,
+    };
+    const { status, headers, body } = await runScript(route, request);
+    ctx.status = status;
+    ctx.set(groupHeaders(headers));
+    const hasType = ctx.response.has('Content-Type');
+    ctx.body = body;
+    if (!hasType) ctx.remove('Content-Type'); // Koa has added one for the body
+    // Node changes the bytes of a file name, unless the head is written before the body.
+    if (ctx.response.has('Content-Disposition')) ctx.res.writeHead(status);
+  };
+  const inSteps = route.inSteps(respond);
+  const respondInSteps = async (ctx) => {
+    await runBeforeSteps(route, ctx.headers.script);
+    await inSteps(ctx);
+  };
+  const handler = route.hasSteps ? respondInSteps : respond;
+  app.use((ctx, next) => (ctx.path === route.path ? route.koa(ctx, () => handler(ctx)) : next()));
+}
+
+const server = app.listen(0, '127.0.0.1', () => {
+  console.log(`listening on http://127.0.0.1:${server.address().port}`);
+});
