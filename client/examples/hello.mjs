@@ -11,7 +11,13 @@ function authenticate(req, res, next) {
 }
 
 const app = express().use(express.json(), authenticate);
-app.use(protect(pool, { principal: (req) => req.user?.id }));
+const options = {
+  principal: (req) => req.user?.id,
+  keyFormat: 'text', // accept any key
+  atomic: false, // handlers keep their own commits
+  routes: { 'POST /orders': { atomic: true } }, // this one commits with its key
+};
+app.use(protect(pool, options));
 
 app.post('/orders', async (req, res) => {
   const { sku, quantity } = req.body;

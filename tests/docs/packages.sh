@@ -47,7 +47,7 @@ checks_installation() { # DATABASE COMMAND
 rolls_out_one_route() {
   {
     block "$guide" 'exclude: false' &&
-      sed "s|principal: .*id }|routes, &|; s|'/orders'|['/orders', '/returns']|" "$terminal/shop/hello.mjs"
+      sed "s|^  routes: .*|  routes,|; s|'/orders'|['/orders', '/returns']|" "$terminal/shop/hello.mjs"
   } >"$terminal/shop/gradual.mjs" && end_service && start_service 'node gradual.mjs' &&
     responses_are '201 201true' "${uuid7/c001/c002}" && responses_are '201 201' "${uuid7/c001/c003}" /returns
 }
