@@ -126,7 +126,7 @@ export async function serveIn(entry, handler, options, { hook = () => {}, poolOp
   toClose.push(() => original.end());
   const errors = [];
   const onEvent = ({ event, error }) => event === 'failed' && errors.push(error.message);
-  const made = idempotency(original, { principal: () => principal, onEvent, transactionWithoutKey: true, ...options });
+  const made = idempotency(original, { principal: () => principal, onEvent, atomic: true, transactionWithoutKey: true, ...options });
   const run = async (own) => ({
     status: 201,
     headers: {},

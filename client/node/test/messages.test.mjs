@@ -14,7 +14,7 @@ import { closeServer, insert, newKey, principal, serve, sqlRow } from './support
 
 /** Serves a route of Express, and returns a function that sends a keyed request to a path. */
 async function serveRoute(t, route, handler, options) {
-  const made = idempotency(new pg.Pool(), { principal: () => principal, transactionWithoutKey: true, ...options });
+  const made = idempotency(new pg.Pool(), { principal: () => principal, atomic: true, transactionWithoutKey: true, ...options });
   const app = express().use(made.idempotent(express.Router().post(route, handler)));
   const server = app.listen(0, '127.0.0.1');
   t.after(() => {
@@ -54,7 +54,7 @@ test('a warning comes once per route, not once per path', async (t) => {
 
 test('paths that a client makes up cause a limited number of warnings', async (t) => {
   const warnings = collectWarnings(t);
-  const { keyed } = idempotency(new pg.Pool(), { principal: () => undefined, transactionWithoutKey: true });
+  const { keyed } = idempotency(new pg.Pool(), { principal: () => undefined, atomic: true, transactionWithoutKey: true });
   const POST = keyed(async () => new Response());
   const headers = { 'Idempotency-Key': newKey() };
   const send = (path) => POST(new Request(`http://shop.test/${path}`, { method: 'POST', headers }));
@@ -81,7 +81,7 @@ test('a path in the log is no format string, and cannot begin a line', async (t)
 
 test('the header X-Idempotency-Key causes a warning', async (t) => {
   const warnings = collectWarnings(t);
-  const { keyed } = idempotency(new pg.Pool(), { principal: () => principal });
+  const { keyed } = idempotency(new pg.Pool(), { principal: () => principal, atomic: true, transactionWithoutKey: true });
   const init = { method: 'POST', headers: { 'X-Idempotency-Key': newKey() } };
   await keyed(async () => new Response())(new Request('http://shop.test/orders', init));
   assert.match(warnings.join(), /POST \/orders got the header X-Idempotency-Key.*Send Idem/);
@@ -144,7 +144,7 @@ for (const [kind, statements] of Object.entries(databases)) {
 
 test('after the error handler, a warning names the route with its mount path', async (t) => {
   const warnings = collectWarnings(t);
-  const { pool, idempotent } = idempotency(new pg.Pool(), { principal: () => principal, transactionWithoutKey: true });
+  const { pool, idempotent } = idempotency(new pg.Pool(), { principal: () => principal, atomic: true, transactionWithoutKey: true });
   const fail = async () => {
     await insert(pool, 'undone');
     throw new Error('failed');

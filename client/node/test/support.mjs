@@ -38,7 +38,7 @@ if (process.versions.node.startsWith('18.')) {
  */
 export async function serve(handler, { options, before = [express.json()], onError, wrap, poolOptions, inSteps } = {}) {
   const original = new pg.Pool({ max: 3, ...poolOptions });
-  const made = idempotency(original, { principal: () => principal, onEvent() {}, ...options });
+  const made = idempotency(original, { principal: () => principal, atomic: true, onEvent() {}, ...options });
   const { pool } = made;
   const run = (req, res) => handler(req, res, pool, original);
   const router = express.Router().post('/', inSteps ? made.inSteps(run) : run);
