@@ -1,4 +1,6 @@
 // idempotency_mark: notes in the key of an attempt with own commits that its handler has written. sql/own_commits.sql describes the row.
+#include <string>
+
 #include "citus.hpp"
 #include "key_table.hpp"
 #include "pg/as_owner.hpp"
@@ -33,15 +35,37 @@ bool has_written() {
            (citus::is_installed() && (!citus::written_tables().empty() || citus::may_have_delegated()));
 }
 
+bool is_on_workers(const LockedTable& table) { return citus::is_installed() && citus::manages(table.id); }
+
 /// The owner, except with Citus. That has a connection to a worker for each role, and lets only one of them write to the same shards.
 Oid role_for(const LockedTable& table) {
-    if (!citus::is_installed() || !citus::manages(table.id)) {
+    if (!is_on_workers(table)) {
         return table.owner;
     }
     constexpr AclMode needed = ACL_SELECT | ACL_UPDATE;
     const bool may_mark =
         pg::call([&] { return pg_class_aclmask(table.id, GetUserId(), needed, ACLMASK_ALL) == needed; });
     return may_mark ? GetUserId() : table.owner;
+}
+
+/// Locks the row if it still needs its mark. A wait on a worker of Citus would ignore lock_timeout, so this asks again and again.
+void lock_on_worker(const LockedTable& table, const Uuid& principal_id, const Uuid& key, const Uuid& attempt) {
+    static const std::string sql =
+        "SELECT FROM %s.idempotency_keys"
+        " WHERE principal_id = $1 AND key = $2 AND resource_id = $3 AND state = 'in_progress' AND response_status = 100";
+    static const std::string sql_with_lock = sql + " FOR UPDATE SKIP LOCKED";
+    static pg::Statement find(sql.c_str());
+    static pg::Statement try_lock(sql_with_lock.c_str());
+    const TimestampTz deadline = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), LockTimeout);
+    while (try_lock.execute(table.schema, {principal_id, key, attempt}, pg::Sees::now) == 0 &&
+           find.execute(table.schema, {principal_id, key, attempt}, pg::Sees::now) > 0) {
+        if (GetCurrentTimestamp() >= deadline) {
+            pg::fail(ERRCODE_LOCK_NOT_AVAILABLE, "could not lock the idempotency key of this attempt",
+                     "Another transaction has held it for longer than lock_timeout.",
+                     "Roll back. If the handler deletes its own user, call mark_effect() before that.");
+        }
+        pg::call([] { DirectFunctionCall1(pg_sleep, Float8GetDatum(0.01)); });
+    }
 }
 
 [[noreturn]] void fail_without_key(const LockedTable& table, const Uuid& principal_id, const Uuid& key) {
@@ -57,8 +81,9 @@ Oid role_for(const LockedTable& table) {
 }
 
 /// It works for every role, because a handler can change its role. The id of the attempt is the permission.
+/// @param always as a library passes it for a mark on a second connection, beside an open transaction of the handler
 /// @throws pg::ServerError IK008 if the key does not belong to this attempt
-void mark(const LockedTable& table, const Uuid& principal_id, const Uuid& key, const Uuid& attempt) {
+void mark(const LockedTable& table, const Uuid& principal_id, const Uuid& key, const Uuid& attempt, bool always) {
     static pg::Statement first_mark(
         "UPDATE %s.idempotency_keys SET response_status = 101"
         " WHERE principal_id = $1 AND key = $2 AND resource_id = $3 AND state = 'in_progress' AND response_status = 100"
@@ -77,6 +102,9 @@ void mark(const LockedTable& table, const Uuid& principal_id, const Uuid& key, c
     // An open transaction of the same handler holds the row if it has deleted the principal. The server cannot see that deadlock.
     if (LockTimeout == 0) {
         settings.set("lock_timeout", "1min");
+    }
+    if (always && is_on_workers(table)) {
+        lock_on_worker(table, principal_id, key, attempt);
     }
     if (first_mark.execute(table.schema, {principal_id, key, attempt}, pg::Sees::now) == 0) {
         if (earlier_mark.execute(table.schema, {principal_id, key, attempt}, pg::Sees::now) == 0) {
@@ -105,6 +133,6 @@ PG_ENTRY(idempotency_mark, BOOLOID, UUIDOID, UUIDOID, UUIDOID, BOOLOID) {
     if (table.schema == nullptr) {
         pg::fail(sqlstates::table_not_expected, "table idempotency_keys is missing", {}, hint_to_install(schema));
     }
-    mark(table, principal_id, key, attempt);
+    mark(table, principal_id, key, attempt, always);
     return BoolGetDatum(true);
 }

@@ -23,6 +23,9 @@ for node in worker1 worker2; do
   sql "$(on "$node" test)" 'CREATE SEQUENCE conformance.attempts' 'GRANT ALL ON conformance.attempts TO PUBLIC'
 done
 
+# Citus has a connection to a worker for each role, so another role would wait for the locks of the request.
+sql test 'ALTER FUNCTION conformance.delete_user SECURITY INVOKER' 'GRANT SELECT, DELETE ON principals TO service'
+
 # An effect in one transaction is colocated with its key. With own commits it is on any worker, so some of those commits have two phases.
 sql test "ALTER TABLE conformance.effects ADD principal_id uuid NOT NULL
             DEFAULT coalesce(nullif(current_setting('app.principal', true), '')::uuid, gen_random_uuid())" \
