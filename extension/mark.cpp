@@ -1,6 +1,4 @@
 // idempotency_mark: notes in the key of an attempt with own commits that its handler has written. sql/own_commits.sql describes the row.
-#include <string>
-
 #include "citus.hpp"
 #include "key_table.hpp"
 #include "pg/as_owner.hpp"
@@ -50,12 +48,13 @@ Oid role_for(const LockedTable& table) {
 
 /// Locks the row if it still needs its mark. A wait on a worker of Citus would ignore lock_timeout, so this asks again and again.
 void lock_on_worker(const LockedTable& table, const Uuid& principal_id, const Uuid& key, const Uuid& attempt) {
-    static const std::string sql =
+    static pg::Statement try_lock(
         "SELECT FROM %s.idempotency_keys"
-        " WHERE principal_id = $1 AND key = $2 AND resource_id = $3 AND state = 'in_progress' AND response_status = 100";
-    static const std::string sql_with_lock = sql + " FOR UPDATE SKIP LOCKED";
-    static pg::Statement find(sql.c_str());
-    static pg::Statement try_lock(sql_with_lock.c_str());
+        " WHERE principal_id = $1 AND key = $2 AND resource_id = $3 AND state = 'in_progress' AND response_status = 100"
+        " FOR UPDATE SKIP LOCKED");
+    static pg::Statement find(
+        "SELECT FROM %s.idempotency_keys"
+        " WHERE principal_id = $1 AND key = $2 AND resource_id = $3 AND state = 'in_progress' AND response_status = 100");
     const TimestampTz deadline = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), LockTimeout);
     while (try_lock.execute(table.schema, {principal_id, key, attempt}, pg::Sees::now) == 0 &&
            find.execute(table.schema, {principal_id, key, attempt}, pg::Sees::now) > 0) {
