@@ -228,13 +228,6 @@ test_that new_partitions_do_not_open_the_responses_again ends_with 0 '^0 of [3-9
 test_that a_role_that_may_read_the_table_can_dump_them ends_with 0 '^\([3-9]\) of \1$' readable_partitions backup
 
 # A schema of our own.
-hint_makes_it_a_key() { # KEY FORMAT
-  local hint
-  hint=$(sql "$database" "SELECT substring(body::json ->> 'hint' FROM 'SELECT [^;]*;')
-    FROM \"Key store\".idempotency_find_request($principal, '$1')")
-  sql "$database" "$hint" && is "$2|t" "$database" \
-    "SELECT \"Key store\".idempotency_setting('key_format'), \"Key store\".idempotency_key_of_header('$1') IS NOT NULL"
-}
 for installation in extension portable; do
   next_database
   given "$installation" --schema 'Key store'
@@ -242,8 +235,8 @@ for installation in extension portable; do
   test_that "$installation: public stays empty" is 0 "$database" \
     "SELECT count(*) FROM pg_depend WHERE refobjid = 'public'::regnamespace"
   test_that "$installation: a dump of it has the keys" restores_and_replays '"Key store"'
-  test_that "$installation: the hint for a UUIDv4 works" hint_makes_it_a_key 11111111-1111-4111-8111-111111111111 uuid
-  test_that "$installation: the hint for another key works" hint_makes_it_a_key order-7 text
+  test_that "$installation: the 400 for another key tells a client nothing of the schema" is '400|f' "$database" \
+    "SELECT status, body ~ 'Key store|SELECT' FROM \"Key store\".idempotency_find_request($principal, 'order-7')"
   test_that "$installation: the hint for a wrong setting names the schema" refuses 'SELECT "Key store".idempotency_configure(' \
     "$database" "SET idempotency.key_ttl = 'long'" "SELECT \"Key store\".idempotency_setting('key_ttl')"
 done
