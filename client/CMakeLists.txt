@@ -65,9 +65,9 @@ find_package(nlohmann_json REQUIRED)
 find_package(Threads REQUIRED)
 
 add_library(idempotency_protocol_objects OBJECT
-  src/blocking.cpp src/call.cpp src/deferred_checks.cpp src/exchange.cpp src/exchange_failure.cpp src/fingerprint.cpp src/header_text.cpp
-  src/http.cpp src/log_text.cpp src/problem.cpp src/protocol.cpp src/request_ids.cpp src/retry.cpp src/sendable.cpp src/service.cpp
-  src/sql_text.cpp src/statement.cpp src/steps.cpp src/store.cpp src/turns.cpp src/version.cpp
+  src/advice.cpp src/blocking.cpp src/call.cpp src/deferred_checks.cpp src/exchange.cpp src/exchange_failure.cpp src/fingerprint.cpp
+  src/header_text.cpp src/http.cpp src/log_text.cpp src/problem.cpp src/protocol.cpp src/request_ids.cpp src/retry.cpp src/sendable.cpp
+  src/service.cpp src/sql_text.cpp src/statement.cpp src/steps.cpp src/store.cpp src/turns.cpp src/version.cpp
   src/own_commits/attempt.cpp src/own_commits/blocking.cpp src/own_commits/exchange.cpp src/own_commits/failure.cpp)
 set_target_properties(idempotency_protocol_objects PROPERTIES ${library_properties})
 target_include_directories(idempotency_protocol_objects BEFORE PRIVATE . include ${CMAKE_CURRENT_BINARY_DIR}/include src)
@@ -94,9 +94,9 @@ if(IDEMPOTENCY_LIBPQ)
   list(APPEND libraries idempotency)
 endif()
 
-# Programs that were built on 1.0 need libidempotency.so.1, those of 1.2 need .so.2, and those of 1.3 need .so.3. All can be installed.
+# Programs that were built on 1.0 need libidempotency.so.1, those of 1.2 need .so.2, and so on. All can be installed side by side.
 # Add one when a class in a public header changes its size or its virtual functions.
-set(soversion 4)
+set(soversion 5)
 foreach(library ${libraries})
   set_target_properties(${library} PROPERTIES ${library_properties}
     VERSION ${soversion}.${PROJECT_VERSION_MINOR}.${PROJECT_VERSION_PATCH} SOVERSION ${soversion})

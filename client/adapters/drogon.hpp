@@ -1,6 +1,8 @@
 // Idempotency-Key for a service on Drogon, with its own DbClient. Link idempotency::protocol. See docs/drogon.md.
 //
-//     idempotency::protect([](const HttpRequestPtr& request) { return idempotency::Actor::of(user_of(request)); });
+//     idempotency::DrogonOptions options;
+//     options.service.atomic = false;  // your handlers keep their own commits
+//     idempotency::protect([](const HttpRequestPtr& request) { return idempotency::Actor::of(user_of(request)); }, options);
 //
 // In a handler, idempotency::db(request) takes the place of app().getDbClient().
 #pragma once
@@ -77,7 +79,11 @@ namespace on_drogon {
 class Advice {
 public:
     Advice(DrogonSender sender, DrogonOptions options)
-        : sender_(std::move(sender)), options_(std::move(options)), service_(for_our_drivers(options_.service)) {}
+        : sender_(std::move(sender)), options_(std::move(options)), service_(for_our_drivers(options_.service)) {
+        if (!options_.describe) {  // else each operation can still choose its mode
+            service_.warn_of_default_mode({.action = "idempotency::protect"});
+        }
+    }
 
     void operator()(const drogon::HttpRequestPtr& request, drogon::AdviceCallback&& send,
                     drogon::AdviceChainCallback&& pass) const {
@@ -97,6 +103,7 @@ public:
         if (!keyed) {
             return pass();
         }
+        service_.warn_of_default_mode(keyed->operation);
         if (service_.is_atomic(keyed->operation)) {
             start<protocol::Exchange, Driver>(*keyed, request, std::move(send), pass);
         } else {
@@ -219,7 +226,7 @@ private:
 /// We store the response of your handler. Your middlewares then change it once, for the first request and for each
 /// replay. An exception of a handler goes to Drogon's exception handler, whose error response rolls the request back.
 /// setClientMaxBodySize limits the body, and DrogonOptions::describe can set a lower Operation::body_limit.
-/// @throws ProgramError if the header of the options is not the name of one
+/// @throws ProgramError if the header of the options is not the name of one, or their key_format is unknown
 inline void protect(DrogonSender sender, DrogonOptions options = {}) {
     drogon::app().registerPreHandlingAdvice(on_drogon::Advice(std::move(sender), std::move(options)));
 #if IDEMPOTENCY_DROGON_HAS_MIDDLEWARES

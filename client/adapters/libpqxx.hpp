@@ -440,6 +440,9 @@ inline http::Response Database::respond(Operation operation, const std::variant<
     operation.allows_query = true;
     operation.binary = true;
     operation.redirects = true;
+    if (operation.keyed) {
+        service_.warn_of_default_mode(operation);
+    }
     const detail::RequestThreads::Entry entry(state_->threads);
     if (!service_.is_atomic(operation)) {
         own_commits::Exchange exchange(service_, operation, request);

@@ -38,6 +38,7 @@ public:
     /// @param operation as for Database::handle. Its body_limit applies to an upload only if it requires a key, so limit uploads with
     /// set_payload_max_length.
     [[nodiscard]] httplib::Server::Handler protect(Operation operation, httplib::Server::Handler handler) const {
+        database_->service_.warn_of_default_mode(operation);
         return [routes = *this, operation = std::move(operation), handler = std::move(handler)](
                    const httplib::Request& request, httplib::Response& response) {
             routes.handle(Database::with_key(operation, request.method), handler, request, response);

@@ -32,7 +32,7 @@ http::Response create_order(const http::Request& request, Context& context) {
 
 int main() {
     Pool pool("dbname=shop");
-    const Stage stage(pool);
+    const Stage stage(pool, {.key_format = "text"});
     const HttplibAdapter adapter(stage, authenticate);
     httplib::Server server;
     HttplibAdapter::configure(server, 16);

@@ -65,11 +65,11 @@ idempotency::Actor sender_of(const http::Request& request) {
 
 /// Runs the handler once per key.
 /// @throws what the handler throws, after the rollback
-Response protect(const Database& database, std::string action, const Request& request,
+Response protect(const Database& database, const idempotency::Operation& operation, const Request& request,
                  const std::function<Response()>& handler) {
     const http::Request translated = from_server(request);
-    return to_server(database.handle({.action = std::move(action)}, sender_of(translated), translated,
-                                     [&handler] { return from_server(handler()); }));
+    return to_server(
+        database.handle(operation, sender_of(translated), translated, [&handler] { return from_server(handler()); }));
 }
 
 // --- The service.
@@ -93,7 +93,9 @@ Response create_order(const Database& database, const Request& request) {
 Response route(const Database& database, const Request& request) {
     try {
         if (request.head.getMethod() == "POST" && request.head.getURI().starts_with("/orders")) {
-            return protect(database, "orders.create", request, [&] { return create_order(database, request); });
+            // An order is one unit of work, so its key, its row and its response can commit together.
+            return protect(database, {.action = "orders.create", .atomic = true}, request,
+                           [&] { return create_order(database, request); });
         }
         return {404, "There is no such route."};
     } catch (const std::invalid_argument& error) {
@@ -134,7 +136,9 @@ private:
 
 int main(int count, char** arguments) {
     const std::string conninfo = count > 1 ? arguments[1] : "";
-    const Database database([&conninfo] { return pqxx::connection(conninfo); });  // or ask your pool
+    const auto borrow = [&conninfo] { return pqxx::connection(conninfo); };  // or ask your pool
+    // Handlers keep their own commits unless a route says otherwise, which is safe for code that you have not read.
+    const Database database(borrow, {.protocol = {.atomic = false, .key_format = "text"}});
 
     const net::ServerSocket socket(net::SocketAddress("127.0.0.1", 0));
     net::HTTPServer server(new Handlers(database), socket, new net::HTTPServerParams);

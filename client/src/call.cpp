@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "advice.hpp"
 #include "log_text.hpp"
 #include "program_error.hpp"
 #include "request_ids.hpp"
@@ -62,7 +63,7 @@ std::optional<Problem> Call::find_key() {
         return Problem{400, "validation_failed", "A request with an Idempotency-Key cannot have a query."};
     }
     key = header.value_or("");  // the server refuses an empty one
-    facts = store::facts_of(operation, http, actor, *key, correlation_id, service->options.create_principals);
+    facts = store::facts_of(operation, http, actor, *key, correlation_id, service->options);
     return std::nullopt;
 }
 
@@ -99,6 +100,9 @@ void Call::report(Event::Kind kind, int status, std::string_view detail, Clock::
 void Call::report_refusal(const http::Response& response, Clock::duration claim_duration) const {
     const bool is_replay = response.headers.get("Idempotent-Replay").has_value();
     report(is_replay ? Event::Kind::replayed : Event::Kind::refused, response.status, {}, claim_duration);
+    if (const auto advice = is_replay ? std::nullopt : advice_for(response)) {
+        warn(*advice);
+    }
 }
 
 void Call::warn(std::string_view text) const { service->warn(operation.action, text); }

@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "advice.hpp"
 #include "core/final_status.hpp"
 #include "program_error.hpp"
 #include "retry.hpp"
@@ -87,6 +88,7 @@ Next Exchange::Machine::waited() {
 
 Next Exchange::Machine::begin(std::chrono::microseconds pause) {
     claim_.reset();
+    idle_deadline_ = Clock::time_point::max();
     is_undone_ = false;
     return then(Begin{pause}, &Machine::begun);
 }
@@ -153,6 +155,9 @@ Next Exchange::Machine::opened() {
     if (is_around_steps() && !run_) {
         return then(Handle{.in_transaction = false}, nullptr);
     }
+    if (result.idle_limit.count() > 0) {
+        idle_deadline_ = asked_at_ + result.idle_limit;
+    }
     return then(store::set_savepoint(), &Machine::handle);
 }
 
@@ -168,6 +173,9 @@ Next Exchange::Machine::added_principal() {
 Next Exchange::Machine::handle() {
     if (run_ && run_->is_kept) {
         return decide();
+    }
+    if (was_idle_) {  // the handler would wait for too long again
+        throw Error("25P03", "the connection was lost after the time for which its transaction may be idle");
     }
     if (step) {  // what an earlier attempt has added
         step->hooks.resize(step->hooks_before);
@@ -219,7 +227,7 @@ void Exchange::Machine::warn_of_surprises() const {
         return;
     }
     if (succeeds()) {
-        if (request->key && !has_statement) {
+        if (request->key && !has_statement && claims_success(response)) {
             request->warn(
                 "a keyed request succeeded, but its handler ran no statement on the connection of its transaction. A write on"
                 " another connection can happen twice. Use the transaction of its context, or a step.");

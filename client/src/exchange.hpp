@@ -111,6 +111,9 @@ private:
     std::optional<std::string> claim_;     ///< of this attempt
     std::optional<std::string> previous_;  ///< the claim of an attempt that is in doubt
     std::optional<Run> run_;
+    /// From this time on, PostgreSQL may have ended the session of this attempt because it was idle.
+    Clock::time_point idle_deadline_ = Clock::time_point::max();
+    bool was_idle_ = false;  ///< an attempt has lost its connection after that time
     bool is_undone_ = false;
     bool commits_with_close_ = false;  ///< Query::commits of the last idempotency_close
     bool must_hear_close_ = false;     ///< it has said something else than commit, and that answer was lost

@@ -46,6 +46,8 @@ Next Exchange::Machine::failed_with(const Error& error, const std::exception_ptr
     const bool is_ours =
         then_ != nullptr;  // else it comes from the authentication, or from a step that has had its attempts
     bool may_run_again = retry::helps_now(sqlstate);
+    // Drivers report the end of an idle session as a lost connection, so only the time tells the two apart.
+    was_idle_ |= sqlstate.starts_with("08") && Clock::now() >= idle_deadline_;
     if (error.in_doubt() && is_ours) {
         // The next idempotency_open knows whether it has committed. Without a key nobody does, so the handler never runs again.
         is_in_doubt = true;

@@ -41,6 +41,7 @@ constexpr std::pair<std::string_view, std::string_view> condition_names[] = {
     {"25006", "read_only_sql_transaction"},
     {"25P01", "no_active_sql_transaction"},
     {"25P02", "in_failed_sql_transaction"},
+    {"25P03", "idle_in_transaction_session_timeout"},
     {"40001", "serialization_failure"},
     {"40P01", "deadlock_detected"},
     {"42501", "insufficient_privilege"},
@@ -113,8 +114,12 @@ std::string remedy_for(const Error& error) {
         return ". The database lacks the functions or the tables of pg_idempotency. " + std::string(how_to_install);
     }
     if (code == "22023" && error.hint().find("update pg_idempotency") != std::string::npos) {
-        return ". A rule of this operation needs version 1.4 of pg_idempotency in the database. " +
+        return ". An option of this service or operation needs a newer version of pg_idempotency in the database. " +
                std::string(how_to_install);
+    }
+    if (code == "25P03") {
+        return ". The limit is idle_in_transaction_session_timeout, or else idempotency.idle_timeout. If the handler waits"
+               " for a second connection or another service, use steps, or atomic = false with libpqxx or Drogon.";
     }
     const bool is_key_lost = code == sqlstate::key_left_in_progress || code == sqlstate::key_not_in_progress;
     if (code == "25P01" || (is_key_lost && !has_deleted_its_principal(error))) {

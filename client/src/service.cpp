@@ -20,17 +20,42 @@ void tell(Observer* observer, Tell what) noexcept {
     }
 }
 
+Options with_texts(Options options, std::string_view header, std::string_view key_format) {
+    options.header = header;
+    options.key_format = key_format;
+    return options;
+}
+
 }  // namespace
 
 Service::Service(Options options) : state_(std::make_shared<State>(options)) {
     if (!is_header_name(header())) {
         throw ProgramError(R"(the option header has to be the name of a header, such as "X-Request-Key")");
     }
+    const std::string_view format = options.key_format;
+    if (!format.empty() && format != "uuidv7" && format != "uuid" && format != "text") {
+        throw ProgramError(R"(the option key_format has to be "uuidv7", "uuid" or "text")");
+    }
 }
 
 const std::string& Service::header() const noexcept { return state_->header; }
 
 bool Service::is_atomic(const Operation& operation) const noexcept { return state_->is_atomic(operation); }
+
+void Service::warn_of_default_mode(const Operation& operation) const {
+    const bool has_chosen = operation.atomic.has_value() || operation.in_steps || !state_->options.atomic;
+    if (has_chosen || state_->has_warned_of_default_mode.test_and_set()) {
+        return;
+    }
+    state_->warn(
+        operation.action,
+        "a request with a key runs in one transaction by default. In code that was not written for this, events leave"
+        " before their rows, and an error response undoes a count of failed logins. Set the option atomic to false, and"
+        " Operation::atomic to true for each operation whose code you have read.");
+}
+
+Service::State::State(const Options& given)
+    : header(given.header), key_format(given.key_format), options(with_texts(given, header, key_format)) {}
 
 bool Service::State::is_atomic(const Operation& operation) const noexcept {
     return operation.atomic.value_or(options.atomic || operation.in_steps);

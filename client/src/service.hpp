@@ -2,6 +2,7 @@
 // Used by the exchange.
 #pragma once
 
+#include <atomic>
 #include <memory>
 #include <mutex>
 #include <set>
@@ -16,7 +17,7 @@
 namespace idempotency::protocol {
 
 struct Service::State {
-    explicit State(const Options& given) : header(given.header), options(given) {}
+    explicit State(const Options& given);
 
     [[nodiscard]] bool is_atomic(const Operation& operation) const noexcept;
 
@@ -29,9 +30,11 @@ struct Service::State {
     void warn(const std::string& action, std::string_view text);
 
     // NOLINTBEGIN(*-non-private-member-variables-in-classes): they need no lock of this class
-    const std::string header;  ///< use this, and not the view in the options
-    const Options options;
+    const std::string header;
+    const std::string key_format;
+    const Options options;  ///< its views refer to the two strings above
     Turns turns;
+    std::atomic_flag has_warned_of_default_mode;
     // NOLINTEND(*-non-private-member-variables-in-classes)
 
 private:

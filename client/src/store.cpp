@@ -63,11 +63,26 @@ std::string bytes_of(std::string_view hex) {
 }
 
 /// In binary format the row comes as one value, which costs the server least.
-std::string select(const Installation& installation, std::string_view call) {
+std::string select(const Installation& installation, std::string_view call, const std::string& more_columns = "") {
     const std::string function = installation.schema + '.' + std::string(call);
-    return installation.is_binary
-               ? "SELECT " + function
-               : "SELECT next, status, headers, pg_catalog.encode(body, 'hex'), claim FROM " + function;
+    if (installation.is_binary) {
+        return "SELECT " + function + more_columns;
+    }
+    return "SELECT next, status, headers, pg_catalog.encode(body, 'hex'), claim" + more_columns + " FROM " + function;
+}
+
+/// Reads a time as current_setting shows it, such as "30min". It is 0 if the row has no such column.
+std::chrono::milliseconds duration_in(const protocol::Values& row, std::size_t column) {
+    using namespace std::chrono_literals;
+    constexpr std::pair<std::string_view, std::chrono::milliseconds> units[] = {
+        {"ms", 1ms}, {"s", 1s}, {"min", 1min}, {"h", 1h}, {"d", 24h}};
+    const std::string text = column < row.size() ? row[column].value_or("") : "";
+    for (const auto& [name, unit] : units) {
+        if (text.ends_with(name)) {
+            return std::stoll(text) * unit;
+        }
+    }
+    return 0ms;
 }
 
 std::optional<std::string> copy_of(std::optional<std::string_view> text) {
@@ -154,7 +169,7 @@ void add_settings(Installation& installation, const protocol::Values& row) {
 }
 
 std::string facts_of(const Operation& operation, const http::Request& request, const Actor& actor, std::string_view key,
-                     const std::string& correlation_id, bool creates_principal) {
+                     const std::string& correlation_id, const protocol::Options& options) {
     const Fingerprints fingerprints = fingerprints_of(request, operation.ignored_fields);
     std::string facts = '{' + sender_facts_of(actor) + R"(,"key":)" + string_of(printable(key)) + R"(,"action":)" +
                         string_of(operation.action) + R"(,"fingerprint":")" + fingerprints.current +
@@ -168,7 +183,10 @@ std::string facts_of(const Operation& operation, const http::Request& request, c
     if (operation.ttl.count() != 0) {
         facts += R"(,"ttl":")" + std::to_string(operation.ttl.count()) + R"( seconds")";
     }
-    if (!creates_principal) {
+    if (!options.key_format.empty()) {
+        facts += R"(,"key_format":)" + string_of(options.key_format);
+    }
+    if (!options.create_principals) {
         facts += R"(,"create_principal":false)";
     }
     if (!operation.replay_cookies.empty()) {
@@ -187,7 +205,8 @@ std::string with_attempt(std::string facts, const Uuid& attempt) {
 }
 
 Query open(const Installation& installation, const std::string& facts, const std::optional<std::string>& previous) {
-    return {select(installation, "idempotency_open($1, $2)"), {facts, previous}};
+    const std::string idle_limit = ", pg_catalog.current_setting('idle_in_transaction_session_timeout')";
+    return {select(installation, "idempotency_open($1, $2)", idle_limit), {facts, previous}};
 }
 
 Command set_savepoint() { return {"SAVEPOINT " + savepoint_name(0)}; }
@@ -267,16 +286,21 @@ Query close_with_statement(const Installation& installation, const Operation& op
 }
 
 Result result_in(const Installation& installation, protocol::Values row) {
-    if (row.size() == 1) {
+    if (row.size() <= 2) {
         const auto [next, status, headers, body, claim] = columns_of(row[0].value());
-        return {std::string(next.value()), status ? std::optional(integer_in(*status)) : std::nullopt, copy_of(headers),
-                copy_of(body), copy_of(claim)};
+        return {std::string(next.value()),
+                status ? std::optional(integer_in(*status)) : std::nullopt,
+                copy_of(headers),
+                copy_of(body),
+                copy_of(claim),
+                duration_in(row, 1)};
     }
     if (row.at(3) && !installation.is_binary) {
         row[3] = bytes_of(*row[3]);
     }
-    return {row[0].value(), row[1] ? std::optional(std::stoi(*row[1])) : std::nullopt, std::move(row[2]),
-            std::move(row[3]), std::move(row.at(4))};
+    return {row[0].value(),       row[1] ? std::optional(std::stoi(*row[1])) : std::nullopt,
+            std::move(row[2]),    std::move(row[3]),
+            std::move(row.at(4)), duration_in(row, 5)};
 }
 
 const Headers& headers_in(std::string_view text) {

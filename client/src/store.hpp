@@ -29,6 +29,8 @@ struct Result {
     std::optional<std::string> headers;  ///< JSON
     std::optional<std::string> body;
     std::optional<std::string> claim;  ///< JSON
+    /// After idempotency_open: PostgreSQL ends the session if the transaction is idle for this long. 0: no limit.
+    std::chrono::milliseconds idle_limit{0};
 };
 
 [[nodiscard]] protocol::Query find_schema();
@@ -39,7 +41,8 @@ void add_settings(Installation& installation, const protocol::Values& row);
 
 /// The argument of idempotency_open for a keyed request, as JSON.
 [[nodiscard]] std::string facts_of(const Operation& operation, const http::Request& request, const Actor& actor,
-                                   std::string_view key, const std::string& correlation_id, bool creates_principal);
+                                   std::string_view key, const std::string& correlation_id,
+                                   const protocol::Options& options);
 /// The same for one of its steps.
 [[nodiscard]] std::string with_step(std::string facts, std::string_view name);
 /// The same for an attempt with own commits.

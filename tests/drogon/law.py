@@ -47,7 +47,7 @@ class Programs:
             "query": action(
                 "query", f"SELECT count(*) FROM conformance.effects WHERE name LIKE '{owner} %'"
             ),
-            "sleep": action("sleep", "0.001"),
+            "sleep": action("sleep", "1"),
             "catch": action("catch", failure("23505")),
             "fail": action("sql", failure("23505")),
             "throw": action("throw"),

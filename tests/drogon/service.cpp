@@ -104,7 +104,7 @@ struct Handler {
         } else if (verb == "later") {
             request->attributes()->insert("later", action["actions"]);
         } else if (verb == "sleep") {
-            co_await drogon::sleepCoro(trantor::EventLoop::getEventLoopOfCurrentThread(), std::stod(text));
+            co_await drogon::sleepCoro(trantor::EventLoop::getEventLoopOfCurrentThread(), std::stod(text) / 1000);
         } else {
             act_at_once(verb, text, client);
         }
@@ -400,6 +400,10 @@ void describe(const HttpRequestPtr& request, idempotency::Operation& operation) 
         operation.ttl = std::chrono::days(30);
     } else if (route == "ignore") {
         operation.ignored_fields = {"/sent_at"};
+    } else if (route == "any/plain") {
+        operation.atomic = true;
+    } else if (route == "any/own") {
+        operation.temporary_statuses = {500};
     } else if (route == "listed" || route == "own") {
         operation.temporary_statuses = {410, 423, 503};
         operation.replay_cookies = {"basket", "theme"};
@@ -419,15 +423,22 @@ idempotency::Actor sender(const HttpRequestPtr& request) {
                         : idempotency::Actor::of(user, tenant);
 }
 
-/// Only /known refuses an unknown principal.
-void protect(bool is_for_known, std::chrono::milliseconds deadline) {
-    const auto describe_own = [is_for_known](const HttpRequestPtr& request, idempotency::Operation& operation) {
+/// The service calls idempotency::protect once for each set of options.
+enum class Instance { usual, known_principals, any_key };
+
+Instance instance_of(const std::string& path) {
+    if (path.starts_with("/any/")) {
+        return Instance::any_key;
+    }
+    return path == "/known" ? Instance::known_principals : Instance::usual;
+}
+
+void protect(Instance instance, const idempotency::protocol::Options& service) {
+    const auto describe_own = [instance](const HttpRequestPtr& request, idempotency::Operation& operation) {
         describe(request, operation);
-        operation.keyed = (request->path() == "/known") == is_for_known;
+        operation.keyed = instance_of(request->path()) == instance;
     };
-    idempotency::DrogonOptions options{.describe = describe_own,
-                                       .client = [] { return pool; },
-                                       .service = {.deadline = deadline, .create_principals = !is_for_known}};
+    idempotency::DrogonOptions options{.describe = describe_own, .client = [] { return pool; }, .service = service};
     if (const char* const header = std::getenv("KEY_HEADER")) {
         options.service.header = header;
     }
@@ -444,16 +455,17 @@ int main(int argc, char** argv) {
     connections = std::stoul(argv[2]);
     pool = drogon::orm::DbClient::newPgClient(argv[1], connections);
     for (const char* path : {"/plain", "/required", "/secret", "/location", "/ttl", "/known", "/ignore", "/steps",
-                             "/listed", "/own", "/own_secret"}) {
+                             "/listed", "/own", "/own_secret", "/any/plain", "/any/own"}) {
         add_script_route(path);
     }
     app().registerHandler("/drain", [](HttpRequestPtr request) { return drain(std::move(request)); });
     add_routes_with_callbacks();
     add_routes_of_newest_drogon();
     set_exception_handler();
-    for (const bool is_for_known : {false, true}) {
-        protect(is_for_known, std::chrono::milliseconds(std::stoi(argv[3])));
-    }
+    const std::chrono::milliseconds deadline(std::stoi(argv[3]));
+    protect(Instance::usual, {.deadline = deadline});
+    protect(Instance::known_principals, {.deadline = deadline, .create_principals = false});
+    protect(Instance::any_key, {.deadline = deadline, .atomic = false, .key_format = "text"});
     add_advices();
     app().registerBeginningAdvice([] {
         app().getLoop()->queueInLoop(

@@ -156,7 +156,7 @@ def messages(options: argparse.Namespace) -> Iterator[Test]:
 
 def diff_of_the_page_protects_the_shop(t: Trial) -> None:
     def order() -> Response:
-        return t.start(route="/orders", body=b'{"name": "tea"}').final_response()
+        return t.start(route="/orders", body=b'{"name": "tea"}', key="order-1").final_response()
 
     first = order()
     expect_fresh(first)

@@ -249,6 +249,18 @@ def test_work_in_another_database_with_our_functions_marks_the_key(t: Trial) -> 
     expect_problem(t.post(route="/own"), 409, "outcome_unknown")
 
 
+def test_only_a_success_without_a_watched_statement_is_reported(t: Trial, log: Path) -> None:
+    expect_fresh(t.post(script(RANDOM), "/any/own", key=new_key()))
+    assert "mark_effect()" not in log.read_text()
+    expect_fresh(t.post(script(block("elsewhere", write())), "/any/own"))
+    assert "mark_effect()" in log.read_text()
+
+
+def test_default_mode_is_reported_before_the_first_request(tmp_path: Path) -> None:
+    with running_service("user=service", tmp_path / "log"):
+        assert "Set the option atomic to false" in (tmp_path / "log").read_text()
+
+
 def test_statement_that_commits_by_itself_is_reported(t: Trial, log: Path) -> None:
     index = sql("CREATE INDEX CONCURRENTLY ON pg_temp.scratch (n)")
     statements = sql("CREATE TEMP TABLE scratch (n int)"), index, sql("DROP TABLE scratch")

@@ -10,7 +10,7 @@
 . tests/libpqxx/compile.sh
 here=tests/libpqxx mode=${1:-extension} installation=up programs=100 chosen='' flags=(-O0)
 export PYTHONPATH=tests/vectors:tests/conformance/protocol PYTHONDONTWRITEBYTECODE=1
-offers=guests,own_commits,temporary_statuses,replay_cookies,roles,early_connection,early_transaction
+offers=guests,own_commits,temporary_statuses,replay_cookies,roles,early_connection,early_transaction,key_format,idle_timeout
 lacks=form_keys,has_effect,older_fingerprints,resource_id
 
 case $mode in
@@ -58,9 +58,10 @@ compile_with_libpqxx "$work/shop.cpp" "$work/shop"
 start_http_server "$work/shop" 'user=service dbname=test'
 order() { curl --silent --show-error --header 'User: 7' --json '"tea"' "$@" "$url/orders"; }
 two_orders_get() { diff <(echo "$1") <(echo "$(order "${@:2}") $(order "${@:2}")") || ! cat "$work/server"; } # BODIES CURL-OPTION...
-key=$(/usr/bin/python3 -c 'import trial; print(trial.new_key())')
+key=order-1
 test_that 'the shop replays an order' two_orders_get '{"id": 1} {"id": 1}' --header "Idempotency-Key: $key"
 test_that 'the shop takes orders without a key' two_orders_get '{"id": 2} {"id": 3}'
+test_that 'the shop has logged no warning' test "$(wc -l <"$work/server")" = 1
 
 compile_with_libpqxx client/examples/other_server.cpp "$work/other_server" -Wl,--no-as-needed -lPocoNet -lPocoFoundation
 start_http_server "$work/other_server" 'user=service dbname=test'

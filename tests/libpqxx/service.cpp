@@ -210,6 +210,8 @@ private:
             results_.push_back(json::parse(request_.body)[text]);
         } else if (verb == "mark") {
             libpqxx::Database::context().mark_effect();
+        } else if (verb == "sleep") {
+            std::this_thread::sleep_for(std::chrono::milliseconds(std::stoi(text)));
         } else if (verb == "later") {
             run_later(actions);
         } else if (verb == "gate") {  // without a connection of the pool
@@ -256,6 +258,12 @@ std::variant<idempotency::Actor, idempotency::Problem> authenticate(const httpli
 }
 
 idempotency::Operation operation(const std::string& name) {
+    if (name == "any/own") {
+        return {.action = name, .temporary_statuses = {500}};
+    }
+    if (name.starts_with("any/")) {
+        return {.action = name, .in_steps = name == "any/steps", .atomic = true};
+    }
     const bool is_own = name.starts_with("own");
     const bool has_lists = name == "listed" || name == "own";
     return {.action = "conformance." + name,
@@ -404,6 +412,7 @@ int main(int, char** arguments) {
     options.local_settings.emplace_back("app.tenant");
     const libpqxx::Database database(borrow, options);
     const libpqxx::Database known(borrow, {.protocol = {.create_principals = false}});
+    const libpqxx::Database any(borrow, {.protocol = {.atomic = false, .key_format = "text"}});
     const libpqxx::Database renamed(borrow, {.protocol = {.header = "X-Request-Key"}});
     const libpqxx::Database by_value([arguments] { return pqxx::connection(arguments[1]); });
     const libpqxx::Database by_address([arguments] {
@@ -418,6 +427,9 @@ int main(int, char** arguments) {
     }
     for (const char* name : {"copy", "listed", "own", "own_secret", "own_short", "own_stream"}) {
         add_route(server, name, database, pool);
+    }
+    for (const char* name : {"any/plain", "any/steps", "any/own"}) {
+        add_route(server, name, any, pool);
     }
     add_route(server, "known", known, pool);
     add_route(server, "renamed", renamed, pool);

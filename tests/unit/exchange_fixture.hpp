@@ -23,6 +23,16 @@ using ::testing::HasSubstr;
 
 inline const Actor user = Actor::of("4711");
 
+/// A body as idempotency_open returns it.
+inline std::string in_hex(std::string_view bytes) {
+    constexpr std::string_view digits = "0123456789abcdef";
+    std::string hex;
+    for (const unsigned char byte : bytes) {
+        hex += {digits[byte / 16], digits[byte % 16]};
+    }
+    return hex;
+}
+
 struct Log : Observer {
     void observe(const Event& event) override {
         constexpr const char* names[] = {"started",    "replayed", "refused",  "stored",

@@ -96,6 +96,34 @@ TEST_F(OwnCommits, StoredResponseEndsTheWatchAndRunsTheHooks) {
     EXPECT_THAT(log.events, ElementsAre("started", "stored"));
 }
 
+TEST_F(OwnCommits, SuccessWithoutAWatchedStatementWarnsOnce) {
+    for (int count = 0; count < 2; ++count) {
+        claims();
+        handles(201);
+    }
+    EXPECT_THAT(log.warnings, ElementsAre(HasSubstr("mark_effect()")));
+}
+
+TEST_F(OwnCommits, StatementOrMarkOrErrorResponseNeedsNoWarning) {
+    claims();
+    attempt->note_statement();
+    handles(201);
+    claims();
+    attempt->note_mark();
+    handles(201);
+    claims();
+    handles(422);
+    EXPECT_THAT(log.warnings, ElementsAre());
+}
+
+TEST_F(OwnCommits, UnknownOutcomeLogsBothRemediesOnce) {
+    for (int count = 0; count < 2; ++count) {
+        start();
+        EXPECT_EQ(done({"respond", "409", "{}", in_hex(R"({"code": "outcome_unknown"})"), {}}), "respond 409");
+    }
+    EXPECT_THAT(log.warnings, ElementsAre(AllOf(HasSubstr("Operation::atomic"), HasSubstr("temporary_statuses"))));
+}
+
 TEST_F(OwnCommits, ExceptionOfTheHandlerIsA500AndTheWatchGoesOn) {
     claims();
     attempt->note_error("40P01");

@@ -122,6 +122,7 @@ private:
         if (!marker_->attempt().needs_mark()) {
             return;
         }
+        marker_->attempt().note_statement();
         if (!sqlstate.empty()) {
             marker_->attempt().note_error(sqlstate);
         }

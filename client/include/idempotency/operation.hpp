@@ -37,6 +37,7 @@ struct Operation {
     /// Whether a response can have any bytes. Else it has to be text, and JSON unless it has another Content-Type. With libpqxx it always can.
     bool binary = false;
     /// Statuses from 400 to 599 that are never stored, so the retry runs. 401, 428 and 429 are always such statuses.
+    /// With own commits, 500 also covers an exception, and the retry then repeats the writes that came before it.
     std::vector<int> temporary_statuses = {};
     /// The names of the cookies that are stored with the response, so that a retry gets them too. No other cookie reaches the database.
     std::vector<std::string> replay_cookies = {};

@@ -66,6 +66,8 @@ public:
     /// Whether a write still has to mark the key. Once this is false it stays so, and the driver touches nothing.
     [[nodiscard]] bool needs_mark() const;
 
+    /// The handler has used a connection that the driver watches. A success with neither this nor a mark gets a warning.
+    void note_statement();
     /// A transaction with the mark has committed.
     void note_mark();
     /// A write may have committed without the mark. Unless note_mark() follows, the exchange marks the key before it closes it.
@@ -77,6 +79,7 @@ private:
     friend class Exchange;
 
     struct Notes {
+        bool has_statement = false;
         bool has_mark = false;
         bool has_unmarked_write = false;
         std::vector<std::string> sqlstates;

@@ -52,6 +52,7 @@ struct Options {
     /// The driver asks for the rows of a Query in PostgreSQL's binary format, which is quicker.
     bool is_binary = false;
     /// For each operation that is not in steps and has no Operation::atomic. With false, handlers keep their own commits.
+    /// Choose false for an existing service. Otherwise libpqxx and Drogon warn once, unless each operation has set Operation::atomic.
     bool atomic = true;
     /// The name of the header with the key. With another one, such as "X-Request-Key", Idempotency-Key is not read.
     /// The constructor of Service copies it.
@@ -62,13 +63,16 @@ struct Options {
     /// The Respond after that has the handler's response as it is, and the handler never runs again. With Seen::has_inner_commit,
     /// finish() runs the hooks even after an error response, so the driver has to skip those of work that was rolled back.
     bool transaction_without_key = true;
+    /// Which keys this service accepts: "uuidv7", any "uuid", or any "text" of 1 to 255 visible characters. If it is empty, the
+    /// setting idempotency.key_format decides. It needs version 1.5 in the database. The constructor of Service copies it.
+    std::string_view key_format = {};
 };
 
 /// The requests of one service share this: the options, the schema of the functions, and which requests run now. Threads can share it,
 /// and so do its copies.
 class IDEMPOTENCY_EXPORT Service {
 public:
-    /// @throws ProgramError if Options::header is not the name of a header
+    /// @throws ProgramError if Options::header is not the name of a header, or Options::key_format is unknown
     explicit Service(Options options = {});
 
     /// The name of the header with the key.
@@ -76,6 +80,10 @@ public:
 
     /// Whether the operation needs a protocol::Exchange, for one transaction. Else it needs an own_commits::Exchange.
     [[nodiscard]] bool is_atomic(const Operation& operation) const noexcept;
+
+    /// Warns if the operation is one transaction only by default, because that can harm a handler which was not written for it.
+    /// A driver for existing handlers calls this as early as it knows an operation. Each service warns at most once.
+    void warn_of_default_mode(const Operation& operation) const;
 
 private:
     friend struct Call;

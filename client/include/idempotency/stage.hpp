@@ -93,6 +93,9 @@ struct StageOptions {
     bool create_principals = false;
     /// The name of the header with the key. With another one, such as "X-Request-Key", Idempotency-Key is not read.
     std::string header = "Idempotency-Key";
+    /// Which keys this stage accepts: "uuidv7", any "uuid", or any "text" of 1 to 255 visible characters. If it is empty, the
+    /// setting idempotency.key_format decides. It needs version 1.5 in the database.
+    std::string key_format = {};
 };
 
 /// Runs operations. One stage serves a whole application, from any number of threads.
@@ -105,7 +108,7 @@ struct StageOptions {
 class IDEMPOTENCY_EXPORT Stage {
 public:
     /// @param source must outlive the stage
-    /// @throws ProgramError if StageOptions::header is not the name of a header
+    /// @throws ProgramError if StageOptions::header is not the name of a header, or StageOptions::key_format is unknown
     explicit Stage(ConnectionSource& source, StageOptions options = {});
 
     /// The name of the header with the key.

@@ -191,7 +191,8 @@ Stage::Stage(ConnectionSource& source, StageOptions options)
                 .create_principals = options_.create_principals,
                 .is_binary = true,
                 .header = options_.header,
-                .commits_with_query = true}) {}
+                .commits_with_query = true,
+                .key_format = options_.key_format}) {}
 
 http::Response Stage::handle(const Operation& operation, const Authenticate& authenticate, const http::Request& request,
                              const Handler& handler) const {

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "advice.hpp"
 #include "core/sqlstate.hpp"
 #include "machine.hpp"
 #include "request_ids.hpp"
@@ -156,15 +157,25 @@ Next Exchange::Machine::handled(http::Response response, const BasicContext& con
         hooks_ = has_hooks ? Hooks::due : Hooks::dropped;
         return Respond{std::move(response)};
     }
-    if (attempt_->notes().has_unmarked_write) {
-        call_.warn(
-            "a statement committed by itself before its key had a mark. If the process dies at that moment, a retry repeats it."
-            " Run it in a transaction, or call mark_effect() first.");
-    }
+    warn_of_surprises(response);
     drop_forbidden_body(response);
     const bool is_storable = body == Body::whole && response.body.size() <= longest_body;
     outcome_ = {std::move(response), context.has_one_time_secret(), has_hooks, is_storable};
     return close();
+}
+
+/// Warns of writes that the key may not protect.
+void Exchange::Machine::warn_of_surprises(const http::Response& response) const {
+    const Attempt::Notes notes = attempt_->notes();
+    if (notes.has_unmarked_write) {
+        call_.warn(
+            "a statement committed by itself before its key had a mark. If the process dies at that moment, a retry repeats it."
+            " Run it in a transaction, or call mark_effect() first.");
+    } else if (!notes.has_statement && !notes.has_mark && claims_success(response)) {
+        call_.warn(
+            "a keyed request succeeded, but its handler ran no statement on a connection that the library watches. A retry after"
+            " a failure can repeat its writes. Get the connection from the library, or call mark_effect() before the first write.");
+    }
 }
 
 Next Exchange::Machine::close() {

@@ -28,7 +28,7 @@ with_service() { # PROGRAM CONNINFO COMMAND...
   if wait "$server"; then ok "$1 ends without a fault after $3"; else not_ok "$1 has a fault" && tail -n 100 "$work/server"; fi
 }
 conformance() { # [TEST...]
-  "$protocol/check.py" "$url" dbname=stage --with temporary_statuses,replay_cookies,roles \
+  "$protocol/check.py" "$url" dbname=stage --with temporary_statuses,replay_cookies,roles,key_format,idle_timeout \
     --without form_keys,has_effect,older_fingerprints,resource_id "$@"
 }
 random_handlers() { "$here/random_handlers.py" "$url" 'user=service dbname=stage' "$@"; } # [FIRST LAST]

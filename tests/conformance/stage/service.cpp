@@ -71,6 +71,8 @@ struct Script {
             try {
                 run_all(actions, inner);
             } catch (...) {}
+        } else if (verb == "sleep") {
+            std::this_thread::sleep_for(std::chrono::milliseconds(std::stoi(text)));
         } else if (verb == "queue") {
             transaction().queue(text);
         } else if (verb == "libpq") {
@@ -160,12 +162,17 @@ int main(int count, char** arguments) {
     Pool pool(arguments[1], 4, {.lock_timeout = std::chrono::seconds(2), .transaction_pooler = has_pooler});
     const Stage for_anybody(pool, {.log_messages = true, .create_principals = true});
     const Stage for_known(pool, {.log_messages = true});
+    const Stage for_any_key(pool, {.log_messages = true, .create_principals = true, .key_format = "text"});
     httplib::Server server;
     HttplibAdapter::configure(server, 64);
     for (const std::string route :
          {"plain", "required", "secret", "location", "ttl", "known", "ignore", "steps", "listed"}) {
         const HttplibAdapter adapter(route == "known" ? for_known : for_anybody, authenticate);
         server.Post("/" + route, adapter.wrap(operation_of(route), std::bind_front(handle, std::ref(pool))));
+    }
+    for (const std::string route : {"plain", "steps"}) {
+        const HttplibAdapter adapter(for_any_key, authenticate);
+        server.Post("/any/" + route, adapter.wrap(operation_of(route), std::bind_front(handle, std::ref(pool))));
     }
     std::printf("listening on http://127.0.0.1:%d\n", server.bind_to_any_port("127.0.0.1"));
     std::fflush(stdout);

@@ -1,0 +1,33 @@
+// Reads a response to find out what the operator should hear about it.
+#include "advice.hpp"
+
+#include <nlohmann/json.hpp>
+#include <string>
+
+namespace idempotency {
+
+std::optional<std::string_view> advice_for(const http::Response& refusal) {
+    using nlohmann::json;
+    const json problem = json::parse(refusal.body, nullptr, false);
+    if (!problem.is_object()) {
+        return std::nullopt;
+    }
+    if (problem.value("code", "") == "outcome_unknown") {
+        return "a request has failed after a write, so retries with its key get a 409 outcome_unknown. To let them run, set"
+               " Operation::atomic to true, which undoes the writes of a failure, or add 500 to"
+               " Operation::temporary_statuses, with which a retry repeats them.";
+    }
+    const bool has_wrong_format = problem.value(json::json_pointer("/errors/0/code"), "") == "invalid_format";
+    const bool accepts_text = problem.value("detail", "").ends_with("visible characters.");
+    if (has_wrong_format && !accepts_text) {
+        return R"(a key was refused because of its format. To accept any key, set the option key_format to "text".)";
+    }
+    return std::nullopt;
+}
+
+bool claims_success(const http::Response& response) {
+    const bool is_page = response.headers.get("Content-Type").value_or("").starts_with("text/html");
+    return response.status <= 303 && !(is_page && response.body.find("<form") != std::string::npos);
+}
+
+}  // namespace idempotency
