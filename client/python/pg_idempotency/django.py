@@ -23,7 +23,7 @@ from pg_idempotency._adapters.django_lease import Lease, begin_request
 from pg_idempotency._adapters.django_own_commits import DjangoConnections
 from pg_idempotency._adapters.django_transaction import HOW_TO_INSTALL, DjangoDatabase
 from pg_idempotency._adapters.django_users import user_id_of
-from pg_idempotency._adapters.django_users import user_of as user_of  # noqa: F401 (for subclasses)
+from pg_idempotency._adapters.django_users import user_of as user_of  # noqa: F401 (public)
 from pg_idempotency._adapters.django_view import Refused, View, rendered
 from pg_idempotency._exchange import unkeyed
 from pg_idempotency._exchange.choices import Unchosen, chosen_atomic
@@ -39,8 +39,8 @@ from pg_idempotency.log import warn_once
 from pg_idempotency.store import Store
 
 ANONYMOUS = (
-    "got an Idempotency-Key in an anonymous request, where it has no effect. If your views "
-    "authenticate, as with a token in request.auth of REST framework, set IDEMPOTENCY_PRINCIPAL to "
+    "got an Idempotency-Key in an anonymous request, where it has no effect. If its credentials "
+    "were valid, as with a token in request.auth of REST framework, set IDEMPOTENCY_PRINCIPAL to "
     "a function that returns the caller's id, or use the decorator idempotent."
 )
 NO_MIDDLEWARE = (
@@ -228,13 +228,13 @@ class IdempotencyMiddleware:
         exchange, header = view.exchange, request.headers.get(self.header)
         if not exchange.route.wants_key(header, view.form_keys):
             return None
-        with view.lease.watching_authentication():
-            user = checked_user(principal(request), exchange.log)
-            user = user or checked_guest(self.guest(request), exchange.log)
-            if user is None:
-                return None
-            tenant = checked_tenant(self.tenant(request), exchange.log)
         try:
+            with view.lease.watching_authentication(), django_request.keeping_body(request):
+                user = checked_user(principal(request), exchange.log)
+                user = user or checked_guest(self.guest(request), exchange.log)
+                if user is None:
+                    return None
+                tenant = checked_tenant(self.tenant(request), exchange.log)
             return KeyedRequest.of(
                 django_request.described(request),
                 exchange.route.rules,

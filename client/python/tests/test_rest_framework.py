@@ -1,4 +1,8 @@
 """Django REST framework authenticates in the view, so the middleware has to ask it for the user."""
+import json
+import pathlib
+import re
+import textwrap
 import types
 from unittest import mock
 
@@ -8,7 +12,7 @@ from django.contrib.auth.models import AnonymousUser
 from django.db import connection
 from django.test import Client, override_settings
 from django.urls import path
-from rest_framework import authentication, decorators, exceptions, views, viewsets
+from rest_framework import authentication, decorators, exceptions, parsers, views, viewsets
 from rest_framework.response import Response
 
 from pg_idempotency.keys import principal_id
@@ -71,7 +75,21 @@ def order_function(request):
     return order(request)
 
 
+class StreamParser(parsers.BaseParser):
+    media_type = "application/json"
+
+    def parse(self, stream, media_type=None, parser_context=None):
+        return json.load(stream)
+
+
+class OAuth(Token):
+    def authenticate(self, request):
+        request.POST  # OAuth Toolkit looks for a token there, which parses any body
+        return super().authenticate(request)
+
+
 urlpatterns = [
+    path("oauth", OrderView.as_view(authentication_classes=[OAuth], parser_classes=[StreamParser])),
     path("class", OrderView.as_view(authentication_classes=AUTHENTICATION)),
     path("set", OrderSet.as_view({"post": "create"})),
     path("function", order_function),
@@ -99,7 +117,7 @@ def principals():
     return sql("SELECT CAST(principal_id AS text) FROM idempotency_keys")
 
 
-@pytest.mark.parametrize("route", ["/class", "/set", "/function"])
+@pytest.mark.parametrize("route", ["/class", "/set", "/function", "/oauth"])
 def test_retry_with_a_token_gets_the_stored_response(route):
     key = new_key()
     first, retry = (post(route, key, "ada") for _ in range(2))
@@ -125,10 +143,22 @@ def test_token_needs_no_csrf_token():
     assert post("/class", new_key(), "ada", Client(enforce_csrf_checks=True)).status_code == 201
 
 
-def test_wrong_token_gets_the_response_of_the_view():
-    response = post("/token", new_key(), "wrong")
+@pytest.mark.parametrize("route", ["/token", "/oauth"])
+def test_wrong_token_gets_the_response_of_the_view(route):
+    response = post(route, new_key(), "wrong")
     assert (response.status_code, response.headers["WWW-Authenticate"]) == (401, "Token")
     assert (effects(), stored_keys()) == ([], 0)
+
+
+def test_example_of_the_readme_protects_a_token_without_a_user(monkeypatch):
+    readme = (pathlib.Path(__file__).parents[1] / "README.md").read_text()
+    names = {}
+    exec(textwrap.dedent(re.search(r" {4}from .* import user_of\n\n( {4}.*\n)+", readme)[0]), names)
+    device = type("Device", (), {"pk": 1})()
+    monkeypatch.setattr(Token, "authenticate_credentials", lambda *_: (AnonymousUser(), device))
+    with override_settings(IDEMPOTENCY_PRINCIPAL=names["get_user"]):
+        assert post("/oauth", new_key(), "secret").status_code == 201
+    assert principals() == [principal_id("Device:1")]
 
 
 def user_of_token(request):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import io
 import sys
-from typing import Callable
+from typing import Callable, Iterator
 
 from django.conf import settings
 from django.core.exceptions import BadRequest, RequestDataTooBig
@@ -71,6 +71,29 @@ def described(request: HttpRequest) -> Request:
         older_path=_path_in_meta(request),
         content_encoding=request.headers.get("Content-Encoding", ""),
     )
+
+
+@contextlib.contextmanager
+def keeping_body(request: HttpRequest) -> Iterator[None]:
+    """An authentication may read the stream, as OAuth Toolkit does. Only then do we keep a copy."""
+    request = private.django_plain_request(request)
+    stream = private.django_stream(request)
+
+    def pieces() -> Iterator[bytes]:
+        private.django_swap_stream(request, stream)
+        body = _keep(request, BODY, private.django_reader(request), _limit_of(request))
+        private.django_swap_stream(request, copy)
+        yield from body.pieces()
+
+    copy = io.BufferedReader(bodies.Reader(pieces()))
+    if not private.django_has_read_body(request):
+        private.django_swap_stream(request, copy)
+    try:
+        yield
+    finally:
+        if private.django_stream(request) is copy:
+            private.django_swap_stream(request, stream)
+        rewind(request)
 
 
 def rewind(request: HttpRequest) -> None:

@@ -280,6 +280,14 @@ def django_reader(request: HttpRequest) -> Callable[[int], bytes]:
     return lambda size: bytes(read(min(size, len(stream)) if is_sized else size))
 
 
+def django_stream(request: HttpRequest) -> Any:
+    return request._stream
+
+
+def django_swap_stream(request: HttpRequest, stream: Any) -> None:
+    request._stream = stream
+
+
 def django_set_stream(request: HttpRequest, stream: Any) -> None:
     """The view can read it as a body that nobody has touched."""
     request._stream = stream
