@@ -250,6 +250,10 @@ function warnOfLostCookie(route, response) {
  */
 const claimsSuccess = (response) => response.status <= 303 && !isPageWithForm(response);
 
+const CHECK_THE_ORDER =
+  'If the handler runs before this package, each retry repeats it, so check the order of your ' +
+  'middleware.';
+
 /**
  * The handler may have written on a connection that the key does not cover.
  * @param {Route} route
@@ -262,7 +266,7 @@ function warnIfIdle(route, transaction, response) {
     'ran no statement in its transaction. If it writes to the database, use the pool that ' +
       'protect() got or that idempotency() returns, and AsyncResource.bind() for functions that a ' +
       'shared queue calls. If earlier middleware takes its client, give the route the rule ' +
-      'atomic: false.',
+      `atomic: false. ${CHECK_THE_ORDER}`,
   );
 }
 
@@ -276,7 +280,8 @@ function warnIfUnwatched(route, attempt, response) {
   if (attempt.isUsed || response.followsException || !claimsSuccess(response)) return;
   route.warn(
     'ran no statement on a pool that this package watches, so a retry after a failure can repeat ' +
-      'its writes. Pass the pool that it uses to protect(), or await markEffect() before it writes.',
+      'its writes. Pass the pool that it uses to protect(), or await markEffect() before it ' +
+      `writes. ${CHECK_THE_ORDER}`,
   );
 }
 

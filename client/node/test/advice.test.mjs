@@ -100,6 +100,20 @@ test('a success without a watched statement names markEffect() once', async (t) 
   await assertOneWarning(/no statement on a pool that this package watches.*markEffect\(\)/);
 });
 
+for (const atomic of [true, false]) {
+  test(`a write before the package names the order of middleware (atomic: ${atomic})`, async (t) => {
+    const pool = newPool();
+    const server = express()
+      .use((req, res, next) => insert(pool, 'early').then(() => next(), next))
+      .use(protect(pool, { principal: () => principal, action: () => t.name, atomic }))
+      .use((req, res) => res.json({}))
+      .listen(0, '127.0.0.1');
+    await once(server, 'listening');
+    await fetchFrom(server)({ method: 'POST', headers: { 'Idempotency-Key': newKey() } }, '/');
+    await assertOneWarning(/ran no statement.*order of your middleware/);
+  });
+}
+
 const HARMLESS = {
   'a read': ({ pool }) => pool.query('SELECT 1'),
   'markEffect()': ({ markEffect }) => markEffect(),
