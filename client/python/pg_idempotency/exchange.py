@@ -54,7 +54,8 @@ OUTCOME_UNKNOWN = (
     "refused a retry with outcome_unknown, because the first request had committed a write and then "
     "failed. To let retries run, give the route the rule atomic: True, so that a failure undoes its "
     "writes. Or, if those writes are safe to repeat, add the status of the failure to its rule "
-    "temporary_statuses. An exception counts as 500."
+    "temporary_statuses. An exception counts as 500, but a process that died does not. Before you "
+    "choose atomic: True, move the route's jobs and emails into on_commit(), or they can get lost."
 )
 
 _turns = Turns()

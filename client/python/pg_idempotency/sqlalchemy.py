@@ -52,6 +52,13 @@ OPEN_SESSION = (
     "left writes without a commit, so they were rolled back. Commit in the handler, not after it, "
     "or give the route the rule atomic: False."
 )
+COMMIT_OF_CALLER = (
+    "the function below the decorator idempotent left writes without a commit. Put idempotent above "
+    "the code that commits. To discard the writes, call rollback()."
+)
+
+# True below a decorator, whose caller would commit nothing and send the success all the same.
+caller_may_commit = contextvars.ContextVar("caller_may_commit", default=False)
 
 _current: contextvars.ContextVar[EngineTransaction | None]
 _current = contextvars.ContextVar("transaction", default=None)
@@ -215,6 +222,8 @@ class EngineTransaction(Transaction):
             raise Doomed(OPEN_STEP)
         if has_undone_writes:  # a handler for version 1.2 expects that the request commits them
             raise unservable(OPEN_CONNECTION)
+        if has_open_writes and caller_may_commit.get():
+            raise Doomed(COMMIT_OF_CALLER)
         if has_open_writes:
             self.log.warn(OPEN_SESSION)
 
@@ -222,6 +231,7 @@ class EngineTransaction(Transaction):
         """Rolls back those that the handler has left open. Returns whether that drops a write."""
         left_open = [session for session in self.sessions if self._is_left_open(session)]
         has_writes = any(session.new or session.deleted for session in left_open)
+        has_writes |= any(one.is_modified(row) for one in left_open for row in one.dirty)
         has_writes |= self.lender.has_open_writes()
         with self.lender.ending_sessions():
             for session in reversed(left_open):

@@ -6,8 +6,10 @@ import textwrap
 import flask
 import flask.views
 import pytest
-from database import effects, insert, new_key
+from database import effects, insert, new_key, sql
 from flask import g, request
+from sqlalchemy import Column, Text
+from sqlalchemy.orm import Session, declarative_base
 from test_warnings import warnings_in
 
 from pg_idempotency import in_steps
@@ -157,3 +159,32 @@ def test_application_without_the_package_gets_a_warning(caplog):
     response = app.test_client().post("/unprotected", headers={"Idempotency-Key": new_key()})
     assert response.status_code == 200
     assert ["needs a call" in line for line in warnings_in(caplog)] == [True]
+
+
+@pytest.mark.parametrize("is_flushed", [True, False])
+def test_commit_above_the_decorator_gives_no_success_without_its_write(start, caplog, is_flushed):
+    class Effect(declarative_base()):
+        __tablename__ = "effects"
+        name = Column(Text, primary_key=True)
+
+    service = start("flask", principal=lambda request: None, transaction_without_key=False)
+    sql(insert("old"))
+
+    @idempotent(principal=lambda request: "ada")
+    def rename(session):
+        session.get(Effect, "old").name = "new"
+        if is_flushed:
+            session.flush()
+        return {}, 200
+
+    def view(name):
+        with Session(service.engine) as session:
+            response = rename(session)
+            session.commit()
+            return response
+
+    serve(service, view)
+    key = new_key()
+    statuses = [service.post(key).status, service.post(key).status]
+    assert (statuses, effects()) == ([500, 500], ["old"])
+    assert "Put idempotent above the code that commits" in caplog.text
