@@ -15,7 +15,8 @@ std::optional<std::string_view> advice_for(const http::Response& refusal) {
     if (problem.value("code", "") == "outcome_unknown") {
         return "a request has failed after a write, so retries with its key get a 409 outcome_unknown. To let them run, set"
                " Operation::atomic to true, which undoes the writes of a failure, or add 500 to"
-               " Operation::temporary_statuses, with which a retry repeats them.";
+               " Operation::temporary_statuses, with which a retry repeats them. Only the first helps after a crash, but it"
+               " needs jobs and emails to wait for on_commit.";
     }
     const bool has_wrong_format = problem.value(json::json_pointer("/errors/0/code"), "") == "invalid_format";
     const bool accepts_text = problem.value("detail", "").ends_with("visible characters.");

@@ -16,7 +16,8 @@ const WRONG_FORMAT =
 const UNKNOWN_OUTCOME =
   'has failed after a write, so retries with that key get a 409 outcome_unknown. To let them run, ' +
   'give the route the rule atomic: true, which undoes the writes of a failure, or ' +
-  'temporaryStatuses: [500], with which a retry repeats them.';
+  'temporaryStatuses: [500], with which a retry repeats them. Only the first helps after a ' +
+  'crash, but it needs jobs and emails to wait for onCommit().';
 
 const PROBLEMS = {
   validation_failed: { status: 400, detail: 'This operation needs the header Idempotency-Key.' },

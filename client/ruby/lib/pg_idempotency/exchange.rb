@@ -16,7 +16,8 @@ class PgIdempotency
     WRONG_FORMAT = 'refused a key because of its format. To accept any key, pass the option key_format: :text.'.freeze
     UNKNOWN_OUTCOME = 'failed after a write, so its retries get a 409 outcome_unknown. To undo the writes of a ' \
                       'failure, give the route the rule atomic: true. Or, if it can safely run again, give it ' \
-                      'the rule temporary_statuses: [500].'.freeze
+                      'the rule temporary_statuses: [500]. Only the first helps after a crash, but it needs ' \
+                      'jobs and emails to wait for after_commit.'.freeze
 
     def initialize(app, env, options)
       @app = app
