@@ -1,9 +1,9 @@
 // The rules for JavaScript and TypeScript. tests/static/javascript.sh runs them. For your editor, run
-// npm ci --prefix tests/static, and let it find ESLint in tests/static/node_modules.
+// npm ci --prefix tests, and let it find ESLint in tests/node_modules.
 import { createRequire } from 'node:module';
 
 // The package.json beside this file is for users, so the tools have one of their own.
-const require = createRequire(new URL('tests/static/package.json', import.meta.url));
+const require = createRequire(new URL('tests/package.json', import.meta.url));
 const js = require('@eslint/js');
 const globals = require('globals');
 const typescript = require('typescript-eslint');

@@ -50,7 +50,7 @@ def command_of(library: str, connections: int) -> list[str]:
 
 @functools.cache
 def node_modules() -> str:
-    return output_of("client/node/test/dependencies.sh", "tests/conformance/apps", BUILD)
+    return output_of("tests/support/node_modules.sh", BUILD)
 
 
 @dataclasses.dataclass

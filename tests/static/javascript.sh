@@ -6,7 +6,7 @@
 #   javascript.sh format    formats the files that it checks with Prettier
 . "$(dirname "$0")/lib.sh"
 
-modules=$(client/node/test/dependencies.sh tests/static "$build")
+modules=$(tests/support/node_modules.sh "$build")
 tools=$modules/.bin
 
 # Runs a tool on all JavaScript and TypeScript. The files of its configuration say the rest.
@@ -25,7 +25,7 @@ fi
 tree=$work/tree
 mkdir "$tree"
 tar --create --files-from="$work/files" | tar --extract --directory="$tree"
-ln -s "$modules" "$tree/tests/static/node_modules"
+ln -s "$modules" "$tree/tests/node_modules"
 
 lint() { on_sources eslint --max-warnings 0 --cache --cache-location "$work/eslint.cache"; }
 check_format() { on_sources prettier --list-different --cache --cache-location "$work/prettier.cache"; }

@@ -143,7 +143,7 @@ install_library() {
 # The applications in Node, with the package that npm makes, in $work/apps.
 install_node_services() {
   local modules archive package=$work/apps/node_modules/pg-idempotency
-  modules=$(client/node/test/dependencies.sh "$apps" "$build") || return 1
+  modules=$(tests/support/node_modules.sh "$build") || return 1
   archive=$(npm pack --silent --pack-destination "$work" ./client/node) || return 1
   # All suites share these. A suite can install other versions into $work/apps, where Node looks first.
   ln -sfn "$modules" "$work/node_modules"

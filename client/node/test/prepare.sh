@@ -8,7 +8,7 @@ package=$tests/node_modules/pg-idempotency
 
 install_tests() {
   local modules archive packages
-  modules=$(client/node/test/dependencies.sh client/node/test "$build")
+  modules=$(tests/support/node_modules.sh "$build")
   ln -s "$modules" "$work/node_modules"
   # These versions are found before those of the lock file.
   if [ -n "${NODE_PACKAGES:-}" ]; then
