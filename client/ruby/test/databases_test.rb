@@ -23,16 +23,6 @@ class DatabasesTest < RequestTest
     assert_includes error_of(OtherRecord), 'rails generate pg_idempotency:install'
   end
 
-  def test_a_database_of_version_1_4_serves_requests_unless_they_have_a_key_format
-    connect_to_new_database('before_key_format')
-    Server.run('psql', '--no-psqlrc', '--set=ON_ERROR_STOP=1', '--file=tests/released/1.4/client/node/schema.sql', 'before_key_format')
-    assert_equal 201, post(app: rack_app(connection_class: OtherRecord)).status
-    [true, false].each do |atomic|
-      app = rack_app(connection_class: OtherRecord, key_format: :text, atomic: atomic)
-      assert_includes assert_raises(RuntimeError) { post(app: app) }.message, 'rails generate pg_idempotency:install'
-    end
-  end
-
   def test_another_driver_is_refused_by_name
     OtherRecord.establish_connection('postgresql:///shop')
     OtherRecord.connection.extend(Sqlite)

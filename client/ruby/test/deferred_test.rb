@@ -78,18 +78,6 @@ class DeferredTest < RequestTest
     assert_equal [%w[42501], %w[23505]], [outcomes(unit), outcomes(unit)]
   end
 
-  def test_a_database_of_1_3_works_until_it_has_a_deferrable_constraint_and_again_after_its_update
-    Server.create_database('deferred_old', migrate: false)
-    OtherRecord.establish_connection('postgresql:///deferred_old')
-    Server.run('psql', '--no-psqlrc', '--set=ON_ERROR_STOP=1', '--file=tests/released/1.3/client/node/schema.sql', 'deferred_old')
-    assert_equal %w[ok], outcomes('SELECT 2')
-    execute(SEATS)
-    error = assert_raises(RuntimeError) { respond { flunk 'the handler ran' } }
-    assert_includes error.message, 'rails generate pg_idempotency:install'
-    PgIdempotency.install(OtherRecord.connection)
-    assert_equal %w[23505], outcomes(TWICE)
-  end
-
   private
 
   def execute(text) = OtherRecord.connection.execute(text)

@@ -17,7 +17,7 @@ passes_in() { # RELEASE INSTALLATION
     { cat "$work/made" && exit 1; }
   mkdir "$folder/src"
   cp -rL --parents client/ruby migrations sql tests/support/pgbouncer.sh tests/vectors \
-    tests/released/1.2/stored tests/released/1.3/client/node/schema.sql "$folder/src"
+    tests/released/1.2/stored tests/released/{1.3,1.4}/client/node/schema.sql "$folder/src"
   install --directory --mode 1777 "$folder/socket"
   # A cancel goes to the socket under the name that it has for the server.
   mkdir --parents "$folder$folder"
@@ -27,7 +27,7 @@ passes_in() { # RELEASE INSTALLATION
   tests/support/chroot.sh run "$folder" "gem list --exact activerecord rack pg | sed 's/^/# /'"
   # The tool in C++ is not there.
   tests/support/chroot.sh run "$folder" "cd /src && INSTALLATION=$2 THROW_AWAY_SERVER=/socket \
-    ruby client/ruby/test/all.rb --exclude /agree_with_the_tool/" |
+    ruby -r ./client/ruby/test/old_database client/ruby/test/all.rb --exclude /agree_with_the_tool/" |
     sed -E "s/^(not )?ok /&$1: /" || failed=1
   tests/support/cluster.sh stop "$cluster"
 }
