@@ -42,6 +42,8 @@ check across        600  tests/conformance/across/run.sh
 check node.random   600  client/node/test/random/run.sh
 check node.protocol 900  tests/conformance/apps/express/protocol.sh express
 check node.koa      900  tests/conformance/apps/express/protocol.sh koa
+check node.fastify  900  tests/conformance/apps/express/protocol.sh fastify
+check node.hono     900  tests/conformance/apps/express/protocol.sh hono
 check python.protocol 600 tests/conformance/apps/flask/protocol.sh fastapi
 check python.django 900 tests/conformance/apps/flask/protocol.sh django
 check python.flask  900 tests/conformance/apps/flask/protocol.sh flask

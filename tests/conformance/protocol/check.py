@@ -14,6 +14,7 @@ import traceback
 import urllib.parse
 
 import psycopg
+from not_offered import rules_left_out
 from rules import FEATURES, FEATURES_ON_REQUEST, RULES
 from trial import Connection, Failure, Target, Trial
 
@@ -74,6 +75,12 @@ def make_parser() -> argparse.ArgumentParser:
         help=f"features that the library does not offer: {', '.join(FEATURES)}",
     )
     parser.add_argument(
+        "--service",
+        action="append",
+        metavar="NAME",
+        help="a service of this project. It runs all rules but those that not_offered.ini lists",
+    )
+    parser.add_argument(
         "--timeout", type=seconds, default=30, help="seconds to wait for an event (default: 30)"
     )
     return parser
@@ -106,6 +113,23 @@ def passes(name: str, target: Target) -> bool:
     return True
 
 
+def not_offered_by(arguments: argparse.Namespace) -> dict[str, str]:
+    """Returns the rules that the service does not have to keep, each with the reason."""
+    has_pooler = bool(os.environ.get("POOLER"))
+    if arguments.service:
+        if arguments.offered or arguments.without:
+            raise ValueError("with --service, only not_offered.ini can leave a rule out")
+        return rules_left_out(arguments.service + (["pgbouncer"] if has_pooler else []))
+    lacking = set(FEATURES_ON_REQUEST).difference(arguments.offered).union(arguments.without)
+    if has_pooler:
+        lacking.add("sessions")
+    return {
+        name: f"needs {', '.join(sorted(missing))}"
+        for name, rule in RULES.items()
+        if (missing := rule.needs & lacking)
+    }
+
+
 def main() -> int:
     for part in PARTS:
         importlib.import_module(f"rules.{part}")
@@ -114,6 +138,10 @@ def main() -> int:
     for name in arguments.tests:
         if name not in RULES:
             parser.error(f"there is no test {name}. A run without names prints all of them.")
+    try:
+        reasons = not_offered_by(arguments)
+    except ValueError as error:
+        parser.error(str(error))
     urls, conninfo = [arguments.url, *arguments.also], arguments.conninfo
     if len({url.path.rstrip("/") for url in urls}) > 1:
         parser.error("all URLs need the same path, because it is part of the fingerprint")
@@ -128,14 +156,11 @@ def main() -> int:
         parser.error(f"cannot use the database: {error}")
     target.rival.autocommit = False
 
-    lacking = set(FEATURES_ON_REQUEST).difference(arguments.offered).union(arguments.without)
-    if os.environ.get("POOLER"):
-        lacking.add("sessions")
     results = []
     names = arguments.tests or list(RULES)
     for name in names:
-        if missing := RULES[name].needs & lacking:
-            print(f"# not offered: {name} (needs {', '.join(sorted(missing))})")
+        if name in reasons:
+            print(f"# not offered: {name} ({reasons[name]})")
         else:
             results.append(passes(name, target))
     not_offered = len(names) - len(results)

@@ -304,6 +304,16 @@ FAULTS = [
         "response = _with_attempts(lambda: handler(session))\n        except",
     ),
     Fault("own_conflict_behind_a_200_is_not_stored", "watcher.sqlstates", "[]"),
+    Fault(
+        "own_lost_connection_behind_a_200_is_not_stored",
+        "if sqlstate := sqlstate_of(error):\n                self.sqlstates",
+        "if sqlstate := error.sqlstate:\n                self.sqlstates",
+    ),
+    Fault(
+        "own_claim_gives_its_connection_back",
+        "watcher.mark_first)\n        try:\n",
+        "watcher.mark_first)\n        try:\n          with self._store.connection():\n",
+    ),
     Fault("own_hook_is_an_effect_and_runs_once", "bool(hooks)", "False"),
     Fault("own_hook_of_an_error_response_is_dropped", " if response.status < 400 else []", ""),
     Fault(

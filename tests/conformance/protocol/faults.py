@@ -11,7 +11,6 @@ import tempfile
 from pathlib import Path
 
 from fault_list import FAULTS, Fault
-from rules import FEATURES_ON_REQUEST
 
 HERE = Path(__file__).parent
 
@@ -35,7 +34,7 @@ def run_test(fault: Fault, conninfo: str, service_conninfo: str) -> str:
                 assert service.stdout is not None
                 url = service.stdout.readline().split()[-1]
                 check = [str(HERE / "check.py"), url, conninfo, fault.test, "--timeout=5"]
-                check += ["--with", ",".join(FEATURES_ON_REQUEST)]
+                check += ["--service", "reference"]
                 output = subprocess.run(check, stdout=subprocess.PIPE, text=True).stdout
             finally:
                 service.kill()

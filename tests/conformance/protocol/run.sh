@@ -8,7 +8,6 @@
 . "$(dirname "$0")/../../support/lib.sh"
 here=tests/conformance/protocol
 export PYTHONPATH=tests/vectors PYTHONDONTWRITEBYTECODE=1
-on_request=own_commits,temporary_statuses,replay_cookies,side_work,late_work,roles,early_connection,early_transaction,key_format,idle_timeout
 
 case ${1:-default} in
   default | extension | portable | faults) ;;
@@ -29,10 +28,15 @@ prepare() { # extension|portable: a database of that name. Sets $proxied for the
 conforms() { # extension|portable [TEST...]: leaves the service running
   prepare "$1"
   start_http_server "$here/reference/service.py" "$proxied"
-  "$here/check.py" "$url" "dbname=$1" --with "$on_request" "${@:2}" | sed -E "s/^(not )?ok /&$1: /" ||
+  "$here/check.py" "$url" "dbname=$1" --service reference "${@:2}" | sed -E "s/^(not )?ok /&$1: /" ||
     { failed=1 && tail -n 40 "$work/server"; }
 }
 check() { "$here/check.py" "$url" dbname=portable "$@"; }
+check_with_list() { # TEXT ARGUMENT...: runs a copy of the program, whose not_offered.ini has this text
+  cp -r "$here" "$work"
+  printf '[mine]\n%b\n' "$1" >"$work/protocol/not_offered.ini"
+  "$work/protocol/check.py" "$url" dbname=portable --service mine "${@:2}"
+}
 
 case ${1:-default} in
   faults)
@@ -47,6 +51,18 @@ case ${1:-default} in
       ends_with 0 '^# not offered: secret_is_shown_once (needs secrets)' check --without steps,secrets secret_is_shown_once
     test_that 'own commits are tested only on request' \
       ends_with 0 '^# not offered: own_commit_marks (needs own_commits)' check own_commit_marks
+    test_that 'a service runs a rule that its list does not name' \
+      ends_with 0 '^ok own_commit_marks' check_with_list 'steps = It has none.' own_commit_marks
+    for entry in own_commits own_commit_marks; do
+      test_that "the list can leave out $entry" \
+        ends_with 0 '^# not offered: own_commit_marks (It has none.)' check_with_list "$entry = It has none." own_commit_marks
+    done
+    test_that 'an entry without a reason is refused' ends_with 2 'needs a reason' check_with_list steps
+    test_that 'an entry with an empty reason is refused' ends_with 2 'needs a reason' check_with_list '[other]\nsteps = '
+    test_that 'an entry for an unknown rule is refused' ends_with 2 'neither a feature nor a rule' check_with_list 'magic = None.'
+    test_that 'a repeated entry is refused' ends_with 2 'already exists' check_with_list 'steps = One.\nsteps = Two.'
+    test_that 'an unknown service is refused' ends_with 2 'has no service magic' check --service magic
+    test_that 'a service cannot leave out more than its list' ends_with 2 'only not_offered.ini' check --service reference --without steps
     test_that 'an unknown feature is refused' ends_with 2 'magic is not one of' check --without magic
     test_that 'an unknown test is refused' ends_with 2 'there is no test magic' check magic
     test_that 'a wrong URL is refused' ends_with 2 'is not a URL' "$here/check.py" ftp://127.0.0.1 dbname=portable

@@ -1,7 +1,10 @@
 """The handler of tests/conformance/protocol/README.md, for the services in Python."""
 import contextlib
+import contextvars
 import json
+import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pg_idempotency
 from pg_idempotency._exchange.messages import Route
@@ -40,6 +43,20 @@ def for_route(name, view):
     return pg_idempotency.in_steps(view) if name.endswith("steps") else view
 
 
+# An event that is set when the response to the current request has been sent.
+responded = contextvars.ContextVar("responded")
+
+
+def announcing_responses(wsgi_app):
+    def app(environ, start_response):
+        responded.set(threading.Event())
+        with contextlib.closing(wsgi_app(environ, start_response)) as body:
+            yield from body
+        responded.get().set()
+
+    return app
+
+
 class Script:
     """Does what the header Script says. A subclass has the ways of its framework."""
 
@@ -70,6 +87,20 @@ class Script:
 
     def add_hook(self, statement):
         self.idempotency.on_commit(lambda: self.execute(statement))
+
+    def in_thread(self, function):
+        """Returns a future. The thread belongs to the request, because it copies the context."""
+        return ThreadPoolExecutor(1).submit(contextvars.copy_context().run, function)
+
+    def execute_beside(self, statement):
+        self.in_thread(lambda: self.execute(statement)).result()
+
+    def after_response(self, function):
+        def wait_and_run():
+            responded.get().wait()
+            function()
+
+        self.in_thread(wait_and_run)
 
     def respond(self):
         """Returns the body, the status and the headers."""
@@ -118,6 +149,10 @@ class Script:
                 raise InterruptedError
         elif do == "hook":
             self.add_hook(text)
+        elif do == "beside":
+            self.execute_beside(text)
+        elif do == "later":
+            self.after_response(lambda: self._run_all(actions))
         elif do == "mark":
             self.mark_effect()
         elif do == "sleep":
@@ -132,17 +167,23 @@ class Script:
 class EngineScript(Script):
     """On an engine of SQLAlchemy. A statement outside of a transaction has one of its own."""
 
-    def __init__(self, engine, *arguments):
+    def __init__(self, engine, prepared, *arguments):
+        """prepared is the connection that the middleware has taken, or None."""
         super().__init__(*arguments)
+        self._prepared = prepared
         self._engine = engine
         self._connection = None
 
     def has_autocommit(self):
         """Whether a statement with own commits can run without a transaction."""
-        return True
+        return self._prepared is None  # there, that mode would last for the whole request
 
     def connect(self):
-        return self._engine.connect()
+        return contextlib.nullcontext(self._prepared) if self._prepared else self._engine.connect()
+
+    def execute_beside(self, statement):
+        with self._engine.begin() as connection:
+            _value_of(connection, statement)
 
     @contextlib.contextmanager
     def transaction(self):

@@ -27,6 +27,7 @@ from django.db import connection, transaction
 from django.http import HttpResponse
 from django.urls import path
 from protocol_script import ANY_OPTIONS, ANY_ROUTES, ROUTES, RULES, Script, for_route, location
+from protocol_script import announcing_responses
 
 from pg_idempotency.django import IdempotencyMiddleware
 
@@ -86,6 +87,13 @@ class DjangoScript(Script):
     def transaction(self):
         return transaction.atomic()
 
+    def in_thread(self, function):
+        def run():
+            with contextlib.closing(connection):  # each thread has its own
+                function()
+
+        return super().in_thread(run)
+
     def take(self, member):
         return json.loads(self._request.body)[member]
 
@@ -106,4 +114,4 @@ def view_of(route):
 
 
 urlpatterns = [path(route, view_of(route)) for route in ROUTES + ANY_ROUTES]
-app = get_wsgi_application()
+app = announcing_responses(get_wsgi_application())

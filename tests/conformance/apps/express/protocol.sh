@@ -12,10 +12,6 @@
 here=tests/conformance/protocol
 export PYTHONPATH=tests/vectors PYTHONDONTWRITEBYTECODE=1
 
-# The package has no options for these.
-without=older_fingerprints,has_effect,resource_id
-with=own_commits,temporary_statuses,replay_cookies,side_work,late_work,roles,early_connection
-with+=,key_format,idle_timeout
 declare -A services=(
   [express]=express/protocol_express.mjs
   [fastify]=fastify/protocol_fastify.mjs
@@ -25,12 +21,9 @@ declare -A services=(
 )
 
 conforms() { # FRAMEWORK [TEST...]
-  local without=$without
-  # Their next() cannot run twice.
-  case $1 in hono_middleware | koa) without+=,second_attempt ;; esac
   start_http_server env SERVICE="$1" PGHOST=127.0.0.1 PGPORT="$port" PGUSER=service PGDATABASE=test \
     node "${preload[@]}" "$work/apps/${services[$1]}"
-  "$here/check.py" "$url" dbname=test --with "$with" --without "$without" "${@:2}" |
+  "$here/check.py" "$url" dbname=test --service "$1" "${@:2}" |
     sed -E "s/^(not )?ok /&$1: /" ||
     { failed=1 && tail -n 40 "$work/server"; }
   kill "$server"

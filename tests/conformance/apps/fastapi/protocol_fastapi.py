@@ -3,6 +3,7 @@
 gunicorn --worker-class uvicorn.workers.UvicornWorker protocol_fastapi:app
 """
 import asyncio
+import contextlib
 import os
 
 import fastapi
@@ -10,6 +11,7 @@ import monitoring
 import sqlalchemy.ext.asyncio
 from fastapi import Request, Response
 from protocol_script import ANY_OPTIONS, ANY_ROUTES, ROUTES, RULES, EngineScript, for_route, location
+from protocol_script import responded
 from sqlalchemy.util import await_only, greenlet_spawn
 
 from pg_idempotency.fastapi import idempotency
@@ -26,17 +28,53 @@ engine = sqlalchemy.ext.asyncio.create_async_engine(
     max_overflow=0,
     connect_args={"host": os.environ["PGHOST"], **(POOLED if HAS_POOLER else {})},
 )
+late_tasks = []  # asyncio keeps only weak references
+
+
+@contextlib.asynccontextmanager
+async def prepared_connection(statement):
+    async with engine.connect() as connection:
+        async with connection.begin():
+            await connection.exec_driver_sql(statement)
+        try:
+            yield connection.sync_connection
+        finally:
+            async with connection.begin():
+                await connection.exec_driver_sql("RESET search_path")
+
+
+def around_request(app):
+    async def middleware(scope, receive, send):
+        responded.set(asyncio.Event())
+        statement = dict(scope.get("headers", [])).get(b"prepare", b"").decode()
+        async with prepared_connection(statement) if statement else contextlib.nullcontext() as early:
+            await app(scope | {"prepared": early}, receive, send)
+        responded.get().set()
+
+    return middleware
+
+
+app.add_middleware(around_request)
 
 
 class FastAPIScript(EngineScript):
     """It waits in a greenlet, as an AsyncSession does."""
 
     def __init__(self, request, route):
-        super().__init__(engine.sync_engine, request.idempotency, route, request.headers["Script"])
+        prepared, script = request.scope["prepared"], request.headers["Script"]
+        super().__init__(engine.sync_engine, prepared, request.idempotency, route, script)
         self._request = request
 
     def has_autocommit(self):
-        return not HAS_POOLER  # it could run the statement elsewhere than asyncpg has prepared it
+        # A pooler could run the statement elsewhere than asyncpg has prepared it.
+        return super().has_autocommit() and not HAS_POOLER
+
+    def after_response(self, function):
+        async def wait_and_run():
+            await responded.get().wait()
+            await greenlet_spawn(function)
+
+        late_tasks.append(asyncio.create_task(wait_and_run()))
 
     def take(self, member):
         return await_only(self._request.json()).pop(member)

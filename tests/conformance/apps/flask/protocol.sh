@@ -11,10 +11,6 @@
 . "$(dirname "$0")/../../../support/lib.sh"
 program=tests/conformance/protocol
 export PYTHONPATH=$python_apps PYTHONDONTWRITEBYTECODE=1
-# The package has no option for these yet. The commit() of its drivers does not return the command tag.
-without=create_principal,older_fingerprints,has_effect,resource_id,command_tags
-with=own_commits,temporary_statuses,replay_cookies,roles,key_format,idle_timeout
-declare -A with_in=([django]=',early_connection,early_transaction' [flask]=',early_connection' [fastapi]='')
 
 case ${MONITORING:-} in
   '') monitors=() ;;
@@ -37,7 +33,7 @@ conforms() { # FRAMEWORK [TEST...]
   local worker=(--threads 64)
   [ "$1" != fastapi ] || worker=(--worker-class uvicorn.workers.UvicornWorker)
   start_http_server env PGHOST=127.0.0.1 PGPORT="$port" PGUSER=service PGDATABASE=protocol "$gunicorn" --bind 127.0.0.1:0 "${worker[@]}" "protocol_$1:app"
-  "$program/check.py" --with "$with${with_in[$1]}" --without "$without" "$url" dbname=protocol "${@:2}" | sed -E "s/^(not )?ok /&$1: /" ||
+  "$program/check.py" --service "$1" "$url" dbname=protocol "${@:2}" | sed -E "s/^(not )?ok /&$1: /" ||
     { failed=1 && tail -n 40 "$work/server"; }
   kill "$server"
   wait "$server" || true

@@ -2,13 +2,12 @@
 
 gunicorn --threads 64 protocol_flask:app
 """
-import contextlib
-
 import flask
 import monitoring
 import sqlalchemy
 from flask import Response, g, request
 from protocol_script import ANY_OPTIONS, ANY_ROUTES, ROUTES, RULES, EngineScript, for_route, location
+from protocol_script import announcing_responses
 
 from pg_idempotency.flask import idempotency
 
@@ -30,19 +29,15 @@ def give_back(error):
 
 
 class FlaskScript(EngineScript):
-    def has_autocommit(self):
-        return "connection" not in g  # that mode would last for the whole request
-
-    def connect(self):
-        return contextlib.nullcontext(g.connection) if "connection" in g else super().connect()
-
     def take(self, member):
         return request.json.pop(member)
 
 
 def view_of(route):
     def view():
-        script = FlaskScript(engine, request.idempotency, route, request.headers["Script"])
+        script = FlaskScript(
+            engine, g.get("connection"), request.idempotency, route, request.headers["Script"]
+        )
         return Response(*script.respond())
 
     return for_route(route, view)
@@ -71,6 +66,7 @@ first = application(ROUTES, routes=RULES, atomic=True)
 second = application(ANY_ROUTES, **ANY_OPTIONS)
 
 
+@announcing_responses
 def app(environ, start_response):
     chosen = second if environ["PATH_INFO"].startswith("/any/") else first
     return chosen(environ, start_response)

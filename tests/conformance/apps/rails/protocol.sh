@@ -6,8 +6,6 @@
 . "$(dirname "$0")/../../../support/lib.sh"
 protocol=tests/conformance/protocol
 installation=${1:-extension}
-missing=location,older_fingerprints,has_effect,resource_id
-offered=own_commits,temporary_statuses,replay_cookies,roles,early_connection,early_transaction,key_format,idle_timeout
 export PYTHONDONTWRITEBYTECODE=1
 
 start_protocol_server test "$installation"
@@ -15,5 +13,5 @@ start_protocol_server test "$installation"
 export RUBYLIB=client/ruby/lib
 export DATABASE_URL="postgresql://service@127.0.0.1:$port/test?pool=4&checkout_timeout=60"
 start_http_server puma --bind tcp://127.0.0.1:0 --threads 64 "$apps/rails/protocol_rails.ru"
-"$protocol/check.py" "$url" dbname=test --without "$missing" --with "$offered" "${@:2}" ||
+"$protocol/check.py" "$url" dbname=test --service rails "${@:2}" ||
   { failed=1 && tail -n 40 "$work/server"; }

@@ -31,6 +31,14 @@ class Routes
   end
 
   def call(env)
+    responded = env['responded'] = Concurrent::Event.new
+    status, headers, body = respond(env)
+    [status, headers, Rack::BodyProxy.new(body) { responded.set }]
+  end
+
+  private
+
+  def respond(env)
     case env['PATH_INFO']
     when '/known' then @known.call(env)
     when %r{\A/any/} then @any_key.call(env)
@@ -117,6 +125,25 @@ class Script
       run(action['actions'])
       raise ActiveRecord::Rollback
     end
+  end
+
+  # Active Record gives each thread a connection of its own.
+  def in_thread
+    Thread.new do
+      yield
+    ensure
+      ActiveRecord::Base.connection_pool.release_connection
+    end
+  end
+
+  def do_beside(action) = in_thread { do_sql(action) }.value
+
+  def do_later(action)
+    in_thread do
+      @request.env['responded'].wait
+      do_ignore(action)
+    end
+    nil
   end
 
   def do_ignore(action)

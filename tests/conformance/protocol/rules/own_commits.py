@@ -7,7 +7,8 @@ from proxy import FORBIDDEN, LOSE_END
 from rules import rule
 from script import ALWAYS, GATE, HTML, KILL_SESSION, ORDER, RANDOM, THROW
 from script import action, failure, hook, in_attempts, notice, script, sql, write
-from trial import POOL_SIZE, Trial, expect, expect_fresh, expect_problem, expect_replay, new_key
+from trial import POOL_SIZE, Failure, Trial
+from trial import expect, expect_fresh, expect_problem, expect_replay, new_key
 
 OWN = "/own"
 
@@ -73,6 +74,30 @@ def own_handlers_have_the_whole_pool(t: Trial) -> None:
         t.wait_at_gate(POOL_SIZE)
     for call in calls:
         expect_fresh(call.response())
+
+
+def all_run_at_once(t: Trial, requests: int, handler: str) -> bool:
+    """Says whether there is a moment at which all these requests have claimed their keys."""
+    query = """SELECT count(*) FROM idempotency_keys
+               WHERE principal_id = %s AND state = 'in_progress'"""
+    calls = [t.start(handler, OWN, key=new_key()) for _ in range(requests)]
+    t.wait_until(
+        lambda: t.value(query, t.user) == requests or any(call.has_response() for call in calls),
+        "the claims, or a response",
+    )
+    running: int = t.value(query, t.user)
+    for call in calls:
+        expect_fresh(call.response())
+    return running == requests
+
+
+@rule("own_commits", "idle_timeout")
+def own_claim_gives_its_connection_back(t: Trial) -> None:
+    """More handlers sleep than the pool has connections. A slow machine needs a longer sleep."""
+    for milliseconds in (300, 2000, 10000):
+        if all_run_at_once(t, 3 * POOL_SIZE, script(action("sleep", str(milliseconds)))):
+            return
+    raise Failure("handlers that do not use the database wait for each other")
 
 
 @rule("own_commits")
@@ -148,6 +173,15 @@ def own_429_frees_the_key_even_after_a_write(t: Trial) -> None:
 def own_conflict_behind_a_200_is_not_stored(t: Trial) -> None:
     conflict = action("catch", in_attempts(1, failure("40P01")))
     expect_fresh(t.post(script(conflict, status=200), OWN), 200)
+    expect_retry_runs(t)
+
+
+@rule("own_commits", "catch", "proxy")
+def own_lost_connection_behind_a_200_is_not_stored(t: Trial) -> None:
+    """The proxy cuts the connection, so the error has no SQLSTATE from PostgreSQL."""
+    t.expect_proxy()
+    lost = action("catch", f"SELECT '{FORBIDDEN.decode()}'")
+    expect_fresh(t.post(script(lost, status=200), OWN), 200)
     expect_retry_runs(t)
 
 
