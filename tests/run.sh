@@ -57,6 +57,7 @@ check rails         600  tests/conformance/run.sh rails
 check verify        600  tests/tools/verify/run.sh
 check fingerprint   300  tests/tools/fingerprint.sh
 check rails.package 600  ruby client/ruby/test/all.rb
+check released.node 300 client/node/test/run.sh old_database.mjs
 check released.rails 300 ruby client/ruby/test/old_database.rb
 check lint          600  tests/static/lint.sh
 check lint.python   600  tests/static/python.sh

@@ -1,7 +1,6 @@
 // The check of deferred constraints: what it costs, and where it works. commits.test.mjs has more
 // about the places at which it runs.
 import assert from 'node:assert/strict';
-import { execFileSync } from 'node:child_process';
 import { after, test } from 'node:test';
 import pg from 'pg';
 import { install } from 'pg-idempotency';
@@ -58,7 +57,6 @@ const installations = {
   'the extension': await newService('deferred_extension'),
   'the SQL-only installation': await newService('deferred_sql_only', 'deferred_owner'),
 };
-const older = await newService('deferred_older', 'deferred_owner');
 const empty = await newService('deferred_empty');
 for (const { admin } of Object.values(installations)) await install(admin);
 
@@ -172,20 +170,6 @@ for (const [name, { admin, run, check }] of Object.entries(installations)) {
     assert.ok(searches < untouched, `${searches} searches beside ${untouched} untouched tables`);
   });
 }
-
-test('a database of 1.3 works until it has a deferrable constraint, and again after its update', async () => {
-  const { admin, run, check } = older;
-  const schema = 'tests/released/1.3/client/node/schema.sql';
-  execFileSync('psql', ['--no-psqlrc', '--quiet', '--set=ON_ERROR_STOP=1', '--file', schema, 'deferred_older', 'deferred_owner']);
-  await check('ok', (pool) => codeOf(pool.query('SELECT 1')));
-
-  await admin.query(tree('tree'));
-  assert.match(await run(() => 'the handler has run', newKey()), /deferrable constraints.*npx pg-idempotency install/);
-  assert.match(await run((pool) => codeOf(pool.query('SELECT 1'))), /npx pg-idempotency install/);
-
-  await install(admin);
-  await check('23503', (pool) => codeOf(pool.query(orphan('tree'))));
-});
 
 test('without a key, a database needs our functions only if it has a deferrable constraint', async () => {
   const { admin, run } = empty;

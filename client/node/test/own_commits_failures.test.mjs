@@ -1,6 +1,5 @@
 // Own commits: what a retry gets after each kind of failure.
 import assert from 'node:assert/strict';
-import { execFileSync } from 'node:child_process';
 import { test } from 'node:test';
 import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises';
 import { age, inTransaction, loseReply, newPool, service, signal } from './own_commits.mjs';
@@ -332,23 +331,4 @@ test('drain() waits for a running handler, its close and its hook', async () => 
   goOn();
   await drained;
   assert.deepEqual([events, await first], [['hook', 'drained'], '201']);
-});
-
-test('a database of version 1.3 says what to type before the handler runs, and serves one transaction', async () => {
-  await sqlRow('CREATE DATABASE older_than_own_commits');
-  const older = newPool({ database: 'older_than_own_commits' });
-  execFileSync(
-    'psql',
-    [
-      '--no-psqlrc',
-      '--file',
-      'tests/released/1.3/client/node/schema.sql',
-      'older_than_own_commits',
-    ],
-    { stdio: 'ignore' },
-  );
-  const { send, errors, runs } = service(nothing, { pool: older });
-  assert.deepEqual([await send(), runs()], ['500', 0]);
-  assert.match(errors[0].message, /older than this package. Run: npx pg-idempotency install/);
-  assert.equal(await service(nothing, { pool: older, atomic: true }).send(), '201');
 });
