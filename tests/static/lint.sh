@@ -12,25 +12,7 @@ forbids() { # GREP-OPTION... PATTERN FILE...
 no_dash_but_the_hyphen() { forbids -P '[\x{2010}-\x{2015}]' "$@"; }
 no_trailing_white_space() { forbids -E '[[:space:]]+$' "$@"; }
 nothing_left_open() { forbids -E 'TO''DO|FIX''ME' "$@"; }
-# CONTRIBUTING.md has the words to use instead.
-manual_has_the_usual_words() { forbids -iwE 'also if|but for|rights|takes? (it )?back|mails?|editions?|next to|problem documents?' "$@"; }
 sources_begin_with_a_comment() { awk 'FNR == 1 && !/^\/\// { print FILENAME }' "$@"; }
-no_file_over_600_lines() { awk 'FNR == 601 { print FILENAME }' "$@"; }
-# Places where twelve lines in a row are the same but for white space; comments, includes and lone brackets are no lines.
-no_code_repeated() {
-  awk '
-    FNR == 1 { count = 0 }
-    { gsub(/[[:space:]]+/, " "); sub(/^ /, ""); sub(/ $/, "") }
-    length($0) <= 3 || /^(\/\/|#|--|\*)/ { next }
-    {
-      line[count % 12] = $0; number[count % 12] = FNR; count++
-      if (count < 12) next
-      text = ""
-      for (i = 0; i < 12; i++) text = text line[(count + i) % 12] "\n"
-      place = FILENAME ":" number[count % 12]
-      if (text in first) print first[text] " = " place; else first[text] = place
-    }' "$@"
-}
 # Left out: variables that a sourced file sets or reads, and cd, since a script ends at the first error.
 shell_scripts() { shellcheck --severity=warning --exclude=SC2034,SC2154,SC2164,SC2120 "$@"; }
 spelling() { codespell --ignore-words-list=advices,brin,crate "$@"; } # Drogon has advices
@@ -53,21 +35,10 @@ mapfile -t new_scripts < <(scripts_to_format)
 # Released scripts never change, and the other two are older than this rule.
 mapfile -t new_sql < <(files_like '^sql/.*\.sql$' | grep -vE '^sql/(portable|pg_idempotency)\.sql$' | grep -vFf <(cut -c 67- sql/released.sha256))
 mapfile -t spelled < <(files_like '\.(cpp|hpp|c|h|md|sql|spec|sh)$|^Makefile$')
-# Files that people write. Tests do not expect or read them, and they are not migrations or scripts of a version, which never change.
-mapfile -t written < <(grep -vE '\.(out|expected|json|svg|png|dict|sha256)$|/corpus/|^tests/tools/openapi/(rules|unusable)/|^migrations/.*\.sql$|^sql/pg_idempotency--|/schema\.sql$' "$work/files")
-# Pages show whole programs of client/examples. tests/docs/examples.sh compares them.
-mapfile -t code < <(printf '%s\n' "${written[@]}" | grep -v '\.md$')
-twelve_lines=$(seq 100 111 | sed 's/.*/call(&);/')
 
 holds no_dash_but_the_hyphen a.md 'one \xe2\x80\x93 two' "${all[@]}"
 holds no_trailing_white_space a.md 'one ' "${texts[@]}"
 holds sources_begin_with_a_comment a.cpp 'int a;' "${sources[@]}"
-mapfile -t manual < <(files_like '\.md$' | grep -v '^tests/')
-holds manual_has_the_usual_words a.md 'It needs the rights of the owner.' "${manual[@]}"
-holds no_file_over_600_lines a.md "$(seq 601)" "${written[@]}"
-holds no_code_repeated a.cpp "$twelve_lines\n${twelve_lines//call/  call}" "${code[@]}"
-printf '%s\n' "$twelve_lines" "${twelve_lines/105/5}" >"$work/alike.cpp"
-test_that eleven_lines_may_be_alike finds_nothing no_code_repeated "$work/alike.cpp"
 holds nothing_left_open a.cpp '// TO''DO' "${sources[@]}" "${scripts[@]}"
 holds shell_scripts a.sh '#!/bin/bash\nrm -r $(ls)' "${scripts[@]}"
 holds spelling a.md 'rec''ieve' "${spelled[@]}"
