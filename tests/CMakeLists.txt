@@ -38,6 +38,10 @@ add_dependencies(integration_tests orders_server)
 file(GLOB conformance_sources CONFIGURE_DEPENDS conformance/*.cpp)
 add_test_program(conformance_tests ${conformance_sources})
 
+# Everything that cmake --install copies.
+add_custom_target(installed)
+add_dependencies(installed idempotency idempotency_protocol idempotency-doctor idempotency-fingerprint idempotency-openapi idempotency-verify)
+
 add_custom_target(tests_of_make_test)
 add_dependencies(tests_of_make_test unit_tests integration_tests conformance_tests idempotency-openapi)
 

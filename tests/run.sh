@@ -1,160 +1,206 @@
 #!/usr/bin/env bash
 # Runs test suites, each within its time limit, and counts. The last line is "N passed, N failed".
-# Called by make test, make check, make check-all and make check-NAME: tests/run.sh [--list] test|check|rest|all|NAME...
+# Called by make test, make check, make check-all and make check-NAME.
+#
+#   tests/run.sh [--list|--targets] test|check|rest|all|job-GROUP|NAME...
+#
+# --list prints the names of these suites, and --targets what has to be built for them.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 [[ ${HISTORIES_SECONDS:-1} =~ ^[1-9][0-9]*$ ]] || { echo 'HISTORIES_SECONDS is a number of seconds, such as 720' >&2; exit 2; }
 [ "${COMBINATIONS:-all}" = all ] || { echo 'COMBINATIONS is all, or not set' >&2; exit 2; }
 
-# The group of the suite, its name, its time limit in seconds, and the command. check runs the group test too, rest does not, and all runs all three.
+# The group of the suite, its name, its time limit in seconds, and the command. check runs the group test, and the four jobs of CI:
+# cpp, server, packages and tools. rest runs only those four. all runs each group except hand.
 # NAME runs the suites NAME.PART too. The limit is many times what the suite needs: it ends a suite that hangs, also on a slow machine.
-# In a group the long ones come first, so that none is waited for at the end.
+# The long ones come first, so that none is waited for at the end.
 suites="
-test  integration.1 600  env GTEST_TOTAL_SHARDS=3 GTEST_SHARD_INDEX=0 tests/integration/run.sh
-test  integration.2 600  env GTEST_TOTAL_SHARDS=3 GTEST_SHARD_INDEX=1 tests/integration/run.sh
-test  integration.3 600  env GTEST_TOTAL_SHARDS=3 GTEST_SHARD_INDEX=2 tests/integration/run.sh
-test  regress       300  tests/regress/run.sh regress
-test  conformance   600  tests/conformance/run.sh cpp
-test  isolation     300  tests/regress/run.sh isolation
-test  openapi       300  tests/tools/openapi/run.sh
-test  unit          300  ${BUILD:-build}/tests/unit_tests
-test  unit.messages 300  tests/unit/messages.sh
-test  specification  60  tests/conformance/specification.sh
-check released     1800  tests/released/run.sh
-check node         1200  tests/conformance/run.sh node
-check histories     $((900 + 30 * ${HISTORIES_SECONDS:-0})) tests/histories/run.sh
-check cron          300  tests/operations/cron.sh
-check examples      900  tests/docs/examples.sh
-check examples.packages 900 tests/docs/packages.sh
-check node.package 1800  npm test --prefix client/node
-check python.package 1800 /usr/bin/python3 -m pytest --verbose client/python/tests
-check doctor       1200  tests/tools/doctor/run.sh
-check portable_http 600  tests/conformance/run.sh portable
-check python        900  tests/conformance/run.sh python
-check upgrade       600  tests/operations/upgrade/run.sh
-check upgrade.dependents 300 tests/operations/upgrade/dependents.sh
-check upgrade.guests 600 tests/operations/upgrade/guests.sh
-check stage         600  tests/conformance/stage/run.sh
-check libpqxx       900  tests/libpqxx/run.sh
-check cost          900  tests/bench/cost.py
-check across        600  tests/conformance/across/run.sh
-check node.random   600  client/node/test/random/run.sh
-check node.protocol 900  tests/conformance/apps/express/protocol.sh express
-check node.koa      900  tests/conformance/apps/express/protocol.sh koa
-check node.fastify  900  tests/conformance/apps/express/protocol.sh fastify
-check node.hono     900  tests/conformance/apps/express/protocol.sh hono
-check python.protocol 600 tests/conformance/apps/flask/protocol.sh fastapi
-check python.django 900 tests/conformance/apps/flask/protocol.sh django
-check python.flask  900 tests/conformance/apps/flask/protocol.sh flask
-check rails.protocol 600 tests/conformance/apps/rails/protocol.sh
-check client        300  tests/docs/client.mjs
-check recipes       600  tests/docs/recipes.py
-check recipes.postgrest 300 tests/docs/postgrest.py
-check migrations    600  tests/operations/migrations.sh
-check install      1800  tests/packaging/install.sh
-check rails         600  tests/conformance/run.sh rails
-check verify        600  tests/tools/verify/run.sh
-check fingerprint   300  tests/tools/fingerprint.sh
-check rails.package 600  ruby client/ruby/test/all.rb
-check released.node 300 client/node/test/run.sh old_database.mjs
-check released.rails 300 ruby client/ruby/test/old_database.rb
-check lint          600  tests/static/lint.sh
-check lint.python   600  tests/static/python.sh
-check lint.javascript 600 tests/static/javascript.sh
-check lint.ruby     600  tests/static/ruby.sh
-check portable      300  tests/regress/run.sh portable
-check protocol      600  tests/conformance/protocol/run.sh
-check random        300  tests/regress/run.sh random
-check schema        300  tests/regress/run.sh schema
-check installation  600  tests/operations/installation.sh
-check installation.owner 300 tests/operations/schema_owner.sh
-check statements    300  tests/regress/run.sh statements
-check partitioned   300  tests/regress/run.sh partitioned
-check large_json    300  tests/faults/large_json.sh
-check conformance.adapters 600 tests/conformance/run.sh adapters
-check generated     300  make --no-print-directory codegen-check
-check runner        300  tests/static/runner.sh
-check arch           60  tests/static/arch.sh
-check docs          300  tests/docs/pages.sh
-all   released.pages 1800 tests/released/pages.sh
-all   crash         600  tests/faults/crash/run.sh
-all   upgrade_from_source 1800 tests/operations/upgrade/from_source.sh
-all   anomalies    1800  tests/faults/anomalies/run.sh
-all   protocol_faults 1800 tests/conformance/protocol/run.sh faults
-all   sessions      300  tests/faults/sessions.py
-all   portable_sessions 300 tests/faults/sessions.py 60 portable
-all   languages     900  tests/docs/languages.sh
-all   released_languages 900 tests/docs/languages.sh tests/released/1.0
-all   released_languages.1_2 900 tests/docs/languages.sh tests/released/1.2
-all   released_languages.1_3 900 tests/docs/languages.sh tests/released/1.3
-all   payments      600  tests/conformance/run.sh payments
-all   next          900  tests/conformance/run.sh next
-all   prisma        600  tests/conformance/prisma.sh
-all   schema_tools  600  tests/conformance/schema_tools.sh
-all   schema_tools.goose 900 tests/operations/goose.sh
-all   shop          300  tests/docs/shop.sh
-all   browser       900  tests/docs/client_browser.sh
-all   forms         300  tests/conformance/forms.sh
-all   memory        600  tests/faults/memory.sh
-all   transfer      900  tests/operations/transfer/run.sh
-all   differential 3600  tests/tools/fingerprint.sh long
-all   fuzz          900  tests/faults/fuzz/run.sh
-all   assertions   3600  tests/faults/assertions.sh
-all   sanitizers   7200  tests/faults/sanitize.sh
-all   more_stage.portable 900 env INSTALLATION=portable tests/conformance/stage/run.sh
-all   more_stage.sanitizers 1800 tests/conformance/stage/run.sh sanitizers
-all   more_libpqxx.portable 1800 tests/libpqxx/run.sh portable
-all   more_libpqxx.address 1800 tests/libpqxx/run.sh address,undefined
-all   more_libpqxx.thread 1800 tests/libpqxx/run.sh thread
-all   more_node.protocol 1800 env INSTALLATION=portable tests/conformance/apps/express/protocol.sh
-all   more_node.orms 1800 env RANDOM_HANDLERS=3000 client/node/test/random/run.sh all
-all   more_node.apps 900 client/node/test/apps/run.sh
-all   more_python  1800  env INSTALLATION=portable tests/conformance/apps/flask/protocol.sh
-all   more_rails    600  tests/conformance/apps/rails/protocol.sh portable
-all   monitoring.node_sentry 900 env MONITORING=sentry tests/conformance/apps/express/protocol.sh express
-all   monitoring.node_opentelemetry 900 env MONITORING=opentelemetry tests/conformance/apps/express/protocol.sh express
-all   monitoring.node_comments 900 env MONITORING=sqlcommenter tests/conformance/apps/express/protocol.sh express
-all   monitoring.python_sentry 1800 env MONITORING=sentry tests/conformance/apps/flask/protocol.sh
-all   monitoring.python_opentelemetry 1800 env MONITORING=opentelemetry tests/conformance/apps/flask/protocol.sh
-all   monitoring.python_comments 1800 env MONITORING=opentelemetry SQL_COMMENTS=1 tests/conformance/apps/flask/protocol.sh
-all   pooler.node   900  env POOLER=pgbouncer tests/conformance/apps/express/protocol.sh express
-all   pooler.python 1800 env POOLER=pgbouncer tests/conformance/apps/flask/protocol.sh
-all   pooler.rails  900  env POOLER=pgbouncer tests/conformance/apps/rails/protocol.sh
-all   pooler.stage  900  env POOLER=pgbouncer tests/conformance/stage/run.sh protocol
-all   versions.node 2400 client/node/test/versions.sh
-all   versions.python 1800 client/python/tests/versions.sh
-all   versions.rails 1800 client/ruby/test/versions.sh
-all   versions.cpp 3600 tests/packaging/versions.sh
-all   coverage     7200  tests/coverage/run.sh
-all   coverage.node 900  tests/coverage/node.sh
-all   coverage.python 900 tests/coverage/python.sh
-all   coverage.ruby 900  tests/coverage/ruby.sh
-all   analyze      7200  tests/static/analyze.sh
-all   site          900  tests/docs/site.py
-all   packages     3600  tests/packaging/packages.sh
-all   toolchains   1800 tests/packaging/toolchains.sh
-all   anywhere     1800 tests/packaging/anywhere.sh
-all   first_hour   7200  tests/packaging/first_hour.sh
-all   drogon.oldest 3600 tests/drogon/run.sh trixie
-all   drogon.newest 3600 tests/drogon/run.sh forky
-all   matrix      14400  tests/packaging/matrix.sh
-hand  citus        1800  tests/operations/citus/run.sh
+test     integration.1            600  env GTEST_TOTAL_SHARDS=3 GTEST_SHARD_INDEX=0 tests/integration/run.sh
+test     integration.2            600  env GTEST_TOTAL_SHARDS=3 GTEST_SHARD_INDEX=1 tests/integration/run.sh
+test     integration.3            600  env GTEST_TOTAL_SHARDS=3 GTEST_SHARD_INDEX=2 tests/integration/run.sh
+test     regress                  300  tests/regress/run.sh regress
+test     conformance              600  tests/conformance/run.sh cpp
+test     isolation                300  tests/regress/run.sh isolation
+test     openapi                  300  tests/tools/openapi/run.sh
+test     unit                     300  ${BUILD:-build}/tests/unit_tests
+test     unit.messages            300  tests/unit/messages.sh
+test     specification             60  tests/conformance/specification.sh
+server   released                1800  tests/released/run.sh
+packages node                    1200  tests/conformance/run.sh node
+server   histories              $((900 + 30 * ${HISTORIES_SECONDS:-0}))  tests/histories/run.sh
+tools    cron                     300  tests/operations/cron.sh
+tools    examples                 900  tests/docs/examples.sh
+tools    examples.packages        900  tests/docs/packages.sh
+packages node.package            1800  npm test --prefix client/node
+packages python.package          1800  /usr/bin/python3 -m pytest --verbose client/python/tests
+tools    doctor                  1200  tests/tools/doctor/run.sh
+cpp      portable_http            600  tests/conformance/run.sh portable
+packages python                   900  tests/conformance/run.sh python
+server   upgrade                  600  tests/operations/upgrade/run.sh
+server   upgrade.dependents       300  tests/operations/upgrade/dependents.sh
+server   upgrade.guests           600  tests/operations/upgrade/guests.sh
+cpp      stage                    600  tests/conformance/stage/run.sh
+cpp      libpqxx                  900  tests/libpqxx/run.sh
+cpp      cost                     900  tests/bench/cost.py
+packages across                   600  tests/conformance/across/run.sh
+packages node.random              600  client/node/test/random/run.sh
+packages node.protocol            900  tests/conformance/apps/express/protocol.sh express
+packages node.koa                 900  tests/conformance/apps/express/protocol.sh koa
+packages node.fastify             900  tests/conformance/apps/express/protocol.sh fastify
+packages node.hono                900  tests/conformance/apps/express/protocol.sh hono
+server   released.node            300  client/node/test/run.sh old_database.mjs
+packages python.protocol          600  tests/conformance/apps/flask/protocol.sh fastapi
+packages python.django            900  tests/conformance/apps/flask/protocol.sh django
+packages python.flask             900  tests/conformance/apps/flask/protocol.sh flask
+packages rails.protocol           600  tests/conformance/apps/rails/protocol.sh
+packages client                   300  tests/docs/client.mjs
+tools    recipes                  600  tests/docs/recipes.py
+tools    recipes.postgrest        300  tests/docs/postgrest.py
+server   migrations               600  tests/operations/migrations.sh
+cpp      install                 1800  tests/packaging/install.sh
+packages rails                    600  tests/conformance/run.sh rails
+tools    verify                   600  tests/tools/verify/run.sh
+tools    fingerprint              300  tests/tools/fingerprint.sh
+packages rails.package            600  ruby client/ruby/test/all.rb
+server   released.rails           300  ruby client/ruby/test/old_database.rb
+tools    lint                     600  tests/static/lint.sh
+tools    lint.python              600  tests/static/python.sh
+tools    lint.javascript          600  tests/static/javascript.sh
+tools    lint.ruby                600  tests/static/ruby.sh
+server   portable                 300  tests/regress/run.sh portable
+server   protocol                 600  tests/conformance/protocol/run.sh
+server   random                   300  tests/regress/run.sh random
+server   schema                   300  tests/regress/run.sh schema
+server   installation             600  tests/operations/installation.sh
+server   installation.owner       300  tests/operations/schema_owner.sh
+server   statements               300  tests/regress/run.sh statements
+server   partitioned              300  tests/regress/run.sh partitioned
+server   large_json               300  tests/faults/large_json.sh
+cpp      conformance.adapters     600  tests/conformance/run.sh adapters
+tools    generated                300  make --no-print-directory codegen-check
+tools    runner                   300  tests/static/runner.sh
+tools    arch                      60  tests/static/arch.sh
+tools    docs                     300  tests/docs/pages.sh
+all      released.pages          1800  tests/released/pages.sh
+all      crash                    600  tests/faults/crash/run.sh
+all      upgrade_from_source     1800  tests/operations/upgrade/from_source.sh
+all      anomalies               1800  tests/faults/anomalies/run.sh
+all      protocol_faults         1800  tests/conformance/protocol/run.sh faults
+all      sessions                 300  tests/faults/sessions.py
+all      portable_sessions        300  tests/faults/sessions.py 60 portable
+all      languages                900  tests/docs/languages.sh
+all      released_languages       900  tests/docs/languages.sh tests/released/1.0
+all      released_languages.1_2   900  tests/docs/languages.sh tests/released/1.2
+all      released_languages.1_3   900  tests/docs/languages.sh tests/released/1.3
+all      payments                 600  tests/conformance/run.sh payments
+all      next                     900  tests/conformance/run.sh next
+all      prisma                   600  tests/conformance/prisma.sh
+all      schema_tools             600  tests/conformance/schema_tools.sh
+all      schema_tools.goose       900  tests/operations/goose.sh
+all      shop                     300  tests/docs/shop.sh
+all      browser                  900  tests/docs/client_browser.sh
+all      forms                    300  tests/conformance/forms.sh
+all      memory                   600  tests/faults/memory.sh
+all      transfer                 900  tests/operations/transfer/run.sh
+all      differential            3600  tests/tools/fingerprint.sh long
+all      fuzz                     900  tests/faults/fuzz/run.sh
+all      assertions              3600  tests/faults/assertions.sh
+all      sanitizers              7200  tests/faults/sanitize.sh
+all      more_stage.portable      900  env INSTALLATION=portable tests/conformance/stage/run.sh
+all      more_stage.sanitizers   1800  tests/conformance/stage/run.sh sanitizers
+all      more_libpqxx.portable   1800  tests/libpqxx/run.sh portable
+all      more_libpqxx.address    1800  tests/libpqxx/run.sh address,undefined
+all      more_libpqxx.thread     1800  tests/libpqxx/run.sh thread
+all      more_node.protocol      1800  env INSTALLATION=portable tests/conformance/apps/express/protocol.sh
+all      more_node.orms          1800  env RANDOM_HANDLERS=3000 client/node/test/random/run.sh all
+all      more_node.apps           900  client/node/test/apps/run.sh
+all      more_python             1800  env INSTALLATION=portable tests/conformance/apps/flask/protocol.sh
+all      more_rails               600  tests/conformance/apps/rails/protocol.sh portable
+all      monitoring.node_sentry   900  env MONITORING=sentry tests/conformance/apps/express/protocol.sh express
+all      monitoring.node_opentelemetry   900  env MONITORING=opentelemetry tests/conformance/apps/express/protocol.sh express
+all      monitoring.node_comments   900  env MONITORING=sqlcommenter tests/conformance/apps/express/protocol.sh express
+all      monitoring.python_sentry  1800  env MONITORING=sentry tests/conformance/apps/flask/protocol.sh
+all      monitoring.python_opentelemetry  1800  env MONITORING=opentelemetry tests/conformance/apps/flask/protocol.sh
+all      monitoring.python_comments  1800  env MONITORING=opentelemetry SQL_COMMENTS=1 tests/conformance/apps/flask/protocol.sh
+all      pooler.node              900  env POOLER=pgbouncer tests/conformance/apps/express/protocol.sh express
+all      pooler.python           1800  env POOLER=pgbouncer tests/conformance/apps/flask/protocol.sh
+all      pooler.rails             900  env POOLER=pgbouncer tests/conformance/apps/rails/protocol.sh
+all      pooler.stage             900  env POOLER=pgbouncer tests/conformance/stage/run.sh protocol
+all      versions.node           2400  client/node/test/versions.sh
+all      versions.python         1800  client/python/tests/versions.sh
+all      versions.rails          1800  client/ruby/test/versions.sh
+all      versions.cpp            3600  tests/packaging/versions.sh
+all      coverage                7200  tests/coverage/run.sh
+all      coverage.node            900  tests/coverage/node.sh
+all      coverage.python          900  tests/coverage/python.sh
+all      coverage.ruby            900  tests/coverage/ruby.sh
+all      analyze                 7200  tests/static/analyze.sh
+all      site                     900  tests/docs/site.py
+all      packages                3600  tests/packaging/packages.sh
+all      toolchains              1800  tests/packaging/toolchains.sh
+all      anywhere                1800  tests/packaging/anywhere.sh
+all      first_hour              7200  tests/packaging/first_hour.sh
+all      drogon.oldest           3600  tests/drogon/run.sh trixie
+all      drogon.newest           3600  tests/drogon/run.sh forky
+all      matrix                 14400  tests/packaging/matrix.sh
+hand     citus                   1800  tests/operations/citus/run.sh
 "
-chosen='' lists=''
-[ "${1:-}" != --list ] || { lists=yes && shift; }
+jobs='cpp|server|packages|tools'
+
+# What a suite needs from the build: the extension, and targets of CMake.
+targets_of() { # NAME
+  case $1 in
+    lint* | arch | docs | runner) ;;
+    unit*) echo unit_tests ;;
+    fingerprint | differential) echo extension unit_tests idempotency-fingerprint ;;
+    openapi | generated) echo extension idempotency idempotency-openapi ;;
+    integration*) echo extension integration_tests ;;
+    specification) echo unit_tests integration_tests conformance_tests ;;
+    conformance | portable_http) echo extension orders_server conformance_tests ;;
+    conformance.adapters) echo extension orders_server conformance_tests contract_server ;;
+    stage | *.stage | more_stage.portable | across | histories) echo extension stage_service idempotency_protocol ;;
+    libpqxx | more_libpqxx.portable) echo extension idempotency_protocol ;;
+    *.package | coverage.* | versions.node | versions.python | versions.rails) echo extension idempotency-fingerprint ;;
+    cost) echo extension bench_service ;;
+    doctor | verify) echo extension "idempotency-$1" ;;
+    crash | shop | memory) echo extension orders_server ;;
+    install | released | released.pages) echo extension installed ;;
+    examples | coverage | citus | site | toolchains | anywhere | versions.cpp) echo extension all ;;
+    *) echo extension ;;
+  esac
+}
+# These suites run the programs of released versions, which come from git.
+needs_history='^(released[^ ]*|upgrade|upgrade.dependents|upgrade_from_source|citus) '
+
+chosen='' option=''
+case ${1:-} in --list | --targets) option=$1 && shift ;; esac
 for name in "$@"; do
   case $name in
     test) pattern='test' ;;
-    check) pattern='(test|check)' ;;
-    rest) pattern='check' ;;
-    all) pattern='(test|check|all)' && export COMBINATIONS=all ;;
+    check) pattern="(test|$jobs)" ;;
+    rest) pattern="($jobs)" ;;
+    all) pattern="(test|$jobs|all)" && export COMBINATIONS=all ;;
+    job-*) pattern=${name#job-} ;;
     *) pattern="[a-z]+ +$name(\.[a-z0-9_]+)?" ;;
   esac
-  chosen+=$(grep -E "^$pattern " <<<"$suites" | cut -c 7-)$'\n' || { echo "there is no suite $name; suites: $(awk '{ printf "%s ", $2 }' <<<"$suites")" >&2; exit 2; }
+  chosen+=$(grep -E "^$pattern " <<<"$suites" | sed -E 's/^[a-z]+ +//')$'\n' || { echo "there is no suite $name; suites: $(awk '{ printf "%s ", $2 }' <<<"$suites")" >&2; exit 2; }
 done
-[ -n "$chosen" ] || { echo 'usage: tests/run.sh test|check|rest|all|NAME...' >&2; exit 2; }
-[ -z "$lists" ] || { awk 'NF { print $1 }' <<<"$chosen" && exit; }
+[ -n "$chosen" ] || { sed -n '5s/^#   /usage: /p' tests/run.sh >&2; exit 2; }
+names=$(awk 'NF { print $1 }' <<<"$chosen")
+case $option in
+  --list) echo "$names" && exit ;;
+  --targets) for name in $names; do targets_of "$name"; done | tr ' ' '\n' | sort -u | paste -s -d ' ' && exit ;;
+esac
+
+if grep -qE "$needs_history" <<<"$chosen"; then
+  if tests/released/unpack.sh --possible; then
+    tests/released/unpack.sh
+  else
+    echo 'leaving out the programs of released versions, because this tree lacks their git history'
+    chosen=$(grep -vE "$needs_history|^$" <<<"$chosen") || exit 2
+  fi
+fi
 
 # Debian's psql is a Perl script that takes five times as long to start as the program behind it, and the suites start thousands.
 if server_programs=$("${PG_CONFIG:-pg_config}" --bindir 2>/dev/null); then PATH=$server_programs:$PATH; fi

@@ -1,4 +1,4 @@
-# Runs .ci/run for each pull request and each push to main.
+# Runs the four jobs of .ci/run side by side, for each pull request and each push to main.
 name: check
 
 on:
@@ -15,6 +15,10 @@ concurrency:
 
 jobs:
   check:
+    strategy:
+      fail-fast: false
+      matrix:
+        job: [cpp, server, packages, tools]
     runs-on: ubuntu-latest
     timeout-minutes: 90
     container:
@@ -33,4 +37,6 @@ jobs:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      - run: .ci/run
+          # The programs of released versions come from their commits.
+          fetch-depth: 0
+      - run: .ci/run ${{ matrix.job }}

@@ -306,20 +306,13 @@ test_that an_older_template_keeps_newer_functions is 1.10 "$database" 'SELECT id
 by_driver postgres >/dev/null
 test_that the_template_keeps_the_installation_that_it_finds is 0 "$database" "$has_extension"
 
-# Services of 1.3 run their own SQL, which reads the version from the text of idempotency_version().
-next_database
-given portable
-functions="SELECT md5(string_agg(oid || ' ' || xmin, ' ' ORDER BY oid)) FROM pg_proc WHERE proname LIKE 'idempotency%'"
-before=$(sql "$database" "$functions")
-test_that a_service_of_1_3_sees_that_the_functions_are_newer ends_with 0 'which is newer, so they stay' \
-  psql --no-psqlrc --quiet --dbname "$database" --file tests/released/1.3/client/node/schema.sql
-test_that a_service_of_1_3_leaves_the_functions_alone is "$before" "$database" "$functions"
-
 # Without its list of objects, only the functions and types tell that this is an installation.
 finds() { # KIND
   diff <(echo "$1") <(sql "$database" "SET idempotency_migrate.new_schema = ''" BEGIN '\i sql/migrate/find.sql' \
     'SHOW idempotency_migrate.installed')
 }
+next_database
+given portable
 sql "$database" 'DROP FUNCTION idempotency_objects' 'DROP TYPE idempotency_begin_result CASCADE'
 test_that an_installation_that_has_lost_objects_is_found finds portable
 next_database "CREATE FUNCTION idempotency_objects() RETURNS text LANGUAGE sql AS \$\$SELECT 'idempotency_begin'\$\$"

@@ -19,6 +19,19 @@ test_that 'the runner sees a suite without tests' ends_with 1 '^0 passed, 1 fail
 test_that 'the runner sees a suite that hangs' ends_with 1 'reached its time limit' run_suite 1 'exec sleep 600'
 test_that 'the runner refuses an unknown suite' ends_with 2 'there is no suite' tests/run.sh nonsense
 test_that 'make test and the rest run each suite of make check once' diff <(tests/run.sh --list check) <(tests/run.sh --list test rest)
+read -ra jobs < <(sed -n 's/^ *job: \[\(.*\)\]/\1/p' .github/workflows/check.yml | tr -d ,)
+test_that 'the jobs of the workflow run each suite of the rest once' \
+  diff <(tests/run.sh --list rest | sort) <(tests/run.sh --list "${jobs[@]/#/job-}" | sort)
+test_that 'CI refuses an unknown job' ends_with 2 usage .ci/run nonsense
+
+plans() { # GOAL STEP...: of installing and the two builds, make would do exactly these steps
+  MAKEFLAGS='' make --dry-run "$1" >"$work/plan" 2>&1 || true
+  diff <(echo "${*:2}") <(sed -nE 's/.*(packages)\.sh.*/\1/p; s/.*building the (extension).*/\1/p; s/.*--target (.*) --parallel.*/\1/p' "$work/plan" | xargs)
+}
+test_that 'an unknown suite installs and builds nothing' plans check-nonsense
+test_that 'a linter needs no build' plans check-lint packages
+test_that 'an SQL suite needs only the extension' plans check-regress packages extension
+test_that 'the doctor needs only its own program' plans check-doctor packages extension idempotency-doctor
 
 # An archive that has been built in, and that has a new file.
 mkdir "$work/archive"
@@ -26,6 +39,8 @@ tests/support/files.sh | tar --create --files-from=- | tar --extract --directory
 (cd "$work/archive" && mkdir -p build client/node/test/node_modules && touch build/a.py client/node/test/node_modules/a.js extension/begin.o client/new.py)
 test_that 'an archive has the files of the checkout, and each new one' \
   diff <({ tests/support/files.sh && echo client/new.py; } | sort) <("$work/archive/tests/support/files.sh" | sort)
+test_that 'an archive leaves out the released programs' ends_with 0 '^leaving out' "$work/archive/tests/run.sh" released upgrade.dependents arch
+test_that 'a run that leaves out everything is no success' ends_with 2 '^leaving out' "$work/archive/tests/run.sh" released
 
 # Neither a compiler nor PostgreSQL: only what every system with bash has.
 mkdir "$work/basics"

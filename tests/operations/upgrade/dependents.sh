@@ -47,6 +47,13 @@ for folder in tests/released/[0-9]*; do
   test_that "$old: they are the same objects, with their grants and dependents" diff "$work/before" <(state)
 done
 
+# Services of 1.3 run their own SQL, which reads the version from the text of idempotency_version().
+functions="SELECT md5(string_agg(oid || ' ' || xmin, ' ' ORDER BY oid)) FROM pg_proc WHERE proname LIKE 'idempotency%'"
+before=$(sql "$database" "$functions")
+test_that 'a service of 1.3 sees that the functions are newer' ends_with 0 'which is newer, so they stay' \
+  psql --no-psqlrc --quiet --dbname "$database" --file tests/released/1.3/client/node/schema.sql
+test_that 'a service of 1.3 leaves the functions alone' is "$before" "$database" "$functions"
+
 # A switch has to drop the functions.
 test_that 'a switch to the extension names the dependents' \
   ends_with 1 'view public.waiting depends on' migrations/migrate extension "dbname=$database"
