@@ -302,7 +302,8 @@ inline void mark_effect(const drogon::HttpRequestPtr& request, const std::functi
     run->mark_effect([then](const std::exception_ptr& error) { then(!error); });
 }
 
-/// The same in a coroutine: co_await idempotency::mark_effect(request). It throws drogon::orm::Failure in place of false.
+/// Marks the key from a coroutine: co_await idempotency::mark_effect(request).
+/// @throws drogon::orm::Failure if the key cannot be marked. Then the effect must not happen.
 inline on_drogon::Mark mark_effect(const drogon::HttpRequestPtr& request) {
     return on_drogon::Mark(on_drogon::run_of(request));
 }

@@ -45,7 +45,7 @@ public:
         };
     }
 
-    /// The same for a path with several operations, such as that of GraphQL.
+    /// The handler to register for a path with several operations, such as /graphql.
     /// @param operation_of returns the Operation for a request. Unless that is keyed, the key has no effect. An exception goes to the server.
     /// For an optional key, also set key_required to false.
     template <std::invocable<const httplib::Request&> OperationOf>

@@ -31,7 +31,7 @@ struct CoveredBody {
 [[nodiscard]] CoveredBody cover_body(std::string_view content_type, std::string_view body,
                                      const IgnoredFields& ignored = {});
 
-/// The same for a server that hands over only the parts of a form.
+/// What the fingerprint covers of a form, for an HTTP server that hands over only its parts.
 /// @param parts the values of each name in the order in which they were sent
 /// @throws std::bad_alloc
 [[nodiscard]] CoveredBody cover_form(std::span<const FormPart> parts, const IgnoredFields& ignored = {});

@@ -29,7 +29,7 @@ public:
         std::vector<std::function<void()>>& hooks;
         std::size_t hooks_before;
         std::size_t steps_before;
-        std::exception_ptr error = {};  ///< with which it has ended
+        std::exception_ptr error = {};  ///< the exception that has ended the step
     };
 
     Machine(const Service& service, std::shared_ptr<const Operation> operation,
@@ -49,7 +49,7 @@ public:
     std::optional<Turns::Place> place;
     Clock::time_point deadline = Clock::time_point::max();
     int attempt = 1;
-    bool has_committed = false;  ///< the work of the handler
+    bool has_committed = false;  ///< whether the handler's work has committed
     bool is_in_doubt = false;    ///< a COMMIT had no reply, and nobody knows its result yet
     // NOLINTEND(*-non-private-member-variables-in-classes)
 
@@ -116,7 +116,8 @@ private:
     bool was_idle_ = false;  ///< an attempt has lost its connection after that time
     bool is_undone_ = false;
     bool commits_with_close_ = false;  ///< Query::commits of the last idempotency_close
-    bool must_hear_close_ = false;     ///< it has said something else than commit, and that answer was lost
+    bool must_hear_close_ =
+        false;  ///< idempotency_close has said something other than commit, and that answer was lost
     bool has_tried_statement_ = false;
     bool has_added_principal_ = false;
 };

@@ -17,7 +17,7 @@ namespace idempotency {
 /// @param with_message adds what()
 [[nodiscard]] std::string log_text(const std::exception& error, bool with_message);
 
-/// The same for an exception of any type.
+/// The text for an exception of any type, even one that is not a std::exception.
 [[nodiscard]] std::string log_text(const std::exception_ptr& exception, bool with_message);
 
 }  // namespace idempotency

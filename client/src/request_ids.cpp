@@ -61,7 +61,7 @@ std::optional<std::string> key_of(const http::Request& request, std::string_view
 }
 
 std::string savepoint_name(std::size_t level) {
-    // The same for the whole process, so that the statements stay prepared.
+    // The whole process uses one prefix, so that the statements stay prepared.
     static const std::string prefix = "\"idempotency " + random_uuid().to_string() + ' ';
     return prefix + std::to_string(level) + '"';
 }
@@ -93,7 +93,7 @@ Actor Actor::guest(std::string_view id, std::optional<std::string_view> tenant) 
 }
 
 Uuid BasicContext::key(std::string_view purpose) const {
-    // The same for every spelling of the header.
+    // Every spelling of the header gives the same key.
     std::optional<Uuid> key = key_ ? parse_key(*key_, KeyFormat::text) : std::nullopt;
     if (key && actor_.as_guest) {  // else two guests who send the same key would share a payment
         key = stored_key_of(*actor_.as_guest, *key);

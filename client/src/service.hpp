@@ -26,7 +26,7 @@ struct Service::State {
     void remember(std::shared_ptr<const store::Installation> found);
 
     void report(const Event& event) const noexcept;
-    /// Once for each operation and text.
+    /// Passes a warning to the observer, once for each operation and text.
     void warn(const std::string& action, std::string_view text);
 
     // NOLINTBEGIN(*-non-private-member-variables-in-classes): they need no lock of this class

@@ -171,7 +171,7 @@ bool mentions(std::string_view sql, std::string_view name) {
     return std::search(sql.begin(), sql.end(), name.begin(), name.end(), matches) != sql.end();
 }
 
-/// The same for a name with an underscore, and quicker: that sign has no case, so memchr can find it.
+/// Whether the SQL has this name, in any case. The name needs an underscore, which has no case, so memchr finds it quickly.
 bool mentions_function(std::string_view sql, std::string_view name) {
     const std::size_t offset = name.find('_');
     for (std::size_t at = sql.find('_', offset); at != std::string_view::npos; at = sql.find('_', at + 1)) {

@@ -43,9 +43,9 @@ void add_settings(Installation& installation, const protocol::Values& row);
 [[nodiscard]] std::string facts_of(const Operation& operation, const http::Request& request, const Actor& actor,
                                    std::string_view key, const std::string& correlation_id,
                                    const protocol::Options& options);
-/// The same for one of its steps.
+/// Adds the name of a step to the result of facts_of().
 [[nodiscard]] std::string with_step(std::string facts, std::string_view name);
-/// The same for an attempt with own commits.
+/// Adds the id of an attempt with own commits to the result of facts_of().
 [[nodiscard]] std::string with_attempt(std::string facts, const Uuid& attempt);
 
 /// @param previous the claim of an attempt whose COMMIT had no reply
@@ -87,7 +87,7 @@ struct Ending {
 [[nodiscard]] protocol::Command open_for_statement(const Installation& installation, const std::string& facts);
 [[nodiscard]] protocol::Query close_with_statement(const Installation& installation, const Operation& operation,
                                                    const http::Request& request, const Uuid& principal_id);
-/// The SQLSTATE of the first one if the key is not new.
+/// The SQLSTATE that open_for_statement() raises if the key is not new.
 inline constexpr std::string_view key_is_not_new = "22004";
 
 [[nodiscard]] Result result_in(const Installation& installation, protocol::Values row);
@@ -106,7 +106,7 @@ void apply(Result result, http::Response& response);
 /// The columns of a row that came as one value in binary format.
 [[nodiscard]] std::array<std::optional<std::string_view>, 5> columns_of(std::string_view record);
 [[nodiscard]] int integer_in(std::string_view bytes);
-/// As JSON.
+/// The headers of a response as a JSON object, with an array of values for each name.
 [[nodiscard]] std::string headers_of(const http::Response& response);
 /// The id of a resource whose body does not go to the server.
 [[nodiscard]] std::optional<Uuid> id_in(const std::string& body);

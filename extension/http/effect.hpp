@@ -10,7 +10,8 @@ namespace idempotency::effect {
 /// @param schema of the extension
 [[nodiscard]] bool was_attempted(const StartedRow& started, const char* schema);
 
-/// The same, but false if all of that was rolled back or only locked rows. In doubt it is true. This reads pg_locks, which takes longer.
+/// Whether a notification or a write of the operation may still commit. In doubt it is true.
+/// This reads pg_locks, which takes longer.
 [[nodiscard]] bool may_remain(const StartedRow& started, const char* schema);
 
 /// Whether a savepoint has written or locked rows since the key was started, and was not rolled back. In doubt it is false.

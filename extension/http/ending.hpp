@@ -47,7 +47,7 @@ struct End {
 /// @param function the OID of any function of the extension
 [[nodiscard]] End end_request(Oid function, const Uuid& principal_id, const Uuid& key, const HandlerResponse& given);
 
-/// The same for a request without a key: it gets our headers, and nothing is stored.
+/// Ends a request without a key. Its response gets our headers, and nothing is stored.
 [[nodiscard]] End end_without_key(const HandlerResponse& given);
 
 }  // namespace idempotency

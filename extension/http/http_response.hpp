@@ -55,7 +55,7 @@ using Headers = std::map<std::string, std::string, std::less<>>;
 /// @throws pg::ServerError 22023 if it is something else
 [[nodiscard]] Headers headers_argument(std::string_view json);
 
-/// The same for an object in jsonb.
+/// Reads headers from an object in jsonb, by the rules of headers_argument().
 [[nodiscard]] Headers headers_in(JsonbContainer* object);
 
 /// The headers that the first response and its replays have in common: those of the handler, and ours that it did not set.
@@ -65,7 +65,7 @@ using Headers = std::map<std::string, std::string, std::less<>>;
 /// @throws pg::ServerError of class 22 if it is not JSON
 [[nodiscard]] std::optional<Datum> json_of(std::string_view body);
 
-/// The same, or nothing if it is not JSON.
+/// The body of a response as jsonb, or nothing if it is not JSON.
 [[nodiscard]] std::optional<Datum> json_or_nothing(std::string_view body);
 
 /// As much of a body as its headers need, as jsonb. That takes little time and memory, whatever the body is.

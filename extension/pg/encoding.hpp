@@ -16,7 +16,7 @@ namespace pg {
     return utf8 == text.data() ? text : std::string_view(utf8);
 }
 
-/// The same for a value of the type text.
+/// Converts a value of the type text from the encoding of the database to UTF-8.
 /// @return bytea
 [[nodiscard]] inline Datum to_utf8(Datum text) {
     const std::string_view utf8 = utf8_of(bytes_of(text));

@@ -144,8 +144,8 @@ private:
     std::unique_ptr<Matcher> own_;
 };
 
-/// The same for newer versions, whose patterns are matchers. httplib calls the plain route itself, so its pre-request handler sees that route
-/// and its body.
+/// Keeps the order of routes in newer versions of httplib, whose patterns are matchers. httplib calls the plain route itself, so its
+/// pre-request handler sees that route and its body.
 template <typename Routes, typename Matcher>
 auto in_order(Server&, const Routes& plain, std::size_t earlier, std::unique_ptr<Matcher> own,
               Server::HandlerWithContentReader handler) {

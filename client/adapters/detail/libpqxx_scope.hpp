@@ -24,7 +24,7 @@ struct Scope {
     Context* context;
     std::shared_ptr<Session> session;  ///< null without a key, between steps, and with own commits
     bool is_between_steps;
-    std::vector<std::shared_ptr<Fate>> fates;   ///< that of the handler itself, then those of its transactions
+    std::vector<std::shared_ptr<Fate>> fates;   ///< the handler's own fate, then one for each of its transactions
     std::shared_ptr<const Marker> marker = {};  ///< only with a key and own commits
 };
 

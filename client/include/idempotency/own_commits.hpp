@@ -47,10 +47,10 @@ struct MarkSql {
     std::string mark_first;
     /// Takes the place of the handler's COMMIT. Its only row says whether the transaction has written, and so has marked the key.
     std::string commit;
-    /// The same, but it always marks. Use it after an effect that is not a write, such as a notification.
+    /// Takes the place of the handler's COMMIT, and always marks. Use it after an effect that is not a write, such as a notification.
     std::string commit_with_effect;
-    /// Repairs the transaction if one of those two has failed after its SAVEPOINT. Its row says whether the transaction has written.
-    /// If it has, run mark_first on another connection before you commit.
+    /// Repairs the transaction if commit or commit_with_effect has failed after its SAVEPOINT. Its row says whether the transaction
+    /// has written. If it has, run mark_first on another connection before you commit.
     std::string recover;
     /// The mark alone, with parameters, for a driver that prepares each statement. It marks even if the transaction has not written.
     Query mark = {};
@@ -142,7 +142,7 @@ public:
     /// After Respond: runs the hooks of the context if no retry can run them again.
     void finish(BasicContext& context);
 
-    /// The same for a context that is empty unless the handler has run. A replay has none.
+    /// Calls finish() if the handler has run. After a replay, there is no context.
     template <std::derived_from<BasicContext> Context>
     void finish(std::optional<Context>& context) {
         if (context) {

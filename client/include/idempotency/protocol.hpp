@@ -60,7 +60,7 @@ using Next = std::variant<Wait, Begin, Command, Query, Commit, Handle, Respond>;
 struct Seen {
     bool has_statement = true;                ///< the handler has used the transaction
     std::vector<std::string> sqlstates = {};  ///< of its statements that failed, even if it caught the errors
-    std::string failure = {};                 ///< the one of them after which the transaction cannot go on
+    std::string failure = {};                 ///< the SQLSTATE after which the transaction cannot go on
     bool is_rolled_back = false;              ///< after that failure, the driver has ended the whole transaction
     bool may_be_temporary = false;            ///< an error response must not be stored, because its cause is not known
     bool has_inner_commit = false;            ///< the handler has committed a transaction of its own inside of ours
@@ -97,7 +97,7 @@ public:
     /// @param after_each is called after each hook, and must not throw
     void finish(BasicContext& context, const std::function<void()>& after_each = {});
 
-    /// The same for a context that is empty unless the handler has run. A replay has none.
+    /// Calls finish() if the handler has run. After a replay, there is no context.
     template <std::derived_from<BasicContext> Context>
     void finish(std::optional<Context>& context, const std::function<void()>& after_each = {}) {
         if (context) {

@@ -97,7 +97,7 @@ class Context {
   constructor(route, principal) {
     this.#route = route;
     this.#principal = principal ?? NIL;
-    /** Those of the latest attempt. */
+    /** The hooks that the latest run of the handler has added. */
     this.hooks = this.newHooks();
     // Handlers may take these functions out of their object.
     /** @satisfies {Idempotency & { [CONTEXT]: Context }} */

@@ -299,7 +299,7 @@ class KeyedTransaction {
   }
 
   /**
-   * The same for code of the application, which cannot always run again.
+   * Runs the transaction around code of the application, which cannot always run again.
    * @param {Work} work
    */
   runHandler(work) {

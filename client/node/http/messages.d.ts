@@ -7,14 +7,14 @@ export type Headers = Record<string, string | string[]>;
 /** A response as a value: that of a handler, of the server, or of this package. */
 export interface Response {
   status: number;
-  /** Those of a handler have names in lower case. */
+  /** The headers of a handler have names in lower case. */
   headers: Headers;
   body?: Buffer | string;
   /** It has begun, and the rest follows. Only without a key. */
   isStream?: boolean;
   /** It is a stream that the client has got already. Only with own commits. */
   isSent?: boolean;
-  /** That stream has broken off, or is too long to be stored. */
+  /** The streamed body has broken off, or is too long to be stored. */
   isIncomplete?: boolean;
   /** It takes the place of the handler's, with none of its headers. */
   isOurs?: boolean;

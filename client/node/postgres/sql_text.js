@@ -53,7 +53,7 @@ const SET_SESSION = new RegExp(
   'gi',
 );
 const SET_CONFIG = /\bset_config\s*\(/gi;
-// Those of its arguments that tell their value without the server.
+// The arguments of set_config() whose value we know without asking PostgreSQL.
 const KNOWN_NAME = /^(?:'[^']+'|\$\d+)/;
 const KNOWN_FLAG = /^(?:true|false|'\w+'|\$\d+)$/i;
 const MAY_SET = /(?:^|;)\s*(?:re)?set\b|\bset(?:\s+local\b|_config\b)/i;

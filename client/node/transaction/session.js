@@ -135,7 +135,7 @@ class Session {
   usesLocks = false;
   /** Whether it has written something that would be committed by now without this package. */
   hasCommittedWrite = false;
-  /** Those that it has changed outside of its transactions. They must not affect our statements. */
+  /** Settings changed outside of the handler's transactions. They must not affect our statements. */
   requestSettings = new LocalState();
 
   /** @param {import('./connection.js').Connection} connection */

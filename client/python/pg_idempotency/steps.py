@@ -63,7 +63,7 @@ class Steps(Generic[R]):
         return await self._store(response)
 
     def running_attempt(self) -> Attempt[bytes] | None:
-        """That of the step which the caller is in. A task can outlive the step that started it."""
+        """The attempt of the caller's step. A task can outlive the step that started it."""
         running = _running.get()
         if running is None or running[0] is not self:
             return None

@@ -45,7 +45,7 @@ struct Observation {
     /// The tables that changed without the key or its mark, apart from sessions.
     [[nodiscard]] Tables outside() const;
 
-    /// Those, and the tables that changed with the key or its mark.
+    /// The tables of outside(), and the tables that changed with the key or its mark.
     [[nodiscard]] Tables written() const;
 };
 

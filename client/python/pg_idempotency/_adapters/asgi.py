@@ -155,7 +155,7 @@ async def read_stream(response: Response, scope: Scope, body: WholeBody) -> Resp
 
 
 async def read_or_send_stream(response: Response, request: Request) -> Response:
-    """The same, but one that is too long or breaks off goes to the client. Its end is left."""
+    """Reads a stream. If it is too long or breaks off, the client gets all but its end now."""
     head: Message = {"status": response.status_code, "headers": []}
     start = StreamStart(response.headers.get("Content-Type", ""))
     end = StreamEnd(status_code=response.status_code, background=response.background)

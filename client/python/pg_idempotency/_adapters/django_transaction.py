@@ -74,7 +74,7 @@ class DjangoTransaction(Transaction):
         self._work: Work | None = None  # None in autocommit mode
         self._is_autocommit = True
         self._has_written = False
-        self._marks: dict[str, int] = {}  # by the id of their savepoint
+        self._write_positions: dict[str, int] = {}  # by the id of their savepoint
         self.needs_rollback = False
 
     def _connect(self) -> Driver:
@@ -160,14 +160,15 @@ class DjangoTransaction(Transaction):
         if work is not None:
             self._guard.roll_back(work)
 
-    def set_mark(self) -> str:
-        savepoint = f"without_atomic_{len(self._marks)}"
-        self._marks[savepoint] = self._guard.mark()
+    def note_savepoint(self) -> str:
+        savepoint = f"without_atomic_{len(self._write_positions)}"
+        self._write_positions[savepoint] = self._guard.write_position()
         return savepoint
 
-    def roll_back_to_mark(self, mark: str) -> None:
+    def roll_back_to_noted(self, savepoint: str) -> None:
         """Django keeps the writes, but a view for version 1.0 expects that they are undone."""
-        if mark in self._marks and self._guard.has_written_since(self._marks[mark]):
+        position = self._write_positions.get(savepoint)
+        if position is not None and self._guard.has_written_since(position):
             self._guard.refuse_success(SAVEPOINT_WITHOUT_ATOMIC)
 
     def close_lent(self) -> None:

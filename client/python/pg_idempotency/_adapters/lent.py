@@ -78,7 +78,7 @@ class Lender:
             _ending.reset(token)
 
     def has_open_writes(self) -> bool:
-        """As far as their statements tell."""
+        """Whether a lent connection has uncommitted writes. It does not ask the server."""
         return any(lent.has_open_writes() for lent in self._lent)
 
     def take_back(self) -> bool:
@@ -131,7 +131,7 @@ class LentConnection(private.SQLAlchemyAdapter):
 
     @property
     def native(self) -> Any:
-        """The same for a caller that sends no statement."""
+        """The driver's own connection, for a caller that sends no statement."""
         return self._guard.driver.native if self._own is None else self._own.driver_connection
 
     def cursor(self, *arguments: Any, **options: Any) -> Any:

@@ -39,7 +39,7 @@ def is_inside_method_of(kind: type) -> bool:
 
 
 def _callers() -> Iterator[FrameType]:
-    """Those outside of our package. Wrappers that only pass an attribute on do not count."""
+    """The stack frames outside of our package, except wrappers that only pass an attribute on."""
     frame = inspect.currentframe()
     while frame is not None:
         is_ours = _module_of(frame).partition(".")[0] == "pg_idempotency"
@@ -72,11 +72,11 @@ class DjangoLender(Protocol):
     def roll_back_work(self) -> None:
         """In place of ROLLBACK."""
 
-    def set_mark(self) -> str:
+    def note_savepoint(self) -> str:
         """In place of a savepoint in autocommit mode."""
 
-    def roll_back_to_mark(self, mark: str) -> None:
-        """In place of a rollback to it."""
+    def roll_back_to_noted(self, savepoint: str) -> None:
+        """In place of a rollback to a savepoint of note_savepoint()."""
 
     def close_lent(self) -> None:
         """In place of closing the connection."""
@@ -105,11 +105,11 @@ def django_lent(connection: Any, lender: DjangoLender) -> Iterator[None]:
             lender.add_hook(entry[1])
 
     def savepoint() -> Any:
-        return lender.set_mark() if connection.autocommit else kind.savepoint(connection)
+        return lender.note_savepoint() if connection.autocommit else kind.savepoint(connection)
 
     def savepoint_rollback(sid: str) -> None:
         if connection.autocommit:
-            lender.roll_back_to_mark(sid)
+            lender.roll_back_to_noted(sid)
         else:
             kind.savepoint_rollback(connection, sid)
 

@@ -181,7 +181,7 @@ class Response(Generic[R_co]):
         for name, value in self.headers.items():
             if name.lower() != "set-cookie":
                 response.headers[name] = value
-            elif self.original is None:  # that of the handler has them already
+            elif self.original is None:  # the handler's response has its cookies already
                 for cookie in value:
                     add_cookie(response, cookie)
         return response

@@ -43,7 +43,7 @@ class Runner:
         function()
 
     async def to_its_end(self, coroutine: Coroutine[Any, Any, T]) -> T:
-        """The same for a coroutine."""
+        """Runs a coroutine to its end, even if the request is cancelled."""
         return await coroutine
 
     def in_background(self, coroutine: Coroutine[Any, Any, None]) -> None:

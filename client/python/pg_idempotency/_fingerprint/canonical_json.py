@@ -39,7 +39,7 @@ def _refuse_constant(name: str) -> NoReturn:
 
 
 class _SmallNumber:
-    """One that Python would write in another way, such as 1e-07."""
+    """A number that Python and RFC 8785 write in different ways, such as 1e-07."""
 
     def __init__(self, text: str) -> None:
         self.text = text

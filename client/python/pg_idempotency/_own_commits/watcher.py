@@ -46,7 +46,7 @@ _current: contextvars.ContextVar[Watcher | None] = contextvars.ContextVar("watch
 
 
 def active_watcher() -> Watcher | None:
-    """That of the handler which the caller belongs to, as long as it has something to do."""
+    """The watcher of the running handler, or None if no write has to mark its key any more."""
     watcher = _current.get()
     return watcher if watcher is not None and watcher.is_active else None
 
@@ -80,7 +80,7 @@ class Watcher:
 
     @property
     def has_open_writes(self) -> bool:
-        """As far as the statements tell."""
+        """Whether a watched connection has uncommitted writes. It does not ask the server."""
         return self.is_active and bool(self._writing)
 
     def stop(self, after_seconds: float = 0) -> None:

@@ -67,7 +67,7 @@ class Driver:
             self.rows(text)
 
     def last_rows(self, statements: Sequence[str]) -> Sequence[Sequence[Any]]:
-        """The same with one query. It must be the last statement, unless returns_each_result."""
+        """Returns the rows of the only query, which must come last unless returns_each_result."""
         if not self.returns_each_result:
             return [self.rows(text) for text in self._messages_of(statements)][-1]
         with self.dbapi.cursor() as cursor:

@@ -81,7 +81,7 @@ class Guard:
         self.doom: Doomed | None = None
         self._doom_of_success: Doomed | None = None  # an error response can still be sent
         self._committed_writes: list[Writes] = []
-        self._has_marks = False
+        self._needs_exact_writes = False
         self._single_writes = 0
         self._writing_savepoints = 0  # whose transactions have committed
         self._has_shared = False  # whether two transactions have been open at the same time
@@ -190,7 +190,7 @@ class Guard:
                 if not is_checked:
                     self._check_constraints(work)
                 writes = self._savepoints.writes_of(work)
-                if self._has_marks:
+                if self._needs_exact_writes:
                     writes = Writes.YES if self._savepoints.has_written_in(work) else Writes.NO
         except BaseException as error:
             self.roll_back(work)
@@ -231,7 +231,7 @@ class Guard:
 
     @property
     def has_overflowed_cache(self) -> bool:
-        """That of the server for subtransactions, as far as the statements tell."""
+        """Whether the handler has written in more savepoints than PostgreSQL caches per session."""
         return self._writing_savepoints > CACHED_COMMITS
 
     def has_seen_writes(self, work: Work) -> bool:
@@ -248,13 +248,13 @@ class Guard:
         except Exception:
             return not self.driver.is_closed  # the request learns of a loss when it ends
 
-    def mark(self) -> int:
-        """For has_written_since(). From now on, the server says whether a function has written."""
-        self._has_marks = True
+    def write_position(self) -> int:
+        """A position for has_written_since(). From now on, each commit asks whether it wrote."""
+        self._needs_exact_writes = True
         return len(self._committed_writes)
 
-    def has_written_since(self, mark: int) -> bool:
-        return Writes.YES in self._committed_writes[mark:]
+    def has_written_since(self, position: int) -> bool:
+        return Writes.YES in self._committed_writes[position:]
 
     def has_conflict(self) -> bool:
         """Whether a statement failed that can succeed in another attempt."""

@@ -1,6 +1,7 @@
 # The statements of the server that run deferred checks, and leave the constraints in their modes.
 class PgIdempotency
-  # Those of one database. Every role can run them, but only the role of the service can fetch them.
+  # The statements that check the deferred constraints of one database.
+  # Every role can run them, but only the role of the service can fetch them.
   class CheckStatements
     FIND = <<~SQL.freeze
       SELECT proname::text

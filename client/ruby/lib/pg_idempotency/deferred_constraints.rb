@@ -2,7 +2,8 @@
 require 'pg_idempotency/sql_text'
 
 class PgIdempotency
-  # Those of one attempt. Even a SELECT can write, so each statement makes a check due.
+  # Knows when the deferred constraints of one attempt need a check.
+  # Even a SELECT can write, so each statement makes a check due.
   class DeferredConstraints
     # statements are the CheckStatements, or nil for an old database. exist says whether the
     # database had a deferrable constraint when the attempt began.

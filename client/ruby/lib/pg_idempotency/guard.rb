@@ -34,7 +34,7 @@ class PgIdempotency
     # The exception that ends the request, if it is doomed.
     attr_reader :verdict
 
-    # Those of all statements that have failed.
+    # The SQLSTATEs of all statements that have failed.
     attr_reader :sqlstates
 
     # The most seconds that have passed between two statements.

@@ -2,7 +2,7 @@
 require 'pg_idempotency/compat'
 
 class PgIdempotency
-  # Those of one attempt. They run when its outcome is known and its connection is back in the pool.
+  # The hooks of one attempt. They run when its outcome is known and its connection is back in the pool.
   class Hooks
     # Without a transaction there is nothing to wait for.
     def self.add(pool, block)

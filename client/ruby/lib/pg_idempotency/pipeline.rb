@@ -7,7 +7,7 @@ class PgIdempotency
     # It needs pg 1.3 and libpq 14.
     def self.possible?(raw) = raw.respond_to?(:enter_pipeline_mode)
 
-    # Those that have arrived. If a statement has failed, its error is the last of them.
+    # The results that have arrived. If a statement has failed, its error is the last of them.
     attr_reader :results
 
     def initialize(raw)

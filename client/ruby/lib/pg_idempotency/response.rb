@@ -10,7 +10,7 @@ class PgIdempotency
   class Response
     Problem = Struct.new(:status, :title, :detail, :headers)
 
-    # Those that the server cannot send, because it is away or has not been asked.
+    # The problems that PostgreSQL cannot send, because it is away or has not been asked.
     PROBLEMS = {
       request_in_progress: Problem.new(
         409, 'Conflict', 'A request with this Idempotency-Key is still running. Retry later.',

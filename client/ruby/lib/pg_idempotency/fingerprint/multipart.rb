@@ -17,7 +17,7 @@ class PgIdempotency
     def self.trim(text) = text[/[^ \t](?:.*[^ \t])?/mn] || ''
     def self.unescape(text) = text.gsub(/%\h\h/n) { |escape| escape[1, 2].hex.chr }
 
-    # Those of a header such as Content-Type, by their names in lower case.
+    # The parameters of a header such as Content-Type, by their names in lower case.
     def self.parameters(header)
       found = {}
       header.scan(PARAMETER) do |name, quoted, closed, plain|
