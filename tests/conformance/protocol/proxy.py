@@ -1,13 +1,44 @@
 #!/usr/bin/env python3
-"""Stands between the service under test and PostgreSQL, and causes accidents when SQL asks for one.
+"""Stands between a service and PostgreSQL, counts their round trips, and causes accidents.
 
-It listens on 127.0.0.1 only, prints its port, and refuses TLS because it has to read along.
+It listens on 127.0.0.1 or on a Unix socket, and prints its port when it is ready. It refuses TLS,
+because it has to read along. A test can ask for an accident in three ways.
+
+In SQL, raise a notice or a warning in the transaction, for example from a trigger:
+
+    DO $$ BEGIN RAISE WARNING 'conformance: lose the reply to COMMIT'; END $$
+
+In Python 3.8 or later, put this folder on PYTHONPATH and use the class Proxy:
+
+    with contextlib.closing(Proxy(os.environ["PGHOST"], 5432, folder=folder)) as proxy:
+        proxy.once("idempotency_close(", Fate.LOSE_REPLY)
+        ...  # the service connects with host=folder
+        assert proxy.has_cut
+
+In another language, start the program with --control. Each line of its input calls a method of
+Proxy and gets one line in response. The program ends with its input.
+
+    > {"call": "once", "word": "idempotency_close(", "fate": "lose_reply"}
+    < {"has_cut": false}
+    > {"call": "come_back"}
+    < {"has_cut": true}
 """
+from __future__ import annotations
+
 import argparse
-import asyncio
 import base64
+import collections
 import contextlib
-import functools
+import enum
+import json
+import os
+import select
+import socket
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Callable, Sequence
 
 # A connection on which the service sends this word is cut, so the word never reaches the server.
 FORBIDDEN = b"ConformanceForbiddenWord"
@@ -23,77 +54,290 @@ SPELLINGS = [FORBIDDEN, FORBIDDEN.hex().encode(), FORBIDDEN.hex().upper().encode
 SPELLINGS += [base64.b64encode(FORBIDDEN[offset:][:21]) for offset in range(3)]
 ENCRYPTION_REQUESTS = [code.to_bytes(4, "big") for code in (80877103, 80877104)]
 
+# A message has one byte for its kind, four for its length, and then its content.
+COMMITTED = b"C\0\0\0\x0bCOMMIT\0"
+ROLLED_BACK = b"C\0\0\0\x0dROLLBACK\0"
+TRANSACTION_ENDED = b"Z\0\0\0\x05I"
 
-async def read_payload(reader: asyncio.StreamReader) -> bytes:
-    length = int.from_bytes(await reader.readexactly(4), "big")
-    return await reader.readexactly(length - 4)
-
-
-async def write_message(writer: asyncio.StreamWriter, kind: bytes, payload: bytes) -> None:
-    writer.write(kind + (len(payload) + 4).to_bytes(4, "big") + payload)
-    await writer.drain()
+READ_BYTES = 1 << 16
+LOOK_AGAIN = 0.0003  # seconds until may_reply is asked again
 
 
-async def pass_statements(service: asyncio.StreamReader, server: asyncio.StreamWriter) -> None:
-    while kind := await service.read(1):
-        payload = await read_payload(service)
-        if any(spelling in payload for spelling in SPELLINGS):
-            return
-        await write_message(server, kind, payload)
+class Fate(str, enum.Enum):
+    """What becomes of a request, which is the messages that the service has sent in one go."""
+
+    PASS = "pass"
+    LOSE_REQUEST = "lose_request"
+    LOSE_REPLY = "lose_reply"  # PostgreSQL runs the request before the connection is cut
 
 
-async def pass_replies(server: asyncio.StreamReader, service: asyncio.StreamWriter) -> None:
-    notice = b""
-    while kind := await server.read(1):
-        payload = await read_payload(server)
-        if kind == b"N" and any(accident in payload for accident in ACCIDENTS):
-            notice = payload
-            continue
-        if (kind, payload) == (b"C", b"COMMIT\0"):
-            if LOSE_REPLY in notice:
-                return
-            if REPLY_ROLLBACK in notice:
-                payload = b"ROLLBACK\0"
-        if (kind, payload) == (b"Z", b"I"):  # the transaction has ended
-            if LOSE_END in notice:
-                return
-            notice = b""
-        await write_message(service, kind, payload)
+class Proxy:
+    """Serves each connection in a thread. A test may set fate_of, delay and may_reply."""
 
-
-async def serve(
-    host: str, port: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
-) -> None:
-    with contextlib.closing(writer), contextlib.suppress(asyncio.IncompleteReadError):
-        while (startup := await read_payload(reader)) in ENCRYPTION_REQUESTS:
-            writer.write(b"N")
-        if host.startswith("/"):
-            replies, server = await asyncio.open_unix_connection(f"{host}/.s.PGSQL.{port}")
+    def __init__(self, host: str, port: int, listen: int = 0, folder: str | None = None) -> None:
+        self.fate_of: Callable[[bytes], Fate] = lambda request: Fate.PASS
+        self.delay = 0.0  # seconds for which each reply is held
+        self.may_reply: Callable[[], bool] = lambda: True
+        self.has_cut = False  # since the last call of once or watch
+        self.round_trips = 0  # requests without a reply between them count once
+        self.sent: list[bytes] = []  # the requests since the last call of watch
+        self.kinds: list[bytes] = []  # of the messages since then, except for those of a login
+        self._is_watching = False
+        self._cut_at: int | None = None
+        self._lock = threading.Lock()
+        self._server_address = (host, port)
+        self._services: set[socket.socket] = set()
+        if folder is None:
+            self._listener = socket.create_server(("127.0.0.1", listen))
+            self.port: int = self._listener.getsockname()[1]
         else:
-            replies, server = await asyncio.open_connection(host, port)
-        with contextlib.closing(server):
-            await write_message(server, b"", startup)
-            directions = [
-                asyncio.create_task(pass_statements(reader, server)),
-                asyncio.create_task(pass_replies(replies, writer)),
-            ]
-            await asyncio.wait(directions, return_when=asyncio.FIRST_COMPLETED)
-            for direction in directions:
-                direction.cancel()
-            await asyncio.gather(*directions, return_exceptions=True)
+            self.port = listen or 5432
+            path = f"{folder}/.s.PGSQL.{self.port}"
+            self._listener = socket.create_server(path, family=socket.AF_UNIX)
+            os.chmod(path, 0o777)  # PgBouncer runs as another user
+        threading.Thread(target=self._accept, daemon=True).start()
+
+    def watch(self, cut_at: int | None = None) -> None:
+        """Begins a new record. The message at kinds[cut_at] is lost with its connection."""
+        with self._lock:
+            self.sent, self.kinds, self.has_cut = [], [], False
+            self._is_watching, self._cut_at = True, cut_at
+
+    def once(
+        self, word: str, fate: Fate, skip: int = 0, then_down: bool = False, run: Sequence[str] = ()
+    ) -> None:
+        """Chooses the fate of the next request with the word, or of the one `skip` requests later.
+
+        The chosen request first waits for the command `run`, which can end sessions, for example.
+        """
+        fate = Fate(fate)
+        seen = 0
+
+        def fate_of(request: bytes) -> Fate:
+            nonlocal seen
+            is_login = request.startswith(b"\0")
+            if is_login or not (seen or word.encode() in request):
+                return Fate.PASS
+            seen += 1
+            if seen != skip + 1:
+                return Fate.PASS
+            if run:
+                subprocess.run(run, check=True, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
+            if then_down:
+                self.go_down()
+            return fate
+
+        self.fate_of, self.has_cut = fate_of, False
+
+    def go_down(self) -> None:
+        """Cuts each old or new connection as soon as the service uses it."""
+        self.fate_of = lambda request: Fate.LOSE_REQUEST
+
+    def come_back(self) -> None:
+        """Lets all requests pass again, after go_down or once."""
+        self.fate_of = lambda request: Fate.PASS
+
+    def cut_all(self) -> None:
+        """Cuts the open connections now, including the idle ones."""
+        for service in self._services.copy():
+            with contextlib.suppress(OSError):
+                service.shutdown(socket.SHUT_RDWR)
+
+    def close(self) -> None:
+        """Accepts no further connection. The open ones last until either side ends them."""
+        self._listener.shutdown(socket.SHUT_RDWR)
+        self._listener.close()
+
+    def _accept(self) -> None:
+        with contextlib.suppress(OSError):
+            while True:
+                service, _ = self._listener.accept()
+                threading.Thread(target=self._serve, args=[service], daemon=True).start()
+
+    def _serve(self, service: socket.socket) -> None:
+        self._services.add(service)
+        try:
+            with service, connect(*self._server_address) as server, contextlib.suppress(OSError):
+                Connection(self, service, server).run()
+        except OSError as error:
+            print(f"The proxy cannot reach PostgreSQL: {error}", file=sys.stderr)
+        finally:
+            self._services.remove(service)
+
+    def _note_request(self, request: bytes, begins_round_trip: bool) -> Fate:
+        self.round_trips += begins_round_trip
+        if self._is_watching:
+            self.sent.append(request)
+        fate = self.fate_of(request)
+        if fate != Fate.PASS:
+            self.has_cut = True
+        return fate
+
+    def _cuts_at(self, message: bytes) -> bool:
+        if not self._is_watching:
+            return False
+        with self._lock:
+            is_chosen = len(self.kinds) == self._cut_at
+            self.has_cut |= is_chosen
+            self.kinds.append(message[:1])
+        return is_chosen
 
 
-async def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
+class Connection:
+    """One session of the service. A ConnectionError ends it, and so cuts it on both sides."""
+
+    def __init__(self, proxy: Proxy, service: socket.socket, server: socket.socket) -> None:
+        self._proxy, self._service, self._server = proxy, service, server
+        self._unread = {service: bytearray(), server: bytearray()}  # the start of a message
+        self._unsent = bytearray()  # PostgreSQL stops reading while nobody takes its replies
+        self._replies: collections.deque[tuple[float, bytes]] = collections.deque()  # when, what
+        self._is_logged_in = False
+        self._has_reply = True
+        self._notice = b""
+        for end in (service, server):
+            if end.family != socket.AF_UNIX:
+                end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+
+    def run(self) -> None:
+        self._meet_fate(login := read_login(self._service))
+        self._server.sendall(login)
+        try:
+            while True:
+                self._take_turn()
+        finally:  # all that came before the cut still arrives
+            with contextlib.suppress(OSError):
+                self._send_requests()
+            self._service.sendall(b"".join(reply for _, reply in self._replies))
+
+    def _take_turn(self) -> None:
+        # Asked first, so that all that the service has sent until then is read before a reply.
+        may_reply = bool(self._replies) and self._proxy.may_reply()
+        timeout = None
+        if self._replies:
+            timeout = max(self._replies[0][0] - time.monotonic(), 0) if may_reply else LOOK_AGAIN
+        blocked = [self._server] if self._unsent else []
+        readable, _, _ = select.select([self._service, self._server], blocked, [], timeout)
+        if self._server in readable:
+            self._receive_replies()
+        if self._service in readable:
+            self._receive_request()
+        self._send_requests()
+        while may_reply and self._replies and self._replies[0][0] <= time.monotonic():
+            self._has_reply = True
+            self._service.sendall(self._replies.popleft()[1])
+
+    def _receive_request(self) -> None:
+        messages = self._read_messages(self._service)
+        if messages:
+            self._meet_fate(b"".join(messages))
+        for message in messages:
+            self._count(message)
+            if any(spelling in message for spelling in SPELLINGS):
+                raise ConnectionAbortedError
+            self._unsent += message
+
+    def _meet_fate(self, request: bytes) -> None:
+        fate = self._proxy._note_request(request, begins_round_trip=self._has_reply)
+        self._has_reply = False
+        if fate == Fate.PASS:
+            return
+        if fate == Fate.LOSE_REPLY:
+            self._server.sendall(self._unsent + request)
+        self._server.shutdown(socket.SHUT_WR)
+        while self._server.recv(READ_BYTES):  # PostgreSQL finishes what it has got
+            pass
+        raise ConnectionAbortedError
+
+    def _send_requests(self) -> None:
+        if self._unsent:
+            with contextlib.suppress(BlockingIOError):
+                del self._unsent[: self._server.send(self._unsent, socket.MSG_DONTWAIT)]
+
+    def _receive_replies(self) -> None:
+        due = time.monotonic() + self._proxy.delay
+        passed = []
+        try:
+            for message in self._read_messages(self._server):
+                self._count(message)
+                self._is_logged_in |= message == TRANSACTION_ENDED
+                passed.append(self._obey_notice(message))
+        finally:
+            self._replies.append((due, b"".join(passed)))
+
+    def _obey_notice(self, message: bytes) -> bytes:
+        """Returns what the service gets in place of the message."""
+        if message.startswith(b"N") and any(accident in message for accident in ACCIDENTS):
+            self._notice = message
+            return b""
+        if message == COMMITTED:
+            if LOSE_REPLY in self._notice:
+                raise ConnectionAbortedError
+            if REPLY_ROLLBACK in self._notice:
+                return ROLLED_BACK
+        if message == TRANSACTION_ENDED:
+            if LOSE_END in self._notice:
+                raise ConnectionAbortedError
+            self._notice = b""
+        return message
+
+    def _count(self, message: bytes) -> None:
+        if self._is_logged_in and self._proxy._cuts_at(message):
+            raise ConnectionAbortedError
+
+    def _read_messages(self, source: socket.socket) -> list[bytes]:
+        unread = self._unread[source]
+        unread += receive(source, READ_BYTES)
+        messages = []
+        while len(unread) >= 5 and len(unread) >= (size := 1 + int.from_bytes(unread[1:5], "big")):
+            messages.append(bytes(unread[:size]))
+            del unread[:size]
+        return messages
+
+
+def receive(source: socket.socket, size: int, flags: int = 0) -> bytes:
+    data = source.recv(size, flags)
+    if not data:
+        raise ConnectionResetError
+    return data
+
+
+def read_login(service: socket.socket) -> bytes:
+    """The first message of a session, which has no byte for its kind."""
+    while True:
+        length = receive(service, 4, socket.MSG_WAITALL)
+        content = receive(service, int.from_bytes(length, "big") - 4, socket.MSG_WAITALL)
+        if content not in ENCRYPTION_REQUESTS:
+            return length + content
+        service.sendall(b"N")
+
+
+def connect(host: str, port: int) -> socket.socket:
+    if not host.startswith("/"):
+        return socket.create_connection((host, port))
+    server = socket.socket(socket.AF_UNIX)
+    server.connect(f"{host}/.s.PGSQL.{port}")
+    return server
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("host", help="the host of PostgreSQL, or the folder of its socket")
     parser.add_argument("port", type=int, help="its port")
     parser.add_argument("--listen", type=int, default=0, help="the proxy's port (default: any)")
+    parser.add_argument("--folder", help="listen on a socket in this folder (default port: 5432)")
+    parser.add_argument("--control", action="store_true", help="take calls from standard input")
     arguments = parser.parse_args()
-    on_connection = functools.partial(serve, arguments.host, arguments.port)
-    async with await asyncio.start_server(on_connection, "127.0.0.1", arguments.listen) as proxy:
-        print(f"listening on port {proxy.sockets[0].getsockname()[1]}", flush=True)
-        await proxy.serve_forever()
+    proxy = Proxy(arguments.host, arguments.port, arguments.listen, arguments.folder)
+    print(f"listening on port {proxy.port}", flush=True)
+    if not arguments.control:
+        threading.Event().wait()
+    for line in sys.stdin:
+        call = json.loads(line)
+        getattr(proxy, call.pop("call"))(**call)
+        print(json.dumps({"has_cut": proxy.has_cut}), flush=True)
 
 
 if __name__ == "__main__":
-    asyncio.run(main())
+    main()
