@@ -33,9 +33,9 @@ conforms() { # extension|portable [TEST...]: leaves the service running
 }
 check() { "$here/check.py" "$url" dbname=portable "$@"; }
 check_with_list() { # TEXT ARGUMENT...: runs a copy of the program, whose not_offered.ini has this text
-  cp -r "$here" "$work"
-  printf '[mine]\n%b\n' "$1" >"$work/protocol/not_offered.ini"
-  "$work/protocol/check.py" "$url" dbname=portable --service mine "${@:2}"
+  cp -r --parents "$here" tests/vectors/decisions.json "$work"
+  printf '[mine]\n%b\n' "$1" >"$work/$here/not_offered.ini"
+  "$work/$here/check.py" "$url" dbname=portable --service mine "${@:2}"
 }
 
 case ${1:-default} in
