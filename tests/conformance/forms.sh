@@ -5,7 +5,7 @@
 start_server
 new_database site migrations
 sql site 'CREATE TABLE records (sku text)' 'CREATE TABLE documents (title text, content text)'
-export PGDATABASE=site PYTHONPATH=$python_apps PYTHONDONTWRITEBYTECODE=1
+export PGDATABASE=site PYTHONPATH=$python_apps:tests/support PYTHONDONTWRITEBYTECODE=1
 DJANGO_SUPERUSER_USERNAME=admin DJANGO_SUPERUSER_PASSWORD=secret DJANGO_SUPERUSER_EMAIL=admin@localhost /usr/bin/python3 tests/conformance/apps/django/site_django.py
 npm install --silent --no-audit --no-fund --install-links --prefix "$work" puppeteer-core express pg ./client/node
 cp tests/conformance/forms.mjs tests/support/browser.mjs tests/conformance/apps/express/site_express.mjs "$work"
@@ -24,6 +24,6 @@ fill_in() { # FRAMEWORK COMMAND...
 }
 fill_in Django gunicorn --bind 127.0.0.1:0 --threads 8 site_django:app
 fill_in Flask gunicorn --bind 127.0.0.1:0 --threads 8 site_flask:app
-fill_in Express node "$work/site_express.mjs" client/node/README.md
+fill_in Express node "$work/site_express.mjs" "$(tests/support/manual.py example node-form)"
 fill_in Rails env RUBYLIB=client/ruby/lib DATABASE_URL=postgresql:///site puma --bind tcp://127.0.0.1:0 tests/conformance/apps/rails/contract_rails.ru
 test_that 'each form of Django has one effect' is '2|2' site "SELECT (SELECT count(*) FROM documents), (SELECT count(*) FROM auth_group)"

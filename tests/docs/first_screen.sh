@@ -12,7 +12,7 @@ tests/support/files.sh | grep '^client/' | tar --create --files-from=- | tar --e
 sql postgres 'CREATE ROLE reader LOGIN CREATEDB'
 
 as_here() { sed "s|~/pg_idempotency|$checkout|; s|/var/run/postgresql|$PGHOST|; s/8080/$port/"; }
-first_screen() { sed '/^## /,$d' "client/$1/README.md"; } # PACKAGE
+first_screen() { sed '/^## /,$d; /^<!-- /d' "client/$1/README.md"; } # PACKAGE
 
 # The one block of a page that has this text.
 block() { # PAGE TEXT

@@ -26,9 +26,9 @@ add_sanitized_service(service_thread thread thread_sanitizer.cpp)
 # This file runs before the sanitizer knows of the order.
 set_source_files_properties(thread_sanitizer.cpp PROPERTIES COMPILE_OPTIONS "-fno-sanitize=thread;-O2")
 
-# patch finds the diff with file names in the page, and ignores the text around it.
-set(page ${CMAKE_CURRENT_SOURCE_DIR}/../../docs/drogon.md)
-add_custom_command(OUTPUT protected_shop.cpp DEPENDS shop.cpp ${page}
-  COMMAND patch --fuzz=0 --output=protected_shop.cpp ${CMAKE_CURRENT_SOURCE_DIR}/shop.cpp ${page})
+set(root ${CMAKE_CURRENT_SOURCE_DIR}/../..)
+add_custom_command(OUTPUT protected_shop.cpp DEPENDS shop.cpp ${root}/docs/drogon.md
+  COMMAND ${root}/tests/support/manual.py example drogon-shop > shop.diff
+  COMMAND patch --fuzz=0 --output=protected_shop.cpp ${CMAKE_CURRENT_SOURCE_DIR}/shop.cpp shop.diff)
 add_executable(shop protected_shop.cpp)
 target_precompile_headers(shop REUSE_FROM service)

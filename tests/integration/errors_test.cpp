@@ -1,30 +1,41 @@
 // Every SQLSTATE that the server knows, thrown by a handler, gets the response that docs/errors.md says.
 // Run by tests/integration/run.sh.
-#include <fstream>
+#include <map>
 #include <regex>
+#include <sstream>
 
+#include "manual.hpp"
 #include "stage_fixture.hpp"
 
 namespace {
 
-/// The rows of the table "If your handler does not catch a database error", and the status of each.
-std::vector<std::pair<std::string, int>> documented() {
-    std::ifstream page(SOURCE_FOLDER "/docs/errors.md");
-    std::string text(std::istreambuf_iterator<char>(page), {});
-    text.erase(0, text.find("If your handler does not catch a database error"));
-    text.erase(std::min(text.size(), text.find("\n## ")));
-    // Not the rows of errors that come from elsewhere.
-    const std::regex row(R"(\| ((?:class )?[0-9A-Z, and]+|every other) \| .*?\b(\d\d\d)\b.* \|)");
-    std::vector<std::pair<std::string, int>> rows;
-    for (std::sregex_iterator found(text.begin(), text.end(), row); found != std::sregex_iterator(); ++found) {
-        rows.emplace_back(found->str(1), std::stoi(found->str(2)));
+/// The status for each SQLSTATE and each class in the manual's table. The row for all others has the key "".
+std::map<std::string, int> documented() {
+    const std::regex code(R"(\b([0-9A-Z]{5}|\d[0-9A-Z])\b)");
+    const std::regex three_digits(R"(\b\d{3}\b)");
+    std::istringstream rows(read_manual("rows uncaught-sqlstates"));
+    std::map<std::string, int> statuses;
+    for (std::string codes, response; std::getline(rows, codes, '\t') && std::getline(rows, response);) {
+        std::smatch number;
+        EXPECT_TRUE(std::regex_search(response, number, three_digits)) << response;
+        const int status = std::stoi(number.str());
+        if (!std::regex_search(codes, code)) {
+            statuses[""] = status;
+        }
+        for (std::sregex_iterator found(codes.begin(), codes.end(), code); found != std::sregex_iterator(); ++found) {
+            statuses[found->str()] = status;
+        }
     }
-    return rows;
+    return statuses;
 }
 
-int documented_status(const std::vector<std::pair<std::string, int>>& rows, const std::string& sqlstate) {
-    const std::regex listed("\\b" + sqlstate + "\\b|^class.*\\b" + sqlstate.substr(0, 2) + "\\b|every other");
-    return std::ranges::find_if(rows, [&](const auto& row) { return std::regex_search(row.first, listed); })->second;
+int documented_status(const std::map<std::string, int>& statuses, const std::string& sqlstate) {
+    for (const std::string& code : {sqlstate, sqlstate.substr(0, 2)}) {
+        if (statuses.contains(code)) {
+            return statuses.at(code);
+        }
+    }
+    return statuses.at("");
 }
 
 }  // namespace
@@ -32,8 +43,7 @@ int documented_status(const std::vector<std::pair<std::string, int>>& rows, cons
 using Sqlstates = StageTest;
 
 TEST_F(Sqlstates, OfAHandlerGetTheDocumentedResponse) {
-    const auto rows = documented();
-    ASSERT_EQ(rows.size(), 4U);
+    const auto statuses = documented();
     // Ours, and those of the server's own list.
     std::istringstream sqlstates("IK001 IK002 IK003 IK004 IK005 " + database.value(R"(
         SELECT string_agg(code[1], ' ')
@@ -48,7 +58,7 @@ TEST_F(Sqlstates, OfAHandlerGetTheDocumentedResponse) {
             raise(context, sqlstate);
             return Response::json(201, "{}");
         });
-        EXPECT_EQ(response.status, documented_status(rows, sqlstate)) << sqlstate;
+        EXPECT_EQ(response.status, documented_status(statuses, sqlstate)) << sqlstate;
         EXPECT_EQ(header(response, "Content-Type"), "application/problem+json");
         EXPECT_EQ(response.body.find(sqlstate), std::string::npos) << "the client is not told";
         EXPECT_EQ(header(response, "Retry-After") != "", response.status == 503 || response.status == 409) << sqlstate;

@@ -1,7 +1,6 @@
 // The stage: options that are off unless asked for, and prepared statements.
 // Run by tests/integration/run.sh.
-#include <fstream>
-
+#include "manual.hpp"
 #include "proxy.hpp"
 #include "stage_fixture.hpp"
 
@@ -151,10 +150,7 @@ namespace {
 class AtBegin : public StageTest {
 protected:
     AtBegin() {
-        std::ifstream page(SOURCE_FOLDER "/docs/operating.md");
-        const std::string text(std::istreambuf_iterator<char>(page), {});
-        const std::size_t begin = text.find("ALTER TABLE idempotency_keys ENABLE ROW LEVEL SECURITY");
-        database.value(text.substr(begin, text.find("```", begin) - begin));
+        database.value(read_manual("example row-level-security"));
         database.value("CREATE ROLE " + database.name() + " LOGIN IN ROLE idempotency_app; GRANT ALL ON effects TO " +
                        database.name());
         options.at_begin = [](idempotency::Transaction& transaction, const idempotency::Actor& by) {

@@ -52,7 +52,7 @@ SERVICE=$work/service PROGRAMS=$programs /usr/bin/python3 -m pytest --verbose -p
 
 [ "$mode" = extension ] || exit 0
 cp "$here/shop.cpp" "$work/shop.cpp"
-awk '/^```/ { inside = $0 == "```diff" && !seen++; next } inside' docs/libpqxx.md >"$work/shop.diff"
+tests/support/manual.py example libpqxx-shop >"$work/shop.diff"
 test_that 'the diff of the page applies' "$here/apply.py" "$work/shop.diff" "$work/shop.cpp"
 compile_with_libpqxx "$work/shop.cpp" "$work/shop"
 start_http_server "$work/shop" 'user=service dbname=test'

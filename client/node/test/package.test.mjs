@@ -13,6 +13,7 @@ import Fastify from 'fastify';
 import multer from 'multer';
 import pg from 'pg';
 import { idempotency, idempotencyField } from 'pg-idempotency';
+import { example } from './manual.mjs';
 import { effects, errorUrl, insert, newKey, principal, serve, sqlRow } from './support.mjs';
 import { hurry } from './rows.mjs';
 
@@ -238,9 +239,7 @@ test('the functions are found without the search path', async () => {
 });
 
 test('the programs in README.md run, and a retry gets the first response', async () => {
-  const readme = await readFile('client/node/README.md', 'utf8');
-  const programs = Array.from(readme.matchAll(/```js\n(.*?)```/gs), ([, program]) => program);
-  assert.equal(programs[0], await readFile('client/examples/hello.mjs', 'utf8'));
+  assert.equal(example('node-hello'), await readFile('client/examples/hello.mjs', 'utf8'));
   const shop = new pg.Client({ database: 'shop' });
   await shop.connect();
   await shop.query('CREATE TABLE payments (id uuid PRIMARY KEY, amount integer, charge text)');
@@ -264,13 +263,14 @@ test('the programs in README.md run, and a retry gets the first response', async
     const server = app.listen(8080, '127.0.0.1');
     if (typeof shutDown === 'function') process.on('SIGTERM', () => shutDown(server));`;
   const withPool = (part) => `import pg from 'pg'; const pool = new pg.Pool({ database: 'shop' }); ${part}`;
-  const complete = (one) => {
-    if (one === programs[0]) return one;
-    if (one.includes('Fastify()')) return withPool(one);
-    if (one.includes('export const POST')) return withPool(served(one));
-    return one.includes('protect(') ? appWith(one) : wholeOf(one);
-  };
-  for (const program of programs.filter((one) => !/idempotentTool|idempotencyField|^const routes/.test(one)).map(complete)) { // tool.test.mts, routes.test.mjs and tests/conformance/forms.sh have the others
+  const programs = [
+    example('node-hello'),
+    withPool(example('node-fastify')),
+    withPool(served(example('node-next'))),
+    appWith(example('node-own-commits')),
+    wholeOf(example('node-steps')),
+  ];
+  for (const program of programs) {
     const free = createServer().listen(0, '127.0.0.1');
     await once(free, 'listening');
     const { port } = free.address();

@@ -8,6 +8,7 @@ import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
 import { serveIn, someEntries } from './entries.mjs';
 import { collectWarnings } from './rows.mjs';
+import { example } from './manual.mjs';
 import { effects, insert, newKey, serve, sqlRow } from './support.mjs';
 
 const { ruleFinder } = createRequire(import.meta.url)('pg-idempotency/exchange/route.js');
@@ -172,7 +173,7 @@ test('a whole object as the tenant is a 500', async () => {
 });
 
 test('the routes in README.md apply', async () => {
-  const [program] = /(?<=```js\n)const routes[^`]*/.exec(await readFile('client/node/README.md', 'utf8'));
+  const program = example('node-routes');
   const { send } = await serveIn('Express', write, { routes: new Function(`${program} return routes;`)() });
   assert.equal((await send(undefined, undefined, { target: '/orders/1/payments' })).status, 400);
 });

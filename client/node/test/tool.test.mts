@@ -1,6 +1,5 @@
 // Tests of idempotentTool(), with a server and a client of the Model Context Protocol.
 import assert from 'node:assert/strict';
-import { readFile } from 'node:fs/promises';
 import { after as atEnd, test } from 'node:test';
 import { Client } from '@modelcontextprotocol/sdk/client/index.js';
 import { InMemoryTransport } from '@modelcontextprotocol/sdk/inMemory.js';
@@ -8,6 +7,7 @@ import { McpServer } from '@modelcontextprotocol/sdk/server/mcp.js';
 import pg from 'pg';
 import { current, idempotency, protect, type Idempotency, type Rules } from 'pg-idempotency';
 import { z } from 'zod';
+import { example } from './manual.mjs';
 import { effects, insert, newKey, principal, sqlRow } from './support.mjs';
 
 const original = new pg.Pool({ max: 3 });
@@ -159,8 +159,7 @@ test('protect(), current() and the rules for own commits have types', async (t) 
 });
 
 test('the tool in README.md runs once', async () => {
-  const [program] = /(?<=```js\n)const registerTool[^`]*/.exec(await readFile('client/node/README.md', 'utf8')) ?? [];
-  const call = await connect({ program: program?.replace('INTO orders', 'INTO ordered') });
+  const call = await connect({ program: example('node-tool').replace('INTO orders', 'INTO ordered') });
   await sqlRow('CREATE TABLE IF NOT EXISTS ordered (sku text, quantity integer)');
   const [run, sku] = [newKey(), newKey()];
   const results = [await call({ sku, quantity: 2 }, run, 'create_order'), await call({ quantity: 2, sku }, run, 'create_order')];

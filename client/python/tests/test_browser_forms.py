@@ -3,7 +3,6 @@ from __future__ import annotations
 
 import io
 import json
-import pathlib
 import re
 import types
 import unittest
@@ -12,6 +11,7 @@ from collections.abc import Iterator
 from typing import Callable, NamedTuple
 from urllib.parse import urlencode
 
+import manual
 import psycopg2
 import pytest
 from database import sql
@@ -32,7 +32,6 @@ from pg_idempotency import forms
 from pg_idempotency.keys import principal_id
 
 PAGE = '<form method="post"><input name="sku">{{ FIELD }}{{ FIELD }}</form>'
-README = pathlib.Path(__file__).parents[1] / 'README.md'
 FIELD, MISSING = 'idempotency_key', 'missing'
 URLENCODED, MULTIPART = 'application/x-www-form-urlencoded', 'multipart/form-data'
 
@@ -175,8 +174,7 @@ def test_another_value_gets_a_page(send: Send) -> None:
     status, kind, page = send({'sku': 'B-2', FIELD: key})
     assert (status, kind) == (422, 'text/html; charset=utf-8') and '<h1>You have already sent this form</h1>' in page and records() == ['A-1']
     ours = dict(forms.pages)
-    program, = [block.partition('```')[0] for block in README.read_text().split('```python\n') if 'forms.pages' in block]
-    exec(program)
+    exec(manual.example('python-form-pages'))
     page = send({'sku': 'B-2', FIELD: key}).text
     forms.pages.update(ours)
     assert '<h1>Vous avez déjà envoyé ce formulaire</h1>' in page

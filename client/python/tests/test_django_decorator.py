@@ -1,8 +1,8 @@
 """The decorator idempotent claims the key after a decorator that authenticates."""
 import functools
-import pathlib
 import types
 
+import manual
 import pytest
 from asgiref.sync import async_to_sync, sync_to_async
 from database import effects, fail_with, insert, new_key, sql, stored_keys
@@ -15,7 +15,6 @@ from pg_idempotency import in_steps
 from pg_idempotency.django import idempotent
 from pg_idempotency.keys import principal_id
 
-README = pathlib.Path(__file__).parents[1] / "README.md"
 OURS = "pg_idempotency.django.IdempotencyMiddleware"
 keyed = idempotent(principal=lambda request: request.project.id)
 api_keys, urlpatterns = set(), []
@@ -80,10 +79,10 @@ def replays(post, *api_keys):
 
 
 def test_example_of_the_readme(caplog):
-    example = README.read_text().partition("    @require_api_key\n")[2].partition("\n\n")[0]
+    example = manual.example("django-decorator")
     names = {"require_api_key": require_api_key, "idempotent": idempotent}
     exec(
-        "if True:\n    @require_api_key\n" + example.replace("...", "return order(request)"),
+        example.replace("...", "return order(request)"),
         {**names, "order": order, "__name__": __name__},
         names,
     )

@@ -1,9 +1,9 @@
 """protect() serves all routes of an application, and can get the principal from a dependency."""
 import asyncio
-import pathlib
 import types
 
 import fastapi
+import manual
 import pytest
 import services
 import sqlalchemy
@@ -15,7 +15,6 @@ from fastapi.routing import APIRoute
 import pg_idempotency.fastapi
 from pg_idempotency.keys import principal_id
 
-README = pathlib.Path(__file__).parents[1] / "README.md"
 ADA, BOB = {"Token": "ada"}, {"Token": "bob"}
 
 
@@ -211,9 +210,9 @@ def test_burst_with_the_example_of_the_readme(start):
         session.execute(sqlalchemy.text(insert(new_key())))
         session.commit()
 
-    (line,) = [line for line in README.read_text().splitlines() if line.startswith("    protect(")]
+    line = manual.example("fastapi-dependency")
     names = {"app": shop.app, "engine": shop.engine, "get_current_user": get_current_user}
-    exec(line.strip(), {**names, "Depends": Depends, "protect": pg_idempotency.fastapi.protect})
+    exec(line, {**names, "Depends": Depends, "protect": pg_idempotency.fastapi.protect})
 
     async def burst():
         keys = [{"Idempotency-Key": new_key()} for _ in range(60)]

@@ -1,10 +1,10 @@
 """In Flask, the decorator idempotent claims the key after a decorator that authenticates."""
 import functools
-import pathlib
-import textwrap
+import types
 
 import flask
 import flask.views
+import manual
 import pytest
 from database import effects, insert, new_key, sql
 from flask import g, request
@@ -15,7 +15,6 @@ from test_warnings import warnings_in
 from pg_idempotency import in_steps
 from pg_idempotency.flask import idempotent
 
-README = pathlib.Path(__file__).parents[1] / "README.md"
 ADA = {"Token": "ada"}
 keyed = idempotent(principal=lambda request: g.user_id)
 
@@ -70,10 +69,13 @@ def test_key_belongs_to_the_caller_that_the_decorator_above_has_found(service, c
 
 
 def test_example_of_the_readme(service):
-    example = README.read_text().partition("    @token_required\n")[2].partition("\n\n")[0]
-    names = {"idempotent": idempotent, "g": g, "order": order_of(service)}
-    exec(textwrap.dedent(example).replace("...", "return order()").replace("():", "(name):"), names)
-    serve(service, token_required(names["create_order"]))
+    example = manual.example("flask-decorator")
+    # serve() adds the route, so the example's own route changes nothing.
+    app = types.SimpleNamespace(post=lambda path: lambda view: view)
+    names = {"app": app, "token_required": token_required, "idempotent": idempotent, "g": g}
+    names["order"] = order_of(service)
+    exec(example.replace("...", "return order()").replace("():", "(name):"), names)
+    serve(service, names["create_order"])
     key = new_key()
     assert [service.post(key, headers=ADA).is_replay for _ in range(2)] == [False, True]
 

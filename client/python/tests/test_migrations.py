@@ -3,13 +3,13 @@ import asyncio
 import itertools
 import os
 import pathlib
-import re
 import shutil
 import subprocess
 import sys
 import zipfile
 
 import django.test
+import manual
 import pytest
 import sqlalchemy
 from alembic.autogenerate import compare_metadata
@@ -43,10 +43,8 @@ def engine_of(database, **options):
 
 def upgrade(connection):
     """Runs the revision that the README shows."""
-    blocks = (PACKAGE / "README.md").read_text().split("```python\n")
-    (block,) = [block.partition("```")[0] for block in blocks if "def upgrade" in block]
     revision = {}
-    exec(block, revision)
+    exec(manual.example("alembic-revision"), revision)
     context = MigrationContext.configure(connection)
     with Operations.context(context), context.begin_transaction():
         revision["upgrade"]()
@@ -63,8 +61,7 @@ def test_revision_installs_functions_that_serve_a_key(database, start):
 def test_cleanup_of_the_manual_runs(database):
     with engine_of(database).connect() as connection:
         upgrade(connection)
-    (call,) = re.findall("`(CALL .*?)`", (PACKAGE.parents[1] / "docs/packages.md").read_text())
-    assert sql(call, database=database) == []
+    assert sql(manual.example("packages-cleanup"), database=database) == []
 
 
 def test_autogenerate_leaves_the_installation_alone(database):

@@ -3,9 +3,9 @@
 import contextlib
 import json
 
+import manual
 import pytest
 from asgiref.sync import async_to_sync, sync_to_async
-from conftest import ROOT
 from database import effects, insert, new_key, sql
 from django.db import connection, connections, transaction
 from django.db.backends.signals import connection_created
@@ -82,18 +82,16 @@ def test_retry_runs_after_an_exception_under_atomic_requests(service, monkeypatc
     assert (service.runs, effects()) == (2, ["order"])
 
 
-def names_in_readme(beginning, **names):
-    """Runs the example that begins so."""
-    blocks = (ROOT / "client/python/README.md").read_text().split("```python\n")
-    (block,) = [block.partition("```")[0] for block in blocks if block.startswith(beginning)]
-    exec(block, names)
+def names_in_readme(label, **names):
+    """Runs the example with this label, and returns its variables."""
+    exec(manual.example(label), names)
     return names
 
 
 def test_setting_and_view_of_the_readme_charge_once(start):
     charges = []
-    pay = names_in_readme("def pay(", charge_card=charges.append)["pay"]
-    atomic = names_in_readme("INSTALLED_APPS", INSTALLED_APPS=[], MIDDLEWARE=[])["IDEMPOTENCY_ATOMIC"]
+    pay = names_in_readme("python-mark-effect", charge_card=charges.append)["pay"]
+    atomic = names_in_readme("django-settings", INSTALLED_APPS=[], MIDDLEWARE=[])["IDEMPOTENCY_ATOMIC"]
     with override_settings(IDEMPOTENCY_ATOMIC=atomic):
         assert is_spent_by(start("django"), lambda context: pay(context.request))
     assert len(charges) == 1
@@ -102,7 +100,7 @@ def test_setting_and_view_of_the_readme_charge_once(start):
 def test_function_for_rules_of_the_readme_keeps_a_secret(start):
     service, key = start("django"), new_key()
     service.handle(lambda context: context.write("token"))
-    routes = names_in_readme("def rules_of(")["IDEMPOTENCY_ROUTES"]
+    routes = names_in_readme("django-routes-function")["IDEMPOTENCY_ROUTES"]
     with override_settings(IDEMPOTENCY_ROUTES=routes):
         assert [service.post(key, b'"appCreate"').status for _ in range(2)] == [201, 409]
 

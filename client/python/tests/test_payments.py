@@ -6,12 +6,12 @@ import concurrent.futures
 import functools
 import json
 import os
-import pathlib
 import threading
 import uuid
 from collections.abc import Callable
 
 import django.db
+import manual
 import psycopg2
 import pytest
 from asgiref.sync import sync_to_async
@@ -41,7 +41,6 @@ CONFIGURE = "SELECT idempotency_configure('reuse_status', %s), idempotency_confi
 NOTE = "INSERT INTO leftovers VALUES ('left open')"
 POOL = {'pool_size': 1, 'max_overflow': 0, 'pool_timeout': 20}
 FORWARDED, MISSING = 303, 404  # amounts
-README = pathlib.Path(__file__).parents[1] / 'README.md'
 
 
 def pay(exchange, amount: int, write: Callable[[str, dict], None]) -> tuple[int, object]:
@@ -493,7 +492,7 @@ def test_readme_in_flask() -> None:
             session.execute(text(FINISH), {'id': payment['id'], 'charge': charge})
         return {**payment, 'charge': charge}
 
-    program, = [block.partition('```')[0] for block in README.read_text().split('```python\n') if '@in_steps' in block]
+    program = manual.example('python-steps')
     exec(program, {'app': app, 'in_steps': in_steps, 'request': request, 'bank': bank, 'find_or_insert_payment': find_or_insert_payment, 'mark_paid': mark_paid})
     client, key = app.test_client(), new_key()
     responses = [client.post('/payments', json={'amount': 100}, headers={'Idempotency-Key': key}) for _ in range(2)]

@@ -1,11 +1,9 @@
 """Django REST framework authenticates in the view, so the middleware has to ask it for the user."""
 import json
-import pathlib
-import re
-import textwrap
 import types
 from unittest import mock
 
+import manual
 import pytest
 from database import effects, insert, new_key, sql, stored_keys
 from django.contrib.auth.models import AnonymousUser
@@ -151,9 +149,8 @@ def test_wrong_token_gets_the_response_of_the_view(route):
 
 
 def test_example_of_the_readme_protects_a_token_without_a_user(monkeypatch):
-    readme = (pathlib.Path(__file__).parents[1] / "README.md").read_text()
     names = {}
-    exec(textwrap.dedent(re.search(r" {4}from .* import user_of\n\n( {4}.*\n)+", readme)[0]), names)
+    exec(manual.example("django-token-principal"), names)
     device = type("Device", (), {"pk": 1})()
     monkeypatch.setattr(Token, "authenticate_credentials", lambda *_: (AnonymousUser(), device))
     with override_settings(IDEMPOTENCY_PRINCIPAL=names["get_user"]):

@@ -5,6 +5,7 @@ import pathlib
 import re
 
 import django.test
+import manual
 import pytest
 from database import effects, fail_with, new_key, sql, stored_keys
 from services import Response
@@ -69,10 +70,8 @@ def test_later_pattern_overrides_rule_by_rule():
 
 
 def test_routes_of_the_readme_are_valid():
-    blocks = (PACKAGE / "README.md").read_text().split("```python\n")
-    (block,) = [block.partition("```")[0] for block in blocks if block.startswith("IDEMPOTENCY_R")]
     settings = {}
-    exec(block, settings)
+    exec(manual.example("django-routes"), settings)
     assert Routes(settings["IDEMPOTENCY_ROUTES"]).rules_for("POST", b"/webhooks/a").exclude
 
 

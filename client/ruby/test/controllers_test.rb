@@ -205,7 +205,7 @@ class ControllersTest < RequestTest
   def test_the_line_of_the_readme
     controller = Class.new(ItemsController) { before_action { Current.user = Item.new(id: 7) } }
     controller.const_set(:Current, Current)
-    controller.class_eval(readme_block('Current.user'))
+    controller.class_eval(Manual.example('rails-controllers'))
     assert_equal([nil, 'true'], Array.new(2) { order(app: controller.action(:create))['Idempotent-Replay'] })
   end
 

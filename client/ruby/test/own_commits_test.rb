@@ -194,7 +194,7 @@ class OwnCommitsTest < OwnCommitsCase
 
   def test_the_line_of_the_readme
     config = Struct.new(:middleware).new(ActionDispatch::MiddlewareStack.new)
-    Struct.new(:config).new(config).instance_eval(readme_block('config.middleware'))
+    Struct.new(:config).new(config).instance_eval(Manual.example('rails-middleware'))
     app = config.middleware.build(->(_env) { Item.create!(name: 'a') && [500, {}, []] })
     env = { 'warden' => Struct.new(:user).new(Item.new(id: 7)) }
     assert_equal [500, 409], Array.new(2) { post('/checkout/pay', key: @key, app: app, env: env).status }
@@ -217,7 +217,7 @@ class OwnCommitsTest < OwnCommitsCase
   end
 
   def test_a_statement_a_mark_an_error_and_a_form_get_no_warning
-    line = readme_block('mark_effect')
+    line = Manual.example('rails-mark-effect')
     own(key: new_key) { Item.count }
     own(key: new_key) { instance_eval(line) }
     own(key: new_key) { head :conflict }

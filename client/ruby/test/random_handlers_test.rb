@@ -72,7 +72,6 @@ end
 
 class RandomHandlersLimitsTest < Minitest::Test
   def test_the_readme_lists_each_limit_that_the_judge_accepts
-    limits = File.read(File.expand_path('../README.md', __dir__))[/^## Limits.*/m]
-    RandomHandlers::Judge::LIMITS.each_value { |words| assert_includes limits, words }
+    assert_empty RandomHandlers::Judge::LIMITS.values - Manual.refusals
   end
 end

@@ -122,7 +122,7 @@ class RoutesTest < RequestTest
 
   def test_the_rules_of_the_readme
     config = Struct.new(:middleware).new(ActionDispatch::MiddlewareStack.new)
-    Struct.new(:config).new(config).instance_eval(readme_block('config.middleware'))
+    Struct.new(:config).new(config).instance_eval(Manual.example('rails-middleware'))
     warden = Struct.new(:user).new(Item.new(id: 7))
     assert_equal 400, post('/orders/1/payments.json', app: config.middleware.build(Shop.routes), key: nil, env: { 'warden' => warden }).status
   end

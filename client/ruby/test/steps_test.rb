@@ -129,8 +129,7 @@ class StepsTest < RequestTest
 
   def with_example_of_the_readme
     OBSERVER.exec('CREATE TABLE payments (id uuid PRIMARY KEY, amount integer, charge text)')
-    page = File.read(File.expand_path('../README.md', __dir__))
-    Readme.module_eval(page[/^class PaymentsController.*?^end$/m])
+    Readme.module_eval(Manual.example('rails-steps'))
     yield PgIdempotency.new(Readme::PaymentsController.action(:create), principal: ->(_env) { 42 })
   end
 

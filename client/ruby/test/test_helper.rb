@@ -5,6 +5,7 @@
 $LOAD_PATH.unshift(File.expand_path('../lib', __dir__))
 require 'logger'
 require 'minitest/autorun'
+require_relative 'support/manual'
 require_relative 'support/reporter'
 require_relative 'support/server'
 require_relative 'support/size'
@@ -34,7 +35,6 @@ class RequestTest < Minitest::Test
 
   def new_key = PgIdempotency::Keys.random
   def log = Shop::LOG.string
-  def readme_block(text) = File.read(File.expand_path('../README.md', __dir__)).scan(/^```ruby\n(.*?)^```/m).flatten.find { |code| code.include?(text) }
 
   # The first column of a query on another connection, which sees only committed rows.
   def observe(query) = OBSERVER.exec(query).column_values(0)

@@ -9,14 +9,14 @@
   echo 'this suite makes chroots, which takes root' >&2
   exit 2
 }
-packages=pgbouncer,postgresql-client,puma,ruby-actionpack,ruby-activerecord,ruby-activestorage,ruby-minitest,ruby-pg,ruby-rack-timeout,ruby-railties
+packages=pgbouncer,postgresql-client,puma,python3,ruby-actionpack,ruby-activerecord,ruby-activestorage,ruby-minitest,ruby-pg,ruby-rack-timeout,ruby-railties
 
 passes_in() { # RELEASE INSTALLATION
   local folder=$work/$1
   tests/support/chroot.sh make "$folder" "$1" "$packages" >"$work/made" 2>&1 ||
     { cat "$work/made" && exit 1; }
   mkdir "$folder/src"
-  cp -rL --parents client/ruby migrations sql tests/support/pgbouncer.sh tests/vectors \
+  cp -rL --parents client/ruby docs migrations sql tests/support tests/vectors \
     tests/released/1.2/stored tests/released/{1.3,1.4}/client/node/schema.sql "$folder/src"
   install --directory --mode 1777 "$folder/socket"
   # A cancel goes to the socket under the name that it has for the server.

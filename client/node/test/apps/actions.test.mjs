@@ -11,7 +11,7 @@ import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
 import { createRequestHandler, data, redirect } from 'react-router';
 import { effects, insert, newKey, principal } from '../support.mjs';
-import { lineFor } from './readme.mjs';
+import { example } from '../manual.mjs';
 
 const original = new pg.Pool();
 after(() => original.end());
@@ -34,7 +34,7 @@ async function svelteKit() {
     'package.json': '{ "type": "module" }',
     'vite.config.js': "import { sveltekit } from '@sveltejs/kit/vite'; export default { plugins: [sveltekit()] };",
     'src/app.html': '<html><head>%sveltekit.head%</head><body><div>%sveltekit.body%</div></body></html>',
-    'src/hooks.server.js': `const keyed = (handler) => globalThis.shop.keyed(handler); export const handleError = () => {}; ${lineFor('SvelteKit')}`,
+    'src/hooks.server.js': `const keyed = (handler) => globalThis.shop.keyed(handler); export const handleError = () => {}; ${example('node-sveltekit')}`,
     'src/routes/orders/+page.svelte': '<script>let { form } = $props();</script><p>{form?.name}</p>',
     'src/routes/orders/+page.server.js': `import { fail, redirect } from '@sveltejs/kit';
       const ways = { refuse: () => fail(422), redirectTo: (path) => redirect(303, path) };
@@ -54,7 +54,7 @@ async function svelteKit() {
 
 /** The server of React Router, with the modules that its build would give it. */
 function reactRouter() {
-  const middleware = new Function('keyed', lineFor('React Router').replace('export const middleware =', 'return'))(keyed);
+  const middleware = new Function('keyed', example('node-react-router').replace('export const middleware =', 'return'))(keyed);
   const ways = { refuse: () => data({}, 422), redirectTo: (path) => redirect(path, 303) };
   const routes = {
     root: { id: 'root', path: '', module: { default: () => null, middleware } },

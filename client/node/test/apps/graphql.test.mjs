@@ -12,7 +12,7 @@ import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
 import { collectWarnings } from '../rows.mjs';
 import { effects, insert, newKey, principal } from '../support.mjs';
-import { lineFor } from './readme.mjs';
+import { example } from '../manual.mjs';
 
 const toClose = [];
 after(() => Promise.all(toClose.map((close) => close())));
@@ -39,7 +39,7 @@ async function serve({ routes, hasMiddleware, first = () => {} } = {}) {
   Module({ imports: [GraphQLModule.forRoot({ driver: ApolloDriver, typeDefs })], providers: [Orders] })(Shop);
   const app = await NestFactory.create(Shop, { logger: false });
   app.useGlobalInterceptors(interceptor);
-  if (hasMiddleware) new Function('app', 'express', 'authenticate', 'middleware', lineFor('GraphQL'))(app, express, (req, res, next) => next(), middleware);
+  if (hasMiddleware) new Function('app', 'express', 'authenticate', 'middleware', example('node-graphql'))(app, express, (req, res, next) => next(), middleware);
   const server = await app.listen(0, '127.0.0.1');
   toClose.push(() => app.close(), () => original.end());
   const send = async (query, key = newKey()) => {

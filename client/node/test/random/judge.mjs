@@ -8,19 +8,23 @@ import { READ, TAKE } from './tables.mjs';
 
 /** @typedef {{ kind: 'same' | 'refused' | 'different', reason?: string, facts?: unknown }} Verdict */
 
-/** The limits for which a sequential program may be refused, with their words in the README. */
+/** The limits for which a sequential program may be refused, with their ids in the manual. */
 export const LIMITS = [
   {
     error: /would undo a write from outside/,
     needs: 'outside',
-    readme: 'a transaction that rolls back',
+    id: 'node-write-beside-rollback',
   },
   {
     error: /deferred constraint has failed beside/,
     needs: 'outside',
-    readme: 'deferred constraint is violated',
+    id: 'node-deferred-constraint',
   },
-  { error: /has failed after 50 writes/, needs: 'many writes', readme: 'after 50 writes' },
+  {
+    error: /has failed after 50 writes/,
+    needs: 'many writes',
+    id: 'node-failure-after-many-writes',
+  },
 ];
 
 const newKey = () => `01890a5d-ac96-7${randomUUID().slice(15)}`;

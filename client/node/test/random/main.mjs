@@ -1,8 +1,8 @@
 // Runs random handlers, and prints a summary. run.sh describes the variables.
-import { readFile } from 'node:fs/promises';
 import fc from 'fast-check';
 import postgres from 'pg';
 import { idempotency } from 'pg-idempotency';
+import { refusals } from '../manual.mjs';
 import { LIMITS, judge } from './judge.mjs';
 import * as orms from './orms.mjs';
 import { pg } from './pg.mjs';
@@ -101,13 +101,13 @@ for (const [index, driver] of drivers.entries()) {
 }
 printSummary();
 
-const readme = await readFile('client/node/README.md', 'utf8');
+const documented = refusals();
 const checks = {
   'random handlers commit what they would without the package':
     hasPassed && totalOf('different') === 0,
   'less than a fifth of them is refused': totalOf('refused') * 4 < totalOf('same'),
-  'the README lists each limit for sequential handlers': LIMITS.every((limit) =>
-    readme.includes(limit.readme),
+  'the manual lists each limit for sequential handlers': LIMITS.every((limit) =>
+    documented.includes(limit.id),
   ),
 };
 for (const [name, holds] of Object.entries(checks)) console.log(holds ? 'ok' : 'not ok', name);

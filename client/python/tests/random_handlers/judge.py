@@ -2,9 +2,9 @@
 import collections
 import logging
 import os
-import pathlib
 
 import django.db
+import manual
 import sqlalchemy
 from database import new_key, sql
 from services import Response
@@ -14,17 +14,17 @@ from sqlalchemy.util import greenlet_spawn
 from .interpreters import Run
 from .programs import INTERLEAVED, PARALLEL, STEPS, UNAWAITED
 
-README = pathlib.Path(__file__).parents[2] / "README.md"
-# Words of the log, and the words of the README for that limit.
+# Words of the log, and the id of that refusal in the manual.
 LIMITS = {
-    "COMMIT or ROLLBACK as SQL": "`COMMIT` or `ROLLBACK` as SQL",
-    "Redirect with 303": "3xx such as a 307",
-    "others that wrote": "after 50 writes",
-    "another one had written": "after another session wrote",
-    "deferred constraint failed": "violates a deferred constraint while another session",
-    "closed a server-side cursor": "while another one reads a server-side cursor",
-    "behind the back": "catches an error that the package cannot see",
+    "COMMIT or ROLLBACK as SQL": "python-commit-as-sql",
+    "Redirect with 303": "python-redirect-after-write",
+    "others that wrote": "python-failure-after-many-writes",
+    "another one had written": "python-write-beside-rollback",
+    "deferred constraint failed": "python-deferred-constraint",
+    "closed a server-side cursor": "python-cursor-beside-rollback",
+    "behind the back": "python-unseen-error",
 }
+DOCUMENTED = manual.refusals()
 NEED_OPEN_SESSIONS = (
     "another one had written",
     "deferred constraint failed",
@@ -152,7 +152,7 @@ class Judge:
 
     def _checked_reason(self, program):
         reason = self._reason()
-        if reason is None or LIMITS[reason] not in README.read_text():
+        if reason is None or LIMITS[reason] not in DOCUMENTED:
             raise Difference("a refusal that the manual does not list", self.log.lines)
         has_open_sessions = program.shape in (INTERLEAVED, PARALLEL, UNAWAITED)
         if reason in NEED_OPEN_SESSIONS and not has_open_sessions:

@@ -1,12 +1,12 @@
 # Runs a program without the gem and behind it, and compares the two.
 module RandomHandlers
   class Judge
-    # The words of a refusal, and those under Limits in the README.
+    # The words of a refusal, and its id in the manual.
     LIMITS = {
-      'controls a transaction with SQL' => 'sends `BEGIN`, `COMMIT` or `ROLLBACK` as SQL',
-      'asks for a stricter isolation level' => 'asks for a stricter isolation level',
-      'broke a deferred constraint' => 'breaks a deferred constraint',
-      'status 307 after a write' => 'responds with another 3xx after a write'
+      'controls a transaction with SQL' => 'rails-commit-as-sql',
+      'asks for a stricter isolation level' => 'rails-stricter-isolation',
+      'broke a deferred constraint' => 'rails-deferred-constraint',
+      'status 307 after a write' => 'rails-redirect-after-write'
     }.freeze
 
     # kind is :same, :refused, :unlisted for a refusal that is not a limit, or :different.

@@ -3,9 +3,9 @@ to make its tables."""
 from __future__ import annotations
 
 import os
-import pathlib
 
 import django
+import manual
 from django.conf import settings
 
 CONTRIB = ['admin', 'auth', 'contenttypes', 'messages', 'sessions']
@@ -36,8 +36,7 @@ PAGE = engines['django'].from_string("""<!DOCTYPE html><title>Documents</title>
 <form method="post" enctype="multipart/form-data" novalidate>{% csrf_token %}{{ form.as_p }}<button>Save</button></form>""")
 
 
-README = pathlib.Path('client/python/README.md').read_text()
-FORM = engines['django'].from_string(README.split('```html\n')[1].split('```')[0])
+FORM = engines['django'].from_string(manual.example('django-form'))
 
 
 class DocumentForm(forms.Form):

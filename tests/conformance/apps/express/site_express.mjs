@@ -1,13 +1,11 @@
-// A site of Express with the form of the package's README. Started by tests/conformance/forms.sh.
-import { readFile } from 'node:fs/promises';
+// A site of Express with the manual's form, whose code is the argument. Started by tests/conformance/forms.sh.
 import express from 'express';
 import pg from 'pg';
 import { idempotency, idempotencyField } from 'pg-idempotency';
 
 const { pool, idempotent } = idempotency(new pg.Pool(), { principal: () => 42 });
 const app = express().use(express.urlencoded());
-const readme = await readFile(process.argv[2], 'utf8');
-const [, route] = /import \{ idempotencyField \} from 'pg-idempotency';\n([^`]*`[^`]*`[^`]*)```/.exec(readme);
+const route = process.argv[2].replace(/^import .*/m, '');
 new Function('app', 'idempotencyField', route)(app, idempotencyField);
 app.post('/form', idempotent(async (req, res) => {
   await pool.query('INSERT INTO records VALUES ($1)', [req.body.sku]);

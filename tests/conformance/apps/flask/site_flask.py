@@ -1,15 +1,13 @@
 """A site of Flask with the form of the README. Started by tests/conformance/forms.sh."""
 from __future__ import annotations
 
-import pathlib
-
+import manual
 from flask import Flask, redirect, render_template_string, request
 from pg_idempotency.flask import idempotency
 from sqlalchemy import create_engine, text
 from werkzeug.wrappers import Response
 
-README = pathlib.Path('client/python/README.md').read_text()
-FORM = README.split('```html\n')[1].split('```')[0].replace('{% csrf_token %}', '').replace('request.idempotency_field', 'idempotency_field()')
+FORM = manual.example('django-form').replace('{% csrf_token %}', '').replace('request.idempotency_field', 'idempotency_field()')
 
 app = Flask(__name__)
 Session = idempotency(app, create_engine('postgresql+psycopg2://'), principal=lambda request: 42)
