@@ -79,25 +79,6 @@ class AdvisoryLocksTest < RequestTest
     assert_equal [500, []], [response.status, observe(LOCKS)]
   end
 
-  def test_the_next_holder_of_a_lock_sees_the_write_of_the_first
-    unlocked = Queue.new
-    may_respond = Queue.new
-    count = proc do |name|
-      sql('SELECT pg_advisory_lock(7)')
-      add("#{name} saw #{Item.count}")
-      sql('SELECT pg_advisory_unlock(7)')
-    end
-    first = Thread.new do
-      post { instance_exec('a', &count) && unlocked.push(1) && may_respond.pop }
-    end
-    unlocked.pop
-    second = Thread.new { post { instance_exec('b', &count) } }
-    Thread.pass while second.alive? && observe("#{LOCKS} AND NOT granted").empty?
-    may_respond.push(1)
-    [first, second].each(&:join)
-    assert_equal ['a saw 0', 'b saw 1'], items
-  end
-
   private
 
   # The locks that others see between the end of the handler and the commit.

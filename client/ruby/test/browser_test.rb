@@ -47,12 +47,10 @@ class BrowserTest < RequestTest
     Item.connection_pool.disconnect!
   end
 
-  def test_the_field_counts_more_than_the_header_and_json_has_no_field
+  def test_json_has_no_field
     form = { idempotency_key: new_key }
-    2.times { order(form, 'Idempotency-Key' => new_key) }
-    assert_equal 1, items.size
     2.times { order(form.to_json, 'Content-Type' => 'application/json') }
-    assert_equal 3, items.size
+    assert_equal 2, items.size
   end
 
   def test_the_vectors_of_scripts

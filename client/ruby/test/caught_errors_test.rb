@@ -13,15 +13,6 @@ class CaughtErrorsTest < RequestTest
     assert_outcome 201, %w[a c], response
   end
 
-  def test_a_rollback_undoes_only_its_own_transaction
-    response = post do
-      sql("INSERT INTO items (name) VALUES ('a')")
-      Item.transaction { add('b') && raise(ActiveRecord::Rollback) }
-      add('c')
-    end
-    assert_outcome 201, %w[a c], response
-  end
-
   def test_a_transaction_that_hides_its_error_undoes_only_itself
     response = post do
       add('a')

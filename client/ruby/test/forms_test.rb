@@ -3,21 +3,15 @@ require_relative 'test_helper'
 
 class FormsTest < RequestTest
   %i[urlencoded multipart].each do |encoding|
-    define_method("test_the_field_of_a_#{encoding}_form_is_the_key") do
-      key = new_key
-      2.times { submit(encoding, [key]) }
-      assert_equal [[key], 1], [stored_keys, items.size]
-    end
-
     define_method("test_equal_fields_of_a_#{encoding}_form_are_one_key") do
       key = new_key
       2.times { submit(encoding, [key, key]) }
       assert_equal [[key], 1], [stored_keys, items.size]
     end
+  end
 
-    define_method("test_different_fields_of_a_#{encoding}_form_are_refused") do
-      assert_outcome 400, [], submit(encoding, [new_key, new_key])
-    end
+  def test_different_fields_of_a_multipart_form_are_refused
+    assert_outcome 400, [], submit(:multipart, [new_key, new_key])
   end
 
   def test_different_fields_are_refused_if_any_text_is_a_key

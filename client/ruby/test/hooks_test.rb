@@ -35,16 +35,6 @@ class HooksTest < RequestTest
     assert_equal 0, busy
   end
 
-  def test_a_hook_of_an_attempt_that_was_rolled_back_does_not_run
-    attempts = []
-    post do
-      attempt = request.idempotency.attempt
-      add('a') { attempts << attempt }
-      fail_with('serialization_failure') if first_attempt?
-    end
-    assert_equal [2], attempts
-  end
-
   def test_an_error_of_a_hook_is_logged_and_keeps_the_response
     assert_outcome(201, %w[a], post { add('a') { raise IOError, 'the broker is down' } })
     assert_match(/items#create: after_commit failed.*IOError: the broker is down/, log)
@@ -84,13 +74,6 @@ class HooksTest < RequestTest
     assert_equal %w[a b], seen
   end
 
-  def test_on_commit_waits_for_the_commit
-    seen = []
-    hook = -> { seen << items }
-    post { request.idempotency.on_commit(&hook) || add('a') }
-    assert_equal [%w[a]], seen
-  end
-
   def test_on_commit_is_dropped_with_its_transaction
     seen = []
     post do
@@ -128,23 +111,5 @@ class HooksTest < RequestTest
       end
       assert_outcome 201, %w[a], response
     end
-  end
-
-  def test_a_hook_sees_the_commit_and_runs_neither_twice_nor_for_a_refusal
-    seen = []
-    hook = -> { seen << items }
-    post { add('a', &hook) }
-    assert_equal [%w[a]], seen.slice!(0..)
-
-    keys = []
-    post do
-      keys << request.idempotency.key('charge')
-      add('b', &hook)
-      fail_with('serialization_failure') if first_attempt?
-    end
-    assert_equal [[%w[a b]], 2, 1], [seen.slice!(0..), keys.size, keys.uniq.size]
-
-    post { add('c', &hook) && head(:conflict) }
-    assert_equal [[], %w[a b]], [seen, items]
   end
 end

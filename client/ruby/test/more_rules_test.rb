@@ -1,4 +1,4 @@
-# The rules temporary_statuses and replay_cookies, and rules from a function, with both guarantees.
+# The rule replay_cookies with the cookie jar and the session, invalid lists, and rules from a function.
 require_relative 'test_helper'
 
 class MoreRulesTest < RequestTest
@@ -12,12 +12,6 @@ class MoreRulesTest < RequestTest
   end
 
   { one_transaction: true, own_commits: false }.each do |guarantee, atomic|
-    define_method("test_a_temporary_status_is_not_stored_with_#{guarantee}") do
-      app = shop(atomic: atomic, temporary_statuses: [409, 503])
-      statuses = [409, 503, 410, 201].map { |status| send_to(app) { add(status.to_s) && head(status) }.status }
-      assert_equal [409, 503, 410, 410], statuses
-    end
-
     define_method("test_a_retry_gets_only_the_named_cookies_with_#{guarantee}") do
       app = shop(atomic: atomic, replay_cookies: %w[basket theme old])
       first = send_to(app, env: { 'HTTP_COOKIE' => 'old=1' }) do

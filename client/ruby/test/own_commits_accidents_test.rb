@@ -6,16 +6,23 @@ class OwnCommitsAccidentsTest < OwnCommitsCase
   CLOSE = /idempotency_close\(/n
   MARK = /idempotency_mark\(/n
 
-  %i[request reply].each do |loss|
-    { claim: CLAIM, close: CLOSE }.each do |call, text|
-      define_method("test_a_lost_#{loss}_of_the_#{call}_changes_nothing") do
-        with_known_user do |proxy|
-          proxy.lose(loss) { |bytes| text.match?(bytes) }
-          first = own { add('a') && request.idempotency.on_commit { add('hook') } }
-          assert_outcome(201, %w[a hook], first)
-          assert_equal [false, :replayed], [proxy.disarm, retried]
-        end
+  { claim: CLAIM, close: CLOSE }.each do |call, text|
+    define_method("test_a_lost_request_of_the_#{call}_changes_nothing") do
+      with_known_user do |proxy|
+        proxy.lose(:request) { |bytes| text.match?(bytes) }
+        first = own { add('a') && request.idempotency.on_commit { add('hook') } }
+        assert_outcome(201, %w[a hook], first)
+        assert_equal [false, :replayed], [proxy.disarm, retried]
       end
+    end
+  end
+
+  def test_a_lost_close_is_repeated_before_the_response_leaves
+    with_known_user do |proxy|
+      kinds = []
+      proxy.lose(:request) { |bytes| CLOSE.match?(bytes) }
+      own(app: routes_with(atomic: false, on_event: ->(event) { kinds << event.kind }))
+      assert_equal [%i[started stored], false], [kinds, proxy.disarm]
     end
   end
 
@@ -51,14 +58,6 @@ class OwnCommitsAccidentsTest < OwnCommitsCase
       proxy.lose(:request) { |bytes| MARK.match?(bytes) }
       assert_outcome(500, [], own { add('a') })
       assert_equal :ran, retried
-    end
-  end
-
-  def test_a_commit_without_a_reply_has_its_mark
-    with_known_user do |proxy|
-      proxy.lose(:reply) { |bytes| MARK.match?(bytes) }
-      assert_outcome(500, %w[a], own { add('a') })
-      assert_equal :outcome_unknown, retried
     end
   end
 

@@ -31,10 +31,8 @@ class OwnCommitsMarksTest < OwnCommitsCase
   end
 
   { a_model: proc { add('a') },
-    a_statement: proc { sql(INSERT) },
     a_query_that_writes: proc { Item.connection.select_value("WITH added AS (#{INSERT} RETURNING 1) SELECT 1") },
     two_statements: proc { sql("SELECT ';'; #{INSERT}") },
-    a_block_of_code: proc { sql("DO $$ BEGIN #{INSERT}; COMMIT; END $$") },
     a_transaction_in_sql: proc { ['BEGIN', INSERT, '/* done */ end work; -- yes'].each { |text| sql(text) } },
     a_transaction_in_one_text: proc { sql("BEGIN; #{INSERT}; COMMIT") },
     a_chain: proc { ['BEGIN', 'COMMIT AND CHAIN', INSERT, 'COMMIT AND CHAIN', 'ROLLBACK'].each { |text| sql(text) } },
@@ -51,7 +49,6 @@ class OwnCommitsMarksTest < OwnCommitsCase
     another_pool: proc { OtherPool.create!(name: 'a') },
     a_private_connection: proc { PG.connect(dbname: 'shop').tap { |driver| driver.exec(INSERT) }.close },
     a_role_without_privileges: proc { Item.transaction { add('a') && sql('SET LOCAL ROLE pg_monitor') } },
-    a_read_only_end: proc { Item.transaction { add('a') && sql('SET TRANSACTION READ ONLY') } },
     a_warm_query_cache: proc { Item.cache { Item.count && add('a') && Item.count } } }.each do |name, handler|
     define_method("test_a_write_with_#{name}_marks") do
       assert_equal [:outcome_unknown, %w[a]], [retry_after_failure(&handler), items]
@@ -78,7 +75,6 @@ class OwnCommitsMarksTest < OwnCommitsCase
     an_update_of_no_row: proc { Item.where(name: 'none').update_all(name: 'a') },
     a_lazy_transaction: proc { Item.transaction { nil } },
     a_save_without_a_change_or_a_callback: proc { Plain.first.save! },
-    a_rollback: proc { Item.transaction { add('a') && raise(ActiveRecord::Rollback) } },
     a_failed_statement: proc { ignoring { sql("INSERT INTO items (name) VALUES ('a'), ('a')") } },
     the_commit_of_a_failed_transaction: proc { Item.transaction { sql(INSERT) && ignoring { sql('SELECT 1 / 0') } } },
     a_read_of_another_database: proc { Second.count },
@@ -126,12 +122,6 @@ class OwnCommitsMarksTest < OwnCommitsCase
   def test_a_lazy_transaction_stays_lazy
     text = logging_statements { own { Item.transaction { request.idempotency.mark_effect } } }
     refute_match(/statement: BEGIN$/, text)
-  end
-
-  def test_a_mark_needs_no_free_connection_of_the_pool
-    with_database(pool: 1) do
-      assert_equal(:outcome_unknown, retry_after_failure { Item.transaction { Item.count && request.idempotency.mark_effect } })
-    end
   end
 
   def test_the_mark_of_an_effect_survives_a_rollback

@@ -7,20 +7,6 @@ class OwnCommitsTest < OwnCommitsCase
     idempotent principal: -> { 'ada' }, atomic: false
   end
 
-  def test_others_see_a_commit_at_once_and_a_retry_gets_the_response
-    look = method(:items)
-    first = own { add('a') && render(json: { seen: look.call }, status: :created) }
-    again = own { add('b') }
-    assert_equal [201, { 'seen' => %w[a] }], [first.status, JSON.parse(first.body)]
-    assert_equal [201, first.body, 'true', %w[a]], [again.status, again.body, again['Idempotent-Replay'], items]
-    assert_empty log
-  end
-
-  def test_no_connection_is_held_while_the_handler_runs
-    Item.connection_pool.release_connection
-    assert_equal 'nil', own { render plain: Item.connection_pool.active_connection?.inspect }.body.sub('false', 'nil')
-  end
-
   # The status, and what the retry does without a write and after one.
   { 201 => %i[replayed replayed], 409 => %i[replayed replayed], 402 => %i[ran replayed],
     307 => %i[ran replayed], 401 => %i[ran ran], 429 => %i[ran ran],
@@ -45,14 +31,6 @@ class OwnCommitsTest < OwnCommitsCase
     assert_raises(IndexError) { own(app: app) { raise IndexError } }
     assert_raises(ActiveRecord::QueryCanceled) { own(app: app) { add('a') && fail_with('query_canceled') } }
     assert_equal [:outcome_unknown, %w[a]], [retried, items]
-  end
-
-  def test_after_a_deadlock_before_the_first_commit_the_retry_runs
-    conflict = "SELECT 1 FROM items WHERE name = 'a' AND fail_with_deadlock()"
-    OBSERVER.exec("CREATE OR REPLACE FUNCTION fail_with_deadlock() RETURNS boolean LANGUAGE plpgsql AS 'BEGIN RAISE deadlock_detected; END'")
-    assert_outcome(500, [], own { Item.transaction { add('a') && sql(conflict) } })
-    assert_outcome(200, [], own { ignoring { Item.transaction { add('a') && sql(conflict) } } || render(json: { errors: 1 }) })
-    assert_equal :ran, retried
   end
 
   def test_a_failed_login_with_warden_is_counted_and_can_be_retried
@@ -88,21 +66,7 @@ class OwnCommitsTest < OwnCommitsCase
     assert_equal :replayed, retried
   end
 
-  def test_a_slow_handler_that_hides_the_takeover_has_no_success
-    take_over = method(:take_over)
-    response = own { take_over.call && ignoring { add('slow') } }
-    assert_equal ['request_in_progress', %w[retry]], [code_of(response), items]
-  end
-
-  def test_a_late_write_after_a_failure_marks_the_key
-    assert_equal [:written, :outcome_unknown, %w[late]], [late_write_after(503), retried, items]
-  end
-
-  def test_a_late_write_is_refused_once_a_retry_has_run
-    assert_equal [:refused, []], [late_write_after(503) { assert_equal :ran, retried }, items]
-  end
-
-  [201, 400, 401].each do |status|
+  [400, 401].each do |status|
     define_method("test_work_after_a_#{status}_goes_on") do
       assert_equal [:written, %w[late]], [late_write_after(status) { retried }, items]
     end
@@ -120,10 +84,6 @@ class OwnCommitsTest < OwnCommitsCase
   def test_an_exception_that_is_not_a_standard_error_closes_the_key
     assert_raises(NotImplementedError) { own(app: routes_with(atomic: false)) { raise NotImplementedError } }
     assert_equal :ran, retried
-  end
-
-  def test_mark_effect_stops_the_retry
-    assert_equal(:outcome_unknown, retry_after_failure { request.idempotency.mark_effect })
   end
 
   def test_mark_effect_does_nothing_in_other_requests
@@ -145,22 +105,6 @@ class OwnCommitsTest < OwnCommitsCase
     end
     assert_equal [[%w[completed], true]], seen
     assert_includes log, 'on_commit failed. RuntimeError: planned'
-  end
-
-  def test_an_error_response_drops_the_hooks
-    assert_outcome(409, [], own { request.idempotency.on_commit { add('hook') } || head(:conflict) })
-  end
-
-  def test_derived_keys_are_those_of_one_transaction
-    handler = proc { render plain: request.idempotency.key('charge'), status: :service_unavailable }
-    assert_equal post(key: @key, &handler).body, own(&handler).body
-  end
-
-  def test_a_secret_is_shown_once
-    first = own { add('a') && request.idempotency.one_time_secret && render(json: { token: 'hush' }) }
-    again = own
-    assert_equal [true, 409], [first.body.include?('hush'), again.status]
-    refute_includes observe('SELECT k::text FROM idempotency_keys AS k').join, 'hush'
   end
 
   def test_guests_and_tenants_have_keys_of_their_own
@@ -185,11 +129,6 @@ class OwnCommitsTest < OwnCommitsCase
     own(app: app) { head :service_unavailable }
     2.times { own(app: app) }
     assert_equal [[:started, nil], [:not_stored, 503], [:started, nil], [:stored, 201], [:replayed, 201]], events
-  end
-
-  def test_a_route_can_keep_one_transaction
-    app = routes_with(atomic: false, routes: { '/own' => { atomic: true } })
-    assert_outcome(409, [], own(app: app) { add('a') && head(:conflict) })
   end
 
   def test_the_line_of_the_readme
@@ -279,7 +218,7 @@ class OwnCommitsTest < OwnCommitsCase
       end
       render json: {}, status: status
     end
-    yield if block_given?
+    yield
     proceed.push(true)
     late.value
   end

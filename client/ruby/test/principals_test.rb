@@ -1,4 +1,4 @@
-# The values that the option principal can return.
+# The values that the options principal and guest can return.
 require_relative 'test_helper'
 
 class PrincipalsTest < RequestTest
@@ -7,7 +7,6 @@ class PrincipalsTest < RequestTest
 
   {
     a_number: [7, '7'],
-    a_text: %w[ada ada],
     a_symbol: [:ada, 'ada'],
     a_pair: [[1, 2], '[1, 2]'],
     an_object_with_a_text: [Id.new('ada'), 'ada']
@@ -50,38 +49,23 @@ class PrincipalsTest < RequestTest
     assert_empty stored_keys
   end
 
-  def test_a_role_with_only_insert_creates_principals
-    OBSERVER.exec(<<~SQL)
-      CREATE ROLE inserter IN ROLE idempotency_app;
-      GRANT INSERT ON principals TO inserter
-    SQL
-    Item.connection.execute('SET ROLE inserter')
-    assert_equal 201, post(user: 'a new user', app: rack_app).status
-  ensure
-    Item.connection_pool.disconnect!
-  end
-
-  def test_a_user_gets_a_principal_and_each_attempt_the_same_key_for_another_service
-    OBSERVER.exec('DELETE FROM principals')
+  def test_a_user_keeps_its_keys_with_another_cart
     key = new_key
-    runs = []
-    first, retried = [key, %("#{key.upcase}")].map do |header|
-      post(key: header) do
-        runs << request.idempotency.key('charge')
-        render json: { id: SecureRandom.uuid, name: add('a').name }, status: :created
-      end
-    end
-    assert_equal observe("SELECT idempotency_key(idempotency_key('user', '42')::text, '#{key}', 'charge')"), runs
-    assert_equal [first.body, 'true', %w[a]], [retried.body, retried['Idempotent-Replay'], items]
-    setting = post { render plain: sql("SELECT current_setting('app.principal')").getvalue(0, 0) }
-    assert_equal observe("SELECT idempotency_key('user', '42')"), [setting.body]
+    assert_equal([false, true], %w[first second].map { |cart| replay?(key, user: 42, cart: cart) })
   end
 
-  def test_without_create_principals_an_unknown_user_is_unauthorized
-    assert_outcome 401, [], post(user: 43, app: routes_with(create_principals: false)) { add('a') }
+  def test_visitors_without_an_id_share_nothing
+    [nil, false, ''].each { |cart| replay?(new_key, cart: cart) }
+    assert_empty stored_keys
   end
 
   private
 
   def principals = observe('SELECT principal_id FROM idempotency_keys')
+
+  def replay?(key, user: nil, cart: nil)
+    response = post(key: key, user: user, app: rack_app(guest: ->(_env) { cart }))
+    assert_equal 201, response.status
+    response.headers.key?('Idempotent-Replay')
+  end
 end

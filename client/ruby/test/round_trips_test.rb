@@ -73,7 +73,7 @@ class RoundTripsTest < OwnCommitsCase
 
   private
 
-  # Those of the block, in a request that is not the first of its kind.
+  # Counts the round trips of the block, in a request that is not the first of its kind.
   def round_trips(path = '/items', key: true, &handler)
     Tempfile.create do |file|
       2.times do

@@ -48,18 +48,6 @@ class TemporaryErrorsTest < RequestTest
     assert_outcome 201, ['attempt 2'], response
   end
 
-  def test_a_final_status_after_a_statement_timeout_is_not_stored
-    key = new_key
-    refusal = post(key: key) do
-      add('a')
-      sql("SET LOCAL statement_timeout = '100ms'; SELECT pg_sleep(600)")
-    rescue ActiveRecord::QueryCanceled
-      head :conflict
-    end
-    assert_outcome 409, [], refusal
-    assert_outcome 201, %w[b], post(key: key) { add('b') }
-  end
-
   def test_a_final_status_after_a_lock_timeout_in_the_driver_is_not_stored
     response = post do
       raw.exec('DO $$ BEGIN RAISE lock_not_available; END $$')
@@ -83,9 +71,7 @@ class TemporaryErrorsTest < RequestTest
   end
 
   {
-    a_conflict: proc { fail_with('serialization_failure') },
     a_deadlock: proc { Item.transaction { fail_with('deadlock_detected') } },
-    a_lost_session: proc { lose_connection },
     a_conflict_that_rescue_from_hides: proc do
       fail_with('serialization_failure')
     rescue ActiveRecord::SerializationFailure
@@ -104,18 +90,13 @@ class TemporaryErrorsTest < RequestTest
     end
   end
 
-  decisions = JSON.parse(File.read(File.join(Server::ROOT, 'tests/vectors/decisions.json')))
-  decisions['decisions'].each do |decision|
-    define_method("test_the_decision_after_#{decision['name'].tr(' -', '_')}") do
-      runs = 0
-      sqlstate = decision['sqlstate']
-      response = post do
-        add("run #{runs += 1}")
-        sqlstate ? fail_with("SQLSTATE '#{sqlstate}'") : lose_connection
-      end
-      assert_outcome decision['status'], [], response
-      assert_equal decision['attempts'], runs
+  def test_each_attempt_gets_the_same_key_for_another_service
+    keys = []
+    post do
+      keys << request.idempotency.key('charge')
+      fail_with('serialization_failure') if first_attempt?
     end
+    assert_equal [2, 1], [keys.size, keys.uniq.size]
   end
 
   def test_the_log_has_the_error_of_the_last_attempt

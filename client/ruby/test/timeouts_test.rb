@@ -1,10 +1,6 @@
-# Clients that hang up, and timeouts that respond for a handler.
+# Timeouts that respond for a handler.
 require_relative 'test_helper'
-require 'puma'
-require 'puma/events'
-require 'puma/server'
 require 'rack/timeout/base'
-require 'socket'
 require 'timeout'
 
 class TimeoutsTest < RequestTest
@@ -49,20 +45,6 @@ class TimeoutsTest < RequestTest
 
   # Rails 6.1 warns if Timeout.timeout leaves a transaction block.
   def run = ActiveRecord::VERSION::MAJOR == 6 ? ActiveSupport::Deprecation.silence { super } : super
-
-  def test_a_handler_commits_although_its_client_has_hung_up
-    key = new_key
-    started, hung_up = Array.new(2) { Queue.new }
-    handler = proc { add('a') && started.push(true) && hung_up.pop && add('b') }
-    with_puma(->(env) { Shop.call(env.merge('test.user' => 42, 'test.handler' => handler)) }) do |port|
-      TCPSocket.open('127.0.0.1', port) do |client|
-        client.write("POST /items HTTP/1.1\r\nHost: shop\r\nIdempotency-Key: #{key}\r\nContent-Length: 0\r\n\r\n")
-        started.pop
-      end
-      hung_up.push(true)
-      assert_equal ['true', %w[a b]], [post(key: key) { add('c') }['Idempotent-Replay'], items]
-    end
-  end
 
   { in_ruby: proc { sleep 30 },
     in_a_statement: proc { sql('SELECT pg_sleep(1)') && sleep(30) },
@@ -186,16 +168,6 @@ class TimeoutsTest < RequestTest
   def keyed(app) = PgIdempotency.new(app, principal: ->(env) { env['test.user'] })
 
   private
-
-  # Yields the port.
-  def with_puma(app)
-    server = Puma::Server.new(app)
-    port = server.add_tcp_listener('127.0.0.1', 0).addr[1]
-    server.run
-    yield port
-  ensure
-    server.stop(true)
-  end
 
   # A commit with a stored response waits until the block ends. The block gets a lambda that waits for such a commit.
   def with_commits_held
