@@ -2,17 +2,17 @@
 require_relative 'support/own_commits'
 
 class OwnCommitsAccidentsTest < OwnCommitsCase
-  CLAIM = /idempotency_open\(/n
-  CLOSE = /idempotency_close\(/n
-  MARK = /idempotency_mark\(/n
+  CLAIM = 'idempotency_open('.freeze
+  CLOSE = 'idempotency_close('.freeze
+  MARK = 'idempotency_mark('.freeze
 
   { claim: CLAIM, close: CLOSE }.each do |call, text|
     define_method("test_a_lost_request_of_the_#{call}_changes_nothing") do
       with_known_user do |proxy|
-        proxy.lose(:request) { |bytes| text.match?(bytes) }
+        proxy.once(text, :lose_request)
         first = own { add('a') && request.idempotency.on_commit { add('hook') } }
         assert_outcome(201, %w[a hook], first)
-        assert_equal [false, :replayed], [proxy.disarm, retried]
+        assert_equal [true, :replayed], [proxy.come_back, retried]
       end
     end
   end
@@ -20,16 +20,16 @@ class OwnCommitsAccidentsTest < OwnCommitsCase
   def test_a_lost_close_is_repeated_before_the_response_leaves
     with_known_user do |proxy|
       kinds = []
-      proxy.lose(:request) { |bytes| CLOSE.match?(bytes) }
+      proxy.once(CLOSE, :lose_request)
       own(app: routes_with(atomic: false, on_event: ->(event) { kinds << event.kind }))
-      assert_equal [%i[started stored], false], [kinds, proxy.disarm]
+      assert_equal [%i[started stored], true], [kinds, proxy.come_back]
     end
   end
 
   def test_a_prepared_session_that_is_lost_during_the_claim_is_not_replaced
     with_known_user do |proxy|
       Item.connection.execute("SET app.tenant = 'acme'")
-      proxy.lose(:reply) { |bytes| CLAIM.match?(bytes) }
+      proxy.once(CLAIM, :lose_reply)
       assert_outcome(503, [], own { add('a') })
       background.wait
       assert_equal :ran, retried
@@ -39,7 +39,7 @@ class OwnCommitsAccidentsTest < OwnCommitsCase
   def test_steps_do_not_go_on_after_their_prepared_session_is_lost_in_a_commit
     with_known_user do |proxy|
       Item.connection.execute("SET app.tenant = 'acme'")
-      proxy.lose(:reply) { |bytes| CLOSE.match?(bytes) }
+      proxy.once(CLOSE, :lose_reply)
       assert_outcome(503, %w[step], post('/payments') { step('add') { add('step') } && add('between') })
     end
   end
@@ -55,7 +55,7 @@ class OwnCommitsAccidentsTest < OwnCommitsCase
 
   def test_a_commit_that_does_not_arrive_leaves_the_key_free
     with_known_user do |proxy|
-      proxy.lose(:request) { |bytes| MARK.match?(bytes) }
+      proxy.once(MARK, :lose_request)
       assert_outcome(500, [], own { add('a') })
       assert_equal :ran, retried
     end
@@ -63,7 +63,7 @@ class OwnCommitsAccidentsTest < OwnCommitsCase
 
   def test_a_claim_whose_handler_never_ran_is_released
     with_known_user do |proxy|
-      proxy.lose(:reply, then_down: true) { |bytes| CLAIM.match?(bytes) }
+      proxy.once(CLAIM, :lose_reply, then_down: true)
       assert_outcome(503, [], own { add('a') })
       come_back(proxy)
       assert_equal :ran, retried
@@ -123,7 +123,7 @@ class OwnCommitsAccidentsTest < OwnCommitsCase
   end
 
   def come_back(proxy)
-    proxy.is_down = false
+    proxy.come_back
     background.wait
     Item.connection_pool.disconnect!
   end

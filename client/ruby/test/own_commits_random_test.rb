@@ -15,6 +15,7 @@ class OwnCommitsRandomTest < OwnCommitsCase
   COUNT = Integer(ENV.fetch('RANDOM_HANDLERS', Size.of(100, full: 600)))
   SEED = Integer(ENV.fetch('RANDOM_SEED', 1))
   MESSAGES_MAX = 14 # most programs have committed their first write by then
+  CLAIM = 'idempotency_open('.freeze
   KILL = <<~SQL.freeze
     SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity
     WHERE application_name = 'proxied'
@@ -43,7 +44,7 @@ class OwnCommitsRandomTest < OwnCommitsCase
     random = Random.new(SEED)
     with_proxy do |proxy|
       programs(COUNT / 3).each do |program|
-        accident = %i[request reply kill].sample(random: random)
+        accident = %i[lose_request lose_reply kill].sample(random: random)
         position = random.rand(MESSAGES_MAX)
         fault = @judge.fault_after_accident(program) { arm(proxy, accident, position) }
         assert_nil fault, "#{accident} at message #{position}: #{described(program)}"
@@ -74,17 +75,11 @@ class OwnCommitsRandomTest < OwnCommitsCase
 
   # Counts the messages from the claim on.
   def arm(proxy, accident, position)
-    count = nil
-    proxy.lose(accident == :kill ? nil : accident) do |bytes|
-      count ||= 0 if bytes.include?('idempotency_open(')
-      is_chosen = count && (count += 1) > position && !bytes.start_with?("\0") # not the start of a session
-      kill_sessions if is_chosen && accident == :kill
-      is_chosen
+    if accident == :kill
+      proxy.once(CLAIM, :pass, skip: position, run: ['psql', '--no-psqlrc', '--command', KILL, 'postgres'])
+    else
+      proxy.once(CLAIM, accident, skip: position)
     end
-    -> { proxy.disarm.then { background.wait } }
-  end
-
-  def kill_sessions
-    PG.connect(dbname: 'postgres').tap { |connection| connection.exec(KILL) }.close
+    -> { proxy.come_back.then { background.wait } }
   end
 end

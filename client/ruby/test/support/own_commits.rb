@@ -1,6 +1,6 @@
 # What the tests of own commits share.
 require_relative '../test_helper'
-require_relative 'proxy'
+require_relative 'proxy_control'
 
 class OwnCommitsCase < RequestTest
   def setup
@@ -61,13 +61,12 @@ class OwnCommitsCase < RequestTest
   end
 
   def with_proxy
-    proxy = Proxy.new
-    with_database(host: proxy.folder, min_messages: 'error', application_name: 'proxied') do
-      yield proxy
-    ensure
-      proxy.is_down = false
+    ProxyControl.open do |proxy, folder|
+      with_database(host: folder, min_messages: 'error', application_name: 'proxied') do
+        yield proxy
+      ensure
+        proxy.come_back
+      end
     end
-  ensure
-    proxy.stop
   end
 end
