@@ -194,6 +194,7 @@ def server_log():
     """Returns a function that reads the statements of new connections, with their parameters."""
     log = pathlib.Path(os.environ["PGHOST"], "log")
     start = log.stat().st_size
-    sql(f"ALTER DATABASE {DATABASE} SET log_statement = 'all'")
+    database = os.environ["PGDATABASE"]  # a file can have its own
+    sql(f"ALTER DATABASE {database} SET log_statement = 'all'")
     yield lambda: log.read_bytes()[start:].decode()
-    sql(f"ALTER DATABASE {DATABASE} RESET log_statement")
+    sql(f"ALTER DATABASE {database} RESET log_statement")
