@@ -1,5 +1,4 @@
 """A look at the database from outside of the service."""
-import contextlib
 import functools
 import os
 import uuid
@@ -7,10 +6,6 @@ import uuid
 import psycopg2
 
 DATABASE = "shop"
-
-
-def connect():
-    return contextlib.closing(psycopg2.connect(dbname=DATABASE))
 
 
 @functools.lru_cache(maxsize=None)

@@ -170,7 +170,7 @@ class Django(Service):
 
     @contextlib.contextmanager
     def options(self):
-        """Concurrent requests share one patch, because each would restore that of another."""
+        """Concurrent requests share one patch, because each would undo the patch of another."""
         with self._lock:
             if self.attributes and self._requests == 0:
                 self._patch.enter_context(

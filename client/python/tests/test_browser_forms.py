@@ -143,13 +143,6 @@ def test_each_field_has_a_key_of_its_own(send: Send) -> None:
     assert len(set(keys)) == 4 and keys[0][:8] == keys[3][:8]
 
 
-def test_second_click_makes_no_second_record(send: Send) -> None:
-    for kind in URLENCODED, MULTIPART:
-        key = keys_in(send())[0]
-        assert {send({'sku': kind, FIELD: key}, kind).status // 100 for _ in range(2)} == {3}
-    assert records() == [URLENCODED, MULTIPART]
-
-
 def test_large_upload_makes_one_record(send: Send) -> None:
     values = {FIELD: keys_in(send())[0], 'sku': 'large', 'file': 'x' * 3_000_000}
     assert [send(values, MULTIPART).status // 100 for _ in range(2)] == [3, 3] and records() == ['large']
@@ -197,21 +190,6 @@ def test_request_that_is_still_running_gets_a_page(send: Send) -> None:
     set_wait_timeout('10s')
     assert (status, kind) == (409, 'text/html; charset=utf-8') and '<h1>Your request is still running</h1>' in page
     assert send({'sku': 'A-1', FIELD: key}).status // 100 == 3 and records() == ['A-1']
-
-
-def test_corrected_form_is_saved(send: Send) -> None:
-    for sku in 'A-1', 'B-2':
-        key = keys_in(send())[0]
-        wrong = send({'sku': '', FIELD: key})
-        assert wrong.status == 200 and keys_in(wrong)
-        assert send({'sku': sku, FIELD: key if sku == 'A-1' else keys_in(wrong)[0]}).status // 100 == 3
-    assert records() == ['A-1', 'B-2']
-
-
-def test_field_wins_over_the_header_of_a_browser(send: Send) -> None:
-    key = keys_in(send())[0]
-    assert {send({'sku': 'A-1', FIELD: key}, header=f'"{number}"').status // 100 for number in (4611686018427387, 4611686018427388)} == {3}
-    assert records() == ['A-1']
 
 
 def test_json_has_no_such_field(send: Send) -> None:

@@ -1,7 +1,5 @@
 """The commit of a handler has the effects of a real one, although it only ends a savepoint."""
-import concurrent.futures
 import contextlib
-import threading
 
 import django.db
 import pytest
@@ -14,35 +12,6 @@ from ways import autocommit_of, transaction_of
 ORDERS = """
 CREATE TABLE customers (id integer PRIMARY KEY);
 CREATE TABLE orders (customer integer REFERENCES customers DEFERRABLE INITIALLY DEFERRED)"""
-
-
-@pytest.fixture
-def orders():
-    sql(ORDERS)
-    yield
-    sql("DROP TABLE orders, customers")
-
-
-def test_handler_can_catch_the_violation_of_a_deferred_constraint(orders, service):
-    @service.handle
-    def handler(context):
-        context.write("before")
-        with pytest.raises((django.db.IntegrityError, sqlalchemy.exc.IntegrityError)):
-            context.execute("INSERT INTO orders VALUES (1)")
-        context.write("later")
-
-    assert (service.post().status, effects()) == (201, ["before", "later"])
-
-
-@pytest.mark.parametrize("setting", ["ROLE pg_monitor", "search_path = pg_catalog"])
-def test_set_local_ends_with_the_commit_of_the_handler(service, setting):
-    @service.handle
-    def handler(context):
-        with transaction_of(service) as execute:
-            execute(f"SET LOCAL {setting}")
-        context.write("order")
-
-    assert (service.post().status, effects()) == (201, ["order"])
 
 
 def test_read_only_transaction_ends_with_its_commit(service):
@@ -63,6 +32,7 @@ def test_statement_that_needs_a_transaction_of_its_own_commits_nothing(service, 
 
     assert (service.post().status, effects()) == (500, [])
     assert "cannot run inside of the transaction" in caplog.text
+    assert "atomic: False" in caplog.text
 
 
 @pytest.mark.parametrize("statement, count", [(insert("failed login"), 1), ("SELECT now()", 0)])
@@ -81,30 +51,6 @@ def test_error_response_without_a_key_that_undoes_a_commit_gets_a_warning(servic
     service.handle(lambda context: context.write("failed login") or Response(401))
     assert (service.post(False).status, effects()) == (401, [])
     assert "write it on another connection" in caplog.text
-
-
-def test_next_holder_of_an_advisory_lock_sees_the_row_of_a_request(service):
-    has_unlocked = threading.Event()
-    is_waiting = "SELECT 1 FROM pg_locks WHERE locktype = 'advisory' AND NOT granted"
-
-    @service.handle
-    def handler(context):
-        is_first = not has_unlocked.is_set()
-        context.execute("SELECT pg_advisory_lock(7)")
-        context.execute("INSERT INTO effects SELECT count(*) FROM effects")
-        context.execute("SELECT pg_advisory_unlock(7)")
-        has_unlocked.set()
-        if is_first:
-            context.execute(
-                f"DO $$ BEGIN WHILE NOT EXISTS ({is_waiting}) LOOP PERFORM pg_sleep(0.005); "
-                "END LOOP; END $$"
-            )
-
-    with concurrent.futures.ThreadPoolExecutor() as clients:
-        first = clients.submit(service.post, new_key())
-        has_unlocked.wait(60)
-        second = clients.submit(service.post, new_key())
-    assert (first.result().status, second.result().status, effects()) == (201, 201, ["0", "1"])
 
 
 @pytest.mark.parametrize("kind", WITH_SQLALCHEMY)

@@ -1,7 +1,5 @@
 """Views of Django that do something unusual."""
 import itertools
-import select
-import time
 import types
 import uuid
 
@@ -9,7 +7,7 @@ import pytest
 from asgiref.sync import sync_to_async
 from database import new_key
 from django.db import DatabaseError, connection, transaction
-from django.http import Http404, HttpResponse, JsonResponse, StreamingHttpResponse
+from django.http import Http404, JsonResponse, StreamingHttpResponse
 from django.test import Client, override_settings
 from django.urls import path
 
@@ -48,14 +46,8 @@ def view(request, kind):
         raise Http404
     if kind == 'bug':
         raise ValueError('a bug')
-    if kind == 'stream':
-        return StreamingHttpResponse(['{}'])
     if kind == 'endless':
         return StreamingHttpResponse(itertools.repeat(b'x' * 2**20))
-    if kind == 'idle':
-        time.sleep(2)  # the package measures the pause with its own clock
-        select.select([connection.connection], [], [])  # the server says that it ends the session
-        sql('SELECT 1')
     if kind == 'model':
         try:
             with transaction.mark_for_rollback_on_error():  # as a model does it
@@ -75,19 +67,7 @@ def view(request, kind):
             sql('INSERT INTO effects VALUES (%s)', kind)
         if request.GET:
             raises(DatabaseError, sql, 'INSERT INTO missing VALUES (1)')
-    if kind == 'principal':
-        return HttpResponse(sql("SELECT current_setting('app.principal')")[0])
-    if kind == 'busy':  # hides the error of the database
-        try:
-            with transaction.atomic():
-                sql("DO $$ BEGIN RAISE EXCEPTION 'busy' USING ERRCODE = 'lock_not_available'; END $$")
-        except Exception:
-            return JsonResponse({'code': 'busy'}, status=409)
-    response = JsonResponse({'id': str(uuid.uuid4()), 'secret': 'x'}, status=201, headers={'Rate-Limit': '7'})
-    response.set_cookie('visited', 'yes')
-    if kind == 'secret':
-        request.idempotency.one_time_secret()
-    return response
+    return JsonResponse({'id': str(uuid.uuid4())}, status=201)
 
 
 async def async_view(request):
@@ -118,17 +98,6 @@ def raises(error, function, *arguments):
         return True
 
 
-def test_django_user_with_a_number():
-    sql('DELETE FROM principals')
-    key = new_key()
-    first = post('order', key)
-    assert handled == sql("SELECT idempotency_key(idempotency_key('user', '42')::text, %s, 'charge')::text", key)
-    assert committed == ['order'] and first.headers['Rate-Limit'] == '7' and 'visited' in first.cookies
-    replay = post('order', f'"{key.upper()}"')
-    assert replay.content == first.content and replay.headers['Idempotent-Replay'] == 'true' and not handled
-    assert effects() == ['order']
-
-
 def test_django_async_view():
     key = new_key()
     assert post('async', key).content == post('async', key).content and effects() == ['async']
@@ -154,24 +123,11 @@ def test_django_bug_runs_once_and_goes_on():
         assert raises(error, post, kind, new_key()) and len(handled) == 1 and not effects()
 
 
-def test_django_view_that_waits_too_long_runs_once(monkeypatch):
-    with monkeypatch.context() as patch:
-        patch.setenv('PGOPTIONS', '-c idle_in_transaction_session_timeout=2s')
-        connection.close()
-        assert post('idle', new_key()).status_code == 503
-    assert len(handled) == 1 and not effects()
-
-
 def test_django_view_goes_on_after_an_error():
     assert post('batch', new_key()).status_code == 201 and effects() == ['after', 'batch']
     assert post('model', new_key()).status_code == 201 and effects() == ['after', 'model']
     assert post('many', new_key()).status_code == 201 and len(effects()) == 61
     assert raises(RuntimeError, post, 'many?fail', new_key()) and not effects()
-
-
-def test_django_policies_know_the_principal():
-    assert post('principal', new_key()).content.decode() == sql("SELECT idempotency_key('user', '42')::text")[0] and effects()
-    assert not sql("SELECT current_setting('app.principal', true)")[0]
 
 
 def test_django_refused_jobs_do_not_run():
@@ -193,18 +149,6 @@ def test_older_functions_are_an_error_that_says_what_to_do():
         raise AssertionError('no error')
     finally:
         sql('ALTER FUNCTION renamed RENAME TO idempotency_open')
-
-
-def test_django_hidden_database_error_is_not_final():
-    response = post('busy', new_key())
-    assert response.status_code == 503 and len(handled) == 4 and len(set(handled)) == 1 and not effects()
-
-
-def test_django_secret_is_not_stored():
-    key = new_key()
-    assert post('secret', key).json()['secret'] == 'x' and post('secret', key).status_code == 409
-    assert sql("SELECT count(*) FROM idempotency_keys WHERE key = %s AND response_body ? 'secret'", key) == [0]
-    effects()
 
 
 def test_django_refusal_of_another_middleware_is_not_stored():

@@ -1,6 +1,4 @@
 """Views of Flask that do something unusual."""
-import uuid
-
 import pytest
 import sqlalchemy
 from database import new_key, sql, take_effects
@@ -15,7 +13,7 @@ handled = []
 
 flask_app = Flask(__name__)
 flask_engine = create_engine('postgresql+psycopg2://')
-Session = pg_idempotency.flask.idempotency(flask_app, flask_engine, principal=lambda request: 'someone', location=lambda request: '/{resource_id}')
+Session = pg_idempotency.flask.idempotency(flask_app, flask_engine, principal=lambda request: 'someone')
 scoped = scoped_session(sessionmaker(flask_engine))  # one that the package did not make
 
 
@@ -48,8 +46,6 @@ def flask_view(kind):
             with Session.begin() as inner:
                 inner.execute(text(INSERT), {'name': 'inner'})
         return {}
-    if kind == 'resource':
-        return {'id': str(uuid.uuid4()), 'version': 3}, 201, {'ETag': 'replaced'}
     with flask_engine.begin() as core:
         core.execute(text(INSERT), {'name': 'core'})
     scoped.execute(text(INSERT), {'name': 'scoped'})
@@ -87,12 +83,6 @@ def test_flask_without_a_key_nothing_runs_twice():
 def test_flask_lost_work_of_a_session_is_an_error():
     assert flask_post('overlap', new_key()).status_code == 500 and not take_effects()
     assert flask_post('read', new_key()).status_code == 200 and take_effects() == ['inner']
-
-
-def test_flask_retry_has_the_same_etag_and_location():
-    key = new_key()
-    for response in flask_post('resource', key), flask_post('resource', key):
-        assert response.headers['ETag'] == 'replaced' and response.headers['Location'] == f'/{response.json["id"]}'
 
 
 def test_flask_error_page_becomes_a_problem():

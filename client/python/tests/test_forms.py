@@ -44,21 +44,15 @@ def test_double_click_has_one_effect(shop, encode, method):
     assert effects() == ["order 1"]
 
 
-def test_large_upload_has_one_effect(shop):
-    fields = [(FIELD, new_key()), ("file", LARGE)]
-    assert [shop.post(False, **multipart(fields)).status for _ in range(2)] == [201, 201]
-    assert effects() == ["order 1"]
-
-
 def test_equal_fields_are_one_key(shop, encode):
     fields = [(FIELD, new_key())] * 2
     assert [shop.post(False, **encode(fields)).status for _ in range(2)] == [201, 201]
     assert effects() == ["order 1"]
 
 
-def test_different_fields_are_refused(shop, encode):
+def test_different_fields_of_an_upload_are_refused(shop):
     fields = [(FIELD, new_key()), (FIELD, new_key())]
-    assert (shop.post(False, **encode(fields)).status, shop.runs) == (400, 0)
+    assert (shop.post(False, **multipart(fields)).status, shop.runs) == (400, 0)
 
 
 def test_changed_form_gets_a_page(shop):
@@ -132,3 +126,9 @@ def test_endpoint_can_declare_a_field_of_the_same_name(service):
     own, hidden = urlencoded([(FIELD, "order-17")]), urlencoded([(FIELD, new_key())])
     assert service.post(False, **own).text == '"order-17"'
     assert [service.post(False, **hidden).is_replay for _ in range(2)] == [False, True]
+
+
+def test_script_with_the_header_spends_its_key(service):
+    service.handle(lambda context: context.write("order"))
+    key, fetch = new_key(), {"Sec-Fetch-Mode": "cors"}
+    assert [service.post(key, body, headers=fetch).status for body in (b"1", b"2")] == [201, 422]

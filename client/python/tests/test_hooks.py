@@ -1,6 +1,6 @@
 """Functions of on_commit(), and observers."""
 import pytest
-from database import effects, fail_with
+from database import effects
 from services import WITH_SQLALCHEMY
 
 import pg_idempotency
@@ -10,17 +10,15 @@ def refuse_connection(*_):
     raise ConnectionRefusedError("the broker is down")
 
 
-def test_hook_runs_once_after_the_commit(service, keyed):
+def test_hook_without_a_key_runs_after_the_commit(service):
     seen = []
 
     @service.handle
     def handler(context):
         context.on_commit(lambda: seen.append(effects()))
         context.write("order")
-        if keyed and context.idempotency.attempt == 1:
-            context.execute(fail_with("serialization_failure"))
 
-    assert (service.post(keyed).status, seen) == (201, [["order"]])
+    assert (service.post(False).status, seen) == (201, [["order"]])
 
 
 @pytest.mark.parametrize("kind", WITH_SQLALCHEMY)

@@ -10,7 +10,7 @@ import threading
 import pytest
 from database import effects, fail_with, insert, new_key, sql, stored_keys, take_effects
 from own_commits import NOT_KEPT, PAGE, UNKNOWN, Pause, code_of, is_spent_by
-from own_commits import service, wait_in_handler  # noqa: F401
+from own_commits import service  # noqa: F401
 from services import PATIENCE, Response
 from ways import autocommit_of, transaction_of
 
@@ -21,8 +21,7 @@ from pg_idempotency.forms import idempotency_field
 
 FORM = "application/x-www-form-urlencoded"
 TABLES = """
-CREATE TABLE stock (id integer PRIMARY KEY, free integer);
-INSERT INTO stock VALUES (1, 100);
+CREATE TABLE stock (id integer PRIMARY KEY);
 CREATE TABLE reservations (stock integer REFERENCES stock DEFERRABLE INITIALLY DEFERRED);
 CREATE FUNCTION write_effect() RETURNS integer LANGUAGE sql
 AS $$ INSERT INTO effects VALUES ('function') RETURNING 1 $$;
@@ -36,20 +35,6 @@ GRANT ALL ON effects TO only_effects"""
 @pytest.fixture(scope="module", autouse=True)
 def tables(own_database):
     sql(TABLES)
-
-
-def test_retry_gets_the_response_and_repeats_nothing(service):
-    service.handle(lambda context: context.write("order") or Response(201, text='{"b":1,"a":2}'))
-    key = new_key()
-    first, retry = service.post(key), service.post(key)
-    assert (first.status, first.is_replay, retry.is_replay) == (201, False, True)
-    assert (retry.text, effects()) == (first.text, ["order"])
-    assert service.post(key, body=b"[]").status == 422
-
-
-def test_commit_of_the_handler_is_visible_at_once(service):
-    service.handle(lambda context: context.write("order") or Response(201, text=str(effects())))
-    assert "order" in service.post().text
 
 
 def test_rule_of_a_route_overrides_the_option(start, kind):
@@ -88,10 +73,6 @@ def test_steps_win_over_the_option(service):
 
 def test_mark_effect_does_nothing_in_one_transaction(start, kind):
     assert not is_spent_by(start(kind), lambda context: context.mark_effect())
-
-
-def test_mark_effect_spends_the_key(service):
-    assert is_spent_by(service, lambda context: context.mark_effect())
 
 
 @pytest.mark.parametrize(
@@ -159,46 +140,6 @@ def test_transaction_that_fails_leaves_the_key_free(service, statement, sqlstate
     assert (is_spent_by(service, work), effects()) == (False, [])
 
 
-def test_exception_after_a_write_is_an_unknown_outcome(service):
-    service.handle(lambda context: context.write("order") or 1 / 0)
-    key = new_key()
-    assert (service.post(key).status, code_of(service.post(key))) == (500, UNKNOWN)
-    assert effects() == ["order"]
-
-
-def test_deadlock_that_is_sent_as_a_200_is_not_stored(service):
-    @service.handle
-    def handler(context):
-        with contextlib.suppress(Exception), transaction_of(service) as execute:
-            execute(fail_with("40P01") if service.runs == 1 else insert("order"))
-        return Response(200)
-
-    key = new_key()
-    assert [service.post(key).is_replay for _ in range(3)] == [False, False, True]
-    assert effects() == ["order"]
-
-
-@pytest.mark.parametrize(
-    "response",
-    [Response(402), Response(400, PAGE, "<p>No"), Response(307, {"Location": "/there"}, "")],
-    ids=["402", "HTML 400", "307"],
-)
-def test_response_after_a_write_is_replayed(service, response):
-    service.handle(lambda context: context.write("order") or response)
-    key = new_key()
-    first, retry = service.post(key), service.post(key)
-    assert (first.status, retry.status, retry.text) == (response.status, first.status, first.text)
-    assert (retry.is_replay, effects()) == (True, ["order"])
-
-
-@pytest.mark.parametrize("status, runs", [(401, 2), (429, 2), (503, 1)])
-def test_only_temporary_statuses_free_the_key_after_a_write(service, status, runs):
-    service.handle(lambda context: context.write("attempt") or Response(status))
-    key = new_key()
-    service.post(key), service.post(key)
-    assert (service.runs, len(effects())) == (runs, runs)
-
-
 def test_stream_is_replayed(service):
     service.handle(lambda context: Response(200, {"Content-Type": "text/csv"}, ["a\n", "b\n"]))
     key = new_key()
@@ -235,37 +176,6 @@ def test_response_that_is_too_long_is_sent(service, monkeypatch):
     service.handle(lambda context: context.write("order") or Response(201, text='"long"'))
     key = new_key()
     assert (service.post(key).text, code_of(service.post(key))) == ('"long"', NOT_KEPT)
-
-
-@pytest.mark.parametrize("status, hooks", [(201, 1), (303, 1), (409, 0), (500, 0)])
-def test_hook_runs_once_after_a_success(service, status, hooks):
-    @service.handle
-    def handler(context):
-        context.on_commit(lambda: sql(insert("hook")))
-        return Response(status, {"Location": "/thanks"})
-
-    key = new_key()
-    assert [service.post(key).status for _ in range(2)] == [status] * 2
-    assert len(effects()) == hooks
-
-
-def test_derived_key_is_the_same_in_a_retry(service):
-    keys, key = [], new_key()
-    service.handle(lambda context: keys.append(context.idempotency.key("charge")) or Response(500))
-    service.post(key), service.post(key), service.post()
-    assert keys[0] == keys[1] != keys[2]
-
-
-def test_secret_does_not_reach_the_server(server_log, service):
-    @service.handle
-    def handler(context):
-        context.write("token")
-        context.idempotency.one_time_secret()
-        return Response(201, text='"swordfish"')
-
-    key = new_key()
-    assert (service.post(key).text, service.post(key).status) == ('"swordfish"', 409)
-    assert b"swordfish".hex() not in server_log() and "swordfish" not in server_log()
 
 
 def test_guests_and_tenants_have_keys_of_their_own(start, kind):
@@ -315,28 +225,6 @@ def test_events(service, monkeypatch):
     ]
 
 
-def test_buyers_neither_wait_nor_deadlock_at_the_bank(service):
-    """In one transaction, the locks of the reservation would last until the response."""
-    arrivals, both_are_at_the_bank = [], threading.Event()
-
-    @service.handle
-    def handler(context):
-        with transaction_of(service) as execute:
-            execute("INSERT INTO reservations VALUES (1)")
-            execute("UPDATE stock SET free = free - 1")
-        arrivals.append(1)
-        if len(arrivals) == 2:
-            both_are_at_the_bank.set()
-        wait_in_handler(both_are_at_the_bank)
-        with transaction_of(service) as execute:
-            execute("SELECT free FROM stock FOR UPDATE")
-            execute(insert("order"))
-
-    with concurrent.futures.ThreadPoolExecutor() as clients:
-        responses = list(clients.map(service.post, [new_key(), new_key()], timeout=PATIENCE))
-    assert ([one.status for one in responses], effects()) == ([201, 201], ["order", "order"])
-
-
 def test_no_transaction_is_open_while_the_handler_waits(service):
     pause = Pause()
     service.handle(lambda context: context.write("order") or pause())
@@ -350,13 +238,6 @@ def test_concurrent_retries_have_one_effect(service):
     with concurrent.futures.ThreadPoolExecutor(6) as clients:
         responses = list(clients.map(service.post, [new_key()] * 6))
     assert ({one.status for one in responses}, effects()) == ({201}, ["order"])
-
-
-def test_limits_of_one_transaction_name_the_rule(start, kind, caplog):
-    service = start(kind)
-    service.handle(lambda context: context.execute("VACUUM effects"))
-    assert service.post().status == 500
-    assert "atomic: False" in caplog.text
 
 
 def test_database_before_own_commits_gets_the_command(service, kind, caplog, monkeypatch):

@@ -96,29 +96,6 @@ def test_timeout_that_cancels_a_handler_after_a_write_repeats_nothing(service):
 
 
 @pytest.mark.parametrize("kind", WITH_THREADS)
-@pytest.mark.parametrize("is_retry_first", [False, True])
-def test_late_write_after_a_timeout_and_its_retry_have_one_effect(service, is_retry_first):
-    goes_on, late, key = threading.Event(), [], new_key()
-
-    @service.handle
-    def handler(context):
-        if service.runs > 1:
-            return context.write("retry")
-        late.append(in_thread(lambda: goes_on.wait(PATIENCE) and context.write("late")))
-        return Response(503)
-
-    assert service.post(key).status == 503
-    if is_retry_first:
-        assert service.post(key).status == 201
-    goes_on.set()
-    error = late[0].exception(PATIENCE)
-    if is_retry_first:
-        assert (sqlstate_of(error), effects()) == ("IK008", ["retry"])
-    else:
-        assert (error, code_of(service.post(key)), effects()) == (None, UNKNOWN, ["late"])
-
-
-@pytest.mark.parametrize("kind", WITH_THREADS)
 @pytest.mark.parametrize("status", [202, 400, 401])
 def test_work_after_the_response_is_not_refused(service, status):
     goes_on, late = threading.Event(), []

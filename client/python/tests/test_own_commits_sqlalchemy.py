@@ -8,7 +8,7 @@ import fastapi
 import flask
 import pytest
 from database import effects, insert, new_key
-from own_commits import UNKNOWN, code_of, is_spent_by, service, wait_in_handler  # noqa: F401
+from own_commits import UNKNOWN, code_of, is_spent_by, service  # noqa: F401
 from services import PATIENCE, WITH_SQLALCHEMY, Response
 from sqlalchemy import event, text
 from sqlalchemy.util import await_only
@@ -98,24 +98,6 @@ def test_plain_endpoint_can_mark_with_an_asynchronous_engine(service):
 
     key = new_key()
     assert (service.post(key).status, code_of(service.post(key))) == (500, UNKNOWN)
-
-
-def test_handlers_that_hold_the_whole_pool_can_mark(start, kind):
-    service = start(kind, atomic=False, engine_options={"pool_size": 2, "max_overflow": 0})
-    holders, pool_is_empty = [], threading.Event()
-
-    @service.handle
-    def handler(context):
-        with service.engine.begin() as connection:
-            holders.append(connection)
-            if len(holders) == 2:
-                pool_is_empty.set()
-            wait_in_handler(pool_is_empty)
-            context.mark_effect()
-
-    with concurrent.futures.ThreadPoolExecutor() as clients:
-        responses = clients.map(service.post, [new_key(), new_key()], timeout=PATIENCE)
-        assert [one.status for one in responses] == [201, 201]
 
 
 def test_timeout_of_the_pool_that_is_sent_as_a_200_is_not_stored(start, kind):

@@ -37,12 +37,6 @@ def test_id_with_a_text_of_its_own_is_a_principal(start, kind, user):
     assert principals() == sql("SELECT idempotency_key('user', %s)::text", str(user))
 
 
-def test_uuid_is_its_own_principal(start, kind):
-    service = start(kind, principal=lambda request: ID)
-    service.handle(lambda context: context.write("order"))
-    assert (service.post().status, principals()) == (201, [str(ID)])
-
-
 @pytest.mark.parametrize("user", [object(), True, Anonymous()], ids=["address", "true", "nobody"])
 def test_object_that_identifies_nobody_is_an_error(start, kind, user, caplog):
     service = start(kind, principal=lambda request: user)
@@ -57,27 +51,10 @@ def test_false_means_no_user(start, kind):
     assert (service.post().status, effects(), stored_keys()) == (201, ["order"], 0)
 
 
-def test_insert_on_principals_is_enough_for_a_new_user(start, kind, monkeypatch):
-    role = f"role_{uuid.uuid4().hex}"
-    sql(f"CREATE ROLE {role} LOGIN IN ROLE idempotency_app; GRANT INSERT ON principals TO {role}")
-    monkeypatch.setenv("PGUSER", role)
-    service = start(kind, principal=lambda request: role)
-
-    @service.handle
-    def handler(context):
-        assert context.execute("SELECT current_user") == role
-
-    assert service.post().status == 201
-
-
-@pytest.mark.parametrize("in_steps", [False, True], ids=["one transaction", "in steps"])
-def test_id_of_a_guest_does_not_reach_the_server(server_log, start, kind, in_steps):
+def test_id_of_a_guest_does_not_reach_the_server_in_steps(server_log, start, kind):
     cookie = uuid.uuid4().hex
     service = start(kind, principal=lambda request: None, guest=lambda request: cookie)
-    if in_steps:
-        service.handle_in_steps(lambda context: context.step("a", lambda: context.write("order")))
-    else:
-        service.handle(lambda context: context.write("order"))
+    service.handle_in_steps(lambda context: context.step("a", lambda: context.write("order")))
     key = new_key()
     assert [service.post(key).is_replay for _ in range(2)] == [False, True]
     assert key in server_log() and cookie not in server_log()

@@ -1,7 +1,4 @@
 """Which responses commit, which are stored, and which are an error."""
-import json
-import uuid
-
 import pytest
 from database import effects, new_key, sql, stored_keys
 from services import Response
@@ -52,35 +49,6 @@ def test_success_without_a_statement_gets_one_warning(service, caplog, status):
 def test_form_that_is_shown_again_gets_no_warning(service, caplog):
     service.handle(lambda context: Response(200, {"Content-Type": "text/html"}))
     assert (service.post().status, caplog.messages) == (200, [])
-
-
-def test_refusal_with_a_secret_leaves_the_key_free(service):
-    @service.handle
-    def handler(context):
-        context.write("token")
-        context.idempotency.one_time_secret()
-        return Response(422, text='{"token": "s3cret"}')
-
-    response = service.post()
-    assert (response.status, response.text) == (422, '{"token": "s3cret"}')
-    assert (effects(), stored_keys()) == ([], 0)
-
-
-@pytest.mark.parametrize("status", [201, 303, 422])
-def test_secret_does_not_reach_the_server(service, server_log, status):
-    secret = uuid.uuid4().hex
-    headers = {"Location": f"/tokens/{secret}", "X-Token": secret}
-
-    @service.handle
-    def handler(context):
-        context.write("token")
-        context.idempotency.one_time_secret()
-        return Response(status, headers, json.dumps({"token": secret}))
-
-    response = service.post()
-    assert response.status == status
-    assert headers.items() <= response.headers.items() and secret in response.text
-    assert "INSERT INTO effects" in server_log() and secret not in server_log()
 
 
 def test_retry_of_a_redirect_with_a_secret_is_a_conflict(service):

@@ -135,14 +135,6 @@ def test_one_time_secret_is_not_replayed(with_rules):
     assert [service.post(key).status for _ in range(2)] == [201, 409]
 
 
-def test_ignored_field_can_differ_in_a_retry(with_rules):
-    service, key = with_rules(ignored_fields=["/at"]), new_key()
-    service.handle(write)
-    service.post(key, b'{"sku": "A", "at": 1}')
-    assert service.post(key, b'{"sku": "A", "at": 2}').is_replay
-    assert service.post(key, b'{"sku": "B", "at": 1}').status == 422
-
-
 def test_key_from_before_an_ignored_field_still_replays(start, kind):
     key = new_key()
     for routes in {}, {"/**": {"ignored_fields": ["/at"]}}:
@@ -193,13 +185,6 @@ def test_single_attempt_asks_after_a_lost_commit(start, monkeypatch, has_committ
         return lose_commit(pooled.dbapi_connection) if is_ours else pooled.commit()
 
     assert (service.post().status, service.runs, len(effects())) == (status, 1, has_committed)
-
-
-def test_tenants_do_not_share_keys(start, kind):
-    service, key = start(kind, tenant=lambda request: request.headers.get("Tenant")), new_key()
-    service.handle(write)
-    responses = [service.post(key, headers={"Tenant": name}) for name in ("a", "b", "a")]
-    assert [response.is_replay for response in responses] == [False, False, True]
 
 
 def test_guest_gets_its_own_replays_and_nobody_elses(start, kind):

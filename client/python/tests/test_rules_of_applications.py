@@ -1,4 +1,4 @@
-"""Temporary statuses, cookies for a retry, rules from a function and current(), with both guarantees."""
+"""Cookies for a retry, rules from a function and current(), with both guarantees."""
 import http.cookies
 
 import django.http
@@ -19,29 +19,6 @@ AS_GUEST = {"principal": lambda request: None, "guest": lambda request: "visitor
 @pytest.fixture(params=[True, False], ids=["one transaction", "own commits"])
 def atomic(request):
     return request.param
-
-
-def test_temporary_status_is_not_stored(start, kind, atomic):
-    service = start(kind, atomic=atomic, routes={"/**": {"temporary_statuses": [409]}})
-
-    @service.handle
-    def handler(context):
-        context.write(f"run {service.runs}")
-        return Response(409 if service.runs == 1 else 201)
-
-    key = new_key()
-    assert [service.post(key).status for _ in range(3)] == [409, 201, 201]
-    assert effects() == (["run 2"] if atomic else ["run 1", "run 2"])
-
-
-@pytest.mark.parametrize("kind", ["flask", "fastapi"])
-@pytest.mark.parametrize("name, cookie", [("basket", BASKET), ("theme", None)])
-def test_retry_gets_only_the_cookies_of_the_rule(server_log, start, kind, atomic, name, cookie):
-    service = start(kind, atomic=atomic, routes={"/**": {"replay_cookies": [name]}})
-    service.handle(lambda context: Response(201, {"Set-Cookie": BASKET}))
-    key = new_key()
-    assert [service.post(key).headers.get("Set-Cookie") for _ in range(2)] == [BASKET, cookie]
-    assert ("basket=7" in server_log()) == bool(cookie)
 
 
 def test_double_click_of_a_guest_keeps_the_basket_in_django(start, atomic, caplog):

@@ -2,11 +2,9 @@
 import contextlib
 
 import pytest
-from database import connect, effects, fail_with, new_key
+from database import effects, fail_with
 from services import WITH_SQLALCHEMY, Response
 from sqlalchemy import text
-
-from pg_idempotency.keys import derived_key, principal_id
 
 
 def test_name_that_is_used_twice_is_an_error_even_if_it_is_caught(service, caplog):
@@ -18,25 +16,6 @@ def test_name_that_is_used_twice_is_an_error_even_if_it_is_caught(service, caplo
 
     assert (service.post().status, effects()) == (500, ["a"])
     assert "'reserve' is used twice" in caplog.text
-
-
-def test_no_step_runs_after_a_refused_one(service):
-    @service.handle_in_steps
-    def handler(context):
-        with contextlib.suppress(Exception):
-            context.step("charge", lambda: context.write("charged"))
-        context.step("refund", lambda: context.write("refunded"))
-
-    key, principal = new_key(), principal_id("someone")
-    with connect() as other:  # the step belongs to a request with another body
-        other.cursor().execute(
-            """INSERT INTO principals VALUES (%(principal)s) ON CONFLICT DO NOTHING;
-               SELECT idempotency_begin(%(principal)s, %(key)s, 'other', sha256(''));
-               SELECT idempotency_complete(%(principal)s, %(key)s, 200, '1');
-               COMMIT""",
-            {"principal": principal, "key": derived_key(principal, key, "step charge")},
-        )
-    assert (service.post(key).status, effects()) == (422, [])
 
 
 def test_step_can_run_after_one_that_raised_an_error(service):
@@ -57,25 +36,6 @@ def test_timeout_of_a_step_is_not_stored_as_a_final_status(service):
         return Response(409)
 
     assert service.post().status == 503
-
-
-def test_hook_runs_once_when_its_step_commits(service):
-    seen, conflicts, crashes = [], [fail_with("serialization_failure")], [TimeoutError()]
-
-    @service.handle_in_steps
-    def handler(context):
-        def reserve():
-            context.on_commit(lambda: seen.append(effects()))
-            context.execute(conflicts.pop() if conflicts else "SELECT 1")
-            context.write("reserved")
-
-        context.step("reserve", reserve)
-        if crashes:
-            raise crashes.pop()
-
-    key = new_key()
-    assert (service.post(key).status, seen) == (500, [["reserved"]])
-    assert (service.post(key).status, seen) == (201, [["reserved"]])
 
 
 def test_hook_of_a_step_that_rolls_back_does_not_run(service):

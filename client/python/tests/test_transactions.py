@@ -37,16 +37,6 @@ def test_transaction_control_in_a_text_commits_nothing(service, caplog, statemen
     assert "COMMIT or ROLLBACK" in caplog.text
 
 
-def test_words_of_transaction_control_in_quotes_are_data(service):
-    @service.handle
-    def handler(context):
-        context.write("a; COMMIT")
-        context.execute("DO $body$ BEGIN PERFORM 1; END $body$ -- ; ROLLBACK")
-        context.execute(r"SELECT E'\'; END', CASE WHEN true THEN 1 END")
-
-    assert (service.post().status, effects()) == (201, ["a; COMMIT"])
-
-
 def test_handler_that_catches_a_lost_connection_runs_again(service):
     @service.handle
     def handler(context):

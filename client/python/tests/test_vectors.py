@@ -1,8 +1,9 @@
-"""The package follows the shared vectors for keys, local state, responses and the log."""
+"""The package follows the shared vectors for keys, forms, SQL texts, responses and the log."""
 import json
 import pathlib
 
 import pytest
+from starlette.datastructures import Headers
 
 from pg_idempotency import forms, keys
 from pg_idempotency._exchange.messages import HandlerResponse, KeyedRequest, Route, as_page, problem
@@ -118,3 +119,15 @@ def test_text_in_the_log(vector):
     line = printable(vector["text"])
     assert [text for text in vector["kept"] if text not in line] == []
     assert [text for text in vector["escaped"] if text in line] == []
+
+
+@each("scripts", "requests")
+def test_form_of_a_script_is_recognized(vector):
+    assert forms.is_by_script(Headers(vector["headers"])) == vector["by_script"]
+
+
+@each("sql_text", "texts")
+def test_transaction_control_is_found(vector):
+    text = Text(vector["sql"])
+    assert text.begins_transaction == (vector["control"] == "begin")
+    assert text.ends_transaction == (vector["control"] in ("commit", "rollback"))

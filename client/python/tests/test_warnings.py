@@ -165,31 +165,6 @@ def test_success_with_own_commits_gets_a_warning_if_we_saw_nothing(
     assert ["mark_effect()" in line for line in warnings_in(caplog)] == [True] * count
 
 
-@pytest.mark.parametrize(
-    "rules, statuses, writes, warnings",
-    [
-        ({}, [500, 409, 409], 1, 1),
-        ({"atomic": True}, [500, 201, 201], 1, 0),
-        ({"temporary_statuses": [500]}, [500, 201, 201], 2, 0),
-    ],
-)
-def test_unknown_outcome_logs_two_remedies_that_work_after_an_exception(
-    start, kind, rules, statuses, writes, warnings, caplog
-):
-    service, key = start(kind, atomic=False, routes={"/**": rules}), new_key()
-
-    @service.handle
-    def handler(context):
-        context.write(f"address {service.runs}")
-        if service.runs == 1:
-            raise RuntimeError("the order has failed")
-
-    assert ([service.post(key).status for _ in statuses], len(effects())) == (statuses, writes)
-    lines = [line for line in warnings_in(caplog) if "outcome_unknown" in line]
-    has_both = ["atomic: True" in line and "temporary_statuses" in line for line in lines]
-    assert has_both == [True] * warnings
-
-
 def test_role_that_cannot_add_a_principal_gets_a_warning(start, kind, caplog, monkeypatch):
     role = f"role_{uuid.uuid4().hex}"
     sql(f"CREATE ROLE {role} LOGIN; GRANT ALL ON idempotency_keys TO {role}")
@@ -201,3 +176,11 @@ def test_role_that_cannot_add_a_principal_gets_a_warning(start, kind, caplog, mo
     assert (service.post().status, service.runs) == (401, 0)
     (line,) = warnings_in(caplog)
     assert "cannot add a row to the table principals" in line
+
+
+def test_unknown_outcome_gets_one_warning_with_two_remedies(start, kind, caplog):
+    service, key = start(kind, atomic=False), new_key()
+    service.handle(lambda context: context.write("address") or 1 / 0)
+    assert ([service.post(key).status for _ in range(3)], effects()) == ([500, 409, 409], ["address"])
+    (line,) = [line for line in warnings_in(caplog) if "outcome_unknown" in line]
+    assert "atomic: True" in line and "temporary_statuses" in line

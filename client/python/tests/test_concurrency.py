@@ -1,13 +1,16 @@
-"""A retry that waits in the process gets the 409 that it would get from the server."""
+"""Requests at the same time: a retry that waits in the process, and a burst on the default pool."""
 import concurrent.futures
 import json
 import threading
+import uuid
 
 import pytest
-from database import DATABASE, new_key, sql
+from database import DATABASE, effects, new_key, sql
 from services import PATIENCE
 
 import pg_idempotency.django
+
+BURST = 80
 
 
 @pytest.fixture
@@ -41,3 +44,10 @@ def test_retry_waits_for_lock_timeout_and_gets_the_error_url(settings, service):
             may_end.set()
     assert (first.result().status, retry.status, retry.headers["Retry-After"]) == (201, 409, "1")
     assert json.loads(retry.text)["type"] == "https://example.com/errors#request_in_progress"
+
+
+def test_burst_does_not_stall(service, keyed):
+    service.handle(lambda context: context.write(uuid.uuid4()))
+    with concurrent.futures.ThreadPoolExecutor(BURST) as clients:
+        statuses = list(clients.map(lambda _: service.post(keyed).status, range(BURST)))
+    assert (statuses, len(effects())) == ([201] * BURST, BURST)
