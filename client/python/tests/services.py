@@ -64,7 +64,7 @@ class Context:
 
 
 class Service:
-    """Each one has its own route, because warnings come once per route."""
+    """Each service has its own route, because warnings come once per route."""
 
     def __init__(self, principal=lambda request: "someone", path=None):
         self.principal = principal
@@ -231,7 +231,7 @@ def fastapi_response(content, status, headers):
 
 
 class FastAPI(Alchemy):
-    """Its endpoint is a plain function."""
+    """A service whose endpoint is a plain function."""
 
     def install(self, engine_options, options):
         self.loop = asyncio.new_event_loop()
@@ -302,7 +302,7 @@ class FastAPI(Alchemy):
 
 
 class AsyncFastAPI(FastAPI):
-    """Its endpoint is a coroutine. The handler waits in a greenlet, as an AsyncSession does."""
+    """The endpoint is a coroutine. The handler waits in a greenlet, as an AsyncSession does."""
 
     def create_engine(self, options):
         arguments = {"host": os.environ["PGHOST"]}

@@ -137,7 +137,7 @@ def test_engine_can_be_in_autocommit_mode(start, kind, options):
 
 @pytest.fixture(scope="module")
 def sql_only_database(server):
-    """Its check for an open key is a deferred constraint."""
+    """The SQL-only installation checks for an open key with a deferred constraint."""
     sql("CREATE DATABASE sql_only", database="postgres")
     run(ROOT / "migrations/migrate", "portable", "dbname=sql_only")
     sql(f"CREATE TABLE effects (name text); {ORDERS}", database="sql_only")

@@ -24,7 +24,7 @@ def kind():
 
 @pytest.fixture
 def client():
-    """It keeps its cookies, and its session is in the database."""
+    """A client that keeps its cookies, and whose session is in the database."""
     with connection.schema_editor() as editor:
         editor.create_model(Session)
     middleware = {"prepend": "django.contrib.sessions.middleware.SessionMiddleware"}

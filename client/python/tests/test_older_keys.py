@@ -18,7 +18,7 @@ def key(number):
 
 @pytest.fixture
 def service(start, kind):
-    """It has the paths of the old service."""
+    """A service with the paths and the stored keys of the old service."""
     principal = principal_id("flask")
     sql("INSERT INTO principals VALUES (%s) ON CONFLICT DO NOTHING", principal)
     for row in re.findall(f"^{principal}\t.*", ROWS.read_text(), re.MULTILINE):

@@ -290,7 +290,7 @@ def test_mark_works_behind_pgbouncer(pgbouncer, service):
 
 @pytest.mark.parametrize("kind", ["fastapi-async"])
 def test_asyncpg_sends_our_statements_only_in_transactions(wire, service):
-    """It prepares each one in a round trip of its own, after which a pooler can change the server."""
+    """asyncpg prepares a statement in its own round trip, after which a pooler can switch sessions."""
     service.handle(lambda context: context.mark_effect())
     assert service.post().status == 201
     is_in_transaction, calls = False, []

@@ -127,7 +127,7 @@ def test_django_keeps_a_connection_only_if_the_authentication_has_prepared_it(
 
 
 def test_waiting_retry_with_own_commits_keeps_its_session(start: Start, monkeypatch: Any) -> None:
-    """Its setting comes from a function, which the package cannot repeat."""
+    """The tenant comes from a function, which the package cannot repeat."""
     sql("CREATE FUNCTION choose() RETURNS text RETURN set_config('search_path', 'acme', true)")
     service, key, pause = start("flask", atomic=False), new_key(), Pause()
 

@@ -108,7 +108,7 @@ class DjangoSession(Session):
         return super().sql_of(kind)
 
     def execute(self, statement, values=None):
-        """It tells Django about an error, as a model does, in every other session."""
+        """Every other session tells Django about an error, as a model does."""
         mark = django.db.transaction.mark_for_rollback_on_error
         with mark() if self.number else contextlib.nullcontext():
             with django.db.connection.cursor() as cursor:
