@@ -8,6 +8,7 @@ Build the extension first: make -C extension. Then, in the folder of the package
     INSTALLATION=portable pytest                uses the SQL-only installation
 """
 import collections
+import contextlib
 import functools
 import gc
 import logging
@@ -17,10 +18,12 @@ import shutil
 import subprocess
 import tempfile
 import zlib
+from typing import Iterator
 
 import pytest
 from database import DATABASE, sql
-from django.db import connection
+from django.db import connection, connections
+from proxy import Proxy
 from random_handlers.judge import tally
 from services import SERVICES
 
@@ -198,3 +201,15 @@ def server_log():
     sql(f"ALTER DATABASE {database} SET log_statement = 'all'")
     yield lambda: log.read_bytes()[start:].decode()
     sql(f"ALTER DATABASE {database} RESET log_statement")
+
+
+@pytest.fixture
+def proxy() -> Iterator[Proxy]:
+    """Only new connections go through the proxy, so name this fixture before the service."""
+    with tempfile.TemporaryDirectory() as folder, pytest.MonkeyPatch.context() as patch:
+        with contextlib.closing(Proxy(os.environ["PGHOST"], 5432, folder=folder)) as proxy:
+            connections.close_all()
+            patch.setenv("PGHOST", folder)
+            proxy.watch()
+            yield proxy
+        connections.close_all()

@@ -9,7 +9,6 @@ from database import new_key, sql
 from services import PATIENCE, Response
 from sqlalchemy.util import await_only
 from test_hang_ups import happened
-from wire import wire_to_server
 
 from pg_idempotency._transaction.scheduler import running_task
 
@@ -21,13 +20,6 @@ NOT_KEPT = (409, "response_not_kept")
 @pytest.fixture
 def service(start, kind):
     return start(kind, atomic=False)
-
-
-@pytest.fixture
-def wire():
-    """Name it before the service."""
-    with wire_to_server() as wire:
-        yield wire
 
 
 @contextlib.contextmanager

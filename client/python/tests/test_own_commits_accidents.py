@@ -14,11 +14,11 @@ import pytest
 from conftest import ROOT, run
 from database import effects, insert, new_key, sql, stored_keys
 from own_commits import UNKNOWN, Pause, age_keys, code_of, configured, is_spent_by, wait_until
-from own_commits import service, wire  # noqa: F401
+from own_commits import service  # noqa: F401
+from proxy import Fate
 from services import PATIENCE, Response
 from test_hang_ups import ASGI, Visit, assert_one_charge_and_a_replay
 from ways import transaction_of
-from wire import LOSE_REPLY, LOSE_REQUEST
 
 from pg_idempotency import exchange
 from pg_idempotency._own_commits import exchange as own_commits
@@ -158,14 +158,14 @@ def test_nobody_takes_over_after_a_write(service, several_processes):
     assert (first[0].status, effects()) == (201, ["order"])
 
 
-def test_retry_in_another_process_waits_for_the_response(wire, service, several_processes):
+def test_retry_in_another_process_waits_for_the_response(proxy, service, several_processes):
     pause, key = Pause(), new_key()
     service.handle(lambda context: context.write("order") or pause())
     with concurrent.futures.ThreadPoolExecutor() as clients:
         with pause.during(lambda: service.post(key)):
-            wire.sent.clear()
+            proxy.watch()
             retry = clients.submit(service.post, key)
-            wait_until(lambda: sum(key.encode() in data for data in wire.sent[:]) >= 2)
+            wait_until(lambda: sum(key.encode() in data for data in proxy.sent[:]) >= 2)
     assert (retry.result().is_replay, effects()) == (True, ["order"])
 
 
@@ -180,9 +180,9 @@ def test_claim_outlives_a_short_ttl(start, kind, several_processes, monkeypatch)
     assert effects() == ["order"]
 
 
-@pytest.mark.parametrize("fate", [LOSE_REQUEST, LOSE_REPLY])
-@pytest.mark.parametrize("word", [b'"attempt"', b'"status"'], ids=["claim", "close"])
-def test_lost_call_is_repeated(wire, service, word, fate, monkeypatch):
+@pytest.mark.parametrize("fate", [Fate.LOSE_REQUEST, Fate.LOSE_REPLY])
+@pytest.mark.parametrize("word", ['"attempt"', '"status"'], ids=["claim", "close"])
+def test_lost_call_is_repeated(proxy, service, word, fate, monkeypatch):
     monkeypatch.setattr(own_commits, "CLOSE_SECONDS", PATIENCE)
 
     @service.handle
@@ -192,65 +192,59 @@ def test_lost_call_is_repeated(wire, service, word, fate, monkeypatch):
         return Response(201, text='{"b":1,"a":2}')
 
     warm_up(service)
-    key, is_lost = new_key(), wire.once(word, fate)
+    key = new_key()
+    proxy.once(word, fate)
     first, retry = service.post(key), service.post(key)
-    assert (is_lost.is_set(), first.status, first.is_replay) == (True, 201, False)
+    assert (proxy.has_cut, first.status, first.is_replay) == (True, 201, False)
     assert (retry.is_replay, retry.text, effects()) == (True, first.text, ["hook", "order"])
 
 
-def test_claim_whose_handler_never_ran_is_given_back(wire, service, kind):
+def test_claim_whose_handler_never_ran_is_given_back(proxy, service, kind):
     service.handle(lambda context: context.write("order"))
     warm_up(service)
     key = new_key()
-    last_word = b"COMMIT;" if kind == "fastapi-async" else key.encode()  # of the claim
-
-    def fate_of(data):
-        if last_word not in data:
-            return "pass"
-        wire.go_down()
-        return LOSE_REPLY
-
-    wire.fate_of = fate_of
+    last_word = "COMMIT;" if kind == "fastapi-async" else key  # of the claim
+    proxy.once(last_word, Fate.LOSE_REPLY, then_down=True)
     assert (service.post(key).status, service.runs) == (503, 0)
     wait_until(stored_keys)
-    wire.come_back()
+    proxy.come_back()
     assert (service.post(key).status, effects()) == (201, ["order"])
 
 
-def test_retry_succeeds_after_an_outage_before_the_first_write(wire, service):
+def test_retry_succeeds_after_an_outage_before_the_first_write(proxy, service):
     @service.handle
     def handler(context):
         if service.runs == 1:
-            wire.go_down()
+            proxy.go_down()
         context.write("order")
 
     key = new_key()
     assert service.post(key).status == 500
-    wire.come_back()
+    proxy.come_back()
     assert (service.post(key).status, effects()) == (201, ["order"])
 
 
-def test_response_is_stored_when_the_database_is_back(wire, service):
+def test_response_is_stored_when_the_database_is_back(proxy, service):
     hook = threading.Event()
 
     @service.handle
     def handler(context):
         context.write("order")
         context.on_commit(hook.set)
-        wire.go_down()
+        proxy.go_down()
 
     key = new_key()
     assert (service.post(key).status, hook.is_set()) == (201, False)
     waited_for = [one for one in threading.enumerate() if one.name == "pg_idempotency"]
     assert not any(thread.daemon for thread in waited_for)
-    wire.come_back()
+    proxy.come_back()
     assert hook.wait(PATIENCE)
     assert (service.post(key).is_replay, effects()) == (True, ["order"])
 
 
 @pytest.mark.parametrize("kind", ["fastapi", "fastapi-async"])
-def test_shutdown_waits_for_the_close(wire, service):
-    service.handle(lambda context: context.write("order") or wire.go_down())
+def test_shutdown_waits_for_the_close(proxy, service):
+    service.handle(lambda context: context.write("order") or proxy.go_down())
     states = []
     service.app.router.on_shutdown.append(lambda: states.extend(sql(STATES)))
     assert service.post().status == 201
@@ -260,7 +254,7 @@ def test_shutdown_waits_for_the_close(wire, service):
 
         async def receive():
             if len(messages) == 1:
-                asyncio.get_running_loop().call_soon(wire.come_back)
+                asyncio.get_running_loop().call_soon(proxy.come_back)
             return messages.pop()
 
         await service.app({"type": "lifespan"}, receive, lambda message: asyncio.sleep(0))
@@ -289,12 +283,12 @@ def test_mark_works_behind_pgbouncer(pgbouncer, service):
 
 
 @pytest.mark.parametrize("kind", ["fastapi-async"])
-def test_asyncpg_sends_our_statements_only_in_transactions(wire, service):
+def test_asyncpg_sends_our_statements_only_in_transactions(proxy, service):
     """asyncpg prepares a statement in its own round trip, after which a pooler can switch sessions."""
     service.handle(lambda context: context.mark_effect())
     assert service.post().status == 201
     is_in_transaction, calls = False, []
-    for message in wire.sent:
+    for message in proxy.sent:
         if message.startswith(b"Q"):
             is_in_transaction = b"BEGIN" in message
         elif re.search(rb"idempotency_(open|mark|close)\(", message):

@@ -10,7 +10,7 @@ from database import effects, insert, new_key, sql
 from django.db import connection, connections, transaction
 from django.db.backends.signals import connection_created
 from django.test import override_settings
-from own_commits import UNKNOWN, code_of, is_spent_by, service, wire  # noqa: F401
+from own_commits import UNKNOWN, code_of, is_spent_by, service  # noqa: F401
 from random_handlers.interpreters import copy_with_psycopg
 from services import Response
 
@@ -232,12 +232,12 @@ def test_receiver_of_connection_created_does_not_mark(service):
         connection_created.disconnect(receiver)
 
 
-def test_plain_read_needs_no_further_round_trip(wire, service):
+def test_plain_read_needs_no_further_round_trip(proxy, service):
     @service.handle
     def handler(context):
-        wire.sent.clear()
+        proxy.watch()
         assert context.execute("SELECT count(*) FROM effects") == 0
-        return Response(201, text=str(len(wire.sent)))
+        return Response(201, text=str(len(proxy.sent)))
 
     assert service.post().text == "1"
 

@@ -2,7 +2,6 @@
 
 RANDOM_HANDLERS is the number of programs for all drivers together, and RANDOM_SEED chooses them.
 """
-# flake8: noqa: F811
 import logging
 import os
 import random
@@ -11,12 +10,11 @@ import warnings
 import hypothesis
 import pytest
 from database import sql
-from own_commits import wire  # noqa: F401
+from proxy import Fate
 from random_handlers import programs
 from random_handlers.interpreters import SCHEMA
 from random_handlers.judge import Difference
 from random_handlers.own_commits_judge import KILL, OwnCommitsJudge
-from wire import LOSE_REPLY, LOSE_REQUEST
 
 from pg_idempotency._own_commits import watcher
 from pg_idempotency._own_commits.statements import Treatment
@@ -29,7 +27,7 @@ SHAPES = {
 }
 PER_DRIVER = -(-int(os.environ.get("RANDOM_HANDLERS", 75)) // len(SHAPES))
 SEED = int(os.environ.get("RANDOM_SEED", 1))
-FATES = [LOSE_REQUEST, LOSE_REPLY] * 4 + [KILL]
+FATES = [Fate.LOSE_REQUEST, Fate.LOSE_REPLY] * 4 + [KILL]
 
 
 @pytest.fixture(scope="module")
@@ -43,11 +41,11 @@ def kind(request):
 
 
 @pytest.fixture
-def judge(tables, wire, start, kind):
+def judge(tables, proxy, start, kind):
     warnings.simplefilter("ignore")  # SQLAlchemy frowns at some programs
     logging.disable()  # pytest would format and keep each traceback
     options = {} if kind == "django" else {"engine_options": {"pool_pre_ping": True}}
-    yield OwnCommitsJudge(start(kind, atomic=False, **options), wire)
+    yield OwnCommitsJudge(start(kind, atomic=False, **options), proxy)
     logging.disable(logging.NOTSET)
 
 

@@ -7,18 +7,11 @@ import pytest
 from database import effects, insert, sql
 from django.test.utils import CaptureQueriesContext
 from ways import autocommit_of
-from wire import wire_to_server
 
 IS_PSYCOPG3 = django.db.connection.Database.__name__ == "psycopg"
 UNIQUE = itertools.count()
 
 only_django = pytest.mark.parametrize("kind", ["django"])
-
-
-@pytest.fixture
-def wire():
-    with wire_to_server() as wire:
-        yield wire
 
 
 @pytest.fixture
@@ -41,7 +34,7 @@ def execute(statement, *values):
     return outcome, [query["sql"] for query in log.captured_queries]
 
 
-def test_typical_handler_in_autocommit_mode(orders, wire, service, kind):
+def test_typical_handler_in_autocommit_mode(orders, proxy, service, kind):
     @service.handle
     def handler(context):
         with autocommit_of(service) as execute:
@@ -52,11 +45,11 @@ def test_typical_handler_in_autocommit_mode(orders, wire, service, kind):
 
     for _ in range(6):  # psycopg 3 prepares a statement for its sixth run, in a round trip
         service.post()
-    before = wire.round_trips
+    before = proxy.round_trips
     assert service.post().status == 201
     # A connection of SQLAlchemy in autocommit mode sends each savepoint by itself.
     expected = (13 if IS_PSYCOPG3 else 19) if kind == "django" else 23
-    assert wire.round_trips - before == expected
+    assert proxy.round_trips - before == expected
 
 
 @only_django

@@ -3,7 +3,7 @@ import json
 
 import django.db
 from database import new_key, sql
-from wire import PASS
+from proxy import Fate
 
 from .interpreters import Run
 from .judge import RESPONSES, TAKE_ROWS, Difference, expect
@@ -15,9 +15,9 @@ WHERE datname = current_database() AND pid <> pg_backend_pid() AND backend_type 
 
 
 class OwnCommitsJudge:
-    def __init__(self, service, wire):
+    def __init__(self, service, proxy):
         self._service = service
-        self._wire = wire
+        self._proxy = proxy
         self._round_trips = 0  # of the last handler
         service.handle(self._handle)
 
@@ -67,21 +67,21 @@ class OwnCommitsJudge:
         if self._run is not None:
             return None
         self._run = Run(self._program, getattr(self._service, "engine", None))
-        self._wire.sent.clear()
-        self._wire.fate_of = self._fate_of
+        self._proxy.watch()
+        self._proxy.fate_of = self._fate_of
         try:
             self._run.start()
         finally:
-            self._wire.come_back()
-            self._round_trips = len(self._wire.sent)
+            self._proxy.come_back()
+            self._round_trips = len(self._proxy.sent)
         if self._program.response == "raise" or self._accident:
             raise LookupError("planned")  # after it, only the mark keeps a retry from running
         return RESPONSES[self._program.response]
 
     def _fate_of(self, data):
-        if self._accident is None or len(self._wire.sent) - 1 != self._accident[0]:
-            return PASS
+        if self._accident is None or len(self._proxy.sent) - 1 != self._accident[0]:
+            return Fate.PASS
         if self._accident[1] != KILL:
             return self._accident[1]
         sql(END_SESSIONS)
-        return PASS
+        return Fate.PASS
