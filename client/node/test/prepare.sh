@@ -43,11 +43,6 @@ start_databases() {
   sql shop 'CREATE TABLE orders (sku text NOT NULL, quantity integer NOT NULL)'
 
   # A test can connect to this proxy, and tell it to lose the response to a COMMIT.
-  mkdir "$work/l"
-  tests/support/lossy_proxy.py "$work/l" "$PGHOST" &
-  until [ -e "$work/l/.s.PGSQL.5432" ]; do
-    kill -0 $! || exit 1
-    sleep 0.05
-  done
-  export LOSSY_HOST=$work/l PGDATABASE=orders FINGERPRINT_TOOL=$build/idempotency-fingerprint
+  POOLER='' start_protocol_proxy
+  export PROXY_PORT=$port PGDATABASE=orders FINGERPRINT_TOOL=$build/idempotency-fingerprint
 }

@@ -3,7 +3,6 @@ import assert from 'node:assert/strict';
 import { AsyncLocalStorage, AsyncResource } from 'node:async_hooks';
 import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
-import { access, writeFile } from 'node:fs/promises';
 import { test } from 'node:test';
 import { drizzle } from 'drizzle-orm/node-postgres';
 import express from 'express';
@@ -376,21 +375,29 @@ test('a handler that uses the original pool causes a warning', async () => {
 });
 
 test('if the response to COMMIT is lost, a retry has no second effect, but with express-idempotency it has one', async () => {
+  const loseReply = "DO $$ BEGIN RAISE WARNING 'conformance: lose the reply to COMMIT'; END $$";
+  const begun = new Set();
   const handler = (name) => async (req, res, pool) => {
-    await drizzle(pool).transaction((tx) => tx.execute(`INSERT INTO effects VALUES ('${name}')`));
+    await drizzle(pool).transaction(async (tx) => {
+      await tx.execute(`INSERT INTO effects VALUES ('${name}')`);
+      if (!begun.has(name)) await tx.execute(loseReply);
+      begun.add(name);
+    });
     res.status(201).json({});
   };
-  const [ours, theirs] = [`LOST ${randomUUID()}`, `LOST ${randomUUID()}`];
+  const [ours, theirs] = [randomUUID(), randomUUID()];
   const theirHandler = (req, res, pool) => others.getSharedIdempotencyService().isHit(req) || handler(theirs)(req, res, pool);
-  const poolOptions = { host: process.env.LOSSY_HOST };
-  const services = [await serve(handler(ours), { poolOptions }), await serve(theirHandler, { poolOptions, before: [express.json(), others.idempotency()], wrap: (router) => router })];
+  const poolOptions = { host: '127.0.0.1', port: Number(process.env.PROXY_PORT) };
+  const events = [];
+  const services = [
+    await serve(handler(ours), { poolOptions, options: { onEvent: ({ event }) => events.push(event) } }),
+    await serve(theirHandler, { poolOptions, before: [express.json(), others.idempotency()], wrap: (router) => router }),
+  ];
   for (const send of services) {
-    await writeFile(`${poolOptions.host}/lose`, ''); // lossy_proxy.py then loses one
     const key = newKey();
     while ((await send(key)).status !== 201);
-    await assert.rejects(access(`${poolOptions.host}/lose`));
   }
-  assert.deepEqual([await effects(ours), await effects(theirs)], [1, 2]);
+  assert.deepEqual([events.includes('in_doubt'), await effects(ours), await effects(theirs)], [true, 1, 2]);
 });
 
 test('a server that takes no connection for the moment gives a 503, and a wrong database does not', async () => {
