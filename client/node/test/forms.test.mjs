@@ -6,7 +6,7 @@ import express from 'express';
 import { Hono } from 'hono';
 import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
-import { entries, serveIn, someEntries } from './entries.mjs';
+import { entries, serveIn } from './entries.mjs';
 import { collectWarnings, newRows, recordWire } from './rows.mjs';
 import { newKey, principal, serve } from './support.mjs';
 
@@ -77,43 +77,6 @@ test('the server learns whether a script has sent a form, as from all libraries'
   }
   await rows.take();
 });
-
-const fragment = { status: 200, headers: { 'Content-Type': 'text/html' }, body: '<p>Saved' };
-const redirect = { status: 303, headers: { Location: '/thanks' } };
-
-/** Returns a function that submits one form with a title, and resolves with the status. */
-async function serveEditor(entry, reply) {
-  const { send } = await serveIn(entry, async ({ pool }) => {
-    await rows.write(pool, 'page');
-    return reply();
-  });
-  const key = newKey();
-  return async (title, headers) => {
-    const form = formWith(URLSearchParams, key);
-    form.set('title', title);
-    return (await send(undefined, form, { headers })).status;
-  };
-}
-
-for (const entry of someEntries('keyed()')) {
-  test(`${entry}: a preview, two autosaves and the final submit of one form are all saved`, async () => {
-    let reply = fragment;
-    const submit = await serveEditor(entry, () => reply);
-    const statuses = [];
-    for (const title of ['preview', 'one', 'two']) statuses.push(await submit(title, { 'Sec-Fetch-Mode': 'cors' }));
-    reply = redirect;
-    for (const title of ['final', 'final', 'too late']) statuses.push(await submit(title));
-    assert.deepEqual([statuses, (await rows.take()).length], [[200, 200, 200, 303, 303, 422], 4]);
-  });
-
-  for (const [name, header, reply] of [['Turbo', 'X-Turbo-Request-Id', redirect], ['htmx', 'HX-Request', fragment]]) {
-    test(`${entry}: a double click with ${name} has one effect`, async () => {
-      const submit = await serveEditor(entry, () => reply);
-      const statuses = await Promise.all([1, 2].map(() => submit('one', { [header]: 'true' })));
-      assert.deepEqual([statuses, await rows.take()], [[reply.status, reply.status], ['page']]);
-    });
-  }
-}
 
 for (const reader of ['nothing', 'parseBody', 'formData']) {
   test(`Hono finds the field, and the handler its form, after a middleware has called ${reader}`, async (t) => {

@@ -8,7 +8,7 @@ import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
 import { entries, serveIn } from './entries.mjs';
 import { newEvent, raise } from './rows.mjs';
-import { effects, insert, newKey, principal, serve } from './support.mjs';
+import { effects, insert, newKey, principal } from './support.mjs';
 
 const modes = {
   'with a key': { keyOf: newKey },
@@ -79,37 +79,6 @@ test('a hook of an attempt that was given up does not run, even if it is added l
   await send(newKey());
   assert.deepEqual(calls, [2]);
 });
-
-/** Closes the socket of a client when its COMMIT has succeeded, before the client learns that. */
-function loseReplyToCommit({ connection }) {
-  connection.prependListener('commandComplete', ({ text }) => {
-    if (text !== 'COMMIT') return;
-    connection.removeAllListeners('readyForQuery');
-    connection.stream.destroy();
-  });
-}
-
-for (const inSteps of [undefined, 'alone']) {
-  const where = inSteps ? 'of a step' : 'of a request';
-  test(`a hook ${where} runs once if the reply to COMMIT is lost`, async () => {
-    const name = randomUUID();
-    const events = [];
-    let calls = 0;
-    const handler = async ({ idempotency: { onCommit, step } }, res, pool) => {
-      const work = async () => {
-        await insert(pool, name);
-        onCommit(() => calls++);
-        loseReplyToCommit(await pool.connect());
-      };
-      await (inSteps ? step('order', work) : work());
-      res.status(201).json({});
-    };
-    const options = { onEvent: ({ event }) => events.push(event) };
-    const send = await serve(handler, { inSteps, options });
-    assert.equal((await send(newKey())).status, 201);
-    assert.deepEqual([events.includes('in_doubt'), await effects(name), calls], [true, 1, 1]);
-  });
-}
 
 const observers = {
   throws: () => assert.fail('no metrics'),

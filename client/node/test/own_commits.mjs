@@ -109,8 +109,8 @@ export const age = (key) =>
     key,
   );
 
-/** Cuts the connection of a pool in place of the next reply that matches. */
-export function loseReply(pool, pattern, times = 1) {
+/** Cuts the connection of a pool in place of the next replies that match. */
+export function loseReply(pool, pattern, times) {
   let left = times;
   pool.on('connect', ({ connection: { stream } }) => {
     const { emit } = stream;
@@ -121,5 +121,4 @@ export function loseReply(pool, pattern, times = 1) {
       return stream.destroy();
     };
   });
-  return () => left === 0;
 }

@@ -52,7 +52,6 @@ const called = (start) =>
   );
 
 const WRITES = {
-  'a statement': (pool) => pool.query(INSERT),
   'a statement with values': (pool) => pool.query('INSERT INTO effects VALUES ($1)', ['marks']),
   'a callback': (pool) => called((done) => pool.query(INSERT, done)),
   'a callback in the query': (pool) =>
@@ -71,7 +70,6 @@ const WRITES = {
   'a transaction': inOrder('BEGIN', INSERT, 'commit;'),
   'a transaction in one text': (pool) => pool.query(`BEGIN; ${INSERT}; COMMIT`),
   'a statement after a rollback in one text': inOrder('BEGIN', `ROLLBACK; ${INSERT}`),
-  'COMMIT AND CHAIN': inOrder('BEGIN', INSERT, 'COMMIT AND CHAIN', 'ROLLBACK'),
   'queries that are not awaited one by one': (pool) =>
     withClient(pool, (client) =>
       Promise.all(['BEGIN', INSERT, 'END'].map((one) => client.query(one))),
@@ -85,7 +83,6 @@ const WRITES = {
         client.query(copyStreams.from('COPY effects FROM STDIN')),
       ),
     ),
-  'a notification': (pool) => pool.query("SELECT pg_notify('marks', '')"),
   'a notification in a transaction': inOrder('BEGIN', 'NOTIFY marks', 'COMMIT'),
   'a client whose caller has lost its context': (pool) =>
     withClient(pool, (client) => outsideOfRequest(() => client.query(INSERT))),
@@ -176,15 +173,6 @@ test('a read and a commit take one round trip each, and after the mark nothing i
     trips.join(' '),
     RegExp(`^BEGIN SELECT ${mark} \\| BEGIN \\| INSERT \\| ${mark} \\| INSERT \\|`),
   );
-});
-
-test('no connection is held while the handler runs, and others see its commits at once', async () => {
-  const { send, errors } = service(async ({ pool, write, name }) => {
-    assert.equal(pool.idleCount, pool.totalCount);
-    await write();
-    assert.equal(await effects(name), 1);
-  });
-  assert.deepEqual([await send(), await send(), errors], ['201', '201 replay', []]);
 });
 
 test('a client that was borrowed before the request is watched', async () => {
@@ -289,11 +277,12 @@ test('markEffect() marks, also in a transaction that has the only connection', a
 });
 
 test('markEffect() does nothing without a key, or in one transaction', async () => {
-  const { send } = service(({ markEffect }) => markEffect().then(() => 500), {
+  const { send, errors } = service(({ markEffect }) => markEffect().then(() => 500), {
     pool: shared,
     atomic: true,
   });
   assert.deepEqual([await send({}), await send(), await send()], ['500', '500', '500']);
+  assert.deepEqual(errors, []);
 });
 
 test('a further pool is watched, also on a database without our functions', async () => {

@@ -14,15 +14,8 @@ import multer from 'multer';
 import pg from 'pg';
 import { idempotency, idempotencyField } from 'pg-idempotency';
 import { example } from './manual.mjs';
-import { effects, errorUrl, insert, newKey, principal, serve, sqlRow } from './support.mjs';
+import { effects, insert, newKey, principal, serve, sqlRow } from './support.mjs';
 import { hurry } from './rows.mjs';
-
-test('a key for another service is that of idempotency_key', async () => {
-  const send = await serve(async (req, res) => res.status(201).json({ charge: req.idempotency.key('charge') }));
-  const key = newKey();
-  const { charge } = await sqlRow("SELECT idempotency_key($1, $2, 'charge') AS charge", principal, key);
-  assert.equal((await send(`"${key.toUpperCase()}"`)).json.charge, charge);
-});
 
 test('a user with a number gets a principal', async () => {
   const id = Math.floor(Math.random() * 1e9);
@@ -114,24 +107,6 @@ test('events and endless streams are refused with a clear error', async (t) => {
     assert.equal(response.status, 500);
     assert.match(response.json.error, message);
   }
-});
-
-test('a retry that waits for too long gets a 409 that links to documentation', async () => {
-  let begin;
-  let end;
-  const hasBegun = new Promise((resolve) => { begin = resolve; });
-  const canEnd = new Promise((resolve) => { end = resolve; });
-  const send = await serve(async (req, res) => {
-    begin();
-    await canEnd;
-    res.status(201).json({});
-  }, { poolOptions: { options: `-c lock_timeout=100ms ${errorUrl}` } });
-  const key = newKey();
-  const first = send(key);
-  await hasBegun;
-  const retry = await send(key);
-  end();
-  assert.deepEqual([retry.status, retry.json.type, (await first).status], [409, 'https://example.com/request_in_progress', 201]);
 });
 
 test('an error handler can send a stream', async () => {

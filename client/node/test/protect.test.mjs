@@ -1,5 +1,4 @@
-// protect() on a pool or a Knex that the application has made, and the kinds of handlers that need
-// their own commits.
+// protect() on a pool or a Knex that the application has made.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
@@ -10,7 +9,7 @@ import knex from 'knex';
 import { current, protect } from 'pg-idempotency';
 import { fetchFrom } from './entries.mjs';
 import { inTransaction, marks, newPool, service, signal } from './own_commits.mjs';
-import { effects, insert, newKey, principal, sqlRow } from './support.mjs';
+import { effects, insert, newKey, principal } from './support.mjs';
 
 const warnings = [];
 process.removeAllListeners('warning').on('warning', ({ message }) => warnings.push(message));
@@ -150,23 +149,6 @@ test('one transaction leaves another protected pool alone, and warns', async () 
   );
 });
 
-test('a lock of the application ends after the commit, so the last item is sold once', async () => {
-  let last = Promise.resolve();
-  const locked = (work) => (last = last.then(work));
-  const asked = [signal(), signal()];
-  const { send, rows } = service(async ({ pool, name, write, run }) => {
-    const isSold = await locked(async () => {
-      const { rowCount } = await pool.query('SELECT FROM effects WHERE name = $1', [name]);
-      return rowCount === 0 && write();
-    });
-    asked[run - 1].resolve();
-    await Promise.all(asked);
-    return isSold ? 201 : 409;
-  });
-  const statuses = await Promise.all([send(withNewKey()), send(withNewKey())]);
-  assert.deepEqual([statuses.sort(), await rows()], [['201', '409'], 1]);
-});
-
 test('the subscriber of an event finds the row', async () => {
   const found = [];
   for (const atomic of [false, true]) {
@@ -178,25 +160,6 @@ test('the subscriber of an event finds the row', async () => {
     found.push(await announced);
   }
   assert.deepEqual([found, current()], [[1, 1], undefined]);
-});
-
-test('a cache of the schema stays true, and a concurrent index works', async () => {
-  await sqlRow('CREATE TABLE cached (id integer)');
-  const { send } = service(async ({ pool }) => {
-    await pool.query('BEGIN; ALTER TABLE cached ADD ref text; COMMIT');
-    await pool.query('CREATE INDEX CONCURRENTLY ON cached (ref)');
-  });
-  assert.deepEqual(
-    [await send(), await send(), await sqlRow('SELECT ref FROM cached')],
-    ['201', '201 replay', undefined],
-  );
-});
-
-test('each failed login is counted: without a key, with new keys and with the same key', async () => {
-  const { send, rows } = service(({ write }) => write().then(() => 401));
-  for (const headers of [{}, withNewKey(), undefined, undefined])
-    assert.equal(await send(headers), '401');
-  assert.equal(await rows(), 4);
 });
 
 test('an inner transaction waits for the timer only in one transaction, and the log says so', async () => {

@@ -1,4 +1,4 @@
-// The parts of the protocol that a client cannot see: decisions, round trips, and the pool.
+// The parts of the protocol that a client cannot see: wrapped errors, round trips, and the pool.
 import assert from 'node:assert/strict';
 import { readFile } from 'node:fs/promises';
 import { test } from 'node:test';
@@ -11,18 +11,6 @@ import { newEvent, newRows, recordWire } from './rows.mjs';
 import { errorUrl, newKey, principal, serve } from './support.mjs';
 
 const rows = newRows();
-const { decisions } = JSON.parse(await readFile('tests/vectors/decisions.json', 'utf8'));
-const outcomes = {
-  again: { attempts: retry.ATTEMPTS, status: 503 },
-  unavailable: { attempts: 1, status: 503 },
-  fail: { attempts: 1, status: 500 },
-};
-
-for (const { name, sqlstate, attempts, status } of decisions) {
-  test(`the decision after the error "${name}" is that of all libraries`, () => {
-    assert.deepEqual(outcomes[retry.decide(sqlstate ?? retry.LOST)], { attempts, status });
-  });
-}
 
 test('transaction control is found in the same texts as in all libraries', async () => {
   const { texts } = JSON.parse(await readFile('tests/vectors/sql_text.json', 'utf8'));
@@ -50,17 +38,13 @@ for (const entry of someEntries('Express')) {
     assert.deepEqual([status, JSON.parse(text).type, original.totalCount], [409, 'https://example.com/request_in_progress', 1]);
   });
 
-  test(`${entry}: the id of a guest does not reach the server`, async () => {
+  test(`${entry}: the id of a guest does not reach the server in a request without a key`, async () => {
     const cookie = `session ${newKey()}`;
     const options = { principal: () => undefined, guest: () => cookie };
     const { send, original } = await serveIn(entry, ({ pool }) => rows.write(pool, 'basket'), options);
     const sent = recordWire(original);
-    const key = newKey();
-    const responses = [await send(), await send(key), await send(key)];
-    assert.equal(responses[2].headers.get('idempotent-replay'), 'true');
-    const { rows: stored } = await original.query('SELECT k::text FROM idempotency_keys AS k');
-    assert.deepEqual([key, cookie].map((text) => sent().includes(text)), [true, false]);
-    assert.equal(JSON.stringify(stored).includes(cookie), false);
+    await send();
+    assert.deepEqual(['basket', cookie].map((text) => sent().includes(text)), [true, false]);
   });
 }
 

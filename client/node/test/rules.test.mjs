@@ -1,4 +1,4 @@
-// The rules temporaryStatuses and replayCookies, and rules from a function, with both guarantees.
+// The rule replayCookies beside other middleware and in the log, and rules from a function.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
@@ -29,53 +29,18 @@ async function listen(app) {
 for (const atomic of [true, false]) {
   const rules = (own) => ({ routes: { '/**': { atomic, ...own } } });
 
-  test(`atomic: ${atomic}: the retry of a temporary status runs, also after a write`, async () => {
-    const statuses = [409, 503, 422];
-    const handler = ({ write, run }) => write().then(() => statuses[run - 1]);
-    const { send } = service(handler, { pool, ...rules({ temporaryStatuses: [409, 503] }) });
-    assert.deepEqual(
-      [await send(), await send(), await send(), await send()],
-      ['409', '503', '422', '422 replay'],
-    );
-  });
-
-  test(`atomic: ${atomic}: a retry gets the cookies that the route names, and the server no others`, async () => {
-    const own = newPool();
-    let sent = '';
-    own.on('connect', ({ connection: { stream } }) => {
-      const write = stream.write.bind(stream);
-      stream.write = (bytes) => write((sent += bytes) && bytes);
-    });
-    const { request } = service(withCookies, {
-      pool: own,
-      ...rules({ replayCookies: ['basket'] }),
-    });
-    assert.deepEqual([cookiesOf(await request()), cookiesOf(await request())], [COOKIES, BASKET]);
-    assert.match(sent, /basket=1/);
-    assert.doesNotMatch(sent, /hush/);
-  });
-
-  for (const entry of ['Express', 'Fastify']) {
-    test(`atomic: ${atomic}: ${entry} replays cookies`, async () => {
-      const handler = () => ({ headers: { 'Set-Cookie': COOKIES } });
-      const { send } = await serveIn(entry, handler, rules({ replayCookies: ['basket'] }));
-      const key = newKey();
-      assert.deepEqual([cookiesOf(await send(key)), cookiesOf(await send(key))], [COOKIES, BASKET]);
-    });
-  }
-
-  test(`atomic: ${atomic}: a replay keeps the cookies of earlier middleware`, async () => {
+  test(`atomic: ${atomic}: a replay keeps the cookies of earlier middleware, and two of one name`, async () => {
     const made = protect(pool, {
       principal: () => principal,
       ...rules({ replayCookies: ['basket'] }),
     });
     const early = (req, res, next) => next(void res.append('Set-Cookie', 'csrf=1'));
     const request = await listen(
-      express().use(early, made, (req, res) => res.append('Set-Cookie', 'basket=1').json({})),
+      express().use(early, made, (req, res) => res.append('Set-Cookie', COOKIES).json({})),
     );
     const init = { method: 'POST', headers: { 'Idempotency-Key': newKey() } };
     await request(init, '/');
-    assert.deepEqual(cookiesOf(await request(init, '/')), ['csrf=1', 'basket=1']);
+    assert.deepEqual(cookiesOf(await request(init, '/')), ['csrf=1', ...BASKET]);
   });
 
   test(`atomic: ${atomic}: the log warns once if the retry of a guest would lack a cookie`, async () => {

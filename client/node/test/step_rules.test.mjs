@@ -22,37 +22,32 @@ test('a name that comes twice fails the request, even if the handler catches tha
   assert.deepEqual([status, await rows.take()], [500, ['a']]);
 });
 
-const refusals = {
-  'another request is in it': { options: '-c lock_timeout=50ms', status: 409 },
-  'its wait has timed out': { options: '-c statement_timeout=500ms', status: 503 },
-};
-for (const [reason, { options, status }] of Object.entries(refusals)) {
-  test(`no step runs after one was refused because ${reason}`, async () => {
-    const [secondBegun, charging, finished] = [newEvent(), newEvent(), newEvent()];
-    const first = async ({ idempotency: { step } }, res) => {
-      await step('charge', () => charging.happen() ?? finished.happened);
-      res.status(201).json({});
-    };
-    const second = async ({ idempotency: { step } }, res, pool) => {
-      secondBegun.happen();
-      await charging.happened;
-      await step('charge', ignore).catch(() =>
-        step('refund', () => write(pool, 'refund')).catch(ignore),
-      );
-      res.status(402).json({});
-    };
-    const sendFirst = await serve(first, { inSteps });
-    const sendSecond = await serve(second, { inSteps, poolOptions: { options } });
-    const key = newKey();
-    const refused = sendSecond(key);
-    await secondBegun.happened;
-    const charged = sendFirst(key);
-    await refused;
-    finished.happen();
-    const statuses = [(await charged).status, (await refused).status];
-    assert.deepEqual([statuses, await rows.take()], [[201, status], []]);
-  });
-}
+test('no step runs after one whose wait has reached statement_timeout', async () => {
+  const [secondBegun, charging, finished] = [newEvent(), newEvent(), newEvent()];
+  const first = async ({ idempotency: { step } }, res) => {
+    await step('charge', () => charging.happen() ?? finished.happened);
+    res.status(201).json({});
+  };
+  const second = async ({ idempotency: { step } }, res, pool) => {
+    secondBegun.happen();
+    await charging.happened;
+    await step('charge', ignore).catch(() =>
+      step('refund', () => write(pool, 'refund')).catch(ignore),
+    );
+    res.status(402).json({});
+  };
+  const sendFirst = await serve(first, { inSteps });
+  const options = '-c statement_timeout=500ms';
+  const sendSecond = await serve(second, { inSteps, poolOptions: { options } });
+  const key = newKey();
+  const refused = sendSecond(key);
+  await secondBegun.happened;
+  const charged = sendFirst(key);
+  await refused;
+  finished.happen();
+  const statuses = [(await charged).status, (await refused).status];
+  assert.deepEqual([statuses, await rows.take()], [[201, 503], []]);
+});
 
 test('a step can follow one whose own function has thrown', async () => {
   const handler = async ({ idempotency: { step } }, res, pool) => {

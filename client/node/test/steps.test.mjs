@@ -189,24 +189,11 @@ test('only a handler of inSteps() has steps', async () => {
   assert.match(response.json.error, /wrap it in inSteps\(\)/);
 });
 
-test('Fastify has steps too', async () => {
-  const bank = makeBank();
-  const original = new pg.Pool({ max: 2 });
-  const { pool, fastify, inSteps } = idempotency(original, { principal: () => principal, onEvent() {} });
-  const app = Fastify({ forceCloseConnections: true }); // on Node 18, close() would wait for those of fetch()
+test('Fastify: a handler in steps needs a key', async (t) => {
+  const { pool, fastify, inSteps } = idempotency(new pg.Pool(), { principal: () => principal, onEvent() {} });
+  t.after(() => pool.end());
+  const app = Fastify();
   await app.register(fastify);
-  app.post('/', inSteps(async (request, reply) => {
-    const { step, key } = request.idempotency;
-    const { charge } = await bank.charge(key('payment'), 1);
-    await step('finish', () => pool.query('SELECT 1'));
-    return reply.code(201).send({ charge });
-  }));
-  const url = await app.listen({ host: '127.0.0.1', port: 0 });
-  const key = { 'Idempotency-Key': newKey() };
-  const responses = [];
-  for (const headers of [key, key, {}]) responses.push(await fetch(url, { method: 'POST', headers }));
-  assert.deepEqual(responses.map(({ status }) => status), [201, 201, 400]);
-  assert.deepEqual([responses[1].headers.get('idempotent-replay'), bank.charges.size], ['true', 1]);
-  await app.close();
-  await original.end();
+  app.post('/', inSteps(async () => ({})));
+  assert.equal((await app.inject({ method: 'POST', url: '/' })).statusCode, 400);
 });

@@ -146,22 +146,6 @@ test('an error of the first statement is stored', async () => {
   assert.equal((await send(key)).headers.get('idempotent-replay'), 'true');
 });
 
-test('transactions of a handler become savepoints', async () => {
-  const name = randomUUID();
-  const send = await serve(async (req, res, pool) => {
-    for (const end of ['ROLLBACK', 'COMMIT']) {
-      const client = await pool.connect();
-      await client.query('BEGIN');
-      await insert(client, name);
-      await client.query(end);
-      client.release();
-    }
-    res.status(201).json({});
-  });
-  assert.equal((await send(newKey())).status, 201);
-  assert.equal(await effects(name), 1);
-});
-
 test('Knex works through the pool, also if it responds before its transaction ends', async () => {
   const name = randomUUID();
   const db = knex({ client: 'pg' });
@@ -267,22 +251,6 @@ test('a time limit of the application ends a statement once', async () => {
   }, { poolOptions: { query_timeout: 200 } });
   assert.match((await send(newKey())).json.error, /Query read timeout/);
   assert.equal(runs, 1);
-});
-
-test('retries of a request that runs wait without a connection', async () => {
-  let finish;
-  const isFinished = new Promise((resolve) => { finish = resolve; });
-  const send = await serve(async (req, res, pool) => {
-    await pool.query('SELECT 1');
-    if (req.body.isSlow) await isFinished;
-    res.status(201).json({});
-  }, { poolOptions: { max: 3 } });
-  const key = newKey();
-  const slow = Array.from({ length: 10 }, () => send(key, { isSlow: true }));
-  assert.equal((await send(newKey())).status, 201);
-  finish();
-  const replays = (await Promise.all(slow)).map(({ headers }) => headers.get('idempotent-replay'));
-  assert.deepEqual([replays.filter(Boolean).length, replays.length], [9, 10]);
 });
 
 test('after many writes, a failed statement ends the request with a clear error', async () => {

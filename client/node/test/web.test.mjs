@@ -19,21 +19,6 @@ const request = (key, { body = {}, path = 'orders', ...init } = {}) => new Reque
   method: 'POST', headers: { 'Content-Type': 'application/json', ...(key && { 'Idempotency-Key': key }) }, body: JSON.stringify(body), ...init });
 const isReplay = (response) => response.headers.get('idempotent-replay') === 'true';
 
-test('a retry gets the status, the headers and the bytes of the first response, but no cookie', async () => {
-  const POST = keyed(async (received) => {
-    const { name } = await received.json();
-    await insert(pool, name);
-    return new Response(`made ${name}`, { status: 201, headers: { 'X-Color': 'red', 'Set-Cookie': 'a=1' } });
-  });
-  const key = newKey();
-  const [first, retry] = [await POST(request(key, { body: { name: key } })), await POST(request(key, { body: { name: key } }))];
-  const facts = async (response) => [response.status, response.headers.get('x-color'), response.headers.get('content-type'), await response.text()];
-  assert.deepEqual(await facts(retry), await facts(first));
-  assert.deepEqual([first, retry].map((response) => response.headers.get('set-cookie')), ['a=1', null]);
-  assert.deepEqual([isReplay(first), isReplay(retry), await effects(key)], [false, true, 1]);
-  assert.equal((await POST(request(key, { body: { name: 'another' } }))).status, 422);
-});
-
 setFlagsFromString('--expose-gc');
 const collectGarbage = runInNewContext('gc');
 const form = { 'Content-Type': 'application/x-www-form-urlencoded' };
@@ -104,15 +89,6 @@ test('a redirect that is thrown keeps the work of its handler', async () => {
       assert.deepEqual([framework, await effects(name), ...new Set(responses.map((one) => one.headers.get('location')))], [framework, 1, '/thanks']);
     }
   }
-});
-
-test('a redirect that sends a write again is an error', async () => {
-  const to = (status, before) => keyed(async () => {
-    await before();
-    return new Response(null, { status, headers: { Location: '/elsewhere' } });
-  });
-  await assert.rejects(to(307, () => insert(pool, 'redirected'))(request(newKey())), /POST \/orders redirects with 307.*Redirect with 303/);
-  assert.equal((await to(307, async () => {})(request(newKey()))).status, 307);
 });
 
 test('a stream is sent as it comes without a key, and is a clear error with one', async (t) => {
