@@ -1,11 +1,10 @@
 // What the package tells the operator: at the start, and when a route needs another option or rule.
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
-import { once } from 'node:events';
 import { test } from 'node:test';
 import express from 'express';
 import { connectPrisma, idempotency, protect } from 'pg-idempotency';
-import { fetchFrom } from './entries.mjs';
+import { listen } from './entries.mjs';
 import { newPool, service } from './own_commits.mjs';
 import { insert, newKey, principal } from './support.mjs';
 
@@ -84,10 +83,8 @@ test('a temporary 500 also covers an exception that ends in a redirect', async (
   const fail = () => insert(pool, 'address').then(() => Promise.reject(new Error('sold out')));
   const app = express().post('/', idempotent(fail));
   app.use((error, req, res, next) => (res.headersSent ? next(error) : res.redirect(303, '/sorry')));
-  const server = app.listen(0, '127.0.0.1');
-  await once(server, 'listening');
   const init = { method: 'POST', headers: { 'Idempotency-Key': newKey() }, redirect: 'manual' };
-  const request = fetchFrom(server);
+  const request = await listen(app);
   const [first, retry] = [await request(init, '/'), await request(init, '/')];
   assert.deepEqual([first.status, retry.status], [303, 303]);
   assert.equal(retry.headers.has('idempotent-replay'), false);
@@ -103,13 +100,12 @@ test('a success without a watched statement names markEffect() once', async (t) 
 for (const atomic of [true, false]) {
   test(`a write before the package names the order of middleware (atomic: ${atomic})`, async (t) => {
     const pool = newPool();
-    const server = express()
+    const app = express()
       .use((req, res, next) => insert(pool, 'early').then(() => next(), next))
       .use(protect(pool, { principal: () => principal, action: () => t.name, atomic }))
-      .use((req, res) => res.json({}))
-      .listen(0, '127.0.0.1');
-    await once(server, 'listening');
-    await fetchFrom(server)({ method: 'POST', headers: { 'Idempotency-Key': newKey() } }, '/');
+      .use((req, res) => res.json({}));
+    const request = await listen(app);
+    await request({ method: 'POST', headers: { 'Idempotency-Key': newKey() } }, '/');
     await assertOneWarning(/ran no statement.*order of your middleware/);
   });
 }

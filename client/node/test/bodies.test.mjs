@@ -15,7 +15,7 @@ import Fastify from 'fastify';
 import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
 import { fingerprintsOf } from 'pg-idempotency/http/body.js';
-import { fetchFrom, nestWith } from './entries.mjs';
+import { fetchFrom, listen, nestWith } from './entries.mjs';
 import { raise } from './rows.mjs';
 import { newKey, principal, sqlRow } from './support.mjs';
 
@@ -41,9 +41,7 @@ const services = {
         .status(201)
         .type('text')
         .send(req.body ? '' : sha256(await buffer(req)));
-    const server = express().use(express.json(), made.idempotent(respond)).listen(0, '127.0.0.1');
-    await once(server, 'listening');
-    return fetchFrom(server);
+    return listen(express().use(express.json(), made.idempotent(respond)));
   },
   async Fastify() {
     const app = Fastify();

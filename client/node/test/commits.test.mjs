@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { serveIn, someEntries } from './entries.mjs';
-import { ignore, inTransaction, newRows } from './rows.mjs';
+import { codeOf, ignore, inTransaction, newRows } from './rows.mjs';
 import { newKey, serve, sqlRow } from './support.mjs';
 
 await sqlRow('CREATE DATABASE commits TEMPLATE template_with_keys');
@@ -21,11 +21,6 @@ async function check(expected, work, options) {
   for (const key of [newKey(), undefined]) assert.deepEqual((await send(key)).json, expected);
 }
 
-const codeOf = (promise) =>
-  promise.then(
-    () => 'ok',
-    ({ code }) => code,
-  );
 const valueOf = async (client, name) =>
   (await client.query('SELECT current_setting($1, true) AS value', [name])).rows[0].value || '';
 

@@ -4,17 +4,12 @@ import assert from 'node:assert/strict';
 import { after, test } from 'node:test';
 import pg from 'pg';
 import { install } from 'pg-idempotency';
-import { inTransaction } from './rows.mjs';
+import { codeOf, inTransaction } from './rows.mjs';
 import { newKey, serve, sqlRow } from './support.mjs';
 
 const pools = [];
 after(() => Promise.all(pools.map((pool) => pool.end())));
 
-const codeOf = (promise) =>
-  promise.then(
-    () => 'ok',
-    ({ code }) => code,
-  );
 const tree = (name, constraint = `${name}_parent`) => `CREATE TABLE ${name} (id integer UNIQUE,
   parent integer CONSTRAINT ${constraint} REFERENCES ${name} (id) INITIALLY DEFERRED)`;
 const orphan = (table) => `INSERT INTO ${table} VALUES (NULL, -1)`;

@@ -26,6 +26,17 @@ export function fetchFrom(server) {
   return (init, target) => fetch(`http://127.0.0.1:${server.address().port}${target}`, init);
 }
 
+/**
+ * Serves an application of Express, Koa or node:http until the tests of the file have ended.
+ * @param {{ listen: (port: number, host: string) => import('node:http').Server }} app
+ * @returns {Promise<Fetch>}
+ */
+export async function listen(app) {
+  const server = app.listen(0, '127.0.0.1');
+  await once(server, 'listening');
+  return fetchFrom(server);
+}
+
 /** An application of NestJS, in which the method create() of this class serves POST. */
 export async function nestWith(Orders) {
   const { Controller, Module, Post } = await import('@nestjs/common');
@@ -58,9 +69,7 @@ const services = {
   async Express({ idempotent }, run, hook) {
     const app = express().set('env', 'test'); // it logs no errors then
     app.use(middlewareOf(hook), express.urlencoded(), multer().any(), idempotent(onExpress(run)));
-    const server = app.listen(0, '127.0.0.1');
-    await once(server, 'listening');
-    return fetchFrom(server);
+    return listen(app);
   },
 
   async Fastify({ fastify }, run, hook) {

@@ -2,29 +2,24 @@
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
-import { once } from 'node:events';
 import { test } from 'node:test';
 import { format } from 'node:util';
 import express from 'express';
 import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
-import { serveIn } from './entries.mjs';
+import { listen, serveIn } from './entries.mjs';
+import { newPool } from './own_commits.mjs';
 import { collectWarnings, ignore, inTransaction } from './rows.mjs';
-import { closeServer, insert, newKey, principal, serve, sqlRow } from './support.mjs';
+import { insert, newKey, principal, serve, sqlRow } from './support.mjs';
 
 /** Serves a route of Express, and returns a function that sends a keyed request to a path. */
-async function serveRoute(t, route, handler, options) {
-  const made = idempotency(new pg.Pool(), { principal: () => principal, atomic: true, transactionWithoutKey: true, ...options });
+async function serveRoute(route, handler, options) {
+  const made = idempotency(newPool(), { principal: () => principal, atomic: true, transactionWithoutKey: true, ...options });
   const app = express().use(made.idempotent(express.Router().post(route, handler)));
-  const server = app.listen(0, '127.0.0.1');
-  t.after(() => {
-    closeServer(server);
-    return made.pool.end();
-  });
-  await once(server, 'listening');
+  const request = await listen(app);
   return async (path) => {
     const init = { method: 'POST', headers: { 'Idempotency-Key': newKey() } };
-    await (await fetch(`http://127.0.0.1:${server.address().port}${path}`, init)).text();
+    await (await request(init, path)).text();
   };
 }
 
@@ -46,7 +41,7 @@ for (const [kind, [reply, count]] of Object.entries(idleReplies)) {
 
 test('a warning comes once per route, not once per path', async (t) => {
   const warnings = collectWarnings(t);
-  const send = await serveRoute(t, '/shops/:name', (req, res) => res.json({}));
+  const send = await serveRoute('/shops/:name', (req, res) => res.json({}));
   for (const name of ['north', 'south']) await send(`/shops/${name}`);
   assert.equal(warnings.length, 1);
   assert.match(warnings[0], /POST \/shops\/:name ran no statement/);
@@ -73,7 +68,7 @@ test('a path in the log is no format string, and cannot begin a line', async (t)
     res.json({});
   };
   const action = ({ path }) => path.replace('%0A', '\n');
-  const send = await serveRoute(t, '/:name', handler, { action });
+  const send = await serveRoute('/:name', handler, { action });
   await send('/caf%c3%a9%0Aforged');
   assert.deepEqual(lines, ['/caf%c3%a9%0Aforged: Error: no mail']);
   assert.match(warnings[0], /%0Aforged ran no statement/);
@@ -144,7 +139,7 @@ for (const [kind, statements] of Object.entries(databases)) {
 
 test('after the error handler, a warning names the route with its mount path', async (t) => {
   const warnings = collectWarnings(t);
-  const { pool, idempotent } = idempotency(new pg.Pool(), { principal: () => principal, atomic: true, transactionWithoutKey: true });
+  const { pool, idempotent } = idempotency(newPool(), { principal: () => principal, atomic: true, transactionWithoutKey: true });
   const fail = async () => {
     await insert(pool, 'undone');
     throw new Error('failed');
@@ -154,15 +149,10 @@ test('after the error handler, a warning names the route with its mount path', a
     .use('/router', idempotent(express.Router().use('/shops', express.Router().post('/:name/orders', fail))))
     .use('/optional', express.Router().post('/:name{/:part}', idempotent(fail)))
     .use((error, req, res, next) => res.status(500).end());
-  const server = app.listen(0, '127.0.0.1');
-  t.after(() => {
-    closeServer(server);
-    return pool.end();
-  });
-  await once(server, 'listening');
+  const request = await listen(app);
   for (const path of ['/handler/north/', '/router/shops/north/orders?a=/b', '/optional/north']) {
     const init = { method: 'POST', headers: { 'Idempotency-Key': newKey() } };
-    await (await fetch(`http://127.0.0.1:${server.address().port}${path}`, init)).text();
+    await (await request(init, path)).text();
   }
   const names = warnings.map((text) => /POST (\S+) has committed a write/.exec(text)?.[1]);
   assert.deepEqual(names, ['/handler/:name', '/router/shops/:name/orders', '/optional/north']);

@@ -1,7 +1,6 @@
 // What is special to the middleware for Koa and Hono, and to plain node:http.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
-import { once } from 'node:events';
 import { existsSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
 import { createServer } from 'node:http';
@@ -10,7 +9,7 @@ import { Hono } from 'hono';
 import Koa from 'koa';
 import { koaBody } from 'koa-body';
 import { protect } from 'pg-idempotency';
-import { fetchFrom } from './entries.mjs';
+import { listen } from './entries.mjs';
 import { newPool, signal } from './own_commits.mjs';
 import { effects, insert, newKey, principal } from './support.mjs';
 
@@ -23,10 +22,8 @@ const post = (key, body) => ({
   redirect: 'manual',
 });
 
-async function listen(app) {
-  const server = app.listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  const request = fetchFrom(server);
+async function senderTo(app) {
+  const request = await listen(app);
   return (key, body) => request(post(key, body), '/');
 }
 
@@ -40,7 +37,7 @@ for (const atomic of [true, false]) {
   test(`node:http runs a request with a key once (atomic: ${atomic})`, async () => {
     const [name, key, middleware] = [randomUUID(), newKey(), protection(atomic)];
     const respond = (res) => insert(pool, name).then(() => res.writeHead(201).end('made'));
-    const send = await listen(createServer((req, res) => middleware(req, res, () => respond(res))));
+    const send = await senderTo(createServer((req, res) => middleware(req, res, () => respond(res))));
     for (const one of [undefined, key, key]) assert.equal((await send(one, 'A-1')).status, 201);
     assert.equal(await effects(name), 2);
   });
@@ -57,7 +54,7 @@ for (const atomic of [true, false]) {
     app.use(protection(atomic).koa).use(async (ctx) => {
       ctx.body = { count: (await insert(pool, 'upload')).rowCount };
     });
-    const [send, key] = [await listen(app), newKey()];
+    const [send, key] = [await senderTo(app), newKey()];
     const summaries = [];
     for (const parts of ['f one a', 'f one a', 'f two a', 'f one b', 'g one a']) {
       removed = signal();
@@ -105,7 +102,7 @@ const FRAMEWORKS = {
         ctx.redirect('/sorry');
       }),
     );
-    return listen(app.use(protection(true).koa).use(handler));
+    return senderTo(app.use(protection(true).koa).use(handler));
   },
   Hono(handler) {
     const app = new Hono().onError((error, c) => c.redirect('/sorry', 303));

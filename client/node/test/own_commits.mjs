@@ -22,20 +22,6 @@ export function newPool(options) {
   return pool;
 }
 
-export async function inTransaction(pool, work, begin = 'BEGIN') {
-  const client = await pool.connect();
-  try {
-    await client.query(begin);
-    await work(client);
-    return await client.query('COMMIT');
-  } catch (error) {
-    await client.query('ROLLBACK').catch(() => {});
-    throw error;
-  } finally {
-    client.release();
-  }
-}
-
 /** The status of a response, and the code of its problem or whether it is a replay. */
 export function summaryOf({ status, headers, text }) {
   if (headers.has('idempotent-replay')) return `${status} replay`;

@@ -2,7 +2,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises';
-import { age, inTransaction, loseReply, newPool, service, signal } from './own_commits.mjs';
+import { age, loseReply, newPool, service, signal } from './own_commits.mjs';
+import { inTransaction } from './rows.mjs';
 import { newKey } from './support.mjs';
 
 const pool = newPool();

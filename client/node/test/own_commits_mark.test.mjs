@@ -10,7 +10,8 @@ import { test } from 'node:test';
 import copyStreams from 'pg-copy-streams';
 import Cursor from 'pg-cursor';
 import { protect } from 'pg-idempotency';
-import { inTransaction, marks, newPool, service, signal } from './own_commits.mjs';
+import { marks, newPool, service, signal } from './own_commits.mjs';
+import { inTransaction } from './rows.mjs';
 import { effects, newKey, sqlRow } from './support.mjs';
 
 const INSERT = "INSERT INTO effects VALUES ('marks')";

@@ -1,14 +1,14 @@
 // protect() on a pool or a Knex that the application has made.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
-import { once } from 'node:events';
 import { after, test } from 'node:test';
 import { drizzle } from 'drizzle-orm/node-postgres';
 import express from 'express';
 import knex from 'knex';
 import { current, protect } from 'pg-idempotency';
-import { fetchFrom } from './entries.mjs';
-import { inTransaction, marks, newPool, service, signal } from './own_commits.mjs';
+import { listen } from './entries.mjs';
+import { marks, newPool, service, signal } from './own_commits.mjs';
+import { inTransaction } from './rows.mjs';
 import { effects, insert, newKey, principal } from './support.mjs';
 
 const warnings = [];
@@ -68,9 +68,7 @@ for (const [application, open] of Object.entries(APPLICATIONS)) {
       app.post('/', (req, res) =>
         write(req.body.name).then(() => res.status(req.body.status).json({})),
       );
-      const server = app.listen(0, '127.0.0.1');
-      await once(server, 'listening');
-      const request = fetchFrom(server);
+      const request = await listen(app);
       const twice = async (status, key) => {
         const name = randomUUID();
         const init = {

@@ -1,15 +1,14 @@
 // idempotentRoutes() and the middleware, which protect routes that are not wrapped.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
-import { once } from 'node:events';
-import { after, test } from 'node:test';
+import { test } from 'node:test';
 import express from 'express';
-import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
-import { closeServer, effects, insert, newKey, serve } from './support.mjs';
+import { listen } from './entries.mjs';
+import { newPool } from './own_commits.mjs';
+import { effects, insert, newKey, serve } from './support.mjs';
 
-const original = new pg.Pool();
-const { pool, idempotentRoutes, middleware } = idempotency(original, { principal: (req) => req.user, onEvent() {} });
+const { pool, idempotentRoutes, middleware } = idempotency(newPool(), { principal: (req) => req.user, onEvent() {} });
 
 function authenticate(req, res, next) {
   req.user = req.headers.authorization;
@@ -29,19 +28,14 @@ app.post('/with-error-handler/:name', authenticate, create, onError);
 app.route('/all/:name').all(authenticate).post(create).put(create);
 app.use('/nested', express.Router().use(authenticate, express.Router().post('/:name', create)));
 idempotentRoutes(idempotentRoutes(app));
-const server = app.listen(0, '127.0.0.1');
-await once(server, 'listening');
-after(() => {
-  closeServer(server);
-  return original.end();
-});
+const request = await listen(app);
 
 for (const route of ['plain', 'with-error-handler', 'all', 'nested']) {
   test(`the route ${route} authenticates before each replay`, async () => {
     const [name, key] = [randomUUID(), newKey()];
     const send = async (user) => {
       const headers = { 'Idempotency-Key': key, Authorization: user };
-      const response = await fetch(`http://127.0.0.1:${server.address().port}/${route}/${name}`, { method: 'POST', headers });
+      const response = await request({ method: 'POST', headers }, `/${route}/${name}`);
       return [response.status, response.headers.has('Idempotent-Replay'), (await response.json()).user];
     };
     const responses = [await send('ann'), await send('ann'), await send(''), await send('bob')];

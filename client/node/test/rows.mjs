@@ -26,6 +26,16 @@ export function newRows() {
 /** @param {string} code the SQLSTATE with which this statement fails */
 export const raise = (code) => `DO $$ BEGIN RAISE SQLSTATE '${code}'; END $$`;
 
+/**
+ * Resolves with the SQLSTATE of a query that fails, or else with 'ok'.
+ * @param {Promise<unknown>} promise
+ */
+export const codeOf = (promise) =>
+  promise.then(
+    () => 'ok',
+    ({ code }) => code,
+  );
+
 export const ignore = () => {};
 
 /**
@@ -53,12 +63,12 @@ export function newEvent() {
  * @param {import('pg').Pool} pool
  * @param {(client: import('pg').PoolClient) => Promise<unknown>} work
  */
-export async function inTransaction(pool, work) {
+export async function inTransaction(pool, work, begin = 'BEGIN') {
   const client = await pool.connect();
   try {
-    await client.query('BEGIN');
+    await client.query(begin);
     await work(client);
-    await client.query('COMMIT');
+    return await client.query('COMMIT');
   } catch (error) {
     await client.query('ROLLBACK');
     throw error;

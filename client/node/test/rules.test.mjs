@@ -1,11 +1,10 @@
 // The rule replayCookies beside other middleware and in the log, and rules from a function.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
-import { once } from 'node:events';
 import { test } from 'node:test';
 import express from 'express';
 import { protect } from 'pg-idempotency';
-import { fetchFrom, serveIn } from './entries.mjs';
+import { listen, serveIn } from './entries.mjs';
 import { newPool, service, summaryOf } from './own_commits.mjs';
 import { effects, insert, newKey, principal } from './support.mjs';
 
@@ -19,12 +18,6 @@ const cookiesOf = ({ headers }) =>
   [...headers].filter(([name]) => name === 'set-cookie').map(([, value]) => value);
 const withCookies = () =>
   Response.json({}, { status: 201, headers: COOKIES.map((one) => ['Set-Cookie', one]) });
-
-async function listen(app) {
-  const server = app.listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  return fetchFrom(server);
-}
 
 for (const atomic of [true, false]) {
   const rules = (own) => ({ routes: { '/**': { atomic, ...own } } });

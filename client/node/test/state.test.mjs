@@ -46,11 +46,11 @@ for (const [name, change] of Object.entries(changes)) {
   });
 }
 
-test('neither does a step', async () => {
+test('a step that has changed a number does not run again', async () => {
   assert.deepEqual(await statusesAfter(changes['a number'], { inSteps: 'alone' }), [503, 201, 2]);
 });
 
-test('a handler that has only read them runs again', async () => {
+test('a handler that has only read the objects of earlier middleware runs again', async () => {
   const read = (req, res) => {
     req.own = res.locals.own = { credits: req.user.credits };
     req.body.note = 'the package restores the body';

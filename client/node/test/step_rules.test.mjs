@@ -2,10 +2,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import express from 'express';
-import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
+import { listen } from './entries.mjs';
+import { newPool } from './own_commits.mjs';
 import { ignore, newEvent, newRows, raise } from './rows.mjs';
-import { closeServer, newKey, principal, serve } from './support.mjs';
+import { newKey, principal, serve } from './support.mjs';
 
 const rows = newRows();
 const { write } = rows;
@@ -110,8 +111,8 @@ test('a hook of a step runs once, when that step commits', async () => {
 });
 
 /** Sends a request to a handler in steps, after a middleware that runs this statement. */
-async function sendAfter(t, statement) {
-  const made = idempotency(new pg.Pool(), { principal: () => principal, onEvent() {} });
+async function sendAfter(statement) {
+  const made = idempotency(newPool(), { principal: () => principal, onEvent() {} });
   const middleware = (req, res, next) => made.pool.query(statement).then(() => next());
   const handler = made.inSteps(async (req, res) => {
     await req.idempotency.step('pay', () => write(made.pool, 'payment'));
@@ -119,24 +120,17 @@ async function sendAfter(t, statement) {
   });
   const app = express().use(made.idempotent(express.Router().post('/', middleware, handler)));
   app.use((error, req, res, next) => res.status(500).send(error.message));
-  const listening = newEvent();
-  const server = app.listen(0, '127.0.0.1', listening.happen);
-  t.after(() => {
-    closeServer(server);
-    return made.pool.end();
-  });
-  await listening.happened;
-  const headers = { 'Idempotency-Key': newKey() };
-  return fetch(`http://127.0.0.1:${server.address().port}/`, { method: 'POST', headers });
+  const request = await listen(app);
+  return request({ method: 'POST', headers: { 'Idempotency-Key': newKey() } }, '/');
 }
 
-test('a write before the steps fails the request', async (t) => {
-  const response = await sendAfter(t, rows.sql('audit'));
+test('a write before the steps fails the request', async () => {
+  const response = await sendAfter(rows.sql('audit'));
   assert.match(await response.text(), /POST \/ has written before inSteps\(\).*Write in a step/);
   assert.deepEqual([response.status, await rows.take()], [500, []]);
 });
 
-test('a middleware can read before the steps', async (t) => {
-  const response = await sendAfter(t, 'SELECT count(*) FROM effects');
+test('a middleware can read before the steps', async () => {
+  const response = await sendAfter('SELECT count(*) FROM effects');
   assert.deepEqual([response.status, await rows.take()], [201, ['payment']]);
 });

@@ -191,7 +191,7 @@ for (const entry of entries) {
   });
 }
 
-test('NestJS: so is work that it leaves for after its own exception', async () => {
+test('NestJS: work that a handler leaves for after its own exception is committed', async () => {
   const work = lateWork();
   class Orders {
     create() {
@@ -254,7 +254,7 @@ test('a handler that was given up long after a hang-up commits nothing', async (
     await payment.run(made.pool);
     res.status(201).end();
   };
-  // Its last statement has to look old.
+  // The handler's last statement has to look old.
   const { now } = Date;
   payment.atBank.then(() => t.mock.method(Date, 'now', () => now() + 300_000));
   const released = payment.atBank.then(() => once(original, 'release'));

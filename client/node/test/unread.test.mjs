@@ -1,7 +1,6 @@
 // Bodies that the handler reads itself, as with uploads in GraphQL.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
-import { once } from 'node:events';
 import { readdirSync, readlinkSync } from 'node:fs';
 import { buffer } from 'node:stream/consumers';
 import { test } from 'node:test';
@@ -10,18 +9,16 @@ import { promisify } from 'node:util';
 import express from 'express';
 import multer from 'multer';
 import { protect } from 'pg-idempotency';
-import { fetchFrom } from './entries.mjs';
+import { listen } from './entries.mjs';
 import { newPool } from './own_commits.mjs';
 import { effects, insert, newKey, principal, serve } from './support.mjs';
 
 const before = [(req, res, next) => next()];
 
 /** Serves a handler with no parser in front of it. Resolves with a function like fetch(). */
-async function listen(handler, options) {
+async function serveUnparsed(handler, options) {
   const protection = protect(newPool(), { principal: () => principal, onEvent() {}, ...options });
-  const server = express().use(protection, handler).listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  return fetchFrom(server);
+  return listen(express().use(protection, handler));
 }
 
 function upload(content) {
@@ -81,7 +78,7 @@ test('an upload of more than 64 MB waits in a temporary file, with or without a 
     await promisify(multer().single('file'))(req, res);
     res.status(201).json(req.file.buffer.equals(content));
   };
-  const request = await listen(handler, { atomic: false });
+  const request = await serveUnparsed(handler, { atomic: false });
   const form = new Response(upload(content));
   const bytes = Buffer.from(await form.arrayBuffer());
   const headers = { 'Content-Type': form.headers.get('content-type'), 'Idempotency-Key': newKey() };
@@ -104,7 +101,7 @@ for (const atomic of [true, false]) {
       }
       express.json()(req, res, () => res.status(req.body?.sku ? 201 : 400).json({}));
     };
-    const request = await listen(handler, { atomic });
+    const request = await serveUnparsed(handler, { atomic });
     const headers = { 'Content-Type': 'application/json', 'Idempotency-Key': newKey() };
     const init = { method: 'POST', headers, body: '{"sku": "A"}' };
     await assert.rejects(request({ ...init, signal: leaving.signal }, '/'));
