@@ -5,6 +5,8 @@ class OwnCommitsAccidentsTest < OwnCommitsCase
   CLAIM = 'idempotency_open('.freeze
   CLOSE = 'idempotency_close('.freeze
   MARK = 'idempotency_mark('.freeze
+  # The gem pg can send a pipeline in pieces, so a cut at an earlier statement could lose the COMMIT.
+  COMMIT = "COMMIT\0".freeze
 
   { claim: CLAIM, close: CLOSE }.each do |call, text|
     define_method("test_a_lost_request_of_the_#{call}_changes_nothing") do
@@ -29,7 +31,7 @@ class OwnCommitsAccidentsTest < OwnCommitsCase
   def test_a_prepared_session_that_is_lost_during_the_claim_is_not_replaced
     with_known_user do |proxy|
       Item.connection.execute("SET app.tenant = 'acme'")
-      proxy.once(CLAIM, :lose_reply)
+      proxy.once(COMMIT, :lose_reply)
       assert_outcome(503, [], own { add('a') })
       background.wait
       assert_equal :ran, retried
@@ -39,7 +41,7 @@ class OwnCommitsAccidentsTest < OwnCommitsCase
   def test_steps_do_not_go_on_after_their_prepared_session_is_lost_in_a_commit
     with_known_user do |proxy|
       Item.connection.execute("SET app.tenant = 'acme'")
-      proxy.once(CLOSE, :lose_reply)
+      proxy.once(COMMIT, :lose_reply)
       assert_outcome(503, %w[step], post('/payments') { step('add') { add('step') } && add('between') })
     end
   end
@@ -63,8 +65,9 @@ class OwnCommitsAccidentsTest < OwnCommitsCase
 
   def test_a_claim_whose_handler_never_ran_is_released
     with_known_user do |proxy|
-      proxy.once(CLAIM, :lose_reply, then_down: true)
+      proxy.once(COMMIT, :lose_reply, then_down: true)
       assert_outcome(503, [], own { add('a') })
+      assert_includes stored_keys, @key
       come_back(proxy)
       assert_equal :ran, retried
     end
