@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# Runs the tests of the gem with the Rails of newer Debian releases, each in a fresh chroot. Prints
-# a line per test. Called by tests/run.sh, as root. The server runs outside of the chroots.
+# Runs the tests of the gem and the conformance rules with the Rails of newer Debian releases, each
+# in a fresh chroot. Prints a line per test. Called by tests/run.sh, as root. PostgreSQL runs
+# outside of the chroots.
 #
 #   versions.sh [RELEASE:INSTALLATION...]   the default is trixie:extension forky:portable
 . "$(dirname "$0")/../../../tests/support/lib.sh"
@@ -32,5 +33,21 @@ passes_in() { # RELEASE INSTALLATION
   tests/support/cluster.sh stop "$cluster"
 }
 
+conforms_in() { # RELEASE INSTALLATION: in the chroot that passes_in has made
+  start_protocol_server test "$2"
+  start_http_server tests/support/chroot.sh run "$work/$1" "cd /src && RUBYLIB=client/ruby/lib \
+    DATABASE_URL='postgresql://service@127.0.0.1:$port/test?pool=4&checkout_timeout=60' \
+    puma --bind tcp://127.0.0.1:0 --threads 64 $apps/rails/protocol_rails.ru"
+  PYTHONDONTWRITEBYTECODE=1 tests/conformance/protocol/check.py "$url" dbname=test --service rails |
+    sed -E "s/^(not )?ok /&$1: /" || { failed=1 && tail -n 40 "$work/server"; }
+  kill -KILL -- "-$server" # the whole group, because chroot.sh passes no signal on
+  wait "$server" || true
+  tests/support/cluster.sh stop "$cluster"
+}
+
+tests/released/unpack.sh
 [ $# -gt 0 ] || set -- trixie:extension forky:portable
-for pair in "$@"; do passes_in "${pair%:*}" "${pair#*:}"; done
+for pair in "$@"; do
+  passes_in "${pair%:*}" "${pair#*:}"
+  conforms_in "${pair%:*}" "${pair#*:}"
+done
