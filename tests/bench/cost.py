@@ -103,7 +103,7 @@ class Reads(NamedTuple):
 
 
 class Trial:
-    """The services on one installation. Each has one connection, through a relay."""
+    """The services on one installation. Each has one connection, through a proxy."""
 
     def __init__(self, installation: str, database: Database, services: dict[Case, Service]):
         self.has_failed = False
@@ -132,7 +132,7 @@ class Trial:
         return Reads(int(searches), int(rows))
 
     def catalog_reads(self) -> dict[Case, Reads]:
-        """Those of a warm request, with the smallest write that makes its session report them."""
+        """The reads of a warm request. Its smallest write makes the session report them."""
         for service in self._services.values():  # else a session could report during another's turn
             service.send("/transaction/smallest", has_key=False)
         reads = {}
@@ -187,7 +187,7 @@ def passes(server: Server, installation: str, cases: list[Case]) -> bool:
     with contextlib.ExitStack() as stack:
         running = {
             (library, way): stack.enter_context(
-                running_service(library, way, database, has_relay=True, connections=1)
+                running_service(library, way, database, has_proxy=True, connections=1)
             )
             for library, way in dict.fromkeys((case.library, case.way) for case in cases)
         }

@@ -68,7 +68,7 @@ class Run:
         }
         round_trips = {}
         for variant in table.variants() if table.has_round_trips else []:
-            service = self._service_of(variant, has_relay=True)
+            service = self._service_of(variant, has_proxy=True)
             path = path_of(variant, table.columns[0].setting)
             round_trips[variant] = service.count_round_trips(path, variant.way != NO_KEY)
         return Result(cells, round_trips)
@@ -98,15 +98,15 @@ class Run:
             return self._sql_only
         return self._django if variant.library == "Django" else self._extension
 
-    def _service_of(self, variant: Variant, has_relay: bool) -> Service:
-        return self._services[variant.library, variant.way, self._database_of(variant), has_relay]
+    def _service_of(self, variant: Variant, has_proxy: bool) -> Service:
+        return self._services[variant.library, variant.way, self._database_of(variant), has_proxy]
 
     def _start_services(self, variants: list[Variant], setting: Setting) -> None:
         """Each way has a process of its own, because a package can slow down the whole process."""
-        has_relay = setting.delay > 0
-        connections = 1 if has_relay else CONNECTIONS
+        has_proxy = setting.delay > 0
+        connections = 1 if has_proxy else CONNECTIONS
         for variant in variants:
-            key = (variant.library, variant.way, self._database_of(variant), has_relay)
+            key = (variant.library, variant.way, self._database_of(variant), has_proxy)
             if key not in self._services:
                 starting = running_service(
                     *key,
@@ -117,13 +117,13 @@ class Run:
                 self._services[key] = self._stack.enter_context(starting)
         self._server.set_synchronous_commit("off")
         for variant in variants:
-            service = self._service_of(variant, has_relay)
+            service = self._service_of(variant, has_proxy)
             route = (service, path_of(variant, setting))
             if route in self._warm_routes:
                 continue
             self._warm_routes.append(route)
             seconds = WARM_UP.get(variant.library, WARM_UP_OF_CPP) * self._share_of_time
-            if has_relay:
+            if has_proxy:
                 seconds /= 2  # the delay outweighs what is left to compile
             with connected(service, variant, connections) as clients:
                 load.keep_busy(clients, requests_of(variant, setting), seconds)
@@ -142,9 +142,9 @@ class Run:
             raise RuntimeError(f"{variant} has not stored its key")
 
     def _burst(self, variant: Variant, setting: Setting, seconds: float) -> Cost:
-        service = self._service_of(variant, has_relay=setting.delay > 0)
-        if service.relay:
-            service.relay.delay = setting.delay
+        service = self._service_of(variant, has_proxy=setting.delay > 0)
+        if service.proxy:
+            service.proxy.delay = setting.delay
         pids = [service.process.pid, self._server.pid]
         if variant.way == "express-idempotency":
             pids.append(self._redis.pid)

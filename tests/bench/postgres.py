@@ -11,7 +11,6 @@ import psycopg
 import workload
 
 ROOT = Path(__file__).resolve().parents[2]
-SOCKET = ".s.PGSQL.5432"
 MIGRATE_VERBS = {"extension": "up", "SQL-only": "portable"}
 
 

@@ -16,6 +16,7 @@ import os
 import re
 import statistics
 import subprocess
+import sys
 import tempfile
 import time
 from collections.abc import Iterator
@@ -25,7 +26,9 @@ import load
 import processes
 import workload
 from postgres import ROOT, Database, output_of
-from relay import Relay
+
+sys.path.append(str(ROOT / "tests/conformance/protocol"))
+from proxy import Proxy  # noqa: E402
 
 APPS = ROOT / "tests/bench/apps"
 BUILD = ROOT / os.environ.get("BUILD", "build")
@@ -57,7 +60,7 @@ def node_modules() -> str:
 class Service:
     process: subprocess.Popen[bytes]
     log: Path
-    relay: Relay | None
+    proxy: Proxy | None
 
     @functools.cached_property
     def port(self) -> int:
@@ -78,29 +81,30 @@ class Service:
             connection.ask(load.request(path, workload.USERS[0], key))
 
     def count_round_trips(self, path: str, has_key: bool) -> int:
-        """Those of a usual request. A first one also connects, and prepares statements."""
-        assert self.relay
+        """Uses a warm request, because the first one also connects and prepares statements."""
+        assert self.proxy
         # A service that sends twice without waiting must not get a reply in between by chance.
-        self.relay.may_reply = lambda: processes.is_asleep(self.process.pid)
+        self.proxy.may_reply = lambda: processes.is_asleep(self.process.pid)
         counts: list[int] = []
         while len(counts) < 3 or len(set(counts[-3:])) > 1 and len(counts) < 25:
-            before = self.relay.round_trips
+            before = self.proxy.round_trips
             self.send(path, has_key)
-            counts.append(self.relay.round_trips - before)
-        self.relay.may_reply = lambda: True
+            counts.append(self.proxy.round_trips - before)
+        self.proxy.may_reply = lambda: True
         return statistics.mode(counts[-3:])
 
 
 @contextlib.contextmanager
 def running_service(
-    library: str, way: str, database: Database, has_relay: bool, connections: int, **more: str
+    library: str, way: str, database: Database, has_proxy: bool, connections: int, **more: str
 ) -> Iterator[Service]:
     """It does not wait for the service, so that several can start at once."""
     with contextlib.ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        relay = None
-        if has_relay:
-            relay = stack.enter_context(contextlib.closing(Relay(folder, database.host)))
+        proxy = None
+        if has_proxy:
+            proxy = Proxy(str(database.host), 5432, folder=str(folder))
+            stack.callback(proxy.close)
         handlers = folder / "handlers.json"
         handlers.write_text(json.dumps([dataclasses.asdict(one) for one in workload.HANDLERS]))
         environment = {
@@ -108,7 +112,7 @@ def running_service(
             "WAY": way,
             "HANDLERS": str(handlers),
             "CONNECTIONS": str(connections),
-            "PGHOST": str(folder if relay else database.host),
+            "PGHOST": str(folder if proxy else database.host),
             "PGPORT": "5432",
             "PGUSER": "service",
             "PGDATABASE": database.name,
@@ -125,7 +129,7 @@ def running_service(
                 command, cwd=folder, env=environment, stdout=output, stderr=output
             )
         try:
-            yield Service(process, log, relay)
+            yield Service(process, log, proxy)
         except Exception as error:
             if re.search("error|exception", log.read_text(), re.IGNORECASE):
                 error.add_note(f"The log of {library}, {way}:\n{log.read_text()[-3000:]}")

@@ -4,7 +4,7 @@ import contextlib
 import itertools
 import random
 
-from bed import Cutter, running
+from bed import running, start_proxy
 from script import RANDOM, Action, action, failure, insert, script, write
 from trial import Trial, expect, expect_problem, expect_replay, new_key
 
@@ -100,16 +100,16 @@ def own_commits_change_nothing(t: Trial, count: int) -> None:
 def cut_at_any_message_has_one_effect(program: str) -> None:
     """Each cut gets a new process, since Drogon 1.9.0 can lose the connection's place in its pool."""
     handler = script(write(), action("rollback", "", write("undone")), RANDOM)
-    cutter = Cutter()
+    proxy, conninfo = start_proxy()
     statuses: collections.Counter[int] = collections.Counter()
     for message in itertools.count():
-        cutter.arm(message)
+        proxy.watch(cut_at=message)
         with (
-            running(program, cutter.conninfo, 2, 1000, loses_connections=True) as service,
+            running(program, conninfo, 2, 1000, loses_connections=True) as service,
             contextlib.closing(Trial(service)) as t,
         ):
             first = t.post(handler)
-            if not cutter.has_cut and first.status == 201:
+            if not proxy.has_cut and first.status == 201:
                 break
             expect(first.status in (201, 503), True, f"{first} after a cut at message {message}")
             statuses[first.status] += 1
@@ -122,17 +122,17 @@ def cut_at_any_message_has_one_effect(program: str) -> None:
 
 
 def round_trips_are_those_of_the_page(program: str) -> None:
-    cutter = Cutter()
+    proxy, conninfo = start_proxy()
     with (
-        running(program, cutter.conninfo, 1, 30_000) as service,
+        running(program, conninfo, 1, 30_000) as service,
         contextlib.closing(Trial(service)) as t,
     ):
 
         def count(key: str, route: str = "/plain") -> int:
-            cutter.arm(None)
+            proxy.watch()
             t.post(script(write()), route, key=key)
             t.post(script(write()), key="")  # waits for the connection
-            return cutter.round_trips - 1
+            return proxy.kinds.count(b"S") - 1  # each round trip ends with a Sync
 
         count(new_key())  # the first request also looks for the functions
         expect([count(""), count(t.key), count(t.key)], [1, 7, 3], "without a key, new, replay")

@@ -4,7 +4,6 @@ import argparse
 import contextlib
 import functools
 import importlib
-import json
 import re
 import sys
 import traceback
@@ -17,38 +16,13 @@ import own_commits
 from bed import DATABASE, running
 from check import PARTS
 from client import Response
+from not_offered import rules_left_out
 from rules import RULES
 from trial import POOL_SIZE, Target, Trial, expect, expect_fresh, expect_replay
 
 Test = tuple[str, Callable[[], None]]
 
-WITHOUT = {"steps", "form_keys", "resource_id", "older_fingerprints", "has_effect", "command_tags"}
-WITHOUT |= {"early_connection", "early_transaction"}  # a client of Drogon lends no single connection
-# These rules need an SQLSTATE, or the second of two header lines. Drogon drops both.
-# behaviour.py tests what happens instead.
-IMPOSSIBLE = {
-    "adding_a_principal_is_not_an_attempt",
-    "again_counts_as_an_attempt",
-    "caught_error_can_become_a_final_error",
-    "conflict_behind_an_error_response_runs_again",
-    "conflict_during_commit_runs_again",
-    "error_that_the_library_caused_is_not_stored",
-    "fourth_attempt_can_succeed",
-    "hook_runs_once_after_a_conflict_and_a_retry",
-    "new_attempt_gets_the_request_as_it_was_sent",
-    "two_header_lines_get_400",
-    "victim_of_a_deadlock_runs_again",
-    "wrapped_conflict_runs_again",
-}
-# The driver checks deferred constraints only at the real commit, as docs/drogon.md says.
-IMPOSSIBLE |= {
-    "constraint_is_deferred_again_in_the_next_transaction",
-    "deferred_constraint_is_checked_after_a_single_statement",
-    "deferred_constraint_is_checked_where_the_handler_commits",
-}
-# Drogon's pool can lend a lost connection once more. own_commits.py has this rule, and allows for that.
-IMPOSSIBLE |= {"own_lost_reply_to_the_claim_does_not_block_the_key"}
-# After these, Drogon 1.9.0 aborts at its next reconnect, even without this library. So each gets its own process.
+# After these rules, Drogon 1.9.0 aborts at its next reconnect, even without this library. So each gets its own process.
 LOSE_A_CONNECTION = [
     "killed_session_runs_again",
     "session_killed_during_commit_runs_again",
@@ -57,29 +31,17 @@ LOSE_A_CONNECTION = [
     "secret_is_shown_after_a_lost_reply_to_commit",
     "first_response_has_all_cookies_after_a_lost_reply",
     "own_session_killed_before_the_commit_frees_the_key",
+    "own_lost_connection_behind_a_200_is_not_stored",
     "own_lost_reply_to_commit_leaves_a_mark",
     "own_hook_runs_once_after_a_lost_reply_to_close",
 ]
-# This one ends sessions until it is told to stop, and Drogon does not replace them.
+# This rule ends sessions until it is told to stop, and Drogon does not replace them.
 LOSES_MANY_CONNECTIONS = "own_response_is_stored_when_the_database_is_back"
 
 
 class TrustingTrial(Trial):
     def expect_proxy(self) -> None:
         """The check would cause a reconnect. Other tests make it, with the same connection string."""
-
-
-def is_offered(name: str) -> bool:
-    return name not in IMPOSSIBLE | decisions_by_sqlstate() and not RULES[name].needs & WITHOUT
-
-
-@functools.cache
-def decisions_by_sqlstate() -> set[str]:
-    """Each error of a statement gets a 500, where the table can ask for a 503."""
-    with open("tests/vectors/decisions.json") as file:
-        rows = json.load(file)["decisions"]
-    names = [row["name"] for row in rows if row["sqlstate"] and row["status"] != 500]
-    return {"decision_" + name.replace(" ", "_").replace("-", "_") for name in names}
 
 
 def try_on(target: Target, test: Callable[[Trial], None]) -> None:
@@ -101,11 +63,12 @@ def try_alone(
 def conformance(options: argparse.Namespace) -> Iterator[Test]:
     for part in PARTS:
         importlib.import_module(f"rules.{part}")
+    reasons = rules_left_out(["drogon"])
     command = [options.service, options.proxied, POOL_SIZE, 30_000]
     with running(*command, loses_connections=True) as service:
         for name, rule in RULES.items():
-            if not is_offered(name):
-                print(f"# not offered: {name}")
+            if name in reasons:
+                print(f"# not offered: {name} ({reasons[name]})")
             elif name not in [*LOSE_A_CONNECTION, LOSES_MANY_CONNECTIONS]:
                 yield name, functools.partial(try_on, service, rule.test)
     kills = {name: RULES[name].test for name in LOSE_A_CONNECTION}

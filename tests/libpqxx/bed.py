@@ -49,7 +49,7 @@ def take_rows(t: Trial) -> list[list[str]]:
 
 
 def take_work(t: Trial, checks_hooks: bool = False) -> list[list[str]]:
-    """As take_rows, with the effects of a random handler.
+    """Returns the rows and the effects of a random handler, and deletes them.
 
     A handler writes a promise beside each hook. So a hook has to run if its promise commits.
     """

@@ -5,13 +5,13 @@ from pathlib import Path
 
 import pytest
 from bed import running_service, take_rows
+from proxy import Proxy
 from trial import Target, Trial
-from wire import Wire
 
 
 @pytest.fixture(scope="module")
-def wire() -> Wire:
-    return Wire(f"{os.environ['PGHOST']}/.s.PGSQL.{os.environ['PGPORT']}")
+def proxy() -> Proxy:
+    return Proxy(os.environ["PGHOST"], int(os.environ["PGPORT"]))
 
 
 @pytest.fixture(scope="module")
@@ -20,8 +20,8 @@ def log(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture(scope="module")
-def target(wire: Wire, log: Path) -> Iterator[Target]:
-    with running_service(f"host=127.0.0.1 port={wire.port} user=service", log) as service:
+def target(proxy: Proxy, log: Path) -> Iterator[Target]:
+    with running_service(f"host=127.0.0.1 port={proxy.port} user=service", log) as service:
         yield service
 
 

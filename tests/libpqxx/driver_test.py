@@ -8,10 +8,10 @@ import pytest
 from bed import ORPHAN, PARENT, block, data_layer, take_rows, take_work
 from client import Response
 from programs import Program
+from proxy import Proxy
 from script import COUNT, GATE, KILL_SESSION, RANDOM, THROW, Action
 from script import action, at_commit, failure, hook, in_attempts, insert, script, sql, step, write
 from trial import Trial, expect_fresh, expect_problem, expect_replay, new_key
-from wire import Wire
 
 MEBIBYTE = 1 << 20
 MEMORY_CAP = [("Memory-Cap", str(16 * MEBIBYTE))]
@@ -76,16 +76,16 @@ SWALLOWED = block(
     ids=["success", "catch_all", "final_error", "steps"],
 )
 def test_cut_at_any_message_has_one_effect(
-    t: Trial, wire: Wire, route: str, handler: str, status: int, effects: list[str]
+    t: Trial, proxy: Proxy, route: str, handler: str, status: int, effects: list[str]
 ) -> None:
     t.post(handler, route)
     for message in range(1000):
         t.value("WITH deleted AS (DELETE FROM conformance.effects) SELECT 1")
         key = new_key()
-        wire.watch(cut_at=message)
+        proxy.watch(cut_at=message)
         first = t.start(handler, route, key=key).final_response()
-        has_cut = wire.has_cut
-        wire.watch()
+        has_cut = proxy.has_cut
+        proxy.watch()
         assert (first.status, t.effects()) == (status, effects), message
         expect_replay(t.post(handler, route, key=key), first)
         if not has_cut:
@@ -94,11 +94,11 @@ def test_cut_at_any_message_has_one_effect(
     assert 30 < message < 999
 
 
-def test_round_trips(t: Trial, wire: Wire) -> None:
+def test_round_trips(t: Trial, proxy: Proxy) -> None:
     def count(route: str, key: str, status: int = 201) -> int:
-        wire.watch()
+        proxy.watch()
         assert t.post(script(write(), status=status), route, key=key).status == status
-        return wire.round_trips
+        return proxy.kinds.count(b"Z")  # ReadyForQuery
 
     for status in (201, 201, 409):  # the driver prepares its statements
         count("/plain", new_key(), status)
@@ -445,9 +445,7 @@ def test_lock_that_could_not_be_released_does_not_stay_in_the_pool(t: Trial) -> 
     t.wait_until(lambda: t.value("SELECT pg_try_advisory_xact_lock(9)"), "the lock")
 
 
-def test_handler_on_another_connection_is_reported_and_runs_once(
-    t: Trial, wire: Wire, log: Path
-) -> None:
+def test_handler_on_another_connection_is_reported_and_runs_once(t: Trial, log: Path) -> None:
     kill = """SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity
               WHERE state = 'idle in transaction' AND usename = 'service'"""
     expect_fresh(t.post(script(block("elsewhere", sql(insert("order")), sql(kill))), "/ttl"))

@@ -12,10 +12,10 @@ import pytest
 from bed import ORPHAN, PARENT, block, data_layer, running_service, take_work
 from client import Response
 from programs import Program
+from proxy import Proxy
 from script import GATE, HTML, KILL_SESSION, RANDOM, THROW, Action, action, at_commit, failure
 from script import hook, insert, script, sql, write
 from trial import POOL_SIZE, Trial, expect_fresh, expect_problem, expect_replay, new_key
-from wire import Wire
 
 PROGRAMS = int(os.environ["PROGRAMS"])
 ORDER = script(write(), RANDOM)
@@ -114,13 +114,13 @@ def cuts_in(kinds: list[bytes]) -> Iterator[int]:
             yield number
 
 
-def test_rows_imply_a_mark_wherever_a_connection_is_cut(t: Trial, wire: Wire) -> None:
+def test_rows_imply_a_mark_wherever_a_connection_is_cut(t: Trial, proxy: Proxy) -> None:
     def run(actions: list[Action], cut_at: int | None) -> list[bytes]:
         t.key = new_key()
-        wire.watch(cut_at)
+        proxy.watch(cut_at)
         assert post(t, script(*actions, THROW)).status == 500
-        kinds = wire.kinds
-        wire.watch()
+        kinds = proxy.kinds
+        proxy.watch()
         check_mark(t)
         return kinds
 
@@ -167,11 +167,11 @@ def test_first_write_marks_the_key_and_no_connection_is_held(t: Trial) -> None:
     expect_fresh(call.response())
 
 
-def test_round_trips(t: Trial, wire: Wire) -> None:
+def test_round_trips(t: Trial, proxy: Proxy) -> None:
     def count(handler: str, key: str) -> int:
-        wire.watch()
+        proxy.watch()
         assert t.post(handler, "/own", key=key).status == 201
-        return wire.round_trips
+        return proxy.kinds.count(b"Z")  # ReadyForQuery
 
     count(ORDER, new_key())
     one = script(write())
@@ -400,17 +400,17 @@ def test_response_is_stored_in_the_background_after_an_outage(t: Trial) -> None:
     t.expect_effects("order")
 
 
-def test_lost_reply_to_claim_or_close_is_not_noticed(t: Trial, wire: Wire) -> None:
+def test_lost_reply_to_claim_or_close_is_not_noticed(t: Trial, proxy: Proxy) -> None:
     handler = script(hook(), body=b'{"id":1}')
     t.post(script(), "/own", key=new_key())  # it opens a connection
-    wire.watch()
+    proxy.watch()
     t.post(script(), "/own", key=new_key())
-    for cut_at in list(cuts_in(wire.kinds)):
+    for cut_at in list(cuts_in(proxy.kinds)):
         t.key = new_key()
         t.value("WITH deleted AS (DELETE FROM conformance.effects) SELECT 1")
-        wire.watch(cut_at)
+        proxy.watch(cut_at)
         first = post(t, handler)
-        assert wire.has_cut
+        assert proxy.has_cut
         expect_fresh(first)
         assert first.json() == {"id": 1}
         expect_replay(post(t), first)

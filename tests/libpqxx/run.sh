@@ -10,8 +10,6 @@
 . tests/libpqxx/compile.sh
 here=tests/libpqxx mode=${1:-extension} installation=up programs=100 chosen='' flags=(-O0)
 export PYTHONPATH=tests/vectors:tests/conformance/protocol PYTHONDONTWRITEBYTECODE=1
-offers=guests,own_commits,temporary_statuses,replay_cookies,roles,early_connection,early_transaction,key_format,idle_timeout
-lacks=form_keys,has_effect,older_fingerprints,resource_id
 
 case $mode in
   extension) chosen='not (cut_at and not success)' ;;
@@ -45,7 +43,7 @@ psql --no-psqlrc --quiet --dbname test --file tests/conformance/protocol/setup.s
 
 start_protocol_proxy
 start_http_server "$work/service" "host=127.0.0.1 port=$port user=service dbname=test"
-tests/conformance/protocol/check.py "$url" dbname=test --with "$offers" --without "$lacks" || { failed=1 && tail -n 40 "$work/server"; }
+tests/conformance/protocol/check.py "$url" dbname=test --service libpqxx || { failed=1 && tail -n 40 "$work/server"; }
 test_that 'the service has survived' kill "$server"
 
 SERVICE=$work/service PROGRAMS=$programs /usr/bin/python3 -m pytest --verbose -p no:cacheprovider -k "$chosen" "$here"/*_test.py || failed=1

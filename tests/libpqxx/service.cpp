@@ -56,6 +56,17 @@ int count_effects(pqxx::transaction_base& transaction) {
     return count;
 }
 
+/// Collects the tasks of the action "later", and starts their threads when the library has finished the request.
+struct LateWork {
+    ~LateWork() {
+        for (std::function<void()>& task : std::exchange(of_this_thread, {})) {
+            std::thread(std::move(task)).detach();
+        }
+    }
+
+    static inline thread_local std::vector<std::function<void()>> of_this_thread;
+};
+
 /// One run of a script. A statement outside of a transaction gets one of its own.
 template <typename Work>
 class Script {
@@ -107,6 +118,8 @@ private:
     bool run_statement(const std::string& verb, const std::string& sql, pqxx::transaction_base* transaction) {
         if (verb == "sql") {
             execute(sql, transaction);
+        } else if (verb == "beside") {
+            execute(sql, nullptr);
         } else if (verb == "query") {
             results_.push_back(execute(sql, transaction)[0][0].c_str());
         } else if (verb == "parameter") {  // libpqxx 6 has another path for these
@@ -183,12 +196,13 @@ private:
         return true;
     }
 
-    /// In a thread that outlives the handler, on a connection that the handler has borrowed.
+    /// With own commits the handler borrows for its thread, because the library watches only such a connection.
     void run_later(const json& actions) {
-        std::thread([loan = connection(), &pool = pool_, actions] {
+        const auto loan = libpqxx::Database::context().has_own_commits() ? connection() : nullptr;
+        LateWork::of_this_thread.emplace_back([loan, borrow = borrow_, &pool = pool_, actions] {
             const httplib::Request none;
-            Script([loan] { return loan; }, pool, none).run(actions, nullptr);
-        }).detach();
+            Script([&] { return loan ? loan : borrow(); }, pool, none).run(actions, nullptr);
+        });
     }
 
     /// Without the library there are no hooks.
@@ -361,6 +375,7 @@ void add_route(httplib::Server& server, const std::string& name, const libpqxx::
         if (request.has_header("Prepare")) {
             early.emplace(pool, request.get_header_value("Prepare"));
         }
+        const LateWork late_work;
         protect(request, response);
         Script<libpqxx::Work>::open_.reset();
     });

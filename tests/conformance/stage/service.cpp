@@ -5,7 +5,9 @@
 #include <csignal>
 #include <cstdio>
 #include <cstdlib>
+#include <future>
 #include <idempotency/adapters/httplib.hpp>
+#include <mutex>
 #include <nlohmann/json.hpp>
 #include <thread>
 
@@ -22,6 +24,34 @@ void run_with_libpq(PGconn* connection, const std::string& sql) {
         throw Error(sqlstate, PQerrorMessage(connection));
     }
 }
+
+/// The threads of the action "later". They have to end before the pool does.
+std::vector<std::future<void>> late_work;
+std::mutex late_work_mutex;
+
+void run_later(Pool& pool, const json& statements) {
+    const std::scoped_lock lock(late_work_mutex);
+    late_work.push_back(std::async(std::launch::async, [&pool, statements] {
+        for (const json& statement : statements) {
+            pool.run([&](Transaction& own) { own.execute(statement["text"].get<std::string>()); });
+        }
+    }));
+}
+
+/// The middleware for the header Prepare. It takes a connection before the stage does, and lends only that one.
+class EarlyConnection final : public ConnectionSource {
+public:
+    EarlyConnection(Pool& pool, const std::string& statement) : loan_(pool) {
+        run_with_libpq(loan_.connection, statement);
+    }
+    ~EarlyConnection() override { PQclear(PQexec(loan_.connection, "RESET search_path")); }
+
+    PGconn* acquire() override { return loan_.connection; }
+    void release(PGconn*) noexcept override {}
+
+private:
+    Loan loan_;
+};
 
 /// Does the actions of the header Script.
 struct Script {
@@ -73,6 +103,10 @@ struct Script {
             } catch (...) {}
         } else if (verb == "sleep") {
             std::this_thread::sleep_for(std::chrono::milliseconds(std::stoi(text)));
+        } else if (verb == "beside") {
+            context.transaction().execute(text);
+        } else if (verb == "later") {
+            context.on_commit([&source = pool, actions] { run_later(source, actions); });
         } else if (verb == "queue") {
             transaction().queue(text);
         } else if (verb == "libpq") {
@@ -144,6 +178,21 @@ Operation operation_of(const std::string& route) {
     return operation;
 }
 
+HttplibHandler serve(const std::string& route, const Stage& usual_stage, Pool& pool) {
+    const auto on = [route, &pool](const Stage& stage) {
+        return HttplibAdapter(stage, authenticate).wrap(operation_of(route), std::bind_front(handle, std::ref(pool)));
+    };
+    return [on, usual = on(usual_stage), &pool](const httplib::Request& request, httplib::Response& response,
+                                                const httplib::ContentReader& read) {
+        if (request.has_header("Prepare")) {
+            EarlyConnection early(pool, request.get_header_value("Prepare"));
+            on(Stage(early))(request, response, read);
+        } else {
+            usual(request, response, read);
+        }
+    };
+}
+
 }  // namespace
 
 int main(int count, char** arguments) {
@@ -167,12 +216,10 @@ int main(int count, char** arguments) {
     HttplibAdapter::configure(server, 64);
     for (const std::string route :
          {"plain", "required", "secret", "location", "ttl", "known", "ignore", "steps", "listed"}) {
-        const HttplibAdapter adapter(route == "known" ? for_known : for_anybody, authenticate);
-        server.Post("/" + route, adapter.wrap(operation_of(route), std::bind_front(handle, std::ref(pool))));
+        server.Post("/" + route, serve(route, route == "known" ? for_known : for_anybody, pool));
     }
     for (const std::string route : {"plain", "steps"}) {
-        const HttplibAdapter adapter(for_any_key, authenticate);
-        server.Post("/any/" + route, adapter.wrap(operation_of(route), std::bind_front(handle, std::ref(pool))));
+        server.Post("/any/" + route, serve(route, for_any_key, pool));
     }
     std::printf("listening on http://127.0.0.1:%d\n", server.bind_to_any_port("127.0.0.1"));
     std::fflush(stdout);
@@ -181,4 +228,5 @@ int main(int count, char** arguments) {
     sigwait(&end, &signal);
     server.stop();
     listening.join();
+    late_work.clear();
 }
