@@ -132,7 +132,7 @@ class Trial:
         return Reads(int(searches), int(rows))
 
     def catalog_reads(self) -> dict[Case, Reads]:
-        """The reads of a warm request. Its smallest write makes the session report them."""
+        """The reads of a warm request, and of the small write that makes the session report."""
         for service in self._services.values():  # else a session could report during another's turn
             service.send("/transaction/smallest", has_key=False)
         reads = {}

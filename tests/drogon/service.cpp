@@ -334,7 +334,7 @@ void upload(const HttpRequestPtr& request, drogon::RequestStreamPtr&& stream, Re
     stream->setStreamReader(drogon::RequestStreamReader::newReader(skip, finish));
 }
 
-/// These need more than Drogon 1.9.0.
+/// These routes need more than Drogon 1.9.0.
 void add_routes_of_newest_drogon() {
     app().registerMiddleware(std::make_shared<Envelope>()).registerMiddleware(std::make_shared<CountInJson>());
     for (const std::string prefix : {"/", "/own_"}) {
@@ -357,7 +357,7 @@ void add_routes_of_newest_drogon() {
 void add_routes_of_newest_drogon() {}
 #endif
 
-/// These come after protect, as those of a plugin do.
+/// Registers advices after protect(), as a plugin does.
 void add_advices() {
     app().registerPostHandlingAdvice([](const HttpRequestPtr& request, const HttpResponsePtr& response) {
         if (!request->getHeader("Advices").empty()) {

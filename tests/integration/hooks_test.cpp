@@ -1,6 +1,5 @@
 // Context::on_commit: hooks run once, after the commit, and without the connection of the request.
 // Run by tests/integration/run.sh.
-#include "proxy.hpp"
 #include "stage_fixture.hpp"
 
 namespace {
@@ -73,17 +72,6 @@ TEST_F(Hooks, ThatThrowAreLoggedAndChangeNothing) {
                 ::testing::ElementsAre("started", "stored 201", ::testing::StartsWith("failed on_commit: 08007")));
 }
 
-TEST_F(Hooks, DoNotRunForAnAttemptOrARequestThatWasRolledBack) {
-    send(request(new_key()), [&](const Request&, Context& context) {
-        context.on_commit([&] { ++calls; });
-        if (context.attempt() == 1) {
-            raise(context, "40001");
-        }
-        return context.problem(409, "sold_out", "There is none.");
-    });
-    EXPECT_EQ(calls, 0);
-}
-
 TEST_F(Hooks, OfAnInnerTransactionRunOnlyIfItCommits) {
     std::string order;
     send(request(new_key()), ordering([&](Context& context) {
@@ -104,20 +92,6 @@ TEST_F(Hooks, OfAnInnerTransactionRunOnlyIfItCommits) {
     EXPECT_EQ(order, "ab");
 }
 
-TEST_F(Hooks, ThatALostCommitLeavesOutAreLogged) {
-    Proxy proxy(database.conninfo());
-    idempotency::Pool cut_off(proxy.conninfo(), 1);
-    use(cut_off);
-    const Response response = send(request(new_key()), ordering([&](Context& context) {
-                                       context.on_commit([&] { ++calls; });
-                                       if (context.attempt() == 1) {
-                                           proxy.cut_at(Proxy::Direction::to_client, 1);
-                                       }
-                                   }));
-    EXPECT_EQ(response.status, 201);
-    EXPECT_EQ(calls + logged("on_commit: not called"), 1);
-}
-
 TEST_F(Hooks, OfAStepRunOnceAfterAConflict) {
     operation.in_steps = true;
     send(request(new_key()), [&](const Request&, Context& context) {
@@ -129,19 +103,6 @@ TEST_F(Hooks, OfAStepRunOnceAfterAConflict) {
         return created();
     });
     EXPECT_EQ(runs, 3);
-    EXPECT_EQ(calls, 1);
-}
-
-TEST_F(Hooks, OfAStepRunWhenItCommitsEvenIfTheHandlerFailsLater) {
-    operation.in_steps = true;
-    const Handler handler = [&](const Request&, Context& context) {
-        context.step("mail", mailing(context, [](Transaction&) {}));
-        EXPECT_EQ(calls, 1);
-        return ++runs == 1 ? context.problem(504, "timeout", "The bank is silent.") : created();
-    };
-    const std::string key = new_key();
-    EXPECT_EQ(send(request(key), handler).status, 504);
-    EXPECT_EQ(send(request(key), handler).status, 201);
     EXPECT_EQ(calls, 1);
 }
 

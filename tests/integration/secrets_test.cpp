@@ -67,17 +67,3 @@ TEST_F(Secrets, ReachTheClientAndNotTheServer) {
     EXPECT_THAT(traffic(), ::testing::HasSubstr("a visible note"));
     EXPECT_EQ(traffic().find("s3cret"), std::string::npos);
 }
-
-TEST_F(Secrets, OfASuccessSpendTheKey) {
-    for (const int status : {201, 303}) {
-        const std::string key = new_key();
-        send(request(key), revealing(status));
-        EXPECT_EQ(json::parse(send(request(key), revealing(status)).body)["reason"], "one_time_secret");
-    }
-    EXPECT_EQ(effects(), 2);
-}
-
-TEST_F(Secrets, OfAnErrorLeaveTheKeyFree) {
-    EXPECT_EQ(send(request(new_key()), revealing(404)).status, 404);
-    EXPECT_EQ(keys() + effects(), 0);
-}

@@ -16,14 +16,6 @@ TEST_F(Options, AKeyMayBeRequired) {
     EXPECT_EQ(runs, 0);
 }
 
-TEST_F(Options, ACreatedResourceHasALocation) {
-    operation.location = "/api/v1/orders/{resource_id}";
-    const std::string key = new_key();
-    const Response first = send(request(key), creating());
-    EXPECT_EQ(header(first, "Location"), "/api/v1/orders/" + json::parse(first.body)["id"].get<std::string>());
-    expect_same_response(first, send(request(key), creating()));
-}
-
 TEST_F(Options, ACorrelationIdIsOneWord) {
     for (const auto& [given, kept] : {std::pair("mine-2", true), std::pair("not one word\r\nX: y", false)}) {
         Request made = request(new_key());

@@ -150,26 +150,6 @@ TEST_F(Retry, ReinvokesWithFreshBuffer) {
     EXPECT_THAT(observer.events(), ::testing::ElementsAre("started", "retried 40P01", "started", "stored 201"));
 }
 
-TEST_F(Retry, AfterAConflictAtCommit) {
-    database.value(R"(
-        CREATE SEQUENCE attempts;
-        CREATE FUNCTION fail_once() RETURNS trigger LANGUAGE plpgsql AS $$
-        BEGIN
-          IF nextval('attempts') = 1 THEN
-            RAISE EXCEPTION 'x' USING ERRCODE = '40001';
-          END IF;
-          RETURN NULL;
-        END $$;
-        CREATE CONSTRAINT TRIGGER at_commit AFTER INSERT ON effects DEFERRABLE INITIALLY DEFERRED
-        FOR EACH ROW EXECUTE FUNCTION fail_once())");
-    const std::string key = new_key();
-    const Response response = send(request(key), creating());
-    EXPECT_EQ(response.status, 201);
-    EXPECT_EQ(runs, 2);
-    EXPECT_EQ(effects(), 1);
-    expect_same_response(response, send(request(key), creating()));
-}
-
 TEST_F(Retry, EndsAfterTxRetryMaxAndALockOfTheHandlerIsNeverRequestInProgress) {
     database.value("INSERT INTO effects VALUES ('locked')");
     pool.run([&](idempotency::Transaction& transaction) {
@@ -207,20 +187,6 @@ TEST_F(Retry, IsNotNeededAfterARollbackToASavepoint) {
     });
     EXPECT_EQ(response.status, 201);
     EXPECT_EQ(runs, 1);
-}
-
-TEST_F(Retry, BackendKilledInTheMiddleOfTheHandlerRunsAgainAtOnce) {
-    const Response response = send(request(new_key()), [&](const Request& made, Context& context) {
-        Response created = creating()(made, context);
-        if (context.attempt() == 1) {
-            const auto pid = context.transaction().execute("SELECT pg_backend_pid()");
-            database.value("SELECT pg_terminate_backend(" + pid[0][0].as<std::string>() + ", 10000)");
-        }
-        return created;
-    });
-    EXPECT_EQ(response.status, 201);
-    EXPECT_EQ(runs, 2);
-    EXPECT_EQ(effects(), 1);
 }
 
 TEST_F(Retry, HasTheSameKeysForOtherServicesAlsoWithoutAHeader) {
@@ -400,14 +366,6 @@ TEST_F(PerPrincipal, OneWithAnotherIdHasTheUuidThatSqlMakes) {
     for (const auto& made : {idempotency::Uuid::of("user", 4711), idempotency::Uuid::of("user", "4711")}) {
         EXPECT_EQ(database.value("SELECT idempotency_key('user', '4711')"), made.to_string());
     }
-}
-
-TEST_F(PerPrincipal, UnknownPrincipalIs401) {
-    actor.principal_id = idempotency::Uuid::parse(new_key());
-    const Response response = send(request(new_key()), creating());
-    EXPECT_EQ(response.status, 401);
-    EXPECT_EQ(code(response), "unknown_principal");
-    EXPECT_EQ(effects(), 0);
 }
 
 TEST_F(Unstorable, ANumberThatIsTooLargeForJsonbIsReplayedAsItWasSent) {

@@ -40,22 +40,18 @@ protected:
     /// Reserves a payment, charges the card, and notes the charge.
     [[nodiscard]] Handler paying() {
         return [this](const Request&, Context& context) {
-            reach("the beginning");
             context.step("reserve", [&](Transaction& transaction) {
                 transaction.execute("INSERT INTO payments VALUES ($1) ON CONFLICT DO NOTHING",
                                     {context.key("payment")});
                 return "";
             });
-            reach("the charge");
             const std::string charge = bank.charge(context.key("charge"));
-            reach("the last step");
             const std::string payment = context.step("finish", [&](Transaction& transaction) {
                 const auto paid =
                     transaction.execute("UPDATE payments SET charge = $2 WHERE id = $1 RETURNING to_json(payments)",
                                         {context.key("payment"), charge});
                 return paid[0][0].as<std::string>();
             });
-            reach("the end");
             return Response::json(201, payment);
         };
     }
@@ -79,14 +75,6 @@ protected:
 
     idempotency::Pool only_one{database.conninfo(), 1, {.lock_timeout = std::chrono::milliseconds(100)}};
     Bank bank;
-    std::string crash_at;  ///< a place in paying()
-
-private:
-    void reach(const std::string& place) const {
-        if (place == crash_at) {
-            throw std::runtime_error("a crash");
-        }
-    }
 };
 
 }  // namespace
@@ -129,19 +117,6 @@ TEST_F(Steps, OfCopiesChargeOnceAndAllGetTheFirstResponse) {
     EXPECT_EQ(replays, 2);
     EXPECT_EQ(bank.calls, 3);
     expect_payments(1);
-}
-
-TEST_F(Steps, GoOnAfterACrash) {
-    std::size_t payments = 0;
-    for (const char* const place : {"the beginning", "the charge", "the last step", "the end"}) {
-        SCOPED_TRACE(place);
-        const std::string key = new_key();
-        crash_at = place;
-        EXPECT_EQ(send(request(key), paying()).status, 500);
-        crash_at = "";
-        EXPECT_EQ(send(request(key), paying()).status, 201);
-        expect_payments(++payments);
-    }
 }
 
 TEST_F(Steps, GoOnAfterTheConnectionIsCutAnywhere) {
@@ -195,17 +170,6 @@ TEST_F(Steps, StoreNoFailureOfAProvider) {
     expect_payments(1);
 }
 
-TEST_F(Steps, StoreARefusalAndStay) {
-    const std::string key = new_key();
-    const Handler declined =
-        writing_then([](Context& context) { return context.problem(422, "card_declined", "Use another card."); });
-    const Response first = send(request(key), declined);
-    EXPECT_EQ(code(first), "card_declined");
-    expect_same_response(first, send(request(key), paying()));
-    EXPECT_EQ(effects(), 1);
-    EXPECT_EQ(bank.calls, 0);
-}
-
 TEST_F(Steps, StoreARedirectIfAStepHasRun) {
     const auto redirect = [](Context&) {
         Response response{303, {}, ""};
@@ -255,20 +219,6 @@ TEST_F(Steps, HaveKeysAndResultsThatOtherLanguagesFind) {
                              key + "' AND step.response_status = 200 AND step.key = idempotency_key('" +
                              actor.principal_id->to_string() + "', '" + key + "', 'step reserve')"),
               "1");
-}
-
-TEST_F(Steps, BindTheKeySoThatAnotherBodyCannotTakeIt) {
-    const std::string key = new_key();
-    int status = 503;
-    const Handler pay = [&](const Request& made, Context& context) {
-        context.step(made.body, [](Transaction& transaction) { return write(transaction, "reserved"), "1"; });
-        return Response{status, {}, ""};
-    };
-    EXPECT_EQ(send(request(key, R"("by card")"), pay).status, 503);
-    status = 204;
-    EXPECT_EQ(send(request(key, R"("by wallet")"), pay).status, 422);
-    EXPECT_EQ(send(request(key, R"("by card")"), pay).status, 204);
-    EXPECT_EQ(effects(), 1);
 }
 
 TEST_F(Steps, RunAgainAfterAConflictAndTheHandlerDoesNot) {

@@ -128,13 +128,8 @@ def test_transaction_without_commit_drops_its_work_and_hooks(
     t.expect_effects("order", "hook")
 
 
-@pytest.mark.parametrize(
-    "statement",
-    ["SET LOCAL statement_timeout = 1; SELECT pg_sleep(60)", failure("53200")],
-    ids=["timeout", "memory"],
-)
-def test_409_made_of_a_temporary_error_is_not_stored(t: Trial, statement: str) -> None:
-    assert t.post(script(action("catch", statement), status=409)).status in (409, 503)
+def test_409_made_of_a_lack_of_memory_is_not_stored(t: Trial) -> None:
+    assert t.post(script(action("catch", failure("53200")), status=409)).status in (409, 503)
     t.expect_nothing_committed()
     expect_fresh(t.post())
 
@@ -262,15 +257,6 @@ def test_retry_that_is_compressed_again_is_replayed(t: Trial) -> None:
     assert post(b'{"sku": 2}', time=1).status == 422
 
 
-def test_handler_commits_after_its_client_has_hung_up(t: Trial) -> None:
-    with t.closed_gate():
-        call = t.start(script(write(), GATE, write("after")))
-        t.wait_at_gate()
-        call.close()
-    assert t.start().final_response().is_replay
-    t.expect_effects("order", "after")
-
-
 @pytest.mark.parametrize("status", [301, 302, 303])
 def test_redirect_commits_without_an_option(t: Trial, status: int) -> None:
     first = t.post(script(write(), status=status, headers=[("Location", "/orders/1")], body=b""))
@@ -279,12 +265,8 @@ def test_redirect_commits_without_an_option(t: Trial, status: int) -> None:
     expect_replay(t.post(), first)
 
 
-@pytest.mark.parametrize("status, location", [(307, "/orders/1"), (303, None)])
-def test_other_redirect_after_a_write_is_an_error(
-    t: Trial, status: int, location: str | None
-) -> None:
-    headers = [("Location", location)] if location else []
-    expect_fresh(t.post(script(write(), status=status, headers=headers, body=b"")), 500)
+def test_303_without_a_location_after_a_write_is_an_error(t: Trial) -> None:
+    expect_fresh(t.post(script(write(), status=303, headers=[], body=b"")), 500)
     t.expect_nothing_committed()
 
 

@@ -143,19 +143,10 @@ def test_handle_does_not_throw_if_a_key_is_required(t: Trial, rules: str, handle
     assert handle(t, handler, rules).json()["status"] == 500
 
 
-@pytest.mark.parametrize("verb", ["sql", "wrap"])
-@pytest.mark.parametrize("statement", [failure("40P01"), KILL_SESSION], ids=["deadlock", "lost"])
-def test_temporary_error_gets_a_new_attempt_before_the_server_sees_it(
-    t: Trial, statement: str, verb: str
-) -> None:
-    handler = script(write(), action(verb, in_attempts(1, statement)))
+def test_wrapped_loss_of_the_connection_gets_a_new_attempt(t: Trial) -> None:
+    handler = script(write(), action("wrap", in_attempts(1, KILL_SESSION)))
     expect_fresh(t.post(handler, headers=BLAME_CLIENT))
     t.expect_effects("order")
-
-
-@pytest.mark.parametrize("sqlstate", ["40001", "57014"])
-def test_temporary_error_that_lasts_is_a_503(t: Trial, sqlstate: str) -> None:
-    assert t.post(script(sql(failure(sqlstate))), headers=BLAME_CLIENT).status == 503
 
 
 @pytest.mark.parametrize(

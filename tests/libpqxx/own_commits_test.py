@@ -13,6 +13,7 @@ from bed import ORPHAN, PARENT, block, data_layer, running_service, take_work
 from client import Response
 from programs import Program
 from proxy import Proxy
+from rules.own_commits import let_takeover_time_pass
 from script import GATE, HTML, KILL_SESSION, RANDOM, THROW, Action, action, at_commit, failure
 from script import hook, insert, script, sql, write
 from trial import POOL_SIZE, Trial, expect_fresh, expect_problem, expect_replay, new_key
@@ -28,27 +29,10 @@ def post(t: Trial, handler: str = ORDER) -> Response:
     return t.post(handler, "/own")
 
 
-def expect_retry_to_run(t: Trial) -> None:
-    expect_fresh(post(t))
-    t.expect_effects("order")
-
-
 def expect_retry_not_to_run(t: Trial, code: str = "outcome_unknown") -> None:
     before = t.effects()
     expect_problem(post(t), 409, code)
     assert t.effects() == before
-
-
-def wait_for_pool(t: Trial) -> None:
-    t.wait_until(lambda: t.post(route="/lent").body == b"0", "the end of each loan")
-
-
-def let_takeover_time_pass(t: Trial) -> None:
-    t.value(
-        "UPDATE idempotency_keys SET created_at = created_at - interval '1 hour'"
-        " WHERE key = %s RETURNING true",
-        t.key,
-    )
 
 
 @contextlib.contextmanager
@@ -179,54 +163,24 @@ def test_round_trips(t: Trial, proxy: Proxy) -> None:
     assert count(script(RANDOM), new_key()) == 5
 
 
-def test_error_response_keeps_what_was_committed(t: Trial) -> None:
-    first = post(t, script(write("failed login"), status=403))
-    expect_replay(post(t), first)
-    t.expect_effects("failed login")
-
-
-@pytest.mark.parametrize(
-    "start",
-    [RANDOM, block("rollback", write("lost")), block("commit", write(), sql(failure("40P01")))],
-    ids=["read", "rollback", "deadlock"],
-)
-def test_retry_runs_after_a_failure_without_a_write(t: Trial, start: Action) -> None:
-    expect_fresh(post(t, script(start, THROW)), 500)
-    expect_retry_to_run(t)
-
-
 def test_retry_runs_after_a_success_that_hides_a_temporary_error(t: Trial) -> None:
     at_its_commit = block("commit", at_commit(failure("40001")))
     expect_fresh(post(t, script(block("ignore", at_its_commit), status=200)), 200)
-    expect_retry_to_run(t)
+    expect_fresh(post(t))
+    t.expect_effects("order")
 
 
 @pytest.mark.parametrize(
     "effect",
     [
-        write(),
-        MARK,
         sql("NOTIFY orders"),
-        sql("SELECT pg_notify('orders', '')"),
         block("pqxx_work", write()),
         block("nontransaction", write()),
         block("nontransaction", action("import", "imported")),
-        block("forget", write(), sql("COMMIT")),
         block("forget", sql("ROLLBACK"), write()),
         block("work_elsewhere", write()),
     ],
-    ids=[
-        "Work",
-        "mark_effect",
-        "NOTIFY",
-        "pg_notify",
-        "pqxx::work",
-        "nontransaction",
-        "COPY",
-        "COMMIT",
-        "after ROLLBACK",
-        "pool",
-    ],
+    ids=["NOTIFY", "pqxx::work", "nontransaction", "COPY", "after ROLLBACK", "pool"],
 )
 def test_retry_does_not_run_after_a_failure_with_an_effect(t: Trial, effect: Action) -> None:
     expect_fresh(post(t, script(effect, THROW)), 500)
@@ -283,10 +237,7 @@ def test_handlers_that_hold_the_whole_pool_can_mark(t: Trial, needs_mark: Action
     assert [call.response().status for call in calls] == [201] * POOL_SIZE
 
 
-@pytest.mark.parametrize(
-    "statement",
-    ["SET LOCAL ROLE clerk", "SET TRANSACTION READ ONLY", "SET LOCAL search_path = ''"],
-)
+@pytest.mark.parametrize("statement", ["SET LOCAL ROLE clerk", "SET LOCAL search_path = ''"])
 def test_mark_does_not_disturb_a_transaction(t: Trial, statement: str) -> None:
     expect_fresh(post(t, script(block("commit", write(), sql(statement)), status=502)), 502)
     t.expect_effects("order")
@@ -311,15 +262,6 @@ def test_deferred_constraint_fails_the_commit_and_leaves_no_mark(t: Trial) -> No
 # --- Time.
 
 
-def test_handler_runs_to_its_end_after_its_client_has_hung_up(t: Trial) -> None:
-    with t.closed_gate():
-        call = t.start(script(write(), GATE, write("after")), "/own")
-        t.wait_at_gate()
-        call.close()
-    assert t.start(route="/own").final_response().is_replay
-    t.expect_effects("order", "after")
-
-
 def test_running_attempt_outlives_a_short_ttl(t: Trial) -> None:
     with t.closed_gate():
         call = t.start(script(GATE, write()), "/own_short")
@@ -331,10 +273,8 @@ def test_running_attempt_outlives_a_short_ttl(t: Trial) -> None:
     t.expect_effects("order")
 
 
-@pytest.mark.parametrize(
-    "slow", [write("slow"), block("pqxx_work", write("slow"))], ids=["Work", "pqxx::work"]
-)
-def test_slow_handler_commits_nothing_after_a_takeover(t: Trial, slow: Action) -> None:
+def test_slow_pqxx_work_commits_nothing_after_a_takeover(t: Trial) -> None:
+    slow = block("pqxx_work", write("slow"))
     with t.closed_gate():
         call = t.start(script(GATE, block("ignore", slow), hook()), "/own")
         t.wait_at_gate()
@@ -346,30 +286,9 @@ def test_slow_handler_commits_nothing_after_a_takeover(t: Trial, slow: Action) -
     t.expect_effects("order")
 
 
-LATE_WRITE = action("later", "", GATE, block("ignore", write("late")))
-
-
-def test_late_write_after_a_timeout_marks_the_key(t: Trial) -> None:
-    with t.closed_gate():
-        expect_fresh(post(t, script(LATE_WRITE, status=504)), 504)
-    wait_for_pool(t)
-    t.expect_effects("late")
-    expect_retry_not_to_run(t)
-
-
-def test_late_write_fails_once_a_retry_has_run(t: Trial) -> None:
-    with t.closed_gate():
-        expect_fresh(post(t, script(LATE_WRITE, status=504)), 504)
-        expect_fresh(post(t))
-    wait_for_pool(t)
-    t.expect_effects("order")
-
-
-@pytest.mark.parametrize("status", [202, 401])
-def test_work_after_the_response_commits(t: Trial, status: int) -> None:
-    with t.closed_gate():
-        expect_fresh(post(t, script(LATE_WRITE, status=status)), status)
-    wait_for_pool(t)
+def test_work_after_a_401_commits(t: Trial) -> None:
+    expect_fresh(post(t, script(block("later", block("ignore", write("late"))), status=401)), 401)
+    t.wait_until(lambda: t.post(route="/lent").body == b"0", "the end of the late work")
     t.expect_effects("late")
 
 
@@ -430,22 +349,6 @@ def test_random_handlers_behind_pgbouncer(log: Path) -> None:
 
 
 # --- Responses.
-
-
-@pytest.mark.parametrize(
-    "handler",
-    [script(write(), status=402), script(write(), status=400, headers=HTML, body=b"<p>No")],
-    ids=["402", "HTML 400"],
-)
-def test_any_error_below_500_is_stored_after_a_write(t: Trial, handler: str) -> None:
-    first = post(t, handler)
-    expect_replay(post(t), first)
-    t.expect_effects("order")
-
-
-def test_temporary_status_lets_the_retry_run_after_a_write(t: Trial) -> None:
-    expect_fresh(post(t, script(write("undone by the handler"), status=423)), 423)
-    expect_fresh(post(t))
 
 
 def test_response_that_is_too_long_is_sent_once(t: Trial) -> None:

@@ -27,7 +27,7 @@ with_service() { # PROGRAM CONNINFO COMMAND...
   kill "$server"
   if wait "$server"; then ok "$1 ends without a fault after $3"; else not_ok "$1 has a fault" && tail -n 100 "$work/server"; fi
 }
-conformance() { "$protocol/check.py" "$url" dbname=stage --service stage "$@"; } # [TEST...]
+conformance() { "$protocol/check.py" "$url" dbname=stage --service stage "$@"; }          # [TEST...]
 random_handlers() { "$here/random_handlers.py" "$url" 'user=service dbname=stage' "$@"; } # [FIRST LAST]
 proxied="host=127.0.0.1 port=$port"
 service=$build/tests/stage_service
