@@ -57,6 +57,7 @@ packages rails.protocol           600  tests/conformance/apps/rails/protocol.sh
 packages client                   300  tests/docs/client.mjs
 tools    recipes                  600  tests/docs/recipes.py
 tools    recipes.postgrest        300  tests/docs/postgrest.py
+server   released.postgrest       300  tests/docs/postgrest.py released
 server   migrations               600  tests/operations/migrations.sh
 cpp      install                 1800  tests/packaging/install.sh
 packages rails                    600  tests/conformance/run.sh rails
@@ -82,6 +83,7 @@ tools    generated                300  make --no-print-directory codegen-check
 tools    runner                   300  tests/static/runner.sh
 tools    arch                      60  tests/static/arch.sh
 tools    docs                     300  tests/docs/pages.sh
+tools    labels                   300  env PYTHONPATH=tests/support /usr/bin/python3 -B -m pytest --verbose -p no:cacheprovider tests/docs/manual_test.py
 all      released.pages          1800  tests/released/pages.sh
 all      crash                    600  tests/faults/crash/run.sh
 all      upgrade_from_source     1800  tests/operations/upgrade/from_source.sh
@@ -151,7 +153,7 @@ jobs='cpp|server|packages|tools'
 # What a suite needs from the build: the extension, and targets of CMake.
 targets_of() { # NAME
   case $1 in
-    lint* | arch | docs | runner) ;;
+    lint* | arch | docs | labels | runner) ;;
     unit*) echo unit_tests ;;
     fingerprint | differential) echo extension unit_tests idempotency-fingerprint ;;
     openapi | generated) echo extension idempotency idempotency-openapi ;;

@@ -40,7 +40,7 @@ def source_links(app, page, source):
             return f"[{match[1]}]({os.path.relpath(reference, folder)})"
         return f"`{match[1].strip('`')}`" if os.path.isdir(target) else match[0]
 
-    source[0] = re.sub(r"(?<!!)\[([^\]\n]+)\]\(([^)#:\s]+)\)", replaced, source[0])
+    source[0] = re.sub(r"(?<!!)\[([^\[\]]+)\]\(([^)#:\s]+)\)", replaced, source[0])
     # The README of a package cannot link to the manual, because npm and PyPI show it alone. The site can.
     if page.startswith("client/"):
         source[0] = re.sub(r"(?<!\[)`(docs/[\w/-]+\.md)`", r"[\1](../../\1)", source[0])

@@ -10,18 +10,20 @@
 
 start_server -c cron.database_name=shop
 install_library
-export PATH=$build:$PATH PYTHONDONTWRITEBYTECODE=1
+export PATH=$build:$PATH PYTHONDONTWRITEBYTECODE=1 npm_config_audit=false npm_config_prefer_offline=true
 pages=("$@")
 [ $# -gt 0 ] || mapfile -t pages < <(find README.md docs -name '*.md' | grep -vE '/(site/.*|packages.md|recipes.md|CHANGELOG.md)$' | sort)
+parts=$work/parts
+for page in "${pages[@]}"; do tests/support/manual.py split "$page" "$parts/$page"; done
 
 # Roles belong to the server, so those of the last page have to go too.
 start_afresh() {
   sql postgres 'DROP DATABASE IF EXISTS shop WITH (FORCE)' 'DROP DATABASE IF EXISTS hello WITH (FORCE)' 'DROP DATABASE IF EXISTS empty'
   psql --no-psqlrc --quiet <<<"SELECT format('DROP ROLE %I', rolname) FROM pg_roles WHERE rolname !~ '^(pg_|postgres$)' \gexec"
 }
-install() { migrations/migrate up "dbname=$1" --schema "$2" >/dev/null; }                     # DATABASE SCHEMA
-in_blocks() { awk '/^ *```/ { shown = !shown; next } shown' "$2" | grep -E "$1" >/dev/null; } # PATTERN PAGE
-installs() { in_blocks '^createdb shop|CREATE EXTENSION .*pg_idempotency' "$1"; }             # PAGE
+install() { migrations/migrate up "dbname=$1" --schema "$2" >/dev/null; }         # DATABASE SCHEMA
+in_blocks() { grep -rqE --include='*.'{sql,sh,console} "$1" "$parts/$2"; }        # PATTERN PAGE
+installs() { in_blocks '^createdb shop|CREATE EXTENSION .*pg_idempotency' "$1"; } # PAGE
 
 # A page that is for every language sends its requests to the service of any library.
 start_hello() { # SCHEMA
@@ -34,7 +36,7 @@ start_hello() { # SCHEMA
   wait_for_service || { cat "$work/hello.log" && return 1; }
 }
 read_page() { # PAGE SCHEMA
-  local first_line=1 service=''
+  local pasted=("$parts/$1"/*) service=''
   start_afresh
   if [ "$2" = public ] && installs "$1"; then
     in_blocks '^createdb shop' "$1" || type_command 'createdb shop'
@@ -42,16 +44,22 @@ read_page() { # PAGE SCHEMA
     type_command 'createdb shop'
     install shop "$2"
     # The user of a package skips the installation of the page.
-    ! installs "$1" || first_line=$(grep -nF --max-count=1 "$for_packages" "$1" | cut -d : -f 1)
+    if installs "$1"; then
+      until [[ $(<"${pasted[0]}") == *"$for_packages"* ]]; do pasted=("${pasted[@]:1}"); done
+    fi
   fi
   if in_blocks '\bcurl ' "$1" && ! in_blocks ' &$' "$1"; then start_hello "$2"; fi
-  paste_page "$1 in the schema $2" "$1" "$first_line" || failed=1
+  paste_page "$1 in the schema $2" "${pasted[@]}" || failed=1
   [ -z "$service" ] || stop_service "$service"
 }
 is_for_packages() { # PAGE
-  [[ ! $1 =~ /(stage|libpqxx|drogon|drivers)\.md$ ]] && { ! installs "$1" || grep -qF "$for_packages" "$1"; }
+  [[ ! $1 =~ /(stage|libpqxx|drogon|drivers)\.md$ ]] && { ! installs "$1" || grep -rqF "$for_packages" "$parts/$1"; }
 }
-has_code() { grep -qE '^ *```(sql|sh|console)|`(SELECT|CALL|ALTER|CREATE|VACUUM|REINDEX|make|migrations/migrate) ' "$1"; } # PAGE
+# The reader only asks make what it would do, so its commands need no database.
+needs_database() { # PAGE
+  grep -rqvE --include='*.'{sql,sh,console} '^(sudo )?make ' "$parts/$1" ||
+    grep -rqE --include='*.sentence' '^(SELECT|CALL|ALTER|CREATE|VACUUM|REINDEX|migrations/migrate) ' "$parts/$1"
+}
 
 own_transaction() {
   # shellcheck disable=SC2046
@@ -68,7 +76,7 @@ SQL
 )
 # The state in which a page leaves its database.
 check_results() { # PAGE SCHEMA
-  if grep -qF ./hello "$1"; then
+  if in_blocks '\./hello' "$1"; then
     test_that 'own_transaction.cpp: a retry gets the first response' own_transaction
     test_that 'the programs in C++ made one order each' is $'A-1|1\nB-2|1' shop 'SELECT sku, count(*) FROM orders GROUP BY 1 ORDER BY 1'
   elif in_blocks '\bcurl ' "$1"; then
@@ -82,7 +90,10 @@ check_results() { # PAGE SCHEMA
   fi
 }
 for page in "${pages[@]}"; do
-  has_code "$page" || continue
+  if ! needs_database "$page"; then
+    paste_page "$page" "$parts/$page"/* || failed=1
+    continue
+  fi
   for schema in public idempotency; do
     [ "$schema" = public ] || is_for_packages "$page" || continue
     read_page "$page" "$schema"
@@ -90,40 +101,37 @@ for page in "${pages[@]}"; do
   done
 done
 
-blocks=$work/blocks
-for page in "${pages[@]}"; do
-  mkdir -p "$blocks/$page"
-  awk -v folder="$blocks/$page" -f tests/docs/parts.awk "$page"
-done
 compiles() { # CPP-FILE...: each in a scope of its own
   local file
   {
     echo '#include <idempotency/adapters/httplib.hpp>'
     echo 'idempotency::http::Response create_order(const idempotency::http::Request&, idempotency::Context&);'
     echo 'void example(httplib::Server& server, const idempotency::Authenticate& authenticate, const idempotency::HttplibAdapter& adapter) {'
-    for file in "$@"; do printf '{\n#line 1 "%s"\n%s\n}\n' "${file#"$blocks/"}" "$(cat "$file")"; done
+    for file in "$@"; do printf '{\n#line 1 "%s"\n%s\n}\n' "${file#"$parts/"}" "$(cat "$file")"; done
     echo '}'
   } >"$work/example.cpp"
   # shellcheck disable=SC2046
   g++ -std=c++20 -Wall -Wextra -fsyntax-only $(pkg-config --cflags idempotency cpp-httplib) "$work/example.cpp"
 }
 # The headers take the time, so all blocks are compiled together.
-mapfile -t fragments < <(find "$blocks" -name '*.cpp' -exec grep -L 'int main' {} + | sort)
+mapfile -t fragments < <(find "$parts" -name '*.cpp' -exec grep -L 'int main' {} + | sort)
 [ "${#fragments[@]}" = 0 ] || test_that "the blocks of C++ compile" compiles "${fragments[@]}"
 while IFS= read -r block; do
-  test_that "${block#"$blocks/"} is client/examples/hello.cpp" diff client/examples/hello.cpp "$block"
-done < <(find "$blocks" -name '*.cpp' -exec grep -l 'int main' {} +)
+  test_that "${block#"$parts/"} is client/examples/hello.cpp" diff client/examples/hello.cpp "$block"
+done < <(find "$parts" -name '*.cpp' -exec grep -l 'int main' {} +)
 while IFS= read -r block; do
-  test_that "${block#"$blocks/"} runs" /usr/bin/python3 "$block"
-done < <(find "$blocks" -name '*.python')
+  test_that "${block#"$parts/"} runs" /usr/bin/python3 "$block"
+done < <(find "$parts" -name '*.python')
 [ $# = 0 ] || exit 0
 
-test_that 'a page shows client/examples/hello.cpp' grep -rq --include='*.cpp' 'int main' "$blocks"
+test_that 'a page shows client/examples/hello.cpp' grep -rq --include='*.cpp' 'int main' "$parts"
 
 # The reader notices each kind of mistake.
 notices() { # PATTERN LINE...: the lines of a page
   printf '%s\n' "${@:2}" >"$work/wrong.md"
-  ! paste_page wrong "$work/wrong.md" 1 >"$work/noticed" && grep -e "$1" "$work/noticed"
+  rm -rf "$work/wrong"
+  tests/support/manual.py split "$work/wrong.md" "$work/wrong"
+  ! paste_page wrong "$work/wrong"/* >"$work/noticed" && grep -e "$1" "$work/noticed"
 }
 mistake() { if notices "${@:2}" >/dev/null; then ok "$1 is seen"; else not_ok "$1 is seen" && cat "$work/noticed"; fi; } # NAME PATTERN LINE...
 start_afresh
@@ -148,6 +156,7 @@ test_that 'psql: the story' story
 test_that 'make demo' client/examples/demo.sh
 
 # The commands of CONTRIBUTING.md that run one test.
+commands=$(tests/support/manual.py rows one-test | awk -F '\t' '{ print $NF }')
 while IFS= read -r line; do
   test_that "one test: $line" ends_with 0 '^ok \|\.\.\. ok \|\[       OK \]\| passed' bash -c "${line/#build/$build}"
-done < <(sed -n '/^## Where a new test goes/,/^## Suites/s/^|.*| `\(.*\)` |$/\1/p' CONTRIBUTING.md)
+done <<<"$commands"

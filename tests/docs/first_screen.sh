@@ -12,23 +12,7 @@ tests/support/files.sh | grep '^client/' | tar --create --files-from=- | tar --e
 sql postgres 'CREATE ROLE reader LOGIN CREATEDB'
 
 as_here() { sed "s|~/pg_idempotency|$checkout|; s|/var/run/postgresql|$PGHOST|; s/8080/$port/"; }
-first_screen() { sed '/^## /,$d; /^<!-- /d' "client/$1/README.md"; } # PACKAGE
-
-# The one block of a page that has this text.
-block() { # PAGE TEXT
-  awk -v text="$2" '
-    /^```[a-z]+$/ { code = ""; next }
-    /^```$/ { if (index(code, text)) { printf "%s", code; found++ } next }
-    { code = code $0 "\n" }
-    END { exit found != 1 }' "$1" | as_here
-}
-# The one piece of code in the sentences of a page that has this text.
-in_sentence() { # PAGE TEXT
-  code_in_sentences "$1" | grep -F -e "$2" | awk '{ print } END { exit NR != 1 }' | as_here
-}
-code_in_sentences() { # PAGE...
-  awk '/^```/ { shown = !shown; next } !shown' "$@" | grep -oE '`[^`]+`' | tr -d '`' | sort -u
-}
+example() { tests/support/manual.py example "$1" | sed "${2:-}" | as_here; } # LABEL [SED-SCRIPT]
 
 # The reader's terminal. It keeps its variables from one call to the next.
 open_terminal() { # NAME
@@ -68,37 +52,24 @@ follow_console() { # FILE
   done 3< <(sed -n 's/^\$ //p' "$1")
   diff <(grep -v '^\$' "$1") <(shown_part <"$terminal/printed") || { cat "$terminal/service" && return 1; }
 }
-# The last code before a block names its file. If that paragraph says "Add", the file exists.
-follow() { # PACKAGE [SED-SCRIPT]: the script changes the page first. The service keeps running.
-  local kind mode file part=0
+# The service keeps running afterwards.
+follow() { # PACKAGE [SED-SCRIPT]: the script changes where the package comes from
+  local commands
   end_service
   sql postgres 'DROP DATABASE IF EXISTS '{shop,shop_development,shop_test}' WITH (FORCE)'
-  first_screen "$1" | sed "${2:-}" | as_here | awk -v folder="$terminal" '
-    /^```[a-z]+$/ {
-      count = split(paragraph, pieces, "`")
-      print substr($0, 4), (paragraph ~ /Add / ? "add" : "save"), pieces[count - 1]
-      file = folder "/block" ++blocks; next
-    }
-    /^```$/ { file = ""; next }
-    file { print >file; next }
-    NF { paragraph = (previous ? paragraph " " : "") $0 }
-    { previous = NF }' >"$terminal/blocks"
-  while read -r kind mode file <&4; do
-    part=$((part + 1))
-    case $kind:$mode in
-      sh:*) typed "$(cat "$terminal/block$part")" ;;
-      console:*) follow_console "$terminal/block$part" ;;
-      *:add) cat "$terminal/block$part" >>"$terminal/shop/$file" ;;
-      *:save) cp "$terminal/block$part" "$terminal/shop/$file" ;;
-    esac || return 1
-  done 4<"$terminal/blocks"
-  grep -qi '^Idempotent-Replay: true' "$terminal/printed"
+  if [ "$1" = ruby ]; then
+    example ruby-gem "${2:-}" >>"$terminal/shop/$(example ruby-gem-file)" || return 1
+  fi
+  commands=$(example "$1-install" "${2:-}") && typed "$commands" &&
+    example "$1-hello" >"$terminal/shop/$(example "$1-hello-file")" &&
+    example "$1-requests" >"$terminal/requests" && follow_console "$terminal/requests" &&
+    grep -qi '^Idempotent-Replay: true' "$terminal/printed"
 }
 
 # The application that the README of the gem begins with. It has only the gems that Debian has here.
 new_rails_application() {
   local command
-  command=$(in_sentence client/ruby/README.md 'rails new') &&
+  command=$(example rails-new) &&
     env --chdir="$terminal" bash -c "$command --minimal --skip-bundle --skip-git --skip-listen --quiet" &&
     printf "gem '%s', require: false\n" activerecord pg puma railties >"$terminal/shop/Gemfile" &&
     typed "export GEM_HOME=$terminal/gems"

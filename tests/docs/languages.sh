@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# Runs the functions of docs/languages.md: each language sends the same requests. Prints a line per response.
+# Runs the functions in client/examples/languages: each language sends the same requests. Prints a line per response.
 # Called by tests/run.sh. languages.sh FOLDER runs those of another release, whose pages are in FOLDER.
 . "$(dirname "$0")/../support/lib.sh"
 folder=${1:-.}
-page=$folder/docs/languages.md programs=$folder/tests/docs/languages
+programs=$folder/tests/docs/languages
 [ -e "$programs" ] || programs=$folder/tests/languages # their place before 1.3
 
 tests/support/packages.sh default-jdk-headless maven nodejs npm php-cli php-pgsql python3-flask python3-psycopg2 python3-sqlalchemy ruby-pg
@@ -21,9 +21,21 @@ migrations/migrate up "$database" >/dev/null
 sql "$database" "INSERT INTO principals VALUES ('$principal')" 'CREATE TABLE orders (sku text)' 'CREATE TABLE log (status integer)' \
   "CREATE FUNCTION conflict() RETURNS void LANGUAGE plpgsql AS 'BEGIN RAISE serialization_failure; END'"
 
-block() { # LANGUAGE: the function on the page
-  awk -v start="\`\`\`$1" '$0 == start { shown = 1; next } /^```$/ { shown = 0 } shown' "$page"
-}
+# A release has its functions in a page, where they lack their imports.
+block() { tests/support/manual.py block "$folder/docs/languages.md" "$1" 1; } # LANGUAGE
+sources=$work/src
+cp -r "$programs" "$sources"
+if [ "$folder" = . ]; then
+  cp client/examples/languages/* "$sources"
+else
+  block php >>"$sources/main.php"
+  block go >>"$sources/main.go"
+  block rust >>"$sources/main.rs"
+  { echo "require 'json'; require 'pg'" && block ruby && cat "$programs/main.rb"; } >"$sources/main.rb"
+  { echo 'import java.sql.*; import java.util.UUID; import javax.sql.DataSource; import org.postgresql.util.PSQLException; class KeyedRequest {' &&
+    block java && echo '}'; } >"$sources/KeyedRequest.java"
+fi
+
 responds() { # PATTERN COMMAND...: with a status, headers, a body and the number of attempts
   timeout 60 "${@:2}" >"$work/response" 2>&1 || true
   cat "$work/response"
@@ -101,29 +113,23 @@ psql --no-psqlrc --quiet "$database" \
   --command "BEGIN; SELECT idempotency_begin('$principal', '$running', 'a', sha256('')); SELECT pg_sleep(600)" >/dev/null 2>&1 &
 becomes 1 "$database" "SELECT count(*) FROM pg_stat_activity WHERE query LIKE '%pg_sleep(600)%' AND wait_event = 'PgSleep'"
 
-{ cat "$programs/main.php" && block php; } >"$work/main.php"
-language PHP php "$work/main.php" "${database// /;}"
+language PHP php "$sources/main.php" "${database// /;}"
 
-{ block ruby && cat "$programs/main.rb"; } >"$work/main.rb"
-language Ruby ruby -rjson -rpg "$work/main.rb" "$database"
+language Ruby ruby "$sources/main.rb" "$database"
 
-mkdir "$work/go"
-cp tests/docs/languages/go.* "$work/go"
-{ cat "$programs/main.go" && block go; } >"$work/go/main.go"
-(cd "$work/go" && go build -o main .)
-language Go "$work/go/main" "$database sslmode=disable"
+cp tests/docs/languages/go.* "$sources"
+(cd "$sources" && go build -o main .)
+language Go "$sources/main" "$database sslmode=disable"
 
 mkdir "$work/java"
 test_that 'Java: the driver' mvn --batch-mode org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy \
   -Dartifact=org.postgresql:postgresql:42.7.15 -DoutputDirectory="$work/java"
-{ echo 'import java.sql.*; import java.util.UUID; import javax.sql.DataSource; import org.postgresql.util.PSQLException; class KeyedRequest {' &&
-  block java && echo '}'; } >"$work/java/KeyedRequest.java"
-javac -d "$work/java" -cp "$work/java/*" "$work/java/KeyedRequest.java" "$programs/Main.java"
+javac -d "$work/java" -cp "$work/java/*" "$sources"/*.java
 language Java java -cp "$work/java:$work/java/*" Main "jdbc:postgresql://127.0.0.1:$port/postgres?user=postgres"
 
 mkdir -p "$work/rust/src"
 cp tests/docs/languages/Cargo.toml "$work/rust"
-{ cat "$programs/main.rs" && block rust; } >"$work/rust/src/main.rs"
+cp "$sources"/*.rs "$work/rust/src"
 (cd "$work/rust" && cargo build --quiet)
 language Rust "${CARGO_TARGET_DIR:-$work/rust/target}/debug/main" "$database"
 
@@ -135,7 +141,7 @@ keys=(01890A5D-AC96-7B7C-8F89-37C3D0A6C001 '"order 7"' order-7)
 charge_keys() { # COMMAND...
   local key
   for key in "${keys[@]}"; do
-    sql "$database" "$(grep -o 'SELECT idempotency_key([^`]*' "$page") FROM (VALUES ('$principal'::uuid, '$key')) AS request (principal, key)"
+    sql "$database" "$(tests/support/manual.py example languages-charge-key) FROM (VALUES ('$principal'::uuid, '$key')) AS request (principal, key)"
   done | diff - <("$@" "${keys[@]}")
 }
 test_that 'Python: the key for a payment provider' charge_keys \

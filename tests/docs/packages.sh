@@ -6,7 +6,6 @@
 
 start_server
 . tests/docs/first_screen.sh
-guide=docs/packages.md node=client/node/README.md python=client/python/README.md rails=client/ruby/README.md
 uuid4=6f1d2c3b-4a59-4e68-9b7a-0c1d2e3f4a5b uuid7=01890a5d-ac96-7b7c-8f89-37c3d0a6c001
 
 # Sends an order twice. Each response is its status, with "true" behind it for a replay.
@@ -19,11 +18,11 @@ responses_are() { # EXPECTED KEY [PATH [TOKEN]]
   done)
   [ "$actual" = "$1 " ] || { echo "expected: $1, actual: $actual" && cat "$terminal/service" && return 1; }
 }
-run_sentence() { # PAGE TEXT DATABASE-OR-CONNINFO
+run_example() { # LABEL DATABASE-OR-CONNINFO
   local statement
-  statement=$(in_sentence "$1" "$2") && sql "$3" "$statement"
+  statement=$(example "$1") && sql "$2" "$statement"
 }
-key_of() { first_screen "$1" | grep -oP 'Idempotency-Key: \K[\w-]+' | sed -n 1p; } # PACKAGE
+key_of() { example "$1-requests" | grep -oP 'Idempotency-Key: \K[\w-]+' | sed -n 1p; } # PACKAGE
 
 first_screen_works() { # PACKAGE DATABASE
   test_that "$1: the first screen ends with a replay" follow "$1"
@@ -31,7 +30,7 @@ first_screen_works() { # PACKAGE DATABASE
   test_that "$1: a stranger gets no replay" responses_are '401 401' "$(key_of "$1")" /orders wrong
   test_that "$1: it accepts a random UUID too" responses_are '201 201true' "$uuid4"
 }
-shows() { block "$1" "$(head -n 1 "$2")"$'\n'"$(sed -n 2p "$2")" | diff - <(as_here <"$2"); } # PAGE FILE
+shows() { example "$1" | diff - <(as_here <"$2"); } # LABEL FILE
 
 # Breaks an installation in two ways. The command has to report the one, and repair the other.
 checks_installation() { # DATABASE COMMAND
@@ -46,13 +45,13 @@ checks_installation() { # DATABASE COMMAND
 
 rolls_out_one_route() {
   {
-    block "$guide" 'exclude: false' &&
+    example packages-one-route &&
       sed "s|^  routes: .*|  routes,|; s|'/orders'|['/orders', '/returns']|" "$terminal/shop/hello.mjs"
   } >"$terminal/shop/gradual.mjs" && end_service && start_service 'node gradual.mjs' &&
     responses_are '201 201true' "${uuid7/c001/c002}" && responses_are '201 201' "${uuid7/c001/c003}" /returns
 }
 forgets_keys() {
-  responses_are '201 201true' "$uuid7" && run_sentence "$guide" TRUNCATE 'dbname=shop user=reader' &&
+  responses_are '201 201true' "$uuid7" && run_example packages-forget-keys 'dbname=shop user=reader' &&
     responses_are '201 201true' "$uuid7"
 }
 runs_without_package() {
@@ -60,32 +59,32 @@ runs_without_package() {
     start_service 'node plain.mjs' && responses_are '201 201' "$uuid7"
 }
 is_taken_out() { # DATABASE ROLE
-  run_sentence "$guide" 'DROP SCHEMA' "dbname=$1 user=$2" &&
+  run_example packages-drop-schema "dbname=$1 user=$2" &&
     is '' "$1" "SELECT proname FROM pg_proc WHERE proname ~ 'idempotency'" \
       "SELECT relname FROM pg_class WHERE relname ~ 'idempotency|principals'" \
       "SELECT extname FROM pg_extension WHERE extname = 'pg_idempotency'"
 }
 installs_into_other_schema() {
-  typed "createdb other; PGDATABASE=other npx pg-idempotency install $(in_sentence "$node" --schema)" &&
+  typed "createdb other; PGDATABASE=other npx pg-idempotency install $(example node-schema-option)" &&
     is 0 other 'SELECT count(*) FROM "NAME".idempotency_keys'
 }
 installs_from_code() {
   typed "createdb from_code; PGDATABASE=from_code node --input-type=module --eval \"
     import pg from 'pg'; import { install } from 'pg-idempotency';
-    const pool = new pg.Pool({ allowExitOnIdle: true }); $(in_sentence "$node" 'await install(')\"" &&
+    const pool = new pg.Pool({ allowExitOnIdle: true }); $(example node-install-call)\"" &&
     is 0 from_code 'SELECT count(*) FROM idempotency.idempotency_keys'
 }
 
 open_terminal node
-test_that 'node: the README shows hello.mjs' shows "$node" client/examples/hello.mjs
+test_that 'node: the README shows hello.mjs' shows node-hello client/examples/hello.mjs
 first_screen_works node shop
 test_that 'node: --schema chooses another schema' installs_into_other_schema
 test_that 'node: install() does the same as the command' installs_from_code
-test_that 'node: the command checks an installation' checks_installation shop "$(in_sentence "$guide" npx)"
+test_that 'node: the command checks an installation' checks_installation shop "$(example node-check)"
 test_that 'a test can forget the keys' forgets_keys
 test_that 'a rollout can begin with one route' rolls_out_one_route
-test_that 'SQL-only: the cleanup runs' run_sentence "$guide" CALL 'dbname=shop user=reader'
-test_that 'SQL-only: the owner can use the keys' is '1.5|t' 'dbname=shop user=reader' "$(block "$guide" has_table_privilege)"
+test_that 'SQL-only: the cleanup runs' run_example packages-cleanup 'dbname=shop user=reader'
+test_that 'SQL-only: the owner can use the keys' is '1.5|t' 'dbname=shop user=reader' "$(example packages-privileges)"
 test_that 'SQL-only: the installation can be taken out' is_taken_out shop reader
 test_that 'the service runs without it, and ignores the key' runs_without_package
 end_service
@@ -95,24 +94,24 @@ sql postgres 'CREATE EXTENSION pg_cron' 'CREATE ROLE app LOGIN'
 test_that 'a superuser gets the extension' typed '(PGUSER=postgres PGDATABASE=postgres npx pg-idempotency install)'
 test_that 'extension: it is there' is idempotency postgres "SELECT extnamespace::regnamespace FROM pg_extension WHERE extname ~ 'idem'"
 test_that 'a function without its schema is seen' refuses 42883 postgres "SELECT idempotency_configure('key_format', 'text')"
-test_that 'extension: a role without privileges is seen' refuses 42501 user=app "$(block "$guide" has_table_privilege)"
-test_that 'extension: the grant runs' run_sentence "$guide" GRANT postgres
-test_that 'extension: that role can use the keys' is '1.5|t' user=app "$(block "$guide" has_table_privilege)"
+test_that 'extension: a role without privileges is seen' refuses 42501 user=app "$(example packages-privileges)"
+test_that 'extension: the grant runs' run_example packages-grant postgres
+test_that 'extension: that role can use the keys' is '1.5|t' user=app "$(example packages-privileges)"
 # All other statements in sentences, so that a new one is run too. Those that undo something follow.
 while IFS= read -r statement; do
   test_that "extension: $statement" sql postgres "$statement"
-done < <(code_in_sentences "$guide" "$node" "$python" "$rails" |
+done < <(tests/support/manual.py sentences docs/packages.md client/*/README.md | sort -u |
   grep -E '^(SELECT .*\(|CALL |TRUNCATE |ALTER [A-Z]+ [a-z])' | grep -vE 'unschedule|NULL')
 test_that 'extension: the cleanup is scheduled' is 1 postgres 'SELECT count(*) FROM cron.job'
-test_that 'extension: its job can be ended' run_sentence "$guide" unschedule postgres
-test_that 'extension: a setting can be reset' run_sentence "$guide" NULL postgres
+test_that 'extension: its job can be ended' run_example packages-unschedule postgres
+test_that 'extension: a setting can be reset' run_example packages-reset-setting postgres
 test_that 'extension: the installation can be taken out' is_taken_out postgres postgres
 test_that 'extension: no job and no setting is left' is '' postgres 'SELECT jobname FROM cron.job' 'SELECT * FROM pg_db_role_setting'
 
 # Python. FastAPI and Django are those of Debian, and the package is the one that pip has installed.
 
 fastapi_replays() {
-  block "$python" 'FastAPI()' >"$terminal/shop/api.py" && sql shop 'TRUNCATE orders' && end_service &&
+  example fastapi-hello >"$terminal/shop/api.py" && sql shop 'TRUNCATE orders' && end_service &&
     start_service "/usr/bin/python3 -m uvicorn --port $port api:app" &&
     responses_are '201 201true' "$uuid7" && is 1 shop 'SELECT count(*) FROM orders'
 }
@@ -122,27 +121,27 @@ new_django_project() {
     {
       echo "DATABASES = {'default': {'ENGINE': 'django.db.backends.postgresql', 'NAME': 'shop_django'}}"
       echo "INSTALLED_APPS += ['shop']"
-      block "$python" INSTALLED_APPS
+      example django-settings
     } >>"$terminal/shop/shop/settings.py" &&
-    typed "$django manage.py makemigrations shop && $django $(in_sentence "$python" 'manage.py migrate')" &&
+    typed "$django manage.py makemigrations shop && $django $(example django-migrate)" &&
     end_service && start_service "$django manage.py runserver --noreload $port"
 }
 django_ignores_anonymous_key() { responses_are '201 201' "$uuid7" && grep 'in an anonymous request' "$terminal/service"; }
 django_tests_pass() {
-  block "$guide" '(TestCase)' >"$terminal/shop/shop/tests.py" &&
+  example django-test >"$terminal/shop/shop/tests.py" &&
     ends_with 0 '^Ran 4 tests' typed "$django manage.py test --pattern '*tests.py'"
 }
 django_finds_principal() {
-  in_sentence "$python" 'IDEMPOTENCY_PRINCIPAL =' >>"$terminal/shop/shop/settings.py" && restart_service &&
+  example django-principal >>"$terminal/shop/shop/settings.py" && restart_service &&
     responses_are '201 201true' "$uuid7"
 }
 observer_gets_events() {
-  block "$python" observers >>"$terminal/shop/shop/settings.py" && typed 'export PYTHONUNBUFFERED=1' &&
+  example python-observer >>"$terminal/shop/shop/settings.py" && typed 'export PYTHONUNBUFFERED=1' &&
     restart_service && responses_are '201true 201true' "$uuid7" && grep 'replayed.*POST /orders' "$terminal/service"
 }
 
 open_terminal python
-test_that 'python: the README shows hello.py' shows "$python" client/examples/hello.py
+test_that 'python: the README shows hello.py' shows python-hello client/examples/hello.py
 first_screen_works python shop
 test_that 'python: install() checks an installation' checks_installation shop "python -c \"$(sed '/^app = /,$d' client/examples/hello.py)\""
 django=/usr/bin/python3
@@ -155,14 +154,14 @@ test_that 'Django: the key of an anonymous request has no effect, and the log sa
 test_that 'Django: the test of the guide passes, and hooks run as it says' django_tests_pass
 test_that 'Django: IDEMPOTENCY_PRINCIPAL protects a view that authenticates' django_finds_principal
 test_that 'Django: an observer gets the events' observer_gets_events
-test_that 'Django: migrate checks an installation' checks_installation shop_django "$django $(in_sentence "$guide" manage.py)"
+test_that 'Django: migrate checks an installation' checks_installation shop_django "$django $(example django-check)"
 end_service
 
 # Rails.
 
 rails_tests_pass() {
-  echo "Rails.application.configure { $(in_sentence "$guide" verify_foreign_keys) if Rails::VERSION::MAJOR >= 7 }" >>"$terminal/shop/config/environments/test.rb"
-  block "$guide" IntegrationTest >"$terminal/shop/test/retry_test.rb" && cp tests/docs/rails_shop_test.rb "$terminal/shop/test" &&
+  echo "Rails.application.configure { $(example rails-fixtures) if Rails::VERSION::MAJOR >= 7 }" >>"$terminal/shop/config/environments/test.rb"
+  example rails-test >"$terminal/shop/test/retry_test.rb" && cp tests/docs/rails_shop_test.rb "$terminal/shop/test" &&
     ends_with 0 '^4 runs, .* 0 failures, 0 errors' typed '(PARALLEL_WORKERS=1 bin/rails test)'
 }
 # Warden is not here, so a middleware takes its place.
@@ -171,7 +170,7 @@ middleware_replays() {
     {
       echo 'Rails.application.configure do'
       echo "config.middleware.use(Rack::Config) { |env| env['warden'] = Struct.new(:user).new(Order.new(id: 7)) }"
-      block "$rails" 'use PgIdempotency, principal'
+      example rails-middleware
       echo end
     } >"$terminal/shop/config/initializers/keys.rb" && restart_service && responses_are '201 201true' "$uuid7"
 }
@@ -181,5 +180,5 @@ test_that 'ruby: a new application' new_rails_application
 first_screen_works ruby shop_development
 test_that 'Rails: the test of the guide passes, and keys and hooks do what it says' rails_tests_pass
 test_that 'Rails: the middleware protects the user of Devise' middleware_replays
-test_that 'Rails: the command checks an installation' checks_installation shop_development "$(in_sentence "$guide" 'rails runner')"
+test_that 'Rails: the command checks an installation' checks_installation shop_development "$(example rails-check)"
 end_service

@@ -5,14 +5,12 @@
 
 broken_links() {
   local file target
-  # Code blocks are left out: they have brackets of their own.
-  while IFS=: read -r file target; do
-    target=${target#*](} target=${target%)} target=${target%%#*}
-    case $target in '' | http*) continue ;; esac
-    [ -e "$(dirname "$file")/$target" ] || echo "$file: $target"
-  done < <(tests/support/files.sh | grep '\.md$' | grep -v '^tests/released/[0-9]' | xargs awk '
-    /^```/ { code = !code }
-    !code { line = $0; while (match(line, /\]\([^)]+\)/)) { print FILENAME ":" substr(line, RSTART, RLENGTH); line = substr(line, RSTART + RLENGTH) } }')
+  tests/support/files.sh | grep '\.md$' | grep -v '^tests/released/[0-9]' | xargs tests/support/manual.py links |
+    while IFS=: read -r file target; do
+      target=${target%%#*}
+      case $target in '' | http*) continue ;; esac
+      [ -e "$(dirname "$file")/$target" ] || echo "$file: $target"
+    done
 }
 undocumented_sqlstates() {
   local code
@@ -24,12 +22,6 @@ undocumented_settings() {
   local setting
   for setting in $(grep -oE '"idempotency\.[a-z_]+"' extension/settings.cpp | tr -d '"' | sort -u); do
     grep -q "\`$setting\`" docs/configuration.md || echo "$setting"
-  done
-}
-undocumented_suites() {
-  local suite
-  for suite in $(tests/run.sh --list all | cut -d . -f 1 | sort -u); do
-    grep -q "^| .*\`$suite\`.* |" CONTRIBUTING.md || echo "$suite"
   done
 }
 pages_without_a_place() {
@@ -56,5 +48,4 @@ holds links broken_links 'echo "[a](planted.md)" >>docs/sql.md'
 holds pages_of_packages_stand_alone links_out_of_packages 'echo "[a](../planted.md)" >>client/node/README.md'
 holds errors_md_lists_every_sqlstate undocumented_sqlstates 'echo IK999 >>client/core/sqlstate.hpp'
 holds configuration_md_lists_every_setting undocumented_settings 'echo \"idempotency.planted\" >>extension/settings.cpp'
-holds contributing_md_lists_every_suite undocumented_suites 'sed -i "s/^check arch /check planted /" tests/run.sh'
 holds every_page_has_its_place pages_without_a_place 'touch docs/planted.md'

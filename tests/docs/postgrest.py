@@ -1,13 +1,15 @@
 #!/usr/bin/python3
-"""Runs the recipe for PostgREST in docs/recipes.md behind a stand-in, with the roles of PostgREST
-and the default privileges of Supabase. Prints a line per test. Called by tests/run.sh."""
+"""Runs client/examples/recipes/postgrest.sql behind a stand-in, with the roles of PostgREST
+and the default privileges of Supabase. Prints a line per test. Called by tests/run.sh.
+
+With the argument "released", it tests the switch from the recipe in tests/released/1.2 instead.
+"""
 
 import concurrent.futures
 import contextlib
 import json
 import os
 import pathlib
-import re
 import subprocess
 import sys
 import tempfile
@@ -22,6 +24,16 @@ import psycopg
 from postgrest_stand_in import Response, request
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
+sys.path.append(str(ROOT / "tests/support"))
+import manual
+
+RECIPE = (ROOT / "client/examples/recipes/postgrest.sql").read_text()
+INSTALL = manual.example("postgrest-install")
+# The role owner is not a superuser, as on a managed server.
+INSTALLATIONS = {
+    "SQL-only": ("owner", INSTALL),
+    "extension": ("postgres", INSTALL.replace("portable", "up")),
+}
 ROLES = """
     CREATE ROLE anon NOINHERIT;
     CREATE ROLE authenticated;
@@ -58,11 +70,6 @@ OPERATIONS = """
     CREATE FUNCTION order_twice() RETURNS json LANGUAGE sql AS $$
       SELECT create_order('A', 1);
       SELECT create_order('A', 1) $$"""
-
-
-def blocks(language: str, page: str = "docs/recipes.md") -> list[str]:
-    section = (ROOT / page).read_text().split("\n## Add the header to PostgREST\n")[1]
-    return re.findall(rf"^```{language}\n(.*?)^```$", section.split("\n## ")[0], re.M | re.S)
 
 
 def sql(statement: str, user: str | None = None) -> list[tuple[Any, ...]]:
@@ -308,8 +315,8 @@ def follow_the_hint(recipe: str) -> None:
 def install(owner: str, command: str) -> None:
     new_database(owner, command)
     if "--schema" not in command:
-        follow_the_hint(blocks("sql")[0])
-    for block in *blocks("sql"), OPERATIONS:
+        follow_the_hint(RECIPE)
+    for block in RECIPE, manual.example("postgrest-operation"), OPERATIONS:
         sql(block)
 
 
@@ -319,13 +326,13 @@ def switch_from_the_recipe_of_1_3(owner: str, command: str) -> None:
     user, call = User(), """create_order('{"sku": "A", "quantity": 1}'::json)"""
     sql("GRANT idempotency_app TO authenticated", user="postgres")
     sql(f"INSERT INTO principals VALUES ('{user.claims['sub']}')")
-    for block in blocks("sql", "tests/released/1.2/docs/recipes.md"):
-        sql(block)
+    for number in 4, 5:
+        sql(manual.block("tests/released/1.2/docs/recipes.md", "sql", number))
     first = user.call(call)
     assert first.status == 200 and user.call(call).is_replay, first
 
-    follow_the_hint(blocks("sql")[0])
-    sql(blocks("sql")[0])
+    follow_the_hint(RECIPE)
+    sql(RECIPE)
     sql(
         """
         CREATE OR REPLACE FUNCTION create_order(json) RETURNS json LANGUAGE sql
@@ -341,7 +348,7 @@ def switch_from_the_recipe_of_1_3(owner: str, command: str) -> None:
 def the_recipe_needs_an_installation() -> None:
     new_database("owner", "true")
     with contextlib.suppress(psycopg.errors.NoDataFound):
-        sql(blocks("sql")[0])
+        sql(RECIPE)
     assert sql("SELECT to_regnamespace('keyed')") == [(None,)]
 
 
@@ -355,24 +362,29 @@ def passes(place: str, function: Callable[..., None], *arguments: str) -> bool:
     return True
 
 
+def in_public(command: str) -> str:
+    return command.replace(" --schema idempotency", "")
+
+
 def run_tests() -> list[bool]:
-    (shown,) = blocks("sh")
-    # The role owner is not a superuser, as on a managed server.
-    installations = {
-        "SQL-only": ("owner", shown),
-        "extension": ("postgres", shown.replace("portable", "up")),
-    }
     results = [passes("empty database", the_recipe_needs_an_installation)]
-    for kind, (owner, own_schema) in installations.items():
-        public = own_schema.replace(" --schema idempotency", "")
-        for place, command in (kind, own_schema), (f"{kind} in public", public):
+    for kind, (owner, own_schema) in INSTALLATIONS.items():
+        for place, command in (kind, own_schema), (f"{kind} in public", in_public(own_schema)):
             results.append(passes(place, install, owner, command))
             results += [passes(place, function) for function in TESTS]
-        results.append(passes(kind, switch_from_the_recipe_of_1_3, owner, public))
     return results
 
 
+def run_switches() -> list[bool]:
+    return [
+        passes(kind, switch_from_the_recipe_of_1_3, owner, in_public(command))
+        for kind, (owner, command) in INSTALLATIONS.items()
+    ]
+
+
 def main() -> None:
+    if sys.argv[1:] not in ([], ["released"]):
+        sys.exit("usage: postgrest.py [released]")
     os.chdir(ROOT)
     with tempfile.TemporaryDirectory() as folder:
         os.chmod(folder, 0o755)
@@ -383,7 +395,7 @@ def main() -> None:
                 PGHOST=cluster, PGPORT="5432", PGUSER="postgres", PGDATABASE="postgres"
             )
             sql(ROLES)
-            sys.exit(not all(run_tests()))
+            sys.exit(not all(run_switches() if sys.argv[1:] else run_tests()))
         finally:
             subprocess.run([program, "stop", cluster], check=True)
 

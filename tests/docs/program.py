@@ -1,4 +1,4 @@
-"""Runs a program that a page shows. Used by tests/docs/recipes.py."""
+"""Runs the program of a recipe. Used by tests/docs/recipes.py."""
 import json
 import os
 import pathlib

@@ -116,14 +116,11 @@ paste_sentence() { # NAME CODE
 }
 
 # Prints a line per part. A subshell, so that a page cannot use the variables of another one.
-paste_page() ( # NAME PAGE FIRST-LINE
-  local part name code parts first_statement='' service=''
-  parts=$(mktemp -d -p "$work")
-  awk -v folder="$parts" -f tests/docs/parts.awk "$2"
+paste_page() ( # NAME PART...: the files that manual.py split has written
+  local part name code first_statement='' service=''
   cd "$checkout"
-  for part in "$parts"/*; do
-    name=${part##*/} name=$((10#${name%%[._]*}))
-    [ "$name" -ge "$3" ] || continue
+  for part in "${@:2}"; do
+    name=${part##*/} name=$((10#${name%%_*}))
     IFS= read -r code <"$part" || true
     name="$1, line $name: $code"
     case $part in

@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""Runs the programs of docs/recipes.md against a real server, Redis and an MCP client, and kills them at the worst moments. Prints a line per recipe.
+"""Runs the programs in client/examples/recipes against a real server, Redis and an MCP client, and kills them at the worst moments. Prints a line per recipe.
 Called by tests/run.sh. recipes.py FOLDER runs those of another release, whose pages are in FOLDER."""
 import concurrent.futures
 import datetime
@@ -22,11 +22,10 @@ import psycopg
 from program import Program
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
-PAGE = ROOT.joinpath(*sys.argv[1:], "docs/recipes.md").read_text()
+sys.path.append(str(ROOT / "tests/support"))
+import manual
+
 IS_1_0 = sys.argv[-1].endswith("/1.0")  # its programs keep what they could do then
-BLOCKS = {title: re.findall(r"^```(\w+)\n(.*?)^```$", text, re.M | re.S) for title, text in re.findall(r"^## (.*?)$(.*?)(?=^## |\Z)", PAGE, re.M | re.S)}
-if not sys.argv[1:]:
-    del BLOCKS["Add the header to PostgREST"]  # postgrest.py runs today's recipe
 # The pages of 1.0 and 1.2 do not show their tables.
 SCHEMA = """
     CREATE TABLE orders (id serial PRIMARY KEY, sku text, quantity integer, payments integer NOT NULL DEFAULT 0);
@@ -34,8 +33,45 @@ SCHEMA = """
     CREATE TABLE outbox (id serial PRIMARY KEY, topic text, message jsonb);"""
 
 
+def released_recipes(folder):
+    """The blocks below each heading. Those above the first recipe have the title "Recipes"."""
+    recipes = {}
+    for part in manual.parts(f"{folder}/docs/recipes.md"):
+        if part.kind == "heading":
+            blocks = recipes[part.text.lstrip("# ")] = []
+        elif part.kind != "sentence":
+            blocks.append((part.kind, part.text))
+    return recipes
+
+
+def current_recipes():
+    """The files and the labelled SQL of each recipe, under its title in the released pages. postgrest.py runs the recipe for PostgREST."""
+    def file(name):
+        return "python" if name.endswith(".py") else "js", (ROOT / "client/examples/recipes" / name).read_text()
+
+    def sql(label):
+        return "sql", manual.example(label)
+
+    return {
+        "Recipes": [sql("recipes-tables")],
+        "Charge a card once": [file("charge_card.mjs")],
+        "Receive webhooks": [file("webhooks.py")],
+        "Consume a queue": [file("queue_consumer.py")],
+        "Accept many items at once": [file("bulk_orders.py")],
+        "Keep writes while offline": [file("offline_writes.mjs"), sql("recipes-offline-ttl")],
+        "Give an AI agent a tool": [file("agent_tool.mjs")],
+        "Sell to AI agents": [sql("recipes-checkout-keys"), file("agent_checkout.py")],
+        "Write an outbox": [file("outbox.mjs")],
+        "See if it happened": [sql("recipes-did-it-happen")],
+    }
+
+
+BLOCKS = released_recipes(sys.argv[1]) if sys.argv[1:] else current_recipes()
+(_, SETUP), = BLOCKS.pop("Recipes")
+
+
 def start(folder, title, **environment):
-    """The program below a title of the page."""
+    """The program of a recipe."""
     (language, text), = (block for block in BLOCKS[title] if block[0] != "sql")
     return Program(folder, language, text, **environment)
 
@@ -216,7 +252,7 @@ def consume_a_queue(folder, db):
         program.start()
         assert program.process.wait() == 1 and queue.xinfo_groups("orders")[0]["pending"] == 1
         handler = {}
-        exec(BLOCKS["Consume a queue"][0][1].split("\n# First")[0], handler)
+        exec(BLOCKS["Consume a queue"][0][1].split("\nposition = ")[0], handler)
         for message in (None, ""):
             try:
                 handler["handle"](message, {"id": 1013})
@@ -484,24 +520,27 @@ def install(folder):
     else:
         subprocess.run(["npx", "pg-idempotency", "install"], cwd=folder, stdout=subprocess.DEVNULL, check=True)
     with psycopg.connect(autocommit=True) as db:
-        db.execute(SCHEMA if sys.argv[1:] else re.search("`(ALTER DATABASE .*?)`", PAGE)[1])
+        db.execute(SCHEMA if sys.argv[1:] else manual.example("recipes-search-path"))
 
 
 def main():
     os.chdir(ROOT)
     failed = False
     with tempfile.TemporaryDirectory() as name:
-        folder = pathlib.Path(name)
-        folder.chmod(0o755)
+        os.chmod(name, 0o755)
+        folder = pathlib.Path(name, "shop")
+        folder.mkdir()
         subprocess.run(["tests/support/cluster.sh", "start", folder / "c"], stdout=subprocess.DEVNULL, check=True)
         try:
             os.environ.update(PGHOST=str(folder / "c"), PGPORT="5432", PGUSER="postgres", PGDATABASE="shop", PYTHONPATH=str(ROOT / "client/python"), PYTHONDONTWRITEBYTECODE="1")
             subprocess.run(["psql", "--quiet", "--dbname", "postgres", "--command", "CREATE DATABASE shop"], check=True)
             package = subprocess.run(["npm", "pack", "--silent", "--pack-destination", name, "./client/node"], stdout=subprocess.PIPE, text=True, check=True).stdout.strip()
-            subprocess.run(["npm", "install", "--silent", "--no-audit", "--no-fund", "--prefix", name, folder / package, "pg", "express", "zod", "@modelcontextprotocol/sdk"], check=True)
+            modules = subprocess.check_output(["tests/support/node_modules.sh", os.environ.get("BUILD", "build")], text=True).strip()
+            os.symlink(modules, f"{name}/node_modules")
+            subprocess.run(["npm", "install", "--silent", "--no-audit", "--no-fund", "--legacy-peer-deps", "--prefix", folder, f"{name}/{package}"], check=True)
             install(folder)
             with psycopg.connect(autocommit=True) as db:
-                db.execute(re.search(r"^```sql\n(.*?)^```$", PAGE, re.M | re.S)[1])
+                db.execute(SETUP)
                 for title, recipe in {title: globals()[title.lower().replace(" ", "_")] for title in BLOCKS}.items():
                     try:
                         recipe(folder, db)

@@ -15,15 +15,10 @@ port=$(python3 -c 'import socket; s = socket.socket(); s.bind(("127.0.0.1", 0));
 cp -r "$folder/client/examples" "$work/examples"
 sed -i "s/8080/$port/; s/shop'/shop_py'/" "$work/examples"/hello.{cpp,mjs,py}
 
-# The blocks 1.sh, 2.sql, ... in the order of the pages.
+# The blocks, in a numbered folder for each page.
 mapfile -t pages < <(find "$folder"/README.md "$folder"/docs/*.md "$folder"/client/*/README.md ! -name recipes.md)
 blocks=$work/blocks
-mkdir "$blocks"
-awk -v work="$blocks" '
-  FNR == 1 { n++ } # the last block of a page does not belong to the first one of the next
-  /^```[a-z]+$/ { n++; sub(/python/, "py"); file = work "/" n "." substr($0, 4); printf "" > file; next }
-  /^```$/ { if (file) close(file); file = ""; next }
-  file { print > file }' "${pages[@]}"
+for number in "${!pages[@]}"; do tests/support/manual.py split "${pages[number]}" "$blocks/$number"; done
 
 run_command() { # LINE
   case $1 in
@@ -71,13 +66,12 @@ sql_runs() { # SQL-FILE
 }
 prepare_operators_database() {
   psql --no-psqlrc --quiet --dbname postgres --command 'CREATE EXTENSION IF NOT EXISTS pg_cron' && migrations/migrate up dbname=postgres &&
-    migrations/migrate up dbname=postgres migrations/partitioned
+    migrations/migrate up dbname=postgres migrations/partitioned && sql postgres 'CREATE TABLE orders (sku text)'
 }
 test_that 'SQL: the database for operators' prepare_operators_database
 for block in $(find "$blocks" -name '*.sql' | sort -V); do
-  text=$blocks/$(($(basename "$block" .sql) + 1)).text
-  if [ -e "$text" ]; then
-    test_that "SQL: $(head -n 1 "$block")" sql_prints "$block" "$text"
+  if [ -e "$block.out" ]; then
+    test_that "SQL: $(head -n 1 "$block")" sql_prints "$block" "$block.out"
   elif grep -q -e '-- returns ' "$block"; then
     test_that "SQL: $(head -n 1 "$block")" sql_returns "$block"
   else
@@ -101,14 +95,14 @@ for database in shop_py shop_js shop_rb; do
 done
 sed -i 's/shop_py/shop_js/' "$work/examples/hello.mjs"
 export PYTHONPATH=$work/site PYTHONDONTWRITEBYTECODE=1
-sed 's/shop/shop_py/' "$(grep -l 'FastAPI()' "$blocks"/*.py)" >"$work/readme.py"
-console=$(grep -lF ./hello "$blocks"/*.console)
+sed 's/shop/shop_py/' "$(grep -l 'FastAPI()' "$blocks"/*/*.python)" >"$work/readme.py"
+console=$(grep -lF ./hello "$blocks"/*/*.console)
 test_that 'hello.cpp: a retry gets the first response' hello "$console" "$work/hello"
 test_that 'hello.py: a retry gets the first response' hello "$console" /usr/bin/python3 "$work/examples/hello.py"
 test_that 'FastAPI: a retry gets the first response' hello "$console" /usr/bin/python3 -m uvicorn --app-dir "$work" --port "$port" readme:app
-test_that 'hello.mjs: a retry gets the first response' hello "$(grep -lF hello.mjs "$blocks"/*.console)" node "$work/examples/hello.mjs"
+test_that 'hello.mjs: a retry gets the first response' hello "$(grep -lF hello.mjs "$blocks"/*/*.console)" node "$work/examples/hello.mjs"
 if [ -e "$folder/client/ruby" ]; then # version 1.0 has no page for Ruby
-  cp "$(grep -l '^run ' "$blocks"/*.ruby)" "$work/config.ru"
+  cp "$(grep -l '^run ' "$blocks"/*/*.ruby)" "$work/config.ru"
   test_that 'Rails: a retry gets the first response' hello "$console" \
     env RUBYLIB=client/ruby/lib DATABASE_URL=postgresql:///shop_rb puma --bind "tcp://127.0.0.1:$port" "$work/config.ru"
   test_that 'the one in Ruby made an order' is 1 shop_rb 'SELECT count(*) FROM orders'
@@ -142,14 +136,14 @@ check("tests/vectors/fingerprint.json", canonical_or_none)
 PYTHON
   python3 "$work/example.py"
 }
-for block in $(grep -LE 'def check|FastAPI|Flask' "$blocks"/*.py | sort -V); do
+for block in $(grep -LE 'def check|FastAPI|Flask' "$blocks"/*/*.python | sort -V); do
   test_that "Python: $(head -n 1 "$block")" /usr/bin/python3 "$block"
 done
-for block in $(grep -l 'def check' "$blocks"/*.py | sort -V); do
+for block in $(grep -l 'def check' "$blocks"/*/*.python | sort -V); do
   test_that "Python: $(head -n 1 "$block")" reads_the_vectors "$block"
 done
 # The headers take the time, so the blocks are compiled one by one only to name the one that fails.
-mapfile -t fragments < <(grep -L 'int main' "$blocks"/*.cpp | sort -V)
+mapfile -t fragments < <(grep -L 'int main' "$blocks"/*/*.cpp | sort -V)
 check=compiles
 if compiles "${fragments[@]}" >"$work/log" 2>&1; then check=true; fi
 for block in "${fragments[@]}"; do

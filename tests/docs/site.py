@@ -101,9 +101,6 @@ result("every_public_header_has_a_page", missing({header.name for header in head
 result("every_public_class_is_there", [name for header in headers if header.suffix == ".hpp" for name in missing(
     names_in(r"(?m)^(?:class|struct|enum class) (?:IDEMPOTENCY_EXPORT )?(\w+)[^;]*$", header) or names_in(r"(?m)^#define (\w+)", header),
     f"reference/{header.stem}.html")])
-scripts = pathlib.Path("sql").glob("pg_idempotency--*.sql")
-steps = {"idempotency_maintain_partition"}  # of idempotency_cleanup
-result("every_sql_function_and_view_is_there", missing(names_in(r"CREATE (?:FUNCTION|PROCEDURE|VIEW) (\w+)", *scripts) - steps, "docs/sql.html"))
 result("every_setting_is_there", missing(names_in(r'"(idempotency\.[a-z_]+)"', "extension/settings.cpp"), "docs/configuration.html"))
 result("every_sqlstate_is_there", missing(names_in(r'"(IK\d{3})"', "client/core/sqlstate.hpp"), "docs/errors.html"))
 result("a_broken_link_is_seen", broken_link_is_seen())

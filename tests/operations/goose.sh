@@ -13,8 +13,7 @@ PATH=$work/bin:$PATH
 start_server
 # This role cannot create the extension, as on a managed server.
 sql postgres 'CREATE ROLE owner LOGIN CREATEROLE'
-shown=$(awk '/^```/ { if (block ~ /goose Up/) printf "%s", block; block = ""; next }
-  { block = block $0 "\n" }' docs/operating.md)
+shown=$(tests/support/manual.py example goose-migration)
 
 new_project() { # OWNER
   export PGUSER=postgres

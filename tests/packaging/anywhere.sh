@@ -54,12 +54,12 @@ CMAKE
 
 test_that 'Node: npm install with the URL' node_service node_url "$url"
 test_that 'Node: the package' node_service node_package "$work/$(npm pack --silent --pack-destination "$work" ./client/node)"
-test_that 'Python: pip install with the URL' python_service python_url "$url$(in_sentence client/python/README.md subdirectory)"
+test_that 'Python: pip install with the URL' python_service python_url "$url$(example python-git-suffix)"
 git clone --quiet . "$work/source" # pip builds in the folder
 test_that 'Python: the wheel is built' /usr/bin/python3 -m pip wheel --quiet --no-deps --no-build-isolation --wheel-dir "$work" "$work/source/client/python"
 test_that 'Python: the wheel' python_service python_wheel "$(find "$work" -maxdepth 1 -name '*.whl')"
 test_that 'Ruby: the gem is built' env --chdir=client/ruby gem build pg_idempotency.gemspec --output "$work/built.gem"
 test_that 'Ruby: the gem' rails_service ruby_gem "'>= 1'" "$work/built.gem"
-test_that 'Ruby: a Gemfile with the URL' rails_service ruby_url "git: '${url#git+}', $(in_sentence client/ruby/README.md glob:)"
+test_that 'Ruby: a Gemfile with the URL' rails_service ruby_url "git: '${url#git+}', $(example ruby-git-glob)"
 end_service
 test_that 'C++: FetchContent' cpp_service

@@ -20,42 +20,44 @@ echo 'dev ALL=(ALL) NOPASSWD: ALL' >"$machine/etc/sudoers.d/dev"
 git clone --quiet . "$home/pg_idempotency"
 [ ! -e /root/.npmrc ] || cp /root/.npmrc "$home/.npmrc"
 
-# The commands of a page in their order, except for make test, which tests this project. An indented line continues a command.
-# All SQL goes through one psql at the end.
-commands_of() { # PAGE
-  awk '
-    function flush() { if (command != "" && command != "make test") printf "%s%c", command, 0; command = "" }
-    /^```(sh|console|sql)$/ { kind = substr($0, 4); next }
-    /^```$/ { flush(); kind = ""; next }
-    kind == "sql" { sql = sql $0 "\n" }
-    kind !~ /sh|console/ { next }
-    /^ / { command = command "\n" $0; next }
-    { flush() }
-    kind == "sh" { sub(/ +#.*/, ""); command = $0 }
-    kind == "console" && sub(/^\$ /, "") { command = $0 }
-    END { if (sql) printf "psql --no-psqlrc --set ON_ERROR_STOP=1 shop <<\"SQL\"\n%sSQL%c", sql, 0 }' "$1"
+# The commands of these examples, except for make test, which tests this project. An indented line continues a command.
+# In an example that begins with a prompt, the other lines are output.
+commands_of() { # LABEL...
+  local label
+  for label in "$@"; do
+    tests/support/manual.py example "$label" | awk '
+      function flush() { if (command != "" && command != "make test") printf "%s%c", command, 0; command = "" }
+      NR == 1 { has_prompts = /^\$ / }
+      /^ / { command = command "\n" $0; next }
+      { flush() }
+      !has_prompts { sub(/ +#.*/, ""); command = $0 }
+      has_prompts && sub(/^\$ /, "") { command = $0 }
+      END { flush() }'
+  done
 }
-section() { awk -v heading="## $2" '/^## / { shown = $0 == heading } shown' "$1"; } # PAGE HEADING
-first_screen() { sed '/^## /,$d' "$1"; }                                            # PAGE
-typed() { printf '%s\0' "$@"; }                                                     # COMMAND...
+psql_with() { # LABEL...
+  local label
+  echo 'psql --no-psqlrc --set ON_ERROR_STOP=1 shop <<"SQL"'
+  for label in "$@"; do tests/support/manual.py example "$label"; done
+  typed SQL
+}
+typed() { printf '%s\0' "$@"; } # COMMAND...
 {
-  commands_of <(first_screen README.md)
-  commands_of <(section docs/operating.md Install)
+  commands_of readme-demo install-from-source install-server
   typed 'dropdb --if-exists shop'
-  commands_of <(section docs/stage.md 'A new service')
-  commands_of <(section README.md 'A request and its replay')
-  commands_of docs/getting-started.md
+  commands_of stage-install stage-compile stage-requests readme-requests make-a-key
+  psql_with accept-any-uuid
   typed replays 'kill $!; wait' 'dropdb --force shop && createdb shop'
-  commands_of <(section README.md 'In SQL')
+  psql_with readme-sql readme-sql-error
 
   typed 'dropdb --force shop' 'sudo apt-get install -y nodejs npm' \
     'mkdir ~/express && cd ~/express && cp ~/pg_idempotency/client/examples/hello.mjs .'
-  commands_of <(first_screen client/node/README.md)
+  commands_of node-install node-requests
   typed replays 'kill $!; wait'
 
   typed 'dropdb --force shop' 'sudo apt-get install -y python3-venv' \
     'mkdir ~/flask && cd ~/flask && cp ~/pg_idempotency/client/examples/hello.py .'
-  commands_of <(first_screen client/python/README.md)
+  commands_of python-install python-requests
   typed replays 'kill $!; wait'
   typed "pip install django 'psycopg[binary]'" 'cp ~/pg_idempotency/tests/packaging/django_project.py .' \
     'python django_project.py runserver --noreload 8080 &' replays

@@ -86,10 +86,8 @@ PGDATABASE=extension node --test --test-reporter=tap "$work/node/options.mjs" ||
 
 # Version 1.3 added the protocol, drivers for C++, and installers and rules for the packages.
 added=$PWD/tests/released/1.3
-block() { # PAGE LANGUAGE NUMBER
-  awk -v start="\`\`\`$2" -v wanted="$3" '/^```/ { shown = $0 == start && ++seen == wanted; next } shown' "$added/docs/$1"
-}
-follows_the_protocol() { # DATABASE
+block() { tests/support/manual.py block "$added/docs/$1" "$2" "$3"; } # PAGE LANGUAGE NUMBER
+follows_the_protocol() {                                              # DATABASE
   block protocol.md sql 1 | psql --no-psqlrc --quiet --dbname "$1" 2>&1 | sed 's/[[:space:]]*$//' | diff <(block protocol.md text 1) - &&
     is public "$1" "$(block protocol.md sql 2)" && sql "$1" "$(block protocol.md sql 3)"
 }

@@ -1,4 +1,4 @@
-#!/usr/bin/env python3
+#!/usr/bin/python3
 """Reads the pages of the manual, so that no test depends on their wording or their layout.
 
 A label is unique in the whole manual, so an example can move to another page. It stands on the line
@@ -19,6 +19,8 @@ Tests in Python import this module. The others run one of these commands:
     manual.py rows LABEL                   the rows of a table, with tabs between the cells
     manual.py refusals                     the ids of all refusals
     manual.py block PAGE LANGUAGE NUMBER   a block of a released page, which has no labels
+    manual.py links PAGE...                each link, as PAGE:TARGET
+    manual.py sentences PAGE...            each piece of code in a sentence
     manual.py split PAGE FOLDER            writes each part of the page to a file
 """
 from __future__ import annotations
@@ -85,6 +87,14 @@ def refusals() -> set[str]:
     return {name for page in pages() for name in re.findall(REFUSAL, _read(page))}
 
 
+def links(page: str | Path) -> list[str]:
+    return re.findall(r"\]\(([^)\s]+)\)", prose(page))
+
+
+def sentences(page: str | Path) -> list[str]:
+    return [part.text for part in parts(page) if part.kind == "sentence"]
+
+
 def blocks(page: str | Path, language: str) -> list[str]:
     return [part.text for part in _blocks_in(_read(page)) if part.kind == language]
 
@@ -102,6 +112,7 @@ def split(page: str | Path, folder: Path) -> None:
 
     A text block right below another block is its output, and goes to 0042_007.sql.out.
     """
+    folder.mkdir(parents=True, exist_ok=True)
     name = ""
     for order, part in enumerate(parts(page)):
         is_output = part.kind == "text" and part.follows_block
@@ -152,6 +163,10 @@ def _run(command: str = "", *arguments: str) -> str:
         return "\n".join(sorted(refusals()))
     if call == ("block", 3):
         return block(arguments[0], arguments[1], int(arguments[2]))
+    if command == "links":
+        return "\n".join(f"{page}:{target}" for page in arguments for target in links(page))
+    if command == "sentences":
+        return "\n".join(code for page in arguments for code in sentences(page))
     if call == ("split", 2):
         split(arguments[0], Path(arguments[1]))
         return ""

@@ -1,19 +1,15 @@
-// Sends requests by the function in docs/languages.md, on one connection. Called by tests/docs/languages.sh, which says what the arguments are.
+// Sends requests by the function in client/examples/languages, on one connection. Called by tests/docs/languages.sh, which says what the arguments are.
 package main
 
 import (
 	"context"
 	"encoding/hex"
-	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 

@@ -1,5 +1,7 @@
 <?php
-// Sends requests by the function in docs/languages.md, on one connection. Called by tests/docs/languages.sh, which says what the arguments are.
+// Sends requests by the function in client/examples/languages, on one connection. Called by tests/docs/languages.sh, which says what the arguments are.
+require __DIR__ . '/keyed_request.php';
+
 $connect = function () use ($argv): PDO {
     static $db;
     try {

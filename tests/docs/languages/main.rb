@@ -1,4 +1,6 @@
-# Sends requests by the function in docs/languages.md, on one connection. Called by tests/docs/languages.sh, which says what the arguments are.
+# Sends requests by the function in client/examples/languages, on one connection. Called by tests/docs/languages.sh, which says what the arguments are.
+require_relative 'keyed_request'
+
 conninfo, *requests = ARGV
 connection = PG.connect(conninfo)
 requests.each_slice(4) do |key, statement, status, path|

@@ -1,5 +1,8 @@
-// Sends requests by the function in docs/languages.md, on one connection. Called by tests/docs/languages.sh, which says what the arguments are.
-use deadpool_postgres::{Client, Config, Pool, PoolConfig, Transaction};
+// Sends requests by the function in client/examples/languages, on one connection. Called by tests/docs/languages.sh, which says what the arguments are.
+mod keyed_request;
+
+use deadpool_postgres::{Config, PoolConfig};
+use keyed_request::*;
 use tokio_postgres::NoTls;
 
 #[tokio::main]

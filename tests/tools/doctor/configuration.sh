@@ -105,11 +105,12 @@ test_that a_trigger_that_runs_afterwards_is_no_fault is_ok triggers
 sql postgres 'DROP FUNCTION nothing CASCADE'
 
 # The commands of the manual, as people copy them.
-sql postgres "$(sed -n '/^CREATE ROLE monitor/,/^```/{/^```/!p}' docs/operating.md)"
+statements=$(tests/support/manual.py example monitoring-role)
+sql postgres "$statements"
 role=monitor
 test_that the_role_of_the_manual_sees_everything ends_with 0 '^ok: ' diagnose --skip cleanup_job
 unset role
-command=$(sed -n "s/^\$ idempotency-doctor/\$doctor/p" docs/errors.md)
+command=$(tests/support/manual.py example doctor-command | sed -n "s/^\$ idempotency-doctor/\$doctor/p")
 test_that the_command_of_the_manual_works ends_with 0 '^ok: 0 critical, 0 warning, 0 unknown, 18 ok' bash -euc "doctor=$doctor; ${command/dbname=shop/dbname=postgres}"
 sql postgres 'DROP OWNED BY monitor' 'DROP ROLE monitor'
 

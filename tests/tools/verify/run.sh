@@ -9,5 +9,5 @@ new_database portable
 migrations/migrate portable dbname=portable --schema idempotency >/dev/null
 sql postgres 'CREATE ROLE service LOGIN IN ROLE idempotency_app'
 
-VERIFY=$build/idempotency-verify PYTHONPATH=client/python PYTHONDONTWRITEBYTECODE=1 \
+VERIFY=$build/idempotency-verify PYTHONPATH=client/python:tests/support PYTHONDONTWRITEBYTECODE=1 \
   /usr/bin/python3 -m pytest --verbose -p no:cacheprovider tests/tools/verify "$@" || failed=1

@@ -1,18 +1,17 @@
 """idempotency-verify, between a client and the service of service.py."""
 import hashlib
 import json
-import pathlib
 import re
 import shlex
 import signal
 import socket
 import subprocess
 
+import manual
 import pytest
 import requests
 from tool import FLAG, TOOL, Proxy, sql, verdicts_of
 
-MANUAL = (pathlib.Path(__file__).parents[3] / "docs/verify.md").read_text()
 OUR_OBJECTS = """SELECT (SELECT count(*) FROM pg_namespace WHERE nspname = 'idempotency_verify')
   + (SELECT count(*) FROM pg_trigger WHERE tgname LIKE 'idempotency\\_verify%')"""
 
@@ -222,7 +221,8 @@ def test_wrong_arguments_get_the_usage(arguments):
 
 
 def test_manual_shows_a_real_report(app):
-    command, report = re.search(r"```console\n\$ idempotency-verify (.*?)\n.*?\^C\n(.*?)```", MANUAL, re.DOTALL).groups()
+    shown = manual.example("verify-report")
+    command, report = re.match(r"\$ idempotency-verify (.*?)\n.*?\^C\n(.*)", shown, re.DOTALL).groups()
     ours = {"dbname=shop_test": "", "8001": "0", "http://127.0.0.1:8000": app.url}
     proxy = Proxy([ours.get(word, word) for word in shlex.split(command)])
     for path in "/guest/sign-up", "/audited", "/orders", "/orders", "/orders/7/lines", "/search", "/checkout":

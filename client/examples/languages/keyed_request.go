@@ -1,0 +1,106 @@
+// Idempotency-Key for Go with pgx. Copy this file. docs/languages.md says how to call it.
+package main
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
+)
+
+type Request struct {
+	User, Key, Action, Method, Path string
+	Body                            []byte
+}
+
+type Response struct {
+	Status  int
+	Headers map[string]any // each value is a string, or a slice of strings
+	Body    []byte
+}
+
+type Handler func(pgx.Tx) (Response, error)
+
+var conflicts = map[string]bool{"40001": true, "40P01": true, "55P03": true}
+
+// KeyedRequest runs a request so that it takes effect once.
+func KeyedRequest(ctx context.Context, pool *pgxpool.Pool, r Request, handler Handler) (response Response, err error) {
+	for attempt := 1; ; attempt++ {
+		isLost := false
+		err = pool.AcquireFunc(ctx, func(connection *pgxpool.Conn) error {
+			response, err = attemptRequest(ctx, connection, r, handler)
+			isLost = connection.Conn().IsClosed()
+			return err
+		})
+		var failure *pgconn.PgError
+		isConflict := errors.As(err, &failure) && conflicts[failure.Code]
+		if err == nil || attempt == 4 || !(isConflict || isLost) {
+			return response, err
+		}
+		time.Sleep(time.Duration(attempt) * 10 * time.Millisecond)
+	}
+}
+
+func attemptRequest(ctx context.Context, connection *pgxpool.Conn, r Request, handler Handler) (response Response, err error) {
+	var fingerprint, next string
+	err = connection.QueryRow(ctx, `SELECT encode(coalesce(sha256(f || convert_to(substring($2, '[?](.+)'), 'UTF8')), f), 'hex')
+		FROM idempotency_fingerprint($1, split_part($2, '?', 1), coalesce($3::bytea, '')) AS f`, r.Method, r.Path, r.Body).Scan(&fingerprint)
+	if err != nil {
+		return response, err
+	}
+	tx, err := connection.Begin(ctx)
+	if err != nil {
+		return response, err
+	}
+	defer tx.Rollback(ctx) // does nothing after Commit
+
+	var claim []byte
+	open := func(create bool) error {
+		request := map[string]any{"user": r.User, "key": r.Key, "action": r.Action, "fingerprint": fingerprint, "create_principal": create}
+		return tx.QueryRow(ctx, "SELECT next, coalesce(status, 0), headers, body, claim FROM idempotency_open($1)", request).
+			Scan(&next, &response.Status, &response.Headers, &response.Body, &claim)
+	}
+	if err = open(true); err == nil && next == "commit_and_again" {
+		if _, err = tx.Exec(ctx, "COMMIT AND CHAIN"); err == nil {
+			err = open(false)
+		}
+	}
+	if err != nil || next != "run" {
+		return response, err
+	}
+
+	if _, err = tx.Exec(ctx, "SAVEPOINT idempotency_handler"); err != nil {
+		return response, err
+	}
+	if response, err = handler(tx); err != nil {
+		return response, err
+	}
+	undone := response.Status >= 400
+	if undone {
+		if _, err = tx.Exec(ctx, "ROLLBACK TO idempotency_handler"); err != nil {
+			return response, err
+		}
+	}
+	var added Response
+	facts := map[string]any{"status": response.Status, "headers": response.Headers, "undone": undone}
+	err = tx.QueryRow(ctx, "SELECT next, headers, body FROM idempotency_close($1, $2, $3)", claim, facts, response.Body).
+		Scan(&next, &added.Headers, &added.Body)
+	if err != nil || next != "commit" {
+		return response, err
+	}
+	headers := map[string]any{}
+	for _, source := range []map[string]any{response.Headers, added.Headers} {
+		for name, value := range source {
+			headers[http.CanonicalHeaderKey(name)] = value
+		}
+	}
+	response.Headers = headers
+	if added.Body != nil {
+		response.Body = added.Body
+	}
+	return response, tx.Commit(ctx)
+}

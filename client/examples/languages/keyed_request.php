@@ -1,0 +1,73 @@
+<?php
+// Idempotency-Key for PHP with PDO. Copy this file. docs/languages.md says how to call it.
+
+/** Runs a request so that it takes effect once. It returns [status, headers, body], as $handler($db) does. */
+function keyed_request(callable $connect, array $request, callable $handler): array
+{
+    for ($attempt = 1; ; $attempt++) {
+        $db = $connect();
+        try {
+            return attempt_request($db, $request, $handler);
+        } catch (Exception $error) {
+            if ($attempt === 4 || !is_temporary($error)) {
+                throw $error;
+            }
+        } finally {
+            try {
+                $db->inTransaction() && $db->rollBack();
+            } catch (PDOException) {
+                // The connection is lost.
+            }
+        }
+        usleep(10_000 * $attempt);
+    }
+}
+
+function attempt_request(PDO $db, array $r, callable $handler): array
+{
+    $row = function (string $sql, array $values) use ($db): object {
+        $statement = $db->prepare($sql);
+        $statement->execute($values);
+        return $statement->fetchObject();
+    };
+    $fingerprint = $row("SELECT encode(coalesce(sha256(f || convert_to(substring(:path, '[?](.+)'), 'UTF8')), f), 'hex') AS hex
+        FROM idempotency_fingerprint(:method, split_part(:path, '?', 1), decode(:body, 'hex')) AS f",
+        ['method' => $r['method'], 'path' => $r['path'], 'body' => bin2hex($r['body'])])->hex;
+    $request = ['user' => $r['user'], 'key' => $r['key'], 'action' => $r['action'], 'fingerprint' => $fingerprint];
+    $open = fn (bool $create) => $row("SELECT next, status, headers, encode(body, 'hex') AS body, claim FROM idempotency_open(?)",
+        [json_encode($request + ['create_principal' => $create], JSON_INVALID_UTF8_SUBSTITUTE)]);
+
+    $db->beginTransaction();
+    $opened = $open(true);
+    if ($opened->next === 'commit_and_again') {
+        $db->exec('COMMIT AND CHAIN');
+        $opened = $open(false);
+    }
+    if ($opened->next !== 'run') {
+        return [$opened->status, json_decode($opened->headers, true), hex2bin($opened->body ?? '')];
+    }
+
+    $db->exec('SAVEPOINT idempotency_handler');
+    [$status, $headers, $body] = $handler($db);
+    $undone = $status >= 400;
+    if ($undone) {
+        $db->exec('ROLLBACK TO idempotency_handler');
+    }
+    $response = json_encode(['status' => $status, 'headers' => (object) $headers, 'undone' => $undone], JSON_THROW_ON_ERROR);
+    $closed = $row("SELECT next, headers, encode(body, 'hex') AS body FROM idempotency_close(?, ?, decode(?, 'hex'))",
+        [$opened->claim, $response, bin2hex($body)]);
+    if ($closed->next !== 'commit') {
+        return [$status, $headers, $body];
+    }
+    $db->commit();
+    $added = json_decode($closed->headers, true);
+    return [$status, array_diff_ukey($headers, $added, 'strcasecmp') + $added, $closed->body === null ? $body : hex2bin($closed->body)];
+}
+
+function is_temporary(?Throwable $error): bool
+{
+    if ($error instanceof PDOException && isset($error->errorInfo[0])) {
+        return preg_match('/^(40001|40P01|55P03|08|57P|HY000)/', $error->errorInfo[0]); // HY000 is a lost connection
+    }
+    return $error !== null && is_temporary($error->getPrevious());
+}

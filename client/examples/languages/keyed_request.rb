@@ -1,0 +1,56 @@
+# Idempotency-Key for Ruby with pg. Copy this file. docs/languages.md says how to call it.
+require 'json'
+require 'pg'
+
+# Runs a request so that it takes effect once. It returns a status, headers and a body, as the block does. The block gets the connection.
+def keyed_request(connection, **request, &handler)
+  1.step do |attempt|
+    return attempt_request(connection, **request, &handler)
+  rescue StandardError => e
+    raise if attempt == 4 || !(conflict?(e) || connection.status == PG::CONNECTION_BAD)
+
+    sleep 0.01 * attempt
+  ensure
+    connection.reset if connection.status == PG::CONNECTION_BAD
+    connection.exec('ROLLBACK') unless connection.transaction_status == PG::PQTRANS_IDLE
+  end
+end
+
+def attempt_request(connection, user:, key:, action:, method:, path:, body:)
+  row = ->(sql, *values) { connection.exec_params(sql, values).tuple(0) }
+  fingerprint = row.call(<<~SQL, method, path, { value: body, format: 1 })['hex']
+    SELECT encode(coalesce(sha256(f || convert_to(substring($2, '[?](.+)'), 'UTF8')), f), 'hex') AS hex
+    FROM idempotency_fingerprint($1, split_part($2, '?', 1), $3::bytea) AS f
+  SQL
+  request = { user: user, key: key.b.encode('UTF-8', undef: :replace), action: action, fingerprint: fingerprint }
+  open = ->(create_principal) { row.call('SELECT * FROM idempotency_open($1)', JSON.generate({ **request, create_principal: create_principal })) }
+
+  connection.exec('BEGIN')
+  opened = open.call(true)
+  if opened['next'] == 'commit_and_again'
+    connection.exec('COMMIT AND CHAIN')
+    opened = open.call(false)
+  end
+  return [opened['status'].to_i, JSON.parse(opened['headers']), connection.unescape_bytea(opened['body'] || '')] if opened['next'] != 'run'
+
+  connection.exec('SAVEPOINT idempotency_handler')
+  status, headers, content = yield connection
+  undone = status >= 400
+  connection.exec('ROLLBACK TO idempotency_handler') if undone
+  response = JSON.generate({ status: status, headers: headers, undone: undone })
+  closed = row.call('SELECT * FROM idempotency_close($1, $2, $3)', opened['claim'], response, { value: content, format: 1 })
+  return [status, headers, content] if closed['next'] != 'commit'
+
+  connection.exec('COMMIT')
+  added = JSON.parse(closed['headers'])
+  kept = headers.reject { |name, _| added.keys.any? { |other| other.casecmp?(name) } }
+  [status, kept.merge(added), closed['body'] ? connection.unescape_bytea(closed['body']) : content]
+end
+
+def conflict?(error)
+  case error
+  when nil then false
+  when PG::TRSerializationFailure, PG::TRDeadlockDetected, PG::LockNotAvailable then true
+  else conflict?(error.cause)
+  end
+end

@@ -1,0 +1,30 @@
+// An MCP server. Its tool creates one order, no matter how often the model calls it in one run.
+import { McpServer } from '@modelcontextprotocol/sdk/server/mcp.js';
+import { StdioServerTransport } from '@modelcontextprotocol/sdk/server/stdio.js';
+import pg from 'pg';
+import { idempotency } from 'pg-idempotency';
+import { z } from 'zod';
+
+const { pool, idempotentTool } = idempotency(new pg.Pool({ database: 'shop' }), {
+  principal: () => 'agents',
+  run: () => process.env.AGENT_RUN,
+  transactionWithoutKey: false,
+});
+const server = new McpServer({ name: 'shop', version: '1.0.0' });
+const registerTool = idempotentTool(server);
+
+const inputSchema = { sku: z.string(), quantity: z.number().int() };
+registerTool(
+  'create_order',
+  { description: 'Orders a product.', inputSchema },
+  async ({ sku, quantity }) => {
+    const {
+      rows: [order],
+    } = await pool.query(
+      'INSERT INTO orders (sku, quantity) VALUES ($1, $2) RETURNING id, sku, quantity',
+      [sku, quantity],
+    );
+    return { content: [{ type: 'text', text: JSON.stringify(order) }] };
+  },
+);
+await server.connect(new StdioServerTransport());

@@ -1,0 +1,56 @@
+// POST /payments charges a card once.
+import express from 'express';
+import pg from 'pg';
+import { idempotency } from 'pg-idempotency';
+
+const { pool, inSteps } = idempotency(new pg.Pool({ database: 'shop' }), {
+  principal: (req) => req.user.id,
+  transactionWithoutKey: false,
+});
+
+/**
+ * Returns the decision of the bank. Everything else is an error, so the next retry asks again.
+ * @type {(id: string, amount: number) => Promise<{ id: number | null }>}
+ */
+async function charge(id, amount) {
+  const headers = { 'Content-Type': 'application/json', 'Idempotency-Key': id };
+  const response = await fetch(`${process.env.PROVIDER}/charges`, {
+    method: 'POST',
+    headers,
+    body: JSON.stringify({ amount }),
+    signal: AbortSignal.timeout(30_000),
+  });
+  if (response.status === 402) return { id: null }; // declined
+  if (!response.ok) throw new Error(`the bank responded with ${response.status}`);
+  return response.json();
+}
+
+const authenticate = (req, res, next) => {
+  req.user = { id: 42 }; // look up the user of the access token here
+  next();
+};
+const app = express().use(express.json(), authenticate);
+app.post(
+  '/payments',
+  inSteps(async (req, res) => {
+    const { step, key } = req.idempotency;
+    const id = key('payment');
+    const {
+      rows: [payment],
+    } = await step('reserve', () =>
+      pool.query(
+        `INSERT INTO payments (id, amount) VALUES ($1, $2)
+         ON CONFLICT (id) DO UPDATE SET id = excluded.id RETURNING charge`,
+        [id, req.body.amount],
+      ),
+    );
+    // A late retry may come when the server and the bank have forgotten their keys.
+    const decision = payment.charge ? { id: payment.charge } : await charge(id, req.body.amount);
+    await step('finish', () =>
+      pool.query('UPDATE payments SET charge = $2 WHERE id = $1', [id, decision.id]),
+    );
+    if (decision.id) res.status(201).json(decision);
+    else res.status(422).json({ code: 'card_declined' });
+  }),
+);
+app.listen(8080, '127.0.0.1');

@@ -1,0 +1,68 @@
+// Sends the writes of a page in their order, if need be days later.
+// The page gets an event "response" for each.
+const prefix = 'write ';
+const patience = 29 * 86_400_000; // a day less than the server keeps a key
+const timeOf = (key) => parseInt(key.replace('-', '').slice(0, 12), 16);
+const waiting = () =>
+  Object.keys(localStorage)
+    .filter((name) => name.startsWith(prefix))
+    .sort();
+
+/**
+ * Call this once, when the user acts. The key begins with the time, so the writes stay in order.
+ * @type {(path: string, body: unknown) => void}
+ */
+export function write(path, body) {
+  const last = waiting().pop()?.slice(prefix.length) ?? '0';
+  const time = Math.max(Date.now(), timeOf(last) + 1)
+    .toString(16)
+    .padStart(12, '0');
+  const key = `${time.slice(0, 8)}-${time.slice(8)}-7${crypto.randomUUID().slice(15)}`;
+  localStorage.setItem(prefix + key, JSON.stringify({ path, body }));
+  send();
+}
+
+async function attempt(key, { path, body }) {
+  if (Date.now() - timeOf(key) > patience) return { status: null };
+  try {
+    const headers = { 'Content-Type': 'application/json', 'Idempotency-Key': key };
+    // A redirect to a page for the login is not a response to the write.
+    const response = await fetch(path, {
+      method: 'POST',
+      headers,
+      body: JSON.stringify(body),
+      redirect: 'error',
+      signal: AbortSignal.timeout(30_000),
+    });
+    const { status } = response;
+    const text = await response.text();
+    const isTemporary =
+      [401, 408, 429].includes(status) ||
+      status >= 500 ||
+      (status === 409 && text.includes('"request_in_progress"'));
+    return isTemporary ? null : { status, text };
+  } catch {
+    return null; // there was no response
+  }
+}
+
+let isSending = false;
+
+/** Call this when the page is loaded. */
+export async function send() {
+  if (isSending) return;
+  isSending = true;
+  for (let name, pause = 1000; (name = waiting()[0]);) {
+    const request = JSON.parse(localStorage.getItem(name));
+    const response = await attempt(name.slice(prefix.length), request);
+    if (response) {
+      dispatchEvent(new CustomEvent('response', { detail: { ...request, ...response } }));
+      localStorage.removeItem(name);
+      pause = 1000;
+    } else {
+      await new Promise((resolve) => setTimeout(resolve, pause));
+      pause = Math.min(2 * pause, 60_000);
+    }
+  }
+  isSending = false;
+}

@@ -1,0 +1,51 @@
+// POST /orders creates an order and a message about it.
+import express from 'express';
+import pg from 'pg';
+import { idempotency } from 'pg-idempotency';
+
+const { pool, idempotent } = idempotency(new pg.Pool({ database: 'shop' }), {
+  principal: (req) => req.user.id,
+  keyRequired: true,
+  transactionWithoutKey: false,
+});
+
+const api = express.Router();
+api.post('/orders', async (req, res) => {
+  const {
+    rows: [order],
+  } = await pool.query(
+    'INSERT INTO orders (sku, quantity) VALUES ($1, $2) RETURNING id, sku, quantity',
+    [req.body.sku, req.body.quantity],
+  );
+  await pool.query('INSERT INTO outbox (topic, message) VALUES ($1, $2)', ['order.created', order]);
+  if (order.quantity > 100) res.status(409).json({ code: 'out_of_stock' });
+  else res.status(201).json(order);
+});
+const authenticate = (req, res, next) => {
+  req.user = { id: 42 }; // look up your own users here
+  next();
+};
+express().use(express.json(), authenticate, idempotent(api)).listen(8080, '127.0.0.1');
+
+/**
+ * Sends the messages in their order. A second relay waits for the first one. If a relay stops in
+ * between, a message goes out again, with the same id.
+ * @param {(row: { id: number, topic: string, message: unknown }) => unknown} send
+ */
+export async function relay(send) {
+  const client = await pool.connect();
+  try {
+    await client.query('BEGIN');
+    const { rows } = await client.query(
+      `DELETE FROM outbox USING (SELECT id FROM outbox ORDER BY id LIMIT 100 FOR UPDATE) AS next
+       WHERE outbox.id = next.id RETURNING outbox.*`,
+    );
+    for (const message of rows.sort((a, b) => a.id - b.id)) await send(message);
+    await client.query('COMMIT');
+  } catch (error) {
+    await client.query('ROLLBACK');
+    throw error;
+  } finally {
+    client.release();
+  }
+}
