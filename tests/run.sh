@@ -27,7 +27,8 @@ test     unit                     300  ${BUILD:-build}/tests/unit_tests
 test     unit.messages            300  tests/unit/messages.sh
 test     specification             60  tests/conformance/specification.sh
 server   released                1800  tests/released/run.sh
-packages node                    1200  tests/conformance/run.sh node
+packages node.nest                900  tests/conformance/apps/run.sh nest
+packages node.payments            600  tests/conformance/run.sh payments steps 50
 server   histories              $((900 + 30 * ${HISTORIES_SECONDS:-0}))  tests/histories/run.sh
 tools    cron                     300  tests/operations/cron.sh
 tools    examples                 900  tests/docs/examples.sh
@@ -36,7 +37,6 @@ packages node.package            1800  npm test --prefix client/node
 packages python.package          1800  /usr/bin/python3 -m pytest --verbose client/python/tests
 tools    doctor                  1200  tests/tools/doctor/run.sh
 cpp      portable_http            600  tests/conformance/run.sh portable
-packages python                   900  tests/conformance/run.sh python
 server   upgrade                  600  tests/operations/upgrade/run.sh
 server   upgrade.dependents       300  tests/operations/upgrade/dependents.sh
 server   upgrade.guests           600  tests/operations/upgrade/guests.sh
@@ -45,22 +45,21 @@ cpp      libpqxx                  900  tests/libpqxx/run.sh
 cpp      cost                     900  tests/bench/cost.py
 packages across                   600  tests/conformance/across/run.sh
 packages node.random              600  client/node/test/random/run.sh
-packages node.protocol            900  tests/conformance/apps/express/protocol.sh express
-packages node.koa                 900  tests/conformance/apps/express/protocol.sh koa
-packages node.fastify             900  tests/conformance/apps/express/protocol.sh fastify
-packages node.hono                900  tests/conformance/apps/express/protocol.sh hono
+packages node.protocol            900  tests/conformance/apps/run.sh express
+packages node.koa                 900  tests/conformance/apps/run.sh koa
+packages node.fastify             900  tests/conformance/apps/run.sh fastify
+packages node.hono                900  tests/conformance/apps/run.sh hono
 server   released.node            300  client/node/test/run.sh old_database.mjs
-packages python.protocol          600  tests/conformance/apps/flask/protocol.sh fastapi
-packages python.django            900  tests/conformance/apps/flask/protocol.sh django
-packages python.flask             900  tests/conformance/apps/flask/protocol.sh flask
-packages rails.protocol           600  tests/conformance/apps/rails/protocol.sh
+packages python.protocol          600  tests/conformance/apps/run.sh fastapi
+packages python.django            900  tests/conformance/apps/run.sh django
+packages python.flask             900  tests/conformance/apps/run.sh flask
+packages rails.protocol           600  tests/conformance/apps/run.sh rails
 packages client                   300  tests/docs/client.mjs
 tools    recipes                  600  tests/docs/recipes.py
 tools    recipes.postgrest        300  tests/docs/postgrest.py
 server   released.postgrest       300  tests/docs/postgrest.py released
 server   migrations               600  tests/operations/migrations.sh
 cpp      install                 1800  tests/packaging/install.sh
-packages rails                    600  tests/conformance/run.sh rails
 tools    verify                   600  tests/tools/verify/run.sh
 tools    fingerprint              300  tests/tools/fingerprint.sh
 packages rails.package            600  ruby client/ruby/test/all.rb
@@ -96,7 +95,7 @@ all      released_languages       900  tests/docs/languages.sh tests/released/1.
 all      released_languages.1_2   900  tests/docs/languages.sh tests/released/1.2
 all      released_languages.1_3   900  tests/docs/languages.sh tests/released/1.3
 all      payments                 600  tests/conformance/run.sh payments
-all      next                     900  tests/conformance/run.sh next
+all      next                     900  tests/conformance/apps/run.sh next
 all      prisma                   600  tests/conformance/prisma.sh
 all      schema_tools             600  tests/conformance/schema_tools.sh
 all      schema_tools.goose       900  tests/operations/goose.sh
@@ -114,20 +113,21 @@ all      more_stage.sanitizers   1800  tests/conformance/stage/run.sh sanitizers
 all      more_libpqxx.portable   1800  tests/libpqxx/run.sh portable
 all      more_libpqxx.address    1800  tests/libpqxx/run.sh address,undefined
 all      more_libpqxx.thread     1800  tests/libpqxx/run.sh thread
-all      more_node.protocol      1800  env INSTALLATION=portable tests/conformance/apps/express/protocol.sh
+all      more_node.protocol      1800  env INSTALLATION=portable tests/conformance/apps/run.sh express,express_4,fastify,hono,hono_middleware,koa,nest
 all      more_node.orms          1800  env RANDOM_HANDLERS=3000 client/node/test/random/run.sh all
 all      more_node.apps           900  client/node/test/apps/run.sh
-all      more_python             1800  env INSTALLATION=portable tests/conformance/apps/flask/protocol.sh
-all      more_rails               600  tests/conformance/apps/rails/protocol.sh portable
-all      monitoring.node_sentry   900  env MONITORING=sentry tests/conformance/apps/express/protocol.sh express
-all      monitoring.node_opentelemetry   900  env MONITORING=opentelemetry tests/conformance/apps/express/protocol.sh express
-all      monitoring.node_comments   900  env MONITORING=sqlcommenter tests/conformance/apps/express/protocol.sh express
-all      monitoring.python_sentry  1800  env MONITORING=sentry tests/conformance/apps/flask/protocol.sh
-all      monitoring.python_opentelemetry  1800  env MONITORING=opentelemetry tests/conformance/apps/flask/protocol.sh
-all      monitoring.python_comments  1800  env MONITORING=opentelemetry SQL_COMMENTS=1 tests/conformance/apps/flask/protocol.sh
-all      pooler.node              900  env POOLER=pgbouncer tests/conformance/apps/express/protocol.sh express
-all      pooler.python           1800  env POOLER=pgbouncer tests/conformance/apps/flask/protocol.sh
-all      pooler.rails             900  env POOLER=pgbouncer tests/conformance/apps/rails/protocol.sh
+all      more_python             1800  env INSTALLATION=portable tests/conformance/apps/run.sh django,django_atomic,flask,fastapi
+all      more_python.payments     900  env INSTALLATION=portable /usr/bin/python3 -m pytest --verbose client/python/tests/test_payments.py
+all      more_rails               600  env INSTALLATION=portable tests/conformance/apps/run.sh rails
+all      monitoring.node_sentry   900  env MONITORING=sentry tests/conformance/apps/run.sh express
+all      monitoring.node_opentelemetry   900  env MONITORING=opentelemetry tests/conformance/apps/run.sh express
+all      monitoring.node_comments   900  env MONITORING=sqlcommenter tests/conformance/apps/run.sh express
+all      monitoring.python_sentry  1800  env MONITORING=sentry tests/conformance/apps/run.sh django,flask,fastapi
+all      monitoring.python_opentelemetry  1800  env MONITORING=opentelemetry tests/conformance/apps/run.sh django,flask,fastapi
+all      monitoring.python_comments  1800  env MONITORING=opentelemetry SQL_COMMENTS=1 tests/conformance/apps/run.sh django,flask,fastapi
+all      pooler.node              900  env POOLER=pgbouncer tests/conformance/apps/run.sh express,express_4
+all      pooler.python           1800  env POOLER=pgbouncer tests/conformance/apps/run.sh django,flask,fastapi
+all      pooler.rails             900  env POOLER=pgbouncer tests/conformance/apps/run.sh rails
 all      pooler.stage             900  env POOLER=pgbouncer tests/conformance/stage/run.sh protocol
 all      versions.node           2400  client/node/test/versions.sh
 all      versions.python         1800  client/python/tests/versions.sh

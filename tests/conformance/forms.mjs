@@ -53,7 +53,7 @@ async function fillInFormsOfDjango() {
 /** Clicks twice, and waits for the next page. The first request ends after the second one has begun, because another session has locked the table. */
 async function doubleClick(selector) {
   const other = spawn('psql', ['--no-psqlrc', '--quiet'], { stdio: ['pipe', 'pipe', 'inherit'] });
-  other.stdin.write('BEGIN; LOCK TABLE records IN SHARE MODE;\n\\echo locked\n');
+  other.stdin.write('BEGIN; LOCK TABLE conformance.effects IN SHARE MODE;\n\\echo locked\n');
   await once(other.stdout, 'data');
   const { x, y } = await (await page.$(selector)).clickablePoint();
   const next = page.waitForNavigation();

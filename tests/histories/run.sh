@@ -2,11 +2,12 @@
 # Records a history of each client, and checks it. Prints counts, then a line per history. README.md beside it describes the files.
 # Called by tests/run.sh: HISTORIES_SECONDS=N is how long each takes at least, HISTORIES=FOLDER keeps the files, WAYS chooses the clients.
 . "$(dirname "$0")/../support/lib.sh"
+. tests/conformance/apps/services.sh
 . tests/libpqxx/compile.sh
 
 histories=$(realpath -m "${HISTORIES:-$work/histories}")
 mkdir -p "$histories"
-export PYTHONDONTWRITEBYTECODE=1 PYTHONPATH=$python_apps:tests/conformance/protocol:tests/vectors PGPORT=5432 PGUSER=postgres PGDATABASE=postgres
+export PYTHONDONTWRITEBYTECODE=1 PYTHONPATH=tests/conformance/protocol:tests/vectors PGPORT=5432 PGUSER=postgres PGDATABASE=postgres
 
 record() { # WAY [COMMAND...]: on servers of its own
   local folder=$work/$1 conninfo command=("${@:2}") options=() proxy='' port cluster
@@ -41,11 +42,10 @@ broken_history() {
   test_that 'a library without the mark is found' ends_with 1 '^not ok' tests/histories/judge.py "$work/own_broken.jsonl"
 }
 
-in_node() { # WAY SERVICE
-  [ -e "$work/apps" ] || install_node_services >"$work/log"
-  history "$1" node "$work/apps/$2"
+of_service() { # WAY SERVICE
+  choose_service "$2" 64
+  history "$1" "${service[@]}"
 }
-in_python() { history "$1" gunicorn --bind 127.0.0.1:0 "${@:3}" "protocol_$2:app"; } # WAY FRAMEWORK OPTION...
 
 reference=tests/conformance/protocol/reference
 every_way='sql portable cpp node python rails libpqxx fastify hono django fastapi'
@@ -60,16 +60,9 @@ for way in ${ways/#all/$every_way}; do
       [ -e "$work/service" ] || compile_with_libpqxx tests/libpqxx/service.cpp "$work/service"
       history "$way" "$work/service" ''
       ;;
-    node | own_node) in_node "$way" express/protocol_express.mjs ;;
-    fastify) in_node fastify fastify/protocol_fastify.mjs ;;
-    hono) in_node hono web/protocol_hono.mjs ;;
-    python) in_python python flask --threads 64 ;;
-    django | own_django) in_python "$way" django --threads 64 ;;
-    fastapi) in_python fastapi fastapi --worker-class uvicorn.workers.UvicornWorker ;;
-    rails | own_rails)
-      history "$way" env RUBYLIB=client/ruby/lib DATABASE_URL='postgresql:///postgres?pool=64' \
-        puma --bind tcp://127.0.0.1:0 --threads 64 "$apps/rails/protocol_rails.ru"
-      ;;
+    node | own_node) of_service "$way" express ;;
+    python) of_service python flask ;;
+    fastify | hono | django | own_django | fastapi | rails | own_rails) of_service "$way" "${way#own_}" ;;
     own_reference) history own_reference "$reference/service.py" '' ;;
     own_broken) broken_history ;;
     *) echo "there is no client $way: $every_way, or all" >&2 && exit 2 ;;

@@ -15,29 +15,11 @@ declare -A others=(
 )
 declare -A next=([oldest]=15.0.0 [newest]=16)
 
-next_keeps_contract() { # VERSION
-  rm -rf "$work/apps"
-  install_node_services
-  "$work/node_modules/.bin/tsc" --project "$work/apps"
-  rm "$work/apps/tsconfig.json" # Next.js would install types for it
-  npm install --silent --no-audit --no-fund --ignore-scripts --no-save --legacy-peer-deps \
-    --prefix "$work/apps" "next@$1" react react-dom "$work"/pg-idempotency-*.tgz
-  start_http_server env NEXT_TELEMETRY_DISABLED=1 PGDATABASE=shop node "$work/apps/web/contract_next.mjs"
-  local status=0
-  PGDATABASE=shop tests/conformance/contract.py "$url" web "$work/server" || status=$?
-  kill -- "-$server"
-  return "$status"
-}
-
-start_server
-new_database shop migrations
-sql shop 'CREATE TABLE effects (name text)' 'CREATE TABLE customers (id serial PRIMARY KEY, name text UNIQUE)'
-
 for age in ${1:-oldest newest}; do
   test_that "$age: the conformance program with ${frameworks[$age]}" \
-    env NODE_PACKAGES="${frameworks[$age]}" tests/conformance/apps/express/protocol.sh
+    env NODE_PACKAGES="${frameworks[$age]}" tests/conformance/apps/run.sh express,fastify,hono,hono_middleware,koa
   test_that "$age: the package with ${others[$age]}" \
     env NODE_PACKAGES="${others[$age]}" client/node/test/run.sh \
     {savepoints,commits,hooks,forms,own_commits_mark}.test.mjs tool.test.mts
-  test_that "$age: Next.js ${next[$age]}" next_keeps_contract "${next[$age]}"
+  test_that "$age: Next.js ${next[$age]}" env NEXT_VERSION="${next[$age]}" tests/conformance/apps/run.sh next
 done

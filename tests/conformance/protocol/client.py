@@ -17,6 +17,8 @@ class Request:
     headers: Headers
     body: bytes
     is_whole: bool = True  # otherwise only the first half of the body is sent
+    method: str = "POST"
+    has_length: bool = True
 
 
 @dataclass(frozen=True)
@@ -52,11 +54,12 @@ class Call:
         self.send()
 
     def send(self) -> None:
-        self._connection.putrequest("POST", self._request.target)
+        self._connection.putrequest(self._request.method, self._request.target)
         for name, value in self._request.headers:
             self._connection.putheader(name, value)
         body = self._request.body
-        self._connection.putheader("Content-Length", str(len(body)))
+        if self._request.has_length:
+            self._connection.putheader("Content-Length", str(len(body)))
         self._connection.endheaders(body if self._request.is_whole else body[: len(body) // 2])
 
     def break_off(self) -> None:

@@ -409,6 +409,11 @@ FAULTS = [
     Fault("own_user_can_delete_the_own_account_after_a_mark", ", watcher.mark_first)", ")"),
     Fault("own_account_stays_if_its_deletion_is_the_first_write", '"IK008"', '""'),
     Fault("own_success_is_not_sent_after_a_refused_deletion", "watcher.sqlstates", "[]"),
+    # Headers that decide how a body is stored
+    Fault("etag_is_made_from_the_version_in_the_body", "kept | on_top", "response.headers"),
+    Fault("json_with_a_digest_keeps_its_bytes", '!= "set-cookie"', '!= "content-digest"'),
+    Fault("json_of_another_media_type_keeps_its_bytes", '!= "set-cookie"', '!= "content-type"'),
+    Fault("location_without_a_body_is_replayed", '!= "set-cookie"', '!= "location"'),
     # Rules that are lists
     Fault("listed_4xx_frees_the_key", "status in route.temporary_statuses", "status in ()"),
     Fault("own_listed_5xx_frees_the_key", "status in route.temporary_statuses", "status == 423"),

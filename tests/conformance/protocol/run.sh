@@ -37,6 +37,11 @@ check_with_list() { # TEXT ARGUMENT...: runs a copy of the program, whose not_of
   printf '[mine]\n%b\n' "$1" >"$work/$here/not_offered.ini"
   "$work/$here/check.py" "$url" dbname=portable --service mine "${@:2}"
 }
+# Prints each line that starts the program without --service, or with features of its own choice.
+calls_past_the_list() { # FOLDER...
+  grep --recursive --line-number --extended-regexp --include='*.sh' --exclude-dir={protocol,released,node_modules} \
+    '^[^#]*/(check|libraries)\.py"? ' "$@" | awk '!/--service / || /--with/'
+}
 
 case ${1:-default} in
   faults)
@@ -63,6 +68,10 @@ case ${1:-default} in
     test_that 'a repeated entry is refused' ends_with 2 'already exists' check_with_list 'steps = One.\nsteps = Two.'
     test_that 'an unknown service is refused' ends_with 2 'has no service magic' check --service magic
     test_that 'a service cannot leave out more than its list' ends_with 2 'only not_offered.ini' check --service reference --without steps
+    test_that 'all our scripts use the list' finds_nothing calls_past_the_list tests client
+    mkdir "$work/planted"
+    echo "$here/check.py URL dbname=test" >"$work/planted/run.sh"
+    test_that 'a script that does not use the list is found' ends_with 0 planted/run.sh calls_past_the_list "$work/planted"
     test_that 'an unknown feature is refused' ends_with 2 'magic is not one of' check --without magic
     test_that 'an unknown test is refused' ends_with 2 'there is no test magic' check magic
     test_that 'a wrong URL is refused' ends_with 2 'is not a URL' "$here/check.py" ftp://127.0.0.1 dbname=portable

@@ -12,6 +12,20 @@ CREATE SCHEMA conformance;
 
 CREATE TABLE conformance.effects (name text NOT NULL);
 
+-- A native handler inserts this name again, and catches the error.
+CREATE TABLE conformance.customers (name text PRIMARY KEY);
+INSERT INTO conformance.customers VALUES ('found');
+
+-- Has an effect only if another transaction has committed an order.
+CREATE FUNCTION conformance.job() RETURNS void
+LANGUAGE plpgsql AS $$
+BEGIN
+  PERFORM FROM conformance.effects WHERE name = 'order';
+  IF FOUND AND pg_current_xact_id_if_assigned() IS NULL THEN
+    INSERT INTO conformance.effects VALUES ('job');
+  END IF;
+END $$;
+
 -- A rollback does not take back nextval, so this counts the attempts.
 CREATE SEQUENCE conformance.attempts;
 
@@ -66,4 +80,4 @@ CREATE FUNCTION conformance.delete_user(user_id uuid) RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path FROM CURRENT AS 'DELETE FROM principals WHERE id = user_id';
 
 GRANT USAGE ON SCHEMA conformance TO PUBLIC;
-GRANT ALL ON conformance.effects, conformance.at_commit, conformance.attempts TO PUBLIC;
+GRANT ALL ON conformance.effects, conformance.customers, conformance.at_commit, conformance.attempts TO PUBLIC;

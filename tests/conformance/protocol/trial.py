@@ -95,6 +95,8 @@ class Trial:
         user: str | None = None,
         headers: Headers = (),
         is_whole: bool = True,
+        method: str = "POST",
+        has_length: bool = True,
     ) -> Call:
         """Sends a request, by default with the test's key and user. An empty one is left out."""
         key = self.key if key is None else key
@@ -104,7 +106,8 @@ class Trial:
             ("Content-Type", content_type),
             ("Script", handler),
         ]
-        request = Request(self.path(route), [*(h for h in usual if h[1]), *headers], body, is_whole)
+        headers = [*(header for header in usual if header[1]), *headers]
+        request = Request(self.path(route), headers, body, is_whole, method, has_length)
         self._calls.append(Call(self._next_url(key), request, self._target.timeout))
         return self._calls[-1]
 

@@ -41,6 +41,5 @@ first=$url
 mv "$work/server" "$work/first_server"
 start_service
 
-# The Node package has no options for the features that are left out, with or without Citus.
-"$program/check.py" "$first" dbname=test --also "$url" --with own_commits,temporary_statuses,replay_cookies,side_work,late_work \
-  --without older_fingerprints,has_effect,resource_id "$@" || { failed=1 && tail -n 40 "$work/first_server" "$work/server"; }
+"$program/check.py" "$first" dbname=test --also "$url" --service express --service citus "$@" ||
+  { failed=1 && tail -n 40 "$work/first_server" "$work/server"; }

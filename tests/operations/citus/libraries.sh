@@ -4,10 +4,11 @@
 #
 #   PG_CONFIG=... libraries.sh [reference|express|django|flask|fastapi|rails|stage|libpqxx ...]    with Citus installed for PG_CONFIG
 . "$(dirname "$0")/../../support/lib.sh"
+. tests/conformance/apps/services.sh
 . tests/operations/citus/cluster.sh
 . tests/libpqxx/compile.sh
 protocol=tests/conformance/protocol
-export PYTHONPATH=tests/vectors:$protocol:$python_apps PYTHONDONTWRITEBYTECODE=1 RUBYLIB=client/ruby/lib
+export PYTHONPATH=tests/vectors:$protocol PYTHONDONTWRITEBYTECODE=1
 
 usage() { sed -n '5s/^#   /usage: /p' "$0" >&2 && trap - EXIT && rmdir "$work" && exit 2; }
 has_citus || usage
@@ -33,9 +34,9 @@ sql test 'CREATE ROLE service LOGIN IN ROLE idempotency_app' 'CREATE ROLE clerk 
   "SELECT create_distributed_function('conformance.write(text)', 'name', colocate_with => 'conformance.effects')" >/dev/null
 proxied="host=127.0.0.1 port=$port user=service dbname=test"
 
-conforms() { # FEATURES COMMAND...
-  start_http_server env PGHOST=127.0.0.1 PGPORT="$port" PGUSER=service PGDATABASE=test "${@:2}"
-  tests/operations/citus/libraries.py "$url" dbname=test --with "replay_cookies,$1" | sed -E "s/^(not )?ok /&$library: /" ||
+conforms() { # COMMAND...
+  start_http_server env PGHOST=127.0.0.1 PGPORT="$port" PGUSER=service PGDATABASE=test "$@"
+  tests/operations/citus/libraries.py "$url" dbname=test --service "$library" | sed -E "s/^(not )?ok /&$library: /" ||
     { failed=1 && tail -n 40 "$work/server"; }
   stop_service "$server" 2>/dev/null
 }
@@ -45,36 +46,34 @@ survives_the_arrival_of_citus() { # COMMAND...
   new_database late migrations
   psql --no-psqlrc --quiet --dbname late --file "$protocol/setup.sql"
   start_http_server env PGHOST=127.0.0.1 PGPORT="$port" PGUSER=service PGDATABASE=late "$@"
-  test_that "$library: a service starts before Citus" "$protocol/check.py" "$url" dbname=late --with own_commits own_single_write_marks
+  test_that "$library: a service starts before Citus" "$protocol/check.py" "$url" dbname=late --service "$library" own_single_write_marks
   add_citus late
   sql late 'DROP TRIGGER conformance_delete_principal ON principals' "SELECT create_distributed_table('conformance.effects', 'name')" >/dev/null
   PGOPTIONS=--client-min-messages=warning distribute_keys dbname=late >/dev/null
   test_that "$library: then a write commits only with its mark" \
-    tests/operations/citus/libraries.py "$url" dbname=late --with own_commits citus_single_write_commits_only_with_its_mark
+    tests/operations/citus/libraries.py "$url" dbname=late --service "$library" citus_single_write_commits_only_with_its_mark
   stop_service "$server" 2>/dev/null
 }
 
 for library; do
   case $library in
-    reference) conforms own_commits,side_work "$protocol/reference/service.py" "$proxied" ;;
-    express)
-      install_node_services >/dev/null
-      conforms own_commits,side_work node "$work/apps/express/protocol_express.mjs"
-      survives_the_arrival_of_citus node "$work/apps/express/protocol_express.mjs"
-      ;;
-    django) conforms own_commits gunicorn --bind 127.0.0.1:0 --threads 8 protocol_django:app ;;
-    flask)
-      conforms own_commits gunicorn --bind 127.0.0.1:0 --threads 8 protocol_flask:app
-      test_that 'flask: a rollback undoes the write of a function beside another connection' \
-        env PGUSER=service PGDATABASE=test tests/operations/citus/sessions.py
-      ;;
-    fastapi) conforms own_commits gunicorn --bind 127.0.0.1:0 --worker-class uvicorn.workers.UvicornWorker protocol_fastapi:app ;;
-    rails) conforms own_commits DATABASE_URL=postgresql:///test?pool=4 puma --bind tcp://127.0.0.1:0 "$apps/rails/protocol_rails.ru" ;;
-    stage) conforms temporary_statuses "$build/tests/stage_service" "$proxied" ;;
+    reference) conforms "$protocol/reference/service.py" "$proxied" ;;
+    stage) conforms "$build/tests/stage_service" "$proxied" ;;
     libpqxx)
       compile_object tests/libpqxx/data_layer.cpp "$work/data_layer.o" -O0
       compile_with_libpqxx tests/libpqxx/service.cpp "$work/service" -O0 "-Wl,$work/data_layer.o"
-      conforms own_commits "$work/service" "$proxied"
+      conforms "$work/service" "$proxied"
+      ;;
+    *)
+      choose_service "$library"
+      conforms "${service[@]}"
+      ;;
+  esac
+  case $library in
+    express) survives_the_arrival_of_citus "${service[@]}" ;;
+    flask)
+      test_that 'flask: a rollback undoes the write of a function beside another connection' \
+        env PYTHONPATH="$PYTHONPATH:$python_apps" PGUSER=service PGDATABASE=test tests/operations/citus/sessions.py
       ;;
   esac
 done

@@ -1,5 +1,5 @@
 // Starts the monitoring library that MONITORING names, before a service loads. Nothing leaves the
-// process. ../express/protocol.sh installs the library.
+// process. ../run.sh installs the library.
 import { createRequire } from 'node:module';
 
 const require = createRequire(import.meta.url);

@@ -73,7 +73,7 @@ export async function prepareEarly(statement, response) {
   return { query, connect: async () => ({ query, release() {} }) };
 }
 
-async function inTransaction(pool, end, work) {
+export async function inTransaction(pool, end, work) {
   const client = await pool.connect();
   try {
     await client.query('BEGIN');
@@ -158,11 +158,17 @@ function leadingStatements(actions) {
 }
 
 /**
- * Runs the statements before the first step, as a middleware in front of inSteps() would. Inside of
- * inSteps() they would commit at once.
+ * Wraps the handler in inSteps() if its route has steps. The statements before the first step run in
+ * front of inSteps(), as a middleware's would, because inside of it they would commit at once.
  */
-export async function runBeforeSteps({ pool }, script) {
-  await runAll(leadingStatements(JSON.parse(script).actions), { database: pool });
+export function withSteps(route, handler, scriptOf = (request) => request.headers.script) {
+  if (!route.hasSteps) return handler;
+  const inSteps = route.inSteps(handler);
+  return async (request, ...others) => {
+    const { actions } = JSON.parse(scriptOf(request));
+    await runAll(leadingStatements(actions), { database: route.pool });
+    return inSteps(request, ...others);
+  };
 }
 
 /** @param {[string, string][]} pairs */

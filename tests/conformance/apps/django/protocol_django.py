@@ -13,9 +13,13 @@ from django.conf import settings
 settings.configure(
     ALLOWED_HOSTS=["*"],
     DATABASES={
-        "default": {"ENGINE": "django.db.backends.postgresql", "NAME": os.environ["PGDATABASE"]}
+        "default": {
+            "ENGINE": "django.db.backends.postgresql",
+            "NAME": os.environ["PGDATABASE"],
+            "ATOMIC_REQUESTS": os.environ.get("SERVICE") == "django_atomic",
+        }
     },
-    MIDDLEWARE=[f"{__name__}.preparing", f"{__name__}.Both"],
+    MIDDLEWARE=["native_django.Outer", f"{__name__}.preparing", f"{__name__}.Both"],
     ROOT_URLCONF=__name__,
     SECRET_KEY="tests",
 )
@@ -26,6 +30,7 @@ from django.core.wsgi import get_wsgi_application
 from django.db import connection, transaction
 from django.http import HttpResponse
 from django.urls import path
+from native_django import native
 from protocol_script import ANY_OPTIONS, ANY_ROUTES, ROUTES, RULES, Script, for_route, location
 from protocol_script import announcing_responses
 
@@ -110,8 +115,11 @@ def view_of(route):
                 response[name] = f"{response[name]}, {value}" if name in response else value
         return response
 
+    if "own" in route:  # these handlers have to commit by themselves
+        view = transaction.non_atomic_requests(view)
     return for_route(route, view)
 
 
 urlpatterns = [path(route, view_of(route)) for route in ROUTES + ANY_ROUTES]
+urlpatterns.append(path("native/<kind>", native))
 app = announcing_responses(get_wsgi_application())

@@ -58,7 +58,7 @@ def form(request: HttpRequest) -> HttpResponse:
     if request.method != 'POST':
         return HttpResponse(FORM.render({}, request))
     with connection.cursor() as cursor:
-        cursor.execute('INSERT INTO records VALUES (%s)', [request.POST['sku']])
+        cursor.execute('INSERT INTO conformance.effects VALUES (%s)', [request.POST['sku']])
     return redirect('/thanks')
 
 

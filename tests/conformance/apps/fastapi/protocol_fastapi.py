@@ -4,7 +4,6 @@ gunicorn --worker-class uvicorn.workers.UvicornWorker protocol_fastapi:app
 """
 import asyncio
 import contextlib
-import os
 
 import fastapi
 import monitoring
@@ -16,17 +15,17 @@ from sqlalchemy.util import await_only, greenlet_spawn
 
 from pg_idempotency.fastapi import idempotency
 
-# Behind a pooler, a prepared statement does not outlast its transaction.
-POOLED = {"statement_cache_size": 0, "prepared_statement_cache_size": 0}
-HAS_POOLER = bool(os.environ.get("POOLER"))
-
 monitoring.start("FastAPI", "SQLAlchemy", "AsyncPG")
+
+import native_fastapi  # after the monitoring has wrapped FastAPI
+
 app = fastapi.FastAPI()
+app.mount("/native", native_fastapi.app)
 engine = sqlalchemy.ext.asyncio.create_async_engine(
     "postgresql+asyncpg://",
     pool_size=4,
     max_overflow=0,
-    connect_args={"host": os.environ["PGHOST"], **(POOLED if HAS_POOLER else {})},
+    connect_args=native_fastapi.CONNECT_ARGS,
 )
 late_tasks = []  # asyncio keeps only weak references
 
@@ -67,7 +66,7 @@ class FastAPIScript(EngineScript):
 
     def has_autocommit(self):
         # A pooler could run the statement elsewhere than asyncpg has prepared it.
-        return super().has_autocommit() and not HAS_POOLER
+        return super().has_autocommit() and not native_fastapi.HAS_POOLER
 
     def after_response(self, function):
         async def wait_and_run():

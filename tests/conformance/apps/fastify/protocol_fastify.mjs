@@ -1,4 +1,4 @@
-// The conformance service on Fastify. ../express/protocol.sh starts it.
+// The conformance service on Fastify. ../run.sh starts it.
 import { once } from 'node:events';
 import { parse } from 'node:querystring';
 import multipart from '@fastify/multipart';
@@ -7,16 +7,17 @@ import {
   groupHeaders,
   prepareEarly,
   routesWith,
-  runBeforeSteps,
   runScript,
+  withSteps,
 } from '../common/protocol_handler.mjs';
+import { nativeRoutes } from './native_fastify.mjs';
 
 const FORM = 'application/x-www-form-urlencoded';
 
 const app = Fastify();
 app.addContentTypeParser(FORM, { parseAs: 'string' }, async (request, text) => parse(text));
 app.addContentTypeParser('*', { parseAs: 'buffer' }, async (request, bytes) => bytes);
-await app.register(multipart, { attachFieldsToBody: true });
+await app.register(multipart, { attachFieldsToBody: true, limits: { fileSize: 2 ** 23 } });
 app.addHook('preHandler', async (request, reply) => {
   request.early = await prepareEarly(request.headers.prepare, reply.raw);
 });
@@ -38,16 +39,12 @@ for (const route of routesWith((request) => request.headers.user)) {
       .headers(groupHeaders(headers))
       .send(body.length > 0 ? body : undefined);
   };
-  const inSteps = route.inSteps(respond);
-  const respondInSteps = async (request, reply) => {
-    await runBeforeSteps(route, request.headers.script);
-    return inSteps(request, reply);
-  };
   // Each route has other options, so it gets a scope of its own.
   await app.register(async (scope) => {
     await scope.register(route.fastify);
-    scope.post(route.path, route.hasSteps ? respondInSteps : respond);
+    scope.post(route.path, withSteps(route, respond));
   });
 }
+await app.register(nativeRoutes);
 
 console.log(`listening on ${await app.listen({ host: '127.0.0.1', port: 0 })}`);

@@ -12,6 +12,9 @@ from protocol_script import announcing_responses
 from pg_idempotency.flask import idempotency
 
 monitoring.start("Flask", "SQLAlchemy", "Psycopg2")
+
+import native_flask  # after the monitoring has wrapped Flask
+
 engine = sqlalchemy.create_engine("postgresql+psycopg2://", pool_size=4, max_overflow=0)
 
 
@@ -64,9 +67,10 @@ def application(names, **options):
 
 first = application(ROUTES, routes=RULES, atomic=True)
 second = application(ANY_ROUTES, **ANY_OPTIONS)
+APPLICATIONS = dict.fromkeys(ROUTES, first) | dict.fromkeys(ANY_ROUTES, second)
 
 
 @announcing_responses
 def app(environ, start_response):
-    chosen = second if environ["PATH_INFO"].startswith("/any/") else first
+    chosen = APPLICATIONS.get(environ["PATH_INFO"][1:], native_flask.app)
     return chosen(environ, start_response)

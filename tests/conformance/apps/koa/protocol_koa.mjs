@@ -1,4 +1,4 @@
-// The conformance service on Koa, whose uploads formidable parses. ../express/protocol.sh starts it.
+// The conformance service on Koa, whose uploads formidable parses. ../run.sh starts it.
 import { once } from 'node:events';
 import { rm } from 'node:fs/promises';
 import Koa from 'koa';
@@ -7,9 +7,10 @@ import {
   groupHeaders,
   prepareEarly,
   routesWith,
-  runBeforeSteps,
   runScript,
+  withSteps,
 } from '../common/protocol_handler.mjs';
+import { addNativeRoutes } from './native_koa.mjs';
 
 const app = new Koa();
 app.silent = true;
@@ -48,14 +49,10 @@ for (const route of routesWith((ctx) => ctx.headers.user)) {
     // Node changes the bytes of a file name, unless the head is written before the body.
     if (ctx.response.has('Content-Disposition')) ctx.res.writeHead(status);
   };
-  const inSteps = route.inSteps(respond);
-  const respondInSteps = async (ctx) => {
-    await runBeforeSteps(route, ctx.headers.script);
-    await inSteps(ctx);
-  };
-  const handler = route.hasSteps ? respondInSteps : respond;
+  const handler = withSteps(route, respond);
   app.use((ctx, next) => (ctx.path === route.path ? route.koa(ctx, () => handler(ctx)) : next()));
 }
+addNativeRoutes(app);
 
 const server = app.listen(0, '127.0.0.1', () => {
   console.log(`listening on http://127.0.0.1:${server.address().port}`);

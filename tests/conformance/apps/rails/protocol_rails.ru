@@ -1,4 +1,4 @@
-# The service of tests/conformance/protocol/README.md on Rails. protocol.sh starts it:
+# The service of tests/conformance/protocol/README.md on Rails. ../run.sh starts it:
 #
 #   RUBYLIB=client/ruby/lib DATABASE_URL='postgresql:///test?pool=4' \
 #     puma --threads 64 tests/conformance/apps/rails/protocol_rails.ru
@@ -26,6 +26,7 @@ class Routes
 
   def initialize(app)
     @usual = PgIdempotency.new(app, **OPTIONS)
+    @native = PgIdempotency.new(app, principal: ->(env) { env['HTTP_USER'] || 'browser' })
     @known = PgIdempotency.new(app, **OPTIONS, create_principals: false)
     @any_key = PgIdempotency.new(app, **OPTIONS.merge(ANY_KEY))
   end
@@ -33,6 +34,7 @@ class Routes
   def call(env)
     responded = env['responded'] = Concurrent::Event.new
     status, headers, body = respond(env)
+    headers['Correlation-Id'] = env['HTTP_CORRELATION_ID'] if env['HTTP_CORRELATION_ID']
     [status, headers, Rack::BodyProxy.new(body) { responded.set }]
   end
 
@@ -42,6 +44,7 @@ class Routes
     case env['PATH_INFO']
     when '/known' then @known.call(env)
     when %r{\A/any/} then @any_key.call(env)
+    when %r{\A/native/}, '/form' then @native.call(env)
     else @usual.call(env)
     end
   end
@@ -72,13 +75,11 @@ end
 
 class Conformance < Rails::Application
   config.load_defaults Rails::VERSION::STRING.to_f
-  config.api_only = true
   config.cache_classes = true
   config.eager_load = true
   config.secret_key_base = 'tests'
   config.logger = Logger.new($stdout)
   config.log_level = :warn
-  config.middleware.delete Rack::ETag
   config.middleware.use Prepare
   config.middleware.use Routes
 end
@@ -168,8 +169,14 @@ ENDPOINT = lambda do |env|
 end
 
 Conformance.initialize!
+require File.expand_path('native_rails', __dir__)
 Conformance.routes.draw do
   %w[plain required secret ttl known ignore steps listed own own_secret any/plain any/steps any/own].each { |route| post route, to: ENDPOINT }
+  NativeController.action_methods.each { |action| post "native/#{action}", to: "native##{action}" }
+  match 'native/:kind', to: 'native#json', via: :all
+  get 'form', to: 'forms#new'
+  post 'form', to: 'forms#create'
+  get 'thanks', to: 'forms#thanks'
 end
 
 run Conformance

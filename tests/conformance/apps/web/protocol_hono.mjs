@@ -1,19 +1,22 @@
 // The conformance service on Hono, with keyed() or with the middleware.
-// ../express/protocol.sh starts it.
+// ../run.sh starts it.
 import { once } from 'node:events';
 import { serve } from '@hono/node-server';
 import { Hono } from 'hono';
-import {
-  prepareEarly,
-  routesWith,
-  runBeforeSteps,
-  runScript,
-} from '../common/protocol_handler.mjs';
+import { prepareEarly, routesWith, runScript, withSteps } from '../common/protocol_handler.mjs';
+import { Refused } from '../common/native_handler.mjs';
+import { native, respondNatively } from './native_web.mjs';
 
-const app = new Hono().onError((error, c) => c.text(error.message, 500));
+const protect = ({ hono, keyed }, handler) =>
+  process.env.SERVICE === 'hono_middleware' ? [hono, handler] : [keyed(handler)];
+
+const app = new Hono().onError((error, c) =>
+  error instanceof Refused ? c.json({ code: 'refused' }, 409) : c.text(error.message, 500),
+);
 app.use(async (c, next) => {
   c.set('early', await prepareEarly(c.req.header('prepare'), c.env.outgoing));
   await next();
+  if (c.req.header('correlation-id')) c.header('Correlation-Id', c.req.header('correlation-id'));
 });
 
 for (const route of routesWith((request) => request.headers.get('user'))) {
@@ -29,15 +32,11 @@ for (const route of routesWith((request) => request.headers.get('user'))) {
     const { status, headers, body } = await runScript(route, request);
     return new Response(body.length > 0 ? body : null, { status, headers });
   };
-  const inSteps = route.inSteps(respond);
-  const respondInSteps = async (c) => {
-    await runBeforeSteps(route, c.req.header('script'));
-    return inSteps(c);
-  };
-  const handler = route.hasSteps ? respondInSteps : respond;
-  if (process.env.SERVICE === 'hono_middleware') app.post(route.path, route.hono, handler);
-  else app.post(route.path, route.keyed(handler));
+  const handler = withSteps(route, respond, (c) => c.req.header('script'));
+  app.post(route.path, ...protect(route, handler));
 }
+const nativeHandler = (c) => respondNatively(c.req.param('kind'), c.req.raw, c.notFound, c.req);
+app.all('/native/:kind', ...protect(native, nativeHandler));
 
 serve({ fetch: app.fetch, hostname: '127.0.0.1', port: 0 }, ({ port }) => {
   console.log(`listening on http://127.0.0.1:${port}`);

@@ -14,7 +14,7 @@ FEATURES = """catch causes command_tags correlation_id create_principal derived_
     uploads""".split()
 # These came with versions 1.4 and 1.5. A service that was written before does not offer them.
 FEATURES_ON_REQUEST = """early_connection early_transaction idle_timeout key_format late_work
-    own_commits replay_cookies roles side_work temporary_statuses""".split()
+    native own_commits replay_cookies roles side_work temporary_statuses""".split()
 FEATURES += FEATURES_ON_REQUEST
 
 

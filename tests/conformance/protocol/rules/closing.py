@@ -1,4 +1,6 @@
 """idempotency_close: each value of next, the members of response, and one-time secrets."""
+import base64
+import hashlib
 import json
 
 from client import Response
@@ -32,6 +34,36 @@ def headers_are_replayed(t: Trial) -> None:
     headers = JSON + [("ETag", '"7"'), ("Link", "</a>"), ("Link", "</b>")]
     for response in post_twice(t, script(write(), headers=headers), 201):
         expect((response.header("ETag"), response.header("Link")), ('"7"', "</a>, </b>"), "headers")
+
+
+@rule()
+def etag_is_made_from_the_version_in_the_body(t: Trial) -> None:
+    for response in post_twice(t, script(write(), body=b'{"version": 2}'), 201):
+        expect(response.header("ETag"), '"2"', "ETag")
+
+
+@rule()
+def json_with_a_digest_keeps_its_bytes(t: Trial) -> None:
+    body = b'{ "b":1.0, "a" : [ ] }'
+    digest = f"sha-256=:{base64.b64encode(hashlib.sha256(body).digest()).decode()}:"
+    handler = script(write(), headers=JSON + [("Content-Digest", digest)], body=body)
+    for response in post_twice(t, handler, 201):
+        expect((response.header("Content-Digest"), response.body), (digest, body), "digest, body")
+
+
+@rule()
+def json_of_another_media_type_keeps_its_bytes(t: Trial) -> None:
+    media_type, body = "application/vnd.api+json", b'{"data":{"type":"orders","id":"7"}}'
+    handler = script(write(), headers=[("Content-Type", media_type)], body=body)
+    for response in post_twice(t, handler, 201):
+        sent_type = (response.header("Content-Type") or "").split(";")[0]
+        expect((sent_type, response.body), (media_type, body), "media type, body")
+
+
+@rule()
+def location_without_a_body_is_replayed(t: Trial) -> None:
+    for response in post_twice(t, script(write(), headers=THANKS, body=b""), 201):
+        expect((response.header("Location"), response.body), ("/thanks", b""), "Location, body")
 
 
 @rule()
@@ -90,22 +122,26 @@ def other_redirect_after_a_write_gets_500(t: Trial) -> None:
 
 @rule()
 def other_redirect_without_a_write_is_sent(t: Trial) -> None:
-    expect_fresh(t.post(script(RANDOM, status=307, headers=THANKS, body=b"")), 307)
+    for status in 301, 307:
+        expect_fresh(t.post(script(RANDOM, status=status, headers=THANKS, body=b"")), status)
     t.expect_nothing_committed()
 
 
 @rule()
 def final_error_is_stored_without_its_write(t: Trial) -> None:
-    post_twice(t, script(write(), RANDOM, status=404), 404)
+    for status in 400, 403, 404, 409, 410, 412, 413, 415, 422:
+        t.key = new_key()
+        post_twice(t, script(write(), RANDOM, status=status), status)
     t.expect_effects()
 
 
 @rule()
 def temporary_error_is_sent_and_not_stored(t: Trial) -> None:
     headers = JSON + [("Retry-After", "7")]
-    response = t.post(script(write(), status=429, headers=headers, body=b"[ 1 ]"))
-    sent = (response.status, response.header("Retry-After"), response.body)
-    expect(sent, (429, "7", b"[ 1 ]"), "response")
+    for status in 401, 428, 429, 500, 503:
+        response = t.post(script(write(), status=status, headers=headers, body=b"[ 1 ]"))
+        sent = (response.status, response.header("Retry-After"), response.body)
+        expect(sent, (status, "7", b"[ 1 ]"), "response")
     t.expect_nothing_committed()
 
 

@@ -34,7 +34,8 @@ def request_without_a_key_is_left_alone(t: Trial) -> None:
 
 @rule()
 def request_without_a_user_claims_no_key(t: Trial) -> None:
-    expect(t.post(user="").status in (201, 401), True, "the status is 201 or 401")
+    for key in t.key, "no UUID":
+        expect(t.post(user="", key=key).status in (201, 401), True, "the status is 201 or 401")
     expect(t.stored(PRINCIPAL), None, "principal")
 
 
@@ -64,6 +65,7 @@ def two_header_lines_get_400(t: Trial) -> None:
 def quoted_key_is_the_same_key(t: Trial) -> None:
     first = t.post()
     expect_replay(t.post(key=f'"{t.key}"'), first)
+    expect_replay(t.post(key=f' \t "{t.key.upper()}" \t'), first)
 
 
 @rule()

@@ -1,0 +1,45 @@
+// The native handlers of the service on Koa, without an ORM.
+import { readFile } from 'node:fs/promises';
+import pg from 'pg';
+import { idempotency } from 'pg-idempotency';
+import { CSV, PAGE, Refused, lines, withoutOrm, work } from '../common/native_handler.mjs';
+
+const { pool, koa } = idempotency(new pg.Pool(), { principal: (ctx) => ctx.headers.user });
+
+const RESPONSES = {
+  json: (ctx) => Object.assign(ctx, { status: 201, body: { name: 'order' } }),
+  text: (ctx) => (ctx.status = 200),
+  html: (ctx) => (ctx.body = PAGE),
+  redirect: (ctx) => Object.assign(ctx, { status: 303 }).redirect('/thanks'),
+  empty: (ctx) => (ctx.body = ''),
+  file(ctx) {
+    ctx.attachment('orders.csv');
+    ctx.body = CSV;
+  },
+  stream: (ctx) => Object.assign(ctx, { type: 'text', body: lines() }),
+  missing: (ctx) => ctx.throw(404),
+};
+
+/** @param {import('koa')} app */
+export function addNativeRoutes(app) {
+  app.use(async (ctx, next) => {
+    ctx.set('Correlation-Id', ctx.headers['correlation-id'] ?? 'none');
+    try {
+      await next();
+    } catch (error) {
+      if (!(error instanceof Refused)) throw error;
+      Object.assign(ctx, { status: 409, body: { code: 'refused' } });
+    }
+  });
+  app.use(koa);
+  app.use(async (ctx) => {
+    const kind = ctx.path.replace('/native/', '');
+    await work(withoutOrm(pool), kind, {
+      own: ctx.idempotency,
+      statement: ctx.headers.statement,
+      json: () => ctx.request.body,
+      file: () => readFile(ctx.request.files.file.filepath),
+    });
+    (RESPONSES[kind] ?? RESPONSES.json)(ctx);
+  });
+}

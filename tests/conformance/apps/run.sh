@@ -1,0 +1,92 @@
+#!/usr/bin/env bash
+# Runs the conformance program against the services of Node, Python and Rails. Prints a line per test.
+# Called by tests/run.sh and client/node/test/versions.sh.
+#
+#   run.sh SERVICE[,SERVICE...] [TEST...]    services.sh has the names
+#
+# INSTALLATION=portable uses the SQL-only installation, and POOLER=pgbouncer connects through PgBouncer.
+# NODE_PACKAGES names other versions to install.
+# MONITORING=sentry|opentelemetry runs the services of one language beside that library. To add a comment to each
+# statement, use MONITORING=sqlcommenter in Node, and opentelemetry with SQL_COMMENTS=1 in Python.
+. "$(dirname "$0")/../../support/lib.sh"
+. tests/conformance/apps/services.sh
+export PYTHONDONTWRITEBYTECODE=1
+[ $# != 0 ] || { sed -n '5s/^#   /usage: /p' "$apps/run.sh" >&2 && trap - EXIT && rmdir "$work" && exit 2; }
+
+language_of() { # SERVICE
+  case $1 in
+    django* | flask | fastapi) echo python ;;
+    rails) echo ruby ;;
+    *) echo node ;;
+  esac
+}
+
+install_newest_python_frameworks() { # PACKAGE...
+  tests/support/packages.sh python3-venv
+  /usr/bin/python3 -m venv "$work/venv"
+  "$work/venv/bin/pip" install --quiet --disable-pip-version-check --no-compile "$@" \
+    django flask fastapi python-multipart gunicorn uvicorn 'sqlalchemy[asyncio]' 'psycopg[binary]' psycopg2-binary asyncpg
+  export GUNICORN=$work/venv/bin/gunicorn
+}
+
+start_service() { start_http_server env PGHOST=127.0.0.1 PGPORT="$port" PGUSER=service PGDATABASE=test "${service[@]}"; }
+
+order() { # KEY STATEMENT: writes the key as an effect, runs the statement, and prints the status
+  local script
+  script=$(PYTHONPATH=tests/conformance/protocol /usr/bin/python3 -c \
+    'from script import *; from sys import argv; print(script(write(argv[1]), sql(argv[2])))' "$@")
+  curl --silent --output /dev/null --write-out '%{http_code}' --json '{}' "$url/plain" \
+    --header 'User: 7' --header "Idempotency-Key: $1" --header "Script: $script"
+}
+
+# The session ends in the middle of its statement, so a new process can run the retry at once.
+survives_a_killed_process() {
+  local key sleeping="SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
+  key=$(PYTHONPATH=tests/conformance/protocol /usr/bin/python3 -c 'import trial; print(trial.new_key())')
+  order "$key" 'SELECT pg_sleep(86400)' &
+  becomes 1 test "$sleeping"
+  kill -KILL -- "-$server"
+  start_service
+  becomes 0 test "$sleeping"
+  [ "$(order "$key" 'SELECT 1')" = 201 ] && is 1 test "SELECT count(*) FROM conformance.effects WHERE name = '$key'"
+}
+
+# These need the log, the process or the pooler of a service that has run all rules.
+test_what_no_client_sees() { # SERVICE
+  test_that "$1: a handler without a statement gets a warning" grep 'ran no statement' "$work/server"
+  test_that "$1: a killed process" survives_a_killed_process
+  if [ -n "${POOLER:-}" ] && [ "$(language_of "$1")" = node ]; then
+    test_that "$1: nothing is prepared behind the pooler" ends_with 0 '^ *0$' psql --no-psqlrc --tuples-only \
+      --dbname "host=127.0.0.1 port=$port user=service dbname=test" --command 'SELECT count(*) FROM pg_prepared_statements'
+  fi
+}
+
+read -ra packages <<<"${NODE_PACKAGES:-}"
+case $(language_of "${1%%,*}"):${MONITORING:-} in
+  *:) ;;
+  node:sentry) packages+=(@sentry/node) ;;
+  node:opentelemetry | node:sqlcommenter) packages+=(@opentelemetry/auto-instrumentations-node @opentelemetry/sdk-node) ;;
+  python:sentry) install_newest_python_frameworks sentry-sdk ;;
+  python:opentelemetry)
+    install_newest_python_frameworks opentelemetry-sdk \
+      opentelemetry-instrumentation-{asyncpg,django,fastapi,flask,psycopg,psycopg2,sqlalchemy}
+    ;;
+  *) echo "$1 cannot run with MONITORING=$MONITORING" >&2 && exit 2 ;;
+esac
+[ "$1" != next ] || packages+=("next@${NEXT_VERSION:-15}" react react-dom)
+if [ "${#packages[@]}" != 0 ]; then
+  install_node_services >/dev/null
+  [ "$1" != next ] || rm "$work"/apps/{tsconfig.json,web/*.ts} # Next.js would install types for them
+  npm install --silent --no-audit --no-fund --ignore-scripts --no-save --legacy-peer-deps \
+    --prefix "$work/apps" "${packages[@]}" "$work"/pg-idempotency-*.tgz
+fi
+
+start_protocol_server test "${INSTALLATION:-extension}"
+for name in ${1//,/ }; do
+  choose_service "$name"
+  start_service
+  tests/conformance/protocol/check.py "$url" dbname=test --service "$name" "${@:2}" | sed -E "s/^(not )?ok /&$name: /" ||
+    { failed=1 && tail -n 40 "$work/server"; }
+  [ $# != 1 ] || test_what_no_client_sees "$name"
+  stop_service "$server" 2>/dev/null
+done

@@ -1,0 +1,24 @@
+# How to start the conformance service of each framework. A script sources this file after lib.sh.
+# shellcheck shell=bash
+
+# Sets the array $service to the command. The service connects as libpq's variables say.
+choose_service() { # NAME [POOL-SIZE-OF-RAILS]
+  local gunicorn=(PYTHONPATH="$python_apps" "${GUNICORN:-gunicorn}" --bind 127.0.0.1:0) framework=${1%_*}
+  service=(env SERVICE="$1")
+  case $1 in
+    django | django_atomic | flask) service+=("${gunicorn[@]}" --threads 64 "protocol_$framework:app") ;;
+    fastapi) service+=("${gunicorn[@]}" --worker-class uvicorn.workers.UvicornWorker protocol_fastapi:app) ;;
+    rails)
+      service+=(RUBYLIB=client/ruby/lib DATABASE_URL="postgresql:///?pool=${2:-4}&checkout_timeout=60")
+      service+=(puma --bind tcp://127.0.0.1:0 --threads 64 "$apps/rails/protocol_rails.ru")
+      ;;
+    express | express_4 | fastify | koa | hono | hono_middleware | nest | next)
+      [ -e "$work/apps" ] || install_node_services >/dev/null
+      [ "$1" != nest ] || "$work/node_modules/.bin/tsc" --project "$work/apps"
+      service+=(NEXT_TELEMETRY_DISABLED=1 node)
+      [ -z "${MONITORING:-}" ] || service+=(--import "$work/apps/common/monitoring.mjs")
+      service+=("$work"/apps/*/"protocol_$framework".*js)
+      ;;
+    *) echo "there is no service $1" >&2 && exit 2 ;;
+  esac
+}

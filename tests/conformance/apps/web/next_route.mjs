@@ -1,0 +1,37 @@
+// The only route of the service on Next.js. It takes all paths.
+import { once } from 'node:events';
+import { notFound } from 'next/navigation';
+import { prepareEarly, routesWith, runScript, withSteps } from '../common/protocol_handler.mjs';
+import { native, respondNatively } from './native_web.mjs';
+
+const scriptOf = (request) => request.headers.get('script');
+const handlers = new Map();
+for (const route of routesWith((request) => request.headers.get('user'))) {
+  const respond = async (request, { early, responded }) => {
+    const { status, headers, body } = await runScript(route, {
+      script: scriptOf(request),
+      own: request.idempotency,
+      json: () => request.json(),
+      signal: request.signal,
+      responded,
+      early,
+    });
+    return new Response(body.length > 0 ? body : null, { status, headers });
+  };
+  handlers.set(route.name, route.keyed(withSteps(route, respond, scriptOf)));
+}
+const nativeHandler = native.keyed((request, kind) => respondNatively(kind, request, notFound));
+
+/**
+ * @param {Request} request
+ * @param {{ params: Promise<{ path: string[] }> }} context
+ */
+async function handle(request, { params }) {
+  const { path } = await params;
+  if (path[0] === 'native') return nativeHandler(request, path[1]);
+  const response = globalThis.responses.get(request.headers.get('response-id'));
+  const early = await prepareEarly(request.headers.get('prepare'), response);
+  return handlers.get(path.join('/'))(request, { early, responded: once(response, 'close') });
+}
+
+export { handle as GET, handle as POST, handle as PUT, handle as DELETE };

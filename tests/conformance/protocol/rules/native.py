@@ -1,0 +1,171 @@
+"""Handlers that use the ORM and the responses of their framework, which a script cannot do."""
+from typing import Any
+
+from client import Response
+from proxy import LOSE_REPLY
+from rules import rule
+from rules.requests import expect_reuse, upload
+from script import ALWAYS, KILL_SESSION, failure, in_attempts, notice
+from trial import Trial, expect, expect_fresh, expect_problem, expect_replay, new_key
+
+NO_KEY = ""
+# Only the real COMMIT fills a held cursor. A library runs a deferred trigger earlier.
+KILL_AT_COMMIT = f"DECLARE held CURSOR WITH HOLD FOR {KILL_SESSION}, pg_sleep(60)"
+
+
+def send(t: Trial, kind: str, statement: str = "", **request: Any) -> Response:
+    if statement:
+        request["headers"] = [("Statement", statement)]
+    return t.post("", f"/native/{kind}", **request)
+
+
+def add_response(kind: str, status: int, headers: dict[str, str], body: str | None) -> None:
+    """Frameworks add a charset, quotes or the host to these headers, and a text to a redirect."""
+
+    @rule("native", name=f"native_{kind}_response_is_replayed")
+    def test(t: Trial) -> None:
+        plain, first, replay = (send(t, kind, key=key) for key in (NO_KEY, t.key, t.key))
+        expect_fresh(plain, status)
+        expect_fresh(first, status)
+        expect_replay(replay, first)
+        t.expect_effects("order", "order")
+        for response in plain, first, replay:
+            if kind == "json":
+                expect(response.json(), {"name": "order"}, "body")
+            elif body is not None:
+                expect(response.body.decode(), body, "body")
+            for name, start in headers.items():
+                value = (response.header(name) or "").replace('"', "")
+                expect(value.removeprefix(f"http://{t.address}")[: len(start)], start, name)
+
+
+ATTACHMENT = {"Content-Type": "text/csv", "Content-Disposition": "attachment; filename=orders.csv"}
+add_response("json", 201, {"Content-Type": "application/json"}, None)
+add_response("text", 200, {"Content-Type": "text/plain"}, "OK")
+add_response("html", 200, {"Content-Type": "text/html"}, "<h1>Thanks, Zo\xeb</h1>")
+add_response("redirect", 303, {"Location": "/thanks"}, None)
+add_response("empty", 200, {}, "")
+add_response("file", 200, ATTACHMENT, "name\r\norder\r\n")
+add_response("stream", 200, {"Content-Type": "text/plain"}, "".join(f"{n}\n" for n in range(100)))
+
+
+@rule("native")
+def native_404_undoes_the_write(t: Trial) -> None:
+    statuses = [send(t, "missing", key=key).status for key in (NO_KEY, t.key, t.key)]
+    expect(statuses, [404, 404, 404], "statuses")
+    t.expect_effects()
+
+
+@rule("native")
+def native_error_of_an_exception_handler_is_replayed(t: Trial) -> None:
+    first = send(t, "refused")
+    expect_fresh(first, 409)
+    expect(first.json(), {"code": "refused"}, "body")
+    expect_replay(send(t, "refused"), first)
+    t.expect_effects()
+
+
+@rule("native")
+def native_replay_has_the_header_of_an_earlier_middleware(t: Trial) -> None:
+    for kind in "json", "refused":
+        key = new_key()
+        for value in "first", "retry":
+            response = send(t, kind, key=key, headers=[("Correlation-Id", value)])
+            expect(response.header("Correlation-Id"), value, "Correlation-Id")
+
+
+def add_work(name: str, kind: str, *effects: str) -> None:
+    @rule("native", name=name)
+    def test(t: Trial) -> None:
+        for key in t.key, NO_KEY:
+            expect_fresh(send(t, kind, key=key))
+            t.wait_until(lambda: len(t.effects()) >= len(effects), f"the effects {effects}")
+            expect(t.take_effects(), sorted(effects), "committed effects")
+
+
+add_work("native_transactions_commit_and_roll_back", "transactions", "kept", *["parallel"] * 3)
+add_work("native_handler_goes_on_after_errors", "errors", "order", "found")
+add_work("native_job_runs_after_the_commit", "job", "order", "job")
+
+
+@rule("native", "second_attempt")
+def native_attempt_gets_the_body_as_it_was_sent(t: Trial) -> None:
+    expect_fresh(send(t, "changed", in_attempts(1, failure("40001")), body=b'{"name": "order"}'))
+    t.expect_effects("order!")
+    t.expect_attempts(2)
+
+
+@rule("native")
+def native_lasting_conflict_gets_503(t: Trial) -> None:
+    for sqlstate in "40001", "40P01", "55P03":
+        response = send(t, "json", in_attempts(ALWAYS, failure(sqlstate)))
+        expect_problem(response, 503, "service_unavailable")
+        t.expect_nothing_committed()
+
+
+@rule("native", "second_attempt", "proxy")
+def native_lost_connection_has_one_effect(t: Trial) -> None:
+    for accident in KILL_SESSION, KILL_AT_COMMIT, notice(LOSE_REPLY):
+        expect_fresh(send(t, "json", in_attempts(t.attempts() + 1, accident), key=new_key()))
+        expect(t.take_effects(), ["order"], f"effects after {accident}")
+
+
+@rule("native", "proxy")
+def native_lost_commit_without_a_key_is_outcome_unknown(t: Trial) -> None:
+    """Nobody knows whether the order was made, so the request must not run again."""
+    for accident, effects in (KILL_AT_COMMIT, []), (notice(LOSE_REPLY), ["order"]):
+        expect_problem(send(t, "json", accident, key=NO_KEY), 500, "outcome_unknown")
+        expect(t.effects(), effects, "committed effects")
+
+
+@rule("native", "uploads")
+def native_handler_reads_its_upload(t: Trial) -> None:
+    def send_file(boundary: str, text: str, key: str) -> Response:
+        content_type, body = upload(boundary, text.encode())
+        return send(t, "upload", body=body, content_type=content_type, key=key)
+
+    for text in "small", "x" * 3_000_000:  # frameworks keep a large file on disk
+        key = new_key()
+        first = send_file("first", text, key)
+        expect_fresh(first)
+        expect_replay(send_file("second", text, key), first)
+        expect_reuse(send_file("first", text + "!", key))
+        expect(t.take_effects() == [text], True, "the only effect is the content of the file")
+
+
+@rule("native")
+def native_put_and_delete_are_replayed(t: Trial) -> None:
+    for method in "PUT", "DELETE":
+        key = new_key()
+        first = send(t, "json", method=method, key=key)
+        expect_fresh(first)
+        expect_replay(send(t, "json", method=method, key=key), first)
+        expect_reuse(send(t, "json", key=key))
+        expect_problem(send(t, "json", method=method, key="no UUID"), 400, "validation_failed")
+    t.expect_effects("order", "order")
+
+
+@rule("native")
+def native_get_ignores_the_key(t: Trial) -> None:
+    for _ in range(2):
+        expect_fresh(send(t, "json", method="GET", body=b"", content_type=""))
+    t.expect_effects("order", "order")
+
+
+@rule("native")
+def native_path_counts_as_it_was_sent(t: Trial) -> None:
+    expect_fresh(send(t, "%6Fther"))
+    expect_reuse(send(t, "other"))
+
+
+@rule("native")
+def native_chunked_body_has_the_same_fingerprint(t: Trial) -> None:
+    first = send(t, "json", body=b'{"sku":1}')
+    chunks = b'4\r\n{"sk\r\n5\r\nu":1}\r\n0\r\n\r\n'
+    headers = [("Transfer-Encoding", "chunked")]
+    expect_replay(send(t, "json", body=chunks, headers=headers, has_length=False), first)
+
+
+@rule("native")
+def native_request_without_a_length_or_a_body_runs(t: Trial) -> None:
+    expect_fresh(send(t, "json", body=b"", content_type="", has_length=False))
