@@ -5,6 +5,7 @@ const { Exchange, isProtected, isWrite } = require('./exchange.js');
 const { HeldResponse, afterEnd, isInTimer, mute } = require('./http/held.js');
 const { RecordedResponse } = require('./http/recorded.js');
 const { warn } = require('./log.js');
+const { Unavailable, decide, sqlstateOf } = require('./retry.js');
 
 /** @typedef {import('./exchange.js').Shared} Shared */
 /** @typedef {import('./http/messages.js').NodeResponse} NodeResponse */
@@ -19,7 +20,7 @@ const MUTATION =
 /**
  * Lets the subscriber of a result run where the handler was called. NestJS before version 10 does not.
  * @param {any} result
- * @param {() => void} onError called if the handler throws, but not for the operator timeout()
+ * @param {(error: unknown) => void} onError called if the handler throws, but not for timeout()
  */
 function bound(result, onError) {
   if (typeof result?.subscribe !== 'function') return result;
@@ -27,7 +28,7 @@ function bound(result, onError) {
   result.subscribe = (/** @type {any} */ subscriber) => {
     const { error } = subscriber;
     subscriber.error = (/** @type {unknown} */ thrown) => {
-      if (!isInTimer()) onError();
+      if (!isInTimer()) onError(thrown);
       error.call(subscriber, thrown);
     };
     return subscribe(subscriber);
@@ -71,10 +72,18 @@ async function handle(shared, { args: [request, response, next], handler, interc
   const held = exchange.hasOwnCommits
     ? new RecordedResponse(response)
     : new HeldResponse(response, exchange.isKeyed);
-  const onError = () => held instanceof HeldResponse && held.expectErrorOfHandler();
+  /** @type {unknown} */
+  let outage;
+  const onError = (/** @type {unknown} */ error) => {
+    if (held instanceof HeldResponse) held.expectErrorOfHandler();
+    const isOutage = error instanceof Unavailable || decide(sqlstateOf(error)) === 'unavailable';
+    if (isOutage && exchange.isKeyed) outage = error;
+  };
   const final = await exchange.respond({
     held,
+    outage: () => outage,
     run() {
+      outage = undefined;
       // Nest has made a response for an earlier attempt, so the whole route runs again.
       if (!interception.isPending) request.route.dispatch(request, response, next);
       else interception.resolve(bound(handler.handle(), onError));

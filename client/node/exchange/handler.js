@@ -21,6 +21,8 @@ const { PATIENCE_WITH_KEY } = require('../http/held.js');
  * @property {(response: Response, done: () => void) => void} skip we respond in place of the handler
  * @property {() => void} [pass] starts the handlers that follow. Express does that only once, and it
  *   calls its error handler only once.
+ * @property {() => unknown} [outage] the handler's error if it means that the database is
+ *   unavailable, for a framework that responds to errors before we see them
  */
 
 const PATIENCE_WITHOUT_KEY = 30_000;
@@ -240,6 +242,8 @@ class Handler {
     } finally {
       endWatch();
     }
+    const outage = this.#adapter.outage?.();
+    if (outage && response?.status === 500) throw outage;
     if (response) return this.#checked(response);
     if (!transaction.isUsed || !pass) return 'passed';
     // The next handler responds to this work.

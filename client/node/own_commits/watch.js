@@ -1,6 +1,7 @@
 'use strict';
 // Watches the clients of a pool, and adds the mark to each commit of a handler until one has written.
 // All other queries pass through.
+const { errorMonitor } = require('node:events');
 const {
   QueryReplaced,
   Wire,
@@ -62,6 +63,10 @@ class WatchedClient {
     this.#client = client;
     this.#send = client.query.bind(client);
     client.query = (/** @type {any[]} */ ...args) => this.#query(args);
+    // pool.query() rejects at this event, so the handler can respond before the query has failed.
+    client.on?.(errorMonitor, () => {
+      if (this.#pending > 0) this.borrower?.sqlstates.add(LOST);
+    });
   }
 
   get #wire() {
