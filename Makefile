@@ -9,7 +9,7 @@ export PG_CONFIG BUILD
 MAKEFLAGS += --no-print-directory
 
 .DEFAULT_GOAL := build
-.PHONY: all help deps build targets extension library deb install demo test check check-all installcheck bench docs lint format schema codegen codegen-check arch migrations-lock migrations-lint clean
+.PHONY: all help deps build extension library deb install demo test check check-all installcheck bench docs lint format schema codegen codegen-check arch migrations-lock migrations-lint clean
 # One step after the other, also with -j: packages come before the build that needs them.
 .NOTPARALLEL:
 
@@ -24,12 +24,17 @@ TARGET ?= all
 INSTRUMENT ?= -g1
 # make demo and make test unpack the headers of the server here. Their package would install a gigabyte of LLVM too.
 server_headers = $(abspath $(BUILD))/server-headers
-build: extension library ## build the extension for PG_CONFIG, the library and the tools
+# The demo and the tests wait for PostgreSQL, so they get a library without optimization. CMake builds anew when this changes.
+BUILD_TYPE =
+demo test check check-%: BUILD_TYPE = None
+check-all: BUILD_TYPE =
 
-# Only what TARGET names: the word extension, and targets of CMake.
-cmake_targets = $(filter-out extension,$(TARGET))
-targets: $(filter extension,$(TARGET)) $(if $(cmake_targets),library)
-	@:
+# Builds what the argument names, side by side: the word extension, and targets of CMake.
+build_only = echo $(filter extension,$1) $(if $(filter-out extension,$1),library) | xargs -r -n 1 -P $(JOBS) $(MAKE) \
+  TARGET='$(if $(filter all,$1),all,$(filter-out extension,$1))' BUILD_TYPE=$(BUILD_TYPE) TESTS=$(TESTS) ORDERS=$(ORDERS)
+
+build: ## build the extension for PG_CONFIG, the library and the tools
+	+@$(call build_only,extension $(TARGET))
 
 extension:
 	@command -v $(PG_CONFIG) >/dev/null || { echo "there is no $(PG_CONFIG); run: make deps" >&2; exit 1; }
@@ -43,8 +48,8 @@ extension:
 library:
 	@echo 'building the C++ library'
 	@cmake -S client -B $(BUILD) -DIDEMPOTENCY_TESTS=$(or $(TESTS),OFF) -DIDEMPOTENCY_ORDERS=$(or $(ORDERS),$(TESTS),OFF) -DIDEMPOTENCY_WERROR=$(if $(WERROR),ON,OFF) \
-	  -DCMAKE_UNITY_BUILD=ON -DCMAKE_TARGET_MESSAGES=OFF -DCMAKE_INSTALL_PREFIX=$(PREFIX) >$(BUILD).log 2>&1 || { cat $(BUILD).log; exit 1; }
-	@cmake --build $(BUILD) --target $(if $(filter all,$(TARGET)),all,$(cmake_targets)) --parallel $(JOBS)
+	  -DCMAKE_BUILD_TYPE=$(BUILD_TYPE) -DCMAKE_UNITY_BUILD=ON -DCMAKE_TARGET_MESSAGES=OFF -DCMAKE_INSTALL_PREFIX=$(PREFIX) >$(BUILD).log 2>&1 || { cat $(BUILD).log; exit 1; }
+	@cmake --build $(BUILD) --target $(TARGET) --parallel $(JOBS)
 
 install: build ## install the extension, and the library under PREFIX; DESTDIR is honoured
 	$(MAKE) -s -C extension PG_CONFIG=$(PG_CONFIG) DESTDIR=$(DESTDIR) install
@@ -69,7 +74,7 @@ packages_for_check = $(packages_for_tests) black clang-format codespell flake8 g
   ruby-activerecord ruby-activestorage ruby-bundler ruby-minitest ruby-pg ruby-rack-timeout ruby-railties shellcheck shfmt
 packages_for_docs = $(packages_for_orders) chromium doxygen furo graphviz nodejs npm python3-breathe python3-myst-parser python3-sphinx
 packages_for_postgresql = bison build-essential flex
-test check check-all bench: TESTS = ON
+test check check-all check-% bench: TESTS = ON
 # For idempotency-verify. The targets below name their own packages.
 PACKAGES = libboost-dev
 demo test: HEADERS = $(server_headers)
@@ -99,7 +104,8 @@ check-all: deps build ## run the slow suites too; CONTRIBUTING.md has their time
 # The first line refuses an unknown name before anything is installed, also with --dry-run.
 check-%: ## run one suite, and build only what it needs; CONTRIBUTING.md lists them
 	+@tests/run.sh --list $(SUITES) $* >/dev/null
-	@$(MAKE) deps targets TESTS=ON PACKAGES='$(PACKAGES)' TARGET="$$(tests/run.sh --targets $(SUITES) $*)"
+	@$(MAKE) deps PACKAGES='$(PACKAGES)'
+	+@$(call build_only,$(shell tests/run.sh --targets $(SUITES) $* 2>/dev/null))
 	@tests/run.sh $(SUITES) $*
 
 installcheck: ## run the SQL tests against the installed extension on a running server

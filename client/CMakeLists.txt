@@ -45,10 +45,12 @@ find_package(OpenSSL REQUIRED)
 
 # A static library can become a part of a shared object. Only what has IDEMPOTENCY_EXPORT can be seen from outside.
 set(library_properties POSITION_INDEPENDENT_CODE ON CXX_VISIBILITY_PRESET hidden VISIBILITY_INLINES_HIDDEN ON)
+# With CMAKE_UNITY_BUILD, each target of the library is one unit, so the compiler reads the standard headers once for it.
+list(APPEND library_properties UNITY_BUILD_BATCH_SIZE 0)
 
 # --- core: shared by server and client --------------------------------------------------------------------------------
 add_library(idempotency_core OBJECT core/canonical_json.cpp core/canonical_json_parser.cpp core/canonical_number.cpp core/fingerprint.cpp
-  core/form_parser.cpp core/http_fingerprint.cpp core/ignored_fields.cpp core/key.cpp core/uuid.cpp)
+  core/form_parser.cpp core/http_fingerprint.cpp core/ignored_fields.cpp core/key.cpp core/key_parameters.cpp core/uuid.cpp)
 set_target_properties(idempotency_core PROPERTIES ${library_properties})
 target_include_directories(idempotency_core BEFORE PUBLIC ${CMAKE_CURRENT_SOURCE_DIR})
 target_link_libraries(idempotency_core PUBLIC OpenSSL::Crypto)

@@ -6,11 +6,17 @@ version := $(shell sed -n "s/^default_version = '\(.*\)'/\1/p" ../sql/pg_idempot
 update = pg_idempotency--1.4--1.5.sql
 DATA = $(filter-out ../sql/$(update), $(wildcard ../sql/pg_idempotency--*.sql))
 DATA_built = pg_idempotency--$(version).sql $(update)
-core = canonical_json.o canonical_json_parser.o canonical_number.o fingerprint.o key.o uuid.o
+core = canonical_json.o canonical_json_parser.o canonical_number.o fingerprint.o key.o key_parameters.o uuid.o
 http = open.o close.o protocol.o members.o refusals.o ending.o effect.o http_response.o principals.o rest_of_message.o \
        own_commits.o cookies.o json_reader.o
-OBJS = module.o settings.o begin.o complete.o mark.o deferred.o request.o fingerprint.o cleanup.o key_table.o direct_write.o labels.o started_keys.o \
-       citus.o $(addprefix http/, $(http)) pg/boundary.o pg/arguments.o pg/spi.o $(addprefix ../client/core/, $(core))
+# The shared sources come first, so that in one unit they see no macro of the server.
+objects = $(addprefix ../client/core/, $(core)) \
+       module.o settings.o begin.o complete.o mark.o deferred.o request.o fingerprint.o cleanup.o key_table.o direct_write.o labels.o started_keys.o \
+       citus.o $(addprefix http/, $(http)) pg/boundary.o pg/arguments.o pg/spi.o
+# As one unit the sources compile in less than half of the time, because each of them reads the headers of the server.
+# While you work on one file, UNITY=0 compiles them one by one.
+OBJS = $(if $(filter 0,$(UNITY)),$(objects),unit.o)
+EXTRA_CLEAN = unit.cc unit.o unit.d $(objects) $(objects:.o=.d)
 
 REGRESS = setup claims request responses protocol users steps drafts own_commits deleted_principal erase cookies deferred late_retries effects find settings fingerprint commit_guard rest_of_message arguments odd_input maintenance privileges row_security search_path extension direct_write table_owner partitions
 REGRESS_OPTS = --inputdir=../tests/regress
@@ -55,8 +61,11 @@ $(update): ../sql/$(update) $(changed) $(new)
 	sed -E 's/^CREATE FUNCTION /CREATE OR REPLACE FUNCTION /; /^(GRANT|REVOKE) .*;$$/d; /^GRANT /,/;$$/d' $(changed) >>$@
 	cat $(new) >>$@
 
-settings.o: override CPPFLAGS += -DIDEMPOTENCY_VERSION='"$(version)"'
-settings.o: ../sql/pg_idempotency.control
+unit.cc: Makefile
+	printf '#include "%s"\n' $(objects:.o=.cpp) >$@
+
+unit.o settings.o: override CPPFLAGS += -DIDEMPOTENCY_VERSION='"$(version)"'
+unit.o settings.o: ../sql/pg_idempotency.control
 
 # installcheck runs the isolation specs after the regress tests and in their database: those made the tables.
 ISOLATION_TESTDB = $(CONTRIB_TESTDB)

@@ -7,8 +7,9 @@
 #include <algorithm>
 #include <array>
 #include <new>
-#include <regex>
 #include <string>
+
+#include "core/key_parameters.hpp"
 
 namespace idempotency {
 namespace {
@@ -24,23 +25,13 @@ std::string_view trimmed(std::string_view value) noexcept {
 
 bool is_visible(char c) noexcept { return c > 0x20 && c < 0x7F; }
 
-/// Whether a text is nothing but parameters (RFC 9651 section 3.1.2).
-bool are_parameters(std::string_view text) {
-    if (text.empty()) {
-        return true;
-    }
-    static const std::regex parameters(
-        R"x((; *[a-z*][a-z0-9_.*-]*(=(-?[0-9]{1,12}\.[0-9]{1,3}|-?[0-9]{1,15}|"([ !#-\[\]-~]|\\["\\])*"|[A-Za-z*][-!#$%&'*+.^_`|~0-9A-Za-z:/]*)x"
-        R"x(|:[A-Za-z0-9+/=]*:|\?[01]|@-?[0-9]{1,15}|%"([ !#$&-~]|%[0-9a-f]{2})*"))?)*)x");
-    return text.size() <= text_size_max && std::regex_match(text.begin(), text.end(), parameters);
-}
-
 /// The characters of a quoted string (RFC 9651 section 3.3.3).
 std::optional<std::string> unquoted(std::string_view value) {
     std::string text;
     for (std::size_t i = 1; i < value.size(); ++i) {
         if (value[i] == '"') {
-            return are_parameters(value.substr(i + 1)) ? std::optional(text) : std::nullopt;
+            const std::string_view rest = value.substr(i + 1);
+            return rest.size() <= text_size_max && are_key_parameters(rest) ? std::optional(text) : std::nullopt;
         }
         if (value[i] == '\\') {
             ++i;

@@ -1,6 +1,8 @@
 // The value of Idempotency-Key, and keys made from other values.
 #include <gtest/gtest.h>
+#include <regex.h>
 
+#include <random>
 #include <string>
 #include <utility>
 #include <vector>
@@ -38,6 +40,30 @@ TEST(Key, NothingElseIsOne) {
           "01890a5d-ac96-7b7c-0f89-37c3d0a6c0ff", "0189-0a5dac96-7b7c-8f89-37c3d0a6c0ff"}) {
         EXPECT_FALSE(parse_key(text)) << text;
     }
+}
+
+TEST(Key, GeneratedParametersFollowTheGrammar) {
+    const char* const grammar =
+        R"x(^(; *[a-z*][a-z0-9_.*-]*(=(-?[0-9]{1,12}\.[0-9]{1,3}|@?-?[0-9]{1,15}|"([]-~ !#-[]|\\["\])*"|\?[01])x"
+        R"x(|[A-Za-z*][-!#$%&'*+.^_`|~0-9A-Za-z:/]*|:[A-Za-z0-9+/=]*:|%"([ !#$&-~]|%[0-9a-f]{2})*"))?)* *$)x";
+    const std::vector<std::string> pieces{";",   ";a=", "=", " ", "\"", "\"", "%\"", "%",
+                                          "%4f", "\\",  "a", "Z", "*",  "1",  "123", "123456789012",
+                                          ".",   "-",   "@", "?", ":",  "/",  ",",   "\x7F"};
+    regex_t expression;
+    ASSERT_EQ(regcomp(&expression, grammar, REG_EXTENDED | REG_NOSUB), 0);
+    std::minstd_rand random(1);
+    int valid = 0;
+    for (int round = 0; round < 100'000 && !HasFailure(); ++round) {
+        std::string parameters = round % 4 == 0 ? ";" : ";a=";
+        for (auto count = random() % 6; count > 0; --count) {
+            parameters += pieces[random() % pieces.size()];
+        }
+        const bool is_valid = regexec(&expression, parameters.c_str(), 0, nullptr, 0) == 0;
+        EXPECT_EQ(parse_key('"' + key + '"' + parameters).has_value(), is_valid) << parameters;
+        valid += is_valid;
+    }
+    regfree(&expression);
+    EXPECT_GT(valid, 5'000);
 }
 
 TEST(Key, OtherFormatsHaveTheirOwnRules) {
