@@ -173,7 +173,7 @@ targets_of() { # NAME
   esac
 }
 # These suites run the programs of released versions, which come from git.
-needs_history='^(released[^ ]*|upgrade|upgrade.dependents|upgrade_from_source|citus) '
+needs_history='^(released[^ ]*|upgrade|upgrade.dependents|upgrade_from_source|versions.rails|citus) '
 
 chosen='' option=''
 case ${1:-} in --list | --targets) option=$1 && shift ;; esac

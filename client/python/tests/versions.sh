@@ -22,10 +22,12 @@ pythons() {
 passes_with() { # NAME PYTHON DRIVER PACKAGE...
   tests/support/packages.sh python3-venv
   "$2" -m venv "$work/$1"
-  "$work/$1/bin/pip" install --quiet --disable-pip-version-check pytest hypothesis requests alembic "${@:4}"
+  "$work/$1/bin/pip" install --quiet --disable-pip-version-check pytest hypothesis requests alembic gunicorn uvicorn "${@:4}"
   "$work/$1/bin/python" --version
   "$work/$1/bin/pip" freeze | grep -iE '^(django|flask|fastapi|sqlalchemy|psycopg2?|asyncpg)(-binary)?=='
   test_that "the $1 versions" env DRIVER="$3" "$work/$1/bin/python" -m pytest --quiet --tb=short --show-capture=no "${arguments[@]}"
+  [ -n "$has_chosen_tests" ] ||
+    test_that "the $1 versions conform" env GUNICORN="$work/$1/bin/gunicorn" tests/conformance/apps/run.sh django,flask,fastapi
 }
 
 # Some versions of FastAPI do what neither the oldest nor the newest one does.
@@ -34,7 +36,7 @@ passes_between() { # PACKAGE FILE WORD: the tests of the file with that word in 
   test_that "$1: $3" env DRIVER=psycopg "$work/newest/bin/python" -m pytest --quiet --tb=short "client/python/tests/$2" -k "$3"
 }
 
-arguments=("${@:2}")
+arguments=("${@:2}") has_chosen_tests=${2:+yes}
 [ $# -gt 1 ] || arguments=(client/python/tests --override-ini 'python_files=test_*.py ninja_auth.py')
 [ "${1:-oldest}" != oldest ] || passes_with oldest "$(pythons | sed -n 1p)" psycopg2 "${oldest[@]}"
 [ "${1:-newest}" != newest ] || passes_with newest "$(pythons | tail -n 1)" psycopg "${newest[@]}"

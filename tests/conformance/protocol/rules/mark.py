@@ -117,7 +117,7 @@ def own_mark_effect_survives_a_rollback(t: Trial) -> None:
 @rule("own_commits")
 def mark_effect_does_nothing_in_one_transaction(t: Trial) -> None:
     expect_failure(t.post(script(MARK, THROW)))
-    expect_fresh(t.post())
+    expect_fresh(t.post(script(MARK, write())))
 
 
 @rule("own_commits", "transactions")
