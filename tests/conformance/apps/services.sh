@@ -9,7 +9,7 @@ choose_service() { # NAME [POOL-SIZE-OF-RAILS]
     django | django_atomic | flask) service+=("${gunicorn[@]}" --threads 64 "protocol_$framework:app") ;;
     fastapi) service+=("${gunicorn[@]}" --worker-class uvicorn.workers.UvicornWorker protocol_fastapi:app) ;;
     rails)
-      service+=(RUBYLIB=client/ruby/lib DATABASE_URL="postgresql:///?pool=${2:-4}&checkout_timeout=60")
+      service+=(RUBYLIB=client/ruby/lib DATABASE_URL="postgresql:///?pool=${2:-4}&checkout_timeout=60${POOLER:+&prepared_statements=false}")
       service+=(puma --bind tcp://127.0.0.1:0 --threads 64 "$apps/rails/protocol_rails.ru")
       ;;
     express | express_4 | fastify | koa | hono | hono_middleware | nest | next)
