@@ -18,7 +18,7 @@ objects = $(addprefix ../client/core/, $(core)) \
 OBJS = $(if $(filter 0,$(UNITY)),$(objects),unit.o)
 EXTRA_CLEAN = unit.cc unit.o unit.d $(objects) $(objects:.o=.d)
 
-REGRESS = setup claims request responses protocol users steps drafts own_commits deleted_principal erase cookies deferred late_retries effects find settings fingerprint commit_guard rest_of_message arguments odd_input maintenance privileges row_security search_path extension direct_write table_owner partitions
+REGRESS = setup comments claims request responses protocol users steps drafts own_commits deleted_principal erase cookies deferred late_retries effects find settings fingerprint commit_guard rest_of_message arguments odd_input maintenance privileges row_security search_path extension direct_write table_owner partitions
 REGRESS_OPTS = --inputdir=../tests/regress
 ISOLATION = waits protocol drafts own_commits erase serializable late_rows principal waiting cleanup maintenance partitions
 ISOLATION_OPTS = --inputdir=../tests/isolation --use-existing
@@ -49,16 +49,16 @@ PGXS := $(shell $(PG_CONFIG) --pgxs)
 include $(PGXS)
 
 # After PGXS, whose first target is the one that make without a name builds.
-parts = pg_idempotency stats partitions shared install labels own_commits cookies deferred drop_partitions erase deleted_principal
+parts = pg_idempotency stats partitions shared install labels own_commits cookies deferred drop_partitions erase deleted_principal comments
 pg_idempotency--$(version).sql: $(parts:%=../sql/%.sql)
 	cat $^ >$@
 
 # An update replaces the released functions in place, and leaves their grants as the operator has set them.
-changed = $(patsubst %,../sql/%.sql,stats partitions install labels own_commits erase)
-new = ../sql/deleted_principal.sql
+changed = $(patsubst %,../sql/%.sql,stats partitions shared install labels own_commits cookies deferred drop_partitions erase)
+new = ../sql/deleted_principal.sql ../sql/comments.sql
 $(update): ../sql/$(update) $(changed) $(new)
 	cp $< $@
-	sed -E 's/^CREATE FUNCTION /CREATE OR REPLACE FUNCTION /; /^(GRANT|REVOKE) .*;$$/d; /^GRANT /,/;$$/d' $(changed) >>$@
+	sed -E 's/^CREATE (FUNCTION|PROCEDURE|VIEW) /CREATE OR REPLACE \1 /; /^(GRANT|REVOKE) .*;$$/d; /^GRANT /,/;$$/d' $(changed) >>$@
 	cat $(new) >>$@
 
 unit.cc: Makefile

@@ -21,7 +21,7 @@ portable() (
   {
     cat install.sql
     echo "SELECT @extschema@.idempotency_install_tables('@extschema@');"
-    cat portable.sql portable/*.sql shared.sql labels.sql own_commits.sql cookies.sql deferred.sql erase.sql deleted_principal.sql
+    cat portable.sql portable/*.sql shared.sql labels.sql own_commits.sql cookies.sql deferred.sql erase.sql deleted_principal.sql comments.sql
   } | sed -E 's/^CREATE (FUNCTION|PROCEDURE|VIEW) /CREATE OR REPLACE \1 /' | sed "s/@version@/$version/"
 )
 

@@ -30,7 +30,7 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_store_cookies IS
-'Part of idempotency_close: adds the named cookies to the response that it has just stored.';
+'Internal: adds the named cookies to the response that idempotency_close has just stored.';
 
 CREATE FUNCTION @extschema@.idempotency_with_cookies(
   headers json, response_status integer, response_body jsonb)
@@ -46,7 +46,7 @@ AS $$
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_with_cookies IS
-'Part of idempotency_open: the headers of a replay, with the cookies of its stored response.';
+'Internal: the headers of a replay, with the cookies of its stored response.';
 
 GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_store_cookies,

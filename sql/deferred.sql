@@ -118,8 +118,7 @@ END
 $$;
 
 COMMENT ON PROCEDURE @extschema@.idempotency_check_by_name IS
-'Part of idempotency_check_deferred: sets the constraints of the written tables to IMMEDIATE, and '
-'back.';
+'Internal: sets the constraints of the written tables to IMMEDIATE, and back.';
 
 CREATE FUNCTION @extschema@.idempotency_check_statement(every boolean DEFAULT false)
 RETURNS text
@@ -165,7 +164,8 @@ $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_check_statement IS
 'A statement that does what idempotency_check_deferred does, and that every role may run. A '
-'library asks for it once, and sends it where a handler would have committed.';
+'library asks for it once, and sends it where a handler would have committed. '
+'Example: SELECT idempotency_check_statement();';
 
 GRANT EXECUTE ON ROUTINE
   @extschema@.idempotency_check_by_name,

@@ -21,8 +21,9 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_principal_is_deleted IS
-'Part of idempotency_close: whether the table of keys would refuse a key of this principal.';
+'Internal: whether the table of keys would refuse a key of this principal.';
 
+-- claim is null for the functions that have none.
 CREATE FUNCTION @extschema@.idempotency_require_no_retry(
   home regnamespace, principal uuid, claim jsonb)
 RETURNS void
@@ -64,8 +65,8 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_require_no_retry IS
-'Part of idempotency_close, for a request that has deleted its principal: raises IK003 unless its '
-'retry is sure to get a 401. claim is null for the functions that have none.';
+'Internal: raises IK003 for a request that has deleted its principal, unless its retry is sure to '
+'get a 401.';
 
 -- They have the privileges of their caller, and leave nothing behind.
 GRANT EXECUTE ON FUNCTION

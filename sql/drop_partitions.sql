@@ -65,8 +65,8 @@ END
 $$;
 
 COMMENT ON FUNCTION idempotency_drop_partitions IS
-'Part of idempotency_cleanup: drops up to 50 empty partitions of the past. If four have piled up '
-'since it last waited, it waits up to wait_ms for running requests.';
+'Internal: drops up to 50 empty partitions of the past, and waits up to wait_ms for running '
+'requests if four have piled up since it last waited.';
 
 -- It does nothing that its caller could not do with DROP TABLE.
 GRANT EXECUTE ON FUNCTION idempotency_drop_partitions TO PUBLIC;

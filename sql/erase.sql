@@ -40,7 +40,7 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_keys_of_guest IS
-'Part of idempotency_erase: the keys under which these headers of a guest can be stored.';
+'Internal: the keys under which these headers of a guest can be stored.';
 
 -- A request that is running keeps what stops a concurrent retry from repeating its work:
 --
@@ -140,8 +140,8 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_erase_keys IS
-'Part of idempotency_erase: deletes the keys of these requests and of their steps. If requests is '
-'null, it deletes all keys of the principal.';
+'Internal: deletes the keys of these requests and of their steps, or all keys of the principal if '
+'requests is null.';
 
 CREATE FUNCTION @extschema@.idempotency_erase(
   user_id text, tenants text[] DEFAULT NULL, guest boolean DEFAULT false, keys text[] DEFAULT NULL)
@@ -222,7 +222,8 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_erase IS
 'Deletes the stored responses of a user, in these tenants and without a tenant. For a guest, pass '
 'the keys that it has sent. Returns a row for each tenant. kept counts the keys of requests that '
-'may be running, so call it again later. A retry of an erased request runs again.';
+'may be running, so call it again later. A retry of an erased request runs again. '
+'Example: SELECT erased, kept FROM idempotency_erase(''4711'', ARRAY[''acme'']);';
 
 -- They do nothing that their caller could not do with DELETE.
 GRANT EXECUTE ON FUNCTION

@@ -97,7 +97,7 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_install_tables IS
-'Part of idempotency_install: creates the tables that are missing.';
+'Internal: creates the tables that are missing.';
 
 CREATE FUNCTION @extschema@.idempotency_install_roles()
 RETURNS SETOF text
@@ -124,7 +124,7 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_install_roles IS
-'Part of idempotency_install: creates the roles that are missing.';
+'Internal: creates the roles that are missing.';
 
 CREATE FUNCTION @extschema@.idempotency_install_grants(home regnamespace)
 RETURNS SETOF text
@@ -169,8 +169,7 @@ AS $$
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_install_grants IS
-'Part of idempotency_install: lists the privileges that idempotency_app and idempotency_worker '
-'lack.';
+'Internal: lists the privileges that idempotency_app and idempotency_worker lack.';
 
 CREATE FUNCTION @extschema@.idempotency_install_warnings(home regnamespace)
 RETURNS void
@@ -264,8 +263,8 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_install_warnings IS
-'Part of idempotency_install: warns if Citus needs its migration, if new users cannot be added, '
-'or if default privileges have opened the tables or the cleanup to other roles.';
+'Internal: warns if Citus needs its migration, if new users cannot be added, or if default '
+'privileges have opened the tables or the cleanup to other roles.';
 
 CREATE FUNCTION @extschema@.idempotency_install()
 RETURNS SETOF text
@@ -316,7 +315,7 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_install IS
 'Creates the tables in the schema of the functions, and the roles idempotency_app and '
 'idempotency_worker with their privileges. You can run it again: it adds what is missing, and '
-'returns a row for each change.';
+'returns a row for each change. Example: SELECT idempotency_install();';
 
 -- They have the privileges of their caller.
 GRANT EXECUTE ON FUNCTION

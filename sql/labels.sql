@@ -50,9 +50,10 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_is_of_other_kind IS
-'Whether a header has found the row of a step, or a step that of a header. A client can compute '
-'the key of a step.';
+'Internal: whether a header has found the row of a step, or a step that of a header, since a '
+'client can compute the key of a step.';
 
+-- With was_draft but no draft, a concurrent request was faster.
 CREATE FUNCTION @extschema@.idempotency_take_draft(
   keys regclass, principal uuid, id uuid, fingerprint bytea, OUT was_draft boolean, OUT draft text)
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
@@ -87,8 +88,7 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_take_draft IS
-'Part of idempotency_open: deletes the draft of another request, and returns it. With was_draft '
-'alone, a concurrent request was faster.';
+'Internal: deletes the draft of another request, and returns it.';
 
 CREATE FUNCTION @extschema@.idempotency_end_form(
   keys regclass, principal uuid, id uuid, status integer, by_script boolean, has_effect boolean,
@@ -122,8 +122,7 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_end_form IS
-'Part of idempotency_close, after the success of a form: makes its row a draft, or brings back '
-'the draft that it has replaced.';
+'Internal: makes the row of a successful form a draft, or brings back the draft that it replaced.';
 
 GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_is_of_other_kind,

@@ -75,8 +75,8 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_meet_attempt IS
-'Part of idempotency_open, for a key in progress: says whether its attempt is running or has '
-'ended, and frees the key if that attempt has committed nothing and a retry can take over.';
+'Internal: says whether the attempt of a key in progress is running or has ended, and frees the '
+'key if that attempt has committed nothing and a retry can take over.';
 
 -- The caller has locked the row of the attempt, and has_mark is null if there is none. kind says
 -- what one transaction would do with the response:
@@ -177,7 +177,7 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_end_attempt IS
-'Part of idempotency_close: decides what becomes of the key of an attempt with own commits.';
+'Internal: decides what becomes of the key of an attempt with own commits.';
 
 CREATE FUNCTION @extschema@.idempotency_unknown_outcomes()
 RETURNS TABLE (
@@ -205,7 +205,7 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_unknown_outcomes IS
 'The keys whose handler has committed a write of its own, and has then failed or gone silent. '
 'Their retries get outcome_unknown. first_status is null if there was no response. It reads the '
-'whole table.';
+'whole table. Example: SELECT key, action FROM idempotency_unknown_outcomes();';
 
 CREATE FUNCTION @extschema@.idempotency_release(principal_id uuid, key uuid)
 RETURNS boolean
@@ -235,7 +235,8 @@ $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_release IS
 'Frees a key that idempotency_unknown_outcomes lists, so that its retry runs the handler again. '
-'Undo the writes of the first request before. Returns false for any other key.';
+'Undo the writes of the first request before. Returns false for any other key. '
+'Example: see docs/own-commits.md.';
 
 -- They need the privileges of their caller on the table.
 GRANT EXECUTE ON FUNCTION

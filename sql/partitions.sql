@@ -116,8 +116,7 @@ END
 $$;
 
 COMMENT ON FUNCTION idempotency_maintain_partition IS
-'Part of idempotency_cleanup: adds or empties the next partition after the one that ends with '
-'the key reached.';
+'Internal: adds or empties the next partition after the one that ends with the key reached.';
 
 -- It does nothing that its caller could not do with ALTER TABLE and TRUNCATE.
 GRANT EXECUTE ON FUNCTION idempotency_maintain_partition TO PUBLIC;

@@ -1,6 +1,6 @@
 -- The SQL interface of today, grouped by task. A new installation runs this file. An older one gets
 -- the same through the scripts pg_idempotency--OLD--NEW.sql, so make each change in the newest of
--- them too. make check-upgrade compares both ways.
+-- them too. make check-upgrade compares both ways. comments.sql says what each function does.
 --
 -- The extension holds code only. idempotency_install() or the migrations create the table
 -- idempotency_keys, in the schema of the extension.
@@ -23,11 +23,6 @@ CREATE FUNCTION idempotency_begin(
 )
 LANGUAGE c AS 'MODULE_PATHNAME', 'idempotency_begin';
 
-COMMENT ON FUNCTION idempotency_begin IS
-'Claims an idempotency key for this transaction. outcome is started (run the operation, then call '
-'idempotency_complete), replay (send the stored response), reuse (the key belongs to another '
-'request) or in_progress.';
-
 CREATE FUNCTION idempotency_complete(
   principal_id uuid,
   key uuid,
@@ -37,11 +32,6 @@ CREATE FUNCTION idempotency_complete(
 )
 RETURNS jsonb
 LANGUAGE c AS 'MODULE_PATHNAME', 'idempotency_complete';
-
-COMMENT ON FUNCTION idempotency_complete IS
-'Stores the final response of a key that this transaction started: a success, or a final error '
-'after you rolled the effect back to a savepoint. Returns the body as stored. Send exactly that '
-'to the client.';
 
 CREATE FUNCTION idempotency_save_final(
   principal_id uuid,
@@ -61,17 +51,9 @@ CREATE FUNCTION idempotency_save_final(
 )
 LANGUAGE c AS 'MODULE_PATHNAME', 'idempotency_save_final';
 
-COMMENT ON FUNCTION idempotency_save_final IS
-'Stores a final error after you rolled back the whole transaction. Another request with the key '
-'may have been faster: send the response that this function returns.';
-
 CREATE FUNCTION idempotency_key(VARIADIC parts text[])
 RETURNS uuid
 LANGUAGE c IMMUTABLE PARALLEL SAFE AS 'MODULE_PATHNAME', 'idempotency_key';
-
-COMMENT ON FUNCTION idempotency_key IS
-'Makes a key from other values, such as idempotency_key(''stripe'', event_id). The same values '
-'always give the same key.';
 
 -- Respond to an HTTP request. docs/protocol.md describes these two.
 
@@ -86,10 +68,6 @@ CREATE FUNCTION idempotency_open(
 )
 LANGUAGE c AS 'MODULE_PATHNAME', 'idempotency_open';
 
-COMMENT ON FUNCTION idempotency_open IS
-'Begins an HTTP request or one of its steps. request has the user, the key, the action and the '
-'fingerprint. next says what to do: run, send, skip, wait, committed or commit_and_again.';
-
 CREATE FUNCTION idempotency_close(
   claim json,
   response jsonb,
@@ -102,10 +80,6 @@ CREATE FUNCTION idempotency_close(
 )
 LANGUAGE c AS 'MODULE_PATHNAME', 'idempotency_close';
 
-COMMENT ON FUNCTION idempotency_close IS
-'Ends what idempotency_open has begun. response has the status and the headers of the handler. '
-'next says what to do: commit, undo, send or again. With own commits: stored, send or watch.';
-
 CREATE FUNCTION idempotency_mark(
   principal_id uuid,
   key uuid,
@@ -115,24 +89,12 @@ CREATE FUNCTION idempotency_mark(
 RETURNS boolean
 LANGUAGE c AS 'MODULE_PATHNAME', 'idempotency_mark';
 
-COMMENT ON FUNCTION idempotency_mark IS
-'Notes in the key of an attempt with own commits that its handler has written, if the calling '
-'transaction has, or always. Returns whether it has marked. Raises IK008 if the key no longer '
-'belongs to this attempt.';
-
 CREATE FUNCTION idempotency_has_deferrable()
 RETURNS boolean
 LANGUAGE c STABLE PARALLEL SAFE AS 'MODULE_PATHNAME', 'idempotency_has_deferrable';
 
-COMMENT ON FUNCTION idempotency_has_deferrable IS
-'Whether this database may have a deferrable constraint. If not, a library need not check any.';
-
 CREATE PROCEDURE idempotency_check_deferred(every boolean DEFAULT false)
 LANGUAGE c AS 'MODULE_PATHNAME', 'idempotency_check_deferred';
-
-COMMENT ON PROCEDURE idempotency_check_deferred IS
-'Runs the deferred checks that are due, as COMMIT would, and leaves their constraints in their '
-'initial modes. After a SET CONSTRAINTS, every also resets those of tables that were not written.';
 
 -- The older functions for HTTP.
 
@@ -151,11 +113,6 @@ CREATE FUNCTION idempotency_begin_request(
 )
 LANGUAGE c AS 'MODULE_PATHNAME', 'idempotency_begin_request';
 
-COMMENT ON FUNCTION idempotency_begin_request IS
-'Begins an HTTP request. key is the value of the header Idempotency-Key. If status is null, run '
-'the operation, then call idempotency_end_request. Otherwise send this response. An error with a '
-'JSON object as its detail has the response there.';
-
 CREATE FUNCTION idempotency_end_request(
   principal_id uuid,
   key text,
@@ -169,11 +126,6 @@ CREATE FUNCTION idempotency_end_request(
   OUT body text
 )
 LANGUAGE c AS 'MODULE_PATHNAME', 'idempotency_end_request';
-
-COMMENT ON FUNCTION idempotency_end_request IS
-'Ends an HTTP request with the response of its operation. If the status is an error, roll the '
-'effect back to a savepoint first. If stored is true, COMMIT, else ROLLBACK. Then send the '
-'headers and the body that this function returns.';
 
 CREATE FUNCTION idempotency_end_with_headers(
   principal_id uuid,
@@ -190,11 +142,6 @@ CREATE FUNCTION idempotency_end_with_headers(
 )
 LANGUAGE c AS 'MODULE_PATHNAME', 'idempotency_end_with_headers';
 
-COMMENT ON FUNCTION idempotency_end_with_headers IS
-'Like idempotency_end_request, for any text: pages, redirects and plain text too. headers are '
-'those that the operation set, such as {"Content-Type": "text/html"}. A retry gets the same '
-'status, headers and body.';
-
 CREATE FUNCTION idempotency_find_request(
   principal_id uuid,
   key text,
@@ -208,33 +155,17 @@ CREATE FUNCTION idempotency_find_request(
 )
 LANGUAGE c STABLE AS 'MODULE_PATHNAME', 'idempotency_find_request';
 
-COMMENT ON FUNCTION idempotency_find_request IS
-'Looks a key up, like idempotency_begin_request, but claims nothing and waits for nobody. Works '
-'on a standby too. A null status means that no response is committed: the request may be unknown, '
-'or still running. Without request_sha256, any request with the key is found.';
-
 CREATE FUNCTION idempotency_key_of_header(value text)
 RETURNS uuid
 LANGUAGE c STABLE AS 'MODULE_PATHNAME', 'idempotency_key_of_header';
-
-COMMENT ON FUNCTION idempotency_key_of_header IS
-'The key that a header Idempotency-Key means, or null if the header is not valid.';
 
 CREATE FUNCTION idempotency_fingerprint(method text, path text, body bytea)
 RETURNS bytea
 LANGUAGE c IMMUTABLE PARALLEL SAFE AS 'MODULE_PATHNAME', 'idempotency_fingerprint';
 
-COMMENT ON FUNCTION idempotency_fingerprint(text, text, bytea) IS
-'The SHA-256 of a request, to pass as request_sha256: the method in upper case, the path as sent '
-'and without its query, and the body as canonical JSON (RFC 8785). A body without a canonical '
-'form counts as it is.';
-
 CREATE FUNCTION idempotency_fingerprint(method text, path text, body text DEFAULT NULL)
 RETURNS bytea
 LANGUAGE c IMMUTABLE PARALLEL SAFE AS 'MODULE_PATHNAME', 'idempotency_fingerprint_of_text';
-
-COMMENT ON FUNCTION idempotency_fingerprint(text, text, text) IS
-'The same for a body that you have as text.';
 
 -- Configure.
 
@@ -273,18 +204,9 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION idempotency_configure IS
-'Stores a setting for this database, such as idempotency_configure(''key_ttl'', ''2 days''). Null '
-'resets it. It holds in this session and in new ones, so let your services reconnect. Only the '
-'owner of the database can do that.';
-
 CREATE FUNCTION idempotency_setting(name text)
 RETURNS text
 LANGUAGE c STABLE AS 'MODULE_PATHNAME', 'idempotency_setting';
-
-COMMENT ON FUNCTION idempotency_setting IS
-'The value of a setting as the functions use it, such as idempotency_setting(''key_ttl''). You '
-'can cast a duration to interval. A value that is not valid is an error.';
 
 CREATE FUNCTION idempotency_version()
 RETURNS text
@@ -294,17 +216,10 @@ AS $$
   SELECT extversion FROM pg_extension WHERE extname = 'pg_idempotency'
 $$;
 
-COMMENT ON FUNCTION idempotency_version IS
-'The version of the functions in this database.';
-
 -- Clean up.
 
 CREATE PROCEDURE idempotency_cleanup(batch_size integer DEFAULT NULL)
 LANGUAGE c AS 'MODULE_PATHNAME', 'idempotency_cleanup';
-
-COMMENT ON PROCEDURE idempotency_cleanup IS
-'Deletes expired keys in batches and commits after each. For a partitioned table it adds '
-'partitions and empties expired ones. Runs with the privileges of the owner of the table.';
 
 CREATE FUNCTION idempotency_schedule_cleanup()
 RETURNS bigint
@@ -393,10 +308,6 @@ BEGIN
   RETURN cron.schedule('idempotency_cleanup', schedule, command);
 END
 $$;
-
-COMMENT ON FUNCTION idempotency_schedule_cleanup IS
-'Runs idempotency_cleanup every idempotency.cleanup_interval, as the pg_cron job '
-'idempotency_cleanup. Returns its job id. cron.unschedule(''idempotency_cleanup'') ends it.';
 
 -- The build appends the other files that extension/Makefile lists. Among them, shared.sql has the
 -- view idempotency_waiting, and install.sql has idempotency_install.

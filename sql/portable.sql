@@ -25,10 +25,16 @@ BEGIN
 END
 $$;
 
--- Whether a text is a UUID in its usual form. A regular expression would take longer.
+COMMENT ON FUNCTION @extschema@.idempotency_require IS
+'Internal: raises an error if an argument is null.';
+
+-- A regular expression would take longer.
 CREATE FUNCTION @extschema@.idempotency_is_uuid(value text) RETURNS boolean LANGUAGE sql STABLE
 RETURN value LIKE '________-____-____-____-____________' AND value NOT LIKE '%-%-%-%-%-%'
   AND pg_catalog.btrim(pg_catalog.convert_to(value, 'UTF8'), '0123456789abcdef-ABCDEF') = '';
+
+COMMENT ON FUNCTION @extschema@.idempotency_is_uuid IS
+'Internal: whether a text is a UUID in its usual form.';
 
 -- Settings.
 
@@ -42,7 +48,6 @@ CREATE DOMAIN @extschema@.idempotency_installed_version AS text CONSTRAINT "@ver
 CREATE TABLE IF NOT EXISTS @extschema@.idempotency_settings (name text PRIMARY KEY, value text NOT NULL);
 GRANT SELECT ON @extschema@.idempotency_settings TO PUBLIC;
 
--- The value of a setting. The first call in a session takes it from the table, or from the defaults, and keeps it for the session.
 CREATE FUNCTION @extschema@.idempotency_read_setting(name text) RETURNS text LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
   setting text := 'idempotency.' || name;
@@ -97,6 +102,9 @@ BEGIN
 END
 $$;
 
+COMMENT ON FUNCTION @extschema@.idempotency_read_setting IS
+'Internal: reads a setting from the table or the defaults, and keeps it for the session.';
+
 -- A value that this session has found valid is not read again. The planner puts this expression in the place of each call.
 -- It is still long, and its result has to be parsed. So a request first compares a setting with its
 -- default, and comes here for any other value.
@@ -150,7 +158,6 @@ BEGIN
 END
 $$;
 
--- When the client made a UUIDv7, by its own clock.
 CREATE FUNCTION @extschema@.idempotency_time_in(key uuid) RETURNS timestamptz LANGUAGE plpgsql STABLE AS $$
 DECLARE
   milliseconds bigint := ('x' || left(replace(key::text, '-', ''), 12))::bit(48)::bigint;
@@ -159,7 +166,10 @@ BEGIN
 END
 $$;
 
--- Claims a key. The primary key of the table is the lock: if another transaction is using the key, the INSERT waits until that one ends.
+COMMENT ON FUNCTION @extschema@.idempotency_time_in IS
+'Internal: when the client made a UUIDv7, by its own clock.';
+
+-- The primary key of the table is the lock: if another transaction is using the key, the INSERT waits until that one ends.
 -- A row in progress has the status 0. Nobody can commit it, so a transaction that sees one has started that key itself. A row with the status 102 belongs
 -- to a request that has steps, but no response yet. own_commits.sql describes 100 and 101.
 -- With an attempt, the new row has the status 100 at once.
@@ -317,6 +327,9 @@ BEGIN
 END
 $$;
 
+COMMENT ON FUNCTION @extschema@.idempotency_claim IS
+'Internal: claims a key, or says why the request cannot have it.';
+
 CREATE FUNCTION @extschema@.idempotency_require_in_time(outcome text) RETURNS void LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
   IF outcome = 'too_old' THEN
@@ -328,6 +341,9 @@ BEGIN
   END IF;
 END
 $$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_require_in_time IS
+'Internal: raises IK006 if a claim has found its key too old or too new.';
 
 CREATE FUNCTION @extschema@.idempotency_begin(principal_id uuid, key uuid, action text, request_sha256 bytea, ttl interval DEFAULT NULL, at timestamptz DEFAULT NULL)
 RETURNS @extschema@.idempotency_begin_result LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -353,8 +369,11 @@ BEGIN
 END
 $$;
 
--- Where the row of a key is that this transaction started. Usually it is the one of the last claim. A search in the index would make SERIALIZABLE
--- transactions conflict with the requests of other keys, and so would a scan of a small table. NULL if the row was deleted with its principal.
+COMMENT ON FUNCTION @extschema@.idempotency_check_size IS
+'Internal: raises an error if a response is larger than response_limit.';
+
+-- Usually the row is that of the last claim. A search in the index would make SERIALIZABLE transactions conflict with the requests of other keys, and so would
+-- a scan of a small table. Returns NULL if the row was deleted with its principal.
 CREATE FUNCTION @extschema@.idempotency_place(principal uuid, id uuid) RETURNS tid LANGUAGE plpgsql SET enable_seqscan = off AS $$
 DECLARE
   place tid := nullif(current_setting('idempotency_claim.place', true), '');
@@ -375,7 +394,9 @@ BEGIN
 END
 $$;
 
--- Completes a key, and returns whether it did so inside of a savepoint.
+COMMENT ON FUNCTION @extschema@.idempotency_place IS
+'Internal: finds the row of a key that this transaction started.';
+
 -- A negative status says that response_body is a whole response: {"headers": {NAME: VALUE}, "body": TEXT}, or "base64" in place of "body".
 -- The row of an attempt with own commits needs expiry, when its response will expire. claim is that of idempotency_close.
 CREATE FUNCTION @extschema@.idempotency_store(
@@ -413,9 +434,15 @@ BEGIN
 END
 $$;
 
--- The errors that are stored. client/core/final_status.hpp has the same list for C++. The planner puts it in the place of each call.
+COMMENT ON FUNCTION @extschema@.idempotency_store IS
+'Internal: completes a key, and returns whether it did so inside of a savepoint.';
+
+-- client/core/final_status.hpp has the same list for C++. The planner puts it in the place of each call.
 CREATE FUNCTION @extschema@.idempotency_final_errors() RETURNS integer[] LANGUAGE sql IMMUTABLE
 RETURN ARRAY[400, 403, 404, 409, 410, 412, 413, 415, 422];
+
+COMMENT ON FUNCTION @extschema@.idempotency_final_errors IS
+'Internal: the statuses of the errors that are stored.';
 
 CREATE FUNCTION @extschema@.idempotency_complete(principal_id uuid, key uuid, response_status integer, response_body jsonb DEFAULT NULL, resource_id uuid DEFAULT NULL)
 RETURNS jsonb LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -456,7 +483,7 @@ BEGIN
 END
 $$;
 
--- The check before COMMIT. It runs with the rights of the owner, from whom only a forced policy hides a row.
+-- This trigger runs with the rights of the owner, from whom only a forced policy hides a row.
 CREATE FUNCTION @extschema@.idempotency_check_completed() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER
 SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 DECLARE
@@ -477,6 +504,9 @@ BEGIN
   RETURN NULL;
 END
 $$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_check_completed IS
+'Internal: the trigger that refuses a COMMIT while a started key has no response.';
 
 CREATE CONSTRAINT TRIGGER idempotency_check_completed AFTER INSERT OR UPDATE ON @extschema@.idempotency_keys DEFERRABLE INITIALLY DEFERRED
 FOR EACH ROW WHEN (NEW.response_status = 0) EXECUTE FUNCTION @extschema@.idempotency_check_completed();

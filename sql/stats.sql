@@ -64,9 +64,5 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION idempotency_stats IS
-'How many keys there are (estimated by the last ANALYZE), how many of them have expired (counted '
-'up to 10,000) and since when, and their size.';
-
 -- idempotency_install grants it to idempotency_worker.
 REVOKE ALL ON FUNCTION idempotency_stats FROM PUBLIC;

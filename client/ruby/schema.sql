@@ -63,7 +63,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.5';
-SET LOCAL idempotency_migrate.portable_hash = '09b7cb20e55f680d5f2aaa728cf79e8f8992d9b7c9bc5e63b83e29d5c4c6ea65';
+SET LOCAL idempotency_migrate.portable_hash = 'b47addd5598cf8cccccb20557196bb2c72d1399a2667821366bc0cf574280acb';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are no members of the extension, so dumps have
@@ -164,7 +164,7 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_install_tables IS
-'Part of idempotency_install: creates the tables that are missing.';
+'Internal: creates the tables that are missing.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_roles()
 RETURNS SETOF text
@@ -191,7 +191,7 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_install_roles IS
-'Part of idempotency_install: creates the roles that are missing.';
+'Internal: creates the roles that are missing.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_grants(home regnamespace)
 RETURNS SETOF text
@@ -236,8 +236,7 @@ AS $$
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_install_grants IS
-'Part of idempotency_install: lists the privileges that idempotency_app and idempotency_worker '
-'lack.';
+'Internal: lists the privileges that idempotency_app and idempotency_worker lack.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_warnings(home regnamespace)
 RETURNS void
@@ -331,8 +330,8 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_install_warnings IS
-'Part of idempotency_install: warns if Citus needs its migration, if new users cannot be added, '
-'or if default privileges have opened the tables or the cleanup to other roles.';
+'Internal: warns if Citus needs its migration, if new users cannot be added, or if default '
+'privileges have opened the tables or the cleanup to other roles.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_install()
 RETURNS SETOF text
@@ -383,7 +382,7 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_install IS
 'Creates the tables in the schema of the functions, and the roles idempotency_app and '
 'idempotency_worker with their privileges. You can run it again: it adds what is missing, and '
-'returns a row for each change.';
+'returns a row for each change. Example: SELECT idempotency_install();';
 
 -- They have the privileges of their caller.
 GRANT EXECUTE ON FUNCTION
@@ -421,10 +420,16 @@ BEGIN
 END
 $$;
 
--- Whether a text is a UUID in its usual form. A regular expression would take longer.
+COMMENT ON FUNCTION @extschema@.idempotency_require IS
+'Internal: raises an error if an argument is null.';
+
+-- A regular expression would take longer.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_is_uuid(value text) RETURNS boolean LANGUAGE sql STABLE
 RETURN value LIKE '________-____-____-____-____________' AND value NOT LIKE '%-%-%-%-%-%'
   AND pg_catalog.btrim(pg_catalog.convert_to(value, 'UTF8'), '0123456789abcdef-ABCDEF') = '';
+
+COMMENT ON FUNCTION @extschema@.idempotency_is_uuid IS
+'Internal: whether a text is a UUID in its usual form.';
 
 -- Settings.
 
@@ -438,7 +443,6 @@ CREATE DOMAIN @extschema@.idempotency_installed_version AS text CONSTRAINT "1.5"
 CREATE TABLE IF NOT EXISTS @extschema@.idempotency_settings (name text PRIMARY KEY, value text NOT NULL);
 GRANT SELECT ON @extschema@.idempotency_settings TO PUBLIC;
 
--- The value of a setting. The first call in a session takes it from the table, or from the defaults, and keeps it for the session.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_read_setting(name text) RETURNS text LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
   setting text := 'idempotency.' || name;
@@ -493,6 +497,9 @@ BEGIN
 END
 $$;
 
+COMMENT ON FUNCTION @extschema@.idempotency_read_setting IS
+'Internal: reads a setting from the table or the defaults, and keeps it for the session.';
+
 -- A value that this session has found valid is not read again. The planner puts this expression in the place of each call.
 -- It is still long, and its result has to be parsed. So a request first compares a setting with its
 -- default, and comes here for any other value.
@@ -546,7 +553,6 @@ BEGIN
 END
 $$;
 
--- When the client made a UUIDv7, by its own clock.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_time_in(key uuid) RETURNS timestamptz LANGUAGE plpgsql STABLE AS $$
 DECLARE
   milliseconds bigint := ('x' || left(replace(key::text, '-', ''), 12))::bit(48)::bigint;
@@ -555,7 +561,10 @@ BEGIN
 END
 $$;
 
--- Claims a key. The primary key of the table is the lock: if another transaction is using the key, the INSERT waits until that one ends.
+COMMENT ON FUNCTION @extschema@.idempotency_time_in IS
+'Internal: when the client made a UUIDv7, by its own clock.';
+
+-- The primary key of the table is the lock: if another transaction is using the key, the INSERT waits until that one ends.
 -- A row in progress has the status 0. Nobody can commit it, so a transaction that sees one has started that key itself. A row with the status 102 belongs
 -- to a request that has steps, but no response yet. own_commits.sql describes 100 and 101.
 -- With an attempt, the new row has the status 100 at once.
@@ -713,6 +722,9 @@ BEGIN
 END
 $$;
 
+COMMENT ON FUNCTION @extschema@.idempotency_claim IS
+'Internal: claims a key, or says why the request cannot have it.';
+
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_require_in_time(outcome text) RETURNS void LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
   IF outcome = 'too_old' THEN
@@ -724,6 +736,9 @@ BEGIN
   END IF;
 END
 $$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_require_in_time IS
+'Internal: raises IK006 if a claim has found its key too old or too new.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_begin(principal_id uuid, key uuid, action text, request_sha256 bytea, ttl interval DEFAULT NULL, at timestamptz DEFAULT NULL)
 RETURNS @extschema@.idempotency_begin_result LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -749,8 +764,11 @@ BEGIN
 END
 $$;
 
--- Where the row of a key is that this transaction started. Usually it is the one of the last claim. A search in the index would make SERIALIZABLE
--- transactions conflict with the requests of other keys, and so would a scan of a small table. NULL if the row was deleted with its principal.
+COMMENT ON FUNCTION @extschema@.idempotency_check_size IS
+'Internal: raises an error if a response is larger than response_limit.';
+
+-- Usually the row is that of the last claim. A search in the index would make SERIALIZABLE transactions conflict with the requests of other keys, and so would
+-- a scan of a small table. Returns NULL if the row was deleted with its principal.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_place(principal uuid, id uuid) RETURNS tid LANGUAGE plpgsql SET enable_seqscan = off AS $$
 DECLARE
   place tid := nullif(current_setting('idempotency_claim.place', true), '');
@@ -771,7 +789,9 @@ BEGIN
 END
 $$;
 
--- Completes a key, and returns whether it did so inside of a savepoint.
+COMMENT ON FUNCTION @extschema@.idempotency_place IS
+'Internal: finds the row of a key that this transaction started.';
+
 -- A negative status says that response_body is a whole response: {"headers": {NAME: VALUE}, "body": TEXT}, or "base64" in place of "body".
 -- The row of an attempt with own commits needs expiry, when its response will expire. claim is that of idempotency_close.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_store(
@@ -809,9 +829,15 @@ BEGIN
 END
 $$;
 
--- The errors that are stored. client/core/final_status.hpp has the same list for C++. The planner puts it in the place of each call.
+COMMENT ON FUNCTION @extschema@.idempotency_store IS
+'Internal: completes a key, and returns whether it did so inside of a savepoint.';
+
+-- client/core/final_status.hpp has the same list for C++. The planner puts it in the place of each call.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_final_errors() RETURNS integer[] LANGUAGE sql IMMUTABLE
 RETURN ARRAY[400, 403, 404, 409, 410, 412, 413, 415, 422];
+
+COMMENT ON FUNCTION @extschema@.idempotency_final_errors IS
+'Internal: the statuses of the errors that are stored.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_complete(principal_id uuid, key uuid, response_status integer, response_body jsonb DEFAULT NULL, resource_id uuid DEFAULT NULL)
 RETURNS jsonb LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -852,7 +878,7 @@ BEGIN
 END
 $$;
 
--- The check before COMMIT. It runs with the rights of the owner, from whom only a forced policy hides a row.
+-- This trigger runs with the rights of the owner, from whom only a forced policy hides a row.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_check_completed() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER
 SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 DECLARE
@@ -873,6 +899,9 @@ BEGIN
   RETURN NULL;
 END
 $$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_check_completed IS
+'Internal: the trigger that refuses a COMMIT while a started key has no response.';
 
 CREATE CONSTRAINT TRIGGER idempotency_check_completed AFTER INSERT OR UPDATE ON @extschema@.idempotency_keys DEFERRABLE INITIALLY DEFERRED
 FOR EACH ROW WHEN (NEW.response_status = 0) EXECUTE FUNCTION @extschema@.idempotency_check_completed();
@@ -907,9 +936,8 @@ REVOKE ALL ON FUNCTION @extschema@.idempotency_begin, @extschema@.idempotency_co
 -- idempotency_close in PL/pgSQL: takes the response of a handler or the result of a step, and tells
 -- the library what to do next.
 
--- Binds the key of a request to its fingerprint. That waits until a step ends, since steps can run
--- beside and inside of each other. Returns the response of the request if the step must not commit,
--- or else NULL.
+-- The key is bound only when a step ends, since steps can run beside and inside of each other.
+-- Returns the response of the request if the step must not commit, or else NULL.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_bind_request(principal uuid, id uuid, given jsonb)
 RETURNS @extschema@.idempotency_http_response
 LANGUAGE plpgsql
@@ -942,8 +970,10 @@ BEGIN
 END
 $$;
 
--- Whether a savepoint has written since the key was claimed, and was not rolled back. It then holds
--- a lock on its number.
+COMMENT ON FUNCTION @extschema@.idempotency_bind_request IS
+'Internal: binds the key of a request with steps to its fingerprint.';
+
+-- A savepoint that has written holds a lock on its number.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_savepoint_has_written(claimed_by xid)
 RETURNS boolean
 LANGUAGE plpgsql
@@ -957,7 +987,9 @@ BEGIN
 END
 $$;
 
--- The next step after a response that is not a success. NULL if it is stored now.
+COMMENT ON FUNCTION @extschema@.idempotency_savepoint_has_written IS
+'Internal: whether a savepoint has written since the key was claimed, and was not rolled back.';
+
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_after_error(
   principal uuid, id uuid, status integer, given jsonb, response jsonb, claim jsonb)
 RETURNS text
@@ -1020,6 +1052,9 @@ BEGIN
   RETURN NULL;
 END
 $$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_after_error IS
+'Internal: the next step after a response that is not a success, or null if it is stored now.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_close(claim json, response jsonb, body bytea DEFAULT NULL)
 RETURNS @extschema@.idempotency_next
@@ -1145,7 +1180,6 @@ BEGIN
 END
 $$;
 
--- Refuses the arguments of idempotency_close that make no sense.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_check_close(claim jsonb, response jsonb)
 RETURNS void
 LANGUAGE plpgsql
@@ -1181,6 +1215,9 @@ BEGIN
   WHERE claim ->> name IS NULL;
 END
 $$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_check_close IS
+'Internal: refuses the arguments of idempotency_close that make no sense.';
 
 -- They need the privileges of their caller on the table.
 GRANT EXECUTE ON FUNCTION
@@ -1220,8 +1257,7 @@ TO PUBLIC;
 -- The end of an HTTP request in PL/pgSQL: whether the response of its handler is stored, and in
 -- which form.
 
--- The headers of a handler, but for those of one connection, of one browser, or of this moment.
--- Several of one name mean the same as one (RFC 9110).
+-- Several headers of one name mean the same as one (RFC 9110).
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_given_headers(headers jsonb)
 RETURNS jsonb
 LANGUAGE plpgsql IMMUTABLE
@@ -1276,8 +1312,9 @@ BEGIN
 END
 $$;
 
--- Whether a command has written or locked rows since a key was started. It counts even if it was
--- rolled back.
+COMMENT ON FUNCTION @extschema@.idempotency_given_headers IS
+'Internal: the headers of a handler, except those of one connection, one browser or this moment.';
+
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_has_run_command(principal uuid, id uuid)
 RETURNS boolean
 LANGUAGE plpgsql
@@ -1315,8 +1352,11 @@ BEGIN
 END
 $$;
 
--- Completes the key of a page or a redirect, but only if the operation may have had an effect. Else
--- the next request with the key runs. Returns what idempotency_store does.
+COMMENT ON FUNCTION @extschema@.idempotency_has_run_command IS
+'Internal: whether a command has written or locked rows since a key was started, even if it was '
+'rolled back.';
+
+-- Without an effect, the next request with the key runs. Returns what idempotency_store does.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_store_page(
   principal uuid, id uuid, status integer, whole jsonb, resource_id uuid, claim jsonb)
 RETURNS boolean
@@ -1339,6 +1379,9 @@ BEGIN
 END
 $$;
 
+COMMENT ON FUNCTION @extschema@.idempotency_store_page IS
+'Internal: stores a page or a redirect, but only if the operation may have had an effect.';
+
 -- The planner puts these expressions in the place of each call. given has the headers of the
 -- handler, or is NULL.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_is_page(given jsonb)
@@ -1346,10 +1389,16 @@ RETURNS boolean
 LANGUAGE sql IMMUTABLE
 RETURN (given ->> 'Content-Type' LIKE ANY ('{text/html%,application/xhtml%}')) IS TRUE;
 
+COMMENT ON FUNCTION @extschema@.idempotency_is_page IS
+'Internal: whether a response is an HTML page.';
+
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_succeeds(status integer, given jsonb)
 RETURNS boolean
 LANGUAGE sql IMMUTABLE
 RETURN status BETWEEN 200 AND 299 OR (status BETWEEN 301 AND 303 AND given ? 'Location') IS TRUE;
+
+COMMENT ON FUNCTION @extschema@.idempotency_succeeds IS
+'Internal: whether a response is a success, which includes a redirect from 301 to 303.';
 
 -- An error page leaves nothing behind, so the corrected form can use the key. Nor does an error
 -- with a secret.
@@ -1361,8 +1410,10 @@ RETURN status = ANY (@extschema@.idempotency_final_errors())
   AND NOT @extschema@.idempotency_is_page(given)
   AND is_secret IS NOT TRUE;
 
--- Whether a retry gets the same response from its JSON alone. ours are the headers that are made
--- from it.
+COMMENT ON FUNCTION @extschema@.idempotency_is_final_error IS
+'Internal: whether a response is an error that is stored.';
+
+-- ours are the headers that are made from the JSON.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_is_plain(body text, document jsonb, given jsonb, ours json)
 RETURNS boolean
 LANGUAGE plpgsql
@@ -1384,9 +1435,11 @@ BEGIN
 END
 $$;
 
--- The members of a body that decide about the response and its headers, if the body is too large
--- for jsonb. Else NULL. The server takes 40 times the size of a text to make jsonb of it, and
--- prints the zeros of each exponent. The operator -> of the type json builds no tree.
+COMMENT ON FUNCTION @extschema@.idempotency_is_plain IS
+'Internal: whether a retry gets the same response from its JSON alone.';
+
+-- The server takes 40 times the size of a text to make jsonb of it, and prints the zeros of each
+-- exponent. The operator -> of the type json builds no tree.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_members_if_large(body text)
 RETURNS jsonb
 LANGUAGE plpgsql IMMUTABLE
@@ -1413,9 +1466,13 @@ BEGIN
 END
 $$;
 
--- Completes the key with a final response, or gives it back. id is NULL for a request without a
--- key. given has the headers of the handler. Without them, the response is JSON. The body is text
--- or binary, and never empty. expiry and claim are those of idempotency_store.
+COMMENT ON FUNCTION @extschema@.idempotency_members_if_large IS
+'Internal: the members of a body that decide about the response and its headers, or null if the '
+'body is small enough for jsonb.';
+
+-- id is NULL for a request without a key. given has the headers of the handler. Without them, the
+-- response is JSON. The body is text or binary, and never empty. expiry and claim are those of
+-- idempotency_store.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_end(
   principal uuid, id uuid, status integer, body text, binary_body bytea, given jsonb,
   is_secret boolean, has_effect boolean, resource_id uuid, location text,
@@ -1508,6 +1565,9 @@ BEGIN
 END
 $$;
 
+COMMENT ON FUNCTION @extschema@.idempotency_end IS
+'Internal: completes a key with a final response, or frees the key.';
+
 GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_given_headers,
   @extschema@.idempotency_has_run_command,
@@ -1522,7 +1582,6 @@ TO PUBLIC;
 -- The fingerprint in PL/pgSQL: canonical JSON (RFC 8785). No function here is in the language sql,
 -- because PostgreSQL would parse and plan it again in each request.
 
--- The shortest digits of the double that is nearest to a number, laid out as in ECMAScript.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_canonical_number(number text)
 RETURNS text
 LANGUAGE plpgsql IMMUTABLE
@@ -1573,6 +1632,9 @@ BEGIN
 END
 $$;
 
+COMMENT ON FUNCTION @extschema@.idempotency_canonical_number IS
+'Internal: the shortest digits of the double nearest to a number, laid out as in ECMAScript.';
+
 -- U+0000 cannot be in a text: idempotency_canonical_json has put U+0001 U+0001 in its place, and
 -- U+0001 U+0002 in place of U+0001.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_canonical_string(value text)
@@ -1591,6 +1653,9 @@ BEGIN
     ) AS escaped);
 END
 $$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_canonical_string IS
+'Internal: writes a string as canonical JSON.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_canonical_value(value json, depth integer DEFAULT 1)
 RETURNS text
@@ -1648,6 +1713,9 @@ BEGIN
 END
 $$;
 
+COMMENT ON FUNCTION @extschema@.idempotency_canonical_value IS
+'Internal: writes a JSON value and everything in it as canonical JSON.';
+
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_canonical_json(document text)
 RETURNS text
 LANGUAGE plpgsql IMMUTABLE STRICT
@@ -1667,6 +1735,9 @@ BEGIN
   RETURN @extschema@.idempotency_canonical_value(value);
 END
 $$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_canonical_json IS
+'Internal: the canonical form (RFC 8785) of a JSON body, for its fingerprint.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_fingerprint(method text, path text, body bytea)
 RETURNS bytea
@@ -1718,14 +1789,16 @@ REVOKE ALL ON FUNCTION
 FROM PUBLIC;
 -- The header Idempotency-Key, and the HTTP functions of versions 1.0 and 1.2, in PL/pgSQL.
 
--- Whether a header is a key in every format, as it stands. The planner puts this expression in the
--- place of each call.
+-- The planner puts this expression in the place of each call.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_is_uuidv7(value text)
 RETURNS boolean
 LANGUAGE sql STABLE
 RETURN value LIKE '______________7%'
   AND pg_catalog.strpos('89ab', pg_catalog.substr(value, 20, 1)) > 0
   AND @extschema@.idempotency_is_uuid(value);
+
+COMMENT ON FUNCTION @extschema@.idempotency_is_uuidv7 IS
+'Internal: whether a header is a bare UUIDv7, which is a key in every format.';
 
 -- The value of a header Idempotency-Key, bare or as a quoted string (RFC 9651), whose parameters
 -- are ignored. NULL if it does not have the format.
@@ -1781,16 +1854,17 @@ BEGIN
 END
 $$;
 
--- Whether the client has sent this very key, and it is of the kind that steps have. A key of the
--- format text has that version too, but it is a hash.
+-- A key of the format text has the same UUID version as that of a step, but it is a hash.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_could_be_step(key uuid, given text)
 RETURNS boolean
 LANGUAGE sql IMMUTABLE
 RETURN key::text LIKE '______________8%'
   AND pg_catalog.strpos(pg_catalog.lower(given), key::text) > 0;
 
--- If the application is killed, its key is free again within a second. PostgreSQL on Windows
--- refuses this parameter.
+COMMENT ON FUNCTION @extschema@.idempotency_could_be_step IS
+'Internal: whether the client has sent this very key, and it is of the kind that steps have.';
+
+-- PostgreSQL on Windows refuses this parameter.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_watch_client()
 RETURNS text
 LANGUAGE sql
@@ -1799,6 +1873,9 @@ RETURN CASE
     AND pg_catalog.current_setting('dynamic_shared_memory_type') <> 'windows'
   THEN pg_catalog.set_config('client_connection_check_interval', '1s', true)
 END;
+
+COMMENT ON FUNCTION @extschema@.idempotency_watch_client IS
+'Internal: has PostgreSQL watch the connection, so a killed application frees its key in a second.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_as_text(
   response @extschema@.idempotency_http_response,
@@ -1817,6 +1894,9 @@ BEGIN
   body := response.body;
 END
 $$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_as_text IS
+'Internal: returns a response as text, and raises an error if it is binary.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_begin_request(
   principal_id uuid,
@@ -1891,8 +1971,7 @@ CREATE DOMAIN @extschema@.idempotency_id_from_reader AS uuid
 CONSTRAINT caller_may_read_idempotency_keys
 CHECK (pg_catalog.has_any_column_privilege('@extschema@.idempotency_keys'::text, 'SELECT'));
 
--- Whether the foreign keys of the table accept a principal. The caller may have no privileges on
--- the table of principals.
+-- The caller may have no privileges on the table of principals.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_has_principal(id @extschema@.idempotency_id_from_reader)
 RETURNS boolean
 LANGUAGE plpgsql STABLE SECURITY DEFINER
@@ -1927,6 +2006,9 @@ BEGIN
   RETURN true;
 END
 $$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_has_principal IS
+'Internal: whether the foreign keys of the table of keys accept a principal.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_find_request(
   principal_id uuid,
@@ -2024,6 +2106,9 @@ BEGIN
 END
 $$;
 
+COMMENT ON FUNCTION @extschema@.idempotency_end_text IS
+'Internal: ends a request for idempotency_end_request and idempotency_end_with_headers.';
+
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_end_request(
   principal_id uuid,
   key text,
@@ -2081,8 +2166,8 @@ REVOKE ALL ON FUNCTION
 FROM PUBLIC;
 -- The cleanup and the statistics in PL/pgSQL.
 
--- Deletes one batch with the privileges of the owner of the table. A retry may still wait for the
--- request of a key that has just expired. It uses the settings that its caller has read.
+-- A retry may still wait for the request of a key that has just expired. This function uses the
+-- settings that its caller has read.
 --
 -- While an old transaction runs, such as a dump, the index keeps the entries of deleted keys. So a
 -- batch begins at the time in idempotency_cleanup.reached, and leaves its own end there.
@@ -2161,6 +2246,9 @@ BEGIN
   RETURN deleted;
 END
 $$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_delete_expired IS
+'Internal: deletes one batch of expired keys with the privileges of the owner of the table.';
 
 CREATE OR REPLACE PROCEDURE @extschema@.idempotency_cleanup(batch_size integer DEFAULT NULL)
 LANGUAGE plpgsql
@@ -2248,8 +2336,7 @@ REVOKE ALL ON PROCEDURE @extschema@.idempotency_cleanup(integer) FROM PUBLIC;
 -- idempotency_open in PL/pgSQL: claims the key of an HTTP request or of one of its steps, and tells
 -- the library what to do next.
 
--- The values of the hidden field as one key. Different ones become a list, which is refused as two
--- headers are.
+-- Different values become a list, which is refused as two headers are.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_form_key(fields jsonb)
 RETURNS text
 LANGUAGE plpgsql IMMUTABLE
@@ -2264,6 +2351,9 @@ BEGIN
     WHERE field <> '');
 END
 $$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_form_key IS
+'Internal: the values of the hidden field of a form as one key.';
 
 -- Default privileges or a restore can let every role call the next function. It has the privileges
 -- of its owner and cannot see who calls it, but the check of its argument can.
@@ -2307,8 +2397,9 @@ EXCEPTION WHEN insufficient_privilege OR integrity_constraint_violation THEN
 END
 $$;
 
--- Claims the key of a form after the outcome reuse. If its row is a draft, this request takes its
--- place.
+COMMENT ON FUNCTION @extschema@.idempotency_add_own_principal IS
+'Internal: inserts a principal into our own table, with the privileges of its owner.';
+
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_claim_over_draft(
   principal uuid, id uuid, action text, fingerprint bytea, ttl interval, attempt uuid,
   OUT claim @extschema@.idempotency_claim_result, OUT replaced_draft text)
@@ -2329,7 +2420,9 @@ BEGIN
 END
 $$;
 
--- The next step if the key was not started.
+COMMENT ON FUNCTION @extschema@.idempotency_claim_over_draft IS
+'Internal: claims the key of a form after the outcome reuse, if its row is a draft.';
+
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_next_after(
   claim @extschema@.idempotency_claim_result, request jsonb, previous json, principal uuid)
 RETURNS @extschema@.idempotency_next
@@ -2375,6 +2468,9 @@ BEGIN
     response);
 END
 $$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_next_after IS
+'Internal: the next step of a request whose key was not started.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_open(request jsonb, previous json DEFAULT NULL)
 RETURNS @extschema@.idempotency_next
@@ -2570,8 +2666,7 @@ BEGIN
 END
 $$;
 
--- The members that only some claims have. The end of a step needs most, since it binds the key of
--- the request.
+-- The end of a step needs most members, since it binds the key of the request.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_passed_on(
   request jsonb, step_key uuid, is_form boolean, has_steps boolean, replaced_draft text,
   attempt uuid)
@@ -2603,6 +2698,9 @@ BEGIN
   RETURN jsonb_strip_nulls(members);
 END
 $$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_passed_on IS
+'Internal: the members that only some claims pass on to idempotency_close.';
 
 -- They need the privileges of their caller on the table.
 GRANT EXECUTE ON FUNCTION
@@ -2719,7 +2817,9 @@ BEGIN
 END
 $$;
 
--- The member attempt of a request, or NULL.
+COMMENT ON FUNCTION @extschema@.idempotency_takeover_seconds IS
+'Internal: the setting takeover_after in whole seconds.';
+
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_attempt_of(request jsonb)
 RETURNS uuid
 LANGUAGE plpgsql
@@ -2736,7 +2836,9 @@ BEGIN
 END
 $$;
 
--- The next step of a request that has met an attempt which has written and ended.
+COMMENT ON FUNCTION @extschema@.idempotency_attempt_of IS
+'Internal: the member attempt of a request, or null.';
+
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_after_attempt(
   verdict text, first_status integer, correlation_id text)
 RETURNS @extschema@.idempotency_next
@@ -2753,8 +2855,9 @@ BEGIN
 END
 $$;
 
--- Ends an attempt with own commits. The arguments are those of idempotency_close, as it has read
--- them.
+COMMENT ON FUNCTION @extschema@.idempotency_after_attempt IS
+'Internal: the next step of a request that has met an attempt which has written and ended.';
+
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_close_attempt(
   claim jsonb, response jsonb, status integer, given jsonb, body text, binary_body bytea)
 RETURNS @extschema@.idempotency_next
@@ -2831,6 +2934,9 @@ BEGIN
 END
 $$;
 
+COMMENT ON FUNCTION @extschema@.idempotency_close_attempt IS
+'Internal: ends an attempt with own commits, with the arguments that idempotency_close has read.';
+
 GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_mark,
   @extschema@.idempotency_takeover_seconds,
@@ -2841,8 +2947,7 @@ TO PUBLIC;
 -- The parts that idempotency_open and idempotency_close share: the checks of their arguments, and
 -- their result. docs/protocol.md describes both functions.
 
--- Refuses an argument that is not an object of known members. kinds has the kind of each, as the
--- error names it.
+-- kinds has the kind of each member, as the error names it.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_check_members(argument text, object jsonb, kinds jsonb)
 RETURNS void
 LANGUAGE plpgsql IMMUTABLE
@@ -2879,7 +2984,10 @@ BEGIN
 END
 $$;
 
--- These two always raise an error. They return text, so that they can stand for a value.
+COMMENT ON FUNCTION @extschema@.idempotency_check_members IS
+'Internal: refuses an argument that is not an object of known members.';
+
+-- These two functions return text, so that they can stand for a value.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_refuse_member(argument text, name text, expected text)
 RETURNS text
 LANGUAGE plpgsql
@@ -2891,6 +2999,9 @@ BEGIN
 END
 $$;
 
+COMMENT ON FUNCTION @extschema@.idempotency_refuse_member IS
+'Internal: raises the error for a member of a JSON argument that has a wrong value.';
+
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_miss_member(argument text, name text)
 RETURNS text
 LANGUAGE plpgsql
@@ -2901,6 +3012,9 @@ BEGIN
     HINT = 'docs/protocol.md lists the members.';
 END
 $$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_miss_member IS
+'Internal: raises the error for a member that a JSON argument lacks.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_fingerprint_of(name text, digits text)
 RETURNS bytea
@@ -2914,6 +3028,9 @@ BEGIN
 END
 $$;
 
+COMMENT ON FUNCTION @extschema@.idempotency_fingerprint_of IS
+'Internal: reads a fingerprint from 64 hexadecimal digits.';
+
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_with_response(
   step text, response @extschema@.idempotency_http_response)
 RETURNS @extschema@.idempotency_next
@@ -2925,6 +3042,9 @@ BEGIN
 END
 $$;
 
+COMMENT ON FUNCTION @extschema@.idempotency_with_response IS
+'Internal: makes the result of idempotency_open or idempotency_close from a step and a response.';
+
 GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_check_members,
   @extschema@.idempotency_refuse_member,
@@ -2935,7 +3055,6 @@ TO PUBLIC;
 -- The responses that the server makes, in PL/pgSQL: our problem documents, and stored responses
 -- with their headers.
 
--- An error of ours (RFC 9457).
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_problem(
   code text, correlation_id text, key text DEFAULT NULL, key_format text DEFAULT NULL)
 RETURNS @extschema@.idempotency_http_response
@@ -3035,8 +3154,10 @@ BEGIN
 END
 $$;
 
--- The headers that the first response and its replays have in common. PostgreSQL would plan a
--- function in SQL again in each request.
+COMMENT ON FUNCTION @extschema@.idempotency_problem IS
+'Internal: the response for an error of pg_idempotency (RFC 9457).';
+
+-- PostgreSQL would plan a function in SQL again in each request.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_headers(
   status integer, body jsonb, resource_id uuid, location text, is_replay boolean)
 RETURNS json
@@ -3070,8 +3191,9 @@ BEGIN
 END
 $$;
 
--- A stored response, as a retry gets it or as its first request sent it. NULL for a one-time
--- secret.
+COMMENT ON FUNCTION @extschema@.idempotency_headers IS
+'Internal: the headers that the first response and its replays have in common.';
+
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_restore(
   claim @extschema@.idempotency_claim_result, location text, is_replay boolean)
 RETURNS @extschema@.idempotency_http_response
@@ -3114,7 +3236,9 @@ BEGIN
 END
 $$;
 
--- A stored response as its first request sent it. Of a one-time secret, it has only our headers.
+COMMENT ON FUNCTION @extschema@.idempotency_restore IS
+'Internal: a stored response as a replay or as first sent, or null for a one-time secret.';
+
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_first_response(
   claim @extschema@.idempotency_claim_result, location text)
 RETURNS @extschema@.idempotency_http_response
@@ -3132,7 +3256,9 @@ BEGIN
 END
 $$;
 
--- The response to a request whose key was not started.
+COMMENT ON FUNCTION @extschema@.idempotency_first_response IS
+'Internal: a stored response as first sent, or only our headers for a one-time secret.';
+
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_response(
   claim @extschema@.idempotency_claim_result, location text, correlation_id text)
 RETURNS @extschema@.idempotency_http_response
@@ -3153,6 +3279,9 @@ BEGIN
     END, correlation_id));
 END
 $$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_response IS
+'Internal: the response to a request whose key was not started.';
 
 GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_problem,
@@ -3197,8 +3326,8 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_may_have_written IS
-'False if this transaction has surely kept no write outside of the table of keys. '
-'idempotency_end_with_headers asks this before it stores a page.';
+'Internal: false if this transaction has surely kept no write outside of the table of keys, so '
+'that its page need not be stored.';
 
 GRANT EXECUTE ON FUNCTION @extschema@.idempotency_may_have_written TO PUBLIC;
 
@@ -3240,8 +3369,7 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_add_principal IS
-'Part of idempotency_open: inserts a principal with the privileges of its caller. False if that '
-'is not possible.';
+'Internal: inserts a principal with the privileges of its caller, or returns false if it cannot.';
 
 GRANT EXECUTE ON FUNCTION @extschema@.idempotency_add_principal TO PUBLIC;
 
@@ -3271,7 +3399,7 @@ AS $$
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_own_principals IS
-'The table of principals if it is the one that pg_idempotency has created, or else null.';
+'Internal: the table of principals if pg_idempotency has created it, or else null.';
 
 -- A body without quotes is bound to the functions that it calls, not to their names.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_adds_as_owner()
@@ -3284,8 +3412,8 @@ RETURN (
 ) IS TRUE;
 
 COMMENT ON FUNCTION @extschema@.idempotency_adds_as_owner IS
-'Whether idempotency_open adds a principal with the privileges of the owner of that table. It '
-'does so for idempotency_app, and only in our own table.';
+'Internal: whether idempotency_open adds a principal with the privileges of the owner of that '
+'table, as it does for idempotency_app in our own table.';
 
 GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_own_principals(),
@@ -3367,9 +3495,10 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_is_of_other_kind IS
-'Whether a header has found the row of a step, or a step that of a header. A client can compute '
-'the key of a step.';
+'Internal: whether a header has found the row of a step, or a step that of a header, since a '
+'client can compute the key of a step.';
 
+-- With was_draft but no draft, a concurrent request was faster.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_take_draft(
   keys regclass, principal uuid, id uuid, fingerprint bytea, OUT was_draft boolean, OUT draft text)
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
@@ -3404,8 +3533,7 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_take_draft IS
-'Part of idempotency_open: deletes the draft of another request, and returns it. With was_draft '
-'alone, a concurrent request was faster.';
+'Internal: deletes the draft of another request, and returns it.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_end_form(
   keys regclass, principal uuid, id uuid, status integer, by_script boolean, has_effect boolean,
@@ -3439,8 +3567,7 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_end_form IS
-'Part of idempotency_close, after the success of a form: makes its row a draft, or brings back '
-'the draft that it has replaced.';
+'Internal: makes the row of a successful form a draft, or brings back the draft that it replaced.';
 
 GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_is_of_other_kind,
@@ -3524,8 +3651,8 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_meet_attempt IS
-'Part of idempotency_open, for a key in progress: says whether its attempt is running or has '
-'ended, and frees the key if that attempt has committed nothing and a retry can take over.';
+'Internal: says whether the attempt of a key in progress is running or has ended, and frees the '
+'key if that attempt has committed nothing and a retry can take over.';
 
 -- The caller has locked the row of the attempt, and has_mark is null if there is none. kind says
 -- what one transaction would do with the response:
@@ -3626,7 +3753,7 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_end_attempt IS
-'Part of idempotency_close: decides what becomes of the key of an attempt with own commits.';
+'Internal: decides what becomes of the key of an attempt with own commits.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_unknown_outcomes()
 RETURNS TABLE (
@@ -3654,7 +3781,7 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_unknown_outcomes IS
 'The keys whose handler has committed a write of its own, and has then failed or gone silent. '
 'Their retries get outcome_unknown. first_status is null if there was no response. It reads the '
-'whole table.';
+'whole table. Example: SELECT key, action FROM idempotency_unknown_outcomes();';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_release(principal_id uuid, key uuid)
 RETURNS boolean
@@ -3684,7 +3811,8 @@ $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_release IS
 'Frees a key that idempotency_unknown_outcomes lists, so that its retry runs the handler again. '
-'Undo the writes of the first request before. Returns false for any other key.';
+'Undo the writes of the first request before. Returns false for any other key. '
+'Example: see docs/own-commits.md.';
 
 -- They need the privileges of their caller on the table.
 GRANT EXECUTE ON FUNCTION
@@ -3725,7 +3853,7 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_store_cookies IS
-'Part of idempotency_close: adds the named cookies to the response that it has just stored.';
+'Internal: adds the named cookies to the response that idempotency_close has just stored.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_with_cookies(
   headers json, response_status integer, response_body jsonb)
@@ -3741,7 +3869,7 @@ AS $$
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_with_cookies IS
-'Part of idempotency_open: the headers of a replay, with the cookies of its stored response.';
+'Internal: the headers of a replay, with the cookies of its stored response.';
 
 GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_store_cookies,
@@ -3867,8 +3995,7 @@ END
 $$;
 
 COMMENT ON PROCEDURE @extschema@.idempotency_check_by_name IS
-'Part of idempotency_check_deferred: sets the constraints of the written tables to IMMEDIATE, and '
-'back.';
+'Internal: sets the constraints of the written tables to IMMEDIATE, and back.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_check_statement(every boolean DEFAULT false)
 RETURNS text
@@ -3914,7 +4041,8 @@ $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_check_statement IS
 'A statement that does what idempotency_check_deferred does, and that every role may run. A '
-'library asks for it once, and sends it where a handler would have committed.';
+'library asks for it once, and sends it where a handler would have committed. '
+'Example: SELECT idempotency_check_statement();';
 
 GRANT EXECUTE ON ROUTINE
   @extschema@.idempotency_check_by_name,
@@ -3962,7 +4090,7 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_keys_of_guest IS
-'Part of idempotency_erase: the keys under which these headers of a guest can be stored.';
+'Internal: the keys under which these headers of a guest can be stored.';
 
 -- A request that is running keeps what stops a concurrent retry from repeating its work:
 --
@@ -4062,8 +4190,8 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_erase_keys IS
-'Part of idempotency_erase: deletes the keys of these requests and of their steps. If requests is '
-'null, it deletes all keys of the principal.';
+'Internal: deletes the keys of these requests and of their steps, or all keys of the principal if '
+'requests is null.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_erase(
   user_id text, tenants text[] DEFAULT NULL, guest boolean DEFAULT false, keys text[] DEFAULT NULL)
@@ -4144,7 +4272,8 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_erase IS
 'Deletes the stored responses of a user, in these tenants and without a tenant. For a guest, pass '
 'the keys that it has sent. Returns a row for each tenant. kept counts the keys of requests that '
-'may be running, so call it again later. A retry of an erased request runs again.';
+'may be running, so call it again later. A retry of an erased request runs again. '
+'Example: SELECT erased, kept FROM idempotency_erase(''4711'', ARRAY[''acme'']);';
 
 -- They do nothing that their caller could not do with DELETE.
 GRANT EXECUTE ON FUNCTION
@@ -4175,8 +4304,9 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_principal_is_deleted IS
-'Part of idempotency_close: whether the table of keys would refuse a key of this principal.';
+'Internal: whether the table of keys would refuse a key of this principal.';
 
+-- claim is null for the functions that have none.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_require_no_retry(
   home regnamespace, principal uuid, claim jsonb)
 RETURNS void
@@ -4218,14 +4348,130 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_require_no_retry IS
-'Part of idempotency_close, for a request that has deleted its principal: raises IK003 unless its '
-'retry is sure to get a 401. claim is null for the functions that have none.';
+'Internal: raises IK003 for a request that has deleted its principal, unless its retry is sure to '
+'get a 401.';
 
 -- They have the privileges of their caller, and leave nothing behind.
 GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_principal_is_deleted,
   @extschema@.idempotency_require_no_retry
 TO PUBLIC;
+-- The comments of the public routines that each installation implements in its own way. All other
+-- routines have their comment below their definition. docs/sql.md is generated from the comments.
+--
+-- The argument types tell our routines from an application's overloads. idempotency_key_of_header
+-- has none here, because it takes a second argument in the SQL-only installation.
+
+COMMENT ON FUNCTION @extschema@.idempotency_begin(
+  uuid, uuid, text, bytea, interval, timestamptz) IS
+'Claims an idempotency key for this transaction. outcome is started (run the operation, then call '
+'idempotency_complete), replay (send the stored response), reuse (the key belongs to another '
+'request) or in_progress. Example: see README.md.';
+
+COMMENT ON FUNCTION @extschema@.idempotency_complete(uuid, uuid, integer, jsonb, uuid) IS
+'Stores the final response of a key that this transaction started: a success, or a final error '
+'after you rolled the effect back to a savepoint. Returns the body as stored. Send exactly that to '
+'the client. Example: see README.md.';
+
+COMMENT ON FUNCTION @extschema@.idempotency_save_final(
+  uuid, uuid, text, bytea, integer, jsonb, uuid, interval, timestamptz) IS
+'Stores a final error after you rolled back the whole transaction. Another request with the key '
+'may have been faster: send the response that this function returns. Example: see README.md.';
+
+COMMENT ON FUNCTION @extschema@.idempotency_key(text[]) IS
+'Makes a key from other values. The same values always give the same key. '
+'Example: SELECT idempotency_key(''stripe'', ''evt_1042'');';
+
+COMMENT ON FUNCTION @extschema@.idempotency_open(jsonb, json) IS
+'Begins an HTTP request or one of its steps. request has the user, the key, the action and the '
+'fingerprint. next says what to do: run, send, skip, wait, committed or commit_and_again. '
+'Example: see docs/protocol.md.';
+
+COMMENT ON FUNCTION @extschema@.idempotency_close(json, jsonb, bytea) IS
+'Ends what idempotency_open has begun. response has the status and the headers of the handler. '
+'next says what to do: commit, undo, send or again. With own commits: stored, send or watch. '
+'Example: see docs/protocol.md.';
+
+COMMENT ON FUNCTION @extschema@.idempotency_mark(uuid, uuid, uuid, boolean) IS
+'Notes in the key of an attempt with own commits that its handler has written, if the calling '
+'transaction has, or always. Returns whether it has marked. Raises IK008 if the key no longer '
+'belongs to this attempt. Example: see docs/protocol.md.';
+
+COMMENT ON FUNCTION @extschema@.idempotency_has_deferrable() IS
+'Whether this database may have a deferrable constraint. If not, a library need not check any. '
+'Example: SELECT idempotency_has_deferrable();';
+
+COMMENT ON PROCEDURE @extschema@.idempotency_check_deferred(boolean) IS
+'Runs the deferred checks that are due, as COMMIT would, and leaves their constraints in their '
+'initial modes. After a SET CONSTRAINTS, every also resets those of tables that were not written. '
+'Example: CALL idempotency_check_deferred();';
+
+COMMENT ON FUNCTION @extschema@.idempotency_begin_request(
+  uuid, text, text, bytea, text, text, interval, timestamptz) IS
+'Begins an HTTP request. key is the value of the header Idempotency-Key. If status is null, run '
+'the operation, then call idempotency_end_request. Otherwise send this response. An error with a '
+'JSON object as its detail has the response there. Example: see client/examples/story.sql.';
+
+COMMENT ON FUNCTION @extschema@.idempotency_end_request(
+  uuid, text, integer, text, boolean, uuid, text) IS
+'Ends an HTTP request with the response of its operation. If the status is an error, roll the '
+'effect back to a savepoint first. If stored is true, COMMIT, else ROLLBACK. Then send the headers '
+'and the body that this function returns. Example: see client/examples/story.sql.';
+
+COMMENT ON FUNCTION @extschema@.idempotency_end_with_headers(
+  uuid, text, integer, text, boolean, uuid, text, json) IS
+'Like idempotency_end_request, for any text: pages, redirects and plain text too. headers are '
+'those that the operation set, such as {"Content-Type": "text/html"}. A retry gets the same '
+'status, headers and body. Example: see client/examples/recipes/postgrest.sql.';
+
+COMMENT ON FUNCTION @extschema@.idempotency_find_request(
+  uuid, text, bytea, text, text, timestamptz) IS
+'Looks a key up, like idempotency_begin_request, but claims nothing and waits for nobody. Works on '
+'a standby too. A null status means that no response is committed: the request may be unknown, or '
+'still running. Without request_sha256, any request with the key is found. '
+'Example: SELECT status, body FROM idempotency_find_request(idempotency_key(''partner''), '
+'''01890a5d-ac96-7b7c-8f89-37c3d0a6c001'');';
+
+COMMENT ON FUNCTION @extschema@.idempotency_key_of_header IS
+'The key that a header Idempotency-Key means, or null if the header is not valid. '
+'Example: SELECT idempotency_key_of_header(''"01890a5d-ac96-7b7c-8f89-37c3d0a6c001"'');';
+
+COMMENT ON FUNCTION @extschema@.idempotency_fingerprint(text, text, bytea) IS
+'The SHA-256 of a request, to pass as request_sha256: the method in upper case, the path as sent '
+'and without its query, and the body as canonical JSON (RFC 8785). A body without a canonical form '
+'counts as it is. '
+'Example: SELECT idempotency_fingerprint(''PUT'', ''/logo'', decode(''ffd8'', ''hex''));';
+
+COMMENT ON FUNCTION @extschema@.idempotency_fingerprint(text, text, text) IS
+'The SHA-256 of a request whose body you have as text. '
+'Example: SELECT idempotency_fingerprint(''POST'', ''/orders'', ''{"sku": "A-1"}'');';
+
+COMMENT ON FUNCTION @extschema@.idempotency_configure(text, text) IS
+'Stores a setting for this database. Null resets it. It holds in this session and in new ones, so '
+'let your services reconnect. Only the owner of the database, or of the SQL-only installation, can '
+'do that. Example: SELECT idempotency_configure(''key_ttl'', ''2 days'');';
+
+COMMENT ON FUNCTION @extschema@.idempotency_setting(text) IS
+'The value of a setting as the functions use it. A value that is not valid is an error. '
+'Example: SELECT idempotency_setting(''key_ttl'')::interval;';
+
+COMMENT ON FUNCTION @extschema@.idempotency_version() IS
+'The version of the functions in this database. Example: SELECT idempotency_version();';
+
+COMMENT ON PROCEDURE @extschema@.idempotency_cleanup(integer) IS
+'Deletes expired keys in batches and commits after each. For a partitioned table the extension '
+'adds partitions and empties expired ones. Runs with the privileges of the owner of the table. '
+'Example: CALL idempotency_cleanup(batch_size => 500);';
+
+COMMENT ON FUNCTION @extschema@.idempotency_schedule_cleanup() IS
+'Runs idempotency_cleanup every idempotency.cleanup_interval, as the pg_cron job '
+'idempotency_cleanup. Returns its job id. cron.unschedule(''idempotency_cleanup'') ends it. '
+'Example: see docs/operating.md.';
+
+COMMENT ON FUNCTION @extschema@.idempotency_stats() IS
+'How many keys there are (estimated by the last ANALYZE), how many of them have expired (counted '
+'up to 10,000) and since when, and their size. '
+'Example: SELECT keys, expired FROM idempotency_stats();';
 $portable$;
 -- The objects of the SQL-only installations 1.0 and 1.2, which had no list of their own. This file
 -- never grows. Each name lacks its prefix idempotency_.
@@ -4435,7 +4681,8 @@ BEGIN
     is_current := true;
   ELSE
     is_current := NOT current_setting('idempotency_migrate.lost')::boolean
-      AND obj_description(to_regprocedure(home || '.idempotency_version()'), 'pg_proc')
+      AND substring(obj_description(to_regprocedure(home || '.idempotency_version()'), 'pg_proc')
+          FROM 'Installed build: (.*)')
         IS NOT DISTINCT FROM current_setting('idempotency_migrate.portable_hash') || ' in ' || home
       -- The cleanup has to belong to the owner of the table, if the caller can change that.
       AND NOT EXISTS (
@@ -4631,8 +4878,10 @@ BEGIN
         'has no such name: migrations/migrate portable --schema idempotency');
   END;
   -- The functions have the name of the schema in their text, so a new name needs an update too.
-  EXECUTE format('COMMENT ON FUNCTION %s.idempotency_version() IS %L',
-    home, current_setting('idempotency_migrate.portable_hash') || ' in ' || home);
+  EXECUTE format('COMMENT ON FUNCTION %s.idempotency_version() IS %L', home,
+    format('%s Installed build: %s in %s',
+      obj_description(to_regprocedure(home || '.idempotency_version()'), 'pg_proc'),
+      current_setting('idempotency_migrate.portable_hash'), home));
 
   -- The list is a function, so that it is also in a dump without data or comments.
   EXECUTE format('SELECT string_agg(signature, $3 ORDER BY signature) FROM (%s) AS o', our_objects)
@@ -4642,7 +4891,7 @@ BEGIN
     'LANGUAGE sql IMMUTABLE PARALLEL SAFE AS %L',
     home, format('SELECT %L', list || E'\nidempotency_objects()'));
   EXECUTE format('COMMENT ON FUNCTION %s.idempotency_objects() IS %L',
-    home, 'The objects of the SQL-only installation. An update replaces these, and no others.');
+    home, 'Internal: lists the objects of the SQL-only installation, which an update replaces.');
   EXECUTE format('GRANT EXECUTE ON FUNCTION %s.idempotency_objects() TO PUBLIC', home);
 
   -- The cleanup has the privileges of its owner. Somebody else may be running this update.

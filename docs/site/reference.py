@@ -5,6 +5,7 @@ Called by docs/site/generated.sh: reference.py CONNINFO FOLDER
 The database holds the extension and the migrations.
 """
 import json
+import os
 import pathlib
 import re
 import subprocess
@@ -29,12 +30,6 @@ OTHERS = {
     "The libraries of 1.0 and 1.2 call these, which keep working and store only text": (
         "begin_request end_request end_with_headers"
     ),
-    "These are internal": (
-        "add_principal adds_as_owner check_by_name drop_partitions end_attempt end_form erase_keys"
-        " install_grants install_roles install_tables install_warnings is_of_other_kind"
-        " keys_of_guest maintain_partition may_have_written meet_attempt own_principals"
-        " principal_is_deleted require_no_retry store_cookies take_draft with_cookies"
-    ),
 }
 
 MEMBERS = """
@@ -53,7 +48,7 @@ MEMBERS = """
   JOIN pg_proc AS p ON p.oid = d.objid
   WHERE d.classid = 'pg_proc'::regclass AND d.refclassid = 'pg_extension'::regclass
     AND d.deptype = 'e'
-    AND p.proacl IS NOT NULL -- a step of the cleanup has no grants
+    AND NOT starts_with(obj_description(p.oid, 'pg_proc'), 'Internal')
   ORDER BY p.oid"""
 COLUMNS = """
   SELECT attname AS name, format_type(atttypid, atttypmod) AS type
@@ -119,11 +114,20 @@ def signature(member: Row) -> str:
     return f"{declaration(member['name'], inputs)}\n{result}"
 
 
+def description(comment: str) -> str:
+    """A comment with its example as code, or with a link to the file that has the example."""
+    text, example = comment.split(" Example: ")
+    if not example.startswith("see "):
+        return f"{text} Example: `{example}`"
+    file = example.removeprefix("see ").removesuffix(".")
+    return f"{text} See the [example]({os.path.relpath(file, 'docs')})."
+
+
 def function(name: str, members: list[Row]) -> str:
     """All functions of this name."""
     overloads = [member for member in members if member["name"] == name]
     signatures = "\n".join(map(signature, overloads))
-    comments = " ".join(member["comment"] for member in overloads)
+    comments = " ".join(description(member["comment"]) for member in overloads)
     roles = [role for role in overloads[0]["grantees"] if role != "PUBLIC"]
     grant = f" Role: {listed(roles)}." if roles else ""
     return f"### {name}\n\n```text\n{signatures}\n```\n\n{paragraph(comments + grant)}"
@@ -138,7 +142,7 @@ def functions(members: list[Row]) -> str:
     text += "## Other functions\n\nIn psql, `\\df+ idempotency_*` describes each of them.\n\n"
     for sentence, words in OTHERS.items():
         text += paragraph(f"{sentence}: {listed(names(words))}.")
-    return text
+    return text + paragraph('Do not call a function whose comment begins with "Internal".')
 
 
 def relation(conninfo: str, name: str) -> str:

@@ -61,8 +61,10 @@ BEGIN
         'has no such name: migrations/migrate portable --schema idempotency');
   END;
   -- The functions have the name of the schema in their text, so a new name needs an update too.
-  EXECUTE format('COMMENT ON FUNCTION %s.idempotency_version() IS %L',
-    home, current_setting('idempotency_migrate.portable_hash') || ' in ' || home);
+  EXECUTE format('COMMENT ON FUNCTION %s.idempotency_version() IS %L', home,
+    format('%s Installed build: %s in %s',
+      obj_description(to_regprocedure(home || '.idempotency_version()'), 'pg_proc'),
+      current_setting('idempotency_migrate.portable_hash'), home));
 
   -- The list is a function, so that it is also in a dump without data or comments.
   EXECUTE format('SELECT string_agg(signature, $3 ORDER BY signature) FROM (%s) AS o', our_objects)
@@ -72,7 +74,7 @@ BEGIN
     'LANGUAGE sql IMMUTABLE PARALLEL SAFE AS %L',
     home, format('SELECT %L', list || E'\nidempotency_objects()'));
   EXECUTE format('COMMENT ON FUNCTION %s.idempotency_objects() IS %L',
-    home, 'The objects of the SQL-only installation. An update replaces these, and no others.');
+    home, 'Internal: lists the objects of the SQL-only installation, which an update replaces.');
   EXECUTE format('GRANT EXECUTE ON FUNCTION %s.idempotency_objects() TO PUBLIC', home);
 
   -- The cleanup has the privileges of its owner. Somebody else may be running this update.

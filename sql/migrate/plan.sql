@@ -70,7 +70,8 @@ BEGIN
     is_current := true;
   ELSE
     is_current := NOT current_setting('idempotency_migrate.lost')::boolean
-      AND obj_description(to_regprocedure(home || '.idempotency_version()'), 'pg_proc')
+      AND substring(obj_description(to_regprocedure(home || '.idempotency_version()'), 'pg_proc')
+          FROM 'Installed build: (.*)')
         IS NOT DISTINCT FROM current_setting('idempotency_migrate.portable_hash') || ' in ' || home
       -- The cleanup has to belong to the owner of the table, if the caller can change that.
       AND NOT EXISTS (

@@ -1,9 +1,8 @@
 -- idempotency_close in PL/pgSQL: takes the response of a handler or the result of a step, and tells
 -- the library what to do next.
 
--- Binds the key of a request to its fingerprint. That waits until a step ends, since steps can run
--- beside and inside of each other. Returns the response of the request if the step must not commit,
--- or else NULL.
+-- The key is bound only when a step ends, since steps can run beside and inside of each other.
+-- Returns the response of the request if the step must not commit, or else NULL.
 CREATE FUNCTION @extschema@.idempotency_bind_request(principal uuid, id uuid, given jsonb)
 RETURNS @extschema@.idempotency_http_response
 LANGUAGE plpgsql
@@ -36,8 +35,10 @@ BEGIN
 END
 $$;
 
--- Whether a savepoint has written since the key was claimed, and was not rolled back. It then holds
--- a lock on its number.
+COMMENT ON FUNCTION @extschema@.idempotency_bind_request IS
+'Internal: binds the key of a request with steps to its fingerprint.';
+
+-- A savepoint that has written holds a lock on its number.
 CREATE FUNCTION @extschema@.idempotency_savepoint_has_written(claimed_by xid)
 RETURNS boolean
 LANGUAGE plpgsql
@@ -51,7 +52,9 @@ BEGIN
 END
 $$;
 
--- The next step after a response that is not a success. NULL if it is stored now.
+COMMENT ON FUNCTION @extschema@.idempotency_savepoint_has_written IS
+'Internal: whether a savepoint has written since the key was claimed, and was not rolled back.';
+
 CREATE FUNCTION @extschema@.idempotency_after_error(
   principal uuid, id uuid, status integer, given jsonb, response jsonb, claim jsonb)
 RETURNS text
@@ -114,6 +117,9 @@ BEGIN
   RETURN NULL;
 END
 $$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_after_error IS
+'Internal: the next step after a response that is not a success, or null if it is stored now.';
 
 CREATE FUNCTION @extschema@.idempotency_close(claim json, response jsonb, body bytea DEFAULT NULL)
 RETURNS @extschema@.idempotency_next
@@ -239,7 +245,6 @@ BEGIN
 END
 $$;
 
--- Refuses the arguments of idempotency_close that make no sense.
 CREATE FUNCTION @extschema@.idempotency_check_close(claim jsonb, response jsonb)
 RETURNS void
 LANGUAGE plpgsql
@@ -275,6 +280,9 @@ BEGIN
   WHERE claim ->> name IS NULL;
 END
 $$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_check_close IS
+'Internal: refuses the arguments of idempotency_close that make no sense.';
 
 -- They need the privileges of their caller on the table.
 GRANT EXECUTE ON FUNCTION

@@ -1,8 +1,7 @@
 -- The end of an HTTP request in PL/pgSQL: whether the response of its handler is stored, and in
 -- which form.
 
--- The headers of a handler, but for those of one connection, of one browser, or of this moment.
--- Several of one name mean the same as one (RFC 9110).
+-- Several headers of one name mean the same as one (RFC 9110).
 CREATE FUNCTION @extschema@.idempotency_given_headers(headers jsonb)
 RETURNS jsonb
 LANGUAGE plpgsql IMMUTABLE
@@ -57,8 +56,9 @@ BEGIN
 END
 $$;
 
--- Whether a command has written or locked rows since a key was started. It counts even if it was
--- rolled back.
+COMMENT ON FUNCTION @extschema@.idempotency_given_headers IS
+'Internal: the headers of a handler, except those of one connection, one browser or this moment.';
+
 CREATE FUNCTION @extschema@.idempotency_has_run_command(principal uuid, id uuid)
 RETURNS boolean
 LANGUAGE plpgsql
@@ -96,8 +96,11 @@ BEGIN
 END
 $$;
 
--- Completes the key of a page or a redirect, but only if the operation may have had an effect. Else
--- the next request with the key runs. Returns what idempotency_store does.
+COMMENT ON FUNCTION @extschema@.idempotency_has_run_command IS
+'Internal: whether a command has written or locked rows since a key was started, even if it was '
+'rolled back.';
+
+-- Without an effect, the next request with the key runs. Returns what idempotency_store does.
 CREATE FUNCTION @extschema@.idempotency_store_page(
   principal uuid, id uuid, status integer, whole jsonb, resource_id uuid, claim jsonb)
 RETURNS boolean
@@ -120,6 +123,9 @@ BEGIN
 END
 $$;
 
+COMMENT ON FUNCTION @extschema@.idempotency_store_page IS
+'Internal: stores a page or a redirect, but only if the operation may have had an effect.';
+
 -- The planner puts these expressions in the place of each call. given has the headers of the
 -- handler, or is NULL.
 CREATE FUNCTION @extschema@.idempotency_is_page(given jsonb)
@@ -127,10 +133,16 @@ RETURNS boolean
 LANGUAGE sql IMMUTABLE
 RETURN (given ->> 'Content-Type' LIKE ANY ('{text/html%,application/xhtml%}')) IS TRUE;
 
+COMMENT ON FUNCTION @extschema@.idempotency_is_page IS
+'Internal: whether a response is an HTML page.';
+
 CREATE FUNCTION @extschema@.idempotency_succeeds(status integer, given jsonb)
 RETURNS boolean
 LANGUAGE sql IMMUTABLE
 RETURN status BETWEEN 200 AND 299 OR (status BETWEEN 301 AND 303 AND given ? 'Location') IS TRUE;
+
+COMMENT ON FUNCTION @extschema@.idempotency_succeeds IS
+'Internal: whether a response is a success, which includes a redirect from 301 to 303.';
 
 -- An error page leaves nothing behind, so the corrected form can use the key. Nor does an error
 -- with a secret.
@@ -142,8 +154,10 @@ RETURN status = ANY (@extschema@.idempotency_final_errors())
   AND NOT @extschema@.idempotency_is_page(given)
   AND is_secret IS NOT TRUE;
 
--- Whether a retry gets the same response from its JSON alone. ours are the headers that are made
--- from it.
+COMMENT ON FUNCTION @extschema@.idempotency_is_final_error IS
+'Internal: whether a response is an error that is stored.';
+
+-- ours are the headers that are made from the JSON.
 CREATE FUNCTION @extschema@.idempotency_is_plain(body text, document jsonb, given jsonb, ours json)
 RETURNS boolean
 LANGUAGE plpgsql
@@ -165,9 +179,11 @@ BEGIN
 END
 $$;
 
--- The members of a body that decide about the response and its headers, if the body is too large
--- for jsonb. Else NULL. The server takes 40 times the size of a text to make jsonb of it, and
--- prints the zeros of each exponent. The operator -> of the type json builds no tree.
+COMMENT ON FUNCTION @extschema@.idempotency_is_plain IS
+'Internal: whether a retry gets the same response from its JSON alone.';
+
+-- The server takes 40 times the size of a text to make jsonb of it, and prints the zeros of each
+-- exponent. The operator -> of the type json builds no tree.
 CREATE FUNCTION @extschema@.idempotency_members_if_large(body text)
 RETURNS jsonb
 LANGUAGE plpgsql IMMUTABLE
@@ -194,9 +210,13 @@ BEGIN
 END
 $$;
 
--- Completes the key with a final response, or gives it back. id is NULL for a request without a
--- key. given has the headers of the handler. Without them, the response is JSON. The body is text
--- or binary, and never empty. expiry and claim are those of idempotency_store.
+COMMENT ON FUNCTION @extschema@.idempotency_members_if_large IS
+'Internal: the members of a body that decide about the response and its headers, or null if the '
+'body is small enough for jsonb.';
+
+-- id is NULL for a request without a key. given has the headers of the handler. Without them, the
+-- response is JSON. The body is text or binary, and never empty. expiry and claim are those of
+-- idempotency_store.
 CREATE FUNCTION @extschema@.idempotency_end(
   principal uuid, id uuid, status integer, body text, binary_body bytea, given jsonb,
   is_secret boolean, has_effect boolean, resource_id uuid, location text,
@@ -288,6 +308,9 @@ BEGIN
     @extschema@.idempotency_store(principal, id, -status, whole, resource_id, expiry, claim));
 END
 $$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_end IS
+'Internal: completes a key with a final response, or frees the key.';
 
 GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_given_headers,

@@ -1,7 +1,6 @@
 -- The fingerprint in PL/pgSQL: canonical JSON (RFC 8785). No function here is in the language sql,
 -- because PostgreSQL would parse and plan it again in each request.
 
--- The shortest digits of the double that is nearest to a number, laid out as in ECMAScript.
 CREATE FUNCTION @extschema@.idempotency_canonical_number(number text)
 RETURNS text
 LANGUAGE plpgsql IMMUTABLE
@@ -52,6 +51,9 @@ BEGIN
 END
 $$;
 
+COMMENT ON FUNCTION @extschema@.idempotency_canonical_number IS
+'Internal: the shortest digits of the double nearest to a number, laid out as in ECMAScript.';
+
 -- U+0000 cannot be in a text: idempotency_canonical_json has put U+0001 U+0001 in its place, and
 -- U+0001 U+0002 in place of U+0001.
 CREATE FUNCTION @extschema@.idempotency_canonical_string(value text)
@@ -70,6 +72,9 @@ BEGIN
     ) AS escaped);
 END
 $$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_canonical_string IS
+'Internal: writes a string as canonical JSON.';
 
 CREATE FUNCTION @extschema@.idempotency_canonical_value(value json, depth integer DEFAULT 1)
 RETURNS text
@@ -127,6 +132,9 @@ BEGIN
 END
 $$;
 
+COMMENT ON FUNCTION @extschema@.idempotency_canonical_value IS
+'Internal: writes a JSON value and everything in it as canonical JSON.';
+
 CREATE FUNCTION @extschema@.idempotency_canonical_json(document text)
 RETURNS text
 LANGUAGE plpgsql IMMUTABLE STRICT
@@ -146,6 +154,9 @@ BEGIN
   RETURN @extschema@.idempotency_canonical_value(value);
 END
 $$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_canonical_json IS
+'Internal: the canonical form (RFC 8785) of a JSON body, for its fingerprint.';
 
 CREATE FUNCTION @extschema@.idempotency_fingerprint(method text, path text, body bytea)
 RETURNS bytea

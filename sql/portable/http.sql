@@ -1,13 +1,15 @@
 -- The header Idempotency-Key, and the HTTP functions of versions 1.0 and 1.2, in PL/pgSQL.
 
--- Whether a header is a key in every format, as it stands. The planner puts this expression in the
--- place of each call.
+-- The planner puts this expression in the place of each call.
 CREATE FUNCTION @extschema@.idempotency_is_uuidv7(value text)
 RETURNS boolean
 LANGUAGE sql STABLE
 RETURN value LIKE '______________7%'
   AND pg_catalog.strpos('89ab', pg_catalog.substr(value, 20, 1)) > 0
   AND @extschema@.idempotency_is_uuid(value);
+
+COMMENT ON FUNCTION @extschema@.idempotency_is_uuidv7 IS
+'Internal: whether a header is a bare UUIDv7, which is a key in every format.';
 
 -- The value of a header Idempotency-Key, bare or as a quoted string (RFC 9651), whose parameters
 -- are ignored. NULL if it does not have the format.
@@ -63,16 +65,17 @@ BEGIN
 END
 $$;
 
--- Whether the client has sent this very key, and it is of the kind that steps have. A key of the
--- format text has that version too, but it is a hash.
+-- A key of the format text has the same UUID version as that of a step, but it is a hash.
 CREATE FUNCTION @extschema@.idempotency_could_be_step(key uuid, given text)
 RETURNS boolean
 LANGUAGE sql IMMUTABLE
 RETURN key::text LIKE '______________8%'
   AND pg_catalog.strpos(pg_catalog.lower(given), key::text) > 0;
 
--- If the application is killed, its key is free again within a second. PostgreSQL on Windows
--- refuses this parameter.
+COMMENT ON FUNCTION @extschema@.idempotency_could_be_step IS
+'Internal: whether the client has sent this very key, and it is of the kind that steps have.';
+
+-- PostgreSQL on Windows refuses this parameter.
 CREATE FUNCTION @extschema@.idempotency_watch_client()
 RETURNS text
 LANGUAGE sql
@@ -81,6 +84,9 @@ RETURN CASE
     AND pg_catalog.current_setting('dynamic_shared_memory_type') <> 'windows'
   THEN pg_catalog.set_config('client_connection_check_interval', '1s', true)
 END;
+
+COMMENT ON FUNCTION @extschema@.idempotency_watch_client IS
+'Internal: has PostgreSQL watch the connection, so a killed application frees its key in a second.';
 
 CREATE FUNCTION @extschema@.idempotency_as_text(
   response @extschema@.idempotency_http_response,
@@ -99,6 +105,9 @@ BEGIN
   body := response.body;
 END
 $$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_as_text IS
+'Internal: returns a response as text, and raises an error if it is binary.';
 
 CREATE FUNCTION @extschema@.idempotency_begin_request(
   principal_id uuid,
@@ -173,8 +182,7 @@ CREATE DOMAIN @extschema@.idempotency_id_from_reader AS uuid
 CONSTRAINT caller_may_read_idempotency_keys
 CHECK (pg_catalog.has_any_column_privilege('@extschema@.idempotency_keys'::text, 'SELECT'));
 
--- Whether the foreign keys of the table accept a principal. The caller may have no privileges on
--- the table of principals.
+-- The caller may have no privileges on the table of principals.
 CREATE FUNCTION @extschema@.idempotency_has_principal(id @extschema@.idempotency_id_from_reader)
 RETURNS boolean
 LANGUAGE plpgsql STABLE SECURITY DEFINER
@@ -209,6 +217,9 @@ BEGIN
   RETURN true;
 END
 $$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_has_principal IS
+'Internal: whether the foreign keys of the table of keys accept a principal.';
 
 CREATE FUNCTION @extschema@.idempotency_find_request(
   principal_id uuid,
@@ -305,6 +316,9 @@ BEGIN
   RETURN (ending.stored, ending.headers, coalesce(ending.new_body, nullif(body, '')));
 END
 $$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_end_text IS
+'Internal: ends a request for idempotency_end_request and idempotency_end_with_headers.';
 
 CREATE FUNCTION @extschema@.idempotency_end_request(
   principal_id uuid,

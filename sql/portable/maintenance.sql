@@ -1,7 +1,7 @@
 -- The cleanup and the statistics in PL/pgSQL.
 
--- Deletes one batch with the privileges of the owner of the table. A retry may still wait for the
--- request of a key that has just expired. It uses the settings that its caller has read.
+-- A retry may still wait for the request of a key that has just expired. This function uses the
+-- settings that its caller has read.
 --
 -- While an old transaction runs, such as a dump, the index keeps the entries of deleted keys. So a
 -- batch begins at the time in idempotency_cleanup.reached, and leaves its own end there.
@@ -80,6 +80,9 @@ BEGIN
   RETURN deleted;
 END
 $$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_delete_expired IS
+'Internal: deletes one batch of expired keys with the privileges of the owner of the table.';
 
 CREATE PROCEDURE @extschema@.idempotency_cleanup(batch_size integer DEFAULT NULL)
 LANGUAGE plpgsql

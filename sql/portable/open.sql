@@ -1,8 +1,7 @@
 -- idempotency_open in PL/pgSQL: claims the key of an HTTP request or of one of its steps, and tells
 -- the library what to do next.
 
--- The values of the hidden field as one key. Different ones become a list, which is refused as two
--- headers are.
+-- Different values become a list, which is refused as two headers are.
 CREATE FUNCTION @extschema@.idempotency_form_key(fields jsonb)
 RETURNS text
 LANGUAGE plpgsql IMMUTABLE
@@ -17,6 +16,9 @@ BEGIN
     WHERE field <> '');
 END
 $$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_form_key IS
+'Internal: the values of the hidden field of a form as one key.';
 
 -- Default privileges or a restore can let every role call the next function. It has the privileges
 -- of its owner and cannot see who calls it, but the check of its argument can.
@@ -60,8 +62,9 @@ EXCEPTION WHEN insufficient_privilege OR integrity_constraint_violation THEN
 END
 $$;
 
--- Claims the key of a form after the outcome reuse. If its row is a draft, this request takes its
--- place.
+COMMENT ON FUNCTION @extschema@.idempotency_add_own_principal IS
+'Internal: inserts a principal into our own table, with the privileges of its owner.';
+
 CREATE FUNCTION @extschema@.idempotency_claim_over_draft(
   principal uuid, id uuid, action text, fingerprint bytea, ttl interval, attempt uuid,
   OUT claim @extschema@.idempotency_claim_result, OUT replaced_draft text)
@@ -82,7 +85,9 @@ BEGIN
 END
 $$;
 
--- The next step if the key was not started.
+COMMENT ON FUNCTION @extschema@.idempotency_claim_over_draft IS
+'Internal: claims the key of a form after the outcome reuse, if its row is a draft.';
+
 CREATE FUNCTION @extschema@.idempotency_next_after(
   claim @extschema@.idempotency_claim_result, request jsonb, previous json, principal uuid)
 RETURNS @extschema@.idempotency_next
@@ -128,6 +133,9 @@ BEGIN
     response);
 END
 $$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_next_after IS
+'Internal: the next step of a request whose key was not started.';
 
 CREATE FUNCTION @extschema@.idempotency_open(request jsonb, previous json DEFAULT NULL)
 RETURNS @extschema@.idempotency_next
@@ -323,8 +331,7 @@ BEGIN
 END
 $$;
 
--- The members that only some claims have. The end of a step needs most, since it binds the key of
--- the request.
+-- The end of a step needs most members, since it binds the key of the request.
 CREATE FUNCTION @extschema@.idempotency_passed_on(
   request jsonb, step_key uuid, is_form boolean, has_steps boolean, replaced_draft text,
   attempt uuid)
@@ -356,6 +363,9 @@ BEGIN
   RETURN jsonb_strip_nulls(members);
 END
 $$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_passed_on IS
+'Internal: the members that only some claims pass on to idempotency_close.';
 
 -- They need the privileges of their caller on the table.
 GRANT EXECUTE ON FUNCTION

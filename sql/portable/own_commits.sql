@@ -104,7 +104,9 @@ BEGIN
 END
 $$;
 
--- The member attempt of a request, or NULL.
+COMMENT ON FUNCTION @extschema@.idempotency_takeover_seconds IS
+'Internal: the setting takeover_after in whole seconds.';
+
 CREATE FUNCTION @extschema@.idempotency_attempt_of(request jsonb)
 RETURNS uuid
 LANGUAGE plpgsql
@@ -121,7 +123,9 @@ BEGIN
 END
 $$;
 
--- The next step of a request that has met an attempt which has written and ended.
+COMMENT ON FUNCTION @extschema@.idempotency_attempt_of IS
+'Internal: the member attempt of a request, or null.';
+
 CREATE FUNCTION @extschema@.idempotency_after_attempt(
   verdict text, first_status integer, correlation_id text)
 RETURNS @extschema@.idempotency_next
@@ -138,8 +142,9 @@ BEGIN
 END
 $$;
 
--- Ends an attempt with own commits. The arguments are those of idempotency_close, as it has read
--- them.
+COMMENT ON FUNCTION @extschema@.idempotency_after_attempt IS
+'Internal: the next step of a request that has met an attempt which has written and ended.';
+
 CREATE FUNCTION @extschema@.idempotency_close_attempt(
   claim jsonb, response jsonb, status integer, given jsonb, body text, binary_body bytea)
 RETURNS @extschema@.idempotency_next
@@ -215,6 +220,9 @@ BEGIN
   )::@extschema@.idempotency_next;
 END
 $$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_close_attempt IS
+'Internal: ends an attempt with own commits, with the arguments that idempotency_close has read.';
 
 GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_mark,

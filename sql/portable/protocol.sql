@@ -1,8 +1,7 @@
 -- The parts that idempotency_open and idempotency_close share: the checks of their arguments, and
 -- their result. docs/protocol.md describes both functions.
 
--- Refuses an argument that is not an object of known members. kinds has the kind of each, as the
--- error names it.
+-- kinds has the kind of each member, as the error names it.
 CREATE FUNCTION @extschema@.idempotency_check_members(argument text, object jsonb, kinds jsonb)
 RETURNS void
 LANGUAGE plpgsql IMMUTABLE
@@ -39,7 +38,10 @@ BEGIN
 END
 $$;
 
--- These two always raise an error. They return text, so that they can stand for a value.
+COMMENT ON FUNCTION @extschema@.idempotency_check_members IS
+'Internal: refuses an argument that is not an object of known members.';
+
+-- These two functions return text, so that they can stand for a value.
 CREATE FUNCTION @extschema@.idempotency_refuse_member(argument text, name text, expected text)
 RETURNS text
 LANGUAGE plpgsql
@@ -51,6 +53,9 @@ BEGIN
 END
 $$;
 
+COMMENT ON FUNCTION @extschema@.idempotency_refuse_member IS
+'Internal: raises the error for a member of a JSON argument that has a wrong value.';
+
 CREATE FUNCTION @extschema@.idempotency_miss_member(argument text, name text)
 RETURNS text
 LANGUAGE plpgsql
@@ -61,6 +66,9 @@ BEGIN
     HINT = 'docs/protocol.md lists the members.';
 END
 $$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_miss_member IS
+'Internal: raises the error for a member that a JSON argument lacks.';
 
 CREATE FUNCTION @extschema@.idempotency_fingerprint_of(name text, digits text)
 RETURNS bytea
@@ -74,6 +82,9 @@ BEGIN
 END
 $$;
 
+COMMENT ON FUNCTION @extschema@.idempotency_fingerprint_of IS
+'Internal: reads a fingerprint from 64 hexadecimal digits.';
+
 CREATE FUNCTION @extschema@.idempotency_with_response(
   step text, response @extschema@.idempotency_http_response)
 RETURNS @extschema@.idempotency_next
@@ -84,6 +95,9 @@ BEGIN
     coalesce(response.binary_body, convert_to(response.body, 'UTF8')), NULL::json);
 END
 $$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_with_response IS
+'Internal: makes the result of idempotency_open or idempotency_close from a step and a response.';
 
 GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_check_members,

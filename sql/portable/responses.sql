@@ -1,7 +1,6 @@
 -- The responses that the server makes, in PL/pgSQL: our problem documents, and stored responses
 -- with their headers.
 
--- An error of ours (RFC 9457).
 CREATE FUNCTION @extschema@.idempotency_problem(
   code text, correlation_id text, key text DEFAULT NULL, key_format text DEFAULT NULL)
 RETURNS @extschema@.idempotency_http_response
@@ -101,8 +100,10 @@ BEGIN
 END
 $$;
 
--- The headers that the first response and its replays have in common. PostgreSQL would plan a
--- function in SQL again in each request.
+COMMENT ON FUNCTION @extschema@.idempotency_problem IS
+'Internal: the response for an error of pg_idempotency (RFC 9457).';
+
+-- PostgreSQL would plan a function in SQL again in each request.
 CREATE FUNCTION @extschema@.idempotency_headers(
   status integer, body jsonb, resource_id uuid, location text, is_replay boolean)
 RETURNS json
@@ -136,8 +137,9 @@ BEGIN
 END
 $$;
 
--- A stored response, as a retry gets it or as its first request sent it. NULL for a one-time
--- secret.
+COMMENT ON FUNCTION @extschema@.idempotency_headers IS
+'Internal: the headers that the first response and its replays have in common.';
+
 CREATE FUNCTION @extschema@.idempotency_restore(
   claim @extschema@.idempotency_claim_result, location text, is_replay boolean)
 RETURNS @extschema@.idempotency_http_response
@@ -180,7 +182,9 @@ BEGIN
 END
 $$;
 
--- A stored response as its first request sent it. Of a one-time secret, it has only our headers.
+COMMENT ON FUNCTION @extschema@.idempotency_restore IS
+'Internal: a stored response as a replay or as first sent, or null for a one-time secret.';
+
 CREATE FUNCTION @extschema@.idempotency_first_response(
   claim @extschema@.idempotency_claim_result, location text)
 RETURNS @extschema@.idempotency_http_response
@@ -198,7 +202,9 @@ BEGIN
 END
 $$;
 
--- The response to a request whose key was not started.
+COMMENT ON FUNCTION @extschema@.idempotency_first_response IS
+'Internal: a stored response as first sent, or only our headers for a one-time secret.';
+
 CREATE FUNCTION @extschema@.idempotency_response(
   claim @extschema@.idempotency_claim_result, location text, correlation_id text)
 RETURNS @extschema@.idempotency_http_response
@@ -219,6 +225,9 @@ BEGIN
     END, correlation_id));
 END
 $$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_response IS
+'Internal: the response to a request whose key was not started.';
 
 GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_problem,

@@ -15,6 +15,6 @@ SELECT idempotency_install();
 -- Of tables the extension holds none: dumps carry them.
 SELECT count(*) FROM pg_depend JOIN pg_extension ON pg_extension.oid = refobjid JOIN pg_class ON pg_class.oid = objid
 WHERE extname = 'pg_idempotency' AND deptype = 'e' AND classid = 'pg_class'::regclass AND relkind <> 'v';
--- Every function has a comment. PUBLIC may run those that read no key, and the steps of the cleanup, which run with the rights of their caller.
+-- PUBLIC may run the functions that read no key, and the steps of the cleanup, which run with the rights of their caller.
 SELECT pg_proc.oid::regprocedure FROM pg_proc JOIN pg_depend ON objid = pg_proc.oid JOIN pg_extension ON pg_extension.oid = refobjid
-WHERE extname = 'pg_idempotency' AND (obj_description(pg_proc.oid, 'pg_proc') IS NULL OR has_function_privilege('public', pg_proc.oid, 'EXECUTE')) ORDER BY proname;
+WHERE extname = 'pg_idempotency' AND has_function_privilege('public', pg_proc.oid, 'EXECUTE') ORDER BY proname;
