@@ -6,7 +6,6 @@
 #include <cstring>
 
 #include "pg/arguments.hpp"
-#include "pg/compat.hpp"
 
 namespace idempotency::direct_write {
 namespace {
@@ -37,7 +36,7 @@ bool has_our_columns(TupleDesc descriptor) {
     return true;
 }
 
-/// The server checked the foreign key of the principal when the row was inserted, unless it is deferrable. Any other trigger has to run.
+/// ExecSimpleRelationUpdate fires no trigger for a statement or for certain columns, so any other trigger needs an UPDATE.
 bool has_only_our_foreign_key(Relation table) {
     for (int i = 0; table->trigdesc != nullptr && i < table->trigdesc->numtriggers; ++i) {
         const Trigger& trigger = table->trigdesc->triggers[i];
@@ -85,70 +84,15 @@ void fill(TupleTableSlot* row, const TupleTableSlot* before, const StartedRow& s
     ExecStoreVirtualTuple(row);
 }
 
-/// Whether an expression is `column IN ('a', 'b')`. The plan of any other one could depend on something that changes.
-bool is_list_of_texts(const Node* expression) {
-    if (!IsA(expression, ScalarArrayOpExpr)) {
-        return false;
-    }
-    const auto* const comparison = reinterpret_cast<const ScalarArrayOpExpr*>(expression);
-    if (comparison->opfuncid != F_TEXTEQ || !IsA(linitial(comparison->args), Var) ||
-        !IsA(lsecond(comparison->args), ArrayExpr)) {
-        return false;
-    }
-    const List* const texts = lsecond_node(ArrayExpr, comparison->args)->elements;
-    for (int i = 0; i < list_length(texts); ++i) {
-        if (!IsA(list_nth(texts, i), Const)) {
-            return false;
-        }
-    }
-    return true;
-}
-
-/// The plan of a CHECK, kept for as long as its text is the same. To read and plan it takes longer than to update the row.
-/// @return null if it cannot be kept
-Expr* kept_plan(const ConstrCheck& check) {
-    static MemoryContext memory = nullptr;
-    static const char* source = nullptr;
-    static Expr* plan = nullptr;
-    if (memory == nullptr) {
-        memory = AllocSetContextCreate(TopMemoryContext, "pg_idempotency CHECK", ALLOCSET_SMALL_SIZES);
-    }
-    if (source == nullptr || std::strcmp(source, check.ccbin) != 0) {
-        source = nullptr;  // if an error follows
-        MemoryContextReset(memory);
-        const MemoryContext caller = MemoryContextSwitchTo(memory);
-        auto* const expression = static_cast<Node*>(stringToNode(check.ccbin));
-        plan = is_list_of_texts(expression) ? expression_planner(reinterpret_cast<Expr*>(expression)) : nullptr;
-        source = pstrdup(check.ccbin);
-        MemoryContextSwitchTo(caller);
-    }
-    return plan;
-}
-
-/// Spares the server the planning of our one CHECK. It still runs it, and reports a violation.
-void prepare_check(ResultRelInfo& target, EState* executor) {
-    const TupleConstr* const constraints = RelationGetDescr(target.ri_RelationDesc)->constr;
-    if (constraints == nullptr || constraints->num_check != 1 || !pg::is_enforced(*constraints->check)) {
-        return;
-    }
-    if (Expr* const plan = kept_plan(*constraints->check)) {
-        const MemoryContext caller = MemoryContextSwitchTo(executor->es_query_cxt);
-        auto** const checks = static_cast<ExprState**>(palloc(sizeof(ExprState*)));
-        *checks = ExecInitExpr(plan, nullptr);
-        pg::prepared_checks(target) = checks;
-        MemoryContextSwitchTo(caller);
-    }
-}
-
 void update(Relation table, EState* executor, TupleTableSlot* before, TupleTableSlot* after) {
-    // The server allocates the target: its size has changed in a minor version.
+    // The server allocates the target, because its size has changed in a minor version. That opens the table once more.
     ResultRelInfo* const target = ExecGetTriggerResultRel(executor, RelationGetRelid(table), nullptr);
-    target->ri_TrigDesc = nullptr;
-    prepare_check(*target, executor);
+    AfterTriggerBeginQuery();
     ExecOpenIndices(target, false);
     ExecSimpleRelationUpdate(target, executor, nullptr, before, after);
     ExecCloseIndices(target);
-    target->ri_NumIndices = 0;  // a target made for triggers has none, and the server asserts that
+    AfterTriggerEndQuery(executor);  // checks the foreign key
+    table_close(table, NoLock);
     CommandCounterIncrement();
 }
 
@@ -167,7 +111,6 @@ bool complete_in(Relation table, const StartedRow& started, const Uuid& principa
     }
     PopActiveSnapshot();
     ExecResetTupleTable(executor->es_tupleTable, false);
-    ExecCloseResultRelations(executor);
     FreeExecutorState(executor);
     return found;
 }

@@ -29,7 +29,11 @@ public:
     [[nodiscard]] bool is_wait_for_row() const noexcept { return waits_for_row_; }
 
 private:
-    static int trigger_depth() { return DatumGetInt32(pg_trigger_depth(nullptr)); }
+    static int trigger_depth() {
+        LOCAL_FCINFO(call, 0);
+        InitFunctionCallInfoData(*call, nullptr, 0, InvalidOid, nullptr, nullptr);
+        return DatumGetInt32(pg_trigger_depth(call));
+    }
     static void note(void* self) {
         auto& source = *static_cast<ErrorSource*>(self);
         source.in_trigger_ = trigger_depth() > source.depth_;

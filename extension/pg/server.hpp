@@ -31,7 +31,6 @@ extern "C" {
 #include <funcapi.h>
 #include <mb/pg_wchar.h>
 #include <miscadmin.h>
-#include <optimizer/optimizer.h>
 #include <storage/bufmgr.h>
 #include <storage/lmgr.h>
 #include <storage/proc.h>

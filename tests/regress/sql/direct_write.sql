@@ -41,7 +41,7 @@ SELECT try('SELECT concat_ws('', '', start(1), finish(1, 201, ''{"a": 1}''), sta
 ALTER TABLE idempotency_keys DROP CONSTRAINT idempotency_keys_state_check, ADD CONSTRAINT other CHECK (state IN ('in_progress', 'done'));
 SELECT left(try('SELECT start(1), finish(1)'), 83);
 ALTER TABLE idempotency_keys DROP CONSTRAINT other, ADD CONSTRAINT idempotency_keys_state_check CHECK (state IN ('in_progress', 'completed'));
--- A session keeps the CHECK that it has read. It sees a new one, the return of the old one, a second one, and a function that is replaced.
+-- A session sees a new CHECK, the return of the old one, a second one, and a function that is replaced.
 BEGIN;
 SELECT try('SELECT start(1), finish(1)');
 SAVEPOINT s;
