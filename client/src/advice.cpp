@@ -18,6 +18,10 @@ std::optional<std::string_view> advice_for(const http::Response& refusal) {
                " Operation::temporary_statuses, with which a retry repeats them. Only the first helps after a crash, but it"
                " needs jobs and emails to wait for on_commit.";
     }
+    if (problem.value("code", "") == "unknown_principal") {
+        return "a request got a 401, because its user has no row in the table principals. To add such users, set the option"
+               " create_principals to true.";
+    }
     const bool has_wrong_format = problem.value(json::json_pointer("/errors/0/code"), "") == "invalid_format";
     const bool accepts_text = problem.value("detail", "").ends_with("visible characters.");
     if (has_wrong_format && !accepts_text) {

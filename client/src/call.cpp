@@ -11,6 +11,14 @@
 #include "sendable.hpp"
 
 namespace idempotency::protocol {
+namespace {
+
+/// Whether requests with this method only read (RFC 9110 section 9.2.1).
+bool is_safe(std::string_view method) {
+    return method == "GET" || method == "HEAD" || method == "OPTIONS" || method == "TRACE";
+}
+
+}  // namespace
 
 Call::Call(const Service& its_service, std::shared_ptr<const Operation> its_operation,
            std::shared_ptr<const http::Request> request)
@@ -51,6 +59,11 @@ std::optional<Problem> Call::find_key() {
     const std::optional<std::string> header = key_of(http, service->header);
     const bool wants_key = operation.in_steps || (operation.keyed && (header || operation.key_required));
     if (!wants_key) {
+        // A driver that leaves requests without a key alone makes operations keyed by default, so there it is a choice.
+        if (header && service->options.transaction_without_key && !is_safe(http.method)) {
+            warn(
+                "a request has an idempotency key, but its retries run again. To act on the key, set Operation::keyed to true.");
+        }
         return std::nullopt;
     }
     if (!actor.principal_id) {  // it runs as a request without a key does

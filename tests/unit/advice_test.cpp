@@ -45,6 +45,26 @@ TEST_F(Advice, UnknownKeyFormatIsRefusedAtTheStart) {
     EXPECT_THAT([] { Service({.key_format = "uuidv4"}); }, testing::ThrowsMessage<ProgramError>(HasSubstr("uuidv7")));
 }
 
+TEST_F(Advice, UnknownPrincipalNamesTheOptionOnce) {
+    for (int count = 0; count < 2; ++count) {
+        Driven& driven = started();
+        driven.begins();
+        driven.says("respond", 401, json::object(), in_hex(R"({"code": "unknown_principal"})"));
+    }
+    EXPECT_THAT(log.warnings, ElementsAre(HasSubstr("create_principals")));
+}
+
+TEST_F(Advice, IgnoredKeyOfAWriteWarnsOnce) {
+    operation.keyed = false;
+    request.method = "GET";
+    started();
+    EXPECT_THAT(log.warnings, ElementsAre());
+    request.method = "POST";
+    started();
+    started();
+    EXPECT_THAT(log.warnings, ElementsAre(HasSubstr("Operation::keyed")));
+}
+
 TEST_F(Advice, DefaultModeWarnsOncePerService) {
     service.warn_of_default_mode({.action = "login"});
     service.warn_of_default_mode({.action = "order"});
