@@ -168,7 +168,8 @@ targets_of() { # NAME
     doctor | verify) echo extension "idempotency-$1" ;;
     crash | shop | memory) echo extension orders_server ;;
     install | released | released.pages) echo extension installed ;;
-    examples | coverage | citus | site | toolchains | anywhere | versions.cpp) echo extension all ;;
+    examples | coverage | citus | site | versions.cpp) echo extension all ;;
+    toolchains) echo extension idempotency ;;
     *) echo extension ;;
   esac
 }

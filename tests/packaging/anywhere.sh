@@ -35,20 +35,11 @@ rails_service() { # NAME SOURCE-IN-THE-GEMFILE [GEM]
   open_terminal "$1" && new_rails_application && { [ $# = 2 ] || typed "gem install --local --ignore-dependencies $3"; } &&
     follow ruby "s|path: '~/pg_idempotency/client/ruby'|$2|" && has_one_order shop_development
 }
-# The whole CMakeLists.txt of a service.
 cpp_service() {
-  mkdir "$work/cpp" && sed "s/8080/$port/" client/examples/hello.cpp >"$work/cpp/hello.cpp" && cat >"$work/cpp/CMakeLists.txt" <<CMAKE
-cmake_minimum_required(VERSION 3.25)
-project(hello LANGUAGES CXX)
-include(FetchContent)
-FetchContent_Declare(idempotency GIT_REPOSITORY file://$work/project.git GIT_TAG HEAD SOURCE_SUBDIR client)
-FetchContent_MakeAvailable(idempotency)
-find_package(PkgConfig REQUIRED)
-pkg_check_modules(httplib REQUIRED IMPORTED_TARGET cpp-httplib)
-add_executable(hello hello.cpp)
-target_link_libraries(hello PRIVATE idempotency::idempotency PkgConfig::httplib)
-CMAKE
-  cmake -S "$work/cpp" -B "$work/cpp/build" -DCMAKE_UNITY_BUILD=ON -DCMAKE_DISABLE_FIND_PACKAGE_CLI11=ON && cmake --build "$work/cpp/build" --parallel 2 && database_from client/node &&
+  mkdir "$work/cpp" && git clone --quiet . "$work/cpp/pg_idempotency" && example cpp-fetch-content >"$work/cpp/CMakeLists.txt" &&
+    sed "s/8080/$port/" client/examples/hello.cpp >"$work/cpp/hello.cpp" || return 1
+  HOME=$work/cpp cmake -S "$work/cpp" -B "$work/cpp/build" -DCMAKE_UNITY_BUILD=ON -DCMAKE_DISABLE_FIND_PACKAGE_CLI11=ON &&
+    cmake --build "$work/cpp/build" --parallel 2 && database_from client/node &&
     replays "$work/cpp/build/hello"
 }
 
@@ -63,3 +54,12 @@ test_that 'Ruby: the gem' rails_service ruby_gem "'>= 1'" "$work/built.gem"
 test_that 'Ruby: a Gemfile with the URL' rails_service ruby_url "git: '${url#git+}', $(example ruby-git-glob)"
 end_service
 test_that 'C++: FetchContent' cpp_service
+
+# The server of this test gets the files in place of the system, and nothing may call CMake.
+only_the_extension() {
+  git clone --quiet . "$work/pgxs" && mkdir "$work/no_cmake" && ln -s /bin/false "$work/no_cmake/cmake" &&
+    find "$cluster/root" -name 'pg_idempotency*' -delete &&
+    example install-extension | sed 's/^sudo //' | env --chdir="$work/pgxs" PATH="$work/no_cmake:$PATH" DESTDIR="$cluster/root" bash -e &&
+    new_database pgxs && sql pgxs 'CREATE EXTENSION pg_idempotency' 'SELECT idempotency_install()'
+}
+test_that 'the extension: PGXS alone' only_the_extension
