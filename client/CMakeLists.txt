@@ -41,6 +41,7 @@ endif()
 
 include(GNUInstallDirs)
 include(homebrew.cmake)
+include(old_headers.cmake)
 find_package(OpenSSL REQUIRED)
 
 # A static library can become a part of a shared object. Only what has IDEMPOTENCY_EXPORT can be seen from outside.
@@ -70,6 +71,7 @@ add_library(idempotency_protocol_objects OBJECT
   src/advice.cpp src/blocking.cpp src/call.cpp src/deferred_checks.cpp src/exchange.cpp src/exchange_failure.cpp src/fingerprint.cpp
   src/header_text.cpp src/http.cpp src/log_text.cpp src/problem.cpp src/protocol.cpp src/request_ids.cpp src/retry.cpp src/sendable.cpp
   src/service.cpp src/sql_text.cpp src/statement.cpp src/steps.cpp src/store.cpp src/turns.cpp src/version.cpp
+  src/detail/fate.cpp src/detail/local_settings.cpp src/detail/request_threads.cpp src/detail/sql_effect.cpp
   src/own_commits/attempt.cpp src/own_commits/blocking.cpp src/own_commits/exchange.cpp src/own_commits/failure.cpp)
 set_target_properties(idempotency_protocol_objects PROPERTIES ${library_properties})
 target_include_directories(idempotency_protocol_objects BEFORE PRIVATE . include ${CMAKE_CURRENT_BINARY_DIR}/include src)
@@ -108,7 +110,7 @@ foreach(library ${libraries})
   target_compile_features(${library} PUBLIC cxx_std_20)
   target_include_directories(${library} BEFORE
     PUBLIC $<BUILD_INTERFACE:${CMAKE_CURRENT_SOURCE_DIR}> $<BUILD_INTERFACE:${CMAKE_CURRENT_SOURCE_DIR}/include>
-           $<BUILD_INTERFACE:${CMAKE_CURRENT_BINARY_DIR}/include>
+           $<BUILD_INTERFACE:${CMAKE_CURRENT_BINARY_DIR}/include> $<BUILD_INTERFACE:${old_headers}>
            $<INSTALL_INTERFACE:${CMAKE_INSTALL_INCLUDEDIR}>
     PRIVATE src)
 endforeach()
@@ -138,7 +140,7 @@ if(IDEMPOTENCY_LIBPQ)
   install_idempotency_library(idempotency "libpq >= ${oldest_libpq}, libcrypto" "Idempotency-Key for C++ services on PostgreSQL")
 endif()
 
-install(DIRECTORY include/idempotency DESTINATION ${CMAKE_INSTALL_INCLUDEDIR})
+install(DIRECTORY include/idempotency ${old_headers}/idempotency DESTINATION ${CMAKE_INSTALL_INCLUDEDIR})
 install(FILES core/canonical_json.hpp core/export.hpp core/fingerprint.hpp core/key.hpp core/sqlstate.hpp core/uuid.hpp
   DESTINATION ${CMAKE_INSTALL_INCLUDEDIR}/idempotency/core)
 install(DIRECTORY adapters DESTINATION ${CMAKE_INSTALL_INCLUDEDIR}/idempotency)
@@ -203,7 +205,7 @@ endif()
 
 # --- the orders server ------------------------------------------------------------------------------------------------
 if(IDEMPOTENCY_ORDERS)
-  set(ORDERS_BEAST ${IDEMPOTENCY_TESTS})
+  option(ORDERS_BEAST "offer --http beast" ${IDEMPOTENCY_TESTS})
   add_subdirectory(examples/orders orders)
   target_compile_options(orders_server PRIVATE -O0) # it waits for PostgreSQL, and builds in half the time
   set_target_properties(orders_server PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${CMAKE_CURRENT_BINARY_DIR})

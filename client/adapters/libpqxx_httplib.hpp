@@ -14,7 +14,7 @@
 #include <variant>
 #include <vector>
 
-#include "detail/httplib_attempts.hpp"
+#include "detail/httplib/attempts.hpp"
 #include "libpqxx.hpp"
 
 namespace idempotency::libpqxx {

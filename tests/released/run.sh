@@ -130,5 +130,12 @@ new_database own_commits migrations
 new_database own_commits_django
 own_commits() { compile_with_a_driver "$added/drivers.cpp" "$work/own_commits" idempotency && PGDATABASE=own_commits "$work/own_commits"; }
 test_that '1.4: guests, the header and own commits in C++' own_commits
+# The preprocessor is enough to show that a path leads somewhere. The macros are the version of Drogon, whose own headers may be missing.
+missing_includes() {
+  # shellcheck disable=SC2046
+  git ls-tree -r --name-only 24e096da client/adapters client/include | sed -E 's,^client/(include/idempotency/)?(.*),#include <idempotency/\2>,' |
+    g++ -std=c++20 -x c++ -M -MG -DMAJOR=1 -DMINOR=9 -DPATCH=13 $(pkg-config --cflags idempotency libpq) - | tr ' ' '\n' | sed -n '/^idempotency\//p'
+}
+test_that '1.4: each path of a header' finds_nothing missing_includes
 test_that '1.4: the new settings for Django' \
   env PGDATABASE=own_commits_django PYTHONPATH=client/python PYTHONDONTWRITEBYTECODE=1 /usr/bin/python3 "$added/options.py"

@@ -1,0 +1,197 @@
+// Own commits: our own short transactions, and the mark on the key.
+// Drogon can send only one statement at a time, and rolls a transaction back after any error. So this file does not try a mark and
+// recover, as MarkSql::commit does. It asks the transaction first whether a mark can fail in it.
+#pragma once
+
+#include <drogon/HttpAppFramework.h>
+
+#include <atomic>
+#include <chrono>
+#include <functional>
+#include <map>
+#include <memory>
+#include <mutex>
+#include <string>
+#include <utility>
+#include <variant>
+
+#include "link.hpp"
+#include "run.hpp"
+#include "idempotency/own_commits.hpp"
+
+namespace idempotency::on_drogon {
+
+/// One statement of ours in a transaction of its own. In autocommit mode, Drogon would report its row before its commit.
+class ShortTransaction {
+public:
+    using Outcome = std::variant<protocol::Values, Error>;
+    using Then = std::function<void(const Outcome&)>;
+
+    /// @param query can be repeated
+    /// @param limit of the wait for a connection. 0: none.
+    /// @param then is called once, in any thread
+    static void run(orm::DbClient& client, protocol::Query query, std::chrono::milliseconds limit, Then then) {
+        const auto wait = std::make_shared<Wait>();
+        wait->then = std::move(then);
+        if (limit.count() > 0) {
+            drogon::app().getLoop()->runAfter(limit, [weak = std::weak_ptr(wait)] {
+                if (const auto own = weak.lock(); own && !own->has_ended.exchange(true)) {
+                    std::exchange(own->then, nullptr)(no_connection());
+                }
+            });
+        }
+        client.newTransactionAsync([wait, own = std::move(query)](const TransactionPtr& transaction) mutable {
+            if (wait->has_ended.exchange(true)) {
+                return;
+            }
+            if (!transaction) {
+                return std::exchange(wait->then, nullptr)(no_connection());
+            }
+            run_on(Link::of(transaction), statement_of(std::move(own)), std::exchange(wait->then, nullptr));
+        });
+    }
+
+private:
+    struct Wait {
+        std::atomic<bool> has_ended = false;
+        Then then;  ///< for the one who ends it
+    };
+
+    static Error no_connection() { return {"08001", "the DbClient has no free connection"}; }
+
+    static void run_on(const std::shared_ptr<Link>& link, Statement statement, const Then& then) {
+        const auto row = std::make_shared<protocol::Values>();
+        statement.on_rows = [row](const orm::Result& rows) { *row = first_row(rows); };
+        link->run({"SET TRANSACTION ISOLATION LEVEL READ COMMITTED, READ WRITE"});
+        link->run(std::move(statement));
+        link->commit([link, row, then](const std::exception_ptr& error) {
+            if (!error) {
+                return then(std::move(*row));
+            }
+            const Error& failure = link->failure().value();
+            // After a timeout it may have committed, as after a lost reply.
+            then(failure.sqlstate() == Link::timed_out ? Error(Link::lost, failure.what()) : failure);
+        });
+    }
+};
+
+/// One connection beside each pool, which is opened when it is first needed. Threads can share it.
+/// A handler can need a mark while it holds a connection. If that came from the pool, handlers that fill it would wait for each other.
+class SpareConnections {
+public:
+    [[nodiscard]] orm::DbClient& beside(const orm::DbClient& pool) {
+        const std::scoped_lock lock(mutex_);
+        orm::DbClientPtr& client = clients_[pool.connectionInfo()];
+        if (!client) {
+            client = orm::DbClient::newPgClient(pool.connectionInfo(), 1);
+        }
+        return *client;
+    }
+
+private:
+    std::mutex mutex_;
+    std::map<std::string, orm::DbClientPtr> clients_;
+};
+
+/// An attempt, and the ways to mark its key. Threads can share it, and so do its copies.
+class Marker {
+public:
+    using RunBeside = std::function<void(protocol::Query, ShortTransaction::Then)>;
+
+    /// @param run_beside runs a short transaction on the spare connection
+    Marker(std::shared_ptr<own_commits::Attempt> attempt, RunBeside run_beside)
+        : attempt_(std::move(attempt)), run_beside_(std::move(run_beside)) {}
+
+    [[nodiscard]] own_commits::Attempt& attempt() const noexcept { return *attempt_; }
+
+    /// A statement or a commit of the handler has failed. A duplicate and a deadlock look the same, so a retry may help.
+    void note_error() const { attempt_->note_error(Error::serialization_failure); }
+
+    /// Commits the mark now, if the attempt needs one.
+    /// @param then is called in any thread. After an error, the effect must not happen.
+    void mark_first(const Done& then) const {
+        if (!attempt_->needs_mark()) {
+            return then(nullptr);
+        }
+        run_beside_(attempt_->sql().mark, [self = *this, then](const ShortTransaction::Outcome& outcome) {
+            const auto* const error = std::get_if<Error>(&outcome);
+            if (error == nullptr) {
+                self.attempt_->note_mark();
+            } else if (self.attempt_
+                           ->needs_mark()) {  // else the response was stored meanwhile, or other work has marked
+                self.note_error();
+                const std::string reason = error->what();
+                return then(std::make_exception_ptr(orm::Failure("The idempotency key was not marked: " + reason)));
+            }
+            then(nullptr);
+        });
+    }
+
+    /// Commits a transaction of the handler, with the mark if it has written. Call it in the event loop of the link.
+    /// @param has_effect marks even without a write
+    /// @param then is called in that loop
+    void commit(const std::shared_ptr<Link>& link, bool has_effect, const Done& then) const {
+        const auto decide = [self = *this, link, has_effect, then](const orm::Result& state) {
+            if (!has_effect && !state[0]["has_written"].as<bool>()) {
+                return link->commit(then);
+            }
+            const auto mark = [self, link, is_plain = state[0]["is_plain"].as<bool>(), then](const orm::Result&) {
+                self.mark_and_commit(link, is_plain, then);
+            };
+            // A deferred constraint can fail, or wait for a parallel transaction of the handler. Both belong before the mark.
+            link->run({.sql = "SET CONSTRAINTS ALL IMMEDIATE", .on_rows = mark, .on_error = then});
+        };
+        link->run({.sql = read_state, .on_rows = decide, .on_error = then});
+    }
+
+private:
+    /// With Citus, a write on a worker gives the transaction no id. It leaves a lock, except in a function with force_delegation.
+    /// query_to_xml lets the text name a table that only Citus has.
+    static constexpr const char* read_state = R"(
+        SELECT CASE
+            WHEN pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL THEN true
+            WHEN pg_catalog.to_regclass('pg_catalog.pg_dist_object') IS NULL THEN false
+            ELSE pg_catalog.query_to_xml($$
+              SELECT FROM pg_catalog.pg_locks
+              WHERE pid = pg_catalog.pg_backend_pid() AND mode = 'RowExclusiveLock'
+              UNION ALL
+              SELECT FROM pg_catalog.pg_dist_object WHERE force_delegation$$, false, true, '')::text <> ''
+          END AS has_written,
+          pg_catalog.current_setting('transaction_isolation') = 'read committed'
+          AND pg_catalog.current_setting('transaction_read_only') = 'off'
+          AND CURRENT_USER = SESSION_USER AS is_plain)";
+
+    /// @param is_plain neither the role nor the mode of the transaction can make the mark fail
+    void mark_and_commit(const std::shared_ptr<Link>& link, bool is_plain, const Done& then) const {
+        if (is_plain && attempt_->needs_mark()) {
+            Statement mark = statement_of(attempt_->sql().mark);
+            // Drogon drops the SQLSTATE. But in a plain transaction, the server refuses a mark because the key is gone.
+            mark.on_error = [attempt = attempt_, link](const std::exception_ptr&) {
+                if (link->failure().value().sqlstate() == Link::unknown_error) {
+                    attempt->note_error("IK008");
+                }
+            };
+            link->run(std::move(mark));
+            return link->commit([attempt = attempt_, then](const std::exception_ptr& error) {
+                if (!error) {
+                    attempt->note_mark();
+                }
+                then(error);
+            });
+        }
+        mark_first([link, then](const std::exception_ptr& error) {
+            link->loop().queueInLoop([link, then, error] {
+                if (!error) {
+                    return link->commit(then);
+                }
+                link->end();
+                then(error);
+            });
+        });
+    }
+
+    std::shared_ptr<own_commits::Attempt> attempt_;
+    RunBeside run_beside_;
+};
+
+}  // namespace idempotency::on_drogon

@@ -1,0 +1,92 @@
+// Lets the handler of a keyed request work on the response of cpp-httplib, as it does without a key.
+// Included by libpqxx_httplib.hpp.
+#pragma once
+
+#include <httplib.h>
+
+#include <algorithm>
+#include <optional>
+#include <string>
+#include <utility>
+
+#include "response.hpp"
+#include "routes.hpp"
+#include "idempotency/http.hpp"
+
+namespace idempotency::detail {
+
+inline int status_of(const httplib::Response& response) { return response.status == -1 ? 200 : response.status; }
+
+/// The runs of a handler for one request. Each one gets the response as the server and its hooks have prepared it, with their headers
+/// and their user_data. Only the handler's part of the response is stored, because the hooks run again for a retry.
+class HttplibAttempts {
+public:
+    explicit HttplibAttempts(httplib::Response& response) : response_(response) {}
+
+    /// Call it before each run of the handler.
+    void begin() {
+        if (prepared_) {
+            discard();
+        } else if (httplib_routes::is_streamed(response_)) {
+            prepared_.emplace().headers = response_.headers;  // a whole copy would release the stream a second time
+        } else {
+            prepared_ = response_;
+        }
+    }
+
+    /// Undoes the changes of the last run.
+    void discard() {
+        const httplib::Response discarded = response_;  // its destructor releases a stream, and an assignment does not
+        response_ = *prepared_;
+        taken_status_.reset();
+    }
+
+    /// Takes the body and the handler's headers out of the response. Everything else stays there, such as a stream.
+    [[nodiscard]] http::Response take() {
+        http::Response taken{status_of(response_), {}, std::move(response_.body)};
+        httplib::Headers kept;
+        for (const auto& [name, value] : response_.headers) {
+            if (is_prepared(name, value)) {
+                append_header(kept, name, value);
+            } else {
+                taken.headers.add(name, value);
+            }
+        }
+        response_.headers = std::move(kept);
+        taken_status_ = taken.status;
+        return taken;
+    }
+
+    /// @param result that of the last run, a replay, or a problem
+    void send(http::Response result) {
+        if (prepared_ && !is_of_last_run(result)) {
+            discard();
+        }
+        send_to_httplib(std::move(result), response_);
+    }
+
+private:
+    /// Each cookie counts by itself. The lines of another name count together, since a replay replaces them together.
+    bool is_prepared(const std::string& name, const std::string& value) const {
+        if (is_header(name, "Content-Type")) {
+            return false;  // it belongs to the body
+        }
+        const auto [first, last] = prepared_->headers.equal_range(name);
+        if (is_header(name, "Set-Cookie")) {
+            return std::any_of(first, last, [&value](const auto& line) { return line.second == value; });
+        }
+        const auto [first_now, last_now] = std::as_const(response_.headers).equal_range(name);
+        return std::equal(first, last, first_now, last_now);
+    }
+
+    bool is_of_last_run(const http::Response& result) const {
+        const bool replaces_stream = httplib_routes::is_streamed(response_) && !result.body.empty();
+        return result.status == taken_status_ && !replaces_stream;
+    }
+
+    httplib::Response& response_;
+    std::optional<httplib::Response> prepared_;  ///< empty until the handler runs
+    std::optional<int> taken_status_;            ///< empty until a run has returned
+};
+
+}  // namespace idempotency::detail

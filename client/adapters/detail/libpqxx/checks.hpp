@@ -1,0 +1,104 @@
+// Decides whether a transaction of the handler ends with a check of deferred constraints, and with which one.
+#pragma once
+
+#include <memory>
+#include <mutex>
+#include <string>
+#include <string_view>
+#include <utility>
+
+#include "idempotency/detail/deferred_checks.hpp"
+#include "libpq.hpp"
+
+namespace idempotency::libpqxx::detail {
+
+using idempotency::detail::DeferredChecks;
+
+/// The statements that a Database has found. Threads can share it.
+class KnownChecks {
+public:
+    /// Null until a request has found them.
+    [[nodiscard]] std::shared_ptr<const DeferredChecks> get() const {
+        const std::scoped_lock lock(mutex_);
+        return checks_;
+    }
+
+    void set(std::shared_ptr<const DeferredChecks> checks) {
+        const std::scoped_lock lock(mutex_);
+        checks_ = std::move(checks);
+    }
+
+private:
+    mutable std::mutex mutex_;
+    std::shared_ptr<const DeferredChecks> checks_;
+};
+
+/// The checks of one request. Its functions throw Error.
+class Checks {
+public:
+    explicit Checks(std::shared_ptr<KnownChecks> known) : known_(std::move(known)), statements_(known_->get()) {}
+
+    /// Call it first, under the role of the service.
+    void find_once(PGconn* connection) {
+        if (!statements_) {
+            find(connection);
+        }
+    }
+
+    /// A boolean in SQL. Pass its value to begin().
+    [[nodiscard]] const std::string& question() const noexcept { return statements_->are_needed; }
+
+    /// Call it before the handler runs.
+    /// @throws ProgramError if the database has to be updated
+    void begin(PGconn* connection, bool are_needed) {
+        are_needed_ = are_needed;
+        if (are_needed && !statements_->are_installed()) {
+            find(connection);  // it may have been updated since
+            if (!statements_->are_installed()) {
+                throw ProgramError(idempotency::detail::deferred_checks_are_missing());
+            }
+        }
+    }
+
+    /// @param tag of a statement of the handler, which may have made the first deferrable constraint
+    void see_command(std::string_view tag) noexcept {
+        are_needed_ |= tag.starts_with("CREATE") || tag.starts_with("ALTER") || tag == "DO" || tag == "CALL";
+    }
+
+    /// @param sqlstate of any statement of the request
+    /// @return whether the statements may be outdated. Then the next request finds them again.
+    bool see_error(std::string_view sqlstate) {
+        const bool are_outdated = idempotency::detail::outdates_deferred_checks(sqlstate);
+        if (are_outdated) {
+            known_->set(nullptr);
+        }
+        return are_outdated;
+    }
+
+    /// Whether the handler has made a constraint that an old database cannot check.
+    [[nodiscard]] bool are_missing(PGconn* connection) const {
+        return are_needed_ && !statements_->are_installed() &&
+               first_row(execute(connection, {"SELECT (" + question() + ")::pg_catalog.text"})).at(0) == "true";
+    }
+
+    /// Empty if there is nothing to check.
+    [[nodiscard]] std::string statement(bool has_set_constraints) const {
+        if (!are_needed_) {
+            return "";
+        }
+        return has_set_constraints ? statements_->every : statements_->due;
+    }
+
+private:
+    void find(PGconn* connection) {
+        statements_ = std::make_shared<DeferredChecks>(idempotency::detail::find_deferred_checks(
+            [connection](const std::string& sql) { return first_row(execute(connection, {sql})); }));
+        known_->set(statements_);
+    }
+
+    std::shared_ptr<KnownChecks> known_;
+    std::shared_ptr<const DeferredChecks> statements_;
+    bool are_needed_ = false;
+};
+
+}  // namespace idempotency::libpqxx::detail

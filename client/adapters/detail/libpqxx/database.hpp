@@ -1,0 +1,168 @@
+// Defines the functions of Context and Database. libpqxx.hpp declares them, and includes this file at its end.
+#pragma once
+
+#include <algorithm>
+#include <exception>
+#include <functional>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <variant>
+
+#include "driver.hpp"
+#include "own_commits_driver.hpp"
+
+namespace idempotency::libpqxx {
+
+inline void Context::mark_effect() const {
+    if (marker_) {
+        marker_->mark_first();
+    }
+}
+
+inline void Context::mark_streamed_response() {
+    if (is_keyed_ && !marker_) {
+        throw ProgramError("a streamed response cannot be stored. Use set_content, or set atomic = false.");
+    }
+    body_ = own_commits::Body::streamed;
+}
+
+inline void Context::on_commit(std::function<void()> call) {
+    const detail::Scope* const scope = detail::find_scope();
+    if (scope == nullptr) {  // a hook adds a hook
+        BasicContext::on_commit(std::move(call));
+        return;
+    }
+    const auto fate = *std::find_if(scope->fates.rbegin(), scope->fates.rend(), std::mem_fn(&detail::Fate::is_open));
+    BasicContext::on_commit([fate, hook = fate->add_hook(), call = std::move(call)] {
+        if (fate->keeps(hook)) {
+            call();
+        }
+    });
+}
+
+inline std::string Context::step(std::string_view name, const Step& run) const {
+    if (!operation().in_steps) {
+        throw ProgramError("context.step() needs an operation in steps: set Operation::in_steps.");
+    }
+    return run_step_(name, run);
+}
+
+namespace detail {
+
+inline protocol::Options for_this_driver(protocol::Options options) {
+    options.is_binary = true;
+    options.commits_with_query = true;
+    options.transaction_without_key = false;
+    return options;
+}
+
+}  // namespace detail
+
+inline Database::Database(Options options, detail::Borrow borrow)
+    : borrow_(std::move(borrow)),
+      state_(std::make_shared<State>()),
+      service_(detail::for_this_driver(options.protocol)) {
+    state_->local_settings = std::make_shared<detail::LocalSettings>(std::move(options.local_settings));
+}
+
+inline std::shared_ptr<pqxx::connection> Database::borrow() const {
+    if (detail::current_scope == nullptr && state_->threads.scope_of_this_thread() != nullptr) {
+        detail::threads_of_last_borrow = std::shared_ptr<detail::RequestThreads>(state_, &state_->threads);
+    }
+    const detail::Scope* const scope = detail::find_scope();
+    if (scope != nullptr && scope->marker && scope->marker->attempt().needs_mark()) {
+        std::shared_ptr<pqxx::connection> loan = borrow_();
+        return loan ? detail::watched_loan(std::move(loan), scope->marker) : nullptr;
+    }
+    if (scope == nullptr || scope->database != state_.get() || !scope->session) {
+        return borrow_();
+    }
+    scope->session->require_no_work();
+    return scope->session->loan();
+}
+
+inline Context& Database::context() {
+    const detail::Scope* const scope = detail::find_scope();
+    if (scope == nullptr) {
+        throw ProgramError(
+            "only the handler of a protected route has a context. If a plugin asks for it, link the program with"
+            " -rdynamic.");
+    }
+    return *scope->context;
+}
+
+inline Operation Database::with_key(Operation operation, std::string_view method) {
+    const bool is_safe = method == "GET" || method == "HEAD" || method == "OPTIONS" || method == "TRACE";
+    if (!operation.keyed && !is_safe) {
+        operation.keyed = true;
+        operation.key_required = false;
+    }
+    return operation;
+}
+
+inline http::Response Database::handle(const Operation& operation, const std::variant<Actor, Problem>& sender,
+                                       const http::Request& request, const Handler& handler) const {
+    // A server may have no handler for exceptions, since none has ever come from an operation that requires a key.
+    if (operation.keyed && operation.key_required) {
+        return respond(operation, sender, request, handler);
+    }
+    return respond_or_throw(with_key(operation, request.method), sender, request, handler);
+}
+
+inline http::Response Database::respond_or_throw(const Operation& operation, const std::variant<Actor, Problem>& sender,
+                                                 const http::Request& request, const Handler& handler) const {
+    if (operation.in_steps) {  // it was written for us, and the 500 tells its client to retry
+        return respond(operation, sender, request, handler);
+    }
+    std::exception_ptr exception;  // of the last run, unless the cause is a refusal of ours
+    http::Response response = respond(operation, sender, request, [&] {
+        exception = nullptr;
+        try {
+            return handler();
+        } catch (const ProgramError&) {
+            throw;
+        } catch (...) {
+            const std::shared_ptr<detail::Session>& session = detail::find_scope()->session;
+            if (!session || !session->is_refused()) {
+                exception = std::current_exception();
+            }
+            throw;
+        }
+    });
+    if (exception && response.status == 500) {
+        std::rethrow_exception(exception);
+    }
+    return response;
+}
+
+inline http::Response Database::respond(Operation operation, const std::variant<Actor, Problem>& sender,
+                                        const http::Request& request, const Handler& handler) const {
+    // The handler was there first, so a key must not forbid what it does.
+    operation.allows_query = true;
+    operation.binary = true;
+    operation.redirects = true;
+    if (operation.keyed) {
+        service_.warn_of_default_mode(operation);
+    }
+    const detail::RequestThreads::Entry entry(state_->threads, detail::current_scope);
+    if (!service_.is_atomic(operation)) {
+        own_commits::Exchange exchange(service_, operation, request);
+        own_commits::Next next = exchange.start(sender);
+        if (!std::holds_alternative<own_commits::Handle>(next)) {
+            return OwnCommitsDriver(*this, std::move(exchange), handler).run(std::move(next));
+        }
+        operation.atomic = true;  // it has no key, and Driver leaves such a request alone
+    }
+    protocol::Exchange exchange(service_, operation, request);
+    protocol::Next next = operation.statement.empty()
+                              ? exchange.start(sender)
+                              : exchange.failed(std::make_exception_ptr(ProgramError(
+                                    "Operation::statement needs the Stage. With libpqxx, write a handler.")));
+    std::optional<Context> context;
+    return Driver(*this, exchange, context, handler, false).run(std::move(next)).response;
+}
+
+}  // namespace idempotency::libpqxx

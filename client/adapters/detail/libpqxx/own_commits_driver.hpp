@@ -1,0 +1,78 @@
+// Drives the exchange for own commits. It needs the declarations of libpqxx.hpp.
+#pragma once
+
+#include <functional>
+#include <memory>
+#include <optional>
+#include <string>
+#include <utility>
+
+#include "idempotency/own_commits_blocking.hpp"
+#include "pool.hpp"
+#include "state.hpp"
+
+namespace idempotency::libpqxx {
+
+/// One keyed request with own commits. It has no rules, and does what an exchange says.
+class Database::OwnCommitsDriver {
+public:
+    OwnCommitsDriver(const Database& database, own_commits::Exchange exchange, const Handler& handler)
+        : database_(database), exchange_(std::move(exchange)), handler_(handler) {}
+
+    http::Response run(own_commits::Next next) && {
+        const detail::InScope outside(nullptr);  // for the pool, and for hooks
+        protocol::Respond respond =
+            own_commits::run(exchange_, std::move(next), std::bind_front(&OwnCommitsDriver::query, this),
+                             std::bind_front(&OwnCommitsDriver::handle, this));
+        exchange_.finish(context_);
+        const auto query_later = [borrow = database_.borrow_](const protocol::Query& statement) {
+            return run_on(*borrow_idle(borrow), statement);
+        };
+        database_.state_->background.settle(std::move(exchange_), query_later);
+        return std::move(respond.response);
+    }
+
+private:
+    static std::shared_ptr<pqxx::connection> borrow_idle(const detail::Borrow& borrow) {
+        std::shared_ptr<pqxx::connection> loan = detail::borrow_for_us(borrow);
+        detail::require_idle(detail::raw_of(*loan));
+        return loan;
+    }
+
+    static protocol::Values run_on(pqxx::connection& connection, const protocol::Query& statement) {
+        return detail::first_row(detail::execute(detail::raw_of(connection), statement));
+    }
+
+    protocol::Values query(const protocol::Query& statement) {
+        const std::shared_ptr<pqxx::connection> loan = borrow_idle(database_.borrow_);
+        protocol::Values row = run_on(*loan, statement);
+        if (!context_) {  // the last statement before the handler is the claim
+            conninfo_ = detail::conninfo_of(detail::raw_of(*loan));
+        }
+        return row;
+    }
+
+    own_commits::Next handle(const own_commits::Handle& order) {
+        const auto marker = std::make_shared<detail::Marker>(order.attempt, database_.state_->spare, conninfo_);
+        context_.emplace(Context(exchange_.context(), marker));
+        const auto fate = std::make_shared<detail::Fate>();
+        detail::Scope scope{.database = database_.state_.get(),
+                            .context = &*context_,
+                            .session = nullptr,
+                            .is_between_steps = false,
+                            .fates = {fate},
+                            .marker = marker};
+        const detail::InScope inside(&scope);
+        http::Response response = handler_();
+        fate->end(true);  // if the exchange runs the hooks
+        return exchange_.handled(std::move(response), *context_, context_->body_);
+    }
+
+    const Database& database_;
+    own_commits::Exchange exchange_;
+    const Handler& handler_;
+    std::string conninfo_;
+    std::optional<Context> context_;
+};
+
+}  // namespace idempotency::libpqxx

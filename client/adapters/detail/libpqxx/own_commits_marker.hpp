@@ -1,0 +1,118 @@
+// Own commits: marks a key apart from the transactions of its handler.
+#pragma once
+
+#include <libpq-fe.h>
+
+#include <memory>
+#include <mutex>
+#include <new>
+#include <string>
+#include <string_view>
+#include <utility>
+
+#include "idempotency/own_commits.hpp"
+#include "libpq.hpp"
+
+namespace idempotency::libpqxx::detail {
+
+/// A connection string for another connection like this one.
+inline std::string conninfo_of(PGconn* connection) {
+    const std::unique_ptr<PQconninfoOption, decltype(&PQconninfoFree)> options(PQconninfo(connection), PQconninfoFree);
+    if (!options) {
+        throw std::bad_alloc();
+    }
+    std::string conninfo;
+    for (const PQconninfoOption* option = options.get(); option->keyword != nullptr; ++option) {
+        if (option->val == nullptr) {
+            continue;
+        }
+        conninfo.append(option->keyword).append("='");
+        for (const char c : std::string_view(option->val)) {
+            if (c == '\'' || c == '\\') {
+                conninfo += '\\';
+            }
+            conninfo += c;
+        }
+        conninfo += "' ";
+    }
+    return conninfo;
+}
+
+/// A connection beside the pool, which is opened when it is first needed. Threads can share it.
+/// A handler can need a mark while it holds a connection. If that came from the pool, four such handlers on a pool of four would wait
+/// for each other forever.
+class SpareConnection {
+public:
+    /// Runs statements that can be repeated, in a transaction of their own.
+    /// @throws Error
+    void run(const std::string& conninfo, const std::string& message) {
+        const std::scoped_lock lock(mutex_);
+        if (conninfo == conninfo_) {
+            try {
+                send(message);
+                return;
+            } catch (const Error&) {
+                if (!is_lost(connection_.get())) {  // else the server has closed it since its last use
+                    throw;
+                }
+            }
+        }
+        connect(conninfo);
+        send(message);
+    }
+
+private:
+    void connect(const std::string& conninfo) {
+        connection_.reset(PQconnectdb(conninfo.c_str()));
+        conninfo_ = conninfo;
+        if (is_lost(connection_.get())) {
+            throw Error("08001", PQerrorMessage(connection_.get()));
+        }
+    }
+
+    void send(const std::string& message) {
+        checked(connection_.get(), PQexec(connection_.get(), message.c_str()), "08006");
+    }
+
+    std::mutex mutex_;
+    std::string conninfo_;
+    std::unique_ptr<PGconn, decltype(&PQfinish)> connection_{nullptr, PQfinish};
+};
+
+/// An attempt, and the way to mark its key first. Threads can share it.
+class Marker {
+public:
+    /// How long a mark waits for the lock on its key.
+    enum class Wait { as_usual, briefly };
+
+    /// @param conninfo of the connection that has claimed the key
+    Marker(std::shared_ptr<own_commits::Attempt> attempt, std::shared_ptr<SpareConnection> spare, std::string conninfo)
+        : attempt_(std::move(attempt)), spare_(std::move(spare)), conninfo_(std::move(conninfo)) {}
+
+    [[nodiscard]] own_commits::Attempt& attempt() const noexcept { return *attempt_; }
+
+    /// Commits the mark now, if the attempt needs one.
+    /// @throws Error, with IK008 if a retry has taken the key over. Then the effect must not happen.
+    void mark_first(Wait wait = Wait::as_usual) const {
+        if (!attempt_->needs_mark()) {
+            return;
+        }
+        try {
+            const char* const limit = wait == Wait::briefly ? "SET LOCAL lock_timeout = '200ms'; " : "";
+            spare_->run(conninfo_, limit + attempt_->sql().mark_first);
+            attempt_->note_mark();
+        } catch (const Error& error) {
+            if (attempt_->needs_mark()) {  // else the response was stored meanwhile, or another thread has marked
+                attempt_->note_error(error.sqlstate());
+                throw;
+            }
+        }
+    }
+
+private:
+    std::shared_ptr<own_commits::Attempt> attempt_;
+    std::shared_ptr<SpareConnection> spare_;
+    std::string conninfo_;
+};
+
+}  // namespace idempotency::libpqxx::detail

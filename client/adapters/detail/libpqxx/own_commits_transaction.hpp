@@ -1,0 +1,115 @@
+// Own commits: a real transaction of the handler, which marks the key in its commit.
+#pragma once
+
+#include <memory>
+#include <pqxx/pqxx>
+#include <string>
+#include <utility>
+
+#include "own_commits_connection.hpp"
+
+namespace idempotency::libpqxx::detail {
+
+/// It has the round trips and the exceptions of a pqxx::work. That one would roll back if the mark fails, so it cannot be used here.
+class MarkingTransaction {
+public:
+    MarkingTransaction(Connection& connection, std::shared_ptr<WatchedConnection> watched)
+        : watched_(std::move(watched)), statements_(connection) {
+        watched_->begin_work();
+        try {
+            send("BEGIN");
+        } catch (...) {
+            watched_->end_work();
+            throw;
+        }
+    }
+    MarkingTransaction(const MarkingTransaction&) = delete;
+    MarkingTransaction& operator=(const MarkingTransaction&) = delete;
+    ~MarkingTransaction() { watched_->end_work(); }
+
+    /// After an exception, call roll_back().
+    /// @throws what pqxx::work throws, and pqxx::sql_error if the key cannot be marked
+    void commit() {
+        const bool is_open = watched_->status() == PQTRANS_INTRANS;  // else SQL of the handler has ended it
+        if (!is_open || !attempt().needs_mark()) {
+            send_commit("COMMIT");
+            return;
+        }
+        try {
+            send_commit(watched_->has_notified() ? attempt().sql().commit_with_effect : attempt().sql().commit);
+        } catch (const pqxx::sql_error& refusal) {
+            if (!has_mark_failed()) {
+                throw;
+            }
+            mark_apart(refusal);
+            send_commit("COMMIT");
+            return;
+        }
+        if (replies_.has_mark) {
+            attempt().note_mark();
+        }
+    }
+
+    void roll_back() {
+        if (watched_->status() == PQTRANS_IDLE) {  // a COMMIT that fails has done it
+            return;
+        }
+        try {
+            send("ROLLBACK");
+        } catch (const pqxx::failure&) {}  // the server rolls back when it loses a connection
+    }
+
+private:
+    [[nodiscard]] own_commits::Attempt& attempt() const noexcept { return watched_->marker().attempt(); }
+
+    /// Before the savepoint, a deferred constraint of the handler has failed. If COMMIT has, no transaction is left.
+    [[nodiscard]] bool has_mark_failed() const noexcept {
+        return replies_.has_savepoint && watched_->status() == PQTRANS_INERROR;
+    }
+
+    /// For a transaction that cannot mark: it is read-only by now, its role lacks privileges, a parallel one has marked, or it runs in
+    /// another database.
+    void mark_apart(const pqxx::sql_error& refusal) {
+        // It may have deleted the key together with its user. Then it holds the lock that the other connection needs.
+        const bool may_hold_key = replies_.sqlstate == "IK008";
+        const bool has_written = send(attempt().sql().recover)[0][0].as<bool>();
+        if (!has_written && !watched_->has_notified()) {
+            return;
+        }
+        try {
+            watched_->marker().mark_first(may_hold_key ? Marker::Wait::briefly : Marker::Wait::as_usual);
+        } catch (const Error& error) {  // a handler expects the exceptions of libpqxx from commit()
+            if (may_hold_key) {
+                attempt().note_error("IK008");
+                throw pqxx::sql_error(refusal.what(), "COMMIT", "IK008");
+            }
+            throw pqxx::sql_error(error.what(), "COMMIT", error.sqlstate().c_str());
+        }
+    }
+
+    void send_commit(const std::string& sql) {
+        try {
+            send(sql);
+        } catch (const pqxx::failure& failure) {
+            if (watched_->is_lost()) {
+                throw pqxx::in_doubt_error(failure.what());
+            }
+            if (!has_mark_failed()) {
+                attempt().note_error(replies_.sqlstate);
+            }
+            throw;
+        }
+    }
+
+    pqxx::result send(const std::string& sql) {
+        replies_ = {};
+        const WatchedConnection::OurTurn turn(*watched_, replies_);
+        return statements_.exec(sql);
+    }
+
+    std::shared_ptr<WatchedConnection> watched_;
+    pqxx::nontransaction statements_;     ///< with it, libpqxx allows no other transaction on the connection
+    WatchedConnection::Replies replies_;  ///< to the last send()
+};
+
+}  // namespace idempotency::libpqxx::detail

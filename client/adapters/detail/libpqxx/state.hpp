@@ -1,0 +1,20 @@
+// What a Database shares with its copies. It needs the declarations of libpqxx.hpp.
+#pragma once
+
+#include <memory>
+
+#include "checks.hpp"
+#include "idempotency/own_commits_blocking.hpp"
+#include "scope.hpp"
+
+namespace idempotency::libpqxx {
+
+struct Database::State {
+    std::shared_ptr<const detail::LocalSettings> local_settings;
+    std::shared_ptr<detail::KnownChecks> checks = std::make_shared<detail::KnownChecks>();
+    detail::RequestThreads threads;
+    std::shared_ptr<detail::SpareConnection> spare = std::make_shared<detail::SpareConnection>();
+    own_commits::Background background;
+};
+
+}  // namespace idempotency::libpqxx

@@ -1,0 +1,81 @@
+// Sees each result on a connection of libpqxx, also an error that the handler catches.
+#pragma once
+
+#include <libpq-events.h>
+#include <libpq-fe.h>
+#include <poll.h>
+#include <sys/socket.h>
+
+#include <cerrno>
+#include <new>
+
+#include "libpq.hpp"
+
+namespace idempotency::libpqxx::detail {
+
+/// While it exists, Owner::see(const PGresult*) gets each result of the connection before libpqxx does.
+/// If that throws, the connection is cut, since a request that has missed a result must not commit.
+template <typename Owner>
+class Watch {
+public:
+    Watch(Connection& connection, Owner& owner) : raw_(raw_of(connection)), owner_(owner) {
+        PQregisterEventProc(raw_, on_event, "idempotency", nullptr);  // fails if an earlier request has done it
+        if (raw_ != nullptr && PQsetInstanceData(raw_, on_event, this) == 0) {
+            throw std::bad_alloc();
+        }
+    }
+    Watch(const Watch&) = delete;
+    Watch& operator=(const Watch&) = delete;
+    ~Watch() {
+        if (of(raw_) == this) {  // else a pool has lent the connection again, and a later request watches it
+            PQsetInstanceData(raw_, on_event, nullptr);
+        }
+    }
+
+    /// Null if no such owner watches the connection.
+    [[nodiscard]] static Owner* owner_of(Connection& connection) {
+        Watch* const watch = of(raw_of(connection));
+        return watch != nullptr ? &watch->owner_ : nullptr;
+    }
+
+    /// Null after the application has closed the connection. libpq takes that for a lost one.
+    [[nodiscard]] PGconn* raw() const noexcept { return raw_; }
+    [[nodiscard]] bool is_lost() const noexcept { return detail::is_lost(raw_); }
+
+    /// The state of the transaction after the result that is being seen. The server sends it in its next message.
+    /// It is PQTRANS_ACTIVE if another result follows.
+    [[nodiscard]] PGTransactionStatusType await_status() const noexcept {
+        pollfd input{PQsocket(raw_), POLLIN, 0};
+        while (PQisBusy(raw_) != 0 && (poll(&input, 1, -1) >= 0 || errno == EINTR) && PQconsumeInput(raw_) != 0) {}
+        return PQtransactionStatus(raw_);
+    }
+
+    /// No further statement reaches the server, which rolls back and releases all locks.
+    void cut() const noexcept { shutdown(PQsocket(raw_), SHUT_RDWR); }
+
+private:
+    static Watch* of(const PGconn* connection) { return static_cast<Watch*>(PQinstanceData(connection, on_event)); }
+
+    static int on_event(PGEventId id, void* event, void*) noexcept {
+        if (id == PGEVT_CONNDESTROY) {
+            if (Watch* const watch = of(static_cast<PGEventConnDestroy*>(event)->conn)) {
+                watch->raw_ = nullptr;
+            }
+        } else if (id == PGEVT_RESULTCREATE) {
+            const auto* const created = static_cast<PGEventResultCreate*>(event);
+            if (const Watch* const watch = of(created->conn)) {
+                try {
+                    watch->owner_.see(created->result);
+                } catch (...) {
+                    watch->cut();
+                }
+            }
+        }
+        return 1;
+    }
+
+    PGconn* raw_;
+    Owner& owner_;
+};
+
+}  // namespace idempotency::libpqxx::detail

@@ -1,0 +1,39 @@
+// The fate of a transaction of the handler and of its savepoints, which decides whether a hook runs.
+// Used by the driver for libpqxx. It is not part of the interface.
+#pragma once
+
+#include <cstddef>
+#include <string_view>
+#include <vector>
+
+#include "idempotency/core/export.hpp"
+
+namespace idempotency::libpqxx::detail {
+
+class IDEMPOTENCY_EXPORT Fate {
+public:
+    [[nodiscard]] bool is_open() const noexcept { return is_open_; }
+
+    void end(bool has_committed) noexcept {
+        is_open_ = false;
+        has_committed_ = has_committed;
+    }
+
+    /// @return the number of a hook that belongs to the innermost savepoint
+    [[nodiscard]] std::size_t add_hook();
+
+    [[nodiscard]] bool keeps(std::size_t hook) const;
+
+    /// Follows the savepoints. A result does not name its savepoint, so RELEASE and ROLLBACK TO end the innermost one, as
+    /// they do for a pqxx::subtransaction.
+    /// @param tag the command tag of a result
+    void see(std::string_view tag);
+
+private:
+    bool is_open_ = true;
+    bool has_committed_ = false;
+    std::vector<bool> is_undone_;           ///< by the number of a hook
+    std::vector<std::size_t> first_hooks_;  ///< of each open savepoint
+};
+
+}  // namespace idempotency::libpqxx::detail
