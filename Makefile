@@ -31,7 +31,7 @@ check-all: BUILD_TYPE =
 
 # Builds what the argument names, side by side: the word extension, and targets of CMake.
 build_only = echo $(filter extension,$1) $(if $(filter-out extension,$1),library) | xargs -r -n 1 -P $(JOBS) $(MAKE) \
-  TARGET='$(if $(filter all,$1),all,$(filter-out extension,$1))' BUILD_TYPE=$(BUILD_TYPE) TESTS=$(TESTS) ORDERS=$(ORDERS)
+  TARGET='$(if $(filter all,$1),all,$(filter-out extension,$1))' BUILD_TYPE=$(BUILD_TYPE) TESTS=$(TESTS) ORDERS=$(ORDERS) BEAST=$(BEAST)
 
 build: ## build the extension for PG_CONFIG, the library and the tools
 	+@$(call build_only,extension $(TARGET))
@@ -48,7 +48,7 @@ extension:
 library:
 	@echo 'building the C++ library'
 	@cmake -S client -B $(BUILD) -DIDEMPOTENCY_TESTS=$(or $(TESTS),OFF) -DIDEMPOTENCY_ORDERS=$(or $(ORDERS),$(TESTS),OFF) -DIDEMPOTENCY_WERROR=$(if $(WERROR),ON,OFF) \
-	  -DCMAKE_BUILD_TYPE=$(BUILD_TYPE) -DCMAKE_UNITY_BUILD=ON -DCMAKE_TARGET_MESSAGES=OFF -DCMAKE_INSTALL_PREFIX=$(PREFIX) >$(BUILD).log 2>&1 || { cat $(BUILD).log; exit 1; }
+	  -DORDERS_BEAST=$(or $(BEAST),$(TESTS),OFF) -DCMAKE_BUILD_TYPE=$(BUILD_TYPE) -DCMAKE_UNITY_BUILD=ON -DCMAKE_TARGET_MESSAGES=OFF -DCMAKE_INSTALL_PREFIX=$(PREFIX) >$(BUILD).log 2>&1 || { cat $(BUILD).log; exit 1; }
 	@cmake --build $(BUILD) --target $(TARGET) --parallel $(JOBS)
 
 install: build ## install the extension, and the library under PREFIX; DESTDIR is honoured
@@ -91,6 +91,7 @@ demo: TARGET = orders_server
 demo: deps build ## play the whole story against a throw-away server, then open a shop for your browser
 	@client/examples/demo.sh
 
+test: BEAST = OFF
 test: TARGET = tests_of_make_test
 test: deps build ## test the extension and the C++ library
 	@tests/run.sh test

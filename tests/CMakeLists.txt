@@ -12,9 +12,10 @@ target_include_directories(test_support PUBLIC support)
 target_compile_definitions(test_support PUBLIC SOURCE_FOLDER="${CMAKE_CURRENT_SOURCE_DIR}/..")
 target_link_libraries(test_support PUBLIC idempotency PkgConfig::HTTPLIB nlohmann_json::nlohmann_json PostgreSQL::PostgreSQL
   OpenSSL::Crypto GTest::gmock Threads::Threads)
-target_precompile_headers(test_support PRIVATE <gtest/gtest.h> <gmock/gmock.h> <httplib.h> <nlohmann/json.hpp>)
+target_precompile_headers(test_support PRIVATE <gtest/gtest.h> <gmock/gmock.h> <httplib.h> <nlohmann/json.hpp> <idempotency/stage.hpp>)
 function(add_test_program name)
   add_executable(${name} ${ARGN})
+  set_target_properties(${name} PROPERTIES UNITY_BUILD_BATCH_SIZE 20)
   target_precompile_headers(${name} REUSE_FROM test_support)
   target_link_libraries(${name} PRIVATE test_support)
 endfunction()
@@ -33,6 +34,7 @@ file(GLOB integration_sources CONFIGURE_DEPENDS integration/*_test.cpp)
 add_test_program(integration_tests ${integration_sources})
 target_link_libraries(integration_tests PRIVATE hidden_library GTest::gtest_main)
 add_dependencies(integration_tests orders_server)
+set_target_properties(integration_tests PROPERTIES UNITY_BUILD_BATCH_SIZE 14) # two units, for two cores
 
 # A client's view, for any server that speaks the orders contract.
 file(GLOB conformance_sources CONFIGURE_DEPENDS conformance/*.cpp)

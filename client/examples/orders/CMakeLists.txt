@@ -19,12 +19,13 @@ add_executable(orders_server main.cpp routes.cpp httplib_server.cpp orders.cpp d
 target_link_libraries(orders_server PRIVATE idempotency::idempotency PkgConfig::HTTPLIB PkgConfig::PROMETHEUS
   CLI11::CLI11 OpenSSL::Crypto nlohmann_json::nlohmann_json Threads::Threads)
 
-# make demo goes without it, because Boost takes long to install and to compile.
+# make demo and make test go without it, because Boost takes long to install and to compile.
 option(ORDERS_BEAST "offer --http beast" ON)
 if(ORDERS_BEAST)
   find_package(Boost REQUIRED)
   target_sources(orders_server PRIVATE beast_server.cpp)
-  target_link_libraries(orders_server PRIVATE Boost::headers)
+  # Only for this file, so that switching the option leaves the other objects as they are.
+  set_source_files_properties(beast_server.cpp PROPERTIES INCLUDE_DIRECTORIES "${Boost_INCLUDE_DIRS}")
 else()
   target_sources(orders_server PRIVATE without_beast.cpp)
 endif()
