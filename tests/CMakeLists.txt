@@ -47,11 +47,6 @@ add_dependencies(installed idempotency idempotency_protocol idempotency-doctor i
 add_custom_target(tests_of_make_test)
 add_dependencies(tests_of_make_test unit_tests integration_tests conformance_tests idempotency-openapi)
 
-# The service for tests/conformance/contract.py.
-add_executable(contract_server conformance/apps/cpp/contract_server.cpp)
-target_include_directories(contract_server PRIVATE ${CMAKE_BINARY_DIR}/include)
-target_link_libraries(contract_server PRIVATE idempotency::idempotency PkgConfig::HTTPLIB nlohmann_json::nlohmann_json)
-
 # make check-crash
 file(GLOB crash_sources CONFIGURE_DEPENDS faults/crash/*.cpp)
 add_test_program(crash_tests EXCLUDE_FROM_ALL ${crash_sources})

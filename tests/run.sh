@@ -159,8 +159,7 @@ targets_of() { # NAME
     openapi | generated) echo extension idempotency idempotency-openapi ;;
     integration*) echo extension integration_tests ;;
     specification) echo unit_tests integration_tests conformance_tests ;;
-    conformance | portable_http) echo extension orders_server conformance_tests ;;
-    conformance.adapters) echo extension orders_server conformance_tests contract_server ;;
+    conformance* | portable_http) echo extension orders_server conformance_tests ;;
     stage | *.stage | more_stage.portable | across | histories) echo extension stage_service idempotency_protocol ;;
     libpqxx | more_libpqxx.portable) echo extension idempotency_protocol ;;
     *.package | coverage.* | versions.node | versions.python | versions.rails) echo extension idempotency-fingerprint ;;

@@ -63,7 +63,7 @@ if want server; then
   PGHOST=$cluster PGPORT=5432 PGUSER=postgres test_that 'generated JSON, server' /usr/bin/python3 tests/regress/random_json.py 10000
 fi
 if want client; then
-  compile "$build/asan" address,undefined unit_tests idempotency-fingerprint idempotency-openapi orders_server contract_server integration_tests \
+  compile "$build/asan" address,undefined unit_tests idempotency-fingerprint idempotency-openapi orders_server integration_tests \
     conformance_tests idempotency-verify
   export UBSAN_OPTIONS=print_stacktrace=1
   test_that 'unit, client' "$build/asan/tests/unit_tests"
@@ -75,7 +75,7 @@ if want client; then
   test_that 'mutated descriptions' tests/faults/fuzz/openapi.py "$build/asan/idempotency-openapi" 60
 fi
 if want threads; then
-  compile "$build/tsan" thread orders_server contract_server integration_tests conformance_tests idempotency-verify
+  compile "$build/tsan" thread orders_server integration_tests conformance_tests idempotency-verify
   # The HTTP library is not instrumented, so it is not seen that its local constants are made before they are read. What it calls of
   # ours is judged all the same.
   echo 'called_from_lib:libcpp-httplib.so' >"$work/suppressions"
