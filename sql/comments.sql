@@ -1,8 +1,6 @@
 -- The comments of the public routines that each installation implements in its own way. All other
 -- routines have their comment below their definition. docs/sql.md is generated from the comments.
---
--- The argument types tell our routines from an application's overloads. idempotency_key_of_header
--- has none here, because it takes a second argument in the SQL-only installation.
+-- idempotency_key_of_header is not here, because it has a second argument only in PL/pgSQL.
 
 COMMENT ON FUNCTION @extschema@.idempotency_begin(
   uuid, uuid, text, bytea, interval, timestamptz) IS
@@ -73,10 +71,6 @@ COMMENT ON FUNCTION @extschema@.idempotency_find_request(
 'still running. Without request_sha256, any request with the key is found. '
 'Example: SELECT status, body FROM idempotency_find_request(idempotency_key(''partner''), '
 '''01890a5d-ac96-7b7c-8f89-37c3d0a6c001'');';
-
-COMMENT ON FUNCTION @extschema@.idempotency_key_of_header IS
-'The key that a header Idempotency-Key means, or null if the header is not valid. '
-'Example: SELECT idempotency_key_of_header(''"01890a5d-ac96-7b7c-8f89-37c3d0a6c001"'');';
 
 COMMENT ON FUNCTION @extschema@.idempotency_fingerprint(text, text, bytea) IS
 'The SHA-256 of a request, to pass as request_sha256: the method in upper case, the path as sent '

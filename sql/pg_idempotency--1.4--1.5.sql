@@ -4,3 +4,7 @@
 
 -- Earlier versions relied on the default privileges for this function.
 GRANT EXECUTE ON FUNCTION idempotency_maintain_partition TO PUBLIC;
+
+COMMENT ON FUNCTION idempotency_key_of_header(text) IS
+'The key that a header Idempotency-Key means, or null if the header is not valid. '
+'Example: SELECT idempotency_key_of_header(''"01890a5d-ac96-7b7c-8f89-37c3d0a6c001"'');';

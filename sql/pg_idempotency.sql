@@ -159,6 +159,10 @@ CREATE FUNCTION idempotency_key_of_header(value text)
 RETURNS uuid
 LANGUAGE c STABLE AS 'MODULE_PATHNAME', 'idempotency_key_of_header';
 
+COMMENT ON FUNCTION idempotency_key_of_header(text) IS
+'The key that a header Idempotency-Key means, or null if the header is not valid. '
+'Example: SELECT idempotency_key_of_header(''"01890a5d-ac96-7b7c-8f89-37c3d0a6c001"'');';
+
 CREATE FUNCTION idempotency_fingerprint(method text, path text, body bytea)
 RETURNS bytea
 LANGUAGE c IMMUTABLE PARALLEL SAFE AS 'MODULE_PATHNAME', 'idempotency_fingerprint';

@@ -63,7 +63,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.5';
-SET LOCAL idempotency_migrate.portable_hash = 'b47addd5598cf8cccccb20557196bb2c72d1399a2667821366bc0cf574280acb';
+SET LOCAL idempotency_migrate.portable_hash = 'd572186f39ea8f04077f2784bf6768ac9ef82e8a3661d47fec84b693940d7724';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are no members of the extension, so dumps have
@@ -1853,6 +1853,10 @@ BEGIN
   RETURN NULL;
 END
 $$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_key_of_header(text, text) IS
+'The key that a header Idempotency-Key means, or null if the header is not valid. '
+'Example: SELECT idempotency_key_of_header(''"01890a5d-ac96-7b7c-8f89-37c3d0a6c001"'');';
 
 -- A key of the format text has the same UUID version as that of a step, but it is a hash.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_could_be_step(key uuid, given text)
@@ -4358,9 +4362,7 @@ GRANT EXECUTE ON FUNCTION
 TO PUBLIC;
 -- The comments of the public routines that each installation implements in its own way. All other
 -- routines have their comment below their definition. docs/sql.md is generated from the comments.
---
--- The argument types tell our routines from an application's overloads. idempotency_key_of_header
--- has none here, because it takes a second argument in the SQL-only installation.
+-- idempotency_key_of_header is not here, because it has a second argument only in PL/pgSQL.
 
 COMMENT ON FUNCTION @extschema@.idempotency_begin(
   uuid, uuid, text, bytea, interval, timestamptz) IS
@@ -4431,10 +4433,6 @@ COMMENT ON FUNCTION @extschema@.idempotency_find_request(
 'still running. Without request_sha256, any request with the key is found. '
 'Example: SELECT status, body FROM idempotency_find_request(idempotency_key(''partner''), '
 '''01890a5d-ac96-7b7c-8f89-37c3d0a6c001'');';
-
-COMMENT ON FUNCTION @extschema@.idempotency_key_of_header IS
-'The key that a header Idempotency-Key means, or null if the header is not valid. '
-'Example: SELECT idempotency_key_of_header(''"01890a5d-ac96-7b7c-8f89-37c3d0a6c001"'');';
 
 COMMENT ON FUNCTION @extschema@.idempotency_fingerprint(text, text, bytea) IS
 'The SHA-256 of a request, to pass as request_sha256: the method in upper case, the path as sent '

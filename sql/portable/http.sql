@@ -65,6 +65,10 @@ BEGIN
 END
 $$;
 
+COMMENT ON FUNCTION @extschema@.idempotency_key_of_header(text, text) IS
+'The key that a header Idempotency-Key means, or null if the header is not valid. '
+'Example: SELECT idempotency_key_of_header(''"01890a5d-ac96-7b7c-8f89-37c3d0a6c001"'');';
+
 -- A key of the format text has the same UUID version as that of a step, but it is a hash.
 CREATE FUNCTION @extschema@.idempotency_could_be_step(key uuid, given text)
 RETURNS boolean

@@ -24,6 +24,12 @@ undocumented_settings() {
     grep -q "\`$setting\`" docs/configuration.md || echo "$setting"
   done
 }
+examples_that_a_comment_misses() {
+  local name file
+  grep -E '^idempotency_[a-z_]+\|' tests/regress/expected/comments.out | while IFS='|' read -r name file; do
+    grep -qE "(SELECT|FROM|:=) $name\(" "$file" || echo "$file: $name"
+  done
+}
 pages_without_a_place() {
   local page
   while IFS= read -r page; do
@@ -48,4 +54,5 @@ holds links broken_links 'echo "[a](planted.md)" >>docs/sql.md'
 holds pages_of_packages_stand_alone links_out_of_packages 'echo "[a](../planted.md)" >>client/node/README.md'
 holds errors_md_lists_every_sqlstate undocumented_sqlstates 'echo IK999 >>client/core/sqlstate.hpp'
 holds configuration_md_lists_every_setting undocumented_settings 'echo \"idempotency.planted\" >>extension/settings.cpp'
+holds comments_point_to_examples examples_that_a_comment_misses 'echo "idempotency_planted|README.md" >>tests/regress/expected/comments.out'
 holds every_page_has_its_place pages_without_a_place 'touch docs/planted.md'

@@ -12,10 +12,8 @@ SELECT name FROM routines WHERE comment IS NULL;
 SELECT name FROM routines WHERE is_internal AND comment !~ '^Internal: [^.]+[.]$';
 -- Every other routine has an example, or names a file.
 SELECT name FROM routines WHERE NOT is_internal AND example IS NULL AND file IS NULL;
--- Each of those files calls its routine.
-SELECT string_agg(name || ' ' || file, E'\n' ORDER BY name) AS pointers FROM routines \gset
-\setenv POINTERS :pointers
-\! cd "$PG_ABS_SRCDIR/../.." && echo "$POINTERS" | while read -r name file; do grep -qE "(SELECT|FROM|:=) $name\(" "$file" && echo "$name"; done
+-- tests/docs/pages.sh checks that each of these files calls its routine.
+SELECT name, file FROM routines WHERE file IS NOT NULL ORDER BY name;
 -- The examples run. With the list above, these are all public routines.
 \o /dev/null
 SELECT example FROM routines ORDER BY name, example COLLATE "C" \gexec
