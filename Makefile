@@ -25,7 +25,7 @@ INSTRUMENT ?= -g1
 # make demo and make test unpack the headers of the server here. Their package would install a gigabyte of LLVM too.
 server_headers = $(abspath $(BUILD))/server-headers
 # The demo and the tests wait for PostgreSQL, so they get a library without optimization. CMake builds anew when this changes.
-BUILD_TYPE =
+BUILD_TYPE = $(CMAKE_BUILD_TYPE)
 demo test check check-%: BUILD_TYPE = None
 check-all: BUILD_TYPE =
 

@@ -107,7 +107,9 @@ copyright_is_the_license() {
 
 touch "$work/begin"
 test_that make_builds_the_whole_extension whole_extension
+cmake -S client -B "$work/build" -DCMAKE_BUILD_TYPE=None >/dev/null # as make demo leaves it
 test_that make_install_honours_destdir make_install
+test_that make_install_optimizes_after_a_demo grep -e -O2 "$work/build/CMakeFiles/idempotency.dir/flags.make"
 test_that nothing_lands_outside_destdir nothing_outside
 test_that cmake_finds_the_package with_cmake "$work/root/usr"
 test_that pkg_config_finds_the_library with_pkg_config "$work/root/usr"
