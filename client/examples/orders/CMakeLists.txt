@@ -24,8 +24,8 @@ option(ORDERS_BEAST "offer --http beast" ON)
 if(ORDERS_BEAST)
   find_package(Boost REQUIRED)
   target_sources(orders_server PRIVATE beast_server.cpp)
-  # Only for this file, so that switching the option leaves the other objects as they are.
-  set_source_files_properties(beast_server.cpp PROPERTIES INCLUDE_DIRECTORIES "${Boost_INCLUDE_DIRS}")
+  # Not Boost::headers, whose definitions would make all sources compile again when this option changes.
+  target_include_directories(orders_server SYSTEM PRIVATE ${Boost_INCLUDE_DIRS})
 else()
   target_sources(orders_server PRIVATE without_beast.cpp)
 endif()
