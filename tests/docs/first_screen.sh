@@ -4,7 +4,7 @@
 # shellcheck shell=bash
 
 tests/support/packages.sh python3-venv ruby-bundler
-port=$(python3 -c 'import socket; s = socket.socket(); s.bind(("127.0.0.1", 0)); print(s.getsockname()[1])')
+port=$(free_port)
 checkout=$work/pg_idempotency # a copy, because pip builds in the folder
 mkdir "$checkout"
 tests/support/files.sh | grep '^client/' | tar --create --files-from=- | tar --extract --directory="$checkout"

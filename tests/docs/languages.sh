@@ -11,7 +11,7 @@ command -v go >/dev/null || tests/support/packages.sh golang-go
 # Today's crates need a newer Rust than the first one of Debian 12.
 command -v cargo >/dev/null || tests/support/packages.sh cargo-web || tests/support/packages.sh cargo
 
-port=$(python3 -c 'import socket; s = socket.socket(); s.bind(("127.0.0.1", 0)); print(s.getsockname()[1])') # JDBC needs one
+port=$(free_port)
 cluster=$work/c
 tests/support/cluster.sh start "$cluster" -c listen_addresses=127.0.0.1 -c "port=$port" -c lock_timeout=1s -c log_statement=all >/dev/null
 database="host=127.0.0.1 port=$port user=postgres dbname=postgres"

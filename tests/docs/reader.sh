@@ -8,7 +8,7 @@
 # shellcheck shell=bash
 
 for_packages='SET search_path = idempotency, public;'
-port=$(python3 -c 'import socket; s = socket.socket(); s.bind(("127.0.0.1", 0)); print(s.getsockname()[1])')
+port=$(free_port)
 project=$PWD
 checkout=$work/pg_idempotency
 mkdir -p "$checkout/client"

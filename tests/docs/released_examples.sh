@@ -11,7 +11,7 @@ export PATH=$build:$PATH
 
 install_library
 # The examples, with a free port.
-port=$(python3 -c 'import socket; s = socket.socket(); s.bind(("127.0.0.1", 0)); print(s.getsockname()[1])')
+port=$(free_port)
 cp -r "$folder/client/examples" "$work/examples"
 sed -i "s/8080/$port/; s/shop'/shop_py'/" "$work/examples"/hello.{cpp,mjs,py}
 

@@ -70,6 +70,17 @@ start_server() { # [-c NAME=VALUE ...]
   conninfo=$(tests/support/cluster.sh start "$cluster" "$@")
   export PGHOST=$cluster PGPORT=5432 PGUSER=postgres PGDATABASE=postgres
 }
+# A port for a service that starts later, or more than once. Linux gives no port below 32768 to another suite that asks for any.
+free_port() {
+  python3 - <<'PYTHON'
+import contextlib, random, socket
+while True:
+    with contextlib.suppress(OSError), socket.socket() as probe:
+        probe.bind(("127.0.0.1", random.randrange(20000, 32768)))
+        print(probe.getsockname()[1])
+        break
+PYTHON
+}
 start_http_server() { # COMMAND...: sets $server and $url
   : >"$work/server"
   setsid "$@" >"$work/server" 2>&1 &
