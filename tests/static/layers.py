@@ -73,7 +73,7 @@ PARTS = {
         {
             "libpq": "libpq/*",
             "exchange": "protocol blocking exchange exchange_failure steps own_commits/*",
-            "protocol": "*",
+            "protocol": "* detail/*",
         },
     ),
     "node": Part(

@@ -25,7 +25,7 @@ test_that 'the jobs of the workflow run each suite of the rest once' \
 test_that 'CI refuses an unknown job' ends_with 2 usage .ci/run nonsense
 
 plans() { # GOAL STEP...: of installing and the two builds, make would do exactly these steps
-  MAKEFLAGS='' make --dry-run JOBS=1 "$1" >"$work/plan" 2>&1 || true
+  MAKEFLAGS='' make --dry-run JOBS=1 SUITES= "$1" >"$work/plan" 2>&1 || true
   diff <(echo "${*:2}") <(sed -nE 's/.*(packages)\.sh.*/\1/p; s/.*building the (extension).*/\1/p; s/.*--target (.*) --parallel.*/\1/p' "$work/plan" | xargs)
 }
 test_that 'an unknown suite installs and builds nothing' plans check-nonsense
