@@ -6,7 +6,8 @@ folder=${1:-.}
 programs=$folder/tests/docs/languages
 [ -e "$programs" ] || programs=$folder/tests/languages # their place before 1.3
 
-tests/support/packages.sh default-jdk-headless maven nodejs npm php-cli php-pgsql python3-flask python3-psycopg2 python3-sqlalchemy ruby-pg
+tests/support/packages.sh default-jdk-headless maven nodejs npm php-cli php-pgsql python3-flask \
+  python3-psycopg python3-psycopg-pool python3-psycopg2 python3-sqlalchemy ruby-pg
 command -v go >/dev/null || tests/support/packages.sh golang-go
 # Today's crates need a newer Rust than the first one of Debian 12.
 command -v cargo >/dev/null || tests/support/packages.sh cargo-web || tests/support/packages.sh cargo
@@ -26,7 +27,7 @@ block() { tests/support/manual.py block "$folder/docs/languages.md" "$1" 1; } # 
 sources=$work/src
 cp -r "$programs" "$sources"
 if [ "$folder" = . ]; then
-  cp client/examples/languages/* "$sources"
+  cp client/examples/languages/*.* "$sources"
 else
   block php >>"$sources/main.php"
   block go >>"$sources/main.go"
@@ -133,8 +134,17 @@ cp "$sources"/*.rs "$work/rust/src"
 (cd "$work/rust" && cargo build --quiet)
 language Rust "${CARGO_TARGET_DIR:-$work/rust/target}/debug/main" "$database"
 
+[ "$folder" = . ] || exit 0 # no release has what follows
+
+mkdir "$sources/node_modules"
+ln -s "$(tests/support/node_modules.sh "$build")/postgres" "$sources/node_modules"
+ln -s "$PWD/client/node" "$sources/node_modules/pg-idempotency"
+language Node node "$sources/main.mjs" "postgres://postgres@127.0.0.1:$port/postgres"
+
+export PYTHONPATH=client/python PYTHONDONTWRITEBYTECODE=1
+language Python /usr/bin/python3 "$sources/main.py" "$database"
+
 # The key for a payment provider is that of the packages.
-[ "$folder" = . ] || exit 0
 export PGHOST=127.0.0.1 PGPORT=$port PGUSER=postgres PGDATABASE=postgres
 sql "$database" "SELECT idempotency_configure('key_format', 'text')" >/dev/null
 keys=(01890A5D-AC96-7B7C-8F89-37C3D0A6C001 '"order 7"' order-7)
@@ -144,8 +154,7 @@ charge_keys() { # COMMAND...
     sql "$database" "$(tests/support/manual.py example languages-charge-key) FROM (VALUES ('$principal'::uuid, '$key')) AS request (principal, key)"
   done | diff - <("$@" "${keys[@]}")
 }
-test_that 'Python: the key for a payment provider' charge_keys \
-  env PYTHONPATH=client/python PYTHONDONTWRITEBYTECODE=1 /usr/bin/python3 tests/docs/languages/charge.py
+test_that 'Python: the key for a payment provider' charge_keys /usr/bin/python3 tests/docs/languages/charge.py
 mkdir "$work/node"
 cp tests/docs/languages/charge.mjs "$work/node"
 npm install --silent --no-audit --no-fund --prefix "$work/node" express pg ./client/node
