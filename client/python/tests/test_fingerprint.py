@@ -72,6 +72,38 @@ def test_deep_documents_agree_with_the_cpp_code(inner, depth):
     assert fingerprint(Request("POST", "/", body=Body(body))) == of_the_tool("POST", "/", "a/b", body)
 
 
+@pytest.mark.parametrize("opener, closer", [("[", "]"), ('{"a":', "}")])
+def test_depth_is_limited_even_if_python_allows_more(opener, closer):
+    deepest, too_deep = ((opener * depth + "1" + closer * depth).encode() for depth in (1000, 1001))
+    recursion_limit = sys.getrecursionlimit()
+    sys.setrecursionlimit(5000)
+    try:
+        assert canonical(deepest) == deepest
+        assert canonical(too_deep) is None
+    finally:
+        sys.setrecursionlimit(recursion_limit)
+
+
+@pytest.mark.parametrize(
+    "document",
+    [
+        '{"a": 1, "a": ":"}',
+        r'{"a": 1, "\u0061": 2}',
+        r'{"a": 1, "a": "\u003a"}',
+        r'{"b": 1, "a": "\u003A"}',
+        r'{"a": "\ud800", "a": 1}',
+        "[-0, -0.0, 999999999999999, -999999999999999]",
+        "[ 9007199254740993 ]",
+        r'{"\ue000": 1, "\ud83d\ude00": 2}',
+        r'{"\uffff": 1, "\ud83d\ude00": 2}',
+        r'{"\ud83d\ude00": 1, "\ud7ff": 2}',
+    ],
+)
+def test_duplicates_long_integers_and_the_order_of_names_agree_with_the_cpp_code(document):
+    facts = ("POST", "/", "a/b", document.encode())
+    assert fingerprint(request_of(*facts)) == of_the_tool(*facts)
+
+
 def test_random_numbers_agree_with_the_cpp_code():
     generator = random.Random(SEED)
     bits = (struct.pack("Q", generator.getrandbits(64)) for _ in range(3000))

@@ -10,6 +10,8 @@ from typing import Any, NoReturn, Sequence
 
 MAX_DEPTH = 1000
 EXACT_DIGITS = 15  # a double holds each integer of this length
+DIGITS_AS_ZEROS = bytes.maketrans(b"123456789", b"000000000")
+LONG_NUMBER = b"0" * (EXACT_DIGITS + 1)
 SPACE = re.compile(r"[ \t\n\r]*")
 CLOSERS = {"[": "]", "{": "}"}
 LITERALS = {None: "null", True: "true", False: "false"}
@@ -17,14 +19,25 @@ LITERALS = {None: "null", True: "true", False: "false"}
 
 def canonical(document: bytes, ignored: Sequence[Sequence[str]] = ()) -> bytes | None:
     """Returns None if there is no canonical form. ignored has the steps of JSON Pointers."""
+    is_plain = _is_plain(document)
     try:
-        value = _read(document.decode())
+        value = _read(document.decode(), PLAIN_DECODER if is_plain else DECODER)
         text = _write(value)  # an ignored member has to be valid too
     except ValueError:
         return None
+    if is_plain and text.count(b":") != document.count(b":"):
+        return None  # PLAIN_DECODER has dropped a duplicate member, and its colon with it
     for steps in ignored:
         _remove(value, steps)
     return _write(value) if ignored else text
+
+
+def _is_plain(document: bytes) -> bool:
+    """Whether we can spare the calls into Python that DECODER makes for each integer and object.
+
+    A long integer has to be rounded, and an escaped colon would spoil the count of colons.
+    """
+    return LONG_NUMBER not in document.translate(DIGITS_AS_ZEROS) and rb"\u003" not in document
 
 
 def _object_of(members: list[tuple[str, Any]]) -> dict[str, Any]:
@@ -66,14 +79,15 @@ DECODER = json.JSONDecoder(
     parse_float=_number_of,
     parse_constant=_refuse_constant,
 )
+PLAIN_DECODER = json.JSONDecoder(parse_float=_number_of, parse_constant=_refuse_constant)
 ENCODER = json.JSONEncoder(
     ensure_ascii=False, check_circular=False, sort_keys=True, separators=(",", ":")
 )
 
 
-def _read(text: str) -> Any:
+def _read(text: str, decoder: json.JSONDecoder) -> Any:
     try:
-        return DECODER.decode(text)
+        return decoder.decode(text)
     except RecursionError:
         return _DeepReader(text).read()
 
@@ -135,10 +149,21 @@ class _DeepReader:
 
 def _write(document: Any) -> bytes:
     """A lone surrogate raises a ValueError."""
-    if _suits_encoder(document):
-        with contextlib.suppress(TypeError, RecursionError):
-            return ENCODER.encode(document).encode()  # it is written in C
+    with contextlib.suppress(TypeError, RecursionError):
+        text = ENCODER.encode(document).encode()  # it is written in C
+        if _clearly_suits_encoder(text) or _suits_encoder(document):
+            return text
     return _write_each_value(document).encode()
+
+
+def _clearly_suits_encoder(text: bytes) -> bool:
+    """Spares most documents the walk of _suits_encoder, by a look at what ENCODER has written.
+
+    The order of UTF-16 differs only if a name has a character from U+E000 to U+FFFF, whose first
+    byte in UTF-8 is EE or EF.
+    """
+    is_in_order = b"\xee" not in text and b"\xef" not in text
+    return is_in_order and text.count(b"[") + text.count(b"{") <= MAX_DEPTH
 
 
 def _suits_encoder(document: Any) -> bool:
