@@ -61,7 +61,7 @@ pkg_check_modules(PQXX QUIET IMPORTED_TARGET libpqxx)
 if(PQXX_FOUND)
   add_executable(bench_service bench/apps/service.cpp)
   target_compile_options(bench_service PRIVATE $<$<NOT:$<CONFIG:None>>:-O2>)
-  target_link_libraries(bench_service PRIVATE idempotency PkgConfig::HTTPLIB PkgConfig::PQXX nlohmann_json::nlohmann_json PostgreSQL::PostgreSQL)
+  target_link_libraries(bench_service PRIVATE idempotency PkgConfig::HTTPLIB PkgConfig::PQXX nlohmann_json::nlohmann_json PostgreSQL::PostgreSQL OpenSSL::Crypto)
 endif()
 
 # The service for tests/conformance/stage/run.sh.

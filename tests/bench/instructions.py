@@ -154,7 +154,7 @@ class Way:
 
 WAYS = [
     Way("no key", without_key),
-    Way("SQL by hand, with expiry", by_hand),
+    Way("plain SQL on our table", by_hand),
     Way("`idempotency_begin`, `idempotency_complete`", by_begin_and_complete),
     Way("`idempotency_save_final`", by_save_final),
     Way("protocol", by_protocol),

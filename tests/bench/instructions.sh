@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Counts the instructions that the server runs for a request, in each way of instructions.py. Prints a table with thousands per request.
-# Called by tests/bench/run.py, and by hand: tests/bench/instructions.sh [REQUESTS [PATTERN-OF-WAYS]]. PROFILES=FOLDER keeps the files of callgrind.
+# Run it by hand: tests/bench/instructions.sh [REQUESTS [PATTERN-OF-WAYS]]. PROFILES=FOLDER keeps the files of callgrind.
 . "$(dirname "$0")/../support/lib.sh"
 
 tests/support/packages.sh valgrind python3-psycopg >&2

@@ -12,16 +12,16 @@ from workload import REQUEST_BODY
 PATIENCE = 120  # seconds
 
 
-def request(path: str, user: uuid.UUID, key: uuid.UUID | None) -> bytes:
+def request(path: str, user: uuid.UUID, key: uuid.UUID | None, body: bytes = REQUEST_BODY) -> bytes:
     lines = [
         f"POST {path} HTTP/1.1",
         "Host: 127.0.0.1",
         "Content-Type: application/json",
-        f"Content-Length: {len(REQUEST_BODY)}",
+        f"Content-Length: {len(body)}",
         f"User: {user}",
         *([f"Idempotency-Key: {key}"] if key else []),
     ]
-    return "\r\n".join([*lines, "", ""]).encode() + REQUEST_BODY
+    return "\r\n".join([*lines, "", ""]).encode() + body
 
 
 def is_complete(response: bytes) -> bool:
@@ -33,9 +33,8 @@ def is_complete(response: bytes) -> bool:
 
 
 class Connection:
-    def __init__(self, port: int, status: int) -> None:
+    def __init__(self, port: int) -> None:
         self.socket = socket.create_connection(("127.0.0.1", port), PATIENCE)
-        self._expected = f"HTTP/1.1 {status} ".encode()
         self._response = b""
         self._sent_at = 0.0
 
@@ -52,7 +51,7 @@ class Connection:
         self._response += data
         if not is_complete(self._response):
             return None
-        if not self._response.startswith(self._expected):
+        if not self._response.startswith(b"HTTP/1.1 201 "):
             raise RuntimeError(f"unexpected response: {self._response[:1000]!r}")
         return time.perf_counter() - self._sent_at
 

@@ -45,14 +45,7 @@ class Database:
         (first,) = self.row("SELECT count(*) FROM pg_tables WHERE schemaname = 'untouched'")
         table = "CREATE TABLE untouched.t{} (parent integer REFERENCES untouched.parents {});"
         self.execute("".join(table.format(first + number, mode) for number in range(count)))
-        self._tidy_catalogs()
-
-    def drop_untouched_tables(self) -> None:
-        self.execute("DROP SCHEMA untouched CASCADE")
-        self._tidy_catalogs()
-
-    def _tidy_catalogs(self) -> None:
-        """Autovacuum would do this, but at a time of its own."""
+        # Autovacuum would do this, but at a time of its own.
         self.execute("VACUUM ANALYZE pg_class, pg_constraint, pg_trigger")
 
 
@@ -93,9 +86,6 @@ class Server:
         self._postgres.execute("SELECT pg_reload_conf()")
         while self._postgres.row("SHOW synchronous_commit") != (value,):
             pass
-
-    def bytes_of_wal(self) -> int:
-        return int(self._postgres.row("SELECT pg_current_wal_insert_lsn() - '0/0'")[0])
 
 
 @contextlib.contextmanager

@@ -1,26 +1,26 @@
 #!/usr/bin/python3
-"""Measures what a key costs, and writes the tables and the plots of docs/benchmarks.
+"""Measures what a key costs, and writes the tables of docs/benchmarks/README.md.
 
 Called by make bench: run.py [trial]. A trial is short, and writes a copy into the build folder.
 """
 
 import contextlib
 import os
+import re
 import shutil
 import subprocess
 import sys
 import tempfile
 import time
-import traceback
 from collections.abc import Iterator
 from pathlib import Path
 
 import processes
-from measuring import Redis, Result, Run
-from page import Page
+from measuring import Dependencies, Run
+from page import write_page
 from postgres import ROOT, Server, output_of, running_server
-from services import BUILD
-from tables import TABLES
+from services import BUILD, node_modules
+from tables import TABLES, figures_of
 
 # As users run it, except for checkpoints and vacuum, which would come in between, and the WAL
 # writer. By default, most asynchronous commits of PostgreSQL 15 wake it, until it has flushed.
@@ -33,6 +33,13 @@ SERVER = [
     "wal_writer_flush_after=0",
     "max_connections=400",
 ]
+# The newest versions, as a new project gets them.
+PYTHON_PACKAGES = [
+    *("Django", "psycopg[binary,pool]", "psycopg2-binary", "gunicorn"),
+    *("fastapi", "SQLAlchemy[asyncio]", "asyncpg", "uvicorn[standard]"),
+    *("django-idempotency-key", "redis[hiredis]"),
+]
+NODE_PACKAGES = ["express-idempotency", "express-idempotency-redis-adapter", "./client/node"]
 CPUS = sorted(os.sched_getaffinity(0))
 BEGIN = time.monotonic()
 
@@ -52,7 +59,7 @@ def reserve_huge_pages(stack: contextlib.ExitStack) -> bool:
     return int(pages.read_text()) == int(before) + 100
 
 
-def origin(has_huge_pages: bool) -> str:
+def origin(python: str, has_huge_pages: bool) -> str:
     commit = "unknown"  # in a source archive
     if (ROOT / ".git").exists():
         commit = output_of("git", "rev-parse", "--short=7", "HEAD")
@@ -61,19 +68,36 @@ def origin(has_huge_pages: bool) -> str:
             commit += " with changes"
     version = output_of(os.environ.get("PG_CONFIG", "pg_config"), "--version").split()[1]
     pages = "with" if has_huge_pages else "without"
-    return f"Commit {commit}, PostgreSQL {version} {pages} huge pages, {len(CPUS)} CPUs."
+    model = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
+    installed = output_of(python, "-m", "pip", "freeze").replace("==", " ")
+    versions = re.findall(r"^(?:Django|psycopg|fastapi|SQLAlchemy) .*", installed, re.MULTILINE)
+    versions.append("Node " + output_of("node", "--version").lstrip("v"))
+    versions.append("Rails " + output_of("ruby", "-r", "rails/version", "-e", "puts Rails.version"))
+    return (
+        f"Commit {commit}, PostgreSQL {version} {pages} huge pages, "
+        f"{len(CPUS)} CPUs ({model[1] if model else os.uname().machine}).\n{', '.join(versions)}."
+    )
 
 
-def start_redis(work: Path, stack: contextlib.ExitStack) -> Redis:
-    """It is for express-idempotency, which is installed here too."""
-    packages = ["express-idempotency", "express-idempotency-redis-adapter"]
-    output_of("npm", "install", "--no-audit", "--no-fund", "--prefix", work, *packages)
+def set_up_dependencies(work: Path, stack: contextlib.ExitStack) -> Dependencies:
+    """Installs the drivers and the peers, and starts Redis for the peers."""
+    python = str(work / "venv/bin/python")
+    output_of(sys.executable, "-m", "venv", work / "venv")
+    output_of(python, "-m", "pip", "install", *PYTHON_PACKAGES)
+    output_of("npm", "install", "--no-audit", "--install-links", "--prefix", work, *NODE_PACKAGES)
     socket = work / "redis"
     command = ["redis-server", "--port", "0", "--unixsocket", str(socket), "--save", ""]
     process = subprocess.Popen(command, cwd=work, stdout=subprocess.DEVNULL)
     stack.callback(processes.kill_family, process)
     os.sched_setaffinity(process.pid, CPUS[:1])
-    return Redis(process.pid, socket, work / "node_modules")
+    variables = {
+        "NODE_PATH": f"{node_modules()}:{work}/node_modules",
+        "GUNICORN_CMD_ARGS": "--no-control-socket",
+        "REDIS_SOCKET": str(socket),
+        # The copy finds the package that it imports.
+        "KEYED_REQUEST": shutil.copy(ROOT / "client/examples/languages/keyed_request.mjs", work),
+    }
+    return Dependencies(python, process.pid, variables)
 
 
 @contextlib.contextmanager
@@ -88,47 +112,29 @@ def server_on_its_own_cpu(folder: Path) -> Iterator[Server]:
         os.sched_setaffinity(0, CPUS)
 
 
-@contextlib.contextmanager
-def part(name: str, failed: list[str]) -> Iterator[None]:
-    """If it fails, the other parts still run."""
-    say(name)
-    try:
-        yield
-    except Exception:
-        traceback.print_exc()
-        failed.append(name)
-
-
 def main(is_trial: bool) -> None:
-    runs, share_of_time, requests = (2, 0.05, "1") if is_trial else (3, 1.0, "100")
     folder = ROOT / "docs/benchmarks"
     if is_trial:
         folder = shutil.copytree(folder, BUILD / "benchmarks", dirs_exist_ok=True)
-    failed: list[str] = []
+    figures = [figure for rows in TABLES.values() for figure in figures_of(rows)]
+    runs = []
     with contextlib.ExitStack() as stack:
         # Not in /tmp, which can be in memory. A commit has to wait for a disk.
         work = Path(stack.enter_context(tempfile.TemporaryDirectory(dir="/var/tmp")))
         work.chmod(0o755)
-        page = Page(folder, origin(reserve_huge_pages(stack)))
-        redis = start_redis(work, stack)
-        results: dict[str, list[Result]] = {table.name: [] for table in TABLES}
+        needs = set_up_dependencies(work, stack)
+        measured_with = origin(needs.python, reserve_huge_pages(stack))
         # How fast a process is also depends on where its memory lies. So all start several times.
-        for number in range(1, runs + 1):
+        for number in range(1, 2 if is_trial else 4):
+            say(f"run {number}")
             with server_on_its_own_cpu(work / "c") as server, contextlib.ExitStack() as services:
-                run = Run(server, redis, services, share_of_time)
-                for table in TABLES:
-                    with part(f"run {number} of {runs}, table {table.name}", failed):
-                        results[table.name].append(run.measure(table))
-                        page.write_table(table, results[table.name])
-        with part("instructions", failed):
-            counts = output_of("tests/bench/instructions.sh", requests)
-            page.write_block("instructions", counts + "\n")
+                runs.append(Run(server, needs, services, is_trial).measure(figures))
+            write_page(folder / "README.md", runs, f"Runs: {number}. {measured_with}")
     say(f"wrote {folder}")
-    if failed:
-        sys.exit(f"These parts have failed: {'; '.join(failed)}")
 
 
 if __name__ == "__main__":
     if sys.argv[1:] not in ([], ["trial"]):
-        sys.exit("usage: run.py [trial]")
+        print("usage: run.py [trial]", file=sys.stderr)
+        sys.exit(2)
     main(is_trial=len(sys.argv) > 1)

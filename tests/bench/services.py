@@ -3,9 +3,11 @@
 Each has the routes POST /transaction/HANDLER and, except in C++ and FastAPI, /autocommit/HANDLER.
 It gets these variables, and those of libpq:
 
+    LIBRARY      a name of command_of(), which chooses the driver
     WAY          "no key" for the service without our library, or how it handles keys
     HANDLERS     a file with the handlers of workload.py, as JSON
     CONNECTIONS  the size of its pool, and the number of its threads
+    SQL_...      the statements of the way "SQL by hand"
 """
 
 import contextlib
@@ -33,17 +35,21 @@ from proxy import Proxy  # noqa: E402
 APPS = ROOT / "tests/bench/apps"
 BUILD = ROOT / os.environ.get("BUILD", "build")
 NO_KEY = "no key"
-GUNICORN = ["/usr/bin/python3", "-m", "gunicorn", "--bind=127.0.0.1:0", "--keep-alive=120"]
 
 
-def command_of(library: str, connections: int) -> list[str]:
-    threads = f"--threads={connections}"
+def command_of(library: str, connections: int, python: str) -> list[str]:
+    gunicorn = [python, "-m", "gunicorn", "--bind=127.0.0.1:0", "--keep-alive=120"]
+    django = [*gunicorn, "--worker-class=gthread", f"--threads={connections}", "bench_django"]
+    express = ["node", f"{APPS}/express.cjs"]
     return {
         "libpq": [f"{BUILD}/tests/bench_service", "libpq"],
         "libpqxx": [f"{BUILD}/tests/bench_service", "libpqxx"],
-        "Express": ["node", f"{APPS}/express.cjs"],
-        "Django": [*GUNICORN, "--worker-class=gthread", threads, "bench_django:application"],
-        "FastAPI": [*GUNICORN, "--worker-class=uvicorn.workers.UvicornWorker", "bench_fastapi:app"],
+        "Express": express,
+        "postgres.js": express,
+        "Django": django,
+        "Django with psycopg 2": django,
+        "psycopg": django,
+        "FastAPI": [*gunicorn, "--worker-class=uvicorn.workers.UvicornWorker", "bench_fastapi:app"],
         "Rails": [
             *("puma", "--bind=tcp://127.0.0.1:0", "--environment=production"),
             *(f"--threads={connections}:{connections}", f"{APPS}/rails.ru"),
@@ -72,8 +78,8 @@ class Service:
             time.sleep(0.05)
         return int(found[1])
 
-    def connect(self, status: int = 201) -> contextlib.closing[load.Connection]:
-        return contextlib.closing(load.Connection(self.port, status))
+    def connect(self) -> contextlib.closing[load.Connection]:
+        return contextlib.closing(load.Connection(self.port))
 
     def send(self, path: str, has_key: bool) -> None:
         key = workload.new_key() if has_key else None
@@ -96,7 +102,13 @@ class Service:
 
 @contextlib.contextmanager
 def running_service(
-    library: str, way: str, database: Database, has_proxy: bool, connections: int, **more: str
+    library: str,
+    way: str,
+    database: Database,
+    has_proxy: bool,
+    connections: int,
+    python: str = "/usr/bin/python3",
+    variables: dict[str, str] | None = None,
 ) -> Iterator[Service]:
     """It does not wait for the service, so that several can start at once."""
     with contextlib.ExitStack() as stack:
@@ -109,6 +121,8 @@ def running_service(
         handlers.write_text(json.dumps([dataclasses.asdict(one) for one in workload.HANDLERS]))
         environment = {
             **os.environ,
+            **workload.SQL_BY_HAND,
+            "LIBRARY": library,
             "WAY": way,
             "HANDLERS": str(handlers),
             "CONNECTIONS": str(connections),
@@ -118,13 +132,13 @@ def running_service(
             "PGDATABASE": database.name,
             "NODE_ENV": "production",
             "NODE_PATH": node_modules(),
-            "PYTHONPATH": f"{ROOT}/client/python:{APPS}",
+            "PYTHONPATH": f"{ROOT}/client/python:{ROOT}/client/examples/languages:{APPS}",
             "RUBYLIB": f"{ROOT}/client/ruby/lib",
-            **more,
+            **(variables or {}),
         }
         log = folder / "log"
         with log.open("w") as output:
-            command = command_of(library, connections)
+            command = command_of(library, connections, python)
             process = subprocess.Popen(
                 command, cwd=folder, env=environment, stdout=output, stderr=output
             )

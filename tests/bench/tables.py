@@ -5,7 +5,7 @@ from typing import Literal
 
 from services import NO_KEY
 
-Metric = Literal["cpu", "latency", "wal"]
+Metric = Literal["cpu", "latency", "round trips"]
 
 
 @dataclass(frozen=True)
@@ -14,144 +14,128 @@ class Variant:
 
     library: str
     way: str = "one transaction"
-    mode: Literal["autocommit", "transaction"] = "transaction"
+    mode: Literal["autocommit", "transaction"] = "autocommit"
     is_sql_only: bool = False
-    repeats_key: bool = False
-    status: int = 201
+    keys: Literal["new", "repeated", "none"] = "new"
 
-
-@dataclass(frozen=True)
-class Row:
-    title: str
-    variant: Variant
-    baseline: Variant
+    def baseline(self) -> "Variant":
+        """The same service and handler, without a key and without any library for keys."""
+        return Variant(self.library, NO_KEY, self.mode, keys="none")
 
 
 @dataclass(frozen=True)
 class Setting:
-    handler: str
-    seconds: float  # of all variants together, in one run
-    clients: int = 1
-    users: int = 100
+    """The load. All variants with the same setting take turns."""
+
+    handler: str = "typical"
+    request_bytes: int = 0  # beyond the smallest request
+    clients: int = 4
     delay: float = 0  # seconds that the network adds to a round trip
-    untouched_keys: int = 0
+    # Waiting costs CPU time too. A handler in autocommit would pay that three times without a
+    # key, and only once in our transaction, so no setting for CPU time waits.
     waits_for_disk: bool = False
+    rounds: int = 4
+
+
+TYPICAL = Setting(rounds=10)
+FAR = Setting(clients=1, delay=0.0005, waits_for_disk=True, rounds=2)
 
 
 @dataclass(frozen=True)
-class Column:
-    title: str
-    metric: Metric
-    setting: Setting
-    plot: str | None = None  # the name of its file
+class Figure:
+    """A cell that compares a variant with its baseline."""
+
+    variant: Variant
+    setting: Setting = TYPICAL
+    metric: Metric = "cpu"
 
 
-@dataclass(frozen=True)
-class Table:
-    name: str  # of its block in the page
-    burst: float  # seconds until the next variant has its turn
-    rows: list[Row]
-    columns: list[Column]
-    has_round_trips: bool = False
+Row = list[str | Figure]
 
-    def variants(self) -> list[Variant]:
-        """Each once, and close to its baseline."""
-        return list(dict.fromkeys(one for row in self.rows for one in (row.baseline, row.variant)))
+EXPRESS = Variant("Express")
+DJANGO = Variant("Django")
+STAGE = Variant("libpq", "Stage", "transaction")
+FASTAPI = Variant("FastAPI", mode="transaction")
+RAILS = Variant("Rails")
+OWN = "own commits"
 
 
-def row(title: str, variant: Variant) -> Row:
-    """The baseline is the same service and handler, without a key and without our library."""
-    return Row(title, variant, Variant(variant.library, NO_KEY, variant.mode))
+def peers(title: str, guarantee: str, variants: list[Variant]) -> Row:
+    """The variants are those of Express, Django and, if it has this way, C++."""
+    missing = [""] * (3 - len(variants))
+    return [title, guarantee, *map(Figure, variants), *missing]
 
 
-def only_a_transaction(variant: Variant) -> Row:
-    baseline = replace(variant, way=NO_KEY)
-    title = f"{variant.library}, no key but a transaction"
-    return Row(title, replace(baseline, mode="transaction"), baseline)
+def loads(title: str, variant: Variant) -> Row:
+    return [
+        title,
+        Figure(variant),
+        Figure(variant, Setting("smallest")),
+        Figure(variant, Setting(request_bytes=20_000)),
+        Figure(variant, Setting("large_response")),
+        Figure(variant, FAR, "round trips"),
+        Figure(variant, FAR, "latency"),
+    ]
 
 
-STAGE = Variant("libpq", "Stage")
-LIBPQXX = Variant("libpqxx")
-EXPRESS = Variant("Express", mode="autocommit")
-DJANGO = Variant("Django", mode="autocommit")
-FASTAPI = Variant("FastAPI")
-RAILS = Variant("Rails", mode="autocommit")
-DELAY = 0.0005
+ATOMIC = [EXPRESS, DJANGO, STAGE]
+OWN_COMMITS = [replace(EXPRESS, way=OWN), replace(DJANGO, way=OWN)]
+ONCE = "writes exactly once"
+AT_MOST_ONCE = "never repeats a write, but may not finish"
 
-NEAR = Setting("typical", seconds=16, waits_for_disk=True)
-TYPICAL = Table(
-    "typical",
-    burst=0.1,
-    has_round_trips=True,
-    rows=[
-        row("C++, `Stage`", STAGE),
-        row("C++, libpqxx", LIBPQXX),
-        row("Express", EXPRESS),
-        row("Express, SQL-only", replace(EXPRESS, is_sql_only=True)),
-        row("Express, own commits", replace(EXPRESS, way="own commits")),
-        row("Django", DJANGO),
-        row("Django, `atomic`", replace(DJANGO, mode="transaction")),
-        row("Django, own commits", replace(DJANGO, way="own commits")),
-        row("FastAPI", FASTAPI),
-        row("Rails", RAILS),
-    ],
-    columns=[
-        Column("CPU time", "cpu", NEAR, plot="cpu.svg"),
-        Column("latency", "latency", NEAR),
-        Column(
-            "latency with a delay of 0.5 ms",
-            "latency",
-            replace(NEAR, seconds=11, delay=DELAY),
-            plot="latency.svg",
+# Each table goes into the block of the page that has its name.
+TABLES: dict[str, list[Row]] = {
+    "peers": [
+        ["CPU time", "After a crash, the retry", "Express", "Django", "C++"],
+        peers(
+            "A library on Redis",
+            "writes again, or stays blocked",
+            [replace(one, way="Redis") for one in (EXPRESS, DJANGO)],
         ),
-        Column("CPU time beside 200 foreign keys", "cpu", replace(NEAR, seconds=13, untouched_keys=200)),
+        peers("SQL by hand", ONCE, [replace(one, way="SQL by hand") for one in ATOMIC]),
+        peers(
+            "**Our function to copy**",
+            ONCE,
+            [Variant(library, "function") for library in ("postgres.js", "psycopg")],
+        ),
+        peers("**One transaction**", ONCE, ATOMIC),
+        peers("**Own commits**", AT_MOST_ONCE, OWN_COMMITS),
+        peers(
+            "**One transaction**, managed server",
+            ONCE,
+            [replace(one, is_sql_only=True) for one in ATOMIC],
+        ),
+        peers(
+            "**Own commits**, managed server",
+            AT_MOST_ONCE,
+            [replace(one, is_sql_only=True) for one in OWN_COMMITS],
+        ),
+        peers("Our replay", "", [replace(one, keys="repeated") for one in ATOMIC]),
+        peers(
+            "Our library, but no key",
+            "",
+            [replace(one, keys="none") for one in (*OWN_COMMITS, STAGE)],
+        ),
     ],
-)
+    "loads": [
+        [
+            *("CPU time", "typical", "smallest write", "request of 20 KB", "response of 20 KB"),
+            *("Round trips", "Latency"),
+        ],
+        loads("`Stage`", STAGE),
+        loads("libpqxx", Variant("libpqxx", mode="transaction")),
+        loads("Express", EXPRESS),
+        loads("Express, own commits", replace(EXPRESS, way=OWN)),
+        loads("Django", DJANGO),
+        loads("Django, own commits", replace(DJANGO, way=OWN)),
+        loads("Django with psycopg 2", Variant("Django with psycopg 2")),
+        loads("FastAPI", FASTAPI),
+        loads("FastAPI, own commits", replace(FASTAPI, way=OWN)),
+        loads("Rails", RAILS),
+        loads("Rails, own commits", replace(RAILS, way=OWN)),
+    ],
+}
 
-BUSY = Setting("smallest", seconds=4.5, clients=8)
-SMALLEST = Table(
-    "smallest",
-    burst=0.04,
-    rows=[
-        row("SQL by hand", Variant("libpq", "SQL by hand")),
-        row("SQL by hand, with expiry", Variant("libpq", "SQL by hand, with expiry")),
-        row("`idempotency_begin`, `idempotency_complete`", Variant("libpq", "begin and complete")),
-        row("`idempotency_save_final`", Variant("libpq", "save_final", status=422)),
-        row("protocol", Variant("libpq", "protocol")),
-        row("protocol, SQL-only", Variant("libpq", "protocol", is_sql_only=True)),
-        row("`Stage`", STAGE),
-        row("`Stage`, one statement", replace(STAGE, way="one statement")),
-        row("`Stage`, retries", replace(STAGE, repeats_key=True)),
-        row("libpqxx", LIBPQXX),
-    ],
-    columns=[
-        Column("CPU time", "cpu", BUSY),
-        Column("with responses of 2 KB", "cpu", replace(BUSY, handler="smallest_2_kb")),
-        Column("with responses of 60 KB", "cpu", replace(BUSY, handler="smallest_60_kb")),
-        Column("with one principal", "cpu", replace(BUSY, users=1)),
-        Column("latency with a delay of 0.5 ms", "latency", replace(BUSY, clients=1, delay=DELAY)),
-        Column("WAL", "wal", BUSY),
-    ],
-)
 
-PACKAGES = Table(
-    "packages",
-    burst=0.12,
-    rows=[
-        row("Express", EXPRESS),
-        row("Express, SQL-only", replace(EXPRESS, is_sql_only=True)),
-        row("Express, own commits", replace(EXPRESS, way="own commits")),
-        row("Express, express-idempotency", replace(EXPRESS, way="express-idempotency")),
-        only_a_transaction(EXPRESS),
-        row("Django", DJANGO),
-        row("Django, own commits", replace(DJANGO, way="own commits")),
-        only_a_transaction(DJANGO),
-        row("FastAPI", FASTAPI),
-        row("FastAPI, own commits", replace(FASTAPI, way="own commits")),
-        row("Rails", RAILS),
-        only_a_transaction(RAILS),
-    ],
-    columns=[Column("CPU time", "cpu", replace(BUSY, seconds=18))],
-)
-
-TABLES = [TYPICAL, SMALLEST, PACKAGES]
+def figures_of(rows: list[Row]) -> list[Figure]:
+    return [cell for row in rows for cell in row if isinstance(cell, Figure)]

@@ -1,5 +1,6 @@
 """The handlers that each service in apps/ offers, and the tables that they use."""
 
+import functools
 import json
 import time
 import uuid
@@ -17,6 +18,10 @@ CREATE TABLE stock (sku text PRIMARY KEY, quantity integer);
 CREATE TABLE orders (id bigserial PRIMARY KEY, sku text);
 CREATE TABLE shipments (id bigserial PRIMARY KEY, sku text);
 CREATE TABLE effects (id uuid DEFAULT gen_random_uuid(), sku text);
+CREATE TABLE keys_by_hand (
+    user_id uuid, key uuid, hash bytea NOT NULL, expires_at timestamptz NOT NULL,
+    status smallint, body text COMPRESSION lz4, PRIMARY KEY (user_id, key));
+CREATE INDEX ON keys_by_hand (expires_at);
 INSERT INTO products SELECT 'A-' || n, 'Tea', 1999 FROM generate_series(1, 1000) AS n;
 INSERT INTO discounts SELECT sku, 5 FROM products;
 INSERT INTO taxes SELECT sku, 19 FROM products;
@@ -41,6 +46,16 @@ TYPICAL = [
     "UPDATE stock SET quantity = quantity - 1 WHERE sku = $1",
 ]
 SMALLEST = ["INSERT INTO effects (sku) VALUES ($1)"]
+COUNT_OF_WRITES = "SELECT (SELECT count(*) FROM orders) + (SELECT count(*) FROM effects)"
+
+# What a careful engineer would write without us. The services prepare these statements, and send
+# them together with BEGIN and COMMIT.
+SQL_BY_HAND = {
+    "SQL_CLAIM": """INSERT INTO keys_by_hand VALUES ($1, $2, $3, now() + interval '1 day')
+        ON CONFLICT DO NOTHING RETURNING true""",
+    "SQL_FIND": "SELECT body FROM keys_by_hand WHERE user_id = $1 AND key = $2 AND hash = $3",
+    "SQL_STORE": "UPDATE keys_by_hand SET status = 201, body = $3 WHERE user_id = $1 AND key = $2",
+}
 
 
 def new_key() -> uuid.UUID:
@@ -57,6 +72,13 @@ def orders(size: int) -> str:
     return json.dumps(lines, separators=(",", ":"))
 
 
+@functools.cache
+def request_bodies(extra_bytes: int) -> list[bytes]:
+    """One for each user."""
+    lines = f',"lines":{orders(extra_bytes)}' if extra_bytes else ""
+    return [f'{{"sku":"A-{user.int}","quantity":2{lines}}}'.encode() for user in USERS]
+
+
 @dataclass(frozen=True)
 class Handler:
     """It runs each statement with the sku of the request, and then responds with 201."""
@@ -69,6 +91,5 @@ class Handler:
 HANDLERS = [
     Handler("typical", TYPICAL, orders(2_000)),
     Handler("smallest", SMALLEST, orders(100)),
-    Handler("smallest_2_kb", SMALLEST, orders(2_000)),
-    Handler("smallest_60_kb", SMALLEST, orders(60_000)),
+    Handler("large_response", TYPICAL, orders(20_000)),
 ]

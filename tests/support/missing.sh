@@ -33,7 +33,6 @@ for package in "$@"; do
     python3-djangorestframework) python_module rest_framework ;;
     python3-*) name=${package#python3-} && python_module "${name//-/_}" ;;
     ruby-*) need "the gem ${package#ruby-}" gem list --installed --exact "${package#ruby-}" ;;
-    gnuplot-nox) program gnuplot ;;
     graphviz) program dot ;;
     nodejs) program node ;;
     *) program "$package" ;;

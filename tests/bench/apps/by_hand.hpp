@@ -1,9 +1,11 @@
-// The ways to run a handler on libpq alone: without a key, with SQL by hand, and with calls of our functions.
-// They prepare their statements and send them together, as Stage does. The fingerprint costs them nothing.
+// The ways to run a handler on libpq alone: without a key, and with SQL by hand.
+// They prepare their statements and send them together, as Stage does.
 #pragma once
 
 #include <libpq-fe.h>
+#include <openssl/sha.h>
 
+#include <cstdlib>
 #include <functional>
 #include <initializer_list>
 #include <map>
@@ -24,7 +26,7 @@ public:
         send_with_formats(sql, values, nullptr, nullptr);
     }
 
-    /// The third value is a bytea.
+    /// The third value is in binary format.
     void send_with_bytes(std::string_view sql, const char* first, const char* second, const std::string& bytes) {
         const int lengths[] = {0, 0, static_cast<int>(bytes.size())};
         const int formats[] = {0, 0, 1};
@@ -32,7 +34,7 @@ public:
     }
 
     /// Ends a round trip.
-    /// @return the last column of its last row
+    /// @return the last column of its last row, or nothing if it had no row
     std::string flush() {
         std::string value;
         PQpipelineSync(connection_.get());
@@ -42,7 +44,7 @@ public:
             if (status == PGRES_FATAL_ERROR || PQstatus(connection_.get()) != CONNECTION_OK) {
                 throw std::runtime_error(PQerrorMessage(connection_.get()));
             }
-            if (status == PGRES_TUPLES_OK) {
+            if (PQntuples(result.get()) > 0) {
                 value = PQgetvalue(result.get(), 0, PQnfields(result.get()) - 1);
             }
         }
@@ -69,13 +71,14 @@ private:
 struct Request {
     const char* user;
     const char* key;
+    const std::string& body;
     const char* sku;
     const std::vector<std::string>& statements;
     const std::string& response;
 };
 
-/// Runs a request, and returns the status of its response.
-using Way = int (*)(Pipeline&, const Request&);
+/// Runs a request, and returns the body of its response.
+using Way = std::string (*)(Pipeline&, const Request&);
 
 inline void run_handler(Pipeline& pipeline, const Request& request) {
     for (const std::string& sql : request.statements) {
@@ -84,92 +87,35 @@ inline void run_handler(Pipeline& pipeline, const Request& request) {
     }
 }
 
-inline int commit(Pipeline& pipeline) {
+/// BEGIN travels with the first statement.
+inline std::string without_key(Pipeline& pipeline, const Request& request) {
+    pipeline.send("BEGIN");
+    run_handler(pipeline, request);
     pipeline.send("COMMIT");
     pipeline.flush();
-    return 201;
+    return request.response;
 }
 
-/// BEGIN travels with the first statement.
-inline int without_key(Pipeline& pipeline, const Request& request) {
+inline std::string with_sql(Pipeline& pipeline, const Request& request) {
+    static const char* const claim = std::getenv("SQL_CLAIM");
+    static const char* const find = std::getenv("SQL_FIND");
+    static const char* const store = std::getenv("SQL_STORE");
+    std::string hash(SHA256_DIGEST_LENGTH, 0);
+    SHA256(reinterpret_cast<const unsigned char*>(request.body.data()), request.body.size(),
+           reinterpret_cast<unsigned char*>(hash.data()));
+
     pipeline.send("BEGIN");
+    pipeline.send_with_bytes(claim, request.user, request.key, hash);
+    if (pipeline.flush().empty()) {
+        pipeline.send_with_bytes(find, request.user, request.key, hash);
+        pipeline.send("ROLLBACK");
+        return pipeline.flush();
+    }
     run_handler(pipeline, request);
-    return commit(pipeline);
-}
-
-inline int insert_and_update_key(Pipeline& pipeline, const Request& request) {
-    pipeline.send(
-        "INSERT INTO idempotency_keys (principal_id, key, action, request_sha256, expires_at)"
-        " VALUES ($1, $2, 'orders.create', sha256('x'), now() + interval '1 day') ON CONFLICT DO NOTHING",
-        {request.user, request.key});
+    pipeline.send_with_bytes(store, request.user, request.key, request.response);
+    pipeline.send("COMMIT");
     pipeline.flush();
-    run_handler(pipeline, request);
-    pipeline.send(
-        "UPDATE idempotency_keys SET state = 'completed', response_status = 201, response_body = $3"
-        " WHERE principal_id = $1 AND key = $2",
-        {request.user, request.key, request.response.c_str()});
-    return commit(pipeline);
+    return request.response;
 }
-
-inline int with_sql(Pipeline& pipeline, const Request& request) {
-    pipeline.send("BEGIN");
-    return insert_and_update_key(pipeline, request);
-}
-
-inline int with_sql_and_expiry(Pipeline& pipeline, const Request& request) {
-    pipeline.send("BEGIN");
-    pipeline.send("DELETE FROM idempotency_keys WHERE principal_id = $1 AND key = $2 AND expires_at <= now()",
-                  {request.user, request.key});
-    return insert_and_update_key(pipeline, request);
-}
-
-inline void begin_and_run_handler(Pipeline& pipeline, const Request& request) {
-    pipeline.send("BEGIN");
-    pipeline.send("SELECT outcome FROM idempotency_begin($1, $2, 'orders.create', sha256('x'))",
-                  {request.user, request.key});
-    pipeline.flush();
-    run_handler(pipeline, request);
-}
-
-inline int with_begin_and_complete(Pipeline& pipeline, const Request& request) {
-    begin_and_run_handler(pipeline, request);
-    pipeline.send("SELECT idempotency_complete($1, $2, 201, $3)",
-                  {request.user, request.key, request.response.c_str()});
-    return commit(pipeline);
-}
-
-/// The handler ends with a final error.
-inline int with_save_final(Pipeline& pipeline, const Request& request) {
-    begin_and_run_handler(pipeline, request);
-    pipeline.send("ROLLBACK");
-    pipeline.send("SELECT response_body FROM idempotency_save_final($1, $2, 'orders.create', sha256('x'), 422, $3)",
-                  {request.user, request.key, request.response.c_str()});
-    pipeline.flush();
-    return 422;
-}
-
-/// The statements of docs/protocol.md.
-inline int with_protocol(Pipeline& pipeline, const Request& request) {
-    const std::string facts = std::string(R"({"user":")") + request.user + R"(","key":")" + request.key +
-                              R"(","action":"orders.create","fingerprint":")" + std::string(64, 'a') + R"("})";
-    pipeline.send("BEGIN");
-    pipeline.send("SELECT (r).* FROM (SELECT idempotency_open($1) AS r OFFSET 0) AS opened", {facts.c_str()});
-    pipeline.send("SAVEPOINT operation");
-    const std::string claim = pipeline.flush();
-    run_handler(pipeline, request);
-    pipeline.send_with_bytes(
-        "SELECT (r).* FROM (SELECT idempotency_close($1, $2, $3) AS r OFFSET 0) AS closed", claim.c_str(),
-        R"({"status":201,"headers":{"content-type":"application/json; charset=utf-8"}})", request.response);
-    return commit(pipeline);
-}
-
-inline const std::map<std::string, Way> ways{
-    {"no key", without_key},
-    {"SQL by hand", with_sql},
-    {"SQL by hand, with expiry", with_sql_and_expiry},
-    {"begin and complete", with_begin_and_complete},
-    {"save_final", with_save_final},
-    {"protocol", with_protocol},
-};
 
 }  // namespace by_hand

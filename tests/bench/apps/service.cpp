@@ -65,9 +65,10 @@ void serve_by_hand(Service& service, by_hand::Way way) {
             const std::string user = request.get_header_value("User");
             const std::string key = request.get_header_value("Idempotency-Key");
             const std::string sku = sku_of(request.body);
-            response.status =
-                way(pipeline, {user.c_str(), key.c_str(), sku.c_str(), handler.statements, handler.response});
-            response.set_content(handler.response, "application/json");
+            const std::string body = way(
+                pipeline, {user.c_str(), key.c_str(), request.body, sku.c_str(), handler.statements, handler.response});
+            response.status = body.empty() ? 422 : 201;
+            response.set_content(body, "application/json");
         };
     });
 }
@@ -82,30 +83,14 @@ idempotency::Handler for_stage(const Handler& handler) {
     };
 }
 
-/// The last statement of a handler, as an operation that needs no handler. A function has the response, so the statement stays short.
-idempotency::Operation as_one_statement(const Handler& handler, idempotency::Pool& pool) {
-    pool.run([&](idempotency::Transaction& transaction) {
-        transaction.execute("CREATE OR REPLACE FUNCTION response_of_" + handler.name +
-                            "() RETURNS json IMMUTABLE LANGUAGE sql AS $$SELECT json '" + handler.response + "'$$");
-    });
-    std::string sql = handler.statements.back();
-    sql.replace(sql.find("$1"), 2, "(SELECT body ->> 'sku' FROM request)");
-    idempotency::Operation result = operation;
-    result.statement = sql + " RETURNING 201 AS status, response_of_" + handler.name + "() AS body";
-    return result;
-}
-
-void serve_with_stage(Service& service, bool is_one_statement) {
+void serve_with_stage(Service& service) {
     idempotency::Pool pool("", static_cast<std::size_t>(service.connections));
     pool.prepare_all_statements();  // as the ways of by_hand.hpp do
     const idempotency::Stage stage(pool);
     const idempotency::HttplibAdapter adapter(stage, [](const idempotency::http::Request& request) {
         return idempotency::Actor{idempotency::Uuid::parse(request.headers.get("User").value())};
     });
-    service.serve([&](const Handler& handler) {
-        return is_one_statement ? adapter.wrap(as_one_statement(handler, pool))
-                                : adapter.wrap(operation, for_stage(handler));
-    });
+    service.serve([&](const Handler& handler) { return adapter.wrap(operation, for_stage(handler)); });
 }
 
 /// The handler of the README, before or after its change.
@@ -150,9 +135,9 @@ int main(int argc, char** argv) {
     Service service;
     if (std::string(argv[1]) == "libpqxx") {
         serve_with_libpqxx(service, way != "no key");
-    } else if (by_hand::ways.contains(way)) {
-        serve_by_hand(service, by_hand::ways.at(way));
+    } else if (way == "Stage") {
+        serve_with_stage(service);
     } else {
-        serve_with_stage(service, way == "one statement");
+        serve_by_hand(service, way == "no key" ? by_hand::without_key : by_hand::with_sql);
     }
 }
