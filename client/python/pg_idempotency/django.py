@@ -15,22 +15,20 @@ from django.core.handlers.asgi import ASGIHandler
 from django.core.signals import request_started
 from django.db import DEFAULT_DB_ALIAS, connections, router, transaction
 from django.http import HttpRequest, HttpResponse
-from django.urls import Resolver404, resolve
 
 from pg_idempotency import Handler
-from pg_idempotency._adapters import django_request, hang_ups, private, wsgi_input
+from pg_idempotency._adapters import django_request, django_routing, hang_ups, private, wsgi_input
 from pg_idempotency._adapters.django_lease import Lease, begin_request
 from pg_idempotency._adapters.django_own_commits import DjangoConnections
 from pg_idempotency._adapters.django_transaction import HOW_TO_INSTALL, DjangoDatabase
 from pg_idempotency._adapters.django_users import user_id_of
 from pg_idempotency._adapters.django_users import user_of as user_of  # noqa: F401 (public)
 from pg_idempotency._adapters.django_view import Refused, View, rendered
-from pg_idempotency._exchange import unkeyed
 from pg_idempotency._exchange.choices import Unchosen, chosen_atomic
-from pg_idempotency._exchange.messages import SAFE_METHODS, KeyedRequest, Response, Route
+from pg_idempotency._exchange.messages import SAFE_METHODS, KeyedRequest, Route
 from pg_idempotency._exchange.routes import HEADER, KeyFormat, RouteOptions, Routes, checked_header
-from pg_idempotency._exchange.routes import wsgi_bytes_of
-from pg_idempotency._exchange.runner import Runner, run_blocking
+from pg_idempotency._exchange.routes import Rules, wsgi_bytes_of
+from pg_idempotency._exchange.runner import Runner
 from pg_idempotency._fingerprint.bodies import TooLarge
 from pg_idempotency.exchange import NO_USER, SECOND_VIEW, Exchange
 from pg_idempotency.forms import OwnField, idempotency_field
@@ -111,6 +109,10 @@ class IdempotencyMiddleware:
             key_format if self.key_format is None else self.key_format,
         )
 
+    @functools.cached_property
+    def _is_last(self) -> bool:
+        return django_routing.is_last(self)
+
     def principal(self, request: HttpRequest) -> object:
         """Returns the id of the user that the key belongs to. With None, the key has no effect."""
         user_id = user_id_of(request)
@@ -134,54 +136,58 @@ class IdempotencyMiddleware:
         request.idempotency_field = idempotency_field
         if request.method in SAFE_METHODS:
             return self.get_response(request)
-        try:
-            match = resolve(request.path_info, getattr(request, "urlconf", None))
-        except Resolver404:
+        match = django_routing.find_view(request, is_final=self._is_last)
+        if match is None:
             return self.get_response(request)
         request.resolver_match = match
-        path = wsgi_bytes_of(django_request.path_of(request))
-        rules = self._routes.rules_of(request, request.method, path)
+        rules = self._routes.uniform_rules or self._rules_of(request)
         action = f"{request.method} /{match.route}"
         route = Route.of(action, match.func, rules, self._routes.key_format)
-        lease = Lease(self.using)
-        exchange = _exchange_on(lease, Runner(), route, request.headers.get("Correlation-Id"))
-        view = request.idempotency_view = View(request, exchange, lease, self.get_response)
-        request.idempotency = exchange.context()
+        correlation_id = django_request.header_of(request, "Correlation-Id")
+        exchange_on = functools.partial(_exchange_on, Runner(), route, correlation_id)
+        view = View(request, route, self.using, exchange_on, self.get_response)
+        request.idempotency_view, request.idempotency = view, view.context
+        if route.in_steps:
+            view.exchange  # it refuses the rule exclude before the view runs
         if rules.exclude:
-            return rendered(
-                run_blocking(unkeyed.respond_without_transaction(exchange.handling, view.run_once))
-            )
-        has_header = self.header in request.headers
+            return view.respond_without_key()
+        has_header = django_request.header_of(request, self.header) is not None
         try:
             view.form_keys = django_request.form_keys_of(request, has_header)
         except (TooLarge, RequestDataTooBig) as error:
             if isinstance(error, RequestDataTooBig) and not has_header:
                 raise  # it may have no key, and Django responds as always
-            return rendered(exchange.too_large(error))
+            return rendered(view.exchange.too_large(error))
         view.claim_later = functools.partial(self._claim_later, request)
         is_decorated = hasattr(match.func, "idempotency_claims_later")
         principal = None if is_decorated else self.principal
-        return rendered(self._respond(request, view, principal))
+        return self._respond(request, view, principal)
+
+    def _rules_of(self, request: HttpRequest) -> Rules:
+        path = wsgi_bytes_of(django_request.path_of(request))
+        return self._routes.rules_of(request, request.method, path)
 
     def _claim_later(
         self, request: HttpRequest, principal: Principal, function: Any, run: Run
     ) -> HttpResponse:
         """For the decorator. It has an exchange of its own, inside of the one without a key."""
         outer: View = request.idempotency_view
-        route = outer.exchange.route
+        route = outer.route
         if hasattr(function, "in_steps"):
             route = dataclasses.replace(route, in_steps=True)
+        if not route.wants_key(django_request.header_of(request, self.header), outer.form_keys):
+            return run()
         is_savepoint = connections[self.using].in_atomic_block and not route.in_steps
         runner = LaterHooks(outer.exchange) if is_savepoint else Runner()
-        lease = Lease(self.using)  # the decorators above ours may have prepared the connection
-        exchange = _exchange_on(lease, runner, route, outer.exchange.correlation_id)
+        exchange_on = functools.partial(_exchange_on, runner, route, outer.exchange.correlation_id)
 
         def get_response(request: HttpRequest) -> HttpResponse:
             view.is_reached = True
             response = run()
             return response.render() if hasattr(response, "render") else response
 
-        view = View(request, exchange, lease, get_response)
+        # It takes a new lease, because the decorators above ours may have prepared the connection.
+        view = View(request, route, self.using, exchange_on, get_response)
         view.form_keys, view.reason_to_ignore = outer.form_keys, NO_USER
         outer.reason_to_ignore = None
         try:
@@ -192,42 +198,37 @@ class IdempotencyMiddleware:
             self._warn_of_ignored_key(request, view)
             return run()
         outer.claim_later = None  # views that this one calls are part of its transaction
-        context, request.idempotency = request.idempotency, exchange.context()
+        context, request.idempotency = request.idempotency, view.context
         try:
             with contextlib.suppress(OwnField):
                 return rendered(view.respond(keyed))
         finally:
             request.idempotency = context
-            outer.claim_later = lambda _, __, run: _run_second_view(exchange, run)
+            outer.claim_later = lambda _, __, run: _run_second_view(view.exchange, run)
         return run()
 
     def _respond(
         self, request: HttpRequest, view: View, principal: Principal | None
-    ) -> Response[HttpResponse]:
-        exchange = view.exchange
+    ) -> HttpResponse:
         try:
             keyed = None if principal is None else self._keyed_request(request, view, principal)
         except Refused as refused:
-            return refused.response
+            return rendered(refused.response)
         if keyed is not None:
             view.claim_later = None
             with contextlib.suppress(OwnField):
-                return view.respond(keyed)
-        with contextlib.ExitStack() as stack:
-            if exchange.route.rules.atomic:
-                stack.enter_context(connections[self.using].execute_wrapper(view.note_statement))
-            response = run_blocking(
-                unkeyed.respond_without_transaction(exchange.handling, view.run_once)
-            )
+                return rendered(view.respond(keyed))
+        response = view.respond_without_key()
         self._warn_of_ignored_key(request, view)
         return response
 
     def _keyed_request(
         self, request: HttpRequest, view: View, principal: Principal
     ) -> KeyedRequest | None:
-        exchange, header = view.exchange, request.headers.get(self.header)
-        if not exchange.route.wants_key(header, view.form_keys):
+        header = django_request.header_of(request, self.header)
+        if not view.route.wants_key(header, view.form_keys):
             return None
+        exchange = view.exchange
         try:
             with view.lease.watching_authentication(), django_request.keeping_body(request):
                 user = checked_user(principal(request), exchange.log)
@@ -257,7 +258,7 @@ class IdempotencyMiddleware:
         view: View | None = getattr(request, "idempotency_view", None)
         if view is not None:
             view.is_reached = True
-            if view.exchange.route.in_steps:
+            if view.route.in_steps:
                 transaction.non_atomic_requests(self.using)(function)
 
     def process_exception(self, request: HttpRequest, exception: Exception) -> HttpResponse | None:
@@ -298,7 +299,7 @@ def idempotent(principal: Principal) -> Callable[[Handler], Handler]:
 
 
 def _exchange_on(
-    lease: Lease, runner: Runner, route: Route, correlation_id: str | None
+    runner: Runner, route: Route, correlation_id: str | None, lease: Lease
 ) -> Exchange[HttpResponse]:
     store = _stores.get(lease.using) or _stores.setdefault(lease.using, Store(HOW_TO_INSTALL))
     database = DjangoDatabase(store, lease)

@@ -12,8 +12,9 @@ from pg_idempotency._sql.sql_text import Writes, text_of
 
 def begin_request(using: str) -> None:
     """A connection that CONN_MAX_AGE has kept counts as prepared only once this request uses it."""
-    if private.django_native(connections[using]) is not None:
-        private.django_note_unused(connections[using])
+    connection = connections[using]
+    if private.django_native(connection) is not None:
+        private.django_note_unused(connection)
 
 
 class Lease:

@@ -26,6 +26,15 @@ BODY = "idempotency_body"
 WSGI_INPUT = "idempotency_wsgi_input"
 
 
+def header_of(request: HttpRequest, name: str) -> str | None:
+    """Like request.headers.get(), whose first use copies all headers."""
+    if "headers" in vars(request):  # a middleware may have replaced them
+        value: str | None = request.headers.get(name)
+    else:
+        value = request.META.get(wsgi_input.variable_of(name))
+    return value
+
+
 def form_keys_of(request: HttpRequest, has_header: bool) -> list[str]:
     """Returns the values of the hidden field. Raises TooLarge only for a request with a key."""
     if request.content_type not in TYPES:

@@ -3,23 +3,24 @@
 from __future__ import annotations
 
 import copy
+import functools
 import http.cookies
 import re
 from typing import Any, Callable, cast
 
 from asgiref.sync import async_to_sync
 from django.core.exceptions import BadRequest, PermissionDenied, SuspiciousOperation
-from django.db import DatabaseError, InterfaceError
+from django.db import DatabaseError, InterfaceError, connections
 from django.http import Http404, HttpRequest, HttpResponse
 
-from pg_idempotency._adapters import django_request, hang_ups, private
+from pg_idempotency._adapters import django_request, django_routing, hang_ups, private
 from pg_idempotency._adapters.django_lease import Lease
 from pg_idempotency._exchange.messages import HandlerResponse, KeyedRequest, Response, WholeBody
-from pg_idempotency._exchange.messages import name_of_cookie
+from pg_idempotency._exchange.messages import Route, name_of_cookie
 from pg_idempotency._exchange.runner import run_blocking
 from pg_idempotency._exchange.unkeyed import outcome_unknown
 from pg_idempotency._own_commits.streams import StreamStart
-from pg_idempotency.context import as_current
+from pg_idempotency.context import Idempotency, as_current
 from pg_idempotency.exchange import Exchange
 from pg_idempotency.failure import DatabaseFailure, looks_lost
 from pg_idempotency.forms import FIELD
@@ -45,20 +46,34 @@ class View:
     def __init__(
         self,
         request: HttpRequest,
-        exchange: Exchange[HttpResponse],
-        lease: Lease,
+        route: Route,
+        using: str,
+        exchange_on: Callable[[Lease], Exchange[HttpResponse]],
         get_response: Callable[[HttpRequest], HttpResponse],
     ):
-        self.exchange = exchange
-        self.lease = lease
+        self.route = route
+        self.context = Idempotency(ExchangeOf(self))
         self.form_keys: list[str] = []
         self.is_reached = False
         self.reason_to_ignore: str | None = None  # a warning, if the request has a key
         self.claim_later: Callable[..., Any] | None = None  # as long as a decorator may do that
         self._request = request
+        self._using = using
+        self._exchange_on = exchange_on
         self._get_response = get_response
         self._exception: Exception | None = None
         self._has_run_statement = False
+
+    @functools.cached_property
+    def lease(self) -> Lease:
+        return Lease(self._using)
+
+    @functools.cached_property
+    def exchange(self) -> Exchange[HttpResponse]:
+        """Few requests without a key need it. Threads that ask at once get the same exchange."""
+        exchange: Exchange[HttpResponse]
+        exchange = vars(self).setdefault("exchange", self._exchange_on(self.lease))
+        return exchange
 
     def respond(self, keyed: KeyedRequest) -> Response[HttpResponse]:
         snapshot = Snapshot(self._request)
@@ -77,13 +92,15 @@ class View:
             snapshot.restore_session()  # its changes belong to a run that does not count
         return response
 
-    async def run_once(self) -> HandlerResponse[HttpResponse]:
-        response = self._run()
-        return HandlerResponse(response, response.status_code)
-
-    def note_statement(self, execute: Callable[..., Any], *arguments: Any) -> Any:
-        self._has_run_statement = True
-        return execute(*arguments)
+    def respond_without_key(self) -> HttpResponse:
+        if self.route.rules.atomic and not self.route.rules.exclude:
+            with connections[self._using].execute_wrapper(self._note_statement):
+                response = self._run()
+        else:
+            response = self._run()
+        if "exchange" in vars(self) and response.status_code < 400:
+            run_blocking(self.exchange.handling.run_hooks())
+        return response
 
     def note_exception(self, exception: Exception) -> HttpResponse | None:
         """Returns a response if Django must not report the exception as a bug."""
@@ -96,9 +113,13 @@ class View:
             return rendered(outcome_unknown(self.exchange.log, failure))
         return None
 
+    def _note_statement(self, execute: Callable[..., Any], *arguments: Any) -> Any:
+        self._has_run_statement = True
+        return execute(*arguments)
+
     def _run(self) -> HttpResponse:
         self.is_reached, self._exception = False, None
-        with as_current(self.exchange.context()):
+        with as_current(self.context):
             response = self._get_response(self._request)
         if not any(self.form_keys) and django_request.has_unread_field(self._request):
             self.exchange.log.warn(UNREAD_FIELD)
@@ -129,12 +150,25 @@ class View:
         )
 
 
+class ExchangeOf:
+    """Stands for the exchange of a view, so that the first use of the context builds it."""
+
+    def __init__(self, view: View) -> None:
+        self._view = view
+
+    def __getattr__(self, name: str) -> Any:
+        if name.startswith("_"):  # copy() asks for such names before it has set _view
+            raise AttributeError(name)
+        return getattr(self._view.exchange, name)
+
+
 class Snapshot:
     """The request as it was before its view ran."""
 
     def __init__(self, request: HttpRequest) -> None:
         self._request = request
         self._attributes = dict(vars(request))
+        self._attributes.pop(django_routing.FOUND, None)  # it serves only the first attempt
         self._session = getattr(request, "session", None)
         self._session_attributes = _copied(getattr(self._session, "__dict__", {}))
 

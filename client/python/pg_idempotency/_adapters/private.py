@@ -226,6 +226,17 @@ def django_watch(kind: Any, watch: DjangoWatch) -> None:
     kind.connection = property(get_native, set_native)
 
 
+def django_before_search(handler: Any, known_match: Callable[[HttpRequest], Any]) -> None:
+    """Makes a class of handlers search the routes only if known_match() returns None."""
+    search = handler.resolve_request
+
+    @functools.wraps(search)
+    def resolve_request(self: Any, request: HttpRequest) -> Any:
+        return known_match(request) or search(self, request)
+
+    handler.resolve_request = resolve_request
+
+
 def django_native(connection: Any) -> Any:
     """connection.connection, without telling the watch."""
     return vars(connection).get("connection")

@@ -39,9 +39,14 @@ class CountedInput:
         return piece
 
 
+def variable_of(header: str) -> str:
+    """The name of a header in the environ."""
+    return f"HTTP_{header.upper().replace('-', '_')}"
+
+
 def count_body(environ: MutableMapping[str, Any], header: str) -> None:
     """Call this before the framework makes its request. It skips one that cannot have a key."""
-    has_header = f"HTTP_{header.upper().replace('-', '_')}" in environ
+    has_header = variable_of(header) in environ
     if not has_header and media_type_of(environ.get("CONTENT_TYPE", "")) not in TYPES:
         return
     length = str(environ.get("CONTENT_LENGTH", ""))

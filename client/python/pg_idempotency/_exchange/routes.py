@@ -58,6 +58,8 @@ class Routes:
         if not isinstance(table, Mapping):
             raise ValueError("routes must be a dictionary from patterns to rules, or a function.")
         self._entries = [_entry_of(pattern, rules) for pattern, rules in table.items()]
+        # The rules of every request, if none of them depends on the request.
+        self.uniform_rules = None if self.function or self._entries else Rules(atomic=atomic)
 
     @property
     def has_atomic_route(self) -> bool:
@@ -81,6 +83,8 @@ class Routes:
 
     def rules_for(self, method: str, target: bytes) -> Rules:
         """The target is the path as the client sent it. It can have a query."""
+        if self.uniform_rules is not None:
+            return self.uniform_rules
         path = ORIGIN.sub(b"", target.partition(b"?")[0])
         segments = [_decoded(segment) for segment in path.split(b"/") if segment]
         found: dict[str, Any] = dict(self._defaults)
