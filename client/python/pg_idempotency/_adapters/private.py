@@ -54,6 +54,8 @@ def _module_of(frame: FrameType) -> str:
 
 # Django
 
+DJANGO_BACKEND = ("django.db.backends.base.base", "django.db.backends.postgresql.base")
+
 
 class DjangoLender(Protocol):
     """Takes the calls that would reach the connection of the driver."""
@@ -189,7 +191,7 @@ class DjangoWatch(Protocol):
         """Encloses connect()."""
 
     def native_for_caller(self, connection: Any, native: Any) -> Any:
-        """Returns what a reader of connection.connection gets, unless that is None."""
+        """Returns what code outside of the backend gets for connection.connection, if it is set."""
 
 
 def django_watch(kind: Any, watch: DjangoWatch) -> None:
@@ -212,8 +214,11 @@ def django_watch(kind: Any, watch: DjangoWatch) -> None:
         on_commit(self, func, *arguments, **options)
 
     def get_native(self: Any) -> Any:
-        native = django_native(self)
-        return None if native is None else watch.native_for_caller(self, native)
+        native = self.__dict__.get("connection")
+        # Django reads this four times for each statement, even in a request without a key.
+        if native is None or sys._getframe(1).f_globals.get("__name__") in DJANGO_BACKEND:
+            return native
+        return watch.native_for_caller(self, native)
 
     def set_native(self: Any, native: Any) -> None:
         vars(self)["connection"] = native

@@ -36,7 +36,9 @@ class Driver:
         self.dbapi = dbapi
         self.native = native
         self.is_postgresql = is_postgresql
-        self._is_psycopg = hasattr(getattr(native, "info", None), "transaction_status")
+        # psycopg 3 makes a new object for each use of info, so its pgconn is cheaper to ask.
+        self._libpq: Any = getattr(native, "pgconn", None) or getattr(native, "info", None)
+        self._is_psycopg = hasattr(self._libpq, "transaction_status")
         self.is_asyncpg = hasattr(native, "is_in_transaction")
 
     def rows(self, sql: str) -> Sequence[Sequence[Any]]:
@@ -50,11 +52,8 @@ class Driver:
 
     def rows_with(self, sql: str, values: Mapping[str, object]) -> Sequence[Sequence[Any]]:
         """Runs a query with parameters such as :name. It needs psycopg."""
-        sql = sql.replace("%", "%%")
-        for name in values:
-            sql = re.sub(rf"\(:{name}\b", f"(%({name})s", sql)
         with self.dbapi.cursor() as cursor:
-            cursor.execute(sql, values)
+            cursor.execute(_for_psycopg(sql, *values), values)
             return list(cursor.fetchall())
 
     def run(self, statements: Sequence[str]) -> None:
@@ -138,19 +137,27 @@ class Driver:
     def has_left_transaction(self) -> bool:
         if self.is_asyncpg:
             return not self.native.is_in_transaction()
-        return self._is_psycopg and self.native.info.transaction_status == IDLE
+        return self._is_psycopg and self._libpq.transaction_status == IDLE
 
     def has_failed(self) -> bool:
         """Whether the transaction can only roll back. An error in the driver leaves it intact."""
         if self.is_closed:
             return True
         if self._is_psycopg:
-            return bool(self.native.info.transaction_status == IN_ERROR)
+            return bool(self._libpq.transaction_status == IN_ERROR)
         try:
             self.rows("SELECT 1")
         except Exception as error:
             return sqlstate_of(error) is not None or self.is_closed
         return False
+
+
+@functools.lru_cache
+def _for_psycopg(sql: str, *names: str) -> str:
+    sql = sql.replace("%", "%%")
+    for name in names:
+        sql = re.sub(rf"\(:{name}\b", f"(%({name})s", sql)
+    return sql
 
 
 def is_server_side(cursor: Any) -> bool:
