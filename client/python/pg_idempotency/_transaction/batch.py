@@ -77,9 +77,9 @@ class Pipeline(Batch):
             return self._cursor.execute(*self._arguments)
         errors: list[Exception] = []
         try:
-            with self._driver.native.cursor() as ours, self._driver.native.pipeline() as pipeline:
+            with self._driver.native.pipeline() as pipeline:
                 try:
-                    self._queue(ours)
+                    self._queue(pipeline)
                 except Exception as error:  # or psycopg would log that it has skipped the rest
                     errors.append(error)
                 _end_without_flush(pipeline)
@@ -89,12 +89,18 @@ class Pipeline(Batch):
             raise _cause_of_skipping(errors[0])
         return self._cursor
 
-    def _queue(self, ours: Any) -> None:
+    def _queue(self, pipeline: Any) -> None:
         for statement in self._before:
-            ours.execute(statement, prepare=False)
+            self._queue_ours(pipeline, statement)
         self._cursor.execute(*self._arguments)
         if self._after is not None:
-            ours.execute(self._after, prepare=False)
+            self._queue_ours(pipeline, self._after)
+
+    def _queue_ours(self, pipeline: Any, statement: str) -> None:
+        """libpq keeps it for the next packet, whereas a cursor would wake the server for it."""
+        encoding = "ascii" if statement.isascii() else self._driver.native.info.encoding
+        pipeline.pgconn.send_query_params(statement.encode(encoding), None)
+        pipeline.result_queue.append(None)  # psycopg raises its error, and drops any other result
 
 
 def _end_without_flush(pipeline: Any) -> None:
@@ -116,12 +122,13 @@ def _end_without_flush(pipeline: Any) -> None:
 
 @functools.lru_cache(maxsize=None)
 def _has_known_pipelines() -> bool:
-    """_end_without_flush needs a method and a function that psycopg does not document."""
+    """We need a method, a queue and a function that psycopg does not document."""
     kind = sys.modules["psycopg"].Pipeline
     fetch = getattr(kind, "_fetch_gen", None)
     is_known = fetch is not None and list(inspect.signature(fetch).parameters) == ["self", "flush"]
     can_send = hasattr(sys.modules.get("psycopg.generators"), "send")
-    return is_known and can_send and kind.is_supported()
+    has_queue = any("result_queue" in getattr(base, "__annotations__", ()) for base in kind.__mro__)
+    return is_known and can_send and has_queue and kind.is_supported()
 
 
 def _cause_of_skipping(error: BaseException) -> BaseException:
