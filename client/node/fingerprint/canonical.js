@@ -4,6 +4,7 @@
 const { isUtf8 } = require('node:buffer');
 
 const DEPTH_MAX = 1000;
+const PRIMITIVES = ['string', 'number', 'boolean'];
 const LONE_SURROGATE = /\p{Surrogate}/u;
 // JSON.stringify() leaves all other characters as they are.
 const MAY_NEED_ESCAPE = /[^ !#-[\]-\ud7ff]/;
@@ -91,4 +92,32 @@ function canonicalJson(bytes, ignored) {
   }
 }
 
-module.exports = { canonicalJson };
+/**
+ * Whether JSON.parse() could have made a value. Middleware may have put a Date into it, for example.
+ * @param {any} value
+ * @returns {boolean}
+ */
+function isPlainData(value) {
+  if (typeof value !== 'object') return PRIMITIVES.includes(typeof value);
+  if (value === null) return true;
+  if (typeof value.toJSON === 'function') return false;
+  // every() skips the holes of an array, and includes() finds them.
+  if (Array.isArray(value)) return !value.includes(undefined) && value.every(isPlainData);
+  const isPlainObject = Object.getPrototypeOf(value) === Object.prototype;
+  return isPlainObject && Object.values(value).every(isPlainData);
+}
+
+/**
+ * The same as canonicalJson() for the JSON text of a value, without writing and parsing that text.
+ * @param {unknown} value of a parser
+ * @returns {string | undefined} nothing if the caller has to use the text
+ */
+function canonicalValue(value) {
+  try {
+    return isPlainData(value) ? write(value, { members: 0 }) : undefined;
+  } catch {
+    return undefined;
+  }
+}
+
+module.exports = { canonicalJson, canonicalValue };

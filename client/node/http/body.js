@@ -6,6 +6,7 @@ const { Readable } = require('node:stream');
 const { promisify } = require('node:util');
 const { gunzip, inflate } = require('node:zlib');
 const { coveredBody, coveredForm, hashOf, hashOfStream, targetOf } = require('../fingerprint.js');
+const { canonicalValue } = require('../fingerprint/canonical.js');
 const { isUrlEncoded } = require('../fingerprint/parts.js');
 const { BODY_MAX } = require('./held.js');
 const { olderFingerprintsOf } = require('./older.js');
@@ -219,6 +220,8 @@ async function coveredOf(request, sent, ignoredFields) {
   // Only the value of a parser is left.
   if (hasParts(request))
     return coveredForm(await parsedForm(request, isMultipart(request)), ignoredFields);
+  const canonical = ignoredFields.length === 0 ? canonicalValue(sent) : undefined;
+  if (canonical !== undefined) return Buffer.from(canonical);
   return coveredBody({ body: Buffer.from(jsonOf(sent)), ignoredFields });
 }
 

@@ -30,6 +30,26 @@ test('each vector of JSON has its fingerprint', () => {
   }
 });
 
+async function assertFingerprintOfText(value) {
+  const sent = { method: 'POST', originalUrl: '/', headers: { 'content-length': '1' } };
+  const of = (body) => fingerprintsOf({ ...sent, readableEnded: true, body }, []);
+  const body = { z: value, a: 1 };
+  assert.deepEqual(await of(body), await of(Buffer.from(jsonOf(body))));
+}
+
+test('a parsed body has the fingerprint of its JSON text', () =>
+  fc.assert(fc.asyncProperty(fc.jsonValue(), assertFingerprintOfText)));
+
+test('a parsed body with unusual values has the fingerprint of its JSON text', async () => {
+  const nested = (depth) => JSON.parse('['.repeat(depth) + ']'.repeat(depth));
+  const ofParser = [-0, Infinity, '\ud800', JSON.parse('{"__proto__":1,"toJSON":2}')];
+  const ofMiddleware = [undefined, Array(2), new Date(0), Object(1), () => {}, Symbol('a')];
+  const withOwnText = Object.assign([1], { toJSON: () => 2 });
+  for (const value of [...ofParser, ...ofMiddleware, withOwnText])
+    await assertFingerprintOfText(value);
+  for (const depth of [999, 1000, 20_000]) await assertFingerprintOfText(nested(depth));
+});
+
 test('each vector of a request has its covered body and its fingerprint', () => {
   for (const vector of requests) {
     const covered = coveredBody({
