@@ -6,8 +6,9 @@ const { commandsOf, notifies } = require('../postgres/sql_text.js');
  * - untouched: it commits no write.
  * - commit: it is the COMMIT of a transaction, and the mark goes before it.
  * - wrap: it would commit by itself, so it gets a transaction that ends with the mark.
+ * - read: it looks as if it only reads, so a check that it has not written replaces the mark.
  * - mark_first: it may commit where we cannot add anything.
- * @typedef {'untouched' | 'commit' | 'wrap' | 'mark_first'} Treatment
+ * @typedef {'untouched' | 'commit' | 'wrap' | 'read' | 'mark_first'} Treatment
  */
 /** @typedef {import('../postgres/sql_text.js').Command} Command */
 
@@ -16,6 +17,18 @@ const CAN_BE_WRAPPED = /^(select|insert|update|delete|merge|with|values|table|ex
 // These change only the session.
 const NEVER_WRITES =
   /^(set|reset|show|discard|lock|listen|unlisten|prepare|deallocate|fetch|move|close)$/;
+
+const MAY_WRITE_OR_LOCK = /\b(?:insert|update|delete|merge|into|share|execute|explain)\b/i;
+// These words often come before a parenthesis, and none of them is a function that writes.
+const HARMLESS =
+  'and|any|as|cast|coalesce|count|exists|from|in|join|max|min|not|on|or|select|sum|where';
+const FUNCTION_CALL = new RegExp(String.raw`\b(?!(?:${HARMLESS})\b)\w+"?\s*\(`, 'i');
+
+/**
+ * Whether a statement that can be wrapped shows no write. It can still write through a view.
+ * @param {string} text
+ */
+const isPlainRead = (text) => !MAY_WRITE_OR_LOCK.test(text) && !FUNCTION_CALL.test(text);
 
 /**
  * @param {Command[]} commands of one text
@@ -47,7 +60,8 @@ function treatmentOf({ text, isPlain }, status) {
   const [{ word, control }] = commands;
   // The COMMIT of a transaction that has failed is a rollback.
   if (control === 'COMMIT') return status === 'failed' ? 'untouched' : 'commit';
-  return CAN_BE_WRAPPED.test(word) && !notifies(text) ? 'wrap' : 'mark_first';
+  if (!CAN_BE_WRAPPED.test(word) || notifies(text)) return 'mark_first';
+  return isPlainRead(text) ? 'read' : 'wrap';
 }
 
 module.exports = { treatmentOf };

@@ -33,9 +33,16 @@ const HAS_WRITTEN = `CASE
     SELECT FROM pg_catalog.pg_dist_object WHERE force_delegation$$, false, true, '')::text <> ''
 END`;
 const UNDO_MARK_AND_ASK = `ROLLBACK TO idempotency_mark; SELECT WHERE ${HAS_WRITTEN}`;
+// A transaction gets its id with its first write, and no such id is a valid UUID. A read-only
+// transaction would not do, because a function can catch the refusal and go on without its write.
+const FAIL_IF_WRITTEN =
+  'SELECT pg_catalog.pg_current_xact_id_if_assigned()::pg_catalog.text::pg_catalog.uuid ' +
+  '/* pg-idempotency repeats the query if this fails */';
+const LACKS_CITUS = "SELECT WHERE pg_catalog.to_regclass('pg_catalog.pg_dist_object') IS NULL";
 // The answer to "SELECT WHERE" is its command tag, which no type parser of the application changes.
 const YES = 'SELECT 1';
 const KEY_NOT_FOUND = 'IK008';
+const INVALID_TEXT = '22P02';
 
 const ignore = () => {};
 
@@ -54,6 +61,8 @@ class WatchedClient {
   #last = Promise.resolve();
   /** A notification is an effect, but the server does not count it as a write. */
   #hasNotified = false;
+  /** @type {boolean | undefined} The first read on this connection asks PostgreSQL. */
+  #lacksCitus;
 
   /** @type {Attempt | undefined} The one that has taken it from the pool. */
   borrower;
@@ -139,6 +148,8 @@ class WatchedClient {
         return this.#commit(attempt);
       case 'wrap':
         return this.#commit(attempt, query);
+      case 'read':
+        return this.#read(attempt, query);
       case 'mark_first':
         await this.#markFirst(attempt, status);
         return this.#send(...query);
@@ -146,6 +157,26 @@ class WatchedClient {
         this.#hasNotified ||= notifies(shape.text ?? '');
         return this.#send(...query);
     }
+  }
+
+  /**
+   * Runs a statement without the mark. If it writes after all, as through a view, PostgreSQL undoes
+   * it, and it runs again with the mark.
+   * @param {Attempt} attempt
+   * @param {Query} query
+   */
+  async #read(attempt, query) {
+    // A worker of Citus would have committed its write before our check.
+    this.#lacksCitus ??= (await this.#wire.run([LACKS_CITUS])).tags.includes(YES);
+    if (!this.#lacksCitus) return this.#commit(attempt, query);
+
+    const { result, tag, error } = await this.#wire.runBefore(query, [FAIL_IF_WRITTEN]);
+    if (!error) return result;
+    const hasWritten = tag !== undefined && error.code === INVALID_TEXT;
+    if (hasWritten) return this.#commit(attempt, query);
+    // The copy may have committed a write.
+    if (error instanceof QueryReplaced) await attempt.markAlone().catch(ignore);
+    throw error;
   }
 
   /**

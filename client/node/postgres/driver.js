@@ -438,6 +438,17 @@ class Wire {
   }
 
   /**
+   * Runs a plain query and then commands, in one round trip. They share an implicit transaction, so
+   * a command that fails undoes the query.
+   * @param {Query} query
+   * @param {string[]} after
+   */
+  runBefore(query, after) {
+    const via = { client: this.#client, send: this.#send };
+    return runSharing(via, query, this.shapeOf(query).text ?? '', { before: [], after });
+  }
+
+  /**
    * Runs BEGIN, a plain query and then commands, in one round trip if the query allows that. The
    * result is that of the query.
    * @param {Query} query

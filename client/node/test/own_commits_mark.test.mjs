@@ -21,6 +21,7 @@ const outsideOfRequest = AsyncResource.bind((call) => call());
 await sqlRow('CREATE TABLE marked (id integer)');
 await sqlRow(`CREATE FUNCTION adds_effect() RETURNS void LANGUAGE sql AS $$${INSERT}$$`);
 await sqlRow(`CREATE PROCEDURE commits() LANGUAGE plpgsql AS $$BEGIN ${INSERT}; COMMIT; END$$`);
+await sqlRow('CREATE VIEW adding AS SELECT adds_effect()::text');
 await sqlRow('CREATE ROLE stranger');
 await sqlRow('GRANT INSERT ON effects TO stranger');
 
@@ -68,6 +69,8 @@ const WRITES = {
   'a named statement': (pool) => pool.query({ name: 'adds', text: INSERT }),
   EXECUTE: inOrder(`PREPARE adding AS ${INSERT}`, 'EXECUTE adding', 'DEALLOCATE adding'),
   'a function in a SELECT': (pool) => pool.query('/* a */ (SELECT adds_effect());'),
+  'a named read of a view that writes': (pool) =>
+    pool.query({ name: 'view', text: 'SELECT * FROM adding' }),
   'a transaction': inOrder('BEGIN', INSERT, 'commit;'),
   'a transaction in one text': (pool) => pool.query(`BEGIN; ${INSERT}; COMMIT`),
   'a statement after a rollback in one text': inOrder('BEGIN', `ROLLBACK; ${INSERT}`),
@@ -172,8 +175,65 @@ test('a read and a commit take one round trip each, and after the mark nothing i
   const mark = 'SET SAVEPOINT SELECT COMMIT';
   assert.match(
     trips.join(' '),
-    RegExp(`^BEGIN SELECT ${mark} \\| BEGIN \\| INSERT \\| ${mark} \\| INSERT \\|`),
+    RegExp(`^SELECT SELECT \\| BEGIN \\| INSERT \\| ${mark} \\| INSERT \\|`),
   );
+});
+
+/** Resolves with the first word of each reply that a query of a keyed handler gets from PostgreSQL. */
+async function repliesTo(query, pool = shared) {
+  const replies = [];
+  const record = ({ text, code }) => replies.push(code ?? text.split(' ')[0]);
+  const work = async (client) => {
+    await client.query('SELECT 1'); // the first read on a connection looks for Citus
+    client.connection.on('commandComplete', record).on('errorMessage', record);
+    await client.query(query);
+    client.connection.off('commandComplete', record).off('errorMessage', record);
+  };
+  await marks(() => withClient(pool, work), { pool });
+  return replies.join(' ');
+}
+
+test('a plain read runs without the statements of the mark', async () => {
+  for (const query of [
+    { text: 'SELECT id FROM marked WHERE id = ANY ($1)', values: [[1]] },
+    { text: 'SELECT id AS updated_at FROM marked', name: 'plain' },
+    'select count(*) from "marked" where (id in (1, 2));',
+    'WITH few AS (SELECT id FROM marked) SELECT * FROM few',
+  ])
+    assert.equal(await repliesTo(query), 'SELECT SELECT');
+});
+
+test('a view whose function catches all errors writes once, and marks', async () => {
+  await sqlRow(`CREATE FUNCTION tries() RETURNS boolean LANGUAGE plpgsql AS $$
+    BEGIN
+      INSERT INTO effects VALUES ('tried');
+      RETURN true;
+    EXCEPTION WHEN OTHERS THEN
+      RETURN false;
+    END$$`);
+  await sqlRow('CREATE VIEW trying AS SELECT tries()');
+  const work = async ({ pool }) =>
+    assert.deepEqual((await pool.query('SELECT * FROM trying')).rows, [{ tries: true }]);
+  assert.ok(await marks(work, { pool: shared }));
+  assert.equal(await effects('tried'), 1);
+});
+
+test('a read keeps the mark if the database has the catalog of Citus', async () => {
+  await sqlRow('CREATE DATABASE like_citus TEMPLATE template_with_keys');
+  const pool = newPool({ database: 'like_citus', options: '-c allow_system_table_mods=on' });
+  await pool.query('CREATE TABLE pg_catalog.pg_dist_object (force_delegation boolean)');
+  assert.equal(await repliesTo('SELECT 1', pool), 'BEGIN SELECT SET SAVEPOINT SELECT COMMIT');
+});
+
+test('a query whose text shows that it may write runs only once', async () => {
+  for (const query of [
+    'SELECT public."adds_effect" ()',
+    'SELECT FROM marked FOR UPDATE',
+    'SELECT FROM marked FOR KEY SHARE',
+    'SELECT 1 AS one INTO TEMPORARY copied',
+    'WITH gone AS (DELETE FROM marked WHERE false) SELECT',
+  ])
+    assert.equal(await repliesTo(query), 'BEGIN SELECT SET SAVEPOINT SELECT COMMIT');
 });
 
 test('a client that was borrowed before the request is watched', async () => {
@@ -326,6 +386,7 @@ test('behind PgBouncer, a write marks and a read does not', async (t) => {
   assert.ok(await marks(({ write }) => write(), { pool }));
   assert.ok(await marks(({ write }) => inTransaction(pool, write), { pool }));
   assert.ok(!(await marks(() => pool.query('SELECT 1'), { pool })));
+  assert.ok(await marks(() => pool.query('SELECT * FROM adding'), { pool }));
   const { send } = service(({ write }) => write(), { pool });
   const headers = { 'Idempotency-Key': newKey() };
   assert.deepEqual([await send(headers), await send(headers)], ['201', '201 replay']);

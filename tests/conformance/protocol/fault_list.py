@@ -330,6 +330,7 @@ FAULTS = [
     # The law of own commits
     Fault("own_commit_marks", "return self._commit(connection)", "return connection.execute(text)"),
     Fault("own_single_write_marks", "SAVEPOINT|RELEASE|SET", "INSERT|SAVEPOINT|RELEASE|SET"),
+    Fault("own_write_in_a_view_marks", "SAVEPOINT|RELEASE|SET", "SELECT|SAVEPOINT|RELEASE|SET"),
     Fault("own_write_in_a_select_marks", "SAVEPOINT|RELEASE|SET", "SELECT|SAVEPOINT|RELEASE|SET"),
     Fault(
         "own_write_in_a_block_marks",

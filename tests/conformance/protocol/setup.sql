@@ -38,6 +38,12 @@ BEGIN
   END IF;
 END $$;
 
+-- The text of a query does not show that this view writes.
+CREATE FUNCTION conformance.add_order() RETURNS text
+LANGUAGE sql AS $$INSERT INTO conformance.effects VALUES ('order') RETURNING name$$;
+CREATE VIEW conformance.writing_view AS SELECT conformance.add_order() AS name;
+GRANT SELECT ON conformance.writing_view TO PUBLIC;
+
 -- Waits while check.py holds this lock.
 CREATE FUNCTION conformance.gate() RETURNS void
 LANGUAGE sql AS 'SELECT pg_advisory_xact_lock_shared(4711)';

@@ -8,6 +8,7 @@ from script import notice, rollback, script, sql, write
 from trial import POOL_SIZE, Trial, expect, expect_fresh, expect_problem, new_key
 
 MARK = action("mark")
+READ_OF_WRITING_VIEW = "SELECT name FROM conformance.writing_view"
 # PostgreSQL runs the query of such a cursor during COMMIT, and so after the mark.
 FAIL_AT_COMMIT = sql(f"DECLARE held CURSOR WITH HOLD FOR {in_attempts(ALWAYS, failure('23505'))}")
 
@@ -38,6 +39,7 @@ add_handler("single_write_marks", write(), needs=())
 add_handler("commit_marks", commit(write()))
 add_handler("commit_after_a_read_marks", commit(sql("SELECT 1")), commit(write()))
 add_handler("write_in_a_select_marks", sql(in_attempts(ALWAYS, insert("order"))), needs=())
+add_handler("write_in_a_view_marks", action("query", READ_OF_WRITING_VIEW), needs=())
 add_handler("write_in_a_block_marks", sql(f"DO $$ BEGIN {insert('order')}; END $$"), needs=())
 add_handler("procedure_can_commit", sql(f"DO $$ BEGIN {insert('order')}; COMMIT; END $$"), needs=())
 add_handler("second_statement_of_a_text_marks", sql(f"SHOW role; {insert('order')}"), needs=())
