@@ -32,12 +32,16 @@ def find_view(request: HttpRequest, is_final: bool) -> ResolverMatch | None:
     return match
 
 
+def forget_match(request: HttpRequest) -> None:
+    """For a request with a key. It may wait, and a row that a converter has loaded would be old."""
+    vars(request).pop(FOUND, None)
+
+
 def _target_of(request: HttpRequest) -> tuple[str, object]:
     return request.path_info, getattr(request, "urlconf", None) or settings.ROOT_URLCONF
 
 
 def _take_match(request: HttpRequest) -> ResolverMatch | None:
-    """A match serves one attempt, because a view may change an object that a converter has made."""
     target, match = vars(request).pop(FOUND, (None, None))
     if match is None or target != _target_of(request):
         return None

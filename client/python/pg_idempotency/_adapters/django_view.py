@@ -76,6 +76,7 @@ class View:
         return exchange
 
     def respond(self, keyed: KeyedRequest) -> Response[HttpResponse]:
+        django_routing.forget_match(self._request)
         snapshot = Snapshot(self._request)
         hang_ups.begin_keyed(getattr(self._request, "scope", {}), self.exchange.time_out)
 
@@ -168,7 +169,6 @@ class Snapshot:
     def __init__(self, request: HttpRequest) -> None:
         self._request = request
         self._attributes = dict(vars(request))
-        self._attributes.pop(django_routing.FOUND, None)  # it serves only the first attempt
         self._session = getattr(request, "session", None)
         self._session_attributes = _copied(getattr(self._session, "__dict__", {}))
 
