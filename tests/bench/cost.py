@@ -51,7 +51,7 @@ def rails_has(method: str) -> bool:
 if django_has_pipelines():
     DJANGO, DJANGO_OWN = Trips(8, 13, 13, 13), Trips(8, 12, 12, 12)
 else:
-    DJANGO, DJANGO_OWN = Trips(8, 16, 19, 19), Trips(8, 13, 13, 13)
+    DJANGO, DJANGO_OWN = Trips(8, 16, 19, 19), Trips(8, 18, 18, 18)
 # With verify_timeout, Rails does not ping a connection that was in use a moment ago.
 # With connection_retries, it needs no ping before its own BEGIN, because it can repeat that.
 PINGS = 0 if rails_has("verify_timeout") else 1

@@ -203,21 +203,6 @@ test('a plain read runs without the statements of the mark', async () => {
     assert.equal(await repliesTo(query), 'SELECT SELECT');
 });
 
-test('a view whose function catches all errors writes once, and marks', async () => {
-  await sqlRow(`CREATE FUNCTION tries() RETURNS boolean LANGUAGE plpgsql AS $$
-    BEGIN
-      INSERT INTO effects VALUES ('tried');
-      RETURN true;
-    EXCEPTION WHEN OTHERS THEN
-      RETURN false;
-    END$$`);
-  await sqlRow('CREATE VIEW trying AS SELECT tries()');
-  const work = async ({ pool }) =>
-    assert.deepEqual((await pool.query('SELECT * FROM trying')).rows, [{ tries: true }]);
-  assert.ok(await marks(work, { pool: shared }));
-  assert.equal(await effects('tried'), 1);
-});
-
 test('a read keeps the mark if the database has the catalog of Citus', async () => {
   await sqlRow('CREATE DATABASE like_citus TEMPLATE template_with_keys');
   const pool = newPool({ database: 'like_citus', options: '-c allow_system_table_mods=on' });

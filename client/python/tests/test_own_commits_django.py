@@ -232,14 +232,15 @@ def test_receiver_of_connection_created_does_not_mark(service):
         connection_created.disconnect(receiver)
 
 
-def test_plain_read_needs_no_further_round_trip(proxy, service):
+def test_plain_read_needs_a_further_round_trip_only_with_psycopg_2(proxy, service):
     @service.handle
     def handler(context):
+        context.execute("SELECT 1")  # the first read looks for Citus
         proxy.watch()
         assert context.execute("SELECT count(*) FROM effects") == 0
         return Response(201, text=str(len(proxy.sent)))
 
-    assert service.post().text == "1"
+    assert service.post().text == ("2" if connection.Database.__name__ == "psycopg2" else "1")
 
 
 def test_key_is_closed_if_the_view_keeps_another_role(service):

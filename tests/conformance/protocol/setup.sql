@@ -38,9 +38,15 @@ BEGIN
   END IF;
 END $$;
 
--- The text of a query does not show that this view writes.
-CREATE FUNCTION conformance.add_order() RETURNS text
-LANGUAGE sql AS $$INSERT INTO conformance.effects VALUES ('order') RETURNING name$$;
+-- The text of a query does not show that this view writes. Nor does a read-only transaction,
+-- because the function would catch its error.
+CREATE FUNCTION conformance.add_order() RETURNS text LANGUAGE plpgsql AS $$
+BEGIN
+  INSERT INTO conformance.effects VALUES ('order');
+  RETURN 'order';
+EXCEPTION WHEN OTHERS THEN
+  RETURN NULL;
+END $$;
 CREATE VIEW conformance.writing_view AS SELECT conformance.add_order() AS name;
 GRANT SELECT ON conformance.writing_view TO PUBLIC;
 

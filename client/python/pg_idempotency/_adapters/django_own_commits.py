@@ -17,6 +17,7 @@ from pg_idempotency._own_commits.connections import Connections
 from pg_idempotency._own_commits.raw_access import StandIn, mark_for
 from pg_idempotency._own_commits.statements import Call, is_plain_read
 from pg_idempotency._own_commits.watcher import Watcher, active_watcher, watched_by
+from pg_idempotency._own_commits.watcher import rolling_back_after_error
 from pg_idempotency._sql.driver import Driver, LentCursor, lend
 from pg_idempotency._sql.sql_text import Text
 from pg_idempotency.failure import sqlstate_of
@@ -25,8 +26,14 @@ from pg_idempotency.store import Query
 READ_ONLY_TRANSACTION = "25006"
 # The view has changed the role or the mode of its session.
 SESSION_IS_UNFIT = ("42501", READ_ONLY_TRANSACTION)
-# In front of a query in the same message, it lasts for that query.
-READ_ONLY = "SET TRANSACTION READ ONLY;\n"
+# A transaction gets its id with its first write, and no such id is a valid UUID. A read-only
+# transaction would not do, because a function can catch the refusal and go on without its write.
+FAIL_IF_WRITTEN = (
+    "SELECT pg_catalog.pg_current_xact_id_if_assigned()::pg_catalog.text::pg_catalog.uuid"
+    " /* pg_idempotency repeats the query if this fails */"
+)
+INVALID_TEXT = "22P02"
+FIND_CITUS = "SELECT 1 WHERE pg_catalog.to_regclass('pg_catalog.pg_dist_object') IS NOT NULL"
 BULK_METHODS = ("executemany", "copy_expert", "copy_from", "copy_to")
 # These packages take the connection of the driver, and write on it only where we see that.
 FRAMEWORK = ("django", "psycopg", "psycopg2")
@@ -131,7 +138,7 @@ class WatchedCursor(LentCursor):
         return Call.BULK if method in BULK_METHODS else Call.SINGLE
 
     def _has_read(self, arguments: tuple[Any, ...], options: dict[str, Any]) -> bool:
-        """Runs a plain read without a further round trip. Returns False if it has to be wrapped."""
+        """Runs a plain read without the mark. Returns False if it has to be wrapped."""
         watcher, cursor = active_watcher(), self._cursor
         if watcher is None or options or not arguments or not isinstance(arguments[0], str):
             return False
@@ -140,15 +147,31 @@ class WatchedCursor(LentCursor):
             return False
         watcher.has_seen_work = True
         try:
-            cursor.execute(READ_ONLY + arguments[0], *arguments[1:])
+            if _has_citus(self._connection, driver):  # a worker would commit before our check
+                return False
+            _read_or_fail(driver, cursor, *arguments)
         except Exception as error:
-            if sqlstate_of(error) == READ_ONLY_TRANSACTION:  # a view has called a function
+            if sqlstate_of(error) == INVALID_TEXT:  # if it is the query's own error, it comes again
                 return False
             watcher.note_failure(error)
             raise
-        if driver.returns_each_result:
-            cursor.nextset()
         return True
+
+
+def _read_or_fail(driver: Driver, cursor: Any, query: str, *values: Any) -> None:
+    """If the query writes after all, as through a view, it rolls back with INVALID_TEXT."""
+    if driver.returns_each_result:
+        cursor.execute(f"{query}\n;{FAIL_IF_WRITTEN}", *values)
+        return
+    with rolling_back_after_error(driver):  # psycopg 2 returns only the last result of a text
+        cursor.execute(f"BEGIN;\n{query}", *values)
+        driver.run([FAIL_IF_WRITTEN, "COMMIT"])
+
+
+def _has_citus(connection: Any, driver: Driver) -> bool:
+    if not hasattr(connection, "idempotency_has_citus"):
+        connection.idempotency_has_citus = bool(driver.rows(FIND_CITUS))
+    return bool(connection.idempotency_has_citus)
 
 
 class DjangoWatch:

@@ -114,7 +114,7 @@ class Watcher:
             self._writing.add(id(driver.native))
         with self._noting_failures():
             if treatment is Treatment.WRAP:
-                with _rolling_back_after_error(driver):
+                with rolling_back_after_error(driver):
                     driver.rows("BEGIN")
                     yield
                 self._commit(driver, lambda: driver.run(["COMMIT"]), has_keys)
@@ -173,7 +173,7 @@ class Watcher:
     def _commit(self, driver: Driver, send_commit: Callable[[], object], has_keys: bool) -> None:
         question = self._marks.if_written if has_keys else HAS_WRITTEN
         is_one_trip = has_keys and driver.returns_each_result
-        with _rolling_back_after_error(driver):
+        with rolling_back_after_error(driver):
             try:
                 commit = ["COMMIT"] if is_one_trip else []
                 has_written = bool(driver.last_rows([*BEFORE_MARK, question, *commit]))
@@ -212,7 +212,7 @@ def _has_written_despite(error: Exception, driver: Driver) -> bool:
 
 
 @contextlib.contextmanager
-def _rolling_back_after_error(driver: Driver) -> Iterator[None]:
+def rolling_back_after_error(driver: Driver) -> Iterator[None]:
     """Leaves the connection as a failed COMMIT does."""
     try:
         yield
