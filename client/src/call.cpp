@@ -62,7 +62,7 @@ std::optional<Problem> Call::find_key() {
         // A driver that leaves requests without a key alone makes operations keyed by default, so there it is a choice.
         if (header && service->options.transaction_without_key && !is_safe(http.method)) {
             warn(
-                "a request has an idempotency key, but its retries run again. To act on the key, set Operation::keyed to true.");
+                "this operation ignores the idempotency key of a request, so its retries run again. To act on the key, set Operation::keyed to true.");
         }
         return std::nullopt;
     }

@@ -79,7 +79,8 @@ Next Exchange::Machine::waited() {
         return begin();
     }
     if (Clock::now() >= deadline) {
-        throw Error(std::string(Error::query_canceled), "the deadline was reached while a copy of the request ran");
+        throw Error(std::string(Error::query_canceled),
+                    "the deadline was reached while another request with the same key was running");
     }
     return in_progress();
 }
@@ -175,7 +176,7 @@ Next Exchange::Machine::handle() {
         return decide();
     }
     if (was_idle_) {  // the handler would wait for too long again
-        throw Error("25P03", "the connection was lost after the time for which its transaction may be idle");
+        throw Error("25P03", "the connection was lost, probably because its transaction was idle for too long");
     }
     if (step) {  // what an earlier attempt has added
         step->hooks.resize(step->hooks_before);
@@ -311,7 +312,7 @@ Next Exchange::Machine::closed() {
     if (result.next == "again") {
         run_->is_kept = false;
         const auto conflict = std::ranges::find_if(run_->seen.sqlstates, retry::helps_now);
-        throw Error(*conflict, "the handler has made an error response of a conflict");
+        throw Error(*conflict, "the handler caught a conflict in the database, and responded with an error");
     }
     return result.status ? refuse(store::response_in(std::move(result))) : not_stored();
 }

@@ -111,22 +111,30 @@ std::string remedy_for(const Error& error) {
     const bool names_our_function =
         std::string_view(error.what()).find("idempotency_begin_request") != std::string_view::npos;
     if ((code == "42883" && names_our_function) || code == sqlstate::table_not_expected) {
-        return ". The database lacks the functions or the tables of pg_idempotency. " + std::string(how_to_install);
+        return "The database lacks the functions or the tables of pg_idempotency. " + std::string(how_to_install);
     }
     if (code == "22023" && error.hint().find("update pg_idempotency") != std::string::npos) {
-        return ". An option of this service or operation needs a newer version of pg_idempotency in the database. " +
+        return "An option of this service or operation needs a newer version of pg_idempotency in the database. " +
                std::string(how_to_install);
     }
     if (code == "25P03") {
-        return ". The limit is idle_in_transaction_session_timeout, or else idempotency.idle_timeout. If the handler waits"
+        return "The limit is idle_in_transaction_session_timeout, or else idempotency.idle_timeout. If the handler waits"
                " for a second connection or another service, use steps, or atomic = false with libpqxx or Drogon.";
     }
     const bool is_key_lost = code == sqlstate::key_left_in_progress || code == sqlstate::key_not_in_progress;
     if (code == "25P01" || (is_key_lost && !has_deleted_its_principal(error))) {
-        return ". A handler must not end the transaction of its request. Open an inner one as your driver does (Transaction::begin with Stage),"
+        return "A handler must not end the transaction of its request. Open an inner one as your driver does (Transaction::begin with Stage),"
                " and end it before you use the outer one again.";
     }
     return "";
+}
+
+/// Appends a sentence, if there is one, after exactly one full stop.
+std::string joined(const std::string& text, const std::string& sentence) {
+    if (sentence.empty()) {
+        return text;
+    }
+    return text + (text.ends_with('.') ? " " : ". ") + sentence;
 }
 
 }  // namespace
@@ -135,12 +143,11 @@ std::string log_text(const Error& error, bool with_message) {
     const std::string& sqlstate = error.sqlstate();
     // Without a connection, no statement was sent that could have a value.
     if (with_message || sqlstate == "08001" || has_deleted_its_principal(error)) {
-        const std::string hint = error.hint().empty() ? "" : ". " + error.hint();
-        return on_one_line(sqlstate + ": " + error.what() + hint) + remedy_for(error);
+        return joined(on_one_line(joined(sqlstate + ": " + error.what(), error.hint())), remedy_for(error));
     }
     const auto* const found = std::ranges::find(condition_names, sqlstate, [](const auto& one) { return one.first; });
     const std::string name = found != std::end(condition_names) ? ": " + std::string(found->second) : "";
-    return sqlstate + name + how_to_see_more + remedy_for(error);
+    return joined(sqlstate + name + how_to_see_more, remedy_for(error));
 }
 
 std::string log_text(const std::exception& error, bool with_message) {

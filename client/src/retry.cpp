@@ -40,7 +40,7 @@ std::chrono::microseconds pause_after(int attempt) {
 }
 
 Problem problem_of(const Failure& failure) {
-    const std::string lost = "The connection to the database was lost at the end. ";
+    const std::string lost = "The connection to the database was lost during the commit. ";
     if (failure.is_in_doubt && failure.is_keyed) {
         return busy(lost + "Retry later with the same key.");
     }

@@ -139,5 +139,10 @@ TEST_F(Vectors, TextOfAClientStaysOnOneLineOfTheLog) {
     }
 }
 
+TEST(LogText, HasOneFullStopBetweenMessageHintAndRemedy) {
+    const Error error("25P01", "the transaction has ended", "", "Call commit().");
+    EXPECT_THAT(log_text(error, /*with_message=*/true), HasSubstr("has ended. Call commit(). A handler must not"));
+}
+
 }  // namespace
 }  // namespace exchange_test

@@ -31,7 +31,7 @@ bool is_reachable(const PGconn* connection) {
 }
 
 Error work_was_lost() {
-    return {"25P01", "an inner transaction could not end without the work of the outer one",
+    return {"25P01", "an inner transaction could not end without affecting the work of the outer one",
             "Nothing more is committed.",
             "Use a savepoint, and run no statement of the outer transaction while the inner one is open."};
 }

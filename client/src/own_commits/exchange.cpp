@@ -74,8 +74,7 @@ Next Exchange::Machine::done(Values row) {
 
 Next Exchange::Machine::start(const std::variant<Actor, Problem>& sender) {
     if (operation_.in_steps || !operation_.statement.empty()) {
-        throw ProgramError(
-            "steps and Operation::statement have transactions of their own kind. Remove atomic = false.");
+        throw ProgramError("steps and Operation::statement cannot run with own commits. Remove atomic = false.");
     }
     if (std::optional<http::Response> refusal = call_.admit(sender)) {
         return respond(*std::move(refusal));

@@ -139,7 +139,7 @@ private:
     }
 
     static void log_late_work() {
-        LOG_ERROR << "idempotency: work of a handler did not run, because its request was rolled back before."
+        LOG_ERROR << "idempotency: work of a handler did not run, because its request had been rolled back."
                      " To keep such a write, use app().getDbClient().";
     }
 

@@ -60,7 +60,7 @@ public:
         }
         if (std::count(first, owners_.end(), owner.number) != owners_.end() - first) {
             refuse(
-                "a rollback would also undo a statement outside of its transaction. Run that one before or after it.");
+                "a rollback would also undo a statement outside of its transaction. Run that statement before or after the transaction.");
             return end.on_error(rolled_back());
         }
         owners_.erase(first, owners_.end());
@@ -124,7 +124,8 @@ private:
             refuse("an advisory lock of the session would end before the commit. Use pg_advisory_xact_lock.");
         }
         if (std::ranges::find(owners_without_role_, owner.number) != owners_without_role_.end()) {
-            refuse("a transaction with SET LOCAL ROLE went on after a statement outside of it. Run that one after it.");
+            refuse(
+                "a transaction with SET LOCAL ROLE went on after a statement outside of it. Run that statement after the transaction.");
         }
         if (owner_of_setting_ && owner_of_setting_ != owner.number) {
             end_setting_of_transaction();

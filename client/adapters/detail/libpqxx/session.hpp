@@ -335,7 +335,7 @@ private:
         if (sqlstate == "25001" || sqlstate == "2D000" || sqlstate == "3B001" || sqlstate == "IK002") {
             note_refusal(
                 "a statement of the handler needs a transaction of its own, such as SET TRANSACTION, SET CONSTRAINTS"
-                " ALL IMMEDIATE or a procedure that commits, or its savepoint is gone. With atomic = false, it has one.");
+                " ALL IMMEDIATE or a procedure that commits, or its savepoint is gone. Set atomic = false.");
         }
         if (sqlstate != "25P02") {
             seen_.sqlstates.push_back(sqlstate);

@@ -94,7 +94,7 @@ private:
         } catch (const pqxx::usage_error&) {
             session.end_work(false);
             session.refuse(
-                "a keyed request has one connection, and another transaction of libpqxx is open on it. End that one"
+                "a keyed request has one connection, and another transaction of libpqxx is open on it. End that transaction"
                 " first, or set atomic = false.");
         } catch (...) {
             session.end_work(false);
