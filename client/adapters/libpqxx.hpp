@@ -99,7 +99,16 @@ struct Options {
 ///   and above that all other sessions read more slowly until the request ends.
 /// - With libpqxx 6, automatic reconnection is off during the request, and on after it.
 ///
-/// **Costs**, besides the round trips in docs/libpqxx.md:
+/// **With own commits**, each borrow() asks your pool, and the kind of transaction decides when the key gets its mark.
+/// - A Work that has written sets the mark in its commit, at no further round trip. After a retry has taken the key
+///   over, Work::commit throws pqxx::sql_error with IK008, and any other transaction loses its connection.
+/// - A pqxx::work or another transaction of libpqxx sets the mark right after its BEGIN, even if it only reads.
+/// - For a statement in a pqxx::nontransaction, or COMMIT as SQL, the mark comes afterwards, and the log warns you. A crash
+///   in between lets a retry repeat the write, so call Context::mark_effect first.
+/// - A mark that is not part of a commit uses one further connection per Database, with the parameters of yours. Its
+///   login role needs USAGE on the schema of our functions.
+///
+/// **Costs**, besides the round trips in docs/benchmarks/README.md:
 /// - A Work that changes one of Options::local_settings or holds an advisory lock adds one round trip. A success after
 ///   a pqxx::nontransaction adds one, or up to three if that has changed the role.
 /// - A libpq before version 14 has no pipelines, so a new key takes 9 round trips instead of 4.

@@ -1,5 +1,13 @@
 // A client for writes with an Idempotency-Key, for browsers and for Node 20 or later.
 // write() retries one request. Writes also keeps it across a reload and a new login.
+//
+// - Writes stores the body, so send card numbers and passwords with write(url, body, newKey()).
+// - Both give up after 23 hours, because a later retry would run again. If you change
+//   idempotency.key_ttl, set the option lifetime a little below it.
+// - Writes takes every redirect for the way to the login, so respond to a write with a 2xx. If
+//   nobody is signed in when you send a write, it is not stored.
+// - Another tab can change a session cookie unnoticed. With cookies, also send the user's id in a
+//   header, and let your server respond with 401 if it differs.
 
 /**
  * Further members go to fetch(), such as method, credentials and signal.

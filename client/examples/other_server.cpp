@@ -1,5 +1,12 @@
 // A service on libpqxx and a server that has no adapter, here POCO. Copy the part "The glue", and change its first three functions.
-// docs/libpqxx.md has their names for Crow. Usage: other_server CONNINFO
+// If your server streams a body later, call Database::context().mark_streamed_response(). Usage: other_server CONNINFO
+//
+//   Here                                   In Crow
+//   Request, Response                      crow::request, crow::response
+//   request.head.getMethod()               crow::method_name(request.method)
+//   request.head.getURI()                  request.raw_url
+//   the loop over request.head             request.headers
+//   translated.headers.add in to_server    translated.add_header
 #include <idempotency/adapters/libpqxx.hpp>
 
 #include <Poco/Net/HTTPRequestHandler.h>
