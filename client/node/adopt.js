@@ -17,7 +17,7 @@ const {
 
 const SIZE_DEFAULT = 10;
 const OTHER_POOL =
-  'has a pool that a handler uses beside that of its transaction, so a retry can repeat this work. ' +
+  'has a pool that a handler uses outside its transaction, so a retry can repeat this work. ' +
   'Give the route the rule atomic: false.';
 
 /** @type {WeakMap<object, Pool>} A development server can call protect() at each reload. */

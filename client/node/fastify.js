@@ -26,7 +26,7 @@ const { current, isStale } = require('./transaction.js');
 /** @typedef {(this: unknown, request: Request, reply: Reply) => unknown} RouteHandler */
 
 const OLDER_ROUTE =
-  'got an Idempotency-Key, which has no effect, because the route is older than the plugin. ' +
+  'got an Idempotency-Key, which has no effect, because the route was added before the plugin. ' +
   'Write "await app.register(...)" before your routes.';
 
 // A Response from fetch() has these, but they describe another connection.

@@ -20,7 +20,7 @@ const UNAVAILABLE = /^(25P03|25P04|25006|IK001|08|53|57)/;
 class Unavailable extends Error {
   /** @param {{ cause?: unknown, isExhausted?: boolean }} facts */
   constructor({ cause, isExhausted = false }) {
-    super('pg-idempotency: no attempt of this request is left', { cause });
+    super('pg-idempotency: this request has used all its attempts', { cause });
     this.isExhausted = isExhausted;
   }
 }

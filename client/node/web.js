@@ -16,7 +16,7 @@ const { current } = require('./transaction.js');
 
 const FORM_WAS_READ =
   'got a form that was read before keyed(), so a key in its hidden field has no effect. ' +
-  'Read that of request.clone() there.';
+  'Let the earlier code read request.clone() instead.';
 
 /**
  * Some frameworks have classes of their own.

@@ -28,7 +28,7 @@ const { PATIENCE_WITH_KEY } = require('../http/held.js');
 const PATIENCE_WITHOUT_KEY = 30_000;
 
 const INNER_TRANSACTION =
-  'began a transaction while it had another one open, and lost a second waiting for that one. ' +
+  'began a transaction while it had another one open, and waited a second for it to end. ' +
   'Pass the outer transaction on, or give the route the rule atomic: false.';
 const TOO_MANY_SAVEPOINTS =
   'has written in so many transactions that its request has more than 64 savepoints, which slows ' +

@@ -33,7 +33,7 @@ const PROBLEMS = {
   outcome_unknown: {
     status: 500,
     detail:
-      'The connection to the database was lost at the end. ' +
+      'The connection to the database was lost during the commit. ' +
       'Check whether the request took effect before you send it again.',
   },
   service_unavailable: { status: 503, detail: 'The server is busy. Retry later.' },

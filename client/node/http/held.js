@@ -19,7 +19,7 @@ const PATIENCE_WITH_KEY = 300_000;
 const PAUSE_SIZE = 1024 * 1024;
 const STREAMED =
   'pg-idempotency: this response is a stream, and retries could not get it. ' +
-  'Give this route the rule atomic: false, or keep it out of idempotency.';
+  'Give this route the rule atomic: false, or the rule exclude.';
 
 // After a timeout the handler still runs. Its key is free, so the retry would repeat all that it
 // commits from then on. The next five functions tell the response of a timeout from the handler's.

@@ -66,7 +66,7 @@ async function computeHash(file) {
   const path = file.path ?? file.filepath;
   if (!path) {
     throw unsupportedBody(
-      'the files of this upload are kept somewhere else, so nobody can tell them apart. ' +
+      'the files of this upload are kept somewhere else, so they have no fingerprint. ' +
         'Store them in the handler, or upload them without a key.',
     );
   }

@@ -196,7 +196,7 @@ class RequestBody {
     if (this.isGone) {
       throw new Error(
         'pg-idempotency: the body of this request was read before keyed(). ' +
-          'Read that of request.clone() there.',
+          'Let the earlier code read request.clone() instead.',
       );
     }
     if (!this.#request.bodyUsed) return this.#readStream();

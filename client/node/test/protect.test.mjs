@@ -142,7 +142,7 @@ test('one transaction leaves another protected pool alone, and warns', async () 
   protect(other, { principal: () => principal });
   const { send, rows } = service(({ write }) => write(other).then(() => 500), { atomic: true });
   assert.deepEqual(
-    [await send(), await rows(), await warningsLike(/beside that of its transaction/)],
+    [await send(), await rows(), await warningsLike(/uses outside its transaction/)],
     ['500', 1, 1],
   );
 });

@@ -42,7 +42,7 @@ function lenderOf(pool) {
     if (!(await queue.enter(pool.options.connectionTimeoutMillis || Infinity))) {
       const error = new Error(
         'pg-idempotency: no connection became free within connectionTimeoutMillis. ' +
-          'With the rule atomic: false, a request holds none while its handler runs.',
+          'With the rule atomic: false, a request holds no connection while its handler runs.',
       );
       throw Object.assign(error, { code: TOO_MANY_CONNECTIONS });
     }

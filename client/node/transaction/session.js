@@ -173,7 +173,7 @@ class Session {
    * @param {any} error
    */
   doomAfter(error) {
-    const limit = limitError(`${error.message}, in the one transaction of this request.`, {
+    const limit = limitError(`${error.message}, because this request is one transaction.`, {
       cause: error,
     });
     return this.doom(Object.assign(limit, { code: error.code }));

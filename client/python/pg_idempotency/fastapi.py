@@ -43,7 +43,7 @@ if TYPE_CHECKING:
 
 Source = Union[Callable[[Request], object], params.Depends]  # of a principal or a tenant
 OTHER_ROUTE = (
-    "got an Idempotency-Key, which has no effect, because this is not a plain route of FastAPI. "
+    "got an Idempotency-Key, which has no effect, because this is not a plain FastAPI route. "
     "Make it one, or give it the rule exclude."
 )
 SYNCHRONOUS_ENGINE = (

@@ -18,7 +18,7 @@ LOWER_SEVERITIES = ("DEBUG", "LOG", "INFO", "NOTICE")
 
 
 def install(connection: Any, schema: str = SCHEMA) -> None:
-    """Installs pg_idempotency through a Connection of SQLAlchemy, such as op.get_bind().
+    """Installs pg_idempotency through an SQLAlchemy Connection, such as op.get_bind().
 
     It uses the extension if the server has it and the role may install it, and else the same
     functions in PL/pgSQL. An existing installation is updated, and stays in its schema. It runs in
@@ -27,7 +27,7 @@ def install(connection: Any, schema: str = SCHEMA) -> None:
     """
     if not hasattr(connection, "exec_driver_sql") or hasattr(connection, "run_sync"):
         raise TypeError(
-            "install() needs a Connection of SQLAlchemy, such as op.get_bind(). Alembic has none "
+            "install() needs an SQLAlchemy Connection, such as op.get_bind(). Alembic has none "
             "with --sql. For an AsyncConnection, await connection.run_sync(install)."
         )
     if connection.dialect.name != "postgresql":

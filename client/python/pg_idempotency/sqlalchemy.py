@@ -34,7 +34,7 @@ from pg_idempotency.transaction import Database, State, Transaction
 PREFIX = f"idempotency_{secrets.token_hex(4)}"
 
 HOW_TO_INSTALL = (
-    "Call pg_idempotency.install(op.get_bind()) in a new revision of Alembic, or pass a Connection "
+    "Call pg_idempotency.install(op.get_bind()) in a new Alembic revision, or pass a Connection "
     "of SQLAlchemy to that function."
 )
 OPEN_TASK = (
@@ -72,7 +72,7 @@ def share(engine: object, is_async: bool = False) -> EngineDatabase:
         kind = type(engine)
         raise TypeError(
             f"idempotency() cannot use a {kind.__module__}.{kind.__name__}. "
-            "Pass an Engine of SQLAlchemy. FastAPI also takes an AsyncEngine."
+            "Pass an SQLAlchemy Engine. FastAPI also takes an AsyncEngine."
         )
     database = _databases[engine]() if engine in _databases else None  # applications can share it
     if database is None:

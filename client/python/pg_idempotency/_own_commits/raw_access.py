@@ -21,7 +21,7 @@ def mark_for(watcher: Watcher, module: str) -> None:
         watcher.action,
         f"counts as having written, because {module} used the connection of the driver, where the "
         "package sees no statements. So a retry after a failure gets outcome_unknown. If that "
-        "module only reads, let it use a cursor of Django or a Connection of SQLAlchemy.",
+        "module only reads, let it use a Django cursor or an SQLAlchemy Connection.",
     )
     watcher.mark_first()
 

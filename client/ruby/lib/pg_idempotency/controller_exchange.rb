@@ -6,7 +6,7 @@ class PgIdempotency
   # For an Exchange, the rest of the controller is an application of Rack.
   class ControllerExchange
     RUNNING = 'pg_idempotency.controller'.freeze
-    CLAIMED = 'has the line idempotent, but the middleware has claimed its key before the ' \
+    CLAIMED = 'calls idempotent, but the middleware has claimed its key before the ' \
               'authentication. Remove the middleware, or exclude this route there.'.freeze
     LIVE = 'includes ActionController::Live, which responds before the commit. Use the ' \
            'middleware for this controller, or exclude this route.'.freeze

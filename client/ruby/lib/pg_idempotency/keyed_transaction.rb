@@ -19,7 +19,7 @@ class PgIdempotency
             'Raise that setting.'.freeze
     WAIT_BETWEEN_STEPS = 'Or let the controller wait between its steps.'.freeze
     HOOKS_LOST = 'may have committed, but its hooks did not run.'.freeze
-    SINGLE = 'The route has a single attempt, which has failed.'.freeze
+    SINGLE = 'The handler cannot run again, because the route has the rule single_attempt.'.freeze
     CHANGED = 'The handler cannot run again, because it has changed a record that was loaded before it. ' \
               'Load the record in the handler, or give the route the rule atomic: false.'.freeze
 

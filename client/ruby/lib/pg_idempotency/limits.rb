@@ -5,11 +5,11 @@ class PgIdempotency
   module Limits
     TEXTS = {
       control: 'controls a transaction with SQL, but a keyed request is one transaction. ' \
-               'Use the method transaction of Active Record.',
+               'Use ActiveRecord::Base.transaction.',
       ended: 'ended the transaction or the connection of its request, so nothing was committed. ' \
              'Leave both open.',
       left_open: 'left a transaction open, so nothing was committed. ' \
-                 'Use the method transaction with a block.',
+                 'Use ActiveRecord::Base.transaction with a block.',
       failed: 'went on after an error that ended its transaction, so nothing was committed. ' \
               'Put the call that can fail into a transaction block, and rescue outside it.',
       isolation: 'asks for a stricter isolation level than its request has. ' \

@@ -11,7 +11,7 @@ class PgIdempotency
   class Request
     ORIGIN = %r{\Ahttps?://[^/]*}i
     CONSUMED = 'An earlier middleware has read the body of the request, and the server cannot ' \
-               'rewind it. Put Rack::RewindableInput::Middleware before that one.'.freeze
+               'rewind it. Put Rack::RewindableInput::Middleware before that middleware.'.freeze
 
     # JSON in PostgreSQL is UTF-8 without NUL.
     def self.text(value) = value.to_s.dup.force_encoding(Encoding::UTF_8).scrub.tr("\0", "\uFFFD")

@@ -207,7 +207,7 @@ class PgIdempotency
       return unless result.cmd_status == 'ROLLBACK'
 
       @state = :open
-      raise Refused, "#{@log.route} committed nothing: the server has rolled back the transaction."
+      raise Refused, "#{@log.route} committed nothing: PostgreSQL has rolled back the transaction."
     end
 
     # Returns whether the connection can serve another request.
