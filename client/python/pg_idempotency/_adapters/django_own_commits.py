@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import functools
 import threading
+import weakref
 from typing import Any, Callable, ContextManager, Iterator, Mapping, Sequence, TypeVar
 
 from django.db import connections
@@ -41,6 +42,8 @@ FRAMEWORK = ("django", "psycopg", "psycopg2")
 T = TypeVar("T")
 
 _lock = threading.Lock()
+# By the driver's connection, so that a new connection notices a Citus that was added meanwhile.
+_citus_answers: weakref.WeakKeyDictionary[Any, bool] = weakref.WeakKeyDictionary()
 
 
 class DjangoConnections(Connections):
@@ -147,7 +150,7 @@ class WatchedCursor(LentCursor):
             return False
         watcher.has_seen_work = True
         try:
-            if _has_citus(self._connection, driver):  # a worker would commit before our check
+            if _has_citus(driver):  # a worker would commit before our check
                 return False
             _read_or_fail(driver, cursor, *arguments)
         except Exception as error:
@@ -168,10 +171,10 @@ def _read_or_fail(driver: Driver, cursor: Any, query: str, *values: Any) -> None
         driver.run([FAIL_IF_WRITTEN, "COMMIT"])
 
 
-def _has_citus(connection: Any, driver: Driver) -> bool:
-    if not hasattr(connection, "idempotency_has_citus"):
-        connection.idempotency_has_citus = bool(driver.rows(FIND_CITUS))
-    return bool(connection.idempotency_has_citus)
+def _has_citus(driver: Driver) -> bool:
+    if driver.native not in _citus_answers:
+        _citus_answers[driver.native] = bool(driver.rows(FIND_CITUS))
+    return _citus_answers[driver.native]
 
 
 class DjangoWatch:
