@@ -3,6 +3,7 @@
 # - sql blocks run in the database shop, in one session per heading. A text block right below is the exact output. So are the comments
 #   "-- returns ...". Other SQL only has to succeed.
 # - After the page has shown `SET search_path = idempotency, public;`, each session begins with it.
+#   Such a page is pasted for both schemas, so SQL that names the schema idempotency runs only there.
 # - sh and console blocks run in one shell per page, in a folder like the checkout. Port 8080 is replaced with a free one.
 # - Statements and commands inside of a sentence run too. A word such as pid stands for a value there, so an unknown column is no error.
 # shellcheck shell=bash
@@ -115,6 +116,11 @@ paste_sentence() { # NAME CODE
   esac
 }
 
+is_for_other_schema() { # FILE
+  [ -n "$first_statement" ] && grep -q 'idempotency\.idempotency_' "$1" && ! grep -q 'CREATE SCHEMA' "$1" &&
+    is t shop "SELECT to_regnamespace('idempotency') IS NULL" >/dev/null
+}
+
 # Prints a line per part. A subshell, so that a page cannot use the variables of another one.
 paste_page() ( # NAME PART...: the files that manual.py split has written
   local part name code first_statement='' service=''
@@ -123,6 +129,7 @@ paste_page() ( # NAME PART...: the files that manual.py split has written
     name=${part##*/} name=$((10#${name%%_*}))
     IFS= read -r code <"$part" || true
     name="$1, line $name: $code"
+    if is_for_other_schema "$part"; then continue; fi
     case $part in
       *.heading) close_session ;;
       *.sentence) paste_sentence "$name" "$code" ;;
