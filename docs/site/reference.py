@@ -17,7 +17,8 @@ Row = dict[str, Any]
 
 # The heading of each task, and its functions without their prefix.
 TASKS = {
-    "Run an operation once": "begin complete save_final find_request",
+    "Run an operation once": "begin complete save_final",
+    "Handle an HTTP request": "open close begin_request end_request end_with_headers find_request",
     "Make keys and fingerprints": "key key_of_header fingerprint",
     "Install and configure": "install version configure setting",
     "Clean up and monitor": "cleanup schedule_cleanup erase stats unknown_outcomes release",
@@ -25,10 +26,7 @@ TASKS = {
 # Applications do not call these, so the page only names them.
 OTHERS = {
     "Libraries call these, as [the protocol](protocol.md) describes": (
-        "open close mark has_deferrable check_statement check_deferred"
-    ),
-    "The libraries of 1.0 and 1.2 call these, which keep working and store only text": (
-        "begin_request end_request end_with_headers"
+        "mark has_deferrable check_statement check_deferred"
     ),
 }
 
@@ -127,10 +125,10 @@ def function(name: str, members: list[Row]) -> str:
     """All functions of this name."""
     overloads = [member for member in members if member["name"] == name]
     signatures = "\n".join(map(signature, overloads))
-    comments = " ".join(description(member["comment"]) for member in overloads)
+    comments = [description(member["comment"]) for member in overloads]
     roles = [role for role in overloads[0]["grantees"] if role != "PUBLIC"]
-    grant = f" Role: {listed(roles)}." if roles else ""
-    return f"### {name}\n\n```text\n{signatures}\n```\n\n{paragraph(comments + grant)}"
+    comments[-1] += f" Role: {listed(roles)}." if roles else ""
+    return f"### {name}\n\n```text\n{signatures}\n```\n\n" + "".join(map(paragraph, comments))
 
 
 def functions(members: list[Row]) -> str:
