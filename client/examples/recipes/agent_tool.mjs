@@ -1,4 +1,5 @@
 // An MCP server. Its tool creates one order, no matter how often the model calls it in one run.
+// Your agent sets AGENT_RUN when it starts the server, and sets the same value to continue a run.
 import { McpServer } from '@modelcontextprotocol/sdk/server/mcp.js';
 import { StdioServerTransport } from '@modelcontextprotocol/sdk/server/stdio.js';
 import pg from 'pg';

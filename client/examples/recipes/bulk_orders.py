@@ -1,5 +1,6 @@
 """POST /orders/bulk creates many orders in one transaction. Each one has a result of its own.
 
+The error for a wrong item is stored too, so a corrected item needs a new key.
 Add your authentication, and give each partner a principal.
 """
 from __future__ import annotations

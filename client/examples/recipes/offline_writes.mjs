@@ -1,5 +1,8 @@
 // Sends the writes of a page in their order, if need be days later.
-// The page gets an event "response" for each.
+// The page gets an event "response" for each, and can be reloaded in between.
+//
+// After 29 days we give up on a write, because its key expires soon and a retry would run again.
+// The event then has the status null, so ask the user to check whether the write took effect.
 const prefix = 'write ';
 const patience = 29 * 86_400_000; // a day less than the server keeps a key
 const timeOf = (key) => parseInt(key.replace('-', '').slice(0, 12), 16);

@@ -1,5 +1,26 @@
 -- Adds Idempotency-Key to the functions that PostgREST offers below /rpc. Run it once, as the role
 -- that has installed pg_idempotency. Read docs/recipes.md first, which says what not to grant.
+--
+-- keyed.claim and keyed.store use the keys with that role's privileges, and only for the user in
+-- the token's claim sub. Your function keeps its arguments, its role and its row-level security.
+-- If your tokens have other roles, add them to the check below and to both grants at the end.
+--
+-- An installation in the schema public works too, but /rpc then offers all its functions. With
+-- Supabase's default privileges, the check fails there until you run the REVOKE in its hint.
+--
+-- A request with a key ends in one of these ways:
+--
+-- - Your function returns a success, or a final error such as 409 in response.status. Its writes
+--   commit, and a retry gets its status, its result and its headers, except for cookies.
+-- - It sets another status, such as 429 or 503. Everything is rolled back, and a retry runs. The
+--   client gets that status, with the result in details. A 307 becomes a 500.
+-- - It raises an error, or returns without keyed.store. Everything is rolled back, and a retry
+--   runs.
+-- - It calls another function that calls keyed.claim. The client gets a 500, so move the shared
+--   work into a function without that call.
+-- - The first request is still running. The retry waits, and then gets the stored response or a
+--   409. If statement_timeout ends the wait first, the retry gets a 500.
+-- - The key is malformed (400) or belongs to other arguments (422), or the token has no sub (401).
 BEGIN;
 
 DO $$

@@ -1,4 +1,7 @@
-"""Makes one order for each message of the stream "orders"."""
+"""Makes one order for each message of the stream "orders".
+
+The key comes from the id of the message, which works with SQS and Kafka too.
+"""
 import json
 import os
 
