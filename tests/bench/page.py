@@ -46,6 +46,6 @@ def write_page(file: Path, runs: Runs, origin: str) -> None:
     blocks["origin"] = f"{origin}\n{baselines(runs)}\n"
     page = file.read_text()
     for name, text in blocks.items():
-        page = re.sub(rf"(?s)(?<=<!-- {name} -->\n).*?(?=<!-- end -->)", text, page)
+        page = re.sub(rf"(?s)(?<=<!-- {name} -->\n).*?(?=<!-- end -->)", text, page, count=1)
         print(text, flush=True)
     file.write_text(page)
