@@ -272,7 +272,8 @@ def main() -> None:
             keys = {json.loads(line)["key"] for line in written}
         for key in keys | effects.keys():
             file.write(json.dumps({"key": key, "effects": effects.get(key, [])}) + "\n")
-    print(f"# {recorder.seen.total()} requests, {len(keys)} keys; {dict(faults)}; responses: {dict(recorder.seen)}")
+    counts = {"requests": recorder.seen.total(), "keys": len(keys), **faults, "responses": recorder.seen}
+    print("#", json.dumps(counts))
     if any(service.has_sent_no_length for service in services):
         sys.exit("a response had no Content-Length, so a body that a kill has cut off would count as a whole one")
 

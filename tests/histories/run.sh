@@ -32,6 +32,7 @@ record() { # WAY [COMMAND...]: on servers of its own
 history() { # WAY [COMMAND...]
   record "$@"
   test_that "$1: no key has two effects, and all responses make sense" tests/histories/judge.py "$histories/$1.jsonl"
+  counts+=("$histories/$1.txt")
   if [[ $1 == own_* ]]; then with_own_commits=$1; else in_one_transaction=$1; fi
 }
 # The reference library with a watcher that commits without the mark.
@@ -51,7 +52,7 @@ reference=tests/conformance/protocol/reference
 every_way='sql portable cpp node python rails libpqxx fastify hono django fastapi'
 every_way+=' own_reference own_broken own_node own_django own_rails own_libpqxx'
 if all_combinations; then ways=${WAYS:-all}; else ways=${WAYS:-cpp own_reference}; fi
-in_one_transaction='' with_own_commits=''
+in_one_transaction='' with_own_commits='' counts=()
 for way in ${ways/#all/$every_way}; do
   case $way in
     sql | portable) history "$way" ;;
@@ -68,6 +69,7 @@ for way in ${ways/#all/$every_way}; do
     *) echo "there is no client $way: $every_way, or all" >&2 && exit 2 ;;
   esac
 done
+tests/histories/table.py "${counts[@]}" >"$histories/table.md"
 for way in $in_one_transaction $with_own_commits; do tests/histories/planted.py "$histories/$way.jsonl" || failed=1; done
 
 # A file that proves nothing must not pass.
