@@ -23,6 +23,7 @@ app = Flask(__name__)
 Session = idempotency(
     app,
     create_engine('postgresql:///shop'),
+    atomic=True,
     transaction_without_key=False,
     principal=lambda request: 'the only agent',  # look up the access token here
 )

@@ -7,6 +7,7 @@ import { idempotency } from 'pg-idempotency';
 import { z } from 'zod';
 
 const { pool, idempotentTool } = idempotency(new pg.Pool({ database: 'shop' }), {
+  atomic: true,
   principal: () => 'agents',
   run: () => process.env.AGENT_RUN,
   transactionWithoutKey: false,

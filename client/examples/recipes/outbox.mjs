@@ -4,6 +4,7 @@ import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
 
 const { pool, idempotent } = idempotency(new pg.Pool({ database: 'shop' }), {
+  atomic: true,
   principal: (req) => req.user.id,
   keyRequired: true,
   transactionWithoutKey: false,
