@@ -99,11 +99,11 @@ test: deps build ## test the extension and the C++ library
 check: deps build ## run everything that a change must pass
 	@tests/run.sh $(SUITES) check
 
-check-all: deps build ## run the slow suites too; CONTRIBUTING.md has their times
+check-all: deps build ## run the slow suites too; tests/run.sh --list has their times
 	@tests/run.sh all
 
 # The first line refuses an unknown name before anything is installed, also with --dry-run.
-check-%: ## run one suite, and build only what it needs; CONTRIBUTING.md lists them
+check-%: ## run one suite, and build only what it needs; tests/run.sh --list describes them
 	+@tests/run.sh --list $(SUITES) $* >/dev/null
 	@$(MAKE) deps PACKAGES='$(PACKAGES)'
 	+@$(call build_only,$(shell tests/run.sh --targets $(SUITES) $* 2>/dev/null))

@@ -4,7 +4,7 @@
 #
 #   tests/run.sh [--list|--targets] test|check|rest|all|job-GROUP|NAME...
 #
-# --list prints the names of these suites, and --targets what has to be built for them.
+# --list prints the names of these suites, and --targets what has to be built for them. --list alone describes all suites.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -174,6 +174,8 @@ targets_of() { # NAME
 }
 # These suites run the programs of released versions, which come from git.
 needs_history='^(released[^ ]*|upgrade|upgrade.dependents|upgrade_from_source|versions.rails|citus) '
+
+[ "$*" != --list ] || exec cat tests/suites.txt
 
 chosen='' option=''
 case ${1:-} in --list | --targets) option=$1 && shift ;; esac
