@@ -20,8 +20,8 @@ sed -i '/<innernamespace /d' "$DOXYGEN_OUTPUT"/xml/*_8h*.xml
 sed -i -E '/<initializer>= (\[\]|\{\.).*<\/initializer>/d' "$DOXYGEN_OUTPUT"/xml/struct*.xml
 
 # The pages, with the sources beside them for the links that lead there. The README is the front page.
-cp -r docs client CONTRIBUTING.md LICENSE META.json "$source"
-for part in extension migrations sql tests debian Makefile; do ln -s "$PWD/$part" "$source/$part"; done
+cp -r docs client migrations tests CONTRIBUTING.md LICENSE META.json "$source"
+for part in extension sql debian Makefile; do ln -s "$PWD/$part" "$source/$part"; done
 cat README.md docs/site/navigation.md >"$source/index.md"
 find "$source/docs" "$source/client" "$source/CONTRIBUTING.md" -name '*.md' -exec sed -i 's|\](\(\(\.\./\)*\)README\.md|](\1index.md|' {} +
 

@@ -12,7 +12,7 @@ start_server -c cron.database_name=shop
 install_library
 export PATH=$build:$PATH PYTHONDONTWRITEBYTECODE=1 npm_config_audit=false npm_config_prefer_offline=true
 pages=("$@")
-[ $# -gt 0 ] || mapfile -t pages < <(find README.md docs -name '*.md' | grep -vE '/(site/.*|packages.md|recipes.md|CHANGELOG.md)$' | sort)
+[ $# -gt 0 ] || mapfile -t pages < <(find README.md docs migrations -name '*.md' | grep -vE '/(site/.*|packages.md|recipes.md|CHANGELOG.md)$' | sort)
 parts=$work/parts
 for page in "${pages[@]}"; do tests/support/manual.py split "$page" "$parts/$page"; done
 
@@ -79,14 +79,14 @@ check_results() { # PAGE SCHEMA
   if in_blocks '\./hello' "$1"; then
     test_that 'own_transaction.cpp: a retry gets the first response' own_transaction
     test_that 'the programs in C++ made one order each' is $'A-1|1\nB-2|1' shop 'SELECT sku, count(*) FROM orders GROUP BY 1 ORDER BY 1'
+  elif [ "$1" = docs/getting-started.md ]; then
+    test_that "$1: its requests made one order" is 1 shop 'SELECT count(*) FROM orders'
+    test_that "$1: a random UUID is a key afterwards" \
+      is t shop "SELECT idempotency.idempotency_key_of_header(gen_random_uuid()::text) IS NOT NULL"
+    test_that "$1: JSON keeps its bytes afterwards" is '{"b":1,"a":2}' 'dbname=shop options=-csearch_path=idempotency' \
+      "INSERT INTO principals VALUES (idempotency_key('user', '1'))" BEGIN "$close_with_json" ROLLBACK
   elif in_blocks '\bcurl ' "$1"; then
     test_that "$1 in the schema $2: its requests made one order" is 1 hello 'SELECT count(*) FROM orders'
-  fi
-  if [ "$1" = docs/getting-started.md ]; then
-    test_that "$1 in the schema $2: a random UUID is a key afterwards" \
-      is t shop "SELECT $2.idempotency_key_of_header(gen_random_uuid()::text) IS NOT NULL"
-    test_that "$1 in the schema $2: JSON keeps its bytes afterwards" is '{"b":1,"a":2}' "dbname=shop options=-csearch_path=$2" \
-      "INSERT INTO principals VALUES (idempotency_key('user', '1'))" BEGIN "$close_with_json" ROLLBACK
   fi
 }
 for page in "${pages[@]}"; do

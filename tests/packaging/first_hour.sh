@@ -43,12 +43,14 @@ psql_with() { # LABEL...
 }
 typed() { printf '%s\0' "$@"; } # COMMAND...
 {
-  commands_of readme-demo install-from-source install-server
-  typed 'dropdb --if-exists shop'
-  commands_of stage-install stage-compile stage-requests readme-requests make-a-key
+  commands_of readme-demo install-server start-install start-requests
   psql_with accept-any-uuid
+  typed replays
+  commands_of start-stop start-drop
+
+  commands_of install-from-source stage-install stage-compile stage-requests readme-requests
   typed replays 'kill $!; wait' 'dropdb --force shop && createdb shop'
-  psql_with readme-sql readme-sql-error
+  psql_with readme-sql-setup readme-sql readme-sql-error
 
   typed 'dropdb --force shop' 'sudo apt-get install -y nodejs npm' \
     'mkdir ~/express && cd ~/express && cp ~/pg_idempotency/client/examples/hello.mjs .'
