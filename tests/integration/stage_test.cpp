@@ -105,7 +105,8 @@ TEST_F(InProgress, 409AfterLockTimeout) {
     EXPECT_GE(observer.last_claim.load(), std::chrono::milliseconds(100));
     EXPECT_EQ(keys(), 0);
     go_on.set_value();
-    expect_same_response(first.get(), send(request(key), creating()));
+    const Response stored = first.get();
+    expect_same_response(stored, send(request(key), creating()));
     EXPECT_EQ(effects(), 1);
 }
 
