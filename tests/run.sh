@@ -130,7 +130,7 @@ all      pooler.python           1800  env POOLER=pgbouncer tests/conformance/ap
 all      pooler.rails             900  env POOLER=pgbouncer tests/conformance/apps/run.sh rails
 all      pooler.stage             900  env POOLER=pgbouncer tests/conformance/stage/run.sh protocol
 all      versions.node           2400  client/node/test/versions.sh
-all      versions.python         1800  client/python/tests/versions.sh
+all      versions.python         5400  client/python/tests/versions.sh
 all      versions.rails          1800  client/ruby/test/versions.sh
 all      versions.cpp            3600  tests/packaging/versions.sh
 all      coverage                7200  tests/coverage/run.sh

@@ -19,15 +19,24 @@ pythons() {
   done | sort --numeric-sort | cut --delimiter=' ' --fields=2-
 }
 
-passes_with() { # NAME PYTHON DRIVER PACKAGE...
+install_into() { # FOLDER PYTHON PACKAGE...
   tests/support/packages.sh python3-venv
-  "$2" -m venv "$work/$1"
-  "$work/$1/bin/pip" install --quiet --disable-pip-version-check pytest hypothesis requests alembic gunicorn uvicorn "${@:4}"
-  "$work/$1/bin/python" --version
-  "$work/$1/bin/pip" freeze | grep -iE '^(django|flask|fastapi|sqlalchemy|psycopg2?|asyncpg)(-binary)?=='
-  test_that "the $1 versions" env DRIVER="$3" "$work/$1/bin/python" -m pytest --quiet --tb=short --show-capture=no "${arguments[@]}"
-  [ -n "$has_chosen_tests" ] ||
-    test_that "the $1 versions conform" env GUNICORN="$work/$1/bin/gunicorn" tests/conformance/apps/run.sh django,flask,fastapi
+  "$2" -m venv "$1"
+  "$1/bin/pip" install --quiet --disable-pip-version-check pytest hypothesis requests alembic gunicorn uvicorn "${@:3}"
+  "$1/bin/python" --version
+  "$1/bin/pip" freeze | grep -iE '^(django|flask|fastapi|sqlalchemy|psycopg2?|asyncpg)(-binary)?=='
+}
+
+passes_with() { # NAME PYTHON DRIVER PACKAGE...
+  local folder=$work/$1
+  install_into "$folder" "$2" "${@:4}"
+  test_that "the $1 versions" env DRIVER="$3" "$folder/bin/python" -m pytest --quiet --tb=short --show-capture=no "${arguments[@]}"
+  [ -z "$has_chosen_tests" ] || return 0
+  if [ "$1" = oldest ]; then # the services of the conformance program need a newer Python than the package
+    folder=$work/services
+    install_into "$folder" /usr/bin/python3 "${@:4}"
+  fi
+  test_that "the $1 versions conform" env GUNICORN="$folder/bin/gunicorn" tests/conformance/apps/run.sh django,flask,fastapi
 }
 
 # Some versions of FastAPI do what neither the oldest nor the newest one does.
