@@ -152,7 +152,7 @@ install(FILES ../LICENSE DESTINATION ${CMAKE_INSTALL_DATAROOTDIR}/doc/idempotenc
 
 # --- migrations, with the script that applies them ---------------------------------------------------------------------
 # Everybody can read them, also if nobody but the owner can read the sources.
-install(DIRECTORY ../migrations/ DESTINATION ${CMAKE_INSTALL_DATADIR}/idempotency/migrations PATTERN migrate EXCLUDE PATTERN README.md EXCLUDE)
+install(DIRECTORY ../migrations/ DESTINATION ${CMAKE_INSTALL_DATADIR}/idempotency/migrations PATTERN migrate EXCLUDE)
 install(PROGRAMS ../migrations/migrate DESTINATION ${CMAKE_INSTALL_DATADIR}/idempotency/migrations)
 install(DIRECTORY ../sql/ DESTINATION ${CMAKE_INSTALL_DATADIR}/idempotency/sql FILES_MATCHING PATTERN *.sql
   PATTERN pg_idempotency* EXCLUDE PATTERN partitions.sql EXCLUDE)
