@@ -46,7 +46,10 @@ def test_rule_of_a_route_overrides_the_option(start, kind):
         assert kept == {"own": True, "one": False, "a": not atomic}
 
 
-def test_request_without_a_key_is_left_alone(server_log, service):
+def test_request_without_a_key_is_left_alone(server_log, service, kind):
+    if kind in ("flask", "fastapi"):
+        service.engine.connect().close()  # at first, psycopg 3 looks up a type in a savepoint
+    start = len(server_log())
     hooks = []
 
     @service.handle
@@ -58,7 +61,9 @@ def test_request_without_a_key_is_left_alone(server_log, service):
 
     assert [service.post(False).status for _ in range(2)] == [401, 200]
     assert (len(effects()), hooks) == (2, ["hook"])
-    assert not re.search("idempotency_(open|mark|close)|SAVEPOINT", server_log())
+    statements = server_log()[start:]
+    assert "failed login" in statements
+    assert not re.search("idempotency_(open|mark|close)|SAVEPOINT", statements)
 
 
 def test_steps_win_over_the_option(service):
