@@ -158,7 +158,7 @@ test('protect(), current() and the rules for own commits have types', async (t) 
   assert.equal(await response.text(), 'true');
 });
 
-test('the tool in README.md runs once', async () => {
+test('the tool of the manual runs once', async () => {
   const call = await connect({ program: example('node-tool').replace('INTO orders', 'INTO ordered') });
   await sqlRow('CREATE TABLE IF NOT EXISTS ordered (sku text, quantity integer)');
   const [run, sku] = [newKey(), newKey()];
