@@ -2,10 +2,8 @@
 EXTENSION = ../sql/pg_idempotency
 MODULE_big = pg_idempotency
 version := $(shell sed -n "s/^default_version = '\(.*\)'/\1/p" ../sql/pg_idempotency.control)
-# The build appends the changed and the new files to the update script. A release keeps the result.
-update = pg_idempotency--1.4--1.5.sql
-DATA = $(filter-out ../sql/$(update), $(wildcard ../sql/pg_idempotency--*.sql))
-DATA_built = pg_idempotency--$(version).sql $(update)
+DATA = $(wildcard ../sql/pg_idempotency--*.sql)
+DATA_built = pg_idempotency--$(version).sql
 core = canonical_json.o canonical_json_parser.o canonical_number.o fingerprint.o key.o key_parameters.o uuid.o
 http = open.o close.o protocol.o members.o refusals.o ending.o effect.o http_response.o principals.o rest_of_message.o \
        own_commits.o cookies.o json_reader.o
@@ -52,14 +50,6 @@ include $(PGXS)
 parts = pg_idempotency stats partitions shared install labels own_commits cookies deferred drop_partitions erase deleted_principal comments
 pg_idempotency--$(version).sql: $(parts:%=../sql/%.sql)
 	cat $^ >$@
-
-# An update replaces the released functions in place, and leaves their grants as the operator has set them.
-changed = $(patsubst %,../sql/%.sql,stats partitions shared install labels own_commits cookies deferred drop_partitions erase)
-new = ../sql/deleted_principal.sql ../sql/comments.sql
-$(update): ../sql/$(update) $(changed) $(new)
-	cp $< $@
-	sed -E 's/^CREATE (FUNCTION|PROCEDURE|VIEW) /CREATE OR REPLACE \1 /; /^(GRANT|REVOKE) .*;$$/d; /^GRANT /,/;$$/d' $(changed) >>$@
-	cat $(new) >>$@
 
 unit.cc: Makefile
 	printf '#include "%s"\n' $(objects:.o=.cpp) >$@
