@@ -1,7 +1,8 @@
 'use strict';
 // Express: protects a handler, a router, or all that follows a middleware.
 const { Exchange, isProtected, isWrite } = require('./exchange.js');
-const { HeldResponse, afterEnd, isTimeoutError } = require('./http/held.js');
+const { HeldResponse, afterEnd } = require('./http/held.js');
+const { isTimeoutError } = require('./internal/timeouts.js');
 const { RecordedResponse } = require('./http/recorded.js');
 const { current } = require('./transaction.js');
 

@@ -3,16 +3,9 @@
 // onSend.
 const { Readable } = require('node:stream');
 const { Exchange, isProtected, isWrite } = require('./exchange.js');
-const {
-  BODY_MAX,
-  HeldResponse,
-  STREAMED,
-  addedHeaders,
-  afterEnd,
-  canBeTimeout,
-  isTimeoutResponse,
-  withEarlierCookies,
-} = require('./http/held.js');
+const { addedHeaders, withEarlierCookies } = require('./internal/headers.js');
+const { BODY_MAX, HeldResponse, STREAMED, afterEnd } = require('./http/held.js');
+const { canBeTimeout, isTimeoutResponse } = require('./internal/timeouts.js');
 const { RecordedResponse, recordStream } = require('./http/recorded.js');
 const { warn } = require('./log.js');
 const { current, isStale } = require('./transaction.js');

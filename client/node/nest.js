@@ -2,7 +2,8 @@
 // An interceptor for NestJS on Express.
 const { AsyncResource } = require('node:async_hooks');
 const { Exchange, isProtected, isWrite } = require('./exchange.js');
-const { HeldResponse, afterEnd, isInTimer, mute } = require('./http/held.js');
+const { HeldResponse, afterEnd, mute } = require('./http/held.js');
+const { isInTimer } = require('./internal/timeouts.js');
 const { RecordedResponse } = require('./http/recorded.js');
 const { warn } = require('./log.js');
 const { Unavailable, decide, sqlstateOf } = require('./retry.js');

@@ -1,7 +1,30 @@
 'use strict';
-// The names that version 1.3 exported, and that are now different or spread over several files. The
-// member "exports" of package.json leads their import paths here. No other file requires this one.
+// The names that earlier versions exported, and that are now different or spread over several files.
+// The member "exports" of package.json leads their import paths here. No other file requires this one.
 const { KeyedTransaction } = require('./exchange/keyed_transaction.js');
+const { PATIENCE_WITH_KEY, hideHangUp } = require('./internal/hang_up.js');
+const {
+  addedHeaders,
+  applyHead,
+  isETagOfExpress,
+  setHeaders,
+  withEarlierCookies,
+} = require('./internal/headers.js');
+const {
+  BODY_MAX,
+  HeldResponse,
+  STREAMED,
+  STREAM_PATIENCE,
+  afterEnd,
+  mute,
+} = require('./http/held.js');
+const {
+  canBeTimeout,
+  isInTimer,
+  isTimeoutError,
+  isTimeoutResponse,
+  isTimeoutResult,
+} = require('./internal/timeouts.js');
 const { Guard, statementsOf } = require('./transaction/guard.js');
 const { ALWAYS_NOTED, LocalState } = require('./transaction/local_state.js');
 const { HOLD_LOCKS } = require('./transaction/savepoints.js');
@@ -15,6 +38,25 @@ module.exports = {
   // guard.js
   GUARDED_WRITES_MAX,
   Guard: StatementSavepoint,
+  // held.js
+  BODY_MAX,
+  HeldResponse,
+  PATIENCE_WITH_KEY,
+  STREAMED,
+  STREAM_PATIENCE,
+  addedHeaders,
+  afterEnd,
+  applyHead,
+  canBeTimeout,
+  hideHangUp,
+  isETagOfExpress,
+  isInTimer,
+  isTimeoutError,
+  isTimeoutResponse,
+  isTimeoutResult,
+  mute,
+  setHeaders,
+  withEarlierCookies,
   // locks.js
   HOLD_LOCKS,
   locksAfter,

@@ -2,7 +2,9 @@
 // Handlers that take a Request and return a Response, as in Next.js, Hono, Remix and SvelteKit.
 const { Readable } = require('node:stream');
 const { Exchange, isProtected, isWrite } = require('./exchange.js');
-const { BODY_MAX, STREAM_PATIENCE, isTimeoutResult, whenAborted } = require('./http/held.js');
+const { whenAborted } = require('./internal/hang_up.js');
+const { BODY_MAX, STREAM_PATIENCE } = require('./http/held.js');
+const { isTimeoutResult } = require('./internal/timeouts.js');
 const { recordStream } = require('./http/recorded.js');
 const { RequestBody, likeExpress, requestOf } = require('./http/web_request.js');
 const { withAskedArguments } = require('./internal/asked.js');

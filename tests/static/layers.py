@@ -84,7 +84,7 @@ PARTS = {
             "adapters": "index express fastify nest web tool mcp orms adopt install command renamed"
             " internal/asked internal/hono internal/koa",
             "exchange": "exchange exchange/* steps store",
-            "http": "http/*",
+            "http": "http/* internal/hang_up internal/headers internal/timeouts",
             "transaction": "transaction transaction/*",
             "own_commits": "own_commits/*",
             "postgres": "postgres/*",

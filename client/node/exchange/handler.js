@@ -3,7 +3,7 @@
 // before the client does, and whether it may run again.
 const { EventEmitter } = require('node:events');
 const { hasStream } = require('../http/body.js');
-const { PATIENCE_WITH_KEY } = require('../http/held.js');
+const { PATIENCE_WITH_KEY } = require('../internal/hang_up.js');
 
 /** @typedef {import('../http/messages.js').Request} Request */
 /** @typedef {import('../http/messages.js').Response} Response */

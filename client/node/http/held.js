@@ -2,131 +2,30 @@
 // Holds back the response of a handler until its transaction has committed. Express, NestJS and raw
 // replies of Fastify respond by calling the methods of Node's ServerResponse.
 const { current, isStale } = require('../transaction.js');
-const { executionAsyncResource } = require('node:async_hooks');
+const { hideHangUp } = require('../internal/hang_up.js');
+const {
+  addedHeaders,
+  applyHead,
+  isETagOfExpress,
+  keepFileName,
+  setHeaders,
+  withEarlierCookies,
+} = require('../internal/headers.js');
+const { canBeTimeout, isTimeoutResponse } = require('../internal/timeouts.js');
 
 /** @typedef {import('./messages.js').Response} Response */
-/** @typedef {import('./messages.js').Headers} Headers */
 /** @typedef {import('./messages.js').NodeResponse} NodeResponse */
 /** @typedef {{ resolve: (response?: Response) => void, reject: (error: unknown) => void }} Settlers */
 
 const BODY_MAX = 64 * 1024 * 1024;
 /** The milliseconds for which a request with a key waits for the end of a stream. */
 const STREAM_PATIENCE = 10_000;
-// A client with a key hangs up in order to retry, so its handler gets the time that a bank needs.
-const PATIENCE_WITH_KEY = 300_000;
 // Without a key, a stream pauses after this size until the commit. It is above the high-water mark
 // of a socket, so the event "drain" follows.
 const PAUSE_SIZE = 1024 * 1024;
 const STREAMED =
   'pg-idempotency: this response is a stream, and retries could not get it. ' +
   'Give this route the rule atomic: false, or the rule exclude.';
-
-// After a timeout the handler still runs. Its key is free, so the retry would repeat all that it
-// commits from then on. The next five functions tell the response of a timeout from the handler's.
-
-/** Whether the caller is the callback of setTimeout() or setInterval(). */
-const isInTimer = () => executionAsyncResource().constructor?.name === 'Timeout';
-
-/**
- * An error handler may turn a timeout into any 5xx.
- * @param {number} status
- */
-const canBeTimeout = (status) => status === 408 || status >= 500;
-
-/**
- * Whether the caller responds for a handler. The timer of a middleware in front of the transaction
- * has another asynchronous context. That of a middleware inside of it responds from its callback.
- * @param {import('../transaction.js').Transaction | undefined} transaction that of the handler
- * @param {number} status
- */
-function isTimeoutResponse(transaction, status) {
-  return canBeTimeout(status) && (current.getStore() !== transaction || isInTimer());
-}
-
-/**
- * For an error that a middleware of Express passes to next(). A router hands it on in a later turn,
- * so its status has to count too.
- * @param {any} error
- */
-function isTimeoutError(error) {
-  return isInTimer() || [408, 503, 504].includes(error.status ?? error.statusCode);
-}
-
-/**
- * For the result of a function, which may have raced a timer. Only its status tells.
- * @param {any} result a Response or an error
- */
-const isTimeoutResult = (result) => [408, 504].includes(result?.status);
-
-/**
- * Whether an ETag is the weak one that Express makes of each body: its length and its SHA-1. The
- * server may write the body in another way.
- * @param {unknown} etag
- * @param {Buffer | string} [body]
- */
-function isETagOfExpress(etag, body = '') {
-  const [, length] = /^W\/"([0-9a-f]+)-[A-Za-z0-9+/]{27}"$/.exec(String(etag)) ?? [];
-  return parseInt(length, 16) === Buffer.byteLength(body);
-}
-
-/**
- * The headers that a handler has added to those that were there, except the length.
- * @param {Record<string, unknown>} headers
- * @param {Record<string, unknown>} before
- */
-function addedHeaders(headers, before) {
-  /** @type {Headers} */
-  const added = {};
-  for (const [name, value] of Object.entries(headers)) {
-    const wasThere = name in before && String(value) === String(before[name]);
-    if (name === 'content-length' || wasThere) continue;
-    added[name] = Array.isArray(value) ? value.map(String) : String(value);
-  }
-  return added;
-}
-
-/**
- * The headers of a replay, whose cookies must not displace those that earlier middleware has set.
- * @param {Headers} headers
- * @param {Record<string, unknown>} before
- * @returns {Headers}
- */
-function withEarlierCookies(headers, before) {
-  const earlier = before['set-cookie'];
-  if (!earlier || !headers['Set-Cookie']) return headers;
-  return { ...headers, 'Set-Cookie': [earlier, headers['Set-Cookie']].flat().map(String) };
-}
-
-/**
- * @param {NodeResponse} response
- * @param {import('node:http').OutgoingHttpHeaders} headers
- */
-function setHeaders(response, headers) {
-  for (const [name, value] of Object.entries(headers))
-    response.setHeader(name, /** @type {string | number | string[]} */ (value));
-}
-
-/**
- * Takes the arguments of writeHead(), and sends nothing.
- * @param {NodeResponse} response
- * @param {number} status
- * @param {any[]} rest a reason, the headers, or both
- */
-function applyHead(response, status, rest) {
-  const headers = rest.at(-1);
-  response.statusCode = status;
-  if (Array.isArray(headers)) {
-    // A name can occur several times, as Set-Cookie does.
-    const names = headers.filter((name, index) => index % 2 === 0);
-    for (const name of names) response.removeHeader(name);
-    for (const [index, name] of names.entries()) {
-      const [earlier, value] = [response.getHeader(name), headers[2 * index + 1]];
-      response.setHeader(name, earlier === undefined ? value : [earlier, value].flat());
-    }
-  } else if (typeof headers === 'object' && headers !== null) {
-    setHeaders(response, headers);
-  }
-}
 
 /**
  * After the response was sent: anything else that is done to it has no effect, and is no error.
@@ -152,93 +51,6 @@ function afterEnd(response, call) {
     call(response.statusCode);
     return result;
   };
-}
-
-/**
- * Hides from the handler that its client has gone. pipe() and pipeline() would stop before the end
- * of the response, and the retry could not get it. Returns the function that ends this.
- * @param {NodeResponse} response
- * @param {() => void} onClose also called if the handler itself destroys the response
- */
-function hideHangUp(response, onClose) {
-  const { emit } = response;
-  let isHiding = true;
-  /** @type {object | undefined} The members from which streams learn that it has closed. */
-  let hidden;
-  response.emit = (/** @type {string} */ event, /** @type {unknown[]} */ ...args) => {
-    if (event !== 'close' || !isHiding) return emit.call(response, event, ...args);
-    hidden = { destroyed: response.destroyed, _closed: response._closed };
-    Object.assign(response, { destroyed: false, _closed: false });
-    onClose();
-    return true;
-  };
-  return () => {
-    isHiding = false;
-    if (!hidden) return;
-    Object.assign(response, hidden);
-    process.nextTick(() => response.emit('close'));
-  };
-}
-
-/**
- * Node reads a file name as UTF-8 if it knows the length of the body at that moment, which changes its
- * bytes. So this writes such a head before the body, with the length last. Returns the body to send.
- * @param {NodeResponse} response
- * @param {Buffer | string | undefined} body
- */
-function keepFileName(response, body) {
-  if (!body?.length) return undefined;
-  if (!/[\x80-\xff]/.test(String(response.getHeader('Content-Disposition')))) return body;
-  const length = response.getHeader('Content-Length');
-  response.removeHeader('Content-Length');
-  if (length) response.setHeader('Content-Length', length);
-  response.writeHead(response.statusCode);
-  return Buffer.from(body); // a string would make Node send the head as UTF-8
-}
-
-/**
- * Gives a request a signal that does not fire if the client hangs up, because a keyed handler has to
- * run to its end. Returns the function that ends this, after which the signal follows the original.
- * @param {import('./messages.js').Request} request
- * @param {boolean} hasOwnCommits then nothing else ends a handler that waits only for its signal
- * @returns {((hasGivenUp: boolean) => void) | undefined} nothing if the request has no signal
- */
-function hideAbort(request, hasOwnCommits) {
-  /** @type {any} */
-  const owner = request.asked?.[0] ?? request;
-  // In Express and Fastify, a signal that the application has put on the request is its own affair.
-  if (!request.isWeb && Object.hasOwn(owner, 'signal')) return undefined;
-  const original = owner.signal;
-  if (typeof original?.addEventListener !== 'function') return undefined;
-
-  const controller = new AbortController();
-  Object.defineProperty(owner, 'signal', {
-    value: controller.signal,
-    writable: true,
-    configurable: true,
-  });
-  const fire = () => controller.abort(original.reason);
-  let isHiding = true;
-  /** @type {NodeJS.Timeout | undefined} */
-  let timer;
-  whenAborted(original, () => {
-    if (!isHiding) fire();
-    else if (hasOwnCommits) timer = setTimeout(fire, PATIENCE_WITH_KEY).unref();
-  });
-  return (hasGivenUp) => {
-    isHiding = false;
-    clearTimeout(timer);
-    if (hasGivenUp || original.aborted) fire();
-  };
-}
-
-/**
- * @param {AbortSignal} signal
- * @param {() => void} call
- */
-function whenAborted(signal, call) {
-  if (signal.aborted) call();
-  else signal.addEventListener('abort', call, { once: true });
 }
 
 class HeldResponse {
@@ -489,26 +301,4 @@ class HeldResponse {
   }
 }
 
-module.exports = {
-  BODY_MAX,
-  HeldResponse,
-  PATIENCE_WITH_KEY,
-  STREAMED,
-  STREAM_PATIENCE,
-  addedHeaders,
-  afterEnd,
-  applyHead,
-  canBeTimeout,
-  hideAbort,
-  hideHangUp,
-  isETagOfExpress,
-  isInTimer,
-  isTimeoutError,
-  isTimeoutResponse,
-  isTimeoutResult,
-  keepFileName,
-  mute,
-  setHeaders,
-  whenAborted,
-  withEarlierCookies,
-};
+module.exports = { BODY_MAX, HeldResponse, STREAMED, STREAM_PATIENCE, afterEnd, mute };

@@ -3,19 +3,17 @@
 // closed. A stream goes to the client as it would without a key, and is stored if it ends.
 const { PassThrough } = require('node:stream');
 const { withResolvers } = require('../waiting.js');
+const { PATIENCE_WITH_KEY, hideHangUp } = require('../internal/hang_up.js');
 const {
-  BODY_MAX,
-  PATIENCE_WITH_KEY,
-  STREAM_PATIENCE,
   addedHeaders,
   applyHead,
-  canBeTimeout,
-  hideHangUp,
   isETagOfExpress,
   keepFileName,
   setHeaders,
   withEarlierCookies,
-} = require('./held.js');
+} = require('../internal/headers.js');
+const { BODY_MAX, STREAM_PATIENCE } = require('./held.js');
+const { canBeTimeout } = require('../internal/timeouts.js');
 
 /** @typedef {import('./messages.js').Response} Response */
 /** @typedef {import('./messages.js').NodeResponse} NodeResponse */
