@@ -26,7 +26,7 @@ for folder in "$PWD"/tests/released/[0-9]*; do
     [ "$folder" = "$released" ] || database=${installation}_${folder##*.}
     new_database "$database"
     migrations/migrate "$installation" "dbname=$database" >/dev/null
-    test_that "${folder##*/}: catalog, $installation" catalog "$folder" "$database"
+    [ ! -e "$folder/catalog.out" ] || test_that "${folder##*/}: catalog, $installation" catalog "$folder" "$database"
     psql --no-psqlrc --quiet --dbname "$database" --file "$folder/tests/regress/helpers.sql"
     for file in "$folder"/tests/regress/sql/*.sql; do
       name=$(basename "$file" .sql)
@@ -56,7 +56,7 @@ run_commands() { # FILE
   done < <(grep '^[0-9] | ' "$1")
 }
 run_commands "$released/commands"
-targets='all arch bench build check check-% check-all clean codegen codegen-check deb demo deps docs format help install installcheck lint migrations-lint migrations-lock test'
+targets='all arch bench build check check-% check-all clean codegen codegen-check deb demo deps docs format help install installcheck lint migrations-lint migrations-lock schema test'
 unknown_targets() {
   local target
   make --dry-run --print-data-base help >"$work/rules"
@@ -139,3 +139,13 @@ missing_includes() {
 test_that '1.4: each path of a header' finds_nothing missing_includes
 test_that '1.4: the new settings for Django' \
   env PGDATABASE=own_commits_django PYTHONPATH=client/python PYTHONDONTWRITEBYTECODE=1 /usr/bin/python3 "$added/options.py"
+
+# Version 1.5 added the option key_format, and a limit for idle transactions.
+added=$PWD/tests/released/1.5
+new_database key_format migrations
+new_database key_format_django
+key_format() { compile_with_a_driver "$added/drivers.cpp" "$work/key_format" idempotency && PGDATABASE=key_format "$work/key_format"; }
+test_that '1.5: key_format in C++' key_format
+test_that '1.5: key_format in Django' \
+  env PGDATABASE=key_format_django PYTHONPATH=client/python PYTHONDONTWRITEBYTECODE=1 /usr/bin/python3 "$added/options.py"
+run_commands "$added/commands"

@@ -84,26 +84,28 @@ is_like() { # FRESH-DATABASE DATABASE
 }
 
 # Formats 2 and 3: three services store redirects, forms, uploads, and requests in steps. Those of 1.3 also have tenants, guests and binary bodies.
-# Those of 1.4 have own commits and cookies.
+# Those of 1.4 have own commits and cookies, and those of 1.5 have keys that are text and headers that are not UTF-8.
 . tests/released/1.3/stored/requests.sh
 . tests/released/1.4/stored/requests.sh
+. tests/released/1.5/stored/requests.sh
 create_effects() { sql "$1" 'CREATE TABLE effects (id serial PRIMARY KEY, name text)'; } # DATABASE
 use_packages() {                                                                         # FOLDER: has the folders node, python and ruby
   rm -rf "$work/node" && mkdir "$work/node"
-  npm install --silent --no-audit --no-fund --install-links --prefix "$work/node" express@5 multer@2 pg "$1/node"
+  npm install --silent --no-audit --no-fund --install-links --prefix "$work/node" @hono/node-server@1 express@5 hono@4 koa@3 multer@2 pg "$1/node"
   export PYTHONPATH=$1/python RUBYLIB=$1/ruby/lib PYTHONDONTWRITEBYTECODE=1
 }
-use_services() { # 1.2|1.3|1.4
+use_services() { # VERSION
   release=${1/./_} stored=$PWD/tests/released/$1/stored
   shown_headers='%header{location} %header{content-type}'
   case $1 in
     1.3) shown_headers+=' %header{content-disposition} %header{etag}' ;;
     1.4) shown_headers+=' %header{set-cookie}' ;;
+    1.5) shown_headers+=' %header{content-disposition}' ;;
   esac
 }
 send() { # KEY-NUMBER PATH CURL-OPTION...: prints the response in one line. Without a number, the request has no header.
   curl --silent --show-error ${1:+--header "Idempotency-Key: $(key "$1")"} "${@:3}" "$url$2" --output "$work/body" \
-    --write-out "$service $2 %{http_code} $shown_headers replay=%header{idempotent-replay} "
+    --write-out "$service $2 %{http_code} $shown_headers replay=%header{idempotent-replay} " | cat -v
   tr -d '\n' <"$work/body" | cat -v && echo .
 }
 requests_1_2() { # down|up: the bank
@@ -150,4 +152,8 @@ finished_the_rest_1_4() { # DATABASE
   [ "$(grep -c ' /payments?marked 409 .*outcome_unknown' "$work/retries")" = 3 ] &&
     [ "$(grep -cE ' /payments\?(unmarked|temporary) 201 ' "$work/retries")" = 6 ] &&
     is '12|6' "$1" "SELECT count(*), count(*) FILTER (WHERE name ~ 'payment') FROM effects"
+}
+finished_the_rest_1_5() { # DATABASE
+  [ "$(grep -c ' /payments?temporary 201 ' "$work/retries")" = 3 ] &&
+    is '8|3' "$1" "SELECT count(*), count(*) FILTER (WHERE name ~ 'payment') FROM effects"
 }
