@@ -31,7 +31,7 @@ import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
 
 process.on('warning', ({ message }) => console.log(message));
-const { pool, idempotent } = idempotency(new pg.Pool({ database: 'shop' }), { principal: () => 1, transactionWithoutKey: false });
+const { pool, idempotent } = idempotency(new pg.Pool({ database: 'shop' }), { principal: () => 1, atomic: true, transactionWithoutKey: false });
 const prisma = new PrismaClient({ adapter: new PrismaPg(pool) });
 const api = express.Router();
 api.post('/inside', async (req, res) => {
@@ -56,7 +56,7 @@ import pg from 'pg';
 import { connectPrisma, idempotency } from 'pg-idempotency';
 
 process.on('warning', ({ message }) => console.log(message));
-const { pool, keyed } = idempotency(new pg.Pool({ database: 'shop' }), { principal: () => 1, transactionWithoutKey: false });
+const { pool, keyed } = idempotency(new pg.Pool({ database: 'shop' }), { principal: () => 1, atomic: true, transactionWithoutKey: false });
 const prisma = connectPrisma(new PrismaClient({ adapter: new PrismaPg(pool) }), pool);
 let waiting = 0;
 let release;
@@ -82,6 +82,6 @@ cd "$OLDPWD"
 says() { cat "$work/said" && [ "$(sed "$1!d" "$work/said")" = "$2" ]; }
 test_that 'in a transaction of Prisma, a retry gets the first response' says 1 'inside 201 201 1'
 test_that 'the next request has a transaction of its own' says 2 'inside 201 201 1'
-test_that 'outside of it, the package warns' says 3 'Prisma can run reads of several requests in the transaction of one of them. Pass its client to connectPrisma().'
+test_that 'outside of it, the package warns' says 3 'Prisma can run reads of several requests in the transaction of one of them. Call connectPrisma(prisma, pool) with the pool of its adapter.'
 test_that 'with connectPrisma(), each request reads its own row' says 5 'connected connected connected'
 test_that 'each key made one order' is $'connected|3\ninside|2\noutside|1' shop 'SELECT sku, count(*) FROM orders GROUP BY sku ORDER BY sku'
