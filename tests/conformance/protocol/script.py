@@ -100,9 +100,10 @@ NOTE_ROLE = sql(
          CASE current_user WHEN 'conformance_visitor' THEN 'visitor' ELSE 'service' END)"""
 )
 # Its row says whether the search_path has been set to the schema conformance.
+# Citus 13.2 fails on the shorter form, CASE value WHEN.
 NOTE_PATH = sql(
     """INSERT INTO conformance.effects VALUES (
-         CASE current_setting('search_path') WHEN 'conformance' THEN 'local' ELSE 'usual' END)"""
+         CASE WHEN current_setting('search_path') = 'conformance' THEN 'local' ELSE 'usual' END)"""
 )
 # Each run of this handler has an effect, and a response of its own.
 ORDER = script(COUNT, write(), RANDOM)
