@@ -90,8 +90,9 @@ FILL_PG_TRIGGER = """DO $$ BEGIN
         END LOOP;
     END LOOP;
 END $$"""
+# The counters of a shared catalog include the sessions of other databases.
 CATALOGS = """SELECT array_agg(oid) FROM pg_class
-    WHERE relnamespace = 'pg_catalog'::regnamespace AND relkind IN ('r', 'i')"""
+    WHERE relnamespace = 'pg_catalog'::regnamespace AND relkind IN ('r', 'i') AND NOT relisshared"""
 # It reads no catalog itself, as pg_stat_sys_tables would.
 READS = """SELECT sum(pg_stat_get_numscans(catalog)), sum(pg_stat_get_tuples_returned(catalog)),
     pg_stat_force_next_flush() FROM unnest(%s::oid[]) AS catalog"""
