@@ -146,7 +146,7 @@ void add_maintenance(std::vector<Script>& scripts) {
                        .statements = {"CALL idempotency_cleanup(2)"},
                        .brings = "",
                        .done = nothing_expired});
-    // One partition to drop, one to make, and in the default partition a key to move into that one and a key to delete.
+    // One partition to drop, some to make, and in the default partition a key to keep and a key to delete.
     const auto first_key = [](const std::string& time) {
         return "rpad(lpad(to_hex((extract(epoch FROM " + time + ") * 1000)::bigint), 12, '0'), 32, '0')::uuid";
     };
@@ -173,8 +173,9 @@ void add_maintenance(std::vector<Script>& scripts) {
                   " ('<principal>', 'ffffffff-0000-7000-8000-000000000001', 'a', sha256('x'), now() - interval '1 h')"},
          .statements = {"CALL idempotency_cleanup()"},
          .brings = "",
-         .done = "(SELECT count(*) = 1 AND min(expires_at) > now() FROM idempotency_keys) AND NOT EXISTS (SELECT FROM"
-                 " idempotency_keys_default) AND to_regclass('idempotency_keys_old') IS NULL",
+         .done = "(SELECT count(*) = 1 AND min(expires_at) > now() FROM idempotency_keys) AND EXISTS (SELECT FROM"
+                 " idempotency_keys_default) AND to_regclass('idempotency_keys_old') IS NULL AND (SELECT count(*) > 2"
+                 " FROM pg_inherits WHERE inhparent = 'idempotency_keys'::regclass)",
          .undone = "(SELECT count(*) = 1 FROM idempotency_keys WHERE expires_at > now())",
          .partitioned = true});
 }
