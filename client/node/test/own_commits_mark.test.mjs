@@ -205,7 +205,8 @@ test('a plain read runs without the statements of the mark', async () => {
 
 test('a read keeps the mark if the database has the catalog of Citus', async () => {
   await sqlRow('CREATE DATABASE like_citus TEMPLATE template_with_keys');
-  const pool = newPool({ database: 'like_citus', options: '-c allow_system_table_mods=on' });
+  await sqlRow('ALTER DATABASE like_citus SET allow_system_table_mods = on');
+  const pool = newPool({ database: 'like_citus' });
   await pool.query('CREATE TABLE pg_catalog.pg_dist_object (force_delegation boolean)');
   assert.equal(await repliesTo('SELECT 1', pool), 'BEGIN SELECT SET SAVEPOINT SELECT COMMIT');
 });
