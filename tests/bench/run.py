@@ -90,12 +90,13 @@ def set_up_dependencies(work: Path, stack: contextlib.ExitStack) -> Dependencies
     process = subprocess.Popen(command, cwd=work, stdout=subprocess.DEVNULL)
     stack.callback(processes.kill_family, process)
     os.sched_setaffinity(process.pid, CPUS[:1])
+    # The copy finds the package that it imports.
+    keyed_request = shutil.copy(ROOT / "client/examples/languages/keyed_request.mjs", work)
     variables = {
         "NODE_PATH": f"{node_modules()}:{work}/node_modules",
         "GUNICORN_CMD_ARGS": "--no-control-socket",
         "REDIS_SOCKET": str(socket),
-        # The copy finds the package that it imports.
-        "KEYED_REQUEST": shutil.copy(ROOT / "client/examples/languages/keyed_request.mjs", work),
+        "KEYED_REQUEST": str(keyed_request),
     }
     return Dependencies(python, process.pid, variables)
 
