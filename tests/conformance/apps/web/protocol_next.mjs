@@ -5,13 +5,15 @@ import { createServer } from 'node:http';
 import { fileURLToPath } from 'node:url';
 import next from 'next';
 
-const folder = new URL('app/[...path]/', import.meta.url);
+// Next.js 16 compiles nothing outside of its root, so that has to contain node_modules.
+const root = new URL('..', import.meta.url);
+const folder = new URL('app/[...path]/', root);
 await mkdir(folder, { recursive: true });
 await writeFile(
   new URL('route.js', folder),
-  "export { GET, POST, PUT, DELETE } from '../../next_route.mjs';",
+  "export { GET, POST, PUT, DELETE } from '../../web/next_route.mjs';",
 );
-const app = next({ dev: true, dir: fileURLToPath(new URL('.', import.meta.url)) });
+const app = next({ dev: true, dir: fileURLToPath(root) });
 await app.prepare();
 
 // Next.js does not show Node's response to a route, and the script has to know when it has ended.
