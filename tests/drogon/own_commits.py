@@ -113,10 +113,12 @@ def expect_lost_reply_is_harmless(
     """The conformance program cuts at the end of a transaction, which comes after our commit."""
     with t.trigger_on_key(moment, in_attempts(1, notice(loss))):
         first = t.post(script(write()), OWN)
-        if moment == "claim" and first.status == 500:
-            # Drogon's pool has given the lost connection to the handler. The key has to be free.
-            t.expect_effects()
-            first = t.post(script(write()), OWN)
+        # Drogon's pool can give the lost connection to a handler twice: before it notices the loss,
+        # and again if it was just taking the connection back. Each time the key has to be free.
+        for _ in range(2):
+            if moment == "claim" and first.status == 500:
+                t.expect_effects()
+                first = t.post(script(write()), OWN)
         expect_fresh(first)
     expect_replay(t.post(route=OWN), first)
     t.expect_effects("order")
