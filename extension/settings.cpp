@@ -67,6 +67,7 @@ std::optional<std::int64_t> read_milliseconds(std::string& value) { return read_
 /// One more than the KeyFormat.
 std::optional<std::int64_t> read_format(std::string& value) {
     std::ranges::transform(value, value.begin(), [](unsigned char c) { return pg_ascii_tolower(c); });
+    // cppcheck-suppress shadowVariable ; the setting of that name is declared later
     const std::optional<KeyFormat> format = key_format_named(value);
     return format ? std::optional(static_cast<std::int64_t>(*format) + 1) : std::nullopt;
 }

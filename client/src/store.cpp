@@ -295,6 +295,7 @@ Result result_in(const Installation& installation, protocol::Values row) {
                 copy_of(claim),
                 duration_in(row, 1)};
     }
+    // cppcheck-suppress containerOutOfBounds ; at() throws if a driver has dropped a column
     if (row.at(3) && !installation.is_binary) {
         row[3] = bytes_of(*row[3]);
     }

@@ -82,6 +82,7 @@ std::string_view bytes_of(Datum text) noexcept {
 }
 
 Datum text_datum(std::string_view text) {
+    // cppcheck-suppress [danglingTemporaryLifetime, invalidLifetime] ; make() runs the function at once
     return make([&] { return PointerGetDatum(cstring_to_text_with_len(text.data(), static_cast<int>(text.size()))); });
 }
 

@@ -169,6 +169,7 @@ std::optional<Expected> send(PGconn* connection, const std::vector<Statement>& s
         const bool prepares = state.prepares && (author == Author::library || state.prepares_for_application);
         auto known = prepares ? state.prepared.find(sql) : state.prepared.end();
         const bool is_old = known != state.prepared.end();
+        // cppcheck-suppress knownConditionTrueFalse ; find() can succeed
         if (prepares && !is_old && state.prepared.size() < prepared_statements_max) {
             known = state.prepared.emplace(sql, name_of(sql, ++state.names_given)).first;
             expected.push_back({Sent::Kind::preparation, &sql});
@@ -179,6 +180,7 @@ std::optional<Expected> send(PGconn* connection, const std::vector<Statement>& s
         values.take(parameters);
         const int count = static_cast<int>(parameters.size());
         const int format = result == Format::binary ? 1 : 0;
+        // cppcheck-suppress knownConditionTrueFalse
         expected.push_back({is_old ? Sent::Kind::old_statement : Sent::Kind::statement});
         const int sent = known != state.prepared.end()
                              ? PQsendQueryPrepared(connection, known->second.c_str(), count, values.texts.data(),
