@@ -18,6 +18,7 @@ get() { apt-get -q -y install --no-install-recommends "$@"; }
 
 names=$(for file in ./*.deb; do dpkg-deb --field "$file" Package; done)
 version=$(sed -n 's/^postgresql-\([0-9]*\)-pg-idempotency$/\1/p' <<<"$names" | sort -n | tail -n 1)
+soversion=$(sed -n 's/^libidempotency\([0-9]\+\)$/\1/p' <<<"$names")
 examples=/usr/share/doc/libidempotency-dev/examples
 conninfo='host=/var/run/postgresql user=postgres dbname=shop'
 
@@ -38,7 +39,7 @@ tools() {
 # Nothing but a compiler is there, so what the package needs must come with it.
 with_cmake() { cmake -S . -B "$work/cmake" && cmake --build "$work/cmake" && "$work/cmake/consumer"; }
 with_pkg_config() { make OUT="$work" && "$work/consumer"; }
-shared() { grep -q 'libidempotency\.so\.4 => /' <<<"$(ldd "$work/consumer")"; }
+shared() { grep -q "libidempotency\.so\.$soversion => /" <<<"$(ldd "$work/consumer")"; }
 orders_server() {
   local suggested
   suggested=$(dpkg-query --show --showformat='${Suggests}' libidempotency-dev | tr -d ',')
