@@ -132,8 +132,6 @@ sql postgres 'ALTER TABLE idempotency_keys ENABLE ROW LEVEL SECURITY' 'REVOKE id
 test_that hidden_rows_are_unknown ends_with 3 'unknown  expired .*row-level security hides rows' diagnose
 test_that hidden_rows_are_shown_by_what_it_says mends expired
 sql postgres 'ALTER TABLE idempotency_keys DISABLE ROW LEVEL SECURITY'
-# Earlier tests took the table of shop away, and its scheduled job may have run and failed just then.
-sql postgres "DELETE FROM cron.job_run_details WHERE database = 'shop'"
 database=shop
 test_that where_pg_cron_is_takes_a_right ends_with 3 'unknown  cleanup_job .*cron.database_name' diagnose
 test_that it_finds_pg_cron_elsewhere_by_typing_what_it_says mends cleanup_job

@@ -6,7 +6,8 @@
 PATH=$("$pg_config" --bindir):$PATH # psql starts three times as fast without the wrapper of Debian
 doctor=$build/idempotency-doctor
 . tests/tools/doctor/faults.sh
-start_server -c max_prepared_transactions=5 -c fsync=on
+# The tests write the history of pg_cron themselves. A real run would add a failure if it met one of their faults.
+start_server -c max_prepared_transactions=5 -c fsync=on -c cron.log_run=off
 # The command line outweighs what a test stores with ALTER SYSTEM.
 sed -i 's/"-c" "fsync=o[nf]*"//g' "$cluster/data/postmaster.opts"
 tests/support/cluster.sh restart "$cluster"
