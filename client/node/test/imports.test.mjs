@@ -1,4 +1,4 @@
-// Each import that worked in version 1.3 still works, with the names in exports_1.3.json.
+// Each import that worked in version 1.3 or 1.4 still works, with the names in exports_*.json.
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { mkdirSync, readFileSync, readdirSync, writeFileSync } from 'node:fs';
@@ -9,6 +9,8 @@ import { fileURLToPath } from 'node:url';
 
 const ts = createRequire(import.meta.url)('typescript');
 const modules = JSON.parse(readFileSync('client/node/test/exports_1.3.json', 'utf8'));
+// The files in the folders of 1.4 could be imported only with their extension.
+const addedFiles = JSON.parse(readFileSync('client/node/test/exports_1.4.json', 'utf8'));
 const tests = fileURLToPath(new URL('.', import.meta.url));
 
 /** For a git URL, npm packs the root of the project. Returns a folder that has installed that. */
@@ -51,6 +53,8 @@ for (const { source, folder, prefix } of installations) {
         [`${prefix}/${module}`, names],
         [`${prefix}/${module}.js`, names],
       ]);
+      for (const [file, names] of Object.entries(addedFiles))
+        imports.push([`${prefix}/${file}`, names]);
       for (const [path, names] of [...imports, ...mainPaths.map((one) => [one, modules.index])]) {
         const exported = await load(path);
         const missing = names.filter((name) => exported[name] === undefined);
