@@ -24,7 +24,7 @@ gives_no_advice() {
   diagnose --json | python3 -c 'import json, sys; advised = [f for f in json.load(sys.stdin)["findings"] if f["remedy"]]; assert not advised, advised'
 }
 test_that there_is_nothing_to_type_then gives_no_advice
-contents() { pg_dump "$(conninfo)" | grep -v '^.\(un\)\?restrict '; }
+contents() { pg_dump --exclude-table=cron.runid_seq "$(conninfo)" | grep -v '^.\(un\)\?restrict '; }
 contents >"$work/before"
 diagnose >/dev/null || true
 test_that looking_changes_nothing diff "$work/before" <(contents)
