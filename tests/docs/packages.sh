@@ -6,6 +6,7 @@
 
 start_server
 . tests/docs/first_screen.sh
+version=$(sed -n "s/^default_version = '\(.*\)'/\1/p" sql/pg_idempotency.control)
 uuid4=6f1d2c3b-4a59-4e68-9b7a-0c1d2e3f4a5b uuid7=01890a5d-ac96-7b7c-8f89-37c3d0a6c001
 
 # Sends an order twice. Each response is its status, with "true" behind it for a replay.
@@ -84,7 +85,7 @@ test_that 'node: the command checks an installation' checks_installation shop "$
 test_that 'a test can forget the keys' forgets_keys
 test_that 'a rollout can begin with one route' rolls_out_one_route
 test_that 'SQL-only: the cleanup runs' run_example packages-cleanup 'dbname=shop user=reader'
-test_that 'SQL-only: the owner can use the keys' is '1.5|t' 'dbname=shop user=reader' "$(example packages-privileges)"
+test_that 'SQL-only: the owner can use the keys' is "$version|t" 'dbname=shop user=reader' "$(example packages-privileges)"
 test_that 'SQL-only: the installation can be taken out' is_taken_out shop reader
 test_that 'the service runs without it, and ignores the key' runs_without_package
 end_service
@@ -96,7 +97,7 @@ test_that 'extension: it is there' is idempotency postgres "SELECT extnamespace:
 test_that 'a function without its schema is seen' refuses 42883 postgres "SELECT idempotency_configure('key_format', 'text')"
 test_that 'extension: a role without privileges is seen' refuses 42501 user=app "$(example packages-privileges)"
 test_that 'extension: the grant runs' run_example packages-grant postgres
-test_that 'extension: that role can use the keys' is '1.5|t' user=app "$(example packages-privileges)"
+test_that 'extension: that role can use the keys' is "$version|t" user=app "$(example packages-privileges)"
 # All other statements in sentences, so that a new one is run too. Those that undo something follow.
 while IFS= read -r statement; do
   test_that "extension: $statement" sql postgres "$statement"

@@ -98,8 +98,8 @@ next_database
 $migrate portable "dbname=$database" >/dev/null
 test_that they_cannot_be_partitioned_later ends_with 1 'only the extension maintains partitions' $migrate up "dbname=$database" migrations/partitioned
 test_that lint_accepts_ours make migrations-lint
-for script in pg_idempotency--{1.0,1.0--1.2,1.2--1.3,1.3--1.4}.sql; do
-  rm -rf "$work/tree" && mkdir "$work/tree" && cp -r Makefile migrations sql "$work/tree" && echo '-- changed' >>"$work/tree/sql/$script"
+for script in $(cd sql/released && echo *.sql); do
+  rm -rf "$work/tree" && mkdir "$work/tree" && cp -r Makefile migrations sql "$work/tree" && echo '-- changed' >>"$work/tree/sql/released/$script"
   test_that "lint_refuses_a_changed_script: $script" ends_with 2 "$script: FAILED" make -C "$work/tree" migrations-lint
 done
 

@@ -32,8 +32,9 @@ whole_extension() {
   grep -q -- '-o pg_idempotency\.so' <<<"$(make --dry-run -C "$work/sources/extension" PG_CONFIG="$pg_config")"
 }
 extension_files() {
-  local file
-  for file in pg_idempotency.so pg_idempotency.control pg_idempotency--1.0.sql pg_idempotency--1.2--1.3.sql pg_idempotency--1.3--1.4.sql pg_idempotency--1.4--1.5.sql pg_idempotency--1.5.sql; do
+  local file version
+  version=$(sed -n "s/^default_version = '\(.*\)'/\1/p" sql/pg_idempotency.control)
+  for file in pg_idempotency.so pg_idempotency.control $(cut -c 67- sql/released/scripts.sha256) "pg_idempotency--*--$version.sql" "pg_idempotency--$version.sql"; do
     [ -n "$(find "$work/root" -name "$file")" ] || { echo "$file is missing"; return 1; }
   done
 }
@@ -69,7 +70,7 @@ tools() {
     "$tool/$name" --help && [ -e "$work/root/usr/share/man/man1/$name.1" ] || return 1
   done
 }
-migrations() { diff -r migrations "$work/root/usr/share/idempotency/migrations" && diff -r -x 'pg_idempotency*' -x partitions.sql -x '*.sha256' sql "$work/root/usr/share/idempotency/sql" && "$work/root/usr/share/idempotency/migrations/migrate" lint; }
+migrations() { diff -r migrations "$work/root/usr/share/idempotency/migrations" && diff -r -x 'pg_idempotency*' -x partitions.sql -x update.sql -x released -x '*.sh' sql "$work/root/usr/share/idempotency/sql" && "$work/root/usr/share/idempotency/migrations/migrate" lint; }
 
 # PGXN's specification 1.0.0: what it requires, in the forms that it requires.
 meta_json() {

@@ -33,7 +33,7 @@ mapfile -t sources < <(files_like '\.(cpp|hpp|c|h)$')
 mapfile -t scripts < <(scripts_among "${all[@]}")
 mapfile -t new_scripts < <(scripts_to_format)
 # Released scripts never change, and the other two are older than this rule.
-mapfile -t new_sql < <(files_like '^sql/.*\.sql$' | grep -vE '^sql/(portable|pg_idempotency)\.sql$' | grep -vFf <(cut -c 67- sql/released.sha256))
+mapfile -t new_sql < <(files_like '^sql/.*\.sql$' | grep -vE '^sql/(released/.*|portable|pg_idempotency)\.sql$')
 mapfile -t spelled < <(files_like '\.(cpp|hpp|c|h|md|sql|spec|sh)$|^Makefile$')
 
 holds no_dash_but_the_hyphen a.md 'one \xe2\x80\x93 two' "${all[@]}"

@@ -1,0 +1,56 @@
+#!/usr/bin/env bash
+# Prints the scripts of the extension, from the files of this folder. Called by extension/Makefile
+# and release.sh.
+#
+#   scripts.sh install     the script of a new installation
+#   scripts.sh update      update.sql, with the definitions that have changed since the last release
+#   scripts.sh checksums   a line for each definition, which a release keeps to compare with
+set -euo pipefail
+cd "$(dirname "$0")"
+
+parts=(pg_idempotency stats partitions shared install labels own_commits cookies deferred
+  drop_partitions erase deleted_principal comments)
+
+install_script() { cat "${parts[@]/%/.sql}"; }
+
+# Prints each CREATE and COMMENT in one line, with a form feed in place of each line break. Such a
+# statement begins in the first column, and ends with a line that ends in a semicolon outside of $$.
+definitions() {
+  install_script | awk '
+    text == "" && !/^(CREATE|COMMENT) / { next }
+    { text = text $0 "\f"; quotes += gsub(/\$\$/, "") }
+    quotes % 2 == 0 && /^([^-]|-[^-])*;$/ { print text; text = "" }'
+}
+
+checksum_line() { # DEFINITION
+  local beginning=${1%%$'\f'*}
+  echo "$(cksum <<<"$1") ${beginning%%(*}"
+}
+
+checksums() {
+  local definition
+  definitions | while IFS= read -r definition; do checksum_line "$definition"; done
+}
+
+# Policies and views of users depend on a released function, so it is replaced in place.
+changed_definitions() {
+  local definition
+  definitions | while IFS= read -r definition; do
+    grep -qxF "$(checksum_line "$definition")" released/definitions.cksum ||
+      tr '\f' '\n' <<<"${definition/#CREATE /CREATE OR REPLACE }"
+  done
+}
+
+update_script() {
+  local line
+  while IFS= read -r line; do
+    if [ "$line" = '-- @changes@' ]; then changed_definitions; else printf '%s\n' "$line"; fi
+  done <update.sql
+}
+
+case "$*" in
+  install) install_script ;;
+  update) update_script ;;
+  checksums) checksums ;;
+  *) sed -n 's/^#   /usage: /p' scripts.sh >&2 && exit 2 ;;
+esac
