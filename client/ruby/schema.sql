@@ -62,8 +62,8 @@ END
 $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
-SET LOCAL idempotency_migrate.version = '1.5';
-SET LOCAL idempotency_migrate.portable_hash = 'd572186f39ea8f04077f2784bf6768ac9ef82e8a3661d47fec84b693940d7724';
+SET LOCAL idempotency_migrate.version = '1.6';
+SET LOCAL idempotency_migrate.portable_hash = 'f726284e016e4bc65677e5abbe9c9284b4be0232b5c36205abbcbcd118a7c340';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are no members of the extension, so dumps have
@@ -434,10 +434,10 @@ COMMENT ON FUNCTION @extschema@.idempotency_is_uuid IS
 -- Settings.
 
 -- Services of 1.3 and idempotency-doctor read the version from the text of this function, so its body keeps this shape.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_version() RETURNS text LANGUAGE sql STABLE AS $$SELECT '1.5'$$;
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_version() RETURNS text LANGUAGE sql STABLE AS $$SELECT '1.6'$$;
 
 -- migrate reads the version from the name of this constraint. That runs no code, and works after a dump without data or comments.
-CREATE DOMAIN @extschema@.idempotency_installed_version AS text CONSTRAINT "1.5" CHECK (true);
+CREATE DOMAIN @extschema@.idempotency_installed_version AS text CONSTRAINT "1.6" CHECK (true);
 
 -- Only a superuser can store settings that PostgreSQL does not know with ALTER DATABASE.
 CREATE TABLE IF NOT EXISTS @extschema@.idempotency_settings (name text PRIMARY KEY, value text NOT NULL);
