@@ -20,7 +20,7 @@ from trial import Connection, Failure, Target, Trial
 
 PARTS = ["opening", "guests", "requests", "closing", "transaction", "errors", "accidents", "steps"]
 PARTS += ["savepoints", "own_commits", "mark", "listed", "messages", "prepared_session"]
-PARTS += ["deleted_user", "key_format", "idle_timeout", "native"]
+PARTS += ["deleted_user", "key_format", "idle_timeout", "time_limits", "thrown", "native"]
 
 
 def http_url(text: str) -> urllib.parse.SplitResult:

@@ -32,7 +32,13 @@ READ_IN_TURN = (
 IGNORE_PREPARED = ("if prepared is None:", "if True:")
 
 # The library takes a session that PostgreSQL has ended for idling for any lost connection.
-RUN_AGAIN_AFTER_IDLING = ("if connection.closed and 0 < limit", "if False and 0 < limit")
+RUN_AGAIN_AFTER_IDLING = ("idle_limit.total_seconds() or math.inf", "math.inf")
+
+# The library knows only the limit for idling.
+RUN_SLOW_HANDLER_AGAIN = ("LONG_ATTEMPT_SECONDS = 1", "LONG_ATTEMPT_SECONDS = math.inf")
+
+# The library takes a thrown response for a failure.
+FAIL_IF_THROWN = ("return thrown.response", "raise")
 
 
 def for_both(test: str, right: str, wrong: str) -> list[Fault]:
@@ -400,6 +406,12 @@ FAULTS = [
     Fault("own_handler_keeps_the_prepared_session", *IGNORE_PREPARED),
     Fault("own_waiting_retry_keeps_the_prepared_session", *IGNORE_PREPARED),
     Fault(
+        "own_write_on_the_prepared_session_marks",
+        "return self._send(connection, statement)",
+        """is_prepared = connection is getattr(self._store._thread, "prepared", None)
+            return (send_untouched if is_prepared else self._send)(connection, statement)""",
+    ),
+    Fault(
         "own_burst_with_early_connections_does_not_lock_up_the_pool",
         "def _open(self) -> Reply:\n        with self._store.connection()",
         "def _open(self) -> Reply:\n        with self._store._lend(self._store._pool)",
@@ -453,4 +465,33 @@ FAULTS = [
     Fault("idle_handler_gets_503_and_does_not_run_again", *RUN_AGAIN_AFTER_IDLING),
     Fault("idle_handler_that_goes_on_gets_503_and_does_not_run_again", *RUN_AGAIN_AFTER_IDLING),
     Fault("idle_step_gets_503_and_does_not_run_again", *RUN_AGAIN_AFTER_IDLING),
+    # Other time limits
+    Fault("slow_handler_whose_session_is_killed_does_not_run_again", *RUN_SLOW_HANDLER_AGAIN),
+    Fault("slow_step_whose_session_is_killed_does_not_run_again", *RUN_SLOW_HANDLER_AGAIN),
+    Fault(
+        "slow_handler_whose_connection_is_cut_does_not_run_again",
+        "= is_lost_connection(error) and",
+        '= getattr(error, "sqlstate", None) and',
+    ),
+    Fault(
+        "slow_handler_whose_commit_is_killed_does_not_run_again",
+        "if self._was_cut_off:",
+        "if False:",
+    ),
+    Fault(
+        "slow_handler_gets_its_response_after_a_lost_reply_to_commit",
+        " and self._in_doubt is None:",
+        ":",
+    ),
+    Fault("slow_handler_runs_again_after_a_conflict", "= is_lost_connection(error) and", "="),
+    Fault(
+        "slow_open_whose_session_is_killed_is_tried_again",
+        "opened = self._store.open(connection, self._request, self._previous)",
+        """with self._watching_the_time(connection, began):
+            opened = self._store.open(connection, self._request, self._previous)""",
+    ),
+    # Thrown responses
+    Fault("thrown_redirect_keeps_the_write_and_is_replayed", *FAIL_IF_THROWN),
+    Fault("own_thrown_redirect_keeps_the_write_and_is_replayed", *FAIL_IF_THROWN),
+    Fault("own_thrown_429_lets_the_retry_run", *FAIL_IF_THROWN),
 ]

@@ -88,6 +88,8 @@ def in_attempts(times: int, statement: str) -> str:
 
 WAIT_AT_GATE = "SELECT conformance.gate()"
 KILL_SESSION = "SELECT pg_terminate_backend(pg_backend_pid())"
+# Only the real COMMIT fills a held cursor. A library runs a deferred trigger earlier.
+KILL_AT_COMMIT = f"DECLARE held CURSOR WITH HOLD FOR {KILL_SESSION}, pg_sleep(60)"
 
 COUNT = sql(in_attempts(0, ""))
 GATE = sql(WAIT_AT_GATE)

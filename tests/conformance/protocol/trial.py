@@ -20,6 +20,9 @@ Connection = psycopg.Connection[tuple[Any, ...]]
 POOL_SIZE = 4
 GATE_LOCK = 4711  # as in setup.sql
 DAY = 86400
+# A handler that loses its connection after an attempt of this length does not run again.
+LONG_ATTEMPT_SECONDS = 1
+TRIES_ON_A_SLOW_MACHINE = 10
 RESET_ATTEMPTS = "SELECT setval('conformance.attempts', 1, false)"
 
 
@@ -120,6 +123,25 @@ class Trial:
     def post(self, handler: str = ORDER, route: str = "/plain", **request: Any) -> Response:
         """Takes the arguments of start, and waits for the response."""
         return self.start(handler, route, **request).response()
+
+    def post_with_short_attempts(
+        self, attempts: int, handler: str, route: str = "/plain", **request: Any
+    ) -> Response:
+        """Posts a handler that has to run so many times, although it may lose its connection.
+
+        On a slow machine an attempt can be long, and then the library is right to give up early.
+        Such a request shows nothing, so it is repeated. Each try replaces the test's key.
+        """
+        for _ in range(TRIES_ON_A_SLOW_MACHINE):
+            self.key = new_key()
+            self.value(RESET_ATTEMPTS)
+            began = time.monotonic()
+            response = self.post(handler, route, **request)
+            was_long = time.monotonic() - began >= LONG_ATTEMPT_SECONDS
+            if not (was_long and response.status == 503 and self.attempts() < attempts):
+                return response
+            self.expect_nothing_committed()
+        raise Failure(f"each try took a second, and got a 503 before attempt {attempts}")
 
     def members(self, route: str) -> dict[str, object]:
         """Returns the argument of idempotency_open for the test's usual request."""

@@ -3,7 +3,8 @@ import psycopg
 
 MAX_ATTEMPTS = 4
 LOST = "08006"
-RUN_AGAIN = ("40001", "40P01", "55P03", "08", "57P01", "57P02", "57P03", "57P04", "57P05")
+CONNECTION_ERRORS = ("08", "57P01", "57P02", "57P03", "57P04", "57P05")
+RUN_AGAIN = ("40001", "40P01", "55P03", *CONNECTION_ERRORS)
 UNAVAILABLE = ("25P03", "25P04", "25006", "IK001", "53", "57")
 
 
@@ -23,6 +24,10 @@ def sqlstate_of(error: BaseException | None) -> str:
 
 def runs_again(error: Exception) -> bool:
     return sqlstate_of(error).startswith(RUN_AGAIN)
+
+
+def is_lost_connection(error: Exception) -> bool:
+    return sqlstate_of(error).startswith(CONNECTION_ERRORS)
 
 
 def is_unavailable(error: Exception) -> bool:

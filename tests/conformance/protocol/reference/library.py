@@ -55,6 +55,23 @@ Handler = Callable[[Session | Steps], Response]
 
 
 @dataclass
+class ThrownResponse(Exception):
+    """Lets a handler respond from anywhere, as the HTTP exceptions of a framework do."""
+
+    response: Response
+
+
+def with_thrown_responses(handler: Handler) -> Handler:
+    def respond(context: Session | Steps) -> Response:
+        try:
+            return handler(context)
+        except ThrownResponse as thrown:
+            return thrown.response
+
+    return respond
+
+
+@dataclass
 class Turn:
     """Copies of a request take turns with this lock."""
 
@@ -68,6 +85,7 @@ class Library:
         self._turns_lock = threading.Lock()
 
     def handle(self, request: Request, route: Route, handler: Handler) -> Response:
+        handler = with_thrown_responses(handler)
         try:
             members = request_members(request, route)
             has_key = members["key"] is not None or any(members["form_keys"])

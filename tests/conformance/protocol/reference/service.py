@@ -10,7 +10,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
 import psycopg
-from library import Library, Steps
+from library import Library, Steps, ThrownResponse
 from messages import Request, Response, Route
 from pool import Pool
 from session import Database, Session
@@ -124,6 +124,10 @@ class Script:
                 time.sleep(int(text) / 1000)
             case "throw", _:
                 raise RuntimeError("planned")
+            case "redirect", _:
+                raise ThrownResponse(Response(303, {"Location": text}))
+            case "refuse", _:
+                raise ThrownResponse(Response(int(text)))
             case _:
                 raise RuntimeError(f"the action {do} is not possible here")
         return []

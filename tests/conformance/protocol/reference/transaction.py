@@ -1,11 +1,12 @@
 """One keyed transaction of the reference library, with its attempts: open, run, close, commit."""
 import contextlib
+import math
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
 import psycopg
-from decisions import MAX_ATTEMPTS, Exhausted, runs_again
+from decisions import MAX_ATTEMPTS, Exhausted, is_lost_connection, runs_again
 from pool import Pool
 from savepoints import SharedConnection, savepoint_name
 from session import Hook, Session, run_hooks
@@ -13,6 +14,11 @@ from store import Connection, Members, Reply, Store
 
 # Runs the handler, and returns the arguments response and body of close.
 Work = Callable[[Session], tuple[Members, bytes | None]]
+
+LONG_ATTEMPT_SECONDS = 1
+CUT_OFF = """a slow handler has lost its connection. See idempotency.idle_timeout, \
+idle_in_transaction_session_timeout, transaction_timeout and the limits of your pooler, \
+or use atomic: false"""
 
 
 @dataclass(frozen=True)
@@ -29,6 +35,7 @@ class KeyedTransaction:
         self._work = work
         self._previous: Members | None = None
         self._in_doubt: Outcome | None = None
+        self._was_cut_off = False
 
     def run(self) -> Reply:
         """Returns the last reply, after the hooks have run. Raises the error that ends it."""
@@ -48,6 +55,8 @@ class KeyedTransaction:
             except Exception as error:
                 if not runs_again(error):
                     raise
+                if self._was_cut_off and self._in_doubt is None:
+                    raise Exhausted(CUT_OFF) from error
                 continue
             if outcome.reply.next not in ("again", "commit_and_again"):
                 return outcome
@@ -57,6 +66,7 @@ class KeyedTransaction:
         raise Exhausted()
 
     def _attempt(self, connection: Connection) -> Outcome:
+        began = time.monotonic()
         connection.execute("BEGIN")
         opened = self._store.open(connection, self._request, self._previous)
         if opened.next == "commit_and_again":
@@ -66,13 +76,14 @@ class KeyedTransaction:
             return self._in_doubt
         if opened.next != "run" or self._work is None:
             return Outcome(opened)
+        if self._was_cut_off:  # this attempt has only learned that the last COMMIT failed
+            raise Exhausted(CUT_OFF)
 
         assert opened.claim is not None
         shared = SharedConnection(connection, Pool(self._store), self._store.check_statement)
-        with contextlib.closing(shared):
+        with contextlib.closing(shared), self._watching_the_time(connection, began):
             session = Session(shared, opened.claim)
-            with not_again_after_idling(connection):
-                closed = self._run_and_close(connection, shared, session)
+            closed = self._run_and_close(connection, shared, session)
             if closed.next != "commit":
                 return Outcome(closed)
 
@@ -102,19 +113,17 @@ class KeyedTransaction:
         session.hooks.clear()
         return self._store.close(connection, session.claim, response | {"undone": True}, body)
 
-
-@contextlib.contextmanager
-def not_again_after_idling(connection: Connection) -> Iterator[None]:
-    """psycopg can report 25P03 as a lost connection, so the time has to tell the two apart."""
-    query = "SELECT current_setting('idle_in_transaction_session_timeout')::interval"
-    began = time.monotonic()
-    [(limit,)] = connection.execute(query).fetchall()
-    try:
-        yield
-    except Exception:
-        if connection.closed and 0 < limit.total_seconds() < time.monotonic() - began:
-            raise Exhausted("see idempotency.idle_timeout, or use atomic: false") from None
-        raise
+    @contextlib.contextmanager
+    def _watching_the_time(self, connection: Connection, began: float) -> Iterator[None]:
+        """A time limit often looks like any lost connection, so only the time tells them apart."""
+        query = "SELECT current_setting('idle_in_transaction_session_timeout')::interval"
+        [(idle_limit,)] = connection.execute(query).fetchall()
+        limit = min(LONG_ATTEMPT_SECONDS, idle_limit.total_seconds() or math.inf)
+        try:
+            yield
+        except Exception as error:
+            self._was_cut_off = is_lost_connection(error) and time.monotonic() - began >= limit
+            raise
 
 
 def commit(connection: Connection) -> None:

@@ -12,9 +12,10 @@ FEATURES = """catch causes command_tags correlation_id create_principal derived_
     guests has_effect hooks ignored_fields location older_fingerprints optional_key proxy queries
     required_key resource_id second_attempt secrets sessions steps tenant transactions ttl
     uploads""".split()
-# These came with versions 1.4 and 1.5. A service that was written before does not offer them.
+# These came with version 1.4 or later. A service that was written before does not offer them.
 FEATURES_ON_REQUEST = """early_connection early_transaction idle_timeout key_format late_work
-    native own_commits replay_cookies roles side_work temporary_statuses""".split()
+    native own_commits replay_cookies roles side_work temporary_statuses thrown_errors
+    thrown_redirects time_limits""".split()
 FEATURES += FEATURES_ON_REQUEST
 
 

@@ -11,14 +11,16 @@ LOSE_FIRST_REPLY = sql(in_attempts(1, notice(LOSE_REPLY)))
 
 @rule("second_attempt")
 def killed_session_runs_again(t: Trial) -> None:
-    expect_fresh(t.post(script(write(), sql(in_attempts(1, KILL_SESSION)))))
+    handler = script(write(), sql(in_attempts(1, KILL_SESSION)))
+    expect_fresh(t.post_with_short_attempts(2, handler))
     t.expect_effects("order")
     t.expect_attempts(2)
 
 
 @rule("second_attempt")
 def session_killed_during_commit_runs_again(t: Trial) -> None:
-    expect_fresh(t.post(script(write(), at_commit(in_attempts(1, KILL_SESSION)))))
+    handler = script(write(), at_commit(in_attempts(1, KILL_SESSION)))
+    expect_fresh(t.post_with_short_attempts(2, handler))
     t.expect_effects("order")
     t.expect_attempts(2)
 

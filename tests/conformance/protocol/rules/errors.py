@@ -18,7 +18,7 @@ def add_decision(name: str, sqlstate: str | None, attempts: int, status: int) ->
 
     @rule(*needs, name="decision_" + name.replace(" ", "_").replace("-", "_"))
     def test(t: Trial) -> None:
-        response = t.post(script(COUNT, write(), sql(statement)))
+        response = t.post_with_short_attempts(attempts, script(COUNT, write(), sql(statement)))
         expect_fresh(response, status)
         expect(response.header("Retry-After"), "1" if status == 503 else None, "Retry-After")
         t.expect_attempts(attempts)

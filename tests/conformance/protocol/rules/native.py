@@ -5,12 +5,10 @@ from client import Response
 from proxy import LOSE_REPLY
 from rules import rule
 from rules.requests import expect_reuse, upload
-from script import ALWAYS, KILL_SESSION, failure, in_attempts, notice
+from script import ALWAYS, KILL_AT_COMMIT, KILL_SESSION, failure, in_attempts, notice
 from trial import Trial, expect, expect_fresh, expect_problem, expect_replay, new_key
 
 NO_KEY = ""
-# Only the real COMMIT fills a held cursor. A library runs a deferred trigger earlier.
-KILL_AT_COMMIT = f"DECLARE held CURSOR WITH HOLD FOR {KILL_SESSION}, pg_sleep(60)"
 
 
 def send(t: Trial, kind: str, statement: str = "", **request: Any) -> Response:
@@ -106,7 +104,8 @@ def native_lasting_conflict_gets_503(t: Trial) -> None:
 @rule("native", "second_attempt", "proxy")
 def native_lost_connection_has_one_effect(t: Trial) -> None:
     for accident in KILL_SESSION, KILL_AT_COMMIT, notice(LOSE_REPLY):
-        expect_fresh(send(t, "json", in_attempts(t.attempts() + 1, accident), key=new_key()))
+        headers = [("Statement", in_attempts(1, accident))]
+        expect_fresh(t.post_with_short_attempts(2, "", "/native/json", headers=headers))
         expect(t.take_effects(), ["order"], f"effects after {accident}")
 
 
