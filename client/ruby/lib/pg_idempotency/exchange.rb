@@ -1,4 +1,5 @@
 # One request: finds its key and its user, waits for its turn, and makes a response of the outcome.
+require 'pg_idempotency/compat'
 require 'pg_idempotency/context'
 require 'pg_idempotency/current'
 require 'pg_idempotency/events'
@@ -171,7 +172,7 @@ class PgIdempotency
 
     def after_error(error)
       is_unavailable = Retry.unavailable?(error)
-      @events&.report(:failed, status: is_unavailable ? 503 : 500, error: error)
+      @events&.report(:failed, status: is_unavailable ? 503 : Compat.status_of(error), error: error)
       return problem(:service_unavailable, error) if is_unavailable
 
       failure = Failure.of(error)

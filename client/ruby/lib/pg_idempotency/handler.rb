@@ -53,7 +53,11 @@ class PgIdempotency
     def response_of(status, headers, bytes) = with_rules(Response.of_handler(status, headers, bytes))
 
     # The argument response of idempotency_close for a run that has ended without a response.
-    def facts_of_failure(status) = { status: status, temporary: (true if temporary?(status)) }.compact
+    # Rails makes the body later, so it cannot be stored. A listed 500 stands for all exceptions.
+    def facts_of_failure(status)
+      is_temporary = temporary?(status) || temporary?(500)
+      { status: status, incomplete: true, temporary: (true if is_temporary) }.compact
+    end
 
     # Call it when the server has stored this response.
     def stored(response)
