@@ -104,24 +104,6 @@ class TemporaryErrorsTest < RequestTest
     assert_match(/All 4 attempts have failed.*deadlock_detected/, log)
   end
 
-  def test_a_handler_that_waits_for_too_long_runs_once
-    # Each new connection has the limit, so the handler never waits on one without it.
-    ENV['PGOPTIONS'] = '-c idle_in_transaction_session_timeout=2s'
-    Item.connection_pool.disconnect!
-    runs = 0
-    response = post do
-      add("run #{runs += 1}")
-      sleep 2 # the gem measures the pause with its own clock
-      raw.socket_io.wait_readable # the server says that it ends the session
-      sql('SELECT 1')
-    end
-    assert_equal [503, 1, []], [response.status, runs, items]
-    assert_match(/items#create lost its connection, .* idempotency.idle_timeout.* atomic: false/, log)
-  ensure
-    ENV.delete('PGOPTIONS')
-    Item.connection_pool.disconnect!
-  end
-
   def test_a_changed_table_is_not_an_error
     order = ->(name) { post { add(name) && Item.where(name: 'x').to_a } }
     %w[a b].each(&order)

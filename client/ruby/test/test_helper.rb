@@ -15,6 +15,7 @@ Server.create_database('shop')
 ENV['DATABASE_URL'] = 'postgresql:///shop?checkout_timeout=120'
 
 require_relative 'support/shop'
+require_relative 'support/short_attempts'
 
 # Sends requests to handlers that a test gives as blocks, and looks at the database.
 class RequestTest < Minitest::Test

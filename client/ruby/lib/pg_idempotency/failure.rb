@@ -31,7 +31,8 @@ class PgIdempotency
       @error.is_a?(PG::ConnectionBad) || @error.is_a?(PG::UnableToSend) || closed?
     end
 
-    def ends_session? = lost? || TIMED_OUT.include?(sqlstate)
+    def timed_out? = TIMED_OUT.include?(sqlstate)
+    def ends_session? = lost? || timed_out?
     def needs_no_transaction? = NEEDS_NO_TRANSACTION.include?(sqlstate)
 
     # The functions in the database are older than this member of a request.

@@ -37,9 +37,6 @@ class PgIdempotency
     # The SQLSTATEs of all statements that have failed.
     attr_reader :sqlstates
 
-    # The most seconds that have passed between two statements.
-    attr_reader :longest_pause
-
     def initialize(adapter, driver, session, constraints, log)
       @adapter = adapter
       @driver = driver
@@ -56,8 +53,6 @@ class PgIdempotency
       @committed_writes = 0
       @verdict = nil
       @sqlstates = []
-      @longest_pause = 0
-      @last_reply = now
     end
 
     def used? = @is_used
@@ -178,20 +173,15 @@ class PgIdempotency
 
     private
 
-    def now = Process.clock_gettime(Process::CLOCK_MONOTONIC)
-
     def write?(value)
       value.is_a?(PG::Result) && !value.cleared? && WRITE_TAG.match?(value.cmd_status)
     end
 
     def noting_errors
-      @longest_pause = [@longest_pause, now - @last_reply].max
       yield
     rescue StandardError => e
       note(e)
       raise
-    ensure
-      @last_reply = now
     end
 
     def note(error)
