@@ -85,6 +85,18 @@ class OwnCommitsMarksTest < OwnCommitsCase
     end
   end
 
+  def test_only_a_write_to_a_database_on_postgresql_12_marks
+    Server.create_database('older', migrate: false)
+    older = PG.connect(dbname: 'older')
+    older.exec('CREATE TABLE notes (); ALTER FUNCTION pg_current_xact_id_if_assigned RENAME TO is_missing')
+    older.define_singleton_method(:server_version) { 120_000 }
+    assert_equal(:ran, retry_after_failure { older.exec('TABLE notes') })
+    @key = new_key
+    assert_equal(:outcome_unknown, retry_after_failure { older.exec('INSERT INTO notes DEFAULT VALUES') })
+  ensure
+    older&.close
+  end
+
   if ActiveRecord.respond_to?(:after_all_transactions_commit)
     def test_a_block_after_all_transactions_marks
       assert_equal(:outcome_unknown, retry_after_failure { ActiveRecord.after_all_transactions_commit { nil } })

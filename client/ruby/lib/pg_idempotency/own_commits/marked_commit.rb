@@ -11,7 +11,7 @@ class PgIdempotency
       # function with force_delegation. query_to_xml lets the text name a table that only Citus has.
       HAS_WRITTEN = <<~SQL.freeze
         SELECT CASE
-          WHEN pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL THEN true
+          WHEN pg_catalog.txid_current_if_assigned() IS NOT NULL THEN true
           WHEN pg_catalog.to_regclass('pg_catalog.pg_dist_object') IS NULL THEN false
           ELSE pg_catalog.query_to_xml($$
             SELECT FROM pg_catalog.pg_locks
@@ -21,7 +21,7 @@ class PgIdempotency
             false, true, '')::text <> ''
         END
       SQL
-      SERVER_VERSION_MIN = 130_000 # for pg_current_xact_id_if_assigned
+      SERVER_VERSION_MIN = 100_000 # for txid_current_if_assigned
       MARK_POSITION = 2
       KEY_NOT_FOUND = 'IK008'.freeze
       BRIEFLY = '200ms'.freeze
