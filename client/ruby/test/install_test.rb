@@ -70,6 +70,28 @@ class InstallTest < RequestTest
     assert_equal [%w[principals], %w[id name]], [connection.foreign_keys('idempotency_keys').map(&:to_table), connection.columns('principals').map(&:name)]
   end
 
+  # Rails 8.1 does this for each schema that it dumps.
+  def test_schema_rb_leaves_out_our_tables_if_the_search_path_changes_during_the_dump
+    PgIdempotency.install(new_database)
+    dumper = connection.create_schema_dumper({})
+    dumper.define_singleton_method(:tables) do |stream|
+      @connection.schema_search_path = 'idempotency'
+      super(stream)
+    end
+    refute_includes dumper.dump(StringIO.new).string, 'create_table'
+  end
+
+  if ActiveRecord.version >= Gem::Version.new('8.1')
+    def test_schema_rb_with_all_schemas_leaves_out_only_our_tables
+      PgIdempotency.install(new_database)
+      connection.execute('CREATE TABLE idempotency.notes (); CREATE TABLE public.principals ()')
+      with_all_schemas do
+        assert_equal %w[notes principals], dump.scan(/create_table "(?:\w+\.)?(\w+)"/).flatten.sort
+        assert_same_after_loading
+      end
+    end
+  end
+
   def test_the_generated_migration_reaches_the_test_database
     Dir.mktmpdir do |root|
       output = Server.run({ 'DATABASE_URL' => nil, 'RAILS_ENV' => 'development' }, RbConfig.ruby, File.join(__dir__, 'support/new_application.rb'), chdir: root)
@@ -85,6 +107,14 @@ class InstallTest < RequestTest
   def connection = OtherRecord.connection
   def send_request(key = new_key) = post(app: rack_app(connection_class: OtherRecord.name), key: key)
   def dump = StringIO.new.tap { |stream| connection.create_schema_dumper({}).dump(stream) }.string
+
+  def with_all_schemas
+    previous = ActiveRecord.dump_schemas
+    ActiveRecord.dump_schemas = :all
+    yield
+  ensure
+    ActiveRecord.dump_schemas = previous
+  end
 
   def new_database
     name = "install_#{SecureRandom.hex(4)}"
