@@ -5,6 +5,7 @@ require 'pg_idempotency/failure'
 class PgIdempotency
   class OwnCommits
     class Attempt
+      NO_CONNECTION = '08001'.freeze
       LOST_CONNECTION = '08006'.freeze
       HOOKS_LOST = 'did not run its hooks.'.freeze
 
@@ -61,9 +62,10 @@ class PgIdempotency
       # A statement of the handler has failed.
       def note(error)
         failure = Failure.of(error) or return
-        sqlstate = failure.sqlstate || (LOST_CONNECTION if failure.lost?)
-        @state_lock.synchronize { @sqlstates |= [sqlstate].compact }
+        add_sqlstate(failure.sqlstate || (LOST_CONNECTION if failure.lost?))
       end
+
+      def note_missing_connection = add_sqlstate(NO_CONNECTION)
 
       # Calls idempotency_close, and returns its reply.
       def close(facts, body)
@@ -101,6 +103,10 @@ class PgIdempotency
       private
 
       def now = Process.clock_gettime(Process::CLOCK_MONOTONIC)
+
+      def add_sqlstate(sqlstate)
+        @state_lock.synchronize { @sqlstates |= [sqlstate].compact }
+      end
 
       def watch_for(seconds)
         @state_lock.synchronize { @watch_until = [@watch_until, now + seconds].min }

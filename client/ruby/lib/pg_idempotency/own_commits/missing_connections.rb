@@ -1,0 +1,37 @@
+# Tells the attempt when its handler gets no connection, from a pool or from the server.
+require 'pg_idempotency/own_commits/attempt'
+require 'pg_idempotency/own_commits/watcher'
+
+class PgIdempotency
+  class OwnCommits
+    # A handler can rescue that error and respond with a 400, which must not be its final answer.
+    module MissingConnections
+      def self.install
+        ActiveRecord::ConnectionAdapters::ConnectionPool.prepend(Pool)
+        PG::Connection.singleton_class.prepend(Connect)
+      end
+
+      def self.note
+        Attempt.watching&.note_missing_connection unless Watcher.unwatched?
+      end
+
+      module Pool
+        def checkout(...)
+          super
+        rescue ActiveRecord::ConnectionTimeoutError
+          MissingConnections.note
+          raise
+        end
+      end
+
+      module Connect
+        def new(...)
+          super
+        rescue PG::ConnectionBad
+          MissingConnections.note
+          raise
+        end
+      end
+    end
+  end
+end
