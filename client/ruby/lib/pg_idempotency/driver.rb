@@ -95,6 +95,8 @@ class PgIdempotency
     # Connections with the same value reach the same database.
     def database = [@raw.host, @raw.port, @raw.db]
 
+    def same_connection?(other) = @raw.equal?(other.raw)
+
     # The ids of the transaction and of its open savepoints, if they have written.
     def writers = column(WRITERS)
 
@@ -153,6 +155,10 @@ class PgIdempotency
       pipeline.run { statements.each { |one| @raw.send_query_params(one.text, one.parameters, BINARY, STRINGS) } }
       pipeline.check { |result| yield result.map_types!(STRINGS) }
     end
+
+    protected
+
+    attr_reader :raw
 
     private
 

@@ -15,6 +15,7 @@ class PgIdempotency
       end
 
       def committed? = true
+      def commits_with?(_driver) = false
 
       # The SQL that marks the key if its transaction has written. It is nil for another database.
       def mark_text(driver) = (@store.mark_text(claim) if driver.database == @database)

@@ -33,6 +33,7 @@ class PgIdempotency
       end
 
       def committed? = false
+      def commits_with?(driver) = @driver.same_connection?(driver)
       def mark_text(_driver) = nil
 
       def mark(_lock_timeout)

@@ -34,6 +34,9 @@ class PgIdempotency
       # Another database of the application can be older than ours.
       def possible? = @driver.server_version >= SERVER_VERSION_MIN
 
+      # Whether the open transaction has written, or we cannot tell.
+      def may_have_written? = !possible? || @driver.pipeline? || true?(@driver.run(HAS_WRITTEN))
+
       # Runs the statement of the block in a transaction, and returns its result. With the Bundle of
       # that statement, all of it takes one round trip.
       def around(bundle)
