@@ -10,6 +10,21 @@ class RoutesTest < RequestTest
     end
   end
 
+  def test_patterns_match_below_a_prefix_as_the_vectors_say
+    VECTORS['prefixed'].each do |vector|
+      matches = excludes?(*vector.values_at('pattern', 'method', 'target'), 'SCRIPT_NAME' => vector['prefix'])
+      assert_equal vector['matches'], matches, vector.inspect
+    end
+  end
+
+  def test_a_pattern_for_an_engine_matches_below_the_prefix_of_its_application
+    prefixes = { 'ORIGINAL_SCRIPT_NAME' => '/app', 'SCRIPT_NAME' => '/app/blog' }
+    matching = %w[/app/blog/posts /blog/posts /posts /app/posts].select do |pattern|
+      excludes?(pattern, 'POST', '/app/blog/posts.json', prefixes)
+    end
+    assert_equal %w[/app/blog/posts /blog/posts /posts], matching
+  end
+
   def test_a_pattern_also_matches_with_a_format
     assert_equal([true, true, false], %w[/items.json /items.json/ /items.json/1].map { |path| excludes?('/items', 'POST', path) })
   end
@@ -131,10 +146,10 @@ class RoutesTest < RequestTest
 
   def with_rules(rules) = routes_with(routes: { '/**' => rules })
 
-  def excludes?(pattern, method, target)
+  def excludes?(pattern, method, target, prefixes = {})
     is_excluded = true
     app = rack_app(routes: { pattern => { exclude: true } }, principal: ->(_env) { is_excluded = false })
-    app.call(Rack::MockRequest.env_for('/', method: method, 'REQUEST_URI' => target, 'HTTP_IDEMPOTENCY_KEY' => new_key))
+    app.call(Rack::MockRequest.env_for('/', method: method, 'REQUEST_URI' => target, 'HTTP_IDEMPOTENCY_KEY' => new_key).merge(prefixes))
     is_excluded
   end
 

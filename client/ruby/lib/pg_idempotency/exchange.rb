@@ -52,7 +52,7 @@ class PgIdempotency
 
     def find_rules
       routes = @options.routes
-      return routes.rules_for(@env['REQUEST_METHOD'], @request.path) if routes.is_a?(Routes)
+      return routes.rules_for(@env['REQUEST_METHOD'], @request.path, Compat.prefixes(@env)) if routes.is_a?(Routes)
 
       Routes.rules_of(@request.lend_input { routes.call(@env) })
     end

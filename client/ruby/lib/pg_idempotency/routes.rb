@@ -26,19 +26,30 @@ class PgIdempotency
       end
     end
 
-    # Rails sends /orders.json to the action of /orders, so it gets those rules too.
-    def rules_for(method, path)
+    # prefixes are the paths at which the application or its engine is mounted.
+    def rules_for(method, path, prefixes = [])
       return Rules.new if @routes.empty?
 
-      segments = Pattern.segments(path)
-      without_format = segments[..-2] + segments.last(1).map { |last| last.sub(FORMAT, '') }
+      spellings = spellings_of(path, prefixes)
       matching = @routes.filter_map do |pattern, rules|
-        rules if pattern.match?(method, segments) || pattern.match?(method, without_format)
+        rules if spellings.any? { |segments| pattern.match?(method, segments) }
       end
       Rules.new(**{}.merge(*matching))
     end
 
     private
+
+    # A pattern can leave out a prefix. Rails sends /orders.json to the action of /orders, so it can
+    # leave out the format too.
+    def spellings_of(path, prefixes)
+      whole = Pattern.segments(path)
+      below = prefixes.map { |prefix| Pattern.segments(prefix) }.filter_map do |start|
+        whole.drop(start.size) if whole.first(start.size) == start
+      end
+      [whole, *below].uniq.flat_map { |segments| [segments, without_format(segments)] }
+    end
+
+    def without_format(segments) = segments[..-2] + segments.last(1).map { |last| last.sub(FORMAT, '') }
 
     def checked(rules)
       raise ArgumentError, 'its rules have to be a hash' unless rules.is_a?(Hash)
