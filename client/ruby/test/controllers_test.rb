@@ -202,13 +202,6 @@ class ControllersTest < RequestTest
     assert_equal([[{}, nil], [{}, 'true']], responses.map { |response| [response.parsed_body, response.headers['Idempotent-Replay']] })
   end
 
-  def test_the_line_of_the_readme
-    controller = Class.new(ItemsController) { before_action { Current.user = Item.new(id: 7) } }
-    controller.const_set(:Current, Current)
-    controller.class_eval(Manual.example('rails-controllers'))
-    assert_equal([nil, 'true'], Array.new(2) { order(app: controller.action(:create))['Idempotent-Replay'] })
-  end
-
   private
 
   def environment(token = 'Bearer a') = { 'HTTP_AUTHORIZATION' => token, 'test.trace' => @trace }

@@ -9,7 +9,13 @@ class PgIdempotency
 
     NEXT_STEP = <<~TEXT.freeze
 
-      Run bin/rails db:migrate. If no controller has this line yet, add it after your authentication:
+      Run bin/rails db:migrate. If no controller calls idempotent yet, do that after your authentication.
+      With the authentication that Rails generates:
+
+        idempotent principal: -> { Current.user.id if authenticated? }, key_format: :text,
+                   atomic: false, routes: { 'POST /orders' => { atomic: true } }
+
+      With Devise, or anything else that has current_user:
 
         idempotent principal: -> { current_user&.id }, key_format: :text,
                    atomic: false, routes: { 'POST /orders' => { atomic: true } }
