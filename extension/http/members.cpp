@@ -55,7 +55,7 @@ constexpr const char* see_protocol = "docs/protocol.md lists the members.";
 
 }  // namespace
 
-Members::Members(const char* argument, std::optional<Datum> object, std::span<const Known> known)
+Members::Members(const char* argument, std::optional<Datum> object, std::span<const Known> known, Unknown unknown)
     : argument_(argument),
       known_(known),
       document_(object ? pg::make([&] { return DatumGetJsonbP(*object); }) : nullptr) {
@@ -67,14 +67,17 @@ Members::Members(const char* argument, std::optional<Datum> object, std::span<co
         if (token == WJB_KEY) {
             name = string_of(value);
         } else if (token == WJB_VALUE && value.type != jbvNull) {
-            keep(name, value);
+            keep(name, value, unknown);
         }
     });
 }
 
-void Members::keep(std::string_view name, const JsonbValue& value) {
+void Members::keep(std::string_view name, const JsonbValue& value, Unknown unknown) {
     const auto found = std::ranges::find(known_, name, &Known::name);
     if (found == known_.end()) {
+        if (unknown == Unknown::ignored) {
+            return;
+        }
         pg::fail(ERRCODE_INVALID_PARAMETER_VALUE, argument_ + " has the unknown member \"" + std::string(name) + "\"",
                  "The library may be newer than the functions in this database.",
                  "Correct the name, or update pg_idempotency in this database.");

@@ -25,10 +25,17 @@ public:
         Kind kind;
     };
 
+    /// What happens to a member that is not known.
+    enum class Unknown {
+        refused,  ///< so that an option of a newer library is never ignored
+        ignored,  ///< for a claim, which a session of a newer version may have written
+    };
+
     /// @param argument its name in errors
     /// @param object jsonb, or nothing for NULL
-    /// @param known at most 20. Any other member is refused, so that an option of a newer library is never ignored.
-    Members(const char* argument, std::optional<Datum> object, std::span<const Known> known);
+    /// @param known at most 20
+    Members(const char* argument, std::optional<Datum> object, std::span<const Known> known,
+            Unknown unknown = Unknown::refused);
 
     [[nodiscard]] std::optional<std::string_view> string(std::string_view name) const;
     [[nodiscard]] std::string_view required_string(std::string_view name) const;
@@ -46,7 +53,7 @@ public:
     [[noreturn]] void miss(std::string_view name) const;
 
 private:
-    void keep(std::string_view name, const JsonbValue& value);
+    void keep(std::string_view name, const JsonbValue& value, Unknown unknown);
     [[nodiscard]] const JsonbValue* find(std::string_view name) const;
 
     std::string argument_;

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs the SQL tests with PostgreSQL's own programs: regress (one session), isolation (several that race), partitioned (those of regress that could
-# tell a partitioned table apart), statements (all on a table that the extension writes with SQL), and portable (all, with sql/portable.sql).
+# tell a partitioned table apart), statements (all on a table with a further column), and portable (all, with sql/portable.sql).
 # schema runs some in a schema of their own, and random compares the installations and the versions on generated calls.
 # Called by tests/run.sh. SERVER_SETTING=NAME=VALUE holds for the sessions of all roles.
 . "$(dirname "$0")/../support/lib.sh"
@@ -15,7 +15,7 @@ run_tests() { # regress/pg_regress|isolation/pg_isolation_regress OPTION|TEST...
 }
 # Everything but what is about the extension's own ways.
 run_shared_tests() { # TEST...
-  local own='^(setup|extension|direct_write|table_owner|partitions|rest_of_message)$'
+  local own='^(setup|extension|altered_table|table_owner|partitions|rest_of_message)$'
   mapfile -t regress < <(printf '%s\n' "${regress[@]}" | grep -vE "$own")
   mapfile -t isolation < <(printf '%s\n' "${isolation[@]}" | grep -vE "$own")
   add_helpers
@@ -47,9 +47,7 @@ case $suite in
     ;;
   statements)
     new_database statements migrations
-    sql statements 'ALTER TABLE idempotency_keys ADD note text' # one reason of many, see direct_write.sql
-    # That UPDATE reads the index, so different keys can conflict under SERIALIZABLE (docs/DECISIONS.md).
-    mapfile -t isolation < <(printf '%s\n' "${isolation[@]}" | grep -vx serializable)
+    sql statements 'ALTER TABLE idempotency_keys ADD note text'
     run_shared_tests
     ;;
   schema)

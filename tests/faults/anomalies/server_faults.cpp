@@ -152,17 +152,9 @@ MAY_RUN_OUT_OF_MEMORY(int, set_config_option,
 MAY_RUN_OUT_OF_MEMORY(Datum, DirectFunctionCall2Coll, (PGFunction function, Oid collation, Datum first, Datum second),
                       (function, collation, first, second))
 MAY_RUN_OUT_OF_MEMORY(char*, JsonbToCString, (StringInfo out, JsonbContainer* in, int length), (out, in, length))
-MAY_RUN_OUT_OF_MEMORY(EState*, CreateExecutorState, (), ())
-MAY_RUN_OUT_OF_MEMORY(TupleTableSlot*, table_slot_create, (Relation table, List** slots), (table, slots))
-MAY_RUN_OUT_OF_MEMORY(Bitmapset*, RelationGetIndexAttrBitmap, (Relation table, IndexAttrBitmapKind columns),
-                      (table, columns))
 MAY_RUN_OUT_OF_MEMORY(SysScanDesc, systable_beginscan,
                       (Relation table, Oid index, bool index_ok, Snapshot snapshot, int count, ScanKey keys),
                       (table, index, index_ok, snapshot, count, keys))
-MAY_RUN_OUT_OF_MEMORY(TM_Result, heap_lock_tuple,
-                      (Relation table, HeapTuple row, CommandId command, LockTupleMode mode, LockWaitPolicy policy,
-                       bool follow, Buffer* buffer, TM_FailureData* failure),
-                      (table, row, command, mode, policy, follow, buffer, failure))
 
 /// The extension calls this first when the server has raised an error.
 ErrorData* __wrap_CopyErrorData() {

@@ -1,20 +1,13 @@
--- idempotency_complete writes the row of a plain table without SQL. If a statement would do anything more there, it runs the statement. The context of
--- an error tells which.
+-- The owner can alter the table, and a key is completed as any UPDATE would do it. Under SERIALIZABLE the row is found by its position.
 \a \t
-CREATE FUNCTION runs_statement(change text) RETURNS text LANGUAGE plpgsql AS $$
-DECLARE
-  context text;
+CREATE FUNCTION works_after(change text) RETURNS text LANGUAGE plpgsql AS $$
 BEGIN
-  CREATE UNIQUE INDEX ON idempotency_keys (response_status);
   EXECUTE change;
-  PERFORM start(8), finish(8), start(9), finish(9);
-  RETURN 'no error';
-EXCEPTION WHEN unique_violation THEN
-  GET STACKED DIAGNOSTICS context = PG_EXCEPTION_CONTEXT;
-  RETURN CASE WHEN context LIKE '%UPDATE public.idempotency_keys%' THEN 'yes' ELSE 'no' END;
+  RETURN concat_ws(', ', start(8), finish(8), start(8));
 END
 $$;
-SELECT runs_statement(change), change FROM (VALUES
+BEGIN ISOLATION LEVEL SERIALIZABLE;
+SELECT try(format('SELECT works_after(%L)', change)), change FROM (VALUES
   ('SELECT'),
   ('CREATE INDEX ON idempotency_keys (action)'),
   ('ALTER TABLE idempotency_keys ADD note text'),
@@ -27,8 +20,6 @@ SELECT runs_statement(change), change FROM (VALUES
   ('CREATE TABLE child () INHERITS (idempotency_keys)'),
   ('CREATE TABLE note (principal_id uuid, key uuid, FOREIGN KEY (principal_id, key) REFERENCES idempotency_keys)'),
   ('CREATE TRIGGER t BEFORE UPDATE ON idempotency_keys FOR EACH ROW EXECUTE FUNCTION suppress_redundant_updates_trigger()')) AS changes (change);
-BEGIN ISOLATION LEVEL REPEATABLE READ;
-SELECT runs_statement('SELECT');
 ROLLBACK;
 -- Privileges for columns are enough.
 CREATE ROLE clerk;
@@ -37,6 +28,11 @@ GRANT SELECT (principal_id, key, request_sha256, state, response_status, respons
   UPDATE (state, response_status, response_body, resource_id, expires_at) ON idempotency_keys TO clerk;
 GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA public TO clerk;
 SELECT try('SELECT concat_ws('', '', start(1), finish(1, 201, ''{"a": 1}''), start(1))', 'clerk');
+BEGIN ISOLATION LEVEL SERIALIZABLE;
+SELECT start(1);
+SET LOCAL ROLE clerk;
+SELECT finish(1), current_setting('enable_seqscan');
+ROLLBACK;
 -- The CHECK, the foreign key and a NOT NULL hold as ever.
 ALTER TABLE idempotency_keys DROP CONSTRAINT idempotency_keys_state_check, ADD CONSTRAINT other CHECK (state IN ('in_progress', 'done'));
 SELECT left(try('SELECT start(1), finish(1)'), 83);
@@ -82,10 +78,10 @@ SELECT try('SELECT start(1), delete_principal(), finish(1)');
 BEGIN;
 ALTER TABLE principals DROP CONSTRAINT principals_pkey CASCADE, ADD UNIQUE (id), ADD number serial PRIMARY KEY;
 ALTER TABLE idempotency_keys ADD FOREIGN KEY (principal_id) REFERENCES principals (id);
-SELECT start(1), finish(1), runs_statement('SELECT');
+SELECT start(1), finish(1);
 ROLLBACK;
 -- The row may have moved before its key is completed, or be another one after a savepoint.
-BEGIN;
+BEGIN ISOLATION LEVEL SERIALIZABLE;
 SELECT start(1);
 CLUSTER idempotency_keys USING idempotency_keys_pkey;
 SELECT finish(1, 201, '{"a": 1}');
@@ -174,4 +170,4 @@ SELECT seconds(true) < 5 * seconds(false);
 DROP FUNCTION seconds;
 DROP OWNED BY clerk;
 DROP ROLE clerk;
-DROP FUNCTION runs_statement, delete_principal;
+DROP FUNCTION works_after, delete_principal;
