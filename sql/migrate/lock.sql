@@ -1,0 +1,57 @@
+-- Locks the table of keys, if the functions have to be replaced. Requests wait from here on. After
+-- a switch, those that have begun with the old functions run again.
+--
+-- While a statement waits for this lock, all new requests queue up behind it. Beside a dump that
+-- would take hours. So each try is short, and the next one comes when the transactions that were in
+-- the way have ended. The lock_timeout of the caller limits all tries together.
+DO $$
+DECLARE
+  keys regclass := to_regclass(current_setting('idempotency_migrate.home') || '.idempotency_keys');
+  own_timeout text := current_setting('lock_timeout');
+  deadline timestamptz := coalesce(
+    clock_timestamp() + nullif(own_timeout, '0')::interval, 'infinity');
+  patience interval := '500 milliseconds';
+  holders text[];
+BEGIN
+  IF keys IS NULL
+    OR current_setting('idempotency_migrate.installed') = 'none'
+    OR NOT current_setting('idempotency_migrate.replace')::boolean
+  THEN
+    RETURN;
+  END IF;
+
+  LOOP
+    BEGIN
+      PERFORM set_config('lock_timeout', greatest(1, ceil(1000 * extract(
+        epoch FROM least(deadline, clock_timestamp() + patience) - clock_timestamp())))::text,
+        true);
+      EXECUTE format('LOCK TABLE %s IN ACCESS EXCLUSIVE MODE', keys);
+      PERFORM set_config('lock_timeout', own_timeout, true);
+      RETURN;
+    EXCEPTION WHEN lock_not_available THEN
+      IF clock_timestamp() >= deadline THEN
+        RAISE;
+      END IF;
+    END;
+
+    holders := ARRAY(
+      SELECT virtualtransaction
+      FROM pg_locks
+      JOIN pg_database AS d ON d.oid = database
+      WHERE datname = current_database() AND relation = keys
+      AND pid IS DISTINCT FROM pg_backend_pid());
+    -- A holder that waits for a lock may be waiting for this transaction. The server finds such a
+    -- deadlock only during a try.
+    WHILE clock_timestamp() < deadline AND EXISTS (
+      SELECT FROM pg_locks
+      WHERE virtualtransaction = ANY (holders)
+      GROUP BY virtualtransaction
+      HAVING bool_and(granted))
+    LOOP
+      PERFORM pg_sleep(0.1);
+    END LOOP;
+    -- Slow requests that overlap leave no gap for a short try.
+    patience := least(2 * patience, '1 minute');
+  END LOOP;
+END
+$$;
