@@ -63,7 +63,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.6';
-SET LOCAL idempotency_migrate.portable_hash = 'f726284e016e4bc65677e5abbe9c9284b4be0232b5c36205abbcbcd118a7c340';
+SET LOCAL idempotency_migrate.portable_hash = 'a1dada0455396a701f6d2cff5bf34613cf230f8177046c385d07544d5d8368eb';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are no members of the extension, so dumps have
@@ -204,6 +204,10 @@ AS $$
     SELECT app, 'idempotency_keys', unnest('{SELECT, INSERT, UPDATE, DELETE}'::text[]) FROM role
     UNION ALL
     SELECT worker, unnest('{idempotency_keys, idempotency_waiting}'::text[]), 'SELECT' FROM role
+    UNION ALL
+    -- With the extension, a table of this name is left from a switch, or is the application's.
+    SELECT unnest(ARRAY[app, worker]), 'idempotency_settings', 'SELECT' FROM role
+    WHERE NOT EXISTS (SELECT FROM pg_extension WHERE extname = 'pg_idempotency')
   ), on_routine (grantee, signature) AS (
     -- Only the SQL-only installation has the last one of each list.
     SELECT app, unnest(ARRAY[
@@ -449,12 +453,22 @@ DECLARE
   defaults jsonb := '{"key_ttl": "1d", "key_format": "uuidv7", "wait_timeout": "10s", "cleanup_interval": "5min", "cleanup_batch_size": "1000", "response_limit": "64MB",
     "reuse_status": "422", "error_url": "about:blank", "jsonb_limit": "off", "refuse_late_retries": "off", "takeover_after": "5min", "idle_timeout": "30min"}';
   value text := nullif(current_setting(setting, true), '');
+  -- The session has the library of the extension if the server preloads it, or from before a switch.
+  -- That library brings defaults of its own, and refuses the settings of later versions.
+  has_library boolean := current_setting('idempotency.version', true) IS NOT NULL;
+  source text;
   is_valid boolean;
 BEGIN
   IF NOT defaults ? name THEN
     RAISE undefined_object USING MESSAGE = format('there is no setting %s', setting), HINT = 'Pass the name without its prefix, such as ''key_ttl''.';
-  ELSIF value IS NULL THEN
-    value := set_config(setting, coalesce((SELECT s.value FROM @extschema@.idempotency_settings AS s WHERE s.name = idempotency_read_setting.name), defaults ->> name), false);
+  ELSIF has_library THEN
+    SELECT s.source INTO source FROM pg_settings AS s WHERE s.name = setting;
+  END IF;
+  IF value IS NULL OR source = 'default' THEN
+    value := coalesce((SELECT s.value FROM @extschema@.idempotency_settings AS s WHERE s.name = idempotency_read_setting.name), defaults ->> name);
+    IF NOT has_library OR source IS NOT NULL THEN
+      PERFORM set_config(setting, value, false);
+    END IF;
   END IF;
   value := btrim(value, E' \t\r\n');
   BEGIN
@@ -485,7 +499,7 @@ BEGIN
     is_valid := false;
   END;
   IF NOT is_valid THEN
-    RAISE invalid_parameter_value USING MESSAGE = format('invalid value for the setting %s: "%s"', setting, current_setting(setting)),
+    RAISE invalid_parameter_value USING MESSAGE = format('invalid value for the setting %s: "%s"', setting, coalesce(current_setting(setting, true), value)),
       DETAIL = format('It must be %s.', CASE name WHEN 'key_format' THEN 'uuidv7, uuid or text' WHEN 'cleanup_batch_size' THEN 'a positive number'
         WHEN 'reuse_status' THEN '422 or 409' WHEN 'error_url' THEN 'a URL, such as https://example.com/errors#{code}'
         WHEN 'jsonb_limit' THEN 'off, or a size below 2 GB, such as 8kB' WHEN 'refuse_late_retries' THEN 'on or off' WHEN 'idle_timeout' THEN 'off, or a duration, such as 2 hours'
@@ -501,14 +515,24 @@ COMMENT ON FUNCTION @extschema@.idempotency_read_setting IS
 'Internal: reads a setting from the table or the defaults, and keeps it for the session.';
 
 -- A value that this session has found valid is not read again. The planner puts this expression in the place of each call.
--- It is still long, and its result has to be parsed. So a request first compares a setting with its
--- default, and comes here for any other value.
+-- It is still long, and its result has to be parsed. So a request first asks idempotency_setting_is
+-- for the default, and comes here for any other value.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_setting(name text) RETURNS text LANGUAGE sql
 RETURN CASE
   WHEN pg_catalog.current_setting('idempotency.' || name, true) = nullif(pg_catalog.current_setting('idempotency_valid.' || name, true), '')
   THEN pg_catalog.current_setting('idempotency.' || name)
   ELSE @extschema@.idempotency_read_setting(name)
 END;
+
+-- The first comparison alone could see a default of the extension's library.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_setting_is(name text, value text)
+RETURNS boolean
+LANGUAGE sql STABLE PARALLEL SAFE
+RETURN (pg_catalog.current_setting('idempotency.' || name, true) = value
+  AND pg_catalog.current_setting('idempotency_valid.' || name, true) = value) IS TRUE;
+
+COMMENT ON FUNCTION @extschema@.idempotency_setting_is IS
+'Internal: whether this session has read a setting already, and it still has this value.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_configure(name text, value text) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 #variable_conflict use_variable
@@ -518,7 +542,12 @@ BEGIN
   IF value IS NOT NULL THEN
     INSERT INTO @extschema@.idempotency_settings VALUES (name, value) ON CONFLICT ON CONSTRAINT idempotency_settings_pkey DO UPDATE SET value = excluded.value;
   END IF;
-  PERFORM set_config('idempotency.' || name, '', false), @extschema@.idempotency_setting(name);
+  IF current_setting('idempotency.version', true) IS NULL THEN
+    PERFORM set_config('idempotency.' || name, '', false);
+  ELSE -- the library of the extension refuses an empty value
+    PERFORM set_config(s.name, coalesce(value, s.boot_val), false) FROM pg_settings AS s WHERE s.name = 'idempotency.' || name;
+  END IF;
+  PERFORM @extschema@.idempotency_setting(name);
   -- New sessions would prefer a value from ALTER DATABASE to that of the table.
   IF EXISTS (SELECT FROM pg_db_role_setting JOIN pg_database AS d ON d.oid = setdatabase, unnest(setconfig) AS setting
     WHERE datname = current_database() AND setrole = 0 AND starts_with(setting, format('idempotency.%s=', name))) THEN
@@ -596,8 +625,8 @@ DECLARE
   error_context text;
 BEGIN
   IF current_setting('lock_timeout') = '0' THEN
-    wait_timeout := current_setting('idempotency.wait_timeout', true);
-    IF wait_timeout IS DISTINCT FROM '10s' THEN
+    wait_timeout := '10s';
+    IF NOT @extschema@.idempotency_setting_is('wait_timeout', '10s') THEN
       wait_timeout := ceil(
         extract(epoch FROM @extschema@.idempotency_setting('wait_timeout')::interval) * 1000);
     END IF;
@@ -618,7 +647,7 @@ BEGIN
     SELECT k.created_at INTO before FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = principal AND k.key = id;
   END IF;
   called_at := coalesce(at, clock_timestamp());
-  IF ttl IS NULL AND current_setting('idempotency.key_ttl', true) = '1d' THEN
+  IF ttl IS NULL AND @extschema@.idempotency_setting_is('key_ttl', '1d') THEN
     ttl := interval '24 hours';
   ELSIF ttl IS NULL THEN
     ttl := make_interval(
@@ -631,7 +660,7 @@ BEGIN
     END IF;
     RAISE invalid_parameter_value USING MESSAGE = 'ttl must be positive', HINT = 'Pass an interval such as ''24 hours'', or leave it out to use idempotency.key_ttl.';
   END IF;
-  IF current_setting('idempotency.refuse_late_retries', true) IS DISTINCT FROM 'off' THEN
+  IF NOT @extschema@.idempotency_setting_is('refuse_late_retries', 'off') THEN
     IF @extschema@.idempotency_setting('refuse_late_retries') = 'on' THEN
       -- The key lives at least until its deadline. So a wrong clock never leaves a time in which it
       -- is neither known nor refused.
@@ -883,6 +912,8 @@ CREATE OR REPLACE FUNCTION @extschema@.idempotency_check_completed() RETURNS tri
 SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 DECLARE
   place tid;
+  has_policies boolean := row_security_active(TG_RELID);
+  earlier_principal text;
 BEGIN
   PERFORM FROM pg_class WHERE oid = TG_RELID AND pg_has_role(relowner, CURRENT_USER, 'MEMBER');
   IF NOT FOUND OR TG_RELID IS DISTINCT FROM to_regclass('@extschema@.idempotency_keys') THEN
@@ -890,11 +921,27 @@ BEGIN
       DETAIL = 'The table has a new owner, or the schema a new name.', HINT = 'Run migrations/migrate up as a superuser, or as a member of both roles.';
   END IF;
   place := currtid2('@extschema@.idempotency_keys', NEW.ctid); -- of the newest version of the row; see idempotency_place
+  IF has_policies THEN
+    -- A row that was never updated is still open, or was deleted. Only a look at it tells which.
+    IF place = NEW.ctid AND NOT EXISTS (
+      SELECT FROM pg_policy, unnest(polroles) AS role, pg_get_expr(polqual, polrelid) AS condition
+      WHERE polrelid = TG_RELID AND polpermissive AND polcmd IN ('r', '*') AND (role = 0 OR pg_has_role(role, 'USAGE'))
+      AND (condition NOT LIKE '%expires_at%' OR condition LIKE '%principal_id%')) -- not the policy for the cleanup
+    THEN
+      RAISE SQLSTATE 'IK002' USING MESSAGE = 'an idempotency key may still be in progress',
+        DETAIL = 'It has no response, and row-level security hides it from the owner of the table, who checks that.',
+        HINT = format('Run: GRANT idempotency_app TO %I;', CURRENT_USER);
+    END IF;
+    earlier_principal := current_setting('app.principal', true);
+    PERFORM set_config('app.principal', NEW.principal_id::text, true);
+  END IF;
   PERFORM FROM @extschema@.idempotency_keys AS k WHERE k.ctid = place AND k.state = 'in_progress'
   AND coalesce(k.response_status, 0) NOT IN (100, 101); -- those of an attempt with own commits
   IF FOUND THEN
     RAISE SQLSTATE 'IK002' USING MESSAGE = 'an idempotency key is still in progress', DETAIL = 'This transaction started a key and did not complete it.',
       HINT = 'Call idempotency_complete or idempotency_end_request before COMMIT, or ROLLBACK.';
+  ELSIF has_policies THEN
+    PERFORM set_config('app.principal', earlier_principal, true);
   END IF;
   RETURN NULL;
 END
@@ -931,7 +978,7 @@ $$;
 GRANT EXECUTE ON FUNCTION @extschema@.idempotency_require, @extschema@.idempotency_version, @extschema@.idempotency_setting, @extschema@.idempotency_configure,
   @extschema@.idempotency_is_uuid, @extschema@.idempotency_read_setting, @extschema@.idempotency_time_in, @extschema@.idempotency_require_in_time, @extschema@.idempotency_place,
   @extschema@.idempotency_claim, @extschema@.idempotency_check_size, @extschema@.idempotency_store, @extschema@.idempotency_final_errors,
-  @extschema@.idempotency_check_completed TO PUBLIC;
+  @extschema@.idempotency_check_completed, @extschema@.idempotency_setting_is TO PUBLIC;
 REVOKE ALL ON FUNCTION @extschema@.idempotency_begin, @extschema@.idempotency_complete, @extschema@.idempotency_save_final, @extschema@.idempotency_key FROM PUBLIC;
 -- idempotency_close in PL/pgSQL: takes the response of a handler or the result of a step, and tells
 -- the library what to do next.
@@ -1326,7 +1373,8 @@ DECLARE
   -- key, and the check of its principal.
   first_command bigint := (
     SELECT k.cmin::text FROM @extschema@.idempotency_keys AS k WHERE k.ctid = place);
-  -- Only checks that have surely run count. One too many would hide a write.
+  -- Only checks that have surely run as a command count, because one too many would hide a write.
+  -- From PostgreSQL 19 on, the check of a foreign key can do without a command.
   checks bigint := (
     SELECT count(*)
     FROM pg_trigger
@@ -1336,7 +1384,8 @@ DECLARE
     AND NOT tgdeferrable
     AND (SELECT conkey FROM pg_constraint WHERE oid = tgconstraint) = (
       SELECT ARRAY[attnum] FROM pg_attribute WHERE attrelid = tgrelid AND attname = 'principal_id')
-    AND current_setting('session_replication_role') <> 'replica');
+    AND current_setting('session_replication_role') <> 'replica'
+    AND current_setting('server_version_num')::integer < 190000);
   this_command bigint;
   ignored text;
 BEGIN
@@ -1421,7 +1470,7 @@ AS $$
 BEGIN
   IF (document IS NULL) <> (body IS NULL) OR document -> 'one_time_secret' IS NOT NULL THEN
     RETURN false; -- the second one could be taken for the mark of a spent secret
-  ELSIF current_setting('idempotency.jsonb_limit', true) IS DISTINCT FROM 'off' THEN
+  ELSIF NOT @extschema@.idempotency_setting_is('jsonb_limit', 'off') THEN
     IF octet_length(body)
       > pg_size_bytes(nullif(@extschema@.idempotency_setting('jsonb_limit'), 'off'))
     THEN
@@ -1491,7 +1540,7 @@ DECLARE
   ignored text;
 BEGIN
   IF size > 64 * 1024 * 1024
-    OR current_setting('idempotency.response_limit', true) IS DISTINCT FROM '64MB'
+    OR NOT @extschema@.idempotency_setting_is('response_limit', '64MB')
   THEN
     IF id IS NOT NULL THEN
       ignored := @extschema@.idempotency_check_size(size);
@@ -1529,7 +1578,7 @@ BEGIN
     AND members IS NULL
     AND status / 100 = 2
     AND NOT document ? 'one_time_secret'
-    AND current_setting('idempotency.jsonb_limit', true) = 'off'
+    AND @extschema@.idempotency_setting_is('jsonb_limit', 'off')
   THEN
     is_plain := true; -- the usual case, in less time
   ELSE
@@ -2168,7 +2217,7 @@ REVOKE ALL ON FUNCTION
   @extschema@.idempotency_begin_request,
   @extschema@.idempotency_end_request
 FROM PUBLIC;
--- The cleanup and the statistics in PL/pgSQL.
+-- The cleanup in PL/pgSQL.
 
 -- A retry may still wait for the request of a key that has just expired. This function uses the
 -- settings that its caller has read.
@@ -2188,6 +2237,8 @@ DECLARE
   reached timestamptz :=
     coalesce(nullif(current_setting('idempotency_cleanup.reached', true), ''), '-infinity');
   deleted integer;
+  policies text;
+  sees_all boolean;
 BEGIN
   IF batch_size < 1 THEN
     RAISE invalid_parameter_value USING
@@ -2213,23 +2264,34 @@ BEGIN
       MESSAGE = 'the functions of pg_idempotency do not belong to '
         'the owner of the table idempotency_keys',
       HINT = 'Run migrations/migrate up as a superuser, or as a member of both roles.';
-  ELSIF row_security_active('@extschema@.idempotency_keys') AND (
-    -- Only the extension can pass a forced policy. One for a single principal would hide all keys.
-    SELECT count(DISTINCT command) < 3
-    FROM pg_policy
-    JOIN unnest('{r, w, d}'::"char"[]) AS command ON polcmd IN (command, '*'),
-      pg_get_expr(polqual, polrelid) AS condition
-    WHERE polrelid = '@extschema@.idempotency_keys'::regclass
-    AND polpermissive
-    AND EXISTS (SELECT FROM unnest(polroles) AS role WHERE role = 0 OR pg_has_role(role, 'USAGE'))
-    AND (condition NOT LIKE '%principal_id%' OR condition LIKE '% OR %'))
-  THEN
-    RAISE insufficient_privilege USING
-      MESSAGE = 'row-level security hides the expired keys from the cleanup',
-      DETAIL = 'The policies of idempotency_keys are forced on its owner, and none of them lets '
-        'the owner read, lock and delete the keys of all principals.',
-      HINT = format('Run: CREATE POLICY expired_keys ON %s TO %I USING (expires_at < now());',
-        '@extschema@.idempotency_keys', CURRENT_USER);
+  END IF;
+
+  -- Only the extension can pass a forced policy. One for a single principal would hide all keys
+  -- without an error, so the policies are tried on an expired key of a principal that nobody has.
+  IF row_security_active('@extschema@.idempotency_keys') THEN
+    SELECT string_agg(allows, ' AND ') INTO policies
+    FROM unnest('{r, w, d}'::"char"[]) AS command, LATERAL (
+      SELECT format('(%s) AND (%s)',
+        coalesce(string_agg(condition, ' OR ') FILTER (WHERE polpermissive), 'false'),
+        coalesce(string_agg(condition, ' AND ') FILTER (WHERE NOT polpermissive), 'true'))
+      FROM pg_policy, pg_get_expr(polqual, polrelid) AS condition
+      WHERE polrelid = '@extschema@.idempotency_keys'::regclass AND polcmd IN (command, '*')
+      AND EXISTS (SELECT FROM unnest(polroles) AS role WHERE role = 0 OR pg_has_role(role, 'USAGE'))
+    ) AS of_command (allows);
+    EXECUTE format('SELECT %s FROM jsonb_populate_record(NULL::%s, $1) AS idempotency_keys',
+      policies, '@extschema@.idempotency_keys')
+    INTO sees_all
+    USING jsonb_build_object('principal_id', gen_random_uuid(), 'key', gen_random_uuid(),
+      'action', '', 'state', 'completed', 'response_status', 200,
+      'created_at', '-infinity', 'expires_at', '-infinity');
+    IF sees_all IS NOT TRUE THEN
+      RAISE insufficient_privilege USING
+        MESSAGE = 'row-level security hides the expired keys from the cleanup',
+        DETAIL = 'The policies of idempotency_keys are forced on its owner, and do not let '
+          'the owner read, lock and delete the keys of all principals.',
+        HINT = format('Run: CREATE POLICY expired_keys ON %s TO %I USING (expires_at < now());',
+          '@extschema@.idempotency_keys', CURRENT_USER);
+    END IF;
   END IF;
 
   WITH batch AS (
@@ -2278,64 +2340,7 @@ BEGIN
 END
 $$;
 
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_stats(
-  OUT keys bigint,
-  OUT expired bigint,
-  OUT earliest_expiry timestamptz,
-  OUT table_bytes bigint,
-  OUT index_bytes bigint
-)
-LANGUAGE sql STABLE
-SET search_path = pg_catalog, pg_temp
-AS $$
-  SELECT greatest(reltuples, 0), count(k.expires_at), min(k.expires_at),
-    pg_table_size(oid), pg_indexes_size(oid)
-  FROM pg_class
-  LEFT JOIN (
-    SELECT expires_at
-    FROM @extschema@.idempotency_keys
-    WHERE expires_at <= now()
-    ORDER BY expires_at
-    LIMIT 10000) AS k ON true
-  WHERE oid = '@extschema@.idempotency_keys'::regclass
-  GROUP BY oid, reltuples
-$$;
-
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_schedule_cleanup()
-RETURNS bigint
-LANGUAGE plpgsql
-SET search_path = pg_catalog, pg_temp
-AS $$
-DECLARE
-  schedule text := '*/5 * * * *';
-  command text := 'CALL @extschema@.idempotency_cleanup(NULL::integer)';
-  -- Null also if the caller may not read this setting, as on a managed server.
-  cron_database text := (SELECT setting FROM pg_settings WHERE name = 'cron.database_name');
-  from_there text := format('SELECT cron.schedule_in_database(%L, %L, %L, %L);',
-    'idempotency_cleanup ' || current_database(), schedule, command, current_database());
-BEGIN
-  IF to_regnamespace('cron') IS NULL THEN
-    RAISE undefined_object USING
-      MESSAGE = 'extension pg_cron is not installed in this database',
-      DETAIL = 'The scheduled cleanup is a job of pg_cron. '
-        'CALL idempotency_cleanup() works without it.',
-      HINT = CASE
-        WHEN cron_database = current_database() THEN 'CREATE EXTENSION pg_cron;'
-        WHEN cron_database IS NOT NULL THEN
-          format('Run this in the database %I: %s', cron_database, from_there)
-        ELSE 'Create the extension pg_cron in the database that cron.database_name names, '
-          'usually postgres. Run this there: ' || from_there
-      END;
-  END IF;
-  RETURN cron.schedule('idempotency_cleanup', schedule, command);
-END
-$$;
-
-REVOKE ALL ON FUNCTION
-  @extschema@.idempotency_stats(),
-  @extschema@.idempotency_schedule_cleanup(),
-  @extschema@.idempotency_delete_expired(integer)
-FROM PUBLIC;
+REVOKE ALL ON FUNCTION @extschema@.idempotency_delete_expired(integer) FROM PUBLIC;
 REVOKE ALL ON PROCEDURE @extschema@.idempotency_cleanup(integer) FROM PUBLIC;
 -- idempotency_open in PL/pgSQL: claims the key of an HTTP request or of one of its steps, and tells
 -- the library what to do next.
@@ -2562,7 +2567,7 @@ BEGIN
   given_key := coalesce(form_key, request ->> 'key', '');
   IF key_format NOT IN ('uuidv7', 'uuid', 'text') THEN
     PERFORM @extschema@.idempotency_refuse_member('request', 'key_format', 'uuidv7, uuid or text');
-  ELSIF key_format IS NOT NULL OR current_setting('idempotency.key_format', true) = 'uuidv7' THEN
+  ELSIF key_format IS NOT NULL OR @extschema@.idempotency_setting_is('key_format', 'uuidv7') THEN
     is_usual_key := @extschema@.idempotency_is_uuidv7(given_key);
   END IF;
   IF is_usual_key THEN
@@ -2651,8 +2656,8 @@ BEGIN
   -- A handler can wait for something that waits for its locks, such as a second connection. The
   -- server cannot see that deadlock.
   IF attempt IS NULL AND current_setting('idle_in_transaction_session_timeout') = '0' THEN
-    idle_timeout := current_setting('idempotency.idle_timeout', true);
-    IF idle_timeout IS DISTINCT FROM '30min' THEN
+    idle_timeout := '30min';
+    IF NOT @extschema@.idempotency_setting_is('idle_timeout', '30min') THEN
       idle_timeout := coalesce(ceil(1000 * extract(
         epoch FROM nullif(@extschema@.idempotency_setting('idle_timeout'), 'off')::interval)), 0);
     END IF;
@@ -2683,7 +2688,8 @@ DECLARE
     'is_form', nullif(is_form, false),
     'has_steps', has_steps,
     'by_script', nullif(is_form AND request -> 'by_script' = 'true', false),
-    'create_principal', nullif(request -> 'create_principal', 'true'),
+    'create_principal',
+      CASE WHEN attempt IS NULL THEN nullif(request -> 'create_principal', 'true') END,
     'replaced_draft', replaced_draft);
 BEGIN
   IF step_key IS NOT NULL THEN
@@ -2791,6 +2797,19 @@ BEGIN
     AND k.state = 'in_progress' AND k.response_status = 101;
   END IF;
   IF NOT FOUND THEN
+    IF has_policies AND NOT EXISTS (
+      SELECT FROM pg_policy, unnest(polroles) AS role, pg_get_expr(polqual, polrelid) AS condition
+      WHERE polrelid = '@extschema@.idempotency_keys'::regclass
+      AND polpermissive AND polcmd IN ('w', '*')
+      AND (role = 0 OR pg_has_role(role, 'USAGE'))
+      -- The policy for the cleanup shows only expired keys.
+      AND (condition NOT LIKE '%expires_at%' OR condition LIKE '%principal_id%'))
+    THEN
+      RAISE insufficient_privilege USING
+        MESSAGE = 'row-level security hides the keys from the owner of their table',
+        DETAIL = 'The policies of idempotency_keys are forced on its owner, who sets the mark.',
+        HINT = format('Run: GRANT idempotency_app TO %I;', CURRENT_USER);
+    END IF;
     PERFORM FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = $1 AND k.key = $2;
     IF NOT FOUND THEN
       RAISE SQLSTATE 'IK008' USING
@@ -3294,6 +3313,165 @@ GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_first_response,
   @extschema@.idempotency_response
 TO PUBLIC;
+-- How many keys there are, and their size. Both installations have this function.
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_stats(
+  OUT keys bigint,
+  OUT expired bigint,
+  OUT earliest_expiry timestamptz,
+  OUT table_bytes bigint,
+  OUT index_bytes bigint
+)
+LANGUAGE plpgsql STABLE PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  -- The schema of the extension can be renamed, and the name in this text stays.
+  home regnamespace := coalesce(
+    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
+    to_regnamespace('@extschema@'));
+  name regclass := home || '.idempotency_keys';
+  until timestamptz := now();
+  step interval := '5 minutes';
+  began timestamptz;
+  found bigint;
+  earliest timestamptz;
+BEGIN
+  SELECT sum(greatest(reltuples, 0)), sum(pg_table_size(oid)), sum(pg_indexes_size(oid))
+  INTO keys, table_bytes, index_bytes
+  FROM pg_class
+  WHERE relkind = 'r' AND (oid = name OR oid IN (SELECT relid FROM pg_partition_tree(name)));
+  expired := 0;
+  -- Back from now in growing steps, as the cleanup does: an old transaction keeps the index entries
+  -- of deleted keys, which take long to read.
+  WHILE until > '-infinity' LOOP
+    began := clock_timestamp();
+    EXECUTE format(
+      'SELECT count(*), min(expires_at) FROM ('
+        'SELECT expires_at FROM %s WHERE expires_at > $1 AND expires_at <= $2 '
+        'ORDER BY expires_at LIMIT $3) AS k',
+      name)
+    INTO found, earliest
+    USING
+      CASE WHEN step < '1 year' THEN until - step ELSE '-infinity' END,
+      until,
+      greatest(10000 - expired, 1);
+    EXIT WHEN found = 0 AND clock_timestamp() - began > '100 milliseconds';
+    expired := least(expired + found, 10000);
+    earliest_expiry := coalesce(earliest, earliest_expiry);
+    until := CASE WHEN step < '1 year' THEN until - step ELSE '-infinity' END;
+    step := step * 2;
+  END LOOP;
+
+  -- Citus keeps the rows in shards. The inner query cannot be planned without Citus.
+  IF to_regclass('pg_catalog.pg_dist_partition') IS NOT NULL THEN
+    IF EXISTS (SELECT FROM pg_dist_partition WHERE logicalrelid = name) THEN
+      SELECT sum(greatest(sizes[1], 0)), sum(sizes[2]), sum(sizes[3])
+      INTO keys, table_bytes, index_bytes
+      FROM run_command_on_shards(name, -- a worker has its own search path
+        'SELECT ARRAY[reltuples::pg_catalog.int8, '
+          'pg_catalog.pg_table_size(oid), pg_catalog.pg_indexes_size(oid)] '
+        'FROM pg_catalog.pg_class WHERE oid OPERATOR(pg_catalog.=) %L::pg_catalog.regclass',
+        parallel => false) AS shard,
+        CAST(shard.result AS bigint[]) AS sizes;
+    END IF;
+  END IF;
+END
+$$;
+
+-- idempotency_install grants it to idempotency_worker.
+REVOKE ALL ON FUNCTION @extschema@.idempotency_stats FROM PUBLIC;
+-- Schedules the cleanup as a job of pg_cron. Both installations have this function.
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_schedule_cleanup()
+RETURNS bigint
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  -- The schema of the extension can be renamed, and the name in this text stays.
+  home regnamespace := coalesce(
+    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
+    to_regnamespace('@extschema@'));
+  command text := format('CALL %s.idempotency_cleanup(NULL::integer)', home);
+  cron_version text := (SELECT extversion FROM pg_extension WHERE extname = 'pg_cron');
+  cron_database text := (SELECT setting FROM pg_settings WHERE name = 'cron.database_name');
+  -- Few roles may read that setting, but all may ask whether a library has defined it.
+  cron_is_loaded boolean := 'NO_SHOW_ALL' <> ALL (pg_settings_get_flags('cron.database_name'));
+  -- pg_cron knows seconds since version 1.5. In another database, it has the version that the
+  -- server offers.
+  has_seconds boolean := string_to_array(
+    substring(
+      coalesce(
+        cron_version,
+        (SELECT default_version FROM pg_available_extensions WHERE name = 'pg_cron'),
+        '1.5')
+      FROM '^[0-9.]+'),
+    '.')::integer[] >= '{1,5}';
+  seconds integer;
+  schedule text;
+BEGIN
+  EXECUTE format(
+    'SELECT extract(epoch FROM %s.idempotency_setting(''cleanup_interval'')::interval)', home)
+  INTO seconds;
+  schedule := CASE
+    WHEN seconds < 60 AND has_seconds THEN seconds || ' seconds'
+    WHEN seconds = 86400 THEN '0 0 * * *'
+    WHEN seconds % 3600 = 0 AND 86400 % seconds = 0 THEN format('0 */%s * * *', seconds / 3600)
+    WHEN seconds % 60 = 0 AND 3600 % seconds = 0 THEN format('*/%s * * * *', seconds / 60)
+  END;
+  IF schedule IS NULL THEN
+    RAISE 'idempotency.cleanup_interval has no cron schedule' USING
+      ERRCODE = 'invalid_parameter_value',
+      DETAIL = format('It is %s seconds.', seconds),
+      HINT = CASE WHEN has_seconds THEN 'Set it to 1 to 59 seconds,' ELSE 'Set it to' END ||
+        ' a number of minutes that divides an hour, or a number of hours that divides a day.';
+  END IF;
+  IF cron_version IS NULL THEN
+    RAISE 'extension pg_cron is not installed in this database' USING
+      ERRCODE = 'undefined_object',
+      DETAIL = 'The scheduled cleanup is a job of pg_cron. '
+        'CALL idempotency_cleanup() works without it.',
+      HINT = CASE
+        WHEN cron_database = current_database() THEN 'CREATE EXTENSION pg_cron;'
+        WHEN cron_is_loaded THEN format(
+          '%s: SELECT cron.schedule_in_database(%L, %L, %L, %L, username => %L);',
+          coalesce(
+            'Run this in the database ' || quote_ident(cron_database),
+            'As a superuser, create the extension pg_cron in the database that '
+              'cron.database_name names, usually postgres. Run this there'),
+          'idempotency_cleanup ' || current_database(), schedule, command, current_database(),
+          CURRENT_USER)
+        ELSE format(
+          'Install postgresql-%s-cron, add pg_cron to shared_preload_libraries, '
+            'set cron.database_name to this database, restart the server, '
+            'and run CREATE EXTENSION pg_cron.',
+          current_setting('server_version_num')::integer / 10000)
+      END;
+  END IF;
+  IF NOT has_schema_privilege('cron', 'USAGE') THEN
+    RAISE 'permission denied for schema cron' USING
+      ERRCODE = 'insufficient_privilege',
+      HINT = format('Run this as a superuser: GRANT USAGE ON SCHEMA cron TO %I;', CURRENT_USER);
+  END IF;
+  IF NOT (SELECT rolcanlogin FROM pg_roles WHERE rolname = CURRENT_USER) THEN
+    RAISE 'role "%" cannot log in', CURRENT_USER USING
+      ERRCODE = 'object_not_in_prerequisite_state',
+      DETAIL = 'pg_cron runs a job in a session of the role that scheduled it.',
+      HINT = 'Schedule the cleanup as a role with LOGIN that is a member of idempotency_worker.';
+  END IF;
+  -- pg_cron would keep an old job switched off, or in another database.
+  PERFORM cron.unschedule(jobid)
+  FROM cron.job
+  WHERE jobname = 'idempotency_cleanup'
+  AND username = CURRENT_USER
+  AND NOT (active AND database = current_database());
+  RETURN cron.schedule('idempotency_cleanup', schedule, command);
+END
+$$;
+
+-- idempotency_install grants it to idempotency_worker.
+REVOKE ALL ON FUNCTION @extschema@.idempotency_schedule_cleanup FROM PUBLIC;
 -- The SQL that is the same in the extension and in the SQL-only installation. The server, or
 -- migrations/migrate, fills in the schema.
 
@@ -4213,6 +4391,7 @@ DECLARE
   requests uuid[];
   parts text[];
   principal uuid;
+  earlier_principal text := current_setting('app.principal', true);
 BEGIN
   IF coalesce(user_id, '') = '' OR guest IS NULL THEN
     RAISE null_value_not_allowed USING
@@ -4237,12 +4416,24 @@ BEGIN
       MESSAGE = 'permission denied to erase stored responses',
       DETAIL = format('The role %I may not delete from idempotency_keys.', CURRENT_USER),
       HINT = 'Call the function as a member of idempotency_app.';
-  ELSIF row_security_active(key_table) THEN
+  ELSIF row_security_active(key_table) AND NOT (
+    -- The owner could switch the policies off, so it may pose as each principal. That shows all of
+    -- their keys if a policy asks only for app.principal, and no other one takes rows away.
+    SELECT coalesce(
+      bool_and(polpermissive AND pg_has_role(relowner, 'USAGE'))
+        AND bool_or(polcmd = '*' AND (condition = 'true'
+          OR condition LIKE '%''app.principal''%' AND condition NOT LIKE '% AND %')),
+      false)
+    FROM pg_policy
+    JOIN pg_class AS c ON c.oid = polrelid, pg_get_expr(polqual, polrelid) AS condition
+    WHERE polrelid = key_table
+    AND EXISTS (SELECT FROM unnest(polroles) AS role WHERE role = 0 OR pg_has_role(role, 'USAGE')))
+  THEN
     RAISE insufficient_privilege USING
       MESSAGE = 'row-level security could hide stored responses',
       DETAIL = format('The policies of idempotency_keys apply to the role %I.', CURRENT_USER),
-      HINT = 'Call the function as a member of idempotency_app that owns the table, '
-        'or that has BYPASSRLS.';
+      HINT = 'Call the function as a member of idempotency_app that has BYPASSRLS, or that owns '
+        'the table. If the policies are forced, one has to show the keys of app.principal.';
   END IF;
 
   IF guest THEN
@@ -4264,12 +4455,14 @@ BEGIN
       INTO principal
       USING array_remove(parts, NULL);
     END IF;
+    PERFORM set_config('app.principal', principal::text, true);
     EXECUTE format('SELECT * FROM %s.idempotency_erase_keys($1, $2, $3)', home)
     INTO erased, kept
     USING home, principal, requests;
     principal_id := CASE WHEN NOT guest THEN principal END; -- all guests share theirs
     RETURN NEXT;
   END LOOP;
+  PERFORM set_config('app.principal', earlier_principal, true);
 END
 $$;
 
@@ -4696,12 +4889,68 @@ BEGIN
     set_config('idempotency_migrate.replace', (NOT is_current)::text, true);
 END
 $$;
+-- Locks the table of keys, if the functions have to be replaced. Requests wait from here on. After
+-- a switch, those that have begun with the old functions run again.
+--
+-- While a statement waits for this lock, all new requests queue up behind it. Beside a dump that
+-- would take hours. So each try is short, and the next one comes when the transactions that were in
+-- the way have ended. The lock_timeout of the caller limits all tries together.
+DO $$
+DECLARE
+  keys regclass := to_regclass(current_setting('idempotency_migrate.home') || '.idempotency_keys');
+  own_timeout text := current_setting('lock_timeout');
+  deadline timestamptz := coalesce(
+    clock_timestamp() + nullif(own_timeout, '0')::interval, 'infinity');
+  patience interval := '500 milliseconds';
+  holders text[];
+BEGIN
+  IF keys IS NULL
+    OR current_setting('idempotency_migrate.installed') = 'none'
+    OR NOT current_setting('idempotency_migrate.replace')::boolean
+  THEN
+    RETURN;
+  END IF;
+
+  LOOP
+    BEGIN
+      PERFORM set_config('lock_timeout', greatest(1, ceil(1000 * extract(
+        epoch FROM least(deadline, clock_timestamp() + patience) - clock_timestamp())))::text,
+        true);
+      EXECUTE format('LOCK TABLE %s IN ACCESS EXCLUSIVE MODE', keys);
+      PERFORM set_config('lock_timeout', own_timeout, true);
+      RETURN;
+    EXCEPTION WHEN lock_not_available THEN
+      IF clock_timestamp() >= deadline THEN
+        RAISE;
+      END IF;
+    END;
+
+    holders := ARRAY(
+      SELECT virtualtransaction
+      FROM pg_locks
+      JOIN pg_database AS d ON d.oid = database
+      WHERE datname = current_database() AND relation = keys
+      AND pid IS DISTINCT FROM pg_backend_pid());
+    -- A holder that waits for a lock may be waiting for this transaction. The server finds such a
+    -- deadlock only during a try.
+    WHILE clock_timestamp() < deadline AND EXISTS (
+      SELECT FROM pg_locks
+      WHERE virtualtransaction = ANY (holders)
+      GROUP BY virtualtransaction
+      HAVING bool_and(granted))
+    LOOP
+      PERFORM pg_sleep(0.1);
+    END LOOP;
+    -- Slow requests that overlap leave no gap for a short try.
+    patience := least(2 * patience, '1 minute');
+  END LOOP;
+END
+$$;
 -- Removes the functions of either installation. The keys and the settings stay. An update of the
 -- SQL-only installation removes only inner functions, whose arguments and results can differ in
 -- each version.
 DO $$
 DECLARE
-  keys regclass := to_regclass(current_setting('idempotency_migrate.home') || '.idempotency_keys');
   installed text := current_setting('idempotency_migrate.installed');
   is_update boolean := installed = 'portable'
     AND current_setting('idempotency_migrate.wanted', true) IS NOT DISTINCT FROM 'portable';
@@ -4719,11 +4968,6 @@ BEGIN
     RETURN;
   END IF;
 
-  -- Requests wait from here on. After a switch, those that have begun with the old functions run
-  -- again.
-  IF keys IS NOT NULL THEN
-    EXECUTE format('LOCK TABLE %s IN ACCESS EXCLUSIVE MODE', keys);
-  END IF;
   IF installed = 'extension' THEN
     DROP EXTENSION pg_idempotency;
     RETURN;

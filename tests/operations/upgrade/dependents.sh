@@ -34,7 +34,7 @@ state() {
 }
 
 start_server
-names=$(sed -nE 's/^CREATE (FUNCTION|PROCEDURE) (idempotency_[a-z_]+).*/\2/p' sql/{pg_idempotency,stats}.sql | paste -s -d ,)
+names=$(sed -nE 's/^CREATE (FUNCTION|PROCEDURE) (@extschema@\.)?(idempotency_[a-z_]+).*/\3/p' sql/{pg_idempotency,stats,schedule}.sql | paste -s -d ,)
 for folder in tests/released/[0-9]*; do
   old=${folder##*/}
   [ "$old" != "$version" ] || continue

@@ -30,10 +30,44 @@ SELECT end_attempt(11, 500);
 -- An operator releases the key that the list shows.
 SELECT idempotency_release(principal_id, key), current_setting('app.principal') FROM idempotency_unknown_outcomes();
 SELECT attempt(1, 12), end_attempt(12, 201);
+-- COMMIT refuses an open key, also if the handler has chosen another principal.
+BEGIN;
+SELECT open(2);
+SET LOCAL app.principal = '00000000-0000-7000-8000-000000000002';
+\set VERBOSITY sqlstate
+COMMIT;
+\set VERBOSITY default
+-- The owner erases a person, unless a policy could still hide one of their keys.
+BEGIN;
+SELECT erased, current_setting('app.principal') FROM idempotency_erase('00000000-0000-7000-8000-000000000001');
+CREATE POLICY only_some ON idempotency_keys AS RESTRICTIVE USING (action <> 'secret');
+SELECT left(try($$SELECT idempotency_erase('00000000-0000-7000-8000-000000000001')$$), 5);
+ROLLBACK;
 RESET ROLE;
--- The cleanup deletes the expired keys. In PL/pgSQL it cannot pass the policies, so it asks for one.
-UPDATE idempotency_keys SET expires_at = '2020-01-01';
+-- The owner only migrates, and the service has another role. No policy shows the owner a key.
 SELECT to_regproc('idempotency_delete_expired') IS NOT NULL AS is_sql_only \gset
+CREATE ROLE regress_service IN ROLE idempotency_app;
+REVOKE idempotency_app, idempotency_worker FROM regress_shop;
+CREATE POLICY expired_keys ON idempotency_keys TO regress_shop USING (expires_at < now());
+SET ROLE regress_service;
+BEGIN;
+SELECT open(2);
+\set VERBOSITY sqlstate
+COMMIT;
+\set VERBOSITY default
+BEGIN;
+SELECT open(2), close_with(201);
+COMMIT;
+SELECT attempt(3, 13);
+SELECT try('SELECT mark(3, 13)') ~ CASE WHEN :'is_sql_only' THEN '^42501 .* GRANT idempotency_app TO regress_shop;$' ELSE '^marked$' END;
+RESET ROLE;
+DROP POLICY expired_keys ON idempotency_keys;
+GRANT idempotency_app, idempotency_worker TO regress_shop;
+DROP ROLE regress_service;
+-- The cleanup deletes the expired keys. In PL/pgSQL it cannot pass the policies, so it asks for one, whatever their text looks like.
+ALTER POLICY own_keys ON idempotency_keys
+USING (principal_id = nullif(current_setting('app.principal', true), '')::uuid OR current_setting('app.support', true) = 'on');
+UPDATE idempotency_keys SET expires_at = '2020-01-01';
 \set ECHO none
 \if :is_sql_only
 SELECT substring(try('SELECT idempotency_delete_expired(1)') FROM '^42501 .*(CREATE POLICY [^;]*;)') AS remedy \gset
@@ -43,8 +77,15 @@ SELECT substring(try('SELECT idempotency_delete_expired(1)') FROM '^42501 .*(CRE
 SET ROLE regress_shop;
 CALL idempotency_cleanup();
 RESET ROLE;
+-- An exception for the owner is enough too.
 SET client_min_messages = warning;
 DROP POLICY IF EXISTS expired_keys ON idempotency_keys;
+ALTER POLICY own_keys ON idempotency_keys USING (principal_id IN (SELECT id FROM principals WHERE false) OR CURRENT_USER = 'regress_shop');
+GRANT SELECT ON principals TO regress_shop;
+SELECT add_keys(2, '-1 day');
+CALL idempotency_cleanup();
+SELECT count(*) FROM idempotency_keys;
+REVOKE SELECT ON principals FROM regress_shop;
 DROP POLICY own_keys ON idempotency_keys;
 DROP POLICY all_keys ON idempotency_keys;
 ALTER TABLE idempotency_keys DISABLE ROW LEVEL SECURITY, NO FORCE ROW LEVEL SECURITY;
