@@ -46,6 +46,16 @@ class InstallTest < RequestTest
     assert_match(/WARNING: .* stranger .*HINT: /m, errors)
   end
 
+  # Rails 8.2 has such a receiver.
+  def test_the_warnings_pass_a_notice_receiver_which_is_back_afterwards
+    new_database.execute('CREATE ROLE outsider; ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO outsider')
+    notices = []
+    connection.raw_connection.set_notice_receiver { |notice| notices << notice.error_message }
+    assert_output('', /WARNING: .* outsider /) { PgIdempotency.install(connection) }
+    connection.execute("DO $$ BEGIN RAISE WARNING 'later'; END $$")
+    assert_match(/later/, notices.last)
+  end
+
   def test_schema_rb_has_one_line_for_the_installation
     PgIdempotency.install(new_database)
     assert_equal [%(  PgIdempotency.install(connection, schema: "idempotency")\n)], dump.lines.grep(/idempotency|principals/i)
@@ -84,7 +94,7 @@ class InstallTest < RequestTest
   if ActiveRecord.version >= Gem::Version.new('8.1')
     def test_schema_rb_with_all_schemas_leaves_out_only_our_tables
       PgIdempotency.install(new_database)
-      connection.execute('CREATE TABLE idempotency.notes (); CREATE TABLE public.principals ()')
+      connection.execute('CREATE TABLE idempotency.notes (name text); CREATE TABLE public.principals (name text)')
       with_all_schemas do
         assert_equal %w[notes principals], dump.scan(/create_table "(?:\w+\.)?(\w+)"/).flatten.sort
         assert_same_after_loading

@@ -39,9 +39,23 @@ class PgIdempotency
       connection.transaction do
         connection.execute("SET LOCAL idempotency_migrate.new_schema = #{connection.quote(schema.to_s)}")
         connection.execute("SET LOCAL idempotency_migrate.wanted = 'any'")
-        connection.execute(text)
+        showing_warnings(connection.raw_connection) { connection.execute(text) }
       end
     end
+
+    # From Rails 8.2 on, Active Record drops the warnings of the server unless the application has
+    # an action for them. Ours tell the operator about privileges.
+    def self.showing_warnings(raw)
+      return yield if ActiveRecord.try(:db_warnings_action)
+
+      previous = raw.set_notice_receiver { |notice| warn(notice.error_message) }
+      begin
+        yield
+      ensure
+        raw.set_notice_receiver(&previous) unless raw.finished?
+      end
+    end
+    private_class_method :showing_warnings
 
     def self.text = File.read(FILE, encoding: Encoding::UTF_8)[PLAIN_SQL, 1]
 
