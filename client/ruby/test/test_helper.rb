@@ -30,6 +30,8 @@ class RequestTest < Minitest::Test
 
   def teardown
     ActiveRecord::Base.connection_pool.release_connection
+    # In the tests of Rails 8.2, a request inside of a request leaves that context broken.
+    ActiveSupport::ExecutionContext.clear if defined?(ActiveSupport::ExecutionContext)
   end
 
   private
