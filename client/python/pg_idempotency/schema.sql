@@ -63,7 +63,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.6';
-SET LOCAL idempotency_migrate.portable_hash = 'a1dada0455396a701f6d2cff5bf34613cf230f8177046c385d07544d5d8368eb';
+SET LOCAL idempotency_migrate.portable_hash = '71fb8deada1aa241702e3918a08e36bb690a86266ffe69656c950ad755389986';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are no members of the extension, so dumps have
@@ -462,7 +462,7 @@ BEGIN
   IF NOT defaults ? name THEN
     RAISE undefined_object USING MESSAGE = format('there is no setting %s', setting), HINT = 'Pass the name without its prefix, such as ''key_ttl''.';
   ELSIF has_library THEN
-    SELECT s.source INTO source FROM pg_settings AS s WHERE s.name = setting;
+    SELECT s.source INTO source FROM pg_settings AS s WHERE s.name = 'idempotency.' || $1;
   END IF;
   IF value IS NULL OR source = 'default' THEN
     value := coalesce((SELECT s.value FROM @extschema@.idempotency_settings AS s WHERE s.name = idempotency_read_setting.name), defaults ->> name);

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Servers that run 1.4, 1.3, 1.2, 1.0 and a commit before it get this version: every stored key replays the same response, and requests go on. Prints a line
+# Servers that run 1.5, 1.4, 1.3, 1.2, 1.0 and a commit before it get this version: every stored key replays the same response, and requests go on. Prints a line
 # per claim. The old versions come from git, and are compiled.
 # Called by tests/run.sh. from_source.sh COMMIT... starts only from these commits.
 . "$(dirname "$0")/lib.sh"
@@ -36,9 +36,34 @@ new_guests_replay() {
   [ "$(grep -c ' 201 .* replay= ' "$work/new-guests")" = 3 ] && diff <(sed 's/ replay= / replay=true /' "$work/new-guests") "$work/retries"
 }
 
+# A pool keeps its sessions, which have loaded the old library or planned the old functions.
+declare -A pooled
+open_pooled_session() { # DATABASE
+  local input
+  exec {input}> >(exec psql --no-psqlrc --quiet --tuples-only --no-align --dbname "$1" >"$work/pooled-$1" 2>&1)
+  pooled[$1]=$input
+}
+in_pooled_session() { # DATABASE SQL: prints what the session answers
+  local mark=$SRANDOM
+  echo "SELECT 'from $mark'; $2; SELECT 'to $mark';" >&"${pooled[$1]}"
+  until grep -qsx "to $mark" "$work/pooled-$1"; do sleep 0.05; done
+  sed "1,/^from $mark$/d; /^to $mark$/d" "$work/pooled-$1"
+}
+pooled_session_says() { diff <(echo "$1") <(in_pooled_session "$2" "$3"); } # EXPECTED DATABASE SQL
+# One session claims a key with own commits, and an older one closes it.
+two_versions_serve_one_request() { # DATABASE
+  local request claim
+  request="$(request_of "'both'") || jsonb_build_object('create_principal', false)"
+  sql "$1" "INSERT INTO principals VALUES (idempotency_key('user', 'both'))"
+  claim=$(sql "$1" "SELECT claim FROM idempotency_open($request || jsonb_build_object('attempt', gen_random_uuid()))")
+  pooled_session_says stored "$1" "SELECT next FROM idempotency_close('$claim', '{\"status\": 204}')" &&
+    is 'send|204' "$1" "SELECT next, status FROM idempotency_open($request)"
+}
+replay="SELECT outcome, response_status FROM idempotency_begin($principal, '$(key 1)', 'orders.create', sha256('x'))"
+
 before_1_0=99940bd
-declare -A services_of=([24e096da]=1.4 [2a03edb]=1.3 [19745f7]=1.2)
-[ $# != 0 ] || set -- 24e096da 2a03edb 19745f7 66b7b13 $before_1_0
+declare -A services_of=([d577f8f5]=1.5 [24e096da]=1.4 [2a03edb]=1.3 [19745f7]=1.2)
+[ $# != 0 ] || set -- d577f8f5 24e096da 2a03edb 19745f7 66b7b13 $before_1_0
 for commit in "$@"; do
   services=${services_of[$commit]:-}
   start_old_server "$commit"
@@ -54,6 +79,7 @@ for commit in "$@"; do
   if [ -n "$services" ]; then
     sql postgres 'CREATE DATABASE portable'
     "$old/migrations/migrate" portable dbname=portable >/dev/null
+    store portable
     use_packages "$old/client"
     use_services "$services"
     for database in plain partitioned portable; do
@@ -61,14 +87,14 @@ for commit in "$@"; do
       with_each_service "$database" "requests_$release" down >"$work/first-$database"
     done
   fi
-  # A pool keeps its sessions, which have loaded the old library.
-  mkfifo "$work/pool-$commit"
-  psql --no-psqlrc --quiet --dbname plain <"$work/pool-$commit" >"$work/pooled" 2>&1 &
-  exec 3>"$work/pool-$commit"
-  calls="BEGIN; $begin; ROLLBACK;"
-  [[ $services != 1.[34] ]] || calls+=" BEGIN; $open_and_close; ROLLBACK; BEGIN; $add_a_user; ROLLBACK;"
-  echo "$calls SELECT 'first';" >&3
-  until grep -q first "$work/pooled"; do sleep 0.05; done
+  calls="BEGIN; $begin; ROLLBACK; $replay"
+  [[ $services != 1.[345] ]] || calls+="; BEGIN; $open_and_close; ROLLBACK; BEGIN; $add_a_user; ROLLBACK"
+  pools=(plain ${services:+portable})
+  for database in "${pools[@]}"; do
+    open_pooled_session "$database"
+    in_pooled_session "$database" "$calls" >"$work/answers-$database"
+    test_that "$commit, $database: a pooled session replays" grep -x 'replay|201' "$work/answers-$database"
+  done
 
   install_this_version
   migrations/migrate up dbname=fresh >/dev/null
@@ -99,7 +125,7 @@ for commit in "$@"; do
       with_each_service unlocked new_guest >"$work/new-guests"
     fi
     test_that "$commit: its packages work with the new database" goes_on partitioned "$work/first-partitioned"
-    if [ "$services" != 1.4 ]; then
+    if [[ $services == 1.[23] ]]; then
       test_that "$commit: they run no handler beside own commits" leaves_attempts_alone partitioned NULL
       test_that "$commit: nor after an unknown outcome" leaves_attempts_alone partitioned 500
     fi
@@ -109,8 +135,13 @@ for commit in "$@"; do
     done
     [ "$services" != 1.3 ] || test_that "$commit: the guests of its packages replay without the foreign key" new_guests_replay
   fi
-  echo "$calls SELECT 'last';" >&3
-  exec 3>&-
-  until grep -q last "$work/pooled"; do sleep 0.05; done
-  test_nothing "$commit: a pooled session goes on" "$(grep -A 3 ERROR "$work/pooled")"
+  for database in "${pools[@]}"; do
+    test_that "$commit, $database: a pooled session goes on" pooled_session_says "$(cat "$work/answers-$database")" "$database" "$calls"
+    [[ $services != 1.[45] ]] || test_that "$commit, $database: it closes the claim of a new session" two_versions_serve_one_request "$database"
+  done
+  if [[ $services == 1.[345] ]]; then
+    migrations/migrate portable dbname=plain >/dev/null
+    test_that "$commit: it goes on after a switch to the SQL-only installation" pooled_session_says "$(cat "$work/answers-plain")" plain "$calls"
+  fi
+  for database in "${pools[@]}"; do echo '\quit' >&"${pooled[$database]}"; done
 done

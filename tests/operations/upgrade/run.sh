@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Databases with the SQL of each released version get this one, in both installations. Every stored key replays, and the result is like a new installation.
-# Called by tests/run.sh. It needs no old commit: the rows that versions 1.2 to 1.5 stored are in tests/released.
+# Called by tests/run.sh. It compiles no old commit: the rows that versions 1.2 to 1.5 stored are in tests/released.
 . "$(dirname "$0")/lib.sh"
 
 goose_table='CREATE TABLE goose_db_version (id serial PRIMARY KEY, version_id bigint, is_applied boolean, tstamp timestamp DEFAULT now())'
@@ -82,30 +82,23 @@ for installation in extension portable; do
   done
 done
 
-use_services 1.4
-for installation in extension portable; do
-  database=${installation}_1_4 name="$installation 1.4"
-  new_database "$database"
-  install_as_package "$database" "$installation" public 1.4
-  test_that "$name: it is installed" has_installation "$database" 1.4 "$installation"
-  store "$database"
-  create_effects "$database"
-  psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname "$database" --file "$stored/rows.sql" >/dev/null
-  test_that "$name: the update" install_this_version "$database" "$installation" public
-  test_that "$name: its schema.sql still runs" psql --no-psqlrc --quiet --dbname "$database" --file "$(schema_of 1.4)"
-  test_that "$name: definitions, comments and grants are those of a new database" is_like "$installation" "$database"
-  test_that "$name: a new user is added" is commit_and_again "$database" 'SET ROLE service' "$add_a_user"
-  test_that "$name: every key replays the same response" replays "$database"
-  test_that "$name: own commits and cookies replay, and an unknown outcome stays" goes_on "$database" "$stored/responses"
-done
-
-use_services 1.5
-for installation in extension portable; do
-  database=${installation}_1_5
-  sql postgres "CREATE DATABASE $database TEMPLATE $installation"
-  create_effects "$database"
-  psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname "$database" --file "$stored/rows.sql" >/dev/null
-  test_that "$installation 1.5: keys that are text replay, with the bytes of their headers" goes_on "$database" "$stored/responses"
+for old in 1.4 1.5; do
+  use_services "$old"
+  for installation in extension portable; do
+    database=${installation}_$release name="$installation $old"
+    new_database "$database"
+    install_as_package "$database" "$installation" public "$old"
+    test_that "$name: it is installed" has_installation "$database" "$old" "$installation"
+    store "$database"
+    create_effects "$database"
+    psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname "$database" --file "$stored/rows.sql" >/dev/null
+    test_that "$name: the update" install_this_version "$database" "$installation" public
+    test_that "$name: its schema.sql still runs" psql --no-psqlrc --quiet --dbname "$database" --file "$(schema_of "$old")"
+    test_that "$name: definitions, comments and grants are those of a new database" is_like "$installation" "$database"
+    test_that "$name: a new user is added" is commit_and_again "$database" 'SET ROLE service' "$add_a_user"
+    test_that "$name: every key replays the same response" replays "$database"
+    test_that "$name: the responses of its services replay, and payments go on or stay unknown" goes_on "$database" "$stored/responses"
+  done
 done
 
 # The comparison sees each kind of difference.

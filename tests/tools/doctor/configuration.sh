@@ -46,6 +46,11 @@ test_that policies_have_no_effect_on_the_owner finds_and_mends 1 'warning  row_s
 sql "$database" 'DROP POLICY IF EXISTS expired_keys ON idempotency_keys'
 test_that forced_policies_stop_the_cleanup finds_and_mends 2 'critical row_security .*hides the expired keys from the cleanup' row_security
 test_that then_the_cleanup_runs sql "$database" 'CALL idempotency_cleanup()'
+sql "$database" 'REVOKE idempotency_app FROM service'
+test_that forced_policies_stop_the_mark finds_and_mends 2 'critical row_security .*hides the keys from their owner service' row_security
+sql "$database" "SELECT idempotency_configure('key_ttl', '7 days')" 'REVOKE ALL ON idempotency_settings FROM PUBLIC' >/dev/null
+test_that a_restore_has_lost_the_grant_on_the_settings finds_and_mends 2 'critical grants .*lacks SELECT on TABLE public.idempotency_settings' grants
+test_that the_configured_ttl_is_shown ends_with 0 'ok  *settings .*key_ttl 7 days' diagnose_only settings
 sql "$database" 'GRANT EXECUTE ON FUNCTION idempotency_delete_expired TO PUBLIC'
 test_that everybody_deletes_expired_keys finds_and_mends 1 'warning  grants .*PUBLIC has EXECUTE on ROUTINE public.idempotency_delete_expired' grants
 sql "$database" 'GRANT EXECUTE ON FUNCTION idempotency_delete_expired TO api'
