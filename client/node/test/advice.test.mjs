@@ -141,6 +141,15 @@ test('connectPrisma() takes a pool before protect(), but not the one behind idem
   assert.throws(() => connectPrisma(prisma, pool), /the pool that idempotency\(\) returns/);
 });
 
+test('connectPrisma() says that Prisma 8 does not need it', () => {
+  assert.throws(() => connectPrisma({}, newPool()), /Prisma 8 needs no such call/);
+});
+
+test('protect() names the function for Sequelize', () => {
+  const sequelize = { connectionManager: {} };
+  assert.throws(() => protect(sequelize, { principal: () => 1 }), /connectSequelize\(/);
+});
+
 test('protect() says where Drizzle keeps its pool', () => {
   assert.throws(() => protect({ $client: newPool() }, { principal: () => 1 }), /db\.\$client/);
 });

@@ -10,8 +10,8 @@ import { effects, newKey, principal } from './support.mjs';
 const pools = [];
 after(() => Promise.all(pools.map((pool) => pool.end())));
 
-function make(config) {
-  pools.push(new pg.Pool({ max: 2 }));
+function make(config, poolOptions) {
+  pools.push(new pg.Pool({ max: 2, ...poolOptions }));
   const { pool, keyed } = idempotency(pools.at(-1), { principal: () => principal, onEvent() {} });
   const send = (handler) => keyed(handler)(new Request('http://shop.test/', { method: 'POST', headers: { 'Idempotency-Key': newKey() } }));
   return { pool, send, connect: () => connectKnex(knex({ client: 'pg', ...config }), pool) };
@@ -52,6 +52,29 @@ test('a failed afterCreate fails the query, and keeps no connection', async () =
   const { pool, connect } = make({ pool: { afterCreate: (connection, done) => done(new Error('planned')) } });
   await assert.rejects(connect().raw('SELECT 1'), /planned/);
   assert.equal(pool.totalCount, 0);
+});
+
+test('the pool gets the timeout of Knex, unless it has one', () => {
+  const cases = [
+    [{}, {}, 60_000],
+    [{ acquireConnectionTimeout: 90_000 }, {}, 90_000],
+    [{ acquireConnectionTimeout: 9000, pool: { acquireTimeoutMillis: 7000 } }, {}, 7000],
+    [{ acquireConnectionTimeout: 9000 }, { connectionTimeoutMillis: 20_000 }, 20_000],
+    [{}, { connectionTimeoutMillis: 0 }, 0],
+  ];
+  for (const [config, poolOptions, expected] of cases) {
+    const { pool, connect } = make(config, poolOptions);
+    connect();
+    assert.equal(pool.options.connectionTimeoutMillis, expected);
+  }
+});
+
+test('a transaction that waits for a second connection of a full pool fails in time', async () => {
+  const { pool, connect } = make({ acquireConnectionTimeout: 50 }, { max: 1, idleTimeoutMillis: 0 });
+  await pool.query('SELECT 1'); // opening the connection may take longer than that timeout
+  const db = connect();
+  await assert.rejects(db.transaction(() => db.raw('SELECT 1')), /timeout/);
+  assert.equal((await db.raw('SELECT 1')).rowCount, 1);
 });
 
 test('connectKnex() refuses the original pool', () => {

@@ -37,8 +37,9 @@ const orms = {
       close: () => source.isInitialized && source.destroy(),
     };
   },
-  async [`MikroORM ${mikroVersion}`](pool) {
-    const orm = await MikroORM.init(pool ? mikroOrmOptions(pool, mikroOptions) : mikroOptions);
+  async [`MikroORM ${mikroVersion}`](pool, options) {
+    const all = { ...mikroOptions, ...options };
+    const orm = await MikroORM.init(pool ? mikroOrmOptions(pool, all) : all);
     if (pool && mikroVersion === 6) connectKnex(orm.em.getConnection().getKnex(), pool);
     return sessionOfMikroOrm(orm);
   },
@@ -55,7 +56,19 @@ async function make(connect, options) {
 
 const VALUES = "SELECT date '2000-01-02' AS day, ARRAY[timestamp '2000-01-02 03:04'] AS times, interval '1 day' AS span";
 
+const TIMEOUTS = {
+  TypeORM: { connectTimeoutMS: 70_000 },
+  'MikroORM 6': { pool: { acquireTimeoutMillis: 70_000 } },
+  'MikroORM 7': { driverOptions: { connectionTimeoutMillis: 70_000 } },
+};
+
 for (const [name, connect] of Object.entries(orms)) {
+  test(`the pool gets the timeout of ${name}`, async () => {
+    const { db, pool } = await make(connect, TIMEOUTS[name]);
+    await db.query('SELECT 1');
+    assert.equal(pool.options.connectionTimeoutMillis, 70_000);
+  });
+
   test(`${name} writes in the transaction of the request`, async () => {
     const { db, send } = await make(connect);
     for (const [status, count] of [[201, 2], [422, 0]]) {

@@ -79,6 +79,11 @@ test('the time zone and the hook afterConnect apply', async () => {
   }
 });
 
+test('the pool gets the timeout of Sequelize', () => {
+  for (const [options, expected] of [[{}, 60_000], [{ pool: { acquire: 7000 } }, 7000]])
+    assert.equal(make(options).pool.options.connectionTimeoutMillis, expected);
+});
+
 test('connectSequelize() refuses anything but Sequelize on PostgreSQL', () => {
   assert.throws(() => connectSequelize({}, make().pool), /needs Sequelize 6 with the dialect postgres/);
 });
