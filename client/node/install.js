@@ -40,13 +40,26 @@ async function runWithWarnings(database, text) {
   }
 }
 
+/** A bundler copies our code, but not the file beside it. */
+async function readSchema() {
+  try {
+    return await readFile(join(__dirname, 'schema.sql'), 'utf8');
+  } catch (cause) {
+    throw new Error(
+      'pg-idempotency: install() cannot read schema.sql. In a bundled application, run ' +
+        '"npx pg-idempotency install" instead, or keep this package out of the bundle.',
+      { cause },
+    );
+  }
+}
+
 /** @type {typeof import('./index.js').install} */
 async function install(database, { schema = 'idempotency' } = {}) {
   if (typeof database?.query !== 'function')
     throw new TypeError('pg-idempotency: install() needs a pool or a client of the package pg.');
   if (!isSchemaName(schema))
     throw new TypeError(`pg-idempotency: the name of a schema has 1 to ${NAME_MAX} bytes.`);
-  const body = BODY.exec(await readFile(join(__dirname, 'schema.sql'), 'utf8'))?.[1];
+  const body = BODY.exec(await readSchema())?.[1];
   if (!body) throw new Error('pg-idempotency: schema.sql is damaged. Install the package again.');
   // The server runs one text in the open transaction, or else in one of its own.
   const text = `SET LOCAL client_min_messages = warning;
