@@ -15,7 +15,7 @@ import pg from 'pg';
 import { idempotency, idempotencyField } from 'pg-idempotency';
 import { example } from './manual.mjs';
 import { effects, insert, newKey, principal, serve, sqlRow } from './support.mjs';
-import { hurry } from './rows.mjs';
+import { hurry, stopClock } from './rows.mjs';
 
 test('a user with a number gets a principal', async () => {
   const id = Math.floor(Math.random() * 1e9);
@@ -115,7 +115,8 @@ test('an error handler can send a stream', async () => {
   assert.deepEqual([response.status, response.text], [409, 'sorry']);
 });
 
-test('a refusal whose session is lost does not skip the error handler', async () => {
+test('a refusal whose session is lost does not skip the error handler', async (t) => {
+  stopClock(t);
   let session;
   const onError = (pool) => async (error, req, res, next) => {
     if (session) await pool.query('SELECT pg_terminate_backend($1, 60000)', [session]);

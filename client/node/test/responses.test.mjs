@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { test } from 'node:test';
 import { serveIn, someEntries } from './entries.mjs';
-import { ignore, newRows, raise, recordWire } from './rows.mjs';
+import { ignore, newRows, raise, recordWire, stopClock } from './rows.mjs';
 import { newKey, serve, sqlRow } from './support.mjs';
 
 const rows = newRows();
@@ -118,7 +118,8 @@ const accidents = {
   'a lost connection': 'SELECT pg_terminate_backend(pg_backend_pid())',
 };
 for (const [kind, statement] of Object.entries(accidents)) {
-  test(`a handler that catches ${kind} and goes on writes once`, async () => {
+  test(`a handler that catches ${kind} and goes on writes once`, async (t) => {
+    stopClock(t);
     const send = await serve(async (req, res, pool) => {
       await rows.write(pool, 'before');
       if (req.idempotency.attempt === 1) await pool.query(statement).catch(ignore);

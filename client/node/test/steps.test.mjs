@@ -5,6 +5,7 @@ import { test } from 'node:test';
 import Fastify from 'fastify';
 import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
+import { stopClock } from './rows.mjs';
 import { errorUrl, newKey, principal, serve, sqlRow } from './support.mjs';
 
 await sqlRow('CREATE TABLE IF NOT EXISTS payments (id uuid PRIMARY KEY, amount integer, charge text)');
@@ -159,7 +160,8 @@ test('an expired key leads to no second payment', async () => {
   assert.deepEqual([retry.text, retry.headers.get('idempotent-replay'), bank.charges.size, await payments(at.id)], [first.text, null, 1, 1]);
 });
 
-test('a step whose transaction fails runs again', async () => {
+test('a step whose transaction fails runs again', async (t) => {
+  stopClock(t);
   let runs = 0;
   const send = await serve(async (req, res, pool) => {
     const value = await req.idempotency.step('write', async () => {

@@ -34,6 +34,8 @@ class Connection {
   error;
   /** @type {any} The error with which the session has ended. */
   loss;
+  /** @type {number | undefined} When that error came, from performance.now(). */
+  lostAt;
   /** Whether the pool has to close it. */
   isSpoiled = false;
   /** @type {Set<string>} Those of all statements that have failed. */
@@ -85,6 +87,7 @@ class Connection {
   /** @param {unknown} error */
   onLoss(error) {
     this.loss ??= error;
+    this.lostAt ??= performance.now();
   }
 
   /** @param {any} error */
@@ -217,7 +220,9 @@ class Connection {
       release(false);
       throw error;
     }
-    this.loss = undefined; // an earlier statement may have got no connection
+    // An earlier statement may have got no connection.
+    this.loss = undefined;
+    this.lostAt = undefined;
     this.driver.attach(this);
   }
 
