@@ -15,6 +15,10 @@ const {
 /** @typedef {import('./handler.js').Result} Result */
 /** @typedef {import('../http/messages.js').Response} Response */
 
+/** @param {Result} result */
+const isSuccess = (result) =>
+  result !== 'passed' && result.status < 400 && !result.followsException;
+
 /**
  * Runs the handler. A handler in steps needs a key, so it is refused when it reaches them.
  * @param {Parts} parts
@@ -56,7 +60,7 @@ async function respondWithoutKey(parts, principal) {
   try {
     result = await run(parts, transaction, principal);
     if (session.isDoomed) result = responseIfDoomed(route, session.failure, result);
-    if (result !== 'passed' && result.status < 400) await transaction.commit();
+    if (isSuccess(result)) await transaction.commit();
   } catch (error) {
     await transaction.end();
     transaction.fail();
@@ -71,7 +75,7 @@ async function respondWithoutKey(parts, principal) {
   }
   await transaction.end();
   transaction.resume();
-  if (result === 'passed' || result.status >= 400) {
+  if (result === 'passed' || !isSuccess(result)) {
     warnOfUndoneCommit(route, session);
     return result;
   }

@@ -14,28 +14,30 @@ const isInTimer = () => executionAsyncResource().constructor?.name === 'Timeout'
 const canBeTimeout = (status) => status === 408 || status >= 500;
 
 /**
+ * A handler may have raced its work against a timer. Only the status shows that the work goes on.
+ * @param {any} result a response or an error
+ */
+const isTimeoutResult = (result) => [408, 504].includes(result?.status);
+
+/**
  * Whether the caller responds for a handler. The timer of a middleware in front of the transaction
  * has another asynchronous context. That of a middleware inside of it responds from its callback.
  * @param {import('../transaction.js').Transaction | undefined} transaction that of the handler
  * @param {number} status
  */
 function isTimeoutResponse(transaction, status) {
+  if (isTimeoutResult({ status })) return true;
   return canBeTimeout(status) && (current.getStore() !== transaction || isInTimer());
 }
 
 /**
- * For an error that a middleware of Express passes to next(). A router hands it on in a later turn,
- * so its status has to count too.
+ * For an error that a handler throws, or passes to next(). A promise or a router hands it on in a
+ * later turn, so its status has to count too. Middleware such as connect-timeout uses a 503.
  * @param {any} error
  */
 function isTimeoutError(error) {
-  return isInTimer() || [408, 503, 504].includes(error.status ?? error.statusCode);
+  const status = error?.status ?? error?.statusCode;
+  return isInTimer() || isTimeoutResult({ status }) || status === 503;
 }
-
-/**
- * For the result of a function, which may have raced a timer. Only its status tells.
- * @param {any} result a Response or an error
- */
-const isTimeoutResult = (result) => [408, 504].includes(result?.status);
 
 module.exports = { canBeTimeout, isInTimer, isTimeoutError, isTimeoutResponse, isTimeoutResult };

@@ -6,12 +6,15 @@ import { once } from 'node:events';
 import { Readable } from 'node:stream';
 import { pipeline } from 'node:stream/promises';
 import { after, test } from 'node:test';
-import { ServiceUnavailableException } from '@nestjs/common';
+import { HttpException, ServiceUnavailableException } from '@nestjs/common';
 import express from 'express';
+import { Hono } from 'hono';
+import { HTTPException } from 'hono/http-exception';
+import Koa from 'koa';
 import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
 import { from, timeout } from 'rxjs';
-import { entries, fetchFrom, nestWith, serveIn } from './entries.mjs';
+import { entries, fetchFrom, listen, nestWith, serveIn } from './entries.mjs';
 import { hurry, ignore, inTransaction, newEvent, newRows } from './rows.mjs';
 import { newKey, principal, serve } from './support.mjs';
 
@@ -168,6 +171,78 @@ test('keyed(): a 504 that has won a race with the handler stops its commits', as
   const key = newKey();
   await checkTimeout(payment, 504, () => POST(new Request('http://shop.test/', post(key))));
 });
+
+/** Returns a handler whose first run leaves its payment behind, and ends as timeOut() does. */
+function racing(payment, timeOut) {
+  let runs = 0;
+  return ({ pool }) => {
+    const work = payment.run(pool);
+    return ++runs === 1 ? payment.atBank.then(timeOut) : work;
+  };
+}
+
+const failWith = (status) => Promise.reject(Object.assign(new Error('too slow'), { status }));
+
+/** Each serves a racing handler that throws a status, and returns a function that sends a request. */
+const throwers = {
+  async Express(handlerWith) {
+    const handler = handlerWith(failWith);
+    const respond = (req, res) => handler(made).then(() => res.sendStatus(201));
+    return listen(express().set('env', 'test').use(made.idempotent(respond)));
+  },
+  async Fastify(handlerWith) {
+    const handler = handlerWith(failWith);
+    const app = (await import('fastify')).default();
+    await app.register(made.fastify);
+    app.post('/', (request, reply) => handler(made).then(() => void reply.code(201)));
+    await app.listen({ host: '127.0.0.1', port: 0 });
+    return fetchFrom(app.server);
+  },
+  async Koa(handlerWith) {
+    const handler = handlerWith(failWith);
+    const app = Object.assign(new Koa(), { silent: true }).use(made.koa);
+    return listen(app.use((ctx) => handler(made).then(() => (ctx.status = 201))));
+  },
+  Hono: (handlerWith) => inHono(handlerWith, (respond) => [made.hono, respond]),
+  'keyed()': (handlerWith) => inHono(handlerWith, (respond) => [made.keyed(respond)]),
+  async NestJS(handlerWith) {
+    const handler = handlerWith((status) => Promise.reject(new HttpException('too slow', status)));
+    class Orders {
+      create() {
+        return handler(made);
+      }
+    }
+    const app = (await nestWith(Orders)).useGlobalInterceptors(made.interceptor);
+    return fetchFrom(await app.listen(0, '127.0.0.1'));
+  },
+};
+
+function inHono(handlerWith, protect) {
+  const handler = handlerWith((status) => Promise.reject(new HTTPException(status)));
+  const app = new Hono().post('/', ...protect((c) => handler(made).then(() => c.body(null, 201))));
+  return (init, target) => app.request(target, init);
+}
+
+for (const [framework, serveRace] of Object.entries(throwers)) {
+  // In NestJS, ServiceUnavailableException is the handler's own response.
+  for (const status of framework === 'NestJS' ? [408, 504] : [408, 503, 504]) {
+    test(`${framework}: a thrown ${status} that has won a race with the handler stops its commits`, async () => {
+      const payment = slowPayment();
+      const request = await serveRace((raise) => racing(payment, () => raise(status)));
+      const key = newKey();
+      await checkTimeout(payment, status, () => request(post(key), '/'));
+    });
+  }
+}
+
+for (const entry of servers) {
+  test(`${entry}: a 504 that has won a race with the handler stops its commits`, async () => {
+    const payment = slowPayment();
+    const { send } = await serveIn(entry, racing(payment, () => ({ status: 504 })));
+    const key = newKey();
+    await checkTimeout(payment, 504, () => send(key));
+  });
+}
 
 /** Work that a handler leaves for later. finish() starts it, and resolves with its rows. */
 function lateWork() {

@@ -90,6 +90,9 @@ export async function inTransaction(pool, end, work) {
 
 const ignore = () => [];
 
+/** What a handler throws in order to respond, unless its framework has a class for that. */
+const THROWN = { refusal: (status) => Object.assign(new Error('refused'), { status }) };
+
 /** Each gets the text of the action, and resolves with its results or with nothing. */
 const ACTIONS = {
   async sql(text, { pool, database }) {
@@ -100,6 +103,8 @@ const ACTIONS = {
   query: async (text, { database }) =>
     (await database.query({ text, rowMode: 'array' })).rows[0].map(String),
   throw: () => Promise.reject(new Error('planned')),
+  redirect: (location, { thrown }) => Promise.reject(thrown.redirect(location)),
+  refuse: (status, { thrown }) => Promise.reject(thrown.refusal(Number(status))),
   async take(text, { json }) {
     const body = await json();
     const value = body[text];
@@ -136,15 +141,15 @@ async function runAll(actions, place) {
  * Does what the header Script says. Resolves with the status, the pairs of headers, and the body.
  * @param {ReturnType<typeof routesWith>[number]} route
  * @param {{ script: string, own: object, json: () => unknown, responded: Promise<unknown>,
- *   signal?: AbortSignal, early?: object }} request
+ *   signal?: AbortSignal, early?: object, thrown?: object }} request
  */
-export async function runScript(route, { script, early, ...request }) {
+export async function runScript(route, { script, early, thrown = THROWN, ...request }) {
   const { name } = route;
   const pool = early ?? route.pool;
   const { actions, status, headers, body } = JSON.parse(script);
   if (name.endsWith('secret')) request.own.oneTimeSecret();
   const rest = route.hasSteps ? actions.slice(leadingStatements(actions).length) : actions;
-  const results = await runAll(rest, { ...request, pool, database: pool });
+  const results = await runAll(rest, { ...request, thrown, pool, database: pool });
   return {
     status,
     headers,

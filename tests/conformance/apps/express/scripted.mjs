@@ -11,8 +11,11 @@ export function beforePackage(req, res, next) {
   }, next);
 }
 
-/** @param {Parameters<typeof runScript>[0]} route */
-export function handlerOf(route) {
+/**
+ * @param {Parameters<typeof runScript>[0]} route
+ * @param {object} [thrown] makes the exceptions with which a handler of the framework responds
+ */
+export function handlerOf(route, thrown) {
   return withSteps(route, async (req, res) => {
     const { status, headers, body } = await runScript(route, {
       script: req.headers.script,
@@ -20,6 +23,7 @@ export function handlerOf(route) {
       json: () => req.body,
       responded: once(res, 'close'),
       early: res.locals.early,
+      thrown,
     });
     res.writeHead(status, groupHeaders(headers)).end(body);
   });

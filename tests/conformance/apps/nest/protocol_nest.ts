@@ -1,6 +1,6 @@
 // The conformance service on NestJS. ../run.sh compiles and starts it.
 import 'reflect-metadata';
-import { Controller, Module, Post, Req, Res, UseInterceptors } from '@nestjs/common';
+import { Controller, HttpException, Module, Post, Req, Res, UseInterceptors } from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
 import { AnyFilesInterceptor } from '@nestjs/platform-express';
 import type { Request, Response } from 'express';
@@ -9,7 +9,9 @@ import { beforePackage, handlerOf } from '../express/scripted.mjs';
 import { Native } from './native_nest.js';
 
 function controllerOf(route) {
-  const handler = handlerOf(route);
+  const handler = handlerOf(route, {
+    refusal: (status: number) => new HttpException('refused', status),
+  });
 
   @Controller(route.name)
   @UseInterceptors(AnyFilesInterceptor(), route.interceptor)

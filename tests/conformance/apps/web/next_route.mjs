@@ -5,6 +5,11 @@ import { prepareEarly, routesWith, runScript, withSteps } from '../common/protoc
 import { native, respondNatively } from './native_web.mjs';
 
 const scriptOf = (request) => request.headers.get('script');
+// redirect() of Next.js has the status 303 only in a server action, so this makes its error by hand.
+const thrown = {
+  redirect: (location) =>
+    Object.assign(new Error('NEXT_REDIRECT'), { digest: `NEXT_REDIRECT;replace;${location};303;` }),
+};
 const handlers = new Map();
 for (const route of routesWith((request) => request.headers.get('user'))) {
   const respond = async (request, { early, responded }) => {
@@ -15,6 +20,7 @@ for (const route of routesWith((request) => request.headers.get('user'))) {
       signal: request.signal,
       responded,
       early,
+      thrown,
     });
     return new Response(body.length > 0 ? body : null, { status, headers });
   };

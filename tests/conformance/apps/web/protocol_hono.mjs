@@ -3,6 +3,7 @@
 import { once } from 'node:events';
 import { serve } from '@hono/node-server';
 import { Hono } from 'hono';
+import { HTTPException } from 'hono/http-exception';
 import { prepareEarly, routesWith, runScript, withSteps } from '../common/protocol_handler.mjs';
 import { Refused } from '../common/native_handler.mjs';
 import { native, respondNatively } from './native_web.mjs';
@@ -10,9 +11,10 @@ import { native, respondNatively } from './native_web.mjs';
 const protect = ({ hono, keyed }, handler) =>
   process.env.SERVICE === 'hono_middleware' ? [hono, handler] : [keyed(handler)];
 
-const app = new Hono().onError((error, c) =>
-  error instanceof Refused ? c.json({ code: 'refused' }, 409) : c.text(error.message, 500),
-);
+const app = new Hono().onError((error, c) => {
+  if (error instanceof HTTPException) return error.getResponse();
+  return error instanceof Refused ? c.json({ code: 'refused' }, 409) : c.text(error.message, 500);
+});
 app.use(async (c, next) => {
   c.set('early', await prepareEarly(c.req.header('prepare'), c.env.outgoing));
   await next();
@@ -28,6 +30,10 @@ for (const route of routesWith((request) => request.headers.get('user'))) {
       responded: once(c.env.outgoing, 'close'),
       signal: c.req.raw.signal,
       early: c.get('early'),
+      thrown: {
+        redirect: (location) => new HTTPException(303, { res: c.redirect(location, 303) }),
+        refusal: (status) => new HTTPException(status),
+      },
     };
     const { status, headers, body } = await runScript(route, request);
     return new Response(body.length > 0 ? body : null, { status, headers });
