@@ -37,6 +37,15 @@ check_with_list() { # TEXT ARGUMENT...: runs a copy of the program, whose not_of
   printf '[mine]\n%b\n' "$1" >"$work/$here/not_offered.ini"
   "$work/$here/check.py" "$url" dbname=portable --service mine "${@:2}"
 }
+check_with_a_slow_first_write() { # TEST: as on a slow machine
+  local status=0
+  sql portable 'CREATE SEQUENCE conformance.writes' 'GRANT ALL ON conformance.writes TO service' \
+    "CREATE TRIGGER slow AFTER INSERT ON conformance.effects
+     EXECUTE FUNCTION conformance.run_argument(\$\$SELECT pg_sleep(1.1) WHERE nextval('conformance.writes') = 1\$\$)"
+  check "$1" || status=$?
+  sql portable 'DROP TRIGGER slow ON conformance.effects' 'DROP SEQUENCE conformance.writes'
+  return "$status"
+}
 # Prints each line that starts the program without --service, or with features of its own choice.
 calls_past_the_list() { # FOLDER...
   grep --recursive --line-number --extended-regexp --include='*.sh' --exclude-dir={protocol,released,node_modules} \
@@ -52,6 +61,7 @@ case ${1:-default} in
     # The suites of the packages run the same rules with the extension.
     [ "${COMBINATIONS:-}" != all ] || conforms extension
     conforms portable
+    test_that 'a rule that expects a new attempt passes on a slow machine' check_with_a_slow_first_write killed_session_runs_again
     test_that 'a feature that is left out is listed' \
       ends_with 0 '^# not offered: secret_is_shown_once (needs secrets)' check --without steps,secrets secret_is_shown_once
     test_that 'own commits are tested only on request' \
