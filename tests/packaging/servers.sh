@@ -1,0 +1,61 @@
+#!/usr/bin/env bash
+# Runs the SQL tests of both installations on the servers that no release of Debian brings. Prints a line per test.
+# Called by tests/run.sh. Tests the files of the working tree, in a copy, since the extension is built for each server.
+#
+#   servers.sh 16   from conda-forge, which takes micromamba
+#   servers.sh 19   from Debian's unstable or experimental packages, in a chroot, which takes root
+. "$(dirname "$0")/../support/lib.sh"
+
+cannot_run() { echo "$1" >&2 && trap - EXIT && rmdir "$work" && exit 2; } # MESSAGE
+suites=(regress isolation portable partitioned statements schema)
+
+copy_sources() { # FOLDER
+  mkdir -p "$1"
+  tests/support/files.sh | tar --create --files-from=- | tar --extract --directory="$1"
+}
+
+# Each server has a function that installs it, and one that runs a line of bash in the copy of the sources.
+
+install_16() {
+  micromamba create --yes --quiet --prefix "$work/server" --override-channels --channel conda-forge postgresql=16 &&
+    copy_sources "$work/src"
+}
+# PGXS would call the compilers with which conda-forge has built the server.
+with_16() { # COMMAND
+  (cd "$work/src" && PG_CONFIG=$work/server/bin/pg_config MAKEFLAGS='CC=gcc CXX=g++' bash -c "$1")
+}
+
+# The pin takes only PostgreSQL from experimental. The headers are unpacked, because their package would install LLVM too.
+install_19() {
+  tests/support/chroot.sh make "$work/sid" sid g++,libssl-dev,make,python3-psycopg &&
+    sed 's/ sid / experimental /' "$work/sid/etc/apt/sources.list" >"$work/sid/etc/apt/sources.list.d/experimental.list" &&
+    printf '%s\n' 'Package: src:postgresql-19' 'Pin: release a=experimental' 'Pin-Priority: 500' >"$work/sid/etc/apt/preferences" &&
+    tests/support/chroot.sh run "$work/sid" 'apt-get -q update && apt-get -q -y install postgresql-19 &&
+      cd /tmp && apt-get download postgresql-server-dev-19 && dpkg-deb --extract postgresql-server-dev-19_*.deb /' &&
+    copy_sources "$work/sid/src"
+}
+with_19() { # COMMAND
+  tests/support/chroot.sh run "$work/sid" "cd /src && PATH=/usr/lib/postgresql/19/bin:\$PATH && $1"
+}
+
+version=${1:-}
+case $version in
+  16)
+    command -v micromamba >/dev/null || cannot_run 'PostgreSQL 16 comes from conda-forge; install micromamba'
+    echo '# leaving out the suite random, which needs ICU: conda-forge has built this server without it'
+    ;;
+  19)
+    [ "$(id -u)" = 0 ] || cannot_run 'PostgreSQL 19 runs in a chroot, which takes root; run: sudo make check-servers'
+    suites+=(random)
+    ;;
+  *) cannot_run "$(sed -n '5,6s/^#   /usage: /p' "$0")" ;;
+esac
+
+test_that "PostgreSQL $version is installed" "install_$version"
+[ "$failed" = 0 ] || exit
+test_that "the extension builds for PostgreSQL $version" "with_$version" 'make extension WERROR=1'
+[ "$failed" = 0 ] || exit
+for suite in "${suites[@]}"; do
+  echo "# $suite"
+  "with_$version" "tests/regress/run.sh $suite" || not_ok "$suite passes on PostgreSQL $version"
+done
