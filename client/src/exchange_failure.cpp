@@ -46,8 +46,9 @@ Next Exchange::Machine::failed_with(const Error& error, const std::exception_ptr
     const bool is_ours =
         then_ != nullptr;  // else it comes from the authentication, or from a step that has had its attempts
     bool may_run_again = retry::helps_now(sqlstate);
-    // Drivers report the end of an idle session as a lost connection, so only the time tells the two apart.
-    was_idle_ |= sqlstate.starts_with("08") && Clock::now() >= idle_deadline_;
+    const bool was_long = failed_at.value_or(Clock::now()) >= short_until_;
+    // A new attempt still begins after this: it learns whether a lost COMMIT has succeeded, or stores a kept response.
+    was_cut_off_ |= retry::is_time_limit(sqlstate) || (retry::is_loss(sqlstate) && was_long);
     if (error.in_doubt() && is_ours) {
         // The next idempotency_open knows whether it has committed. Without a key nobody does, so the handler never runs again.
         is_in_doubt = true;

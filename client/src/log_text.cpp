@@ -12,6 +12,7 @@
 
 #include "core/sqlstate.hpp"
 #include "program_error.hpp"
+#include "retry.hpp"
 
 namespace idempotency {
 namespace {
@@ -42,6 +43,7 @@ constexpr std::pair<std::string_view, std::string_view> condition_names[] = {
     {"25P01", "no_active_sql_transaction"},
     {"25P02", "in_failed_sql_transaction"},
     {"25P03", "idle_in_transaction_session_timeout"},
+    {"25P04", "transaction_timeout"},
     {"40001", "serialization_failure"},
     {"40P01", "deadlock_detected"},
     {"42501", "insufficient_privilege"},
@@ -105,6 +107,8 @@ bool has_deleted_its_principal(const Error& error) {
            std::string_view(error.what()).find("own principal") != std::string_view::npos;
 }
 
+bool is_cut_off(const Error& error) { return dynamic_cast<const retry::CutOff*>(&error) != nullptr; }
+
 /// The remedy for an error whose message is not logged or does not have one. Empty for most.
 std::string remedy_for(const Error& error) {
     const std::string& code = error.sqlstate();
@@ -117,9 +121,10 @@ std::string remedy_for(const Error& error) {
         return "An option of this service or operation needs a newer version of pg_idempotency in the database. " +
                std::string(how_to_install);
     }
-    if (code == "25P03") {
-        return "The limit is idle_in_transaction_session_timeout, or else idempotency.idle_timeout. If the handler waits"
-               " for a second connection or another service, use steps, or atomic = false with libpqxx or Drogon.";
+    if (retry::is_time_limit(code) || is_cut_off(error)) {
+        return "Check the time limits: idempotency.idle_timeout, idle_in_transaction_session_timeout,"
+               " transaction_timeout, and those of a pooler. If the handler waits for a second connection or another"
+               " service, use steps, or atomic = false with libpqxx or Drogon.";
     }
     const bool is_key_lost = code == sqlstate::key_left_in_progress || code == sqlstate::key_not_in_progress;
     if (code == "25P01" || (is_key_lost && !has_deleted_its_principal(error))) {
@@ -142,7 +147,7 @@ std::string joined(const std::string& text, const std::string& sentence) {
 std::string log_text(const Error& error, bool with_message) {
     const std::string& sqlstate = error.sqlstate();
     // Without a connection, no statement was sent that could have a value.
-    if (with_message || sqlstate == "08001" || has_deleted_its_principal(error)) {
+    if (with_message || sqlstate == "08001" || is_cut_off(error) || has_deleted_its_principal(error)) {
         return joined(on_one_line(joined(sqlstate + ": " + error.what(), error.hint())), remedy_for(error));
     }
     const auto* const found = std::ranges::find(condition_names, sqlstate, [](const auto& one) { return one.first; });

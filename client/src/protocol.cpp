@@ -49,6 +49,8 @@ Next Exchange::handled(http::Response response, const BasicContext& context, See
 
 Next Exchange::failed(std::exception_ptr exception) { return machine_->failed(std::move(exception)); }
 
+void Exchange::note_failure_time(Clock::time_point time) noexcept { machine_->failed_at = time; }
+
 void Exchange::finish(BasicContext& context, const std::function<void()>& after_each) {
     const Machine::Request& request = *machine_->request;
     std::vector<std::function<void()>>& hooks = context.calls_;

@@ -18,6 +18,10 @@ Problem busy(std::string detail) {
 
 }  // namespace
 
+bool is_loss(std::string_view sqlstate) { return sqlstate.starts_with("08") || sqlstate.starts_with("57P"); }
+
+bool is_time_limit(std::string_view sqlstate) { return sqlstate == "25P03" || sqlstate == "25P04"; }
+
 bool helps_now(std::string_view sqlstate) {
     const bool is_conflict = sqlstate == "40001" || sqlstate == "40P01" || sqlstate == "55P03";
     // Not 08001: the pool has waited for a connection already. Not 08007: that COMMIT may have succeeded.
@@ -26,7 +30,7 @@ bool helps_now(std::string_view sqlstate) {
 }
 
 bool helps_later(std::string_view sqlstate) {
-    const bool is_timeout = sqlstate == "25P03" || sqlstate == "25P04" || sqlstate == sqlstate::request_in_progress;
+    const bool is_timeout = is_time_limit(sqlstate) || sqlstate == sqlstate::request_in_progress;
     return helps_now(sqlstate) || is_timeout || sqlstate == "25006" || sqlstate.starts_with("08") ||
            sqlstate.starts_with("53") || sqlstate.starts_with("57");
 }

@@ -15,6 +15,7 @@
 #include <vector>
 
 #include "idempotency/stage.hpp"
+#include "short_attempts.hpp"
 #include "test_database.hpp"
 
 /// Remembers every event as one word with its details.
@@ -155,6 +156,7 @@ protected:
         EXPECT_EQ(header(replay, "Idempotent-Replay"), "true");
     }
 
+    ShortAttempts short_attempts;
     TestDatabase database;
     RecordingObserver observer;
     idempotency::Pool pool;

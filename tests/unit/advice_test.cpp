@@ -1,6 +1,4 @@
 // What the log tells an operator to change. No client can see that, so the conformance program has no rule for it.
-#include <thread>
-
 #include "exchange_fixture.hpp"
 
 namespace exchange_test {
@@ -15,16 +13,6 @@ protected:
         Driven& driven = started();
         driven.begins();
         EXPECT_EQ(driven.says("respond", 400, headers, in_hex(problem.dump())), "respond 400");
-    }
-
-    /// A request whose handler has run for 2 ms, under this idle_in_transaction_session_timeout.
-    Driven& running_under(const std::string& limit) {
-        Driven& driven = started();
-        driven.begins();
-        driven.done({"run", {}, {}, {}, "{}", limit});
-        EXPECT_EQ(driven.done(), "handle");
-        std::this_thread::sleep_for(std::chrono::milliseconds(2));
-        return driven;
     }
 };
 
@@ -76,22 +64,6 @@ TEST_F(Advice, ChosenModeNeedsNoWarning) {
     service.warn_of_default_mode({.action = "pay", .in_steps = true});
     Service({.observer = &log, .atomic = false}).warn_of_default_mode({.action = "login"});
     EXPECT_THAT(log.warnings, ElementsAre());
-}
-
-TEST_F(Advice, ConnectionLostAfterTheIdleLimitNamesTheSetting) {
-    Driven& driven = running_under("1ms");
-    driven.fails("08006");
-    EXPECT_EQ(driven.claims(), "respond 503");
-    EXPECT_THAT(log.details, AllOf(HasSubstr("idempotency.idle_timeout"), HasSubstr("atomic = false")));
-}
-
-TEST_F(Advice, ConnectionLostBeforeTheIdleLimitRunsAgain) {
-    for (const char* limit : {"0", "600001ms", "601s", "30min", "1h", "1d"}) {
-        Driven& driven = running_under(limit);
-        driven.fails("08006");
-        EXPECT_EQ(driven.claims(), "handle") << limit;
-        driven.handles(500);
-    }
 }
 
 }  // namespace

@@ -11,6 +11,7 @@
 #include <vector>
 
 #include "idempotency/protocol.hpp"
+#include "short_attempts.hpp"
 
 namespace exchange_test {
 
@@ -165,6 +166,7 @@ protected:
         return response;
     }
 
+    ShortAttempts short_attempts;
     Log log;
     Service service{{.observer = &log, .commits_with_query = true}};
     Operation operation{.action = "orders.create", .keyed = true};

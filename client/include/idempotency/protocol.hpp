@@ -91,7 +91,12 @@ public:
     [[nodiscard]] Next handled(http::Response response, const BasicContext& context, Seen seen = {});
 
     /// After any exception. Make an Error of each one that comes from the database: 08006 for a lost connection, and 08007 if COMMIT has no reply.
+    /// After a lost connection, a handler runs again only if its attempt has lasted less than a second.
     [[nodiscard]] Next failed(std::exception_ptr exception);
+
+    /// Says when a statement has failed, for a driver that needs a while to learn that the connection was lost. That
+    /// while then does not count for the length of the attempt. Call it before handled() or failed().
+    void note_failure_time(Clock::time_point time) noexcept;
 
     /// After Respond: runs the hooks of the last context if its work has committed, and drops them otherwise.
     /// @param after_each is called after each hook, and must not throw
