@@ -42,12 +42,13 @@ protected:
     Transaction transaction{connection.get()};
 };
 
-enum Colour { red, green, blue };
+enum class Colour { red, green, blue };
+enum Visibility { hidden, shown };
 
 template <typename... Types>
 constexpr bool none_is_a_parameter = (!std::constructible_from<Parameter, Types> && ...);
-static_assert(none_is_a_parameter<char, wchar_t, char8_t, char16_t, char32_t>, "it would become a number");
-static_assert(none_is_a_parameter<Colour, int*, const std::string*, const unsigned char*>, "it would become true");
+static_assert(none_is_a_parameter<Colour>, "neither its name nor its number is sure to be meant");
+static_assert(none_is_a_parameter<int*, const std::string*, const unsigned char*>, "it would become true");
 static_assert(std::convertible_to<std::int8_t, Parameter> && std::convertible_to<char*, Parameter>);
 
 /// A nullable wrapper of an application, with a size like a container.
@@ -60,6 +61,17 @@ struct Maybe {
 };
 
 }  // namespace
+
+#pragma GCC diagnostic push
+#pragma GCC diagnostic ignored "-Wdeprecated-declarations"
+TEST_F(OwnTransaction, WritesACharacterAsANumberAndAnEnumAsABoolean) {
+    const idempotency::Row row =
+        transaction.execute("SELECT ROW($1::int, $2::int, $3::int, $4::int, $5::bool, $6::bool, $7::bool)::text",
+                            {char{3}, char32_t{70'000}, std::optional<char>(4), std::optional<char>(), hidden, shown,
+                             std::optional(shown)})[0];
+    EXPECT_EQ(row[0].text(), "(3,70000,4,,f,t,t)");
+}
+#pragma GCC diagnostic pop
 
 TEST_F(OwnTransaction, ReadsANullableWrapperThatHasASize) {
     const idempotency::Row row = transaction.execute("SELECT 7, NULL")[0];
