@@ -54,7 +54,7 @@ TEST_F(Canonical, EquivalentJSONReplays) {
     EXPECT_EQ(effects(), 1);
 }
 
-TEST_F(Reuse, AQueryIsRefused) {  // the fingerprint does not cover it
+TEST_F(Reuse, AQueryIsRefused) {
     expect_problem(post("/api/v1/orders?dry_run=true", headers(new_key()), order()), 400, "validation_failed");
     EXPECT_EQ(effects(), 0);
 }

@@ -32,6 +32,25 @@ std::string snake_case(const std::string& name) {
                                                                                            : result;
 }
 
+/// Whether no constant can have this name: it is a keyword of C++20, or the macro errno.
+bool is_reserved(const std::string& name) {
+    constexpr std::string_view words =
+        " alignas alignof and and_eq asm auto bitand bitor bool break case catch char char8_t char16_t char32_t"
+        " class co_await co_return co_yield compl concept const const_cast consteval constexpr constinit continue"
+        " decltype default delete do double dynamic_cast else enum errno explicit export extern false float for"
+        " friend goto if inline int long mutable namespace new noexcept not not_eq nullptr operator or or_eq private"
+        " protected public register reinterpret_cast requires return short signed sizeof static static_assert"
+        " static_cast struct switch template this thread_local throw true try typedef typeid typename union unsigned"
+        " using virtual void volatile wchar_t while xor xor_eq ";
+    return words.find(' ' + name + ' ') != std::string_view::npos;
+}
+
+/// The name of an operation's constant: list_orders for listOrders, and delete_ for delete.
+std::string cpp_name_of(const ApiOperation& operation) {
+    const std::string name = snake_case(operation.id.empty() ? operation.method + operation.path : operation.id);
+    return is_reserved(name) ? name + '_' : name;
+}
+
 std::string cpp_string(const std::string& text) { return ordered_json(text).dump(); }
 
 }  // namespace
@@ -103,7 +122,7 @@ void write_cpp(std::ostream& out, const std::vector<ApiOperation>& operations, c
         << " {\n\n";
     std::map<std::string, Place> names;
     for (const ApiOperation& operation : operations) {
-        const std::string name = snake_case(operation.id.empty() ? operation.method + operation.path : operation.id);
+        const std::string name = cpp_name_of(operation);
         const auto [known, is_new] = names.emplace(name, operation.place);
         if (!is_new) {
             throw Unusable(operation.place, "has the name " + name + " of the operation at " +

@@ -95,7 +95,7 @@ void no_query(const ApiOperation& operation, const Report& report) {
     for (const Parameter& parameter : operation.parameters) {
         if (operation.keyed && parameter.in == "query") {
             report(parameter.place, "has the query parameter \"" + parameter.name +
-                                        "\", which the fingerprint does not cover; move it into the path or the body");
+                                        "\", which a keyed operation refuses; move it into the path or the body");
         }
     }
     for (const QueryKey& key : operation.query_keys) {

@@ -39,6 +39,15 @@ sed 's/^openapi: .*/openapi: 3.2.0/' "$example" >"$work/newer.yaml"
 run lint "$work/newer.yaml" >"$work/printed"
 test_that openapi_3.2 diff /dev/null "$work/printed"
 
+run operations merge_keys.yaml >"$work/printed"
+test_that merge_keys_are_resolved python3 -c '
+import json, sys
+table = {o["action"]: (o["keyed"], o["key_required"]) for o in json.load(open(sys.argv[1]))["operations"]}
+required, optional, none = (True, True), (True, False), (False, False)
+assert table == {
+    "inOperation": required, "inParameter": optional, "inPath": required, "ownMemberWins": none, "firstSourceWins": optional,
+    "laterSourceAdds": required, "inSource": required, "behindReference": required, "inQuotes": none}, table' "$work/printed"
+
 run lint --rule keyed-no-query=off "$query" >"$work/printed"
 test_that a_rule_can_be_turned_off diff /dev/null "$work/printed"
 run lint --rule keyed-no-query=warning --format json "$query" >"$work/printed"
@@ -101,5 +110,9 @@ printf '%s\n' 'openapi: 3.1.0' 'paths: {/a: {get: {operationId: a}, post: {opera
 run operations --cpp "$work/twice.yaml" >"$work/printed"
 test_that two_operations_of_one_name prints 'change its operationId'
 run operations --cpp "$example" >"$work/operations.hpp"
-echo '#include "operations.hpp"' >"$work/operations.cpp"
-test_that the_header_compiles g++ -std=c++20 -fsyntax-only -Wall -Wextra -Werror -I"$root/client/include" -I"$build/include" -I"$work" "$work/operations.cpp"
+printf '%s\n' 'openapi: 3.1.0' 'paths:' '  /a: {get: {operationId: register}, put: {operationId: staticCast}, head: {operationId: errno}}' \
+  '  /b: {get: {operationId: Delete}, put: {operationId: alignas}, head: {operationId: xor_eq}, options: {operationId: import}}' >"$work/keywords.yaml"
+"$tool" operations --cpp --namespace keywords "$work/keywords.yaml" >"$work/keywords.hpp" 2>/dev/null
+printf '%s\n' '#include "operations.hpp"' '#include "keywords.hpp"' \
+  'using keywords::register_, keywords::delete_, keywords::import;' >"$work/operations.cpp"
+test_that the_headers_compile_even_with_keywords g++ -std=c++20 -fsyntax-only -Wall -Wextra -Werror -I"$root/client/include" -I"$build/include" -I"$work" "$work/operations.cpp"
