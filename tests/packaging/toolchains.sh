@@ -91,7 +91,12 @@ test_that 'the protocol builds as a shared library without libpq' installs alone
 test_that 'CMake finds that library' with_cmake alone tests/packaging/protocol "${hide}PostgreSQL=ON"
 test_that 'pkg-config finds that library' protocol_with_pkg_config alone
 test_that 'the tools without libpq are refused' ends_with 1 'need libpq' cmake -S client -B "$work/refused" -DIDEMPOTENCY_LIBPQ=OFF -DIDEMPOTENCY_TOOLS=ON
-test_that 'a program that was linked against 1.3 runs after this version is installed over it' old_program_runs
+if tests/released/unpack.sh --possible; then
+  test_that 'a program that was linked against 1.3 runs after this version is installed over it' old_program_runs
+else
+  echo '# leaving out the program that was linked against 1.3, because this tree lacks its git history'
+  test_that 'both libraries build as shared ones' installs both -DBUILD_SHARED_LIBS=ON -DIDEMPOTENCY_TOOLS=OFF
+fi
 test_that 'the shared libraries export only our own symbols' finds_nothing foreign_exports
 test_that 'a project with headers of the same names can add the library' builds_inside_of_namesakes
 mkdir "$work/old"

@@ -17,6 +17,7 @@ done
 test_that 'the runner shows an early failure in a long log' ends_with 1 '^not ok early$' run_suite 600 'echo "not ok early"; seq 1000'
 test_that 'the runner sees a suite without tests' ends_with 1 '^0 passed, 1 failed$' run_suite 600 true
 test_that 'the runner sees a suite that hangs' ends_with 1 'reached its time limit' run_suite 1 'exec sleep 600'
+test_that 'the runner shows what a suite leaves out' ends_with 0 '^  leaving out two$' run_suite 600 'echo "ok one"; echo "# leaving out two"'
 test_that 'the runner refuses an unknown suite' ends_with 2 'there is no suite' tests/run.sh nonsense
 test_that 'make test and the rest run each suite of make check once' diff <(tests/run.sh --list check) <(tests/run.sh --list test rest)
 read -ra jobs < <(sed -n 's/^ *job: \[\(.*\)\]/\1/p' .github/workflows/check.yml | tr -d ,)
@@ -41,7 +42,9 @@ tests/support/files.sh | tar --create --files-from=- | tar --extract --directory
 (cd "$work/archive" && mkdir -p build client/node/test/node_modules && touch build/a.py client/node/test/node_modules/a.js extension/begin.o client/new.py)
 test_that 'an archive has the files of the checkout, and each new one' \
   diff <({ tests/support/files.sh && echo client/new.py; } | sort) <("$work/archive/tests/support/files.sh" | sort)
-test_that 'an archive leaves out the released programs' ends_with 0 '^leaving out' "$work/archive/tests/run.sh" released upgrade.dependents arch
+test_that 'an archive leaves out the released programs' ends_with 0 '^leaving out' "$work/archive/tests/run.sh" released upgrade arch
+test_that 'an archive leaves out the suites that clone it' \
+  ends_with 0 '^leaving out matrix drogon.oldest drogon.newest, because' "$work/archive/tests/run.sh" matrix drogon arch
 test_that 'a run that leaves out everything is no success' ends_with 2 '^leaving out' "$work/archive/tests/run.sh" released
 
 # Neither a compiler nor PostgreSQL: only what every system with bash has.
