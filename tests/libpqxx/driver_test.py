@@ -140,6 +140,13 @@ def test_409_made_of_a_deadlock_in_a_subtransaction_runs_again(t: Trial) -> None
     t.expect_attempts(2)
 
 
+def test_error_made_of_a_missing_connection_between_steps_is_not_stored(t: Trial) -> None:
+    charge = step("charge", write())
+    expect_fresh(t.post(script(charge, action("shortage", "null"), status=400), "/steps"), 400)
+    expect_fresh(t.post(script(charge), "/steps"))
+    t.expect_effects("order")
+
+
 def test_409_made_of_a_lost_connection_runs_again(t: Trial) -> None:
     expect_fresh(t.post(script(action("catch", in_attempts(1, KILL_SESSION)), status=409)), 409)
     t.expect_attempts(2)

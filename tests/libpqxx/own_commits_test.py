@@ -203,6 +203,37 @@ def test_work_in_another_database_with_our_functions_marks_the_key(t: Trial) -> 
     expect_problem(t.post(route="/own"), 409, "outcome_unknown")
 
 
+def test_work_in_a_database_without_the_functions_of_postgresql_13(t: Trial) -> None:
+    rename = "ALTER FUNCTION pg_current_xact_id_if_assigned RENAME TO missing"
+    subprocess.run(["createdb", "legacy"], check=True)
+    subprocess.run(["psql", "--no-psqlrc", "--command", rename, "legacy"], check=True)
+    read = action("other_database", "dbname=legacy", sql("SELECT 1"))
+    expect_fresh(post(t, script(read, status=502)), 502)
+    create = action("other_database", "dbname=legacy", sql("CREATE TABLE copies ()"))
+    expect_fresh(post(t, script(create, status=502)), 502)
+    expect_retry_not_to_run(t)
+
+
+@pytest.mark.parametrize("status", [200, 400])
+@pytest.mark.parametrize("kind", ["null", "exception", "full server"])
+def test_response_to_a_missing_connection_is_not_stored(t: Trial, kind: str, status: int) -> None:
+    expect_fresh(post(t, script(action("shortage", kind), status=status)), status)
+    expect_fresh(post(t))
+    t.expect_effects("order")
+
+
+def test_response_to_a_connection_that_was_lost_in_the_pool_is_not_stored(t: Trial) -> None:
+    first = post(t, script(action("shortage", "lost"), status=400))
+    has_reconnected = first.json() == ["connected"]  # libpqxx 6 can do that by itself
+    assert post(t).status == (400 if has_reconnected else 201)
+
+
+def test_response_to_a_missing_connection_is_stored_after_a_write(t: Trial) -> None:
+    first = post(t, script(action("shortage", "null"), write(), status=400))
+    expect_replay(post(t), first)
+    t.expect_effects("order")
+
+
 def test_only_a_success_without_a_watched_statement_is_reported(t: Trial, log: Path) -> None:
     expect_fresh(t.post(script(RANDOM), "/any/own", key=new_key()))
     assert "mark_effect()" not in log.read_text()

@@ -13,6 +13,7 @@
 #include "../conformance/apps/cpp/script_bytes.hpp"
 #include "hooks.hpp"
 #include "pool.hpp"
+#include "src/retry.hpp"
 
 namespace {
 
@@ -65,6 +66,30 @@ struct LateWork {
     }
 
     static inline thread_local std::vector<std::function<void()>> of_this_thread;
+};
+
+/// For the action "shortage": what the pool does in place of its next loan to this thread.
+struct Shortage {
+    static std::shared_ptr<pqxx::connection> borrow(Pool& pool) {
+        const std::string kind = std::exchange(of_this_thread, "");
+        if (kind == "full server") {
+            throw pqxx::broken_connection("too many clients");
+        }
+        if (kind == "exception") {
+            throw std::runtime_error("the pool is empty");
+        }
+        if (kind == "null") {
+            return nullptr;
+        }
+        const std::shared_ptr<pqxx::connection> loan = pool.borrow();
+        if (kind == "lost") {
+            const std::string pid = std::to_string(loan->backendpid());
+            pqxx::nontransaction(*pool.borrow()).exec("SELECT pg_terminate_backend(" + pid + ", 60000)");
+        }
+        return loan;
+    }
+
+    static inline thread_local std::string of_this_thread;
 };
 
 /// One run of a script. A statement outside of a transaction gets one of its own.
@@ -217,9 +242,23 @@ private:
         }
     }
 
+    /// Catches every exception, as many handlers do.
+    void try_to_connect() {
+        try {
+            if (const auto loan = borrow_()) {
+                pqxx::nontransaction(*loan).exec("SHOW port");
+                return results_.push_back("connected");
+            }
+        } catch (const std::exception&) {}
+        results_.push_back("no connection");
+    }
+
     void run_other(const std::string& verb, const std::string& text, const json& actions) {
         if (verb == "hold") {
             held_ = borrow_();
+        } else if (verb == "shortage") {
+            Shortage::of_this_thread = text;
+            try_to_connect();
         } else if (verb == "take") {
             results_.push_back(json::parse(request_.body)[text]);
         } else if (verb == "mark") {
@@ -415,11 +454,14 @@ void handle_exception(const httplib::Request& request, httplib::Response& respon
 }  // namespace
 
 int main(int, char** arguments) {
+    if (std::getenv("ALL_ATTEMPTS_ARE_SHORT") != nullptr) {
+        idempotency::retry::short_attempt = std::chrono::hours(1);
+    }
     Pool pool(arguments[1], 4);
     const Borrow borrow = [&pool] {
         const std::shared_ptr<pqxx::connection> early = EarlyConnection::of_this_thread;
         if (!early) {
-            return pool.borrow();
+            return Shortage::borrow(pool);
         }
         return early->is_open() ? early : nullptr;
     };

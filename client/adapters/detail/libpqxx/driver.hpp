@@ -68,6 +68,7 @@ private:
         http::Response response = session_ ? run_in_session() : code_();
         fate->end(true);  // if the exchange commits
         protocol::Seen seen = session_ ? session_->leave_handler() : protocol::Seen{};
+        seen.may_be_temporary |= scope.has_lacked_connection;
         if (session_ && seen.failure.empty() && response.status < 400) {  // else the rollback ends them
             session_->end_settings();
         }

@@ -61,7 +61,10 @@ public:
 
     WatchedConnection(Connection& connection, std::shared_ptr<const Marker> marker)
         : connection_(connection), marker_(std::move(marker)), watch_(opened(up_to_date(connection)), *this) {
-        is_loss_explained_ = watch_.is_lost();
+        if (watch_.is_lost()) {  // the handler's statements fail without a result that we could see
+            is_loss_explained_ = true;
+            marker_->attempt().note_error("08006");
+        }
         allow_reconnecting(connection_, false);
     }
     WatchedConnection(const WatchedConnection&) = delete;
