@@ -23,8 +23,7 @@ definitions() {
 }
 
 checksum_line() { # DEFINITION
-  local beginning=${1%%$'\f'*}
-  echo "$(cksum <<<"$1") ${beginning%%(*}"
+  echo "$(cksum <<<"$1") ${1%%[($'\f']*}" | sed 's/ $//'
 }
 
 checksums() {

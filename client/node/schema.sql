@@ -63,7 +63,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.6';
-SET LOCAL idempotency_migrate.portable_hash = '71fb8deada1aa241702e3918a08e36bb690a86266ffe69656c950ad755389986';
+SET LOCAL idempotency_migrate.portable_hash = '47779898bc2ae0415ea34ecebde4bc64fe7002197a9a071db0cffb3260b5c1f4';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are no members of the extension, so dumps have
@@ -697,7 +697,11 @@ BEGIN
       ignored := CASE WHEN wait_timeout IS NOT NULL THEN set_config('lock_timeout', '0', true) END;
     EXCEPTION WHEN lock_not_available OR foreign_key_violation OR unique_violation THEN
       GET STACKED DIAGNOSTICS error_message = MESSAGE_TEXT, error_detail = PG_EXCEPTION_DETAIL, error_context = PG_EXCEPTION_CONTEXT;
-      IF SQLSTATE = '55P03' AND error_context LIKE '%FOR KEY SHARE%' THEN
+      -- From PostgreSQL 19 on, the check of the foreign key runs no statement. A wait for a key is then known by the name of our table, which the
+      -- context has in front of our own statement.
+      IF SQLSTATE = '55P03' AND (error_context LIKE '%FOR KEY SHARE%' OR current_setting('server_version_num')::integer >= 190000
+        AND strpos(split_part(error_context, '@extschema@.idempotency_keys', 1), 'idempotency_keys') = 0)
+      THEN
         RAISE; -- it waited for the row of the principal
       ELSIF SQLSTATE = '23505' THEN
         IF error_detail NOT LIKE '%(principal_id, key)=%' THEN

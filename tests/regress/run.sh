@@ -61,8 +61,9 @@ case $suite in
   random)
     new_database extension migrations
     # PL/pgSQL depends on the locale and on the syntax of strings, and the extension does not. Turkish has other capitals for i.
-    sql postgres "CREATE DATABASE portable TEMPLATE template0 LOCALE_PROVIDER icu ICU_LOCALE 'tr-TR'" \
-      'ALTER DATABASE portable SET standard_conforming_strings = off'
+    sql postgres "CREATE DATABASE portable TEMPLATE template0 LOCALE_PROVIDER icu ICU_LOCALE 'tr-TR'"
+    # PostgreSQL 19 has only one syntax.
+    [ "$(sql postgres 'SHOW server_version_num')" -ge 190000 ] || sql postgres 'ALTER DATABASE portable SET standard_conforming_strings = off'
     migrations/migrate portable dbname=portable >/dev/null
     new_database released
     sed -s '/+goose Down/,$d' migrations/0000[12]_*.sql | cat - tests/released/1.2/portable.sql | psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname released

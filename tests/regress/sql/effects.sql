@@ -77,7 +77,10 @@ CREATE TABLE users_0 PARTITION OF users FOR VALUES WITH (MODULUS 2, REMAINDER 0)
 CREATE TABLE users_1 PARTITION OF users FOR VALUES WITH (MODULUS 2, REMAINDER 1);
 INSERT INTO users TABLE principals;
 ALTER TABLE idempotency_keys DROP CONSTRAINT idempotency_keys_principal_id_fkey, ADD FOREIGN KEY (principal_id) REFERENCES users;
-SELECT after(:write, 303), after(:write || ';' || :write, 303), after('SELECT', 303);
+SELECT after(:write, 303), after(:write || ';' || :write, 303);
+-- From PostgreSQL 19 on, only some checks run a command, so PL/pgSQL has to take each command for a write.
+SELECT after('SELECT', 303) = CASE
+  WHEN to_regproc('idempotency_claim') IS NOT NULL AND current_setting('server_version_num')::integer >= 190000 THEN 'stored' ELSE 'free' END;
 ROLLBACK;
 -- A 304 can follow an UPDATE that has found no row. Without the savepoint of the protocol, the server cannot see that.
 \set VERBOSITY sqlstate
