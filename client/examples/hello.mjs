@@ -11,13 +11,12 @@ function authenticate(req, res, next) {
 }
 
 const app = express().use(express.json(), authenticate);
-const options = {
+app.use(protect(pool, {
   principal: (req) => req.user?.id,
   keyFormat: 'text', // accept any key
   atomic: false, // handlers keep their own commits
   routes: { 'POST /orders': { atomic: true } }, // this one commits with its key
-};
-app.use(protect(pool, options));
+}));
 
 app.post('/orders', async (req, res) => {
   const { sku, quantity } = req.body;

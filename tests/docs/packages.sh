@@ -56,7 +56,7 @@ forgets_keys() {
     responses_are '201 201true' "$uuid7"
 }
 runs_without_package() {
-  sed '/protect/d' "$terminal/shop/hello.mjs" >"$terminal/shop/plain.mjs" && end_service &&
+  sed '/^app.use(protect(/,/^}));$/d; /protect/d' "$terminal/shop/hello.mjs" >"$terminal/shop/plain.mjs" && end_service &&
     start_service 'node plain.mjs' && responses_are '201 201' "$uuid7"
 }
 is_taken_out() { # DATABASE ROLE
