@@ -7,7 +7,7 @@ import manual
 import pytest
 from asgiref.sync import async_to_sync, sync_to_async
 from database import effects, insert, new_key, sql
-from django.db import connection, connections, transaction
+from django.db import OperationalError, connection, connections, transaction
 from django.db.backends.signals import connection_created
 from django.test import override_settings
 from own_commits import UNKNOWN, code_of, is_spent_by, service  # noqa: F401
@@ -117,6 +117,44 @@ def test_write_through_another_alias_marks(service, alias, tmp_path, database, i
     second.cursor().execute("CREATE TEMPORARY TABLE notes (note text)")
     statement = "INSERT INTO notes VALUES ('a')" if is_write else "SELECT upper(note) FROM notes"
     assert is_spent_by(service, lambda context: second.cursor().execute(statement)) == is_write
+
+
+@pytest.fixture(scope="module")
+def older_database(own_database):
+    """It lacks the function that came with PostgreSQL 13."""
+    sql("CREATE DATABASE older")
+    sql("ALTER FUNCTION pg_current_xact_id_if_assigned RENAME TO added_in_13", database="older")
+    sql("CREATE TABLE notes (note text)", database="older")
+    return "older"
+
+
+@pytest.mark.parametrize("block", [lambda _: contextlib.nullcontext(), transaction.atomic])
+@pytest.mark.parametrize(
+    "statement, is_write",
+    [("TABLE notes", False), ("SELECT now()", False), ("INSERT INTO notes VALUES ('a')", True)],
+)
+def test_older_second_database_works(service, alias, older_database, block, statement, is_write):
+    older = alias("older", NAME=older_database)
+
+    def work(context):
+        with block("older"):
+            older.cursor().execute(statement)
+
+    assert is_spent_by(service, work) == is_write
+
+
+def test_full_server_that_the_view_catches_is_not_the_final_answer(service, alias):
+    sql("CREATE ROLE crowded LOGIN CONNECTION LIMIT 0")
+    crowded = alias("crowded", USER="crowded")
+
+    @service.handle
+    def handler(context):
+        with pytest.raises(OperationalError, match="too many connections"):
+            crowded.cursor()
+        return Response(400)
+
+    key = new_key()
+    assert ([service.post(key).status for _ in range(2)], service.runs) == ([400, 400], 2)
 
 
 def test_replica_sees_the_rows_of_the_view(service, alias):
