@@ -2,7 +2,15 @@
 
 from __future__ import annotations
 
+import time
 from typing import Iterator
+
+clock = time.monotonic
+
+
+def now() -> float:
+    """The clock for the length of an attempt. Tests replace clock."""
+    return clock()
 
 
 class Doomed(RuntimeError):
@@ -21,6 +29,7 @@ class DatabaseFailure(Exception):
         self.is_lost = is_lost  # the connection is gone
         self.has_stale_plan = any(_is_stale_plan(cause) for cause in _causes_of(error))
         self.during_commit = False
+        self.noticed_at = now()
 
     def __str__(self) -> str:
         first_line = str(self.error).partition("\n")[0]

@@ -8,10 +8,13 @@ import random
 from pg_idempotency.failure import DatabaseFailure
 
 ATTEMPTS = 4
+# Seconds. A time limit may have ended the connection of a longer attempt, and would do so again.
+SHORT_ATTEMPT = 1.0
+TIME_LIMITS = ("25P03", "25P04")
 CONFLICTS = ("40001", "40P01", "55P03")
 LOST_CONNECTION = ("08006", "57P01", "57P02", "57P03", "57P04", "57P05")
 # A later retry may succeed. One at once would wait too long again, or only add load.
-UNAVAILABLE = ("25P03", "25P04", "25006", "IK001", "08", "53", "57")
+UNAVAILABLE = (*TIME_LIMITS, "25006", "IK001", "08", "53", "57")
 
 
 class Decision(enum.Enum):
@@ -31,6 +34,11 @@ def decide(failure: DatabaseFailure) -> Decision:
     if failure.is_lost or sqlstate.startswith(UNAVAILABLE):
         return Decision.UNAVAILABLE
     return Decision.ERROR
+
+
+def is_loss(failure: DatabaseFailure) -> bool:
+    """Whether the connection is gone. A driver can learn that later than the SQLSTATE."""
+    return failure.is_lost or failure.sqlstate in LOST_CONNECTION
 
 
 def pause_after(attempt: int) -> float:

@@ -46,3 +46,7 @@ def insert(name):
 
 def fail_with(condition):
     return f"DO $$ BEGIN RAISE EXCEPTION 'planned' USING ERRCODE = '{condition}'; END $$"
+
+
+def end_session_of(context):
+    sql("SELECT pg_terminate_backend(%s, 60000)", context.execute("SELECT pg_backend_pid()"))
