@@ -72,7 +72,8 @@ class Steps(Generic[R]):
 
     async def run(self, name: str, function: Callable[[], object], runner: Runner) -> object:
         self._admit(name)
-        log = RequestLog(f"{self._log.action} {name}", self._log.correlation_id)
+        outer = self._log
+        log = RequestLog(f"{outer.action} {name}", outer.correlation_id, f"{outer.name} {name}")
 
         async def operation(attempt: Attempt[bytes]) -> Facts:
             token = _running.set((self, attempt))

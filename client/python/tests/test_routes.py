@@ -3,6 +3,7 @@ import datetime
 import json
 import pathlib
 import re
+from urllib.parse import unquote
 
 import django.test
 import manual
@@ -31,6 +32,14 @@ def test_patterns_match_as_the_vectors_say():
     for case in VECTORS["matches"]:
         routes = Routes({case["pattern"]: {"exclude": True}})
         rules = routes.rules_for(case["method"], case["target"].encode())
+        assert rules.exclude == case["matches"], case
+
+
+def test_patterns_match_below_a_prefix_as_the_vectors_say():
+    for case in VECTORS["prefixed"]:
+        routes = Routes({case["pattern"]: {"exclude": True}})
+        routed = unquote(case["target"].partition("?")[0][len(case["prefix"]) :])
+        rules = routes.rules_for(case["method"], case["target"].encode(), routed)
         assert rules.exclude == case["matches"], case
 
 

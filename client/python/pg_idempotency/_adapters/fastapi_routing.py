@@ -10,6 +10,7 @@ from __future__ import annotations
 import functools
 from typing import Any, Awaitable, Callable
 
+import starlette
 from fastapi import Request, Response
 from fastapi.routing import APIRoute
 from starlette.types import ASGIApp, Receive, Scope, Send
@@ -19,6 +20,29 @@ from pg_idempotency._adapters import private
 Endpoint = Callable[[Request], Awaitable[Response]]
 MIDDLEWARE = "pg_idempotency.middleware"  # in the scope
 IS_SERVED = "pg_idempotency.is_served"
+ROOT_PATH = "pg_idempotency.root_path"  # of the application that has our middleware
+# Older versions remove the root_path from the path themselves.
+PATH_HAS_ROOT = tuple(map(int, starlette.__version__.split(".")[:2])) >= (0, 33)
+
+
+def mount_of(scope: Scope, route: object) -> str:
+    """The path at which the protected application has mounted that of a route, if it has."""
+    if ROOT_PATH not in scope or hasattr(route, "has_idempotency"):
+        return ""
+    return _below(scope[ROOT_PATH], scope.get("root_path", ""))
+
+
+def routed_paths_of(scope: Scope, route: object) -> list[str]:
+    """The path within the application that has the rules, and within the outermost one."""
+    root = scope.get("root_path", "")
+    path = _below(root, scope["path"]) if PATH_HAS_ROOT else scope["path"]
+    all_mounts = _below(scope.get("app_root_path", root), root)
+    return [mount_of(scope, route) + path, all_mounts + path]
+
+
+def _below(prefix: str, path: str) -> str:
+    prefix = prefix.rstrip("/")
+    return path[len(prefix) :] if f"{path}/".startswith(f"{prefix}/") else path
 
 
 class WrapRoutes:
@@ -37,7 +61,7 @@ class WrapRoutes:
         _replace_handle()
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        scope[MIDDLEWARE] = self
+        scope[MIDDLEWARE], scope[ROOT_PATH] = self, scope.get("root_path", "")
         await self.app(scope, receive, send)
         if scope["type"] == "http" and "endpoint" in scope and IS_SERVED not in scope:
             self._on_miss(Request(scope))
