@@ -8,8 +8,8 @@ export PYTHONDONTWRITEBYTECODE=1 BUILD=$build COMBINATIONS=all
 
 # The oldest frameworks need the libraries of their time.
 oldest=('django==3.2.*' 'djangorestframework==3.14.*' flask==2.2.0 'werkzeug==2.2.*' fastapi==0.92.0 'anyio<4' 'sqlalchemy[asyncio]==1.4.40'
-  'psycopg2-binary==2.9.*' 'asyncpg==0.27.*' python-multipart==0.0.5 'django-ninja==0.22.*')
-newest=(django djangorestframework flask fastapi 'sqlalchemy[asyncio]' psycopg2-binary 'psycopg[binary]' asyncpg python-multipart django-ninja)
+  'psycopg2-binary==2.9.*' 'asyncpg==0.27.*' python-multipart==0.0.5 'django-ninja==0.22.*' 'flask-sqlalchemy==3.0.*')
+newest=(django djangorestframework flask fastapi 'sqlalchemy[asyncio]' psycopg2-binary 'psycopg[binary]' asyncpg python-multipart django-ninja flask-sqlalchemy)
 
 # Debian's Python, and those of pyenv from 3.8 on, the oldest one first.
 pythons() {
