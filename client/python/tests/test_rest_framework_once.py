@@ -114,7 +114,7 @@ def test_authentication_gets_a_whole_view(serve: Serve) -> None:
         versioning_class = type("V", (versioning.QueryParameterVersioning,), {"default_version": 2})
 
         def get_authenticators(self) -> list[Any]:
-            return [Looking()] if (self.request.method, self.kwargs["shop"]) else []
+            return [Looking()] if self.request.method == "POST" and self.kwargs["shop"] else []
 
         def post(self, request: Any, shop: str) -> Response:
             return Response(self.shop, 201)
