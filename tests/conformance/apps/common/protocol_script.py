@@ -76,6 +76,10 @@ class Script:
     def take(self, member):
         raise NotImplementedError
 
+    def http_exception(self, status, headers):
+        """Returns the exception that the framework turns into that response."""
+        raise NotImplementedError
+
     def step(self, name, function):
         return self.idempotency.step(name, function)
 
@@ -157,6 +161,10 @@ class Script:
             self.mark_effect()
         elif do == "sleep":
             self.sleep(int(text) / 1000)
+        elif do == "redirect":
+            raise self.http_exception(303, {"Location": text})
+        elif do == "refuse":
+            raise self.http_exception(int(text), {})
         elif do == "ignore":
             with contextlib.suppress(Exception):
                 self._run_all(actions)

@@ -78,6 +78,9 @@ class FastAPIScript(EngineScript):
     def take(self, member):
         return await_only(self._request.json()).pop(member)
 
+    def http_exception(self, status, headers):
+        return fastapi.HTTPException(status, headers=headers)
+
     def step(self, name, function):
         async def run():
             return await greenlet_spawn(function)

@@ -8,6 +8,7 @@ import sqlalchemy
 from flask import Response, g, request
 from protocol_script import ANY_OPTIONS, ANY_ROUTES, ROUTES, RULES, EngineScript, for_route, location
 from protocol_script import announcing_responses
+from werkzeug.exceptions import HTTPException
 
 from pg_idempotency.flask import idempotency
 
@@ -34,6 +35,9 @@ def give_back(error):
 class FlaskScript(EngineScript):
     def take(self, member):
         return request.json.pop(member)
+
+    def http_exception(self, status, headers):
+        return HTTPException(response=Response("", status, headers))
 
 
 def view_of(route):
