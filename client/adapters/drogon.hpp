@@ -42,6 +42,8 @@ struct DrogonOptions {
     /// Returns the client for PostgreSQL that the handlers use. It must not be a fast one.
     std::function<drogon::orm::DbClientPtr()> client = [] { return drogon::app().getDbClient(); };
     /// The deadline also ends a request whose handler never responds. With own commits, it limits only our waits for a connection.
+    /// Set its members one by one, as in the example above. With `.service = {.atomic = false}` you replace this whole
+    /// default, and get no deadline unless you name one.
     /// is_binary, commits_with_query and transaction_without_key are ignored.
     protocol::Options service = {.deadline = std::chrono::seconds(30)};
 };
@@ -96,6 +98,9 @@ inline void protect(DrogonSender sender, DrogonOptions options = {});
 /// - A stream or a file is sent as usual, and retries get response_not_kept.
 /// - app().quit() does not wait for a key that could not be closed while the database was gone. That key stays in
 ///   progress, as after a crash.
+///
+/// Drogon lends a free connection to waiting transactions first. So while one of our transactions is waiting, the next
+/// ones wait among your statements, which costs each of them one more round trip.
 ///
 /// execSqlSync and futures work on the result, and the driver itself never blocks an event loop.
 /// @return the client itself for a request without a key, and if it is not the one of DrogonOptions::client

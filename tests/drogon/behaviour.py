@@ -1,6 +1,8 @@
 """What is special about Drogon. The server's messages are German, so no test can pass by reading one."""
-from collections.abc import Callable
+import contextlib
+from collections.abc import Callable, Iterator
 
+from client import Call
 from script import (
     COUNT,
     GATE,
@@ -285,8 +287,57 @@ def blocking_handler_gets_the_only_connection(t: Trial) -> None:
     wait_for_effects(t, "order", "statement", "transaction")
 
 
+@contextlib.contextmanager
+def only_connection_taken(t: Trial) -> Iterator[None]:
+    with t.closed_gate():
+        call = t.start(script(GATE), key="")
+        t.wait_at_gate()
+        yield
+    call.response()
+
+
+def queue_up(t: Trial, handler: str, route: str, key: str) -> Call:
+    """Returns when the service has read the request, because its one thread has read a later one."""
+    call = t.start(handler, route, key=key)
+    expect_fresh(t.post(route="/health", key=""), 200)
+    return call
+
+
+def requests_with_keys_do_not_overtake_a_statement(t: Trial) -> None:
+    count = script(action("query", "SELECT count(*) FROM conformance.effects"))
+    for route in ("/plain", "/own"):
+        with only_connection_taken(t):
+            earlier = queue_up(t, script(write()), route, new_key())
+            read = queue_up(t, count, "/plain", "")
+            later = [queue_up(t, script(write()), route, new_key()) for _ in range(8)]
+        for call in (earlier, *later):
+            expect_fresh(call.response())
+        [seen] = read.response().json()
+        expect(int(seen) <= 1, True, f"the read has waited for {seen} writes to {route}")
+        expect(len(t.take_effects()), 9, "rows")
+
+
+def blocking_handler_does_not_wait_for_each_request_with_a_key(t: Trial) -> None:
+    """If each of them held the connection for two seconds, the last ones would miss their deadline."""
+    with only_connection_taken(t):
+        calls = [queue_up(t, script(write()), "/plain", new_key()) for _ in range(20)]
+        calls.append(t.start(route="/late?status=201", key=""))  # it blocks the event loop
+    for call in calls:
+        expect_fresh(call.response())
+    wait_for_effects(t, *20 * ["order"], "statement", "transaction")
+
+
+def timeout_of_the_pool_ends_each_wait_for_a_connection(t: Trial) -> None:
+    with t.closed_gate():
+        t.wait_until(lambda: t.post(script(GATE), key="") and t.waiting("advisory"), "the gate")
+        calls = [t.start(route=route, key=new_key()) for route in 2 * ["/plain", "/own"]]
+        expect([call.response().status for call in calls], 4 * [503], "statuses")
+    t.expect_nothing_committed()
+
+
 def new_attempt_has_the_first_json_and_its_own_hooks(t: Trial) -> None:
     kill = in_attempts(2, "SELECT pg_terminate_backend(pg_backend_pid())")
-    response = t.post(script(COUNT, action("take", "sku"), hook(), sql(kill)), body=b'{"sku": "A"}')
+    handler = script(COUNT, action("take", "sku"), hook(), sql(kill))
+    response = t.post_with_short_attempts(3, handler, body=b'{"sku": "A"}')
     expect((response.status, response.json()), (201, ["A"]), "response")
     t.expect_effects_after_hooks("hook")

@@ -454,6 +454,9 @@ int main(int argc, char** argv) {
     }
     connections = std::stoul(argv[2]);
     pool = drogon::orm::DbClient::newPgClient(argv[1], connections);
+    if (const char* const seconds = std::getenv("POOL_TIMEOUT")) {
+        pool->setTimeout(std::stod(seconds));
+    }
     for (const char* path : {"/plain", "/required", "/secret", "/location", "/ttl", "/known", "/ignore", "/steps",
                              "/listed", "/own", "/own_secret", "/any/plain", "/any/own"}) {
         add_script_route(path);

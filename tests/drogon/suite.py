@@ -30,6 +30,11 @@ LOSE_A_CONNECTION = [
     "hook_runs_after_a_lost_reply_to_commit",
     "secret_is_shown_after_a_lost_reply_to_commit",
     "first_response_has_all_cookies_after_a_lost_reply",
+    "slow_handler_whose_session_is_killed_does_not_run_again",
+    "slow_handler_whose_connection_is_cut_does_not_run_again",
+    "slow_handler_whose_commit_is_killed_does_not_run_again",
+    "slow_handler_gets_its_response_after_a_lost_reply_to_commit",
+    "slow_open_whose_session_is_killed_is_tried_again",
     "own_session_killed_before_the_commit_frees_the_key",
     "own_lost_connection_behind_a_200_is_not_stored",
     "own_lost_reply_to_commit_leaves_a_mark",
@@ -95,9 +100,14 @@ def handlers(options: argparse.Namespace) -> Iterator[Test]:
     for test, deadline in (
         (behaviour.deadline_ends_a_handler_that_never_responds, 500),
         (behaviour.blocking_handler_gets_the_only_connection, 20_000),
+        (behaviour.blocking_handler_does_not_wait_for_each_request_with_a_key, 30_000),
+        (behaviour.requests_with_keys_do_not_overtake_a_statement, 30_000),
     ):
         command = [options.service, DATABASE, 1, deadline]
         yield test.__name__, functools.partial(try_alone, test, *command)
+    test = behaviour.timeout_of_the_pool_ends_each_wait_for_a_connection
+    command = [options.service, DATABASE, 1, 0]
+    yield test.__name__, functools.partial(try_alone, test, *command, POOL_TIMEOUT="0.5")
     test = behaviour.only_the_chosen_header_has_the_key
     command = [options.service, DATABASE, POOL_SIZE, 30_000]
     yield test.__name__, functools.partial(try_alone, test, *command, KEY_HEADER="X-Request-Key")

@@ -79,7 +79,7 @@ private:
     }
 
     void perform(protocol::Query query) {
-        ShortTransaction::run(*pool_, std::move(query), limit_, [this, self = shared_from_this()](const auto& outcome) {
+        ShortTransaction::run(pool_, std::move(query), limit_, [this, self = shared_from_this()](const auto& outcome) {
             resume([this, outcome] {
                 if (const auto* const error = std::get_if<Error>(&outcome)) {
                     throw *error;
