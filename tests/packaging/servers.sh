@@ -53,7 +53,8 @@ esac
 
 test_that "PostgreSQL $version is installed" "install_$version"
 [ "$failed" = 0 ] || exit 0
-test_that "the extension builds for PostgreSQL $version" "with_$version" 'make extension WERROR=1'
+# The server of conda-forge looks for extensions in its own prefix, even if cluster.sh starts a copy of it.
+test_that "the extension builds for PostgreSQL $version" "with_$version" 'make extension WERROR=1 && make -C extension install'
 [ "$failed" = 0 ] || exit 0
 for suite in "${suites[@]}"; do
   echo "# $suite"
