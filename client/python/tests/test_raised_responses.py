@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
 from typing import Any, Callable
 
 import django.http
+import fastapi
 import flask
 import pytest
 from database import effects, new_key
@@ -43,3 +45,23 @@ def test_raised_page_is_not_an_error_page(
         responses = [service.post(key) for _ in range(2)]
     assert [(one.status, one.text) for one in responses] == [(status, BODY)] * 2
     assert (responses[1].is_replay, effects()) == (True, ["order"])
+
+
+@pytest.mark.parametrize("status, count", [(303, 1), (429, 1), (500, 0)])
+def test_exception_that_only_a_middleware_of_fastapi_handles_is_named(
+    start: Callable[..., Any], status: int, count: int, caplog: Any
+) -> None:
+    service = start("fastapi")
+
+    @service.app.exception_handler(Exception)  # the outermost middleware calls it
+    def respond(request: Any, error: Exception) -> fastapi.Response:
+        return fastapi.Response(status_code=status)
+
+    @service.handle
+    def handler(context: Any) -> None:
+        context.write("order")
+        raise Early
+
+    with contextlib.suppress(Early):  # Starlette raises it again for the server
+        service.post()
+    assert caplog.text.count("that only a middleware") == count
