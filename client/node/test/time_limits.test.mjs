@@ -70,8 +70,10 @@ async function outcomeInSteps(work) {
 
 test('a handler cannot go on after a slow step that has lost its connection', async (t) => {
   const pass = stopClock(t);
-  const work = (pool, step) => step('charge', () => loseAfter(pool, pass, 1000)).catch(ignore);
+  const charge = t.mock.fn((pool) => loseAfter(pool, pass, 1000));
+  const work = (pool, step) => step('charge', () => charge(pool)).catch(ignore);
   assert.deepEqual(await outcomeInSteps(work), [503, 1]);
+  assert.equal(charge.mock.callCount(), 1);
 });
 
 test('a slow handler that loses a connection between its steps does not run again', async (t) => {
