@@ -42,7 +42,7 @@ tests/support/files.sh | tar --create --files-from=- | tar --extract --directory
 (cd "$work/archive" && mkdir -p build client/node/test/node_modules && touch build/a.py client/node/test/node_modules/a.js extension/begin.o client/new.py)
 test_that 'an archive has the files of the checkout, and each new one' \
   diff <({ tests/support/files.sh && echo client/new.py; } | sort) <("$work/archive/tests/support/files.sh" | sort)
-test_that 'an archive leaves out the released programs' ends_with 0 '^leaving out' "$work/archive/tests/run.sh" released upgrade arch
+test_that 'an archive leaves out the released programs' ends_with 0 '^leaving out' "$work/archive/tests/run.sh" released upgrade.dependents arch
 test_that 'an archive leaves out the suites that clone it' \
   ends_with 0 '^leaving out matrix drogon.oldest drogon.newest, because' "$work/archive/tests/run.sh" matrix drogon arch
 test_that 'a run that leaves out everything is no success' ends_with 2 '^leaving out' "$work/archive/tests/run.sh" released

@@ -48,6 +48,7 @@ sql postgres 'CREATE ROLE service LOGIN'
 sql postgres 'CREATE TABLE locked AS SELECT' BEGIN 'SELECT FROM locked FOR SHARE' 'SAVEPOINT s' 'DELETE FROM locked' COMMIT
 
 for database in extension portable partitioned; do
+  has_history || [ "$database" != portable ] || continue
   new_database "$database"
   install_as_package "$database" "${database/partitioned/extension}" public 1.3
   create_effects "$database"

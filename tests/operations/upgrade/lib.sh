@@ -40,6 +40,9 @@ update() {                                                     # DATABASE
   migrations/migrate up "dbname=$1" && is "$version" "$1" 'SELECT idempotency_version()' && [ "$(migrations/migrate up "dbname=$1")" = 'nothing to do' ]
 }
 
+# The SQL-only installations of 1.3 and later come from git. The scripts of the extension are in sql/released.
+has_history() { tests/released/unpack.sh --possible; }
+has_history || echo '# leaving out the SQL-only installations of 1.3 and later, because this tree lacks their git history'
 schema_of() { echo "tests/released/$1/client/node/schema.sql"; } # VERSION
 # From version 1.3 on, an installation needs no checkout. For the schema idempotency, the packages of 1.3 run schema.sql with two other values.
 install_as_package() { # DATABASE extension|portable public|idempotency VERSION

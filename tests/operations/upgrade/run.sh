@@ -16,6 +16,9 @@ install_released() { # DATABASE VERSION extension|portable
 has_installation() { # DATABASE VERSION extension|portable
   is "$2|$3" "$1" "SELECT idempotency_version(), CASE count(*) WHEN 0 THEN 'portable' ELSE 'extension' END FROM pg_extension WHERE extname = 'pg_idempotency'"
 }
+test_old_schema() { # NAME DATABASE VERSION
+  ! has_history || test_that "$1: its schema.sql still runs" psql --no-psqlrc --quiet --dbname "$2" --file "$(schema_of "$3")"
+}
 shows_a_form() { # of the service at $url
   curl --silent "$url/form" | grep -c 'name="idempotency_key"'
 }
@@ -56,6 +59,7 @@ declare -A usual_schema=([extension]=public [portable]=idempotency)
 for installation in extension portable; do
   for schema in public idempotency; do
     all_combinations || [ "$schema" = "${usual_schema[$installation]}" ] || continue
+    has_history || [ "$installation/$schema" = extension/public ] || continue
     database=${installation}_1_3_$schema fresh=${installation}_$schema name="$installation 1.3 in $schema" owner=${installer[$installation]}
     sql postgres "CREATE DATABASE $database OWNER $owner" "CREATE DATABASE $fresh OWNER $owner"
     PGUSER=$owner install_as_package "$database" "$installation" "$schema" 1.3
@@ -72,7 +76,7 @@ for installation in extension portable; do
     test_that "$name: it has this version" has_installation "$database" "$version" "$installation"
     test_that "$name: definitions, comments and grants are those of a new database" is_like "$fresh" "$database"
     # A service that is updated later still runs its migrations.
-    PGUSER=$owner test_that "$name: its schema.sql still runs" psql --no-psqlrc --quiet --dbname "$database" --file "$(schema_of 1.3)"
+    PGUSER=$owner test_old_schema "$name" "$database" 1.3
     test_that "$name: and changes nothing" is_like "$fresh" "$database"
     test_that "$name: the settings stay" is '30 days' "$database" "SELECT idempotency_setting('key_ttl')"
     test_that "$name: a new user is added" is commit_and_again "$database" 'SET ROLE service' "$add_a_user"
@@ -85,6 +89,7 @@ done
 for old in 1.4 1.5; do
   use_services "$old"
   for installation in extension portable; do
+    has_history || [ "$installation" = extension ] || continue
     database=${installation}_$release name="$installation $old"
     new_database "$database"
     install_as_package "$database" "$installation" public "$old"
@@ -93,7 +98,7 @@ for old in 1.4 1.5; do
     create_effects "$database"
     psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname "$database" --file "$stored/rows.sql" >/dev/null
     test_that "$name: the update" install_this_version "$database" "$installation" public
-    test_that "$name: its schema.sql still runs" psql --no-psqlrc --quiet --dbname "$database" --file "$(schema_of "$old")"
+    test_old_schema "$name" "$database" "$old"
     test_that "$name: definitions, comments and grants are those of a new database" is_like "$installation" "$database"
     test_that "$name: a new user is added" is commit_and_again "$database" 'SET ROLE service' "$add_a_user"
     test_that "$name: every key replays the same response" replays "$database"
