@@ -63,7 +63,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.6';
-SET LOCAL idempotency_migrate.portable_hash = '47779898bc2ae0415ea34ecebde4bc64fe7002197a9a071db0cffb3260b5c1f4';
+SET LOCAL idempotency_migrate.portable_hash = '2ed3dd1d73db42b1361942ef98384523b211a72d6f072d8cfc9e1015c83cf1d3';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are no members of the extension, so dumps have
@@ -3412,6 +3412,11 @@ DECLARE
         '1.5')
       FROM '^[0-9.]+'),
     '.')::integer[] >= '{1,5}';
+  -- Only a superuser can name the role of a job, and a managed server has none.
+  for_role text := (
+    SELECT format(', username => %L', CURRENT_USER)
+    FROM pg_extension
+    WHERE extname = 'pg_idempotency');
   seconds integer;
   schedule text;
 BEGIN
@@ -3439,13 +3444,13 @@ BEGIN
       HINT = CASE
         WHEN cron_database = current_database() THEN 'CREATE EXTENSION pg_cron;'
         WHEN cron_is_loaded THEN format(
-          '%s: SELECT cron.schedule_in_database(%L, %L, %L, %L, username => %L);',
+          '%s: SELECT cron.schedule_in_database(%L, %L, %L, %L%s);',
           coalesce(
             'Run this in the database ' || quote_ident(cron_database),
-            'As a superuser, create the extension pg_cron in the database that '
+            'As an administrator, create the extension pg_cron in the database that '
               'cron.database_name names, usually postgres. Run this there'),
           'idempotency_cleanup ' || current_database(), schedule, command, current_database(),
-          CURRENT_USER)
+          for_role)
         ELSE format(
           'Install postgresql-%s-cron, add pg_cron to shared_preload_libraries, '
             'set cron.database_name to this database, restart the server, '

@@ -95,5 +95,6 @@ for database in apart managed; do
 done
 
 migrations/migrate portable dbname=postgres >/dev/null
-test_that the_portable_functions_schedule_it_too is '*/5 * * * *|CALL public.idempotency_cleanup(NULL::integer)' "$worker" \
+sql postgres "SELECT idempotency_configure('cleanup_interval', '10min')" >/dev/null
+test_that the_portable_functions_schedule_it_too is '*/10 * * * *|CALL public.idempotency_cleanup(NULL::integer)' "$worker" \
   'DO $$ BEGIN PERFORM idempotency_schedule_cleanup(); END $$' "SELECT schedule, command FROM cron.job WHERE jobname = 'idempotency_cleanup'"
