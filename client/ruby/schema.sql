@@ -63,7 +63,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.6';
-SET LOCAL idempotency_migrate.portable_hash = '2ed3dd1d73db42b1361942ef98384523b211a72d6f072d8cfc9e1015c83cf1d3';
+SET LOCAL idempotency_migrate.portable_hash = 'e758afc1baa819d183a2d2147e60911070e6749c16be3ee65d4c53fb5a4700a8';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are no members of the extension, so dumps have
@@ -4400,6 +4400,7 @@ DECLARE
   requests uuid[];
   parts text[];
   principal uuid;
+  has_policies boolean := row_security_active(key_table);
   earlier_principal text := current_setting('app.principal', true);
 BEGIN
   IF coalesce(user_id, '') = '' OR guest IS NULL THEN
@@ -4425,7 +4426,7 @@ BEGIN
       MESSAGE = 'permission denied to erase stored responses',
       DETAIL = format('The role %I may not delete from idempotency_keys.', CURRENT_USER),
       HINT = 'Call the function as a member of idempotency_app.';
-  ELSIF row_security_active(key_table) AND NOT (
+  ELSIF has_policies AND NOT (
     -- The owner could switch the policies off, so it may pose as each principal. That shows all of
     -- their keys if a policy asks only for app.principal, and no other one takes rows away.
     SELECT coalesce(
@@ -4464,14 +4465,14 @@ BEGIN
       INTO principal
       USING array_remove(parts, NULL);
     END IF;
-    PERFORM set_config('app.principal', principal::text, true);
+    PERFORM set_config('app.principal', principal::text, true) WHERE has_policies;
     EXECUTE format('SELECT * FROM %s.idempotency_erase_keys($1, $2, $3)', home)
     INTO erased, kept
     USING home, principal, requests;
     principal_id := CASE WHEN NOT guest THEN principal END; -- all guests share theirs
     RETURN NEXT;
   END LOOP;
-  PERFORM set_config('app.principal', earlier_principal, true);
+  PERFORM set_config('app.principal', earlier_principal, true) WHERE has_policies;
 END
 $$;
 
