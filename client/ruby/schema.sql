@@ -63,7 +63,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.6';
-SET LOCAL idempotency_migrate.portable_hash = 'e758afc1baa819d183a2d2147e60911070e6749c16be3ee65d4c53fb5a4700a8';
+SET LOCAL idempotency_migrate.portable_hash = '9fcaf63f677ff8863dac2de3e13ef03ca4845da4c51b98b1bf2ca16c34a06ecb';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are no members of the extension, so dumps have
@@ -624,13 +624,6 @@ DECLARE
   error_detail text;
   error_context text;
 BEGIN
-  IF current_setting('lock_timeout') = '0' THEN
-    wait_timeout := '10s';
-    IF NOT @extschema@.idempotency_setting_is('wait_timeout', '10s') THEN
-      wait_timeout := ceil(
-        extract(epoch FROM @extschema@.idempotency_setting('wait_timeout')::interval) * 1000);
-    END IF;
-  END IF;
   IF (principal IS NOT NULL AND id IS NOT NULL AND action <> '' AND length(sha256) = 32) IS NOT TRUE THEN
     PERFORM @extschema@.idempotency_require('principal_id', principal::text), @extschema@.idempotency_require('key', id::text),
       @extschema@.idempotency_require('action', action), @extschema@.idempotency_require('request_sha256', sha256::text);
@@ -639,6 +632,20 @@ BEGIN
     END IF;
     RAISE invalid_parameter_value USING MESSAGE = 'request_sha256 must have 32 bytes', DETAIL = format('It has %s.', length(sha256)),
       HINT = 'Pass idempotency_fingerprint(method, path, body), or another SHA-256 value.';
+  END IF;
+
+  -- A switch of the installation can drop our functions while this waits, so it comes before any further call of one.
+  LOCK TABLE @extschema@.idempotency_keys IN ROW EXCLUSIVE MODE; -- so that the INSERT waits for keys only
+  IF to_regproc('@extschema@.idempotency_check_completed') IS NULL THEN
+    RAISE serialization_failure USING MESSAGE = 'the functions of pg_idempotency were replaced at the same moment', HINT = 'Run the transaction again.';
+  END IF;
+
+  IF current_setting('lock_timeout') = '0' THEN
+    wait_timeout := '10s';
+    IF NOT @extschema@.idempotency_setting_is('wait_timeout', '10s') THEN
+      wait_timeout := ceil(
+        extract(epoch FROM @extschema@.idempotency_setting('wait_timeout')::interval) * 1000);
+    END IF;
   END IF;
 
   -- A row that is not visible yet belongs to a request that ran at the same time. It never counts as expired. So the clock is read after the row.
@@ -675,11 +682,6 @@ BEGIN
       called_at + make_interval(hours => 24, secs => @extschema@.idempotency_takeover_seconds()));
     times := jsonb_build_object('expires_at', ends_at, 'keep_until', keep_until);
     status := 100;
-  END IF;
-
-  LOCK TABLE @extschema@.idempotency_keys IN ROW EXCLUSIVE MODE; -- so that the INSERT waits for keys only
-  IF to_regproc('@extschema@.idempotency_check_completed') IS NULL THEN
-    RAISE serialization_failure USING MESSAGE = 'the functions of pg_idempotency were replaced at the same moment', HINT = 'Run the transaction again.';
   END IF;
 
   FOR tries IN 1..1000 LOOP
