@@ -164,6 +164,9 @@ void add_maintenance(std::vector<Script>& scripts) {
                   "); EXECUTE format("
                   "'CREATE TABLE idempotency_keys_last PARTITION OF idempotency_keys FOR VALUES FROM (%L) TO (%L)', " +
                   an_hour_ago + ", " + end_of_the_last + "); END $$",
+              // A gap, so that the first runs plan the statements for it too. Later they would look like a leak.
+              "CREATE TABLE idempotency_keys_far PARTITION OF idempotency_keys FOR VALUES"
+              " FROM ('fff00000-0000-0000-0000-000000000000') TO ('fff10000-0000-0000-0000-000000000000')",
               "DELETE FROM idempotency_keys_default",
               "INSERT INTO idempotency_keys (principal_id, key, action, request_sha256, expires_at) VALUES"
               " ('<principal>', '00000000-0000-7000-8000-000000000001', 'a', sha256('x'), now() - interval '1 h'),"
@@ -174,7 +177,7 @@ void add_maintenance(std::vector<Script>& scripts) {
          .statements = {"CALL idempotency_cleanup()"},
          .brings = "",
          .done = "(SELECT count(*) = 1 AND min(expires_at) > now() FROM idempotency_keys) AND EXISTS (SELECT FROM"
-                 " idempotency_keys_default) AND to_regclass('idempotency_keys_old') IS NULL AND (SELECT count(*) > 2"
+                 " idempotency_keys_default) AND to_regclass('idempotency_keys_old') IS NULL AND (SELECT count(*) > 3"
                  " FROM pg_inherits WHERE inhparent = 'idempotency_keys'::regclass)",
          .undone = "(SELECT count(*) = 1 FROM idempotency_keys WHERE expires_at > now())",
          .partitioned = true});
