@@ -5,13 +5,15 @@ from __future__ import annotations
 import contextlib
 import io
 import sys
-from typing import Callable, Iterator
+from typing import Any, BinaryIO, Callable, Iterator
 
 from django.conf import settings
 from django.core.exceptions import BadRequest, RequestDataTooBig
+from django.core.files.uploadhandler import MemoryFileUploadHandler, TemporaryFileUploadHandler
 from django.http import HttpRequest, QueryDict, UnreadablePostError
-from django.http.multipartparser import MultiPartParserError
+from django.http.multipartparser import MultiPartParser, MultiPartParserError
 from django.http.request import RawPostDataException
+from django.utils.datastructures import MultiValueDict
 
 from pg_idempotency._adapters import private, wsgi_input
 from pg_idempotency._exchange.routes import wsgi_path_of
@@ -55,8 +57,9 @@ def has_unread_field(request: HttpRequest) -> bool:
     return bool(request.content_type == MULTIPART and form and form.get(FIELD))
 
 
-def described(request: HttpRequest) -> Request:
-    """Returns the request for the fingerprint. Raises TooLarge, RequestDataTooBig or BadRequest."""
+@contextlib.contextmanager
+def described(request: HttpRequest) -> Iterator[Request]:
+    """Yields the request for the fingerprint. Raises TooLarge, RequestDataTooBig or BadRequest."""
     request = private.django_plain_request(request)
     _check_length(request)
     rewind(request)  # the authentication may have read it
@@ -64,22 +67,22 @@ def described(request: HttpRequest) -> Request:
     if body is not None:
         bodies.check_size(body.size, _limit_of(request))
         form_parts.check_fields(_content_type_of(request), body)
-    form = _upload_of(request, body) if request.content_type == MULTIPART else None
-    if body is not None and body.size == 0 and _is_chunked_on_wsgi(request):
-        body = _keep(request, WSGI_INPUT, request.META["wsgi.input"].read, _limit_of(request))
-    if wsgi_input.has_broken_off(request.META):
-        raise BadRequest(wsgi_input.BROKEN_OFF)
-    rewind(request)
-    return Request(
-        method=request.method,
-        path=path_of(request),
-        query=request.META.get("QUERY_STRING", "").encode(),
-        content_type=_content_type_of(request),
-        body=body,
-        form=form,
-        older_path=_path_in_meta(request),
-        content_encoding=request.headers.get("Content-Encoding", ""),
-    )
+    with _upload_of(request, body) as form:
+        if body is not None and body.size == 0 and _is_chunked_on_wsgi(request):
+            body = _keep(request, WSGI_INPUT, request.META["wsgi.input"].read, _limit_of(request))
+        if wsgi_input.has_broken_off(request.META):
+            raise BadRequest(wsgi_input.BROKEN_OFF)
+        rewind(request)
+        yield Request(
+            method=request.method,
+            path=path_of(request),
+            query=request.META.get("QUERY_STRING", "").encode(),
+            content_type=_content_type_of(request),
+            body=None if form is not None and _counts_as_parsed(request) else body,
+            form=form,
+            older_path=_path_in_meta(request),
+            content_encoding=request.headers.get("Content-Encoding", ""),
+        )
 
 
 @contextlib.contextmanager
@@ -175,11 +178,10 @@ def _keep(request: HttpRequest, attribute: str, read: Callable[[int], bytes], li
 
 
 def _body_of(request: HttpRequest) -> Body | None:
-    """Returns None for an upload whose bytes are gone, or that only Django's parser reads."""
+    """Returns None for an upload whose bytes are gone."""
     is_upload = request.content_type == MULTIPART
     is_unread = not private.django_has_read_body(request)
-    is_encoded = "Content-Encoding" in request.headers  # Django's parser finds no parts in it
-    if _is_long_but_allowed(request) or (is_upload and is_encoded and is_unread):
+    if _is_long_but_allowed(request) or (is_upload and is_unread):
         body = _keep(request, BODY, private.django_reader(request), _limit_of(request))
         if _exceeds_limit_of_django(body.size) and not is_upload:
             raise RequestDataTooBig("Request body exceeded settings.DATA_UPLOAD_MAX_MEMORY_SIZE.")
@@ -214,25 +216,67 @@ def _may_have_field(request: HttpRequest) -> bool:
 
 def _fields_of(request: HttpRequest) -> QueryDict:
     """Django reads only the form of a POST, and leaves other methods to the view."""
-    if request.method == "POST":
+    is_post = request.method == "POST"
+    if is_post and (request.content_type == URLENCODED or _has_parsed_form(request)):
         return request.POST
     try:
         if request.content_type == URLENCODED:
             return QueryDict(request.body, encoding=request.encoding)
-        return request.parse_file_upload(request.META, io.BytesIO(request.body))[0]
-    except (RawPostDataException, RequestDataTooBig, MultiPartParserError):
+        with _parsed_copy(request, io.BytesIO(request.body)) as (fields, _):
+            return fields
+    except (RawPostDataException, RequestDataTooBig):
+        return request.POST if is_post else QueryDict()
+    except MultiPartParserError:
         return QueryDict()
 
 
-def _upload_of(request: HttpRequest, body: Body | None) -> ParsedForm:
-    if request.method != "POST":
-        source = request if body is None else body.open()
-        private.django_set_form(request, *request.parse_file_upload(request.META, source))
-    texts = [(field, value) for field, values in request.POST.lists() for value in values]
+def _has_parsed_form(request: HttpRequest) -> bool:
+    return request.method == "POST" and private.django_read_form(request) is not None
+
+
+def _counts_as_parsed(request: HttpRequest) -> bool:
+    """Version 1.5 has only the parts of an upload that is too long for request.body.
+
+    Django cleans up the names of files, so the bytes could give our keys another fingerprint.
+    """
+    is_encoded = "Content-Encoding" in request.headers  # Django's parser finds no parts in it
+    return _exceeds_limit_of_django(_length_of(request) or 0) and not is_encoded
+
+
+@contextlib.contextmanager
+def _upload_of(request: HttpRequest, body: Body | None) -> Iterator[ParsedForm | None]:
+    """Yields None if the body is no upload, or a broken one, which is left to the view."""
+    with contextlib.ExitStack() as stack:
+        form = None
+        if request.content_type == MULTIPART and (body is None or _has_parsed_form(request)):
+            form = _form_of(request.POST, request.FILES)
+        elif request.content_type == MULTIPART and body is not None:
+            with contextlib.suppress(MultiPartParserError):
+                form = _form_of(*stack.enter_context(_parsed_copy(request, body.open())))
+        yield form
+
+
+@contextlib.contextmanager
+def _parsed_copy(
+    request: HttpRequest, upload: BinaryIO
+) -> Iterator[tuple[QueryDict, MultiValueDict]]:
+    """Yields fields and files. request.POST would keep the view from choosing upload handlers."""
+    handlers = [MemoryFileUploadHandler(), TemporaryFileUploadHandler()]
+    fields, files = MultiPartParser(request.META, upload, handlers, request.encoding).parse()
+    try:
+        yield fields, files
+    finally:
+        for _, file in _pairs_of(files):
+            file.close()
+
+
+def _form_of(fields: QueryDict, files: MultiValueDict) -> ParsedForm:
+    texts = _pairs_of(fields)
     form_parts.check_size_of_fields(sum(len(value) for _, value in texts))
-    files = [
-        (field, file.name, file.content_type, file)
-        for field, all_files in request.FILES.lists()
-        for file in all_files
-    ]
-    return ParsedForm(texts, files)
+    return ParsedForm(
+        texts, [(field, file.name, file.content_type, file) for field, file in _pairs_of(files)]
+    )
+
+
+def _pairs_of(values: MultiValueDict) -> list[tuple[str, Any]]:
+    return [(field, value) for field, of_field in values.lists() for value in of_field]
