@@ -1,6 +1,8 @@
 """Which responses commit, which are stored, and which are an error."""
 import pytest
 from database import effects, new_key, sql, stored_keys
+from django.http import StreamingHttpResponse
+from django.test import Client
 from services import Response
 
 ELSEWHERE = {"Location": "/elsewhere"}
@@ -61,3 +63,23 @@ def test_retry_of_a_redirect_with_a_secret_is_a_conflict(service):
     key = new_key()
     assert [service.post(key).status for _ in range(2)] == [303, 409]
     assert effects() == ["token"]
+
+
+@pytest.mark.parametrize("atomic", [True, False])
+def test_stream_of_django_keeps_its_phrase_and_gets_no_type(start, atomic):
+    service = start("django", atomic=atomic)
+
+    def as_stream(view):
+        def stream(request, name):
+            response = StreamingHttpResponse([b"a", b"b"], status=202, reason="Queued")
+            del response["Content-Type"]
+            return response
+
+        stream.service = service
+        return stream
+
+    service.add_route(None, as_stream)
+    with service.options():
+        response = Client().post(f"{service.path}/a", HTTP_IDEMPOTENCY_KEY=new_key())
+    assert (response.reason_phrase, response.getvalue()) == ("Queued", b"ab")
+    assert "Content-Type" not in response

@@ -176,9 +176,12 @@ class Response(Generic[R_co]):
             setattr(response, body_attribute, self.body)
         if self.body:
             response.headers["Content-Length"] = str(len(self.body))
-        elif self.body is not None and "Content-Type" in response.headers:
+        has_default_type = self.original is None or self.body == b""
+        if has_default_type and "Content-Type" in response.headers:
             del response.headers["Content-Type"]
         for name, value in self.headers.items():
+            if name.lower() == "content-type" and not value:
+                continue  # the extension 1.5 replies so for a body without a type
             if name.lower() != "set-cookie":
                 response.headers[name] = value
             elif self.original is None:  # the handler's response has its cookies already
@@ -296,6 +299,8 @@ def response_facts(response: HandlerResponse[R], has_secret: bool) -> Facts:
     headers.pop("Set-Cookie", None)  # it can have a credential, so a rule has to name it
     if not response.body:
         headers.pop("Content-Type", None)  # frameworks have a default
+    else:
+        headers.setdefault("Content-Type", [""])  # or the server would take the body for JSON
     facts = Facts({"status": response.status}, None if has_secret else response.body or None)
     if has_secret:
         location = {"Location": ""} if "Location" in headers else {}
