@@ -2,15 +2,8 @@
 // Holds back the response of a handler until its transaction has committed. Express, NestJS and raw
 // replies of Fastify respond by calling the methods of Node's ServerResponse.
 const { current, isStale } = require('../transaction.js');
-const { hideHangUp } = require('../internal/hang_up.js');
-const {
-  addedHeaders,
-  applyHead,
-  isETagOfExpress,
-  keepFileName,
-  setHeaders,
-  withEarlierCookies,
-} = require('../internal/headers.js');
+const { isETagOfExpress } = require('../internal/headers.js');
+const { ShownResponse } = require('../internal/shown.js');
 const { canBeTimeout, isTimeoutResponse } = require('../internal/timeouts.js');
 
 /** @typedef {import('./messages.js').Response} Response */
@@ -56,7 +49,7 @@ function afterEnd(response, call) {
 class HeldResponse {
   #response;
   #original;
-  #before;
+  #shown;
   #isKeyed;
   /** @type {Settlers | undefined} */
   #settle;
@@ -66,7 +59,6 @@ class HeldResponse {
   #early;
   /** @type {NodeJS.Timeout | undefined} */
   #streamTimer;
-  #showHangUp;
   /** @type {(Buffer | string)[]} */
   #chunks = [];
   #size = 0;
@@ -88,8 +80,9 @@ class HeldResponse {
     this.#response = response;
     this.#isKeyed = isKeyed;
     this.#original = { end, write, writeHead, flushHeaders };
-    this.#before = { statusCode: response.statusCode, headers: response.getHeaders() };
-    if (isKeyed) this.#showHangUp = hideHangUp(response, () => this.#onClose());
+    this.#shown = new ShownResponse(response, isKeyed, {
+      onBreak: (error) => this.#interrupt(error),
+    });
     this.#hold();
   }
 
@@ -98,10 +91,16 @@ class HeldResponse {
     return this.#chunks.length > 0 && !this.#hasEnded;
   }
 
+  /** The headers that the handler has set so far. */
+  get addedHeaders() {
+    return this.#shown.addedHeaders;
+  }
+
   /** @type {import('./messages.js').Held['next']} */
   next(start) {
     if (this.#early) return Promise.resolve(this.#early);
     if (this.#hasEnded || this.#isRefused || this.#chunks.length > 0) this.reset();
+    else this.#shown.forgetHead();
     this.#transaction = current.getStore();
     this.#stopStreamTimer();
     return new Promise((resolve, reject) => {
@@ -113,10 +112,11 @@ class HeldResponse {
   /** The handler has thrown, so the next response is its own, wherever the framework makes it. */
   expectErrorOfHandler() {
     this.#transaction = undefined;
+    // The framework would end a response that has begun, which would commit it as a success.
+    if (this.#shown.hasHead && !this.#hasEnded && !this.#isFlowing) this.reset();
   }
 
   reset() {
-    const response = this.#response;
     this.#early = undefined;
     this.#hasEnded = false;
     this.#isTimeout = false;
@@ -124,16 +124,14 @@ class HeldResponse {
     this.#chunks = [];
     this.#size = 0;
     this.#hold(); // middleware of the first response, such as a session, ends a response only once
-    for (const name of response.getHeaderNames()) response.removeHeader(name);
-    setHeaders(response, this.#before.headers);
-    response.statusCode = this.#before.statusCode;
+    this.#shown.reset();
   }
 
   /** Lets others respond. */
   release() {
     this.#isReleased = true;
     this.#stopStreamTimer();
-    this.#showHangUp?.();
+    this.#shown.release();
     Object.assign(this.#response, this.#original);
   }
 
@@ -141,31 +139,29 @@ class HeldResponse {
    * Sends the response. If the handler has begun a stream, that goes on.
    * @param {Response} final
    */
-  send({ status, headers, body, isStream, isOurs }) {
-    const response = this.#response;
-    response.statusCode = status;
-    setHeaders(response, isOurs ? withEarlierCookies(headers, this.#before.headers) : headers);
-    if (isStream) {
-      this.#sendStream();
+  send(final) {
+    if (final.isStream) {
+      this.#sendStream(final);
       return;
     }
     this.release();
-    if (body?.length) response.setHeader('Content-Length', Buffer.byteLength(body));
-    else response.removeHeader('Content-Length');
-    response.end(keepFileName(response, body));
+    this.#shown.send(final, this.#original.end);
     // The handler of a stream that has failed may go on.
-    if (this.#hasRefusedStream || this.#isFlowing) response.write = () => false;
+    if (this.#hasRefusedStream || this.#isFlowing) this.#response.write = () => false;
   }
 
   /**
    * Middleware such as compression() has wrapped our methods, and needs its own for the rest. So
    * they all stay, and ours pass each call on.
+   * @param {Response} final
    */
-  #sendStream() {
+  #sendStream(final) {
     const response = this.#response;
     const { write, end, flushHeaders } = this.#original;
     const chunks = this.#chunks.splice(0);
     this.#isReleased = true;
+    this.#shown.release();
+    this.#shown.setHead(final);
     for (const chunk of chunks) write.call(response, chunk);
     if (this.#hasEnded) end.call(response);
     else if (chunks.length === 0) flushHeaders.call(response);
@@ -186,8 +182,9 @@ class HeldResponse {
   #writeHead(status, ...rest) {
     const response = this.#response;
     if (this.#isReleased) return this.#original.writeHead.call(response, status, ...rest);
+    if (this.#isRefused || this.#isStale || this.#hasEnded) return response;
     this.#isTimeout ||= isTimeoutResponse(this.#transaction, status);
-    applyHead(response, status, rest);
+    this.#shown.takeHead(status, rest);
     return response;
   }
 
@@ -200,6 +197,7 @@ class HeldResponse {
     // Middleware may have kept this method.
     if (this.#isReleased) return this.#original.write.call(response, chunk, ...rest);
     if (this.#isRefused || this.#isStale || this.#hasEnded) return !this.#hasRefusedStream;
+    this.#shown.beginHead();
     // After the callback, the handler may fill its buffer again.
     this.#add(typeof chunk === 'string' ? chunk : Buffer.from(chunk), rest[0]);
     const callback = rest.find((argument) => typeof argument === 'function');
@@ -217,6 +215,7 @@ class HeldResponse {
   #flush() {
     if (this.#isReleased) this.#original.flushHeaders.call(this.#response);
     if (this.#isReleased || this.#isStale) return;
+    this.#shown.beginHead();
     if (!this.#isKeyed) {
       this.#isFlowing = true;
       this.#settle?.resolve({ status: this.#response.statusCode, headers: {}, isStream: true });
@@ -230,11 +229,6 @@ class HeldResponse {
   #stopStreamTimer() {
     clearTimeout(this.#streamTimer);
     this.#streamTimer = undefined;
-  }
-
-  #onClose() {
-    const { errored } = this.#response;
-    if (errored) this.#interrupt(errored); // the handler has destroyed it
   }
 
   #refuseStream() {
@@ -268,8 +262,8 @@ class HeldResponse {
     const body = this.#body;
     if (!this.#isFlowing && isETagOfExpress(response.getHeader('etag'), body))
       response.removeHeader('etag');
-    const headers = addedHeaders(response.getHeaders(), this.#before.headers);
-    const given = { status: response.statusCode, headers, body };
+    this.#shown.takeEnd();
+    const given = { status: response.statusCode, headers: this.#shown.addedHeaders, body };
     if (this.#isTimeout && !this.#isFlowing) this.#transaction?.interrupt();
     if (this.#settle) this.#settle.resolve(given);
     else if (canBeTimeout(given.status)) this.#early = given;

@@ -3,15 +3,9 @@
 // closed. A stream goes to the client as it would without a key, and is stored if it ends.
 const { PassThrough } = require('node:stream');
 const { withResolvers } = require('../waiting.js');
-const { PATIENCE_WITH_KEY, hideHangUp } = require('../internal/hang_up.js');
-const {
-  addedHeaders,
-  applyHead,
-  isETagOfExpress,
-  keepFileName,
-  setHeaders,
-  withEarlierCookies,
-} = require('../internal/headers.js');
+const { PATIENCE_WITH_KEY } = require('../internal/hang_up.js');
+const { isETagOfExpress } = require('../internal/headers.js');
+const { ShownResponse } = require('../internal/shown.js');
 const { BODY_MAX, STREAM_PATIENCE } = require('./held.js');
 const { canBeTimeout } = require('../internal/timeouts.js');
 
@@ -21,8 +15,6 @@ const { canBeTimeout } = require('../internal/timeouts.js');
 
 /** Middleware such as a session writes a whole body in parts. Those get this many milliseconds. */
 const PARTS_PATIENCE = 200;
-// Handlers read these members to learn whether they have responded already.
-const PROGRESS = ['headersSent', 'writableEnded'];
 
 /**
  * The milliseconds after which a body that has not ended counts as a stream.
@@ -124,42 +116,18 @@ async function recordStream(source, contentType, send) {
   }
 }
 
-/**
- * Express closes the connection if a handler throws after its response, which has to leave first.
- * Returns the function that ends the delay.
- * @param {NodeResponse} response
- */
-function delayDestroy({ req, socket }) {
-  if (!socket || req.httpVersionMajor !== 1) return () => {};
-  const { destroy } = socket;
-  /** @type {{ error?: Error } | undefined} */
-  let wanted;
-  socket.destroy = (error) => {
-    wanted ??= { error };
-    return socket;
-  };
-  return () => {
-    socket.destroy = destroy;
-    if (wanted) socket.destroy(wanted.error);
-  };
-}
-
 /** For handlers that call the methods of Node's ServerResponse. */
 class RecordedResponse {
   #response;
   #original;
-  #before;
-  #showHangUp;
+  #shown;
   #recording = new Recording();
   /** @type {((response?: Response) => void) | undefined} */
   #resolve;
   /** @type {Response | undefined} It exists once the response has ended. */
   #given;
-  /** @type {import('node:http').OutgoingHttpHeaders} All headers, as they were at that moment. */
-  #headers = {};
   /** @type {Buffer | undefined} The part of a stream that came with its end. */
   #lastChunk;
-  #hasHead = false;
   #isFlowing = false;
   #isClientGone = false;
   #isReleased = false;
@@ -167,15 +135,16 @@ class RecordedResponse {
   #flowTimer;
   /** @type {NodeJS.Timeout | undefined} */
   #hangUpTimer;
-  #allowDestroy = () => {};
 
   /** @param {NodeResponse} response */
   constructor(response) {
     const { end, write, writeHead, flushHeaders } = response;
     this.#response = response;
     this.#original = { end, write, writeHead, flushHeaders };
-    this.#before = { statusCode: response.statusCode, headers: response.getHeaders() };
-    this.#showHangUp = hideHangUp(response, () => this.#onClose());
+    this.#shown = new ShownResponse(response, true, {
+      onBreak: () => this.#giveUp(),
+      onHangUp: () => this.#onHangUp(),
+    });
     // These stay after the release, because middleware such as compression() wraps them.
     response.writeHead = this.#writeHead.bind(this);
     response.flushHeaders = this.#flushHeaders.bind(this);
@@ -192,6 +161,11 @@ class RecordedResponse {
     return this.#given !== undefined;
   }
 
+  /** The headers that the handler has set so far. */
+  get addedHeaders() {
+    return this.#shown.addedHeaders;
+  }
+
   /** @type {import('./messages.js').Held['next']} */
   next(start) {
     // A timeout has responded while the key was claimed, so the handler does not start.
@@ -199,7 +173,7 @@ class RecordedResponse {
     if (this.#given) this.reset();
     return new Promise((resolve, reject) => {
       this.#resolve = resolve;
-      if (this.#response.req.socket.destroyed) this.#onClose();
+      if (this.#isClientGone) this.#onHangUp();
       start(resolve, reject);
     });
   }
@@ -207,9 +181,7 @@ class RecordedResponse {
   reset() {
     this.#given = undefined;
     this.#recording = new Recording();
-    this.#hasHead = false;
-    this.#hideProgress();
-    this.#restore(this.#before.statusCode, this.#before.headers);
+    this.#shown.reset();
   }
 
   /** Lets others respond. */
@@ -217,29 +189,14 @@ class RecordedResponse {
     this.#isReleased = true;
     clearTimeout(this.#flowTimer);
     clearTimeout(this.#hangUpTimer);
-    this.#hideProgress();
-    this.#showHangUp();
+    this.#shown.release();
   }
 
   /** @param {Response} final */
-  send({ status, headers, body, isSent, isOurs }) {
-    const response = this.#response;
+  send(final) {
     this.release();
-    try {
-      if (isSent) {
-        this.#original.end.call(response, this.#lastChunk);
-        return;
-      }
-      // An error handler may have changed the headers after the response had ended.
-      if (this.#given) this.#restore(status, this.#headers);
-      response.statusCode = status;
-      setHeaders(response, isOurs ? withEarlierCookies(headers, this.#before.headers) : headers);
-      if (body?.length && !response.hasHeader('Transfer-Encoding'))
-        response.setHeader('Content-Length', Buffer.byteLength(body));
-      this.#original.end.call(response, keepFileName(response, body));
-    } finally {
-      this.#allowDestroy();
-    }
+    if (final.isSent) this.#original.end.call(this.#response, this.#lastChunk);
+    else this.#shown.send(final, this.#original.end);
   }
 
   /**
@@ -250,11 +207,7 @@ class RecordedResponse {
     const response = this.#response;
     if (this.#isReleased || this.#isFlowing)
       return this.#original.writeHead.call(response, status, ...rest);
-    if (this.#hasHead) return response;
-    applyHead(response, status, rest);
-    if (typeof rest[0] === 'string') response.statusMessage = rest[0];
-    this.#hasHead = true;
-    this.#show('headersSent');
+    if (!this.#shown.hasHead) this.#shown.takeHead(status, rest);
     return response;
   }
 
@@ -272,10 +225,12 @@ class RecordedResponse {
     if (this.#isReleased) return this.#original.write.call(response, chunk, ...rest);
     if (this.isGiven) return false;
     this.#recording.add(chunk, rest[0]);
-    if (this.#isFlowing && !this.#isClientGone)
-      return this.#original.write.call(response, chunk, ...rest);
-
     const callback = rest.find((argument) => typeof argument === 'function');
+    if (this.#isFlowing && !this.#isClientGone) {
+      const encoding = typeof rest[0] === 'string' ? rest[0] : undefined;
+      // An error in the callback would tell the handler of a hang-up.
+      return this.#original.write.call(response, chunk, encoding, callback && (() => callback()));
+    }
     if (callback) process.nextTick(callback);
     if (!this.#isFlowing) this.#expectParts();
     return true;
@@ -290,24 +245,17 @@ class RecordedResponse {
     const callback = args.find((argument) => typeof argument === 'function');
     if (chunk) this.#lastChunk = this.#recording.add(chunk, encoding);
     if (callback) response.once('finish', callback);
-    this.#beginHead();
+    this.#shown.beginHead();
     const content = this.#recording.content({ isSent: this.#isFlowing });
     if (!this.#isFlowing && isETagOfExpress(response.getHeader('etag'), content.body))
       response.removeHeader('etag');
-    this.#show('writableEnded');
-    this.#allowDestroy();
-    this.#allowDestroy = delayDestroy(response);
+    this.#shown.takeEnd();
     this.#give(response.statusCode, content);
     return response;
   }
 
-  /** Some middleware adds its headers in writeHead(). */
-  #beginHead() {
-    if (!this.#hasHead) this.#response.writeHead(this.#response.statusCode);
-  }
-
   #expectParts() {
-    this.#beginHead();
+    this.#shown.beginHead();
     const patience = patienceFor(this.#response.getHeader('Content-Type'));
     if (patience === 0 || this.#recording.isTooLong) this.#flow();
     else this.#flowTimer ??= setTimeout(() => this.#flow(), patience);
@@ -319,31 +267,28 @@ class RecordedResponse {
     clearTimeout(this.#flowTimer);
     this.#isFlowing = true;
     if (this.#isClientGone) {
-      this.#onClose();
+      this.#onHangUp();
       return;
     }
-    this.#hideProgress();
+    this.#shown.hideProgress();
     if (this.#recording.size > 0) this.#original.write.call(response, this.#recording.bytes);
     else this.#original.flushHeaders.call(response);
   }
 
   /** The retry wants the rest of the response. But some handlers stop, and some streams never end. */
-  #onClose() {
+  #onHangUp() {
     const response = this.#response;
     if (this.isGiven) return;
     this.#isClientGone = true;
     clearTimeout(this.#hangUpTimer);
-    if (response.errored) {
-      this.#giveUp(); // the handler has destroyed it
-      return;
-    }
     const patience = this.#isFlowing ? STREAM_PATIENCE : PATIENCE_WITH_KEY;
     this.#hangUpTimer = setTimeout(() => this.#giveUp(), patience).unref();
     if (this.#isFlowing) response.emit('drain'); // a pipe may be waiting for the client
   }
 
   #giveUp() {
-    const status = this.#hasHead ? this.#response.statusCode : 500;
+    if (this.isGiven) return;
+    const status = this.#shown.hasHead ? this.#response.statusCode : 500;
     this.#give(status, { isSent: true, isIncomplete: true });
   }
 
@@ -354,36 +299,8 @@ class RecordedResponse {
   #give(status, content) {
     clearTimeout(this.#flowTimer);
     clearTimeout(this.#hangUpTimer);
-    this.#headers = this.#response.getHeaders();
-    const headers = addedHeaders(this.#headers, this.#before.headers);
-    this.#given = { status, headers, ...content };
+    this.#given = { status, headers: this.#shown.addedHeaders, ...content };
     this.#resolve?.(this.#given);
-  }
-
-  /**
-   * @param {number} status
-   * @param {import('node:http').OutgoingHttpHeaders} headers
-   */
-  #restore(status, headers) {
-    const response = this.#response;
-    for (const name of response.getHeaderNames()) {
-      // After a removal of Content-Length, Node would send even an empty body in chunks.
-      if (!(name in headers)) response.removeHeader(name);
-    }
-    const changed = Object.entries(headers).filter(
-      ([name, old]) => response.getHeader(name) !== old,
-    );
-    setHeaders(response, Object.fromEntries(changed));
-    response.statusCode = status;
-  }
-
-  /** @param {string} member one of PROGRESS */
-  #show(member) {
-    Object.defineProperty(this.#response, member, { value: true, configurable: true });
-  }
-
-  #hideProgress() {
-    for (const member of PROGRESS) Reflect.deleteProperty(this.#response, member);
   }
 }
 

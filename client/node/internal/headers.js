@@ -16,7 +16,8 @@ function isETagOfExpress(etag, body = '') {
 }
 
 /**
- * The headers that a handler has added to those that were there, except the length.
+ * The headers that a handler has added to those that were there, except the length. The type belongs
+ * to the body, whoever has set it.
  * @param {Record<string, unknown>} headers
  * @param {Record<string, unknown>} before
  */
@@ -25,7 +26,7 @@ function addedHeaders(headers, before) {
   const added = {};
   for (const [name, value] of Object.entries(headers)) {
     const wasThere = name in before && String(value) === String(before[name]);
-    if (name === 'content-length' || wasThere) continue;
+    if (name === 'content-length' || (wasThere && name !== 'content-type')) continue;
     added[name] = Array.isArray(value) ? value.map(String) : String(value);
   }
   return added;
@@ -50,6 +51,20 @@ function withEarlierCookies(headers, before) {
 function setHeaders(response, headers) {
   for (const [name, value] of Object.entries(headers))
     response.setHeader(name, /** @type {string | number | string[]} */ (value));
+}
+
+/**
+ * Leaves a response with these headers alone. Those that it has already keep their spelling.
+ * @param {NodeResponse} response
+ * @param {import('node:http').OutgoingHttpHeaders} headers with names in lower case
+ */
+function replaceHeaders(response, headers) {
+  for (const name of response.getHeaderNames()) {
+    // After a removal of Content-Length, Node would send even an empty body in chunks.
+    if (!(name in headers)) response.removeHeader(name);
+  }
+  const changed = Object.entries(headers).filter(([name, old]) => response.getHeader(name) !== old);
+  setHeaders(response, Object.fromEntries(changed));
 }
 
 /**
@@ -95,6 +110,7 @@ module.exports = {
   applyHead,
   isETagOfExpress,
   keepFileName,
+  replaceHeaders,
   setHeaders,
   withEarlierCookies,
 };

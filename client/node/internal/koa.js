@@ -29,17 +29,6 @@ function standInFor(ctx) {
 }
 
 /**
- * Koa drops the response if the client has gone, but the retry of that client needs it.
- * @param {any} ctx
- */
-function keepWritable({ response, res }) {
-  Object.defineProperty(response, 'writable', {
-    get: () => !res.writableEnded,
-    configurable: true,
-  });
-}
-
-/**
  * @param {import('../exchange.js').Shared} shared whose rules allow a single attempt
  * @returns {(ctx: any, next: () => Promise<unknown>) => Promise<unknown>}
  */
@@ -53,7 +42,6 @@ function koaMiddleware(shared) {
       /** @param {import('../http/messages.js').Request} request */
       const runRest = async ({ idempotency }) => {
         ctx.idempotency = idempotency;
-        if (idempotency?.attempt) keepWritable(ctx);
         resolve(await next());
         hasResumed = true;
       };

@@ -37,6 +37,22 @@ export async function listen(app) {
   return fetchFrom(server);
 }
 
+/**
+ * Resolves when the client of a socket or of a stream of HTTP/2 has gone. While a keyed handler runs,
+ * no listener learns of that, so this sees the events before the package does.
+ * @param {import('node:events').EventEmitter} connection
+ * @param {string[]} [events]
+ */
+export function hangUpOf(connection, events = ['end', 'close']) {
+  return new Promise((resolve) => {
+    const { emit } = connection;
+    connection.emit = (event, ...args) => {
+      if (events.includes(event)) setImmediate(resolve);
+      return emit.call(connection, event, ...args);
+    };
+  });
+}
+
 /** An application of NestJS, in which the method create() of this class serves POST. */
 export async function nestWith(Orders) {
   const { Controller, Module, Post } = await import('@nestjs/common');

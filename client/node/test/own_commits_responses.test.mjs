@@ -8,7 +8,7 @@ import compression from 'compression';
 import express from 'express';
 import Fastify from 'fastify';
 import { current, protect } from 'pg-idempotency';
-import { entries, fetchFrom, serveIn, someEntries } from './entries.mjs';
+import { entries, fetchFrom, hangUpOf, serveIn, someEntries } from './entries.mjs';
 import { newPool, signal, summaryOf } from './own_commits.mjs';
 import { effects, insert, newKey, principal } from './support.mjs';
 
@@ -53,13 +53,15 @@ for (const entry of entries) {
 for (const entry of someEntries('Express').filter((one) => one !== 'keyed()')) {
   test(`${entry}: a handler runs to its end if its client hangs up`, async () => {
     const name = randomUUID();
-    const [client, closed] = [new AbortController(), signal()];
-    const hook = (respond, socket) => socket.once('close', closed.resolve);
+    const client = new AbortController();
+    let socket;
+    const hook = (respond, one) => (socket = one);
     const { send } = await serveIn(
       entry,
       async ({ pool: own }) => {
+        const gone = hangUpOf(socket);
         client.abort();
-        await closed;
+        await gone;
         await insert(own, name);
       },
       OWN,

@@ -14,7 +14,7 @@ import Koa from 'koa';
 import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
 import { from, timeout } from 'rxjs';
-import { entries, fetchFrom, listen, nestWith, serveIn } from './entries.mjs';
+import { entries, fetchFrom, hangUpOf, listen, nestWith, serveIn } from './entries.mjs';
 import { hurry, ignore, inTransaction, newEvent, newRows } from './rows.mjs';
 import { newKey, principal, serve } from './support.mjs';
 
@@ -107,7 +107,7 @@ async function hangUp(event, socketOf, send) {
   const leaving = new AbortController();
   const refused = assert.rejects(send(leaving.signal));
   await event;
-  const closed = new Promise((resolve) => socketOf().once('close', resolve));
+  const closed = hangUpOf(socketOf());
   leaving.abort();
   await Promise.all([refused, closed]);
 }

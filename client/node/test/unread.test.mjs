@@ -9,7 +9,7 @@ import { promisify } from 'node:util';
 import express from 'express';
 import multer from 'multer';
 import { protect } from 'pg-idempotency';
-import { listen } from './entries.mjs';
+import { hangUpOf, listen } from './entries.mjs';
 import { newPool } from './own_commits.mjs';
 import { effects, insert, newKey, principal, serve } from './support.mjs';
 
@@ -92,20 +92,20 @@ test('an upload of more than 64 MB waits in a temporary file, with or without a 
 });
 
 for (const atomic of [true, false]) {
-  test(`with atomic: ${atomic}, a hang-up that takes the body from its parser spends no key`, async () => {
+  test(`with atomic: ${atomic}, a parser still gets the body after a hang-up`, async () => {
     const leaving = new AbortController();
     const handler = async (req, res) => {
-      if (!leaving.signal.aborted) {
-        leaving.abort();
-        await new Promise((resolve) => req.once('close', resolve));
-      }
+      const gone = hangUpOf(req.socket);
+      leaving.abort();
+      await gone;
       express.json()(req, res, () => res.status(req.body?.sku ? 201 : 400).json({}));
     };
     const request = await serveUnparsed(handler, { atomic });
     const headers = { 'Content-Type': 'application/json', 'Idempotency-Key': newKey() };
     const init = { method: 'POST', headers, body: '{"sku": "A"}' };
     await assert.rejects(request({ ...init, signal: leaving.signal }, '/'));
-    assert.equal((await request(init, '/')).status, 201);
+    const { status, headers: got } = await request(init, '/');
+    assert.deepEqual([status, got.has('idempotent-replay')], [201, true]);
   });
 }
 
