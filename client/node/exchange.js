@@ -15,6 +15,7 @@ const { guestOf, passable, principalOf, principalOfGuests, textOfId } = require(
 const { Unavailable } = require('./retry.js');
 const { scope } = require('./scope.js');
 const { isInside } = require('./transaction.js');
+const { andThen } = require('./waiting.js');
 
 /** @typedef {import('./exchange/handler.js').Result} Result */
 /** @typedef {import('./http/messages.js').Request} Request */
@@ -102,13 +103,16 @@ class Exchange {
    * Asks the application who sends the request, and sets request.idempotency.
    * @param {Shared} shared
    * @param {Request} request of Express or Fastify, or one that looks like it
+   * @returns {Exchange | Promise<Exchange>} no promise if there is nobody to ask, so that a handler
+   *   without a key can run in the same tick as it would without us
    */
-  static async begin(shared, request) {
-    const rules = await shared.rulesFor(request);
-    const isIgnored = ignores(shared, request, rules);
-    const route = new Route(shared.options, request, { rules, isIgnored });
-    const sender = isIgnored ? {} : await senderOf(shared.options, request, route);
-    return new Exchange(shared, request, { route, sender });
+  static begin(shared, request) {
+    return andThen(shared.rulesFor(request), (rules) => {
+      const isIgnored = ignores(shared, request, rules);
+      const route = new Route(shared.options, request, { rules, isIgnored });
+      const asked = isIgnored ? {} : senderOf(shared.options, request, route);
+      return andThen(asked, (sender) => new Exchange(shared, request, { route, sender }));
+    });
   }
 
   /**

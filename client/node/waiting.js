@@ -89,4 +89,13 @@ class Running {
   }
 }
 
-module.exports = { Queue, Running, withResolvers, within };
+/**
+ * Like then(), but it goes on in the same tick if the value is no promise.
+ * @template Value, Next
+ * @param {Value | Promise<Value>} value
+ * @param {(value: Value) => Next | Promise<Next>} next
+ * @returns {Next | Promise<Next>}
+ */
+const andThen = (value, next) => (value instanceof Promise ? value.then(next) : next(value));
+
+module.exports = { Queue, Running, andThen, withResolvers, within };
