@@ -66,6 +66,7 @@ NAMES = {
     "installation.START": "installation.BEGIN",
     "locks.WRITE_LOCKS": "_transaction.savepoints.WRITE_LOCKS",
     "locks.has_written": "_transaction.savepoints.has_written",
+    "private.django_set_form": "_retired.django_set_form",
     "sharing.SharedConnection": "_transaction.guard.Guard",
     "sqlalchemy.OPEN_WRITES": "sqlalchemy.OPEN_SESSION",
     "store.WAIT_TIMEOUT": "_retired.WAIT_TIMEOUT",

@@ -46,3 +46,7 @@ def again(request: Request, body: bytes) -> Request:
         return messages.pop() if messages else await request.receive()
 
     return Request(request.scope, receive)
+
+
+def django_set_form(request: Any, fields: Any, files: Any) -> None:
+    request._post, request._files = fields, files
