@@ -3,7 +3,7 @@
 // replies of Fastify respond by calling the methods of Node's ServerResponse.
 const { current, isStale } = require('../transaction.js');
 const { isETagOfExpress } = require('../internal/headers.js');
-const { ShownResponse } = require('../internal/shown.js');
+const { ShownResponse, checkChunk } = require('../internal/shown.js');
 const { canBeTimeout, isTimeoutResponse } = require('../internal/timeouts.js');
 
 /** @typedef {import('./messages.js').Response} Response */
@@ -197,6 +197,7 @@ class HeldResponse {
     // Middleware may have kept this method.
     if (this.#isReleased) return this.#original.write.call(response, chunk, ...rest);
     if (this.#isRefused || this.#isStale || this.#hasEnded) return !this.#hasRefusedStream;
+    checkChunk(chunk);
     this.#shown.beginHead();
     // After the callback, the handler may fill its buffer again.
     this.#add(typeof chunk === 'string' ? chunk : Buffer.from(chunk), rest[0]);
@@ -254,9 +255,10 @@ class HeldResponse {
     if (this.#isRefused || this.#isStale || this.#hasEnded) return response;
     const callback = args.find((argument) => typeof argument === 'function');
     const [chunk, encoding] = args.filter((argument) => typeof argument !== 'function');
-    if (callback) response.once('finish', callback);
-    if (chunk !== undefined && chunk !== null) this.#add(chunk, encoding);
+    if (chunk) checkChunk(chunk);
     response.writeHead(response.statusCode); // some middleware adds its headers here
+    if (chunk) this.#add(chunk, encoding);
+    if (callback) response.once('finish', callback);
     this.#hasEnded = true;
     this.#stopStreamTimer();
     const body = this.#body;

@@ -5,7 +5,7 @@ const { PassThrough } = require('node:stream');
 const { withResolvers } = require('../waiting.js');
 const { PATIENCE_WITH_KEY } = require('../internal/hang_up.js');
 const { isETagOfExpress } = require('../internal/headers.js');
-const { ShownResponse } = require('../internal/shown.js');
+const { ShownResponse, checkChunk } = require('../internal/shown.js');
 const { BODY_MAX, STREAM_PATIENCE } = require('./held.js');
 const { canBeTimeout } = require('../internal/timeouts.js');
 
@@ -224,6 +224,8 @@ class RecordedResponse {
     const response = this.#response;
     if (this.#isReleased) return this.#original.write.call(response, chunk, ...rest);
     if (this.isGiven) return false;
+    checkChunk(chunk);
+    this.#shown.beginHead();
     this.#recording.add(chunk, rest[0]);
     const callback = rest.find((argument) => typeof argument === 'function');
     if (this.#isFlowing && !this.#isClientGone) {
@@ -243,9 +245,10 @@ class RecordedResponse {
     if (this.#isReleased) return this.#original.end.apply(response, args);
     const [chunk, encoding] = args.filter((argument) => typeof argument !== 'function');
     const callback = args.find((argument) => typeof argument === 'function');
+    if (chunk) checkChunk(chunk);
+    this.#shown.beginHead();
     if (chunk) this.#lastChunk = this.#recording.add(chunk, encoding);
     if (callback) response.once('finish', callback);
-    this.#shown.beginHead();
     const content = this.#recording.content({ isSent: this.#isFlowing });
     if (!this.#isFlowing && isETagOfExpress(response.getHeader('etag'), content.body))
       response.removeHeader('etag');

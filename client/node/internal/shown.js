@@ -1,6 +1,7 @@
 'use strict';
 // What a handler sees of Node's ServerResponse while we hold its response back. HeldResponse and
 // RecordedResponse share it, and differ in what they do with the body.
+const { isUint8Array } = require('node:util/types');
 const { scope } = require('../scope.js');
 const { hideHangUp } = require('./hang_up.js');
 const {
@@ -23,6 +24,26 @@ const { isInTimer } = require('./timeouts.js');
  */
 
 const DESTROYED = 'pg-idempotency: the handler has closed its connection without a response.';
+
+/**
+ * Throws as Node does for a part of a body that it cannot send.
+ * @param {unknown} chunk
+ */
+function checkChunk(chunk) {
+  if (typeof chunk === 'string' || isUint8Array(chunk)) return;
+  const error = new TypeError('A part of a response has to be a string, a Buffer or a Uint8Array.');
+  throw Object.assign(error, { code: 'ERR_INVALID_ARG_TYPE' });
+}
+
+/**
+ * Throws as Node does for a status that it cannot send. Node would do so only after the commit.
+ * @param {number} status
+ */
+function checkStatus(status) {
+  if (status >= 100 && status < 1000) return;
+  const error = new RangeError(`Invalid status code: ${status}`);
+  throw Object.assign(error, { code: 'ERR_HTTP_INVALID_STATUS_CODE' });
+}
 
 class ShownResponse {
   #response;
@@ -64,6 +85,7 @@ class ShownResponse {
    */
   takeHead(status, rest) {
     const response = this.#response;
+    checkStatus(status);
     applyHead(response, status, rest);
     if (typeof rest[0] === 'string') response.statusMessage = rest[0];
     if (!this.hasHead) this.#progress.push(pin(response, { headersSent: true }));
@@ -174,4 +196,4 @@ class ShownResponse {
   }
 }
 
-module.exports = { ShownResponse };
+module.exports = { ShownResponse, checkChunk };
