@@ -1,9 +1,21 @@
 'use strict';
 // Koa: protects all that follows a middleware. Koa writes its response to Node's ServerResponse
-// after the last middleware has returned, so the wrapper for Express can hold it back there.
-const { isProtected, isWrite } = require('../exchange.js');
-const { expressWrapper } = require('../express.js');
+// after the last middleware has returned, so we hold it back there, as in Express.
+const { Exchange, isProtected, isWrite } = require('../exchange.js');
+const { heldFor } = require('../express.js');
+const { afterEnd } = require('../http/held.js');
+const { andThen } = require('../waiting.js');
 const { withAskedArguments } = require('./asked.js');
+const { setHeaders } = require('./headers.js');
+const { WithoutLateHeaders } = require('./late_headers.js');
+
+/** @typedef {import('../http/messages.js').Response} Response */
+/**
+ * @typedef {object} Chain
+ * @property {() => Promise<unknown>} next runs later middleware
+ * @property {(value: unknown) => void} resolve lets earlier middleware go on
+ * @property {(error: unknown) => void} reject
+ */
 
 /**
  * A request with the members that an exchange reads in one of Express.
@@ -29,38 +41,99 @@ function standInFor(ctx) {
 }
 
 /**
+ * If a stream fails after its first part, Koa 2 leaves the response open, and so the key would be too.
+ * @param {any} ctx
+ */
+function breakWithBody({ body, res }) {
+  if (typeof body?.pipe !== 'function') return;
+  body.once?.('error', (/** @type {Error} */ error) => {
+    if (res.headersSent && !res.writableEnded) res.destroy(error);
+  });
+}
+
+/**
+ * Shows earlier middleware a response of ours, without its body. That body has passed through this
+ * middleware already, and must not be wrapped or compressed again.
+ * @param {any} ctx
+ * @param {Response} ours
+ */
+function showHead(ctx, { status, headers }) {
+  const others = Object.entries(headers).filter(([name]) => name !== 'Set-Cookie');
+  ctx.status = status;
+  setHeaders(ctx.res, Object.fromEntries(others));
+}
+
+/**
+ * Runs later middleware, and lets earlier middleware go on. Ends after Koa has ended the response.
+ * @param {Exchange} exchange
+ * @param {any} ctx
+ * @param {Chain} chain
+ */
+async function handle(exchange, ctx, { next, resolve, reject }) {
+  const held = new WithoutLateHeaders(heldFor(exchange, ctx.res), ctx.res);
+  let hasResumed = false;
+
+  /** @param {unknown} [value] */
+  const resume = (value) => {
+    if (hasResumed) return;
+    hasResumed = true;
+    held.endHandler();
+    breakWithBody(ctx);
+    resolve(value);
+  };
+
+  /** @param {unknown} error of later middleware, or of the commit that follows the response */
+  const fail = (error) => {
+    held.endHandler(error);
+    if (hasResumed) ctx.onerror(error);
+    else reject(error);
+    hasResumed = true;
+  };
+
+  /** @type {import('../exchange/handler.js').Adapter} */
+  const adapter = {
+    held,
+    run(_, onError) {
+      // With own commits, Koa goes on after a response as it would without a key.
+      const isOver = () => exchange.hasOwnCommits && ctx.res.writableEnded;
+      next().then(resume, (error) => (isOver() ? fail(error) : onError(error)));
+    },
+    fail,
+    skip(ours, done) {
+      if (hasResumed || held.hasEnded) return done();
+      // Earlier middleware has to go on: it logs, renews sessions, and removes temporary files.
+      showHead(ctx, ours);
+      return resume();
+    },
+  };
+  try {
+    held.send(/** @type {Response} */ (await exchange.respond(adapter)));
+  } catch (error) {
+    fail(error);
+  }
+  if (hasResumed) return;
+  ctx.respond = false; // a timeout has responded, or the handler has written to ctx.res
+  resume();
+}
+
+/**
  * @param {import('../exchange.js').Shared} shared whose rules allow a single attempt
  * @returns {(ctx: any, next: () => Promise<unknown>) => Promise<unknown>}
  */
 function koaMiddleware(shared) {
-  const idempotent = expressWrapper(withAskedArguments(shared));
+  const own = withAskedArguments(shared);
   return (ctx, next) => {
     if (isProtected() || !isWrite(ctx)) return next();
-    return new Promise((resolve, reject) => {
-      let hasResumed = false;
-
-      /** @param {import('../http/messages.js').Request} request */
-      const runRest = async ({ idempotency }) => {
-        ctx.idempotency = idempotency;
-        resolve(await next());
-        hasResumed = true;
-      };
-
-      /** @param {unknown} error of later middleware, or of the commit that follows the response */
-      const fail = (error) => {
-        if (hasResumed) ctx.onerror(error);
-        else reject(error);
-        hasResumed = true;
-      };
-
-      // After a replay, earlier middleware has to go on: it logs, and removes temporary files.
-      const afterResponse = () => {
-        if (hasResumed) return;
-        ctx.respond = false;
-        resolve(undefined);
-      };
-
-      idempotent(runRest)(standInFor(ctx), ctx.res, fail).then(afterResponse);
+    const request = standInFor(ctx);
+    return andThen(Exchange.begin(own, request), (exchange) => {
+      ctx.idempotency = request.idempotency;
+      if (exchange.isLeftAlone) {
+        afterEnd(ctx.res, (status) => exchange.endWithoutTransaction(status));
+        return exchange.inScope(next);
+      }
+      return new Promise((resolve, reject) => {
+        handle(exchange, ctx, { next, resolve, reject }).catch(reject);
+      });
     });
   };
 }
