@@ -142,7 +142,7 @@ class RecordedResponse {
     this.#response = response;
     this.#original = { end, write, writeHead, flushHeaders };
     this.#shown = new ShownResponse(response, true, {
-      onBreak: () => this.#giveUp(),
+      onBreak: () => this.#onBreak(),
       onHangUp: () => this.#onHangUp(),
     });
     // These stay after the release, because middleware such as compression() wraps them.
@@ -289,8 +289,14 @@ class RecordedResponse {
     if (this.#isFlowing) response.emit('drain'); // a pipe may be waiting for the client
   }
 
-  #giveUp() {
+  /** The client gets what it would have got without a key before its connection closes. */
+  #onBreak() {
     if (this.isGiven) return;
+    if (this.#flowTimer && !this.#isFlowing) this.#flow();
+    this.#giveUp();
+  }
+
+  #giveUp() {
     const status = this.#shown.hasHead ? this.#response.statusCode : 500;
     this.#give(status, { isSent: true, isIncomplete: true });
   }

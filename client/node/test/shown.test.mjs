@@ -206,6 +206,17 @@ for (const atomic of [true, false]) {
   });
 }
 
+test('Express: with own commits, a flushed head arrives although its body breaks off', async () => {
+  const app = newExpress().use(protection(false), (req, res) => {
+    res.status(201).type('json').flushHeaders();
+    res.destroy(new Error('planned'));
+  });
+  const request = await listen(app);
+  const response = await request({ method: 'POST', headers: { 'Idempotency-Key': newKey() } }, '/');
+  assert.equal(response.status, 201);
+  await assert.rejects(response.text());
+});
+
 test('Koa: a response of ours does not keep the reason of the handler', async () => {
   const app = newKoa().use(protection(true).koa);
   app.use(async (ctx) => {
