@@ -142,7 +142,7 @@ test('Fastify stores streams and raw responses that end', async () => {
     reply.hijack();
     reply.raw.writeHead(200, { 'Content-Type': 'text/plain' }).end('ab');
   });
-  app.post('/written', async (request, reply) => { reply.raw.write('a'); });
+  app.post('/written', async (request, reply) => { reply.raw.write('a'); return 'b'; });
   const address = await app.listen({ host: '127.0.0.1', port: 0 });
   const send = (path, key) => fetch(address + path, { method: 'POST', headers: { 'Idempotency-Key': key } });
   for (const path of ['/returned', '/hijacked']) {
