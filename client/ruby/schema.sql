@@ -63,7 +63,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.6';
-SET LOCAL idempotency_migrate.portable_hash = '9fcaf63f677ff8863dac2de3e13ef03ca4845da4c51b98b1bf2ca16c34a06ecb';
+SET LOCAL idempotency_migrate.portable_hash = '3e806f01cde24ea7496e3478e11d8633fa90871405649ea043163c47bcdc807f';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are no members of the extension, so dumps have
@@ -1593,6 +1593,9 @@ BEGIN
         AND @extschema@.idempotency_is_plain(body, document, given, headers);
     IF NOT is_plain THEN
       headers := headers::jsonb || given;
+      IF given ->> 'Content-Type' = '' THEN -- the response has no type
+        headers := headers::jsonb - 'Content-Type';
+      END IF;
     END IF;
   END IF;
 

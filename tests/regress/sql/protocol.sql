@@ -84,6 +84,12 @@ COMMIT;
 SELECT open(6), open(7);
 SELECT try(format(call, '00000000-0000-7000-8000-000000000001', key(6))) FROM (VALUES
   ($$SELECT idempotency_begin_request(%L, %L, 'x', sha256('x'))$$), ('SELECT idempotency_find_request(%L, %L)')) AS older (call);
+-- A body without a type is taken for JSON. With an empty type it keeps its bytes, and gets no type.
+BEGIN;
+SELECT open(61), close('{"status": 200}', '48e1');
+SELECT open(62), close('{"status": 200, "headers": {"Content-Type": ""}}', '48e1');
+COMMIT;
+SELECT open(61), open(62);
 -- A secret is in no row, and the server does not replace its Location.
 BEGIN;
 SELECT open(8, '{"location": "/keys/{resource_id}"}'), close(jsonb_build_object('status', 201, 'secret', true, 'resource_id', key(77)));
