@@ -3,6 +3,7 @@ import http.client
 import json
 import select
 import socket
+import struct
 import time
 import urllib.parse
 from dataclasses import dataclass
@@ -85,6 +86,11 @@ class Call:
         while (response := self.response()).is_in_progress and time.monotonic() < deadline:
             self.send()
         return response
+
+    def reset(self) -> None:
+        """Hangs up with a TCP reset, as some proxies do."""
+        self._connection.sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        self.close()
 
     def close(self) -> None:
         self._connection.close()

@@ -389,7 +389,9 @@ FAULTS = [
     *for_both("upload_that_breaks_off_spends_nothing", "if len(body) < length:", "if False:"),
     *for_both("stalled_upload_does_not_block_its_retry", *READ_IN_TURN),
     *for_both("handler_runs_to_its_end_after_a_hang_up", "route, script.respond)", STOP_AT_HANG_UP),
-    *for_both("content_length_of_the_handler_cuts_nothing", '== "content-length"', '== ""'),
+    *for_both("content_length_of_the_handler_cuts_nothing", '("content-length", ', '("", '),
+    *for_both("chunked_response_has_no_length_too", ', "transfer-encoding")', ', "")'),
+    *for_both("body_without_a_type_keeps_its_bytes", 'headers["Content-Type"] = ""', "pass"),
     *for_both(
         "latin_1_in_a_header_arrives_as_without_a_key",
         "json.dumps(response), body]",

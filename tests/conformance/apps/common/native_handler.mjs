@@ -1,5 +1,7 @@
 // What the native handlers in Node do in the database. Each service brings an ORM and its responses.
+import { dirname, join } from 'node:path';
 import { Readable } from 'node:stream';
+import { fileURLToPath } from 'node:url';
 import { inTransaction } from './protocol_handler.mjs';
 
 /**
@@ -9,8 +11,9 @@ import { inTransaction } from './protocol_handler.mjs';
  * @property {(work: (inner: Orm) => Promise<unknown>) => Promise<unknown>} transaction
  */
 
+export const RULES = { '/native/own/*': { atomic: false } };
 export const PAGE = '<h1>Thanks, Zoë</h1>';
-export const CSV = 'name\r\norder\r\n';
+export const csvFile = () => join(dirname(fileURLToPath(import.meta.url)), 'orders.csv');
 export const ATTACHMENT = {
   'Content-Type': 'text/csv',
   'Content-Disposition': 'attachment; filename="orders.csv"',
@@ -18,8 +21,11 @@ export const ATTACHMENT = {
 export const lines = () =>
   Readable.from(Array.from({ length: 100 }, (_, n) => Buffer.from(`${n}\n`)));
 
-/** The error handler of each service turns this error into a 409. */
+/** The error handler of each service turns these two into a 409. */
 export class Refused extends Error {}
+export class Declined {}
+/** @param {unknown} thrown */
+export const isRefusal = (thrown) => thrown instanceof Refused || thrown instanceof Declined;
 
 /**
  * @param {import('pg').Pool | import('pg').PoolClient} database
@@ -76,4 +82,5 @@ export async function work(orm, kind, { own, statement, json, file }) {
   if (statement) await orm.query(statement);
   if (kind === 'job') own.onCommit(() => orm.query('SELECT conformance.job()'));
   if (kind === 'refused') throw new Refused();
+  if (kind === 'declined') throw new Declined();
 }

@@ -1,9 +1,13 @@
 """The tables of the native handlers for SQLAlchemy, and their work in a synchronous session."""
 import contextlib
+from pathlib import Path
 
 from sqlalchemy import Column, MetaData, Text, select, text
 from sqlalchemy.exc import DBAPIError, IntegrityError
 from sqlalchemy.orm import Session, declarative_base
+
+CSV_FILE = Path(__file__).with_name("orders.csv")
+RULES = {"/native/own/*": {"atomic": False}}
 
 Base = declarative_base(metadata=MetaData(schema="conformance"))
 

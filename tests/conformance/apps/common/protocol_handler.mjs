@@ -73,6 +73,23 @@ export async function prepareEarly(statement, response) {
   return { query, connect: async () => ({ query, release() {} }) };
 }
 
+/**
+ * Returns a function that throws if the handler can learn in any way that its client has hung up.
+ * @param {import('node:http').IncomingMessage} request
+ * @param {import('node:http').ServerResponse} response
+ * @param {AbortSignal} [signal] of the framework
+ */
+export function watchClient(request, response, signal) {
+  const { socket } = request;
+  let hasClosed = false;
+  for (const emitter of [socket, response]) emitter.once('close', () => (hasClosed = true));
+  return () => {
+    signal?.throwIfAborted();
+    if (hasClosed || socket.destroyed || !socket.writable || response.destroyed || request.aborted)
+      throw new Error('the client has hung up');
+  };
+}
+
 export async function inTransaction(pool, end, work) {
   const client = await pool.connect();
   try {
@@ -129,9 +146,9 @@ const ACTIONS = {
 async function runAll(actions, place) {
   const results = [];
   for (const action of actions) {
-    place.signal?.throwIfAborted();
+    place.checkClient?.();
     const inner = (database = place.database) =>
-      runAll(action.actions, { ...place, database, signal: undefined });
+      runAll(action.actions, { ...place, database, checkClient: undefined });
     results.push(...((await ACTIONS[action.do](action.text, place, inner)) ?? []));
   }
   return results;
@@ -141,7 +158,7 @@ async function runAll(actions, place) {
  * Does what the header Script says. Resolves with the status, the pairs of headers, and the body.
  * @param {ReturnType<typeof routesWith>[number]} route
  * @param {{ script: string, own: object, json: () => unknown, responded: Promise<unknown>,
- *   signal?: AbortSignal, early?: object, thrown?: object }} request
+ *   checkClient?: () => void, early?: object, thrown?: object }} request
  */
 export async function runScript(route, { script, early, thrown = THROWN, ...request }) {
   const { name } = route;

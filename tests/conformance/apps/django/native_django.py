@@ -1,14 +1,16 @@
 """The native handlers of the service on Django."""
 import contextlib
-import io
 import json
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 from django.db import DatabaseError, IntegrityError, connection, models, transaction
 from django.http import FileResponse, HttpRequest, HttpResponse, HttpResponseRedirect, JsonResponse
 from django.http import StreamingHttpResponse
 from django.shortcuts import get_object_or_404
 from django.utils.deprecation import MiddlewareMixin
+
+CSV_FILE = Path(__file__).parent.parent / "common" / "orders.csv"
 
 
 class Effect(models.Model):
@@ -36,7 +38,8 @@ class Outer(MiddlewareMixin):
         return JsonResponse({"code": "refused"}, status=409) if isinstance(error, Refused) else None
 
     def process_response(self, request: HttpRequest, response: HttpResponse) -> HttpResponse:
-        response["Correlation-Id"] = request.headers.get("Correlation-Id", "none")
+        for name in "Correlation-Id", "Token":
+            response[name] = request.headers.get(name, "none")
         return response
 
 
@@ -46,9 +49,7 @@ RESPONSES = {
     "html": lambda: HttpResponse("<h1>Thanks, Zoë</h1>"),
     "redirect": lambda: HttpResponseRedirect("/thanks", status=303),
     "empty": HttpResponse,
-    "file": lambda: FileResponse(
-        io.BytesIO(b"name\r\norder\r\n"), as_attachment=True, filename="orders.csv"
-    ),
+    "file": lambda: FileResponse(CSV_FILE.open("rb"), as_attachment=True),
     "stream": lambda: StreamingHttpResponse((f"{n}\n" for n in range(100)), "text/plain"),
 }
 

@@ -49,7 +49,7 @@ def preparing(get_response):
 
 
 class Keyed(IdempotencyMiddleware):
-    routes = RULES
+    routes = RULES | {"/native/own/*": {"atomic": False}}
     atomic = True
 
     def principal(self, request):
@@ -121,5 +121,5 @@ def view_of(route):
 
 
 urlpatterns = [path(route, view_of(route)) for route in ROUTES + ANY_ROUTES]
-urlpatterns.append(path("native/<kind>", native))
+urlpatterns += [path("native/<kind>", native), path("native/own/<kind>", native)]
 app = announcing_responses(get_wsgi_application())

@@ -4,10 +4,11 @@ import { drizzle } from 'drizzle-orm/node-postgres';
 import { pgSchema, text } from 'drizzle-orm/pg-core';
 import pg from 'pg';
 import { idempotency, idempotencyField } from 'pg-idempotency';
-import { CSV, PAGE, Refused, lines, work } from '../common/native_handler.mjs';
+import { PAGE, RULES, csvFile, isRefusal, lines, work } from '../common/native_handler.mjs';
 
 const { pool, idempotent } = idempotency(new pg.Pool(), {
   principal: (req) => req.headers.user ?? 'browser',
+  routes: RULES,
 });
 const tableOf = (name) => pgSchema('conformance').table(name, { name: text() });
 /** @returns {import('../common/native_handler.mjs').Orm} */
@@ -24,12 +25,14 @@ const RESPONSES = {
   html: (res) => res.send(PAGE),
   redirect: (res) => res.redirect(303, '/thanks'),
   empty: (res) => res.end(),
-  file: (res) => res.attachment('orders.csv').send(CSV),
+  file: (res) => res.download(csvFile()),
   stream: (res) => lines().pipe(res.type('text')),
   missing: () => Promise.reject(Object.assign(new Error('missing'), { status: 404 })),
 };
 
 async function respond(req, res) {
+  if (req.params.kind === 'known') res.send('known');
+  if (res.headersSent) return;
   await work(orm, req.params.kind, {
     own: req.idempotency,
     statement: req.headers.statement,
@@ -45,7 +48,8 @@ async function respond(req, res) {
  */
 export function addNativeRoutes(app, router) {
   // Express 4 does not pass on the errors of async handlers.
-  router.all('/native/:kind', (req, res, next) => respond(req, res).catch(next));
+  for (const path of ['/native/:kind', '/native/own/:kind'])
+    router.all(path, (req, res, next) => respond(req, res).catch(next));
   router.post('/form', async (req, res) => {
     await orm.insert('effects', req.body.sku);
     res.redirect(303, '/thanks');
@@ -56,6 +60,6 @@ export function addNativeRoutes(app, router) {
 
   app.use(idempotent(router));
   app.use((error, req, res, next) =>
-    error instanceof Refused ? res.status(409).json({ code: 'refused' }) : next(error),
+    isRefusal(error) ? res.status(409).json({ code: 'refused' }) : next(error),
   );
 }

@@ -1,10 +1,18 @@
 // The handler and the middleware that the services on Express and NestJS share.
 import { once } from 'node:events';
-import { groupHeaders, prepareEarly, runScript, withSteps } from '../common/protocol_handler.mjs';
+import { groupHeaders, prepareEarly, runScript, watchClient, withSteps } from '../common/protocol_handler.mjs';
+
+/** A middleware for sessions adds its headers in this way. */
+function addTokenAtTheEnd(token, res) {
+  const { writeHead } = res;
+  res.writeHead = (...args) => writeHead.apply(res.set('Token', token), args);
+}
 
 /** @type {import('express').RequestHandler} */
 export function beforePackage(req, res, next) {
   if (req.get('Correlation-Id')) res.set('Correlation-Id', req.get('Correlation-Id'));
+  if (req.get('Response-Type')) res.set('Content-Type', req.get('Response-Type'));
+  if (req.get('Token')) addTokenAtTheEnd(req.get('Token'), res);
   prepareEarly(req.headers.prepare, res).then((early) => {
     res.locals.early = early;
     next();
@@ -22,6 +30,7 @@ export function handlerOf(route, thrown) {
       own: req.idempotency,
       json: () => req.body,
       responded: once(res, 'close'),
+      checkClient: watchClient(req, res),
       early: res.locals.early,
       thrown,
     });

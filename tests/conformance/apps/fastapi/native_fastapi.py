@@ -4,7 +4,7 @@ import os
 from collections.abc import AsyncIterator, Callable
 
 from fastapi import Depends, FastAPI, Header, HTTPException, Request, Response, UploadFile, responses
-from native_models import Customer, go_on_after_errors, write, write_and_roll_back
+from native_models import CSV_FILE, RULES, Customer, go_on_after_errors, write, write_and_roll_back
 from pydantic import BaseModel
 from sqlalchemy import text
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
@@ -16,14 +16,13 @@ CONNECT_ARGS = {"host": os.environ["PGHOST"]}
 if HAS_POOLER:  # a prepared statement does not outlast its transaction there
     CONNECT_ARGS |= {"statement_cache_size": 0, "prepared_statement_cache_size": 0}
 
-ATTACHMENT = {"Content-Disposition": 'attachment; filename="orders.csv"'}
 RESPONSES = {
     "json": lambda: {"name": "order"},
     "text": lambda: responses.PlainTextResponse("OK"),
     "html": lambda: responses.HTMLResponse("<h1>Thanks, Zoë</h1>"),
     "redirect": lambda: responses.RedirectResponse("/thanks", 303),
     "empty": Response,
-    "file": lambda: Response("name\r\norder\r\n", media_type="text/csv", headers=ATTACHMENT),
+    "file": lambda: responses.FileResponse(CSV_FILE, filename="orders.csv"),
 }
 ERRORS = {"missing": 404, "refused": 409}
 
@@ -31,7 +30,7 @@ app = FastAPI()
 app.add_exception_handler(409, lambda *_: responses.JSONResponse({"code": "refused"}, 409))
 engine = create_async_engine("postgresql+asyncpg://", connect_args=CONNECT_ARGS)
 Session, app.router.route_class = idempotency(
-    engine, principal=lambda request: request.headers.get("User")
+    engine, principal=lambda request: request.headers.get("User"), routes=RULES
 )
 
 
@@ -52,7 +51,8 @@ async def around_request(request: Request, call_next: Callable) -> Response:
     async with Session() as session:
         await session.get(Customer, "found")  # like an authentication
     response = await call_next(request)
-    response.headers["Correlation-Id"] = request.headers.get("Correlation-Id", "none")
+    for name in "Correlation-Id", "Token":
+        response.headers[name] = request.headers.get(name, "none")
     return response
 
 
@@ -94,16 +94,18 @@ async def upload(file: UploadFile, db: AsyncSession = SESSION) -> None:
 
 
 @app.post("/stream")
-async def stream(db: AsyncSession = SESSION) -> Response:
+@app.post("/own/stream")
+async def stream(statement: str = Header(""), db: AsyncSession = SESSION) -> Response:
     async def lines() -> AsyncIterator[str]:
         for number in await db.scalars(text("SELECT generate_series(0, 99)")):
             yield f"{number}\n"
 
-    await db.run_sync(write, "order")
+    await db.run_sync(write, "order", statement)
     return responses.StreamingResponse(lines(), media_type="text/plain")
 
 
 @app.api_route("/{kind}", methods=["GET", "POST", "PUT", "DELETE"], status_code=201)
+@app.post("/own/{kind}", status_code=201)
 async def respond(kind: str, statement: str = Header(""), db: AsyncSession = SESSION) -> object:
     await db.run_sync(write, "order", statement)
     if kind in ERRORS:

@@ -8,6 +8,7 @@ import {
   prepareEarly,
   routesWith,
   runScript,
+  watchClient,
   withSteps,
 } from '../common/protocol_handler.mjs';
 import { nativeRoutes } from './native_fastify.mjs';
@@ -24,13 +25,14 @@ app.addHook('preHandler', async (request, reply) => {
 
 for (const route of routesWith((request) => request.headers.user)) {
   const respond = async (request, reply) => {
+    // Without a key, Fastify also fires this signal when it has read the body.
+    const signal = request.headers['idempotency-key'] ? request.signal : undefined;
     const given = {
       script: request.headers.script,
       own: request.idempotency,
       json: () => request.body,
       responded: once(reply.raw, 'close'),
-      // Without a key, Fastify also fires this signal when it has read the body.
-      signal: request.headers['idempotency-key'] ? request.signal : undefined,
+      checkClient: watchClient(request.raw, reply.raw, signal),
       early: request.early,
     };
     const { status, headers, body } = await runScript(route, given);

@@ -1,10 +1,9 @@
 """The native handlers of the service on Flask, and the form for ../../forms.sh."""
-import io
 import os
 from concurrent.futures import ThreadPoolExecutor
 
 from flask import Flask, Response, abort, g, redirect, render_template_string, request, send_file
-from native_models import Customer, go_on_after_errors, write, write_and_roll_back
+from native_models import CSV_FILE, RULES, Customer, go_on_after_errors, write, write_and_roll_back
 from sqlalchemy import create_engine, text
 from sqlalchemy.orm import scoped_session
 
@@ -12,7 +11,9 @@ from pg_idempotency.flask import idempotency
 
 app = Flask(__name__)
 engine = create_engine("postgresql+psycopg2://")
-Session = idempotency(app, engine, principal=lambda request: request.headers.get("User", "browser"))
+Session = idempotency(
+    app, engine, principal=lambda request: request.headers.get("User", "browser"), routes=RULES
+)
 db = scoped_session(Session)
 
 RESPONSES = {
@@ -21,9 +22,7 @@ RESPONSES = {
     "html": lambda: "<h1>Thanks, Zoë</h1>",
     "redirect": lambda: redirect("/thanks", 303),
     "empty": lambda: "",
-    "file": lambda: send_file(
-        io.BytesIO(b"name\r\norder\r\n"), as_attachment=True, download_name="orders.csv"
-    ),
+    "file": lambda: send_file(CSV_FILE, as_attachment=True),
     "stream": lambda: Response((f"{n}\n" for n in range(100)), mimetype="text/plain"),
     "missing": lambda: abort(404),
     "refused": lambda: abort(409),
@@ -38,8 +37,9 @@ def read_like_an_authentication() -> None:
 
 
 @app.after_request
-def add_correlation_id(response: Response) -> Response:
-    response.headers["Correlation-Id"] = request.headers.get("Correlation-Id", "none")
+def copy_headers(response: Response) -> Response:
+    for name in "Correlation-Id", "Token":
+        response.headers[name] = request.headers.get(name, "none")
     return response
 
 
@@ -54,6 +54,7 @@ def run_job() -> None:
 
 
 @app.route("/native/<kind>", methods=["GET", "POST", "PUT", "DELETE"])
+@app.post("/native/own/<kind>")
 def native(kind: str) -> object:
     statement = request.headers.get("Statement")
     match kind:

@@ -8,6 +8,7 @@ import {
   prepareEarly,
   routesWith,
   runScript,
+  watchClient,
   withSteps,
 } from '../common/protocol_handler.mjs';
 import { addNativeRoutes } from './native_koa.mjs';
@@ -38,6 +39,7 @@ for (const route of routesWith((ctx) => ctx.headers.user)) {
       own: ctx.idempotency,
       json: () => ctx.request.body,
       responded: once(ctx.res, 'close'),
+      checkClient: watchClient(ctx.req, ctx.res),
       early: ctx.state.early,
     };
     const { status, headers, body } = await runScript(route, request);

@@ -7,10 +7,11 @@ import type { Request, Response } from 'express';
 import pg from 'pg';
 import { idempotency, typeOrmOptions } from 'pg-idempotency';
 import { DataSource, EntityManager, EntitySchema } from 'typeorm';
-import { CSV, PAGE, Refused, lines, work } from '../common/native_handler.mjs';
+import { Declined, PAGE, RULES, Refused, csvFile, lines, work } from '../common/native_handler.mjs';
 
 const { pool, interceptor } = idempotency(new pg.Pool(), {
   principal: (request: Request) => request.get('User'),
+  routes: RULES,
 });
 const entities = ['effects', 'customers'].map(
   (name) => new EntitySchema({ name, columns: { name: { type: 'text', primary: true } } }),
@@ -36,15 +37,15 @@ const workFor = (request: Request & { file?: { buffer: Buffer } }) =>
     file: () => request.file?.buffer,
   });
 
-@Catch(Refused)
+@Catch(Refused, Declined)
 class Refusals implements ExceptionFilter {
-  catch(error: Error, host: ArgumentsHost) {
+  catch(error: unknown, host: ArgumentsHost) {
     host.switchToHttp().getResponse().status(409).json({ code: 'refused' });
   }
 }
 
 // The parser of uploads runs first, because the fingerprint covers the file.
-@Controller('native')
+@Controller(['native', 'native/own'])
 @UseInterceptors(FileInterceptor('file'), interceptor)
 @UseFilters(Refusals)
 export class Native {
@@ -78,13 +79,19 @@ export class Native {
   @Post('file')
   async file(@Req() request: Request, @Res() response: Response) {
     await workFor(request);
-    response.status(200).attachment('orders.csv').send(CSV);
+    response.status(200).download(csvFile());
   }
 
   @Post('stream')
   async stream(@Req() request: Request, @Res() response: Response) {
     await workFor(request);
     lines().pipe(response.status(200).type('text'));
+  }
+
+  @Post('known')
+  async known(@Req() request: Request, @Res() response: Response) {
+    response.status(200).send('known');
+    if (!response.headersSent) await workFor(request);
   }
 
   @All(':kind')

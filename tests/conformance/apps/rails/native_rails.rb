@@ -15,6 +15,7 @@ class NativeController < ActionController::API
   class Refused < StandardError; end
 
   rescue_from(Refused) { render json: { code: 'refused' }, status: :conflict }
+  before_action { response.content_type = request.headers['Response-Type'] if request.headers['Response-Type'] }
   before_action(only: %i[json text html redirect empty file stream refused]) { write('order') }
 
   def json = render(json: { name: 'order' }, status: :created)
@@ -22,8 +23,13 @@ class NativeController < ActionController::API
   def html = render(html: "<h1>Thanks, Zo\u00EB</h1>".html_safe)
   def redirect = redirect_to('/thanks', status: :see_other)
   def empty = head(:ok)
-  def file = send_data("name\r\norder\r\n", filename: 'orders.csv', type: 'text/csv')
+  def file = send_file(File.expand_path('../common/orders.csv', __dir__))
   def refused = raise(Refused)
+
+  def known
+    render(plain: 'known')
+    write('order') unless performed?
+  end
 
   def stream
     self.response_body = Enumerator.new { |lines| 100.times { |n| lines << "#{n}\n" } }

@@ -2,10 +2,11 @@
 import { Readable } from 'node:stream';
 import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
-import { ATTACHMENT, CSV, PAGE, lines, withoutOrm, work } from '../common/native_handler.mjs';
+import { ATTACHMENT, PAGE, RULES, lines, withoutOrm, work } from '../common/native_handler.mjs';
 
 export const native = idempotency(new pg.Pool(), {
   principal: (request) => request.headers.get('user'),
+  routes: RULES,
 });
 
 const typed = (body, type) => new Response(body, { headers: { 'Content-Type': type } });
@@ -15,7 +16,7 @@ const RESPONSES = {
   html: () => typed(PAGE, 'text/html; charset=utf-8'),
   redirect: () => new Response(null, { status: 303, headers: { Location: '/thanks' } }),
   empty: () => new Response(),
-  file: () => new Response(CSV, { headers: ATTACHMENT }),
+  file: () => new Response('name\norder\n', { headers: ATTACHMENT }),
   stream: () => typed(Readable.toWeb(lines()), 'text/plain'),
   missing: (notFound) => notFound(),
 };

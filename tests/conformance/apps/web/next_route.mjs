@@ -17,7 +17,7 @@ for (const route of routesWith((request) => request.headers.get('user'))) {
       script: scriptOf(request),
       own: request.idempotency,
       json: () => request.json(),
-      signal: request.signal,
+      checkClient: () => request.signal.throwIfAborted(),
       responded,
       early,
       thrown,
@@ -34,7 +34,7 @@ const nativeHandler = native.keyed((request, kind) => respondNatively(kind, requ
  */
 async function handle(request, { params }) {
   const { path } = await params;
-  if (path[0] === 'native') return nativeHandler(request, path[1]);
+  if (path[0] === 'native') return nativeHandler(request, path.at(-1));
   const response = globalThis.responses.get(request.headers.get('response-id'));
   const early = await prepareEarly(request.headers.get('prepare'), response);
   return handlers.get(path.join('/'))(request, { early, responded: once(response, 'close') });

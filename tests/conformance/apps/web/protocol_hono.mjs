@@ -4,7 +4,13 @@ import { once } from 'node:events';
 import { serve } from '@hono/node-server';
 import { Hono } from 'hono';
 import { HTTPException } from 'hono/http-exception';
-import { prepareEarly, routesWith, runScript, withSteps } from '../common/protocol_handler.mjs';
+import {
+  prepareEarly,
+  routesWith,
+  runScript,
+  watchClient,
+  withSteps,
+} from '../common/protocol_handler.mjs';
 import { Refused } from '../common/native_handler.mjs';
 import { native, respondNatively } from './native_web.mjs';
 
@@ -18,7 +24,8 @@ const app = new Hono().onError((error, c) => {
 app.use(async (c, next) => {
   c.set('early', await prepareEarly(c.req.header('prepare'), c.env.outgoing));
   await next();
-  if (c.req.header('correlation-id')) c.header('Correlation-Id', c.req.header('correlation-id'));
+  for (const name of ['Correlation-Id', 'Token'])
+    if (c.req.header(name)) c.header(name, c.req.header(name));
 });
 
 for (const route of routesWith((request) => request.headers.get('user'))) {
@@ -28,7 +35,7 @@ for (const route of routesWith((request) => request.headers.get('user'))) {
       own: c.req.raw.idempotency,
       json: () => c.req.json(),
       responded: once(c.env.outgoing, 'close'),
-      signal: c.req.raw.signal,
+      checkClient: watchClient(c.env.incoming, c.env.outgoing, c.req.raw.signal),
       early: c.get('early'),
       thrown: {
         redirect: (location) => new HTTPException(303, { res: c.redirect(location, 303) }),
@@ -42,7 +49,8 @@ for (const route of routesWith((request) => request.headers.get('user'))) {
   app.post(route.path, ...protect(route, handler));
 }
 const nativeHandler = (c) => respondNatively(c.req.param('kind'), c.req.raw, c.notFound, c.req);
-app.all('/native/:kind', ...protect(native, nativeHandler));
+for (const path of ['/native/:kind', '/native/own/:kind'])
+  app.all(path, ...protect(native, nativeHandler));
 
 serve({ fetch: app.fetch, hostname: '127.0.0.1', port: 0 }, ({ port }) => {
   console.log(`listening on http://127.0.0.1:${port}`);

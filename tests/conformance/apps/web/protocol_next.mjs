@@ -22,6 +22,7 @@ const server = createServer((request, response) => {
   request.headers['response-id'] = randomUUID();
   globalThis.responses.set(request.headers['response-id'], response);
   response.setHeader('Correlation-Id', request.headers['correlation-id'] ?? 'none');
+  if (request.headers.token) response.setHeader('Token', request.headers.token);
   app.getRequestHandler()(request, response);
 });
 server.listen(0, '127.0.0.1', async () => {

@@ -151,6 +151,8 @@ def response_members(response: Response, route: Route) -> tuple[Members, bytes |
         if cookies := named_cookies(response, route):
             members["cookies"] = cookies
         headers = {n: value for n, value in response.headers.items() if n.lower() != "set-cookie"}
+        if response.body and "content-type" not in map(str.lower, headers):
+            headers["Content-Type"] = ""  # else the server takes the body for JSON
         return members | {"headers": headers}, response.body
     location = {name: "" for name in response.headers if name.lower() == "location"}
     return members | {"headers": location, "secret": True}, None

@@ -16,6 +16,7 @@ from pool import Pool
 from session import Database, Session
 from store import Headers, Store
 
+FRAMING = ("content-length", "transfer-encoding")
 LISTS: dict[str, Any] = {
     "temporary_statuses": (410, 423, 503),
     "replay_cookies": ("basket", "theme"),
@@ -179,7 +180,7 @@ class Exchange(BaseHTTPRequestHandler):
     def _send(self, response: Response) -> None:
         self.send_response_only(response.status)
         for name, values in response.headers.items():
-            if name.lower() == "content-length":  # the server may have replaced the body
+            if name.lower() in FRAMING:  # the server may have replaced the body
                 continue
             for value in [values] if isinstance(values, str) else values:
                 self.send_header(name, value)

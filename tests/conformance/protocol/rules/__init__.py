@@ -14,8 +14,9 @@ FEATURES = """catch causes command_tags correlation_id create_principal derived_
     uploads""".split()
 # These came with version 1.4 or later. A service that was written before does not offer them.
 FEATURES_ON_REQUEST = """early_connection early_transaction idle_timeout key_format late_work
-    native own_commits replay_cookies roles side_work temporary_statuses thrown_errors
-    thrown_redirects time_limits""".split()
+    native own_commits replay_cookies response_object roles side_work temporary_statuses
+    thrown_errors thrown_redirects thrown_values time_limits transfer_encoding
+    untyped_bodies""".split()
 FEATURES += FEATURES_ON_REQUEST
 
 

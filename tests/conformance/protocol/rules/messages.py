@@ -1,8 +1,11 @@
 """With either guarantee: a client that goes away, and the headers of a response."""
+import http.client
+
+from client import Call
 from rules import rule_for_both
 from rules.requests import FORM, upload
 from script import GATE, JSON, ORDER, script, write
-from trial import Trial, expect, expect_fresh, expect_replay, new_key
+from trial import Failure, Trial, expect, expect_fresh, expect_replay, new_key
 
 TEXT = b"a" * 4000  # cpp-httplib refuses a form above 8 KB
 UPLOAD_TYPE, UPLOAD = upload("first", TEXT)
@@ -32,15 +35,45 @@ def stalled_upload_does_not_block_its_retry(t: Trial, route: str) -> None:
 
 @rule_for_both()
 def handler_runs_to_its_end_after_a_hang_up(t: Trial, route: str) -> None:
-    with t.closed_gate():
-        call = t.start(script(write("before"), GATE, write("after")), route)
-        t.wait_at_gate()
-        call.close()
-        # Meanwhile the service can notice that its client is gone.
-        expect_fresh(t.post(script(), route, key=new_key()))
-    retry = t.start(ORDER, route).final_response()
-    expect((retry.status, retry.is_replay), (201, True), f"status, replay of {retry}")
-    t.expect_effects("before", "after")
+    for hang_up in Call.close, Call.reset:
+        key = new_key()
+        with t.closed_gate():
+            call = t.start(script(write("before"), GATE, write("after")), route, key=key)
+            t.wait_at_gate()
+            hang_up(call)
+            # Meanwhile the service can notice that its client is gone.
+            expect_fresh(t.post(script(), route, key=new_key()))
+        retry = t.start(ORDER, route, key=key).final_response()
+        expect((retry.status, retry.is_replay), (201, True), f"status, replay of {retry}")
+        expect(t.take_effects(), ["after", "before"], f"effects after a {hang_up.__name__}")
+
+
+@rule_for_both("untyped_bodies", "optional_key")
+def body_without_a_type_keeps_its_bytes(t: Trial, route: str) -> None:
+    """Some of these bodies happen to be JSON. A framework may have a type of its own for them."""
+    for body in b"4821e07", b'{ "b":1, "a":2 }', b"OK":
+        handler, key = script(write(), headers=[], body=body), new_key()
+        plain, first, replay = (t.post(handler, route, key=one) for one in ("", key, key))
+        expect_fresh(first)
+        expect_replay(replay, first)
+        expect(first.body, body, "body")
+        for response in first, replay:
+            expect(response.header("Content-Type"), plain.header("Content-Type"), "Content-Type")
+
+
+@rule_for_both("transfer_encoding")
+def chunked_response_has_no_length_too(t: Trial, route: str) -> None:
+    """A strict client refuses a response with both headers, although its write has committed."""
+    headers = [("Content-Type", "text/plain"), ("Transfer-Encoding", "chunked")]
+    handler = script(write(), headers=headers, body=b"ordered")
+    for is_replay in False, True:
+        try:
+            response = t.post(handler, route)
+        except http.client.IncompleteRead:
+            raise Failure("the response says that it is chunked, and is not") from None
+        expect((response.is_replay, response.body), (is_replay, b"ordered"), "replay, body")
+        if response.header("Transfer-Encoding"):
+            expect(response.header("Content-Length"), None, "Content-Length of a chunked response")
 
 
 @rule_for_both()

@@ -1,11 +1,13 @@
 """Handlers that use the ORM and the responses of their framework, which a script cannot do."""
+import itertools
+from collections.abc import Callable
 from typing import Any
 
-from client import Response
+from client import Call, Response
 from proxy import LOSE_REPLY
-from rules import rule
+from rules import RouteTest, rule
 from rules.requests import expect_reuse, upload
-from script import ALWAYS, KILL_AT_COMMIT, KILL_SESSION, failure, in_attempts, notice
+from script import ALWAYS, KILL_AT_COMMIT, KILL_SESSION, WAIT_AT_GATE, failure, in_attempts, notice
 from trial import Trial, expect, expect_fresh, expect_problem, expect_replay, new_key
 
 NO_KEY = ""
@@ -17,12 +19,23 @@ def send(t: Trial, kind: str, statement: str = "", **request: Any) -> Response:
     return t.post("", f"/native/{kind}", **request)
 
 
+def native_rule_for_both(*needs: str, name: str | None = None) -> Callable[[RouteTest], None]:
+    """Adds a test for each mode. It gets what it has to put before a kind: nothing, or "own/"."""
+
+    def add(test: RouteTest) -> None:
+        plain_name = name or test.__name__
+        rule("native", *needs, name=plain_name)(lambda t: test(t, ""))
+        rule("native", "own_commits", *needs, name=f"own_{plain_name}")(lambda t: test(t, "own/"))
+
+    return add
+
+
 def add_response(kind: str, status: int, headers: dict[str, str], body: str | None) -> None:
     """Frameworks add a charset, quotes or the host to these headers, and a text to a redirect."""
 
-    @rule("native", name=f"native_{kind}_response_is_replayed")
-    def test(t: Trial) -> None:
-        plain, first, replay = (send(t, kind, key=key) for key in (NO_KEY, t.key, t.key))
+    @native_rule_for_both(name=f"native_{kind}_response_is_replayed")
+    def test(t: Trial, mode: str) -> None:
+        plain, first, replay = (send(t, mode + kind, key=key) for key in (NO_KEY, t.key, t.key))
         expect_fresh(plain, status)
         expect_fresh(first, status)
         expect_replay(replay, first)
@@ -43,8 +56,56 @@ add_response("text", 200, {"Content-Type": "text/plain"}, "OK")
 add_response("html", 200, {"Content-Type": "text/html"}, "<h1>Thanks, Zo\xeb</h1>")
 add_response("redirect", 303, {"Location": "/thanks"}, None)
 add_response("empty", 200, {}, "")
-add_response("file", 200, ATTACHMENT, "name\r\norder\r\n")
+add_response("file", 200, ATTACHMENT, "name\norder\n")
 add_response("stream", 200, {"Content-Type": "text/plain"}, "".join(f"{n}\n" for n in range(100)))
+
+
+@native_rule_for_both()
+def native_file_or_stream_is_stored_after_a_hang_up(t: Trial, mode: str) -> None:
+    """A framework stops sending these if it learns that the client is gone."""
+    for kind, hang_up in itertools.product(["file", "stream"], [Call.close, Call.reset]):
+        key, route = new_key(), f"/native/{mode}{kind}"
+        with t.closed_gate():
+            call = t.start("", route, key=key, headers=[("Statement", WAIT_AT_GATE)])
+            t.wait_at_gate()
+            hang_up(call)
+            whole = send(t, mode + kind, key=new_key())  # meanwhile the service can notice that
+        expect_replay(t.start("", route, key=key).final_response(), whole)
+        expect(t.take_effects(), ["order"] * 2, f"effects of a {kind} after a {hang_up.__name__}")
+
+
+@native_rule_for_both("response_object")
+def native_handler_sees_that_it_has_responded(t: Trial, mode: str) -> None:
+    for key in NO_KEY, t.key:
+        response = send(t, f"{mode}known", key=key)
+        expect((response.status, response.body), (200, b"known"), "status, body")
+    expect_replay(send(t, f"{mode}known"), response)
+    t.expect_effects()
+
+
+@native_rule_for_both("response_object")
+def native_type_of_an_earlier_middleware_stays(t: Trial, mode: str) -> None:
+    media_type = "application/vnd.api+json"
+    headers = [("Response-Type", f"{media_type}; charset=utf-8")]
+    for key in NO_KEY, t.key, t.key:
+        response = send(t, f"{mode}json", key=key, headers=headers)
+        expect((response.header("Content-Type") or "").split(";")[0], media_type, "Content-Type")
+
+
+@native_rule_for_both("thrown_values")
+def native_thrown_value_reaches_the_error_handler(t: Trial, mode: str) -> None:
+    for key in NO_KEY, t.key:
+        response = send(t, f"{mode}declined", key=key)
+        expect((response.status, response.json()), (409, {"code": "refused"}), "status, body")
+
+
+@native_rule_for_both()
+def native_header_that_earlier_middleware_adds_afterwards_is_not_stored(t: Trial, mode: str) -> None:
+    for token in "token of the first request", "token of the retry":
+        response = send(t, f"{mode}json", headers=[("Token", token)])
+        expect(response.header("Token"), token, "Token")
+    expect(response.is_replay, True, "replay")
+    expect(t.stored("strpos(response_body::text, 'token of')"), 0, "place of a token in the table")
 
 
 @rule("native")
