@@ -78,7 +78,9 @@ function readableOf(source) {
   if (typeof source.pipe !== 'function') return Readable.fromWeb(source);
   const readable = new PassThrough({ writableObjectMode: true });
   const end = [source.destroy, source.close, source.abort].find((one) => typeof one === 'function');
-  finished(source, { writable: false }, (error) => error && readable.destroy(error));
+  finished(source, { writable: false }, (error) => {
+    if (error) setImmediate(() => readable.destroy(error)); // the reader gets the earlier parts first
+  });
   finished(readable, (error) => error && end?.call(source));
   source.pipe(readable);
   return readable;

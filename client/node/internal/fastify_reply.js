@@ -14,7 +14,7 @@ const {
   unpacked,
 } = require('./fastify_payload.js');
 const { addedHeaders, withEarlierCookies } = require('./headers.js');
-const { pin } = require('./overrides.js');
+const { intercept, pin } = require('./overrides.js');
 const { canBeTimeout, isTimeoutResponse } = require('./timeouts.js');
 
 /** @typedef {import('../http/messages.js').FastifyReply} Reply */
@@ -26,7 +26,12 @@ const { canBeTimeout, isTimeoutResponse } = require('./timeouts.js');
  * @property {Send} send
  * @property {import('./fastify_payload.js').Kind} kind
  * @property {Record<string, unknown>} headers
+ * @property {Record<string, unknown>} ofHooks those that belong to this request, and are not stored
  */
+
+// These count as the handler's even if an onSend hook sets them. They describe the body, which that
+// hook may have changed, and the cookie plugin sets the handler's cookies in its hook.
+const OF_HANDLER = /^(content-.*|etag|set-cookie)$/;
 
 /**
  * Resolves when the response has left, or the client has gone. Fastify adds no response after that.
@@ -68,6 +73,18 @@ function headersOf(reply) {
 }
 
 /**
+ * Finds the headers that earlier onSend hooks have set, such as a renewed token.
+ * @param {Reply} reply
+ * @param {Record<string, unknown>} beforeHooks
+ */
+function headersOfHooks(reply, beforeHooks) {
+  const changed = Object.entries(reply.getHeaders()).filter(
+    ([name, value]) => !OF_HANDLER.test(name) && value !== beforeHooks[name],
+  );
+  return Object.fromEntries(changed);
+}
+
+/**
  * Fastify lets Node check the headers only after the hooks.
  * @param {Reply} reply
  */
@@ -89,6 +106,8 @@ class HeldReply {
   #hasOwnCommits;
   #before;
   #raw;
+  /** The headers as they were before the onSend hooks. */
+  #beforeHooks;
   /** @type {import('../http/held.js').Settlers | undefined} */
   #settle;
   /** @type {Waiting | 'raw' | undefined} The response so far. A raw one has bypassed onSend. */
@@ -115,6 +134,16 @@ class HeldReply {
     this.#raw = hasOwnCommits
       ? new RecordedResponse(reply.raw)
       : new HeldResponse(reply.raw, isKeyed);
+    this.#beforeHooks = this.#before.headers;
+    intercept(reply, 'send', (send) => {
+      this.noteHeaders();
+      return send();
+    });
+  }
+
+  /** The onSend hooks follow. No plugin can put its hook first, so we note what precedes them. */
+  noteHeaders() {
+    this.#beforeHooks = this.#reply.getHeaders();
   }
 
   get isGiven() {
@@ -174,11 +203,12 @@ class HeldReply {
       send(null, payload);
       return;
     }
+    const ofHooks = headersOfHooks(reply, this.#beforeHooks);
     const body = unpacked(reply, payload);
     if (!this.#settle && !canBeTimeout(reply.statusCode)) return;
     const transaction = this.#transaction;
     if (isTimeoutResponse(transaction, reply.statusCode)) transaction?.interrupt();
-    const waiting = { send, kind, headers: headersOf(reply) };
+    const waiting = { send, kind, headers: headersOf(reply), ofHooks };
     this.#replaceWith(waiting);
     // Fastify counts a stream as sent only after its end.
     if (kind !== 'stream') this.#showTruth = showAsSent(reply);
@@ -214,7 +244,12 @@ class HeldReply {
    */
   async #responseWith(payload, waiting) {
     const status = this.#reply.statusCode;
-    const headers = addedHeaders(waiting.headers, this.#before.headers);
+    const ofHandler = { ...waiting.headers };
+    for (const name of Object.keys(waiting.ofHooks)) {
+      if (name in this.#beforeHooks) ofHandler[name] = this.#beforeHooks[name];
+      else delete ofHandler[name];
+    }
+    const headers = addedHeaders(ofHandler, this.#before.headers);
     if (this.#raw.hasBegun && !this.#hasOwnCommits) throw new Error(STREAMED);
     if (waiting.kind !== 'stream') return { status, headers, body: payload || undefined };
     if (this.#isKeyed) return { status, headers, ...(await this.#read(payload, waiting)) };
@@ -267,7 +302,7 @@ class HeldReply {
       : final.headers;
     // Fastify would add a cookie to those that it has.
     for (const name of Object.keys(headers)) reply.removeHeader(name);
-    reply.code(final.status).headers(headers);
+    reply.code(final.status).headers(headers).headers(given.ofHooks);
     if (final.isStream) {
       given.send(null, final.body);
       return;

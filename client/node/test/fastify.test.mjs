@@ -15,9 +15,9 @@ after(() => Promise.all(apps.map((app) => app.close())));
 
 /**
  * Serves POST / with a handler, which gets a function that writes a row as its third argument.
- * The function "later" adds hooks after the plugin, and "route" has the options of the route.
+ * The functions "earlier" and "later" add hooks around the plugin, and "route" has the options of the route.
  */
-async function serve(handler, { later = () => {}, route = {}, ...options } = {}) {
+async function serve(handler, { earlier = () => {}, later = () => {}, route = {}, ...options } = {}) {
   const name = randomUUID();
   const write = () => insert(pool, name);
   const logged = [];
@@ -25,6 +25,7 @@ async function serve(handler, { later = () => {}, route = {}, ...options } = {})
   const app = Fastify({ logger: { level: 'error', stream }, forceCloseConnections: true });
   apps.push(app);
   const made = protect(pool, { principal: () => principal, onEvent() {}, ...options });
+  earlier(app);
   await app.register(made.fastify);
   later(app, write);
   app.post('/', route, (request, reply) => handler(request, reply, write));
@@ -210,6 +211,58 @@ for (const [mode, atomic] of [
       assert.deepEqual([...(await twice()), kinds], [plain, plain, [kind, kind, kind]]);
     });
   }
+
+  test(`${mode}: a replay gets new headers from earlier onSend hooks, and all others stored`, async () => {
+    let count = 0;
+    const earlier = (app) =>
+      app.addHook('onSend', async (request, reply) => {
+        reply.header('Cache-Control', `max-age=${++count}`).removeHeader('Internal');
+        reply.header('Vary', `${reply.getHeader('Vary')}, Origin`);
+      });
+    const preSerialization = async (request, reply, items) => {
+      reply.header('Total', items.length);
+      return items;
+    };
+    const { request } = await serve(
+      async (request, reply, write) => {
+        await write();
+        return reply.headers({ Internal: 'yes', Vary: 'Accept' }).send(['order']);
+      },
+      { atomic, earlier, route: { preSerialization } },
+    );
+    const key = newKey();
+    for (const age of ['max-age=1', 'max-age=2']) {
+      const { headers } = await request(key);
+      assert.deepEqual(
+        ['cache-control', 'internal', 'vary', 'total'].map((name) => headers.get(name)),
+        [age, null, 'Accept, Origin', '1'],
+      );
+    }
+  });
+
+  test(`${mode}: handlerTimeout fires the signal of a keyed handler`, async () => {
+    // The timer of Fastify starts with the request, so the test calls it once the handler runs.
+    const started = signal();
+    let fire;
+    const capturing = (app) =>
+      app.server.prependListener('request', () => {
+        const original = globalThis.setTimeout;
+        globalThis.setTimeout = (callback, ...rest) => {
+          globalThis.setTimeout = original;
+          fire = callback;
+          return original(callback, ...rest);
+        };
+      });
+    const { send } = await serve(
+      (request, reply) => {
+        request.signal.addEventListener('abort', () => reply.code(504).send('gave up'));
+        started.resolve();
+      },
+      { atomic, earlier: capturing, route: { handlerTimeout: 600_000 } },
+    );
+    started.then(() => fire());
+    assert.equal(await send(newKey()), '504 gave up');
+  });
 
   test(`${mode}: a later hook can serialize a payload that Fastify cannot`, async () => {
     const later = (app) =>

@@ -90,7 +90,7 @@ export class Native {
 
   @Post('known')
   async known(@Req() request: Request, @Res() response: Response) {
-    response.status(200).send('known');
+    response.status(200).type('text').send('known');
     if (!response.headersSent) await workFor(request);
   }
 
