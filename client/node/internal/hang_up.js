@@ -192,6 +192,10 @@ function hideAbort(request, hasOwnCommits) {
     configurable: true,
   });
   const fire = () => controller.abort(original.reason);
+  // Fastify's handlerTimeout is the application's own time limit, and no hang-up.
+  whenAborted(original, () => {
+    if (original.reason?.code === 'FST_ERR_HANDLER_TIMEOUT') fire();
+  });
   /** @type {NodeJS.Timeout | undefined} */
   let timer;
   const endWatch = whenGone(request, () => {
