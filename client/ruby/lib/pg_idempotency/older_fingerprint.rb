@@ -20,10 +20,18 @@ class PgIdempotency
       return unless UPLOAD.match?(env['CONTENT_TYPE'].to_s.b)
 
       env['rack.input']&.rewind
-      fields = Rack::Request.new(env).POST
-      JSON.generate(hashes_of(fields)) if fields.any?
+      with_fields(env) { |fields| JSON.generate(hashes_of(fields)) if fields.any? }
     rescue StandardError
       nil # Rails says what is wrong with it
+    end
+
+    # Rack keeps what it has parsed in the environment. Later middleware may yet decode the body, or
+    # choose where its files go, so a copy is parsed.
+    def with_fields(env)
+      copy = env.except('rack.tempfiles', 'rack.multipart.tempfile_factory')
+      yield Rack::Request.new(copy).POST
+    ensure
+      copy['rack.tempfiles']&.each(&:close!)
     end
 
     def hashes_of(value)

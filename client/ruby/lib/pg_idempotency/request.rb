@@ -68,12 +68,12 @@ class PgIdempotency
     def reset
       return restore if @original
 
-      @session = @env['rack.session']&.to_hash&.deep_dup
+      @session = session_values.deep_dup
       @restore_cookies = Compat.save_cookies(@env)
       @original = @env.dup
     end
 
-    def session_changed? = @env['rack.session']&.to_hash != @session
+    def session_changed? = session_values != @session
 
     # The block can read the body, and the next reader still gets all of it.
     def lend_input
@@ -90,6 +90,10 @@ class PgIdempotency
     end
 
     private
+
+    # Rack sends the cookie of a loaded session again, and that can undo a logout in another request.
+    # So only a copy is loaded.
+    def session_values = @env['rack.session']&.dup&.to_hash
 
     def header_key = @env[@header]
     def too_long? = @env['CONTENT_LENGTH'].to_i > Input::LENGTH_MAX
@@ -161,7 +165,7 @@ class PgIdempotency
       @env['rack.input']&.rewind
       @restore_cookies.call
       session = @env['rack.session']
-      return if session.nil? || session.to_hash == @session
+      return unless session && session_changed?
 
       session.clear
       session.update(@session.deep_dup)
