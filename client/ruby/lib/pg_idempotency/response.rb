@@ -1,6 +1,7 @@
 # The response of a handler, or one in its place.
 require 'json'
 require 'stringio'
+require 'pg_idempotency/chunks'
 require 'pg_idempotency/compat'
 require 'pg_idempotency/header_text'
 require 'pg_idempotency/keys'
@@ -30,7 +31,12 @@ class PgIdempotency
       )
     }.freeze
     PROBLEM_TYPE = 'application/problem+json'.freeze
-    BODY_HEADERS = %w[Content-Type Content-Length].freeze
+    BODY_HEADERS = %w[Content-Type Content-Length].freeze # public in version 1.3
+    PAGE_TYPE = %r{\A\s*(?:text/html|application/xhtml)}i
+    # A cookie can be a credential, and Rack's own headers speak to the HTTP server.
+    NOT_STORED = /\A(?:set-cookie\z|rack\.)/i
+    HIJACKED = 'writes its response to the socket, so a retry could not get it. Give the route the ' \
+               'rule atomic: false or exclude.'.freeze
 
     # Collects a body. It is also the stream for a body of Rack 3 that has only the method call.
     class Buffer < StringIO
@@ -69,16 +75,20 @@ class PgIdempotency
       buffer = Buffer.new(log)
       body.respond_to?(:each) ? body.each { |part| buffer.write(part) } : body.call(buffer)
       buffer.check_limit
-      of_handler(status, headers, buffer.string)
+      of_handler(status, headers, buffer.string).tap do |response|
+        raise TypeError, "#{log.route} #{HIJACKED}" if response.hijacked?
+      end
     ensure
       body.close if body.respond_to?(:close)
     end
 
     def self.of_handler(status, headers, bytes)
-      response = new(status.to_i, headers.to_h, bytes, from_handler: true)
-      # Rails gives "head :ok" the type of a page.
-      BODY_HEADERS.each { |name| response.headers.delete(name) } if bytes.empty?
-      response
+      headers = Compat::Headers[headers.to_h.dup]
+      if headers['Transfer-Encoding'].to_s.casecmp?('chunked')
+        headers.delete('Transfer-Encoding')
+        bytes = Chunks.content_of(bytes) || bytes
+      end
+      new(status.to_i, headers, bytes, from_handler: true)
     end
 
     def self.of(reply) = new(reply.status, {}, ''.b).amend(reply)
@@ -124,9 +134,12 @@ class PgIdempotency
     # No route has matched, so another application may get the request.
     def unrouted? = headers['X-Cascade'] == 'pass'
 
+    # The application will write the body to the socket itself.
+    def hijacked? = headers.key?('rack.hijack')
+
     # The argument response of idempotency_close.
     def facts
-      facts = @secret ? facts_without_secret : { headers: header_lists, cookies: @cookies.presence }
+      facts = @secret ? facts_without_secret : { headers: with_stored_type(header_lists), cookies: @cookies.presence }
       flags = { has_effect: @effect, temporary: @temporary, incomplete: @incomplete }
       facts.merge(flags.select { |_name, is_set| is_set }, { status: status }).compact
     end
@@ -137,6 +150,8 @@ class PgIdempotency
     # Puts the headers and the body of the server on top of ours.
     def amend(reply)
       HeaderText.decode(reply.headers).each do |name, value|
+        next if name == 'Content-Type' && value.empty? # version 1.5 of the server hands it back
+
         headers[name] = Compat::RACK_3 ? value : Array(value).join("\n")
       end
       reply.body ? replace(reply.body) : self
@@ -145,7 +160,7 @@ class PgIdempotency
     def replace(body, type = nil)
       @body = body
       headers['Content-Type'] = type if type
-      headers['Content-Length'] = body.bytesize.to_s unless body.empty?
+      headers['Content-Length'] = body.bytesize.to_s unless body.empty? || headers.key?('Transfer-Encoding')
       self
     end
 
@@ -163,15 +178,29 @@ class PgIdempotency
       Array(member('errors')).any? { |error| error['code'] == 'invalid_format' } && !@body.include?('visible characters')
     end
 
-    def to_a = [status, headers, [@body.dup.force_encoding(Encoding::UTF_8)]]
+    # Later middleware can search the body, which fails if its bytes do not fit its encoding.
+    def to_a
+      text = @body.dup.force_encoding(Encoding::UTF_8)
+      [status, headers, [text.valid_encoding? ? text : text.b]]
+    end
 
     private
 
-    # Rack has several headers of one name as lines or as an array. A cookie can be a credential.
+    # Rack has several headers of one name as lines or as an array.
     def header_lists
-      headers.reject { |name, _value| name.casecmp?('Set-Cookie') }.transform_values do |value|
+      headers.reject { |name, _value| NOT_STORED.match?(name) }.transform_values do |value|
         Array(value).flat_map { |text| HeaderText.encode(text).split("\n") }
       end
+    end
+
+    # The server takes a body without a type for JSON, unless the type is there and empty. And Rails
+    # gives "head :conflict" the type of a page, which the server would not store.
+    def with_stored_type(lists)
+      type = headers['Content-Type'].to_s.b
+      others = lists.reject { |name, _values| name.casecmp?('Content-Type') }
+      return PAGE_TYPE.match?(type) ? others : lists if @body.empty?
+
+      type.empty? ? others.merge('Content-Type' => ['']) : lists
     end
 
     def facts_without_secret

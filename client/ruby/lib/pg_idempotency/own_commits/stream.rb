@@ -20,6 +20,11 @@ class PgIdempotency
         def write(*parts) = parts.sum { |part| part.to_s.tap(&@on_part).bytesize }
       end
 
+      # With its path, the HTTP server or a proxy sends a file. The copy is then made in close.
+      module OfFile
+        def to_path = @body.to_path
+      end
+
       def initialize(body, handler)
         @body = body
         @handler = handler
@@ -28,6 +33,8 @@ class PgIdempotency
         @has_begun = false
         @hang_up = nil # the error of the server that could not send a part
         @deadline = nil
+        @whole = nil
+        extend OfFile if body.respond_to?(:to_path)
       end
 
       # Whether the response waits for the close. The server can change the bytes of JSON.
@@ -53,11 +60,18 @@ class PgIdempotency
       # The handler goes on if the client hangs up, so that a retry gets the whole response.
       def each(&client)
         return to_enum unless client
+        return yield @whole if @whole
         return if @has_begun
 
         @has_begun = true
         copy_all(&client)
         raise @hang_up if @hang_up
+      end
+
+      # Rails calls it for response.body, as in an after_action. The client still gets everything.
+      def body
+        @whole ||= each.to_a.join
+        @whole.dup
       end
 
       def close
