@@ -1,5 +1,6 @@
 # A request whose key is claimed in a controller, after the callbacks that authenticate it.
 require 'pg_idempotency/compat'
+require 'pg_idempotency/earlier_headers'
 require 'pg_idempotency/exchange'
 
 class PgIdempotency
@@ -9,7 +10,7 @@ class PgIdempotency
     CLAIMED = 'calls idempotent, but the middleware has claimed its key before the ' \
               'authentication. Remove the middleware, or exclude this route there.'.freeze
     LIVE = 'includes ActionController::Live, which responds before the commit. Use the ' \
-           'middleware for this controller, or exclude this route.'.freeze
+           'middleware with atomic: false for this controller, or exclude this route.'.freeze
 
     # The exception that rescue_from has had its chance to handle.
     attr_reader :offered_error
@@ -27,23 +28,47 @@ class PgIdempotency
       @has_run = false
       @has_returned = false # whether the first controller has come to its end, and nothing replaced it
       @offered_error = nil
+      @is_rescued = false # whether rescue_from has made the response of the last attempt
+      @rescued_response = nil
+      @earlier_headers = nil # of the last attempt
+      @unstored_headers = {}
     end
 
     def run
-      return @rest.call if SAFE_METHODS.include?(@env['REQUEST_METHOD']) || @env[RUNNING]
+      return @rest.call if SAFE_METHODS.include?(@env['REQUEST_METHOD'])
+      return @env[RUNNING].run_rest_of(@controller, &@rest) if @env[RUNNING]
 
       refuse(CLAIMED) if claimed?
       response = exchange
       return if response == :rendered
-      return stream(*response) if response.is_a?(Array)
 
+      raise_again(response) if @is_rescued && from_handler?(response)
       respond_with(response)
       # The next callback sees the response and halts, so Rails skips each after_action above ours.
-      @rest.call unless @has_returned && response.from_handler?
+      @rest.call unless @has_returned && from_handler?(response)
+    end
+
+    # Call it when offered_error has passed all callbacks. Returns false if nothing has rescued it.
+    def send_rescued_response
+      return false unless @rescued_response
+
+      respond_with(@rescued_response)
+      true
     end
 
     # Errors show it, and the environment has secrets.
     def inspect = "#<#{self.class}>"
+
+    protected
+
+    # The block runs the later callbacks and the action of an attempt's controller.
+    def run_rest_of(controller)
+      return yield if @earlier_headers # the action has called another controller
+
+      @earlier_headers = EarlierHeaders.new(controller)
+      yield
+      @earlier_headers.handler_returned
+    end
 
     private
 
@@ -57,7 +82,7 @@ class PgIdempotency
     end
 
     def exchange
-      @env[RUNNING] = true
+      @env[RUNNING] = self
       Exchange.new(->(_env) { claimed? ? attempt : without_key }, @env, @options).respond
     rescue StandardError, Halt
       clear_response(@headers) if claimed? # rescue_from can then render
@@ -78,7 +103,9 @@ class PgIdempotency
 
     def attempt
       refuse(LIVE) if live?
-      @has_run ? in_new_controller : in_first_controller
+      status, headers, body = @has_run ? in_new_controller : in_first_controller
+      @unstored_headers = @earlier_headers&.among(headers) || {}
+      [status, headers.except(*@unstored_headers.keys), body]
     rescue StandardError => e
       @offered_error = e unless live?
       raise
@@ -87,34 +114,42 @@ class PgIdempotency
     def in_first_controller
       @has_run = true
       begin
-        @rest.call
+        run_rest_of(@controller, &@rest)
         @has_returned = true
       rescue StandardError => e
         @controller.rescue_with_handler(e) or raise
+        @offered_error = e
+        @is_rescued = true
       end
       @controller.response.to_a
     end
 
     # The first one has records and other state from an attempt that was rolled back.
     def in_new_controller
-      @has_returned = false
+      @has_returned = @is_rescued = false
+      @offered_error = @earlier_headers = nil
       request = ActionDispatch::Request.new(@env)
       request.path_parameters = @path_parameters.deep_dup
       type = @controller.class
       type.new.dispatch(@controller.action_name, request, type.make_response!(request))
     end
 
-    def respond_with(response)
-      status, headers, body = response.to_a
-      clear_response(response.from_handler? ? {} : @headers)
-      fill_response(status, headers, body.first)
+    # With own commits, a stream comes as a response of Rack. The key is closed at its end.
+    def stream?(response) = response.is_a?(Array)
+    def from_handler?(response) = stream?(response) || response.from_handler?
+
+    # Without a key, the error passes each around_action above ours before rescue_from gets it. Such
+    # a callback may have a transaction to roll back, so the response waits for the error.
+    def raise_again(response)
+      @rescued_response = response
+      clear_response(@headers)
+      raise @offered_error
     end
 
-    # With own commits, the key is closed at the end of this body.
-    def stream(status, headers, body)
-      clear_response({})
-      fill_response(status, headers, body)
-      @rest.call unless @has_returned
+    def respond_with(response)
+      status, headers, body = response.to_a
+      clear_response(from_handler?(response) ? @unstored_headers : @headers)
+      fill_response(status, headers, stream?(response) ? body : body.first)
     end
 
     def fill_response(status, headers, body)

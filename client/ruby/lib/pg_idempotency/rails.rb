@@ -6,9 +6,11 @@ require 'pg_idempotency/options'
 class PgIdempotency
   # The callbacks of a controller with the line idempotent.
   module Callbacks
-    # The transaction has shown its error to rescue_from already.
+    # rescue_from has seen an error of the handler already, because its response is stored.
     def rescue_with_handler(error)
-      super unless error.equal?(@_idempotency&.offered_error)
+      return super unless error.equal?(@_idempotency&.offered_error)
+
+      error if @_idempotency.send_rescued_response
     end
 
     private
