@@ -243,7 +243,7 @@ class HeldReply {
    * @returns {Promise<Response>}
    */
   async #responseWith(payload, waiting) {
-    const status = this.#reply.statusCode;
+    const status = Math.trunc(this.#reply.statusCode); // as Node does
     const ofHandler = { ...waiting.headers };
     for (const name of Object.keys(waiting.ofHooks)) {
       if (name in this.#beforeHooks) ofHandler[name] = this.#beforeHooks[name];
