@@ -83,3 +83,11 @@ def test_stream_of_django_keeps_its_phrase_and_gets_no_type(start, atomic):
         response = Client().post(f"{service.path}/a", HTTP_IDEMPOTENCY_KEY=new_key())
     assert (response.reason_phrase, response.getvalue()) == ("Queued", b"ab")
     assert "Content-Type" not in response
+
+
+@pytest.mark.parametrize("atomic", [True, False])
+def test_response_with_a_length_is_not_chunked_too(start, kind, atomic):
+    """Some HTTP servers pass both headers on, and strict clients refuse such a response."""
+    service = start(kind, atomic=atomic)
+    service.handle(lambda context: Response(201, {"Transfer-Encoding": "chunked"}, [b"[1,", b"2]"]))
+    assert {"Content-Length", "Transfer-Encoding"} - service.post().headers.keys()

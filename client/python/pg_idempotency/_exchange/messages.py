@@ -176,6 +176,8 @@ class Response(Generic[R_co]):
             setattr(response, body_attribute, self.body)
         if self.body:
             response.headers["Content-Length"] = str(len(self.body))
+            if "Transfer-Encoding" in response.headers:  # a response must not have both
+                del response.headers["Transfer-Encoding"]
         has_default_type = self.original is None or self.body == b""
         if has_default_type and "Content-Type" in response.headers:
             del response.headers["Content-Type"]
