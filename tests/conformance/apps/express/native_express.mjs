@@ -31,7 +31,7 @@ const RESPONSES = {
 };
 
 async function respond(req, res) {
-  if (req.params.kind === 'known') res.send('known');
+  if (req.params.kind === 'known') res.type('text').send('known');
   if (res.headersSent) return;
   await work(orm, req.params.kind, {
     own: req.idempotency,
