@@ -283,7 +283,9 @@ async function fingerprintsOf(request, ignoredFields) {
  */
 function snapshotOf(request) {
   const { body, rawBody } = request;
-  const isParsed = typeof body === 'object' && body !== null && !Buffer.isBuffer(body);
+  // A parser of Fastify may hand on a stream as the body.
+  const isRaw = Buffer.isBuffer(body) || typeof Object(body).pipe === 'function';
+  const isParsed = typeof body === 'object' && body !== null && !isRaw;
   return isParsed && !rawBody && !isMultipart(request) ? jsonOf(body) : undefined;
 }
 
