@@ -8,8 +8,8 @@ export PYTHONDONTWRITEBYTECODE=1 BUILD=$build COMBINATIONS=all
 
 # The oldest frameworks need the libraries of their time.
 oldest=('django==3.2.*' 'djangorestframework==3.14.*' flask==2.2.0 'werkzeug==2.2.*' fastapi==0.92.0 'anyio<4' 'sqlalchemy[asyncio]==1.4.40'
-  'psycopg2-binary==2.9.*' 'asyncpg==0.27.*' python-multipart==0.0.5 'django-ninja==0.22.*' 'flask-sqlalchemy==3.0.*')
-newest=(django djangorestframework flask fastapi 'sqlalchemy[asyncio]' psycopg2-binary 'psycopg[binary]' asyncpg python-multipart django-ninja flask-sqlalchemy)
+  'psycopg2-binary==2.9.*' 'asyncpg==0.27.*' python-multipart==0.0.5 'django-ninja==0.22.*' 'flask-sqlalchemy==3.0.*' 'trio==0.22.*')
+newest=(django djangorestframework flask fastapi 'sqlalchemy[asyncio]' psycopg2-binary 'psycopg[binary]' asyncpg python-multipart django-ninja flask-sqlalchemy trio)
 
 # Debian's Python, and those of pyenv from 3.8 on, the oldest one first.
 pythons() {
@@ -52,4 +52,6 @@ arguments=("${@:2}") has_chosen_tests=${2:+yes}
 if [ "${1:-newest}" = newest ] && [ $# -le 1 ]; then
   passes_between fastapi==0.141.1 test_fastapi_protect.py router # 0.137 to 0.141 serve included routers in their own way
   passes_between fastapi==0.115.11 test_bodies.py fastapi        # 0.106 to 0.117 have no stack that ends after the response
+  passes_between fastapi==0.115.11 test_fastapi_tasks.py same_order
+  passes_between fastapi==0.120.4 test_fastapi_tasks.py fastapi  # 0.118 to 0.120 have one scope for dependencies
 fi

@@ -70,6 +70,11 @@ def closing_after(background: BackgroundTask, body: Body) -> BackgroundTasks:
     return BackgroundTasks([BackgroundTask(run)])
 
 
+def has_tasks(response: Response) -> bool:
+    """Whether background tasks run after it. Their list can be empty."""
+    return bool(getattr(response.background, "tasks", response.background))
+
+
 def objects_of_middleware(request: Request) -> list[object]:
     return [request.scope.get("user"), *request.scope.get("state", {}).values()]
 

@@ -7,12 +7,13 @@ import concurrent.futures
 import inspect
 from typing import Any, Awaitable, Callable, Coroutine, TypeVar, cast
 
+import anyio
 from sqlalchemy.util import greenlet_spawn
 from starlette.concurrency import run_in_threadpool
 
 from pg_idempotency._adapters import hang_ups, threads
 from pg_idempotency._exchange.runner import Runner
-from pg_idempotency._transaction.scheduler import running_task
+from pg_idempotency._transaction.scheduler import is_on_event_loop, running_task
 
 T = TypeVar("T")
 
@@ -30,10 +31,10 @@ class LoopRunner(Runner):
 
     def for_caller(self) -> Runner:
         """A plain endpoint runs in a thread, where nothing can be awaited."""
-        return Runner() if running_task() is None else self
+        return self if is_on_event_loop() else Runner()
 
     def query_for_caller(self, function: Callable[[], object]) -> object:
-        if running_task() is not None:
+        if is_on_event_loop():
             return self.query(function)
         if self._has_async_engine and self._task is not None:
             loop = self._task.get_loop()  # the connections belong to it
@@ -50,10 +51,10 @@ class LoopRunner(Runner):
         return cast(T, await self._query(function))
 
     async def clean_up(self, function: Callable[[], None]) -> None:
-        await asyncio.shield(asyncio.ensure_future(self.query(function)))
+        await _shielded(asyncio.ensure_future(self.query(function)))
 
     async def to_its_end(self, coroutine: Coroutine[Any, Any, T]) -> T:
-        return await asyncio.shield(hang_ups.start_task(coroutine))
+        return await _shielded(hang_ups.start_task(coroutine))
 
     def in_background(self, coroutine: Coroutine[Any, Any, None]) -> None:
         hang_ups.start_task(coroutine)
@@ -69,6 +70,27 @@ class LoopRunner(Runner):
 
     async def wait_for(self, future: concurrent.futures.Future[None], seconds: float) -> None:
         await asyncio.wait([asyncio.wrap_future(future)], timeout=seconds)
+
+
+class TrioRunner(LoopRunner):
+    """For requests without a key on Trio. No engine of SQLAlchemy is asynchronous there."""
+
+    async def clean_up(self, function: Callable[[], None]) -> None:
+        with anyio.CancelScope(shield=True):
+            await self.query(function)
+
+    async def pause(self, seconds: float) -> None:
+        await anyio.sleep(seconds)
+
+    async def wait_for(self, future: concurrent.futures.Future[None], seconds: float) -> None:
+        await threads.run_at_once(concurrent.futures.wait, [future], seconds)
+
+
+async def _shielded(task: asyncio.Task[T]) -> T:
+    """After a timeout of AnyIO each await is cancelled, so the request would not wait for it."""
+    with anyio.CancelScope(shield=True):
+        await asyncio.shield(task)
+    return task.result()
 
 
 async def _call(

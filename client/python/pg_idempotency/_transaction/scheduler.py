@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import contextvars
+import sys
 import threading
 from typing import Any, Callable, ContextManager, Iterable
 
@@ -28,6 +29,17 @@ def running_task() -> asyncio.Task[Any] | None:
         return asyncio.current_task()
     except RuntimeError:  # this thread has no event loop
         return None
+
+
+def is_on_event_loop() -> bool:
+    """Whether the caller is a task of asyncio or of Trio, which can await and must not block."""
+    if running_task() is not None:
+        return True
+    trio = sys.modules.get("trio")
+    try:
+        return trio is not None and trio.lowlevel.current_task() is not None
+    except RuntimeError:  # this thread does not run Trio
+        return False
 
 
 class Scheduler:
@@ -53,7 +65,7 @@ class Scheduler:
 
     def wait_for_request(self) -> None:
         """Work that begins after the response waits for the commit."""
-        if running_task() is None:  # the commit needs the event loop
+        if not is_on_event_loop():  # the commit needs the event loop
             self._has_ended.wait()
 
     def end_request(self) -> None:
