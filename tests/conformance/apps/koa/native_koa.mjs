@@ -8,7 +8,8 @@ import { PAGE, RULES, csvFile, isRefusal, lines, withoutOrm, work } from '../com
 const { pool, koa } = idempotency(new pg.Pool(), { principal: (ctx) => ctx.headers.user, routes: RULES });
 
 const RESPONSES = {
-  json: (ctx) => Object.assign(ctx, { status: 201, body: { name: 'order' } }),
+  // For an object, Koa 2 replaces the type that earlier middleware has set.
+  json: (ctx) => Object.assign(ctx, { status: 201, body: { name: 'order' }, type: ctx.type || 'json' }),
   text: (ctx) => (ctx.status = 200),
   html: (ctx) => (ctx.body = PAGE),
   redirect: (ctx) => Object.assign(ctx, { status: 303 }).redirect('/thanks'),
