@@ -37,7 +37,7 @@ async function serve(handler, { earlier = () => {}, later = () => {}, route = {}
     return `${response.status} ${await response.text()}`;
   };
   const twice = async (key = newKey()) => [await send(key), await send(key)];
-  return { app, request, send, twice, logged, rows: () => effects(name) };
+  return { app, address, request, send, twice, logged, rows: () => effects(name) };
 }
 
 class Declined {}
@@ -262,6 +262,18 @@ for (const [mode, atomic] of [
     );
     started.then(() => fire());
     assert.equal(await send(newKey()), '504 gave up');
+  });
+
+  test(`${mode}: a parser can hand the stream of the request on as its body`, async () => {
+    const earlier = (app) =>
+      app.addContentTypeParser('text/csv', (request, stream, done) => done(null, stream));
+    const { address } = await serve(
+      ({ body }, reply, write) => write().then(() => reply.type('text/csv').send(body)),
+      { atomic, earlier },
+    );
+    const headers = { 'Idempotency-Key': newKey(), 'Content-Type': 'text/csv' };
+    const upload = async () => (await fetch(address, { method: 'POST', headers, body: 'a,b' })).text();
+    assert.deepEqual([await upload(), await upload()], ['a,b', 'a,b']);
   });
 
   test(`${mode}: a later hook can serialize a payload that Fastify cannot`, async () => {
