@@ -146,14 +146,15 @@ class HeldReply {
     this.#beforeHooks = this.#reply.getHeaders();
   }
 
-  get isGiven() {
-    return this.#given !== undefined;
+  /** Whether a response has reached our onSend hook. */
+  get hasPayload() {
+    return typeof this.#given === 'object';
   }
 
   /** @type {import('../http/messages.js').Held['next']} */
   next(start) {
     if (this.#early) return this.#early;
-    if (this.isGiven) this.reset();
+    if (this.#given) this.reset();
     this.#transaction = current.getStore();
     return new Promise((resolve, reject) => {
       this.#settle = { resolve, reject };
@@ -196,7 +197,7 @@ class HeldReply {
     const reply = this.#reply;
     const canReplace = Boolean(this.#source) && canBeTimeout(reply.statusCode);
     // The first response counts, but a timeout ends a stream that the client has not got yet.
-    if (isStale() || (this.isGiven && !canReplace)) return;
+    if (isStale() || (this.#given && !canReplace)) return;
     const kind = kindOf(payload);
     if (kind === 'invalid' || !hasValidHeaders(reply)) {
       // Fastify fails before the commit, or a later hook repairs it. We hold either on reply.raw.

@@ -46,6 +46,21 @@ const refusingDeclined = (app) =>
     reply.code(error instanceof Declined ? 402 : 500).send('no'),
   );
 
+/** A handlerTimeout that the test fires. Its timer is the first one that a request starts. */
+function manualTimeout() {
+  let callback;
+  const capture = () => {
+    const original = globalThis.setTimeout;
+    globalThis.setTimeout = (...args) => {
+      globalThis.setTimeout = original;
+      [callback] = args;
+      return original(...args);
+    };
+  };
+  const earlier = (app) => app.server.prependListener('request', capture);
+  return { fire: () => callback(), options: { earlier, route: { handlerTimeout: 600_000 } } };
+}
+
 const WITHOUT_KEY = {
   'with patterns': { atomic: false },
   'with a function for the rules': { atomic: false, routes: async () => ({}) },
@@ -241,26 +256,15 @@ for (const [mode, atomic] of [
   });
 
   test(`${mode}: handlerTimeout fires the signal of a keyed handler`, async () => {
-    // The timer of Fastify starts with the request, so the test calls it once the handler runs.
-    const started = signal();
-    let fire;
-    const capturing = (app) =>
-      app.server.prependListener('request', () => {
-        const original = globalThis.setTimeout;
-        globalThis.setTimeout = (callback, ...rest) => {
-          globalThis.setTimeout = original;
-          fire = callback;
-          return original(callback, ...rest);
-        };
-      });
+    const [started, timer] = [signal(), manualTimeout()];
     const { send } = await serve(
       (request, reply) => {
         request.signal.addEventListener('abort', () => reply.code(504).send('gave up'));
         started.resolve();
       },
-      { atomic, earlier: capturing, route: { handlerTimeout: 600_000 } },
+      { atomic, ...timer.options },
     );
-    started.then(() => fire());
+    started.then(timer.fire);
     assert.equal(await send(newKey()), '504 gave up');
   });
 
@@ -274,6 +278,23 @@ for (const [mode, atomic] of [
     const headers = { 'Idempotency-Key': newKey(), 'Content-Type': 'text/csv' };
     const upload = async () => (await fetch(address, { method: 'POST', headers, body: 'a,b' })).text();
     assert.deepEqual([await upload(), await upload()], ['a,b', 'a,b']);
+  });
+
+  test(`${mode}: a result does not overtake the response of handlerTimeout`, async () => {
+    const timer = manualTimeout();
+    const slow = (app) =>
+      app.setErrorHandler(
+        (error, request, reply) => void setImmediate(() => reply.code(504).send('too slow')),
+      );
+    const { send, rows } = await serve(
+      async (request, reply, write) => {
+        await write();
+        timer.fire();
+        return 'ordered';
+      },
+      { atomic, later: slow, ...timer.options },
+    );
+    assert.deepEqual([await send(newKey()), await rows()], ['504 too slow', atomic ? 0 : 1]);
   });
 
   test(`${mode}: a later hook can serialize a payload that Fastify cannot`, async () => {
