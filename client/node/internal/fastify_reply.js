@@ -24,6 +24,7 @@ const { canBeTimeout, isTimeoutResponse } = require('./timeouts.js');
  * A response that waits in onSend, with all the headers that it had on its arrival.
  * @typedef {object} Waiting
  * @property {Send} send
+ * @property {unknown} payload as it has arrived
  * @property {import('./fastify_payload.js').Kind} kind
  * @property {Record<string, unknown>} headers
  * @property {Record<string, unknown>} ofHooks those that belong to this request, and are not stored
@@ -209,7 +210,7 @@ class HeldReply {
     if (!this.#settle && !canBeTimeout(reply.statusCode)) return;
     const transaction = this.#transaction;
     if (isTimeoutResponse(transaction, reply.statusCode)) transaction?.interrupt();
-    const waiting = { send, kind, headers: headersOf(reply), ofHooks };
+    const waiting = { send, payload, kind, headers: headersOf(reply), ofHooks };
     this.#replaceWith(waiting);
     // Fastify counts a stream as sent only after its end.
     if (kind !== 'stream') this.#showTruth = showAsSent(reply);
@@ -315,7 +316,9 @@ class HeldReply {
     // Fastify gives a whole body a length, and a response must not have both.
     if (kind !== 'stream' && reply.hasHeader('transfer-encoding'))
       reply.removeHeader('transfer-encoding');
-    given.send(null, payloadOf(final.body, kind));
+    // If a hook passes on undefined, Fastify keeps the payload that it has.
+    const nothing = given.payload === undefined ? undefined : null;
+    given.send(null, payloadOf(final.body, kind) ?? nothing);
   }
 }
 

@@ -54,7 +54,7 @@ function manualTimeout() {
     globalThis.setTimeout = (...args) => {
       globalThis.setTimeout = original;
       [callback] = args;
-      return original(...args);
+      return original(...args).unref();
     };
   };
   const earlier = (app) => app.server.prependListener('request', capture);
