@@ -101,6 +101,19 @@ function hasValidHeaders(reply) {
   }
 }
 
+/**
+ * Node sends the head as UTF-8 if the body is a string, and else as Latin-1. A replay can be a string
+ * although the first response was a Buffer, so both leave as bytes if that changes a header.
+ * @param {Reply} reply
+ */
+function keepLatin1(reply) {
+  if (!/[\x80-\xff]/.test(String(Object.values(reply.getHeaders())))) return;
+  const { raw } = reply;
+  const { end } = raw;
+  raw.end = (body, ...rest) =>
+    end.call(raw, typeof body === 'string' ? Buffer.from(body) : body, ...rest);
+}
+
 class HeldReply {
   #reply;
   #isKeyed;
@@ -316,6 +329,7 @@ class HeldReply {
     // Fastify gives a whole body a length, and a response must not have both.
     if (kind !== 'stream' && reply.hasHeader('transfer-encoding'))
       reply.removeHeader('transfer-encoding');
+    if (this.#isKeyed) keepLatin1(reply);
     // If a hook passes on undefined, Fastify keeps the payload that it has.
     const nothing = given.payload === undefined ? undefined : null;
     given.send(null, payloadOf(final.body, kind) ?? nothing);
