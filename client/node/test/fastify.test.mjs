@@ -67,6 +67,15 @@ const WITHOUT_KEY = {
   'in a transaction': { atomic: true, transactionWithoutKey: true },
 };
 for (const [how, options] of Object.entries(WITHOUT_KEY)) {
+  test(`without a key, ${how}: current() works in a hook for the handler's result`, async () => {
+    const earlier = (app) =>
+      app.addHook('onSend', async (request) => String(current() === request.idempotency));
+    for (const handler of [() => 'at once', async () => 'later']) {
+      const { send } = await serve(handler, { ...options, earlier });
+      assert.equal(await send(), '200 true');
+    }
+  });
+
   test(`without a key, ${how}: the error handler gets a thrown value that is no Error`, async () => {
     const throwing = () => Promise.reject(new Declined());
     const { send } = await serve(throwing, { ...options, later: refusingDeclined });
