@@ -3,6 +3,7 @@
 #include "key_table.hpp"
 #include "pg/as_owner.hpp"
 #include "pg/local_settings.hpp"
+#include "settings.hpp"
 #include "sqlstates.hpp"
 
 namespace idempotency {
@@ -31,6 +32,17 @@ LockedTable lock_table(const char* schema) {
 bool has_written() {
     return TransactionIdIsValid(GetTopTransactionIdIfAny()) ||
            (citus::is_installed() && (!citus::written_tables().empty() || citus::may_have_delegated()));
+}
+
+/// In doubt it is false. sql/bookkeeping.sql has the rule.
+bool has_only_kept_the_books(const char* schema) {
+    static pg::Statement wrote_only("SELECT WHERE %s.idempotency_wrote_only($1)");
+    const std::string tables = settings::bookkeeping_tables();
+    if (tables.empty()) {
+        return false;
+    }
+    const pg::Spi spi;
+    return wrote_only.execute(schema, {tables}, pg::Sees::now) > 0;
 }
 
 bool is_on_workers(const LockedTable& table) { return citus::is_installed() && citus::manages(table.id); }
@@ -128,6 +140,9 @@ PG_ENTRY(idempotency_mark, BOOLOID, UUIDOID, UUIDOID, UUIDOID, BOOLOID) {
         return BoolGetDatum(false);
     }
     const char* const schema = schema_of(fcinfo->flinfo->fn_oid);
+    if (!always && has_only_kept_the_books(schema)) {
+        return BoolGetDatum(false);
+    }
     const LockedTable table = pg::call([&] { return lock_table(schema); });
     if (table.schema == nullptr) {
         pg::fail(sqlstates::table_not_expected, "table idempotency_keys is missing", {}, hint_to_install(schema));

@@ -112,6 +112,30 @@ std::optional<std::int64_t> read_switch(std::string& value) {
     return is_on ? on : off;
 }
 
+/// Whether it is one identifier, or two with a dot.
+bool is_table_name(std::string_view name) {
+    const Datum text = pg::text_datum(name);
+    return pg::call([&] {
+        const ArrayType* const parts = DatumGetArrayTypeP(DirectFunctionCall2(parse_ident, text, BoolGetDatum(true)));
+        return ARR_DIMS(parts)[0] <= 2;
+    });
+}
+
+/// Whether a list has any table. Its names are only checked, because their meaning depends on the search path.
+std::optional<std::int64_t> read_tables(std::string& value) {
+    if (value.empty()) {
+        return off;
+    }
+    for (std::size_t start = 0; start <= value.size();) {
+        const std::size_t end = std::min(value.find(',', start), value.size());
+        if (!is_table_name(std::string_view(value).substr(start, end - start))) {
+            return std::nullopt;
+        }
+        start = end + 1;
+    }
+    return on;
+}
+
 constexpr std::int64_t seconds_max = INT_MAX * USECS_PER_SEC;
 constexpr std::int64_t milliseconds_max = INT_MAX * std::int64_t{1000};
 constexpr const char* a_duration = "a duration, such as 36 hours";
@@ -218,8 +242,16 @@ Setting late{"idempotency.refuse_late_retries",
              "on or off",
              "Refuses an unknown UUIDv7 that is older than its ttl.",
              "on or off. Such a key may have been forgotten, and its request would run again."};
+Setting bookkeeping{
+    "idempotency.bookkeeping_tables",
+    "",
+    read_tables,
+    on,
+    "a list of tables, such as audit_log, cache.entries",
+    "With own commits, a transaction that writes only to these tables counts as a read.",
+    "A list such as audit_log, cache.entries. Never list the only trace of a job, a payment or a message."};
 Setting* const all[] = {&ttl,       &format, &wait,  &takeover, &idle,  &interval, &batch_size,
-                        &partition, &limit,  &reuse, &url,      &jsonb, &late};
+                        &partition, &limit,  &reuse, &url,      &jsonb, &late,     &bookkeeping};
 
 /// @param value gets the form that SQL can cast
 std::optional<std::int64_t> read(const Setting& setting, std::string& value) {
@@ -322,6 +354,7 @@ void define() {
     define_one<url>();
     define_one<jsonb>();
     define_one<late>();
+    define_one<bookkeeping>();
     DefineCustomStringVariable("idempotency.version", "Version of the loaded library.", nullptr, &version,
                                IDEMPOTENCY_VERSION, PGC_INTERNAL, GUC_NOT_IN_SAMPLE | GUC_DISALLOW_IN_FILE, nullptr,
                                nullptr, nullptr);
@@ -344,6 +377,7 @@ int cleanup_batch_size() { return static_cast<int>(value_of(batch_size)); }
 std::int64_t response_limit() { return value_of(limit); }
 std::int64_t jsonb_limit() { return value_of(jsonb); }
 bool refuses_late_retries() { return value_of(late) == on; }
+std::string bookkeeping_tables() { return value_of(bookkeeping) == on ? bookkeeping.text : ""; }
 int reuse_status() { return static_cast<int>(value_of(reuse)); }
 std::string error_url() { return text_of(url); }
 

@@ -26,10 +26,11 @@ void define();
 [[nodiscard]] std::int64_t takeover_after();  ///< microseconds: how long an attempt with own commits can be silent
 [[nodiscard]] int idle_timeout();        ///< milliseconds: how long the transaction of a request can be idle; 0 is off
 [[nodiscard]] int cleanup_batch_size();  ///< keys that the cleanup deletes in one transaction
-[[nodiscard]] std::int64_t response_limit();  ///< bytes of a response that is stored
-[[nodiscard]] std::int64_t jsonb_limit();     ///< bytes of a JSON response that is stored as jsonb
-[[nodiscard]] bool refuses_late_retries();    ///< whether an unknown UUIDv7 has to be younger than its ttl
-[[nodiscard]] int reuse_status();             ///< of the response if a key belongs to another request
-[[nodiscard]] std::string error_url();        ///< the member type of an error, with {code} in the place of its code
+[[nodiscard]] std::int64_t response_limit();     ///< bytes of a response that is stored
+[[nodiscard]] std::int64_t jsonb_limit();        ///< bytes of a JSON response that is stored as jsonb
+[[nodiscard]] bool refuses_late_retries();       ///< whether an unknown UUIDv7 has to be younger than its ttl
+[[nodiscard]] std::string bookkeeping_tables();  ///< their names with commas, or an empty string
+[[nodiscard]] int reuse_status();                ///< of the response if a key belongs to another request
+[[nodiscard]] std::string error_url();           ///< the member type of an error, with {code} in the place of its code
 
 }  // namespace idempotency::settings

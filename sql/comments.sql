@@ -34,8 +34,9 @@ COMMENT ON FUNCTION @extschema@.idempotency_close(json, jsonb, bytea) IS
 
 COMMENT ON FUNCTION @extschema@.idempotency_mark(uuid, uuid, uuid, boolean) IS
 'Notes in the key of an attempt with own commits that its handler has written, if the calling '
-'transaction has, or always. Returns whether it has marked. Raises IK008 if the key no longer '
-'belongs to this attempt. Example: see docs/protocol.md.';
+'transaction has, or always. A write to one of the bookkeeping_tables does not count. Returns '
+'whether it has marked. Raises IK008 if the key no longer belongs to this attempt. '
+'Example: see docs/protocol.md.';
 
 COMMENT ON FUNCTION @extschema@.idempotency_has_deferrable() IS
 'Whether this database may have a deferrable constraint. If not, a library need not check any. '

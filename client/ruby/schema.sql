@@ -63,7 +63,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.6';
-SET LOCAL idempotency_migrate.portable_hash = '3e806f01cde24ea7496e3478e11d8633fa90871405649ea043163c47bcdc807f';
+SET LOCAL idempotency_migrate.portable_hash = 'd8a94a6b97684b1072f1f5084a6f850678c055b84b59851e81a8aa58de6f3004';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are no members of the extension, so dumps have
@@ -451,7 +451,8 @@ CREATE OR REPLACE FUNCTION @extschema@.idempotency_read_setting(name text) RETUR
 DECLARE
   setting text := 'idempotency.' || name;
   defaults jsonb := '{"key_ttl": "1d", "key_format": "uuidv7", "wait_timeout": "10s", "cleanup_interval": "5min", "cleanup_batch_size": "1000", "response_limit": "64MB",
-    "reuse_status": "422", "error_url": "about:blank", "jsonb_limit": "off", "refuse_late_retries": "off", "takeover_after": "5min", "idle_timeout": "30min"}';
+    "reuse_status": "422", "error_url": "about:blank", "jsonb_limit": "off", "refuse_late_retries": "off", "takeover_after": "5min", "idle_timeout": "30min",
+    "bookkeeping_tables": ""}';
   value text := nullif(current_setting(setting, true), '');
   -- The session has the library of the extension if the server preloads it, or from before a switch.
   -- That library brings defaults of its own, and refuses the settings of later versions.
@@ -467,7 +468,7 @@ BEGIN
   IF value IS NULL OR source = 'default' THEN
     value := coalesce((SELECT s.value FROM @extschema@.idempotency_settings AS s WHERE s.name = idempotency_read_setting.name), defaults ->> name);
     IF NOT has_library OR source IS NOT NULL THEN
-      PERFORM set_config(setting, value, false);
+      PERFORM set_config(setting, coalesce(nullif(value, ''), ' '), false); -- an empty value means that nobody has read it
     END IF;
   END IF;
   value := btrim(value, E' \t\r\n');
@@ -483,6 +484,8 @@ BEGIN
       WHEN 'jsonb_limit' THEN
         value := CASE lower(value) WHEN 'off' THEN 'off' ELSE value END;
         is_valid := CASE value WHEN 'off' THEN true ELSE pg_size_bytes(value) BETWEEN 1 AND 2147483647 END;
+      WHEN 'bookkeeping_tables' THEN
+        is_valid := NOT EXISTS (SELECT FROM string_to_table(value, ',') AS entry WHERE cardinality(parse_ident(entry)) > 2);
       WHEN 'refuse_late_retries' THEN
         value := CASE WHEN value::boolean THEN 'on' ELSE 'off' END;
         is_valid := true;
@@ -503,6 +506,7 @@ BEGIN
       DETAIL = format('It must be %s.', CASE name WHEN 'key_format' THEN 'uuidv7, uuid or text' WHEN 'cleanup_batch_size' THEN 'a positive number'
         WHEN 'reuse_status' THEN '422 or 409' WHEN 'error_url' THEN 'a URL, such as https://example.com/errors#{code}'
         WHEN 'jsonb_limit' THEN 'off, or a size below 2 GB, such as 8kB' WHEN 'refuse_late_retries' THEN 'on or off' WHEN 'idle_timeout' THEN 'off, or a duration, such as 2 hours'
+        WHEN 'bookkeeping_tables' THEN 'a list of tables, such as audit_log, cache.entries'
         WHEN 'response_limit' THEN 'a size below 2 GB, such as 64MB' WHEN 'cleanup_interval' THEN 'a duration of at most one day' ELSE 'a duration, such as 36 hours' END),
       HINT = format('Set it to another value where you have set this one, for example: SELECT %s.idempotency_configure(%L, %L);',
         '@extschema@', name, defaults ->> name);
@@ -2733,10 +2737,32 @@ REVOKE ALL ON FUNCTION @extschema@.idempotency_add_own_principal FROM PUBLIC;
 -- Own commits in PL/pgSQL: the mark, and the ways from idempotency_open and idempotency_close to
 -- the rules in sql/own_commits.sql.
 
--- Every role can call it, because a handler can change its role. The id of the attempt is the
--- permission. A scan of a small table would make SERIALIZABLE transactions conflict.
+-- This part has the privileges and the search path of its caller, because a function with SECURITY
+-- DEFINER calls none of ours.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_mark(
   principal_id uuid, key uuid, attempt uuid, always boolean DEFAULT false)
+RETURNS boolean
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+AS $$
+BEGIN
+  -- idempotency_read_setting leaves a blank in a session that has found the list empty.
+  IF (always OR pg_catalog.current_setting('idempotency.bookkeeping_tables', true) = ' ') IS NOT TRUE
+    AND pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL
+  THEN
+    IF @extschema@.idempotency_wrote_only(
+      nullif(@extschema@.idempotency_setting('bookkeeping_tables'), ''))
+    THEN
+      RETURN false;
+    END IF;
+  END IF;
+  RETURN @extschema@.idempotency_set_mark(principal_id, key, attempt, always);
+END
+$$;
+
+-- Every role can call it, because a handler can change its role. The id of the attempt is the
+-- permission. A scan of a small table would make SERIALIZABLE transactions conflict.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_set_mark(
+  principal_id uuid, key uuid, attempt uuid, always boolean)
 RETURNS boolean
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
 SET search_path = pg_catalog, pg_temp
@@ -2839,6 +2865,9 @@ BEGIN
   RETURN true;
 END
 $$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_set_mark IS
+'Internal: the part of idempotency_mark that needs the privileges of the owner.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_takeover_seconds()
 RETURNS integer
@@ -2971,6 +3000,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_close_attempt IS
 
 GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_mark,
+  @extschema@.idempotency_set_mark,
   @extschema@.idempotency_takeover_seconds,
   @extschema@.idempotency_attempt_of,
   @extschema@.idempotency_after_attempt,
@@ -4017,6 +4047,73 @@ GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_unknown_outcomes,
   @extschema@.idempotency_release
 TO PUBLIC;
+-- Decides whether a transaction has only kept the books: whether all of its writes went to the
+-- tables in the setting bookkeeping_tables. The mark of both installations asks this.
+--
+-- A write keeps its lock on the table until the commit, or until its savepoint is rolled back, also
+-- if a trigger, a rule or a foreign key has made it. So the locks name each table with a write.
+-- They can name more, such as that of an UPDATE of no rows, and then the transaction marks.
+
+-- path is the search path of the caller, so a name means what it means to the application.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_wrote_only(
+  tables text, path name[] DEFAULT pg_catalog.current_schemas(false))
+RETURNS boolean
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+SET enable_seqscan = off
+SET jit = off
+AS $$
+DECLARE
+  first_user_object CONSTANT oid := 16384;
+  listed oid[];
+  has_only_listed_locks boolean;
+BEGIN
+  IF to_regclass('pg_catalog.pg_dist_object') IS NOT NULL THEN
+    RETURN false; -- a write on a worker of Citus has its locks there
+  END IF;
+
+  -- to_regclass would raise an error for a schema that the role of the handler cannot use.
+  listed := ARRAY(
+    SELECT (
+      SELECT c.oid
+      FROM unnest(CASE cardinality(parts) WHEN 1 THEN path ELSE parts[1:1] END)
+        WITH ORDINALITY AS candidate (schema, place)
+      JOIN pg_namespace AS n ON n.nspname = candidate.schema
+      JOIN pg_class AS c ON c.relnamespace = n.oid AND c.relname = parts[cardinality(parts)]
+      ORDER BY candidate.place
+      LIMIT 1)
+    FROM string_to_table(tables, ',') AS entry, CAST(parse_ident(entry) AS name[]) AS parts);
+
+  -- An index, a TOAST table, a sequence or a view is locked along with the table that gets the row.
+  SELECT bool_and(
+    l.mode = 'RowExclusiveLock'
+    AND listed && (l.relation || ARRAY(SELECT pg_partition_ancestors(l.relation)::oid)))
+  INTO has_only_listed_locks
+  FROM pg_locks AS l
+  WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation'
+  AND l.mode NOT IN ('AccessShareLock', 'RowShareLock', 'SIReadLock')
+  AND (l.mode = 'RowExclusiveLock' AND (
+    SELECT relkind IN ('i', 'I', 't', 'S', 'v') FROM pg_class WHERE oid = l.relation)) IS NOT TRUE;
+  IF has_only_listed_locks IS NOT TRUE THEN
+    RETURN false;
+  END IF;
+
+  -- A change of a catalog, as by GRANT, keeps no lock. These counters can include the session's
+  -- transactions of the last seconds, which is one more reason to mark.
+  RETURN current_setting('track_counts')::boolean AND NOT EXISTS (
+    SELECT FROM pg_class
+    WHERE oid < first_user_object AND relkind = 'r'
+    AND pg_stat_get_xact_tuples_inserted(oid)
+      + pg_stat_get_xact_tuples_updated(oid)
+      + pg_stat_get_xact_tuples_deleted(oid) > 0);
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_wrote_only IS
+'Internal: whether this transaction has written to some of these tables, and to nothing else.';
+
+-- It tells its caller only about the caller's own transaction.
+GRANT EXECUTE ON FUNCTION @extschema@.idempotency_wrote_only TO PUBLIC;
 -- The cookies that a route has named for its retries. They stand in the member "cookies" of a whole
 -- response, apart from its headers, so only a library that asks for them gets them.
 --
@@ -4604,8 +4701,9 @@ COMMENT ON FUNCTION @extschema@.idempotency_close(json, jsonb, bytea) IS
 
 COMMENT ON FUNCTION @extschema@.idempotency_mark(uuid, uuid, uuid, boolean) IS
 'Notes in the key of an attempt with own commits that its handler has written, if the calling '
-'transaction has, or always. Returns whether it has marked. Raises IK008 if the key no longer '
-'belongs to this attempt. Example: see docs/protocol.md.';
+'transaction has, or always. A write to one of the bookkeeping_tables does not count. Returns '
+'whether it has marked. Raises IK008 if the key no longer belongs to this attempt. '
+'Example: see docs/protocol.md.';
 
 COMMENT ON FUNCTION @extschema@.idempotency_has_deferrable() IS
 'Whether this database may have a deferrable constraint. If not, a library need not check any. '

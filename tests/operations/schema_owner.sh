@@ -137,7 +137,7 @@ test_that 'SQL-only: the search for a principal, in a swapped schema' \
 test_that 'SQL-only: the cleanup, in a swapped schema' \
   gains_nothing 42501 as shop 'SELECT installed.idempotency_delete_expired(1)'
 test_that 'SQL-only: the mark, in a swapped schema' \
-  gains_nothing 42501 as shop "SELECT installed.idempotency_mark($id, $id, $id, true)"
+  gains_nothing 42501 as shop "SELECT installed.idempotency_set_mark($id, $id, $id, true)"
 in_progress="(principal_id, key, action, request_sha256, response_status, expires_at) VALUES ($id, $id, 'a', '', 0, now())"
 test_that 'SQL-only: the check before COMMIT, in a swapped schema' \
   gains_nothing 42501 as shop "INSERT INTO installed.idempotency_keys $in_progress"

@@ -20,6 +20,7 @@ INSERT INTO attempts (statement) VALUES
   ($$SELECT idempotency_take_draft('idempotency_keys', key(1), key(1), '')$$),
   ($$SELECT idempotency_end_form('idempotency_keys', key(1), key(1), 200, true, true, NULL)$$),
   ($$SELECT idempotency_mark(key(1), key(1), key(1), true)$$),
+  ($$SELECT idempotency_wrote_only('audit')$$),
   ($$SELECT idempotency_meet_attempt('idempotency_keys', key(1), key(1), '', key(1), 1)$$),
   ($$SELECT idempotency_end_attempt('idempotency_keys', '{}', '{}', 'other', false, NULL)$$),
   ($$SELECT idempotency_principal_is_deleted('idempotency_keys', key(1))$$),

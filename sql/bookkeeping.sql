@@ -1,0 +1,67 @@
+-- Decides whether a transaction has only kept the books: whether all of its writes went to the
+-- tables in the setting bookkeeping_tables. The mark of both installations asks this.
+--
+-- A write keeps its lock on the table until the commit, or until its savepoint is rolled back, also
+-- if a trigger, a rule or a foreign key has made it. So the locks name each table with a write.
+-- They can name more, such as that of an UPDATE of no rows, and then the transaction marks.
+
+-- path is the search path of the caller, so a name means what it means to the application.
+CREATE FUNCTION @extschema@.idempotency_wrote_only(
+  tables text, path name[] DEFAULT pg_catalog.current_schemas(false))
+RETURNS boolean
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+SET enable_seqscan = off
+SET jit = off
+AS $$
+DECLARE
+  first_user_object CONSTANT oid := 16384;
+  listed oid[];
+  has_only_listed_locks boolean;
+BEGIN
+  IF to_regclass('pg_catalog.pg_dist_object') IS NOT NULL THEN
+    RETURN false; -- a write on a worker of Citus has its locks there
+  END IF;
+
+  -- to_regclass would raise an error for a schema that the role of the handler cannot use.
+  listed := ARRAY(
+    SELECT (
+      SELECT c.oid
+      FROM unnest(CASE cardinality(parts) WHEN 1 THEN path ELSE parts[1:1] END)
+        WITH ORDINALITY AS candidate (schema, place)
+      JOIN pg_namespace AS n ON n.nspname = candidate.schema
+      JOIN pg_class AS c ON c.relnamespace = n.oid AND c.relname = parts[cardinality(parts)]
+      ORDER BY candidate.place
+      LIMIT 1)
+    FROM string_to_table(tables, ',') AS entry, CAST(parse_ident(entry) AS name[]) AS parts);
+
+  -- An index, a TOAST table, a sequence or a view is locked along with the table that gets the row.
+  SELECT bool_and(
+    l.mode = 'RowExclusiveLock'
+    AND listed && (l.relation || ARRAY(SELECT pg_partition_ancestors(l.relation)::oid)))
+  INTO has_only_listed_locks
+  FROM pg_locks AS l
+  WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation'
+  AND l.mode NOT IN ('AccessShareLock', 'RowShareLock', 'SIReadLock')
+  AND (l.mode = 'RowExclusiveLock' AND (
+    SELECT relkind IN ('i', 'I', 't', 'S', 'v') FROM pg_class WHERE oid = l.relation)) IS NOT TRUE;
+  IF has_only_listed_locks IS NOT TRUE THEN
+    RETURN false;
+  END IF;
+
+  -- A change of a catalog, as by GRANT, keeps no lock. These counters can include the session's
+  -- transactions of the last seconds, which is one more reason to mark.
+  RETURN current_setting('track_counts')::boolean AND NOT EXISTS (
+    SELECT FROM pg_class
+    WHERE oid < first_user_object AND relkind = 'r'
+    AND pg_stat_get_xact_tuples_inserted(oid)
+      + pg_stat_get_xact_tuples_updated(oid)
+      + pg_stat_get_xact_tuples_deleted(oid) > 0);
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_wrote_only IS
+'Internal: whether this transaction has written to some of these tables, and to nothing else.';
+
+-- It tells its caller only about the caller's own transaction.
+GRANT EXECUTE ON FUNCTION @extschema@.idempotency_wrote_only TO PUBLIC;
