@@ -85,8 +85,8 @@ start_protocol_server test "${INSTALLATION:-extension}"
 for name in ${1//,/ }; do
   choose_service "$name"
   start_service
-  tests/conformance/protocol/check.py "$url" dbname=test --service "$name" "${@:2}" | sed -E "s/^(not )?ok /&$name: /" ||
-    { failed=1 && tail -n 40 "$work/server"; }
+  tests/conformance/protocol/check.py "$url" dbname=test --service "$name" --log "$work/server" "${@:2}" |
+    sed -E "s/^(not )?ok /&$name: /" || { failed=1 && tail -n 40 "$work/server"; }
   [ $# != 1 ] || test_what_no_client_sees "$name"
   stop_service "$server" 2>/dev/null
 done

@@ -12,15 +12,17 @@ import os
 import sys
 import traceback
 import urllib.parse
+from pathlib import Path
 
 import psycopg
 from not_offered import rules_left_out
 from rules import FEATURES, FEATURES_ON_REQUEST, RULES
 from trial import Connection, Failure, Target, Trial
 
-PARTS = ["opening", "guests", "requests", "closing", "transaction", "errors", "accidents", "steps"]
-PARTS += ["savepoints", "own_commits", "mark", "listed", "messages", "prepared_session"]
-PARTS += ["deleted_user", "key_format", "idle_timeout", "time_limits", "thrown", "native"]
+PARTS = ["log", "opening", "guests", "requests", "closing", "transaction", "errors", "accidents"]
+PARTS += ["steps", "savepoints", "own_commits", "mark", "bookkeeping", "listed", "messages"]
+PARTS += ["prepared_session", "deleted_user", "key_format", "idle_timeout", "time_limits"]
+PARTS += ["thrown", "native"]
 
 
 def http_url(text: str) -> urllib.parse.SplitResult:
@@ -42,6 +44,12 @@ def seconds(text: str) -> float:
     if not 0 < float(text) < math.inf:
         raise argparse.ArgumentTypeError(f"{text} is not a positive number")
     return float(text)
+
+
+def existing_file(text: str) -> Path:
+    if not Path(text).is_file():
+        raise argparse.ArgumentTypeError(f"{text} is not a file")
+    return Path(text)
 
 
 def make_parser() -> argparse.ArgumentParser:
@@ -79,6 +87,12 @@ def make_parser() -> argparse.ArgumentParser:
         action="append",
         metavar="NAME",
         help="a service of this project. It runs all rules but those that not_offered.ini lists",
+    )
+    parser.add_argument(
+        "--log",
+        type=existing_file,
+        metavar="FILE",
+        help="the log of the service's only process. Without it, no test looks at the log",
     )
     parser.add_argument(
         "--timeout", type=seconds, default=30, help="seconds to wait for an event (default: 30)"
@@ -142,6 +156,8 @@ def main() -> int:
         reasons = not_offered_by(arguments)
     except ValueError as error:
         parser.error(str(error))
+    if arguments.log is None:
+        reasons |= {name: "needs --log" for name, rule in RULES.items() if "log" in rule.needs}
     urls, conninfo = [arguments.url, *arguments.also], arguments.conninfo
     if len({url.path.rstrip("/") for url in urls}) > 1:
         parser.error("all URLs need the same path, because it is part of the fingerprint")
@@ -149,7 +165,9 @@ def main() -> int:
         for url in urls:
             with contextlib.closing(http.client.HTTPConnection(url.netloc, timeout=30)) as service:
                 service.connect()
-        target = Target(urls, connect(conninfo), connect(conninfo), arguments.timeout)
+        target = Target(
+            urls, connect(conninfo), connect(conninfo), arguments.timeout, arguments.log
+        )
     except (OSError, http.client.InvalidURL) as error:
         parser.error(f"cannot connect to the service: {error}")
     except (psycopg.Error, Failure) as error:
@@ -157,7 +175,7 @@ def main() -> int:
     target.rival.autocommit = False
 
     results = []
-    names = arguments.tests or list(RULES)
+    names = arguments.tests or sorted(RULES, key=lambda name: "log" not in RULES[name].needs)
     for name in names:
         if name in reasons:
             print(f"# not offered: {name} ({reasons[name]})")

@@ -89,7 +89,9 @@ class Call:
 
     def reset(self) -> None:
         """Hangs up with a TCP reset, as some proxies do."""
-        self._connection.sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        self._connection.sock.setsockopt(
+            socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0)
+        )
         self.close()
 
     def close(self) -> None:

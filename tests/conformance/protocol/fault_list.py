@@ -37,6 +37,12 @@ RUN_AGAIN_AFTER_IDLING = ("idle_limit.total_seconds() or math.inf", "math.inf")
 # The library knows only the limit for idling.
 RUN_SLOW_HANDLER_AGAIN = ("LONG_ATTEMPT_SECONDS = 1", "LONG_ATTEMPT_SECONDS = math.inf")
 
+# The library decides by itself that a commit needs the mark.
+ALWAYS_MARK = (
+    "self._store.mark(connection, self._claim, always=False)",
+    "self._store.mark(connection, self._claim, always=True)",
+)
+
 # The library takes a thrown response for a failure.
 FAIL_IF_THROWN = ("return thrown.response", "raise")
 
@@ -397,6 +403,19 @@ FAULTS = [
         "json.dumps(response), body]",
         r'json.dumps(response).replace(r"\u00e9", r"?"), body]',
     ),
+    # Bookkeeping
+    Fault("own_bookkeeping_statement_lets_the_retry_run", *ALWAYS_MARK),
+    Fault("own_bookkeeping_transaction_lets_the_retry_run", *ALWAYS_MARK),
+    Fault("own_write_after_bookkeeping_marks", "if has_marked:", "if True:"),
+    Fault("own_write_beside_bookkeeping_marks", ALWAYS_MARK[0], "False"),
+    # The log
+    Fault("own_success_without_a_write_is_logged", "(watcher.has_marked or hooks)", "hooks"),
+    Fault(
+        "own_error_that_is_stored_after_a_temporary_error_is_logged",
+        " and had_temporary_error:",
+        ":",
+    ),
+    Fault("own_unknown_outcome_is_logged_with_its_remedies", "if is_new:", "if True:"),
     # A connection that the application has prepared
     Fault("waiting_retry_keeps_the_prepared_session", *IGNORE_PREPARED),
     Fault("steps_keep_the_prepared_session", *IGNORE_PREPARED),

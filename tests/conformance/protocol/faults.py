@@ -25,7 +25,7 @@ def plant(fault: Fault, folder: Path) -> None:
 
 def run_test(fault: Fault, conninfo: str, service_conninfo: str) -> str:
     """Returns the output of check.py, followed by the log of the service."""
-    with tempfile.TemporaryDirectory() as folder, tempfile.TemporaryFile("w+") as log:
+    with tempfile.TemporaryDirectory() as folder, tempfile.NamedTemporaryFile("w+") as log:
         shutil.copytree(HERE / "reference", folder, dirs_exist_ok=True)
         plant(fault, Path(folder))
         command = [f"{folder}/service.py", service_conninfo]
@@ -34,7 +34,7 @@ def run_test(fault: Fault, conninfo: str, service_conninfo: str) -> str:
                 assert service.stdout is not None
                 url = service.stdout.readline().split()[-1]
                 check = [str(HERE / "check.py"), url, conninfo, fault.test, "--timeout=5"]
-                check += ["--service", "reference"]
+                check += ["--service", "reference", "--log", log.name]
                 output = subprocess.run(check, stdout=subprocess.PIPE, text=True).stdout
             finally:
                 service.kill()

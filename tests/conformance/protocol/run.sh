@@ -28,7 +28,7 @@ prepare() { # extension|portable: a database of that name. Sets $proxied for the
 conforms() { # extension|portable [TEST...]: leaves the service running
   prepare "$1"
   start_http_server "$here/reference/service.py" "$proxied"
-  "$here/check.py" "$url" "dbname=$1" --service reference "${@:2}" | sed -E "s/^(not )?ok /&$1: /" ||
+  "$here/check.py" "$url" "dbname=$1" --service reference --log "$work/server" "${@:2}" | sed -E "s/^(not )?ok /&$1: /" ||
     { failed=1 && tail -n 40 "$work/server"; }
 }
 check() { "$here/check.py" "$url" dbname=portable "$@"; }

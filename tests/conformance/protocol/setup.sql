@@ -12,6 +12,9 @@ CREATE SCHEMA conformance;
 
 CREATE TABLE conformance.effects (name text NOT NULL);
 
+-- Some tests list it in the setting bookkeeping_tables.
+CREATE TABLE conformance.audit (line text NOT NULL);
+
 -- A native handler inserts this name again, and catches the error.
 CREATE TABLE conformance.customers (name text PRIMARY KEY);
 INSERT INTO conformance.customers VALUES ('found');
@@ -92,4 +95,4 @@ CREATE FUNCTION conformance.delete_user(user_id uuid) RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path FROM CURRENT AS 'DELETE FROM principals WHERE id = user_id';
 
 GRANT USAGE ON SCHEMA conformance TO PUBLIC;
-GRANT ALL ON conformance.effects, conformance.customers, conformance.at_commit, conformance.attempts TO PUBLIC;
+GRANT ALL ON conformance.effects, conformance.audit, conformance.customers, conformance.at_commit, conformance.attempts TO PUBLIC;

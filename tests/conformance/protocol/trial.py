@@ -8,6 +8,7 @@ import urllib.parse
 import uuid
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any, Literal
 
 import psycopg
@@ -36,6 +37,7 @@ class Target:
     database: Connection
     rival: Connection  # plays another process of the service
     timeout: float
+    log: Path | None = None
     is_behind_proxy: bool = False  # once a test has seen that
 
 
@@ -176,6 +178,10 @@ class Trial:
         """Evaluates SQL on the row of the test's key. Returns None if there is no row."""
         query = f"SELECT {expression} FROM idempotency_keys WHERE key = %s"
         return self.value(query, self.key)
+
+    def log_lines(self) -> list[str]:
+        assert self._target.log is not None
+        return self._target.log.read_text(errors="replace").splitlines()
 
     def effects(self) -> list[str]:
         return list(self.value("SELECT ARRAY(SELECT name FROM conformance.effects ORDER BY 1)"))

@@ -6,6 +6,7 @@ import uuid
 from collections.abc import Callable
 from typing import TypeVar
 
+import advice
 from decisions import MAX_ATTEMPTS, Exhausted, is_unavailable, runs_again
 from messages import Response, Route, committed_response, problem, response_members, response_of
 from pool import Pool
@@ -27,6 +28,8 @@ class OwnCommits:
     def respond(self, handler: Callable[[Session], Response]) -> Response:
         opened = self._claim()
         if opened.next != "run":
+            if opened.status == 409 and b'"outcome_unknown"' in (opened.body or b""):
+                advice.advise(self._route.action, advice.UNKNOWN_OUTCOME)
             return response_of(opened)
         assert opened.claim is not None
         watcher = Watcher(self._store, opened.claim)
@@ -88,6 +91,11 @@ class OwnCommits:
         if closed.next == "watch":
             watcher.stop(after_seconds=claim["takeover_seconds"])
             return response if closed.status is None else response_of(closed)
+        if response.status < 400 and not (watcher.has_marked or hooks):
+            advice.advise(self._route.action, advice.WITHOUT_A_WRITE)
+        had_temporary_error = any(map(advice.TEMPORARY.fullmatch, watcher.sqlstates))
+        if closed.next == "stored" and response.status >= 400 and had_temporary_error:
+            advice.advise(self._route.action, advice.STORED_AFTER_TEMPORARY_ERROR)
         watcher.stop()
         run_hooks(hooks)
         return committed_response(response, closed) if closed.next == "stored" else response

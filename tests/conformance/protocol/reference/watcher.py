@@ -34,6 +34,7 @@ class Watcher:
 
     def __init__(self, store: Store, claim: Members) -> None:
         self.sqlstates: list[str] = []
+        self.has_marked = False
         self._store = store
         self._claim = claim
         self._watch_until = math.inf
@@ -62,6 +63,10 @@ class Watcher:
         except psycopg.Error:
             if self._is_watching:  # otherwise the key was closed meanwhile
                 raise
+        self._note_mark()
+
+    def _note_mark(self) -> None:
+        self.has_marked = True
         self.stop()
 
     def _watch(self, connection: Connection, text: str) -> Cursor:
@@ -105,7 +110,7 @@ class Watcher:
             raise
         result = connection.execute("COMMIT")
         if has_marked:
-            self.stop()
+            self._note_mark()
         return result
 
     def _mark_in(self, connection: Connection) -> bool:

@@ -9,13 +9,13 @@ RouteTest = Callable[[Trial, str], None]
 
 # A library can lack these. README.md says what each one means.
 FEATURES = """catch causes command_tags correlation_id create_principal derived_keys form_keys
-    guests has_effect hooks ignored_fields location older_fingerprints optional_key proxy queries
-    required_key resource_id second_attempt secrets sessions steps tenant transactions ttl
+    guests has_effect hooks ignored_fields location log older_fingerprints optional_key proxy
+    queries required_key resource_id second_attempt secrets sessions steps tenant transactions ttl
     uploads""".split()
 # These came with version 1.4 or later. A service that was written before does not offer them.
-FEATURES_ON_REQUEST = """early_connection early_transaction idle_timeout key_format late_work
-    native own_commits replay_cookies response_object roles side_work temporary_statuses
-    thrown_errors thrown_redirects thrown_values time_limits transfer_encoding
+FEATURES_ON_REQUEST = """bookkeeping early_connection early_transaction idle_timeout key_format
+    late_users late_work native own_commits replay_cookies response_object roles side_work
+    temporary_statuses thrown_errors thrown_redirects thrown_values time_limits transfer_encoding
     untyped_bodies""".split()
 FEATURES += FEATURES_ON_REQUEST
 

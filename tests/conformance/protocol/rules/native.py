@@ -100,7 +100,9 @@ def native_thrown_value_reaches_the_error_handler(t: Trial, mode: str) -> None:
 
 
 @native_rule_for_both()
-def native_header_that_earlier_middleware_adds_afterwards_is_not_stored(t: Trial, mode: str) -> None:
+def native_header_that_earlier_middleware_adds_afterwards_is_not_stored(
+    t: Trial, mode: str
+) -> None:
     for token in "token of the first request", "token of the retry":
         response = send(t, f"{mode}json", headers=[("Token", token)])
         expect(response.header("Token"), token, "Token")
