@@ -13,10 +13,12 @@ std::optional<std::string_view> advice_for(const http::Response& refusal) {
         return std::nullopt;
     }
     if (problem.value("code", "") == "outcome_unknown") {
-        return "a request has failed after a write, so retries with its key get a 409 outcome_unknown. To let them run, set"
-               " Operation::atomic to true, which undoes the writes of a failure, or add 500 to"
-               " Operation::temporary_statuses, with which a retry repeats them. Only the first helps after a crash, but it"
-               " needs jobs and emails to wait for on_commit.";
+        return "a request has failed after a write, so retries with its key get a 409 outcome_unknown. If that write only"
+               " counts or logs requests, put the library behind your rate limiter, which then counts replays too, or"
+               " list the table in the setting bookkeeping_tables, so that a retry writes to it again. Otherwise add 500"
+               " to Operation::temporary_statuses, with which a retry repeats all writes. Or set Operation::atomic to"
+               " true, which undoes the writes even after a crash, but also undoes counters, holds locks until the"
+               " response, and needs jobs and emails to wait for on_commit.";
     }
     if (problem.value("code", "") == "unknown_principal") {
         return "a request got a 401, because its user has no row in the table principals. To add such users, set the option"

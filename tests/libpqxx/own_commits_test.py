@@ -234,11 +234,11 @@ def test_response_to_a_missing_connection_is_stored_after_a_write(t: Trial) -> N
     t.expect_effects("order")
 
 
-def test_only_a_success_without_a_watched_statement_is_reported(t: Trial, log: Path) -> None:
-    expect_fresh(t.post(script(RANDOM), "/any/own", key=new_key()))
+def test_write_on_a_connection_that_nobody_watches_is_reported(t: Trial, log: Path) -> None:
+    expect_fresh(t.post(ORDER, "/any/own", key=new_key()))
     assert "mark_effect()" not in log.read_text()
-    expect_fresh(t.post(script(block("elsewhere", write())), "/any/own"))
-    assert "mark_effect()" in log.read_text()
+    expect_fresh(t.post(script(RANDOM, block("elsewhere", write())), "/any/own"))
+    assert "without a write" in log.read_text()
 
 
 def test_default_mode_is_reported_before_the_first_request(tmp_path: Path) -> None:

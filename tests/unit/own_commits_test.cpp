@@ -39,6 +39,16 @@ protected:
         context->on_commit([this] { ++hooks; });
         return take(exchange->handled(http::Response::json(status, "{}"), *context));
     }
+    /// Ends the handler without a hook, and lets the server close the key with this verdict.
+    void ends(http::Response response, const std::string& verdict = "stored") {
+        std::string name = take(exchange->handled(std::move(response), exchange->context()));
+        if (name == "mark") {
+            name = done({"t"});
+        }
+        EXPECT_EQ(name, "close");
+        says(verdict);
+    }
+    void ends(int status, const std::string& verdict = "stored") { ends(http::Response::json(status, "{}"), verdict); }
     /// Each try loses its connection.
     std::string loses_database() {
         std::string name;
@@ -96,32 +106,86 @@ TEST_F(OwnCommits, StoredResponseEndsTheWatchAndRunsTheHooks) {
     EXPECT_THAT(log.events, ElementsAre("started", "stored"));
 }
 
-TEST_F(OwnCommits, SuccessWithoutAWatchedStatementWarnsOnce) {
+TEST_F(OwnCommits, SuccessWithoutAWriteWarnsOnce) {
     for (int count = 0; count < 2; ++count) {
         claims();
-        handles(201);
+        attempt->note_statement();  // as a driver of 1.5 does for a read
+        ends(201);
     }
-    EXPECT_THAT(log.warnings, ElementsAre(HasSubstr("mark_effect()")));
+    EXPECT_THAT(log.warnings, ElementsAre(AllOf(HasSubstr("without a write"), HasSubstr("mark_effect()"))));
 }
 
-TEST_F(OwnCommits, StatementOrMarkOrErrorResponseNeedsNoWarning) {
+TEST_F(OwnCommits, RedirectWithoutAWriteWarnsAlthoughItIsNotStored) {
     claims();
-    attempt->note_statement();
-    handles(201);
+    ends(303, "send");
+    EXPECT_THAT(log.warnings, ElementsAre(HasSubstr("without a write")));
+}
+
+TEST_F(OwnCommits, MarkOrHookOrErrorResponseOrFormNeedsNoWarning) {
     claims();
     attempt->note_mark();
-    handles(201);
+    ends(201);
     claims();
-    handles(422);
+    handles(201);
+    says("stored");
+    claims();
+    ends(422);
+    claims();
+    http::Response form{200, {}, "<form>"};
+    form.headers.set("Content-Type", "text/html");
+    ends(form, "send");
     EXPECT_THAT(log.warnings, ElementsAre());
 }
 
-TEST_F(OwnCommits, UnknownOutcomeLogsBothRemediesOnce) {
+TEST_F(OwnCommits, SuccessWhoseWriteWasRefusedOrIsInDoubtIsNotCalledARead) {
+    claims();
+    attempt->note_error("IK008");
+    ends(200, "watch");
+    claims();
+    attempt->note_error("08006");
+    ends(200, "stored");
+    EXPECT_THAT(log.warnings, ElementsAre(HasSubstr("IK008")));
+}
+
+TEST_F(OwnCommits, WriteThatCommittedByItselfGetsOnlyItsOwnWarning) {
+    claims();
+    attempt->note_unmarked_write();
+    ends(201);
+    EXPECT_THAT(log.warnings, ElementsAre(HasSubstr("committed by itself")));
+}
+
+TEST_F(OwnCommits, ErrorThatIsStoredAfterATemporaryErrorWarnsOnce) {
+    for (const char* sqlstate : {"40P01", "08006"}) {
+        claims();
+        attempt->note_error(sqlstate);
+        attempt->note_mark();
+        ends(422);
+        EXPECT_THAT(log.warnings, ElementsAre(AllOf(HasSubstr("temporary database error"), HasSubstr("5xx"),
+                                                    HasSubstr("bookkeeping_tables"))));
+    }
+}
+
+TEST_F(OwnCommits, OtherEndsAfterADatabaseErrorNeedNoWarning) {
+    const auto ends_after = [this](const char* sqlstate, int status, const std::string& verdict) {
+        claims();
+        attempt->note_error(sqlstate);
+        attempt->note_mark();
+        ends(status, verdict);
+    };
+    ends_after("23505", 409, "stored");
+    ends_after("25P03", 409, "stored");  // a time limit, which the server does not call temporary
+    ends_after("40001", 201, "stored");
+    ends_after("40001", 503, "send");
+    EXPECT_THAT(log.warnings, ElementsAre());
+}
+
+TEST_F(OwnCommits, UnknownOutcomeLogsItsRemediesOnceAndTheMildestFirst) {
     for (int count = 0; count < 2; ++count) {
         start();
         EXPECT_EQ(done({"respond", "409", "{}", in_hex(R"({"code": "outcome_unknown"})"), {}}), "respond 409");
     }
-    EXPECT_THAT(log.warnings, ElementsAre(AllOf(HasSubstr("Operation::atomic"), HasSubstr("temporary_statuses"))));
+    const char* const in_order = "outcome_unknown.*rate limiter.*bookkeeping_tables.*temporary_statuses.*atomic";
+    EXPECT_THAT(log.warnings, ElementsAre(testing::ContainsRegex(in_order)));
 }
 
 TEST_F(OwnCommits, ExceptionOfTheHandlerIsA500AndTheWatchGoesOn) {

@@ -66,7 +66,7 @@ public:
     /// Whether a write still has to mark the key. Once this is false it stays so, and the driver touches nothing.
     [[nodiscard]] bool needs_mark() const;
 
-    /// The handler has used a connection that the driver watches. A success with neither this nor a mark gets a warning.
+    /// Does nothing. It remains for drivers that were written for 1.5 or earlier.
     void note_statement();
     /// A transaction with the mark has committed.
     void note_mark();
@@ -79,7 +79,6 @@ private:
     friend class Exchange;
 
     struct Notes {
-        bool has_statement = false;
         bool has_mark = false;
         bool has_unmarked_write = false;
         std::vector<std::string> sqlstates;

@@ -16,6 +16,13 @@ namespace {
 /// A body travels as twice as many hexadecimal digits, and PostgreSQL takes no message above 1 GB.
 constexpr std::size_t longest_body = std::size_t{256} * 1024 * 1024;
 
+/// Whether one of these errors would leave a key without a mark free. sql/own_commits.sql has the same list.
+bool has_temporary_error(const std::vector<std::string>& sqlstates) {
+    return std::ranges::any_of(sqlstates, [](std::string_view sqlstate) {
+        return retry::helps_later(sqlstate) && !retry::is_time_limit(sqlstate);
+    });
+}
+
 template <typename Transition>
 Next or_failed(Exchange& exchange, Transition transition) {
     try {
@@ -156,25 +163,15 @@ Next Exchange::Machine::handled(http::Response response, const BasicContext& con
         hooks_ = has_hooks ? Hooks::due : Hooks::dropped;
         return Respond{std::move(response)};
     }
-    warn_of_surprises(response);
+    if (attempt_->notes().has_unmarked_write) {
+        call_.warn(
+            "a statement committed by itself before its key had a mark. If the process dies at that moment, a retry repeats it."
+            " Run it in a transaction, or call mark_effect() first.");
+    }
     drop_forbidden_body(response);
     const bool is_storable = body == Body::whole && response.body.size() <= longest_body;
     outcome_ = {std::move(response), context.has_one_time_secret(), has_hooks, is_storable};
     return close();
-}
-
-/// Warns of writes that the key may not protect.
-void Exchange::Machine::warn_of_surprises(const http::Response& response) const {
-    const Attempt::Notes notes = attempt_->notes();
-    if (notes.has_unmarked_write) {
-        call_.warn(
-            "a statement committed by itself before its key had a mark. If the process dies at that moment, a retry repeats it."
-            " Run it in a transaction, or call mark_effect() first.");
-    } else if (!notes.has_statement && !notes.has_mark && claims_success(response)) {
-        call_.warn(
-            "a keyed request succeeded, but its handler ran no statement on a connection that the library watches. A retry after"
-            " a failure can repeat its writes. Get the connection from the library, or call mark_effect() before the first write.");
-    }
 }
 
 Next Exchange::Machine::close() {
@@ -216,13 +213,39 @@ Next Exchange::Machine::closed() {
     } else {
         attempt_->stop_watching_after({});
         hooks_ = outcome_.has_hooks ? Hooks::due : Hooks::dropped;
+        warn_of_unseen_effect();
     }
     if (is_stored) {
+        warn_of_stored_error();
         store::apply(std::move(result), outcome_.response);
         call_.warn_of_lost_cookie(outcome_.response);
     }
     call_.report(is_stored ? Event::Kind::stored : Event::Kind::not_stored, outcome_.response.status);
     return respond(std::move(outcome_.response));
+}
+
+/// If a success without a mark has an effect, the driver has not seen it, and so cannot keep a retry from repeating it.
+void Exchange::Machine::warn_of_unseen_effect() const {
+    const Attempt::Notes notes = attempt_->notes();
+    const bool may_have_mark = notes.has_mark || has_temporary_error(notes.sqlstates);  // a COMMIT can lose its reply
+    if (!may_have_mark && !outcome_.has_hooks && claims_success(outcome_.response)) {
+        call_.warn(
+            "a keyed request succeeded without a write that marks its key, so a retry can run the handler again. If the"
+            " handler sends an email, starts a job, or writes on a connection that the library does not watch, call"
+            " mark_effect() before that. An operation that only reads needs nothing.");
+    }
+}
+
+/// After a mark, the server stores even an error response that a later retry would not have met.
+void Exchange::Machine::warn_of_stored_error() const {
+    // "May have been", because a driver that cannot see SQLSTATEs notes each error as a temporary one.
+    if (outcome_.response.status >= 400 && has_temporary_error(attempt_->notes().sqlstates)) {
+        call_.warn(
+            "an error response was stored after what may have been a temporary database error, because the handler has"
+            " also committed a write. So retries get that response too. Respond to such an error with a 5xx. If the"
+            " write is only an audit row or a counter, list its table in the setting bookkeeping_tables, so that"
+            " retries run.");
+    }
 }
 
 /// Sends a response of the server: a replay, or a problem with the key.

@@ -52,7 +52,8 @@ private:
     Next closed();
     Next refuse(http::Response response);
     Next respond(http::Response response);
-    void warn_of_surprises(const http::Response& response) const;
+    void warn_of_unseen_effect() const;
+    void warn_of_stored_error() const;
 
     Next open_failed(const std::string& sqlstate, const std::exception_ptr& exception);
     Next handler_failed(const std::exception_ptr& exception);

@@ -109,7 +109,8 @@ private:
         if (!response) {
             throw ProgramError("the handler has dropped its callback without a response");
         }
-        if (!request_.has_passed_filters()) {  // such as a rate limit, whose refusal must not be stored
+        // The refusal of a filter, such as a rate limit, must leave the key free. After a mark it cannot.
+        if (!request_.has_passed_filters() && watch_->marker().attempt().needs_mark()) {
             watch_->marker().note_error();
         }
         original_ = response;

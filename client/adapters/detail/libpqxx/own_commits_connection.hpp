@@ -125,7 +125,6 @@ private:
         if (!marker_->attempt().needs_mark()) {
             return;
         }
-        marker_->attempt().note_statement();
         if (!sqlstate.empty()) {
             marker_->attempt().note_error(sqlstate);
         }
