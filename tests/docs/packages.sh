@@ -59,6 +59,22 @@ runs_without_package() {
   sed '/^app.use(protect(/,/^}));$/d; /protect/d' "$terminal/shop/hello.mjs" >"$terminal/shop/plain.mjs" && end_service &&
     start_service 'node plain.mjs' && responses_are '201 201' "$uuid7"
 }
+# Stores a response, as the action that has the name of its case.
+store() { # ACTION RESPONSE BODY
+  sql postgres "SELECT next FROM idempotency.idempotency_open(jsonb_build_object('user', '7', 'action', '$1', 'key', '$1',
+    'key_format', 'text', 'fingerprint', repeat('0', 64))) AS opened,
+    LATERAL (SELECT FROM idempotency.idempotency_close(opened.claim, '$2', '$3') WHERE opened.next = 'run' OFFSET 0) AS closed"
+}
+finds_stored_secrets() {
+  local json='{"status": 201, "headers": {"Content-Type": "application/json"}}'
+  local whole='{"status": 201, "headers": {"Content-Type": "application/vnd.api+json"}}'
+  sql postgres "INSERT INTO idempotency.principals VALUES (idempotency.idempotency_key('user', '7'))" &&
+    store nested "$json" '{"user": {"accessToken": "a"}}' && store whole "$whole" '{"data":[{"password_hash":"a"}]}' &&
+    store header '{"status": 204, "headers": {"X-Api-Key": "a"}}' '' && store spent '{"status": 201, "secret": true}' '' &&
+    store harmless "$json" '{"tokens": 7, "password": null, "title": "a secret"}' &&
+    is 5 postgres 'SELECT count(*) FROM idempotency.idempotency_keys' &&
+    is $'header|1\nnested|1\nwhole|1' postgres "$(example packages-stored-secrets)"
+}
 is_taken_out() { # DATABASE ROLE
   run_example packages-drop-schema "dbname=$1 user=$2" &&
     is '' "$1" "SELECT proname FROM pg_proc WHERE proname ~ 'idempotency'" \
@@ -98,6 +114,7 @@ test_that 'a function without its schema is seen' refuses 42883 postgres "SELECT
 test_that 'extension: a role without privileges is seen' refuses 42501 user=app "$(example packages-privileges)"
 test_that 'extension: the grant runs' run_example packages-grant postgres
 test_that 'extension: that role can use the keys' is "$version|t" user=app "$(example packages-privileges)"
+test_that 'the query for stored secrets finds them in each kind of response' finds_stored_secrets
 # All other statements in sentences, so that a new one is run too. Those that undo something follow.
 while IFS= read -r statement; do
   test_that "extension: $statement" sql postgres "$statement"

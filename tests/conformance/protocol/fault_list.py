@@ -37,6 +37,9 @@ RUN_AGAIN_AFTER_IDLING = ("idle_limit.total_seconds() or math.inf", "math.inf")
 # The library knows only the limit for idling.
 RUN_SLOW_HANDLER_AGAIN = ("LONG_ATTEMPT_SECONDS = 1", "LONG_ATTEMPT_SECONDS = math.inf")
 
+# Close does not learn of the errors that the handler has caught.
+HIDE_SQLSTATES = ('"sqlstates": watcher.sqlstates', '"sqlstates": []')
+
 # The library decides by itself that a commit needs the mark.
 ALWAYS_MARK = (
     "self._store.mark(connection, self._claim, always=False)",
@@ -315,7 +318,7 @@ FAULTS = [
         "response = handler(session)\n        except",
         "response = _with_attempts(lambda: handler(session))\n        except",
     ),
-    Fault("own_conflict_behind_a_200_is_not_stored", "watcher.sqlstates", "[]"),
+    Fault("own_conflict_behind_a_200_is_not_stored", *HIDE_SQLSTATES),
     Fault(
         "own_lost_connection_behind_a_200_is_not_stored",
         "if sqlstate := sqlstate_of(error):\n                self.sqlstates",
@@ -442,7 +445,7 @@ FAULTS = [
     Fault("account_stays_if_a_retry_would_add_it_again", "route.create_principal", "False"),
     Fault("own_user_can_delete_the_own_account_after_a_mark", ", watcher.mark_first)", ")"),
     Fault("own_account_stays_if_its_deletion_is_the_first_write", '"IK008"', '""'),
-    Fault("own_success_is_not_sent_after_a_refused_deletion", "watcher.sqlstates", "[]"),
+    Fault("own_success_is_not_sent_after_a_refused_deletion", *HIDE_SQLSTATES),
     # Headers that decide how a body is stored
     Fault("etag_is_made_from_the_version_in_the_body", "kept | on_top", "response.headers"),
     Fault("json_with_a_digest_keeps_its_bytes", '!= "set-cookie"', '!= "content-digest"'),
