@@ -7,6 +7,7 @@ require 'pg_idempotency/compat/schema_dumper'
 require 'pg_idempotency/compat/whole_queries'
 require 'pg_idempotency/exchange'
 require 'pg_idempotency/installation'
+require 'pg_idempotency/missed_routes'
 require 'pg_idempotency/options'
 require 'pg_idempotency/rails'
 
@@ -40,6 +41,7 @@ class PgIdempotency
   def initialize(app, principal:, **options)
     @app = app
     @options = Options.of(principal: principal, **options)
+    MissedRoutes.declare(@options)
     Log.warn_at_start(NOT_CHOSEN) unless options.key?(:atomic)
   end
 

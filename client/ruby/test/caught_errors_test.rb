@@ -98,6 +98,6 @@ class CaughtErrorsTest < RequestTest
       ignoring { raw.lo_open(1) }
     end
     assert_outcome 500, [], response
-    assert_includes log, 'items#create went on after an error'
+    assert_includes log, 'POST /items went on after an error'
   end
 end

@@ -107,7 +107,7 @@ class CommitsTest < RequestTest
   def test_a_deferred_constraint_in_a_statement_whose_result_is_not_read_fails_the_request
     with_deferred_constraint do
       assert_outcome(500, [], post { raw.send_query(ORPHAN) || ignoring { add('nobody') } })
-      assert_includes log, 'items#create broke a deferred constraint'
+      assert_includes log, 'POST /items broke a deferred constraint'
     end
   end
 
@@ -115,7 +115,7 @@ class CommitsTest < RequestTest
     writing = ->(count) { post { count.times { |number| Item.count && (number.even? ? add(nil) : sql('INSERT INTO items DEFAULT VALUES')) } } }
     assert_equal [201, ''], [writing.call(62).status, log]
     assert_equal [201, 201], Array.new(2) { writing.call(63).status }
-    assert_equal 1, log.scan(/items#create committed more than 62 .*atomic: false/).size, log
+    assert_equal 1, log.scan(%r{POST /items committed more than 62 .*atomic: false}).size, log
   end
 
   def test_the_isolation_level_of_the_request_can_be_named
@@ -141,7 +141,7 @@ class CommitsTest < RequestTest
       one_pool: Item.method(:with_pool_transaction_isolation_level) }.each do |name, with_level|
       define_method("test_a_default_isolation_level_for_#{name}_works_unless_it_is_stricter") do
         assert_outcome(500, [], post { with_level.call(:serializable) { add('a') } })
-        assert_includes log, 'items#create asks for a stricter'
+        assert_includes log, 'POST /items asks for a stricter'
         response = post { with_level.call(:read_committed) { add('a') && Item.transaction { add('b') } } && add('c') }
         assert_outcome 201, %w[a b c], response
       end
@@ -155,18 +155,18 @@ class CommitsTest < RequestTest
 
   def test_a_stricter_isolation_level_in_sql_fails_the_request
     assert_outcome(500, [], post { Item.transaction { sql('SET TRANSACTION ISOLATION LEVEL SERIALIZABLE') && add('a') } })
-    assert_includes log, 'items#create asks for a stricter'
+    assert_includes log, 'POST /items asks for a stricter'
   end
 
   def test_a_stricter_isolation_level_fails_the_request
     response = post { ignoring { Item.transaction(isolation: :serializable) { add('a') } } }
     assert_outcome 500, [], response
-    assert_match(/items#create asks for a stricter .* default_transaction_isolation/, log)
+    assert_match(%r{POST /items asks for a stricter .* default_transaction_isolation}, log)
   end
 
   def test_a_statement_that_needs_no_transaction_fails_the_request
     assert_outcome(500, [], post { add('a') && ignoring { sql('VACUUM items') } })
-    assert_includes log, 'items#create ran a statement that cannot run inside of a transaction'
+    assert_includes log, 'POST /items ran a statement that cannot run inside of a transaction'
   end
 
   private

@@ -113,6 +113,14 @@ class ControllersTest < RequestTest
     assert_equal ['7 1 3', %w[a]], [response.body, items]
   end
 
+  def test_another_file_gets_no_replay_although_rails_has_parsed_the_upload
+    statuses = [__FILE__, File.join(__dir__, 'all.rb')].map do |path|
+      file = Rack::Multipart::UploadedFile.new(path, filename: 'list.txt')
+      order(env: { params: { name: 'a', file: file } }) { add(params[:name]) }.status
+    end
+    assert_equal [[201, 422], ''], [statuses, log]
+  end
+
   def test_a_conflict_that_rescue_from_handles_runs_each_callback_again
     assert_outcome(201, %w[a], order { add('a') && first_attempt? && fail_with('serialization_failure') })
     assert_equal %i[inner_before inner_before outer_after], @trace

@@ -3,7 +3,7 @@ require_relative 'support/own_commits'
 
 class EarlierTransactionsTest < OwnCommitsCase
   INSERT = "INSERT INTO items (name) VALUES ('a')".freeze
-  WARNING = /items#create responded with a success before it had committed/
+  WARNING = %r{POST /own responded with a success before it had committed}
 
   class OtherPool < ActiveRecord::Base
     self.table_name = 'items'

@@ -37,7 +37,7 @@ class HooksTest < RequestTest
 
   def test_an_error_of_a_hook_is_logged_and_keeps_the_response
     assert_outcome(201, %w[a], post { add('a') { raise IOError, 'the broker is down' } })
-    assert_match(/items#create: after_commit failed.*IOError: the broker is down/, log)
+    assert_match(%r{POST /items: after_commit failed.*IOError: the broker is down}, log)
   end
 
   def test_a_database_error_of_a_hook_is_not_taken_for_a_lost_commit

@@ -4,12 +4,12 @@ require_relative 'test_helper'
 class LogTest < RequestTest
   def test_a_redirect_without_a_statement_gets_a_warning
     post { render html: 'Moved', status: 303, location: '/thanks' }
-    assert_includes log, 'items#create ran no statement'
+    assert_includes log, 'POST /items ran no statement'
   end
 
   def test_a_page_without_a_statement_gets_a_warning
     post { render html: 'Thanks' }
-    assert_includes log, 'items#create ran no statement'
+    assert_includes log, 'POST /items ran no statement'
   end
 
   def test_a_statement_of_the_driver_counts_as_a_statement
@@ -46,12 +46,12 @@ class LogTest < RequestTest
 
   def test_an_empty_response_without_a_statement_gets_a_warning
     post { head :ok }
-    assert_includes log, 'items#create ran no statement in its transaction.'
+    assert_includes log, 'POST /items ran no statement in its transaction.'
   end
 
   def test_an_error_response_that_undoes_a_commit_gets_a_warning
     post { add('a') && head(:unauthorized) }
-    assert_match(/items#create .* rolled back a write .* atomic: false.* another connection/, log)
+    assert_match(%r{POST /items .* rolled back a write .* atomic: false.* another connection}, log)
   end
 
   def test_a_limit_of_one_transaction_names_own_commits
@@ -98,6 +98,6 @@ class LogTest < RequestTest
 
   def test_a_key_without_a_user_gets_a_warning
     post(user: nil) { add('a') }
-    assert_includes log, 'items#create got an Idempotency-Key, which has no effect'
+    assert_includes log, 'POST /items got an Idempotency-Key, which has no effect'
   end
 end

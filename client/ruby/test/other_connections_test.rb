@@ -26,12 +26,12 @@ class OtherConnectionsTest < RequestTest
 
   def test_a_write_to_another_database_gets_a_warning
     post { add('a') && Note.create!(name: 'elsewhere') }
-    assert_includes log, 'items#create wrote to another database or in another thread'
+    assert_includes log, 'POST /items wrote to another database or in another thread'
   end
 
   def test_a_write_in_another_thread_gets_a_warning
     post { add('a') && Thread.new { ItemInOtherPool.create!(name: 'in a thread') }.join }
-    assert_includes log, 'items#create wrote to another database or in another thread'
+    assert_includes log, 'POST /items wrote to another database or in another thread'
   end
 
   def test_the_keys_can_be_in_another_database

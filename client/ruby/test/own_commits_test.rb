@@ -139,29 +139,10 @@ class OwnCommitsTest < OwnCommitsCase
     assert_equal [500, 409], Array.new(2) { post('/checkout/pay', key: @key, app: app, env: env).status }
   end
 
-  def test_the_first_unknown_outcome_logs_both_remedies
-    retry_after_failure { add('a') }
-    assert_equal [:outcome_unknown, 1], [retried, log.scan(/outcome_unknown.* atomic: true.* temporary_statuses: \[500\]/).size], log
-  end
-
   def test_a_listed_500_frees_the_key_after_a_timeout
     app = routes_with(atomic: false, routes: { '/own' => { temporary_statuses: [500] } })
     assert_raises(Interrupt) { own(app: app) { add('a') && raise(Interrupt) } }
     assert_equal :ran, retried(app: app)
-  end
-
-  def test_a_success_without_a_statement_gets_one_warning
-    2.times { own(key: new_key) }
-    assert_equal 1, log.scan(/items#create succeeded without a statement.*mark_effect/).size, log
-  end
-
-  def test_a_statement_a_mark_an_error_and_a_form_get_no_warning
-    line = Manual.example('rails-mark-effect')
-    own(key: new_key) { Item.count }
-    own(key: new_key) { instance_eval(line) }
-    own(key: new_key) { head :conflict }
-    own(key: new_key) { render html: '<form></form>'.html_safe }
-    assert_empty log
   end
 
   def test_atomic_has_to_be_a_boolean

@@ -8,7 +8,7 @@ class ResponsesTest < RequestTest
     define_method("test_status_#{status}_after_a_write_is_an_error") do
       response = post { add('a') && head(status, location: '/thanks') }
       assert_outcome 500, [], response
-      assert_match(/items#create .*#{status}.* 303/, log)
+      assert_match(%r{POST /items .*#{status}.* 303}, log)
     end
   end
 
@@ -33,7 +33,7 @@ class ResponsesTest < RequestTest
       self.response_body = Enumerator.new { |parts| loop { parts << ('x' * (2**20)) } }
     end
     assert_outcome 500, [], response
-    assert_includes log, 'items#create: the response is a stream that does not end'
+    assert_includes log, 'POST /items: the response is a stream that does not end'
   end
 
   def test_a_secret_in_json_is_shown_once

@@ -46,7 +46,7 @@ class StepsTest < RequestTest
 
   def test_a_request_without_a_user_is_an_error
     assert_outcome 500, [], pay(user: nil) { add('a') }
-    assert_includes log, 'payments#create runs in steps, but principal returned nil'
+    assert_includes log, 'POST /payments runs in steps, but principal returned nil'
   end
 
   def test_a_step_needs_in_steps
@@ -81,7 +81,7 @@ class StepsTest < RequestTest
         instance_exec(&work)
       end
       assert_outcome 500, earlier, response
-      assert_includes log, 'payments#create began a step in'
+      assert_includes log, 'POST /payments began a step in'
     end
   end
 

@@ -20,7 +20,7 @@ class TimeLimitsTest < RequestTest
     runs = 0
     response = post { add("run #{runs += 1}") && sleep(1) && lose_connection }
     assert_equal [503, 1, []], [response.status, runs, items]
-    assert_match(/items#create lost its connection.*#{LIMITS}.* atomic: false/, log)
+    assert_match(%r{POST /items lost its connection.*#{LIMITS}.* atomic: false}, log)
   end
 
   def test_an_idle_limit_counts_even_if_the_attempt_was_short

@@ -124,7 +124,7 @@ class TimeoutsTest < RequestTest
         may_go_on.push(true)
         assert_kind_of PgIdempotency::Halt, timeout.thread.value
         assert_outcome(201, %w[a], post(key: key) { add('a') })
-        assert_includes log, 'items#create: was still running'
+        assert_includes log, 'POST /items: was still running'
       end
     end
   end

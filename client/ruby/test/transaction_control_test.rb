@@ -21,7 +21,7 @@ class TransactionControlTest < RequestTest
         ignoring(Exception) { add('c') }
       end
       assert_outcome 500, [], response
-      assert_match(/items#create controls a transaction with SQL.*Use .*transaction/, log)
+      assert_match(%r{POST /items controls a transaction with SQL.*Use .*transaction}, log)
     end
   end
 
@@ -114,7 +114,7 @@ class TransactionControlTest < RequestTest
 
   def test_a_transaction_that_is_left_open_fails_the_request
     assert_outcome(500, [], post { add('a') && Item.connection.begin_transaction })
-    assert_includes log, 'items#create left a transaction open'
+    assert_includes log, 'POST /items left a transaction open'
   end
 
   def test_a_rollback_of_the_transaction_of_the_request_fails_it

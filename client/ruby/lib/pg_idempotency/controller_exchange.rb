@@ -12,6 +12,9 @@ class PgIdempotency
     LIVE = 'includes ActionController::Live, which responds before the commit. Use the ' \
            'middleware with atomic: false for this controller, or exclude this route.'.freeze
 
+    # The controller has made its response without a key, and keeps it.
+    Rendered = Struct.new(:status)
+
     # The exception that rescue_from has had its chance to handle.
     attr_reader :offered_error
 
@@ -40,7 +43,7 @@ class PgIdempotency
 
       refuse(CLAIMED) if claimed?
       response = exchange
-      return if response == :rendered
+      return if response.is_a?(Rendered)
 
       raise_again(response) if @is_rescued && from_handler?(response)
       respond_with(response)
@@ -83,7 +86,8 @@ class PgIdempotency
 
     def exchange
       @env[RUNNING] = self
-      Exchange.new(->(_env) { claimed? ? attempt : without_key }, @env, @options).respond
+      rest = ->(_env) { claimed? ? attempt : without_key }
+      Exchange.new(rest, @env, @options, late_user_remedy: UnclaimedKey::MOVE_LINE).respond
     rescue StandardError, Halt
       clear_response(@headers) if claimed? # rescue_from can then render
       raise
@@ -95,10 +99,9 @@ class PgIdempotency
 
     def live? = @controller.is_a?(ActionController::Live)
 
-    # The controller keeps the response that it has made.
     def without_key
       @rest.call
-      :rendered
+      Rendered.new(@controller.status)
     end
 
     def attempt

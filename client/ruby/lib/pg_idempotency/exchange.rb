@@ -7,23 +7,34 @@ require 'pg_idempotency/handler'
 require 'pg_idempotency/keyed_transaction'
 require 'pg_idempotency/lease'
 require 'pg_idempotency/log'
+require 'pg_idempotency/meeting'
 require 'pg_idempotency/own_commits'
 require 'pg_idempotency/request'
 require 'pg_idempotency/response'
+require 'pg_idempotency/unclaimed_key'
 
 class PgIdempotency
   class Exchange
     NO_STATEMENT = KeyedTransaction::NO_STATEMENT # its name in version 1.3
     WRONG_FORMAT = 'refused a key because of its format. To accept any key, pass the option key_format: :text.'.freeze
-    UNKNOWN_OUTCOME = 'failed after a write, so its retries get a 409 outcome_unknown. To undo the writes of a ' \
-                      'failure, give the route the rule atomic: true. Or, if it can safely run again, give it ' \
-                      'the rule temporary_statuses: [500]. Only the first helps after a crash, but it needs ' \
-                      'jobs and emails to wait for after_commit.'.freeze
+    UNKNOWN_OUTCOME = 'failed after a write, so its retries get a 409 outcome_unknown. If that write was only ' \
+                      'bookkeeping, put the gem behind your rate limiter, which then counts replays too. Or list ' \
+                      'the table in the setting bookkeeping_tables, so that a retry may write it again, but never ' \
+                      'one that records jobs, payments or messages. If the route can safely run again, give it the ' \
+                      'rule temporary_statuses: [500], which repeats its writes and does not help after a crash. ' \
+                      'Or give it the rule atomic: true, which undoes the writes of a failure, but also its counts ' \
+                      'of a rate limit, holds locks longer, and needs jobs and emails to wait for after_commit.'.freeze
+    PARTIAL_BODY = 'got less of its body than the client had announced, so the same key with another file or ' \
+                   'field can get a replay. Earlier middleware has to leave the whole body in rack.input: put ' \
+                   'Rack::RewindableInput::Middleware before one that reads it, and let one that rewrites it ' \
+                   'set CONTENT_LENGTH.'.freeze
 
-    def initialize(app, env, options)
+    # late_user_remedy is for the log, in case the application authenticates after this exchange.
+    def initialize(app, env, options, late_user_remedy: UnclaimedKey::MOVE_MIDDLEWARE)
       @app = app
       @env = env
       @options = options
+      @late_user_remedy = late_user_remedy
       @log = Log.new(env)
       @request = Request.new(env, options.header)
       @rules = find_rules
@@ -34,6 +45,7 @@ class PgIdempotency
 
     # Returns a Response, or that of the application as it is.
     def respond
+      Meeting.of(@env).exchange = self
       return excluded if @rules.exclude
 
       user = identify if @rules.key_required || @request.key?
@@ -90,7 +102,7 @@ class PgIdempotency
 
     def without_key
       response = call_without_key
-      @log.warn("got an #{@options.header}, which has no effect, because principal returned nil.") if @request.key?
+      UnclaimedKey.new(@env, @options, @log, @late_user_remedy).explain if unprotected_success?(response)
       response
     rescue StandardError => e
       raise unless atomic? && Failure.of(e)&.lost?
@@ -98,7 +110,16 @@ class PgIdempotency
       problem(:outcome_unknown, e)
     end
 
-    def with_key(user) = atomic? ? in_one_transaction(user) : with_own_commits(user)
+    # A later exchange, such as that of a controller behind the middleware, speaks for itself.
+    def unprotected_success?(response)
+      return false unless @request.key? && Meeting.of(@env).exchange.equal?(self)
+
+      Response.success?(response.to_a.first.to_i)
+    end
+
+    def with_key(user)
+      atomic? ? in_one_transaction(user) : with_own_commits(user)
+    end
 
     def in_one_transaction(user)
       or_problem(user) do |store, members|
@@ -159,7 +180,9 @@ class PgIdempotency
     end
 
     def members_for(user)
-      @request.members(@rules.ignored_fields).merge(
+      members = @request.members(@rules.ignored_fields)
+      @log.warn(PARTIAL_BODY) if @request.partial?
+      members.merge(
         **user,
         tenant: id_from(:tenant, 'tenant')&.then { |tenant| Keys.user(tenant) },
         ttl: @rules.ttl,

@@ -1,7 +1,7 @@
 # The lines that the gem writes to the log.
 require 'concurrent'
 require 'logger'
-require 'pg_idempotency/compat'
+require 'pg_idempotency/route_name'
 
 class PgIdempotency
   # Each line starts with the route of the request. Text of a client cannot begin a new line.
@@ -10,7 +10,7 @@ class PgIdempotency
     WARNED_MAX = 1000
     WARNED_AT_START = Concurrent::Set.new
     ROUTE_LENGTH_MAX = 200
-    ID_IN_PATH = %r{(?<=/)(?:\d+|[\h-]{16,})(?=/|\z)}
+    ID_IN_PATH = RouteName::ID_IN_PATH # its name in version 1.3
 
     def self.printable(text)
       valid = text.to_s.dup.force_encoding(Encoding::UTF_8).scrub
@@ -29,21 +29,19 @@ class PgIdempotency
       @env = env
     end
 
-    # Rails knows the controller after it has called it. Until then, the path stands for it.
-    def route
-      name = Compat.controller_action(@env)
-      name ||= "#{@env['REQUEST_METHOD']} #{@env['PATH_INFO']}".b.gsub(ID_IN_PATH, ':id')
-      Log.printable(name)[0, ROUTE_LENGTH_MAX]
-    end
+    # A pattern for the option routes that matches this request.
+    def route = Log.printable(RouteName.new(@env))[0, ROUTE_LENGTH_MAX]
 
     # Once per route.
     def warn(text)
-      line = "#{route} #{Log.printable(text)}"
+      line = line_of(text)
       return if WARNED.include?(line)
 
       WARNED.clear if WARNED.size >= WARNED_MAX
       logger.warn(line) if WARNED.add?(line)
     end
+
+    def warned?(text) = WARNED.include?(line_of(text))
 
     def error(text) = logger.error("#{route}: #{Log.printable(text)}")
 
@@ -52,6 +50,7 @@ class PgIdempotency
 
     private
 
+    def line_of(text) = "#{route} #{Log.printable(text)}"
     def logger = ActiveRecord::Base.logger || Logger.new($stderr)
   end
 end

@@ -1,6 +1,7 @@
-# The methods that requests, controllers and views of Rails get.
+# What the requests, controllers, views and middleware stack of Rails get.
 require 'pg_idempotency/controller_exchange'
 require 'pg_idempotency/form'
+require 'pg_idempotency/missed_routes'
 require 'pg_idempotency/options'
 
 class PgIdempotency
@@ -36,6 +37,7 @@ class PgIdempotency
     def idempotent(principal:, **options)
       checked = Options.of(principal: principal, **options)
       Log.warn_at_start(NOT_CHOSEN) unless options.key?(:atomic)
+      MissedRoutes.declare(checked)
       include Callbacks
       private define_method(:idempotency_options) { checked }
       around_action :claim_idempotency_key
@@ -48,6 +50,12 @@ class PgIdempotency
     #   in_steps only: :create
     def in_steps(**options)
       before_action(**options) { request.idempotency&.in_steps }
+    end
+  end
+
+  if defined?(::Rails::Railtie)
+    class Railtie < ::Rails::Railtie
+      initializer('pg_idempotency.missed_routes') { |app| app.config.middleware.unshift(MissedRoutes) }
     end
   end
 end

@@ -9,36 +9,36 @@ require 'pg_idempotency/older_fingerprint'
 
 class PgIdempotency
   class Request
-    ORIGIN = %r{\Ahttps?://[^/]*}i
+    ORIGIN = Compat::ORIGIN # its name in version 1.3
+    USUAL_HEADER = 'Idempotency-Key'.freeze
     CONSUMED = 'An earlier middleware has read the body of the request, and the server cannot ' \
                'rewind it. Put Rack::RewindableInput::Middleware before that middleware.'.freeze
 
     # JSON in PostgreSQL is UTF-8 without NUL.
     def self.text(value) = value.to_s.dup.force_encoding(Encoding::UTF_8).scrub.tr("\0", "\uFFFD")
 
+    # The name of a header in the Rack environment.
+    def self.variable_of(header) = "HTTP_#{header.upcase.tr('-', '_')}"
+
     attr_reader :env
 
     def initialize(env, header)
       @env = env
-      @header = "HTTP_#{header.upcase.tr('-', '_')}"
+      @header = Request.variable_of(header)
       @original = nil
       @session = nil
       @restore_cookies = nil
+      @is_partial = false
     end
 
     def key? = !header_key.nil? || form_key?
+    def path = Compat.sent_path(@env)
     def default_action = "#{@env['REQUEST_METHOD']} #{@env['PATH_INFO']}"
 
     def form_key?
       !form_keys.empty?
     rescue TooLarge
       true
-    end
-
-    # As the client sent it, if the server tells.
-    def path
-      target = @env['REQUEST_URI'] || "#{@env['SCRIPT_NAME']}#{@env['PATH_INFO']}"
-      target.b.partition('?').first.sub(ORIGIN, '')
     end
 
     def correlation_id
@@ -54,6 +54,7 @@ class PgIdempotency
       copy_input(limit: Input::LENGTH_MAX)
       keys = form_keys.map { |key| Keys.passable(key) }
       fingerprint, *older = fingerprints(ignored_fields)
+      @is_partial = misses_bytes?
       @body = nil # the handler needs the memory
       @env['rack.input']&.rewind
       { key: header_key && Keys.passable(header_key),
@@ -63,6 +64,9 @@ class PgIdempotency
         older_fingerprints: older.presence,
         correlation_id: correlation_id }
     end
+
+    # Whether the fingerprint of members may lack a part of the body.
+    def partial? = @is_partial
 
     # Call it before each run of the handler, which then gets the request as the client sent it.
     def reset
@@ -134,6 +138,14 @@ class PgIdempotency
     def consumed?
       stream = @env['rack.input']
       body.form? && stream && !stream.respond_to?(:rewind) && Compat.parsed_form(@env).present?
+    end
+
+    # Earlier code can have read from an input that does not go back, or have put another in its
+    # place. A body in chunks has no length to compare, but its form may have been parsed.
+    def misses_bytes?
+      return body.length < @env['CONTENT_LENGTH'].to_i if @env['CONTENT_LENGTH']
+
+      body.form? && body.length.zero? && Compat.parsed_fields(@env).present?
     end
 
     # The body from its start. Rack 3 allows a request without an input.

@@ -33,6 +33,7 @@ class PgIdempotency
     PROBLEM_TYPE = 'application/problem+json'.freeze
     BODY_HEADERS = %w[Content-Type Content-Length].freeze # public in version 1.3
     PAGE_TYPE = %r{\A\s*(?:text/html|application/xhtml)}i
+    FORM_TYPES = %w[text/html text/vnd.turbo-stream.html].freeze
     # A cookie can be a credential, and Rack's own headers speak to the HTTP server.
     NOT_STORED = /\A(?:set-cookie\z|rack\.)/i
     HIJACKED = 'writes its response to the socket, so a retry could not get it. Give the route the ' \
@@ -91,6 +92,9 @@ class PgIdempotency
       new(status.to_i, headers, bytes, from_handler: true)
     end
 
+    # A redirect counts if it tells a browser to go on with a GET.
+    def self.success?(status) = status.between?(200, 299) || status.between?(301, 303)
+
     def self.of(reply) = new(reply.status, {}, ''.b).amend(reply)
 
     def self.problem(code, correlation_id, error_url: 'about:blank')
@@ -128,8 +132,8 @@ class PgIdempotency
     def size = @body.bytesize
     def error? = status >= 400
 
-    # A controller shows a form again after invalid input, which needs no statement.
-    def page_with_form? = headers['Content-Type'].to_s.start_with?('text/html') && @body.b.match?(/<form[\s>]/i)
+    # A controller shows a form again after invalid input, which needs no write.
+    def page_with_form? = headers['Content-Type'].to_s.start_with?(*FORM_TYPES) && @body.b.match?(/<form[\s>]/i)
 
     # No route has matched, so another application may get the request.
     def unrouted? = headers['X-Cascade'] == 'pass'

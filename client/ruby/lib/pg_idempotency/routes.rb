@@ -14,10 +14,14 @@ class PgIdempotency
     # Checks the value of a function in the option routes, and returns its Rules.
     def self.rules_of(value) = new({ '/**' => value || {} }).rules_for('POST', '/')
 
+    # The value of the option.
+    attr_reader :definition
+
     # Raises an ArgumentError that names the pattern.
     def initialize(routes)
       raise ArgumentError, 'routes has to be a hash from patterns to rules, or a function' unless routes.is_a?(Hash)
 
+      @definition = routes
       @routes = routes.map do |pattern, rules|
         [Pattern.new(pattern), checked(rules)]
       rescue ArgumentError => e

@@ -7,6 +7,11 @@ require 'active_storage/engine'
 require 'pg_idempotency'
 require 'rack/mock'
 
+# Responds by itself, as a middleware with routes of its own does.
+EarlyRoutes = Struct.new(:app) do
+  def call(env) = env['PATH_INFO'] == '/before_the_gem' ? [201, {}, ['{}']] : app.call(env)
+end
+
 class Shop < Rails::Application
   LOG = StringIO.new
   FILES = Dir.mktmpdir
@@ -15,7 +20,7 @@ class Shop < Rails::Application
   config.root = __dir__
   config.eager_load = false
   config.secret_key_base = 'tests'
-  config.logger = Logger.new(LOG)
+  config.logger = Logger.new(LOG, formatter: ->(*, message) { "#{message}\n" })
   config.log_level = :warn
   config.hosts.clear
   config.action_controller.allow_forgery_protection = false
@@ -23,6 +28,7 @@ class Shop < Rails::Application
   config.active_storage.draw_routes = false
   config.active_storage.service = :disk
   config.active_storage.service_configurations = { 'disk' => { 'service' => 'Disk', 'root' => FILES } }
+  config.middleware.use EarlyRoutes
   config.middleware.use PgIdempotency, principal: ->(env) { env['test.user'] }, routes: { '/own/**' => { atomic: false } }
 end
 

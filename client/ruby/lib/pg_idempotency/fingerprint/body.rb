@@ -27,6 +27,7 @@ class PgIdempotency
       @pointers = ignored_fields.map { |pointer| Body.steps_of(pointer) }
     end
 
+    def length = @input.length
     def form? = @media_type == URLENCODED || upload?
 
     # The values of a field. It is asked before authentication, so it parses as little as it can.

@@ -7,6 +7,8 @@ class PgIdempotency
     class Attempt
       NO_CONNECTION = '08001'.freeze
       LOST_CONNECTION = '08006'.freeze
+      # As idempotency_end_attempt has them.
+      TEMPORARY = /\A(40001|40P01|55P03|25006|IK001|08...|53...|57...)\z/
       HOOKS_LOST = 'did not run its hooks.'.freeze
 
       # The attempt of the running code, if its effects still need a mark.
@@ -23,7 +25,7 @@ class PgIdempotency
         @events = events
         @log = log
         @watch_until = Float::INFINITY
-        @is_used = false
+        @is_marked = false
         @sqlstates = []
         @hooks = []
         @hooks_state = :waiting # then :due or :dropped
@@ -34,23 +36,21 @@ class PgIdempotency
       def watching? = now < @watch_until
       def outlives_connection? = @key.committed?
 
-      # Whether the handler has sent a statement that we watched, or has marked the key.
-      def used? = @is_used
+      # Ask after the close, because only then does an EnclosedKey look for the handler's writes.
+      def marked? = @is_marked || @key.marked_at_close?
 
-      def note_use
-        @is_used = true
+      # A mark has committed.
+      def note_mark
+        @is_marked = true
+        stop_watching
       end
-
-      # A mark has committed, or the key is closed for good.
-      def stop_watching = watch_for(-Float::INFINITY)
 
       # Marks the key in a transaction of its own. Raises IK008 if a retry has taken it over.
       def mark(lock_timeout: nil)
-        note_use
         return unless watching?
 
         @key.mark(lock_timeout)
-        stop_watching
+        note_mark
       rescue StandardError => e
         # The key may have been closed a moment ago, and then this work needs no mark.
         return unless @close_lock.synchronize { watching? }
@@ -65,7 +65,16 @@ class PgIdempotency
         add_sqlstate(failure.sqlstate || (LOST_CONNECTION if failure.lost?))
       end
 
+      def noting_errors
+        yield
+      rescue PG::Error => e
+        note(e)
+        raise
+      end
+
       def note_missing_connection = add_sqlstate(NO_CONNECTION)
+
+      def temporary_error? = @sqlstates.any?(TEMPORARY)
 
       # Calls idempotency_close, and returns its reply.
       def close(facts, body)
@@ -107,6 +116,8 @@ class PgIdempotency
       def add_sqlstate(sqlstate)
         @state_lock.synchronize { @sqlstates |= [sqlstate].compact }
       end
+
+      def stop_watching = watch_for(-Float::INFINITY)
 
       def watch_for(seconds)
         @state_lock.synchronize { @watch_until = [@watch_until, now + seconds].min }

@@ -15,6 +15,7 @@ class PgIdempotency
       end
 
       def committed? = true
+      def marked_at_close? = false
       def commits_with?(_driver) = false
 
       # The SQL that marks the key if its transaction has written. It is nil for another database.

@@ -33,6 +33,7 @@ class PgIdempotency
       end
 
       def committed? = false
+      def marked_at_close? = @is_marked
       def commits_with?(driver) = @driver.same_connection?(driver)
       def mark_text(_driver) = nil
 
@@ -42,7 +43,8 @@ class PgIdempotency
 
       def close(facts, body)
         Watcher.unwatched do
-          call(@store.mark_text(claim, always: true)) if @is_marked || handler_wrote?
+          @is_marked ||= handler_wrote?
+          call(@store.mark_text(claim, always: true)) if @is_marked
           Store::Reply.of(call(@store.close(claim, facts, body)))
         end
       end

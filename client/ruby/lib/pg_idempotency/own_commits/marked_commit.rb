@@ -72,7 +72,7 @@ class PgIdempotency
         return after_failed_mark(results.last, text) if mark_failed?(results)
 
         results.each(&:check)
-        @attempt.stop_watching if true?(results[MARK_POSITION])
+        @attempt.note_mark if true?(results[MARK_POSITION])
         results.last
       end
 

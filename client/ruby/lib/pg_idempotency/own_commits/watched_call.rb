@@ -15,13 +15,6 @@ class PgIdempotency
         @original = original
       end
 
-      def noting_errors
-        yield
-      rescue PG::Error => e
-        @attempt.note(e)
-        raise
-      end
-
       def untouched = @original.call
 
       # The call sends this text, and waits for its result.

@@ -1,0 +1,92 @@
+# Warns if a write with a key succeeds, and has met neither the middleware nor the line idempotent.
+require 'concurrent'
+require 'pg_idempotency/compat'
+require 'pg_idempotency/fingerprint/body'
+require 'pg_idempotency/form'
+require 'pg_idempotency/log'
+require 'pg_idempotency/meeting'
+require 'pg_idempotency/request'
+require 'pg_idempotency/response'
+require 'pg_idempotency/routes'
+
+class PgIdempotency
+  # The first middleware of a Rails application. It changes neither the request nor the response.
+  class MissedRoutes
+    MISSED = 'succeeded without protection, because its key never met pg_idempotency.'.freeze
+    EXCLUDE = 'If the route needs no protection, give it the rule exclude: true.'.freeze
+    MOVE_CALLBACK = 'A callback above the line idempotent has responded. If it writes, move it ' \
+                    'below that line.'.freeze
+    ADD_LINE = 'Add the line idempotent to %<controller>s or its base class, below the ' \
+               'authentication.'.freeze
+    ADD_MIDDLEWARE = 'If you mount a Rack application there, wrap it: mount PgIdempotency.new(TheApp, ' \
+                     "**options), at: '/path'. If a middleware responds, put ours before it with " \
+                     'config.middleware.insert_before ThatMiddleware, PgIdempotency, **options, and ' \
+                     'exclude there the routes that have the line idempotent.'.freeze
+    FORMS = [Body::URLENCODED, Body::UPLOAD].freeze
+
+    # What the application has passed to the gem anywhere. A reloaded controller adds nothing new.
+    HEADERS = Concurrent::Set.new
+    ROUTES = Concurrent::Map.new
+
+    # A function in the option routes is left out, because it may need its own controller.
+    def self.declare(options)
+      HEADERS << options.header
+      ROUTES[options.routes.definition] = options.routes if options.routes.is_a?(Routes)
+    end
+
+    def initialize(app)
+      @app = app
+    end
+
+    def call(env)
+      return @app.call(env) if SAFE_METHODS.include?(env['REQUEST_METHOD'])
+
+      meeting = Meeting.of(env)
+      response = @app.call(env)
+      warn_of(env) if meeting.exchange.nil? && key?(env) && write?(env, response[0].to_i) && !excluded?(env)
+      response
+    end
+
+    private
+
+    # In development, Rails may not have loaded a controller with the line idempotent yet.
+    def key?(env)
+      headers = HEADERS.to_a.presence || [Request::USUAL_HEADER]
+      headers.any? { |header| env.key?(Request.variable_of(header)) } || form_key?(env)
+    end
+
+    # Only a form that the application has parsed counts, so no body is read for this warning.
+    def form_key?(env)
+      fields = Compat.parsed_fields(env)
+      fields&.key?(Form::FIELD) && fields[Form::FIELD].present? && FORMS.include?(Rack::Request.new(env).media_type)
+    end
+
+    # The field _method can have made a GET of the request.
+    def write?(env, status)
+      return false if SAFE_METHODS.include?(env['REQUEST_METHOD']) || Compat.error_page?(env)
+
+      Response.success?(status) && (status < 300 || !turned_away?(env))
+    end
+
+    # A redirect from a middleware, from Devise or from a callback above the line idempotent leads
+    # to a login or to another host, and the route has not run.
+    def turned_away?(env) = Compat.path_parameters(env).empty? || env.key?('warden.options') || line_in?(env)
+
+    def line_in?(env) = Compat.controller(env).respond_to?(:idempotency_options, true)
+
+    def excluded?(env)
+      request = [env['REQUEST_METHOD'], Compat.sent_path(env), Compat.prefixes(env)]
+      ROUTES.values.any? { |routes| routes.rules_for(*request).exclude }
+    end
+
+    def warn_of(env) = Log.new(env).warn("#{MISSED} #{remedy(env)} #{EXCLUDE}")
+
+    # ActionController::Metal has no callbacks, so it is wrapped like any application of Rack.
+    def remedy(env)
+      return MOVE_CALLBACK if line_in?(env)
+
+      controller = Compat.controller(env).class
+      controller.respond_to?(:idempotent) ? format(ADD_LINE, controller: controller) : ADD_MIDDLEWARE
+    end
+  end
+end
