@@ -1,4 +1,5 @@
 # One request: finds its key and its user, waits for its turn, and makes a response of the outcome.
+require 'pg_idempotency/cache_stores'
 require 'pg_idempotency/compat'
 require 'pg_idempotency/context'
 require 'pg_idempotency/current'
@@ -118,6 +119,7 @@ class PgIdempotency
     end
 
     def with_key(user)
+      CacheStores.install
       atomic? ? in_one_transaction(user) : with_own_commits(user)
     end
 

@@ -24,6 +24,8 @@ class PgIdempotency
     end
 
     def see(text, connection)
+      return unless Current.request # a cache works for no request
+
       is_inside = connection.respond_to?(:idempotency) && connection.idempotency
       @find_log.call&.warn(WARNING) unless is_inside || READS.match?(text.b)
     end

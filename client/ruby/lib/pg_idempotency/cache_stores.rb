@@ -1,0 +1,37 @@
+# Keeps the work of Rails' caches apart from the request that uses them.
+require 'active_support/cache'
+require 'active_support/core_ext/class/subclasses'
+require 'pg_idempotency/current'
+
+class PgIdempotency
+  # A retry may write to a cache again, even if its store is a table, as in Solid Cache. So a store
+  # works for no request: its statements, and the threads and jobs with which it expires entries,
+  # neither mark a key nor cause a warning.
+  module CacheStores
+    OPERATIONS = %i[fetch fetch_multi read read_multi exist? write write_multi increment decrement
+                    delete delete_multi delete_matched cleanup clear].freeze
+    FIRST_USE = Mutex.new
+
+    # Other gems wrap the same methods with alias_method, which fails after a prepend. So this waits
+    # for the first key. Each store needs its own wrapper, because its increment does not call super.
+    def self.install
+      base = ActiveSupport::Cache::Store
+      FIRST_USE.synchronize do
+        [*base.descendants, base].each { |store| store.prepend(Operations) } unless base < Operations
+      end
+    end
+
+    module Operations
+      OPERATIONS.each do |name|
+        define_method(name) do |*arguments, &block|
+          request = Current.request or return super(*arguments, &block)
+
+          # The block of a fetch is code of the handler.
+          in_request = block && proc { |*values| Current.with(request) { block.call(*values) } }
+          Current.with(nil) { super(*arguments, &in_request) }
+        end
+        ruby2_keywords name
+      end
+    end
+  end
+end
