@@ -121,8 +121,8 @@ def test_wrong_method_gets_a_405(shop, caplog):
     assert (shop.post(name="orders", headers=ADA, method="PUT").status, caplog.text) == (405, "")
 
 
-def test_key_for_a_route_of_starlette_gets_a_warning(shop, caplog):
-    name = new_key()
+def test_key_for_a_route_of_starlette_gets_a_warning(shop, kind, caplog):
+    name = kind  # each route gets only one warning
     shop.app.add_route(f"/api/{name}", lambda request: JSONResponse({}, 201), methods=["POST"])
     shop.protect()
     assert replays(shop, ADA, ADA, name=name) == [False, False]

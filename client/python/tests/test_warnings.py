@@ -149,14 +149,15 @@ def test_transaction_that_is_idle_for_too_long_gets_a_503_and_a_warning(
     [
         (lambda context: None, 1),
         (lambda context: context.write(uuid.uuid4().hex), 0),
-        (lambda context: context.execute("SELECT max(name) FROM effects"), 0),
+        (lambda context: context.execute("SELECT max(name) FROM effects"), 1),
         (lambda context: context.mark_effect(), 0),
+        (lambda context: context.on_commit(lambda: None), 0),
         (lambda context: Response(200, PAGE, "<form>"), 0),
         (lambda context: Response(404), 0),
     ],
-    ids=["nothing", "write", "read", "mark_effect", "page", "error"],
+    ids=["nothing", "write", "read", "mark_effect", "hook", "page", "error"],
 )
-def test_success_with_own_commits_gets_a_warning_if_we_saw_nothing(
+def test_success_with_own_commits_gets_a_warning_if_it_wrote_nothing(
     start, kind, handler, count, caplog
 ):
     service = start(kind, atomic=False)
@@ -178,7 +179,7 @@ def test_role_that_cannot_add_a_principal_gets_a_warning(start, kind, caplog, mo
     assert "cannot add a row to the table principals" in line
 
 
-def test_unknown_outcome_gets_one_warning_with_two_remedies(start, kind, caplog):
+def test_unknown_outcome_gets_one_warning_with_its_remedies(start, kind, caplog):
     service, key = start(kind, atomic=False), new_key()
     service.handle(lambda context: context.write("address") or 1 / 0)
     assert ([service.post(key).status for _ in range(3)], effects()) == ([500, 409, 409], ["address"])

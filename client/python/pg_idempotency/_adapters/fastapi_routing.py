@@ -11,15 +11,15 @@ import functools
 from typing import Any, Awaitable, Callable
 
 import starlette
-from fastapi import Request, Response
+from fastapi import FastAPI, Request, Response
 from fastapi.routing import APIRoute
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from pg_idempotency._adapters import private
+from pg_idempotency._exchange.route_names import RouteName, template_of
 
 Endpoint = Callable[[Request], Awaitable[Response]]
 MIDDLEWARE = "pg_idempotency.middleware"  # in the scope
-IS_SERVED = "pg_idempotency.is_served"
 ROOT_PATH = "pg_idempotency.root_path"  # of the application that has our middleware
 # Older versions remove the root_path from the path themselves.
 PATH_HAS_ROOT = tuple(map(int, starlette.__version__.split(".")[:2])) >= (0, 33)
@@ -40,38 +40,48 @@ def routed_paths_of(scope: Scope, route: object) -> list[str]:
     return [mount_of(scope, route) + path, all_mounts + path]
 
 
+def name_of(scope: Scope, route: Any) -> RouteName:
+    """The parameters that the route itself lacks are those of its mount points."""
+    mount = mount_of(scope, route)
+    if mount:
+        parameters = scope.get("path_params", {}).items()
+        of_mounts = {name: one for name, one in parameters if name not in route.param_convertors}
+        mount = template_of(mount, of_mounts)
+    return RouteName(scope["method"], mount + route.path, routed_paths_of(scope, route)[0])
+
+
 def _below(prefix: str, path: str) -> str:
     prefix = prefix.rstrip("/")
     return path[len(prefix) :] if f"{path}/".startswith(f"{prefix}/") else path
 
 
-class WrapRoutes:
-    """A middleware. It calls on_miss after a request whose route it could not wrap."""
+def wrap_routes(app: FastAPI, wrap: Callable[[Any, Endpoint], Endpoint]) -> None:
+    try:
+        app.add_middleware(WrapRoutes, wrap=wrap)
+    except RuntimeError:  # the caller is the lifespan, so Starlette has built its middleware
+        stack: Any = app.middleware_stack
+        is_restart = isinstance(stack, WrapRoutes)  # as in tests. The new engine takes over.
+        app.middleware_stack = WrapRoutes(stack.app if is_restart else stack, wrap)
 
-    def __init__(
-        self,
-        app: ASGIApp,
-        wrap: Callable[[Any, Endpoint], Endpoint],
-        on_miss: Callable[[Request], None],
-    ) -> None:
+
+class WrapRoutes:
+    """A middleware that says how to wrap the routes below it."""
+
+    def __init__(self, app: ASGIApp, wrap: Callable[[Any, Endpoint], Endpoint]) -> None:
         self.app = app
         self._wrap = wrap
-        self._on_miss = on_miss
         self._apps: dict[int, tuple[Any, ASGIApp]] = {}  # the route is kept, so its id stays
         _replace_handle()
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         scope[MIDDLEWARE], scope[ROOT_PATH] = self, scope.get("root_path", "")
         await self.app(scope, receive, send)
-        if scope["type"] == "http" and "endpoint" in scope and IS_SERVED not in scope:
-            self._on_miss(Request(scope))
 
     def app_for(self, route: APIRoute, scope: Scope) -> ASGIApp | None:
         """Returns None if the route has to respond by itself."""
         included = private.fastapi_as_included(route, scope)
         if not private.fastapi_has_own_app(included):
             return None  # we would skip the code that somebody has put around it
-        scope[IS_SERVED] = True
         if scope["method"] not in included.methods or hasattr(route, "has_idempotency"):
             return None
         if id(included) not in self._apps:

@@ -20,7 +20,7 @@ from werkzeug.wsgi import get_input_stream
 
 from pg_idempotency import forms
 from pg_idempotency._adapters import private, wsgi_input
-from pg_idempotency._exchange.routes import wsgi_path_of
+from pg_idempotency._exchange.routes import Routes, Rules, wsgi_bytes_of, wsgi_path_of
 from pg_idempotency._fingerprint import bodies
 from pg_idempotency._fingerprint.bodies import MULTIPART, Body
 from pg_idempotency._fingerprint.form_parts import check_fields
@@ -30,6 +30,11 @@ from pg_idempotency.forms import FIELD, TYPES
 FIELD_NAME = re.compile(rb"idempotency(_|%5[Ff])key")  # some clients escape the underscore
 # In the environ: the bytes of a short form, because the authentication may use up its stream.
 SHORT_FORM = "pg_idempotency.form"
+
+
+def rules_of(routes: Routes, source: flask.Request) -> Rules:
+    path = wsgi_path_of(source.environ, quote(source.script_root + source.path))
+    return routes.rules_of(source, source.method, wsgi_bytes_of(path), source.path)
 
 
 def early_form_keys() -> list[str]:
@@ -88,6 +93,8 @@ def parsed(body: Body) -> Iterator[flask.Request]:
         return
     copy = private.flask_copy(request)
     setattr(copy, "stream", body.open())
+    if body.size < (copy.content_length or 0):  # Werkzeug 2 would blame the client for the rest
+        setattr(copy, "content_length", body.size)
     try:
         yield copy
     finally:

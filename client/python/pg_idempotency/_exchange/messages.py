@@ -10,7 +10,9 @@ import time
 from typing import Any, Callable, Generic, Iterable, Mapping, NoReturn, Protocol, Sequence, TypeVar
 
 from pg_idempotency import forms
+from pg_idempotency._exchange.route_names import RouteName
 from pg_idempotency._exchange.routes import KeyFormat, Rules
+from pg_idempotency._fingerprint.partial_bodies import is_partial
 from pg_idempotency.fingerprint import Request, fingerprints_of
 from pg_idempotency.keys import UUID, Guest
 from pg_idempotency.store import Facts, Members, Reply
@@ -52,13 +54,19 @@ class Route:
     in_steps: bool = False
     rules: Rules = Rules()
     key_format: KeyFormat | None = None  # None leaves it to the setting of the server
+    name: RouteName | None = None  # for the log, in place of the action
 
     @classmethod
     def of(
-        cls, action: str, handler: object, rules: Rules, key_format: KeyFormat | None = None
+        cls,
+        action: str,
+        handler: object,
+        rules: Rules,
+        key_format: KeyFormat | None = None,
+        name: RouteName | None = None,
     ) -> Route:
         """Reads the mark of the decorator in_steps."""
-        return cls(action, getattr(handler, "in_steps", False), rules, key_format)
+        return cls(action, getattr(handler, "in_steps", False), rules, key_format, name)
 
     def wants_key(self, header: str | None, form_keys: Sequence[str]) -> bool:
         """Whether a request follows the protocol, if it has a user."""
@@ -76,6 +84,7 @@ class KeyedRequest:
     older_fingerprints: Sequence[str]
     is_by_script: bool
     may_have_own_field: bool  # then an invalid key in the field is no key, and gets no 400
+    has_partial_body: bool = False
 
     @classmethod
     def of(
@@ -103,6 +112,7 @@ class KeyedRequest:
             older_fingerprints=older,
             is_by_script=any(form_keys) and forms.is_by_script(headers),
             may_have_own_field=allows_own_field and forms.may_be_own_field(form_keys),
+            has_partial_body=is_partial(request, headers.get("Content-Length", "")),
         )
 
     @property

@@ -53,7 +53,7 @@ class Keyed(IdempotencyMiddleware):
     atomic = True
 
     def principal(self, request):
-        return request.headers.get("User")
+        return request.headers.get("User") or getattr(request, "late_user", None)
 
     def guest(self, request):
         return request.headers.get("Guest")
@@ -105,6 +105,7 @@ class DjangoScript(Script):
 
 def view_of(route):
     def view(request):
+        request.late_user = request.headers.get("Late-User")
         body, status, headers = DjangoScript(request, route).respond()
         response = HttpResponse(body, status=status)
         del response["Content-Type"]

@@ -102,6 +102,7 @@ class FastAPIScript(EngineScript):
 
 def endpoint_of(route):
     async def endpoint(request: Request):
+        request.scope["late_user"] = request.headers.get("Late-User")
         body, status, headers = await greenlet_spawn(FastAPIScript(request, route).respond)
         response = Response(body, status)
         for name, value in headers:
@@ -114,7 +115,7 @@ def endpoint_of(route):
 def add_routes(names, **options):
     _, app.router.route_class = idempotency(
         engine,
-        principal=lambda request: request.headers.get("User"),
+        principal=lambda request: request.headers.get("User") or request.scope.get("late_user"),
         location=lambda request: location(request.url.path),
         transaction_without_key=False,
         guest=lambda request: request.headers.get("Guest"),

@@ -42,6 +42,7 @@ class FlaskScript(EngineScript):
 
 def view_of(route):
     def view():
+        g.late_user = request.headers.get("Late-User")
         script = FlaskScript(
             engine, g.get("connection"), request.idempotency, route, request.headers["Script"]
         )
@@ -55,7 +56,7 @@ def application(names, **options):
     idempotency(
         app,
         engine,
-        principal=lambda request: request.headers.get("User"),
+        principal=lambda request: request.headers.get("User") or g.get("late_user"),
         location=lambda request: location(request.path),
         transaction_without_key=False,
         guest=lambda request: request.headers.get("Guest"),

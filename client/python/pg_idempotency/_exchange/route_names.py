@@ -1,0 +1,92 @@
+"""The name of a route in the log. It is a pattern, so that it can be copied into a rule."""
+
+from __future__ import annotations
+
+import dataclasses
+import re
+from typing import Iterator, Mapping
+
+from pg_idempotency._exchange.routes import Pattern
+
+# The parts of a template, which can be a regular expression. Only a bare slash ends a segment.
+ESCAPE, CLASS, PARAMETER = r"\\.", r"\[(?:\\.|[^]\\])*\]", r"<[^<>]*>|\{[^{}]*\}"
+TOKENS = re.compile(rf"{ESCAPE}|{CLASS}|{PARAMETER}|/\??|.", re.DOTALL)
+TAKES_SLASHES = re.compile(r"<path:|:path\}|(?<!\\)\.[*+]")
+GROUP = re.compile(rf"\((?:\?P<(\w+)>)?(?:{ESCAPE}|{CLASS}|[^()]|\([^()]*\))*\)")
+ANCHOR = re.compile(r"\A\^|(\$|\\Z)\Z")
+RESERVED = re.compile(r"[\s?#*%]")
+LOOKS_LIKE_ID = re.compile(r"[0-9]+|(?=.*[0-9])[\w-]{16,}")
+
+
+@dataclasses.dataclass(frozen=True)
+class RouteName:
+    """Few requests log anything, so only str() works the name out."""
+
+    method: str
+    template: str  # as the framework has it, such as /orders/<int:id>
+    path: str  # of a request that the template has matched, decoded
+
+    def __str__(self) -> str:
+        return f"{self.method} /{'/'.join(self._segments())}"
+
+    def _segments(self) -> Iterator[str]:
+        parts, actual = _split(self.template), [one for one in self.path.split("/") if one]
+        is_aligned = len(parts) == len(actual) or any(map(TAKES_SLASHES.search, parts))
+        for part, segment in zip(parts, actual):
+            pattern = _pattern_for(part, segment)
+            is_literal = pattern == _escaped(segment)
+            if TAKES_SLASHES.search(part) or not (is_aligned or is_literal):
+                yield "**"
+                return
+            yield pattern
+        if len(parts) != len(actual):
+            yield "**"
+
+
+def template_of(path: str, parameters: Mapping[str, object]) -> str:
+    """For a path whose route we cannot see. With its ids, each request would get a line."""
+    names = {str(value): f"{{{name}}}" for name, value in parameters.items()}
+    for value in names:
+        if "/" in value and path.endswith(value):
+            path = path[: -len(value)] + "{rest:path}"
+    return "/".join(
+        names.get(segment, "*" if LOOKS_LIKE_ID.fullmatch(segment) else segment)
+        for segment in path.split("/")
+        if segment
+    )
+
+
+def _split(template: str) -> list[str]:
+    parts, depth = [""], 0
+    for token in TOKENS.findall(template):
+        depth += {"(": 1, ")": -1}.get(token, 0)
+        if token in ("/", "/?", r"\/") and depth <= 0:
+            parts.append("")
+        else:
+            parts[-1] += token
+    return [part for part in parts if ANCHOR.sub("", part)]
+
+
+def _pattern_for(part: str, segment: str) -> str:
+    """The first spelling of a part of the template that matches the segment of the path."""
+    if part == segment and part != "*":
+        return _escaped(segment)
+    without_groups = GROUP.sub(lambda group: f"<{group[1] or 'value'}>", ANCHOR.sub("", part))
+    without_arguments = re.sub(r"<\w+\(.*?\):", "<", part)  # of a converter of Flask
+    for spelling in without_arguments, re.sub(r"\\(\W)", r"\1", without_groups):
+        if _matches(spelling, segment):
+            return spelling
+    return "*"
+
+
+def _matches(spelling: str, segment: str) -> bool:
+    try:
+        return Pattern(f"/{spelling}").matches("POST", [segment.lower()])
+    except ValueError:
+        return False
+
+
+def _escaped(segment: str) -> str:
+    return RESERVED.sub(
+        lambda found: "".join(f"%{byte:02X}" for byte in found[0].encode()), segment
+    )

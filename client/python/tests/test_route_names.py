@@ -1,0 +1,135 @@
+"""The log names a route as a rule has to, so each name has to match the requests of its route."""
+
+from __future__ import annotations
+
+from typing import Any, Callable
+
+import django.http
+import django.urls
+import fastapi
+import flask
+import pytest
+import services
+from rest_framework import routers, viewsets
+from test_warnings import warnings_in
+
+import pg_idempotency.fastapi
+import pg_idempotency.log
+from pg_idempotency._exchange.routes import Routes
+
+Start = Callable[..., Any]
+
+
+@pytest.fixture(autouse=True)
+def nothing_logged_yet(monkeypatch: Any) -> None:
+    monkeypatch.setattr(pg_idempotency.log, "_warned", {})
+
+
+def nobody(request: object) -> None:
+    """Each route then logs the warning about a visitor."""
+
+
+def expect_name(service: Any, paths: list[str], name: str, caplog: Any) -> None:
+    for path in paths:
+        service.path, _, last = path.rpartition("/")
+        assert service.post(name=last).status == 200
+    assert [line.partition(" got an ")[0] for line in warnings_in(caplog)] == [f"POST {name}"]
+    rules = Routes({f"POST {name}": {"exclude": True}})
+    assert all(rules.rules_for("POST", path.encode()).exclude for path in paths)
+    assert not rules.rules_for("POST", b"/api/other").exclude
+
+
+@pytest.mark.parametrize(
+    "rule, paths, name",
+    [
+        ("/orders/<int:id>/", ["/orders/1/", "/orders/2/"], "/orders/<int:id>"),
+        ("/files/<path:name>", ["/files/a", "/files/a/b"], "/files/**"),
+        ("/<name>.json", ["/a.json", "/b.json"], "/<name>.json"),
+        ("/by/<any(day, week):unit>", ["/by/day", "/by/week"], "/by/<unit>"),
+        ("/a b*", ["/a%20b*"], "/a%20b%2A"),
+    ],
+)
+def test_blueprint_of_flask(
+    start: Start, rule: str, paths: list[str], name: str, caplog: Any
+) -> None:
+    service, blueprint = start("flask", principal=nobody), flask.Blueprint("api", __name__)
+    blueprint.post(rule)(lambda **_: {})
+    service.app.register_blueprint(blueprint, url_prefix="/api")
+    expect_name(service, [f"/api{path}" for path in paths], f"/api{name}", caplog)
+
+
+def view(request: Any, *_: object, **__: object) -> Any:
+    return django.http.JsonResponse({})
+
+
+def serve_in_django(start: Start, monkeypatch: Any, patterns: Any) -> Any:
+    included = django.urls.path("api/", django.urls.include(patterns))
+    services.urlpatterns.insert(0, included)
+    django.urls.clear_url_caches()
+    monkeypatch.setattr(services.Middleware, "principal", staticmethod(nobody))
+    return start("django")
+
+
+@pytest.fixture
+def own_urls() -> Any:
+    before = list(services.urlpatterns)
+    yield
+    services.urlpatterns[:] = before
+    django.urls.clear_url_caches()
+
+
+@pytest.mark.parametrize(
+    "route, paths, name",
+    [
+        ("orders/<int:pk>/", ["/orders/1/", "/orders/2/"], "/orders/<int:pk>"),
+        ("files/<path:name>", ["/files/a", "/files/a/b"], "/files/**"),
+        (r"^orders/(?P<pk>[^/.]+)/pay/?$", ["/orders/1/pay", "/orders/b/pay/"], "/orders/<pk>/pay"),
+        (r"^orders/(\d{1,4})/$", ["/orders/1/", "/orders/22/"], "/orders/<value>"),
+        (r"^orders/\d+\Z", ["/orders/1", "/orders/22"], "/orders/*"),
+        (r"^files/(?P<name>.+)$", ["/files/a", "/files/a/b"], "/files/**"),
+        (r"^files/(?P<name>[\w/]+)/x$", ["/files/a/b/x", "/files/c/d/e/x"], "/files/**"),
+        (r"^legacy/", ["/legacy/a", "/legacy/b/c"], "/legacy/**"),
+    ],
+)
+def test_included_urls_of_django(
+    start: Start, own_urls: None, monkeypatch: Any, route: str, paths: Any, name: str, caplog: Any
+) -> None:
+    make = django.urls.re_path if route.startswith("^") else django.urls.path
+    service = serve_in_django(start, monkeypatch, [make(route, view)])
+    expect_name(service, [f"/api{path}" for path in paths], f"/api{name}", caplog)
+
+
+@pytest.mark.parametrize(
+    "path, name", [("/api/orders/", "/api/orders"), ("/api/orders.json", "/api/orders.<format>")]
+)
+def test_router_of_rest_framework(
+    start: Start, own_urls: None, monkeypatch: Any, path: str, name: str, caplog: Any
+) -> None:
+    class Orders(viewsets.ViewSet):
+        def create(self, request: Any, **_: object) -> Any:
+            return view(request)
+
+    router = routers.DefaultRouter()
+    router.register("orders", Orders, basename="orders")
+    expect_name(serve_in_django(start, monkeypatch, router.urls), [path], name, caplog)
+
+
+@pytest.mark.parametrize(
+    "route, paths, name",
+    [
+        ("/orders/{id}", ["/orders/1", "/orders/2"], "/orders/{id}"),
+        ("/files/{name:path}", ["/files/a", "/files/a/b"], "/files/**"),
+        ("/{id}:cancel", ["/1:cancel", "/2:cancel"], "/{id}:cancel"),
+    ],
+)
+def test_router_in_a_mounted_application_of_fastapi(
+    start: Start, route: str, paths: list[str], name: str, caplog: Any
+) -> None:
+    service, router, inner = start("fastapi"), fastapi.APIRouter(), fastapi.FastAPI()
+    router.post(route)(lambda: {})
+    inner.include_router(router, prefix="/v1")
+    service.app = fastapi.FastAPI()
+    service.app.mount("/api/{team}", inner)
+    pg_idempotency.fastapi.protect(service.app, service.engine, nobody, atomic=False)
+    paths = [f"/api/{team}/v1{path}" for team, path in zip(["red", "blue"], paths)]
+    expect_name(service, paths, "/api/{team}/v1" + name, caplog)
