@@ -39,7 +39,9 @@ Cautions cautions_about(const Observation& seen) {
         cautions[Caution::several_commits] = {};
     }
     if (has_commit_behind_error(seen)) {
-        cautions[Caution::commit_behind_error] = seen.written();
+        Tables tables = seen.before_retry.bookkeeping;
+        tables.merge(seen.written());
+        cautions[Caution::commit_behind_error] = tables;
     }
     if (is_rolled_back_by_error(seen)) {
         cautions[Caution::rolled_back_by_error] = {seen.before_retry.last_keyed_write};

@@ -47,7 +47,7 @@ BEGIN
   CREATE TABLE IF NOT EXISTS idempotency_verify.trial AS SELECT clock_timestamp() AS began;
   CREATE TABLE IF NOT EXISTS idempotency_verify.changes (
     name text, is_session boolean, transaction xid8, savepoint text, statement timestamptz,
-    has_key boolean, has_attempt boolean);
+    has_key boolean, has_attempt boolean, is_bookkeeping boolean);
   CREATE TABLE IF NOT EXISTS idempotency_verify.marks (transaction xid8, snapshot pg_snapshot, is_freed boolean);
   -- It holds the oid of a table, because a rollback does not undo the change of a sequence.
   CREATE SEQUENCE IF NOT EXISTS idempotency_verify.last_keyed_write MINVALUE 0;
@@ -76,6 +76,29 @@ BEGIN
     OFFSET 2 LIMIT 1
   $function$;
 
+  -- The setting as this session of the application has it. A database before version 1.6 has none.
+  CREATE OR REPLACE FUNCTION idempotency_verify.bookkeeping_tables() RETURNS text LANGUAGE plpgsql AS $function$
+  DECLARE
+    home regnamespace := (SELECT min(pronamespace) FROM pg_proc WHERE proname = 'idempotency_wrote_only');
+    tables text;
+  BEGIN
+    IF home IS NOT NULL THEN
+      EXECUTE format('SELECT %s.idempotency_setting(''bookkeeping_tables'')', home) INTO tables;
+    END IF;
+    RETURN nullif(tables, '');
+  EXCEPTION WHEN invalid_parameter_value THEN
+    RETURN NULL; -- a wrong value must not fail a statement that would not have read it
+  END $function$;
+
+  -- A name without a schema counts for each schema, because a trigger cannot know the search path of the commit.
+  CREATE OR REPLACE FUNCTION idempotency_verify.is_listed(written regclass, tables text) RETURNS boolean
+  LANGUAGE sql STABLE AS $function$
+    SELECT EXISTS (
+      SELECT FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = relnamespace, string_to_table(tables, ',') AS entry
+      WHERE c.oid IN (SELECT written UNION SELECT pg_partition_ancestors(written))
+      AND parse_ident(entry)::name[] IN (ARRAY[relname], ARRAY[nspname, relname]))
+  $function$;
+
   CREATE OR REPLACE FUNCTION idempotency_verify.note() RETURNS trigger
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   DECLARE
@@ -83,6 +106,7 @@ BEGIN
     keys regclass;
     has_key boolean;
     has_attempt boolean;
+    listed text;
   BEGIN
     IF TG_OP = 'UPDATE' THEN
       IF OLD *= NEW THEN -- this compares bytes, so it calls no function of the application
@@ -100,10 +124,15 @@ BEGIN
     IF has_key AND NOT is_session THEN
       PERFORM setval('idempotency_verify.last_keyed_write', TG_RELID::bigint);
     END IF;
+    -- Our own row would make bookkeeping mark the key, so our table joins the list until this transaction ends.
+    listed := idempotency_verify.bookkeeping_tables();
+    IF listed NOT LIKE '%, idempotency_verify.changes' THEN
+      PERFORM set_config('idempotency.bookkeeping_tables', listed || ', idempotency_verify.changes', true);
+    END IF;
     INSERT INTO idempotency_verify.changes
     VALUES (format('%I.%I', TG_TABLE_SCHEMA, TG_TABLE_NAME), is_session, pg_current_xact_id(),
       CASE WHEN has_key THEN idempotency_verify.savepoint_of_handler() END, statement_timestamp(),
-      has_key IS TRUE, has_attempt IS TRUE);
+      has_key IS TRUE, has_attempt IS TRUE, idempotency_verify.is_listed(TG_RELID, listed));
     RETURN NULL;
   END $function$;
 
@@ -186,6 +215,7 @@ AND NOT EXISTS (
 /// A row per transaction and table. A deferred trigger writes after the key is completed, so all rows of a transaction
 /// count together. A transaction is marked unless it had committed when the mark was set. An exception block in a
 /// function has a savepoint too, so there are never more inner commits than statements.
+/// Bookkeeping outside of a handler is left out, because neither mode has anything to do with it.
 constexpr std::string_view take_sql = R"(
 WITH taken AS (DELETE FROM idempotency_verify.changes RETURNING *),
 transactions AS (
@@ -194,12 +224,13 @@ transactions AS (
       count(DISTINCT statement) FILTER (WHERE has_key AND NOT is_session)) AS inner_commits
   FROM taken
   GROUP BY transaction)
-SELECT name, is_session, transaction, is_keyed, has_attempt, inner_commits,
+SELECT name, is_session, is_bookkeeping, transaction, is_keyed, has_attempt, inner_commits,
   EXISTS (
     SELECT FROM idempotency_verify.marks AS mark
     WHERE mark.transaction = t.transaction OR NOT pg_visible_in_snapshot(t.transaction, mark.snapshot)) AS is_marked
 FROM transactions AS t
-JOIN (SELECT DISTINCT name, is_session, transaction FROM taken) AS tables USING (transaction))";
+JOIN (SELECT DISTINCT name, is_session, is_bookkeeping, transaction FROM taken) AS tables USING (transaction)
+WHERE is_keyed OR has_attempt OR NOT is_bookkeeping)";
 
 constexpr std::string_view trial_sql = R"(
 SELECT EXISTS (SELECT FROM idempotency_verify.marks) AS has_mark,
@@ -216,6 +247,9 @@ SELECT DISTINCT name FROM dropped WHERE NOT is_session)";
 Tables& tables_for(const idempotency::Row& row, Changes& changes) {
     if (row["is_keyed"].as<bool>()) {
         return changes.keyed;
+    }
+    if (row["is_bookkeeping"].as<bool>()) {
+        return changes.bookkeeping;
     }
     if (row["is_marked"].as<bool>()) {
         return changes.marked;

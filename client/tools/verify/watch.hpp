@@ -18,8 +18,10 @@ struct Changes {
     Tables marked;    ///< with or after the mark of a key with own commits, or after its response was stored
     Tables outside;   ///< in any other way
     Tables sessions;  ///< as outside, in a store of sessions. A framework saves those around each handler.
+    /// Of the setting bookkeeping_tables, by a handler with own commits. A retry may repeat those rows.
+    Tables bookkeeping;
 
-    int commits = 0;        ///< the transactions of marked and outside, apart from sessions
+    int commits = 0;        ///< the transactions of marked, outside and bookkeeping, apart from sessions
     int inner_commits = 0;  ///< of the handler, which one transaction of a key has turned into savepoints
 
     /// The table that a transaction with a key has written last, even if it has rolled back. It can be empty.

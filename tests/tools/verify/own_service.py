@@ -27,22 +27,38 @@ class Attempt:
     """The ways in which a handler can write."""
 
     def __init__(self, claim):
-        self._mark = "SELECT idempotency_mark(%s, %s, %s, true)", [claim[name] for name in ("principal_id", "key", "attempt")]
+        self._ids = [claim[name] for name in ("principal_id", "key", "attempt")]
         self._is_marked = False
         self.after_close = None
 
     def mark_effect(self):
         with transaction() as cursor:
-            cursor.execute(*self._mark)
+            cursor.execute("SELECT idempotency_mark(%s, %s, %s, true)", self._ids)
         self._is_marked = True
 
-    def write(self, table="orders"):
+    def commit(self, statement):
         with transaction() as cursor:
-            cursor.execute(f"INSERT INTO {table} VALUES ('written')")
+            cursor.execute(statement)
             if not self._is_marked:
                 cursor.execute("SET CONSTRAINTS ALL IMMEDIATE; SAVEPOINT idempotency_mark")
-                cursor.execute(*self._mark)
-        self._is_marked = True
+                cursor.execute("SELECT idempotency_mark(%s, %s, %s)", self._ids)
+                [self._is_marked] = cursor.fetchone()
+
+    def write(self):
+        self.commit("INSERT INTO orders VALUES ('written')")
+
+    def audit(self):
+        self.commit("INSERT INTO audit VALUES ('written')")
+
+    def audit_without_search_path(self):
+        """As a function with SECURITY DEFINER does."""
+        self.commit("SET search_path = ''; INSERT INTO public.audit VALUES ('written'); RESET search_path")
+
+    def audit_beside_write(self):
+        self.commit("INSERT INTO audit VALUES ('written'); INSERT INTO orders VALUES ('written')")
+
+    def count_visit(self):
+        self.commit("INSERT INTO visits VALUES ('written')")
 
     def write_and_mark_on_another_connection(self):
         with transaction() as cursor:
@@ -83,6 +99,13 @@ HANDLERS = {
     "busy": ([Attempt.write], {"status": 409, "temporary": True}),
     "after-half-done": ([Attempt.free_earlier_keys, Attempt.write], {"status": 201}),
     "search": ([], {"status": 200}),
+    "audited-order": ([Attempt.audit, Attempt.write], {"status": 201}),
+    "audited-at-once": ([Attempt.audit_beside_write], {"status": 201}),
+    "audited-search": ([Attempt.audit], {"status": 200}),
+    "audited-login": ([Attempt.audit], {"status": 401}),
+    "audited-failure": ([Attempt.audit, Attempt.audit_without_search_path, Attempt.count_visit], {"status": 500}),
+    "audited-half-done": ([Attempt.audit_beside_write], {"status": 500}),
+    "counted-search": ([Attempt.count_visit], {"status": 200}),
     "new-user": ([Attempt.write], {"status": 201}),
 }
 
