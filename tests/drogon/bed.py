@@ -7,6 +7,7 @@ import tempfile
 import time
 import urllib.parse
 from collections.abc import Iterator
+from pathlib import Path
 from typing import IO
 
 from check import connect
@@ -40,7 +41,11 @@ def running(
     # Drogon never frees a transaction whose connection is lost.
     environment = os.environ | {"ASAN_OPTIONS": f"detect_leaks={int(not loses_connections)}"}
     environment |= {"TSAN_OPTIONS": THREAD_SANITIZER} | variables
-    with tempfile.TemporaryFile() as log, connect(DATABASE) as database, connect(DATABASE) as rival:
+    with (
+        tempfile.NamedTemporaryFile() as log,
+        connect(DATABASE) as database,
+        connect(DATABASE) as rival,
+    ):
         rival.autocommit = False
         with subprocess.Popen(
             [str(part) for part in command], stdout=subprocess.PIPE, stderr=log, env=environment
@@ -48,7 +53,8 @@ def running(
             try:
                 assert process.stdout is not None
                 url = next(line for line in process.stdout if b"listening on" in line).split()[-1]
-                target = Target([urllib.parse.urlsplit(url.decode())], database, rival, 30)
+                urls = [urllib.parse.urlsplit(url.decode())]
+                target = Target(urls, database, rival, 30, Path(log.name))
                 while process.poll() is None and not accepts(target.urls[0]):
                     time.sleep(0.01)
                 yield target

@@ -3,6 +3,8 @@ from collections.abc import Callable
 from typing import Literal
 
 from proxy import LOSE_END, LOSE_REPLY
+from rules.bookkeeping import AUDIT
+from rules.log import the_line_with
 from script import THROW, action, commit, in_attempts, insert, notice, script, sql, write
 from trial import Trial, expect, expect_fresh, expect_problem, expect_replay, new_key
 
@@ -84,6 +86,19 @@ def mark_does_not_disturb_a_role_or_an_isolation_level(t: Trial) -> None:
 def notification_in_a_transaction_marks(t: Trial) -> None:
     expect_fresh(t.post(script(commit(sql("NOTIFY conformance")), THROW), OWN), 500)
     expect_problem(t.post(route=OWN), 409, "outcome_unknown")
+
+
+@test
+def notification_beside_bookkeeping_marks(t: Trial) -> None:
+    expect_fresh(t.post(script(commit(AUDIT, sql("NOTIFY conformance")), THROW), OWN), 500)
+    expect_problem(t.post(route=OWN), 409, "outcome_unknown")
+
+
+@test
+def error_that_is_stored_after_any_failed_statement_is_logged(t: Trial) -> None:
+    first = t.post(script(action("catch", "SELECT 1 / 0"), write(), status=422), OWN)
+    expect_replay(t.post(route=OWN), first)
+    the_line_with(t, OWN, "may have been a temporary database error")
 
 
 @test

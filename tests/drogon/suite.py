@@ -71,7 +71,8 @@ def conformance(options: argparse.Namespace) -> Iterator[Test]:
     reasons = rules_left_out(["drogon"])
     command = [options.service, options.proxied, POOL_SIZE, 30_000]
     with running(*command, loses_connections=True) as service:
-        for name, rule in RULES.items():
+        # As in check.py, the rules on the log come first, because each line comes only once.
+        for name, rule in sorted(RULES.items(), key=lambda item: "log" not in item[1].needs):
             if name in reasons:
                 print(f"# not offered: {name} ({reasons[name]})")
             elif name not in [*LOSE_A_CONNECTION, LOSES_MANY_CONNECTIONS]:

@@ -43,7 +43,7 @@ psql --no-psqlrc --quiet --dbname test --file tests/conformance/protocol/setup.s
 
 start_protocol_proxy
 start_http_server "$work/service" "host=127.0.0.1 port=$port user=service dbname=test"
-tests/conformance/protocol/check.py "$url" dbname=test --service libpqxx || { failed=1 && tail -n 40 "$work/server"; }
+tests/conformance/protocol/check.py "$url" dbname=test --service libpqxx --log "$work/server" || { failed=1 && tail -n 40 "$work/server"; }
 test_that 'the service has survived' kill "$server"
 
 SERVICE=$work/service PROGRAMS=$programs /usr/bin/python3 -m pytest --verbose -p no:cacheprovider -k "$chosen" "$here"/*_test.py || failed=1

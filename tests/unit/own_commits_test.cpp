@@ -160,9 +160,19 @@ TEST_F(OwnCommits, ErrorThatIsStoredAfterATemporaryErrorWarnsOnce) {
         attempt->note_error(sqlstate);
         attempt->note_mark();
         ends(422);
-        EXPECT_THAT(log.warnings, ElementsAre(AllOf(HasSubstr("temporary database error"), HasSubstr("5xx"),
-                                                    HasSubstr("bookkeeping_tables"))));
+        EXPECT_THAT(log.warnings, ElementsAre(AllOf(HasSubstr("stored after a temporary database error"),
+                                                    HasSubstr("5xx"), HasSubstr("bookkeeping_tables"))));
     }
+}
+
+TEST_F(OwnCommits, ErrorWithoutASqlstateCountsAsTemporaryAndTheWarningSaysThatItMayNotBe) {
+    claims();
+    attempt->note_unknown_error();
+    attempt->note_mark();
+    EXPECT_EQ(handles(409), "close");
+    EXPECT_EQ(argument(1)["sqlstates"], json::array({"40001"}));
+    says("stored");
+    EXPECT_THAT(log.warnings, ElementsAre(HasSubstr("may have been a temporary database error")));
 }
 
 TEST_F(OwnCommits, OtherEndsAfterADatabaseErrorNeedNoWarning) {

@@ -45,7 +45,8 @@ using protocol::Values;
 struct MarkSql {
     /// Marks the key. Run it on a connection that is in no transaction, before anything that you cannot wrap.
     std::string mark_first;
-    /// Takes the place of the handler's COMMIT. Its only row says whether the transaction has written, and so has marked the key.
+    /// Takes the place of the handler's COMMIT. Its only row says whether the transaction has marked the key, which it does
+    /// unless it has only read, or has only written to the bookkeeping_tables.
     std::string commit;
     /// Takes the place of the handler's COMMIT, and always marks. Use it after an effect that is not a write, such as a notification.
     std::string commit_with_effect;
@@ -54,6 +55,9 @@ struct MarkSql {
     std::string recover;
     /// The mark alone, with parameters, for a driver that prepares each statement. It marks even if the transaction has not written.
     Query mark = {};
+
+    /// The same statement, which marks only if the server counts the transaction as a write. Its row says whether it has marked.
+    [[nodiscard]] IDEMPOTENCY_EXPORT Query mark_if_written() const;
 };
 
 /// One run of a handler, as the driver that watches its connections needs it. Threads can share it, and it can outlive its exchange.
@@ -74,6 +78,8 @@ public:
     void note_unmarked_write();
     /// A statement of the handler has failed, even if the handler catches the error.
     void note_error(std::string_view sqlstate);
+    /// The same for a driver that cannot see the SQLSTATE. Such an error counts as temporary, so a key without a mark stays free.
+    void note_unknown_error();
 
 private:
     friend class Exchange;
@@ -81,6 +87,7 @@ private:
     struct Notes {
         bool has_mark = false;
         bool has_unmarked_write = false;
+        bool has_unknown_error = false;
         std::vector<std::string> sqlstates;
     };
 

@@ -5,6 +5,12 @@
 
 namespace idempotency::own_commits {
 
+Query MarkSql::mark_if_written() const {
+    Query query = mark;
+    query.values.at(3) = "false";  // the argument `always` of idempotency_mark
+    return query;
+}
+
 bool Attempt::needs_mark() const {
     const std::scoped_lock lock(mutex_);
     return !notes_.has_mark && Clock::now() < watched_until_;
@@ -27,6 +33,12 @@ void Attempt::note_error(std::string_view sqlstate) {
     if (std::ranges::find(notes_.sqlstates, sqlstate) == notes_.sqlstates.end()) {
         notes_.sqlstates.emplace_back(sqlstate);
     }
+}
+
+void Attempt::note_unknown_error() {
+    note_error(Error::serialization_failure);
+    const std::scoped_lock lock(mutex_);
+    notes_.has_unknown_error = true;
 }
 
 Attempt::Notes Attempt::notes() const {

@@ -238,14 +238,16 @@ void Exchange::Machine::warn_of_unseen_effect() const {
 
 /// After a mark, the server stores even an error response that a later retry would not have met.
 void Exchange::Machine::warn_of_stored_error() const {
-    // "May have been", because a driver that cannot see SQLSTATEs notes each error as a temporary one.
-    if (outcome_.response.status >= 400 && has_temporary_error(attempt_->notes().sqlstates)) {
-        call_.warn(
-            "an error response was stored after what may have been a temporary database error, because the handler has"
-            " also committed a write. So retries get that response too. Respond to such an error with a 5xx. If the"
-            " write is only an audit row or a counter, list its table in the setting bookkeeping_tables, so that"
-            " retries run.");
+    const Attempt::Notes notes = attempt_->notes();
+    if (outcome_.response.status < 400 || !has_temporary_error(notes.sqlstates)) {
+        return;
     }
+    const std::string cause = notes.has_unknown_error ? "a failure that may have been a temporary database error"
+                                                      : "a temporary database error";
+    call_.warn("an error response was stored after " + cause +
+               ", because the handler has also committed a write. So retries get that response too. Respond to a"
+               " temporary error with a 5xx. If the write is only an audit row or a counter, list its table in the"
+               " setting bookkeeping_tables, so that retries run.");
 }
 
 /// Sends a response of the server: a replay, or a problem with the key.
