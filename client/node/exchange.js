@@ -10,8 +10,11 @@ const { respondWithoutKey } = require('./exchange/unkeyed.js');
 const { endBody, fingerprintsOf, hasStream, snapshotOf } = require('./http/body.js');
 const { isByScript, keysInForm, readable } = require('./http/form.js');
 const { hideAbort } = require('./internal/hang_up.js');
+const { isWrite, meet } = require('./internal/missed.js');
+const { isSeenInPart } = require('./internal/partial_body.js');
 const { ContentTooLarge } = require('./http/spool.js');
 const { guestOf, passable, principalOf, principalOfGuests, textOfId } = require('./key.js');
+const { isNews } = require('./log.js');
 const { Unavailable } = require('./retry.js');
 const { scope } = require('./scope.js');
 const { isInside } = require('./transaction.js');
@@ -30,6 +33,8 @@ const { andThen } = require('./waiting.js');
  * @typedef {object} Shared
  * @property {Options} options with the name of the header in lower case
  * @property {import('./exchange/route.js').RuleFinder} rulesFor
+ * @property {boolean} hasRuleFunction whether the option routes is a function
+ * @property {import('./internal/advice.js').Advice} advice for the framework of the adapter
  * @property {boolean} asksWithoutKey whether principal() is called for each request that writes
  * @property {import('./transaction/pool.js').Database} database
  * @property {import('./own_commits/short_transactions.js').ShortTransactions} shortTransactions
@@ -47,6 +52,10 @@ const { andThen } = require('./waiting.js');
 const NO_USER =
   'got an Idempotency-Key, which has no effect, because principal() returned nothing. ' +
   'Authenticate before this package runs, or set the option guest.';
+const PARTIAL_BODY =
+  'got a body of which this package saw only a part, so a retry with another file can get a ' +
+  'replay, and that file is lost. Before this package runs, put the bytes of the body into ' +
+  'req.rawBody, or list the files in req.files as [{ fieldname, originalname, path }].';
 const OTHER_HEADER =
   'got the header X-Idempotency-Key, which has no effect. Send Idempotency-Key, or set the ' +
   'option header.';
@@ -98,6 +107,9 @@ class Exchange {
   #context;
   /** @type {Identity | undefined} */
   #identity;
+  /** Whether it has a key that has no effect, because it has neither a user nor a guest. */
+  #lacksUser = false;
+  #isSeenInPart = false;
 
   /**
    * Asks the application who sends the request, and sets request.idempotency.
@@ -107,6 +119,8 @@ class Exchange {
    *   without a key can run in the same tick as it would without us
    */
   static begin(shared, request) {
+    const key = request.headers[shared.options.header];
+    if (key) meet(key);
     return andThen(shared.rulesFor(request), (rules) => {
       const isIgnored = ignores(shared, request, rules);
       const route = new Route(shared.options, request, { rules, isIgnored });
@@ -168,7 +182,7 @@ class Exchange {
    * @param {number} status
    */
   endWithoutTransaction(status) {
-    this.#warnOfLateForm();
+    this.#warnOfGaps(status);
     if (status < 400) this.#context.hooks.run();
   }
 
@@ -212,7 +226,7 @@ class Exchange {
     }
     showAbort?.(handler.isInterrupted);
     endBody(request, { isPassedOn: result === 'passed' });
-    this.#warnOfLateForm();
+    if (result !== 'passed') this.#warnOfGaps(result.followsException ? 500 : result.status);
     if (result === 'passed' || !result.isOurs) return result;
     const ours = this.#formKeys.length > 0 ? readable(result) : result;
     await handler.skip(ours);
@@ -230,6 +244,7 @@ class Exchange {
     try {
       // The body comes before the turn, so that an upload that stalls does not block its retry.
       const fingerprints = await fingerprintsOf(request, [...(route.rules.ignoredFields ?? [])]);
+      this.#isSeenInPart = await isSeenInPart(request);
       const opening = { ...identity, ...route.members, ...fingerprints };
       return await this.#inTurn(identity, (turn) => {
         if (this.hasOwnCommits) return new OwnCommitsRequest(parts, opening).respond(turn);
@@ -273,7 +288,7 @@ class Exchange {
     if (!hasKey && headers[`x-${options.header}`] && options.header === 'idempotency-key')
       this.#route.warn(OTHER_HEADER);
     if (user === undefined) {
-      if (header || hasField) this.#route.warn(NO_USER);
+      this.#lacksUser = Boolean(header) || hasField;
       return undefined;
     }
     if (!hasKey && !(this.#route.rules.keyRequired ?? options.keyRequired)) return undefined;
@@ -283,17 +298,38 @@ class Exchange {
     return { user, tenant, guest, key, ...form };
   }
 
-  #warnOfLateForm() {
-    const wasMissed = !this.isKeyed && this.#formKeys.length === 0;
-    if (wasMissed && keysInForm(this.#request).length > 0) this.#route.warn(LATE_FORM);
+  /**
+   * Names what has kept this request from being protected. After the response, the framework knows
+   * the route, and the application knows the user.
+   * @param {number} status
+   */
+  #warnOfGaps(status) {
+    const request = this.#request;
+    // A later wrapper has begun an exchange of its own, as behind the authentication of a route.
+    const later = (request.asked?.[0] ?? request).idempotency;
+    if (later && later !== this.#context.idempotency) return;
+    const hasLateForm =
+      !this.isKeyed && this.#formKeys.length === 0 && keysInForm(request).length > 0;
+    if (hasLateForm) this.#route.warn(LATE_FORM);
+    if (status >= 400) return;
+    if (this.#isSeenInPart) this.#route.warn(PARTIAL_BODY);
+    if (this.#lacksUser) this.#shared.running.add(this.#warnOfMissingUser());
+  }
+
+  /** Asks principal() once more, to tell a visitor from a user who was authenticated too late. */
+  async #warnOfMissingUser() {
+    const { options, advice } = this.#shared;
+    const route = this.#route;
+    if (route.rules.exclude || !isNews(route.name, advice.lateUser)) return;
+    let user;
+    try {
+      user = textOfId(await options.principal(this.#request), 'principal');
+    } catch {
+      // The response is complete, and the first answer of principal() stands.
+    }
+    route.warn(user === undefined ? NO_USER : advice.lateUser);
   }
 }
-
-/**
- * Whether a request writes. Others run as if this package was not there.
- * @param {{ method: string }} request
- */
-const isWrite = ({ method }) => !['GET', 'HEAD', 'OPTIONS', 'TRACE'].includes(method);
 
 /** Whether this code runs in a handler that another wrapper protects already. */
 const isProtected = () => isInside() || scope.getStore()?.attempt?.hasResponded === false;

@@ -19,31 +19,40 @@ function printable(text) {
 }
 
 /**
- * Most frameworks do not tell us the route, so the paths count as one if only their ids differ.
+ * A framework may not have told us the route, so the names count as one if only their ids differ.
  * @param {string} route
  */
 function withoutIds(route) {
   const isId = (/** @type {string} */ part) =>
-    /^\d+$/.test(part) || (part.length >= 8 && /\d/.test(part));
+    /^(\d+|:\w+)$/.test(part) || (part.length >= 8 && /\d/.test(part));
   return route
     .split('/')
     .map((part) => (isId(part) ? ':id' : part))
     .join('/');
 }
 
+/** @param {string} route */
+const shown = (route) => printable(route).slice(0, LENGTH_MAX);
+
 /**
- * Warns once per route. Clients can make up paths, so each warning has a limit.
+ * Whether this warning would still be logged. Clients can make up paths, so each one has a limit.
+ * @param {string} route
+ * @param {string} text
+ */
+function isNews(route, text) {
+  const routes = warned.get(text);
+  return !routes || (routes.size < ROUTES_MAX && !routes.has(withoutIds(shown(route))));
+}
+
+/**
+ * Warns once per route.
  * @param {string} route
  * @param {string} text
  */
 function warn(route, text) {
-  const routes = warned.get(text) ?? new Set();
-  warned.set(text, routes);
-  const name = printable(route).slice(0, LENGTH_MAX);
-  const key = withoutIds(name);
-  if (routes.has(key) || routes.size === ROUTES_MAX) return;
-  routes.add(key);
-  process.emitWarning(`pg-idempotency: ${name} ${text}`);
+  if (!isNews(route, text)) return;
+  warned.set(text, (warned.get(text) ?? new Set()).add(withoutIds(shown(route))));
+  process.emitWarning(`pg-idempotency: ${shown(route)} ${text}`);
 }
 
-module.exports = { printable, warn };
+module.exports = { isNews, printable, warn };

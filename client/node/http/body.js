@@ -18,7 +18,8 @@ const { coveredStream, largeUploadOf } = require('./upload.js');
 
 const BODY_IS_GONE =
   'the body of this request is not available. Parse it before this package runs, or keep its bytes in ' +
-  'req.rawBody.';
+  'req.rawBody. If your parser keeps its result elsewhere, put the fields into req.body, and list ' +
+  'the files in req.files as [{ fieldname, originalname, path }].';
 const DECODERS = new Map([
   ['gzip', promisify(gunzip)],
   ['x-gzip', promisify(gunzip)],
@@ -189,6 +190,27 @@ function endBody(request, { isPassedOn }) {
 const hasStream = (request) => !isEmpty(request) && isUnread(request.raw ?? request);
 
 /**
+ * Whether a parser has got to the end of the body. formidable reports its files at the last
+ * boundary, which can be before the stream has ended.
+ * @param {Request} request
+ */
+function isParsed(request) {
+  const stream = request.raw ?? request;
+  const hasFiles = Boolean(request.files) && typeof request.files === 'object';
+  return Boolean(stream.readableEnded) || (hasFiles && isMultipart(request) && !isUnread(stream));
+}
+
+/**
+ * Whether the bytes of the body are gone, and only the value of a parser is left.
+ * @param {Request} request
+ */
+function hasOnlyParsedBody(request) {
+  const sent = request.rawBody ?? request.body;
+  const isAsSent = typeof sent === 'string' || Buffer.isBuffer(sent) || sent instanceof Spool;
+  return !isAsSent && !isEmpty(request) && isParsed(request);
+}
+
+/**
  * @param {Request} request
  * @returns {Promise<unknown>} its bytes, its Spool, its text, or the value of a parser
  */
@@ -197,7 +219,7 @@ async function sentBodyOf(request) {
   const stream = request.raw ?? request;
   if (Buffer.isBuffer(sent) || sent instanceof Spool) return sent;
   if (isEmpty(request)) return Buffer.alloc(0);
-  if (sent !== undefined && stream.readableEnded) return sent;
+  if (sent !== undefined && isParsed(request)) return sent;
   if (isUnread(stream)) return peek(stream);
   throw unsupportedBody(BODY_IS_GONE);
 }
@@ -285,8 +307,16 @@ function snapshotOf(request) {
   const { body, rawBody } = request;
   // A parser of Fastify may hand on a stream as the body.
   const isRaw = Buffer.isBuffer(body) || typeof Object(body).pipe === 'function';
-  const isParsed = typeof body === 'object' && body !== null && !isRaw;
-  return isParsed && !rawBody && !isMultipart(request) ? jsonOf(body) : undefined;
+  const isValue = typeof body === 'object' && body !== null && !isRaw;
+  return isValue && !rawBody && !isMultipart(request) ? jsonOf(body) : undefined;
 }
 
-module.exports = { endBody, fingerprintsOf, hasStream, isUnread, peek, snapshotOf };
+module.exports = {
+  endBody,
+  fingerprintsOf,
+  hasOnlyParsedBody,
+  hasStream,
+  isUnread,
+  peek,
+  snapshotOf,
+};

@@ -5,10 +5,15 @@ const { createReadStream } = require('node:fs');
 const { bytesOf } = require('../fingerprint/parts.js');
 
 /** @typedef {import('./messages.js').Request} Request */
-/** @typedef {import('../fingerprint/parts.js').Form} Form */
+/**
+ * @typedef {object} Form
+ * @property {import('../fingerprint/parts.js').Form['fields']} fields
+ * @property {({ name: string, fileName: string } & Digest)[]} files
+ */
+/** @typedef {{ sha256: string, size: number }} Digest */
 
-/** @type {WeakMap<object, Promise<string>>} The older fingerprint needs each hash again. */
-const hashes = new WeakMap();
+/** @type {WeakMap<object, Promise<Digest>>} The older fingerprint needs each hash again. */
+const digests = new WeakMap();
 
 /**
  * An error that Express and Fastify turn into a 415.
@@ -59,27 +64,32 @@ function jsonOf(value) {
 }
 
 /** @param {any} file a Buffer, or a file of multer, formidable or @fastify/multipart */
-async function computeHash(file) {
+async function computeDigest(file) {
   const hash = createHash('sha256');
   const content = Buffer.isBuffer(file) ? file : (file.buffer ?? (await file.toBuffer?.()));
-  if (content) return hash.update(content).digest('hex');
+  if (content) return { sha256: hash.update(content).digest('hex'), size: content.length };
   const path = file.path ?? file.filepath;
   if (!path) {
     throw unsupportedBody(
       'the files of this upload are kept somewhere else, so they have no fingerprint. ' +
-        'Store them in the handler, or upload them without a key.',
+        'List them in req.files as [{ fieldname, originalname, path }], store them in the ' +
+        'handler, or upload them without a key.',
     );
   }
-  for await (const chunk of createReadStream(path)) hash.update(chunk);
-  return hash.digest('hex');
+  const stream = createReadStream(path);
+  for await (const chunk of stream) hash.update(chunk);
+  return { sha256: hash.digest('hex'), size: stream.bytesRead };
 }
 
 /** @param {object} file */
-function hashOfFile(file) {
-  const hash = hashes.get(file) ?? computeHash(file);
-  hashes.set(file, hash);
-  return hash;
+function digestOf(file) {
+  const digest = digests.get(file) ?? computeDigest(file);
+  digests.set(file, digest);
+  return digest;
 }
+
+/** @param {object} file */
+const hashOfFile = async (file) => (await digestOf(file)).sha256;
 
 /**
  * @param {Request} request
@@ -161,14 +171,14 @@ async function parsedForm(request, isMultipart) {
     const name = bytesOfName(part.name);
     const value = isFieldOfFastify(part.value) ? part.value.value : part.value;
     if (Buffer.isBuffer(value)) {
-      form.files.push({ name, fileName: '', sha256: await hashOfFile(value) });
+      form.files.push({ name, fileName: '', ...(await digestOf(value)) });
     } else if (!isFileOfFastify(value)) {
       form.fields.push({
         name,
         value: bytesOf(typeof value === 'string' ? value : (jsonOf(value) ?? '')),
       });
     } else if (value.filename) {
-      form.files.push({ name, fileName: bytesOf(value.filename), sha256: await hashOfFile(value) });
+      form.files.push({ name, fileName: bytesOf(value.filename), ...(await digestOf(value)) });
     } else {
       const content = await value.toBuffer();
       if (content.length > 0) form.fields.push({ name, value: content.toString('latin1') });
@@ -180,11 +190,11 @@ async function parsedForm(request, isMultipart) {
     const [name, fileName] = [file.fieldname, file.originalname ?? file.name].map((text) =>
       bytesInMulter(text ?? ''),
     );
-    form.files.push({ name, fileName, sha256: await hashOfFile(file) });
+    form.files.push({ name, fileName, ...(await digestOf(file)) });
   }
   for (const { name, file } of filesOfFormidable(request)) {
     const fileName = bytesOf(file.originalFilename ?? '');
-    form.files.push({ name: bytesOf(name), fileName, sha256: await hashOfFile(file) });
+    form.files.push({ name: bytesOf(name), fileName, ...(await digestOf(file)) });
   }
   return form;
 }

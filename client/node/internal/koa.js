@@ -8,6 +8,7 @@ const { andThen } = require('../waiting.js');
 const { withAskedArguments } = require('./asked.js');
 const { setHeaders } = require('./headers.js');
 const { WithoutLateHeaders } = require('./late_headers.js');
+const { watchServerOf } = require('./missed.js');
 
 /** @typedef {import('../http/messages.js').Response} Response */
 /**
@@ -36,6 +37,10 @@ function standInFor(ctx) {
     // A parser that runs too late still sets it, and the exchange warns of that.
     get body() {
       return ctx.request.body;
+    },
+    // @koa/router sets it when it has found the route.
+    get route() {
+      return { path: ctx.routerPath };
     },
   };
 }
@@ -123,6 +128,7 @@ async function handle(exchange, ctx, { next, resolve, reject }) {
 function koaMiddleware(shared) {
   const own = withAskedArguments(shared);
   return (ctx, next) => {
+    watchServerOf(shared, ctx.req);
     if (isProtected() || !isWrite(ctx)) return next();
     const request = standInFor(ctx);
     return andThen(Exchange.begin(own, request), (exchange) => {

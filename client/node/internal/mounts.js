@@ -1,6 +1,7 @@
 'use strict';
 // An application can be mounted below a path prefix that its own code does not know. These functions
 // count the segments of that prefix, so that the option routes can match the path without it.
+// A request that has never met the package lacks the member "asked", so its prefix is unknown.
 const { segmentsOf } = require('../exchange/route.js');
 
 /** @typedef {import('../exchange.js').Shared} Shared */
@@ -22,15 +23,19 @@ const depthInExpress = ({ app }) => (typeof app?.path === 'function' ? depthOf(a
  * koa-mount takes the prefix out of ctx.path.
  * @param {any} request
  */
-const depthInKoa = ({ asked: [{ mountPath, originalUrl, path }] }) =>
-  mountPath ? segmentsOf(originalUrl).length - segmentsOf(path).length : 0;
+function depthInKoa({ asked }) {
+  const { mountPath, originalUrl, path } = asked?.[0] ?? {};
+  return mountPath ? segmentsOf(originalUrl).length - segmentsOf(path).length : 0;
+}
 
 /**
  * The running route is our middleware, so its base path is that of the application that uses us.
  * @param {any} request
  */
-const depthInHono = ({ asked: [, { req }] }) =>
-  depthOf(req.matchedRoutes?.[req.routeIndex]?.basePath);
+function depthInHono({ asked }) {
+  const req = asked?.[1].req;
+  return depthOf(req?.matchedRoutes?.[req.routeIndex]?.basePath);
+}
 
 /**
  * Returns a copy whose rules also match the path below the prefix.

@@ -1,12 +1,13 @@
 // What the package tells the operator: at the start, and when a route needs another option or rule.
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
+import { readFile } from 'node:fs/promises';
 import { test } from 'node:test';
 import express from 'express';
 import { connectPrisma, idempotency, protect } from 'pg-idempotency';
 import { listen } from './entries.mjs';
 import { newPool, service } from './own_commits.mjs';
-import { insert, newKey, principal } from './support.mjs';
+import { insert, newKey, newPath, principal } from './support.mjs';
 
 const warnings = [];
 process.removeAllListeners('warning').on('warning', ({ message }) => warnings.push(message));
@@ -24,7 +25,7 @@ async function assertOneWarning(pattern) {
 }
 
 /** Each warning comes once per route, so each test has a route of its own. */
-const serviceOf = (t, handler, options) => service(handler, { action: () => t.name, ...options });
+const serviceOf = (handler, options) => service(handler, { path: newPath(), ...options });
 
 for (const way of ['protect', 'idempotency']) {
   test(`${way}() warns once at the start until the option atomic is set`, () => {
@@ -43,15 +44,15 @@ test('an unknown keyFormat is refused at the start', () => {
   assert.throws(() => service(() => {}, { keyFormat: 'uuidv4' }), /'uuidv7', 'uuid' or 'text'/);
 });
 
-test('a key of another format names keyFormat once', async (t) => {
-  const { send } = serviceOf(t, () => {});
+test('a key of another format names keyFormat once', async () => {
+  const { send } = serviceOf(() => {});
   for (const key of ['first', 'second'])
     assert.equal(await send({ 'Idempotency-Key': key }), '400 validation_failed');
   await assertOneWarning(/option keyFormat to 'text'/);
 });
 
-test('a key that no format accepts names no option', async (t) => {
-  const { send } = serviceOf(t, () => {}, { keyFormat: 'text' });
+test('a key that no format accepts names no option', async () => {
+  const { send } = serviceOf(() => {}, { keyFormat: 'text' });
   assert.equal(await send({ 'Idempotency-Key': 'k'.repeat(256) }), '400 validation_failed');
   assert.deepEqual(await newWarnings(), []);
 });
@@ -63,17 +64,17 @@ for (const atomic of [true, false]) {
     t.mock.method(JSON, 'stringify', (value) =>
       stringify(value?.key_format ? { ...value, from_the_future: true } : value),
     );
-    const { send, errors } = serviceOf(t, () => {}, { keyFormat: 'text', atomic });
+    const { send, errors } = serviceOf(() => {}, { keyFormat: 'text', atomic });
     assert.equal(await send(), '500');
     assert.match(errors[0].message, /older than this package.*npx pg-idempotency install/);
   });
 }
 
-test('an unknown outcome names both remedies once', async (t) => {
-  const { send } = serviceOf(t, ({ write }) => write().then(() => 500));
+test('an unknown outcome names its remedies once, the cheapest first', async () => {
+  const { send } = serviceOf(({ write }) => write().then(() => 500));
   const unknown = '409 outcome_unknown';
   assert.deepEqual([await send(), await send(), await send()], ['500', unknown, unknown]);
-  await assertOneWarning(/atomic: true.*temporaryStatuses: \[500\]/);
+  await assertOneWarning(/rate limiter.*bookkeeping_tables.*temporaryStatuses: \[500\].*atomic: true/);
 });
 
 test('a temporary 500 also covers an exception that ends in a redirect', async () => {
@@ -90,47 +91,63 @@ test('a temporary 500 also covers an exception that ends in a redirect', async (
   assert.equal(retry.headers.has('idempotent-replay'), false);
 });
 
-test('a success without a watched statement names markEffect() once', async (t) => {
+test('a success without a watched statement names markEffect() once', async () => {
   const other = newPool();
-  const { send } = serviceOf(t, ({ write }) => write(other));
+  const { send } = serviceOf(({ write }) => write(other));
   for (const key of [newKey(), newKey()]) await send({ 'Idempotency-Key': key });
-  await assertOneWarning(/no statement on a pool that this package watches.*markEffect\(\)/);
+  await assertOneWarning(/without a write.*markEffect\(\).*another pool/);
 });
 
 for (const atomic of [true, false]) {
-  test(`a write before the package names the order of middleware (atomic: ${atomic})`, async (t) => {
+  test(`a write before the package names the order of middleware (atomic: ${atomic})`, async () => {
     const pool = newPool();
     const app = express()
       .use((req, res, next) => insert(pool, 'early').then(() => next(), next))
-      .use(protect(pool, { principal: () => principal, action: () => t.name, atomic }))
+      .use(protect(pool, { principal: () => principal, atomic }))
       .use((req, res) => res.json({}));
     const request = await listen(app);
-    await request({ method: 'POST', headers: { 'Idempotency-Key': newKey() } }, '/');
-    await assertOneWarning(/ran no statement.*order of your middleware/);
+    await request({ method: 'POST', headers: { 'Idempotency-Key': newKey() } }, newPath());
+    await assertOneWarning(/(ran no statement|without a write).*order of your middleware/);
   });
 }
 
+test('a success after a read says that a route that only reads needs nothing', async () => {
+  await serviceOf(({ pool }) => pool.query('SELECT 1')).send();
+  await assertOneWarning(/without a write.*only reads needs nothing/);
+});
+
+test('the package and the server call the same errors temporary', async () => {
+  const server = await readFile('sql/own_commits.sql', 'utf8');
+  const [, pattern] = /had_temporary_error.*?like_regex "(.*?)"/s.exec(server);
+  const own = await readFile('client/node/exchange/own_commits.js', 'utf8');
+  assert.ok(own.includes(`TEMPORARY = /${pattern}/`));
+});
+
 const HARMLESS = {
-  'a read': ({ pool }) => pool.query('SELECT 1'),
+  'a write': ({ write }) => write(),
+  'a text with several statements': ({ pool }) => pool.query("SELECT 1; INSERT INTO effects VALUES ('')"),
+  'a hook': ({ onCommit }) => onCommit(() => {}),
+  'a 200 that hides a temporary error': ({ pool }) =>
+    pool.query('DO $$ BEGIN RAISE query_canceled; END $$').catch(() => 200),
   'markEffect()': ({ markEffect }) => markEffect(),
   'an error response': () => 422,
   'a page with a form': () => new Response('<form>', { headers: { 'Content-Type': 'text/html' } }),
 };
 for (const [name, handler] of Object.entries(HARMLESS)) {
-  test(`with own commits, ${name} causes no warning`, async (t) => {
-    await serviceOf(t, handler).send();
+  test(`with own commits, ${name} causes no warning`, async () => {
+    await serviceOf(handler).send();
     assert.deepEqual(await newWarnings(), []);
   });
 }
 
-test('a handler that waits for its own lock gets a 503, and the log says why', async (t) => {
+test('a handler that waits for its own lock gets a 503, and the log says why', async () => {
   const other = newPool();
   const pool = newPool({ options: '-c idempotency.idle_timeout=1s' });
   const lock = 'SELECT pg_advisory_xact_lock(84)';
   const handler = () => pool.query(lock).then(() => other.query(lock));
-  const { send, runs } = serviceOf(t, handler, { pool, atomic: true });
+  const { send, runs } = serviceOf(handler, { pool, atomic: true });
   assert.deepEqual([await send(), runs()], ['503 service_unavailable', 1]);
-  await assertOneWarning(/its own lock.*idempotency\.idle_timeout.*atomic: false/);
+  await assertOneWarning(/time limit.*idempotency\.idle_timeout.*atomic: false/);
 });
 
 test('connectPrisma() takes a pool before protect(), but not the one behind idempotency()', () => {

@@ -10,7 +10,7 @@ import { idempotency } from 'pg-idempotency';
 import { listen, serveIn } from './entries.mjs';
 import { newPool } from './own_commits.mjs';
 import { collectWarnings, ignore, inTransaction } from './rows.mjs';
-import { insert, newKey, principal, serve, sqlRow } from './support.mjs';
+import { insert, newKey, newPath, principal, serve, sqlRow } from './support.mjs';
 
 /** Serves a route of Express, and returns a function that sends a keyed request to a path. */
 async function serveRoute(route, handler, options) {
@@ -33,8 +33,8 @@ const idleReplies = {
 for (const [kind, [reply, count]] of Object.entries(idleReplies)) {
   test(`${kind} without a statement causes ${count ? 'a' : 'no'} warning`, async (t) => {
     const warnings = collectWarnings(t);
-    const { send } = await serveIn('Express', async () => reply, { action: () => kind });
-    await send(newKey());
+    const { send } = await serveIn('Express', async () => reply);
+    await send(newKey(), undefined, { target: newPath() });
     assert.equal(warnings.filter((text) => text.includes('ran no statement')).length, count);
   });
 }
@@ -71,7 +71,7 @@ test('a path in the log is no format string, and cannot begin a line', async (t)
   const send = await serveRoute('/:name', handler, { action });
   await send('/caf%c3%a9%0Aforged');
   assert.deepEqual(lines, ['/caf%c3%a9%0Aforged: Error: no mail']);
-  assert.match(warnings[0], /%0Aforged ran no statement/);
+  assert.match(warnings[0], /POST \/:name ran no statement/);
 });
 
 test('the header X-Idempotency-Key causes a warning', async (t) => {
@@ -95,9 +95,10 @@ for (const [kind, [statements, count]] of Object.entries(failedLogins)) {
       for (const statement of statements) await pool.query(statement);
       return { status: 401 };
     };
-    const action = ({ headers }) => `${kind} ${'idempotency-key' in headers}`;
-    const { send } = await serveIn('Express', handler, { action });
-    for (const key of [newKey(), newKey(), undefined, undefined]) await send(key);
+    const { send } = await serveIn('Express', handler);
+    const [keyed, unkeyed] = [newPath(), newPath()];
+    for (const key of [newKey(), newKey(), undefined, undefined])
+      await send(key, undefined, { target: key ? keyed : unkeyed });
     const found = warnings.filter((text) => /rolls that write back.*atomic: false/.test(text));
     assert.equal(found.length, 2 * count);
   });
@@ -176,8 +177,7 @@ const bulkHandlers = {
 for (const [kind, [count, work]] of Object.entries(bulkHandlers)) {
   test(`${kind} cause ${count ? 'one' : 'no'} warning of too many savepoints`, async (t) => {
     const warnings = collectWarnings(t);
-    const action = () => kind.replace(/\d/g, ''); // the log would take a name with digits for an id
-    const send = await serve((req, res, pool) => work(pool).then(() => res.json({})), { options: { action } });
+    const send = await serve((req, res, pool) => work(pool).then(() => res.json({})), { path: newPath() });
     for (let n = 0; n <= count; n++) assert.equal((await send(newKey())).status, 200);
     assert.equal(warnings.filter((text) => /more than 64.*atomic: false/.test(text)).length, count);
   });

@@ -33,7 +33,7 @@ export function summaryOf({ status, headers, text }) {
  * Protects a handler with keyed(). The handler returns a Response, a status, or nothing for 201.
  * All requests of one service have the same key, unless they name another one.
  */
-export function service(handler, { pool = newPool(), pools = pool, ...options } = {}) {
+export function service(handler, { pool = newPool(), pools = pool, path = '/', ...options } = {}) {
   const name = randomUUID();
   const key = newKey();
   const errors = [];
@@ -47,7 +47,7 @@ export function service(handler, { pool = newPool(), pools = pool, ...options } 
     return Response.json({ run: runs }, { status: Number.isInteger(result) ? result : 201 });
   });
   const request = (headers = { 'Idempotency-Key': key }) =>
-    POST(new Request('http://shop.test/', { method: 'POST', headers })).catch((error) => {
+    POST(new Request(`http://shop.test${path}`, { method: 'POST', headers })).catch((error) => {
       errors.push(error);
       return new Response(null, { status: 500 });
     });

@@ -9,11 +9,10 @@ import { protect } from 'pg-idempotency';
 import { listen } from './entries.mjs';
 import { marks, newPool, service } from './own_commits.mjs';
 import { collectWarnings, ignore, inTransaction } from './rows.mjs';
-import { effects, insert, newKey, principal, sqlRow } from './support.mjs';
+import { effects, insert, newKey, newPath, principal, sqlRow } from './support.mjs';
 
 const pool = newPool();
-const protection = (t) =>
-  protect(pool, { principal: () => principal, atomic: false, action: () => t.name, onEvent() {} });
+const protection = () => protect(pool, { principal: () => principal, atomic: false, onEvent() {} });
 const post = (key) => ({ method: 'POST', headers: { 'Idempotency-Key': key }, redirect: 'manual' });
 const OPEN_WRITES = /before earlier middleware has committed its writes/;
 
@@ -25,13 +24,13 @@ const transactional = (context, next) =>
   });
 
 /** Resolves with the statuses of a request that fails after that commit, and of its retry. */
-async function failAfterCommitInKoa(t, work) {
+async function failAfterCommitInKoa(work) {
   let requests = 0;
   const app = Object.assign(new Koa(), { silent: true }).use(async (ctx, next) => {
     await next();
     if (++requests === 1) throw new Error('the session store is away');
   });
-  app.use(transactional).use(protection(t).koa);
+  app.use(transactional).use(protection().koa);
   app.use((ctx) => work(ctx.client).then(() => (ctx.status = 201)));
   const [request, init] = [await listen(app), post(newKey())];
   return [(await request(init, '/')).status, (await request(init, '/')).status];
@@ -39,19 +38,20 @@ async function failAfterCommitInKoa(t, work) {
 
 test("Koa: earlier middleware's commit of the handler's write has the mark", async (t) => {
   const [name, warnings] = [randomUUID(), collectWarnings(t)];
-  assert.deepEqual(await failAfterCommitInKoa(t, (client) => insert(client, name)), [500, 409]);
+  assert.deepEqual(await failAfterCommitInKoa((client) => insert(client, name)), [500, 409]);
   assert.equal(await effects(name), 1);
   assert.doesNotMatch(warnings.join(), OPEN_WRITES);
 });
 
 test("Koa: earlier middleware's commit has no mark after a read", async (t) => {
   const warnings = collectWarnings(t);
-  assert.deepEqual(await failAfterCommitInKoa(t, (client) => client.query('SELECT 1')), [500, 201]);
-  assert.deepEqual(warnings, []);
+  assert.deepEqual(await failAfterCommitInKoa((client) => client.query('SELECT 1')), [500, 201]);
+  assert.match(warnings.join(), /without a write/);
+  assert.doesNotMatch(warnings.join(), OPEN_WRITES);
 });
 
 test('later work of others on a shared client does not mark', async (t) => {
-  protection(t);
+  protection();
   const client = await pool.connect();
   t.after(() => client.release());
   for (const isInTransaction of [false, true]) {
@@ -67,31 +67,32 @@ test('later work of others on a shared client does not mark', async (t) => {
   }
 });
 
+const NOTHING = /^$/;
 const WORK = {
-  'a write': [(client) => insert(client, 'order'), true],
+  'a write': [(client) => insert(client, 'order'), OPEN_WRITES],
   'a write after the mark': [
     (client) => insert(pool, 'log').then(() => insert(client, 'order')),
-    true,
+    OPEN_WRITES,
   ],
-  'a read': [(client) => client.query('SELECT 1'), false],
+  'a read': [(client) => client.query('SELECT 1'), /without a write/],
   'a write that it has committed': [
     async (client) => {
       await insert(client, 'order');
       await client.query('COMMIT');
       await client.query('BEGIN');
     },
-    false,
+    NOTHING,
   ],
 };
-for (const [kind, [work, warns]] of Object.entries(WORK)) {
-  test(`Hono: a success after ${kind} in an earlier transaction gets ${warns ? 'a' : 'no'} warning`, async (t) => {
+for (const [kind, [work, expected]] of Object.entries(WORK)) {
+  test(`Hono: a success after ${kind} in an earlier transaction gets ${expected === NOTHING ? 'no' : 'one'} warning`, async (t) => {
     const warnings = collectWarnings(t);
-    const app = new Hono().use(transactional, protection(t).hono);
-    app.post('/', (c) => work(c.client).then(() => c.text('made', 201)));
-    assert.equal((await app.request('/', post(newKey()))).status, 201);
+    const app = new Hono().use(transactional, protection().hono);
+    app.post('*', (c) => work(c.client).then(() => c.text('made', 201)));
+    assert.equal((await app.request(newPath(), post(newKey()))).status, 201);
     assert.deepEqual(
-      warnings.map((one) => OPEN_WRITES.test(one)),
-      warns ? [true] : [],
+      warnings.map((one) => expected.test(one)),
+      expected === NOTHING ? [] : [true],
     );
   });
 }
@@ -99,7 +100,7 @@ for (const [kind, [work, warns]] of Object.entries(WORK)) {
 test('Hono: a redirect is stored although its write commits later', async (t) => {
   collectWarnings(t);
   const [name, init] = [randomUUID(), post(newKey())];
-  const app = new Hono().use(transactional, protection(t).hono);
+  const app = new Hono().use(transactional, protection().hono);
   app.post('/', (c) => insert(c.client, name).then(() => c.redirect('/thanks', 303)));
   const statuses = [(await app.request('/', init)).status, (await app.request('/', init)).status];
   assert.deepEqual([statuses, await effects(name)], [[303, 303], 1]);
@@ -110,7 +111,7 @@ test('Hono: behind the package, a commit that fails lets the retry run', async (
   const warnings = collectWarnings(t);
   const seats = ['(1), (1)', '(1)'];
   const app = new Hono().onError((error, c) => c.text('failed', 500));
-  app.use(protection(t).hono, transactional).post('/', async (c) => {
+  app.use(protection().hono, transactional).post('/', async (c) => {
     await c.client.query(`INSERT INTO early_seats VALUES ${seats.shift()}`);
     return c.text('booked', 201);
   });

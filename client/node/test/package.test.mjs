@@ -198,12 +198,12 @@ test('middleware inside can send a response in parts, and end it once', async ()
 test('warnings name the route and the remedy', async () => {
   const handler = async (req, res) => res.status(201).json({});
   const cases = [
-    [{ principal: () => undefined, action: () => 'POST /anonymous' }, /POST \/anonymous got an Idempotency-Key, which has no effect.*Authenticate before/],
-    [{ action: () => 'POST /elsewhere' }, /POST \/elsewhere ran no statement in its transaction.*AsyncResource/],
+    [{ path: '/anonymous', options: { principal: () => undefined } }, /POST \/anonymous got an Idempotency-Key, which has no effect.*Authenticate before/],
+    [{ path: '/elsewhere' }, /POST \/elsewhere ran no statement in its transaction.*AsyncResource/],
   ];
-  for (const [options, message] of cases) {
+  for (const [settings, message] of cases) {
     const warning = once(process, 'warning');
-    await (await serve(handler, { options }))(newKey());
+    await (await serve(handler, settings))(newKey());
     assert.match((await warning)[0].message, message);
   }
 });

@@ -46,7 +46,7 @@ for (const atomic of [true, false]) {
     for (const [name, options] of Object.entries(senders)) {
       const { send } = service(withCookies, {
         pool,
-        action: () => `${name}.${atomic}`,
+        path: `/${name}.${atomic}`,
         ...options,
       });
       for (const key of [newKey(), newKey()]) await send({ 'Idempotency-Key': key });
@@ -54,8 +54,8 @@ for (const atomic of [true, false]) {
     await new Promise(setImmediate);
     const routes = warnings
       .filter((one) => one.includes(`.${atomic} sets a cookie`))
-      .map((one) => one.split(' ')[1]);
-    assert.deepEqual(routes, [`guest.${atomic}`]);
+      .map((one) => one.split(' ')[2]);
+    assert.deepEqual(routes, [`/guest.${atomic}`]);
   });
 }
 

@@ -14,6 +14,8 @@ export const effects = async (name) => Number((await sqlRow('SELECT count(*) FRO
 export const insert = (pool, name) => pool.query('INSERT INTO effects VALUES ($1)', [name]);
 export const errorUrl = '-c idempotency.error_url=https://example.com/{code}'; // for a connection
 export const newKey = () => `01890a5d-ac96-7${randomUUID().slice(15)}`;
+/** Each warning comes once per route, so a test of one needs a path of its own, without an id. */
+export const newPath = () => `/${randomUUID().replace(/[\d-]/g, (sign) => 'ghijklmnop'[sign] ?? '')}`;
 
 /** On Node 18, close() alone leaves idle connections open, and the test file waits for them. */
 export function closeServer(server) {
@@ -33,15 +35,15 @@ if (process.versions.node.startsWith('18.')) {
 }
 
 /**
- * Serves POST / with this handler. Returns a function that sends a request: with this key, or without one.
+ * Serves POST on one path with this handler. Returns a function that sends a request: with this key, or without one.
  * @param settings.inSteps 'alone', or 'inside' of idempotent()
  */
-export async function serve(handler, { options, before = [express.json()], onError, wrap, poolOptions, inSteps } = {}) {
+export async function serve(handler, { options, before = [express.json()], onError, wrap, poolOptions, inSteps, path = '/' } = {}) {
   const original = new pg.Pool({ max: 3, ...poolOptions });
   const made = idempotency(original, { principal: () => principal, atomic: true, onEvent() {}, ...options });
   const { pool } = made;
   const run = (req, res) => handler(req, res, pool, original);
-  const router = express.Router().post('/', inSteps ? made.inSteps(run) : run);
+  const router = express.Router().post(path, inSteps ? made.inSteps(run) : run);
   const app = express();
   app.use(...before, inSteps === 'alone' ? router : (wrap ?? made.idempotent)(router));
   app.use(onError?.(original) ?? ((error, req, res, next) => res.status(error.status ?? 500).json({ error: error.message })));
@@ -51,7 +53,7 @@ export async function serve(handler, { options, before = [express.json()], onErr
   return async (key, body = {}) => {
     const isForm = body instanceof FormData || body instanceof URLSearchParams;
     const headers = { ...(!isForm && { 'Content-Type': 'application/json' }), ...(key && { 'Idempotency-Key': key }) };
-    const response = await fetch(`http://127.0.0.1:${server.address().port}/`, { method: 'POST', headers, body: isForm ? body : JSON.stringify(body), redirect: 'manual' });
+    const response = await fetch(`http://127.0.0.1:${server.address().port}${path}`, { method: 'POST', headers, body: isForm ? body : JSON.stringify(body), redirect: 'manual' });
     const text = await response.text();
     return { status: response.status, headers: response.headers, text, json: text.startsWith('{') ? JSON.parse(text) : undefined };
   };

@@ -4,7 +4,7 @@ import { test } from 'node:test';
 import { protect } from 'pg-idempotency';
 import { newPool, service } from './own_commits.mjs';
 import { collectWarnings, ignore, stopClock } from './rows.mjs';
-import { newKey, principal } from './support.mjs';
+import { newKey, newPath, principal } from './support.mjs';
 
 const KILL = 'SELECT pg_terminate_backend(pg_backend_pid())';
 const LIMITS = /idle_timeout, idle_in_transaction_session_timeout, transaction_timeout or a pooler/;
@@ -15,20 +15,20 @@ function loseAfter(pool, pass, milliseconds) {
 }
 
 /** Resolves with the response and the number of runs. The first run does this work. */
-async function outcomeOf(t, work) {
+async function outcomeOf(work) {
   const handler = async ({ pool, run }) => void (run === 1 && (await work(pool)));
-  const { send, runs } = service(handler, { atomic: true, action: () => t.name });
+  const { send, runs } = service(handler, { atomic: true, path: newPath() });
   return [await send(), runs()];
 }
 
 test('a handler runs again if it has lost its connection within a second', async (t) => {
   const pass = stopClock(t);
-  assert.deepEqual(await outcomeOf(t, (pool) => loseAfter(pool, pass, 999)), ['201', 2]);
+  assert.deepEqual(await outcomeOf((pool) => loseAfter(pool, pass, 999)), ['201', 2]);
 });
 
 test('after a second it gets a 503, and the log names the limits', async (t) => {
   const [pass, warnings] = [stopClock(t), collectWarnings(t)];
-  const outcome = await outcomeOf(t, (pool) => loseAfter(pool, pass, 1000));
+  const outcome = await outcomeOf((pool) => loseAfter(pool, pass, 1000));
   assert.deepEqual(outcome, ['503 service_unavailable', 1]);
   assert.match(warnings.join(), LIMITS);
 });
@@ -39,7 +39,7 @@ test('the time after the loss does not count', async (t) => {
     await pool.query(KILL).catch(ignore);
     pass(5000);
   };
-  assert.deepEqual(await outcomeOf(t, work), ['201', 2]);
+  assert.deepEqual(await outcomeOf(work), ['201', 2]);
 });
 
 test('an idle limit below a second allows only one run too', async (t) => {
@@ -50,7 +50,7 @@ test('an idle limit below a second allows only one run too', async (t) => {
     await pool.query("SELECT set_config('idle_in_transaction_session_timeout', '1ms', true)");
     await other.query('SELECT pg_advisory_xact_lock(85)');
   };
-  assert.deepEqual(await outcomeOf(t, work), ['503 service_unavailable', 1]);
+  assert.deepEqual(await outcomeOf(work), ['503 service_unavailable', 1]);
 });
 
 /** Resolves with the status and the number of runs of a handler in steps. */

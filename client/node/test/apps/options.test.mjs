@@ -4,8 +4,9 @@ import { randomUUID } from 'node:crypto';
 import { after, test } from 'node:test';
 import { MikroORM, Utils } from '@mikro-orm/postgresql';
 import pg from 'pg';
-import { connectKnex, idempotency, install, mikroOrmOptions, typeOrmOptions } from 'pg-idempotency';
+import { connectKnex, idempotency, install, mikroOrmOptions, protect, typeOrmOptions } from 'pg-idempotency';
 import { DataSource } from 'typeorm';
+import { example } from '../manual.mjs';
 import { effects, newKey, principal, sqlRow } from '../support.mjs';
 
 const toClose = [];
@@ -135,3 +136,19 @@ test('the option parseInt8 of TypeORM applies', async (t) => {
 test('both functions refuse the original pool', () => {
   for (const optionsFor of [typeOrmOptions, mikroOrmOptions]) assert.throws(() => optionsFor(new pg.Pool()), /the pool that idempotency\(\) returns/);
 });
+
+for (const atomic of [true, false]) {
+  test(`protect() takes the pool that TypeORM has made (atomic: ${atomic})`, async () => {
+    const dataSource = await new DataSource({ type: 'postgres', host, database: dbName }).initialize();
+    toClose.push(() => dataSource.destroy());
+    const pool = new Function('dataSource', `return ${example('node-typeorm-pool')}`)(dataSource);
+    const { keyed } = protect(pool, { principal: () => principal, atomic });
+    const [name, headers] = [randomUUID(), { 'Idempotency-Key': newKey() }];
+    const POST = keyed(async () => {
+      await dataSource.transaction((manager) => manager.query('INSERT INTO effects VALUES ($1)', [name]));
+      return new Response(null, { status: 500 });
+    });
+    const send = async () => (await POST(new Request('http://shop.test/', { method: 'POST', headers }))).status;
+    assert.deepEqual([await send(), await send(), await effects(name)], atomic ? [500, 500, 0] : [500, 409, 1]);
+  });
+}

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tests the lines of the README for ORMs, SvelteKit, React Router and GraphQL in NestJS.
+# Tests the lines of the README for ORMs, SvelteKit, React Router, NestJS and hidden routes.
 # It installs them, which make check does not. Called by tests/run.sh: run.sh [TEST-FILE...]
 #
 # NODE_PACKAGES names other versions to install.
@@ -11,6 +11,7 @@ if [ "$(node --print 'parseInt(process.versions.node)')" -ge 22 ]; then
 fi
 NODE_PACKAGES=${NODE_PACKAGES:-"$web react@19 svelte@5
   sequelize@6 typeorm@1 @mikro-orm/postgresql@7 @mikro-orm/core@7
+  @nestjs/platform-fastify@11 @nestjs/core@11 @nestjs/common@11 express-openapi-validator@5 @koa/router@15
   @nestjs/graphql@13 @nestjs/apollo@13 @apollo/server@5 @as-integrations/express5@1 graphql@16"}
 NODE_PACKAGES=${NODE_PACKAGES//$'\n'/ }
 install_tests
@@ -26,6 +27,6 @@ npm install --silent --no-audit --no-fund --ignore-scripts --legacy-peer-deps --
   typeorm@0.3 @mikro-orm/postgresql@6 @mikro-orm/core@6
 mkdir "$work/older/apps"
 cp -r "$package" "$work/older/node_modules"
-cp "$tests/support.mjs" "$work/older"
+cp "$tests"/{support,manual}.mjs "$work/older"
 cp "$tests/apps/options.test.mjs" "$work/older/apps"
 node --test --test-reporter=tap "$work/older/apps/options.test.mjs" || failed=1

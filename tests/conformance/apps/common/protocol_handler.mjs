@@ -33,6 +33,18 @@ const OPTIONS = {
   'any/steps': ANY_KEY,
 };
 
+/** @type {WeakMap<object, string>} */
+const lateUsers = new WeakMap();
+
+/**
+ * Authenticates inside of the handler, when the package has asked for the user already.
+ * @param {any} request as principal() gets it
+ */
+export function signInLate(request) {
+  const user = request.headers.get?.('late-user') ?? request.headers['late-user'];
+  if (user) lateUsers.set(request, user);
+}
+
 /**
  * Returns the routes, each with its name and the functions of idempotency().
  * @param {(request: any) => string | null | undefined} principal
@@ -46,7 +58,7 @@ export function routesWith(principal) {
     path: `/${name}`,
     hasSteps: name.endsWith('steps'),
     ...idempotency(original, {
-      principal,
+      principal: (request) => lateUsers.get(request) ?? principal(request),
       guest,
       tenant,
       action: () => `conformance.${name}`,

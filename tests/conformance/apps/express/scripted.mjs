@@ -1,6 +1,6 @@
 // The handler and the middleware that the services on Express and NestJS share.
 import { once } from 'node:events';
-import { groupHeaders, prepareEarly, runScript, watchClient, withSteps } from '../common/protocol_handler.mjs';
+import { groupHeaders, prepareEarly, runScript, signInLate, watchClient, withSteps } from '../common/protocol_handler.mjs';
 
 /** A middleware for sessions adds its headers in this way. */
 function addTokenAtTheEnd(token, res) {
@@ -25,6 +25,7 @@ export function beforePackage(req, res, next) {
  */
 export function handlerOf(route, thrown) {
   return withSteps(route, async (req, res) => {
+    signInLate(req);
     const { status, headers, body } = await runScript(route, {
       script: req.headers.script,
       own: req.idempotency,

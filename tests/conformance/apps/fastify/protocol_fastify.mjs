@@ -8,6 +8,7 @@ import {
   prepareEarly,
   routesWith,
   runScript,
+  signInLate,
   watchClient,
   withSteps,
 } from '../common/protocol_handler.mjs';
@@ -25,6 +26,7 @@ app.addHook('preHandler', async (request, reply) => {
 
 for (const route of routesWith((request) => request.headers.user)) {
   const respond = async (request, reply) => {
+    signInLate(request);
     // Without a key, Fastify also fires this signal when it has read the body.
     const signal = request.headers['idempotency-key'] ? request.signal : undefined;
     const given = {

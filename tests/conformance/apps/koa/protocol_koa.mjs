@@ -8,6 +8,7 @@ import {
   prepareEarly,
   routesWith,
   runScript,
+  signInLate,
   watchClient,
   withSteps,
 } from '../common/protocol_handler.mjs';
@@ -34,6 +35,7 @@ app.use(async (ctx, next) => {
 
 for (const route of routesWith((ctx) => ctx.headers.user)) {
   const respond = async (ctx) => {
+    signInLate(ctx);
     const request = {
       script: ctx.headers.script,
       own: ctx.idempotency,

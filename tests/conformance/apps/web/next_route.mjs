@@ -1,7 +1,7 @@
 // The only route of the service on Next.js. It takes all paths.
 import { once } from 'node:events';
 import { notFound } from 'next/navigation';
-import { prepareEarly, routesWith, runScript, withSteps } from '../common/protocol_handler.mjs';
+import { prepareEarly, routesWith, runScript, signInLate, withSteps } from '../common/protocol_handler.mjs';
 import { native, respondNatively } from './native_web.mjs';
 
 const scriptOf = (request) => request.headers.get('script');
@@ -13,6 +13,7 @@ const thrown = {
 const handlers = new Map();
 for (const route of routesWith((request) => request.headers.get('user'))) {
   const respond = async (request, { early, responded }) => {
+    signInLate(request);
     const { status, headers, body } = await runScript(route, {
       script: scriptOf(request),
       own: request.idempotency,

@@ -8,6 +8,7 @@ import {
   prepareEarly,
   routesWith,
   runScript,
+  signInLate,
   watchClient,
   withSteps,
 } from '../common/protocol_handler.mjs';
@@ -30,6 +31,7 @@ app.use(async (c, next) => {
 
 for (const route of routesWith((request) => request.headers.get('user'))) {
   const respond = async (c) => {
+    signInLate(c.req.raw);
     const request = {
       script: c.req.header('script'),
       own: c.req.raw.idempotency,

@@ -1,0 +1,94 @@
+'use strict';
+// The warnings about an unprotected write whose remedy depends on the framework.
+
+/** @typedef {{ lateUser: string, neverMet: string }} Advice */
+
+/** @param {string} remedy */
+const lateUser = (remedy) =>
+  'got an Idempotency-Key, which has no effect, because principal() found the user only after ' +
+  `this package had run, so a retry writes again. ${remedy} If this route is a login, give it ` +
+  'the rule exclude: true.';
+
+/** @param {string} remedy */
+const neverMet = (remedy) =>
+  'got an Idempotency-Key, which has no effect, because the request never met this package, so ' +
+  `a retry writes again. ${remedy} If this route needs no protection, give it the rule ` +
+  'exclude: true.';
+
+const ASK_IN_PRINCIPAL = 'principal: async (request) => (await authenticate(request))?.id.';
+
+const EXPRESS = {
+  lateUser: lateUser(
+    'Put this package behind your authentication: app.use(authenticate, protection). If each ' +
+      'route authenticates for itself, call protection.idempotentRoutes(app) after your last ' +
+      'route instead. If the handler authenticates, let principal() call the same function: ' +
+      ASK_IN_PRINCIPAL,
+  ),
+  neverMet: neverMet(
+    'If a middleware serves this route, wrap it, behind its authentication: ' +
+      "app.use('/api', authenticate, protection.idempotent(handler)). With " +
+      'express-openapi-validator, let operationHandlers.resolver return ' +
+      'protection.idempotent(handler). Add any other route after app.use(protection), or before ' +
+      'protection.idempotentRoutes(app), which a mounted application needs for itself.',
+  ),
+};
+
+const NEST = {
+  lateUser: lateUser(
+    'Authenticate in a guard, because guards run before the interceptor, or let principal() ' +
+      `call the same function: ${ASK_IN_PRINCIPAL}`,
+  ),
+  neverMet: neverMet(
+    'Call app.useGlobalInterceptors(protection.interceptor). If no controller serves this ' +
+      "route, put the middleware in front of it: app.use('/path', express.json(), authenticate, " +
+      'protection).',
+  ),
+};
+
+const FASTIFY = {
+  lateUser: lateUser(
+    "Authenticate in a hook: app.addHook('preHandler', authenticate). The guards of NestJS run " +
+      'inside the handler, so there, let principal() call the same function as your guard: ' +
+      ASK_IN_PRINCIPAL,
+  ),
+  neverMet: neverMet(
+    'Write "await app.register(protection.fastify)" before your routes, and outside of other ' +
+      'plugins. If a hook or a middleware responds, move its work into a route.',
+  ),
+};
+
+const KOA = {
+  lateUser: lateUser(
+    'Put this package behind your authentication: app.use(authenticate).use(protection.koa). If ' +
+      'each route authenticates for itself, export this in place of that middleware instead: ' +
+      '(ctx, next) => authenticate(ctx, () => protection.koa(ctx, next)).',
+  ),
+  neverMet: neverMet(
+    'Put protection.koa between the authentication of this route and its handler: ' +
+      "router.post('/path', authenticate, protection.koa, handler).",
+  ),
+};
+
+const HONO = {
+  lateUser: lateUser(
+    'Put this package behind your authentication: app.use(authenticate, protection.hono), or ' +
+      "for one route app.post('/path', authenticate, protection.hono, handler).",
+  ),
+  neverMet: neverMet(
+    'Add this route after app.use(protection.hono), or give it the middleware: ' +
+      "app.post('/path', authenticate, protection.hono, handler).",
+  ),
+};
+
+const WEB = {
+  lateUser: lateUser(
+    'Authenticate before keyed() runs, or let principal() call the same function as your ' +
+      `handler: ${ASK_IN_PRINCIPAL}`,
+  ),
+  neverMet: neverMet('Wrap its handler: protection.keyed(handler).'),
+};
+
+/** @type {Record<'express' | 'nest' | 'fastify' | 'koa' | 'hono' | 'web', Advice>} */
+const ADVICE = { express: EXPRESS, nest: NEST, fastify: FASTIFY, koa: KOA, hono: HONO, web: WEB };
+
+module.exports = { ADVICE };

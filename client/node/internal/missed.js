@@ -1,0 +1,136 @@
+'use strict';
+// Names the writes with a key that succeed without having met the package. No adapter runs for such
+// a request, so this follows the requests of each HTTP server on which an adapter has run.
+const { keysInForm, isForm } = require('../http/form.js');
+const { warn } = require('../log.js');
+const { nameOf } = require('./route_name.js');
+
+/** @typedef {import('../exchange.js').Shared} Shared */
+/** @typedef {import('node:http').IncomingMessage} IncomingMessage */
+/** @typedef {import('node:http').ServerResponse} ServerResponse */
+/**
+ * A request that is being followed.
+ * @typedef {object} Visit
+ * @property {any} request that of the framework if we know it, and else that of Node
+ * @property {Set<Shared>} watchers each of them can exclude the route
+ * @property {boolean} hasMet
+ */
+
+// An application can call protect() again and again, as for the pool of each tenant.
+const WATCHERS_MAX = 20;
+
+/** @type {WeakMap<object, Set<Shared>>} */
+const watchersOfServers = new WeakMap();
+/** @type {WeakMap<object, Visit>} By the request of Node. */
+const visits = new WeakMap();
+/**
+ * The open visits by their key. A framework can hand a request on to another one, as Express does
+ * to React Router, and the key is all that both requests have in common.
+ * @type {Map<string, Set<Visit>>}
+ */
+const visitsWithKey = new Map();
+/** @type {WeakSet<object>} The routes of Express whose handlers are wrapped. */
+const wrappedRoutes = new WeakSet();
+
+/**
+ * Whether a request writes. Others run as if this package was not there.
+ * @param {{ method?: string }} request
+ */
+const isWrite = ({ method = '' }) => !['GET', 'HEAD', 'OPTIONS', 'TRACE'].includes(method);
+
+/**
+ * Notes that a request with this key has met the package.
+ * @param {string} key
+ */
+function meet(key) {
+  for (const visit of visitsWithKey.get(key) ?? []) visit.hasMet = true;
+}
+
+/**
+ * Whether the function in the option routes can be asked, which expects the framework's request.
+ * @param {Shared} shared
+ * @param {any} request
+ */
+const knowsRules = ({ hasRuleFunction }, request) =>
+  !hasRuleFunction || Boolean(request.app ?? request.routeOptions);
+
+/**
+ * @param {Visit} visit
+ * @param {ServerResponse} response
+ */
+async function warnIfMissed({ request, watchers, hasMet }, { statusCode, writableEnded }) {
+  if (hasMet || request.idempotency || !writableEnded || statusCode > 303) return;
+  // The authentication of a protected route has sent the client to a login.
+  if (statusCode >= 300 && wrappedRoutes.has(request.route)) return;
+  const { method, route, routeOptions, originalUrl = request.url } = request;
+  const seen = request.originalUrl ? request : { method, originalUrl };
+  for (const shared of watchers) {
+    if (!knowsRules(shared, request) || (await shared.rulesFor(seen)).exclude) return;
+  }
+  const [{ advice }] = watchers;
+  warn(nameOf({ method, originalUrl, route, routeOptions }), advice.neverMet);
+}
+
+/**
+ * @param {IncomingMessage} raw
+ * @param {ServerResponse} response
+ * @param {string | undefined} key none for a form, whose hidden field no parser has read yet
+ */
+function beginVisit(raw, response, key) {
+  /** @type {Visit} */
+  const visit = { request: raw, watchers: new Set(), hasMet: false };
+  visits.set(raw, visit);
+  if (key) visitsWithKey.set(key, (visitsWithKey.get(key) ?? new Set()).add(visit));
+  response.once('close', () => {
+    const others = key ? visitsWithKey.get(key) : undefined;
+    others?.delete(visit);
+    if (others?.size === 0) visitsWithKey.delete(String(key));
+    // The function in the option routes may need what only middleware before ours provides.
+    if (key || keysInForm(visit.request).length > 0) warnIfMissed(visit, response).catch(() => {});
+  });
+  return visit;
+}
+
+/**
+ * Follows one request to its end, if it can have a key.
+ * @param {Shared} shared
+ * @param {any} request of Node, Express or Fastify
+ * @param {any} response of Node
+ */
+function watchRequest(shared, request, response) {
+  const key = request.headers?.[shared.options.header];
+  if (!(key || isForm(request.headers?.['content-type'])) || !isWrite(request)) return;
+  const raw = request.routeOptions ? request.raw : request;
+  const visit = visits.get(raw) ?? beginVisit(raw, response, key);
+  visit.request = request;
+  visit.watchers.add(shared);
+}
+
+/**
+ * Follows all later requests of a server.
+ * @param {Shared} shared
+ * @param {any} server none if a test or a serverless platform calls the application
+ */
+function watchServer(shared, server) {
+  if (typeof server?.prependListener !== 'function') return;
+  const known = watchersOfServers.get(server);
+  if (known) {
+    if (known.size < WATCHERS_MAX) known.add(shared);
+    return;
+  }
+  const watchers = new Set([shared]);
+  watchersOfServers.set(server, watchers);
+  /** @type {(request: IncomingMessage, response: ServerResponse) => void} */
+  const onRequest = (request, response) => {
+    for (const watcher of watchers) watchRequest(watcher, request, response);
+  };
+  server.prependListener('request', onRequest);
+}
+
+/**
+ * @param {Shared} shared
+ * @param {any} request of Node
+ */
+const watchServerOf = (shared, request) => watchServer(shared, request?.socket?.server);
+
+module.exports = { isWrite, meet, watchRequest, watchServer, watchServerOf, wrappedRoutes };

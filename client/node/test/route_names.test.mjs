@@ -1,0 +1,104 @@
+// The log names a route as a rule in the option routes has to name it.
+import assert from 'node:assert/strict';
+import { randomUUID } from 'node:crypto';
+import { test } from 'node:test';
+import express from 'express';
+import express4 from 'express-4';
+import { Hono } from 'hono';
+import Koa from 'koa';
+import mount from 'koa-mount';
+import { fetchFrom, listen, nestWith } from './entries.mjs';
+import { logged, nameIn, newPath, post, protection } from './gaps.mjs';
+import { principal } from './support.mjs';
+
+const ok = (req, res) => res.end();
+
+const inExpress =
+  (pattern, framework = express) =>
+  (made, prefix) =>
+    listen(framework().use(made).use(prefix, framework.Router().post(pattern, ok)));
+
+const inFastify = (pattern) => async (made, prefix) => {
+  const app = await (await import('fastify')).default().register(made.fastify);
+  app.register(async (scope) => void scope.post(pattern, async () => ''), { prefix });
+  await app.listen({ host: '127.0.0.1', port: 0 });
+  return fetchFrom(app.server);
+};
+
+const inHono = (pattern) => (made, prefix) => {
+  const shop = new Hono().post(pattern, (c) => c.text(''));
+  const app = new Hono().use(made.hono).route(prefix, shop);
+  return (init, path) => app.request(path, init);
+};
+
+const inKoa = (made, prefix) => listen(new Koa().use(mount(prefix, new Koa().use(made.koa).use((ctx) => (ctx.body = '')))));
+
+/** @param {(request: Request, params: object) => unknown[]} argumentsOf the handler */
+const inKeyed = (argumentsOf) => (made) => (init, path) => {
+  const request = new Request(`http://shop.test${path}`, init);
+  const params = { shop: decodeURIComponent(path.split('/').at(-2)) };
+  return made.keyed(() => new Response())(...argumentsOf(request, params));
+};
+
+async function inNest({ interceptor }, prefix) {
+  const app = await nestWith(
+    class {
+      create() {}
+    },
+  );
+  app.setGlobalPrefix(prefix).useGlobalInterceptors(interceptor);
+  return fetchFrom(await app.listen(0, '127.0.0.1'));
+}
+
+const SHOPS = ['/north/orders', '/s%C3%BCd/orders/?page=2'];
+const SLUGS = ['/north/orders', '/s%C3%BCd/orders'];
+
+/** The application, paths of one route below its prefix, and the name below that prefix. */
+const ROUTES = {
+  'a router of Express': [inExpress('/:shop/orders'), SHOPS, '/:shop/orders'],
+  'a list of paths': [inExpress(['/all', '/:shop/orders']), SHOPS, '/:shop/orders'],
+  'a parameter inside of a segment': [inExpress('/report-:name'), ['/report-a', '/report-b'], '/*'],
+  'a literal colon': [inExpress('/orders\\:batch'), ['/orders:batch'], '/orders:batch'],
+  'a parameter with a regular expression': [inExpress('/:code([a-z]+)', express4), ['/a', '/b'], '/:code'],
+  'a path with a star': [inExpress('/*rest'), ['/a*b/:c'], '/a%2ab/%3ac'],
+  'a mount path with an id': [
+    (made, prefix) => listen(express().use(`${prefix}/:shop`, express().use(made).post('/orders', ok))),
+    ['/7/orders', '/8/orders'],
+    '/:id/orders',
+  ],
+  'a prefix of Fastify': [inFastify('/:shop/orders'), SLUGS, '/:shop/orders'],
+  'a wildcard of Fastify': [inFastify('/files/*'), ['/files/a', '/files/b/c'], '/files/**'],
+  'two parameters of Fastify': [inFastify('/at/:x-:y'), ['/at/a-b', '/at/c-d'], '/at/*'],
+  'a prefix of NestJS': [inNest, SHOPS, '/:first/:second'],
+  'a route of Hono': [inHono('/:shop{[^/]+}/orders'), SLUGS, '/:shop/orders'],
+  'Koa without a router': [inKoa, ['/oauth2/7', `/oauth2/${randomUUID()}`], '/oauth2/:id'],
+  'the parameters of SvelteKit': [inKeyed((request, params) => [{ request, params }]), SLUGS, '/:shop/orders'],
+  'the parameters of Next.js': [
+    inKeyed((request, params) => [request, { params: Promise.resolve(params) }]),
+    SLUGS,
+    '/:shop/orders',
+  ],
+};
+
+for (const [kind, [serve, paths, name]] of Object.entries(ROUTES)) {
+  test(`${kind} has one name in the log, which a rule can use`, async () => {
+    const prefix = newPath();
+    const options = { principal: () => principal, action: () => randomUUID() };
+    const before = await serve(protection(options), prefix);
+    for (const path of paths) await post(before, prefix + path);
+    const names = (await logged(prefix)).map(nameIn);
+    assert.deepEqual(names, [`POST ${prefix}${name}`]);
+
+    const routes = { [names[0]]: { keyRequired: true } };
+    const after = await serve(protection({ ...options, routes }), prefix);
+    for (const path of paths) assert.equal(await post(after, prefix + path, { key: null }), '400');
+  });
+}
+
+test('a route that has passed the request on does not give it its name', async () => {
+  const prefix = newPath();
+  const app = express().use(protection({ principal: () => principal }));
+  app.post([`${prefix}/*rest`], (req, res, next) => next()).use(ok);
+  await post(await listen(app), `${prefix}/orders`);
+  assert.deepEqual((await logged(prefix)).map(nameIn), [`POST ${prefix}/orders`]);
+});
