@@ -159,9 +159,13 @@ def tables(conninfo: str) -> str:
     )
 
 
+def shown_default(value: str) -> str:
+    return f"`{value}`" if value else "empty"
+
+
 def settings(conninfo: str) -> str:
     lines = [
-        f"| `{setting['name']}` | `{setting['default']}` | {setting['meaning']} |\n"
+        f"| `{setting['name']}` | {shown_default(setting['default'])} | {setting['meaning']} |\n"
         for setting in rows(conninfo, SETTINGS)
     ]
     return "| Setting | Default | Meaning |\n| --- | --- | --- |\n" + "".join(lines) + "\n"
