@@ -8,7 +8,7 @@ require 'pg_idempotency/handler'
 require 'pg_idempotency/keyed_transaction'
 require 'pg_idempotency/lease'
 require 'pg_idempotency/log'
-require 'pg_idempotency/meeting'
+require 'pg_idempotency/meetings'
 require 'pg_idempotency/own_commits'
 require 'pg_idempotency/request'
 require 'pg_idempotency/response'
@@ -36,6 +36,7 @@ class PgIdempotency
       @env = env
       @options = options
       @late_user_remedy = late_user_remedy
+      @meeting_number = Meetings.of(env).add
       @log = Log.new(env)
       @request = Request.new(env, options.header)
       @rules = find_rules
@@ -46,7 +47,6 @@ class PgIdempotency
 
     # Returns a Response, or that of the application as it is.
     def respond
-      Meeting.of(@env).exchange = self
       return excluded if @rules.exclude
 
       user = identify if @rules.key_required || @request.key?
@@ -113,7 +113,7 @@ class PgIdempotency
 
     # A later exchange, such as that of a controller behind the middleware, speaks for itself.
     def unprotected_success?(response)
-      return false unless @request.key? && Meeting.of(@env).exchange.equal?(self)
+      return false unless @request.key? && Meetings.of(@env).count == @meeting_number
 
       Response.success?(response.to_a.first.to_i)
     end

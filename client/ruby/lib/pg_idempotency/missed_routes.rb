@@ -4,7 +4,7 @@ require 'pg_idempotency/compat'
 require 'pg_idempotency/fingerprint/body'
 require 'pg_idempotency/form'
 require 'pg_idempotency/log'
-require 'pg_idempotency/meeting'
+require 'pg_idempotency/meetings'
 require 'pg_idempotency/request'
 require 'pg_idempotency/response'
 require 'pg_idempotency/routes'
@@ -41,9 +41,9 @@ class PgIdempotency
     def call(env)
       return @app.call(env) if SAFE_METHODS.include?(env['REQUEST_METHOD'])
 
-      meeting = Meeting.of(env)
+      meetings = Meetings.of(env)
       response = @app.call(env)
-      warn_of(env) if meeting.exchange.nil? && key?(env) && write?(env, response[0].to_i) && !excluded?(env)
+      warn_of(env) if meetings.count.zero? && key?(env) && write?(env, response[0].to_i) && !excluded?(env)
       response
     end
 

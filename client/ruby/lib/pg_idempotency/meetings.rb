@@ -1,0 +1,16 @@
+# Counts how often a request has met the middleware or the line idempotent.
+class PgIdempotency
+  # It is an object of its own in the Rack environment, so that a copy of the environment shares it.
+  class Meetings
+    def self.of(env) = env['pg_idempotency.meetings'] ||= new
+
+    attr_reader :count
+
+    def initialize
+      @count = 0
+    end
+
+    # Returns the new count.
+    def add = @count += 1
+  end
+end
