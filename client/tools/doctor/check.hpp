@@ -29,6 +29,7 @@ enum class Needs {
     table,
     local_table,  ///< one whose rows are on this server
     citus,        ///< and the table, whether Citus manages it or not
+    bookkeeping,  ///< that setting, which came with version 1.6, and the table
 };
 
 struct Check {
@@ -60,6 +61,7 @@ struct Options {
 
 [[nodiscard]] std::vector<Check> installation_checks();
 [[nodiscard]] std::vector<Check> configuration_checks();
+[[nodiscard]] std::vector<Check> bookkeeping_checks();
 [[nodiscard]] std::vector<Check> cleanup_checks(std::chrono::seconds patience);
 [[nodiscard]] std::vector<Check> running_checks(std::chrono::seconds patience);
 

@@ -70,7 +70,7 @@ SQL
 "$(cat "$cluster/bindir")/pgbench" --no-vacuum --client 4 --transactions 1000000000 --file "$work/request.sql" "$(conninfo)" >"$work/load" 2>&1 &
 load=$!
 becomes t postgres 'SELECT count(*) > 1000 FROM idempotency_keys'
-test_that ordinary_load_is_no_fault ends_with 0 '^ok: 0 critical, 0 warning, 0 unknown, 18 ok' diagnose
+test_that ordinary_load_is_no_fault ends_with 0 '^ok: 0 critical, 0 warning, 0 unknown, 19 ok' diagnose
 test_that requests_went_on_meanwhile kill -0 "$load"
 kill "$load"
 wait "$load" || true
