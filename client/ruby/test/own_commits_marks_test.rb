@@ -126,6 +126,7 @@ class OwnCommitsMarksTest < OwnCommitsCase
   end
 
   def test_the_mark_commits_with_the_write_and_nothing_follows_it
+    Item.create!(name: 'first') # Active Record reads the schema, and each of those queries asks for the mark
     text = logging_statements { own { add('a') && add('b') && Item.count } }
     assert_equal 1, text.scan(/idempotency_mark\(/).size
     assert_match(/idempotency_mark\(.*; COMMIT/, text)
