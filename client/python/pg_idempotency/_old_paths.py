@@ -58,6 +58,7 @@ NAMES = {
     "copies.Copies": "_exchange.turns.Turns",
     "driver.literal": "_quoting.literal",
     "exchange.NO_STATEMENT": "_exchange.keyed_transaction.NO_STATEMENT",
+    "fastapi_routing.IS_SERVED": "_retired.IS_SERVED",
     "flask.START": "forms.START",
     "form_parts.PARAMETER": "_fingerprint.bodies.PARAMETER",
     "form_parts.QUOTED": "_fingerprint.bodies.QUOTED",

@@ -11,6 +11,7 @@ if TYPE_CHECKING:
 
 WAIT_TIMEOUT = """
 SELECT extract(epoch FROM CAST({schema}.idempotency_setting('wait_timeout') AS interval))"""
+IS_SERVED = "pg_idempotency.is_served"
 IS_WRITTEN = """(
   pg_catalog.current_setting('track_counts') = 'off'
   OR pg_catalog.pg_stat_get_xact_tuples_inserted(conrelid) > 0

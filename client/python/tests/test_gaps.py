@@ -17,6 +17,8 @@ import manual
 import pytest
 from database import effects, insert, new_key
 from fastapi.responses import JSONResponse
+from rest_framework.authentication import BaseAuthentication
+from rest_framework.views import APIView
 from services import Response
 from test_warnings import warnings_in
 from werkzeug.middleware.dispatcher import DispatcherMiddleware
@@ -136,6 +138,38 @@ def test_decorator_above_the_authentication_has_a_late_user(
     assert (replays(service, headers=ADA), kinds_in(caplog)) == ([False, False], [LATE])
 
 
+@pytest.mark.parametrize("has_own_principal", [False, True])
+def test_rest_framework_has_a_late_user_only_if_we_did_not_run_its_authentication(
+    start: Start, has_own_principal: bool, caplog: Any
+) -> None:
+    calls = []
+
+    class Tokens(BaseAuthentication):
+        def authenticate(self, request: Any) -> Any:
+            calls.append(request)
+            return (types.SimpleNamespace(pk=7), None) if has_own_principal else None
+
+    class Orders(APIView):
+        authentication_classes = [Tokens]
+
+        def post(self, request: Any, name: str) -> Any:
+            return django.http.JsonResponse({}, status=201)
+
+    def decorate(view: Any) -> Any:
+        orders = Orders.as_view()
+        orders.service = view.service
+        return orders
+
+    def of_request(request: Any) -> object:
+        return request.user.pk if hasattr(request, "user") else None
+
+    service = start("django", principal=of_request if has_own_principal else None)
+    service.add_route(write, decorate)
+    assert (service.post().status, len(calls)) == (201, 1)
+    (line,) = warnings_in(caplog)
+    assert (LATE if has_own_principal else "anonymous request") in line
+
+
 def test_readme_covers_all_views_of_a_decorator_of_flask(start: Start, caplog: Any) -> None:
     names = {"idempotent": pg_idempotency.flask.idempotent, "functools": functools, **vars(flask)}
     names["verify_token"] = lambda request: request.headers["Token"]
@@ -145,12 +179,23 @@ def test_readme_covers_all_views_of_a_decorator_of_flask(start: Start, caplog: A
     assert (replays(service, headers=ADA), warnings_in(caplog)) == ([False, True], [])
 
 
-@pytest.mark.parametrize("token, is_replay", [("ada", True), ("gone", False), ("forged", False)])
+@pytest.mark.parametrize(
+    "token, session, is_replay",
+    [
+        ("ada", None, True),
+        ("disabled", None, False),
+        ("refresh", None, False),
+        ("forged", None, False),
+        ("forged", "bob", True),
+    ],
+)
 def test_readme_verifies_a_token_in_the_principal_of_flask(
-    start: Start, token: str, is_replay: bool
+    start: Start, token: str, session: str | None, is_replay: bool
 ) -> None:
-    subjects = {"ada": {"sub": "ada"}, "gone": {"sub": "gone"}}
-    names: dict[str, Any] = {"decode_token": subjects.__getitem__, "PyJWTError": KeyError}
+    claims = {name: {"sub": name, "type": "access"} for name in ("ada", "disabled")}
+    claims["refresh"] = {"sub": "ada", "type": "refresh"}
+    names: dict[str, Any] = {"decode_token": claims.__getitem__, "PyJWTError": KeyError}
+    names.update(contextlib=contextlib, current_user=types.SimpleNamespace(get_id=lambda: session))
     names["JWTExtendedException"] = KeyError
     names["find_user"] = lambda name: types.SimpleNamespace(id=name, is_active=name == "ada")
     exec(manual.example("flask-token-principal"), names)

@@ -2,6 +2,7 @@
 
 Others are with their subject, in test_forms, test_log, test_responses and test_sqlalchemy.
 """
+import pathlib
 import uuid
 
 import pytest
@@ -13,6 +14,8 @@ from own_commits import PAGE, configured, wait_until
 from services import WITH_SQLALCHEMY, Response
 from ways import transaction_of
 
+import pg_idempotency
+from pg_idempotency._own_commits.exchange import TEMPORARY_SQLSTATE
 from pg_idempotency.transaction import Transaction
 
 
@@ -164,6 +167,11 @@ def test_success_with_own_commits_gets_a_warning_if_it_wrote_nothing(
     service.handle(handler)
     assert service.post().status < 500 and service.post().status < 500
     assert ["mark_effect()" in line for line in warnings_in(caplog)] == [True] * count
+
+
+def test_warning_and_server_call_the_same_errors_temporary():
+    schema = pathlib.Path(pg_idempotency.__file__).with_name("schema.sql").read_text()
+    assert f'like_regex "^({TEMPORARY_SQLSTATE.pattern})$"' in schema
 
 
 def test_role_that_cannot_add_a_principal_gets_a_warning(start, kind, caplog, monkeypatch):

@@ -16,7 +16,7 @@ from fastapi import FastAPI, Request
 from starlette.types import Message, Receive, Scope, Send
 
 from pg_idempotency._adapters.fastapi_routing import routed_paths_of
-from pg_idempotency._exchange.gaps import NEVER_MET, is_clear_success
+from pg_idempotency._exchange.gaps import is_clear_success
 from pg_idempotency._exchange.messages import SAFE_METHODS
 from pg_idempotency._exchange.route_names import RouteName, template_of
 from pg_idempotency._exchange.routes import Rules
@@ -25,15 +25,6 @@ from pg_idempotency.log import warn_once
 # In the scope. It is an object, so that a middleware's copy of the scope shares it.
 VISIT = "pg_idempotency.visit"
 WATCH = "idempotency_watch"  # an attribute of a protected application, and of our route class
-OTHER_ROUTE = NEVER_MET.format(
-    cause_and_remedy="The key has no effect, because protect() covers only plain FastAPI routes. If a "
-    "middleware or a route of Starlette has responded, make that a FastAPI route. If a mounted "
-    "application of another framework has, add the package to that application."
-)
-OTHER_CLASS = NEVER_MET.format(
-    cause_and_remedy="It is not a route with the class that idempotency() returns. Pass that class "
-    "as route_class to its APIRouter, or call protect(), which covers all FastAPI routes."
-)
 
 _headers: set[bytes] = set()  # that can carry a key
 

@@ -38,8 +38,9 @@ class Outer(MiddlewareMixin):
         return JsonResponse({"code": "refused"}, status=409) if isinstance(error, Refused) else None
 
     def process_response(self, request: HttpRequest, response: HttpResponse) -> HttpResponse:
-        for name in "Correlation-Id", "Token":
-            response[name] = request.headers.get(name, "none")
+        if request.path.startswith("/native/"):  # other handlers set these headers themselves
+            for name in "Correlation-Id", "Token":
+                response[name] = request.headers.get(name, "none")
         return response
 
 
