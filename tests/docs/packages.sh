@@ -73,7 +73,7 @@ finds_stored_secrets() {
     store header '{"status": 204, "headers": {"X-Api-Key": "a"}}' '' && store spent '{"status": 201, "secret": true}' '' &&
     store harmless "$json" '{"tokens": 7, "password": null, "title": "a secret"}' &&
     is 5 postgres 'SELECT count(*) FROM idempotency.idempotency_keys' &&
-    is $'header|1\nnested|1\nwhole|1' postgres "$(example packages-stored-secrets)"
+    is $'header|X-Api-Key\nnested|accessToken\nwhole|password_hash' postgres "$(example packages-stored-secrets)"
 }
 is_taken_out() { # DATABASE ROLE
   run_example packages-drop-schema "dbname=$1 user=$2" &&
