@@ -34,7 +34,8 @@ const APPLICATIONS = {
   ],
   'a route after idempotentRoutes()': [
     /before protection\.idempotentRoutes/,
-    (made, path) => listen(express().use(made.idempotentRoutes(express.Router()).post(path, create))),
+    (made, path) =>
+      listen(express().use(made.idempotentRoutes(express.Router()).post(path, create))),
   ],
   'a mounted application': [
     /mounted application/,

@@ -77,7 +77,8 @@ const PARSERS = {
   'multer().any()': () => serve(multer().any()),
   'no parser': () => serve(),
   '@fastify/multipart': (path) => fastifyWith(path, { attachFieldsToBody: true }),
-  '@fastify/multipart with plain values': (path) => fastifyWith(path, { attachFieldsToBody: 'keyValues' }),
+  '@fastify/multipart with plain values': (path) =>
+    fastifyWith(path, { attachFieldsToBody: 'keyValues' }),
   formidable() {
     const uploadDir = fileURLToPath(new URL('.', import.meta.url));
     const formidable = { allowEmptyFiles: true, minFileSize: 0, uploadDir };
@@ -118,7 +119,8 @@ test('with the files in req.files, as the warning says, another file is refused'
   };
   const [path, key, request] = [newPath(), newKey(), await serve(hideFile, listFile)];
   const statuses = [];
-  for (const content of 'aab') statuses.push(await post(request, path, { key, body: upload(content) }));
+  for (const content of 'aab')
+    statuses.push(await post(request, path, { key, body: upload(content) }));
   assert.deepEqual([statuses, await logged(path)], [['201', '201 replay', '422'], []]);
 });
 

@@ -31,7 +31,15 @@ const inHono = (pattern) => (made, prefix) => {
   return (init, path) => app.request(path, init);
 };
 
-const inKoa = (made, prefix) => listen(new Koa().use(mount(prefix, new Koa().use(made.koa).use((ctx) => (ctx.body = '')))));
+const inKoa = (made, prefix) =>
+  listen(
+    new Koa().use(
+      mount(
+        prefix,
+        new Koa().use(made.koa).use((ctx) => (ctx.body = '')),
+      ),
+    ),
+  );
 
 /** @param {(request: Request, params: object) => unknown[]} argumentsOf the handler */
 const inKeyed = (argumentsOf) => (made) => (init, path) => {
@@ -59,10 +67,15 @@ const ROUTES = {
   'a list of paths': [inExpress(['/all', '/:shop/orders']), SHOPS, '/:shop/orders'],
   'a parameter inside of a segment': [inExpress('/report-:name'), ['/report-a', '/report-b'], '/*'],
   'a literal colon': [inExpress('/orders\\:batch'), ['/orders:batch'], '/orders:batch'],
-  'a parameter with a regular expression': [inExpress('/:code([a-z]+)', express4), ['/a', '/b'], '/:code'],
+  'a parameter with a regular expression': [
+    inExpress('/:code([a-z]+)', express4),
+    ['/a', '/b'],
+    '/:code',
+  ],
   'a path with a star': [inExpress('/*rest'), ['/a*b/:c'], '/a%2ab/%3ac'],
   'a mount path with an id': [
-    (made, prefix) => listen(express().use(`${prefix}/:shop`, express().use(made).post('/orders', ok))),
+    (made, prefix) =>
+      listen(express().use(`${prefix}/:shop`, express().use(made).post('/orders', ok))),
     ['/7/orders', '/8/orders'],
     '/:id/orders',
   ],
@@ -72,7 +85,11 @@ const ROUTES = {
   'a prefix of NestJS': [inNest, SHOPS, '/:first/:second'],
   'a route of Hono': [inHono('/:shop{[^/]+}/orders'), SLUGS, '/:shop/orders'],
   'Koa without a router': [inKoa, ['/oauth2/7', `/oauth2/${randomUUID()}`], '/oauth2/:id'],
-  'the parameters of SvelteKit': [inKeyed((request, params) => [{ request, params }]), SLUGS, '/:shop/orders'],
+  'the parameters of SvelteKit': [
+    inKeyed((request, params) => [{ request, params }]),
+    SLUGS,
+    '/:shop/orders',
+  ],
   'the parameters of Next.js': [
     inKeyed((request, params) => [request, { params: Promise.resolve(params) }]),
     SLUGS,
