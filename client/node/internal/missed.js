@@ -62,13 +62,12 @@ async function warnIfMissed({ request, watchers, hasMet }, { statusCode, writabl
   if (hasMet || request.idempotency || !writableEnded || statusCode > 303) return;
   // The authentication of a protected route has sent the client to a login.
   if (statusCode >= 300 && wrappedRoutes.has(request.route)) return;
-  const { method, route, routeOptions, originalUrl = request.url } = request;
-  const seen = request.originalUrl ? request : { method, originalUrl };
+  const seen = request.originalUrl ? request : { method: request.method, originalUrl: request.url };
   for (const shared of watchers) {
     if (!knowsRules(shared, request) || (await shared.rulesFor(seen)).exclude) return;
   }
   const [{ advice }] = watchers;
-  warn(nameOf({ method, originalUrl, route, routeOptions }), advice.neverMet);
+  warn(nameOf(request), advice.neverMet);
 }
 
 /**

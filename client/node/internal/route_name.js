@@ -2,14 +2,14 @@
 // The name of a route in the log. It is a pattern of the option routes that matches this route, so
 // that an operator can copy it into a rule.
 
-/** @typedef {import('../http/messages.js').Request} Request */
-
 // Routers also serve a target that begins with a host, or ends with a fragment.
 const AROUND_PATH = /^[a-z]+:\/\/[^/?#]*|[?#].*/gis;
 // The regular expression that limits a parameter, in Express 4, Fastify and Hono.
 const CONSTRAINT = /(?<=:\w+)(\(.*?\)|\{[^/.].*?\})(?=\/|$)/g;
 // A pattern with an optional part or a wildcard.
 const HAS_VARIABLE_LENGTH = /[?*+{]/;
+// A pattern that ends with a wildcard, and has a segment before it.
+const WITH_REST = /^(.*[^/])\/+(?:\*\w*|\{\*\w+\})$/;
 // Express writes a literal colon as \: and Fastify as ::.
 const HAS_PARAMETER = /(?<![\\:]):\w/;
 // What the option routes would refuse in a pattern, or would take for a parameter.
@@ -72,18 +72,19 @@ function fitted(pattern, segments) {
 }
 
 /**
- * A pattern of Fastify has its prefix, so one that ends with a wildcard fits the start of the path.
- * @param {string | undefined} pattern
+ * A pattern that ends with a wildcard has to fit the start of the path. A wildcard alone stands for
+ * a whole application, whose routes need names of their own.
+ * @param {unknown} pattern
  * @param {string[]} segments
  */
-function fittedInFastify(pattern, segments) {
-  if (!pattern?.endsWith('/*')) return fitted(pattern, segments);
-  const start = pattern.slice(0, -1);
+function fittedWithRest(pattern, segments) {
+  const [, start] = WITH_REST.exec(String(pattern)) ?? [];
+  if (!start) return undefined;
   return fitted(start, segments.slice(0, split(start).length))?.concat('**');
 }
 
 /**
- * SvelteKit, React Router and Next.js tell a handler only the values of its parameters.
+ * SvelteKit, React Router, Next.js and a mount path of Express tell only the values of parameters.
  * @param {unknown} parameters
  * @param {string} path
  */
@@ -98,12 +99,67 @@ function patternWith(parameters, path) {
   return `/${split(path).reverse().map(partOf).reverse().join('/')}`;
 }
 
-/** @param {Pick<Request, 'method' | 'originalUrl' | 'route' | 'routeOptions'>} request */
-function nameOf({ method, originalUrl, route, routeOptions }) {
-  const segments = sentSegmentsOf(originalUrl);
-  const known = [route?.path].flat().map((pattern) => fitted(pattern, segments));
-  const parts = fittedInFastify(routeOptions?.url, segments) ?? known.find(Boolean);
-  return `${method} /${(parts ?? segments.map(guessed)).join('/')}`;
+/**
+ * Searches a router of Express, because a request knows neither the patterns of the mount paths, nor
+ * its route before it has got there.
+ * @param {any[]} stack of the router
+ * @param {string} path below its mount path
+ * @param {(route: any) => boolean} isWanted
+ * @returns {string[] | undefined} the patterns of the route, with the mount paths before them
+ */
+function search(stack, path, isWanted) {
+  for (const original of stack) {
+    // In older versions, match() returns true, and writes its result into the layer.
+    const layer = Object.create(original);
+    const result = layer.match(path);
+    if (!result) continue;
+    const match = result === true ? layer : result;
+    if (layer.route && isWanted(layer.route)) return [layer.route.path].flat().map(String);
+    const rest = path.slice(match.path.length).replace(/^\/?/, '/');
+    const found = layer.handle.stack && search(layer.handle.stack, rest, isWanted);
+    if (!found) continue;
+    const mount = patternWith(match.params, match.path);
+    return found.map((/** @type {string} */ pattern) => `${mount}/${pattern}`);
+  }
+  return undefined;
+}
+
+/**
+ * @param {any} request of Express
+ * @param {string[]} segments
+ * @returns {string[]}
+ */
+function patternsInExpress({ app, idempotency, method, params, route }, segments) {
+  // A replay does not reach its route. A request that has missed us may belong to no route at all.
+  const isWanted = (/** @type {any} */ one) =>
+    route ? one === route : idempotency && one.methods[method.toLowerCase()];
+  const mount = app.path();
+  const path = `/${segments.slice(split(mount).length).join('/')}`;
+  let patterns;
+  try {
+    // The router of an application is "_router" in Express 4, and "router" in 5.
+    patterns = search((app._router ?? app.router).stack, path, isWanted);
+  } catch {
+    // Express cannot decode this path, or its router has changed. The route's own pattern remains.
+  }
+  // A route with a wildcard that has passed the request on has lost its parameters.
+  const hasRest = Boolean(route) && Object.keys(params ?? {}).length > 0;
+  const whole = (patterns ?? []).map((pattern) => `${mount}/${pattern}`);
+  return [...whole, route?.path].flat().filter((pattern) => hasRest || !WITH_REST.test(pattern));
+}
+
+/** @param {any} request of Node or of a framework, or one that looks like that of Express */
+function nameOf(request) {
+  const { app, method, originalUrl, route, routeOptions, url } = request;
+  const segments = sentSegmentsOf(originalUrl ?? url);
+  const isExpress = typeof app?.path === 'function';
+  const patterns = isExpress
+    ? patternsInExpress(request, segments)
+    : [routeOptions?.url ?? route?.path].flat();
+  const names = [fitted, fittedWithRest].flatMap((fit) =>
+    patterns.map((one) => fit(one, segments)),
+  );
+  return `${method} /${(names.find(Boolean) ?? segments.map(guessed)).join('/')}`;
 }
 
 module.exports = { nameOf, patternWith, sentSegmentsOf, split };

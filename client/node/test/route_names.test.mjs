@@ -18,6 +18,11 @@ const inExpress =
   (made, prefix) =>
     listen(framework().use(made).use(prefix, framework.Router().post(pattern, ok)));
 
+const inRouters = (framework) => (made, prefix) => {
+  const shops = framework.Router().use('/:shop', framework.Router().post('/orders', ok));
+  return listen(made.idempotentRoutes(framework().use(prefix, shops)));
+};
+
 const inFastify = (pattern) => async (made, prefix) => {
   const app = await (await import('fastify')).default().register(made.fastify);
   app.register(async (scope) => void scope.post(pattern, async () => ''), { prefix });
@@ -72,13 +77,26 @@ const ROUTES = {
     ['/a', '/b'],
     '/:code',
   ],
-  'a path with a star': [inExpress('/*rest'), ['/a*b/:c'], '/a%2ab/%3ac'],
-  'a mount path with an id': [
+  'a path with a star': [
+    (made) => listen(express().use(made).post('/*rest', ok)),
+    ['/a*b/:c'],
+    '/a%2ab/%3ac',
+  ],
+  'a parameter in the mount path of a router': [inRouters(express), SHOPS, '/:shop/orders'],
+  'a parameter in such a path of Express 4': [inRouters(express4), SHOPS, '/:shop/orders'],
+  'a parameter in the mount path of an application': [
     (made, prefix) =>
       listen(express().use(`${prefix}/:shop`, express().use(made).post('/orders', ok))),
-    ['/7/orders', '/8/orders'],
-    '/:id/orders',
+    SHOPS,
+    '/:shop/orders',
   ],
+  'a wildcard of Express': [inExpress('/files/*rest'), ['/files/a', '/files/b/c'], '/files/**'],
+  'a wildcard of Express 4': [
+    inExpress('/files/*', express4),
+    ['/files/a', '/files/b/c'],
+    '/files/**',
+  ],
+  'a wildcard of Hono': [inHono('/files/*'), ['/files/a', '/files/b/c'], '/files/**'],
   'a prefix of Fastify': [inFastify('/:shop/orders'), SLUGS, '/:shop/orders'],
   'a wildcard of Fastify': [inFastify('/files/*'), ['/files/a', '/files/b/c'], '/files/**'],
   'two parameters of Fastify': [inFastify('/at/:x-:y'), ['/at/a-b', '/at/c-d'], '/at/*'],
@@ -118,4 +136,14 @@ test('a route that has passed the request on does not give it its name', async (
   app.post([`${prefix}/*rest`], (req, res, next) => next()).use(ok);
   await post(await listen(app), `${prefix}/orders`);
   assert.deepEqual((await logged(prefix)).map(nameIn), [`POST ${prefix}/orders`]);
+});
+
+test('a refusal in front of the routes has the name of its route', async () => {
+  const prefix = newPath();
+  const request = await inExpress('/:shop/orders')(
+    protection({ principal: () => principal }),
+    prefix,
+  );
+  for (const path of SHOPS) assert.equal(await post(request, prefix + path, { key: 'a' }), '400');
+  assert.deepEqual((await logged(prefix)).map(nameIn), [`POST ${prefix}/:shop/orders`]);
 });

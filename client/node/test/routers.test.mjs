@@ -8,7 +8,7 @@ import { listen } from './entries.mjs';
 import { newPool } from './own_commits.mjs';
 import { effects, insert, newKey, serve } from './support.mjs';
 
-const { pool, idempotentRoutes, middleware } = idempotency(newPool(), { principal: (req) => req.user, onEvent() {} });
+const { pool, idempotent, idempotentRoutes, middleware } = idempotency(newPool(), { principal: (req) => req.user, onEvent() {} });
 
 function authenticate(req, res, next) {
   req.user = req.headers.authorization;
@@ -28,9 +28,10 @@ app.post('/with-error-handler/:name', authenticate, create, onError);
 app.route('/all/:name').all(authenticate).post(create).put(create);
 app.use('/nested', express.Router().use(authenticate, express.Router().post('/:name', create)));
 idempotentRoutes(idempotentRoutes(app));
+app.post('/list/:name', idempotent([[authenticate], create, onError]));
 const request = await listen(app);
 
-for (const route of ['plain', 'with-error-handler', 'all', 'nested']) {
+for (const route of ['plain', 'with-error-handler', 'all', 'nested', 'list']) {
   test(`the route ${route} authenticates before each replay`, async () => {
     const [name, key] = [randomUUID(), newKey()];
     const send = async (user) => {
@@ -46,6 +47,10 @@ for (const route of ['plain', 'with-error-handler', 'all', 'nested']) {
 
 test('anything but an application or a router is refused', () => {
   for (const wrong of [undefined, {}, create]) assert.throws(() => idempotentRoutes(wrong), /needs an application or a router/);
+});
+
+test('idempotent() refuses at once what Express could not call', () => {
+  for (const wrong of [undefined, {}, 'ab', [], [create, {}]]) assert.throws(() => idempotent(wrong), /needs a handler/);
 });
 
 const failures = { 'all of its data': null, 'a part of its data': { first: 1, second: null } };

@@ -23,7 +23,7 @@ const userOf = ({ headers }) => (headers.authorization ? { id: principal } : und
 const byUser = { principal: ({ user }) => user?.id };
 
 const basePath = fileURLToPath(new URL('.', import.meta.url));
-globalThis.create = create;
+globalThis.create = [(req, res, next) => next(), create];
 await writeFile(`${basePath}orders.cjs`, 'exports.create = globalThis.create;');
 
 /** The options of a validator that authenticates, and serves POST /orders below a prefix. */
