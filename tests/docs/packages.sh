@@ -59,11 +59,17 @@ runs_without_package() {
   sed '/^app.use(protect(/,/^}));$/d; /protect/d' "$terminal/shop/hello.mjs" >"$terminal/shop/plain.mjs" && end_service &&
     start_service 'node plain.mjs' && responses_are '201 201' "$uuid7"
 }
-# Stores a response, as the action that has the name of its case.
+open_call() { # ACTION: the same request in each call
+  echo "idempotency.idempotency_open(jsonb_build_object('user', '7', 'action', '$1', 'key', md5('$1'), 'key_format', 'text',
+    'fingerprint', repeat('0', 64)))"
+}
 store() { # ACTION RESPONSE BODY
-  sql postgres "SELECT next FROM idempotency.idempotency_open(jsonb_build_object('user', '7', 'action', '$1', 'key', '$1',
-    'key_format', 'text', 'fingerprint', repeat('0', 64))) AS opened,
-    LATERAL (SELECT FROM idempotency.idempotency_close(opened.claim, '$2', '$3') WHERE opened.next = 'run' OFFSET 0) AS closed"
+  sql postgres "SELECT (idempotency.idempotency_close(claim, '$2', '$3')).next FROM $(open_call "$1")"
+}
+forgets_a_stored_secret() {
+  store 'POST /tokens' '{"status": 303, "headers": {"Location": "/?token=a"}, "has_effect": true}' '' &&
+    run_example packages-forget-secrets postgres &&
+    is '409|one_time_secret' postgres "SELECT status, convert_from(body, 'UTF8')::json ->> 'reason' FROM $(open_call 'POST /tokens')"
 }
 finds_stored_secrets() {
   local json='{"status": 201, "headers": {"Content-Type": "application/json"}}'
@@ -115,6 +121,7 @@ test_that 'extension: a role without privileges is seen' refuses 42501 user=app 
 test_that 'extension: the grant runs' run_example packages-grant postgres
 test_that 'extension: that role can use the keys' is "$version|t" user=app "$(example packages-privileges)"
 test_that 'the query for stored secrets finds them in each kind of response' finds_stored_secrets
+test_that 'a stored secret can be replaced, and its retry does not run' forgets_a_stored_secret
 # All other statements in sentences, so that a new one is run too. Those that undo something follow.
 while IFS= read -r statement; do
   test_that "extension: $statement" sql postgres "$statement"
