@@ -13,6 +13,7 @@ from bed import ORPHAN, PARENT, block, data_layer, running_service, take_work
 from client import Response
 from programs import Program
 from proxy import Proxy
+from rules.bookkeeping import AUDIT
 from rules.own_commits import let_takeover_time_pass
 from script import GATE, HTML, KILL_SESSION, RANDOM, THROW, Action, action, at_commit, failure
 from script import hook, insert, script, sql, write
@@ -184,6 +185,20 @@ def test_retry_runs_after_a_success_that_hides_a_temporary_error(t: Trial) -> No
 )
 def test_retry_does_not_run_after_a_failure_with_an_effect(t: Trial, effect: Action) -> None:
     expect_fresh(post(t, script(effect, THROW)), 500)
+    expect_retry_not_to_run(t)
+
+
+@pytest.mark.parametrize(
+    "work",
+    [
+        block("commit", AUDIT, sql("NOTIFY orders")),
+        block("pqxx_work", AUDIT),
+        block("nontransaction", AUDIT),
+    ],
+    ids=["NOTIFY", "pqxx::work", "nontransaction"],
+)
+def test_bookkeeping_marks_where_the_server_cannot_decide(t: Trial, work: Action) -> None:
+    expect_fresh(post(t, script(work, THROW)), 500)
     expect_retry_not_to_run(t)
 
 
