@@ -10,7 +10,7 @@ with engine.begin() as connection:
 app = Flask(__name__)
 Session = idempotency(
     app, engine,
-    principal=lambda request: g.user_id,  # whose key it is
+    principal=lambda request: g.get('user_id'),  # whose key it is, or None
     key_format='text',  # accept any key
     atomic=False,  # views commit as they always did
     routes={'POST /orders': {'atomic': True}},  # this one is all or nothing
