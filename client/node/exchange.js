@@ -119,8 +119,7 @@ class Exchange {
    *   without a key can run in the same tick as it would without us
    */
   static begin(shared, request) {
-    const key = request.headers[shared.options.header];
-    if (key) meet(key);
+    meet(shared, request);
     return andThen(shared.rulesFor(request), (rules) => {
       const isIgnored = ignores(shared, request, rules);
       const route = new Route(shared.options, request, { rules, isIgnored });

@@ -11,7 +11,7 @@ const lateUser = (remedy) =>
 
 /** @param {string} remedy */
 const neverMet = (remedy) =>
-  'got an Idempotency-Key, which has no effect, because the request never met this package, so ' +
+  'got an Idempotency-Key, which has no effect, because its handler never met this package, so ' +
   `a retry writes again. ${remedy} If this route needs no protection, give it the rule ` +
   'exclude: true.';
 

@@ -39,11 +39,23 @@ const wrappedRoutes = new WeakSet();
 const isWrite = ({ method = '' }) => !['GET', 'HEAD', 'OPTIONS', 'TRACE'].includes(method);
 
 /**
- * Notes that a request with this key has met the package.
- * @param {string} key
+ * Notes that a request has met the package.
+ * @param {Shared} shared
+ * @param {import('../http/messages.js').Request} request
  */
-function meet(key) {
-  for (const visit of visitsWithKey.get(key) ?? []) visit.hasMet = true;
+function meet(shared, request) {
+  const own = visits.get(request.raw ?? request);
+  const key = request.headers[shared.options.header] ?? '';
+  for (const visit of own ? [own] : (visitsWithKey.get(key) ?? [])) visit.hasMet = true;
+}
+
+/**
+ * Notes that a wrapped handler of Express has left a request to others, which may not be wrapped.
+ * @param {object} request
+ */
+function passOn(request) {
+  const visit = visits.get(request);
+  if (visit) visit.hasMet = false;
 }
 
 /**
@@ -59,7 +71,7 @@ const knowsRules = ({ hasRuleFunction }, request) =>
  * @param {ServerResponse} response
  */
 async function warnIfMissed({ request, watchers, hasMet }, { statusCode, writableEnded }) {
-  if (hasMet || request.idempotency || !writableEnded || statusCode > 303) return;
+  if (hasMet || !writableEnded || statusCode > 303) return;
   // The authentication of a protected route has sent the client to a login.
   if (statusCode >= 300 && wrappedRoutes.has(request.route)) return;
   const seen = request.originalUrl ? request : { method: request.method, originalUrl: request.url };
@@ -77,7 +89,7 @@ async function warnIfMissed({ request, watchers, hasMet }, { statusCode, writabl
  */
 function beginVisit(raw, response, key) {
   /** @type {Visit} */
-  const visit = { request: raw, watchers: new Set(), hasMet: false };
+  const visit = { request: raw, watchers: new Set(), hasMet: 'idempotency' in raw };
   visits.set(raw, visit);
   if (key) visitsWithKey.set(key, (visitsWithKey.get(key) ?? new Set()).add(visit));
   response.once('close', () => {
@@ -132,4 +144,4 @@ function watchServer(shared, server) {
  */
 const watchServerOf = (shared, request) => watchServer(shared, request?.socket?.server);
 
-module.exports = { isWrite, meet, watchRequest, watchServer, watchServerOf, wrappedRoutes };
+module.exports = { isWrite, meet, passOn, watchRequest, watchServer, watchServerOf, wrappedRoutes };

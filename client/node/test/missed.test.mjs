@@ -49,6 +49,10 @@ const APPLICATIONS = {
     /idempotent\(handler\)/,
     (made, path) => listen(express().post(path, create).use(made.idempotent(create))),
   ],
+  'a route after a wrapped router': [
+    /idempotent\(handler\)/,
+    (made, path) => listen(express().use(made.idempotent(express.Router())).post(path, create)),
+  ],
   'a middleware of NestJS': [
     /useGlobalInterceptors/,
     async ({ interceptor }, path) => {
@@ -127,6 +131,16 @@ test('a protected route that sends a visitor to the login is not named', async (
   const path = newPath();
   const app = express().post(path, (req, res) => res.redirect('/login'), create);
   assert.equal(await post(await listen(signedIn().idempotentRoutes(app)), path), '302');
+  assert.deepEqual(await logged(path), []);
+});
+
+test('a route in the second of two wrapped routers is not named', async () => {
+  const [path, { idempotent }] = [newPath(), signedIn()];
+  const routers = [express.Router(), express.Router().post(path, create)];
+  const request = await listen(express().use(express.urlencoded(), routers.map(idempotent)));
+  const form = { key: null, body: new URLSearchParams({ idempotency_key: newKey() }) };
+  for (const init of [{}, form])
+    assert.deepEqual(await postTwice(request, path, init), ['201', '201 replay']);
   assert.deepEqual(await logged(path), []);
 });
 
