@@ -127,9 +127,10 @@ function search(stack, path, isWanted) {
 /**
  * @param {any} request of Express
  * @param {string[]} segments
+ * @param {object | undefined} params
  * @returns {string[]}
  */
-function patternsInExpress({ app, idempotency, method, params, route }, segments) {
+function patternsInExpress({ app, idempotency, method, route }, segments, params) {
   // A replay does not reach its route. A request that has missed us may belong to no route at all.
   const isWanted = (/** @type {any} */ one) =>
     route ? one === route : idempotency && one.methods[method.toLowerCase()];
@@ -148,13 +149,16 @@ function patternsInExpress({ app, idempotency, method, params, route }, segments
   return [...whole, route?.path].flat().filter((pattern) => hasRest || !WITH_REST.test(pattern));
 }
 
-/** @param {any} request of Node or of a framework, or one that looks like that of Express */
-function nameOf(request) {
+/**
+ * @param {any} request of Node or of a framework, or one that looks like that of Express
+ * @param {object} [params] of its route in Express, if the handler may have replaced them
+ */
+function nameOf(request, params = request.params) {
   const { app, method, originalUrl, route, routeOptions, url } = request;
   const segments = sentSegmentsOf(originalUrl ?? url);
   const isExpress = typeof app?.path === 'function';
   const patterns = isExpress
-    ? patternsInExpress(request, segments)
+    ? patternsInExpress(request, segments, params)
     : [routeOptions?.url ?? route?.path].flat();
   const names = [fitted, fittedWithRest].flatMap((fit) =>
     patterns.map((one) => fit(one, segments)),

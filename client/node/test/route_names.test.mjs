@@ -96,6 +96,14 @@ const ROUTES = {
     ['/files/a', '/files/b/c'],
     '/files/**',
   ],
+  'a wildcard whose handler replaces the parameters': [
+    (made, prefix) => {
+      const route = (req, res) => ok(Object.assign(req, { params: {} }), res);
+      return listen(made.idempotentRoutes(express().all(`${prefix}/*rest`, route)));
+    },
+    ['/a', '/b/c'],
+    '/**',
+  ],
   'a wildcard of Hono': [inHono('/files/*'), ['/files/a', '/files/b/c'], '/files/**'],
   'a prefix of Fastify': [inFastify('/:shop/orders'), SLUGS, '/:shop/orders'],
   'a wildcard of Fastify': [inFastify('/files/*'), ['/files/a', '/files/b/c'], '/files/**'],
