@@ -4,7 +4,7 @@ from typing import Literal
 
 from proxy import LOSE_END, LOSE_REPLY
 from rules.bookkeeping import AUDIT
-from rules.log import the_line_with
+from rules.log import lines_with, the_line_with
 from script import THROW, action, commit, in_attempts, insert, notice, script, sql, write
 from trial import Trial, expect, expect_fresh, expect_problem, expect_replay, new_key
 
@@ -99,6 +99,14 @@ def error_that_is_stored_after_any_failed_statement_is_logged(t: Trial) -> None:
     first = t.post(script(action("catch", "SELECT 1 / 0"), write(), status=422), OWN)
     expect_replay(t.post(route=OWN), first)
     the_line_with(t, OWN, "may have been a temporary database error")
+
+
+@test
+def stored_refusal_of_a_filter_is_not_logged_as_a_database_error(t: Trial) -> None:
+    first = t.post(route="/own_filtered")
+    expect_fresh(first, 422)
+    expect_replay(t.post(route="/own_filtered"), first)
+    expect(lines_with(t, "/own_filtered", "database error"), [], "lines")
 
 
 @test

@@ -215,6 +215,19 @@ public:
     }
 };
 
+/// The same, but it marks the key before it refuses.
+class MarkAndRefuse : public drogon::HttpFilter<MarkAndRefuse, false> {
+public:
+    void doFilter(const HttpRequestPtr& request, drogon::FilterCallback&& refuse,
+                  drogon::FilterChainCallback&& pass) override {
+        if (request->attributes()->find("seen")) {
+            return idempotency::mark_effect(request, [refuse](bool) { refuse(with_status(422)); });
+        }
+        request->attributes()->insert("seen", true);
+        pass();
+    }
+};
+
 void add_route(const std::string& path, std::function<void(const HttpRequestPtr&, const Reply&)> handler,
                const auto&... filters) {
     app().registerHandler(path, [handler](const HttpRequestPtr& request, Reply&& reply) { handler(request, reply); },
@@ -246,6 +259,8 @@ void add_routes_with_callbacks() {
     app().registerFilter(std::make_shared<RefuseSeen>());
     add_route(
         "/filtered", [](const auto&, const Reply& reply) { reply(with_status(201)); }, RefuseSeen::classTypeName());
+    app().registerFilter(std::make_shared<MarkAndRefuse>());
+    add_script_route("/own_filtered", MarkAndRefuse::classTypeName());
     add_route("/commit-callback", [](const auto& request, const Reply& reply) {
         *db(request)->newTransaction([reply](bool ok) { reply(with_status(ok ? 201 : 500)); }) << insert << "order";
     });
