@@ -63,7 +63,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.6';
-SET LOCAL idempotency_migrate.portable_hash = 'd8a94a6b97684b1072f1f5084a6f850678c055b84b59851e81a8aa58de6f3004';
+SET LOCAL idempotency_migrate.portable_hash = 'e38a1d5f7e3fd7129081402dc49cd7e351903efb4b1ca71427e1062dcf51f2fc';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are no members of the extension, so dumps have
@@ -2746,7 +2746,8 @@ LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 AS $$
 BEGIN
   -- idempotency_read_setting leaves a blank in a session that has found the list empty.
-  IF (always OR pg_catalog.current_setting('idempotency.bookkeeping_tables', true) = ' ') IS NOT TRUE
+  IF pg_catalog.current_setting('idempotency.bookkeeping_tables', true) IS DISTINCT FROM ' '
+    AND always IS NOT TRUE
     AND pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL
   THEN
     IF @extschema@.idempotency_wrote_only(
