@@ -109,9 +109,12 @@ function hasValidHeaders(reply) {
 function keepLatin1(reply) {
   if (!/[\x80-\xff]/.test(String(Object.values(reply.getHeaders())))) return;
   const { raw } = reply;
-  const { end } = raw;
-  raw.end = (body, ...rest) =>
-    end.call(raw, typeof body === 'string' ? Buffer.from(body) : body, ...rest);
+  for (const name of /** @type {const} */ (['write', 'end'])) {
+    /** @type {Function} */
+    const send = raw[name];
+    raw[name] = (/** @type {unknown} */ body, /** @type {unknown[]} */ ...rest) =>
+      send.call(raw, typeof body === 'string' ? Buffer.from(body) : body, ...rest);
+  }
 }
 
 class HeldReply {
