@@ -6,6 +6,9 @@ class EarlierCallbacksTest < RequestTest
     around_action { |_controller, action| instance_exec(action, &request.env['test.around']) }
     after_action { headers['X-Audit'] = SecureRandom.hex }
     idempotent principal: -> { 42 }, atomic: false, routes: { '/atomic' => { atomic: true } }
+
+    # Many controllers have an action of this name, which hides the method of Rails.
+    def status = Item.create!(name: 'another action')
   end
 
   ROUTES = ActionDispatch::Routing::RouteSet.new
@@ -58,6 +61,11 @@ class EarlierCallbacksTest < RequestTest
         assert_equal(expected, expected.to_h { |name, _value| [name, response[name]] })
       end
     end
+  end
+
+  def test_a_request_without_a_key_runs_no_action_that_is_named_status
+    @key = nil
+    assert_outcome 201, %w[a], order('own', TOKEN) { add('a') }
   end
 
   def test_their_headers_are_not_stored_after_a_new_attempt

@@ -101,7 +101,7 @@ class PgIdempotency
 
     def without_key
       @rest.call
-      Rendered.new(@controller.status)
+      Rendered.new(@controller.response.status) # the controller may have an action named status
     end
 
     def attempt
