@@ -78,7 +78,8 @@ public:
     void note_unmarked_write();
     /// A statement of the handler has failed, even if the handler catches the error.
     void note_error(std::string_view sqlstate);
-    /// The same for a driver that cannot see the SQLSTATE. Such an error counts as temporary, so a key without a mark stays free.
+    /// A statement of the handler has failed, and the driver cannot see its SQLSTATE. Such an error counts as
+    /// temporary, so a key without a mark stays free.
     void note_unknown_error();
 
 private:

@@ -33,7 +33,7 @@ def note_arrival(environ: dict[str, Any]) -> None:
 
 
 class Misses:
-    """Those of one application."""
+    """Warns of the writes with a key that reach no view of one application."""
 
     def __init__(self, app: flask.Flask, routes: Routes, header: str) -> None:
         self._app = app
