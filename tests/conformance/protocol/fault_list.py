@@ -382,6 +382,11 @@ FAULTS = [
         "return self._commit(connection)",
         "return self._send_after_mark(connection, text)",
     ),
+    Fault(
+        "own_write_does_not_commit_if_the_mark_fails",
+        "if self._is_watching:  # otherwise",
+        "if False:  # otherwise",
+    ),
     Fault("own_notification_marks", "NOTIFY|PG_NOTIFY", "NOTIFY"),
     Fault("own_mark_effect_survives_a_rollback", ", watcher.mark_first)", ")"),
     Fault(

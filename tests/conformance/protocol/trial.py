@@ -194,9 +194,9 @@ class Trial:
     def expect_effects(self, *names: str) -> None:
         expect(self.effects(), sorted(names), "committed effects")
 
-    def expect_effects_after_hooks(self, *names: str) -> None:
+    def expect_effects_after_hooks(self, *names: str, route: str = "/plain") -> None:
         """Hooks can run after the response, so this waits for the hook of a later request."""
-        expect_fresh(self.post(script(hook("later")), key=new_key()))
+        expect_fresh(self.post(script(hook("later")), route, key=new_key()))
         expected = {"later", *names}
         self.wait_until(lambda: expected <= set(self.effects()), f"the effects {expected}")
         self.expect_effects("later", *names)
@@ -212,11 +212,11 @@ class Trial:
         self.expect_effects()
         expect(self.stored("response_status"), None, "stored status")
 
-    def expect_proxy(self) -> None:
+    def expect_proxy(self, route: str = "/plain") -> None:
         """Without the proxy, a test that relies on the forbidden word would always pass."""
         if self._target.is_behind_proxy:
             return
-        response = self.post(script(sql(f"SELECT '{FORBIDDEN.decode()}'")), key=new_key())
+        response = self.post(script(sql(f"SELECT '{FORBIDDEN.decode()}'")), route, key=new_key())
         if response.status == 201:
             raise Failure("the service does not connect through proxy.py")
         self._target.is_behind_proxy = True
@@ -238,14 +238,20 @@ class Trial:
             self.value("SELECT pg_advisory_unlock(%s)", GATE_LOCK)
 
     @contextlib.contextmanager
-    def trigger_on_key(self, moment: Literal["claim", "close"], statement: str) -> Iterator[None]:
-        """Runs the statement in each transaction that claims or stores a key of the test's user."""
-        event, state = ("INSERT", "in_progress") if moment == "claim" else ("UPDATE", "completed")
+    def trigger_on_key(
+        self, moment: Literal["claim", "mark", "close"], statement: str
+    ) -> Iterator[None]:
+        """Runs the statement whenever a key of the test's user is claimed, marked or stored."""
+        event, condition = {
+            "claim": ("INSERT", "NEW.state = 'in_progress'"),
+            "mark": ("UPDATE", "NEW.response_status = 101"),
+            "close": ("UPDATE", "NEW.state = 'completed'"),
+        }[moment]
         if self.value("SELECT to_regproc('run_command_on_workers')"):  # Citus runs it on a worker
             self.value("SELECT count(*) FROM run_command_on_workers(%s)", RESET_ATTEMPTS)
         self._target.database.execute(
             f"""CREATE TRIGGER conformance AFTER {event} ON idempotency_keys FOR EACH ROW
-                WHEN (NEW.principal_id = '{self.user}' AND NEW.state = '{state}')
+                WHEN (NEW.principal_id = '{self.user}' AND {condition})
                 EXECUTE FUNCTION conformance.run_argument({quote(statement)})"""
         )
         try:

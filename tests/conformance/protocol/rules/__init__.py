@@ -9,9 +9,9 @@ RouteTest = Callable[[Trial, str], None]
 
 # A library can lack these. README.md says what each one means.
 FEATURES = """catch causes command_tags correlation_id create_principal derived_keys form_keys
-    guests has_effect hooks ignored_fields location log older_fingerprints optional_key proxy
-    queries required_key resource_id second_attempt secrets sessions steps tenant transactions ttl
-    uploads""".split()
+    guests has_effect hooks ignored_fields location log older_fingerprints one_transaction
+    optional_key proxy queries required_key resource_id second_attempt secrets sessions steps tenant
+    transactions ttl uploads watching""".split()
 # These came with version 1.4 or later. A service that was written before does not offer them.
 FEATURES_ON_REQUEST = """bookkeeping early_connection early_transaction idle_timeout key_format
     late_users late_work native own_commits replay_cookies response_object roles side_work
@@ -30,7 +30,12 @@ RULES: dict[str, Rule] = {}
 
 
 def rule(*needs: str, name: str | None = None) -> Callable[[Test], Test]:
-    """Adds a test that needs these features. By default it has the name of its function."""
+    """Adds a test that needs these features. By default it has the name of its function.
+
+    A test is about one transaction unless it needs own_commits.
+    """
+    if "own_commits" not in needs:
+        needs = (*needs, "one_transaction")
 
     def add(test: Test) -> Test:
         assert set(needs) <= set(FEATURES) and (name or test.__name__) not in RULES

@@ -15,7 +15,7 @@ def count_audit_rows(t: Trial) -> int:
     return int(t.value("SELECT count(*) FROM conformance.audit"))
 
 
-@rule("own_commits", "bookkeeping")
+@rule("own_commits", "bookkeeping", "watching")
 def own_bookkeeping_statement_lets_the_retry_run(t: Trial) -> None:
     earlier = count_audit_rows(t)
     expect_failure(t.post(script(AUDIT, THROW), OWN))
@@ -23,7 +23,7 @@ def own_bookkeeping_statement_lets_the_retry_run(t: Trial) -> None:
     expect_retry_runs(t)
 
 
-@rule("own_commits", "bookkeeping", "transactions")
+@rule("own_commits", "bookkeeping", "transactions", "watching")
 def own_bookkeeping_transaction_lets_the_retry_run(t: Trial) -> None:
     earlier = count_audit_rows(t)
     expect_failure(t.post(script(commit(AUDIT), THROW), OWN))

@@ -37,7 +37,7 @@ def own_user_can_delete_the_own_account_after_a_mark(t: Trial) -> None:
     expect_user(t, exists=False)
 
 
-@rule("own_commits", "transactions")
+@rule("own_commits", "transactions", "watching")
 def own_account_stays_if_its_deletion_is_the_first_write(t: Trial) -> None:
     """A second try of the mark on another connection must not wait for the handler's own lock."""
     for deletion in (delete_user(t), commit(delete_user(t))):
@@ -45,7 +45,7 @@ def own_account_stays_if_its_deletion_is_the_first_write(t: Trial) -> None:
         expect_user(t, exists=True)
 
 
-@rule("own_commits")
+@rule("own_commits", "watching")
 def own_success_is_not_sent_after_a_refused_deletion(t: Trial) -> None:
     expect_fresh(t.post(script(ignore(delete_user(t))), OWN), 409)
     expect_user(t, exists=True)

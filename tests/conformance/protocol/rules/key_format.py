@@ -54,7 +54,7 @@ def own_listed_500_frees_the_key_after_an_exception(t: Trial) -> None:
     expect_retry_runs_after(t, THROW)
 
 
-@rule("key_format", "own_commits")
+@rule("key_format", "own_commits", "one_transaction")
 def atomic_route_among_own_commits_is_one_transaction(t: Trial) -> None:
     expect_fresh(t.post(script(write("address"), THROW), "/any/plain"), 500)
     t.expect_nothing_committed()

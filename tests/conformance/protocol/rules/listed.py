@@ -53,7 +53,7 @@ def add_rules(prefix: str, route: str, *needs: str) -> None:
 
     @rule("replay_cookies", "proxy", *needs, name=f"{prefix}other_cookies_stay_out_of_the_database")
     def other_cookies(t: Trial) -> None:
-        t.expect_proxy()
+        t.expect_proxy(route)
         session = f"session={FORBIDDEN.decode()}; Path=/"
         first = t.post(script(write(), headers=setting([BASKET, session])), route)
         expect_fresh(first)

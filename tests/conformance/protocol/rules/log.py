@@ -34,7 +34,7 @@ def expect_in_order(line: str, *patterns: str) -> None:
         raise Failure(f"expected {', then '.join(patterns)} in {line!r}")
 
 
-@rule("log", "own_commits", "hooks")
+@rule("log", "own_commits", "hooks", "watching")
 def own_success_without_a_write_is_logged(t: Trial) -> None:
     earlier = lines_with(t, OWN, "without a write")
     for effect in write(), action("mark"), hook():
@@ -48,7 +48,7 @@ def own_success_without_a_write_is_logged(t: Trial) -> None:
     expect_in_order(the_line_with(t, OWN, "without a write"), "mark_?[eE]ffect")
 
 
-@rule("log", "own_commits", "catch")
+@rule("log", "own_commits", "catch", "watching")
 def own_error_that_is_stored_after_a_temporary_error_is_logged(t: Trial) -> None:
     words = "temporary database error"
     cancelled = action("catch", in_attempts(ALWAYS, failure("57014")))
@@ -65,7 +65,7 @@ def own_error_that_is_stored_after_a_temporary_error_is_logged(t: Trial) -> None
     expect_in_order(the_line_with(t, OWN, words), "bookkeeping_tables")
 
 
-@rule("log", "own_commits")
+@rule("log", "own_commits", "watching")
 def own_unknown_outcome_is_logged_with_its_remedies(t: Trial) -> None:
     expect_failure(t.post(script(write(), THROW), OWN))
     for _ in range(2):

@@ -78,19 +78,19 @@ def own_commit_is_visible_at_once(t: Trial) -> None:
     expect_fresh(call.response())
 
 
-@rule("own_commits", "transactions")
+@rule("own_commits", "transactions", "watching")
 def own_reads_and_rollbacks_do_not_mark(t: Trial) -> None:
     expect_failure(t.post(script(RANDOM, commit(RANDOM), rollback(write()), THROW), OWN))
     expect_retry_runs(t)
 
 
-@rule("own_commits", "transactions")
+@rule("own_commits", "transactions", "watching")
 def own_mark_is_undone_with_a_failed_commit(t: Trial) -> None:
     expect_failure(t.post(script(commit(write(), at_commit(failure("23505")))), OWN))
     expect_retry_runs(t)
 
 
-@rule("own_commits", "transactions")
+@rule("own_commits", "transactions", "watching")
 def own_session_killed_before_the_commit_frees_the_key(t: Trial) -> None:
     expect_failure(t.post(script(commit(write(), sql(KILL_SESSION))), OWN))
     expect_retry_runs(t)
@@ -98,10 +98,17 @@ def own_session_killed_before_the_commit_frees_the_key(t: Trial) -> None:
 
 @rule("own_commits", "transactions", "proxy")
 def own_lost_reply_to_commit_leaves_a_mark(t: Trial) -> None:
-    t.expect_proxy()
+    t.expect_proxy(OWN)
     lose_reply = sql(in_attempts(1, notice(LOSE_REPLY)))
     expect_failure(t.post(script(commit(write(), lose_reply), THROW), OWN))
     expect_outcome_unknown(t, "order")
+
+
+@rule("own_commits")
+def own_write_does_not_commit_if_the_mark_fails(t: Trial) -> None:
+    with t.trigger_on_key("mark", in_attempts(ALWAYS, failure("P0001"))):
+        expect_failure(t.post(script(write()), OWN))
+    expect_retry_runs(t)
 
 
 @rule("own_commits")
@@ -116,7 +123,7 @@ def own_mark_effect_survives_a_rollback(t: Trial) -> None:
     expect_outcome_unknown(t)
 
 
-@rule("own_commits")
+@rule("own_commits", "one_transaction")
 def mark_effect_does_nothing_in_one_transaction(t: Trial) -> None:
     expect_failure(t.post(script(MARK, THROW)))
     expect_fresh(t.post(script(MARK, write())))
@@ -145,7 +152,7 @@ def own_late_write_after_a_failure_marks(t: Trial) -> None:
     expect_problem(retry(t), 409, "outcome_unknown")
 
 
-@rule("own_commits", "late_work")
+@rule("own_commits", "late_work", "watching")
 def own_late_write_after_a_retry_is_refused(t: Trial) -> None:
     with t.closed_gate():
         work = later(GATE, ignore(write("late")), ignore(COUNT))

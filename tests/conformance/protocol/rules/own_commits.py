@@ -122,7 +122,7 @@ def own_retry_gets_409_until_it_can_take_over(t: Trial) -> None:
     expect_retry_runs(t)
 
 
-@rule("own_commits")
+@rule("own_commits", "watching")
 def own_handler_commits_nothing_after_a_takeover(t: Trial) -> None:
     with t.closed_gate():
         slow = t.start(script(GATE, write()), OWN)
@@ -133,7 +133,7 @@ def own_handler_commits_nothing_after_a_takeover(t: Trial) -> None:
     t.expect_effects()
 
 
-@rule("own_commits")
+@rule("own_commits", "watching")
 def own_success_is_not_sent_after_a_takeover(t: Trial) -> None:
     with t.closed_gate():
         slow = t.start(script(GATE), OWN)
@@ -143,7 +143,7 @@ def own_success_is_not_sent_after_a_takeover(t: Trial) -> None:
     expect_problem(slow.response(), 409, "request_in_progress")
 
 
-@rule("own_commits")
+@rule("own_commits", "watching")
 def own_exception_before_a_write_frees_the_key(t: Trial) -> None:
     expect_failure(t.post(script(RANDOM, THROW), OWN))
     expect_retry_runs(t)
@@ -169,17 +169,17 @@ def own_429_frees_the_key_even_after_a_write(t: Trial) -> None:
     expect_retry_runs(t, "order")
 
 
-@rule("own_commits", "catch")
+@rule("own_commits", "catch", "watching")
 def own_conflict_behind_a_200_is_not_stored(t: Trial) -> None:
     conflict = action("catch", in_attempts(1, failure("40P01")))
     expect_fresh(t.post(script(conflict, status=200), OWN), 200)
     expect_retry_runs(t)
 
 
-@rule("own_commits", "catch", "proxy")
+@rule("own_commits", "catch", "proxy", "watching")
 def own_lost_connection_behind_a_200_is_not_stored(t: Trial) -> None:
     """The proxy cuts the connection, so the error has no SQLSTATE from PostgreSQL."""
-    t.expect_proxy()
+    t.expect_proxy(OWN)
     lost = action("catch", f"SELECT '{FORBIDDEN.decode()}'")
     expect_fresh(t.post(script(lost, status=200), OWN), 200)
     expect_retry_runs(t)
@@ -190,13 +190,13 @@ def own_hook_is_an_effect_and_runs_once(t: Trial) -> None:
     first = t.post(script(hook(), status=200, headers=HTML, body=b"<p>Sent"), OWN)
     expect_fresh(first, 200)
     expect_replay(retry(t), first)
-    t.expect_effects_after_hooks("hook")
+    t.expect_effects_after_hooks("hook", route=OWN)
 
 
 @rule("own_commits", "hooks")
 def own_hook_of_an_error_response_is_dropped(t: Trial) -> None:
     expect_fresh(t.post(script(write(), hook(), status=404), OWN), 404)
-    t.expect_effects_after_hooks("order")
+    t.expect_effects_after_hooks("order", route=OWN)
 
 
 @rule("own_commits", "derived_keys")
@@ -207,7 +207,7 @@ def own_derived_key_comes_from_the_claim(t: Trial) -> None:
 
 @rule("own_commits", "secrets", "proxy")
 def own_secret_is_shown_once_and_stays_out_of_the_database(t: Trial) -> None:
-    t.expect_proxy()
+    t.expect_proxy(OWN)
     secret = b'{"token": "%s"}' % FORBIDDEN
     first = t.post(script(write(), body=secret), "/own_secret")
     expect((first.status, first.body), (201, secret), "response")
@@ -216,7 +216,7 @@ def own_secret_is_shown_once_and_stays_out_of_the_database(t: Trial) -> None:
 
 @rule("own_commits", "proxy")
 def own_lost_reply_to_the_claim_does_not_block_the_key(t: Trial) -> None:
-    t.expect_proxy()
+    t.expect_proxy(OWN)
     with t.trigger_on_key("claim", in_attempts(1, notice(LOSE_END))):
         expect_fresh(t.post(script(write()), OWN))
     t.expect_effects("order")
@@ -224,12 +224,12 @@ def own_lost_reply_to_the_claim_does_not_block_the_key(t: Trial) -> None:
 
 @rule("own_commits", "proxy", "hooks")
 def own_hook_runs_once_after_a_lost_reply_to_close(t: Trial) -> None:
-    t.expect_proxy()
+    t.expect_proxy(OWN)
     with t.trigger_on_key("close", in_attempts(1, notice(LOSE_END))):
         first = t.post(script(write(), hook(), RANDOM), OWN)
         expect_fresh(first)
         expect(retry(t).json(), first.json(), "body of the replay")
-    t.expect_effects_after_hooks("order", "hook")
+    t.expect_effects_after_hooks("order", "hook", route=OWN)
 
 
 @rule("own_commits")

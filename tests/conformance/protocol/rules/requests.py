@@ -3,7 +3,7 @@ import hashlib
 
 from client import Response
 from proxy import FORBIDDEN
-from rules import rule
+from rules import rule, rule_for_both
 from script import HTML, ORDER, script, write
 from trial import Trial, expect, expect_fresh, expect_problem, expect_replay, new_key
 
@@ -42,16 +42,16 @@ def expect_fingerprint(t: Trial, route: str, covered_body: str, query: bytes = b
     expect(t.stored("encode(request_sha256, 'hex')"), digest.hex(), "stored fingerprint")
 
 
-@rule()
-def json_has_the_documented_fingerprint(t: Trial) -> None:
-    t.post(body=b'{"sku": "A", "quantity": 1.0}')
-    expect_fingerprint(t, "/plain", '{"quantity":1,"sku":"A"}')
+@rule_for_both()
+def json_has_the_documented_fingerprint(t: Trial, route: str) -> None:
+    t.post(ORDER, route, body=b'{"sku": "A", "quantity": 1.0}')
+    expect_fingerprint(t, route, '{"quantity":1,"sku":"A"}')
 
 
-@rule("queries")
-def query_has_the_documented_fingerprint(t: Trial) -> None:
-    t.post(ORDER, "/plain?b=%20&a=1")
-    expect_fingerprint(t, "/plain", "{}", b"b=%20&a=1")
+@rule_for_both("queries")
+def query_has_the_documented_fingerprint(t: Trial, route: str) -> None:
+    t.post(ORDER, f"{route}?b=%20&a=1")
+    expect_fingerprint(t, route, "{}", b"b=%20&a=1")
 
 
 @rule("ignored_fields")
@@ -114,11 +114,11 @@ def request_body_stays_out_of_the_database(t: Trial) -> None:
     expect_fresh(t.post(body=b'{"card": "%s"}' % FORBIDDEN))
 
 
-@rule()
-def other_form_gets_422(t: Trial) -> None:
-    first = post_form(t, "sku=A")
-    expect_replay(post_form(t, "sku=A"), first)
-    expect_reuse(post_form(t, "sku=B"))
+@rule_for_both()
+def other_form_gets_422(t: Trial, route: str) -> None:
+    first = t.post(ORDER, route, body=b"sku=A", content_type=FORM)
+    expect_replay(t.post(ORDER, route, body=b"sku=A", content_type=FORM), first)
+    expect_reuse(t.post(ORDER, route, body=b"sku=B", content_type=FORM))
 
 
 @rule("uploads")

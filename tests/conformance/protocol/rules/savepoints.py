@@ -141,7 +141,7 @@ def late_work_gets_a_connection_of_its_own(t: Trial) -> None:
 def add_comparison(name: str, *actions: Action) -> None:
     """The rows depend on how the service sends its statements, so /own has to show them."""
 
-    @rule("own_commits", "catch", "transactions", name=name)
+    @rule("own_commits", "one_transaction", "catch", "transactions", name=name)
     def test(t: Trial) -> None:
         expect_fresh(t.post(script(*actions), "/own", key=""))
         expect_rows_or_refusal(t, script(*actions), *t.take_effects())
