@@ -1,0 +1,194 @@
+// The service of tests/conformance/protocol on Tomcat, behind AtMostOnceFilter.
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static java.util.concurrent.TimeUnit.MILLISECONDS;
+
+import com.zaxxer.hikari.HikariDataSource;
+import jakarta.servlet.*;
+import jakarta.servlet.http.*;
+import java.io.IOException;
+import java.sql.*;
+import java.util.*;
+import java.util.concurrent.*;
+import org.apache.catalina.LifecycleException;
+import org.apache.catalina.startup.Tomcat;
+import org.apache.tomcat.util.descriptor.web.ErrorPage;
+import org.json.*;
+
+@SuppressWarnings("serial")
+public class ProtocolService extends HttpServlet {
+  private static final String URL =
+      "jdbc:postgresql://%s:%s/%s?user=%s&prepareThreshold=0"
+          .formatted(
+              System.getenv("PGHOST"),
+              System.getenv("PGPORT"),
+              System.getenv("PGDATABASE"),
+              System.getenv("PGUSER"));
+  private final HikariDataSource pool = new HikariDataSource();
+
+  public static void main(String[] arguments) throws LifecycleException {
+    var tomcat = new Tomcat();
+    tomcat.setBaseDir(arguments[0]);
+    tomcat.setPort(0);
+    tomcat.getConnector().setProperty("address", "127.0.0.1");
+    var errorPage = new ErrorPage();
+    errorPage.setLocation("/servlet/error_page");
+    var application = tomcat.addContext("", null);
+    application.addErrorPage(errorPage);
+    application.addServletContainerInitializer((types, context) -> register(context), null);
+    tomcat.start();
+    System.out.println("listening on http://127.0.0.1:" + tomcat.getConnector().getLocalPort());
+    tomcat.getServer().await();
+  }
+
+  static void register(ServletContext context) {
+    var service = new ProtocolService();
+    var authentication = context.addFilter("authentication", service::authenticate);
+    authentication.setAsyncSupported(true);
+    authentication.addMappingForUrlPatterns(null, true, "/*");
+
+    var keys = new HikariDataSource();
+    keys.setJdbcUrl(URL);
+    keys.setMaximumPoolSize(2);
+    keys.setConnectionTimeout(2000);
+    var filter =
+        new AtMostOnceFilter(
+            keys,
+            HttpServletRequest::getRemoteUser,
+            request -> request.getRequestURI().endsWith("secret"));
+    var registration = context.addFilter("idempotency", filter);
+    registration.setAsyncSupported(true); // for requests without a key
+    registration.addMappingForUrlPatterns(null, true, "/*");
+
+    // The filter has to cope with both of these.
+    keys.setAutoCommit(false);
+    registration.addMappingForUrlPatterns(
+        EnumSet.complementOf(EnumSet.of(DispatcherType.REQUEST)), true, "/*");
+
+    service.pool.setJdbcUrl(URL);
+    service.pool.setMaximumPoolSize(4);
+    var servlet = context.addServlet("service", service);
+    servlet.setMultipartConfig(new MultipartConfigElement(""));
+    servlet.setAsyncSupported(true);
+    servlet.addMapping("/*");
+  }
+
+  /** With the header Earlier, it also reads the request, as a check of a CSRF token does. */
+  private void authenticate(ServletRequest in, ServletResponse out, FilterChain chain)
+      throws IOException, ServletException {
+    var request = (HttpServletRequest) in;
+    switch (String.valueOf(request.getHeader("Earlier"))) {
+      case "parameter" -> request.getParameter("_csrf");
+      case "stream" -> request.getInputStream().readAllBytes();
+      default -> {}
+    }
+    ((HttpServletResponse) out).setHeader("Token", request.getHeader("Token"));
+    var authenticated =
+        new HttpServletRequestWrapper(request) {
+          @Override
+          public String getRemoteUser() {
+            return getHeader("User");
+          }
+        };
+    if (request.getHeader("Prepare") == null) {
+      chain.doFilter(authenticated, out);
+      return;
+    }
+    try (Connection early = pool.getConnection()) {
+      execute(early, request.getHeader("Prepare"));
+      request.setAttribute("connection", early);
+      try {
+        chain.doFilter(authenticated, out);
+      } finally {
+        execute(early, "RESET search_path");
+      }
+    } catch (SQLException error) {
+      throw new ServletException(error);
+    }
+  }
+
+  @Override
+  protected void service(HttpServletRequest request, HttpServletResponse response)
+      throws IOException, ServletException {
+    if (request.getDispatcherType() != DispatcherType.REQUEST) {
+      ServletFeatures.use(request, response);
+      return;
+    }
+    var script = new JSONObject(request.getHeader("Script"));
+    var results = new JSONArray();
+    try {
+      perform(script, (Connection) request.getAttribute("connection"), results);
+    } catch (SQLException | InterruptedException error) {
+      throw new ServletException(error);
+    }
+    if (request.getPathInfo().startsWith("/servlet/")) {
+      ServletFeatures.use(request, response);
+      return;
+    }
+    response.setStatus(script.getInt("status"));
+    for (Object header : script.getJSONArray("headers")) {
+      response.addHeader(((JSONArray) header).getString(0), ((JSONArray) header).getString(1));
+    }
+    byte[] body =
+        script.isNull("body")
+            ? results.toString().getBytes(UTF_8)
+            : HexFormat.of().parseHex(script.getString("body"));
+    response.getOutputStream().write(body);
+  }
+
+  /**
+   * Does the actions of a script or of an action. Without a connection, each takes one from the
+   * pool.
+   */
+  private JSONArray perform(JSONObject parent, Connection connection, JSONArray results)
+      throws SQLException, InterruptedException {
+    for (Object item : parent.getJSONArray("actions")) {
+      var action = (JSONObject) item;
+      String kind = action.getString("do");
+      String text = action.getString("text");
+      switch (kind) {
+        case "sql" -> execute(connection, text);
+        case "query" -> results.put(execute(connection, text));
+        case "sleep" -> Thread.sleep(Long.parseLong(text));
+        case "mark" -> {} // the filter has marked the key
+        case "catch", "ignore" -> {
+          try {
+            if (kind.equals("catch")) {
+              execute(connection, text);
+            }
+            perform(action, connection, results);
+          } catch (SQLException | IllegalStateException error) {
+            log("the handler goes on after " + error);
+          }
+        }
+        case "commit", "rollback" -> {
+          try (Connection lent = connection == null ? pool.getConnection() : null) {
+            Connection used = lent == null ? connection : lent;
+            used.setAutoCommit(false);
+            perform(action, used, results);
+            if (kind.equals("rollback")) {
+              used.rollback();
+            }
+            used.setAutoCommit(true); // commits
+          }
+        }
+        case "later" ->
+            CompletableFuture.delayedExecutor(200, MILLISECONDS)
+                .execute(new FutureTask<>(() -> perform(action, null, new JSONArray())));
+        default -> throw new IllegalStateException("the handler throws at the action " + kind);
+      }
+    }
+    return results;
+  }
+
+  private String execute(Connection connection, String sql) throws SQLException {
+    if (connection == null) {
+      try (Connection lent = pool.getConnection()) {
+        return execute(lent, sql);
+      }
+    }
+    try (Statement statement = connection.createStatement()) {
+      ResultSet rows = statement.execute(sql) ? statement.getResultSet() : null;
+      return rows != null && rows.next() ? rows.getString(1) : null;
+    }
+  }
+}

@@ -1,0 +1,32 @@
+<!-- The jars of the conformance service. build.sh compiles it. -->
+<project>
+  <modelVersion>4.0.0</modelVersion>
+  <groupId>conformance</groupId>
+  <artifactId>service</artifactId>
+  <version>0</version>
+  <properties>
+    <tomcat.version>11.0.29</tomcat.version>
+  </properties>
+  <dependencies>
+    <dependency>
+      <groupId>org.apache.tomcat.embed</groupId>
+      <artifactId>tomcat-embed-core</artifactId>
+      <version>${tomcat.version}</version>
+    </dependency>
+    <dependency>
+      <groupId>org.postgresql</groupId>
+      <artifactId>postgresql</artifactId>
+      <version>42.7.15</version>
+    </dependency>
+    <dependency>
+      <groupId>com.zaxxer</groupId>
+      <artifactId>HikariCP</artifactId>
+      <version>7.1.0</version>
+    </dependency>
+    <dependency>
+      <groupId>org.json</groupId>
+      <artifactId>json</artifactId>
+      <version>20260814</version>
+    </dependency>
+  </dependencies>
+</project>

@@ -1,0 +1,91 @@
+"""What the servlet filter does with the ways of a servlet to read and to respond.
+
+run.sh runs this beside middleware_test.py. The handlers are in ServletFeatures.java.
+"""
+from typing import Any
+
+import pytest
+from client import Response
+from middleware_test import BODY_LIMIT, trial
+from rules.requests import FORM, upload
+from script import ORDER
+from trial import Trial, expect_fresh, expect_problem, expect_replay
+
+__all__ = ["trial"]  # the fixture t
+
+UPLOAD_TYPE, UPLOAD = upload("first", b"\xff", "a=2")
+A_FORM: dict[str, Any] = {"content_type": FORM, "body": b"a=2&a=%C3%A9"}
+AN_UPLOAD: dict[str, Any] = {"content_type": UPLOAD_TYPE, "body": UPLOAD}
+PARSED_EARLIER: dict[str, Any] = {"headers": [("Earlier", "parameter")]}
+
+
+def what_arrives(response: Response) -> tuple[object, ...]:
+    media_type, location = response.header("Content-Type"), response.header("Location")
+    return response.status, response.body, media_type, location
+
+
+@pytest.mark.parametrize(
+    ("route", "sent", "status", "body"),
+    [
+        ("reader", {"content_type": "text/csv; charset=UTF-8", "body": b"\xc3\xa9"}, 200, b"\xe9"),
+        ("stream", {"body": b"\0\xff"}, 200, b"\0\xff"),
+        ("stream", A_FORM | {"method": "PUT"}, 200, A_FORM["body"]),
+        ("field?a=1", A_FORM, 200, "1,2,é".encode()),
+        ("field?a=1", A_FORM | PARSED_EARLIER, 200, "1,2,é".encode()),
+        ("field", AN_UPLOAD, 200, b"2"),
+        ("file", AN_UPLOAD, 200, b"\xff"),
+        ("file", AN_UPLOAD | PARSED_EARLIER, 200, b"\xff"),
+        ("page", {}, 200, b"caf\xe9"),
+        ("reset", {}, 200, b"kept"),
+        ("forward", {}, 200, b"\0\xff"),
+        ("view", {}, 200, b"caf\xe9"),
+        ("include", {}, 200, b"{}"),
+        ("redirect", {}, 302, b""),
+        ("missing", {}, 404, b"page for 404"),
+    ],
+)
+def test_response_is_the_same_without_a_key_and_in_a_replay(
+    t: Trial, route: str, sent: dict[str, Any], status: int, body: bytes
+) -> None:
+    plain, first, replay = (
+        t.post(ORDER, f"/servlet/{route}", key=key, **sent) for key in ("", t.key, t.key)
+    )
+    assert (plain.status, plain.body) == (status, body)
+    expect_fresh(first, status)
+    expect_replay(replay, first)
+    assert what_arrives(plain) == what_arrives(first) == what_arrives(replay)
+    t.expect_effects("order", "order")
+
+
+@pytest.mark.parametrize("sent", [A_FORM, AN_UPLOAD])
+def test_form_that_an_earlier_filter_has_parsed_counts(t: Trial, sent: dict[str, Any]) -> None:
+    expect_fresh(t.post(ORDER, "/own", **sent, **PARSED_EARLIER))
+    other = sent | {"body": sent["body"].replace(b"2", b"3")}
+    expect_problem(t.post(ORDER, "/own", **other, **PARSED_EARLIER), 422, "idempotency_key_reuse")
+
+
+def test_limit_holds_for_forms_and_uploads(t: Trial) -> None:
+    content = b"a" * BODY_LIMIT
+    for media_type, body in (FORM, b"a=" + content), upload("first", content):
+        response = t.post(ORDER, "/own", content_type=media_type, body=body)
+        expect_problem(response, 413, "content_too_large")
+    t.expect_effects()
+
+
+def test_body_that_an_earlier_filter_has_used_up_is_refused(t: Trial) -> None:
+    expect_fresh(t.post(ORDER, "/own", headers=[("Earlier", "stream")]), 500)
+    assert any("before the filter that reads" in line for line in t.log_lines())
+    t.expect_effects()
+
+
+@pytest.mark.parametrize(
+    ("route", "sent", "remedy"), [("stream", A_FORM, "getParameter()"), ("async", {}, "away from")]
+)
+def test_what_cannot_work_with_a_key_throws(
+    t: Trial, route: str, sent: dict[str, Any], remedy: str
+) -> None:
+    expect_fresh(t.post(ORDER, f"/servlet/{route}", key="", **sent), 200)
+    expect_fresh(t.post(ORDER, f"/servlet/{route}", **sent), 500)
+    assert any(remedy in line for line in t.log_lines())
+    expect_problem(t.post(ORDER, f"/servlet/{route}", **sent), 409, "outcome_unknown")
+    t.expect_effects("order", "order")
