@@ -3,16 +3,11 @@
 
 #include <boost/beast/http/message.hpp>
 #include <boost/beast/http/string_body.hpp>
-#include <boost/version.hpp>
 #include <string>
 #include <utility>
 
+#include "detail/beast/messages.hpp"
 #include "idempotency/stage.hpp"
-
-// Some older versions work, so it is no error.
-#if BOOST_VERSION < 107400
-#warning "pg_idempotency supports the Beast of Boost 1.74 and later. Update Boost."
-#endif
 
 namespace idempotency {
 
@@ -37,41 +32,16 @@ public:
             problem.headers.set("Accept-Encoding", "identity");
             return refuse(request, problem);
         }
-        return to(request, stage_->handle(operation, authenticate_, from(request), handler));
+        return detail::to_beast(request,
+                                stage_->handle(operation, authenticate_, detail::from_beast(request), handler));
     }
 
     /// Responds to a request that belongs to no operation (404, 405, 413, ...).
     [[nodiscard]] Response refuse(const Request& request, const Problem& problem) const {
-        return to(request, stage_->refuse(from(request), problem));
+        return detail::to_beast(request, stage_->refuse(detail::from_beast(request), problem));
     }
 
 private:
-    static http::Request from(const Request& request) {
-        http::Request translated{
-            std::string(request.method_string()), std::string(request.target()), {}, request.body()};
-        for (const auto& field : request) {
-            translated.headers.add(std::string(field.name_string()), std::string(field.value()));
-        }
-        return translated;
-    }
-
-    static Response to(const Request& request, const http::Response& from) {
-        Response response(static_cast<boost::beast::http::status>(from.status), request.version());
-        for (const auto& [name, value] : from.headers) {
-            response.insert(name, value);
-        }
-        response.keep_alive(request.keep_alive());
-        response.body() = from.body;
-        response.prepare_payload();
-        if (from.status == 204) {
-            response.erase(boost::beast::http::field::content_length);  // RFC 9110 section 8.6
-        }
-        if (request.method() == boost::beast::http::verb::head) {
-            response.body().clear();  // Content-Length is that of GET (RFC 9110 section 9.3.2)
-        }
-        return response;
-    }
-
     const Stage* stage_;
     Authenticate authenticate_;
 };

@@ -15,6 +15,7 @@
 #include <vector>
 
 #include "detail/httplib/attempts.hpp"
+#include "detail/httplib/request.hpp"
 #include "libpqxx.hpp"
 
 namespace idempotency::libpqxx {
@@ -69,7 +70,8 @@ private:
         }
         bool is_untouched = false;
         idempotency::detail::HttplibAttempts attempts(response);
-        const http::Request translated = from(request, operation.body_limit);
+        const http::Request translated =
+            idempotency::detail::from_httplib(request, database_->header(), operation.body_limit);
         http::Response result = database_->respond_or_throw(operation, authenticate_(request), translated, [&] {
             is_untouched = !Database::context().is_keyed();
             if (is_untouched) {
@@ -97,73 +99,6 @@ private:
             attempts.discard();  // else httplib would send the stream with the error
             throw;
         }
-    }
-
-    /// Above the limit, it copies just enough for a 413.
-    static void append_up_to(std::size_t limit, std::string& body, std::string_view more) {
-        if (body.size() <= limit) {
-            const std::size_t room = limit - body.size();
-            body += more.size() > room ? more.substr(0, room + 1) : more;
-        }
-    }
-
-    http::Request from(const httplib::Request& request, std::size_t body_limit) const {
-        http::Request translated{request.method, request.target, {}, {}};
-        append_up_to(body_limit, translated.body, request.body);
-        for (const auto& [name, value] : request.headers) {
-            translated.headers.add(name, value);
-        }
-        if (request.is_multipart_form_data() && request.has_header(database_->header())) {
-            join_upload(parts_of(request), translated, body_limit);
-        }
-        return translated;
-    }
-
-    struct Part {
-        std::string_view name, content, filename = {}, content_type = {};
-    };
-
-    /// Newer versions of httplib keep fields and files apart.
-    static std::vector<Part> parts_of(const auto& request) {
-        std::vector<Part> parts;
-        const auto add_files = [&parts](const auto& files) {
-            for (const auto& [name, file] : files) {
-                parts.push_back({name, file.content, file.filename, file.content_type});
-            }
-        };
-        if constexpr (requires { request.form; }) {
-            for (const auto& [name, field] : request.form.fields) {
-                parts.push_back({name, field.content});
-            }
-            add_files(request.form.files);
-        } else {
-            add_files(request.files);
-        }
-        return parts;
-    }
-
-    /// httplib keeps only the parts of an upload, and the fingerprint needs a body.
-    static void join_upload(const std::vector<Part>& parts, http::Request& request, std::size_t body_limit) {
-        std::string boundary = "idempotency";
-        const auto has_boundary = [&](const Part& part) { return part.content.find(boundary) != std::string::npos; };
-        for (int number = 0; std::ranges::any_of(parts, has_boundary); ++number) {
-            boundary = "idempotency" + std::to_string(number);
-        }
-        request.headers.set("Content-Type", "multipart/form-data; boundary=" + boundary);
-        std::string& body = request.body;
-        for (const Part& part : parts) {
-            body.append("--" + boundary + "\r\nContent-Disposition: form-data; name=\"").append(part.name).append("\"");
-            if (!part.filename.empty()) {
-                body.append("; filename=\"").append(part.filename).append("\"");
-            }
-            if (!part.content_type.empty()) {
-                body.append("\r\nContent-Type: ").append(part.content_type);
-            }
-            body += "\r\n\r\n";
-            append_up_to(body_limit, body, part.content);
-            body += "\r\n";
-        }
-        body += "--" + boundary + "--\r\n";
     }
 
     const Database* database_;

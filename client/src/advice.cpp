@@ -6,13 +6,20 @@
 
 namespace idempotency {
 
-std::optional<std::string_view> advice_for(const http::Response& refusal) {
+std::optional<std::string_view> advice_for(const http::Response& refusal, bool marks_first) {
     using nlohmann::json;
     const json problem = json::parse(refusal.body, nullptr, false);
     if (!problem.is_object()) {
         return std::nullopt;
     }
-    if (problem.value("code", "") == "outcome_unknown") {
+    const bool is_unknown = problem.value("code", "") == "outcome_unknown";
+    if (is_unknown && marks_first) {
+        return "a handler has failed, and may have had an effect, so retries with its key get a 409 outcome_unknown. If"
+               " the handler sends some status only before it has done anything, add that status to"
+               " Operation::temporary_statuses, so that the retry runs. idempotency_unknown_outcomes() lists these keys,"
+               " and idempotency_release() frees one.";
+    }
+    if (is_unknown) {
         return "a request has failed after a write, so retries with its key get a 409 outcome_unknown. If that write only"
                " counts or logs requests, put the library behind your rate limiter, which then counts replays too, or"
                " list the table in the setting bookkeeping_tables, so that a retry writes to it again. Otherwise add 500"

@@ -11,14 +11,10 @@
 #include "sendable.hpp"
 
 namespace idempotency::protocol {
-namespace {
 
-/// Whether requests with this method only read (RFC 9110 section 9.2.1).
 bool is_safe(std::string_view method) {
     return method == "GET" || method == "HEAD" || method == "OPTIONS" || method == "TRACE";
 }
-
-}  // namespace
 
 Call::Call(const Service& its_service, std::shared_ptr<const Operation> its_operation,
            std::shared_ptr<const http::Request> request)
@@ -113,7 +109,7 @@ void Call::report(Event::Kind kind, int status, std::string_view detail, Clock::
 void Call::report_refusal(const http::Response& response, Clock::duration claim_duration) const {
     const bool is_replay = response.headers.get("Idempotent-Replay").has_value();
     report(is_replay ? Event::Kind::replayed : Event::Kind::refused, response.status, {}, claim_duration);
-    if (const auto advice = is_replay ? std::nullopt : advice_for(response)) {
+    if (const auto advice = is_replay ? std::nullopt : advice_for(response, marks_first)) {
         warn(*advice);
     }
 }

@@ -27,6 +27,9 @@ std::shared_ptr<const Value> owned(Value value) {
     return std::make_shared<const Value>(std::move(value));
 }
 
+/// Whether requests with this method only read (RFC 9110 section 9.2.1).
+[[nodiscard]] bool is_safe(std::string_view method);
+
 struct Call {
     Call(const Service& its_service, std::shared_ptr<const Operation> its_operation,
          std::shared_ptr<const http::Request> request);
@@ -63,6 +66,7 @@ struct Call {
     Actor actor;
     std::optional<std::string> key;  ///< the header, if it counts
     std::string facts;               ///< for idempotency_open
+    bool marks_first = false;        ///< see own_commits::Exchange::mark_first
     // NOLINTEND(*-non-private-member-variables-in-classes)
 
 private:

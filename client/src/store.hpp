@@ -74,6 +74,7 @@ struct Ending {
     bool is_secret = false;
     bool has_effect = false;
     bool is_incomplete = false;  ///< only with own commits
+    bool frees_key = false;      ///< the status is temporary, although the operation does not list it
 };
 
 /// Whether Operation::temporary_statuses has this status.
@@ -100,6 +101,18 @@ void apply(Result result, http::Response& response);
 
 /// The response that a result has.
 [[nodiscard]] http::Response response_in(Result result);
+
+/// A query for a database library of which we know nothing. It has one parameter and one result, and both are text.
+struct TextQuery {
+    std::string sql;
+    std::string parameter;
+};
+
+/// @param query is not binary, and names the type of each parameter
+[[nodiscard]] TextQuery as_text(const protocol::Query& query);
+/// The first row of the original query.
+/// @throws ProgramError if the text is not the result of a TextQuery
+[[nodiscard]] protocol::Values row_in(const std::string& result);
 
 // The older functions in keyed_request.hpp need these too.
 

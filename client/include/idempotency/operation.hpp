@@ -17,7 +17,7 @@ namespace idempotency {
 /// An operation of your API.
 struct Operation {
     std::string action;  ///< its name, stored with the key, e.g. "orders.create"
-    /// Whether it acts on the header Idempotency-Key. With libpqxx, an operation without this has an optional key.
+    /// Whether it acts on the header Idempotency-Key. With libpqxx and AtMostOnce, an operation without this has an optional key.
     bool keyed = false;
     bool key_required = true;  ///< whether a keyed operation refuses a request without the header
     std::size_t body_limit = std::size_t{1024} * 1024;  ///< bytes; a larger body gets a 413
@@ -41,7 +41,7 @@ struct Operation {
     std::vector<int> temporary_statuses = {};
     /// The names of the cookies that are stored with the response, so that a retry gets them too. No other cookie reaches the database.
     std::vector<std::string> replay_cookies = {};
-    /// With false, the handler keeps its own commits, and its first write marks the key. It needs libpqxx or Drogon. By default,
+    /// With false, the handler keeps its own commits, and its first write marks the key. It needs libpqxx, Drogon or AtMostOnce. By default,
     /// protocol::Options::atomic decides.
     std::optional<bool> atomic = {};
 };

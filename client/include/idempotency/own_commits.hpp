@@ -133,6 +133,10 @@ public:
     Exchange& operator=(Exchange&&) = delete;
     ~Exchange();
 
+    /// For a driver that cannot watch the connections of the handler. Call it before start(). The exchange then marks
+    /// the key before it says Handle. If that mark fails, the handler does not run, and the key is freed.
+    void mark_first() noexcept;
+
     /// @param sender the result of your authentication
     [[nodiscard]] Next start(const std::variant<Actor, Problem>& sender);
 

@@ -6,6 +6,7 @@
 #include "idempotency/blocking.hpp"
 #include "idempotency/keyed_request.hpp"
 #include "program_error.hpp"
+#include "query.hpp"
 #include "request_transaction.hpp"
 #include "statement.hpp"
 #include "transaction_state.hpp"
@@ -20,21 +21,6 @@ constexpr std::string_view remember_principal = R"(SELECT pg_catalog.set_config(
 constexpr std::string_view restore_principal = R"(SELECT pg_catalog.set_config('app.principal', remembered, true)
     FROM pg_catalog.current_setting('idempotency_claim.principal') AS remembered
     WHERE remembered <> '')";
-
-std::vector<Parameter> parameters_of(protocol::Values values, bool ends_with_bytes = false) {
-    std::vector<Parameter> parameters;
-    parameters.reserve(values.size());
-    for (std::optional<std::string>& value : values) {
-        if (!value) {
-            parameters.emplace_back(std::nullopt);
-        } else if (ends_with_bytes && &value == &values.back()) {
-            parameters.push_back(Parameter::binary(*value));
-        } else {
-            parameters.emplace_back(*std::move(value));
-        }
-    }
-    return parameters;
-}
 
 /// Runs the statement of an operation in place of a handler.
 http::Response run_statement_in(Context& context, const http::Request& request, protocol::Seen& seen) {
@@ -132,11 +118,7 @@ private:
         const Rows rows = query.commits ? state().execute_and_commit(std::move(statement))
                                         // cppcheck-suppress accessMoved ; only one of the two runs
                                         : state().execute(std::move(statement));
-        protocol::Values row;
-        for (std::size_t column = 0; !rows.empty() && column < rows.columns(); ++column) {
-            row.push_back(rows[0][column].as<std::optional<std::string>>());
-        }
-        return row;
+        return first_row_of(rows);
     }
 
     void commit() override { transaction_.get().commit(); }

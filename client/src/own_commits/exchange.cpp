@@ -59,6 +59,7 @@ Next Exchange::resume() {
     return or_failed(*this, [&] { return machine_->resume(); });
 }
 
+void Exchange::mark_first() noexcept { machine_->mark_first(); }
 Next Exchange::failed(const std::exception_ptr& exception) { return machine_->failed(exception); }
 void Exchange::finish(BasicContext& context) { machine_->finish(context); }
 bool Exchange::is_unsettled() const noexcept { return machine_->is_unsettled(); }
@@ -149,6 +150,21 @@ Next Exchange::Machine::claimed(const std::string& claim) {
         outcome_ = {{503, {}, {}}};
         return close();
     }
+    tries_ = 1;
+    return call_.marks_first ? mark() : handle();
+}
+
+Next Exchange::Machine::mark() {
+    phase_ = Phase::marking;
+    return then(attempt_->sql().mark, &Machine::marked_first);
+}
+
+Next Exchange::Machine::marked_first() {
+    attempt_->note_mark();
+    return handle();
+}
+
+Next Exchange::Machine::handle() {
     call_.report(Event::Kind::started, 0, {}, Clock::now() - started_at_);
     phase_ = Phase::handling;
     tries_ = 1;
@@ -189,7 +205,8 @@ Next Exchange::Machine::close() {
                                .sqlstates = notes.sqlstates,
                                .is_secret = outcome_.is_secret,
                                .has_effect = outcome_.has_hooks,
-                               .is_incomplete = !outcome_.is_storable};
+                               .is_incomplete = !outcome_.is_storable,
+                               .frees_key = !outcome_.has_run};
     if (!outcome_.is_storable) {
         return then(store::close(*installation_, claim_, {outcome_.response.status, {}, {}}, ending), &Machine::closed);
     }

@@ -17,6 +17,7 @@ public:
     Machine(const protocol::Service& service, Operation operation, std::shared_ptr<const http::Request> request)
         : operation_(std::move(operation)), call_(service, protocol::borrowed(operation_), std::move(request)) {}
 
+    void mark_first() noexcept { call_.marks_first = true; }
     Next start(const std::variant<Actor, Problem>& sender);
     Next done(Values row);
     Next handled(http::Response response, const BasicContext& context, Body body);
@@ -28,7 +29,7 @@ public:
     [[nodiscard]] BasicContext context() const { return call_.context(1); }
 
 private:
-    enum class Phase { claiming, handling, closing };
+    enum class Phase { claiming, marking, handling, closing };
 
     /// The fate of the handler's hooks.
     enum class Hooks {
@@ -47,6 +48,9 @@ private:
     Next found_settings();
     Next opened();
     Next claimed(const std::string& claim);
+    Next mark();
+    Next marked_first();
+    Next handle();
     Next close();
     Next marked();
     Next closed();
@@ -56,6 +60,7 @@ private:
     void warn_of_stored_error() const;
 
     Next open_failed(const std::string& sqlstate, const std::exception_ptr& exception);
+    Next mark_failed(const std::string& sqlstate, const std::exception_ptr& exception);
     Next handler_failed(const std::exception_ptr& exception);
     Next close_failed(const std::string& sqlstate, const std::exception_ptr& exception);
     [[nodiscard]] bool can_help(std::string_view sqlstate) const;
@@ -69,6 +74,7 @@ private:
         bool is_secret = false;
         bool has_hooks = false;   ///< that are due if the response stands
         bool is_storable = true;  ///< else the server gets only the status
+        bool has_run = true;      ///< else the key becomes free, even if it has a mark
     };
 
     const Operation operation_;  ///< a copy, since the exchange can outlive its request

@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
-# Runs the conformance program and random handlers against the C++ stage. Prints a line per test.
+# Runs the conformance program and random handlers against Stage, and the former against AtMostOnce. Prints a line per test.
 # Called by tests/run.sh.
 #
 #   run.sh                     all tests, and 150 random handlers
 #   run.sh protocol [TEST...]  tests of the conformance program
+#   run.sh once [TEST...]      those for AtMostOnce, on a Pool and with a function that runs a statement
 #   run.sh random [FIRST LAST] the random handlers with these seeds
 #   run.sh sanitizers          builds the service with each sanitizer, and runs all tests and 1000 random handlers
 #
@@ -14,8 +15,8 @@ protocol=tests/conformance/protocol
 export PYTHONPATH=tests/vectors:$protocol PYTHONDONTWRITEBYTECODE=1
 
 case ${1:-both} in
-  both | protocol | random | sanitizers) ;;
-  *) sed -n '5,8s/^#   /usage: /p' "$0" >&2 && trap - EXIT && rmdir "$work" && exit 2 ;;
+  both | protocol | once | random | sanitizers) ;;
+  *) sed -n '5,9s/^#   /usage: /p' "$0" >&2 && trap - EXIT && rmdir "$work" && exit 2 ;;
 esac
 
 start_protocol_server stage "${INSTALLATION:-extension}"
@@ -30,13 +31,20 @@ with_service() { # PROGRAM CONNINFO COMMAND...
 conformance() { "$protocol/check.py" "$url" dbname=stage --service stage "$@"; }          # [TEST...]
 random_handlers() { "$here/random_handlers.py" "$url" 'user=service dbname=stage' "$@"; } # [FIRST LAST]
 proxied="host=127.0.0.1 port=$port"
+at_most_once() { "$protocol/check.py" "$url" dbname=stage --service at_most_once "$@"; } # [TEST...]
+both_ways_of_at_most_once() { # PROGRAM [TEST...]
+  with_service "$1" "$proxied" at_most_once "${@:2}"
+  RUN_STATEMENT=1 with_service "$1" "$proxied" at_most_once "${@:2}"
+}
 service=$build/tests/stage_service
 
 case ${1:-both} in
   protocol) with_service "$service" "$proxied" conformance "${@:2}" ;;
+  once) both_ways_of_at_most_once "$service" "${@:2}" ;;
   random) with_service "$service" '' random_handlers "${@:2}" ;;
   both)
     with_service "$service" "$proxied" conformance
+    both_ways_of_at_most_once "$service"
     with_service "$service" '' random_handlers
     ;;
   sanitizers)
@@ -49,6 +57,7 @@ case ${1:-both} in
         -DCMAKE_UNITY_BUILD=ON >/dev/null
       cmake --build "$folder" --target stage_service --parallel "${JOBS:-$(nproc)}" >/dev/null
       with_service "$folder/tests/stage_service" "$proxied" conformance
+      both_ways_of_at_most_once "$folder/tests/stage_service"
       with_service "$folder/tests/stage_service" '' random_handlers 1 1000
     done
     ;;

@@ -1,4 +1,5 @@
-// The service of ../protocol/README.md on the stage. random_handlers.py uses it too, with four more actions.
+// The service of ../protocol/README.md on Stage, with the routes for own commits on AtMostOnce. random_handlers.py uses
+// it too, with four more actions. With RUN_STATEMENT=1, AtMostOnce gets a function instead of the pool.
 // Usage: stage_service CONNINFO
 #include <libpq-fe.h>
 
@@ -6,9 +7,11 @@
 #include <cstdio>
 #include <cstdlib>
 #include <future>
+#include <idempotency/adapters/at_most_once_httplib.hpp>
 #include <idempotency/adapters/httplib.hpp>
 #include <mutex>
 #include <nlohmann/json.hpp>
+#include <set>
 #include <thread>
 
 #include "../apps/cpp/script_bytes.hpp"
@@ -25,11 +28,23 @@ void run_with_libpq(PGconn* connection, const std::string& sql) {
     }
 }
 
+/// An AtMostOnce::RunStatement as simple as a user may write it, whose exceptions have no SQLSTATE.
+std::string run_one_statement(Pool& pool, const std::string& sql, const std::string& parameter) {
+    const Loan loan(pool);
+    const char* const value = parameter.c_str();
+    const std::unique_ptr<PGresult, void (*)(PGresult*)> result(
+        PQexecParams(loan.connection, sql.c_str(), 1, nullptr, &value, nullptr, nullptr, 0), PQclear);
+    if (PQresultStatus(result.get()) != PGRES_TUPLES_OK) {
+        throw std::runtime_error(PQerrorMessage(loan.connection));
+    }
+    return PQgetvalue(result.get(), 0, 0);
+}
+
 /// The threads of the action "later". They have to end before the pool does.
 std::vector<std::future<void>> late_work;
 std::mutex late_work_mutex;
 
-void run_later(Pool& pool, const json& statements) {
+void run_later(ConnectionSource& pool, const json& statements) {
     const std::scoped_lock lock(late_work_mutex);
     late_work.push_back(std::async(std::launch::async, [&pool, statements] {
         for (const json& statement : statements) {
@@ -55,20 +70,51 @@ private:
 
 /// Does the actions of the header Script.
 struct Script {
-    Pool& pool;
+    ConnectionSource& pool;
     const http::Request& request;
-    Context& context;
+    BasicContext& context;
+    Context* on_stage;  ///< null with AtMostOnce
     json results = json::array();
 
     /// @param inner the transaction of a step, or one of the handler. Null stands for that of the request.
     void run_all(const json& actions, Transaction* inner) {
         for (const json& action : actions) {
-            run(action["do"], action["text"], action["actions"], inner);
+            if (on_stage != nullptr || !run_with_own_commits(action, inner)) {
+                run(action["do"], action["text"], action["actions"], inner);
+            }
         }
     }
 
+    /// Uses the pool as any application does.
+    /// @return false if the action is the same as on the stage
+    bool run_with_own_commits(const json& action, Transaction* inner) {
+        const std::string verb = action["do"];
+        const std::set<std::string> with_connection{"sql", "query", "catch", "wrap", "commit", "rollback"};
+        if (verb == "beside" || (inner == nullptr && with_connection.contains(verb))) {
+            const Loan loan(pool);
+            Transaction autocommit(loan.connection);
+            json here = action;
+            here["do"] = verb == "beside" ? "sql" : verb;
+            run_all(json::array({here}), &autocommit);
+        } else if (verb == "sql") {  // it can have several statements
+            run_with_libpq(inner->native_handle(), action["text"]);
+            if (inner->failure() == "08006") {
+                throw Error("08006", "connection lost");
+            }
+        } else if (verb == "catch") {
+            try {
+                inner->execute(action["text"].get<std::string>());
+            } catch (const Error&) {}
+        } else if (verb == "later") {
+            run_later(pool, action["actions"]);
+        } else {
+            return verb == "mark";  // the key has its mark already
+        }
+        return true;
+    }
+
     void run(const std::string& verb, const std::string& text, const json& actions, Transaction* inner) {
-        const auto transaction = [&]() -> Transaction& { return inner != nullptr ? *inner : context.transaction(); };
+        const auto transaction = [&]() -> Transaction& { return inner != nullptr ? *inner : on_stage->transaction(); };
         if (verb == "sql") {
             transaction().execute(text);
         } else if (verb == "query") {
@@ -104,7 +150,7 @@ struct Script {
         } else if (verb == "sleep") {
             std::this_thread::sleep_for(std::chrono::milliseconds(std::stoi(text)));
         } else if (verb == "beside") {
-            context.transaction().execute(text);
+            on_stage->transaction().execute(text);
         } else if (verb == "later") {
             context.on_commit([&source = pool, actions] { run_later(source, actions); });
         } else if (verb == "queue") {
@@ -125,8 +171,8 @@ struct Script {
     }
 
     void run_step(const std::string& name, const json& actions) {
-        const std::string stored = context.step(name, [&](Transaction& transaction) {
-            Script step{pool, request, context};
+        const std::string stored = on_stage->step(name, [&](Transaction& transaction) {
+            Script step{pool, request, context, on_stage};
             step.run_all(actions, &transaction);
             return step.results.dump();
         });
@@ -136,12 +182,11 @@ struct Script {
     }
 };
 
-http::Response handle(Pool& pool, const http::Request& request, Context& context) {
-    if (request.path() == "/secret") {
-        context.mark_one_time_secret();
+http::Response respond(Script script) {
+    if (script.request.path().ends_with("secret")) {
+        script.context.mark_one_time_secret();
     }
-    const json given = json::parse(request.headers.get("Script").value());
-    Script script{pool, request, context};
+    const json given = json::parse(script.request.headers.get("Script").value());
     script.run_all(given["actions"], nullptr);
     http::Response response{
         given["status"], {}, given["body"].is_null() ? script.results.dump() : script_bytes::of_body(given["body"])};
@@ -149,6 +194,10 @@ http::Response handle(Pool& pool, const http::Request& request, Context& context
         response.headers.add(header[0], script_bytes::of_header(header[1]));
     }
     return response;
+}
+
+http::Response handle(Pool& pool, const http::Request& request, Context& context) {
+    return respond({pool, request, context, &context});
 }
 
 std::variant<Actor, Problem> authenticate(const http::Request& request) {
@@ -171,9 +220,11 @@ Operation operation_of(const std::string& route) {
         operation.ttl = std::chrono::days(30);
     } else if (route == "ignore") {
         operation.ignored_fields = {"/sent_at"};
-    } else if (route == "listed") {
+    } else if (route == "listed" || route == "own") {
         operation.temporary_statuses = {410, 423, 503};
         operation.replay_cookies = {"basket", "theme"};
+    } else if (route == "any/own") {
+        operation.temporary_statuses = {500};
     }
     return operation;
 }
@@ -193,6 +244,35 @@ HttplibHandler serve(const std::string& route, const Stage& usual_stage, Pool& p
     };
 }
 
+bool is_set(const char* variable) {
+    const char* const value = std::getenv(variable);
+    return value != nullptr && *value != '\0';
+}
+
+AtMostOnce at_most_once_on(Pool& pool, const AtMostOnceOptions& options) {
+    return is_set("RUN_STATEMENT") ? AtMostOnce(std::bind_front(run_one_statement, std::ref(pool)), options)
+                                   : AtMostOnce(pool, options);
+}
+
+httplib::Server::Handler serve_at_most_once(const std::string& route, const AtMostOnce& once, Pool& pool) {
+    const auto translate = [](const httplib::Request& request) { return detail::from_httplib(request, "", SIZE_MAX); };
+    const auto on = [route, &once, translate](ConnectionSource& source) {
+        return protect(
+            once, operation_of(route), [translate](const auto& request) { return authenticate(translate(request)); },
+            [translate, &source](const auto& request, auto& response, AtMostOnce::Context& context) {
+                detail::send_to_httplib(respond({source, translate(request), context, nullptr}), response);
+            });
+    };
+    return [on, usual = on(pool), &pool](const httplib::Request& request, httplib::Response& response) {
+        if (request.has_header("Prepare")) {
+            EarlyConnection early(pool, request.get_header_value("Prepare"));
+            on(early)(request, response);
+        } else {
+            usual(request, response);
+        }
+    };
+}
+
 }  // namespace
 
 int main(int count, char** arguments) {
@@ -206,12 +286,14 @@ int main(int count, char** arguments) {
     sigaddset(&end, SIGTERM);
     pthread_sigmask(SIG_BLOCK, &end, nullptr);
 
-    const char* const pooler = std::getenv("POOLER");
-    const bool has_pooler = pooler != nullptr && *pooler != '\0';
-    Pool pool(arguments[1], 4, {.lock_timeout = std::chrono::seconds(2), .transaction_pooler = has_pooler});
+    const PoolOptions options{.lock_timeout = std::chrono::seconds(2), .transaction_pooler = is_set("POOLER")};
+    Pool pool(arguments[1], 4, options);
     const Stage for_anybody(pool, {.log_messages = true, .create_principals = true});
     const Stage for_known(pool, {.log_messages = true});
     const Stage for_any_key(pool, {.log_messages = true, .create_principals = true, .key_format = "text"});
+    Pool for_keys(arguments[1], 2, options);  // AtMostOnce has a pool beside that of the application
+    const AtMostOnce once = at_most_once_on(for_keys, {.log_messages = true});
+    const AtMostOnce once_for_any_key = at_most_once_on(for_keys, {.key_format = "text", .log_messages = true});
     httplib::Server server;
     HttplibAdapter::configure(server, 64);
     for (const std::string route :
@@ -220,6 +302,9 @@ int main(int count, char** arguments) {
     }
     for (const std::string route : {"plain", "steps"}) {
         server.Post("/any/" + route, serve(route, for_any_key, pool));
+    }
+    for (const std::string route : {"own", "own_secret", "any/own"}) {
+        server.Post("/" + route, serve_at_most_once(route, route == "any/own" ? once_for_any_key : once, pool));
     }
     std::printf("listening on http://127.0.0.1:%d\n", server.bind_to_any_port("127.0.0.1"));
     std::fflush(stdout);

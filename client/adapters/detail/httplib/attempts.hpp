@@ -1,5 +1,5 @@
 // Lets the handler of a keyed request work on the response of cpp-httplib, as it does without a key.
-// Included by libpqxx_httplib.hpp.
+// Used by the adapters for existing handlers.
 #pragma once
 
 #include <httplib.h>

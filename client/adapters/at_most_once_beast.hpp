@@ -1,0 +1,59 @@
+// AtMostOnce around the handlers that a service on Boost.Beast has:
+//
+//     auto response = idempotency::protect(once, {.action = "orders.create"}, sender, request,
+//                                          [&] { return post_order(request); });
+#pragma once
+
+#include <concepts>
+#include <optional>
+#include <string>
+#include <utility>
+#include <variant>
+
+#include "detail/beast/messages.hpp"
+#include "idempotency/at_most_once.hpp"
+
+namespace idempotency {
+
+/// Responds to a request that you have read, as AtMostOnce::handle does. It blocks while the database works, so an
+/// asynchronous server calls it from a pool of threads.
+///
+/// @param handler returns a response with a string_body, and can take an AtMostOnce::Context&
+/// @return the response to write. Without a key, it is that of the handler, untouched.
+/// @throws the exception of the handler
+template <typename Function>
+[[nodiscard]] boost::beast::http::response<boost::beast::http::string_body> protect(
+    const AtMostOnce& once, const Operation& operation, const std::variant<Actor, Problem>& sender,
+    const boost::beast::http::request<boost::beast::http::string_body>& request, Function handler) {
+    // The handler may move the request, so the response is made for this copy of its head.
+    const detail::BeastRequest head(request.base());
+    std::optional<detail::BeastResponse> own;
+    bool is_left_alone = false;
+    const auto run = [&](AtMostOnce::Context& context) {
+        if constexpr (std::invocable<Function&>) {
+            own = handler();
+        } else {
+            own = handler(context);
+        }
+        http::Response translated{static_cast<int>(own->result_int()), {}, {}};
+        is_left_alone = !context.is_keyed();
+        if (!is_left_alone) {
+            translated.body = std::move(own->body());
+            for (const auto& field : *own) {
+                translated.headers.add(std::string(field.name_string()), std::string(field.value()));
+            }
+        }
+        return translated;
+    };
+    const http::Response result = once.handle(operation, sender, detail::from_beast(request), run);
+    if (is_left_alone) {
+        return *std::move(own);
+    }
+    detail::BeastResponse response = detail::to_beast(head, result);
+    if (own && !own->keep_alive()) {
+        response.keep_alive(false);
+    }
+    return response;
+}
+
+}  // namespace idempotency

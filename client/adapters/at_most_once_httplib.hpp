@@ -1,0 +1,67 @@
+// AtMostOnce around the handlers that a service on cpp-httplib has:
+//
+//     server.Post("/orders", idempotency::protect(once, {.action = "orders.create"}, sender_of, post_order));
+#pragma once
+
+#include <httplib.h>
+
+#include <concepts>
+#include <functional>
+#include <utility>
+#include <variant>
+
+#include "detail/httplib/attempts.hpp"
+#include "detail/httplib/request.hpp"
+#include "idempotency/at_most_once.hpp"
+
+namespace idempotency {
+
+/// Makes a plain handler for httplib::Server, so the order of your routes and the limits of your server stay.
+///
+/// Only the headers that your handler adds or changes are stored, because the hooks of the server also run for a retry.
+/// A response with a content provider is sent, but its retries learn only the status.
+///
+/// @param once must outlive the server
+/// @param operation has the rules of the route, as for AtMostOnce::handle
+/// @param sender_of says who has sent a request, or refuses it. It runs for each request, with a key or without.
+/// @param handler takes the request and the response of httplib, and can take an AtMostOnce::Context& as a third
+/// argument. Its exceptions go to the server, and so do those of `sender_of`.
+template <typename Function>
+[[nodiscard]] httplib::Server::Handler protect(
+    const AtMostOnce& once, Operation operation,
+    std::function<std::variant<Actor, Problem>(const httplib::Request&)> sender_of, Function handler) {
+    return [&once, operation = std::move(operation), sender_of = std::move(sender_of), handler = std::move(handler)](
+               const httplib::Request& request, httplib::Response& response) mutable {
+        const auto call = [&]([[maybe_unused]] AtMostOnce::Context& context) {
+            if constexpr (std::invocable<Function&, const httplib::Request&, httplib::Response&>) {
+                handler(request, response);
+            } else {
+                handler(request, response, context);
+            }
+        };
+        detail::HttplibAttempts attempts(response);
+        bool is_left_alone = false;
+        const auto run = [&](AtMostOnce::Context& context) {
+            is_left_alone = !context.is_keyed();
+            if (is_left_alone) {
+                call(context);
+                return http::Response{detail::status_of(response), {}, {}};
+            }
+            attempts.begin();
+            call(context);
+            if (httplib_routes::is_streamed(response)) {
+                context.mark_streamed_response();
+            }
+            return attempts.take();
+        };
+        const std::size_t bytes_needed = request.has_header(once.header()) ? operation.body_limit : 0;
+        http::Response result =
+            once.handle(operation, sender_of(request), detail::from_httplib(request, once.header(), bytes_needed), run);
+        if (!is_left_alone) {
+            const_cast<httplib::Request&>(request).ranges.clear();  // else httplib would make a 416 after the effect
+            attempts.send(std::move(result));
+        }
+    };
+}
+
+}  // namespace idempotency

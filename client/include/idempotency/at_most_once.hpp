@@ -1,0 +1,182 @@
+// AtMostOnce makes the requests of an existing service safe to retry. It works with any HTTP server and any database
+// library, and your handlers stay as they are.
+//
+// A FIRST ROUTE
+//
+// A client that times out cannot tell whether its order went through. So it sends the header Idempotency-Key, and
+// repeats that key in each retry. Make one AtMostOnce for your service, and put it around the handler:
+//
+//     idempotency::Pool pool("dbname=shop");
+//     const idempotency::AtMostOnce once(pool, {.key_format = "text"});
+//
+//     idempotency::http::Response response = once.handle(
+//         {.action = "orders.create"}, idempotency::Actor::of(user), request, [&] { return place_order(request); });
+//
+// The first request with a key runs place_order. A retry gets the stored response, and waits if the first request is
+// still running. Another request with the same key gets a 422, and a request without a key is left alone. Each key
+// belongs to a user, so authenticate first.
+//
+// The request and the response are the plain structs of http.hpp, which you fill from those of your server.
+// adapters/at_most_once_httplib.hpp and adapters/at_most_once_beast.hpp do that for cpp-httplib and Boost.Beast.
+//
+// WHEN A HANDLER FAILS
+//
+// AtMostOnce does not see what your handler does. So before the handler runs, it commits a mark on the key, which
+// means "this request may have changed something". That covers an email or a payment as well as a row. The price is
+// that a retry is refused after a failure, even if the handler had done nothing yet:
+//
+//     The handler                        A retry with its key
+//     returned 401, 428 or 429           runs the handler again
+//     returned another status below 500  gets that response
+//     returned a 5xx, or threw           gets a 409 outcome_unknown
+//     died with its process              gets a 409 request_in_progress, and after five minutes outcome_unknown
+//
+// If your handler returns some status only before it has done anything, list that status, and the retry runs:
+//
+//     const idempotency::Operation order{.action = "orders.create", .temporary_statuses = {503}};
+//
+// A KEY FOR ANOTHER SERVICE
+//
+// A handler can take a context. Among other things, it makes keys that are the same in each retry:
+//
+//     response = once.handle(order, idempotency::Actor::of(user), request, [&](auto& context) {
+//         return charge_card(request, context.key("charge"));
+//     });
+//
+// YOUR OWN CONNECTIONS
+//
+// A Pool opens a few connections beside yours. To use yours instead, pass a function that runs one statement. The
+// statement always has one string as its parameter and one as its result. With SOCI, that is:
+//
+//     const idempotency::AtMostOnce on_soci([&sessions](const std::string& sql, const std::string& parameter) {
+//         std::string result;
+//         soci::session(sessions) << sql, soci::use(parameter), soci::into(result);
+//         return result;
+//     });
+//
+// docs/stage.md shows how to install the tables, and when Stage or an adapter for libpqxx or Drogon suits you better.
+#pragma once
+
+#include <functional>
+#include <memory>
+#include <string>
+#include <utility>
+#include <variant>
+
+#include "idempotency/context.hpp"
+#include "idempotency/core/export.hpp"
+#include "idempotency/error.hpp"
+#include "idempotency/http.hpp"
+#include "idempotency/observer.hpp"
+#include "idempotency/operation.hpp"
+#include "idempotency/pool.hpp"
+#include "idempotency/problem.hpp"
+
+namespace idempotency {
+
+/// The options of an AtMostOnce. Operation has those of a single route.
+struct AtMostOnceOptions {
+    /// Which keys are accepted: "uuidv7", any "uuid", or any "text" of 1 to 255 visible characters. If it is empty, the
+    /// setting idempotency.key_format decides, whose default is "uuidv7". It needs version 1.5 in the database.
+    std::string key_format = {};
+    /// The name of the header with the key.
+    std::string header = "Idempotency-Key";
+    /// Whether a new user is added to the table principals. With false, an unknown user gets a 401.
+    bool create_principals = true;
+    /// Whether the log gets the messages of PostgreSQL and of exceptions, which can quote a request.
+    bool log_messages = false;
+    /// Gets the events for your log and your metrics, and must outlive the AtMostOnce. By default, failures and
+    /// warnings go to standard error.
+    Observer* observer = nullptr;
+};
+
+/// Runs a handler at most once for each key, and sends its response to every retry. One object serves all routes, from
+/// any number of threads. It holds no connection while a handler runs.
+class IDEMPOTENCY_EXPORT AtMostOnce {
+public:
+    class Context;
+
+    /// Runs `sql` with `parameter` as $1, and returns the only value of its only row. Both are text, and never NULL.
+    ///
+    /// The statement must have committed when the function returns, so do not run it in a transaction of the
+    /// application. Several threads call the function at once, some of them after their request has ended. If it
+    /// borrows from your pool, call handle() before you borrow, or a burst of requests can wait for itself.
+    ///
+    /// It can throw anything. The statement is then tried once more, and after that the database counts as
+    /// unavailable. If you throw an Error with the SQLSTATE, a lasting fault gets a 500 instead of that 503.
+    using RunStatement = std::function<std::string(const std::string& sql, const std::string& parameter)>;
+
+    /// Keeps the keys in the database of `connections`, which is usually a Pool. It connects only when a request has a
+    /// key. Link idempotency::idempotency.
+    /// @param connections must outlive this object
+    /// @throws ProgramError if the option key_format or header is not valid
+    explicit AtMostOnce(ConnectionSource& connections, const AtMostOnceOptions& options = {});
+
+    /// Keeps the keys in the database that `run_statement` reaches. This needs only idempotency::protocol, and no libpq.
+    /// @param run_statement is copied, and what it refers to must outlive this object
+    /// @throws ProgramError if the function is empty, or the option key_format or header is not valid
+    explicit AtMostOnce(RunStatement run_statement, const AtMostOnceOptions& options = {});
+
+    /// If the database was gone at the end of a request, a thread is still trying to store that response. The destructor
+    /// waits for such threads, which give up after a minute. No call of handle() may be running.
+    ~AtMostOnce();
+
+    AtMostOnce(const AtMostOnce&) = delete;
+    AtMostOnce& operator=(const AtMostOnce&) = delete;
+
+    /// Responds to one request, and blocks until the response is stored.
+    ///
+    /// @param operation has the rules of the route, and needs only its `action`.
+    /// - By default a key is optional, and does nothing with GET, HEAD, OPTIONS and TRACE. With `keyed`, a key counts
+    ///   with every method, and is required unless you clear `key_required`.
+    /// - `body_limit` applies only to a request with a key. `location`, `ttl`, `ignored_fields`, `temporary_statuses`
+    ///   and `replay_cookies` apply as operation.hpp says.
+    /// - `allows_query`, `binary` and `redirects` are always on, because a key must not forbid what a handler does.
+    /// - `statement`, `in_steps` and `atomic = true` need Stage. Here they get a 500, and the log names the field.
+    /// @param sender is the user, or the Problem with which you refuse the request. The key of an Actor{} does nothing,
+    /// and the log warns of it.
+    /// @param request has the target as the client sent it, and the whole body. Only a request with a key needs its body.
+    /// @param handler runs in this thread, and only after the mark has committed
+    /// @return the response of the handler, a replay, or a problem document (RFC 9457). If the database is unavailable
+    /// before the handler runs, that is a 503, and the client can retry. PostgreSQL can respell a body that is JSON.
+    /// @throws the exception of the handler, after the key has been closed as for a 500. Errors of the database never
+    /// become exceptions.
+    [[nodiscard]] http::Response handle(const Operation& operation, const std::variant<Actor, Problem>& sender,
+                                        const http::Request& request,
+                                        const std::function<http::Response()>& handler) const;
+
+    /// The same for a handler that takes a context.
+    [[nodiscard]] http::Response handle(const Operation& operation, const std::variant<Actor, Problem>& sender,
+                                        const http::Request& request,
+                                        const std::function<http::Response(Context&)>& handler) const;
+
+    /// The name of the header with the key.
+    [[nodiscard]] const std::string& header() const noexcept;
+
+private:
+    struct IDEMPOTENCY_HIDDEN State;
+
+    std::unique_ptr<State> state_;
+};
+
+/// What a handler can ask for while it runs. BasicContext has key(), problem() and mark_one_time_secret(). The hooks of
+/// its on_commit() run before handle() returns, if the status is below 400.
+class IDEMPOTENCY_EXPORT AtMostOnce::Context : public BasicContext {
+public:
+    /// Whether the request has a key that counts. If not, its response is not stored.
+    [[nodiscard]] bool is_keyed() const noexcept { return is_keyed_; }
+
+    /// Says that your server will get the body later, as a stream or a file. The body cannot be stored then, so a retry
+    /// gets a 409 response_not_kept with the status of this response.
+    void mark_streamed_response() noexcept { is_streamed_ = true; }
+
+private:
+    friend class AtMostOnce;
+
+    Context(BasicContext basic, bool is_keyed) : BasicContext(std::move(basic)), is_keyed_(is_keyed) {}
+
+    bool is_keyed_;
+    bool is_streamed_ = false;
+};
+
+}  // namespace idempotency

@@ -1,0 +1,36 @@
+// AtMostOnce on connections of libpq. Each statement is prepared, borrows a connection, and takes one round trip.
+#include "idempotency/at_most_once.hpp"
+
+#include "own_commits/at_most_once_state.hpp"
+#include "query.hpp"
+#include "transaction_state.hpp"
+
+namespace idempotency {
+namespace {
+
+protocol::Values run_on_loan(ConnectionSource& connections, const protocol::Query& query) {
+    const Loan loan(connections);
+    make_ready(loan.connection, no_deadline);
+    if (PQtransactionStatus(loan.connection) == PQTRANS_INTRANS) {  // our statement would commit the work in it
+        throw ProgramError("the ConnectionSource has lent a connection that is in a transaction");
+    }
+    Transaction transaction = Transaction::begin(loan.connection);
+    try {
+        return first_row_of(TransactionAccess::state(transaction)
+                                ->execute_and_commit({query.sql, parameters_of(query.values, query.ends_with_bytes),
+                                                      Format::binary, Author::library}));
+    } catch (const Error& error) {
+        if (error.in_doubt()) {  // the exchange repeats a statement after 08006, and the server recognises it
+            throw Error("08006", error.what());
+        }
+        throw;
+    }
+}
+
+}  // namespace
+
+AtMostOnce::AtMostOnce(ConnectionSource& connections, const AtMostOnceOptions& options)
+    : state_(
+          std::make_unique<State>(std::bind_front(run_on_loan, std::ref(connections)), /*is_binary=*/true, options)) {}
+
+}  // namespace idempotency

@@ -1,0 +1,152 @@
+// AtMostOnce: an exchange with own commits that marks first, driven in the thread of the request.
+#include "idempotency/at_most_once.hpp"
+
+#include <limits>
+#include <optional>
+#include <utility>
+
+#include "at_most_once_state.hpp"
+#include "call.hpp"
+#include "log_text.hpp"
+#include "store.hpp"
+
+namespace idempotency {
+namespace {
+
+/// Runs a query with the function of the user.
+protocol::Values run_as_text(const AtMostOnce::RunStatement& run_statement, bool log_messages,
+                             const protocol::Query& query) {
+    const store::TextQuery text = store::as_text(query);
+    // An exception without a SQLSTATE can stand for a stale connection or a lost reply. Each of our statements can be
+    // repeated, which cures both. It does not become 08006, because each request would then leave a thread behind for
+    // as long as the database is down.
+    for (bool is_last_try = false;; is_last_try = true) {
+        try {
+            return store::row_in(run_statement(text.sql, text.parameter));
+        } catch (const Error&) {
+            throw;
+        } catch (const ProgramError&) {
+            throw;
+        } catch (...) {
+            if (is_last_try) {
+                throw Error("08001", "a statement has failed: " + log_text(std::current_exception(), log_messages));
+            }
+        }
+    }
+}
+
+/// @throws ProgramError that names a field which AtMostOnce cannot honour
+void require_supported(const Operation& operation) {
+    if (operation.action.empty()) {
+        throw ProgramError(R"(Operation::action is empty. Name the route, such as "orders.create".)");
+    }
+    if (!operation.statement.empty()) {
+        throw ProgramError("Operation::statement needs Stage. With AtMostOnce, run the statement in the handler.");
+    }
+    if (operation.in_steps) {
+        throw ProgramError("AtMostOnce cannot run steps. Remove Operation::in_steps, or use Stage for this route.");
+    }
+    if (operation.atomic.value_or(false)) {
+        throw ProgramError(
+            "AtMostOnce cannot run a handler in one transaction. Remove Operation::atomic, or use Stage for this route.");
+    }
+}
+
+/// The handler was there first, so a key is optional by default, and a request without one meets no rule of ours.
+Operation for_existing_handler(Operation operation, const http::Request& request, std::string_view header) {
+    operation.allows_query = true;
+    if (!operation.keyed) {
+        operation.keyed = !protocol::is_safe(request.method);
+        operation.key_required = false;
+    }
+    if (!operation.keyed || !request.headers.get(header)) {
+        operation.body_limit = std::numeric_limits<std::size_t>::max();
+    }
+    return operation;
+}
+
+own_commits::Next start(own_commits::Exchange& exchange, const Operation& operation,
+                        const std::variant<Actor, Problem>& sender) {
+    try {
+        require_supported(operation);
+    } catch (const ProgramError&) {
+        return exchange.failed(std::current_exception());
+    }
+    exchange.mark_first();
+    return exchange.start(sender);
+}
+
+// The server takes a body without a Content-Type for JSON, unless that header is there and empty.
+http::Response with_empty_type(http::Response response) {
+    if (!response.body.empty() && !response.headers.get("Content-Type")) {
+        response.headers.add("Content-Type", "");
+    }
+    return response;
+}
+
+http::Response without_empty_type(http::Response response) {
+    if (response.headers.get("Content-Type") == "") {
+        response.headers.remove("Content-Type");
+    }
+    return response;
+}
+
+}  // namespace
+
+AtMostOnce::State::State(own_commits::RunQuery run, bool is_binary, const AtMostOnceOptions& options)
+    : run_query(std::move(run)),
+      service({.observer = options.observer,
+               .log_messages = options.log_messages,
+               .create_principals = options.create_principals,
+               .is_binary = is_binary,
+               .atomic = false,
+               .header = options.header,
+               .transaction_without_key = false,
+               .key_format = options.key_format}) {}
+
+AtMostOnce::AtMostOnce(RunStatement run_statement, const AtMostOnceOptions& options) {
+    if (!run_statement) {
+        throw ProgramError("AtMostOnce needs a function that runs a statement, or a Pool");
+    }
+    state_ = std::make_unique<State>(std::bind_front(run_as_text, std::move(run_statement), options.log_messages),
+                                     /*is_binary=*/false, options);
+}
+
+AtMostOnce::~AtMostOnce() = default;
+
+const std::string& AtMostOnce::header() const noexcept { return state_->service.header(); }
+
+http::Response AtMostOnce::handle(const Operation& operation, const std::variant<Actor, Problem>& sender,
+                                  const http::Request& request, const std::function<http::Response()>& handler) const {
+    return handle(operation, sender, request, [&handler](Context&) { return handler(); });
+}
+
+http::Response AtMostOnce::handle(const Operation& operation, const std::variant<Actor, Problem>& sender,
+                                  const http::Request& request,
+                                  const std::function<http::Response(Context&)>& handler) const {
+    own_commits::Exchange exchange(state_->service, for_existing_handler(operation, request, header()), request);
+    std::optional<Context> context;
+    std::exception_ptr exception;
+    const auto run_handler = [&](const own_commits::Handle& order) -> own_commits::Next {
+        const bool is_keyed = order.attempt != nullptr;
+        context.emplace(Context(exchange.context(), is_keyed));
+        try {
+            http::Response response = is_keyed ? with_empty_type(handler(*context)) : handler(*context);
+            const auto body = context->is_streamed_ ? own_commits::Body::streamed : own_commits::Body::whole;
+            return exchange.handled(std::move(response), *context, body);
+        } catch (...) {
+            exception = std::current_exception();
+            return is_keyed ? exchange.failed(exception) : protocol::Respond{};
+        }
+    };
+    protocol::Respond end =
+        own_commits::run(exchange, start(exchange, operation, sender), state_->run_query, run_handler);
+    exchange.finish(context);
+    state_->background.settle(std::move(exchange), state_->run_query);
+    if (exception) {
+        std::rethrow_exception(exception);
+    }
+    return without_empty_type(std::move(end.response));
+}
+
+}  // namespace idempotency
