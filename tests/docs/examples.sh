@@ -8,6 +8,7 @@
 . "$(dirname "$0")/../support/lib.sh"
 . tests/docs/reader.sh
 
+sed -i "s/8080/$port/" "$checkout/client/examples/existing.cpp"
 start_server -c cron.database_name=shop
 install_library
 export PATH=$build:$PATH PYTHONDONTWRITEBYTECODE=1 npm_config_audit=false npm_config_prefer_offline=true
@@ -67,6 +68,19 @@ own_transaction() {
     "$work/own" >"$work/first" && "$work/own" >"$work/second" &&
     diff <(cat "$work/first" <(echo 'Idempotent-Replay: true') | sort) <(sort "$work/second")
 }
+# The code of the tutorial is in those indented paragraphs of the header that end a statement.
+at_most_once_tutorial() {
+  sed -n '/^#pragma/q; s|^//     ||p; s|^//$||p' client/include/idempotency/at_most_once.hpp |
+    awk -v RS= '/;$/' >"$work/tutorial.inc"
+  # shellcheck disable=SC2046
+  g++ -std=c++20 -Wall -Wextra -I"$work" tests/docs/tutorial.cpp -o "$work/tutorial" -lsoci_core -lsoci_postgresql \
+    $(pkg-config --cflags --libs idempotency libpq) || return 1
+  local body='{"sku": "A:1 '\''ä'\''"}'
+  PGOPTIONS='-c idempotency.key_format=text' "$work/tutorial" | diff <(printf '%s\n' order charge order "$body" "$body") -
+}
+is_in_existing_cpp() { # LABEL
+  [[ $(<client/examples/existing.cpp) == *"$(tests/support/manual.py example "$1" | sed 's/^/    /')"* ]]
+}
 close_with_json=$(
   cat <<'SQL'
 SELECT convert_from(coalesce(closed.body, '{"b":1,"a":2}'), 'UTF8')
@@ -78,7 +92,9 @@ SQL
 check_results() { # PAGE SCHEMA
   if in_blocks '\./hello' "$1"; then
     test_that 'own_transaction.cpp: a retry gets the first response' own_transaction
-    test_that 'the programs in C++ made one order each' is $'A-1|1\nB-2|1' shop 'SELECT sku, count(*) FROM orders GROUP BY 1 ORDER BY 1'
+    test_that 'the page shows a part of existing.cpp' is_in_existing_cpp at-most-once
+    test_that 'the tutorial of at_most_once.hpp runs' at_most_once_tutorial
+    test_that 'the programs in C++ made one order each' is $'A-1|1\nB-2|1\nC-3|1' shop 'SELECT sku, count(*) FROM orders GROUP BY 1 ORDER BY 1'
   elif [ "$1" = docs/getting-started.md ]; then
     test_that "$1: its requests made one order" is 1 shop 'SELECT count(*) FROM orders'
     test_that "$1: a random UUID is a key afterwards" \
@@ -104,7 +120,10 @@ done
 compiles() { # CPP-FILE...: each in a scope of its own
   local file
   {
+    echo '#include <idempotency/adapters/at_most_once_httplib.hpp>'
     echo '#include <idempotency/adapters/httplib.hpp>'
+    echo 'idempotency::Actor sender_of(const httplib::Request&);'
+    echo 'void post_order(const httplib::Request&, httplib::Response&);'
     echo 'idempotency::http::Response create_order(const idempotency::http::Request&, idempotency::Context&);'
     echo 'void example(httplib::Server& server, const idempotency::Authenticate& authenticate, const idempotency::HttplibAdapter& adapter) {'
     for file in "$@"; do printf '{\n#line 1 "%s"\n%s\n}\n' "${file#"$parts/"}" "$(cat "$file")"; done

@@ -39,8 +39,8 @@
 //
 // A handler can take a context. Among other things, it makes keys that are the same in each retry:
 //
-//     response = once.handle(order, idempotency::Actor::of(user), request, [&](auto& context) {
-//         return charge_card(request, context.key("charge"));
+//     response = once.handle({.action = "pay"}, idempotency::Actor::of(user), payment, [&](auto& context) {
+//         return charge_card(payment, context.key("charge"));
 //     });
 //
 // YOUR OWN CONNECTIONS

@@ -1,0 +1,42 @@
+// A service on cpp-httplib and plain libpq. Its handler knows nothing of keys, and AtMostOnce makes it safe to retry.
+#include <idempotency/adapters/at_most_once_httplib.hpp>
+
+#include <libpq-fe.h>
+
+#include <iostream>
+#include <memory>
+#include <string>
+
+void post_order(const httplib::Request& request, httplib::Response& response) {
+    const std::unique_ptr<PGconn, decltype(&PQfinish)> connection(PQconnectdb("dbname=shop"), PQfinish);
+    const char* const sql =
+        "INSERT INTO orders SELECT * FROM json_populate_record(NULL::orders, $1) RETURNING to_json(orders)";
+    const char* const body = request.body.c_str();
+    const std::unique_ptr<PGresult, decltype(&PQclear)> result(
+        PQexecParams(connection.get(), sql, 1, nullptr, &body, nullptr, nullptr, 0), PQclear);
+    if (PQresultStatus(result.get()) == PGRES_TUPLES_OK) {
+        response.status = 201;
+        response.set_content(PQgetvalue(result.get(), 0, 0), "application/json");
+        return;
+    }
+    // 22: a value has another type. 23: a rule of the table refuses it.
+    const char* const sqlstate = PQresultErrorField(result.get(), PG_DIAG_SQLSTATE);
+    const std::string kind = sqlstate != nullptr ? std::string(sqlstate, 2) : "";
+    response.status = kind == "22" || kind == "23" ? 400 : 500;
+}
+
+int main() {
+    httplib::Server server;
+
+    idempotency::Pool pool("dbname=shop");
+    const idempotency::AtMostOnce once(pool, {.key_format = "text"});
+    const auto sender_of = [](const httplib::Request& request) {
+        return idempotency::Actor::of(request.get_header_value("User"));  // your login
+    };
+    server.Post("/orders", protect(once, {.action = "orders.create"}, sender_of, post_order));
+
+    if (!server.listen("127.0.0.1", 8080)) {
+        std::cerr << "existing: port 8080 is in use\n";
+        return 1;
+    }
+}
