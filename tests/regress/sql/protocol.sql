@@ -128,6 +128,26 @@ SELECT open(14), close('{"status": 200}', '{"short":true}');
 COMMIT;
 SELECT open(13);
 SELECT response_status FROM idempotency_keys WHERE key IN (key(13), key(14)) ORDER BY key;
+-- The limit changes neither the resource nor the ETag, however the members are spelled.
+BEGIN;
+CREATE FUNCTION pg_temp.ending(body text, jsonb_limit text) RETURNS text LANGUAGE plpgsql AS $$
+DECLARE
+  claim json;
+  etag text;
+BEGIN
+  PERFORM set_config('idempotency.jsonb_limit', jsonb_limit, true);
+  claim := (idempotency_open(request(0) || jsonb_build_object(
+    'key', md5(body || jsonb_limit), 'key_format', 'text'))).claim;
+  etag := (idempotency_close(claim, '{"status": 200, "headers": {"Content-Type": "application/json"}}',
+    convert_to(body, 'UTF8'))).headers ->> 'ETag';
+  RETURN (SELECT concat_ws(' ', right(resource_id::text, 2), etag) FROM idempotency_keys WHERE key = (claim ->> 'key')::uuid);
+END $$;
+SELECT pg_temp.ending(body, 'off') AS within, pg_temp.ending(body, '1') AS above
+FROM unnest(ARRAY[
+    '{"\u0069d": "@7", "\u0076ersion": 1e2}', '{"id": "@7", "id": "@8", "version": "1"}', '{"a": {"id": "@7"}, "version": [1]}',
+    '{"id": "@7", "version": 1', '[{"id": "@7", "version": 1}]', '{"id": 7, "code": {}, "version": -1}', '"@7"']) AS pattern,
+  replace(pattern, '@', '01890ebf-d400-7b7c-8f89-00000000007') AS body;
+ROLLBACK;
 -- A service can have a format of keys of its own. The 400 names that format, and tells the client what to send.
 BEGIN;
 SELECT open(0, '{"key": "order-1", "key_format": "text"}'), close('{"status": 200}', '1');
