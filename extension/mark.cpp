@@ -83,7 +83,7 @@ void lock_on_worker(const LockedTable& table, const Uuid& principal_id, const Uu
     static pg::Statement any_attempt("SELECT FROM %s.idempotency_keys WHERE principal_id = $1 AND key = $2");
     if (any_attempt.execute(table.schema, {principal_id, key}, pg::Sees::now) == 0) {
         pg::fail(sqlstates::attempt_replaced, "the idempotency key of this attempt is gone",
-                 "The key was deleted with its principal, or the request has ended.",
+                 "The key was deleted with its principal, its request has ended, or a crash has lost it.",
                  "Roll back. If the handler deletes its own user, call mark_effect() before that.");
     }
     pg::fail(sqlstates::attempt_replaced, "this attempt no longer holds its idempotency key",

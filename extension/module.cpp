@@ -2,6 +2,7 @@
 #include "pg/server.hpp"
 #include "citus.hpp"
 #include "deferred.hpp"
+#include "http/lone_claim.hpp"
 #include "http/rest_of_message.hpp"
 #include "settings.hpp"
 #include "started_keys.hpp"
@@ -14,6 +15,7 @@ void _PG_init(void) {
     idempotency::settings::define();
     idempotency::started_keys::watch_transactions();
     idempotency::rest_of_message::watch_transactions();
+    idempotency::lone_claim::watch_transactions();
     idempotency::deferred::watch_transactions();
     idempotency::citus::watch_transactions();
 }

@@ -63,7 +63,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.6';
-SET LOCAL idempotency_migrate.portable_hash = 'e38a1d5f7e3fd7129081402dc49cd7e351903efb4b1ca71427e1062dcf51f2fc';
+SET LOCAL idempotency_migrate.portable_hash = 'cc864eabaed3e5c16d5e6e312baa897a6b158735e1150c2814900da0f0193de8';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are no members of the extension, so dumps have
@@ -922,9 +922,34 @@ CREATE OR REPLACE FUNCTION @extschema@.idempotency_check_completed() RETURNS tri
 SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 DECLARE
   place tid;
-  has_policies boolean := row_security_active(TG_RELID);
+  has_policies boolean;
   earlier_principal text;
+  callers text;
+  ignored text;
 BEGIN
+  -- An attempt with own commits may commit in progress. Its claim need not wait for the disk, since
+  -- the commit of its mark does. But any other write must, and SQL cannot see which session has
+  -- added WAL. So the claim skips the wait only if the whole server has added none since.
+  IF NEW.response_status = 100 THEN
+    BEGIN
+      GET DIAGNOSTICS callers = PG_CONTEXT;
+      IF current_setting('idempotency_claim.end', true) = pg_current_wal_insert_lsn()::text
+        -- A write can still follow after SET CONSTRAINTS, whether a function or the client ran it.
+        AND strpos(callers, E'\n') = 0
+        AND (strpos(lower(current_query() COLLATE "C"), 'constraints') > 0) IS NOT TRUE
+        -- COMMIT runs the query of a held cursor after the triggers, and Citus its commits.
+        AND NOT EXISTS (SELECT FROM pg_cursors WHERE is_holdable)
+        AND to_regclass('pg_catalog.pg_dist_object') IS NULL
+      THEN
+        ignored := set_config('synchronous_commit', 'off', true);
+      END IF;
+    EXCEPTION WHEN OTHERS THEN
+      NULL; -- as in idempotency_open
+    END;
+    RETURN NULL;
+  END IF;
+
+  has_policies := row_security_active(TG_RELID);
   PERFORM FROM pg_class WHERE oid = TG_RELID AND pg_has_role(relowner, CURRENT_USER, 'MEMBER');
   IF NOT FOUND OR TG_RELID IS DISTINCT FROM to_regclass('@extschema@.idempotency_keys') THEN
     RAISE insufficient_privilege USING MESSAGE = 'the functions of pg_idempotency do not belong to the owner of the table idempotency_keys',
@@ -958,10 +983,11 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_check_completed IS
-'Internal: the trigger that refuses a COMMIT while a started key has no response.';
+'Internal: the trigger that refuses a COMMIT while a started key has no response, and lets the '
+'claim of own commits skip the wait for the disk.';
 
 CREATE CONSTRAINT TRIGGER idempotency_check_completed AFTER INSERT OR UPDATE ON @extschema@.idempotency_keys DEFERRABLE INITIALLY DEFERRED
-FOR EACH ROW WHEN (NEW.response_status = 0) EXECUTE FUNCTION @extschema@.idempotency_check_completed();
+FOR EACH ROW WHEN (NEW.response_status IN (0, 100)) EXECUTE FUNCTION @extschema@.idempotency_check_completed();
 
 -- A UUIDv8 with bits of the SHA-256 of the parts, each with its length.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_key(VARIADIC parts text[]) RETURNS uuid LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
@@ -1480,12 +1506,6 @@ AS $$
 BEGIN
   IF (document IS NULL) <> (body IS NULL) OR document -> 'one_time_secret' IS NOT NULL THEN
     RETURN false; -- the second one could be taken for the mark of a spent secret
-  ELSIF NOT @extschema@.idempotency_setting_is('jsonb_limit', 'off') THEN
-    IF octet_length(body)
-      > pg_size_bytes(nullif(@extschema@.idempotency_setting('jsonb_limit'), 'off'))
-    THEN
-      RETURN false;
-    END IF;
   END IF;
   RETURN given - 'Content-Type' <@ ours::jsonb
     AND (NOT given ? 'Content-Type'
@@ -1529,6 +1549,30 @@ COMMENT ON FUNCTION @extschema@.idempotency_members_if_large IS
 'Internal: the members of a body that decide about the response and its headers, or null if the '
 'body is small enough for jsonb.';
 
+-- This reads the text twice, but builds no tree. It keeps all members of the outermost level for a
+-- moment, so it is not for a body of several megabytes.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_members_above_limit(body text)
+RETURNS jsonb
+LANGUAGE plpgsql STABLE
+AS $$
+DECLARE
+  valid json := body::json;
+BEGIN
+  IF json_typeof(valid) <> 'object' THEN
+    RETURN '{}';
+  END IF;
+  RETURN (
+    SELECT jsonb_build_object(
+      'id', id,
+      'code', code,
+      'version', CASE json_typeof(version) WHEN 'number' THEN version END)
+    FROM json_to_record(valid) AS members (id text, code text, version json));
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_members_above_limit IS
+'Internal: the members that decide about a response above jsonb_limit, and about its headers.';
+
 -- id is NULL for a request without a key. given has the headers of the handler. Without them, the
 -- response is JSON. The body is text or binary, and never empty. expiry and claim are those of
 -- idempotency_store.
@@ -1541,6 +1585,7 @@ LANGUAGE plpgsql
 AS $$
 DECLARE
   size integer := coalesce(octet_length(body), length(binary_body), 0);
+  is_above_limit boolean;
   members jsonb;
   document jsonb;
   named_id text;
@@ -1557,10 +1602,16 @@ BEGIN
     END IF;
   END IF;
 
+  IF NOT @extschema@.idempotency_setting_is('jsonb_limit', 'off') THEN
+    is_above_limit := given IS NOT NULL AND octet_length(body)
+      > pg_size_bytes(nullif(@extschema@.idempotency_setting('jsonb_limit'), 'off'));
+  END IF;
   IF coalesce(nullif(given ->> 'Content-Type', '') LIKE '%json%', true) THEN
     BEGIN
+      IF is_above_limit AND size <= 2 * 1024 * 1024 THEN
+        members := @extschema@.idempotency_members_above_limit(body);
       -- Most bodies are short, and have nothing like an exponent.
-      IF given IS NOT NULL
+      ELSIF given IS NOT NULL
         AND (size > 2 * 1024 * 1024 OR body ~ '[eE][-+]?[0-9]{3,}([],}[:space:]]|$)')
       THEN
         members := @extschema@.idempotency_members_if_large(body);
@@ -1588,7 +1639,6 @@ BEGIN
     AND members IS NULL
     AND status / 100 = 2
     AND NOT document ? 'one_time_secret'
-    AND @extschema@.idempotency_setting_is('jsonb_limit', 'off')
   THEN
     is_plain := true; -- the usual case, in less time
   ELSE
@@ -1639,6 +1689,7 @@ GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_is_final_error,
   @extschema@.idempotency_is_plain,
   @extschema@.idempotency_members_if_large,
+  @extschema@.idempotency_members_above_limit,
   @extschema@.idempotency_end
 TO PUBLIC;
 -- The fingerprint in PL/pgSQL: canonical JSON (RFC 8785). No function here is in the language sql,
@@ -2510,6 +2561,7 @@ DECLARE
   key uuid;
   step_key uuid;
   attempt uuid;
+  has_written_before boolean;
   meeting record;
   action text;
   fingerprint bytea;
@@ -2556,6 +2608,7 @@ BEGIN
   END IF;
   IF request ? 'attempt' THEN
     attempt := @extschema@.idempotency_attempt_of(request);
+    has_written_before := pg_current_xact_id_if_assigned() IS NOT NULL;
   END IF;
 
   IF @extschema@.idempotency_is_uuid(user_id) THEN
@@ -2683,6 +2736,14 @@ BEGIN
   IF request ?| '{location,step,form_keys,attempt,create_principal}' OR claim.has_steps THEN
     opened := opened::jsonb || @extschema@.idempotency_passed_on(
       request, step_key, form_key IS NOT NULL, claim.has_steps, replaced_draft, attempt);
+  END IF;
+  IF attempt IS NOT NULL AND NOT has_written_before THEN
+    BEGIN
+      -- The trigger idempotency_check_completed compares this at COMMIT.
+      ignored := set_config('idempotency_claim.end', pg_current_wal_insert_lsn()::text, true);
+    EXCEPTION WHEN OTHERS THEN
+      NULL; -- Aurora refuses that function, so there the claim waits for the disk
+    END;
   END IF;
   RETURN ('run', NULL, NULL, NULL, opened::json)::@extschema@.idempotency_next;
 END
@@ -2850,7 +2911,8 @@ BEGIN
     IF NOT FOUND THEN
       RAISE SQLSTATE 'IK008' USING
         MESSAGE = 'the idempotency key of this attempt is gone',
-        DETAIL = 'The key was deleted with its principal, or the request has ended.',
+        DETAIL = 'The key was deleted with its principal, its request has ended, '
+          'or a crash has lost it.',
         HINT = 'Roll back. If the handler deletes its own user, call mark_effect() before that.';
     END IF;
     RAISE SQLSTATE 'IK008' USING
