@@ -3,6 +3,7 @@
 
 The rule: a key is unused, or it has the response of its first request. Its effect is in the table once, if and only if that response is a success.
 With own commits, an error can follow the effect. The key then has it once, and never becomes free again. A key without an effect has no unknown outcome.
+A library that marks first runs the handler of a key only once, whatever it does. So there any failure can leave an unknown outcome.
 A history is right if one request of each key can have been the first, so that all responses of the key make sense. Otherwise the smallest part of the
 history that cannot be right is printed, and the exit status is 1."""
 import argparse
@@ -66,30 +67,39 @@ def follows_a_write(request: Line) -> bool:
     return request["status"] is not None and (request["status"] < 400 or problem_of(request)["code"] == "demo_status_after_write")
 
 
-def is_right_with_own_commits(requests: list[Line], effects: Optional[list[str]]) -> bool:
-    """An error without a write proves nothing unless it is replayed, because a retry may have taken the key over meanwhile."""
-    replays = [request for request in requests if request["status"] is not None and request["replay"]]
-    writers = [request for request in requests if follows_a_write(request) and not request["replay"]]
-    spent = [request for request in requests if meaning(request) == "spent"]
-    if len(writers) > 1 or len({(request["status"], request["response"]) for request in writers + replays}) > 1:
-        return False
-    if any(request["received"] < writer["sent"] for writer in writers for request in replays + spent):
-        return False
+def follows_the_mark(request: Line) -> bool:
+    """Whether this response is that of a handler which has had the mark, so that no other handler of its key may have it."""
+    if request.get("marks_first") and request["status"] is not None and problem_of(request)["code"] == "demo_status":
+        return True
+    return follows_a_write(request)
 
-    bodies = {request["body"] for request in writers + replays + spent}  # of the request that has the key for good
+
+def is_right_with_own_commits(requests: list[Line], effects: Optional[list[str]]) -> bool:
+    """An error without the mark proves nothing unless it is replayed, because a retry may have taken the key over meanwhile."""
+    replays = [request for request in requests if request["status"] is not None and request["replay"]]
+    marked = [request for request in requests if follows_the_mark(request) and not request["replay"]]
+    spent = [request for request in requests if meaning(request) == "spent"]
+    if len(marked) > 1 or len({(request["status"], request["response"]) for request in marked + replays}) > 1:
+        return False
+    if any(request["received"] < first["sent"] for first in marked for request in replays + spent):
+        return False
+    if spent and not marked and all(request["status"] is not None and request["status"] < 500 for request in requests):
+        return False  # no request can have left the mark
+
+    bodies = {request["body"] for request in marked + replays + spent}  # of the request that has the key for good
     if len(bodies) > 1 or any(request["body"] in bodies for request in requests if meaning(request) == "reused"):
         return False
-    has_effect = bool(spent) or any(map(follows_a_write, writers + replays))
-    is_refused = not all(map(follows_a_write, replays))
+    has_effect = any(not request.get("marks_first") for request in spent) or any(map(follows_a_write, marked + replays))
+    is_refused = not all(map(follows_a_write, marked + replays))
     if effects is None:
         return not (has_effect and is_refused)
     if not effects:
         return not has_effect
     if len(effects) > 1 or is_refused:
         return False
-    if any(request["status"] < 400 and ID.findall(request["response"]) != effects for request in writers + replays):
+    if any(request["status"] < 400 and ID.findall(request["response"]) != effects for request in marked + replays):
         return False
-    return bool(writers) or any(meaning(request) == "unknown" for request in requests)
+    return bool(marked) or any(meaning(request) == "unknown" for request in requests)
 
 
 def is_right(requests: list[Line], effects: Optional[list[str]]) -> bool:

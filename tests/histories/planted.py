@@ -63,7 +63,8 @@ def replay_before_the_first_request(history: History) -> None:
 
 def handler_that_ran_again(history: History) -> None:
     late = max(line["received"] for line in finals(history)) + 1
-    history.insert(0, {**history[0], "sent": late, "received": late + 1, "status": 500, "response": '{"code": "demo_status", "detail": ""}'})
+    failure = {"status": 500, "response": '{"code": "demo_status", "detail": ""}', "replay": False}
+    history.insert(0, {**history[0], "sent": late, "received": late + 1, **failure})
 
 
 def write_that_ran_again(history: History) -> None:
@@ -80,6 +81,7 @@ FAULTS: list[tuple[Callable[[History], None], bool]] = [  # with whether the key
     (second_first_response, True), (success_for_another_body, True), (refusal_of_the_same_body, True), (replay_before_the_first_request, True),
     (handler_that_ran_again, True)]
 FAULTS_OF_OWN_COMMITS = [*FAULTS[:-1], (write_that_ran_again, True), (unknown_outcome_without_a_write, True)]
+FAULTS_OF_MARKING_FIRST = [*FAULTS_OF_OWN_COMMITS, (handler_that_ran_again, True)]
 
 
 def fitting(histories: list[History], needs_success: bool) -> Optional[History]:
@@ -99,10 +101,14 @@ def main() -> None:
     for line in lines:
         by_key.setdefault(line["key"], []).append(line)
     failed = False
-    has_own_commits = "own_commits" in lines[0]
-    for plant, needs_success in FAULTS_OF_OWN_COMMITS if has_own_commits else FAULTS:
+    faults, mode = FAULTS, ""
+    if "marks_first" in lines[0]:
+        faults, mode = FAULTS_OF_MARKING_FIRST, " with an early mark"
+    elif "own_commits" in lines[0]:
+        faults, mode = FAULTS_OF_OWN_COMMITS, " with own commits"
+    for plant, needs_success in faults:
         history = copy.deepcopy(fitting(list(by_key.values()), needs_success))
-        name = plant.__name__.replace("_", " ") + (" with own commits" if has_own_commits else "")
+        name = plant.__name__.replace("_", " ") + mode
         if history is None:
             print(f"not ok {name}: no key of this history can have it")
             failed = True

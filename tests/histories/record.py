@@ -1,10 +1,11 @@
 #!/usr/bin/python3
-"""Records what clients see while everything around them fails: record.py [--own-commits] [--citus] FILE SECONDS FOLDER [COMMAND...]
+"""Records what clients see while everything around them fails: record.py [--own-commits [--marks-first]] [--citus] FILE SECONDS FOLDER [COMMAND...]
 
 Twelve clients share keys. Some send other bodies, hang up, or come back later. At the same time sessions are ended, the service is killed, PostgreSQL crashes,
 its standby is promoted, and tables are vacuumed. It goes on for SECONDS, and until each of these has happened. FOLDER/db is a link to the cluster that is the
 primary. COMMAND starts a service of the conformance program. Without one, the clients call the SQL functions.
 With --own-commits, the service runs twice, and a retry in one process takes a key over from a slow handler in the other.
+With --marks-first, the service marks each key before its handler runs, so that retry has to be refused.
 With --citus, the service runs twice too, and workers are killed in place of the crash and the promotion. FOLDER has their clusters.
 Called by tests/histories/run.sh and tests/operations/citus/history.sh."""
 import argparse
@@ -138,8 +139,9 @@ class Service:
 class Recorder:
     """Clients that send requests until they are stopped, and the file with what they saw."""
 
-    def __init__(self, file: Any, senders: Sequence[Send], has_steps: bool, has_own_commits: bool) -> None:
+    def __init__(self, file: Any, senders: Sequence[Send], has_steps: bool, has_own_commits: bool, marks_first: bool) -> None:
         self.file, self.has_steps, self.has_own_commits = file, has_steps, has_own_commits
+        self.marks_first = marks_first
         self.lock, self.is_over = threading.Condition(), False
         self.keys = [self.new_key() for _ in range(CLIENTS // 2)]
         self.old_keys: collections.deque[str] = collections.deque(maxlen=200)
@@ -182,6 +184,8 @@ class Recorder:
             line["steps"] = True
         if self.has_own_commits:
             line["own_commits"] = True
+        if self.marks_first:
+            line["marks_first"] = True
         with self.lock:
             self.file.write(json.dumps(line) + "\n")
             self.seen["replay" if is_replay else str(status or "no response")] += 1
@@ -199,8 +203,14 @@ class Recorder:
             thread.join()
 
 
-def take_over(recorder: Recorder, database: Database, slow: Service, other: Service) -> None:
-    """Holds a handler before its write until a retry in the other process has succeeded. Then lets it go on."""
+def is_decided(response: Optional[Response]) -> bool:
+    """Whether a retry has taken the key over, or has been refused for good."""
+    status, text, _ = response or NO_RESPONSE
+    return status == 201 or "outcome_unknown" in text
+
+
+def overtake(recorder: Recorder, database: Database, slow: Service, other: Service) -> None:
+    """Holds a handler before its write until a retry in the other process is decided. Then lets it go on."""
     with psycopg.connect(database.conninfo, autocommit=True) as gate:
         gate.execute("SELECT pg_advisory_lock(%s)", [GATE_LOCK])
         handler = threading.Thread()
@@ -210,16 +220,17 @@ def take_over(recorder: Recorder, database: Database, slow: Service, other: Serv
                 handler = threading.Thread(target=recorder.request, args=[slow.send, key, "gate"], daemon=True)
                 handler.start()
             time.sleep(0.02)
-        while handler.is_alive() and (recorder.request(other.send, key, "") or NO_RESPONSE)[0] != 201:
+        while handler.is_alive() and not is_decided(recorder.request(other.send, key, "")):
             time.sleep(0.05)
         if not handler.is_alive():
-            sys.exit("no retry has taken the key over")
+            sys.exit("the slow handler has ended before a retry was decided")
     handler.join()
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--own-commits", action="store_true")
+    parser.add_argument("--marks-first", action="store_true")
     parser.add_argument("--citus", action="store_true")
     parser.add_argument("file")
     parser.add_argument("seconds", type=float)
@@ -247,10 +258,11 @@ def main() -> None:
         end = time.monotonic() + arguments.seconds
         clients = [SqlClient(database.conninfo) for _ in range(CLIENTS)]
         senders = [services[number % len(services)].send if services else client.send for number, client in enumerate(clients)]
-        recorder = Recorder(file, senders, has_steps=bool(services) and not has_own_commits, has_own_commits=has_own_commits)
+        has_steps = bool(services) and not has_own_commits
+        recorder = Recorder(file, senders, has_steps, has_own_commits, arguments.marks_first)
         while not faults or time.monotonic() < end:
             if has_own_commits:
-                strike("takeovers from a running handler", lambda: take_over(recorder, database, *services))
+                strike("retries of a slow handler", lambda: overtake(recorder, database, *services))
             for _ in range(2 if len(services) > 1 else 4):  # two services take longer
                 for _ in range(10):
                     recorder.wait_for(10 if has_own_commits else 20)

@@ -15,14 +15,16 @@ record() { # WAY [COMMAND...]: on servers of its own
   chmod 755 "$folder"
   conninfo=$(tests/support/cluster.sh start "$folder/p" -c shared_buffers=64MB)
   ln -s "$folder/p" "$folder/db"
-  if [ "$1" = portable ]; then migrations/migrate portable "$conninfo"; else migrations/migrate up "$conninfo"; fi >/dev/null
+  if [[ $1 == portable || $1 == at_most_once_broken ]]; then migrations/migrate portable "$conninfo"; else migrations/migrate up "$conninfo"; fi >/dev/null
   psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname "$conninfo" --file client/examples/orders/schema.sql \
     --command "INSERT INTO principals VALUES ('01890a5d-ac96-7b7c-8f89-37c3d0a6c0aa')"
-  if [[ $1 == own_* ]]; then
+  [ "$1" != at_most_once_broken ] || sql "$conninfo" "$mark_that_does_nothing"
+  if [[ $1 == own_* || $1 == at_most_once* ]]; then
     # The proxy cuts connections when a handler asks for that. It complains whenever the server is down.
     sql "$conninfo" "SELECT idempotency_configure('takeover_after', '1s'), idempotency_configure('wait_timeout', '200ms')" >/dev/null
     PGHOST=$folder/db start_protocol_proxy 2>"$folder/proxy.log"
     proxy=$! command=(env PGHOST=127.0.0.1 PGPORT="$port" "${command[@]}") options=(--own-commits)
+    [[ $1 == own_* ]] || options+=(--marks-first)
   fi
   PGHOST=$folder/db /usr/bin/python3 tests/histories/record.py "${options[@]}" "$histories/$1.jsonl" "${HISTORIES_SECONDS:-1}" "$folder" "${command[@]}" |
     tee "$histories/$1.txt" || not_ok "$1 was recorded"
@@ -33,7 +35,11 @@ history() { # WAY [COMMAND...]
   record "$@"
   test_that "$1: no key has two effects, and all responses make sense" tests/histories/judge.py "$histories/$1.jsonl"
   counts+=("$histories/$1.txt")
-  if [[ $1 == own_* ]]; then with_own_commits=$1; else in_one_transaction=$1; fi
+  case $1 in
+    own_*) with_own_commits=$1 ;;
+    at_most_once) marking_first=$1 ;;
+    *) in_one_transaction=$1 ;;
+  esac
 }
 # The reference library with a watcher that commits without the mark.
 broken_history() {
@@ -41,6 +47,15 @@ broken_history() {
   sed -i 's/has_marked = self._mark_in(connection)/has_marked = False/' "$work/broken/watcher.py"
   histories=$work record own_broken "$work/broken/service.py" ''
   test_that 'a library without the mark is found' ends_with 1 '^not ok' tests/histories/judge.py "$work/own_broken.jsonl"
+}
+# AtMostOnce on a database that forgets the mark. A retry then overtakes the slow handler, and both write.
+mark_that_does_nothing='CREATE OR REPLACE FUNCTION idempotency_mark(principal_id uuid, key uuid, attempt uuid, always boolean DEFAULT false)
+  RETURNS boolean RETURN true'
+history_with_duplicates() {
+  local file=$work/at_most_once_broken.jsonl key
+  histories=$work record at_most_once_broken "$build/tests/stage_service" ''
+  key=$(grep --max-count=1 '"effects": .*,' "$file" | cut -d '"' -f 4)
+  test_that 'a duplicate write behind AtMostOnce is found' ends_with 1 "${key:-no key has two effects}" tests/histories/judge.py "$file"
 }
 
 of_service() { # WAY SERVICE
@@ -50,13 +65,13 @@ of_service() { # WAY SERVICE
 
 reference=tests/conformance/protocol/reference
 every_way='sql portable cpp node python rails libpqxx fastify hono django fastapi'
-every_way+=' own_reference own_broken own_node own_django own_rails own_libpqxx'
-if all_combinations; then ways=${WAYS:-all}; else ways=${WAYS:-cpp own_reference}; fi
-in_one_transaction='' with_own_commits='' counts=()
+every_way+=' own_reference own_broken own_node own_django own_rails own_libpqxx at_most_once at_most_once_broken'
+if all_combinations; then ways=${WAYS:-all}; else ways=${WAYS:-cpp own_reference at_most_once}; fi
+in_one_transaction='' with_own_commits='' marking_first='' counts=()
 for way in ${ways/#all/$every_way}; do
   case $way in
     sql | portable) history "$way" ;;
-    cpp) history cpp "$build/tests/stage_service" '' ;;
+    cpp | at_most_once) history "$way" "$build/tests/stage_service" '' ;;
     libpqxx | own_libpqxx)
       [ -e "$work/service" ] || compile_with_libpqxx tests/libpqxx/service.cpp "$work/service"
       history "$way" "$work/service" ''
@@ -66,11 +81,12 @@ for way in ${ways/#all/$every_way}; do
     fastify | hono | django | own_django | fastapi | rails | own_rails) of_service "$way" "${way#own_}" ;;
     own_reference) history own_reference "$reference/service.py" '' ;;
     own_broken) broken_history ;;
+    at_most_once_broken) history_with_duplicates ;;
     *) echo "there is no client $way: $every_way, or all" >&2 && exit 2 ;;
   esac
 done
 tests/histories/table.py "${counts[@]}" >"$histories/table.md"
-for way in $in_one_transaction $with_own_commits; do tests/histories/planted.py "$histories/$way.jsonl" || failed=1; done
+for way in $in_one_transaction $with_own_commits $marking_first; do tests/histories/planted.py "$histories/$way.jsonl" || failed=1; done
 
 # A file that proves nothing must not pass.
 judge_says() { ends_with "$1" "$2" tests/histories/judge.py <(printf '%s' "$3"); } # STATUS PATTERN HISTORY
@@ -87,3 +103,11 @@ order=01890a5d-ac96-7b7c-8f89-37c3d0a6c001
 rest=$(step 3 4 other 422 '{\"code\": \"idempotency_key_reuse\"}' && step 5 6 first 201 $order && echo "{\"key\": \"a\", \"effects\": [\"$order\"]}")
 test_that 'a request in steps binds its key before the response' judge_says 0 '^ok' "$(step 1 2 first 503 '')"$'\n'"$rest"
 test_that 'a key that nobody has bound refuses no body' judge_says 1 '^not ok' "$rest"
+died_before_its_write() { # MEMBERS
+  printf '{"key": "a", %s, "sent": %s, "received": %s, "body": "", "status": %s, "response": "%s", "replay": false}\n' \
+    "$1" 1 2 null '' "$1" 3 4 409 '{\"code\": \"outcome_unknown\"}'
+  echo '{"key": "a", "effects": []}'
+}
+test_that 'an unknown outcome needs an effect' judge_says 1 '^not ok' "$(died_before_its_write '"own_commits": true')"
+test_that 'an unknown outcome needs no effect after an early mark' \
+  judge_says 0 '^ok' "$(died_before_its_write '"own_commits": true, "marks_first": true')"

@@ -10,6 +10,7 @@ CLIENTS = {
     "portable": "SQL functions, SQL-only",
     "cpp": "`Stage`",
     "libpqxx": "libpqxx",
+    "at_most_once": "`AtMostOnce`",
     "node": "Express",
     "python": "Flask",
     "fastapi": "FastAPI",
