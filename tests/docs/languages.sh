@@ -125,7 +125,7 @@ language Go "$sources/main" "$database sslmode=disable"
 mkdir "$work/java"
 test_that 'Java: the driver' mvn --batch-mode org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy \
   -Dartifact=org.postgresql:postgresql:42.7.15 -DoutputDirectory="$work/java"
-javac -d "$work/java" -cp "$work/java/*" "$sources"/*.java
+javac -d "$work/java" -cp "$work/java/*" "$sources"/{Main,KeyedRequest}.java
 language Java java -cp "$work/java:$work/java/*" Main "jdbc:postgresql://127.0.0.1:$port/postgres?user=postgres"
 
 mkdir -p "$work/rust/src"

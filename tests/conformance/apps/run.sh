@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the conformance program against the services of Node, Python and Rails. Prints a line per test.
+# Runs the conformance program against the services of Node, Python, Rails, Go and Java. Prints a line per test.
 # Called by tests/run.sh and client/node/test/versions.sh.
 #
 #   run.sh SERVICE[,SERVICE...] [TEST...]    services.sh has the names
@@ -17,6 +17,8 @@ language_of() { # SERVICE
   case $1 in
     django* | flask | fastapi) echo python ;;
     rails) echo ruby ;;
+    go | go_pq) echo go ;;
+    java) echo java ;;
     *) echo node ;;
   esac
 }
@@ -31,28 +33,62 @@ install_newest_python_frameworks() { # PACKAGE...
 
 start_service() { start_http_server env PGHOST=127.0.0.1 PGPORT="$port" PGUSER=service PGDATABASE=test "${service[@]}"; }
 
-order() { # KEY STATEMENT: writes the key as an effect, runs the statement, and prints the status
+order() { # ROUTE KEY STATEMENT: writes the key as an effect, runs the statement, and prints the status
   local script
   script=$(PYTHONPATH=tests/conformance/protocol /usr/bin/python3 -c \
-    'from script import *; from sys import argv; print(script(write(argv[1]), sql(argv[2])))' "$@")
-  curl --silent --output /dev/null --write-out '%{http_code}' --json '{}' "$url/plain" \
-    --header 'User: 7' --header "Idempotency-Key: $1" --header "Script: $script"
+    'from script import *; from sys import argv; print(script(write(argv[1]), sql(argv[2])))' "${@:2}")
+  curl --silent --output "$work/body" --write-out '%{http_code}' --json '{}' "$url$1" \
+    --header 'User: 7' --header "Idempotency-Key: $2" --header "Script: $script"
 }
+
+sleepers="pg_stat_activity WHERE wait_event = 'PgSleep'"
+kill_during_an_order() { # ROUTE: sets $key, and starts a new process
+  key=$(PYTHONPATH=tests/conformance/protocol /usr/bin/python3 -c 'import trial; print(trial.new_key())')
+  order "$1" "$key" 'SELECT pg_sleep(86400)' &
+  becomes 1 test "SELECT count(*) FROM $sleepers"
+  kill -KILL -- "-$server"
+  start_service
+}
+has_one_effect() { is 1 test "SELECT count(*) FROM conformance.effects WHERE name = '$key'"; }
 
 # The session ends in the middle of its statement, so a new process can run the retry at once.
 survives_a_killed_process() {
-  local key sleeping="SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
-  key=$(PYTHONPATH=tests/conformance/protocol /usr/bin/python3 -c 'import trial; print(trial.new_key())')
-  order "$key" 'SELECT pg_sleep(86400)' &
-  becomes 1 test "$sleeping"
-  kill -KILL -- "-$server"
-  start_service
-  becomes 0 test "$sleeping"
-  [ "$(order "$key" 'SELECT 1')" = 201 ] && is 1 test "SELECT count(*) FROM conformance.effects WHERE name = '$key'"
+  kill_during_an_order /plain
+  becomes 0 test "SELECT count(*) FROM $sleepers"
+  [ "$(order /plain "$key" 'SELECT 1')" = 201 ] && has_one_effect
+}
+
+refuses_the_retry_after_a_killed_process() {
+  kill_during_an_order /own
+  sql test "SELECT pg_terminate_backend(pid) FROM $sleepers"
+  order /own "$key" 'SELECT 1' && grep request_in_progress "$work/body" || return 1
+  sql test "UPDATE idempotency_keys SET created_at = now() - interval '1 hour' WHERE key = '$key'"
+  order /own "$key" 'SELECT 1' && grep outcome_unknown "$work/body" && has_one_effect
+}
+
+# The service has the lines of the manual, so they have been compiled and run.
+is_wired_as_in_the_manual() { # LANGUAGE
+  local shown
+  shown=$(tests/support/manual.py example "languages-$1-middleware" | tr -d '[:space:]') &&
+    cat "$apps/$1"/*."$1" | tr -d '[:space:]' | grep -qF -e "$shown"
+}
+
+test_middleware() { # SERVICE LANGUAGE
+  test_that "$1: the manual's example" is_wired_as_in_the_manual "$2"
+  if [ "$2" = go ]; then
+    test_that "$1: gofmt" finds_nothing gofmt -l client/examples/languages "$apps/go"
+    test_that "$1: go vet" go_in_its_folder vet .
+  fi
+  tests/support/packages.sh python3-pytest
+  test_that "$1: the tests in pytest" env SERVICE_URL="$url" SERVICE_LOG="$work/server" \
+    PYTHONPATH="tests/conformance/protocol:$apps" /usr/bin/python3 -m pytest -p no:cacheprovider \
+    "$apps/middleware_test.py" "$apps/$2"
+  test_that "$1: a killed process" refuses_the_retry_after_a_killed_process
 }
 
 # These need the log, the process or the pooler of a service that has run all rules.
 test_what_no_client_sees() { # SERVICE
+  case $(language_of "$1") in go | java) test_middleware "$1" "$(language_of "$1")" && return ;; esac
   test_that "$1: a handler without a statement gets a warning" grep 'ran no statement' "$work/server"
   test_that "$1: a killed process" survives_a_killed_process
   if [ -n "${POOLER:-}" ] && [ "$(language_of "$1")" = node ]; then
@@ -85,7 +121,7 @@ start_protocol_server test "${INSTALLATION:-extension}"
 for name in ${1//,/ }; do
   choose_service "$name"
   start_service
-  tests/conformance/protocol/check.py "$url" dbname=test --service "$name" --log "$work/server" "${@:2}" |
+  tests/conformance/protocol/check.py "$url" dbname=test --service "${name%_pq}" --log "$work/server" "${@:2}" |
     sed -E "s/^(not )?ok /&$name: /" || { failed=1 && tail -n 40 "$work/server"; }
   [ $# != 1 ] || test_what_no_client_sees "$name"
   stop_service "$server" 2>/dev/null

@@ -1,0 +1,172 @@
+// The conformance service of at_most_once.go. See tests/conformance/protocol/README.md.
+// Its arguments are the name of a driver, pgx or postgres, and a connection string.
+package main
+
+import (
+	"context"
+	"database/sql"
+	"encoding/hex"
+	"encoding/json"
+	"fmt"
+	"log"
+	"net"
+	"net/http"
+	"os"
+	"strconv"
+	"time"
+
+	_ "github.com/jackc/pgx/v5/stdlib"
+	_ "github.com/lib/pq"
+)
+
+type action struct {
+	Do, Text string
+	Actions  []action
+}
+
+type script struct {
+	Actions []action
+	Status  int
+	Headers [][2]string
+	Body    *string
+}
+
+// The context of a request has the connection of Prepare, and a channel that its end closes.
+type (
+	prepared  struct{}
+	responded struct{}
+)
+
+// session is the pool, a connection or a transaction.
+type session interface {
+	ExecContext(context.Context, string, ...any) (sql.Result, error)
+	QueryRowContext(context.Context, string, ...any) *sql.Row
+}
+
+var pool *sql.DB
+
+func check(err error) {
+	if err != nil {
+		panic(err)
+	}
+}
+
+func must[T any](value T, err error) T {
+	check(err)
+	return value
+}
+
+// perform passes the context of the request to the driver, so a hang-up would stop it.
+func perform(r *http.Request, on session, actions []action, results *[]string) {
+	for _, a := range actions {
+		switch a.Do {
+		case "sql":
+			must(on.ExecContext(r.Context(), a.Text))
+		case "catch":
+			_, _ = on.ExecContext(r.Context(), a.Text)
+		case "query":
+			var value string
+			check(on.QueryRowContext(r.Context(), a.Text).Scan(&value))
+			*results = append(*results, value)
+		case "take":
+			var members map[string]string
+			check(json.NewDecoder(r.Body).Decode(&members))
+			*results = append(*results, members[a.Text])
+		case "commit", "rollback":
+			transact(r, a, results)
+		case "ignore":
+			func() {
+				defer func() { _ = recover() }()
+				perform(r, on, a.Actions, results)
+			}()
+		case "later":
+			go func(late []action) {
+				<-r.Context().Value(responded{}).(chan struct{})
+				perform(r, pool, late, new([]string))
+			}(a.Actions)
+		case "sleep":
+			time.Sleep(time.Duration(must(strconv.Atoi(a.Text))) * time.Millisecond)
+		case "mark": // the middleware has marked already
+		default:
+			panic(a.Do)
+		}
+	}
+}
+
+func transact(r *http.Request, a action, results *[]string) {
+	begin := pool.BeginTx
+	if connection, ok := r.Context().Value(prepared{}).(*sql.Conn); ok {
+		begin = connection.BeginTx
+	}
+	transaction := must(begin(r.Context(), nil))
+	defer transaction.Rollback()
+	perform(r, transaction, a.Actions, results)
+	if a.Do == "commit" {
+		check(transaction.Commit())
+	}
+}
+
+func handle(w http.ResponseWriter, r *http.Request) {
+	var s script
+	check(json.Unmarshal([]byte(r.Header.Get("Script")), &s))
+	results := []string{}
+	perform(r, r.Context().Value(prepared{}).(session), s.Actions, &results)
+	body := must(json.Marshal(results))
+	if s.Body != nil {
+		body = must(hex.DecodeString(*s.Body))
+	}
+	for _, header := range s.Headers {
+		var value []byte
+		for _, character := range header[1] {
+			value = append(value, byte(character))
+		}
+		w.Header().Add(header[0], string(value))
+	}
+	w.WriteHeader(s.Status)
+	_, _ = w.Write(body)
+}
+
+// outer is the application's own middleware, which also turns a panic into a 500.
+func outer(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		defer func() {
+			if cause := recover(); cause != nil {
+				http.Error(w, fmt.Sprint(cause), http.StatusInternalServerError)
+			}
+		}()
+		w.Header()["Token"] = r.Header["Token"]
+		var on session = pool
+		if statement := r.Header.Get("Prepare"); statement != "" {
+			connection := must(pool.Conn(r.Context()))
+			defer connection.Close()
+			defer connection.ExecContext(context.Background(), "RESET search_path")
+			must(connection.ExecContext(r.Context(), statement))
+			on = connection
+		}
+		end := make(chan struct{})
+		defer close(end)
+		ctx := context.WithValue(context.WithValue(r.Context(), prepared{}, on), responded{}, end)
+		next.ServeHTTP(w, r.WithContext(ctx))
+	})
+}
+
+func userID(r *http.Request) string      { return r.Header.Get("User") }
+func createsAPIKey(r *http.Request) bool { return r.URL.Path == "/own_secret" }
+
+func main() {
+	driver, dsn := os.Args[1], os.Args[2]
+	pool = must(sql.Open(driver, dsn))
+	pool.SetMaxOpenConns(4)
+	routes := http.HandlerFunc(handle)
+
+	keys, err := sql.Open(driver, dsn)
+	if err != nil {
+		log.Fatal(err)
+	}
+	keys.SetMaxOpenConns(2)
+	handler := AtMostOnce{DB: keys, User: userID, HasSecret: createsAPIKey}.Wrap(routes)
+
+	listener := must(net.Listen("tcp", "127.0.0.1:0"))
+	fmt.Printf("listening on http://%s\n", listener.Addr())
+	check(http.Serve(listener, outer(handler)))
+}

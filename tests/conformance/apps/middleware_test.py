@@ -1,0 +1,103 @@
+"""What the middleware for Go and for Java has to do besides the rules of the conformance program.
+
+run.sh starts the service, and names it in SERVICE_URL and SERVICE_LOG.
+"""
+import contextlib
+import os
+import urllib.parse
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from check import connect
+from proxy import FORBIDDEN, LOSE_END
+from rules.own_commits import OWN, expect_outcome_unknown, expect_retry_runs
+from rules.requests import FORM, upload
+from script import JSON, ORDER, THROW, action, in_attempts, notice, script, write
+from trial import Target, Trial, expect_fresh, expect_problem, expect_replay
+
+BODY_LIMIT = 1 << 20
+
+
+@pytest.fixture(name="t")
+def trial() -> Iterator[Trial]:
+    url, log = urllib.parse.urlsplit(os.environ["SERVICE_URL"]), Path(os.environ["SERVICE_LOG"])
+    with connect("dbname=test") as database, connect("dbname=test") as rival:
+        with contextlib.closing(Trial(Target([url], database, rival, 60, log))) as opened:
+            yield opened
+
+
+def test_body_above_the_limit_gets_413_and_spends_nothing(t: Trial) -> None:
+    expect_problem(t.post(ORDER, OWN, body=b"a" * (BODY_LIMIT + 1)), 413, "content_too_large")
+    expect_fresh(t.post(ORDER, OWN, body=b"a" * BODY_LIMIT))
+    t.expect_effects("order")
+
+
+def test_request_and_response_can_be_empty(t: Trial) -> None:
+    first = t.post(script(write(), status=204, headers=[], body=b""), OWN, body=b"")
+    expect_fresh(first, 204)
+    expect_replay(t.post(ORDER, OWN, body=b""), first)
+
+
+def test_handler_can_read_the_body(t: Trial) -> None:
+    assert t.post(script(action("take", "sku")), OWN, body=b'{"sku": "A"}').json() == ["A"]
+
+
+def test_form_counts_as_it_was_sent(t: Trial) -> None:
+    first = t.post(ORDER, OWN, body=b"sku=A", content_type=FORM)
+    expect_replay(t.post(ORDER, OWN, body=b"sku=A", content_type=FORM), first)
+    other = t.post(ORDER, OWN, body=b"sku=B", content_type=FORM)
+    expect_problem(other, 422, "idempotency_key_reuse")
+
+
+def test_upload_counts_without_its_boundary(t: Trial) -> None:
+    uploads = upload("first", b"\xff"), upload("second", b"\xff"), upload("first", b"\xfe")
+    first, retry, other = (t.post(ORDER, OWN, content_type=a, body=b) for a, b in uploads)
+    expect_replay(retry, first)
+    expect_problem(other, 422, "idempotency_key_reuse")
+
+
+def test_cookie_stays_out_of_the_database(t: Trial) -> None:
+    t.expect_proxy(OWN)
+    cookie = f"session={FORBIDDEN.decode()}"
+    first = t.post(script(write(), headers=[*JSON, ("Set-Cookie", cookie)]), OWN)
+    replay = t.post(ORDER, OWN)
+    expect_replay(replay, first)
+    assert (first.header("Set-Cookie"), replay.header("Set-Cookie")) == (cookie, None)
+
+
+def test_header_of_earlier_middleware_belongs_to_each_request(t: Trial) -> None:
+    first, replay = (t.post(ORDER, OWN, headers=[("Token", token)]) for token in "ab")
+    expect_replay(replay, first)
+    assert (first.header("Token"), replay.header("Token")) == ("a", "b")
+
+
+def test_failure_without_a_write_has_an_unknown_outcome(t: Trial) -> None:
+    expect_fresh(t.post(script(THROW), OWN), 500)
+    expect_outcome_unknown(t)
+
+
+def test_handler_runs_once_after_a_lost_reply_to_the_mark(t: Trial) -> None:
+    with t.trigger_on_key("mark", in_attempts(1, notice(LOSE_END))):
+        expect_fresh(t.post(ORDER, OWN))
+    t.expect_effects("order")
+
+
+def test_database_that_refuses_the_claim_gives_503(t: Trial) -> None:
+    with t.trigger_on_key("claim", "SELECT 1 / 0"):
+        response = t.post(ORDER, OWN)
+    expect_problem(response, 503, "service_unavailable")
+    assert response.header("Retry-After") == "1"
+    expect_retry_runs(t)
+
+
+def test_key_without_a_user_is_left_alone_and_logged(t: Trial) -> None:
+    for _ in range(2):
+        expect_fresh(t.post(ORDER, OWN, user=""))
+    t.expect_effects("order", "order")
+    assert any("POST /own" in line and "no user" in line for line in t.log_lines())
+
+
+def test_get_is_left_alone(t: Trial) -> None:
+    for _ in range(2):
+        expect_fresh(t.post(ORDER, OWN, method="GET"))
