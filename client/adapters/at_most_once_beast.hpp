@@ -45,7 +45,8 @@ template <typename Function>
         }
         return translated;
     };
-    const http::Response result = once.handle(operation, sender, detail::from_beast(request), run);
+    const bool needs_body = request.count(once.header()) > 0;
+    const http::Response result = once.handle(operation, sender, detail::from_beast(needs_body ? request : head), run);
     if (is_left_alone) {
         return *std::move(own);
     }

@@ -6,6 +6,7 @@
 #include <httplib.h>
 
 #include <concepts>
+#include <cstddef>
 #include <functional>
 #include <utility>
 #include <variant>

@@ -112,13 +112,14 @@ public:
     /// @throws ProgramError if the option key_format or header is not valid
     explicit AtMostOnce(ConnectionSource& connections, const AtMostOnceOptions& options = {});
 
-    /// Keeps the keys in the database that `run_statement` reaches. This needs only idempotency::protocol, and no libpq.
+    /// Keeps the keys in the database that `run_statement` reaches. This needs no libpq, so you can link
+    /// idempotency::protocol.
     /// @param run_statement is copied, and what it refers to must outlive this object
     /// @throws ProgramError if the function is empty, or the option key_format or header is not valid
     explicit AtMostOnce(RunStatement run_statement, const AtMostOnceOptions& options = {});
 
-    /// If the database was gone at the end of a request, a thread is still trying to store that response. The destructor
-    /// waits for such threads, which give up after a minute. No call of handle() may be running.
+    /// If the database was gone at the end of a request, a thread is still trying to store that response. The
+    /// destructor waits for such threads, which give up after a minute. No call of handle() may be running.
     ~AtMostOnce();
 
     AtMostOnce(const AtMostOnce&) = delete;
@@ -135,7 +136,7 @@ public:
     /// - `statement`, `in_steps` and `atomic = true` need Stage. Here they get a 500, and the log names the field.
     /// @param sender is the user, or the Problem with which you refuse the request. The key of an Actor{} does nothing,
     /// and the log warns of it.
-    /// @param request has the target as the client sent it, and the whole body. Only a request with a key needs its body.
+    /// @param request has the target as the client sent it, and the whole body. Without a key, the body is not read.
     /// @param handler runs in this thread, and only after the mark has committed
     /// @return the response of the handler, a replay, or a problem document (RFC 9457). If the database is unavailable
     /// before the handler runs, that is a 503, and the client can retry. PostgreSQL can respell a body that is JSON.

@@ -47,19 +47,21 @@ void require_supported(const Operation& operation) {
         throw ProgramError("AtMostOnce cannot run steps. Remove Operation::in_steps, or use Stage for this route.");
     }
     if (operation.atomic.value_or(false)) {
-        throw ProgramError(
-            "AtMostOnce cannot run a handler in one transaction. Remove Operation::atomic, or use Stage for this route.");
+        throw ProgramError("AtMostOnce has only own commits. Remove Operation::atomic, or use Stage for this route.");
     }
 }
 
 /// The handler was there first, so a key is optional by default, and a request without one meets no rule of ours.
-Operation for_existing_handler(Operation operation, const http::Request& request, std::string_view header) {
+Operation for_existing_handler(Operation operation, const std::variant<Actor, Problem>& sender,
+                               const http::Request& request, std::string_view header) {
     operation.allows_query = true;
     if (!operation.keyed) {
         operation.keyed = !protocol::is_safe(request.method);
         operation.key_required = false;
     }
-    if (!operation.keyed || !request.headers.get(header)) {
+    const Actor* const actor = std::get_if<Actor>(&sender);
+    const bool key_counts = operation.keyed && request.headers.get(header) && actor != nullptr && actor->principal_id;
+    if (!key_counts) {
         operation.body_limit = std::numeric_limits<std::size_t>::max();
     }
     return operation;
@@ -124,7 +126,8 @@ http::Response AtMostOnce::handle(const Operation& operation, const std::variant
 http::Response AtMostOnce::handle(const Operation& operation, const std::variant<Actor, Problem>& sender,
                                   const http::Request& request,
                                   const std::function<http::Response(Context&)>& handler) const {
-    own_commits::Exchange exchange(state_->service, for_existing_handler(operation, request, header()), request);
+    own_commits::Exchange exchange(state_->service, for_existing_handler(operation, sender, request, header()),
+                                   request);
     std::optional<Context> context;
     std::exception_ptr exception;
     const auto run_handler = [&](const own_commits::Handle& order) -> own_commits::Next {
