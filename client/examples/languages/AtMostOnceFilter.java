@@ -1,132 +1,137 @@
 // Idempotency-Key for an existing servlet application. Copy this file, and add your package.
-// docs/languages.md says how to register it.
-import static java.lang.System.Logger.Level.WARNING;
+// It needs spring-web, spring-jdbc and spring-context. docs/languages.md says how to register it.
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import jakarta.servlet.*;
 import jakarta.servlet.http.*;
 import java.io.*;
 import java.lang.reflect.*;
-import java.net.URLEncoder;
-import java.sql.*;
 import java.util.*;
 import java.util.concurrent.locks.LockSupport;
 import java.util.function.*;
 import javax.sql.DataSource;
+import org.springframework.jdbc.core.simple.JdbcClient;
+import org.springframework.jdbc.support.JdbcTransactionManager;
+import org.springframework.transaction.support.TransactionTemplate;
+import org.springframework.util.ReflectionUtils;
+import org.springframework.web.filter.OncePerRequestFilter;
+import org.springframework.web.util.ContentCachingResponseWrapper;
 
 /**
- * Runs a request at most once for each key, and replays its response. The key is marked before the
- * handler runs, so after a 5xx, an exception or a crash, a retry gets a 409 outcome_unknown.
- *
- * @param pool a small pool that no handler uses
- * @param user returns the id of the authenticated user, or null
- * @param hasSecret says whether the response has a one-time secret, which must not be stored
+ * Marks a key as used before its handler runs, so it need not see the handler's writes. A retry
+ * gets the stored response, or a 409 outcome_unknown after a 5xx, an exception or a crash.
  */
-public record AtMostOnceFilter(
-    DataSource pool,
-    Function<HttpServletRequest, String> user,
-    Predicate<HttpServletRequest> hasSecret)
-    implements Filter {
+public final class AtMostOnceFilter extends OncePerRequestFilter {
   private static final int MAX_BODY = 1 << 20; // in bytes
-  private static final System.Logger LOG = System.getLogger("idempotency");
-  private static final String USER = "idempotency.user"; // an attribute of the request
   // The container makes the page for sendError() after all filters. This stored header asks for it.
-  private static final String ERROR_PAGE = "Idempotent-Error-Page";
+  private static final String ERROR_PAGE = "Error-Page";
 
-  @Override
-  public void doFilter(ServletRequest in, ServletResponse out, FilterChain chain)
-      throws IOException, ServletException {
-    var request = (HttpServletRequest) in;
-    if (request.getHeader("Idempotency-Key") == null
-        || request.getMethod().matches("GET|HEAD|OPTIONS|TRACE")
-        || request.getDispatcherType() == DispatcherType.ERROR
-        || request.getAttribute(USER) != null) { // a forward must not wait for its own key
-      chain.doFilter(in, out);
-      return;
-    }
-    String id = user.apply(request);
-    if (id == null || id.isEmpty()) {
-      LOG.log(WARNING, action(request) + " has a key but no user, so it is not protected");
-      chain.doFilter(in, out);
-      return;
-    }
-    request.setAttribute(USER, id);
-    serve(new ReadRequest(request), (HttpServletResponse) out, chain);
+  private final DataSource pool; // a small one that no handler uses
+  private final Function<HttpServletRequest, String> user; // the id of the user, or null
+  private final Predicate<HttpServletRequest> hasSecret; // whether the response must not be stored
+
+  public AtMostOnceFilter(
+      DataSource pool,
+      Function<HttpServletRequest, String> user,
+      Predicate<HttpServletRequest> hasSecret) {
+    this.pool = pool;
+    this.user = user;
+    this.hasSecret = hasSecret;
   }
 
-  private void serve(ReadRequest request, HttpServletResponse response, FilterChain chain)
+  @Override
+  protected boolean shouldNotFilter(HttpServletRequest request) {
+    return request.getHeader("Idempotency-Key") == null
+        || request.getMethod().matches("GET|HEAD|OPTIONS|TRACE");
+  }
+
+  @Override
+  protected void doFilterInternal(
+      HttpServletRequest original, HttpServletResponse response, FilterChain chain)
       throws IOException, ServletException {
-    if (request.covered.size() > MAX_BODY) {
-      sendProblem(response, 413, "Content Too Large", "The body of the request is too long.");
+    String id = user.apply(original);
+    String action = original.getMethod() + " " + original.getRequestURI();
+    if (id == null || id.isEmpty()) {
+      logger.warn(action + " has a key but no user, so it is not protected");
+      chain.doFilter(original, response);
       return;
     }
+    var request = new ReadRequest(original);
+    var held = hold(response);
+    Reply reply;
     try {
-      Reply opened = open(request);
-      if (opened.next.equals("run")) {
-        mark(opened.claim);
-        run(opened.claim, request, response, chain);
-      } else {
-        send(response, opened, new byte[0]);
+      reply =
+          request.covered.size() > MAX_BODY
+              ? problem(413, "Content Too Large", "The body of the request is too long.")
+              : open(request, id, action);
+      if (reply.next.equals("run")) {
+        mark(reply.claim);
       }
-    } catch (SQLException error) {
-      LOG.log(WARNING, action(request) + " could not claim its idempotency key", error);
-      response.setHeader("Retry-After", "1");
-      sendProblem(response, 503, "Service Unavailable", "The server is busy. Retry later.");
+    } catch (RuntimeException error) {
+      logger.error(action + " could not claim its idempotency key", error);
+      held.setHeader("Retry-After", "1");
+      reply = problem(503, "Service Unavailable", "The server is busy. Retry later.");
     }
+    send(reply.next.equals("run") ? run(reply.claim, request, held, chain) : reply, held);
   }
 
   /** Claims the key, and waits while another request is using it. */
-  private Reply open(ReadRequest request) throws SQLException {
+  private Reply open(ReadRequest request, String id, String action) {
     // Only this statement has the body. It never waits, so it stays out of the log of slow ones.
-    Object[] prepared =
-        query(
-            """
-            SELECT jsonb_build_object('user', ?, 'key', ?, 'key_format', 'text', 'action', ?,
-                'attempt', gen_random_uuid(), 'fingerprint',
-                encode(coalesce(sha256(f || convert_to(nullif(?, ''), 'UTF8')), f), 'hex'))::text,
-              date_part('epoch', idempotency_setting('wait_timeout')::interval)
-            FROM idempotency_fingerprint(?, ?, ?) AS f
-            """,
-            request.getAttribute(USER),
-            String.join(",", Collections.list(request.getHeaders("Idempotency-Key"))),
-            action(request),
-            request.getQueryString(),
-            request.getMethod(),
-            request.getRequestURI(),
-            request.covered.toByteArray());
-    double deadline = System.nanoTime() + 1e9 * (double) prepared[1];
+    record Start(String request, double seconds) {}
+    String sql =
+        """
+        SELECT date_part('epoch', idempotency_setting('wait_timeout')::interval) AS seconds,
+          jsonb_build_object('user', ?, 'key', ?, 'key_format', 'text', 'action', ?,
+            'fingerprint', encode(coalesce(sha256(f || nullif(query, '')), f), 'hex'),
+            'attempt', gen_random_uuid()) AS request
+        FROM idempotency_fingerprint(?, ?, ?) AS f, convert_to(?, 'UTF8') AS query
+        """;
+    String key = String.join(",", Collections.list(request.getHeaders("Idempotency-Key")));
+    Object[] values = {
+      id,
+      key,
+      action,
+      request.getMethod(),
+      request.getRequestURI(),
+      request.covered.toByteArray(),
+      request.getQueryString()
+    };
+    Start start = query(4, Start.class, sql, values);
+
+    double deadline = System.nanoTime() + 1e9 * start.seconds;
     for (int tries = 1; ; tries++) {
-      Reply reply = call("idempotency_open(?::jsonb)", prepared[0]);
+      Reply reply = call(4, "idempotency_open(?::jsonb)", start.request);
       if (reply.next.equals("wait") && System.nanoTime() < deadline) {
         pause(100);
       } else if (!reply.next.equals("commit_and_again")) {
         return reply;
       } else if (tries > 4) { // it should come once, for a new user
-        throw new SQLException("idempotency_open keeps saying commit_and_again");
+        throw new IllegalStateException("idempotency_open keeps saying commit_and_again");
       }
     }
   }
 
   /** Commits that the request may have had an effect. The handler must not run if that fails. */
-  private void mark(String claim) throws SQLException {
+  private void mark(String claim) {
+    String sql =
+        """
+        SELECT idempotency_mark(principal_id, key, attempt, true)
+        FROM json_to_record(?::json) AS claim (principal_id uuid, key uuid, attempt uuid)
+        """;
     try {
-      query(
-          """
-          SELECT idempotency_mark(principal_id, key, attempt, true)
-          FROM json_to_record(?::json) AS claim (principal_id uuid, key uuid, attempt uuid)
-          """,
-          claim);
-    } catch (SQLException error) { // "temporary" frees the key, even if the mark has committed
+      query(4, Boolean.class, sql, claim);
+    } catch (RuntimeException error) { // "temporary" frees the key, even if the mark has committed
       close(claim, "{\"status\": 503, \"temporary\": true}", Map.of(), null);
       throw error;
     }
   }
 
-  /** Holds the response back until it is stored. An exception closes the key, and goes on. */
-  private void run(
-      String claim, ReadRequest request, HttpServletResponse response, FilterChain chain)
+  /** Runs the handler, and stores its response. An exception closes the key, and goes on. */
+  private Reply run(
+      String claim, ReadRequest request, ContentCachingResponseWrapper held, FilterChain chain)
       throws IOException, ServletException {
-    var held = new HeldResponse(response);
+    Map<String, String> earlier = headersOf(held);
     boolean isSecret;
     try {
       isSecret = hasSecret.test(request);
@@ -135,17 +140,20 @@ public record AtMostOnceFilter(
       close(claim, "{\"status\": 500}", Map.of(), null);
       throw error;
     }
-    held.flushBuffer();
-    boolean isSent = response.isCommitted(); // by sendError() or sendRedirect(), which drop a body
-    byte[] body = isSent ? null : held.buffer.toByteArray();
-    String facts =
-        "{\"status\": %s, \"secret\": %s, \"incomplete\": %s}"
-            .formatted(held.getStatus(), isSecret, isSent && held.getStatus() < 300);
-    Reply closed =
-        close(claim, facts, isSecret ? Map.of() : held.toStore(), isSecret ? null : body);
-    if (!isSent) {
-      send(response, closed, body);
+    boolean isIncomplete = held.isCommitted() && held.getStatus() < 300; // sendError() came late
+    String json = "{\"status\": %s, \"secret\": %s, \"incomplete\": %s}";
+    String facts = json.formatted(held.getStatus(), isSecret, isIncomplete);
+    if (isSecret) {
+      return close(claim, facts, Map.of(), null);
     }
+    Map<String, String> headers = headersOf(held);
+    headers.entrySet().removeIf(earlier.entrySet()::contains); // each retry gets those anew
+    headers.remove("Set-Cookie");
+    headers.put("Content-Type", Objects.toString(held.getContentType(), ""));
+    if (held.isCommitted() && held.getStatus() >= 400) {
+      headers.put(ERROR_PAGE, "true");
+    }
+    return close(claim, facts, headers, held.getContentAsByteArray());
   }
 
   /** Ends the attempt. If PostgreSQL is gone, this returns an empty reply and keeps trying. */
@@ -155,104 +163,102 @@ public record AtMostOnceFilter(
     String[] names = headers.keySet().toArray(String[]::new);
     Object[] values = {claim, facts, names, headers.values().toArray(String[]::new), body};
     try {
-      return call(function, values);
-    } catch (SQLException error) {
-      new Thread(() -> keepClosing(function, values)).start();
-      return new Reply("send", null, new String[0][], null, null);
+      return call(4, function, values);
+    } catch (RuntimeException error) {
+      logger.warn("could not close an idempotency key, and will try for a minute", error);
+      new Thread(() -> call(12, function, values)).start();
+      return new Reply("send", null, "", null, null);
     }
   }
 
-  private void keepClosing(String function, Object[] values) {
-    for (int seconds = 1; seconds < 60; seconds *= 2) {
-      try {
-        pause(1000 * seconds);
-        call(function, values);
-        return;
-      } catch (SQLException error) {
-        LOG.log(WARNING, "could not close an idempotency key", error);
-      }
+  /** Puts the reply on top of what the handler has made. */
+  private static void send(Reply reply, ContentCachingResponseWrapper held) throws IOException {
+    if (held.isCommitted()) {
+      return; // the handler has called sendError() or sendRedirect()
     }
+    held.setStatus(Objects.requireNonNullElse(reply.status, held.getStatus()));
+    var headers = new HashMap<String, String>();
+    reply.headers.lines().map(line -> line.split(": ", 2)).forEach(h -> headers.put(h[0], h[1]));
+    boolean isErrorPage = headers.remove(ERROR_PAGE) != null;
+    headers.forEach(held::setHeader);
+    if (isErrorPage) {
+      held.sendError(reply.status);
+    } else if (reply.body != null) {
+      held.resetBuffer();
+      held.getOutputStream().write(reply.body);
+    }
+    held.copyBodyToResponse();
   }
 
-  private record Reply(String next, Integer status, Object[] headers, byte[] body, String claim) {}
+  /** A row of idempotency_open or idempotency_close, with a line for each header. */
+  private record Reply(String next, Integer status, String headers, byte[] body, String claim) {}
 
-  private Reply call(String function, Object... values) throws SQLException {
-    String headers =
-        "ARRAY(SELECT ARRAY[key, value] FROM json_each_text(headers) WHERE value > '')";
-    Object[] row =
-        query("SELECT next, status, " + headers + ", body, claim::text FROM " + function, values);
-    return new Reply(
-        (String) row[0], (Integer) row[1], (Object[]) row[2], (byte[]) row[3], (String) row[4]);
-  }
-
-  /** Commits one statement, and returns its row. Each of ours is safe to repeat. */
-  private Object[] query(String sql, Object... values) throws SQLException {
-    for (int tries = 1; ; tries++) {
-      try (Connection connection = pool.getConnection();
-          PreparedStatement statement = connection.prepareStatement(sql)) {
-        connection.setAutoCommit(true); // or the pool would roll the mark back
-        connection.setNetworkTimeout(Runnable::run, 15_000);
-        for (int i = 0; i < values.length; i++) {
-          statement.setObject(i + 1, values[i]);
-        }
-        ResultSet result = statement.executeQuery();
-        result.next();
-        var row = new Object[result.getMetaData().getColumnCount()];
-        for (int i = 0; i < row.length; i++) {
-          Object value = result.getObject(i + 1);
-          row[i] = value instanceof java.sql.Array array ? array.getArray() : value;
-        }
-        return row;
-      } catch (SQLException error) {
-        if (tries == 4) {
-          throw error;
-        }
-        pause(50 * tries);
-      }
-    }
-  }
-
-  /** Puts a reply on top of the handler's response, which has this body. */
-  private static void send(HttpServletResponse response, Reply reply, byte[] body)
-      throws IOException {
-    response.setStatus(Objects.requireNonNullElse(reply.status, response.getStatus()));
-    for (Object pair : reply.headers) {
-      response.setHeader(((String[]) pair)[0], ((String[]) pair)[1]);
-    }
-    if (response.containsHeader(ERROR_PAGE)) {
-      response.sendError(reply.status);
-      return;
-    }
-    response.setContentLength(-1); // PostgreSQL can respell JSON
-    response.getOutputStream().write(Objects.requireNonNullElse(reply.body, body));
-    if (response.containsHeader("Transfer-Encoding")) {
-      response.flushBuffer(); // or the container would add a length
-    }
-  }
-
-  private static void sendProblem(
-      HttpServletResponse response, int status, String title, String detail) throws IOException {
-    String code = title.toLowerCase(Locale.ROOT).replace(' ', '_');
-    String problem =
+  private static Reply problem(int status, String title, String detail) {
+    String json =
         """
         {"type": "about:blank", "title": "%s", "status": %s, "detail": "%s", "code": "%s"}
         """;
-    response.setStatus(status);
-    response.setContentType("application/problem+json");
-    response.getOutputStream().print(problem.formatted(title, status, detail, code));
+    String code = title.toLowerCase(Locale.ROOT).replace(' ', '_');
+    byte[] body = json.formatted(title, status, detail, code).getBytes(UTF_8);
+    return new Reply("send", status, "Content-Type: application/problem+json", body, null);
   }
 
-  private static String action(HttpServletRequest request) {
-    return request.getMethod() + " " + request.getRequestURI();
+  private Reply call(int tries, String function, Object... values) {
+    String select =
+        """
+        SELECT next, status, body, claim, array_to_string(ARRAY(
+          SELECT key || ': ' || translate(value, E'\\r\\n', '  ')
+          FROM json_each_text(headers) WHERE value <> ''), E'\\n') AS headers
+        FROM
+        """;
+    return query(tries, Reply.class, select + function, values);
+  }
+
+  /** Commits one statement, even if the pool has no autocommit. Each of ours is safe to repeat. */
+  private <T> T query(int tries, Class<T> row, String sql, Object... values) {
+    var transaction = new TransactionTemplate(new JdbcTransactionManager(pool));
+    transaction.setPropagationBehavior(TransactionTemplate.PROPAGATION_REQUIRES_NEW);
+    for (int tried = 1; ; tried++) {
+      try {
+        return transaction.execute(
+            status -> JdbcClient.create(pool).sql(sql).params(values).query(row).single());
+      } catch (RuntimeException error) {
+        if (tried == tries) {
+          throw error;
+        }
+        pause(15 << tried);
+      }
+    }
   }
 
   private static void pause(int milliseconds) {
     LockSupport.parkNanos(milliseconds * 1_000_000L);
   }
 
-  // The rest of this file adapts the servlet API, and knows nothing of PostgreSQL.
+  private static Map<String, String> headersOf(HttpServletResponse response) {
+    var headers = new TreeMap<String, String>(String.CASE_INSENSITIVE_ORDER);
+    for (String name : response.getHeaderNames()) {
+      headers.put(name, String.join(", ", response.getHeaders(name)));
+    }
+    return headers;
+  }
 
-  /** A request whose whole body has arrived, so that an upload that stalls cannot hold its key. */
+  /**
+   * Holds the body back, so a hang-up cannot stop the handler. The proxy hides the real response,
+   * which Tomcat would close after a forward, and keeps the session's id out of stored links.
+   */
+  private static ContentCachingResponseWrapper hold(HttpServletResponse response) {
+    InvocationHandler passOn =
+        (proxy, method, arguments) ->
+            method.getName().matches("encodeURL|encodeRedirectURL")
+                ? arguments[0]
+                : ReflectionUtils.invokeMethod(method, response, arguments);
+    Class<?>[] types = {HttpServletResponse.class};
+    Object hidden = Proxy.newProxyInstance(types[0].getClassLoader(), types, passOn);
+    return new ContentCachingResponseWrapper((HttpServletResponse) hidden);
+  }
+
+  /** A request whose whole body has arrived. The container parses a form, as it always does. */
   private static final class ReadRequest extends HttpServletRequestWrapper {
     final ByteArrayOutputStream covered = new ByteArrayOutputStream(); // by the fingerprint
     private final ByteArrayInputStream body;
@@ -261,44 +267,33 @@ public record AtMostOnceFilter(
 
     ReadRequest(HttpServletRequest request) throws IOException, ServletException {
       super(request);
-      // The container parses a form only while nobody has touched the stream.
       String type = String.valueOf(getContentType()).toLowerCase(Locale.ROOT);
       boolean isUpload = type.startsWith("multipart/form-data");
       if (type.startsWith("application/x-www-form-urlencoded")) {
-        coverFields();
+        new TreeMap<>(getParameterMap()).forEach(this::cover);
       } else if (isUpload) {
-        coverParts();
+        for (Part part : getParts()) {
+          cover(part.getName(), "" + part.getSubmittedFileName(), "" + part.getSize());
+          try (InputStream content = part.getInputStream()) {
+            covered.write(content.readNBytes(Math.max(0, MAX_BODY + 1 - covered.size())));
+          }
+        }
       }
       byte[] bytes = isUpload ? new byte[0] : request.getInputStream().readNBytes(MAX_BODY + 1);
-      isParsed = bytes.length == 0 && covered.size() > 0 && getContentLengthLong() != 0;
-      if (bytes.length == 0 && getContentLengthLong() > 0 && !isParsed) {
-        throw new ServletException(
-            "The body is gone. Put AtMostOnceFilter before the filter that reads it.");
-      }
-      covered.writeBytes(bytes);
+      isParsed = covered.size() > 0 && bytes.length == 0 && getContentLengthLong() != 0;
+      covered.write(bytes);
       body = new ByteArrayInputStream(bytes);
-    }
-
-    private void coverFields() {
-      for (var field : new TreeMap<>(getParameterMap()).entrySet()) {
-        for (String value : field.getValue()) {
-          coverLine(field.getKey(), value);
-        }
+      int emptyLength = isUpload ? 80 : 0; // an upload without parts still has a boundary
+      if (covered.size() == 0 && getContentLengthLong() > emptyLength) {
+        throw new ServletException("Put AtMostOnceFilter before the filter that reads the body.");
       }
     }
 
-    private void coverParts() throws IOException, ServletException {
-      for (Part part : getParts()) {
-        coverLine(part.getName(), part.getSize() + " " + part.getSubmittedFileName());
-        try (InputStream content = part.getInputStream()) {
-          covered.writeBytes(content.readNBytes(Math.max(0, MAX_BODY + 1 - covered.size())));
-        }
+    private void cover(String name, String... values) {
+      for (String value : values) {
+        String line = name.length() + ":" + name + " " + value.length() + ":" + value + "\n";
+        covered.writeBytes(line.getBytes(UTF_8));
       }
-    }
-
-    private void coverLine(String name, String value) {
-      String line = URLEncoder.encode(name, UTF_8) + " " + value.length() + ":" + value + "\n";
-      covered.writeBytes(line.getBytes(UTF_8));
     }
 
     @Override
@@ -324,7 +319,7 @@ public record AtMostOnceFilter(
 
         @Override
         public void setReadListener(ReadListener listener) {
-          throw notAsync();
+          startAsync();
         }
       };
     }
@@ -332,7 +327,7 @@ public record AtMostOnceFilter(
     @Override
     public BufferedReader getReader() throws IOException {
       if (reader == null) {
-        String charset = Objects.requireNonNullElse(getCharacterEncoding(), "ISO-8859-1");
+        String charset = Objects.toString(getCharacterEncoding(), "ISO-8859-1");
         reader = new BufferedReader(new InputStreamReader(getInputStream(), charset));
       }
       return reader;
@@ -340,115 +335,12 @@ public record AtMostOnceFilter(
 
     @Override
     public AsyncContext startAsync() {
-      throw notAsync();
+      throw new IllegalStateException("Keep AtMostOnceFilter away from asynchronous routes.");
     }
 
     @Override
     public AsyncContext startAsync(ServletRequest request, ServletResponse response) {
-      throw notAsync();
+      return startAsync();
     }
-  }
-
-  /** Holds the body back. So the handler runs to its end, even if the client has hung up. */
-  private static final class HeldResponse extends HttpServletResponseWrapper {
-    final ByteArrayOutputStream buffer = new ByteArrayOutputStream();
-    private final Map<String, String> earlierHeaders = headers();
-    private boolean usesStream;
-    private PrintWriter writer;
-    private String charset;
-
-    HeldResponse(HttpServletResponse response) {
-      super(hide(response));
-    }
-
-    /** After a forward, Tomcat closes the response that it finds inside the wrappers. */
-    private static HttpServletResponse hide(HttpServletResponse response) {
-      InvocationHandler passOn =
-          (proxy, method, arguments) -> {
-            try {
-              return method.invoke(response, arguments);
-            } catch (InvocationTargetException error) {
-              throw error.getCause();
-            }
-          };
-      Class<?>[] types = {HttpServletResponse.class};
-      return (HttpServletResponse) Proxy.newProxyInstance(types[0].getClassLoader(), types, passOn);
-    }
-
-    /** Leaves out cookies, and what earlier filters set anew for each request. */
-    Map<String, String> toStore() {
-      Map<String, String> headers = headers();
-      headers.entrySet().removeIf(earlierHeaders.entrySet()::contains);
-      headers.remove("Set-Cookie");
-      headers.put("Content-Type", Objects.requireNonNullElse(getContentType(), ""));
-      if (isCommitted() && getStatus() >= 400) {
-        headers.put(ERROR_PAGE, "true");
-      }
-      return headers;
-    }
-
-    private Map<String, String> headers() {
-      var headers = new TreeMap<String, String>(String.CASE_INSENSITIVE_ORDER);
-      getHeaderNames().forEach(name -> headers.put(name, String.join(", ", getHeaders(name))));
-      return headers;
-    }
-
-    @Override
-    public ServletOutputStream getOutputStream() {
-      usesStream = true;
-      return new ServletOutputStream() {
-        @Override
-        public void write(int oneByte) {
-          buffer.write(oneByte);
-        }
-
-        @Override
-        public boolean isReady() {
-          return true;
-        }
-
-        @Override
-        public void setWriteListener(WriteListener listener) {
-          throw notAsync();
-        }
-      };
-    }
-
-    @Override
-    public PrintWriter getWriter() throws IOException {
-      if (usesStream) { // containers and frameworks find out in this way
-        throw new IllegalStateException("getOutputStream() has been called for this response");
-      } else if (writer == null) {
-        charset = getCharacterEncoding();
-        writer = new PrintWriter(new OutputStreamWriter(buffer, charset));
-      }
-      return writer;
-    }
-
-    @Override
-    public void flushBuffer() {
-      if (writer != null) {
-        writer.flush();
-        setCharacterEncoding(charset); // a later Content-Type cannot change that of the writer
-      }
-    }
-
-    @Override
-    public void resetBuffer() {
-      flushBuffer();
-      buffer.reset();
-    }
-
-    @Override
-    public void reset() {
-      resetBuffer();
-      usesStream = false;
-      writer = null;
-      super.reset();
-    }
-  }
-
-  private static IllegalStateException notAsync() {
-    return new IllegalStateException("Keep AtMostOnceFilter away from asynchronous routes.");
   }
 }

@@ -116,6 +116,12 @@ public class ProtocolService extends HttpServlet {
     var script = new JSONObject(request.getHeader("Script"));
     var results = new JSONArray();
     try {
+      for (Object action : script.getJSONArray("actions")) {
+        if (((JSONObject) action).get("do").equals("take")) {
+          var sent = new JSONObject(new JSONTokener(request.getReader()));
+          results.put(sent.get(((JSONObject) action).getString("text")));
+        }
+      }
       perform(script, (Connection) request.getAttribute("connection"), results);
     } catch (SQLException | InterruptedException error) {
       throw new ServletException(error);
@@ -149,7 +155,7 @@ public class ProtocolService extends HttpServlet {
         case "sql" -> execute(connection, text);
         case "query" -> results.put(execute(connection, text));
         case "sleep" -> Thread.sleep(Long.parseLong(text));
-        case "mark" -> {} // the filter has marked the key
+        case "mark", "take" -> {} // the filter has marked the key, and service() has read the body
         case "catch", "ignore" -> {
           try {
             if (kind.equals("catch")) {

@@ -15,9 +15,8 @@ final class ServletFeatures {
           request.getPart("file").getInputStream().transferTo(response.getOutputStream());
       case "stream" -> request.getInputStream().transferTo(response.getOutputStream());
       case "page" -> {
-        var writer = response.getWriter();
-        response.setContentType("text/html; charset=UTF-8"); // too late for the writer
-        writer.print("café");
+        response.setContentType("text/html; charset=UTF-8");
+        response.getWriter().print("café");
         response.flushBuffer();
       }
       case "image" -> {
@@ -37,7 +36,15 @@ final class ServletFeatures {
       case "view" -> request.getRequestDispatcher("/servlet/page").forward(request, response);
       case "include" -> request.getRequestDispatcher("/servlet/reader").include(request, response);
       case "redirect" -> response.sendRedirect("/thanks");
+      case "session" -> {
+        request.getSession();
+        response.getWriter().print(response.encodeURL("/a") + response.encodeRedirectURL("/b"));
+      }
       case "missing" -> response.sendError(404);
+      case "late_error" -> {
+        response.getOutputStream().write(new byte[100_000]);
+        response.sendError(500);
+      }
       case "error_page" -> response.getWriter().print("page for " + response.getStatus());
       case "async" -> request.startAsync().complete();
       default -> throw new ServletException("there is no route " + path);

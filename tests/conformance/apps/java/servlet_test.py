@@ -20,8 +20,8 @@ PARSED_EARLIER: dict[str, Any] = {"headers": [("Earlier", "parameter")]}
 
 
 def what_arrives(response: Response) -> tuple[object, ...]:
-    media_type, location = response.header("Content-Type"), response.header("Location")
-    return response.status, response.body, media_type, location
+    names = "Content-Type", "Location", "Error-Page"
+    return response.status, response.body, [response.header(name) for name in names]
 
 
 @pytest.mark.parametrize(
@@ -35,10 +35,11 @@ def what_arrives(response: Response) -> tuple[object, ...]:
         ("field", AN_UPLOAD, 200, b"2"),
         ("file", AN_UPLOAD, 200, b"\xff"),
         ("file", AN_UPLOAD | PARSED_EARLIER, 200, b"\xff"),
-        ("page", {}, 200, b"caf\xe9"),
+        ("image", AN_UPLOAD | {"body": b"--first--\r\n"}, 200, b"\0\xff"),
+        ("page", {}, 200, "café".encode()),
         ("reset", {}, 200, b"kept"),
         ("forward", {}, 200, b"\0\xff"),
-        ("view", {}, 200, b"caf\xe9"),
+        ("view", {}, 200, "café".encode()),
         ("include", {}, 200, b"{}"),
         ("redirect", {}, 302, b""),
         ("missing", {}, 404, b"page for 404"),
@@ -72,8 +73,20 @@ def test_limit_holds_for_forms_and_uploads(t: Trial) -> None:
     t.expect_effects()
 
 
-def test_body_that_an_earlier_filter_has_used_up_is_refused(t: Trial) -> None:
-    expect_fresh(t.post(ORDER, "/own", headers=[("Earlier", "stream")]), 500)
+def test_response_that_has_left_early_is_not_replayed(t: Trial) -> None:
+    t.post(ORDER, "/servlet/late_error")
+    expect_problem(t.post(ORDER, "/servlet/late_error"), 409, "response_not_kept")
+    t.expect_effects("order")
+
+
+def test_id_of_a_session_stays_out_of_links(t: Trial) -> None:
+    assert b"jsessionid" in t.post(ORDER, "/servlet/session", key="").body
+    assert t.post(ORDER, "/servlet/session").body == b"/a/b"
+
+
+@pytest.mark.parametrize("sent", [{}, A_FORM, AN_UPLOAD])
+def test_body_that_an_earlier_filter_has_used_up_is_refused(t: Trial, sent: dict[str, Any]) -> None:
+    expect_fresh(t.post(ORDER, "/own", **sent, headers=[("Earlier", "stream")]), 500)
     assert any("before the filter that reads" in line for line in t.log_lines())
     t.expect_effects()
 
