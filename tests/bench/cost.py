@@ -1,8 +1,9 @@
 #!/usr/bin/python3
 """Counts what the typical handler costs in each library, from outside and without a clock.
 
-Its round trips have to be exactly those of the table below, and its reads of the catalogs must not
-grow with tables that it does not touch. Called by tests/run.sh: cost.py [PATTERN-OF-TITLES]
+Its round trips and its waits for the disk have to be exactly those of the tables below, and its
+reads of the catalogs must not grow with tables that it does not touch.
+Called by tests/run.sh: cost.py [PATTERN-OF-TITLES]
 """
 
 import contextlib
@@ -59,11 +60,13 @@ PINGS_BEFORE_BEGIN = 0 if rails_has("connection_retries") else 1
 RAILS = Trips(*(count + PINGS for count in (8, 10, 10, 10)))
 RAILS_IN_TRANSACTION = Trips(10 + PINGS_BEFORE_BEGIN, 12 + PINGS, 12 + PINGS, 12 + PINGS)
 
-ONE, OWN = "one transaction", "own commits"
+ONE, OWN, AT_MOST_ONCE = "one transaction", "own commits", "AtMostOnce"
 # Both installations have the same numbers. If you lower one, look for it in the manual too.
 CASES = [
     Case("Stage", "libpq", "Stage", "transaction", Trips(9, 10, 10, 10)),
     Case("libpqxx", "libpqxx", ONE, "transaction", Trips(10, 11, 11, 11)),
+    Case("libpqxx with own commits", "libpqxx", OWN, "transaction", Trips(10, 12, 12, 12)),
+    Case("AtMostOnce", "libpqxx", AT_MOST_ONCE, "transaction", Trips(10, 13, 13, 13)),
     Case("Express", "Express", ONE, "autocommit", Trips(8, 10, 10, 10)),
     Case("Express in a transaction", "Express", ONE, "transaction", Trips(10, 12, 12, 12)),
     Case("Express with own commits", "Express", OWN, "autocommit", Trips(8, 10, 10, 10)),
@@ -74,6 +77,16 @@ CASES = [
     Case("Rails", "Rails", ONE, "autocommit", RAILS),
     Case("Rails in a transaction", "Rails", ONE, "transaction", RAILS_IN_TRANSACTION),
 ]
+# Waits for the disk, without and with a key. The claim does not wait, but the close does, and so
+# does a mark that is not part of a commit of the handler.
+WAITS = {
+    ("Stage", "transaction"): (1, 1),
+    (ONE, "transaction"): (1, 1),
+    (ONE, "autocommit"): (3, 1),
+    (OWN, "transaction"): (1, 2),
+    (OWN, "autocommit"): (3, 4),
+    (AT_MOST_ONCE, "transaction"): (1, 3),
+}
 MANY = 200
 WARM_UP = 6  # requests. The server plans a prepared statement anew in its first five runs.
 
@@ -126,6 +139,21 @@ class Trial:
             claim = f"{expected} round trips {situation}"
             self._report(case, claim, count == expected, f"it has {count}")
 
+    def check_waits_for_disk(self, server: Server) -> None:
+        with server.holding_commits():
+            for case, service in self._services.items():
+                expected = WAITS[case.way, case.mode]
+                path = f"/{case.mode}/typical"
+                # The SQL-only claim does wait if a background process writes WAL at that moment.
+                counts = tuple(
+                    min(service.count_waits_for_disk(server, path, has_key) for _ in range(3))
+                    for has_key in (False, True)
+                )
+                claim = (
+                    f"{expected[0]} waits for the disk without a key, and {expected[1]} with one"
+                )
+                self._report(case, claim, counts == expected, f"it has {counts}")
+
     def _reads_so_far(self, service: Service) -> Reads:
         service.send("/transaction/smallest", has_key=False)
         self._database.row(READS, self._catalogs)  # this session may have reads to report too
@@ -155,9 +183,7 @@ class Trial:
             self._report(case, claim, is_flat, f"{then} has become {now}")
 
 
-def check(trial: Trial, database: Database, installation: str) -> None:
-    trial.check_round_trips("without a key", "without_key")
-    trial.check_round_trips("with a key", "with_key")
+def check_beside_other_tables(trial: Trial, database: Database, installation: str) -> None:
     if installation == "SQL-only":  # it reads pg_trigger, but only up to a size
         database.execute(FILL_PG_TRIGGER)
     before = trial.catalog_reads()
@@ -183,8 +209,9 @@ def check(trial: Trial, database: Database, installation: str) -> None:
     trial.check_catalog_reads(before, f"{2 * MANY} more, half of them initially immediate")
 
 
-def passes(server: Server, installation: str, cases: list[Case]) -> bool:
-    database = server.new_database(installation.lower().replace("-", "_"), installation)
+def passes(server: Server, installation: str, cases: list[Case], watches: bool) -> bool:
+    name = installation.lower().replace("-", "_") + "_watching" * watches
+    database = server.new_database(name, installation)
     with contextlib.ExitStack() as stack:
         running = {
             (library, way): stack.enter_context(
@@ -194,16 +221,31 @@ def passes(server: Server, installation: str, cases: list[Case]) -> bool:
         }
         services = {case: running[case.library, case.way] for case in cases}
         trial = Trial(installation, database, services)
-        check(trial, database, installation)
+        trial.check_round_trips("without a key", "without_key")
+        trial.check_round_trips("with a key", "with_key")
+        trial.check_waits_for_disk(server)
+        if watches:
+            check_beside_other_tables(trial, database, installation)
     return not trial.has_failed
 
 
 def main(pattern: str = "") -> None:
     cases = [case for case in CASES if re.search(pattern, case.title)]
+    # AtMostOnce does not watch the handler, so other tables cannot matter. It gets a database of its
+    # own, because the session of its pool would report its reads during the turn of another case.
+    groups = {
+        True: [case for case in cases if case.way != AT_MOST_ONCE],
+        False: [case for case in cases if case.way == AT_MOST_ONCE],
+    }
     with tempfile.TemporaryDirectory() as work:
         Path(work).chmod(0o755)
         with running_server(Path(work, "c"), ["autovacuum=off"]) as server:
-            results = [passes(server, one, cases) for one in ("extension", "SQL-only")]
+            results = [
+                passes(server, installation, group, watches)
+                for installation in ("extension", "SQL-only")
+                for watches, group in groups.items()
+                if group
+            ]
     sys.exit(0 if all(results) else 1)
 
 

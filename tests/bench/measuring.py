@@ -23,6 +23,7 @@ Cost = dict[Metric, float]  # of a request. Times are seconds.
 
 class Result(NamedTuple):
     times: float  # the cost without a key
+    added: float  # to the cost without a key
     baseline: float
 
 
@@ -56,7 +57,7 @@ class Run:
 
     def _take_turns(self, variants: list[Variant], setting: Setting) -> list[dict[Variant, Cost]]:
         """Returns the costs in each round. Noise that lasts for a round meets all variants."""
-        self._server.set_synchronous_commit("on" if setting.waits_for_disk else "off")
+        self._server.configure("synchronous_commit", "on" if setting.waits_for_disk else "off")
         for variant in variants:
             if variant.keys == "new":
                 self._check_that_a_retry_does_not_write(variant, setting)
@@ -151,5 +152,6 @@ def compare(figure: Figure, rounds: list[dict[Variant, Cost]]) -> Result:
     pairs = [(costs[variant][metric], costs[variant.baseline()][metric]) for costs in rounds]
     return Result(
         times=statistics.median(own / baseline for own, baseline in pairs),
+        added=statistics.median(own - baseline for own, baseline in pairs),
         baseline=statistics.median(baseline for _, baseline in pairs),
     )

@@ -15,17 +15,22 @@ def markdown(rows: list[list[str]]) -> str:
     return "".join(f"| {' | '.join(row)} |\n" for row in [head, ["---"] * len(head), *body])
 
 
+def median_and_range(numbers: list[float], digits: int) -> str:
+    summary = (statistics.median(numbers), min(numbers), max(numbers))
+    median, low, high = (f"{number:,.{digits}f}" for number in summary)
+    return median if low == high else f"{median} ({low}-{high})"
+
+
 def text_of_cell(cell: str | Figure, runs: Runs) -> str:
     if isinstance(cell, str):
         return cell
     if cell.metric == "round trips":
         last = runs[-1][cell]
         return f"{last.times * last.baseline:.0f} for {last.baseline:.0f}"
-    times = [run[cell].times for run in runs]
+    if cell.is_amount:
+        return median_and_range([round(run[cell].added * 1e6, -1) for run in runs], digits=0)
     digits = 2 if cell.variant.keys == "none" else 1
-    summary = (statistics.median(times), min(times), max(times))
-    median, low, high = (f"{number:.{digits}f}" for number in summary)
-    return median if low == high else f"{median} ({low}-{high})"
+    return median_and_range([run[cell].times for run in runs], digits)
 
 
 def text_of_table(rows: list[Row], runs: Runs) -> str:

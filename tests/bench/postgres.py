@@ -2,6 +2,7 @@
 
 import contextlib
 import subprocess
+import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
@@ -12,6 +13,8 @@ import workload
 
 ROOT = Path(__file__).resolve().parents[2]
 MIGRATE_VERBS = {"extension": "up", "SQL-only": "portable"}
+HELD_SESSION = "SELECT min(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
+TRANSACTION_OF = "SELECT backend_xid::text FROM pg_stat_activity WHERE pid = %s"
 
 
 def output_of(*command: str | Path) -> str:
@@ -80,12 +83,35 @@ class Server:
         )
         return database
 
-    def set_synchronous_commit(self, value: str) -> None:
-        """Sessions that are open get it too, before their next statement."""
-        self._postgres.execute(f"ALTER SYSTEM SET synchronous_commit = {value}")
+    def configure(self, setting: str, value: str) -> None:
+        """Sessions that are open get the value too, before their next statement."""
+        self._postgres.execute(f"ALTER SYSTEM SET {setting} = '{value}'")
         self._postgres.execute("SELECT pg_reload_conf()")
-        while self._postgres.row("SHOW synchronous_commit") != (value,):
+        while self._postgres.row(f"SHOW {setting}") != (value,):
             pass
+
+    @contextlib.contextmanager
+    def holding_commits(self) -> Iterator[None]:
+        """A commit that waits for the disk then also waits for a standby, which never comes."""
+        self.configure("synchronous_standby_names", "absent")
+        try:
+            # The checkpointer has to read the setting too. The server tells it before it accepts
+            # the next connection.
+            self._connect("postgres").execute("CHECKPOINT")
+            yield
+        finally:
+            self.configure("synchronous_standby_names", "")
+
+    def release_commit(self) -> bool:
+        """Lets one held commit finish. Returns whether there was one."""
+        (pid,) = self._postgres.row(HELD_SESSION)
+        if pid is None:
+            return False
+        (transaction,) = self._postgres.row(TRANSACTION_OF, pid)
+        self._postgres.row("SELECT pg_cancel_backend(%s)", pid)
+        while self._postgres.row(TRANSACTION_OF, pid) == (transaction,):
+            time.sleep(0.001)
+        return True
 
 
 @contextlib.contextmanager

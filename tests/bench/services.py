@@ -22,12 +22,13 @@ import sys
 import tempfile
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import load
 import processes
 import workload
-from postgres import ROOT, Database, output_of
+from postgres import ROOT, Database, Server, output_of
 
 sys.path.append(str(ROOT / "tests/conformance/protocol"))
 from proxy import Proxy  # noqa: E402
@@ -98,6 +99,17 @@ class Service:
             counts.append(self.proxy.round_trips - before)
         self.proxy.may_reply = lambda: True
         return statistics.mode(counts[-3:])
+
+    def count_waits_for_disk(self, server: Server, path: str, has_key: bool) -> int:
+        """The server has to be holding commits."""
+        count = 0
+        with ThreadPoolExecutor() as threads:
+            request = threads.submit(self.send, path, has_key)
+            while not request.done():
+                count += server.release_commit()
+                time.sleep(0.001)
+        request.result()
+        return count
 
 
 @contextlib.contextmanager

@@ -48,6 +48,7 @@ class Figure:
     variant: Variant
     setting: Setting = TYPICAL
     metric: Metric = "cpu"
+    is_amount: bool = False  # the difference in microseconds, and not the factor
 
 
 Row = list[str | Figure]
@@ -57,18 +58,34 @@ DJANGO = Variant("Django")
 STAGE = Variant("libpq", "Stage", "transaction")
 FASTAPI = Variant("FastAPI", mode="transaction")
 RAILS = Variant("Rails")
+LIBPQXX = Variant("libpqxx", mode="transaction")
+MARKS_FIRST = replace(LIBPQXX, way="AtMostOnce")
 OWN = "own commits"
+# The columns of the first table, and the libraries whose figures go there.
+COLUMNS = {
+    "Express": ("Express", "postgres.js"),
+    "Django": ("Django", "psycopg"),
+    "libpq": ("libpq",),
+    "libpqxx": ("libpqxx",),
+}
 
 
 def peers(title: str, guarantee: str, variants: list[Variant]) -> Row:
-    """The variants are those of Express, Django and, if it has this way, C++."""
-    missing = [""] * (3 - len(variants))
-    return [title, guarantee, *map(Figure, variants), *missing]
+    cells = [
+        [Figure(one) for one in variants if one.library in libraries]
+        for libraries in COLUMNS.values()
+    ]
+    return [title, guarantee, *(cell[0] if cell else "" for cell in cells)]
+
+
+def on_managed_server(variants: list[Variant]) -> list[Variant]:
+    return [replace(one, is_sql_only=True) for one in variants]
 
 
 def loads(title: str, variant: Variant) -> Row:
     return [
         title,
+        Figure(variant, is_amount=True),
         Figure(variant),
         Figure(variant, Setting("smallest")),
         Figure(variant, Setting(request_bytes=20_000)),
@@ -78,21 +95,26 @@ def loads(title: str, variant: Variant) -> Row:
     ]
 
 
-ATOMIC = [EXPRESS, DJANGO, STAGE]
-OWN_COMMITS = [replace(EXPRESS, way=OWN), replace(DJANGO, way=OWN)]
+ATOMIC = [EXPRESS, DJANGO, STAGE, LIBPQXX]
+OWN_COMMITS = [replace(one, way=OWN) for one in (EXPRESS, DJANGO, LIBPQXX)]
 ONCE = "writes exactly once"
 AT_MOST_ONCE = "never repeats a write, but may not finish"
+REFUSED = "is refused"
 
 # Each table goes into the block of the page that has its name.
 TABLES: dict[str, list[Row]] = {
     "peers": [
-        ["CPU time", "After a crash, the retry", "Express", "Django", "C++"],
+        ["CPU time", "After a crash, the retry", *COLUMNS],
         peers(
             "A library on Redis",
             "writes again, or stays blocked",
             [replace(one, way="Redis") for one in (EXPRESS, DJANGO)],
         ),
-        peers("SQL by hand", ONCE, [replace(one, way="SQL by hand") for one in ATOMIC]),
+        peers(
+            "SQL by hand",
+            ONCE,
+            [replace(one, way="SQL by hand") for one in (EXPRESS, DJANGO, STAGE)],
+        ),
         peers(
             "**Our function to copy**",
             ONCE,
@@ -100,16 +122,10 @@ TABLES: dict[str, list[Row]] = {
         ),
         peers("**One transaction**", ONCE, ATOMIC),
         peers("**Own commits**", AT_MOST_ONCE, OWN_COMMITS),
-        peers(
-            "**One transaction**, managed server",
-            ONCE,
-            [replace(one, is_sql_only=True) for one in ATOMIC],
-        ),
-        peers(
-            "**Own commits**, managed server",
-            AT_MOST_ONCE,
-            [replace(one, is_sql_only=True) for one in OWN_COMMITS],
-        ),
+        peers("**`AtMostOnce`**", REFUSED, [MARKS_FIRST]),
+        peers("**One transaction**, managed server", ONCE, on_managed_server(ATOMIC)),
+        peers("**Own commits**, managed server", AT_MOST_ONCE, on_managed_server(OWN_COMMITS)),
+        peers("**`AtMostOnce`**, managed server", REFUSED, on_managed_server([MARKS_FIRST])),
         peers("Our replay", "", [replace(one, keys="repeated") for one in ATOMIC]),
         peers(
             "Our library, but no key",
@@ -119,11 +135,13 @@ TABLES: dict[str, list[Row]] = {
     ],
     "loads": [
         [
-            *("CPU time", "typical", "smallest write", "request of 20 KB", "response of 20 KB"),
-            *("Round trips", "Latency"),
+            *("CPU time", "typical, added µs", "typical", "smallest write"),
+            *("request of 20 KB", "response of 20 KB", "Round trips", "Latency"),
         ],
         loads("`Stage`", STAGE),
-        loads("libpqxx", Variant("libpqxx", mode="transaction")),
+        loads("`AtMostOnce`", MARKS_FIRST),
+        loads("libpqxx", LIBPQXX),
+        loads("libpqxx, own commits", replace(LIBPQXX, way=OWN)),
         loads("Express", EXPRESS),
         loads("Express, own commits", replace(EXPRESS, way=OWN)),
         loads("Django", DJANGO),

@@ -4,6 +4,7 @@
 
 #include <cstdlib>
 #include <fstream>
+#include <idempotency/adapters/at_most_once_httplib.hpp>
 #include <idempotency/adapters/httplib.hpp>
 #include <idempotency/adapters/libpqxx_httplib.hpp>
 #include <iostream>
@@ -109,19 +110,41 @@ httplib::Server::Handler for_libpqxx(const Handler& handler, auto& pool) {
     };
 }
 
-void serve_with_libpqxx(Service& service, bool has_keys) {
-    Pool pool("", service.connections);
-    if (!has_keys) {
-        service.serve([&](const Handler& handler) { return for_libpqxx<pqxx::work>(handler, pool); });
-        return;
-    }
-    const idempotency::libpqxx::Database database([&] { return pool.borrow(); });
-    const idempotency::libpqxx::HttplibRoutes routes(database, [](const httplib::Request& request) {
-        return idempotency::Actor::of(request.get_header_value("User"));
-    });
+idempotency::Actor sender_of(const httplib::Request& request) {
+    return idempotency::Actor::of(request.get_header_value("User"));
+}
+
+void serve_without_keys(Service& service, Pool& pool) {
+    service.serve([&](const Handler& handler) { return for_libpqxx<pqxx::work>(handler, pool); });
+}
+
+void serve_at_most_once(Service& service, Pool& pool) {
+    idempotency::Pool keys("", static_cast<std::size_t>(service.connections));
+    const idempotency::AtMostOnce once(keys);
     service.serve([&](const Handler& handler) {
-        return routes.protect(operation, for_libpqxx<idempotency::libpqxx::Work>(handler, database));
+        return idempotency::protect(once, operation, sender_of, for_libpqxx<pqxx::work>(handler, pool));
     });
+}
+
+void serve_with_adapter(Service& service, Pool& pool, bool is_atomic) {
+    idempotency::Operation rules = operation;
+    rules.atomic = is_atomic;
+    const idempotency::libpqxx::Database database([&] { return pool.borrow(); });
+    const idempotency::libpqxx::HttplibRoutes routes(database, sender_of);
+    service.serve([&](const Handler& handler) {
+        return routes.protect(rules, for_libpqxx<idempotency::libpqxx::Work>(handler, database));
+    });
+}
+
+void serve_with_libpqxx(Service& service, const std::string& way) {
+    Pool pool("", service.connections);
+    if (way == "no key") {
+        serve_without_keys(service, pool);
+    } else if (way == "AtMostOnce") {
+        serve_at_most_once(service, pool);
+    } else {
+        serve_with_adapter(service, pool, way == "one transaction");
+    }
 }
 
 }  // namespace
@@ -134,7 +157,7 @@ int main(int argc, char** argv) {
     const std::string way = variable("WAY");
     Service service;
     if (std::string(argv[1]) == "libpqxx") {
-        serve_with_libpqxx(service, way != "no key");
+        serve_with_libpqxx(service, way);
     } else if (way == "Stage") {
         serve_with_stage(service);
     } else {
