@@ -14,7 +14,7 @@ std::optional<std::string_view> advice_for(const http::Response& refusal, bool m
     }
     const bool is_unknown = problem.value("code", "") == "outcome_unknown";
     if (is_unknown && marks_first) {
-        return "a handler has failed, and may have had an effect, so retries with its key get a 409 outcome_unknown. If"
+        return "a handler has failed or its process has died, so retries with its key get a 409 outcome_unknown. If"
                " the handler sends some status only before it has done anything, add that status to"
                " Operation::temporary_statuses, so that the retry runs. idempotency_unknown_outcomes() lists these keys,"
                " and idempotency_release() frees one.";

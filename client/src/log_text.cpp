@@ -117,6 +117,9 @@ std::string remedy_for(const Error& error) {
     if ((code == "42883" && names_our_function) || code == sqlstate::table_not_expected) {
         return "The database lacks the functions or the tables of pg_idempotency. " + std::string(how_to_install);
     }
+    if (code == "42501" && std::string_view(error.what()).find(" idempotency_") != std::string_view::npos) {
+        return "The role of this service cannot use the keys. Grant it the role idempotency_app.";
+    }
     if (code == "22023" && error.hint().find("update pg_idempotency") != std::string::npos) {
         return "An option of this service or operation needs a newer version of pg_idempotency in the database. " +
                std::string(how_to_install);

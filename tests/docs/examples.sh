@@ -68,10 +68,10 @@ own_transaction() {
     "$work/own" >"$work/first" && "$work/own" >"$work/second" &&
     diff <(cat "$work/first" <(echo 'Idempotent-Replay: true') | sort) <(sort "$work/second")
 }
-# The code of the tutorial is in those indented paragraphs of the header that end a statement.
+# The code of the tutorial is in those indented paragraphs of the header that have a semicolon.
 at_most_once_tutorial() {
   sed -n '/^#pragma/q; s|^//     ||p; s|^//$||p' client/include/idempotency/at_most_once.hpp |
-    awk -v RS= '/;$/' >"$work/tutorial.inc"
+    awk -v RS= '/;/' >"$work/tutorial.inc"
   # shellcheck disable=SC2046
   g++ -std=c++20 -Wall -Wextra -I"$work" tests/docs/tutorial.cpp -o "$work/tutorial" -lsoci_core -lsoci_postgresql \
     $(pkg-config --cflags --libs idempotency libpq) || return 1

@@ -20,8 +20,8 @@ Response charge_card(const Request&, const idempotency::Uuid&) {
 
 int main() {
     const std::string user = "ann";
-    Request request{"POST", "/orders", {}, "{}"};
-    request.headers.add("Idempotency-Key", "tutorial-1");
+    const std::string key = "tutorial-1";
+    const std::string body = "{}";
     Request payment{"POST", "/payments", {}, "{}"};
     payment.headers.add("Idempotency-Key", "tutorial-2");
     soci::connection_pool sessions(1);

@@ -87,6 +87,12 @@ TEST_F(AtMostOnceTest, LastingFaultWithItsSqlstateIsA500) {
     EXPECT_EQ(runs, 0);
 }
 
+TEST_F(AtMostOnceTest, RoleWithoutPrivilegesIsToldWhatToGrant) {
+    idempotency::Pool as_stranger(database.conninfo() + " options=-crole=pg_monitor", 1);
+    EXPECT_EQ(order(request(key), AtMostOnce(as_stranger, {.observer = &observer})).status, 500);
+    EXPECT_THAT(observer.events(), testing::ElementsAre(testing::HasSubstr("idempotency_app")));
+}
+
 TEST_F(AtMostOnceTest, DestructorWaitsForAResponseThatIsStoredLate) {
     before = [request_thread = std::this_thread::get_id()](const std::string& sql) {
         if (calls(sql, "close") && std::this_thread::get_id() == request_thread) {

@@ -9,6 +9,9 @@
 //     idempotency::Pool pool("dbname=shop");
 //     const idempotency::AtMostOnce once(pool, {.key_format = "text"});
 //
+//     idempotency::http::Request request{.method = "POST", .target = "/orders", .headers = {}, .body = body};
+//     request.headers.add("Idempotency-Key", key);  // and each other header
+//
 //     idempotency::http::Response response = once.handle(
 //         {.action = "orders.create"}, idempotency::Actor::of(user), request, [&] { return place_order(request); });
 //
@@ -16,8 +19,9 @@
 // still running. Another request with the same key gets a 422, and a request without a key is left alone. Each key
 // belongs to a user, so authenticate first.
 //
-// The request and the response are the plain structs of http.hpp, which you fill from those of your server.
-// adapters/at_most_once_httplib.hpp and adapters/at_most_once_beast.hpp do that for cpp-httplib and Boost.Beast.
+// place_order returns an http::Response, and you send the status, headers and body that handle() returns. If a handler
+// writes to its socket, give it a buffer instead, because the client must not get a response before it is stored.
+// adapters/at_most_once_httplib.hpp and adapters/at_most_once_beast.hpp do all this for cpp-httplib and Beast.
 //
 // WHEN A HANDLER FAILS
 //
@@ -29,7 +33,9 @@
 //     returned 401, 428 or 429           runs the handler again
 //     returned another status below 500  gets that response
 //     returned a 5xx, or threw           gets a 409 outcome_unknown
-//     died with its process              gets a 409 request_in_progress, and after five minutes outcome_unknown
+//     died with its process              gets a 409 request_in_progress, and later outcome_unknown
+//
+// "Later" is after the setting idempotency.takeover_after, whose default is five minutes.
 //
 // If your handler returns some status only before it has done anything, list that status, and the retry runs:
 //
@@ -151,7 +157,8 @@ public:
                                         const http::Request& request,
                                         const std::function<http::Response(Context&)>& handler) const;
 
-    /// The name of the header with the key.
+    /// The name of the header with the key. Unless the operation requires a key, a request that lacks this header can
+    /// skip handle().
     [[nodiscard]] const std::string& header() const noexcept;
 
 private:

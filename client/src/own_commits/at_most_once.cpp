@@ -29,7 +29,10 @@ protocol::Values run_as_text(const AtMostOnce::RunStatement& run_statement, bool
             throw;
         } catch (...) {
             if (is_last_try) {
-                throw Error("08001", "a statement has failed: " + log_text(std::current_exception(), log_messages));
+                throw Error(
+                    "08001",
+                    "the database counts as unavailable, because the function that runs a statement has thrown: " +
+                        log_text(std::current_exception(), log_messages));
             }
         }
     }

@@ -32,6 +32,7 @@ conformance() { "$protocol/check.py" "$url" dbname=stage --service stage "$@"; }
 random_handlers() { "$here/random_handlers.py" "$url" 'user=service dbname=stage' "$@"; } # [FIRST LAST]
 proxied="host=127.0.0.1 port=$port"
 at_most_once() { "$protocol/check.py" "$url" dbname=stage --service at_most_once "$@"; } # [TEST...]
+
 both_ways_of_at_most_once() { # PROGRAM [TEST...]
   with_service "$1" "$proxied" at_most_once "${@:2}"
   RUN_STATEMENT=1 with_service "$1" "$proxied" at_most_once "${@:2}"
