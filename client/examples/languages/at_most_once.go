@@ -1,5 +1,5 @@
-// Idempotency-Key for an existing net/http application, with any driver of database/sql. Copy this
-// file. docs/languages.md says how to wire it in.
+// Idempotency-Key for an existing net/http application, with pgx or lib/pq in database/sql. Copy
+// this file. docs/languages.md says how to wire it in.
 package main
 
 import (
@@ -50,8 +50,9 @@ func (a AtMostOnce) serve(w http.ResponseWriter, r *http.Request, user string,
 		return keyProblem(413, "content_too_large", "The body of the request is too long.")
 	} else if err != nil {
 		return keyProblem(400, "bad_request", "The body of the request is incomplete.")
-	} else if len(body) == 0 && r.ContentLength > 0 {
-		logKeyed(r, "earlier code has read the body, so another body with this key gets no 422")
+	} else if len(body) == 0 && (r.ContentLength > 0 || len(r.PostForm) > 0) {
+		logKeyed(r, "earlier code has read the body; move that code behind AtMostOnce")
+		return keyProblem(500, "internal_error", "The request could not be processed.")
 	}
 	r = r.WithContext(withoutCancel{r.Context()})
 	r.Body = io.NopCloser(bytes.NewReader(body))
@@ -152,6 +153,7 @@ func (a AtMostOnce) run(w http.ResponseWriter, r *http.Request, claim string,
 }
 
 // headersToStore leaves out cookies, and what earlier middleware sets anew for each request.
+// JSON will turn bytes that are not UTF-8 into U+FFFD.
 func headersToStore(all, earlier http.Header) http.Header {
 	headers := http.Header{"Content-Type": {all.Get("Content-Type")}}
 	for name, values := range all {

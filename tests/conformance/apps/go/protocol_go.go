@@ -135,6 +135,9 @@ func outer(next http.Handler) http.Handler {
 			}
 		}()
 		w.Header()["Token"] = r.Header["Token"]
+		if r.Header.Get("Parse-Form") != "" {
+			check(r.ParseForm())
+		}
 		var on session = pool
 		if statement := r.Header.Get("Prepare"); statement != "" {
 			connection := must(pool.Conn(r.Context()))
