@@ -71,11 +71,11 @@ COLUMNS = {
 
 
 def peers(title: str, guarantee: str, variants: list[Variant]) -> Row:
-    cells = [
-        [Figure(one) for one in variants if one.library in libraries]
-        for libraries in COLUMNS.values()
-    ]
-    return [title, guarantee, *(cell[0] if cell else "" for cell in cells)]
+    row: Row = [title, guarantee]
+    for libraries in COLUMNS.values():
+        figures = [Figure(one) for one in variants if one.library in libraries]
+        row.append(figures[0] if figures else "")
+    return row
 
 
 def on_managed_server(variants: list[Variant]) -> list[Variant]:
