@@ -27,7 +27,7 @@ with_16() { # COMMAND
 
 # The pin takes only PostgreSQL from experimental. The headers are unpacked, because their package would install LLVM too.
 install_19() {
-  tests/support/chroot.sh make "$work/sid" sid g++,libssl-dev,make,python3-psycopg &&
+  tests/support/chroot.sh make "$work/sid" sid g++,libssl-dev,make,python3-psycopg,python3-pytest &&
     sed 's/ sid / experimental /' "$work/sid/etc/apt/sources.list" >"$work/sid/etc/apt/sources.list.d/experimental.list" &&
     printf '%s\n' 'Package: src:postgresql-19' 'Pin: release a=experimental' 'Pin-Priority: 500' >"$work/sid/etc/apt/preferences" &&
     tests/support/chroot.sh run "$work/sid" 'apt-get -q update && apt-get -q -y install postgresql-19 &&
@@ -60,3 +60,5 @@ for suite in "${suites[@]}"; do
   echo "# $suite"
   "with_$version" "tests/regress/run.sh $suite" || not_ok "$suite passes on PostgreSQL $version"
 done
+test_that "only a claim skips the wait for the disk on PostgreSQL $version" \
+  "with_$version" '/usr/bin/python3 -B -m pytest -p no:cacheprovider tests/operations/claim_test.py'
