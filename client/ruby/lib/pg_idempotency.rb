@@ -17,7 +17,8 @@ require 'pg_idempotency/rails'
 #     key_format: :text, atomic: false, routes: { 'POST /orders' => { atomic: true } }
 #
 # With atomic: false, a request with a key keeps its own commits. With atomic: true, it runs in one
-# transaction, which also holds the key and the response. Other requests run as they would without it.
+# transaction, which also holds the key and the response. Other requests run as they would without
+# the middleware.
 class PgIdempotency
   SAFE_METHODS = %w[GET HEAD OPTIONS TRACE].freeze
 
@@ -31,7 +32,8 @@ class PgIdempotency
     nil
   end
 
-  # request.idempotency, for code without the request at hand. It is nil outside of a write request.
+  # Returns request.idempotency, for code without the request at hand. The result is nil outside of
+  # a write request.
   #
   #   PgIdempotency.current&.mark_effect
   def self.current = Current.request&.context

@@ -4,8 +4,9 @@ class PgIdempotency
   # next holder of the lock would not see the write. Therefore our transaction takes each lock too.
   class AdvisoryLocks
     FUNCTION = /advisory_(?:un)?lock/i
-    # It never waits, because the session has these locks. objsubid is 1 for a key of one number.
-    # A lock with an objsubid above 2 belongs to Citus.
+    # Takes each advisory lock of the session for our transaction too. The query never waits,
+    # because the session has these locks. objsubid is 1 for a key of one number. A lock with an
+    # objsubid above 2 belongs to Citus.
     KEEP = <<~SQL.freeze
       SELECT CASE
         WHEN objsubid = 1 AND exclusive THEN pg_try_advisory_xact_lock(key)

@@ -2,16 +2,17 @@
 require 'pg_idempotency/pipeline'
 
 class PgIdempotency
-  # It takes the place of a call of the gem pg, and gives the same result.
+  # A Bundle replaces one call of the gem pg, and returns the result that the call would return.
   class Bundle
     SIMPLE = %i[exec query async_exec async_query].freeze
     SENDERS = { exec_params: :send_query_params, async_exec_params: :send_query_params,
                 exec_prepared: :send_query_prepared, async_exec_prepared: :send_query_prepared }.freeze
     QUERY = /\A\s*(?:SELECT|INSERT|UPDATE|DELETE|MERGE|WITH|VALUES)\b/i
-    # A pipeline takes one statement at a time, and looks for parameters in it.
+    # A pipeline takes one statement at a time and reads $1 as a parameter, so such a text stays
+    # out.
     NEEDS_SIMPLE_PROTOCOL = /;|\$\d/
 
-    # name and arguments are those of the call.
+    # name and arguments are those of the handler's call on raw, a PG::Connection.
     def initialize(raw, name, arguments)
       @raw = raw
       @name = name
@@ -19,15 +20,15 @@ class PgIdempotency
       @pipeline = Pipeline.new(raw)
     end
 
-    # text is the SQL of the call, or nil if that is unknown.
+    # Whether the call can go into a pipeline. text is its SQL, or nil if the SQL is unknown.
     def possible?(text)
       return false unless Pipeline.possible?(@raw) && text.is_a?(String) && QUERY.match?(text.b)
 
       same_in_pipeline?(text) && !wrapped?
     end
 
-    # Returns the result of the query, and those of the commands after it. The last of these can be
-    # an error. Raises any other error.
+    # Returns the result of the query, and the results of the commands after it. If one of those
+    # commands fails, its error is the last result. Raises any other error.
     def run(before, after)
       @pipeline.run do
         before.each { |command| @raw.send_query_params(command, []) }
@@ -39,7 +40,7 @@ class PgIdempotency
       [result, later]
     end
 
-    # Call it if run did not return, before the connection is used again.
+    # If run was interrupted, call finish before the connection is used again.
     def finish = @pipeline.finish
 
     # Whether a command with this tag has succeeded.
@@ -49,14 +50,16 @@ class PgIdempotency
 
     def simple? = SIMPLE.include?(@name)
 
-    # The gem pg also takes parameters in exec, and no parameters in exec_params.
+    # Whether the call means the same in a pipeline. The name alone does not tell, because the gem
+    # pg also accepts exec with parameters, and exec_params without any.
     def same_in_pipeline?(text)
       return @arguments.size == 1 && !NEEDS_SIMPLE_PROTOCOL.match?(text.b) if simple?
 
       SENDERS.key?(@name) && @arguments[1].is_a?(Array)
     end
 
-    # A tracer that wraps the method has to see the call. The method itself is written in C.
+    # Whether another gem, such as a tracer, wraps the method and so has to see the call. The
+    # original method is written in C, so it has no source location.
     def wrapped?
       method = @raw.method(@name)
       method = method.super_method while method.source_location&.first&.start_with?(__dir__)

@@ -12,8 +12,9 @@ class PgIdempotency
                     delete delete_multi delete_matched cleanup clear].freeze
     FIRST_USE = Mutex.new
 
-    # Other gems wrap the same methods with alias_method, which fails after a prepend. So this waits
-    # for the first key. Each store needs its own wrapper, because its increment does not call super.
+    # Other gems wrap the same methods with alias_method, which fails after a prepend, so we install
+    # our wrappers only when the first key arrives. Each store needs its own wrapper, because its
+    # increment does not call super.
     def self.install
       base = ActiveSupport::Cache::Store
       FIRST_USE.synchronize do

@@ -1,4 +1,5 @@
-# The statements of the server that run deferred checks, and leave the constraints in their modes.
+# The SQL, written by the installation, that runs deferred checks and leaves the constraints in
+# their modes.
 class PgIdempotency
   # The statements that check the deferred constraints of one database.
   # Every role can run them, but only the role of the service can fetch them.
@@ -13,7 +14,7 @@ class PgIdempotency
       FROM (VALUES (false), (true)) AS choices (every)
       ORDER BY every
     SQL
-    # They fail with these if the privileges or the installation have changed.
+    # The SQLSTATEs with which a fetched statement fails if privileges or the installation changed.
     OUTDATED = %w[42501 42883 3F000].freeze
 
     # Returns nil if the database is older than version 1.4.
@@ -21,10 +22,10 @@ class PgIdempotency
       new(*driver.column(format(FETCH, schema))) if driver.value(FIND, schema)
     end
 
-    # It runs the checks that are due.
+    # The statement that runs the deferred checks that are due.
     attr_reader :due
 
-    # It also takes back SET CONSTRAINTS, on all tables.
+    # Like due, but this statement also undoes the handler's SET CONSTRAINTS, on all tables.
     attr_reader :every
 
     def initialize(due, every)

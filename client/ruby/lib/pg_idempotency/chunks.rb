@@ -10,7 +10,7 @@ class PgIdempotency
 
     module_function
 
-    # Returns nil unless the bytes are complete chunks.
+    # Returns the body without its frames, or nil unless the bytes are complete chunks.
     def content_of(bytes)
       scanner = StringScanner.new(bytes)
       content = ''.b

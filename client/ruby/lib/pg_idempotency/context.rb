@@ -4,14 +4,14 @@ require 'pg_idempotency/hooks'
 require 'pg_idempotency/keys'
 
 class PgIdempotency
-  # Each run of a handler gets a new one. sig/pg_idempotency.rbs has the types.
+  # Each run of a handler gets a new Context. sig/pg_idempotency.rbs has the types.
   class Context
     # Thrown by a handler that cannot run without a key.
     NEEDS_KEY = Object.new
     STEPS_WITH_OWN_COMMITS = 'A controller in steps cannot have atomic: false. Give its route the ' \
                              'rule atomic: true.'.freeze
 
-    # 1, and one more each time that the handler runs again. It is 0 without a key.
+    # The number of this run of the handler, starting at 1. It is 0 in a request without a key.
     attr_reader :attempt
 
     def initialize(options, claim: nil, attempt: 0, steps: nil, own_commits: nil, on_secret: nil)
@@ -24,21 +24,22 @@ class PgIdempotency
       @in_steps = false
     end
 
-    # A key for a call to another service, such as key('charge') for a payment provider. It is the
-    # same in every attempt and every retry. Without an Idempotency-Key it is a new one each time.
+    # Returns a key for a call to another service, such as key('charge') for a payment provider. The
+    # key is the same in every attempt and every retry. Without an Idempotency-Key, it is random.
     def key(purpose)
       return SecureRandom.uuid unless @claim
 
       Keys.derived(@claim.principal_id, @claim.key, purpose.to_s)
     end
 
-    # The response has a secret that is shown only once. It is not stored, and a retry gets a 409.
+    # Declares that the response has a secret that is shown only once. The response is then not
+    # stored, and a retry gets a 409.
     def one_time_secret
       @on_secret&.call
       true
     end
 
-    # Calls the block after the commit of the request, or of the step that it is in.
+    # Calls the block after the commit of the request, or of the current step.
     def on_commit(&block)
       raise ArgumentError, 'on_commit needs a block' unless block
 
@@ -46,14 +47,14 @@ class PgIdempotency
       nil
     end
 
-    # With own commits, call it before an effect that the gem cannot see, such as a call to a bank.
-    # A retry after a failure then does not run. It does nothing in other requests.
+    # With own commits, call mark_effect before an effect that the gem cannot see, such as a call to
+    # a bank. A retry after a failure then does not run. In other requests, the call does nothing.
     def mark_effect
       @own_commits&.mark
       nil
     end
 
-    # Allows steps. A request without a key ends here, with a 400.
+    # Allows the handler to call step. A request without a key ends here, with a 400.
     def in_steps
       throw NEEDS_KEY unless @claim
       raise Refused, STEPS_WITH_OWN_COMMITS if @own_commits
@@ -71,7 +72,7 @@ class PgIdempotency
       @steps.run(name.to_s, &block)
     end
 
-    # Errors show it, and the environment has secrets.
+    # Exceptions print `inspect`, so leave out the options and the Rack environment.
     def inspect = "#<#{self.class} attempt #{attempt}>"
   end
 end

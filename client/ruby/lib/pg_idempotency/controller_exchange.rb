@@ -4,7 +4,7 @@ require 'pg_idempotency/earlier_headers'
 require 'pg_idempotency/exchange'
 
 class PgIdempotency
-  # For an Exchange, the rest of the controller is an application of Rack.
+  # Hands the rest of the controller to an Exchange, as if it were a Rack application.
   class ControllerExchange
     RUNNING = 'pg_idempotency.controller'.freeze
     CLAIMED = 'calls idempotent, but the middleware has claimed its key before the ' \
@@ -29,11 +29,12 @@ class PgIdempotency
       @path_parameters = @request.path_parameters.deep_dup
       @headers = controller.response.headers.to_hash.deep_dup
       @has_run = false
-      @has_returned = false # whether the first controller has come to its end, and nothing replaced it
+      # Whether the first controller has run to its end, and nothing replaced it.
+      @has_returned = false
       @offered_error = nil
       @is_rescued = false # whether rescue_from has made the response of the last attempt
       @rescued_response = nil
-      @earlier_headers = nil # of the last attempt
+      @earlier_headers = nil # the EarlierHeaders of the last attempt
       @unstored_headers = {}
     end
 
@@ -51,7 +52,8 @@ class PgIdempotency
       @rest.call unless @has_returned && from_handler?(response)
     end
 
-    # Call it when offered_error has passed all callbacks. Returns false if nothing has rescued it.
+    # Sends the response that rescue_from has made, once offered_error has passed all callbacks.
+    # Returns false if nothing has rescued the error.
     def send_rescued_response
       return false unless @rescued_response
 
@@ -59,7 +61,7 @@ class PgIdempotency
       true
     end
 
-    # Errors show it, and the environment has secrets.
+    # Exceptions print `inspect`, so leave out the Rack environment.
     def inspect = "#<#{self.class}>"
 
     protected
@@ -127,7 +129,8 @@ class PgIdempotency
       @controller.response.to_a
     end
 
-    # The first one has records and other state from an attempt that was rolled back.
+    # A further attempt gets a new controller, because the first controller has records and other
+    # state from an attempt that was rolled back.
     def in_new_controller
       @has_returned = @is_rescued = false
       @offered_error = @earlier_headers = nil
@@ -137,12 +140,14 @@ class PgIdempotency
       type.new.dispatch(@controller.action_name, request, type.make_response!(request))
     end
 
-    # With own commits, a stream comes as a response of Rack. The key is closed at its end.
+    # With own commits, a stream comes as a plain Rack response. The key is closed when the stream
+    # ends.
     def stream?(response) = response.is_a?(Array)
     def from_handler?(response) = stream?(response) || response.from_handler?
 
-    # Without a key, the error passes each around_action above ours before rescue_from gets it. Such
-    # a callback may have a transaction to roll back, so the response waits for the error.
+    # Without a key, an error passes each around_action above ours before rescue_from gets it. Such
+    # a callback may have a transaction to roll back, so we raise the error again, and hold the
+    # response until the error has passed those callbacks.
     def raise_again(response)
       @rescued_response = response
       clear_response(@headers)
@@ -161,7 +166,7 @@ class PgIdempotency
       @controller.response_body = body
     end
 
-    # With Live, another thread waits for the response that the controller has now.
+    # With ActionController::Live, another thread waits for the present response, so it has to stay.
     def clear_response(headers)
       Compat.replace_response(@controller, headers) unless live?
     end

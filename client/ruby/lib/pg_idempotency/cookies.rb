@@ -6,7 +6,7 @@ class PgIdempotency
   module Cookies
     module_function
 
-    # Returns the values of the headers Set-Cookie that have these names.
+    # Returns the Set-Cookie values of the cookies that have these names.
     def named(names, env, response)
       Compat.write_session_cookie(env) if names.include?(Compat.session_cookie_name(env))
       all(env, response).select { |line| names.include?(Rack::Utils.unescape(line[/\A[^=]*/].strip)) }

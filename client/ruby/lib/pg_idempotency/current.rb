@@ -18,12 +18,12 @@ class PgIdempotency
       end
     end
 
-    # Before that, a new thread inherits only the group of its parent.
+    # Before Ruby 3.2, a new thread inherits only the ThreadGroup of its parent.
     class Group < ThreadGroup
-      # outer is the group that its first thread was in before.
+      # outer is the group that the creating thread was in before this group.
       attr_reader :request, :outer
 
-      # The group of this class that the thread is in, also through other groups. It can be nil.
+      # Returns the innermost group of this class around the current thread, or nil.
       def self.nearest
         group = Thread.current.group
         group = group.outer while group.is_a?(Group) && !group.is_a?(self)
@@ -55,7 +55,7 @@ class PgIdempotency
 
       def in_group(request)
         previous = Thread.current.group
-        return yield if previous.enclosed? # no thread can leave it
+        return yield if previous.enclosed? # no thread can leave such a group
         return yield if Fiber.scheduler # the fibers of this thread serve different requests
 
         begin

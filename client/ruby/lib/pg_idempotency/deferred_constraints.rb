@@ -26,7 +26,7 @@ class PgIdempotency
       [@modes_changed ? @statements.every : @statements.due]
     end
 
-    # The checks have passed, or the work is rolled back.
+    # Call forget when the checks have passed, or the work is rolled back.
     def forget
       @is_due = false
       @modes_changed = false

@@ -11,8 +11,9 @@ class PgIdempotency
     BINARY = 1
     PREPARED_TEXTS_MAX = 2000
     FIND_PREPARED = 'SELECT statement FROM pg_catalog.pg_prepared_statements WHERE name = $1'.freeze
-    # A savepoint gets an id when it writes, and has a lock on it until it ends.
-    # With Citus it gets none, so its lock on the table stands for it.
+    # Lists the transaction and the savepoints that have written. Each gets an id when it writes,
+    # and holds a lock on that id until it ends. With Citus it gets no id, so we list its table
+    # locks.
     WRITERS = <<~SQL.freeze
       SELECT coalesce(transactionid::text, 'table ' || relation) FROM pg_catalog.pg_locks
       WHERE pid = pg_catalog.pg_backend_pid()
@@ -20,7 +21,7 @@ class PgIdempotency
         AND pg_catalog.to_regclass('pg_catalog.pg_dist_object') IS NOT NULL)
     SQL
 
-    # Extends a PG::Connection. All statements pass it, also those on raw_connection.
+    # Extends a PG::Connection, so that we see all statements, also those sent on raw_connection.
     module Watched
       WITH_TEXT = %i[exec query async_exec async_query sync_exec send_query
                      exec_params async_exec_params sync_exec_params send_query_params].freeze
@@ -41,7 +42,7 @@ class PgIdempotency
       # The Guard, while a handler runs.
       attr_accessor :idempotency
 
-      # Our commands that go before the next one with the name of our savepoint.
+      # Commands of ours that go in front of the next statement that names one of our savepoints.
       attr_accessor :idempotency_prefix
 
       # The texts of prepared statements, by their names.
@@ -92,7 +93,7 @@ class PgIdempotency
 
     def server_version = @raw.server_version
 
-    # Connections with the same value reach the same database.
+    # Identifies the database: two connections with the same value reach the same one.
     def database = [@raw.host, @raw.port, @raw.db]
 
     def same_connection?(other) = @raw.equal?(other.raw)
@@ -111,8 +112,8 @@ class PgIdempotency
     # Sends statements without parameters as one text.
     def run(*texts) = @raw.exec(texts.join('; '))
 
-    # In the block, Active Record creates or releases a savepoint. These commands go before that, in
-    # the same text. If it sends nothing, they run afterwards.
+    # In the block, Active Record creates or releases a savepoint. The commands go in front of that
+    # statement, in the same text. If Active Record sends nothing, the commands run after the block.
     def prefixing(commands)
       @raw.idempotency_prefix = unsent = commands.dup
       yield.tap { run(*unsent.slice!(0..)) if unsent.any? }

@@ -1,13 +1,15 @@
-# Tells the headers of the callbacks above the line idempotent from those of the handler.
+# Separates the handler's headers from those of the callbacks above the line idempotent.
 require 'active_support/core_ext/object/deep_dup'
 
 class PgIdempotency
-  # Those callbacks run for each request, so their headers, such as a renewed token, are not stored.
+  # The callbacks above the line idempotent also run for a replay, so their headers, such as a
+  # renewed token, are not stored.
   class EarlierHeaders
-    # These describe the body whoever has set them, and the server would put its own in their place.
+    # These headers are stored whoever has set them, because they describe the body, and the server
+    # would otherwise put its own in their place.
     OF_THE_BODY = /\A(?:content-(?:type|encoding|disposition)|cache-control|etag|location)\z/i
 
-    # Call it where the handler begins.
+    # Create the object just before the handler runs.
     def initialize(controller)
       @controller = controller
       @before_handler = snapshot
@@ -18,8 +20,9 @@ class PgIdempotency
       @after_handler = snapshot
     end
 
-    # Returns those of the final headers that do not belong to the handler. Rails' default headers
-    # count as the handler's: JSON that has no header besides its type does not keep its bytes.
+    # Returns the headers that do not belong to the handler. Rails' default headers count as the
+    # handler's, because the server does not keep the exact bytes of JSON whose only header is its
+    # type.
     def among(headers)
       defaults = @controller.class.make_response!(@controller.request).headers
       headers.select do |name, value|

@@ -10,7 +10,7 @@ class PgIdempotency
 
     def self.of_request(env) = new(roots_of(env), env)
 
-    # The controller does not start again for a step.
+    # A step that runs again keeps its controller, so the controller's instance variables count too.
     def self.of_step(env) = new([*env['action_controller.instance']&.view_assigns&.values, *roots_of(env)], env)
 
     def self.roots_of(env)
@@ -34,7 +34,7 @@ class PgIdempotency
       names.to_h { |name| [name, Array.wrap(record.association(name).target)] }
     end
 
-    # The nearest objects come first.
+    # Returns the objects that the roots lead to, nearest first, and stops after OBJECTS_MAX.
     def reachable(roots, env)
       seen = Set.new.compare_by_identity << env
       waiting = roots.dup

@@ -9,6 +9,6 @@ class PgIdempotency
   # No attempt is left.
   class Exhausted < RuntimeError; end
 
-  # Leaves the handler. It is not a StandardError, or "rescue => e; retry" would never end.
+  # Stops the handler. Halt is not a StandardError, or "rescue => e; retry" would never end.
   class Halt < Exception; end # rubocop:disable Lint/InheritException
 end

@@ -45,7 +45,7 @@ class PgIdempotency
       @context_without_key = env['idempotency'] = Context.new(options)
     end
 
-    # Returns a Response, or that of the application as it is.
+    # Returns a Response, or the application's Rack response unchanged.
     def respond
       return excluded if @rules.exclude
 
@@ -56,7 +56,7 @@ class PgIdempotency
       with_key(identify || raise(Refused, "#{route} runs in steps, but principal returned nil."))
     end
 
-    # Errors show it, and the environment has secrets.
+    # Exceptions print `inspect`, so leave out the Rack environment.
     def inspect = "#<#{self.class} #{route}>"
 
     private
@@ -70,7 +70,8 @@ class PgIdempotency
       Routes.rules_of(@request.lend_input { routes.call(@env) })
     end
 
-    # A handler with own commits can send this request, and these writes are then its own.
+    # Keeps the current attempt, because a handler with own commits can send this request itself,
+    # and the writes of this request then have to mark that handler's key.
     def call_without_key
       Current.with(Current::Request.new(@context_without_key, Current.request&.attempt)) { @app.call(@env) }
     end
@@ -111,7 +112,8 @@ class PgIdempotency
       problem(:outcome_unknown, e)
     end
 
-    # A later exchange, such as that of a controller behind the middleware, speaks for itself.
+    # If the request has met a later Exchange, such as that of a controller behind the middleware,
+    # we leave the warning to that Exchange.
     def unprotected_success?(response)
       return false unless @request.key? && Meetings.of(@env).count == @meeting_number
 
@@ -131,7 +133,8 @@ class PgIdempotency
       end
     end
 
-    # An exception of the handler goes on as it would without a key, so only the claim is rescued.
+    # Only errors of the claim are rescued, so that an exception of the handler propagates as it
+    # would without a key.
     def with_own_commits(user)
       own_commits = nil
       problem = or_problem(user) do |store, members|
@@ -145,7 +148,8 @@ class PgIdempotency
       outcome.kind == :replaced ? in_place_of_handler(outcome.response) : outcome.response
     end
 
-    # Yields the Store and the members for idempotency_open. Makes a response of some errors.
+    # Yields the Store and the members for idempotency_open. Returns a problem response if the wait
+    # for the key times out, the body is too large, or the database is unavailable.
     def or_problem(user)
       action = @options.action&.call(@env) || @request.default_action
       @events = Events.new(action.to_s, @options.on_event, @log)
@@ -216,7 +220,8 @@ class PgIdempotency
       in_place_of_handler(Response.problem(code, correlation_id))
     end
 
-    # A browser gets a page if it sent a form.
+    # Prepares a response that does not come from the handler. If the key came from a form, some
+    # problems become an HTML page.
     def in_place_of_handler(response)
       @request.forget_handler
       log_remedy(response)

@@ -6,13 +6,15 @@ class PgIdempotency
   class Failure
     LOST = %w[08006 57P01 57P02 57P03 57P04 57P05].freeze
     TIMED_OUT = %w[25P03 25P04].freeze
-    # Such as VACUUM, or a procedure that commits.
+    # The errors of a statement that cannot run in a transaction, such as VACUUM or a procedure that
+    # commits.
     NEEDS_NO_TRANSACTION = %w[25001 2D000].freeze
     BROKEN_RULES = %w[IK003 IK004 IK007].freeze
-    # Such as a 307 after a write. With own commits, the write stays and the client gets the response.
+    # The SQLSTATE for a response that is refused only with atomic: true, such as a 307 after a
+    # write. With own commits, the write stays and the client gets the response.
     OF_ONE_TRANSACTION = 'IK004'.freeze
 
-    # Returns nil for any other exception.
+    # Returns nil if neither the exception nor one of its causes is a PG::Error.
     def self.of(exception)
       error = exception
       error = error.cause until error.nil? || error.is_a?(PG::Error)
@@ -35,17 +37,17 @@ class PgIdempotency
     def ends_session? = lost? || timed_out?
     def needs_no_transaction? = NEEDS_NO_TRANSACTION.include?(sqlstate)
 
-    # The functions in the database are older than this member of a request.
+    # Whether the functions in the database are too old to know this member of a request.
     def unknown_member?(name)
       sqlstate == '22023' && field(PG::PG_DIAG_MESSAGE_PRIMARY).include?(%(unknown member "#{name}"))
     end
 
-    # A migration has changed a table since the statement was prepared.
+    # Whether a migration has changed a table since the statement was prepared.
     def stale_plan?
       sqlstate == '0A000' && field(PG::PG_DIAG_SOURCE_FUNCTION) == 'RevalidateCachedQuery'
     end
 
-    # The words of the server, if it has refused the response of the handler.
+    # The server's message and hint if it has refused the handler's response, and otherwise nil.
     def advice
       return unless BROKEN_RULES.include?(sqlstate)
 
@@ -55,7 +57,7 @@ class PgIdempotency
 
     private
 
-    # If a write to the socket fails, the driver raises a plain PG::Error.
+    # If a write to the socket fails, the driver raises a plain PG::Error, so we ask the connection.
     def closed?
       connection = @error.connection or return false
       connection.finished? || connection.status == PG::CONNECTION_BAD

@@ -4,7 +4,7 @@ require 'pg_idempotency/fingerprint/body'
 
 class PgIdempotency
   module Fingerprint
-    # target is the path with its query, and covered comes from Body. Returns hexadecimal digits.
+    # target is the path with its query, and covered is Body#covered. Returns hexadecimal digits.
     def self.of(method, target, covered)
       path, _, query = target.b.partition('?')
       digest = OpenSSL::Digest.new('SHA256') << method.upcase << "\n" << path << "\n"

@@ -23,8 +23,8 @@ class PgIdempotency
       ]
     }.freeze
 
-    # Whether a script has sent the request, and not the browser itself. It may then be a preview
-    # or an autosave. tests/vectors/scripts.json has examples.
+    # Whether a script has sent the request, and not the browser itself. Such a request may be a
+    # preview or an autosave. tests/vectors/scripts.json has examples.
     def self.by_script?(env)
       return env['HTTP_SEC_FETCH_MODE'] != 'navigate' if env.key?('HTTP_SEC_FETCH_MODE')
       return true if env.key?('HTTP_HX_REQUEST') || env.key?('HTTP_X_TURBO_REQUEST_ID')
@@ -33,7 +33,7 @@ class PgIdempotency
       env.key?('HTTP_ORIGIN') && env.key?('HTTP_ACCEPT') && !env['HTTP_ACCEPT'].b.include?('text/html')
     end
 
-    # Returns nothing if the problem with this code has no page.
+    # Returns the HTML page for the problem with this code, or nil if the problem has no page.
     def self.page(code)
       title, text = PAGES[code]
       title && <<~HTML

@@ -18,10 +18,11 @@ class PgIdempotency
   #   :pipeline     after statements in a pipeline, which has no room for savepoints
   #   :transaction  in a transaction
   #
-  # The savepoint of a statement that is done is released with the next command that we send.
+  # The savepoint of a finished statement is released with the next command that we send.
   class Guard
     SAVEPOINT = "SAVEPOINT #{SqlText::SAVEPOINT_PREFIX}statement".freeze
-    ISOLATION_LEVELS = TransactionModes::LEVELS.map { |level| level.tr(' ', '_') }.freeze # as in version 1.3
+    # Kept because version 1.3 had this constant.
+    ISOLATION_LEVELS = TransactionModes::LEVELS.map { |level| level.tr(' ', '_') }.freeze
     WRITE_TAG = /\A(?:INSERT \d+|UPDATE|DELETE|MERGE|COPY) [1-9]/
     HIDDEN_ERROR = 'rescued an error of the database inside of a transaction block, so that ' \
                    'block is rolled back. Rescue outside of it, or use requires_new: true.'.freeze
@@ -48,7 +49,7 @@ class PgIdempotency
       @thread = Thread.current
       @place = :between
       @release_is_due = false
-      @bundle = nil # whose results are not all read
+      @bundle = nil # the Bundle whose results are not all read
       @is_used = false
       @committed_writes = 0
       @verdict = nil
@@ -64,8 +65,8 @@ class PgIdempotency
     # A doomed handler cannot run the statements that release its locks.
     def left_locks? = !@verdict.nil? && @locks.used?
 
-    # The block sends a statement of the handler. It gets the text to send. The Bundle of the call
-    # can take its place.
+    # Watches one statement of the handler. The block gets the text to send, and sends it. If the
+    # call has a Bundle, we may run the Bundle instead of the block.
     def statement(text, bundle = nil)
       doom(:control) if SqlText.control?(text)
       @is_used = true
@@ -112,7 +113,7 @@ class PgIdempotency
       unwatched { @driver.prefixing(take_release, &block) }
     end
 
-    # The block releases the savepoint of that transaction.
+    # Commits the handler's outermost transaction. The block releases its savepoint.
     def commit(savepoint, &release)
       unwatched do
         @driver.discard_results
@@ -125,19 +126,19 @@ class PgIdempotency
       @place = :between
     end
 
-    # The block rolls back to it.
+    # Rolls back the handler's outermost transaction. The block rolls back to its savepoint.
     def rollback
       yield
       forget_unit
       @place = :between
     end
 
-    # Makes the work so far safe from the rollbacks of whatever comes next.
+    # Releases the last statement's savepoint, so that a nested request's rollback cannot undo it.
     def pause
       unwatched { settle } unless in_transaction?
     end
 
-    # The handler is done.
+    # Call finish when the handler is done.
     def finish
       doom(:left_open) if in_transaction?
       unwatched do
@@ -157,7 +158,7 @@ class PgIdempotency
       @driver.guard = watcher
     end
 
-    # Active Record or the handler is about to close the connection.
+    # Dooms the request, because Active Record or the handler is about to close the connection.
     def connection_ends
       return unless handler_thread?
 
@@ -165,7 +166,7 @@ class PgIdempotency
       doom(:ended)
     end
 
-    # The first reason counts.
+    # Stops the handler, and keeps the request from committing. Only the first reason is reported.
     def doom(limit)
       @verdict ||= Limits.error(limit, @log)
       raise Halt, @verdict.message, cause: nil
@@ -211,7 +212,8 @@ class PgIdempotency
       result
     end
 
-    # After an error or a timeout, this waits for the next thing that the handler does.
+    # Reads the remaining results of a Bundle. After an error or a timeout, that happens only when
+    # the handler next uses the connection.
     def finish_bundle
       return unless @bundle
 
@@ -243,11 +245,12 @@ class PgIdempotency
       return unless @driver.healthy?
 
       @driver.run(*take_release) if @release_is_due # Active Record has not begun its savepoint
-      @driver.run(AdvisoryLocks::KEEP) if @locks.changed? # and again, because this can roll back
+      # The locks are taken again later, because the handler can roll this transaction back.
+      @driver.run(AdvisoryLocks::KEEP) if @locks.changed?
       @local.see(text, in_transaction: true)
     end
 
-    # Leaves the savepoint of the last statement, and sends the following ones in the same text.
+    # Leaves the savepoint of the last statement, and sends the given commands in the same text.
     def settle(*following)
       end_last_statement
       statements = take_release
@@ -257,7 +260,8 @@ class PgIdempotency
       @locks.kept
     end
 
-    # If we have not seen its result, the handler cannot learn that its commit fails.
+    # Ends a statement whose result we have not seen. If a deferred check fails now, the handler can
+    # no longer be told, so the request is doomed.
     def end_last_statement
       recover
       return unless %i[statement pipeline].include?(@place)
@@ -290,7 +294,8 @@ class PgIdempotency
       @place = :between
     end
 
-    # Here the handler would have committed. A block gets the deferred checks, and has to run them.
+    # Does what COMMIT would do, at the point where the handler would have committed. If there is a
+    # block, it gets the deferred checks and has to run them.
     def end_unit
       has_written = @local.wrote?
       checks = @constraints.checks
@@ -314,7 +319,7 @@ class PgIdempotency
       @local.forget
     end
 
-    # PostgreSQL does the same with the COMMIT of a failed transaction.
+    # The handler commits a failed transaction, so we roll it back, as PostgreSQL would.
     def undo_hidden_error(savepoint)
       @log.warn(HIDDEN_ERROR)
       @adapter.rollback_to_savepoint(savepoint)

@@ -1,4 +1,4 @@
-# Calls the application for a keyed request. It knows nothing about transactions.
+# Calls the application for a keyed request, and knows nothing about transactions.
 require 'pg_idempotency/context'
 require 'pg_idempotency/cookies'
 require 'pg_idempotency/current'
@@ -6,7 +6,7 @@ require 'pg_idempotency/response'
 require 'pg_idempotency/timeouts'
 
 class PgIdempotency
-  # It can run more than once. Call prepare before each run.
+  # A handler can run more than once. Call prepare before each run.
   class Handler
     GUEST_COOKIE = 'sets a cookie for a guest, which a retry does not get. If the guest needs it, ' \
                    'name it in the rule replay_cookies.'.freeze
@@ -44,7 +44,7 @@ class PgIdempotency
       with_rules(response)
     end
 
-    # Returns the status, the headers and the body, which is not yet read.
+    # Returns the Rack status, headers and body, without reading the body.
     def call = in_request { @app.call(@env) }
 
     # The block runs code of the handler.
@@ -52,21 +52,23 @@ class PgIdempotency
 
     def response_of(status, headers, bytes) = with_rules(Response.of_handler(status, headers, bytes))
 
-    # The argument response of idempotency_close for a run that has ended without a response.
-    # Rails makes the body later, so it cannot be stored. A listed 500 stands for all exceptions.
+    # The argument response of idempotency_close for a run that has ended without a response. Rails
+    # makes the body later, so the body cannot be stored. A 500 in temporary_statuses stands for all
+    # exceptions.
     def facts_of_failure(status)
       is_temporary = temporary?(status) || temporary?(500)
       { status: status, incomplete: true, temporary: (true if is_temporary) }.compact
     end
 
-    # Call it when the server has stored this response.
+    # Call stored when the server has stored the response. Warns of a guest's cookie that a retry
+    # will not get.
     def stored(response)
       return if !@for_guest || @rules.replay_cookies
 
       @log.warn(GUEST_COOKIE) if Cookies.all(@env, response).any? || @request.session_changed?
     end
 
-    # Errors show it, and the environment has secrets.
+    # Exceptions print `inspect`, so leave out the Rack environment.
     def inspect = "#<#{self.class} #{@log.route}>"
 
     private

@@ -15,8 +15,8 @@ class PgIdempotency
       text.tr("\0", "\uFFFD")
     end
 
-    # Each value is a string or an array. If one is not UTF-8, all become binary, because Puma
-    # cannot join strings of both kinds.
+    # Each value is a string or an array. If any value is not UTF-8, all values become binary
+    # strings, because Puma cannot join binary and UTF-8 strings.
     def decode(headers)
       return headers if headers.values.flatten.none?(STAND_IN)
 

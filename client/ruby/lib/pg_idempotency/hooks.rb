@@ -2,9 +2,10 @@
 require 'pg_idempotency/compat'
 
 class PgIdempotency
-  # The hooks of one attempt. They run when its outcome is known and its connection is back in the pool.
+  # The hooks of one attempt. They run when its outcome is known and its connection is back in the
+  # pool.
   class Hooks
-    # Without a transaction there is nothing to wait for.
+    # Calls the block after the commit, or at once if no transaction is open.
     def self.add(pool, block)
       adapter = Compat.active_connection_of(pool)
       return block.call unless adapter&.current_transaction&.joinable?
@@ -21,12 +22,13 @@ class PgIdempotency
 
     def any? = !@dropped && @placeholder.hooks?
 
-    # The work of the handler is rolled back, whatever becomes of the transaction.
+    # Call drop when the handler's work is rolled back. The hooks then get a rollback, even if the
+    # transaction commits an error response.
     def drop
       @dropped = true
     end
 
-    # Active Record no longer sees our transaction.
+    # Takes our transaction off the stack of Active Record.
     def detach = @placeholder.pop
 
     def after_commit(events)
@@ -45,7 +47,8 @@ class PgIdempotency
       @lease.release
     end
 
-    # The next attempt has found that the COMMIT has failed. It needs its connection.
+    # Runs after_rollback when the next attempt has found that the COMMIT failed. That attempt needs
+    # its connection, so the lease is not released.
     def after_lost_commit(events)
       @placeholder.announce_rollback { |error| report(events, error, 'after_rollback failed.') }
     end

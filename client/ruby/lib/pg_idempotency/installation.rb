@@ -5,7 +5,7 @@ class PgIdempotency
   class Installation
     SCHEMA = 'idempotency'.freeze
     FILE = File.expand_path('../../schema.sql', __dir__)
-    # Around these annotations, the file has its transaction and its values for psql.
+    # The part of schema.sql that we run. The rest opens a transaction and sets values for psql.
     PLAIN_SQL = /^-- \+pg_idempotency Begin(.*)^-- \+pg_idempotency End/m
     FIND = <<~SQL.freeze
       SELECT nspname, nspname = ANY (pg_catalog.current_schemas(false)) AS is_visible
@@ -15,7 +15,8 @@ class PgIdempotency
       ORDER BY is_visible DESC, nspname = 'idempotency' DESC
       LIMIT 1
     SQL
-    # A table principals is that of the application if it has made it, or has added a column.
+    # Lists our tables. The table principals belongs to the application if the application has
+    # created it, or has added a column.
     TABLES = <<~SQL.freeze
       SELECT relname
       FROM pg_catalog.pg_class AS c
@@ -43,8 +44,8 @@ class PgIdempotency
       end
     end
 
-    # From Rails 8.2 on, Active Record drops the warnings of the server unless the application has
-    # an action for them. Ours tell the operator about privileges.
+    # From Rails 8.2 on, Active Record drops PostgreSQL's warnings unless the application has an
+    # action for them. We print them, because our warnings tell the operator about privileges.
     def self.showing_warnings(raw)
       return yield if ActiveRecord.try(:db_warnings_action)
 
@@ -59,16 +60,17 @@ class PgIdempotency
 
     def self.text = File.read(FILE, encoding: Encoding::UTF_8)[PLAIN_SQL, 1]
 
-    # It changes when the gem has something new to install.
+    # The digest changes when the gem has something new to install.
     def self.digest = Digest::SHA256.hexdigest(text)[0, 8]
 
-    # Returns nil if the database has none.
+    # Returns the installation in this database, or nil.
     def self.find(connection)
       schema, is_visible = connection.select_rows(FIND, 'SCHEMA').first
       schema && new(schema, is_visible, connection.select_values(TABLES.sub('$1') { connection.quote(schema) }, 'SCHEMA'))
     end
 
-    # tables has the names of those that the installation has made, if the search path finds them.
+    # tables has the names of the tables that the installation has made, if the search path finds
+    # them.
     attr_reader :schema, :tables
 
     def initialize(schema, is_visible, tables)
@@ -77,7 +79,7 @@ class PgIdempotency
       @tables = tables
     end
 
-    # Whether its schema is in the search path.
+    # Whether the installation's schema is in the search path.
     def visible? = @is_visible
   end
 end

@@ -18,7 +18,8 @@ class PgIdempotency
       digest.pack('C*').unpack('H8H4H4H4H12').join('-')
     end
 
-    # The id of a user for idempotency_open. If JSON cannot have it, we derive its principal here.
+    # The id of a user for idempotency_open. If the id is empty, or is not text that PostgreSQL's
+    # JSON can hold, we derive the principal's UUID here.
     def user(user_id)
       text = user_id.to_s.dup.force_encoding(Encoding::UTF_8)
       is_passable = text.valid_encoding? && !text.empty? && !text.include?("\0")
@@ -28,11 +29,12 @@ class PgIdempotency
     # The id of a guest can be a credential, so the server gets only its hash.
     def guest(guest_id) = Digest::SHA256.hexdigest(guest_id)
 
-    # JSON in PostgreSQL has no NUL. The server refuses a key with the replacement character.
+    # JSON in PostgreSQL cannot hold NUL or arbitrary bytes, so NUL and bytes above ASCII become the
+    # replacement character. The server then refuses the key.
     def passable(key) = key.b.gsub(/[^\x01-\x7f]/n, "\uFFFD".b).force_encoding(Encoding::UTF_8)
 
-    # Whether the text of a value is the same for one user, and differs between users. That of a
-    # record is its address in memory.
+    # Whether the text of a value stays the same for one user, and differs between users. The
+    # default text of a record does not, because it is the record's address in memory.
     def identifies?(user_id)
       user_id.is_a?(String) || (user_id != true && !MEMORY_ADDRESS.match?(user_id.to_s.b))
     end

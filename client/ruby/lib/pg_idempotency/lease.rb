@@ -13,7 +13,7 @@ class PgIdempotency
 
     def initialize(pool)
       @pool = pool.extend(Compat::Pool)
-      # An earlier middleware may have prepared that connection, for example for a tenant.
+      # An earlier middleware may have taken a connection and prepared it, for example for a tenant.
       @prepared = Compat.active_connection_of(pool)
       @has_lost_prepared = false
     end
@@ -31,7 +31,8 @@ class PgIdempotency
 
     def open_transactions = Compat.active_connection_of(pool)&.open_transactions || 0
 
-    # In newer versions of Rails, the pool does not check a connection that was in use a moment ago.
+    # We discard a lost connection ourselves, because newer versions of Rails do not check a
+    # connection that was in use a moment ago.
     def discard_if_lost
       adapter = Compat.active_connection_of(pool) or return
       raw = Compat::OwnCommits.peek_at_raw_connection(adapter) or return
@@ -43,7 +44,8 @@ class PgIdempotency
       Compat.discard(adapter)
     end
 
-    # Call it before code of the handler runs. Raises Exhausted if that would get another session.
+    # Call check_session before code of the handler runs. Raises Exhausted if the connection that
+    # the application had prepared is lost.
     def check_session
       raise Exhausted, LOST if @has_lost_prepared
     end

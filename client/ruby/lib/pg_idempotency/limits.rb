@@ -25,7 +25,7 @@ class PgIdempotency
       step_in_thread: 'began a step in another thread. Run one step after the other.',
       step_twice: 'used the name of a step twice. In a loop, add the id of the item to the name.'
     }.freeze
-    # A handler with own commits can do these things.
+    # The limits that a handler with own commits does not have.
     OF_ONE_TRANSACTION = %i[control ended failed isolation no_transaction late_violation].freeze
     OWN_COMMITS = 'Or give the route the rule atomic: false.'.freeze
 

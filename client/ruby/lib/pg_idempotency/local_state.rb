@@ -16,22 +16,22 @@ class PgIdempotency
     def initialize(driver)
       @driver = driver
       @changed_session = false
-      @request_settings = {} # the values before those that last for the request
+      @request_settings = {} # the earlier values of settings that last for the request
       forget
     end
 
     def changed_session? = @changed_session || @request_settings.any?
     def wrote? = @wrote
 
-    # Whether commit has to send a statement.
+    # Whether a cursor or a local setting has to be ended, so that commit sends a statement.
     def any? = @has_cursor || @settings.any?
 
     def wrote
       @wrote = true
     end
 
-    # Call it before the statement runs. If a statement outside of a transaction only sets
-    # something, that lasts for the request.
+    # Call see before the statement runs. If a statement outside of a transaction only changes
+    # settings, they last for the whole request.
     def see(text, in_transaction:)
       @has_cursor ||= SqlText.declares_cursor?(text)
       settings = SqlText.settings(text)
@@ -49,10 +49,12 @@ class PgIdempotency
       forget
     end
 
-    # The settings of the handler must not apply to idempotency_close.
+    # Restores the settings that lasted for the request, so that they do not apply to
+    # idempotency_close.
     def end_request = restore(@request_settings)
 
-    # A rollback ends all of it.
+    # After a rollback there is nothing to restore, because PostgreSQL ends settings and cursors
+    # itself.
     def forget
       @settings = {} # the values before SET LOCAL
       @has_cursor = false

@@ -4,7 +4,8 @@ require 'logger'
 require 'pg_idempotency/route_name'
 
 class PgIdempotency
-  # Each line starts with the route of the request. Text of a client cannot begin a new line.
+  # Each line starts with the route of the request. Control characters are escaped, so that a
+  # client's text cannot begin a new line.
   class Log
     WARNED = Concurrent::Set.new
     WARNED_MAX = 1000
@@ -17,7 +18,8 @@ class PgIdempotency
       valid.gsub(/[[:cntrl:]\u2028\u2029]/) { |character| character.dump[1..-2] }
     end
 
-    # Once per process. Active Record may not be loaded yet, and Rails decides when to do that.
+    # Logs the warning once per process. Prefers Rails' logger, because Active Record may not be
+    # loaded yet, and Rails decides when to load it.
     def self.warn_at_start(text)
       return unless WARNED_AT_START.add?(text)
 
@@ -32,7 +34,7 @@ class PgIdempotency
     # A pattern for the option routes that matches this request.
     def route = Log.printable(RouteName.new(@env))[0, ROUTE_LENGTH_MAX]
 
-    # Once per route.
+    # Logs the warning once per route.
     def warn(text)
       line = line_of(text)
       return if WARNED.include?(line)
@@ -45,7 +47,7 @@ class PgIdempotency
 
     def error(text) = logger.error("#{route}: #{Log.printable(text)}")
 
-    # Errors show it, and the environment has secrets.
+    # Exceptions print `inspect`, so leave out the Rack environment.
     def inspect = "#<#{self.class} #{route}>"
 
     private

@@ -1,6 +1,6 @@
 # Counts how often a request has met the middleware or the line idempotent.
 class PgIdempotency
-  # It is an object of its own in the Rack environment, so that a copy of the environment shares it.
+  # The counter is an object in the Rack environment, so that a copy of the environment shares it.
   class Meetings
     def self.of(env) = env['pg_idempotency.meetings'] ||= new
 

@@ -24,7 +24,8 @@ class PgIdempotency
                      'exclude there the routes that have the line idempotent.'.freeze
     FORMS = [Body::URLENCODED, Body::UPLOAD].freeze
 
-    # What the application has passed to the gem anywhere. A reloaded controller adds nothing new.
+    # The headers and routes of all options that the application has passed to the gem. A reloaded
+    # controller adds nothing new.
     HEADERS = Concurrent::Set.new
     ROUTES = Concurrent::Map.new
 
@@ -49,7 +50,8 @@ class PgIdempotency
 
     private
 
-    # In development, Rails may not have loaded a controller with the line idempotent yet.
+    # Falls back to the usual header, because in development Rails may not have loaded a controller
+    # with the line idempotent yet.
     def key?(env)
       headers = HEADERS.to_a.presence || [Request::USUAL_HEADER]
       headers.any? { |header| env.key?(Request.variable_of(header)) } || form_key?(env)
@@ -61,7 +63,7 @@ class PgIdempotency
       fields&.key?(Form::FIELD) && fields[Form::FIELD].present? && FORMS.include?(Rack::Request.new(env).media_type)
     end
 
-    # The field _method can have made a GET of the request.
+    # The method is checked again, because the form field _method can have turned it into GET.
     def write?(env, status)
       return false if SAFE_METHODS.include?(env['REQUEST_METHOD']) || Compat.error_page?(env)
 
@@ -81,7 +83,7 @@ class PgIdempotency
 
     def warn_of(env) = Log.new(env).warn("#{MISSED} #{remedy(env)} #{EXCLUDE}")
 
-    # ActionController::Metal has no callbacks, so it is wrapped like any application of Rack.
+    # ActionController::Metal has no callbacks, so we advise wrapping it like any Rack application.
     def remedy(env)
       return MOVE_CALLBACK if line_in?(env)
 

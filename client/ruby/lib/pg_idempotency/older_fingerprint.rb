@@ -22,11 +22,11 @@ class PgIdempotency
       env['rack.input']&.rewind
       with_fields(env) { |fields| JSON.generate(hashes_of(fields)) if fields.any? }
     rescue StandardError
-      nil # Rails says what is wrong with it
+      nil # Rails will report the broken upload
     end
 
-    # Rack keeps what it has parsed in the environment. Later middleware may yet decode the body, or
-    # choose where its files go, so a copy is parsed.
+    # Parses a copy of the environment, because Rack keeps what it has parsed there, and later
+    # middleware may yet decode the body or choose where its files go.
     def with_fields(env)
       copy = env.except('rack.tempfiles', 'rack.multipart.tempfile_factory')
       yield Rack::Request.new(copy).POST

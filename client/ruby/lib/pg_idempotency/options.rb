@@ -3,7 +3,7 @@
 #
 #   principal, guest, tenant   functions that return an id or nil, see docs/packages.md
 #   routes                     rules by pattern, or a function that returns the rules or nil
-#   atomic                     with false, routes keep their own commits unless a rule says otherwise
+#   atomic                     with false, routes keep their own commits unless a rule differs
 #   key_format                 :uuidv7, :uuid or :text, in place of the setting of the database
 #   header                     another name for the header
 #   connection_class           the class that calls connects_to for the database with the keys
@@ -22,7 +22,7 @@ class PgIdempotency
 
   Options = Struct.new(:principal, :guest, :tenant, :connection_class, :create_principals, :action,
                        :on_event, :routes, :header, :atomic, :key_format, keyword_init: true) do
-    # Raises an ArgumentError if one is missing, unknown or invalid.
+    # Raises an ArgumentError if an option is missing, unknown or invalid.
     def self.of(principal:, guest: nil, tenant: nil, connection_class: 'ActiveRecord::Base', create_principals: true,
                 action: nil, on_event: nil, routes: {}, header: 'Idempotency-Key', key_format: nil, atomic: true)
       raise ArgumentError, "header: #{header.inspect} is not the name of a header" unless header.is_a?(String) && header.match?(/\A[\w-]+\z/)

@@ -2,7 +2,8 @@
 require 'pg_idempotency/current'
 
 class PgIdempotency
-  # The threads that a handler starts belong to its group.
+  # The threads that a handler starts inherit this ThreadGroup, so we can recognize their
+  # statements.
   class OutsideWrites < Current::Group
     READS = /\A\s*(SELECT|BEGIN|COMMIT|ROLLBACK|SAVEPOINT|RELEASE|SHOW|SET)\b/i
     WARNING = 'wrote to another database or in another thread, which is outside the transaction ' \

@@ -1,10 +1,11 @@
 # Several statements in one round trip.
 class PgIdempotency
-  # If a timeout interrupts it, the connection stays in pipeline mode until finish is called again.
+  # If a timeout interrupts a pipeline, the connection stays in pipeline mode until finish is called
+  # again.
   class Pipeline
     LOST = 'the connection was lost'.freeze
 
-    # It needs pg 1.3 and libpq 14.
+    # Pipeline mode needs pg 1.3 and libpq 14.
     def self.possible?(raw) = raw.respond_to?(:enter_pipeline_mode)
 
     # The results that have arrived. If a statement has failed, its error is the last of them.
@@ -24,7 +25,7 @@ class PgIdempotency
       yield
       finish
     rescue ArgumentError, TypeError, EncodingError
-      finish # the driver has refused to send one of them
+      finish # the driver has refused to send a statement
       raise
     end
 
@@ -45,8 +46,8 @@ class PgIdempotency
     # Whether the connection has failed before the last result.
     def lost? = !@loss.nil?
 
-    # Yields the results of the statements that have succeeded, and raises the first error. The
-    # server may have said why it ends the session, so a lost connection comes last.
+    # Yields the results of the statements that have succeeded, and raises the first error. A lost
+    # connection is raised last, because PostgreSQL may have said why it ends the session.
     def check
       @results.each { |result| block_given? ? yield(result.check) : result.check }
       raise @loss if @loss

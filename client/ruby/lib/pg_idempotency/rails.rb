@@ -1,4 +1,4 @@
-# What the requests, controllers, views and middleware stack of Rails get.
+# What the gem adds to the requests, controllers, views and middleware stack of Rails.
 require 'pg_idempotency/controller_exchange'
 require 'pg_idempotency/form'
 require 'pg_idempotency/missed_routes'
@@ -7,7 +7,8 @@ require 'pg_idempotency/options'
 class PgIdempotency
   # The callbacks of a controller with the line idempotent.
   module Callbacks
-    # rescue_from has seen an error of the handler already, because its response is stored.
+    # Keeps rescue_from from handling an error of the handler twice. It has seen the error once
+    # already, because the response that it makes has to be stored.
     def rescue_with_handler(error)
       return super unless error.equal?(@_idempotency&.offered_error)
 
@@ -21,17 +22,20 @@ class PgIdempotency
       @_idempotency.run
     end
 
-    # Rails halts after a before_action if there is a response.
+    # This callback is empty. It exists because Rails halts the chain after a before_action if there
+    # is a response.
     def idempotency_response = nil
 
-    # Without it, a second yield could begin after a conditional around_action, and not halt.
+    # Without this callback, a second yield could resume after a conditional around_action, and so
+    # skip the halt.
     def after_idempotency_response = yield
   end
 
   # Extends the classes of controllers.
   module Controller
-    # Claims the key here, so put it after the callbacks that authenticate. It takes the options of
-    # the middleware, and its functions except for on_event run in the controller:
+    # Claims the key at this point among the callbacks, so put the line after those that
+    # authenticate. It takes the options of the middleware, and all functions except on_event run in
+    # the controller:
     #
     #   idempotent principal: -> { current_user&.id }, key_format: :text, atomic: false
     def idempotent(principal:, **options)
@@ -45,7 +49,7 @@ class PgIdempotency
       around_action :after_idempotency_response
     end
 
-    # These actions run in steps, and need a key. It takes the options of before_action:
+    # Declares actions that run in steps, and so need a key. Takes the options of before_action:
     #
     #   in_steps only: :create
     def in_steps(**options)

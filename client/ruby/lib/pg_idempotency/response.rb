@@ -1,4 +1,4 @@
-# The response of a handler, or one in its place.
+# The response of a handler, or a response that we send in its place.
 require 'json'
 require 'stringio'
 require 'pg_idempotency/chunks'
@@ -11,7 +11,7 @@ class PgIdempotency
   class Response
     Problem = Struct.new(:status, :title, :detail, :headers)
 
-    # The problems that PostgreSQL cannot send, because it is away or has not been asked.
+    # The problems that the gem writes itself, because PostgreSQL is away or has not been asked.
     PROBLEMS = {
       request_in_progress: Problem.new(
         409, 'Conflict', 'A request with this Idempotency-Key is still running. Retry later.',
@@ -58,7 +58,8 @@ class PgIdempotency
         super(*strings)
       end
 
-      # Call it at the end too, because a body can rescue the error.
+      # Raises if the body is too long or too slow. Call check_limit again at the end, because a
+      # body can rescue the error.
       def check_limit
         return unless @is_over_limit
 
@@ -92,7 +93,7 @@ class PgIdempotency
       new(status.to_i, headers, bytes, from_handler: true)
     end
 
-    # A redirect counts if it tells a browser to go on with a GET.
+    # A redirect counts as a success if it tells a browser to go on with a GET.
     def self.success?(status) = status.between?(200, 299) || status.between?(301, 303)
 
     def self.of(reply) = new(reply.status, {}, ''.b).amend(reply)
@@ -107,7 +108,7 @@ class PgIdempotency
 
     attr_reader :status, :headers
 
-    # Whether it has a one-time secret, and whether its handler had steps or hooks.
+    # Whether the response has a one-time secret, and whether its handler had steps or hooks.
     attr_writer :secret, :effect
 
     # Whether a retry has to run the handler again, and whether the body cannot be stored.
@@ -132,13 +133,14 @@ class PgIdempotency
     def size = @body.bytesize
     def error? = status >= 400
 
-    # A controller shows a form again after invalid input, which needs no write.
+    # Whether the response is a page with a form. A controller shows a form again after invalid
+    # input, which needs no write.
     def page_with_form? = headers['Content-Type'].to_s.start_with?(*FORM_TYPES) && @body.b.match?(/<form[\s>]/i)
 
-    # No route has matched, so another application may get the request.
+    # Whether no route has matched, so that another application may get the request.
     def unrouted? = headers['X-Cascade'] == 'pass'
 
-    # The application will write the body to the socket itself.
+    # Whether the application will write the body to the socket itself.
     def hijacked? = headers.key?('rack.hijack')
 
     # The argument response of idempotency_close.
@@ -148,13 +150,14 @@ class PgIdempotency
       facts.merge(flags.select { |_name, is_set| is_set }, { status: status }).compact
     end
 
-    # The argument body.
+    # The argument body of idempotency_close.
     def content = @secret || @incomplete ? nil : @body
 
-    # Puts the headers and the body of the server on top of ours.
+    # Applies the headers and the body of the server's reply to this response.
     def amend(reply)
       HeaderText.decode(reply.headers).each do |name, value|
-        next if name == 'Content-Type' && value.empty? # version 1.5 of the server hands it back
+        # A server of version 1.5 returns the empty type that we stored.
+        next if name == 'Content-Type' && value.empty?
 
         headers[name] = Compat::RACK_3 ? value : Array(value).join("\n")
       end
@@ -170,7 +173,7 @@ class PgIdempotency
 
     def show(page) = replace(page, 'text/html; charset=utf-8')
 
-    # Returns nothing for a response of the handler.
+    # The code of a problem response, or nil for a replay or another type of response.
     def problem_code
       member('code') if headers['Content-Type'] == PROBLEM_TYPE && !headers['Idempotent-Replay']
     end
@@ -182,7 +185,8 @@ class PgIdempotency
       Array(member('errors')).any? { |error| error['code'] == 'invalid_format' } && !@body.include?('visible characters')
     end
 
-    # Later middleware can search the body, which fails if its bytes do not fit its encoding.
+    # The Rack response. A body that is not valid UTF-8 is binary, because later middleware can
+    # search the body, which fails if its bytes do not fit its encoding.
     def to_a
       text = @body.dup.force_encoding(Encoding::UTF_8)
       [status, headers, [text.valid_encoding? ? text : text.b]]
@@ -197,8 +201,9 @@ class PgIdempotency
       end
     end
 
-    # The server takes a body without a type for JSON, unless the type is there and empty. And Rails
-    # gives "head :conflict" the type of a page, which the server would not store.
+    # The server takes a body without a Content-Type for JSON, so such a body gets an empty type.
+    # And an empty body loses the type of a page, which Rails gives to "head :conflict", because the
+    # server would not store that page.
     def with_stored_type(lists)
       type = headers['Content-Type'].to_s.b
       others = lists.reject { |name, _values| name.casecmp?('Content-Type') }

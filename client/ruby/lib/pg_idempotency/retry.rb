@@ -44,7 +44,7 @@ class PgIdempotency
       @attempt += 1
     end
 
-    # For a block that only reads.
+    # Repeats the block after a temporary error, so the block has to be safe to run twice.
     def run
       yield
     rescue StandardError => e

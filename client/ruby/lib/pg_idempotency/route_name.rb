@@ -33,7 +33,7 @@ class PgIdempotency
       nil # the router refuses some paths, and a line in the log must not fail the request
     end
 
-    # It does not if a middleware has rewritten the path.
+    # Whether the sent path ends with the routed path. It does not if a middleware has rewritten it.
     def ends_with?(sent, path)
       ending = split(path.downcase)
       sent.last(ending.size).map(&:downcase) == ending
@@ -46,7 +46,8 @@ class PgIdempotency
 
     def up_to_wildcard(segments) = segments[0..segments.index('**')]
 
-    # Without a route, a segment is a parameter if Rails has taken it for one, or if it looks like an id.
+    # Without a route, a segment is a parameter if Rails has taken it for one, or if it looks like
+    # an id.
     def guessed(segments)
       names = Compat.path_parameters(@env).except(:controller, :action, :format).invert
       segments.map do |segment|

@@ -14,10 +14,10 @@ class PgIdempotency
     # Checks the value of a function in the option routes, and returns its Rules.
     def self.rules_of(value) = new({ '/**' => value || {} }).rules_for('POST', '/')
 
-    # The value of the option.
+    # The option routes, as the application has passed it.
     attr_reader :definition
 
-    # Raises an ArgumentError that names the pattern.
+    # Raises an ArgumentError that names the pattern, if a pattern or one of its rules is invalid.
     def initialize(routes)
       raise ArgumentError, 'routes has to be a hash from patterns to rules, or a function' unless routes.is_a?(Hash)
 
@@ -43,8 +43,8 @@ class PgIdempotency
 
     private
 
-    # A pattern can leave out a prefix. Rails sends /orders.json to the action of /orders, so it can
-    # leave out the format too.
+    # The forms of a path that a pattern may match. A pattern can leave out a prefix, and also the
+    # format, because Rails sends /orders.json to the action of /orders.
     def spellings_of(path, prefixes)
       whole = Pattern.segments(path)
       below = prefixes.map { |prefix| Pattern.segments(prefix) }.filter_map do |start|

@@ -1,9 +1,9 @@
-# Finds the statements in a text of SQL that would end the transaction of a request, or outlast one
-# of its handler.
+# Finds the statements in a text of SQL that would end the transaction of a request, or whose effect
+# would outlast a transaction of the handler.
 class PgIdempotency
   # tests/vectors has the same rules, in sql_text.json and local_state.json.
   module SqlText
-    # The names of our savepoints start with it.
+    # The names of all our savepoints start with this prefix.
     SAVEPOINT_PREFIX = 'pg_idempotency_'.freeze
 
     # Comments, strings and quoted names, in which keywords and semicolons have no meaning.
@@ -33,15 +33,16 @@ class PgIdempotency
     /ix
     SET_CONFIG = /\bset_config\s*\(\s*(?:'(?<name>[\w.$]+)')?/i
     FOR_SESSION = /,\s*(?:false|'f'|'false')\s*\)/i
-    # These follow SET, but are not settings.
+    # These words can follow SET, but are not settings.
     NO_SETTINGS = %w[constraints transaction].freeze
     OTHER_NAMES = { 'time zone' => 'timezone', 'schema' => 'search_path',
                     'session authorization' => 'session_authorization' }.freeze
-    # If the name is a parameter, we look after these two.
+    # If set_config gets its name as a parameter, we cannot read the name, and assume these two
+    # settings.
     USUAL_SETTINGS = %w[role search_path].freeze
     PLAIN_NAME = /\A"[\w.$]+"\z/
     PARENTHESES = /(?<group>\((?>[^()]+|\g<group>)*\))/
-    # With its arguments removed, and with a cast or an alias.
+    # A call of set_config whose arguments have been removed, with an optional cast and alias.
     SETTING_CALL = /\s*(?:pg_catalog\s*\.\s*)?set_config\s*\(\)(?:\s*::\s*\w+)?(?:\s*\b\w+){0,2}\s*/i
     ONLY_SETS = /
       \A\s*(?:(?:RE)?SET\b
@@ -69,7 +70,8 @@ class PgIdempotency
     # Whether a statement in the text can create a constraint.
     def can_define?(text) = DEFINING_KEYWORD.match?(text.b) && DEFINITION.match?(text.b.gsub(QUOTED, ' '))
 
-    # It also counts in the body of DO, and with a comment between its words.
+    # Whether the text has SET CONSTRAINTS, even in the body of DO or with a comment between the
+    # words.
     def sets_constraints?(text)
       bytes = text.b
       /CONSTRAINTS/i.match?(bytes) && [bytes, bytes.gsub(QUOTED, ' ')].any?(SET_CONSTRAINTS)

@@ -8,7 +8,7 @@ require 'pg_idempotency/retry'
 class PgIdempotency
   # The steps of one run of a handler.
   class Steps
-    # The server has a response for the whole request.
+    # Raised when the server answers a step with a response for the whole request.
     class Refusal < StandardError
       attr_reader :reply
 
@@ -33,13 +33,13 @@ class PgIdempotency
       def unrouted? = false
     end
 
-    # Errors show it, and the environment has secrets.
+    # Exceptions print `inspect`, so leave out the Rack environment.
     def inspect = "#<#{self.class}>"
 
     # The exception that ends the request, even if the handler rescues it.
     attr_reader :ending
 
-    # transaction is that of the request. The first step ends it.
+    # transaction is the Transaction of the request, which the first step ends.
     def initialize(keyed, transaction, lease, log, env)
       @keyed = keyed
       @transaction = transaction
@@ -59,7 +59,8 @@ class PgIdempotency
       @lease.check_session # the step may have committed although its connection was lost
       value_of(outcome)
     rescue StandardError => e
-      # A response that follows from such an error must not be stored.
+      # These errors end the request even if the handler rescues them, because a response that
+      # follows from them must not be stored.
       stop(e) if e.is_a?(Refused) || Retry.unavailable?(e)
       raise
     end

@@ -6,7 +6,8 @@ class PgIdempotency
   # A middleware below ours can run the controller in a thread, which has a connection of its own.
   # Threads that the controller starts itself are not affected. One object watches one attempt.
   class Timeouts
-    NAME = 'pg_idempotency.timeouts'.freeze # in the Rack environment, and in the controller's thread
+    # The key of this object in the Rack environment, and in the controller's thread.
+    NAME = 'pg_idempotency.timeouts'.freeze
     ROLLBACK = /\A\s*ROLLBACK\b/i
     STOPPED = 'was still running in another thread after its request had failed, so its statement ' \
               'was refused. Put the middleware that starts this thread above PgIdempotency.'.freeze
@@ -30,7 +31,7 @@ class PgIdempotency
 
     def other_thread? = Thread.current != @thread
 
-    # Call it before each statement of the controller.
+    # Call check before each statement of the controller. After a timeout, only ROLLBACK passes.
     def check(text)
       return if !@has_timed_out || ROLLBACK.match?(text.b)
 
@@ -38,7 +39,7 @@ class PgIdempotency
       raise Halt, "#{@log.route} #{STOPPED}", cause: nil
     end
 
-    # Errors show it, and the environment has secrets.
+    # Exceptions print `inspect`, so leave out the Rack environment.
     def inspect = "#<#{self.class}>"
 
     # Marks the thread of a controller for as long as its action runs.

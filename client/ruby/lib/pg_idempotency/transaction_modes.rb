@@ -2,7 +2,8 @@
 require 'pg_idempotency/sql_text'
 
 class PgIdempotency
-  # Some of them work in a transaction of the handler's own, but not in a savepoint of ours.
+  # Rewrites the commands that would work in the handler's own transaction, but not in a savepoint
+  # of ours.
   class TransactionModes
     LEVELS = ['read uncommitted', 'read committed', 'repeatable read', 'serializable'].freeze
     SET_LEVEL = /
@@ -10,7 +11,8 @@ class PgIdempotency
       (?:READ\s+(?:UN)?COMMITTED|REPEATABLE\s+READ|SERIALIZABLE)\b
     /ix
     CHECK_ALL = /\bSET\s+CONSTRAINTS\s+ALL\s+IMMEDIATE\b/i
-    # It has no row unless the database has the SQL-only installation.
+    # Builds a SET CONSTRAINTS that names every deferrable constraint except ours. The query returns
+    # no row unless the database has the SQL-only installation.
     CHECK_ALL_BUT_OURS = <<~SQL.freeze
       SELECT coalesce(
         'SET CONSTRAINTS ' || pg_catalog.string_agg(DISTINCT name, ', ') FILTER (WHERE is_named) || ' IMMEDIATE',
@@ -30,13 +32,13 @@ class PgIdempotency
       @level = level
     end
 
-    # level is a name such as :read_committed. An unknown one counts as stricter.
+    # Whether level, such as :read_committed, is stricter than the request's. An unknown level is.
     def stricter?(level)
       rank = LEVELS.index(level.to_s.downcase.split(/[\s_]+/).join(' '))
       rank.nil? || rank > LEVELS.index(@level)
     end
 
-    # Returns the text to send in place of this one. Yields if it asks for a stricter level.
+    # Returns the SQL to send in place of text. Yields if text asks for a stricter isolation level.
     def adapt(text)
       with_our_level = SqlText.replace(text, SET_LEVEL) do |command|
         yield if stricter?(command[/LEVEL\s+(.*)/im, 1])
@@ -47,7 +49,8 @@ class PgIdempotency
 
     private
 
-    # The SQL-only installation has a deferred trigger that refuses a key which is still open.
+    # The SQL-only installation has a deferred trigger that refuses a key which is still open, so
+    # SET CONSTRAINTS ALL IMMEDIATE must leave that trigger out.
     def check_all_but_ours
       @driver.value(CHECK_ALL_BUT_OURS) if @driver.healthy? && !@driver.pipeline?
     end

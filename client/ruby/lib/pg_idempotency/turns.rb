@@ -1,17 +1,18 @@
 # Lets concurrent retries wait in this process, where they need no connection.
 class PgIdempotency
   class Turns
-    # An earlier request with the same name is still running.
+    # Raised if an earlier request with the same name is still running when the wait ends.
     class TimedOut < StandardError; end
 
-    # With 0 seconds there is no limit, as for lock_timeout.
+    # seconds limits the wait. 0 means no limit, as for lock_timeout.
     def initialize(seconds)
       @seconds = seconds.positive? ? seconds : nil
       @mutex = Mutex.new
       @running = {} # for each name, the condition that its retries wait for
     end
 
-    # Runs the block when no other one with this name runs. Raises TimedOut if that takes too long.
+    # Runs the block once no other block with this name runs. Raises TimedOut if the wait is too
+    # long.
     def take(name)
       condition = ConditionVariable.new
       @mutex.synchronize do
@@ -23,7 +24,7 @@ class PgIdempotency
       @mutex.synchronize { @running.delete(name).broadcast if @running[name].equal?(condition) }
     end
 
-    # The monotonic time at which a retry that begins to wait now gives up. It can be nil.
+    # The monotonic time at which a retry that begins to wait now gives up, or nil without a limit.
     def deadline = @seconds && (now + @seconds)
 
     private

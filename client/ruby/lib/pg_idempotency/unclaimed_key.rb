@@ -23,8 +23,8 @@ class PgIdempotency
       @late_user = "#{LATE_USER} #{remedy} #{LOGIN}"
     end
 
-    # Call it after a success. Once a route has had a late user, principal is not asked again, so a
-    # visitor can no longer be told from such a user.
+    # Call explain after a success. Once a route has had a late user, principal is not asked again,
+    # so a visitor can no longer be told from such a user.
     def explain
       return if @log.warned?(@late_user)
 
@@ -33,7 +33,8 @@ class PgIdempotency
 
     private
 
-    # The response is made, so nothing that principal raises or throws may replace it.
+    # Whether principal finds a user now. The response already exists, so nothing that principal
+    # raises or throws may replace it.
     def user_now?
       catch(:warden) { return @options.principal&.call(@env) }
       false

@@ -29,7 +29,8 @@ class PgIdempotency
     class_option :schema, type: :string, default: Installation::SCHEMA, desc: 'The schema of a new installation'
     class_option :database, type: :string, aliases: '--db', desc: 'The database with the keys, if you have several'
 
-    # Rails refuses a second migration with the same name, and a newer gem needs one.
+    # The name ends with a digest, because a newer gem needs a second migration, and Rails refuses
+    # two with the same name.
     def write_migration
       migration_template 'migration.rb.tt', File.join(db_migrate_path, "install_pg_idempotency_#{Installation.digest}.rb")
     end

@@ -19,7 +19,8 @@ class PgIdempotency
 
       # Extends ActiveStorage::Blob.
       module Blob
-        # A key that the application has chosen can belong to a concurrent request too.
+        # A failed request deletes its upload only if the blob's key is random, because a key that
+        # the application has chosen can belong to a concurrent request too.
         RANDOM_KEY = /\A[0-9a-z]{28}\z/
 
         def upload_without_unfurling(...)
@@ -29,7 +30,8 @@ class PgIdempotency
           super
         end
 
-        # The method purge destroys the row, and then calls this one.
+        # purge destroys the row and then calls delete. We delete the file only after the real
+        # commit.
         def delete
           adapter = keyed_adapter
           return super unless adapter && destroyed?
@@ -37,7 +39,8 @@ class PgIdempotency
           Block.add(adapter, -> { super() unless key_in_use? })
         end
 
-        # Before the commit, the job would find the attachment and keep the blob.
+        # Waits for the real commit, because an earlier job would still find the attachment and keep
+        # the blob.
         def purge_later
           adapter = keyed_adapter or return super
 
@@ -48,14 +51,14 @@ class PgIdempotency
 
         def key_in_use? = self.class.uncached { self.class.unscoped.exists?(key: key) }
 
-        # Returns nil unless the handler of a keyed request runs on the connection of the blobs.
+        # Returns the connection of the blobs if a keyed handler runs on it, and otherwise nil.
         def keyed_adapter
           adapter = Compat.active_connection_of(self.class.connection_pool)
           adapter if Compat.guard_of(adapter)
         end
       end
 
-      # A transaction takes it for a record. It calls its block if the whole request rolls back.
+      # Looks like a record to a transaction, and calls its block if the whole request rolls back.
       class Undo
         def initialize(&block)
           @block = block

@@ -8,7 +8,8 @@ class PgIdempotency
 
       module_function
 
-      # Unlike raw_connection, it neither connects nor begins a lazy transaction. It can return nil.
+      # Returns the PG::Connection or nil. Unlike raw_connection, this method neither connects nor
+      # begins a lazy transaction.
       def peek_at_raw_connection(adapter)
         adapter.instance_variable_get(:@raw_connection) || adapter.instance_variable_get(:@connection)
       end
@@ -16,7 +17,8 @@ class PgIdempotency
       # Returns a connection that the pool does not count. The caller disconnects it.
       def connect_beyond(pool) = pool.send(:new_connection).tap { |adapter| adapter.pool = pool }
 
-      # Active Record prepares only queries. Returns nil for the names of others.
+      # Active Record prepares only queries, so SELECT can stand for the text of a statement that it
+      # has named. Returns nil for any other name.
       def stand_in_for_prepared(name) = ('SELECT' if PREPARED_NAME.match?(name))
 
       # Whether the body of a response is complete, and not a stream or a file.
@@ -27,7 +29,8 @@ class PgIdempotency
         stream ? stream.instance_variable_get(:@buf).is_a?(Array) : body.respond_to?(:to_ary)
       end
 
-      # Calls the block before each after_commit. Its transaction may have written nothing.
+      # Calls the block before each after_commit callback, because a callback can have an effect
+      # even if its transaction has written nothing.
       def before_commit_callbacks(&announce)
         ActiveRecord::Base.prepend(record_that_calls(announce))
         return unless ActiveRecord.respond_to?(:after_all_transactions_commit) # Rails 7.2

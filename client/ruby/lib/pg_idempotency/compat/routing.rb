@@ -2,8 +2,8 @@
 class PgIdempotency
   module Compat
     module Routing
-      # A route that fits path. Its segments have a star before the name of each parameter, and **
-      # for a wildcard. rest is the end of the path, which it leaves to a mounted application.
+      # A route that fits path. In segments, a parameter is a star and its name, and a wildcard is
+      # **. rest is the end of the path, which the route leaves to a mounted application.
       Match = Struct.new(:path, :segments, :rest)
 
       module_function

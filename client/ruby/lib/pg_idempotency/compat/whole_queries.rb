@@ -6,10 +6,11 @@ require 'pg_idempotency/current'
 
 class PgIdempotency
   module Compat
-    # A connection that runs each statement in one call, and keeps the result for get_result.
+    # Wraps a connection, so that each statement runs in one call and get_result returns the kept
+    # result.
     #
-    # Only then can we see the error of a statement, and add a mark or a deferred check behind it.
-    # The application's own send_query cannot be treated like this, because it must not wait.
+    # We need one call to see the error of a statement, and to add a mark or a deferred check behind
+    # it. The application's own send_query cannot be treated like this, because it must not wait.
     class WholeQueries < SimpleDelegator
       def send_query(...) = keep(__getobj__.async_exec(...))
       def send_query_params(...) = keep(__getobj__.exec_params(...))
@@ -17,7 +18,8 @@ class PgIdempotency
       def send_prepare(...) = keep(__getobj__.prepare(...))
       def get_result = @result.tap { @result = nil } # rubocop:disable Naming/AccessorMethodName
 
-      # Each of the calls above does that, after the Guard has read the results that it waits for.
+      # Each call above discards pending results itself, after the Guard has read those that it
+      # needs.
       def discard_results = nil
 
       private

@@ -30,8 +30,9 @@ class PgIdempotency
     def length = @input.length
     def form? = @media_type == URLENCODED || upload?
 
-    # The values of a field. It is asked before authentication, so it parses as little as it can.
-    # Raises TooLarge only if the body may have the field. is_too_long comes from Content-Length.
+    # Returns the values of a form field. This runs before authentication, so it parses as little as
+    # it can, and raises TooLarge only if the body may have the field. is_too_long comes from
+    # Content-Length.
     def values_of(name, is_too_long: false)
       return urlencoded_values(name, is_too_long) unless upload?
       return [] unless @input.match?(Regexp.new(Regexp.escape(name)), name.bytesize)
@@ -40,8 +41,8 @@ class PgIdempotency
       found.to_a.select { |part| part.name == name }.map(&:content)
     end
 
-    # Returns a string, or the chunks of a long one. Raises TooLarge.
-    # A well-formed upload is never JSON, so it need not be in memory.
+    # Returns what the fingerprint covers, as a string or as chunks. Raises TooLarge. A well-formed
+    # upload is never JSON, so it need not be in memory.
     def covered
       is_long = @input.long?
       return FormLines.of(upload_parts, @pointers) if upload? && upload_parts

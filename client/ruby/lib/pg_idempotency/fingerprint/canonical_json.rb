@@ -9,7 +9,7 @@ class PgIdempotency
 
     DEPTH_MAX = 1000
     SPACE = /[ \t\r\n]*/
-    # Each of these takes the space that follows it, so a value begins where the scanner is.
+    # These patterns skip the space before a value, so the scanner then stands at the value's start.
     OBJECT_START = /\{#{SPACE}/
     ARRAY_START = /\[#{SPACE}/
     COMMA = /#{SPACE},#{SPACE}/
@@ -20,18 +20,19 @@ class PgIdempotency
     NUMBER = /-?(?:0|[1-9][0-9]*+)(?:\.[0-9]++)?(?:[eE][+-]?[0-9]++)?/
     STRING = %r{"(?:[^"\\\x00-\x1f]++|\\["\\/bfnrt]|\\u\h{4})*+"}
     NEEDS_ESCAPE = /["\\\x00-\x1f]/
-    ESCAPE = /\\u[dD][89abAB]\h\h\\u\h{4}|\\u\h{4}|\\./ # of one character
+    ESCAPE = /\\u[dD][89abAB]\h\h\\u\h{4}|\\u\h{4}|\\./ # the escape of one character
     SHORT_ESCAPES = { '"' => '\"', '\\' => '\\\\', "\b" => '\b', "\f" => '\f', "\n" => '\n',
                       "\r" => '\r', "\t" => '\t' }.freeze
     CHARACTERS = SHORT_ESCAPES.invert.merge('\/' => '/').freeze
 
-    # Most values are canonical as they are sent. A decimal is if it has at most 15 digits, no zero at
-    # its end, and is not below 0.000001.
+    # These patterns match values that are already canonical, as most are. A decimal is canonical if
+    # it has at most 15 digits, no zero at its end, and is not below 0.000001.
     PLAIN_STRING = /"(?:[^"\\\x00-\x1f]++|\\["\\bfnrt])*+"/
     PLAIN_INTEGER = /0|-?[1-9][0-9]{0,14}/
     PLAIN_DECIMAL = /-?(?![0-9.]{17}|0\.0{6})(?:0|[1-9][0-9]*+)\.[0-9]++(?<!0)/
     PLAIN_VALUE = /#{PLAIN_STRING}|(?:#{PLAIN_INTEGER}|#{PLAIN_DECIMAL})(?![0-9.eE])|#{LITERAL}/
-    # Each call of the scanner costs more than the bytes that it reads, so these take several tokens.
+    # A call of the scanner costs more than the bytes that it reads, so these patterns take several
+    # tokens at once.
     PLAIN_MEMBER = /"([^"\\\x00-\x1f]*+)"#{COLON}(#{PLAIN_VALUE})?/
     PLAIN_ELEMENTS = /#{PLAIN_VALUE}(?:,#{PLAIN_VALUE}){0,255}/
 
@@ -88,10 +89,10 @@ class PgIdempotency
       write_object(members)
     end
 
-    # Adds its name and its whole canonical text to the members.
+    # Reads one member of an object, and adds its canonical text to members, under its name.
     def read_member(members, pointers, depth)
       if @scanner.skip(PLAIN_MEMBER)
-        name = @scanner[1].freeze # or the hash copies it
+        name = @scanner[1].freeze # a hash would copy a string that is not frozen
         text = "\"#{name}\":#{@scanner[2] || value(inside(pointers, name), depth)}"
       else
         name = string
@@ -112,7 +113,7 @@ class PgIdempotency
       "[#{elements.join(',')}]"
     end
 
-    # If no pointer needs their indexes, it can return several elements.
+    # Reads an element of an array, or several at once if no pointer needs their indexes.
     def element(pointers, index, depth)
       return value(inside(pointers, index.to_s), depth) unless pointers.empty?
 
@@ -132,7 +133,7 @@ class PgIdempotency
       "{#{sorted.map! { |name| members[name] }.join(',')}}"
     end
 
-    # Returns nil if something else comes next.
+    # Reads a number, or returns nil if something else comes next.
     def number
       text = @scanner.scan(NUMBER) or return
       CanonicalNumber.of(text) || raise(Invalid)

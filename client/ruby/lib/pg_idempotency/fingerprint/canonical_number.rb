@@ -36,7 +36,8 @@ class PgIdempotency
       Decimal.new(all[first..all.rindex(/[1-9]/)], point)
     end
 
-    # String#to_f ignores the digits of a long number that can decide its rounding.
+    # We round a long number ourselves, because String#to_f ignores late digits that can decide the
+    # rounding.
     def nearest_double(decimal)
       return 0.0 if decimal.digits.empty? || decimal.point < POINTS.begin
       return Float::INFINITY if decimal.point > POINTS.end

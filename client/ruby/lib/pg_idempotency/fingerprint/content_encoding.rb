@@ -9,7 +9,8 @@ class PgIdempotency
 
     module_function
 
-    # Returns nil for another encoding, for a broken body, and for one that decodes to too much.
+    # Returns the decoded body, or nil if the encoding is unknown, the body is broken, or the result
+    # exceeds Input::MEMORY_MAX.
     def decode(encoding, input)
       window_bits = WINDOW_BITS[encoding.to_s.b.strip.downcase] or return
       decoded = ''.b
@@ -35,7 +36,7 @@ class PgIdempotency
       end
       inflater.finished?
     ensure
-      inflater.reset # or it warns about a stream that has not ended
+      inflater.reset # or Zlib warns about a stream that has not ended
       inflater.close
     end
   end

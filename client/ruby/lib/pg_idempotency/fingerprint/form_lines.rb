@@ -8,7 +8,7 @@ class PgIdempotency
 
     module_function
 
-    # Each pointer is an array of its steps.
+    # pointers name the ignored fields. Each pointer is an array of its steps.
     def of(parts, pointers)
       files, fields = parts.partition(&:file_name)
       ignored = ALWAYS_IGNORED + pointers

@@ -7,7 +7,7 @@ class PgIdempotency
     class Attempt
       NO_CONNECTION = '08001'.freeze
       LOST_CONNECTION = '08006'.freeze
-      # As idempotency_end_attempt has them.
+      # The SQLSTATEs that idempotency_end_attempt treats as temporary.
       TEMPORARY = /\A(40001|40P01|55P03|25006|IK001|08...|53...|57...)\z/
       HOOKS_LOST = 'did not run its hooks.'.freeze
 
@@ -36,10 +36,11 @@ class PgIdempotency
       def watching? = now < @watch_until
       def outlives_connection? = @key.committed?
 
-      # Ask after the close, because only then does an EnclosedKey look for the handler's writes.
+      # Whether the key has a mark. Ask after the close, because only then does an EnclosedKey look
+      # for the handler's writes.
       def marked? = @is_marked || @key.marked_at_close?
 
-      # A mark has committed.
+      # Call note_mark when a mark has committed.
       def note_mark
         @is_marked = true
         stop_watching
@@ -59,7 +60,7 @@ class PgIdempotency
         raise
       end
 
-      # A statement of the handler has failed.
+      # Remembers the SQLSTATE of a failed statement of the handler, for idempotency_close.
       def note(error)
         failure = Failure.of(error) or return
         add_sqlstate(failure.sqlstate || (LOST_CONNECTION if failure.lost?))
@@ -86,7 +87,8 @@ class PgIdempotency
         end
       end
 
-      # Nobody will close the key.
+      # Call abandon when the key cannot be closed. Late writes still mark it until a retry may take
+      # over.
       def abandon
         watch_for(@key.claim.takeover_seconds)
         @log.error(HOOKS_LOST) if hooks?
@@ -95,7 +97,8 @@ class PgIdempotency
 
       def hooks? = @hooks.any?
 
-      # Work that goes on after the response can add one too.
+      # Work that goes on after the response can add a hook too, which then runs at once if the
+      # other hooks have run.
       def add_hook(hook)
         is_due = @state_lock.synchronize do
           @hooks << hook if @hooks_state == :waiting

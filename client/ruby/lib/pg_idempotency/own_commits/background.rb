@@ -12,7 +12,8 @@ class PgIdempotency
       THREADS = Concurrent::Set.new
 
       class << self
-        # Runs the block in a thread until it succeeds. Otherwise on_failure gets its last error.
+        # Repeats the block in a thread until it succeeds. If we give up, on_failure gets the last
+        # error.
         def keep_trying(on_failure:, &call)
           wait_at_exit
           THREADS.delete_if { |thread| !thread.alive? }
@@ -25,7 +26,8 @@ class PgIdempotency
 
         def now = Process.clock_gettime(Process::CLOCK_MONOTONIC)
 
-        # The server waits for running requests, but does not know these threads.
+        # At shutdown the HTTP server waits for running requests, but it does not know these
+        # threads.
         def wait_at_exit = @wait_at_exit ||= at_exit { wait }
 
         def repeat(on_failure)

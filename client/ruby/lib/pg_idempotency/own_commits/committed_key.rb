@@ -18,7 +18,8 @@ class PgIdempotency
       def marked_at_close? = false
       def commits_with?(_driver) = false
 
-      # The SQL that marks the key if its transaction has written. It is nil for another database.
+      # The SQL that marks the key if the driver's transaction has written, or nil if the driver is
+      # connected to another database.
       def mark_text(driver) = (@store.mark_text(claim) if driver.database == @database)
 
       def mark(lock_timeout) = commit(@store.mark_text(claim, always: true, lock_timeout: lock_timeout))

@@ -36,7 +36,8 @@ class PgIdempotency
 
       private
 
-      # Returns nil if it is in use. The handler may also have broken it, or changed its role.
+      # Returns nil if the thread has no idle connection, or if the statement fails there, because
+      # the handler may have broken the connection or changed its role.
       def on_connection_of_thread(statement)
         adapter = Compat.active_connection_of(@pool) or return
         raw = Compat::OwnCommits.peek_at_raw_connection(adapter) or return
@@ -52,15 +53,16 @@ class PgIdempotency
       rescue ActiveRecord::ConnectionTimeoutError
         beyond_pool(statement)
       rescue PG::Error => e
-        # In newer versions of Rails, the pool does not check a connection that was in use a moment ago.
+        # Newer versions of Rails do not check a connection that was in use a moment ago, so we
+        # discard a lost connection ourselves.
         Compat.discard(adapter) if adapter && Failure.of(e).lost?
         raise
       ensure
         @pool.checkin(adapter) if adapter && @pool.connections.include?(adapter)
       end
 
-      # All connections of the pool can belong to handlers that wait for their marks. A process has
-      # at most one connection more.
+      # Opens an extra connection, because all connections of the pool can belong to handlers that
+      # wait for their marks. A process has at most one such connection.
       def beyond_pool(statement)
         BEYOND_POOL.synchronize do
           adapter = Compat::OwnCommits.connect_beyond(@pool)

@@ -4,10 +4,11 @@ require 'pg_idempotency/store'
 
 class PgIdempotency
   class OwnCommits
-    # It commits with that transaction, and no other connection can see it before. So its mark
-    # waits for the close.
+    # The key commits with the application's transaction, and no other connection can see it before
+    # then. So the mark is written only at the close.
     class EnclosedKey
-      # Returns the row of the statement. Its error does not end the transaction around it.
+      # Returns the row of the statement. The savepoint keeps an error from ending the outer
+      # transaction.
       def self.in_savepoint(driver, statement)
         rows = []
         driver.batch('SAVEPOINT idempotency_call', statement, 'RELEASE idempotency_call') do |result|
@@ -22,7 +23,7 @@ class PgIdempotency
 
       attr_reader :claim
 
-      # The savepoint gets an id as soon as the handler writes.
+      # Opens a savepoint, which gets an id as soon as the handler writes. close looks for that id.
       def initialize(claim, store, driver)
         @claim = claim
         @store = store

@@ -7,8 +7,9 @@ class PgIdempotency
       # A deferred trigger can write, or wait for a lock. The mark has to come after both.
       CHECK = 'SET CONSTRAINTS ALL IMMEDIATE'.freeze
       SAVEPOINT = 'SAVEPOINT idempotency_mark'.freeze
-      # With Citus, a write on a worker gives the transaction no id. It leaves a lock, except in a
-      # function with force_delegation. query_to_xml lets the text name a table that only Citus has.
+      # Asks whether the transaction has written. With Citus, a write on a worker gives the
+      # transaction no id. Such a write leaves a lock, except in a function with force_delegation.
+      # query_to_xml lets the query name a table that only Citus has.
       HAS_WRITTEN = <<~SQL.freeze
         SELECT CASE
           WHEN pg_catalog.txid_current_if_assigned() IS NOT NULL THEN true
@@ -31,7 +32,8 @@ class PgIdempotency
         @attempt = attempt
       end
 
-      # Another database of the application can be older than ours.
+      # Whether this PostgreSQL is new enough. The application's other databases can be older than
+      # ours.
       def possible? = @driver.server_version >= SERVER_VERSION_MIN
 
       # Whether the open transaction has written, or we cannot tell.
@@ -48,7 +50,8 @@ class PgIdempotency
         end
       end
 
-      # text is the COMMIT of the handler. Returns its result.
+      # Runs the handler's COMMIT, which is in text, with the mark before it. Returns the COMMIT's
+      # result.
       def in_place_of(text) = or_roll_back { commit(text) }
 
       private
@@ -78,8 +81,9 @@ class PgIdempotency
 
       def mark_failed?(results) = results.size == MARK_POSITION + 1 && @driver.failed?
 
-      # After a missing privilege, a read-only transaction, a serialization failure or a snapshot
-      # from before the claim, another connection can mark.
+      # Marks on another connection, because the mark can fail in the handler's transaction for a
+      # missing privilege, a read-only transaction, a serialization failure or a snapshot from
+      # before the claim.
       def after_failed_mark(result, text)
         if true?(@driver.run("ROLLBACK TO #{SAVEPOINT}", HAS_WRITTEN))
           result.error_field(PG::PG_DIAG_SQLSTATE) == KEY_NOT_FOUND ? mark_briefly(result) : @attempt.mark
@@ -87,8 +91,9 @@ class PgIdempotency
         @driver.run(text)
       end
 
-      # This transaction may have deleted the key with its principal, and then the other connection
-      # waits for its lock. The refusal explains that better than the timeout.
+      # The handler's transaction may have deleted the key with its principal, and then the other
+      # connection waits for that transaction's lock. So we wait only briefly, and raise the first
+      # error, which explains more than the timeout.
       def mark_briefly(refusal)
         @attempt.mark(lock_timeout: BRIEFLY)
       rescue PG::LockNotAvailable
@@ -102,7 +107,8 @@ class PgIdempotency
 
       def true?(result) = result.map_types!(Driver::STRINGS).getvalue(0, 0) == 't'
 
-      # A COMMIT that fails leaves no transaction open. Nor must a timeout.
+      # Rolls back if the block fails or a timeout interrupts it, because a failed COMMIT leaves no
+      # transaction open either.
       def or_roll_back(bundle = nil)
         is_done = false
         yield.tap { is_done = true }

@@ -4,7 +4,8 @@ require 'pg_idempotency/own_commits/watcher'
 
 class PgIdempotency
   class OwnCommits
-    # A handler can rescue that error and respond with a 400, which must not be its final answer.
+    # A handler can rescue the failure to connect and respond with a 400, which must not be stored
+    # as its final answer.
     module MissingConnections
       def self.install
         ActiveRecord::ConnectionAdapters::ConnectionPool.prepend(Pool)

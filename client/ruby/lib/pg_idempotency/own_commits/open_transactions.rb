@@ -5,12 +5,12 @@ require 'set'
 class PgIdempotency
   class OwnCommits
     # A middleware above ours can have a transaction open on another connection than the key's, and
-    # commit it after we have closed the key. Only the request's own fiber is followed, because a
-    # connection of another one may be in use at any moment.
+    # commit it after we have closed the key. Only the request's own fiber is followed, because the
+    # connection of another fiber may be in use at any moment.
     class OpenTransactions
       CURRENT = :pg_idempotency_open_transactions
 
-      # Call it after each call of the gem pg.
+      # Notes whether the connection is in a transaction. Call see after each call of the gem pg.
       def self.see(raw) = Thread.current[CURRENT]&.see(raw)
 
       def initialize
@@ -30,7 +30,8 @@ class PgIdempotency
         open?(raw) ? @connections.add(raw) : @connections.delete(raw)
       end
 
-      # Ask before the middleware above ours goes on, because it then gives its connection back.
+      # The connections with an open transaction. Ask before the middleware above ours goes on,
+      # because that middleware then gives its connection back.
       def drivers = @connections.select { |raw| open?(raw) }.map { |raw| Driver.new(raw) }
 
       private

@@ -1,4 +1,4 @@
-# Tells from a text of SQL what it can commit.
+# Classifies a text of SQL by what it can write and commit.
 require 'pg_idempotency/sql_text'
 
 class PgIdempotency

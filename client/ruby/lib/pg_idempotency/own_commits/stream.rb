@@ -20,7 +20,7 @@ class PgIdempotency
         def write(*parts) = parts.sum { |part| part.to_s.tap(&@on_part).bytesize }
       end
 
-      # With its path, the HTTP server or a proxy sends a file. The copy is then made in close.
+      # Lets the HTTP server or a proxy send a file by its path. If it does, close makes our copy.
       module OfFile
         def to_path = @body.to_path
       end
@@ -37,7 +37,8 @@ class PgIdempotency
         extend OfFile if body.respond_to?(:to_path)
       end
 
-      # Whether the response waits for the close. The server can change the bytes of JSON.
+      # Whether the response is sent only after the key is closed. JSON has to wait, because
+      # idempotency_close can change its bytes.
       def hold_back?(status, headers)
         return true if WITHOUT_BODY.include?(status.to_i)
         return true if JSON_TYPE.match?(Compat::Headers[headers.to_h]['Content-Type'].to_s.b)
@@ -52,7 +53,8 @@ class PgIdempotency
         bytes
       end
 
-      # The block gets all bytes, or nil if they are too many or the stream has broken off.
+      # When the stream ends, the block gets all bytes, or nil if they are too many or the stream
+      # has broken off.
       def on_end(&block)
         @on_end = block
       end
@@ -68,7 +70,8 @@ class PgIdempotency
         raise @hang_up if @hang_up
       end
 
-      # Rails calls it for response.body, as in an after_action. The client still gets everything.
+      # Rails calls this method for response.body, as in an after_action. We keep the bytes, so that
+      # the client still gets them.
       def body
         @whole ||= each.to_a.join
         @whole.dup

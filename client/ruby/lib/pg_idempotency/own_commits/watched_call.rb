@@ -7,7 +7,8 @@ require 'pg_idempotency/own_commits/statement_kind'
 class PgIdempotency
   class OwnCommits
     class WatchedCall
-      # The block makes the call as the handler has made it. The Bundle can take its place.
+      # The block makes the call as the handler has made it. We may run the Bundle instead of the
+      # block.
       def initialize(raw, attempt, bundle, &original)
         @driver = Driver.new(raw)
         @attempt = attempt
@@ -17,16 +18,16 @@ class PgIdempotency
 
       def untouched = @original.call
 
-      # The call sends this text, and waits for its result.
+      # For a call that sends the text and waits for its result.
       def run(text)
-        return untouched if @driver.lost? || @driver.pipeline? # it fails
+        return untouched if @driver.lost? || @driver.pipeline? # the call will fail
 
-        @driver.discard_results # as the call would
+        @driver.discard_results # as the original call would
         kind = kind_of(text)
         @driver.idle? ? run_alone(kind, text) : run_in_transaction(kind, text)
       end
 
-      # The call only sends this text, so nothing of ours can follow it.
+      # For a call that sends the text without waiting, so that no statement of ours can follow it.
       def start(text)
         kind = kind_of(text)
         return untouched if kind == :harmless
@@ -35,16 +36,18 @@ class PgIdempotency
         mark_first
       end
 
-      # Any statement of ours would replace a prepared statement without a name.
+      # An unnamed prepared statement marks first, because a later statement of ours would replace
+      # it.
       def prepare(name) = name.to_s.empty? ? mark_first : untouched
 
       def write_large_object = in_transaction? ? untouched : mark_first
 
-      # Returns nil if it is unknown.
+      # Returns the SQL of the prepared statement with this name, or nil if the SQL is unknown.
       def prepared_text(name)
         return if @driver.pipeline? || @driver.lost?
 
-        # PgBouncer has other names for them, and a failed transaction cannot look for them.
+        # The lookup finds nothing behind PgBouncer, which renames prepared statements, and cannot
+        # run in a failed transaction.
         @driver.prepared_text(name.to_s) || Compat::OwnCommits.stand_in_for_prepared(name.to_s)
       end
 
