@@ -80,10 +80,11 @@
 
 namespace idempotency {
 
-/// The options of an AtMostOnce. Operation has those of a single route.
+/// The options of an AtMostOnce. The options of a single route are in Operation.
 struct AtMostOnceOptions {
-    /// Which keys are accepted: "uuidv7", any "uuid", or any "text" of 1 to 255 visible characters. If it is empty, the
-    /// setting idempotency.key_format decides, whose default is "uuidv7". It needs version 1.5 in the database.
+    /// Which keys are accepted: "uuidv7", any "uuid", or any "text" of 1 to 255 visible characters. This option needs
+    /// pg_idempotency 1.5 in the database. If it is empty, the setting idempotency.key_format decides, whose default is
+    /// "uuidv7".
     std::string key_format = {};
     /// The name of the header with the key.
     std::string header = "Idempotency-Key";
@@ -108,8 +109,9 @@ public:
     /// application. Several threads call the function at once, some of them after their request has ended. If it
     /// borrows from your pool, call handle() before you borrow, or a burst of requests can wait for itself.
     ///
-    /// It can throw anything. The statement is then tried once more, and after that the database counts as
-    /// unavailable. If you throw an Error with the SQLSTATE, a lasting fault gets a 500 instead of that 503.
+    /// The function can throw anything. The statement is then tried once more, and after that the database counts as
+    /// unavailable, so the client gets a 503. If you throw an Error with the SQLSTATE, a lasting fault gets a 500
+    /// instead.
     using RunStatement = std::function<std::string(const std::string& sql, const std::string& parameter)>;
 
     /// Keeps the keys in the database of `connections`, which is usually a Pool. It connects only when a request has a
@@ -152,7 +154,7 @@ public:
                                         const http::Request& request,
                                         const std::function<http::Response()>& handler) const;
 
-    /// The same for a handler that takes a context.
+    /// Responds to one request as the overload above does, for a handler that takes a context.
     [[nodiscard]] http::Response handle(const Operation& operation, const std::variant<Actor, Problem>& sender,
                                         const http::Request& request,
                                         const std::function<http::Response(Context&)>& handler) const;

@@ -8,14 +8,15 @@
 
 namespace idempotency::protocol {
 
-/// Does what an Exchange says. Each function but end() can throw, and Exchange::failed says which exceptions it expects.
+/// Carries out the instructions of an Exchange. Each function but end() can throw, and Exchange::failed says which
+/// exceptions the exchange expects.
 class IDEMPOTENCY_EXPORT BlockingDriver {
 public:
     virtual ~BlockingDriver() = default;
 
     /// Borrows a connection, and opens a transaction.
     virtual void begin() = 0;
-    /// Rolls back what is open, and returns the connection. It can be called at any time.
+    /// Rolls back any open transaction, and returns the connection. It can be called at any time.
     virtual void end() noexcept = 0;
     virtual void command(Command command) = 0;
     [[nodiscard]] virtual Values query(Query query) = 0;

@@ -24,7 +24,7 @@ struct Call;
 /// The context of one run of a handler. Each driver adds its transaction to it.
 class IDEMPOTENCY_EXPORT BasicContext {
 public:
-    /// It keeps references to the first four.
+    /// The context keeps references to the operation, the actor, the correlation id and the key.
     BasicContext(const Operation& operation, const Actor& actor, const std::string& correlation_id,
                  const std::optional<std::string>& key, int attempt, const Uuid& request_id = new_request_id())
         : operation_(operation),
@@ -38,12 +38,12 @@ public:
     [[nodiscard]] const Actor& actor() const noexcept { return actor_; }
     /// The header Correlation-Id of the request, or a new id.
     [[nodiscard]] const std::string& correlation_id() const noexcept { return correlation_id_; }
-    /// 1, and one more each time that the database asks for a new attempt.
+    /// The number of this attempt. It starts at 1, and grows each time that the database asks for a new attempt.
     [[nodiscard]] int attempt() const noexcept { return attempt_; }
 
-    /// A key for a call to another service, such as key("charge") for a payment provider. It is the same in every attempt and every retry of
-    /// this request: in SQL, idempotency_key(principal_id::text, key::text, 'charge'). Without an Idempotency-Key, a retry by the client has
-    /// another one.
+    /// A key for a call to another service, such as key("charge") for a payment provider. It is the same in every
+    /// attempt and every retry of this request, and equals idempotency_key(principal_id::text, key::text, 'charge') in
+    /// SQL. If the request has no Idempotency-Key, each retry by the client gets a different key.
     [[nodiscard]] Uuid key(std::string_view purpose) const;
 
     /// An error response: return context.problem(404, "not_found", "There is no such order.");
@@ -61,15 +61,16 @@ public:
             .to_response(correlation_id_);
     }
 
-    /// This response has a secret that is shown only once. Its body and headers do not reach the database. After a success, a retry gets a 409
-    /// that says so. After an error, the key stays free.
+    /// Says that the response has a secret that is shown only once, so its body and headers do not reach the database.
+    /// After a success, a retry gets a 409 that explains this. After an error, the key stays free.
     void mark_one_time_secret() noexcept { one_time_secret_ = true; }
     [[nodiscard]] bool has_one_time_secret() const noexcept { return one_time_secret_; }
 
-    /// Calls a function after the commit, for jobs and emails. The connection is back in its pool by then. Inside of a step, it is the commit of
-    /// that step. The function is not called for work that was rolled back, and never twice. It can add another one. An exception is logged.
-    /// If the reply to COMMIT is lost, the library asks the server. If that fails too, the function is not called, and
-    /// the log says so.
+    /// Calls a function after the commit, for jobs and emails. The connection is back in its pool by then. Inside a
+    /// step, the function runs after that step's commit. It is never called twice, and not for work that was rolled
+    /// back. It can add another hook, and its exceptions are logged.
+    /// If the reply to COMMIT is lost, the library asks PostgreSQL whether the work has committed. If that fails too,
+    /// the function is not called, and the log says so.
     void on_commit(std::function<void()> call) { calls_.push_back(std::move(call)); }
     [[nodiscard]] const std::vector<std::function<void()>>& calls() const noexcept { return calls_; }
 
@@ -78,7 +79,7 @@ protected:
     [[nodiscard]] std::vector<std::function<void()>>& hooks() noexcept { return calls_; }
 
 private:
-    // They run and remove the hooks.
+    // These friends run and remove the hooks.
     friend class protocol::Exchange;
     friend struct protocol::Call;
 

@@ -16,37 +16,48 @@ namespace idempotency {
 
 /// An operation of your API.
 struct Operation {
-    std::string action;  ///< its name, stored with the key, e.g. "orders.create"
-    /// Whether it acts on the header Idempotency-Key. With libpqxx and AtMostOnce, an operation without this has an optional key.
+    std::string action;  ///< the name of the operation, which is stored with the key, e.g. "orders.create"
+    /// Whether the operation acts on the header Idempotency-Key. With libpqxx and AtMostOnce, false means that the key
+    /// is optional.
     bool keyed = false;
     bool key_required = true;  ///< whether a keyed operation refuses a request without the header
     std::size_t body_limit = std::size_t{1024} * 1024;  ///< bytes; a larger body gets a 413
-    /// The header Location of its 201 responses, e.g. "/api/v1/orders/{resource_id}". Empty: none.
+    /// The Location header of the operation's 201 responses, e.g. "/api/v1/orders/{resource_id}". If this is empty,
+    /// none is added.
     std::string location = {};
-    /// The operation as one SQL statement. No handler runs, and a new request needs one round trip to the database. See run_statement.
+    /// The operation as one SQL statement. No handler runs, and a new request needs one round trip to the database. See
+    /// run_statement.
     std::string statement = {};
-    /// Whether a redirect (301 to 303) is a success: the effect commits, and a retry is redirected too. Else the stage rolls it back. With libpqxx and Drogon it is always one.
+    /// Whether a redirect (301 to 303) is a success, so that the handler's work commits and a retry is redirected too.
+    /// Otherwise the stage rolls the work back. With libpqxx and Drogon, a redirect is always a success.
     bool redirects = false;
-    /// Whether the handler runs in steps, for slow calls to other services: see Context::step. Each request needs a key and a principal.
+    /// Whether the handler runs in steps, for slow calls to other services: see Context::step. Each request needs a key
+    /// and a principal.
     bool in_steps = false;
-    std::chrono::seconds ttl{0};  ///< the life of its keys. 0: the setting idempotency.key_ttl.
-    /// Members of a JSON body or fields of a form that can differ in a retry, as JSON Pointers: {"/sent_at", "/items/*/nonce"}
+    /// How long the operation's keys are kept. With 0, the setting idempotency.key_ttl decides.
+    std::chrono::seconds ttl{0};
+    /// Members of a JSON body or fields of a form that can differ in a retry, as JSON Pointers: {"/sent_at",
+    /// "/items/*/nonce"}
     std::vector<std::string> ignored_fields = {};
-    /// Whether a request with a key can have a query, which then counts in its fingerprint. With libpqxx it always can.
+    /// Whether a request with a key can have a query string, which then counts in its fingerprint. With libpqxx, a
+    /// query string is always allowed.
     bool allows_query = false;
-    /// Whether a response can have any bytes. Else it has to be text, and JSON unless it has another Content-Type. With libpqxx it always can.
+    /// Whether a response body can have any bytes. Otherwise the body has to be text, and JSON unless the response has
+    /// another Content-Type. With libpqxx, any body is allowed.
     bool binary = false;
     /// Statuses from 400 to 599 that are never stored, so the retry runs. 401, 428 and 429 are always such statuses.
     /// With own commits, 500 also covers an exception, and the retry then repeats the writes that came before it.
     std::vector<int> temporary_statuses = {};
-    /// The names of the cookies that are stored with the response, so that a retry gets them too. No other cookie reaches the database.
+    /// The names of the cookies that are stored with the response, so that a retry gets them too. No other cookie
+    /// reaches the database.
     std::vector<std::string> replay_cookies = {};
-    /// With false, the handler keeps its own commits, and its first write marks the key. It needs libpqxx, Drogon or AtMostOnce. By default,
-    /// protocol::Options::atomic decides.
+    /// Whether the handler runs in one transaction with its key. With false, the handler keeps its own commits, and its
+    /// first write marks the key, which needs libpqxx, Drogon or AtMostOnce. By default, protocol::Options::atomic
+    /// decides.
     std::optional<bool> atomic = {};
 };
 
-/// An operation and where it is found. idempotency-openapi writes these from the description of your API.
+/// An operation with its method and path. idempotency-openapi generates routes from the description of your API.
 struct Route {
     std::string method;  ///< upper case
     std::string path;    ///< e.g. "/api/v1/orders/{id}"
@@ -57,11 +68,11 @@ struct Route {
 struct IDEMPOTENCY_EXPORT Actor {
     /// Tells one guest from the others.
     struct Guest {
-        std::string id_sha256;  ///< in hexadecimal
+        std::string id_sha256;  ///< the SHA-256 of the guest's id, in hexadecimal
         std::optional<std::string> tenant = {};
     };
 
-    /// The owner of the keys: an id in the table principals. Nothing for an anonymous request, on which the header has no effect.
+    /// The owner of the keys: an id in the table principals. An anonymous request has none, so its key has no effect.
     std::optional<Uuid> principal_id;
     std::any data = {};                  ///< more about the user for your handlers, such as the session or the roles
     std::optional<Guest> as_guest = {};  ///< set by guest()
@@ -70,12 +81,13 @@ struct IDEMPOTENCY_EXPORT Actor {
     /// @param tenant separates the keys of one user
     [[nodiscard]] static Actor of(std::string_view user, std::optional<std::string_view> tenant = std::nullopt);
 
-    /// The actor for a visitor who has not signed in. One guest never gets the response of another one, or of a user.
-    /// All guests of a tenant have the same principal_id, so do not use it as the owner of your own rows.
-    /// Without create_principals, insert it into principals once: idempotency_key('guests'), or
-    /// idempotency_key('guests', tenant).
-    /// @param id secret, and the same in each retry, such as the value of a session cookie. Only its hash reaches the database.
-    /// With an empty one, the actor is anonymous.
+    /// The actor for a visitor who has not signed in. A guest never gets the response of another guest, or of a user.
+    /// All guests of a tenant have the same principal_id, so do not use it as the owner of your own rows. Without
+    /// create_principals, insert that id into principals once: idempotency_key('guests'), or idempotency_key('guests',
+    /// tenant).
+    ///
+    /// @param id a secret that is the same in each retry, such as the value of a session cookie. Only its hash reaches
+    /// the database. If the id is empty, the actor is anonymous.
     [[nodiscard]] static Actor guest(std::string_view id, std::optional<std::string_view> tenant = std::nullopt);
 };
 

@@ -11,8 +11,9 @@
 
 namespace idempotency::own_commits {
 
-/// Runs a statement in autocommit mode on a connection that it borrows. Exchange::failed says which exceptions it expects.
-/// @return its first row
+/// Borrows a connection, and runs a statement on it in autocommit mode. Exchange::failed says which exceptions the
+/// exchange expects.
+/// @return the first row of the result
 using RunQuery = std::function<Values(const Query&)>;
 
 /// Runs the handler.
@@ -25,10 +26,11 @@ using RunHandler = std::function<Next(const Handle&)>;
                                              const RunHandler& run_handler);
 
 /// Closes the keys of requests that have responded while the database was gone. Threads can share it.
-/// Its destructor waits until each of them is closed, or has been tried for a minute.
+/// The destructor waits until each of those keys is closed, or has been tried for a minute.
 class IDEMPOTENCY_EXPORT Background {
 public:
-    /// Does nothing unless the exchange is unsettled. Only a request that has lost the database after its claim is, so threads are few.
+    /// Starts a thread that closes the key if the exchange is unsettled, and does nothing otherwise. Such threads are
+    /// few, because a request is unsettled only if it has lost the database after its claim.
     /// @param run_query is called from another thread
     void settle(Exchange exchange, const RunQuery& run_query);
 

@@ -1,5 +1,6 @@
-// The protocol without I/O. An Exchange says what to do next for one request, and a database driver tells it what came of that.
-// It includes no database header. docs/protocol.md has the rules, and src/exchange.cpp follows them from top to bottom.
+// The protocol without I/O. An Exchange says what to do next for one request, and a database driver reports the result.
+// This file includes no database header. docs/protocol.md has the rules, and src/exchange.cpp follows them from top to
+// bottom.
 //
 //     Exchange exchange(service, operation, request);
 //     Next next = exchange.start(actor);
@@ -7,8 +8,8 @@
 //         next = ...;  // do what it says, then call done(), handled() or failed()
 //     }
 //
-// blocking.hpp has this loop for drivers that can wait in their thread. An operation with atomic = false gets a 500 here, and needs
-// own_commits.hpp. docs/drivers.md is the guide.
+// blocking.hpp has this loop for drivers that can wait in their thread. An operation with atomic = false gets a 500
+// here, and needs own_commits.hpp. docs/drivers.md is the guide.
 #pragma once
 
 #include <chrono>
@@ -34,7 +35,8 @@
 
 namespace idempotency::protocol {
 
-/// Another request with this key runs in this process. Wait for Exchange::on_turn, without a connection, and at most until then.
+/// Another request with this key is running in this process. Wait for Exchange::on_turn without holding a connection,
+/// but no longer than `until`.
 struct Wait {
     Clock::time_point until;
 };
@@ -44,33 +46,36 @@ struct Begin {
     std::chrono::microseconds pause{0};
 };
 
-/// Commit. After a failed statement, PostgreSQL replies with the tag ROLLBACK and no error. Pass Error 25P02 to failed() then.
+/// Commit the transaction. After a failed statement, PostgreSQL replies with the tag ROLLBACK and no error. In that
+/// case, pass Error 25P02 to failed().
 struct Commit {};
 
 /// Run the handler, or the code of a step, and call handled().
 struct Handle {
-    /// If false, first roll back the transaction that is open, and return its connection. That happens only with Operation::in_steps,
-    /// or without Options::transaction_without_key.
+    /// If false, first roll back the transaction that is open, and return its connection. That happens only with
+    /// Operation::in_steps, or without Options::transaction_without_key.
     bool in_transaction = true;
 };
 
 using Next = std::variant<Wait, Begin, Command, Query, Commit, Handle, Respond>;
 
-/// The driver has seen this while the handler ran.
+/// What the driver has seen while the handler ran.
 struct Seen {
-    bool has_statement = true;                ///< the handler has used the transaction
-    std::vector<std::string> sqlstates = {};  ///< of its statements that failed, even if it caught the errors
-    std::string failure = {};                 ///< the SQLSTATE after which the transaction cannot go on
-    bool is_rolled_back = false;              ///< after that failure, the driver has ended the whole transaction
-    bool may_be_temporary = false;            ///< an error response must not be stored, because its cause is not known
-    bool has_inner_commit = false;            ///< the handler has committed a transaction of its own inside of ours
+    bool has_statement = true;  ///< the handler has used the transaction
+    /// The SQLSTATEs of the handler's failed statements, even if the handler caught the errors.
+    std::vector<std::string> sqlstates = {};
+    std::string failure = {};       ///< the SQLSTATE after which the transaction cannot go on
+    bool is_rolled_back = false;    ///< after that failure, the driver has ended the whole transaction
+    bool may_be_temporary = false;  ///< an error response must not be stored, because its cause is not known
+    bool has_inner_commit = false;  ///< the handler has committed a transaction of its own inside of ours
 };
 
 /// One request, or one step of it, from its key to its response. Use it from one thread at a time.
 /// An error inside of start(), done() or handled() has the same result as a call of failed().
 class IDEMPOTENCY_EXPORT Exchange {
 public:
-    /// It refers to an operation or a request that is an lvalue, which must outlive it. It owns one that is a temporary, or moved.
+    /// If the operation or the request is an lvalue, the exchange refers to it, so it must outlive the exchange. The
+    /// exchange owns an argument that is a temporary or was moved in.
     Exchange(const Service& service, const Operation& operation, const http::Request& request);
     Exchange(const Service& service, const Operation& operation, http::Request&& request);
     Exchange(const Service& service, Operation&& operation, const http::Request& request);
@@ -84,21 +89,23 @@ public:
     /// @param sender the result of your authentication. For a step, pass actor().
     [[nodiscard]] Next start(const std::variant<Actor, Problem>& sender);
 
-    /// After Wait, Begin, Command, Query and Commit.
+    /// Call it after Wait, Begin, Command and Commit, or with the first row of a Query.
     [[nodiscard]] Next done(Values row = {});
 
-    /// After Handle. The result of a step is the body of a 200.
+    /// Call it after Handle, with the handler's response. For a step, pass its result as the body of a 200.
     [[nodiscard]] Next handled(http::Response response, const BasicContext& context, Seen seen = {});
 
-    /// After any exception. Make an Error of each one that comes from the database: 08006 for a lost connection, and 08007 if COMMIT has no reply.
+    /// Call it after any exception. Convert each database exception to an Error, with 08006 for a lost connection, and
+    /// 08007 if COMMIT got no reply.
     /// After a lost connection, a handler runs again only if its attempt has lasted less than a second.
     [[nodiscard]] Next failed(std::exception_ptr exception);
 
-    /// Says when a statement has failed, for a driver that needs a while to learn that the connection was lost. That
-    /// while then does not count for the length of the attempt. Call it before handled() or failed().
+    /// Says when a statement has failed, for a driver that needs some time to learn that the connection was lost. That
+    /// delay then does not count for the length of the attempt. Call it before handled() or failed().
     void note_failure_time(Clock::time_point time) noexcept;
 
-    /// After Respond: runs the hooks of the last context if its work has committed, and drops them otherwise.
+    /// Call it after Respond. It runs the hooks of the last context if its work has committed, and drops them
+    /// otherwise.
     /// @param after_each is called after each hook, and must not throw
     void finish(BasicContext& context, const std::function<void()>& after_each = {});
 
@@ -110,15 +117,16 @@ public:
         }
     }
 
-    /// After Wait: calls a function once, from any thread, when the earlier requests with this key have ended.
+    /// Call it after Wait. `wake` is called once, from any thread, when the earlier requests with this key have ended.
     void on_turn(std::function<void()> wake);
 
-    /// The exchange for a step of this handler. Drive it like this one, then call its result().
+    /// Returns the exchange for a step of this handler. Drive the new exchange like this one, then call its result().
     /// @throws the reason why no further step may run
     [[nodiscard]] Exchange step(std::string_view name, BasicContext& context);
 
-    /// The JSON of a step that has ended.
-    /// @throws the exception of the step. If it was refused, the request gets that refusal, even if the handler catches this.
+    /// The JSON result of a step that has ended.
+    /// @throws the exception of the step. If the step was refused, the request gets that refusal, even if the handler
+    /// catches the exception.
     [[nodiscard]] std::string result(Respond end);
 
     /// A context for the next run of the handler.
@@ -126,7 +134,7 @@ public:
     [[nodiscard]] const Actor& actor() const noexcept;
     /// After start(): false if the request has no key that counts.
     [[nodiscard]] bool is_keyed() const noexcept;
-    /// No statement should run after this time. No attempt begins then.
+    /// The time after which no statement should run, and no new attempt begins.
     [[nodiscard]] Clock::time_point deadline() const noexcept;
 
 private:

@@ -12,7 +12,8 @@
 
 namespace idempotency {
 
-/// IDEMPOTENCY_VERSION as the library was built with it. A shared library can be newer than the headers of your program.
+/// The IDEMPOTENCY_VERSION with which the library was built. A shared library can be newer than the headers that your
+/// program was compiled with.
 [[nodiscard]] IDEMPOTENCY_EXPORT std::string_view library_version() noexcept;
 
 }  // namespace idempotency

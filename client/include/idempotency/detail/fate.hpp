@@ -1,4 +1,4 @@
-// The fate of a transaction of the handler and of its savepoints, which decides whether a hook runs.
+// Records whether a handler's transaction and its savepoints have committed, which decides whether a hook runs.
 // Used by the driver for libpqxx. It is not part of the interface.
 #pragma once
 
@@ -19,21 +19,22 @@ public:
         has_committed_ = has_committed;
     }
 
-    /// @return the number of a hook that belongs to the innermost savepoint
+    /// Adds a hook to the innermost savepoint.
+    /// @return the number of the hook, for keeps()
     [[nodiscard]] std::size_t add_hook();
 
     [[nodiscard]] bool keeps(std::size_t hook) const;
 
-    /// Follows the savepoints. A result does not name its savepoint, so RELEASE and ROLLBACK TO end the innermost one, as
-    /// they do for a pqxx::subtransaction.
+    /// Follows the savepoints. A result does not name its savepoint, so RELEASE and ROLLBACK TO end the innermost one,
+    /// as they do for a pqxx::subtransaction.
     /// @param tag the command tag of a result
     void see(std::string_view tag);
 
 private:
     bool is_open_ = true;
     bool has_committed_ = false;
-    std::vector<bool> is_undone_;           ///< by the number of a hook
-    std::vector<std::size_t> first_hooks_;  ///< of each open savepoint
+    std::vector<bool> is_undone_;           ///< whether each hook was rolled back, by its number
+    std::vector<std::size_t> first_hooks_;  ///< the number of the first hook of each open savepoint
 };
 
 }  // namespace idempotency::libpqxx::detail

@@ -16,7 +16,7 @@ public:
 
     [[nodiscard]] const std::vector<std::string>& names() const noexcept { return names_; }
 
-    /// SQL for their values, each one behind a comma.
+    /// The SQL columns that read the values of the settings, each with a comma in front.
     [[nodiscard]] const std::string& columns() const noexcept { return columns_; }
 
 private:
@@ -25,7 +25,7 @@ private:
 };
 
 /// PostgreSQL does not tell SET from SET LOCAL before the real commit, so the commit of a Work undoes both.
-/// This notices a handler that has relied on a plain SET: it writes after that commit, and then resets the setting.
+/// This class notices a handler that relied on a plain SET: it writes after that commit, and then resets the setting.
 class PlainSetCheck {
 public:
     void see_undo(std::string_view name) noexcept {
@@ -36,7 +36,7 @@ public:
     void see_set() noexcept { ++sets_; }
     void see_write() noexcept { has_write_ |= can_change_rows_; }
 
-    /// For a RESET: whether it can only be meant for a setting that had ended before a write.
+    /// Call it at a RESET: whether that RESET must be meant for a setting that we had already undone before a write.
     [[nodiscard]] bool was_undone_too_early() const noexcept { return has_write_ && sets_ == undone_; }
 
 private:

@@ -12,8 +12,8 @@ namespace idempotency::libpqxx::detail {
 
 struct Scope;
 
-/// The threads that run a request of one Database. A library can have its own copy of the variable current_scope, for example after dlopen.
-/// It finds the copy that the request uses here.
+/// The threads that are running a request of one Database. A shared library can have its own copy of the variable
+/// current_scope, for example after dlopen, so it looks here for the copy that the request uses.
 class IDEMPOTENCY_EXPORT RequestThreads {
 public:
     /// Adds this thread until the end of a block.
@@ -27,10 +27,11 @@ public:
 
     private:
         RequestThreads& threads_;
-        Scope* const* outer_ = nullptr;  ///< the variable of the request whose handler has started this one
+        /// For a nested request, the variable of the outer request, which the destructor restores.
+        Scope* const* outer_ = nullptr;
     };
 
-    /// Null outside of a handler.
+    /// The scope of the request that runs in this thread, or null outside of a handler.
     [[nodiscard]] Scope* scope_of_this_thread() const;
 
 private:

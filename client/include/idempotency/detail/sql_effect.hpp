@@ -11,13 +11,14 @@ namespace idempotency::on_drogon {
 
 enum class Effect {
     none,     ///< the statement only sets or shows something
-    visible,  ///< its transaction knows whether it has written, and any transaction can run it
+    visible,  ///< any transaction can run the statement, and knows afterwards whether it has written
     unknown,
 };
 
 [[nodiscard]] IDEMPOTENCY_EXPORT Effect effect_of(const std::string& sql);
 
-/// Whether the whole name of a function stands before a parenthesis or a comment. It looks into strings too, since DO runs them.
+/// Whether the SQL may call this function: its whole name stands before a parenthesis or a comment. Strings are
+/// searched too, because DO runs them.
 /// @param sql, function in lower case
 [[nodiscard]] IDEMPOTENCY_EXPORT bool calls(std::string_view sql, std::string_view function);
 
