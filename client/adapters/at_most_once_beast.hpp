@@ -1,4 +1,4 @@
-// AtMostOnce around the handlers that a service on Boost.Beast has:
+// Puts AtMostOnce around the existing handlers of a service on Boost.Beast:
 //
 //     auto response = idempotency::protect(once, {.action = "orders.create"}, sender, request,
 //                                          [&] { return post_order(request); });
@@ -19,13 +19,13 @@ namespace idempotency {
 /// asynchronous server calls it from a pool of threads.
 ///
 /// @param handler returns a response with a string_body, and can take an AtMostOnce::Context&
-/// @return the response to write. Without a key, it is that of the handler, untouched.
+/// @return the response to write. For a request without a key, that is the handler's response, untouched.
 /// @throws the exception of the handler
 template <typename Function>
 [[nodiscard]] boost::beast::http::response<boost::beast::http::string_body> protect(
     const AtMostOnce& once, const Operation& operation, const std::variant<Actor, Problem>& sender,
     const boost::beast::http::request<boost::beast::http::string_body>& request, Function handler) {
-    // The handler may move the request, so the response is made for this copy of its head.
+    // The handler may move from the request, so we copy its headers, which we need to build the response.
     const detail::BeastRequest head(request.base());
     std::optional<detail::BeastResponse> own;
     bool is_left_alone = false;

@@ -1,4 +1,4 @@
-// AtMostOnce around the handlers that a service on cpp-httplib has:
+// Puts AtMostOnce around the existing handlers of a service on cpp-httplib:
 //
 //     server.Post("/orders", idempotency::protect(once, {.action = "orders.create"}, sender_of, post_order));
 #pragma once
@@ -59,7 +59,8 @@ template <typename Function>
         http::Response result =
             once.handle(operation, sender_of(request), detail::from_httplib(request, once.header(), bytes_needed), run);
         if (!is_left_alone) {
-            const_cast<httplib::Request&>(request).ranges.clear();  // else httplib would make a 416 after the effect
+            // Ignore a Range header, because httplib could answer it with a 416 although the handler has run.
+            const_cast<httplib::Request&>(request).ranges.clear();
             attempts.send(std::move(result));
         }
     };

@@ -1,4 +1,6 @@
-// Protects the handlers that a service on cpp-httplib and libpqxx has: server.Post("/orders", routes.protect(operation, handler));
+// Protects the existing handlers of a service on cpp-httplib and libpqxx:
+//
+//     server.Post("/orders", routes.protect(operation, handler));
 #pragma once
 
 #include <httplib.h>
@@ -34,10 +36,11 @@ public:
     HttplibRoutes(const Database& database, Authenticate authenticate)
         : database_(&database), authenticate_(std::move(authenticate)) {}
 
-    /// The handler to register with the server. With a key and one transaction, yours cannot stream its response.
-    /// Its exception goes to the server after the rollback, except for a temporary error of the database, and in steps.
-    /// @param operation as for Database::handle. Its body_limit applies to an upload only if it requires a key, so limit uploads with
-    /// set_payload_max_length.
+    /// Returns the handler to register with the server. In a keyed request that runs in one transaction, your handler
+    /// cannot stream its response. Its exception goes to the server after the rollback, unless the exception is a
+    /// temporary database error or the operation is in steps.
+    /// @param operation as for Database::handle. Its body_limit applies to an upload only if the operation requires a
+    /// key, so limit uploads with set_payload_max_length.
     [[nodiscard]] httplib::Server::Handler protect(Operation operation, httplib::Server::Handler handler) const {
         database_->service_.warn_of_default_mode(operation);
         return [routes = *this, operation = std::move(operation), handler = std::move(handler)](
@@ -46,9 +49,9 @@ public:
         };
     }
 
-    /// The handler to register for a path with several operations, such as /graphql.
-    /// @param operation_of returns the Operation for a request. Unless that is keyed, the key has no effect. An exception goes to the server.
-    /// For an optional key, also set key_required to false.
+    /// Returns the handler to register for a path with several operations, such as /graphql.
+    /// @param operation_of returns the Operation for a request. The key has an effect only if that operation is keyed.
+    /// For an optional key, also set key_required to false. An exception goes to the server.
     template <std::invocable<const httplib::Request&> OperationOf>
     [[nodiscard]] httplib::Server::Handler protect(OperationOf operation_of, httplib::Server::Handler handler) const {
         return [routes = *this, operation_of = std::move(operation_of), handler = std::move(handler)](
@@ -64,7 +67,8 @@ private:
 
     void handle(Operation operation, const httplib::Server::Handler& handler, const httplib::Request& request,
                 httplib::Response& response) const {
-        // httplib leaves no body of an upload, so one without a key meets no limit of ours. A key must not make it fail.
+        // httplib keeps no raw body of an upload, so our limit never applies to an upload without a key. Adding a key
+        // must not make the same upload fail.
         if (request.is_multipart_form_data() && !requires_key(operation)) {
             operation.body_limit = std::numeric_limits<std::size_t>::max();
         }
@@ -88,7 +92,8 @@ private:
         if (is_untouched) {
             return;
         }
-        const_cast<httplib::Request&>(request).ranges.clear();  // else httplib would make a 416 after the effect
+        // Ignore a Range header, because httplib could answer it with a 416 although the handler has run.
+        const_cast<httplib::Request&>(request).ranges.clear();
         attempts.send(std::move(result));
     }
 
@@ -96,7 +101,7 @@ private:
         try {
             Database::context().mark_streamed_response();
         } catch (...) {
-            attempts.discard();  // else httplib would send the stream with the error
+            attempts.discard();  // or httplib would send the stream with the error response
             throw;
         }
     }

@@ -4,5 +4,5 @@
 /// Marks a public class or function.
 #define IDEMPOTENCY_EXPORT __attribute__((visibility("default")))
 
-/// Marks a private class inside of a public one, which would be exported with it.
+/// Hides a private class that is nested in a public class, and would otherwise be exported with it.
 #define IDEMPOTENCY_HIDDEN __attribute__((visibility("hidden")))

@@ -23,7 +23,7 @@ struct FormPart {
 /// @param name in lower case
 [[nodiscard]] std::optional<std::string> header_parameter(std::string_view header_value, std::string_view name);
 
-/// Reads `application/x-www-form-urlencoded`. Any bytes are such a form.
+/// Reads `application/x-www-form-urlencoded`. This cannot fail, because any sequence of bytes is a valid form.
 [[nodiscard]] std::vector<FormPart> parse_urlencoded(std::string_view body);
 
 /// Reads `multipart/form-data`.

@@ -8,19 +8,20 @@
 
 namespace idempotency {
 
-/// A list of JSON Pointers (RFC 6901) in which `*` stands for each element or member. Make one per route. Threads can share it.
+/// A list of JSON Pointers (RFC 6901) in which `*` stands for each element or member. Make one list per route. Threads
+/// can share it.
 class IgnoredFields {
 public:
     /// Ignores nothing.
     IgnoredFields() = default;
 
     /// @param pointers such as {"/sent_at", "/items/0/nonce"}
-    /// @throws std::invalid_argument with the pointer and its fault
+    /// @throws std::invalid_argument for a pointer that is not valid. The message names the pointer and its fault.
     explicit IgnoredFields(const std::vector<std::string>& pointers);
 
     [[nodiscard]] bool empty() const noexcept { return pointers_.empty(); }
 
-    /// Whether a pointer names this field of a form, or one around it.
+    /// Whether a pointer names this field of a form, or a field that contains it.
     /// @param name such as `items[0][nonce]`
     [[nodiscard]] bool matches_form_field(std::string_view name) const;
 
@@ -29,7 +30,7 @@ public:
     [[nodiscard]] std::string remove_from(std::string canonical_json) const;
 
 private:
-    std::vector<std::vector<std::string>> pointers_;  ///< the unescaped steps of each
+    std::vector<std::vector<std::string>> pointers_;  ///< the unescaped segments of each pointer
 };
 
 }  // namespace idempotency

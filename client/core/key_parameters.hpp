@@ -5,7 +5,7 @@
 
 namespace idempotency {
 
-/// Whether a text is nothing but parameters (RFC 9651 section 3.1.2). An empty text is.
+/// Whether a text consists only of parameters (RFC 9651 section 3.1.2). That is true of an empty text.
 [[nodiscard]] bool are_key_parameters(std::string_view text) noexcept;
 
 }  // namespace idempotency
