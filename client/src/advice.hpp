@@ -8,11 +8,12 @@
 
 namespace idempotency {
 
-/// The option that prevents this problem of idempotency_open or idempotency_close, if there is one.
+/// The advice for the log about this problem of idempotency_open or idempotency_close, if an option can prevent it.
 /// @param marks_first whether the key got its mark before the handler ran, and not with a write
 [[nodiscard]] std::optional<std::string_view> advice_for(const http::Response& refusal, bool marks_first);
 
-/// Whether the handler has probably written something. A page with a form usually asks the user to correct it.
+/// Whether the response suggests that the handler has written something. A page with a form does not, because it
+/// usually asks the user to correct the input.
 [[nodiscard]] bool claims_success(const http::Response& response);
 
 }  // namespace idempotency

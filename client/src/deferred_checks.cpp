@@ -7,7 +7,7 @@
 namespace idempotency::detail {
 
 DeferredChecks find_deferred_checks(const std::function<protocol::Values(const std::string&)>& first_row) {
-    // Only beside idempotency_open: we run the text that this function returns.
+    // Look only in the schema of idempotency_open, because we run the SQL that idempotency_check_statement returns.
     const protocol::Values found = first_row("SELECT name FROM (" + store::find_schema().sql + R"() AS found (name)
         WHERE pg_catalog.has_function_privilege(
           pg_catalog.to_regprocedure(name || '.idempotency_check_statement(boolean)'), 'EXECUTE'))");

@@ -1,4 +1,4 @@
-// An exchange after an error: a new attempt or a problem.
+// Decides what an exchange does after an error: it begins a new attempt, or responds with a problem.
 #include <utility>
 
 #include "core/sqlstate.hpp"
@@ -9,7 +9,7 @@ namespace idempotency::protocol {
 namespace {
 
 /// The temporary error that a handler has wrapped with std::throw_with_nested.
-// NOLINTNEXTLINE(misc-no-recursion): no deeper than the handler has wrapped it
+// NOLINTNEXTLINE(misc-no-recursion): no deeper than the handler has nested its exceptions
 std::optional<Error> temporary_cause_of(const std::exception_ptr& exception) {
     try {
         std::rethrow_exception(exception);
@@ -26,7 +26,7 @@ std::optional<Error> temporary_cause_of(const std::exception_ptr& exception) {
 
 Next Exchange::Machine::failed(std::exception_ptr exception) {
     if (is_around_steps() && request->steps.refusal()) {
-        exception = request->steps.refusal();  // whatever the handler has made of it
+        exception = request->steps.refusal();  // the refusal counts, whatever the handler threw instead
     }
     try {
         std::rethrow_exception(exception);
@@ -44,13 +44,15 @@ Next Exchange::Machine::failed(std::exception_ptr exception) {
 Next Exchange::Machine::failed_with(const Error& error, const std::exception_ptr& exception) {
     const std::string& sqlstate = error.sqlstate();
     const bool is_ours =
-        then_ != nullptr;  // else it comes from the authentication, or from a step that has had its attempts
+        then_ != nullptr;  // otherwise the error comes from the authentication, or from a step without attempts left
     bool may_run_again = retry::helps_now(sqlstate);
     const bool was_long = failed_at.value_or(Clock::now()) >= short_until_;
-    // A new attempt still begins after this: it learns whether a lost COMMIT has succeeded, or stores a kept response.
+    // A cut-off stops only the handler. A new attempt still begins, to learn whether a lost COMMIT has succeeded, or to
+    // store a kept response.
     was_cut_off_ |= retry::is_time_limit(sqlstate) || (retry::is_loss(sqlstate) && was_long);
     if (error.in_doubt() && is_ours) {
-        // The next idempotency_open knows whether it has committed. Without a key nobody does, so the handler never runs again.
+        // The next idempotency_open tells us whether the attempt has committed. Without a key nobody knows, so the
+        // handler never runs again.
         is_in_doubt = true;
         previous_ = claim_ ? claim_ : previous_;
         may_run_again = request->key.has_value();
@@ -95,7 +97,7 @@ Next Exchange::Machine::give_up(const std::exception_ptr& exception, bool is_tem
     return respond(problem.to_response(request->correlation_id));
 }
 
-/// The 409 that the server would send.
+/// Responds with the 409 request_in_progress that idempotency_open would return.
 Next Exchange::Machine::in_progress() {
     Problem problem{409, "request_in_progress",
                     "The first request with this Idempotency-Key is still running. Retry later with the same key."};

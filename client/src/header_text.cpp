@@ -1,4 +1,4 @@
-// Converts between the bytes of a header and the text that the server stores.
+// Converts between the bytes of a header and the text that PostgreSQL stores.
 #include "header_text.hpp"
 
 #include "sendable.hpp"
@@ -6,7 +6,7 @@
 namespace idempotency {
 namespace {
 
-// In UTF-8, each of U+EF80 to U+EFFF is one of these, and then a byte with the six lowest bits.
+// In UTF-8, each character from U+EF80 to U+EFFF is one of these two prefixes and a byte with the six lowest bits.
 constexpr std::string_view below_c0 = "\xEE\xBE";
 constexpr std::string_view from_c0 = "\xEE\xBF";
 

@@ -19,7 +19,7 @@ namespace {
 
 constexpr const char* how_to_see_more = " (set the option log_messages to see the message)";
 
-/// The names in appendix A of PostgreSQL's manual, and ours. Others are logged by their number.
+/// The names of SQLSTATEs from appendix A of PostgreSQL's manual, and our own. Other errors are logged by their code.
 constexpr std::pair<std::string_view, std::string_view> condition_names[] = {
     {"08006", "connection_failure"},
     {"08007", "transaction_resolution_unknown"},
@@ -75,7 +75,7 @@ std::string name_of_type(const std::exception& error) {
     return name ? name.get() : mangled;
 }
 
-/// The bytes of the control character or line separator at the front of a text in UTF-8, or 0 if there is none.
+/// The size in bytes of the control character or line separator at the front of a UTF-8 text, or 0 if there is none.
 std::size_t size_of_control(std::string_view text) {
     const auto byte = [&](std::size_t at) { return at < text.size() ? static_cast<unsigned char>(text[at]) : 0; };
     if (byte(0) < 0x20 || byte(0) == 0x7F) {
@@ -90,7 +90,7 @@ std::size_t size_of_control(std::string_view text) {
     return 0;
 }
 
-/// A message can quote a request, which must not begin a line of its own in the log.
+/// Replaces control characters with spaces, because a message can quote a request, which must not forge a log line.
 std::string on_one_line(std::string_view text) {
     std::string line;
     while (!text.empty()) {
@@ -101,7 +101,8 @@ std::string on_one_line(std::string_view text) {
     return line;
 }
 
-/// The message and the hint of this error say what to do, and have no value of the request.
+/// Whether the handler has deleted its own principal. That error is logged in full, because its message and hint say
+/// what to do, and quote nothing from the request.
 bool has_deleted_its_principal(const Error& error) {
     return error.sqlstate() == sqlstate::key_not_in_progress &&
            std::string_view(error.what()).find("own principal") != std::string_view::npos;
@@ -109,7 +110,7 @@ bool has_deleted_its_principal(const Error& error) {
 
 bool is_cut_off(const Error& error) { return dynamic_cast<const retry::CutOff*>(&error) != nullptr; }
 
-/// The remedy for an error whose message is not logged or does not have one. Empty for most.
+/// How to fix an error whose message is not logged, or does not say how. It is empty for most errors.
 std::string remedy_for(const Error& error) {
     const std::string& code = error.sqlstate();
     const bool names_our_function =
@@ -149,7 +150,7 @@ std::string joined(const std::string& text, const std::string& sentence) {
 
 std::string log_text(const Error& error, bool with_message) {
     const std::string& sqlstate = error.sqlstate();
-    // Without a connection, no statement was sent that could have a value.
+    // With 08001 there was no connection, so the message cannot quote a value from a statement.
     if (with_message || sqlstate == "08001" || is_cut_off(error) || has_deleted_its_principal(error)) {
         return joined(on_one_line(joined(sqlstate + ": " + error.what(), error.hint())), remedy_for(error));
     }

@@ -9,12 +9,14 @@
 
 namespace idempotency {
 
-/// The SQLSTATE and its name. The server's own message can quote values of the request, such as the number of a card.
-/// @param with_message adds that message
+/// The SQLSTATE and its name. PostgreSQL's message is left out by default, because it can quote values of the request,
+/// such as a card number.
+/// @param with_message logs that message
 [[nodiscard]] std::string log_text(const Error& error, bool with_message);
 
-/// The type of the exception, since a JSON library quotes the text that it could not read.
-/// @param with_message adds what()
+/// The type of the exception. Its message is left out by default, because a JSON library quotes the text that it could
+/// not read.
+/// @param with_message logs what() instead
 [[nodiscard]] std::string log_text(const std::exception& error, bool with_message);
 
 /// The text for an exception of any type, even one that is not a std::exception.

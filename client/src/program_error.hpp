@@ -1,5 +1,4 @@
-// A mistake in the application's code, found by this library.
-// Thrown by the stage and by problem documents.
+// The advice on installing that ends several messages of ProgramError.
 #pragma once
 
 #include <string_view>

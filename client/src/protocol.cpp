@@ -84,7 +84,8 @@ std::string Exchange::result(Respond end) {
 
 BasicContext Exchange::context() const {
     const Machine::Request& request = *machine_->request;
-    const int attempt = request.operation.in_steps ? 1 : machine_->attempt;  // its handler runs once
+    // A handler in steps runs only once, because new attempts repeat only a step or the final transaction.
+    const int attempt = request.operation.in_steps ? 1 : machine_->attempt;
     return request.context(attempt);
 }
 

@@ -25,7 +25,7 @@ std::string sha256_in_hex(std::string_view bytes) {
     return to_hex(hash);
 }
 
-/// The key that idempotency_open stores for a guest. It keeps the time, the version and the variant of the given one.
+/// The key that idempotency_open stores for a guest. It keeps the time, version and variant of the client's key.
 Uuid stored_key_of(const Actor::Guest& guest, const Uuid& given) {
     const std::string text = given.to_string();
     const std::string_view parts[] = {"guest", guest.id_sha256, text};
@@ -83,7 +83,8 @@ Actor Actor::guest(std::string_view id, std::optional<std::string_view> tenant) 
     Guest guest{sha256_in_hex(id)};
     std::vector<std::string_view> parts{"guests"};
     if (tenant) {
-        // The server would refuse any other one. The packages replace it in the same way.
+        // The database would refuse a tenant that is empty or not text. The libraries for other languages replace such
+        // a tenant in the same way.
         const bool is_usable = !tenant->empty() && is_text(*tenant);
         guest.tenant = is_usable ? std::string(*tenant) : Uuid::of("user", *tenant).to_string();
         parts.emplace_back(*guest.tenant);
@@ -95,7 +96,7 @@ Actor Actor::guest(std::string_view id, std::optional<std::string_view> tenant) 
 Uuid BasicContext::key(std::string_view purpose) const {
     // Every spelling of the header gives the same key.
     std::optional<Uuid> key = key_ ? parse_key(*key_, KeyFormat::text) : std::nullopt;
-    if (key && actor_.as_guest) {  // else two guests who send the same key would share a payment
+    if (key && actor_.as_guest) {  // otherwise two guests who send the same key would share a payment
         key = stored_key_of(*actor_.as_guest, *key);
     }
     const std::string request = key.value_or(request_id_).to_string();

@@ -14,13 +14,14 @@ namespace idempotency {
 /// @throws std::runtime_error if the system has no random numbers
 [[nodiscard]] Uuid random_uuid();
 
-/// The header Correlation-Id if it is one word, else a new id.
+/// The header Correlation-Id if it has 1 to 128 visible ASCII characters, and otherwise a new id.
 [[nodiscard]] std::string correlation_id_of(const http::Request& request);
 
-/// The value of the header with the key. Two lines become a list, which the extension refuses.
+/// The value of the header with the key. If the header is repeated, its values become a list, which the database
+/// refuses.
 [[nodiscard]] std::optional<std::string> key_of(const http::Request& request, std::string_view header);
 
-/// A name that no handler can know, with its quotes.
+/// The quoted name of one of our savepoints. It has a random part, so that no handler can know it.
 /// @param level 0 for the savepoint in front of the handler, and more for inner transactions
 [[nodiscard]] std::string savepoint_name(std::size_t level);
 

@@ -14,7 +14,7 @@
 namespace idempotency {
 namespace {
 
-/// Boost.Beast throws above 65,533 bytes, and most clients and proxies give up much earlier.
+/// The limit for one header. Boost.Beast throws above 65,533 bytes, and most clients and proxies give up much earlier.
 constexpr std::size_t header_size_max = 65'000;
 
 bool has_escaped_nul(std::string_view json) {
@@ -26,7 +26,8 @@ bool has_escaped_nul(std::string_view json) {
     return false;
 }
 
-/// The type jsonb has no NUL. It has larger numbers than our parser, so the server judges a body with one.
+/// Whether jsonb may accept the body. jsonb refuses NUL, but takes larger numbers than our parser does, so we let
+/// PostgreSQL judge a body with such a number.
 bool may_be_jsonb(const std::string& body) {
     if (nlohmann::json::accept(body)) {
         return !has_escaped_nul(body);
@@ -40,7 +41,8 @@ bool may_be_jsonb(const std::string& body) {
     }
 }
 
-/// JSON in UTF-8 that jsonb takes. The parser of the fingerprint is several times as quick as the other one, but refuses more.
+/// Whether the body is JSON in UTF-8 that jsonb accepts. This uses the fingerprint's parser, which is several times as
+/// quick as the parser in may_be_jsonb, but refuses some valid bodies.
 bool is_usual_json(const std::string& body) {
     thread_local CanonicalJson parser;
     std::string canonical;
@@ -105,7 +107,7 @@ bool is_text(std::string_view bytes) {
         return true;
     }
     try {
-        (void)nlohmann::json(bytes).dump();  // refuses what is not UTF-8
+        (void)nlohmann::json(bytes).dump();  // throws unless the bytes are UTF-8
         return true;
     } catch (const nlohmann::json::type_error&) {
         return false;

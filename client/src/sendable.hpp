@@ -1,4 +1,4 @@
-// Checks of responses before they are committed: afterwards an HTTP server can no longer refuse them.
+// Checks a response before it is committed, because afterwards it is too late to learn that it cannot be sent.
 // Called by the exchange.
 #pragma once
 
@@ -6,19 +6,19 @@
 
 namespace idempotency {
 
-/// A token (RFC 9110 section 5.6.2).
+/// Whether the name is a token (RFC 9110 section 5.6.2), as the name of a header has to be.
 [[nodiscard]] bool is_header_name(std::string_view name);
 
-/// A 301, 302 or 303 with a Location: the client goes on with a GET, as after a success.
+/// Whether the response is a 301, 302 or 303 with a Location, after which the client goes on with a GET.
 [[nodiscard]] bool is_redirect(const http::Response& response);
 
-/// Whether it has more headers than the Content-Type of plain JSON or of a problem.
+/// Whether the response has any header besides the Content-Type of plain JSON or of a problem.
 [[nodiscard]] bool has_own_headers(const http::Response& response);
 
 /// @throws ProgramError if the status or a header cannot be sent
 void require_sendable(const http::Response& response);
 
-/// Whether PostgreSQL takes it as text: UTF-8 without a NUL.
+/// Whether PostgreSQL accepts the bytes as text, which means UTF-8 without a NUL.
 [[nodiscard]] bool is_text(std::string_view bytes);
 
 /// @throws ProgramError if the body is not text, or if it has to be JSON and is not

@@ -9,7 +9,8 @@
 namespace idempotency::protocol {
 namespace {
 
-/// The effect may be committed already, so an exception of the observer must not change the response.
+/// Calls the observer and catches its exceptions. They must not change the response, because the handler's work may
+/// have committed already.
 template <typename Tell>
 void tell(Observer* observer, Tell what) noexcept {
     static Observer standard_error;

@@ -1,4 +1,4 @@
-// The shared state of the requests of one service, and their way to the observer.
+// The state that the requests of one service share, and the functions through which they report to the observer.
 // Used by the exchange.
 #pragma once
 
@@ -21,7 +21,7 @@ struct Service::State {
 
     [[nodiscard]] bool is_atomic(const Operation& operation) const noexcept;
 
-    /// Null until a request has found it.
+    /// The schema and settings of our functions in the database, or null until a request has looked them up.
     [[nodiscard]] std::shared_ptr<const store::Installation> installation();
     void remember(std::shared_ptr<const store::Installation> found);
 
@@ -29,7 +29,7 @@ struct Service::State {
     /// Passes a warning to the observer, once for each operation and text.
     void warn(const std::string& action, std::string_view text);
 
-    // NOLINTBEGIN(*-non-private-member-variables-in-classes): they need no lock of this class
+    // NOLINTBEGIN(*-non-private-member-variables-in-classes): these members do not need mutex_
     const std::string header;
     const std::string key_format;
     const Options options;  ///< its views refer to the two strings above

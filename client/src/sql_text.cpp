@@ -24,7 +24,7 @@ bool continues_name(char c) { return begins_name(c) || (c >= '0' && c <= '9') ||
 bool is_space(char c) { return c == ' ' || (c >= '\t' && c <= '\r'); }
 
 void skip_spaces_and_comments(std::string_view& sql) {
-    int comments = 0;  // they can contain others
+    int comments = 0;  // the depth, because block comments can nest
     while (!sql.empty()) {
         if (sql.starts_with("/*") || (comments > 0 && sql.starts_with("*/"))) {
             comments += sql.starts_with("/*") ? 1 : -1;
@@ -59,7 +59,7 @@ std::size_t size_of_dollar_string(std::string_view sql) {
     const std::string_view name = sql.substr(1, second - 1);
     const bool is_name = name.empty() || (begins_name(name.front()) && std::ranges::all_of(name, continues_name));
     if (second == std::string_view::npos || !is_name) {
-        return 1;  // a parameter
+        return 1;  // a parameter such as $1
     }
     const std::string_view tag = sql.substr(0, second + 1);
     const std::size_t end = sql.find(tag, tag.size());
@@ -82,7 +82,7 @@ std::size_t size_of_token(std::string_view sql) {
     return 1;
 }
 
-/// Removes a word, a string or one other character from the front. It is empty at the end of the text.
+/// Removes a word, a string or one other character from the front, and returns it. The token is empty at the end.
 std::string_view take_token(std::string_view& sql) {
     skip_spaces_and_comments(sql);
     const std::string_view token = sql.substr(0, sql.empty() ? 0 : size_of_token(sql));
@@ -96,7 +96,7 @@ std::string_view take_statement(std::string_view& sql) {
     const char* const begin = sql.data();
     const bool may_have_body = is_keyword(sql.substr(0, std::string_view("CREATE").size()), "CREATE");
     int parentheses = 0;
-    bool is_in_body = false;  // of a function, between BEGIN ATOMIC and END
+    bool is_in_body = false;  // inside a function's body, between BEGIN ATOMIC and END
     std::string_view previous = sql.substr(0, 0);
     for (std::string_view token = take_token(sql); !token.empty(); token = take_token(sql)) {
         if (token == ";" && parentheses == 0 && !is_in_body) {
@@ -107,7 +107,7 @@ std::string_view take_statement(std::string_view& sql) {
         } else if (is_keyword(token, "ATOMIC") && is_keyword(previous, "BEGIN")) {
             is_in_body = may_have_body && parentheses == 0;
         } else if (is_keyword(token, "END") && (previous == ";" || is_keyword(previous, "ATOMIC"))) {
-            is_in_body = false;  // any other END is that of a CASE
+            is_in_body = false;  // any other END belongs to a CASE
         }
         previous = token;
     }
@@ -138,11 +138,12 @@ std::vector<std::string_view> statements_in(std::string_view sql) {
 bool take_keyword(std::string_view& sql, std::string_view keyword) {
     std::string_view rest = sql;
     skip_spaces_and_comments(rest);
-    while (rest.starts_with(';')) {  // the server ignores an empty statement
+    // PostgreSQL ignores an empty statement.
+    while (rest.starts_with(';')) {
         rest.remove_prefix(1);
         skip_spaces_and_comments(rest);
     }
-    // Each statement is asked for a dozen keywords, so the token is read only if it begins with this one.
+    // Each statement is tested for a dozen keywords, so we read the whole token only if it begins with this keyword.
     if (!is_keyword(rest.substr(0, keyword.size()), keyword) || take_token(rest).size() != keyword.size()) {
         return false;
     }
@@ -171,7 +172,8 @@ bool mentions(std::string_view sql, std::string_view name) {
     return std::search(sql.begin(), sql.end(), name.begin(), name.end(), matches) != sql.end();
 }
 
-/// Whether the SQL has this name, in any case. The name needs an underscore, which has no case, so memchr finds it quickly.
+/// Whether the SQL contains this name, in upper or lower case. The name must have an underscore, because we search for
+/// that first: it has no case, so memchr finds it quickly.
 bool mentions_function(std::string_view sql, std::string_view name) {
     const std::size_t offset = name.find('_');
     for (std::size_t at = sql.find('_', offset); at != std::string_view::npos; at = sql.find('_', at + 1)) {
@@ -191,7 +193,8 @@ bool commits_transaction(std::string_view sql) { return take_keyword(sql, "COMMI
 bool ends_transaction(std::string_view sql) {
     if (take_keyword(sql, "ROLLBACK")) {
         (void)(take_keyword(sql, "WORK") || take_keyword(sql, "TRANSACTION"));
-        return !take_keyword(sql, "TO");  // that is a savepoint
+        // ROLLBACK TO only returns to a savepoint.
+        return !take_keyword(sql, "TO");
     }
     return commits_transaction(sql) || take_keyword(sql, "ABORT") ||
            (take_keyword(sql, "PREPARE") && take_keyword(sql, "TRANSACTION"));

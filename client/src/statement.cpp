@@ -13,7 +13,7 @@ class SqlWords {
 public:
     explicit SqlWords(std::string_view sql) : sql_(sql) {}
 
-    /// The next word, text in quotes or single character. It is empty at the end.
+    /// Returns the next word, quoted text or single character, or an empty view at the end.
     std::string_view next() {
         skip_space_and_comments();
         const std::size_t begin = at_;
@@ -64,7 +64,7 @@ private:
         }
     }
 
-    /// In SQL they can contain others.
+    /// Counts the depth, because block comments can nest in SQL.
     void skip_block_comment() {
         int depth = 0;
         do {
@@ -84,7 +84,7 @@ private:
         return sql_.substr(begin, at_ - begin);
     }
 
-    /// The size of $$ or $name$, or 0. $1 is a parameter.
+    /// The size of the tag $$ or $name$ at this position, or 0 if there is none. $1 is a parameter, not a tag.
     [[nodiscard]] std::size_t size_of_dollar_tag() const {
         if (sql_[at_] != '$' || (at_ + 1 < sql_.size() && sql_[at_ + 1] >= '0' && sql_[at_ + 1] <= '9')) {
             return 0;
@@ -102,7 +102,8 @@ bool is_word(std::string_view word, std::string_view lower_case) {
     return std::ranges::equal(word, lower_case, {}, [](char c) { return static_cast<char>(c | 0x20); });
 }
 
-/// PostgreSQL allows INSERT, UPDATE and DELETE in WITH only at the top. So the queries of a statement's own WITH move there.
+/// A statement, split behind its WITH list. PostgreSQL allows INSERT, UPDATE and DELETE only in a top-level WITH, so we
+/// move the statement's own WITH queries into ours.
 struct Parts {
     std::string_view recursive;  ///< the word RECURSIVE, or empty
     std::string_view queries;    ///< the list behind WITH, or empty
@@ -126,7 +127,7 @@ Parts parts_of(std::string_view sql) {
                 parts.recursive = word;
                 list = offset(word) + word.size();
             }
-            // A query can have the name of a verb, but none stands behind a bracket.
+            // A WITH query can be named like a verb, but its name never follows a closing parenthesis.
             if (depth == 0 && before == ")" &&
                 std::ranges::any_of(verbs, [&](std::string_view verb) { return is_word(word, verb); })) {
                 break;
@@ -162,7 +163,7 @@ std::string with_request(std::string_view statement, std::string_view then) {
     if (!parts.queries.empty()) {
         sql.append(parts.queries).append(", ");
     }
-    // If the statement has no column one_time_secret, the name in the subquery means the one outside.
+    // If the statement has no column one_time_secret, that name in the subquery means the outer column, which is false.
     sql.append("effect AS (")
         .append(parts.last)
         .append(
@@ -175,7 +176,8 @@ std::string with_request(std::string_view statement, std::string_view then) {
 bool is_made_with_request(std::string_view sql) { return sql.starts_with("WITH "); }
 
 bool is_about(const http::Request& request, const Error& error) {
-    // Texts that are too long or no value of their type. All other errors of class 22, such as a division by zero, come from a calculation.
+    // The errors for a text that is too long, or not a valid value of its type. All other errors of class 22, such as a
+    // division by zero, come from a calculation.
     constexpr std::array<std::string_view, 7> unreadable{"22001", "22003", "22007", "22008", "22021", "22P02", "22P05"};
     if (std::ranges::find(unreadable, error.sqlstate()) == unreadable.end()) {
         return false;
@@ -184,7 +186,7 @@ bool is_about(const http::Request& request, const Error& error) {
     if (value.empty() || contains(request.body, value) || contains(request.target, value)) {
         return true;
     }
-    // The body may have written it with escapes.
+    // The body may spell the value with JSON escapes, so compare both in the same spelling.
     using nlohmann::json;
     constexpr auto replace = json::error_handler_t::replace;
     const std::string quoted = json(value).dump(-1, ' ', false, replace);

@@ -10,8 +10,8 @@
 
 namespace idempotency {
 
-/// The statement with the table `request` in front of it and a table `response` behind it, which has one row. That row is NULL if the
-/// statement returned none.
+/// Wraps the statement in a WITH, with the table `request` in front of it and the table `response` behind it.
+/// `response` has one row, whose columns are NULL if the statement returned no row.
 /// @param statement text of the application, never of a request
 /// @param then      a SELECT that reads from response
 [[nodiscard]] std::string with_request(std::string_view statement, std::string_view then);
@@ -19,8 +19,8 @@ namespace idempotency {
 /// Whether a query of an exchange comes from with_request, and so contains text of the application.
 [[nodiscard]] bool is_made_with_request(std::string_view sql);
 
-/// Whether the statement failed because it could not read a value of the request. If it read the value in a table, that is a fault of
-/// the application.
+/// Whether the statement failed because it could not read a value from the request. A bad value that comes from a table
+/// is the application's fault instead.
 [[nodiscard]] bool is_about(const http::Request& request, const Error& error);
 
 }  // namespace idempotency

@@ -1,4 +1,4 @@
-// The rules for the names of steps, and for the time after a refusal.
+// Checks the names of steps, and lets no further step run after one was refused.
 #include "steps.hpp"
 
 #include <algorithm>

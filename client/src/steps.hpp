@@ -12,7 +12,7 @@
 
 namespace idempotency {
 
-/// The server has refused a step. This is the response of the request.
+/// Thrown when idempotency_open or idempotency_close has refused a step. Its response becomes that of the request.
 struct StepRefused {
     http::Response response;
 };
@@ -24,12 +24,13 @@ public:
 
     void add_done(std::string name) { done_.push_back(std::move(name)); }
     [[nodiscard]] std::size_t count() const noexcept { return done_.size(); }
-    /// A new attempt of a step calls the steps inside of it again.
+    /// Forgets all but the first `count` steps, because a new attempt of a step calls the steps inside of it again.
     void forget_after(std::size_t count) { done_.resize(count); }
 
-    /// A retry goes on at the step that was refused, so this run must not take another way. The first reason stays.
+    /// Lets no further step run. A retry goes on at the step that was refused, so this run of the handler must not take
+    /// another path. Only the first reason is kept.
     void stop(std::exception_ptr reason) noexcept;
-    /// Null unless a step was refused. Then no response of the handler counts.
+    /// The reason given to stop(), or null. Once there is a reason, the handler's response no longer counts.
     [[nodiscard]] const std::exception_ptr& refusal() const noexcept { return refusal_; }
 
 private:

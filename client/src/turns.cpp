@@ -1,4 +1,4 @@
-// The lines in which concurrent retries wait for the first request.
+// The queues in which concurrent retries wait for the first request.
 #include "turns.hpp"
 
 #include <utility>
@@ -6,7 +6,7 @@
 namespace idempotency {
 
 Turns::Place::Place(Turns& turns, std::string key) : turns_(turns) {
-    Line own(1);  // first, so that no line stays empty if there is no memory
+    Line own(1);  // allocate first, so that running out of memory leaves no empty line in the map
     // cppcheck-suppress danglingLifetime ; splice keeps the iterator valid
     place_ = own.begin();
     const std::scoped_lock lock(turns_.mutex_);

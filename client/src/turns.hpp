@@ -12,11 +12,11 @@ namespace idempotency {
 
 /// A line of requests for each key. Threads can share it.
 class Turns {
-    using Line = std::list<std::function<void()>>;  ///< how to wake each request; the first one has the turn
+    using Line = std::list<std::function<void()>>;  ///< how to wake each request; the first request has the turn
     using Lines = std::map<std::string, Line>;
 
 public:
-    /// A place in a line. Its end gives the turn to the next request.
+    /// A request's place in a line. Its destructor gives the turn to the next request.
     class Place {
     public:
         Place(Turns& turns, std::string key);

@@ -1,4 +1,5 @@
-// Keeps the library's data about a connection up to date. libpq tells us about each result, also those of the application's own statements.
+// Keeps the library's data about a connection up to date. libpq tells us about each result, including the results of
+// the application's own statements.
 #include "connection_state.hpp"
 
 #include <libpq-events.h>
@@ -11,10 +12,11 @@
 namespace idempotency {
 namespace {
 
-/// 25P02 only says that there was an error before.
+/// 25P02 only says that an earlier statement of the transaction has failed.
 constexpr std::string_view failed_before = "25P02";
 
-/// A deferred trigger can lack a privilege too. Its error has a context.
+/// Whether the error can mean that our statements for deferred constraints are outdated. A deferred trigger can lack a
+/// privilege too, but its error has a context.
 bool outdates_checks(std::string_view sqlstate, const PGresult* result) {
     const bool is_of_trigger = sqlstate == "42501" && PQresultErrorField(result, PG_DIAG_CONTEXT) != nullptr;
     return detail::outdates_deferred_checks(sqlstate) && !is_of_trigger;
@@ -41,7 +43,8 @@ void note_result(PGconn* connection, const PGresult* result, ConnectionState& st
         state.request->savepoints.back().has_set_constraints = true;
     }
     state.rollbacks.see_command(command);
-    // An application may clean its connections before it uses them again. In a pipeline of ours, the reply to the next statement tells.
+    // An application may clean a connection before it reuses it, which drops our prepared statements. If that happens
+    // in one of our pipelines, we learn of it when the next statement fails.
     if (PQpipelineStatus(connection) == PQ_PIPELINE_OFF && (command == "DISCARD ALL" || command == "DEALLOCATE ALL")) {
         state.forget_prepared();
     }

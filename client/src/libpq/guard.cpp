@@ -1,4 +1,5 @@
-// The statements that go in front of those of a handler, since its transaction ends later than it thinks, and must not end earlier.
+// The statements that we put in front of a handler's statements, because its transaction ends later than the handler
+// thinks, and must not end earlier.
 #include <poll.h>
 #include <sys/socket.h>
 
@@ -11,8 +12,8 @@
 namespace idempotency {
 namespace {
 
-/// Takes each advisory lock of the session once more, until the end of the transaction. If a handler released its lock before our commit, the
-/// next holder would not see its rows. A lock with an objsubid above 2 belongs to Citus.
+/// Takes each advisory lock of the session once more, until the end of the transaction. If a handler released its lock
+/// before our commit, the next holder would not see its rows. A lock with an objsubid above 2 belongs to Citus.
 constexpr std::string_view keep_advisory_locks = R"(
     SELECT CASE
         WHEN objsubid = 1 AND mode = 'ExclusiveLock' THEN pg_try_advisory_xact_lock(classid::bigint << 32 | objid::bigint)
@@ -45,7 +46,7 @@ void Transaction::State::guard_request(RequestScope& request, const Statement& s
         remember_role();
         request.has_set_role = true;
     }
-    // In an inner transaction, the release of its savepoint ends that mode.
+    // Inside an inner transaction, the release of its savepoint ends the read-only mode, so we need not.
     request.has_set_read_only |= request.is_in_keyed_handler && request.savepoints.empty() && may_set_read_only(sql);
     for (RequestScope::Savepoint& savepoint : request.savepoints) {
         std::erase_if(savepoint.settings, [&](const auto& setting) { return sets_for_session(sql, setting.first); });
@@ -53,7 +54,8 @@ void Transaction::State::guard_request(RequestScope& request, const Statement& s
 }
 
 void Transaction::State::guard_commit(const RequestScope& request) {
-    // The server refuses to commit an open key. But with libpq, the handler may have rolled back and begun again. Then this fails.
+    // PostgreSQL refuses to commit a key that is still open. But the handler may have used libpq to roll back and begin
+    // again. Our savepoint is gone then, so this RELEASE fails and prevents the commit.
     if (request.is_in_keyed_handler) {
         queue.push_back({"RELEASE " + savepoint_name(0), {}});
     }
@@ -64,12 +66,13 @@ void RequestScope::guard_libpq(PGconn* connection, std::string_view command) noe
     if (!has_own_rollback) {
         return;
     }
-    // ROLLBACK TO has the same tag. The state of the transaction comes in the next message of the server.
+    // ROLLBACK TO has the same tag as ROLLBACK, so wait for PostgreSQL's next message, which says whether the
+    // transaction is still open.
     pollfd input{PQsocket(connection), POLLIN, 0};
     while (PQisBusy(connection) != 0 && (poll(&input, 1, -1) >= 0 || errno == EINTR) &&
            PQconsumeInput(connection) != 0) {}
     if (PQtransactionStatus(connection) == PQTRANS_IDLE) {
-        shutdown(PQsocket(connection), SHUT_RDWR);  // the next statement would commit by itself
+        shutdown(PQsocket(connection), SHUT_RDWR);  // or the handler's next statement would commit by itself
         was_cut = true;
     }
 }

@@ -6,8 +6,8 @@
 
 namespace idempotency {
 
-/// Whether the database can store headers, redirects and bodies that are not JSON. Version 1.0 cannot. After a yes, the connection does not
-/// ask again.
+/// Whether the database can store headers, redirects and bodies that are not JSON, which version 1.0 cannot. The
+/// connection remembers a yes, and does not ask again.
 /// @throws Error
 [[nodiscard]] bool stores_headers(Transaction& transaction);
 

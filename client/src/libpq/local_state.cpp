@@ -1,4 +1,5 @@
-// Checks deferred constraints and ends SET LOCAL where a handler would have committed. The release of a savepoint does neither.
+// Checks deferred constraints and ends SET LOCAL where a handler would have committed. The release of a savepoint does
+// neither.
 #include <optional>
 #include <string>
 #include <string_view>
@@ -10,7 +11,8 @@
 namespace idempotency {
 namespace {
 
-// The server keeps the role from before the first change, so a rollback to a savepoint forgets both together.
+// We save the role from before the handler's first change in a setting, so that a rollback to a savepoint undoes the
+// change and the saved value together.
 constexpr std::string_view save_role = R"(
     SELECT pg_catalog.set_config('idempotency_claim.role', pg_catalog.current_setting('role'), true)
     WHERE coalesce(pg_catalog.current_setting('idempotency_claim.role', true), '') = '')";
@@ -18,13 +20,14 @@ constexpr std::string_view return_to_role = R"(
     SELECT pg_catalog.set_config('role', remembered, true)
     FROM pg_catalog.current_setting('idempotency_claim.role', true) AS remembered
     WHERE remembered <> '')";
-/// The role from before the handler has changed it, or else that of the connection.
+/// Switches to the role from before the handler changed it, or else to the connection's default role.
 constexpr std::string_view take_role_of_service = R"(
     SELECT pg_catalog.set_config('role', nullif(pg_catalog.current_setting('idempotency_claim.role', true), ''), true))";
 
 }  // namespace
 
-/// The handler may have set a role that cannot see our functions.
+/// Tries again under the service's role if it finds nothing, because the handler may have set a role that cannot see
+/// our functions.
 detail::DeferredChecks Transaction::State::find_deferred_checks() {
     const auto first_row = [this](const std::string& sql) {
         queue.push_back({sql, {}});
@@ -59,7 +62,7 @@ std::optional<Statement> Transaction::State::deferred_check(bool has_set_constra
         checks = find_deferred_checks();  // the database may have been updated since
     }
     if (!checks->are_installed()) {
-        session->request->is_doomed = true;  // even if the handler catches this
+        session->request->is_doomed = true;  // even if the handler catches the exception
         throw ProgramError(detail::deferred_checks_are_missing());
     }
     return Statement{has_set_constraints ? checks->every : checks->due, {}};
@@ -79,7 +82,8 @@ void Transaction::State::end_local_settings(const Settings& before) {
 
 void Transaction::State::remember_role() { queue.push_back({std::string(save_role), {}}); }
 
-// PostgreSQL refuses SET TRANSACTION READ WRITE by now, but the mode ends with the savepoint in which it was set.
+// PostgreSQL refuses SET TRANSACTION READ WRITE by now, but the read-only mode ends with the savepoint in which it was
+// set.
 void Transaction::State::end_read_only() { queue.push_back({"RELEASE " + savepoint_name(0), {}}); }
 
 void Transaction::State::end_role() {

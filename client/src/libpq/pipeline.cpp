@@ -14,17 +14,19 @@
 namespace idempotency {
 namespace {
 
-/// Further statements are parsed each time: an application that builds its SQL text would fill the server's memory.
+/// How many statements we prepare per connection. Further statements are parsed each time, because an application that
+/// builds its SQL text would otherwise fill PostgreSQL's memory.
 constexpr std::size_t prepared_statements_max = 256;
 
-/// The server closes a connection that sends a longer message.
+/// PostgreSQL closes a connection that sends a longer message.
 constexpr std::size_t message_size_max = (std::size_t{1} << 30) - 1024;
 
 constexpr std::size_t parameters_max = 65'535;
 
 constexpr std::string_view name_prefix = "idempotency_";
 
-/// While it lives, libpq does not wait for the server by itself. After the deadline that has to stay so: closing a connection would wait, too.
+/// Makes a connection non-blocking while this object lives, so that we can stop waiting at the deadline. After the
+/// deadline the connection stays non-blocking, because closing it would wait too.
 class Limited {
 public:
     Limited(PGconn* connection, TimePoint deadline)
@@ -65,8 +67,8 @@ public:
         return true;
     }
 
-    /// The next row of a COPY TO STDOUT is thrown away.
-    /// @return false after the last one
+    /// Throws away the next row of a COPY TO STDOUT.
+    /// @return false after the last row
     [[nodiscard]] bool skip_copied_row() {
         char* row = nullptr;
         const int size = PQgetCopyData(connection_, &row, deadline_ == no_deadline ? 0 : 1);
@@ -116,7 +118,7 @@ bool has_succeeded(ExecStatusType status) {
 struct Sent {
     enum class Kind {
         preparation,
-        statement,      ///< as text, or prepared in this pipeline
+        statement,      ///< sent as text, or prepared in this pipeline
         old_statement,  ///< prepared in an earlier pipeline
     };
 
@@ -144,20 +146,21 @@ struct Values {
     }
 };
 
-/// The same text has the same name everywhere, and another text another one. Behind a pooler that shares sessions without our knowledge,
-/// a name can then never run what somebody else has prepared.
+/// The name of a prepared statement, which contains a hash of its text. So behind a pooler that shares sessions without
+/// our knowledge, our name can never run a different statement that somebody else has prepared.
 std::string name_of(const std::string& sql, unsigned number) {
     const std::string_view parts[] = {sql};
     return std::string(name_prefix) + derived_key(parts).to_string() + '_' + std::to_string(number);
 }
 
 /// Sends the statements, and prepares those that are new, if their Author allows it.
-/// @return nothing if libpq could not
+/// @return nothing if libpq could not send them
 std::optional<Expected> send(PGconn* connection, const std::vector<Statement>& statements) {
     ConnectionState& state = state_of(connection);
     Expected expected;
     expected.reserve(2 * statements.size() + 2);
-    // libpq applies the single-row mode of the last query to the first message of a pipeline, so that message must have no rows.
+    // libpq applies the single-row mode of the last query to the first message of a pipeline, so that message must have
+    // no rows.
     if (std::exchange(state.may_be_in_row_mode, false)) {
         expected.push_back({Sent::Kind::preparation});
         if (PQsendPrepare(connection, "", "", 0, nullptr) == 0) {
@@ -196,7 +199,7 @@ std::optional<Expected> send(PGconn* connection, const std::vector<Statement>& s
     return PQpipelineSync(connection) == 1 ? std::optional(std::move(expected)) : std::nullopt;
 }
 
-/// The server waits for rows, or sends them. Ends that, so that the connection can go on.
+/// Ends a COPY in which PostgreSQL waits for rows or sends them, so that the connection can go on.
 void end_copy(PGconn* connection, ExecStatusType status, Limited& limited) {
     if (status == PGRES_COPY_IN) {
         PQputCopyEnd(connection, "COPY does not work here");
@@ -205,23 +208,23 @@ void end_copy(PGconn* connection, ExecStatusType status, Limited& limited) {
     while (limited.skip_copied_row()) {}
 }
 
-/// Whether an error says that a statement which was prepared before does not fit any more, or not to this session.
+/// Whether an error says that an earlier prepared statement is no longer valid, or does not belong to this session.
 bool is_about_preparation(PGconn* connection, const PGresult* result, const Sent& failed) {
     const std::string sqlstate = field(result, PG_DIAG_SQLSTATE);
     const bool names_ours = field(result, PG_DIAG_MESSAGE_PRIMARY).find(name_prefix) != std::string::npos;
     if (sqlstate == "42P05" && names_ours) {
-        // Somebody else has prepared it in this session, so there is a pooler that shares it.
+        // Somebody else has prepared our statement in this session, so a pooler is sharing the session.
         state_of(connection).prepares = false;
         return true;
     }
     const std::string source = field(result, PG_DIAG_SOURCE_FUNCTION);
     return failed.kind == Sent::Kind::old_statement &&
            ((sqlstate == "26000" && names_ours) ||
-            // "cached plan must not change result type" has the SQLSTATE of everything that is not supported.
+            // "cached plan must not change result type" has only the general SQLSTATE feature_not_supported.
             (sqlstate == "0A000" && (source.empty() || source == "RevalidateCachedQuery")));
 }
 
-/// After an error the server ignores the rest, so what was to be prepared there is not.
+/// Forgets the preparations from `failed` on, because PostgreSQL ignores the rest of a pipeline after an error.
 void forget_unprepared(PGconn* connection, const Expected& expected, std::size_t failed) {
     for (std::size_t i = failed; i < expected.size(); ++i) {
         if (expected[i].new_text != nullptr) {
@@ -242,7 +245,7 @@ Reply receive(PGconn* connection, const Expected& expected, Limited& limited) {
         }
         ResultHandle result(PQgetResult(connection));
         if (!result) {
-            ++nothing;  // one ends each statement, two mean that nothing more will come
+            ++nothing;  // one null ends each statement, and two in a row mean that nothing more will come
             continue;
         }
         nothing = 0;
@@ -257,7 +260,7 @@ Reply receive(PGconn* connection, const Expected& expected, Limited& limited) {
                                 "Run COPY on native_handle() with libpq's functions for it.");
             forget_unprepared(connection, expected, successes);
         } else if (reply.error) {
-            continue;  // only the first one counts
+            continue;  // only the first error counts
         } else if (has_succeeded(status)) {
             reply.last_command = PQcmdStatus(result.get());
             reply.has_committed |= reply.last_command == "COMMIT";
@@ -269,7 +272,7 @@ Reply receive(PGconn* connection, const Expected& expected, Limited& limited) {
             reply.is_outdated = is_about_preparation(connection, result.get(), expected[successes]);
             forget_unprepared(connection, expected, successes);
             if (reply.is_outdated) {
-                state_of(connection).prepared.clear();  // most likely the others do not fit, either
+                state_of(connection).prepared.clear();  // the others are probably outdated too
             }
         }
     }
@@ -321,7 +324,8 @@ void check_statement(const Statement& statement) {
 
 Reply run_pipeline(PGconn* connection, const std::vector<Statement>& statements, TimePoint deadline) {
     if (PQstatus(connection) != CONNECTION_OK) {
-        throw Error("08006", "connection lost: " + message_of(connection));  // also for COMMIT: nobody has sent it
+        // Even a COMMIT is not in doubt here, because it has not been sent.
+        throw Error("08006", "connection lost: " + message_of(connection));
     }
     read_end_of_reply(connection, deadline);
     if (PQpipelineStatus(connection) != PQ_PIPELINE_OFF || PQenterPipelineMode(connection) == 0) {

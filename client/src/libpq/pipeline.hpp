@@ -21,11 +21,11 @@ using ResultHandle = std::unique_ptr<PGresult, ClearResult>;
 
 using TimePoint = std::chrono::steady_clock::time_point;
 
-/// libpq waits as long as it takes. That is the fast way.
+/// Lets libpq wait as long as it takes, which is faster than watching a deadline.
 constexpr TimePoint no_deadline = TimePoint::max();
 
-/// Who wrote the text of a statement. A prepared statement keeps the types of its parameters and the values of literals such as 'now', so
-/// the application's statements are prepared only if it asks for that.
+/// Who wrote the text of a statement. A prepared statement keeps the types of its parameters and the values of literals
+/// such as 'now', so the application's statements are prepared only if it asks for that.
 enum class Author { library, application };
 
 struct Statement {
@@ -35,38 +35,39 @@ struct Statement {
     Author author = Author::library;
 };
 
-/// @throws Error if no server would take the statement. Once it was sent, that would cost the connection.
+/// @throws Error if PostgreSQL could never accept the statement. Sending such a statement would cost the connection.
 void check_statement(const Statement& statement);
 
-/// An application can stop reading after its last result, because PQexec would read the end of the reply. This reads that end, and leaves
-/// any result that the application has not read.
+/// Reads the end of a reply, but no result that the application has left unread. An application can stop reading after
+/// its last result, because PQexec would read that end for it.
 void read_end_of_reply(PGconn* connection, TimePoint deadline);
 
 /// @throws Error 55006 if the application is not done with a statement of its own
 void check_connection_is_free(PGconn* connection, TimePoint deadline);
 
-/// The server's reply to one pipeline.
+/// PostgreSQL's reply to one pipeline.
 struct Reply {
     enum class End {
-        complete,  ///< the connection is ready for the next one
+        complete,  ///< the connection is ready for the next pipeline
         lost,      ///< the connection broke
-        late,      ///< the deadline passed first. Only closing the connection ends what it does
+        late,      ///< the deadline passed first, and only closing the connection stops the pipeline
     };
 
     End end = End::lost;
-    std::vector<Rows> results;   ///< of the statements before the first error
-    std::optional<Error> error;  ///< the first one
-    std::string last_command;    ///< COMMIT of a failed transaction says ROLLBACK
-    bool has_committed = false;  ///< a COMMIT in it succeeded
-    /// The error is about a statement that was prepared earlier, not about what it does. It works if it is sent again.
+    std::vector<Rows> results;   ///< the results of the statements before the first error
+    std::optional<Error> error;  ///< the first error
+    std::string last_command;    ///< the last command tag, which is ROLLBACK for the COMMIT of a failed transaction
+    bool has_committed = false;  ///< a COMMIT in the pipeline succeeded
+    /// Whether the error only says that an earlier preparation is outdated, so the statement works if it is sent again.
     bool is_outdated = false;
 };
 
-/// @throws Error if nothing was sent: 08006 the connection was lost before, 55006 the application is not done with a statement of its own
+/// @throws Error if nothing was sent: 08006 if the connection was already lost, and 55006 if the application is not
+/// done with a statement of its own
 Reply run_pipeline(PGconn* connection, const std::vector<Statement>& statements, TimePoint deadline);
 
-/// Drops the results that the application has not read, as PQexec does. libpqxx, for example, leaves the end of a COPY unread.
-/// After the deadline the connection is still busy.
+/// Drops the results that the application has not read, as PQexec does. libpqxx, for example, leaves the end of a COPY
+/// unread. If the deadline passes, the connection stays busy.
 void skip_unread_results(PGconn* connection, TimePoint deadline);
 
 /// Runs a statement without parameters, even if there are unread results.

@@ -26,7 +26,7 @@ inline std::vector<Parameter> parameters_of(protocol::Values values, bool ends_w
     return parameters;
 }
 
-/// Empty if there is no row.
+/// The first row of a result, or no values if the result has no row.
 inline protocol::Values first_row_of(const Rows& rows) {
     protocol::Values row;
     for (std::size_t column = 0; !rows.empty() && column < rows.columns(); ++column) {

@@ -1,4 +1,4 @@
-// The transaction of a request, from the loan of its connection to the return.
+// The transaction of a request, from borrowing its connection to returning it.
 #include "request_transaction.hpp"
 
 #include <memory>
@@ -13,7 +13,8 @@ ConnectionState& session_of(const Transaction& transaction) noexcept {
     return *TransactionAccess::state(transaction).session;
 }
 
-/// After an error, the statement that releases an advisory lock fails or is refused. The next request would wait for that lock forever.
+/// Releases the session's advisory locks, because after an error the handler's own unlock statement fails or is
+/// refused. The next request would wait for that lock forever.
 void release_locks_after_error(const TransactionAccess::State& state) noexcept {
     const ConnectionState& session = *state.session;
     const bool has_failed = state.is_expected || !session.last_error.empty();
@@ -23,7 +24,8 @@ void release_locks_after_error(const TransactionAccess::State& state) noexcept {
     }
 }
 
-/// The claim of a key comes first in the transaction, so it can be the cause of these errors. A response to them must not be stored.
+/// Throws for the errors that our claim can cause by coming first in the transaction, because the handler's response to
+/// such an error must not be stored.
 void require_no_error_of_ours(std::string_view sqlstate) {
     if (sqlstate == "25001" || sqlstate == "2D000") {
         throw ProgramError(
@@ -48,7 +50,7 @@ void RequestTransaction::begin(TimePoint deadline) {
     state = TransactionAccess::State::begin(borrow(deadline), deadline);
     state->borrow = [this] { return borrow(no_deadline); };
     std::shared_ptr<RequestScope>& request = state->session->request;
-    if (!request) {  // else a handler has called the stage, and the source has lent the same connection
+    if (!request) {  // otherwise a handler has called the stage, and the source has lent the same connection
         request = std::make_shared<RequestScope>();
         request->outermost = state.get();
     }
@@ -82,7 +84,8 @@ void RequestTransaction::enter_handler(bool holds_key, std::vector<std::function
         session_of(transaction_).request->is_in_keyed_handler = holds_key;
         session_of(transaction_).request->hooks = &hooks;
     }
-    // A handler can reach the connection of its application's pool without us, so BEGIN and SAVEPOINT cannot wait for its first statement.
+    // With the application's own pool, a handler can reach the connection without us, so BEGIN and SAVEPOINT cannot
+    // wait for the handler's first statement.
     if (dynamic_cast<const Pool*>(&source_) == nullptr) {
         TransactionAccess::state(transaction_)->flush_queue();
     }
@@ -94,11 +97,11 @@ void RequestTransaction::leave_handler(int status, protocol::Seen& seen) {
     TransactionAccess::State& state = *TransactionAccess::state(transaction_);
     const ConnectionState& session = *state.session;
     RequestScope& request = *session.request;
-    read_end_of_reply(state.connection, state.deadline);  // it tells whether the transaction has failed
+    read_end_of_reply(state.connection, state.deadline);  // its end says whether the transaction has failed
     request.is_doomed |= request.savepoints.size() > state.level;
     seen.has_statement = activity() != activity_before_;
     seen.failure = transaction_.failure();
-    if (!session.last_error.empty()) {  // a savepoint has cured those before it
+    if (!session.last_error.empty()) {  // the handler has recovered from earlier errors with a savepoint
         seen.sqlstates = {session.last_error};
     }
     if (request.holds_key && is_final_error(status)) {
@@ -107,7 +110,8 @@ void RequestTransaction::leave_handler(int status, protocol::Seen& seen) {
     seen.has_inner_commit = request.has_inner_commit;
     if (is_outermost()) {
         request.is_in_keyed_handler = false;
-        const bool keeps_work = status < 400 && seen.failure.empty();  // else the rollback ends its settings
+        // Otherwise the rollback undoes the handler's settings.
+        const bool keeps_work = status < 400 && seen.failure.empty();
         if (keeps_work && request.has_set_read_only) {
             state.end_read_only();
         }

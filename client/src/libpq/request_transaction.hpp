@@ -14,8 +14,8 @@
 
 namespace idempotency {
 
-/// One Transaction object for all attempts. It outlives its connection, since a hook of on_commit can have a reference to it. If the hook uses
-/// it, it borrows a connection again, and each statement commits by itself.
+/// Holds one Transaction object for all attempts. The Transaction outlives its connection, because a hook of on_commit
+/// can have a reference to it. If a hook uses it, it borrows a connection again, and each statement commits by itself.
 class RequestTransaction {
 public:
     explicit RequestTransaction(ConnectionSource& source);
@@ -27,20 +27,20 @@ public:
     /// @throws Error 08001
     void begin(std::chrono::steady_clock::time_point deadline);
 
-    /// Rolls back unless it was committed, and returns the connection to its source.
+    /// Rolls back unless the transaction has committed, and returns the connection to its source.
     void give_back() noexcept;
 
     [[nodiscard]] Transaction& get() noexcept { return transaction_; }
 
     /// Call it before the handler runs.
     /// @param holds_key whether a key is claimed. If the handler then ends the transaction, it cannot open another one.
-    /// @param hooks the rollback of an inner transaction removes those that were added in it
+    /// @param hooks the handler's hooks. The rollback of an inner transaction removes the hooks that were added in it.
     void enter_handler(bool holds_key, std::vector<std::function<void()>>& hooks);
     /// Call it after the handler has returned. An inner transaction that is still open dooms the request.
     void leave_handler(int status, protocol::Seen& seen);
 
 private:
-    /// False if a handler has called the stage, on the same connection.
+    /// False for a nested request, which a handler has started by calling the stage on the same connection.
     [[nodiscard]] bool is_outermost() const noexcept;
     [[nodiscard]] unsigned activity() const noexcept;
     [[nodiscard]] pg_conn* borrow(std::chrono::steady_clock::time_point deadline);

@@ -26,7 +26,7 @@ bool read_floating(std::string_view text, Number& number) {
     return error == std::errc() && end == text.data() + text.size();
 }
 #else
-/// Takes the same texts as std::from_chars, in any locale.
+/// Stands in for std::from_chars where that cannot read floating-point numbers. It takes the same texts, in any locale.
 template <typename Number>
 bool read_floating(std::string_view text, Number& number) {
     static const locale_t plain = newlocale(LC_ALL_MASK, "C", locale_t{});
@@ -80,7 +80,7 @@ void Value::fail() const {
 
 bool Value::read(std::string_view text, bool& truth) {
     using namespace std::string_view_literals;
-    // The last of each is the binary format.
+    // The last entry of each list is the value in PostgreSQL's binary format.
     static constexpr std::string_view yes[] = {"t", "true", "y", "yes", "on", "1", "\1"};
     static constexpr std::string_view no[] = {"f", "false", "n", "no", "off", "0", "\0"sv};
     const auto lower = [](char c) { return c >= 'A' && c <= 'Z' ? c - 'A' + 'a' : c; };

@@ -20,7 +20,7 @@ void Transaction::State::open_savepoint(const std::shared_ptr<RequestScope>& req
     level = request->savepoints.size() + 1;
     deadline = std::min(deadline, outermost.deadline);
     is_expected = true;
-    // At once, since the application can go on with libpq.
+    // Send the savepoint at once, because the application can go on with libpq and bypass our queue.
     add({"SAVEPOINT " + savepoint_name(level), {}});
     Settings before = read_settings();
     request->savepoints.push_back(
@@ -52,7 +52,7 @@ void Transaction::State::release_savepoint() {
         flush(false);
     } catch (const Error&) {
         if (check && !session->deferred_checks) {
-            request->is_doomed = true;  // our statement was outdated, and this transaction might have committed
+            request->is_doomed = true;  // our check was outdated, so this failure may not be the handler's fault
         } else if (check && !stop) {
             look_for_outer_violation(*request, *check);
         }
@@ -66,8 +66,8 @@ void Transaction::State::release_savepoint() {
     --level;
 }
 
-/// PostgreSQL checks the rows of all open transactions together. If the check also fails without our rows, then we cannot know whether this
-/// transaction could have committed.
+/// Repeats a failed check without this inner transaction's rows, because PostgreSQL checks the rows of all open
+/// transactions together. If the check fails again, we cannot know whether this transaction could have committed.
 void Transaction::State::look_for_outer_violation(RequestScope& request, const Statement& check) const {
     const std::vector<Statement> statements{{"ROLLBACK TO " + savepoint_name(level), {}}, check};
     const Reply reply = run_pipeline(connection, statements, deadline);

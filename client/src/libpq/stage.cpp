@@ -1,4 +1,4 @@
-// The stage: the protocol on our own driver for libpq. It has no rules, and does what an exchange says.
+// The stage, which runs the protocol on our own driver for libpq. It decides nothing, and does what an exchange says.
 #include "idempotency/stage.hpp"
 
 #include <utility>
@@ -14,8 +14,8 @@
 namespace idempotency {
 namespace {
 
-// idempotency_open sets app.principal. If at_begin has set it, the handler has to see that value, as it does without a key.
-// With NULL, set_config returns the default of the connection, which does not count.
+// idempotency_open overwrites app.principal. If at_begin has set it, we restore that value, because the handler sees it
+// without a key too. The connection's default, which set_config returns for NULL, does not count as set.
 constexpr std::string_view remember_principal = R"(SELECT pg_catalog.set_config('idempotency_claim.principal',
     coalesce(nullif(pg_catalog.current_setting('app.principal', true), pg_catalog.set_config('app.principal', NULL, true)), ''), true))";
 constexpr std::string_view restore_principal = R"(SELECT pg_catalog.set_config('app.principal', remembered, true)
@@ -38,7 +38,7 @@ http::Response run_statement_in(Context& context, const http::Request& request, 
         if (!is_about(request, error)) {
             throw;
         }
-        // If the value came from a table after all, a retry works once somebody has corrected it.
+        // The bad value may have come from a table after all. Then a retry works once somebody has corrected the row.
         seen.may_be_temporary = true;
         return context.problem(400, "validation_failed", "The request is not valid.");
     }
@@ -99,7 +99,7 @@ private:
 
     [[nodiscard]] bool keeps_principal() const { return stage_.options_.at_begin && exchange_.is_keyed(); }
 
-    /// Our own statements go past the public functions, which would not prepare them.
+    /// Our own statements bypass the public functions of Transaction, which would not prepare them.
     [[nodiscard]] TransactionAccess::State& state() { return *TransactionAccess::state(transaction_.get()); }
 
     void end() noexcept override { transaction_.give_back(); }
@@ -140,10 +140,10 @@ private:
 
     const Stage& stage_;
     protocol::Exchange& exchange_;
-    std::optional<Context>& context_;  ///< of the last run of the handler
+    std::optional<Context>& context_;  ///< the context of the last run of the handler
     RequestTransaction transaction_;
     Code code_;
-    bool is_step_ = false;  ///< then the context is that of the handler around it
+    bool is_step_ = false;  ///< a step uses the context of the handler around it
 };
 
 Transaction& Context::transaction() const {
@@ -189,7 +189,7 @@ http::Response Stage::handle(const Operation& operation, const Authenticate& aut
         std::optional<Context> context;
         return Driver(*this, exchange, context).run_request(std::move(next), request, handler).response;
     } catch (...) {
-        return {500, {}, {}};  // there is no memory for more
+        return {500, {}, {}};  // there is no memory left to build a problem document
     }
 }
 

@@ -24,29 +24,29 @@ struct Transaction::State {
     /// Values by the name of their setting, in upper case.
     using Settings = std::map<std::string, std::string>;
 
-    /// Has no connection yet.
+    /// Makes a state that has no connection yet.
     State() = default;
     State(PGconn* to, bool owned, TimePoint limit);
 
     /// Opens a transaction, or a savepoint inside of the transaction of a request.
     [[nodiscard]] static std::unique_ptr<State> begin(PGconn* connection, TimePoint deadline);
 
-    PGconn* connection = nullptr;  ///< null while the stage has given it back
+    PGconn* connection = nullptr;  ///< null after the stage has given the connection back
     std::shared_ptr<ConnectionState> session;
-    std::function<PGconn*()> borrow;  ///< gets another connection then
-    bool is_own = true;               ///< opened by begin(), so it ends with this object
+    std::function<PGconn*()> borrow;  ///< gets another connection while `connection` is null
+    bool is_own = true;               ///< begin() opened the transaction, so it ends with this object
     TimePoint deadline = no_deadline;
     std::vector<Statement> queue;
     std::size_t opening = 0;     ///< how many statements in front of the queue only open the transaction
     bool is_expected = false;    ///< a transaction has to be open when the next statement runs
     std::optional<Error> stop;   ///< why nothing can run any more
-    unsigned uses = 0;           ///< how often somebody called it, also in vain
+    unsigned uses = 0;           ///< how often the application has used the transaction, even without success
     unsigned losses_before = 0;  ///< the count of the connection's RollbackWatch at the beginning
 
-    /// Of an inner transaction: the request that it belongs to.
+    /// For an inner transaction, the request that it belongs to.
     std::optional<std::weak_ptr<RequestScope>> outer;
-    std::size_t level = 0;       ///< how many savepoints of inner transactions its statements belong to
-    bool has_savepoint = false;  ///< it is an inner transaction that has not ended
+    std::size_t level = 0;       ///< how many savepoints of inner transactions enclose its statements
+    bool has_savepoint = false;  ///< this is an inner transaction that has not ended
 
     [[nodiscard]] bool is_open() const {
         return (is_expected || !is_own) && PQtransactionStatus(connection) != PQTRANS_IDLE;
@@ -58,7 +58,7 @@ struct Transaction::State {
     void commit();
     Rows execute_and_commit(Statement statement);
 
-    /// Each call of the application begins with this.
+    /// Each function that the application calls on a Transaction begins with use().
     void use();
     /// Like use(), for a call that sends the queue.
     /// @throws Error 55006 before anything in the queue is lost
@@ -70,7 +70,7 @@ struct Transaction::State {
     void flush_queue();
     /// The error that every further statement gets, if there is one.
     [[nodiscard]] std::optional<Error> obstacle() const;
-    /// Rolls back unless it was committed.
+    /// Rolls back unless the transaction has committed.
     void roll_back() noexcept;
 
     // In savepoint.cpp.
@@ -87,7 +87,8 @@ struct Transaction::State {
 private:
     /// Sends the queue, and reads the settings whose SET LOCAL an inner transaction has to end.
     [[nodiscard]] Settings read_settings();
-    /// The statement that checks the deferred constraints and runs the deferred triggers, as COMMIT does. It can send the queue.
+    /// Returns the statement that checks the deferred constraints and runs the deferred triggers, as COMMIT does.
+    /// Finding that statement can send the queue.
     /// @return nothing if there is nothing to check
     /// @throws Error, and ProgramError if the database has to be updated. Then the request is doomed.
     [[nodiscard]] std::optional<Statement> deferred_check(bool has_set_constraints);
@@ -109,7 +110,7 @@ private:
     [[noreturn]] void stop_with(const Error& reason);
 };
 
-/// Lets the other parts of the library look inside.
+/// Gives the other parts of the library access to the state of a Transaction.
 struct TransactionAccess {
     using State = Transaction::State;
 
@@ -122,32 +123,35 @@ struct TransactionAccess {
 struct RequestScope {
     /// The savepoint of an inner transaction.
     struct Savepoint {
-        bool has_foreign_work = false;  ///< an outer transaction ran a statement while it was open
+        bool has_foreign_work = false;  ///< an outer transaction ran a statement while this savepoint was open
         bool has_set_constraints = false;
-        /// The values that come back when it commits, since SET LOCAL ends there.
+        /// The settings to restore when the inner transaction commits, because SET LOCAL ends there.
         TransactionAccess::State::Settings settings;
-        std::size_t hooks_before = 0;  ///< its rollback drops the others
+        std::size_t hooks_before = 0;  ///< how many hooks there were before; a rollback drops the later ones
     };
 
     TransactionAccess::State* outermost = nullptr;
     std::vector<Savepoint> savepoints;  ///< the open ones, from the outside to the inside
-    bool holds_key = false;             ///< then no statement may run after the end of the transaction
+    bool holds_key = false;             ///< a key is claimed, so no statement may run after the transaction ends
     bool was_ended = false;             ///< a statement such as ROLLBACK was queued
     bool is_doomed = false;             ///< work was lost or could not be undone, so nothing may commit
     bool has_inner_commit = false;      ///< an inner transaction was committed
     bool is_in_keyed_handler = false;   ///< the statements come from the handler, and the key is open
-    bool has_advisory_lock = false;     ///< the handler has asked for one of the session
+    bool has_advisory_lock = false;     ///< the handler has asked for a session-level advisory lock
     bool has_set_role = false;
     bool has_set_read_only = false;
     bool has_own_rollback = false;  ///< the handler has sent ROLLBACK or ROLLBACK TO with libpq
-    bool was_cut = false;           ///< that has ended the transaction, so we have cut the connection
-    /// A deferred constraint of an outer transaction did not hold when an inner one wanted to commit. Nothing may commit then.
+    bool was_cut = false;           ///< that rollback ended the transaction, so we have cut the connection
+    /// Set if a deferred constraint of an outer transaction did not hold when an inner transaction wanted to commit.
+    /// Nothing may commit then.
     std::optional<Error> violation;
-    std::vector<std::function<void()>>* hooks = nullptr;  ///< of the handler, while it runs
+    std::vector<std::function<void()>>* hooks = nullptr;  ///< the handler's hooks, while the handler runs
 
-    /// A transaction of this level runs statements. The savepoints inside of it cannot be rolled back without them.
+    /// Notes that the transaction at this level runs statements. The savepoints inside of it can then no longer be
+    /// rolled back without losing those statements.
     void note_statements_at(std::size_t level) noexcept;
-    /// The handler of a keyed request gets a result from libpq itself. If its transaction is gone, this cuts the connection.
+    /// Called when the handler of a keyed request gets a result directly from libpq. If the handler has ended its
+    /// transaction, this function cuts the connection.
     void guard_libpq(PGconn* connection, std::string_view command) noexcept;
 };
 

@@ -13,13 +13,13 @@
 namespace idempotency {
 namespace {
 
-/// Runs a query with the function of the user.
+/// Runs a query through the application's RunStatement function.
 protocol::Values run_as_text(const AtMostOnce::RunStatement& run_statement, bool log_messages,
                              const protocol::Query& query) {
     const store::TextQuery text = store::as_text(query);
     // An exception without a SQLSTATE can stand for a stale connection or a lost reply. Each of our statements can be
-    // repeated, which cures both. It does not become 08006, because each request would then leave a thread behind for
-    // as long as the database is down.
+    // repeated, which cures both. The exception does not become 08006, because each request would then leave a thread
+    // behind for as long as the database is down.
     for (bool is_last_try = false;; is_last_try = true) {
         try {
             return store::row_in(run_statement(text.sql, text.parameter));
@@ -54,7 +54,8 @@ void require_supported(const Operation& operation) {
     }
 }
 
-/// The handler was there first, so a key is optional by default, and a request without one meets no rule of ours.
+/// Adapts an operation to a handler that was written without keys. A key is optional by default, and none of our limits
+/// apply to a request without a key.
 Operation for_existing_handler(Operation operation, const std::variant<Actor, Problem>& sender,
                                const http::Request& request, std::string_view header) {
     operation.allows_query = true;
@@ -81,7 +82,7 @@ own_commits::Next start(own_commits::Exchange& exchange, const Operation& operat
     return exchange.start(sender);
 }
 
-// The server takes a body without a Content-Type for JSON, unless that header is there and empty.
+// idempotency_close takes a body without a Content-Type for JSON, unless that header is present and empty.
 http::Response with_empty_type(http::Response response) {
     if (!response.body.empty() && !response.headers.get("Content-Type")) {
         response.headers.add("Content-Type", "");

@@ -1,4 +1,5 @@
-// The state of an exchange with own commits. exchange.cpp has its way to a response, and failure.cpp the way after an error.
+// The state of an exchange with own commits. exchange.cpp leads it to a response, and failure.cpp takes over after an
+// error.
 #pragma once
 
 #include <memory>
@@ -31,18 +32,18 @@ public:
 private:
     enum class Phase { claiming, marking, handling, closing };
 
-    /// The fate of the handler's hooks.
+    /// What finish() does with the handler's hooks.
     enum class Hooks {
         dropped,
         due,
-        in_doubt,  ///< the key was not closed, and a retry may run them
+        in_doubt,  ///< the key was not closed, so a retry may run the hooks
     };
 
-    /// Says which function takes the result of `next`.
+    /// The member function that takes the result of an instruction. then() sets it, and done() calls it.
     using Then = Next (Machine::*)();
     Next then(Next next, Then function);
 
-    // In the order in which a request passes them.
+    // The states, in the order in which a request passes through them.
     Next open();
     Next found_schema();
     Next found_settings();
@@ -68,13 +69,13 @@ private:
     [[nodiscard]] bool is_past_deadline() const;
     Next try_again(const std::string& sqlstate, Then function);
 
-    /// The end of the handler.
+    /// How the handler has ended.
     struct Outcome {
         http::Response response;
         bool is_secret = false;
-        bool has_hooks = false;   ///< that are due if the response stands
-        bool is_storable = true;  ///< else the server gets only the status
-        bool has_run = true;      ///< else the key becomes free, even if it has a mark
+        bool has_hooks = false;   ///< the handler has hooks, which are due if the response stands
+        bool is_storable = true;  ///< if false, idempotency_close gets only the status
+        bool has_run = true;      ///< if false, the key becomes free, even if it has a mark
     };
 
     const Operation operation_;  ///< a copy, since the exchange can outlive its request
@@ -84,8 +85,8 @@ private:
     Values row_;  ///< the result of the last Query
     std::shared_ptr<const store::Installation> installation_;
     Clock::time_point started_at_ = Clock::now();
-    int tries_ = 1;  ///< of this phase
-    int waits_ = 0;  ///< for another attempt with this key
+    int tries_ = 1;  ///< the tries in this phase
+    int waits_ = 0;  ///< how often we have waited for another attempt with this key
     bool has_added_principal_ = false;
 
     std::string claim_;
@@ -96,7 +97,7 @@ private:
     bool is_replaced_ = false;  ///< a retry has taken the key over, so there is nothing to mark
 
     bool is_unsettled_ = false;                             ///< this attempt may hold the key
-    std::optional<Clock::time_point> in_background_until_;  ///< after resume()
+    std::optional<Clock::time_point> in_background_until_;  ///< when to give up; set by resume()
 };
 
 }  // namespace idempotency::own_commits
