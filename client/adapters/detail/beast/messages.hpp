@@ -9,7 +9,7 @@
 
 #include "idempotency/http.hpp"
 
-// Some older versions work, so it is no error.
+// Some older versions of Boost work, so this is only a warning.
 #if BOOST_VERSION < 107400
 #warning "pg_idempotency supports the Beast of Boost 1.74 and later. Update Boost."
 #endif
@@ -39,7 +39,7 @@ inline BeastResponse to_beast(const BeastRequest& request, const http::Response&
         response.erase(boost::beast::http::field::content_length);  // RFC 9110 section 8.6
     }
     if (request.method() == boost::beast::http::verb::head) {
-        response.body().clear();  // Content-Length is that of GET (RFC 9110 section 9.3.2)
+        response.body().clear();  // the response to HEAD keeps only the Content-Length (RFC 9110 section 9.3.2)
     }
     return response;
 }

@@ -20,7 +20,7 @@ class Advice {
 public:
     Advice(DrogonSender sender, DrogonOptions options)
         : sender_(std::move(sender)), options_(std::move(options)), service_(for_our_drivers(options_.service)) {
-        if (!options_.describe) {  // else each operation can still choose its mode
+        if (!options_.describe) {  // with describe, each operation can still choose its mode
             service_.warn_of_default_mode({.action = "idempotency::protect"});
         }
     }
@@ -83,13 +83,14 @@ private:
         Operation operation{.action = request->methodString() + (' ' + std::string(request->matchedPathPattern())),
                             .keyed = true,
                             .key_required = false,
-                            .body_limit = std::numeric_limits<std::size_t>::max(),  // Drogon has its own
+                            // Drogon has its own limit.
+                            .body_limit = std::numeric_limits<std::size_t>::max(),
                             .allows_query = true,
                             .binary = true};
         if (options_.describe) {
             options_.describe(request, operation);
         }
-        operation.redirects = true;  // else a client would get the redirect, and the write would be rolled back
+        operation.redirects = true;  // or the client would get a redirect for a write that was rolled back
         return operation;
     }
 

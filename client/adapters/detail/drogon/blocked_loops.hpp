@@ -11,7 +11,7 @@
 
 namespace idempotency::on_drogon {
 
-/// Use it only in Drogon's main loop.
+/// Use this class only in Drogon's main loop.
 class BlockedLoops {
 public:
     /// The loop counts as blocked until it runs again.

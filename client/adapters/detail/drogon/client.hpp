@@ -1,5 +1,5 @@
-// The bases of the DbClient and the Transaction that a handler gets in a keyed request. The ORM and coroutines work on them as on
-// Drogon's own. Only this file uses names that Drogon keeps for its subclasses: execSql and connectionInfo_.
+// The bases of the DbClient and the Transaction that a handler gets in a keyed request. The ORM and coroutines work on
+// them as on Drogon's own. Only this file uses names that Drogon keeps for its subclasses: execSql and connectionInfo_.
 #pragma once
 
 #include <cstddef>
@@ -22,7 +22,7 @@ using TakeTransaction = std::function<void(const TransactionPtr&)>;
 template <typename Interface, typename... Ignored>
 class Facade : public Interface {
 public:
-    // The parentheses set the type of the client to zero.
+    // `Interface()` zero-initialises the client's type, and zero means PostgreSQL.
     explicit Facade(const orm::DbClient& original) : Interface() {
         static_assert(orm::ClientType{} == orm::ClientType::PostgreSQL);
         this->connectionInfo_ = original.connectionInfo();

@@ -1,4 +1,5 @@
-// One transaction: its loan to one run of the handler, and the DbClient and the Transaction that the handler gets for it.
+// Lends a request's transaction to one run of the handler, through the DbClient and the Transaction that the handler
+// gets.
 #pragma once
 
 #include <atomic>
@@ -33,7 +34,7 @@ public:
 
     [[nodiscard]] Work::Owner new_owner(bool is_transaction) noexcept { return {++owners_, is_transaction}; }
 
-    /// Calls a function in the event loop of the connection, after those before it.
+    /// Calls a function in the event loop of the connection, after the functions that were posted before it.
     void post(std::function<void(Work&)> function) {
         loop_.queueInLoop([self = shared_from_this(), call = std::move(function)] { call(self->work_); });
     }
@@ -47,14 +48,15 @@ private:
     }
 
     trantor::EventLoop& loop_;
-    Work work_;  ///< only in that loop
+    Work work_;  ///< used only in loop_
     std::atomic<int> owners_ = 0;
 };
 
-/// A transaction of the handler. Like Drogon's, it commits when its last owner is gone, and its statements are owners.
+/// A transaction of the handler. Like Drogon's own, it commits when its last owner is gone, and each of its pending
+/// statements is an owner.
 class InnerTransaction final : public TransactionFacade, public std::enable_shared_from_this<InnerTransaction> {
 public:
-    /// @param has_entered the result of Run::enter. Without that, it refuses every statement.
+    /// @param has_entered the result of Run::enter. If it is false, the transaction refuses every statement.
     InnerTransaction(std::shared_ptr<Loan> loan, bool has_entered)
         : TransactionFacade(*loan->pool()), loan_(std::move(loan)), is_rolled_back_(!has_entered) {}
 
@@ -104,7 +106,8 @@ private:
     bool is_rolled_back_;  ///< changes in the event loop of the connection
 };
 
-/// Takes the place of the application's client. After a success, late work goes to that one.
+/// Takes the place of the application's client. After the request has succeeded, late work goes to the application's
+/// client again.
 class LentClient final : public ClientFacade {
 public:
     explicit LentClient(std::shared_ptr<Loan> loan) : ClientFacade(*loan->pool()), loan_(std::move(loan)) {}

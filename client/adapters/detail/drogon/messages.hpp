@@ -1,4 +1,4 @@
-// Drogon's requests and responses as those of this library, and back.
+// Converts Drogon's requests and responses to ours, and back.
 #pragma once
 
 #include <drogon/HttpRequest.h>
@@ -41,7 +41,7 @@ inline bool is_stream(const drogon::HttpResponse& response) {
     return !response.sendfileName().empty() || response.streamCallback();
 }
 
-/// Drogon's own parser would write a body that is not valid into the log.
+/// Parses JSON. We avoid Drogon's own parser, because it would write an invalid body into the log.
 inline std::optional<Json::Value> json_in(const std::string& body) {
     std::istringstream stream(body);
     Json::Value json;
@@ -53,14 +53,15 @@ inline std::optional<Json::Value> json_in(const std::string& body) {
     return json;
 }
 
-/// The value of Set-Cookie. Drogon makes a whole line of the header.
+/// The value of Set-Cookie for a cookie, cut out of the whole header line that Drogon makes.
 inline std::string header_of(const drogon::Cookie& cookie) {
     const std::string line = cookie.cookieString();
     const std::size_t start = line.find(": ") + 2;
     return line.substr(start, line.find("\r\n") - start);
 }
 
-/// A cookie that Drogon sends as this value of Set-Cookie. Its table of headers cannot have a name twice.
+/// Makes a cookie that Drogon sends as this value of Set-Cookie, because Drogon's table of headers cannot hold a name
+/// twice.
 inline drogon::Cookie cookie_of(std::string_view header) {
     const std::size_t equals = header.find('=');
     drogon::Cookie cookie(std::string(header.substr(0, equals)), std::string(header.substr(equals + 1)));
@@ -68,7 +69,7 @@ inline drogon::Cookie cookie_of(std::string_view header) {
     return cookie;
 }
 
-/// A stream has no body here.
+/// Converts Drogon's response to ours. For a stream, the body stays empty.
 inline http::Response response_of(const drogon::HttpResponse& from) {
     http::Response response{from.statusCode(), {}, std::string(from.body())};
     if (const std::string type = from.contentTypeString(); !type.empty() && !response.body.empty()) {
@@ -89,7 +90,7 @@ inline bool is_made_from(const http::Response& response, const drogon::HttpRespo
     return original && original->statusCode() == response.status && !response.headers.get("Idempotent-Replay");
 }
 
-/// @param original the handler's response if this one was made from it, or null
+/// @param original the handler's response if `from` was made from it, or null
 inline drogon::HttpResponsePtr response_for_drogon(http::Response from, const drogon::HttpResponse* original) {
     const drogon::HttpResponsePtr response = drogon::HttpResponse::newHttpResponse();
     response->setStatusCode(static_cast<drogon::HttpStatusCode>(from.status));

@@ -1,4 +1,5 @@
-// Own commits: does what an exchange says, with callbacks. It runs in Drogon's main loop, and no thread waits in it.
+// The driver for requests with own commits. It does what an exchange says, with callbacks in Drogon's main loop, so no
+// thread waits in it.
 #pragma once
 
 #include <drogon/HttpAppFramework.h>
@@ -20,7 +21,7 @@ namespace idempotency::on_drogon {
 class OwnCommitsDriver : public std::enable_shared_from_this<OwnCommitsDriver> {
 public:
     /// @param spares must outlive the work of the handler
-    /// @param limit of each wait for a connection. The handler has no deadline, as without a key.
+    /// @param limit how long each wait for a connection can take. The handler has no deadline, as without a key.
     OwnCommitsDriver(std::shared_ptr<own_commits::Exchange> exchange, orm::DbClientPtr pool, HeldRequest request,
                      SpareConnections& spares, std::chrono::milliseconds limit)
         : exchange_(std::move(exchange)),
@@ -109,7 +110,7 @@ private:
         if (!response) {
             throw ProgramError("the handler has dropped its callback without a response");
         }
-        // The refusal of a filter, such as a rate limit, must leave the key free. After a mark it cannot.
+        // A filter's refusal, such as a rate limit, must leave the key free, which is possible only before the mark.
         if (!request_.has_passed_filters() && watch_->marker().attempt().needs_mark()) {
             watch_->marker().note_error();
         }

@@ -36,7 +36,7 @@ private:
 #if IDEMPOTENCY_DROGON_HAS_MIDDLEWARES
 inline void DrogonMiddleware::invoke(const drogon::HttpRequestPtr& request, drogon::MiddlewareNextCallback&& next,
                                      drogon::MiddlewareCallback&& send) {
-    // It owns the request. So the callback keeps it alive, and the request does not.
+    // `rest` owns the request, so the request gets only a weak pointer to it, and the callback keeps it alive.
     const auto rest = std::make_shared<on_drogon::RestOfRoute>(next);
     request->attributes()->insert(on_drogon::name_of_rest(*request), std::weak_ptr(rest));
     next([rest, own = std::move(send)](const drogon::HttpResponsePtr& response) { own(response); });
@@ -48,7 +48,7 @@ inline void protect(DrogonSender sender, DrogonOptions options) {
 #if IDEMPOTENCY_DROGON_HAS_MIDDLEWARES
     drogon::app().registerMiddleware(std::make_shared<DrogonMiddleware>());
 #endif
-    drogon::app().registerBeginningAdvice([] {  // these come after all others, also after those of plugins
+    drogon::app().registerBeginningAdvice([] {  // so that our advices follow all others, even those of plugins
 #if IDEMPOTENCY_DROGON_HAS_MIDDLEWARES
         drogon::app().registerPostHandlingAdvice(on_drogon::HeldRequest::take_response);
 #endif

@@ -20,7 +20,8 @@
 namespace idempotency::on_drogon {
 
 /// Knows for each pool whether a transaction of ours is waiting. Threads can share it.
-/// It keeps only the last arrival. A count would stay wrong after Drogon has dropped the callback of a lost connection.
+/// It keeps only the last arrival, because a count would stay wrong after Drogon has dropped the callback of a lost
+/// connection.
 class Arrivals {
 public:
     struct Ticket {
@@ -62,10 +63,10 @@ inline bool is_timeout(const std::exception_ptr& error) {
 /// As DbClient::newTransactionAsync, for a transaction that would not exist without a key.
 /// @param then gets null after the timeout of the pool
 inline void begin_in_turn(const orm::DbClientPtr& pool, std::function<void(const TransactionPtr&)> then) {
-    // Each callback shares it, because the threads of a pool can outlive static objects.
+    // Each callback shares ownership of the arrivals, because the threads of a pool can outlive static objects.
     static const auto all_arrivals = std::make_shared<Arrivals>();
     const Arrivals::Ticket ticket = all_arrivals->arrive(*pool);
-    // Drogon copies its callbacks, and this one can own the whole body of a response.
+    // Share `then`, because Drogon copies its callbacks, and `then` can own the whole body of a response.
     const auto shared = std::make_shared<decltype(then)>(std::move(then));
     const auto served = [arrivals = all_arrivals, ticket, shared](const TransactionPtr& transaction) {
         arrivals->leave(ticket);

@@ -1,7 +1,8 @@
-// A keyed request while the advice holds it back: the way to its handler, and the way of its response.
+// A keyed request while the advice holds it back: how it reaches its handler, and how its response is sent.
 //
-// An advice cannot hold back the response of its handler. So each run takes the request through the router again, or through the rest of
-// its route behind DrogonMiddleware. The middlewares on that second way get a response that nobody sends. Those on the first way get ours.
+// An advice cannot hold back the response of its handler. So each run takes the request through the router again, or
+// through the rest of its route behind DrogonMiddleware. The middlewares on that second pass get a response that nobody
+// sends, and the middlewares on the first pass get our response.
 #pragma once
 
 #include <drogon/HttpAppFramework.h>
@@ -41,7 +42,8 @@ public:
     }
 
     std::atomic<bool> has_passed_filters = false;
-    std::string json_of_response;  ///< as we have passed it on. Only that way of the response uses it.
+    /// The JSON body that we passed to Drogon. Only the code that sends the response uses it.
+    std::string json_of_response;
 
 private:
     mutable std::mutex mutex_;
@@ -54,13 +56,14 @@ inline std::shared_ptr<Run> run_of(const drogon::HttpRequestPtr& request) {
     return attribute ? attribute->run() : nullptr;
 }
 
-/// Takes a request from DrogonMiddleware to its handler. A call uses it up, so call a copy.
+/// Takes a request from DrogonMiddleware to its handler. A call uses the function up, so call a copy.
 using RestOfRoute = std::function<void(drogon::AdviceCallback&&)>;
 
-/// The attribute with a weak pointer to that. The application can forward a request to another route.
+/// The name of the attribute with a weak pointer to the RestOfRoute. The name has the path in it, because the
+/// application can forward a request to another route.
 inline std::string name_of_rest(const drogon::HttpRequest& request) { return "idempotency " + request.path(); }
 
-/// Make it in the event loop of the request.
+/// Create a HeldRequest in the event loop of its request.
 class HeldRequest {
 public:
     HeldRequest(drogon::HttpRequestPtr request, drogon::AdviceCallback send)
@@ -72,7 +75,7 @@ public:
     /// False if a filter or an advice has responded in place of the handler.
     [[nodiscard]] bool has_passed_filters() const noexcept { return attribute_->has_passed_filters; }
 
-    /// Call it in loop().
+    /// Takes the request to its handler. Call it in loop().
     void run_handler(std::shared_ptr<Run> run, drogon::AdviceCallback on_response) {
         restore_json();
         attribute_->begin(std::move(run));
@@ -82,7 +85,7 @@ public:
         drogon::app().forward(request_, std::move(on_response));
     }
 
-    /// Call it once, in any thread.
+    /// Sends the response. Call it once, in any thread.
     void send(const drogon::HttpResponsePtr& response) {
         if (response->contentType() == drogon::CT_APPLICATION_JSON) {
             attribute_->json_of_response = response->body();
@@ -90,14 +93,15 @@ public:
         loop_.queueInLoop([send = std::move(send_), response] { send(response); });
     }
 
-    /// An advice after each handler.
+    /// An advice that runs after each handler, and takes its response before a middleware changes it.
     static void take_response(const drogon::HttpRequestPtr& request, const drogon::HttpResponsePtr& response) {
         if (const auto run = run_of(request)) {
             run->prefer(is_stream(*response) ? response : response_for_drogon(response_of(*response), response.get()));
         }
     }
 
-    /// An advice before each response is sent. Ours was made from bytes, so Drogon would ignore a change to its JSON object.
+    /// An advice that runs before each response is sent, and applies any changes to its JSON object. Our response was
+    /// made from bytes, so Drogon would ignore them.
     static void keep_changes_to_json(const drogon::HttpRequestPtr& request, const drogon::HttpResponsePtr& response) {
         const auto attribute = Attribute::of(*request);
         if (!attribute || response->body().empty() || response->body() != attribute->json_of_response) {
@@ -111,7 +115,8 @@ public:
     }
 
 private:
-    /// Drogon parses a body once, and the run before this one may have changed the result.
+    /// Restores the request's parsed JSON, because Drogon parses a body only once, and an earlier run may have changed
+    /// the result.
     void restore_json() {
         if (request_->contentType() != drogon::CT_APPLICATION_JSON || !request_->getJsonObject()) {
             return;
@@ -129,7 +134,7 @@ private:
     const std::shared_ptr<RestOfRoute> rest_ =
         request_->attributes()->get<std::weak_ptr<RestOfRoute>>(name_of_rest(*request_)).lock();
     drogon::AdviceCallback send_;
-    std::optional<Json::Value> json_;  ///< only in the loop
+    std::optional<Json::Value> json_;  ///< the request's JSON before the first run; used only in loop_
 };
 
 }  // namespace idempotency::on_drogon

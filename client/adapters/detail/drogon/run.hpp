@@ -1,4 +1,4 @@
-// One run of the handler of a keyed request, which can use it from any thread.
+// One run of the handler of a keyed request. The handler can use the run from any thread.
 // The run returns when the handler has responded and its work has ended. Later work waits for the end of the request.
 #pragma once
 
@@ -35,7 +35,7 @@ public:
 
     virtual ~Run() = default;
 
-    /// Takes the place of the pool.
+    /// The client that the handler gets in place of the pool.
     [[nodiscard]] virtual drogon::orm::DbClientPtr client() = 0;
     virtual void mark_effect(const Done& then) = 0;
 
@@ -57,7 +57,7 @@ public:
         }
     }
 
-    /// Takes the response of the handler before a middleware changes it. It replaces the argument of respond().
+    /// Takes the handler's response before a middleware changes it. The run then ignores the argument of respond().
     void prefer(drogon::HttpResponsePtr response) {
         const std::scoped_lock lock(mutex_);
         if (!has_responded_) {
@@ -65,7 +65,7 @@ public:
         }
     }
 
-    /// Only the first call counts.
+    /// Says that the handler has responded. Only the first call counts.
     void respond(const drogon::HttpResponsePtr& response) {
         std::unique_lock lock(mutex_);
         if (std::exchange(has_responded_, true)) {
@@ -85,7 +85,8 @@ public:
         return function(context_);
     }
 
-    /// Calls a function when the request has ended, or at once if it has. It learns whether this run has succeeded.
+    /// Calls a function when the request has ended, or at once if it has ended already. The function's argument says
+    /// whether this run has succeeded.
     void after_end(std::function<void(bool)> function) {
         std::unique_lock lock(mutex_);
         if (!has_succeeded_.has_value()) {
@@ -110,7 +111,7 @@ public:
         for (const auto& function : late_work) {
             try {
                 function(has_succeeded);
-            } catch (...) {  // must not change the response
+            } catch (...) {  // an exception here must not change the response
                 LOG_ERROR << "idempotency: late work of a handler has thrown an exception";
             }
         }
@@ -118,7 +119,7 @@ public:
     }
 
 protected:
-    /// After respond(): does not wait for the work that is open.
+    /// Lets the run return without waiting for open work. Call it after respond().
     void return_now() { return_with(std::unique_lock(mutex_)); }
 
 private:
@@ -134,10 +135,10 @@ private:
     const drogon::orm::DbClientPtr pool_;
     const std::shared_ptr<const void> exchange_;
 
-    std::mutex mutex_;  ///< for the rest
+    std::mutex mutex_;  ///< guards the members below
     BasicContext context_;
-    OnReturn on_return_;  ///< until it is called, or the request ends
-    int users_ = 1;       ///< the handler until it responds, and each of its open statements and transactions
+    OnReturn on_return_;  ///< empty after it was called, or the request has ended
+    int users_ = 1;       ///< counts the handler until it responds, and its open statements and transactions
     bool has_responded_ = false;
     drogon::HttpResponsePtr response_;
     std::optional<bool> has_succeeded_;

@@ -50,7 +50,7 @@ inline Statement statement_of(protocol::Query query) {
     return statement;
 }
 
-/// Adds a call after each of the two functions of a statement.
+/// Makes a statement run `call` after its on_rows or on_error.
 inline Statement followed_by(Statement statement, const std::function<void()>& call) {
     statement.on_rows = [first = std::move(statement.on_rows), call](const orm::Result& rows) {
         first(rows);

@@ -1,5 +1,5 @@
-// The statements of one run of a handler, inside of the transaction of its request. The handler's own transactions are savepoints.
-// If the result could differ from that on a connection of its own, the request is refused.
+// The statements of one run of a handler, inside of the transaction of its request. The handler's own transactions are
+// savepoints. If the result could differ from what the handler would get on its own connection, the request is refused.
 #pragma once
 
 #include <drogon/utils/Utilities.h>
@@ -20,7 +20,7 @@
 
 namespace idempotency::on_drogon {
 
-/// Use it in the event loop of its link.
+/// Use a Work in the event loop of its link.
 class Work {
 public:
     /// A transaction of the handler, or one statement outside of them.
@@ -52,7 +52,7 @@ public:
         return is_kept;
     }
 
-    /// @param end has the functions to call afterwards
+    /// @param end a statement whose callbacks are called after the rollback
     void roll_back(Owner owner, Statement end) {
         const auto first = std::ranges::find(owners_, owner.number);
         if (link_->failure() || first == owners_.end()) {
@@ -74,7 +74,8 @@ public:
         link_->run(std::move(end));
     }
 
-    /// Call it after the handler. Its role, its timeout and its read-only mode must not stop our own statements.
+    /// Undoes the handler's role, timeout and read-only mode, which must not stop our own statements. Call it after the
+    /// handler.
     void end_settings() {
         if (owner_of_setting_) {  // only the end of its savepoint can end SET TRANSACTION READ ONLY
             link_->run({"RELEASE " + savepoint_of({*owner_of_setting_, true})});
@@ -93,7 +94,7 @@ public:
         if (const std::optional<Error>& failure = link_->failure()) {
             seen.failure = failure->sqlstate();
             seen.is_rolled_back = true;
-            seen.may_be_temporary = true;  // a duplicate and a deadlock look the same
+            seen.may_be_temporary = true;  // without a SQLSTATE, a duplicate and a deadlock look the same
         }
         return seen;
     }
@@ -136,7 +137,8 @@ private:
         }
     }
 
-    /// A statement follows outside of that transaction. We cannot wait for its commit, since Drogon's callbacks can still own it.
+    /// Ends the setting of a transaction, because a statement follows outside of that transaction. We cannot wait for
+    /// its commit, because Drogon's callbacks can still own it.
     void end_setting_of_transaction() {
         if (!has_only_local_role_) {
             return refuse(
@@ -176,20 +178,22 @@ private:
 
     [[nodiscard]] bool has_run(Owner owner) const { return std::ranges::find(owners_, owner.number) != owners_.end(); }
 
-    /// The handler cannot guess it. All requests use the same names, because Drogon keeps each statement prepared.
+    /// A savepoint name that the handler cannot guess. All requests use the same names, because Drogon keeps each
+    /// statement prepared.
     [[nodiscard]] static std::string savepoint_of(Owner owner) {
         static const std::string prefix = drogon::utils::getUuid();
         return '"' + prefix + ' ' + std::to_string(owner.number) + '"';
     }
 
     std::shared_ptr<Link> link_;
-    std::vector<int> owners_;  ///< of the statements that no rollback has undone, in their order
+    std::vector<int> owners_;  ///< the owners of the statements that no rollback has undone, in order
     std::optional<int> owner_of_setting_;
-    /// remember_settings ran just before that setting, so a rollback can undo both.
+    /// The owner of the first setting. remember_settings ran just before that setting, so a rollback can undo both.
     std::optional<int> owner_of_first_setting_;
     std::vector<int> owners_without_role_;  ///< transactions whose SET LOCAL ROLE we have ended
     std::optional<ProgramError> refusal_;
-    bool has_only_local_role_ = false;  ///< no other setting was made since remember_settings, so we can end it
+    /// Whether SET LOCAL ROLE is the only setting since remember_settings, so that we can end it.
+    bool has_only_local_role_ = false;
     bool has_statement_ = false;
     bool has_inner_commit_ = false;
 };

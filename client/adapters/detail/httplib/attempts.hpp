@@ -17,8 +17,9 @@ namespace idempotency::detail {
 
 inline int status_of(const httplib::Response& response) { return response.status == -1 ? 200 : response.status; }
 
-/// The runs of a handler for one request. Each one gets the response as the server and its hooks have prepared it, with their headers
-/// and their user_data. Only the handler's part of the response is stored, because the hooks run again for a retry.
+/// The runs of a handler for one request. Each one gets the response as the server and its hooks have prepared it, with
+/// their headers and their user_data. Only the handler's part of the response is stored, because the hooks run again
+/// for a retry.
 class HttplibAttempts {
 public:
     explicit HttplibAttempts(httplib::Response& response) : response_(response) {}
@@ -57,7 +58,7 @@ public:
         return taken;
     }
 
-    /// @param result that of the last run, a replay, or a problem
+    /// @param result the response of the last run, a replay, or a problem
     void send(http::Response result) {
         if (prepared_ && !is_of_last_run(result)) {
             discard();
@@ -66,10 +67,12 @@ public:
     }
 
 private:
-    /// Each cookie counts by itself. The lines of another name count together, since a replay replaces them together.
+    /// Whether this header was there before the handler ran. Each cookie counts by itself. The lines of any other
+    /// header count together, because a replay replaces them together.
     bool is_prepared(const std::string& name, const std::string& value) const {
         if (is_header(name, "Content-Type")) {
-            return false;  // it belongs to the body
+            // Content-Type belongs to the body, so it is always stored.
+            return false;
         }
         const auto [first, last] = prepared_->headers.equal_range(name);
         if (is_header(name, "Set-Cookie")) {

@@ -1,4 +1,4 @@
-// A request that cpp-httplib has read, as one of ours.
+// Converts a request that cpp-httplib has read to ours.
 // Used by the adapters for existing handlers.
 #pragma once
 
@@ -14,7 +14,7 @@
 
 namespace idempotency::detail {
 
-/// Above the limit, it copies just enough for a 413.
+/// Appends to a body, but at most one byte beyond the limit, which is enough for a 413.
 inline void append_up_to(std::size_t limit, std::string& body, std::string_view more) {
     if (body.size() <= limit) {
         const std::size_t room = limit - body.size();
@@ -45,7 +45,7 @@ std::vector<UploadPart> parts_of(const auto& request) {
     return parts;
 }
 
-/// httplib keeps only the parts of an upload, and the fingerprint needs a body.
+/// Builds a multipart body again, because httplib keeps only the parts of an upload, and the fingerprint needs a body.
 inline void join_upload(const std::vector<UploadPart>& parts, http::Request& request, std::size_t body_limit) {
     std::string boundary = "idempotency";
     const auto has_boundary = [&](const UploadPart& part) { return part.content.find(boundary) != std::string::npos; };
@@ -69,7 +69,7 @@ inline void join_upload(const std::vector<UploadPart>& parts, http::Request& req
     body += "--" + boundary + "--\r\n";
 }
 
-/// @param header is that of the key. Only an upload with a key needs a body.
+/// @param header the name of the header with the key. Only an upload with a key needs a body.
 inline http::Request from_httplib(const httplib::Request& request, const std::string& header, std::size_t body_limit) {
     http::Request translated{request.method, request.target, {}, {}};
     append_up_to(body_limit, translated.body, request.body);

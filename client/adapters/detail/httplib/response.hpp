@@ -1,4 +1,4 @@
-// A response of ours as one of cpp-httplib.
+// Converts our response to that of cpp-httplib.
 // Used by both adapters for that server.
 #pragma once
 

@@ -1,5 +1,5 @@
-// The only file that uses private names of cpp-httplib. It lets a route read its body itself, and still keep its place in the order of
-// routes. It also tells whether a route streams its response. Used by both adapters for that server.
+// The only file that uses private names of cpp-httplib. It lets a route read its body itself, and still keep its place
+// in the order of routes. It also tells whether a route streams its response. Used by both adapters for that server.
 #pragma once
 
 #include <httplib.h>
@@ -12,17 +12,20 @@
 #include <tuple>
 #include <utility>
 
-// The version is only a string, so this looks for a setting of that time. Some older versions work, so it is no error.
+// httplib's version is only a string, so we look for a macro of that time. Some older versions work, so this is only a
+// warning.
 #if !defined(CPPHTTPLIB_VERSION_NUM) && !defined(CPPHTTPLIB_MULTIPART_FORM_DATA_FILE_MAX_COUNT)
 #warning "pg_idempotency supports cpp-httplib 0.11.4 and later. Update httplib.h."
 #endif
 
-/// httplib has two lists of routes per method. It asks the routes that read their body first. For the plain ones it reads the body, takes an
-/// upload apart, and refuses a form of more than 8 KiB. An operation needs the order of a plain route and the bytes of a reading one, and the
-/// public interface of httplib cannot give both. So an operation is registered as a plain route, and moves to the other list when the server starts.
+/// httplib has two lists of routes per method. It asks the routes that read their body first. For the plain ones it
+/// reads the body, takes an upload apart, and refuses a form of more than 8 KiB. An operation needs the order of a
+/// plain route and the bytes of a reading one, and the public interface of httplib cannot give both. So an operation is
+/// registered as a plain route, and moves to the other list when the server starts.
 namespace idempotency::httplib_routes {
 
-/// Makes private members available through members_of(Name). C++ does not check access in the arguments of an explicit instantiation.
+/// Makes private members available through members_of(Name). C++ does not check access in the arguments of an explicit
+/// instantiation.
 template <typename Name, auto... members>
 struct Expose {
     friend auto members_of(Name) { return std::tuple(members...); }
@@ -46,7 +49,7 @@ extern template struct Expose<ReadContent, &Server::read_content>;
 /// Whether httplib will get the body later, from a content provider or a file.
 template <typename Response>
 bool is_streamed(const Response& response) {
-    // It asks for the public name, so that a change of the private one fails to compile.
+    // Test for the public name, so that a change of the private name fails to compile.
     if constexpr (requires(Response other) { other.set_file_content(""); }) {
         return response.content_provider_ || !response.file_content_path_.empty();
     } else {
@@ -62,14 +65,14 @@ inline bool read_bytes(const httplib::Request& request, const httplib::ContentRe
     }
     auto& headers = const_cast<httplib::Request&>(request).headers;
     const httplib::Headers sent = headers;
-    headers.erase("Content-Type");  // else httplib would take it apart
+    headers.erase("Content-Type");  // or httplib would take the upload apart
     const bool complete = read(receive);
     headers = sent;
     return complete;
 }
 
 /// Reads the body into the request, as httplib does for a plain route: with its files, its parameters and its limits.
-/// @return false if it could not. The response has the status then.
+/// @return false if the body could not be read. The response then has the error status.
 inline bool read_for_plain_route(Server& server, httplib::Request& request, httplib::Response& response,
                                  const httplib::ContentReader& read) {
     httplib::detail::BufferStream body;
@@ -93,8 +96,9 @@ inline bool read_for_plain_route(Server& server, httplib::Request& request, http
 }
 
 /// A reading route that leaves a request to a plain route if that was registered before it, and matches too.
-/// This is for httplib before 0.13, whose patterns are regular expressions. It runs nothing between its routing and a handler.
-/// @param earlier how many routes of `plain` were registered before it
+/// This is for httplib before 0.13, whose patterns are regular expressions, and which runs nothing between its routing
+/// and a handler.
+/// @param earlier how many routes of `plain` were registered before this route
 auto in_order(Server& server, const auto& plain, std::size_t earlier, std::regex pattern,
               Server::HandlerWithContentReader handler) {
     auto choosing = [&server, &plain, earlier, handler = std::move(handler)](const httplib::Request& request,
@@ -144,8 +148,8 @@ private:
     std::unique_ptr<Matcher> own_;
 };
 
-/// Keeps the order of routes in newer versions of httplib, whose patterns are matchers. httplib calls the plain route itself, so its
-/// pre-request handler sees that route and its body.
+/// Keeps the order of routes in newer versions of httplib, whose patterns are matchers. httplib calls the plain route
+/// itself, so its pre-request handler sees that route and its body.
 template <typename Routes, typename Matcher>
 auto in_order(Server&, const Routes& plain, std::size_t earlier, std::unique_ptr<Matcher> own,
               Server::HandlerWithContentReader handler) {
@@ -175,7 +179,8 @@ void move_readers(Server& server, Method method) {
     }
 }
 
-/// From now on, each handler of the type `Reader` reads its body itself. Call it after all routes are registered, and before the first request.
+/// From now on, each handler of the type `Reader` reads its body itself. Call it after all routes are registered, and
+/// before the first request.
 template <typename Reader>
 void let_read(Server& server) {
     move_readers<Reader>(server, Post{});

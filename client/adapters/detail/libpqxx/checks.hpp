@@ -1,4 +1,4 @@
-// Decides whether a transaction of the handler ends with a check of deferred constraints, and with which one.
+// Decides whether a transaction of the handler ends with a check of deferred constraints, and with which statement.
 #pragma once
 
 #include <memory>
@@ -14,7 +14,7 @@ namespace idempotency::libpqxx::detail {
 
 using idempotency::detail::DeferredChecks;
 
-/// The statements that a Database has found. Threads can share it.
+/// The statements for those checks that a Database has found. Threads can share this object.
 class KnownChecks {
 public:
     /// Null until a request has found them.
@@ -38,14 +38,14 @@ class Checks {
 public:
     explicit Checks(std::shared_ptr<KnownChecks> known) : known_(std::move(known)), statements_(known_->get()) {}
 
-    /// Call it first, under the role of the service.
+    /// Finds the statements unless they are known. Call it first, under the role of the service.
     void find_once(PGconn* connection) {
         if (!statements_) {
             find(connection);
         }
     }
 
-    /// A boolean in SQL. Pass its value to begin().
+    /// An SQL expression that says whether checks are needed. Pass its value to begin().
     [[nodiscard]] const std::string& question() const noexcept { return statements_->are_needed; }
 
     /// Call it before the handler runs.
@@ -53,19 +53,19 @@ public:
     void begin(PGconn* connection, bool are_needed) {
         are_needed_ = are_needed;
         if (are_needed && !statements_->are_installed()) {
-            find(connection);  // it may have been updated since
+            find(connection);  // the database may have been updated since
             if (!statements_->are_installed()) {
                 throw ProgramError(idempotency::detail::deferred_checks_are_missing());
             }
         }
     }
 
-    /// @param tag of a statement of the handler, which may have made the first deferrable constraint
+    /// @param tag the command tag of a handler's statement, which may have made the first deferrable constraint
     void see_command(std::string_view tag) noexcept {
         are_needed_ |= tag.starts_with("CREATE") || tag.starts_with("ALTER") || tag == "DO" || tag == "CALL";
     }
 
-    /// @param sqlstate of any statement of the request
+    /// @param sqlstate the error of any statement of the request
     /// @return whether the statements may be outdated. Then the next request finds them again.
     bool see_error(std::string_view sqlstate) {
         const bool are_outdated = idempotency::detail::outdates_deferred_checks(sqlstate);
@@ -81,7 +81,7 @@ public:
                first_row(execute(connection, {"SELECT (" + question() + ")::pg_catalog.text"})).at(0) == "true";
     }
 
-    /// Empty if there is nothing to check.
+    /// The statement that runs the checks, or an empty string if there is nothing to check.
     [[nodiscard]] std::string statement(bool has_set_constraints) const {
         if (!are_needed_) {
             return "";

@@ -15,7 +15,7 @@
 
 namespace idempotency::libpqxx {
 
-/// The transactions of one request, or of one step. It has no rules, and does what an exchange says.
+/// Runs the transactions of one request, or of one step. It decides nothing, and does what an exchange says.
 class Database::Driver final : public protocol::BlockingDriver {
 public:
     Driver(const Database& database, protocol::Exchange& exchange, std::optional<Context>& context, Handler code,
@@ -23,7 +23,7 @@ public:
         : database_(database), exchange_(exchange), context_(context), code_(std::move(code)), is_step_(is_step) {}
 
     protocol::Respond run(protocol::Next next) {
-        const detail::InScope outside(nullptr);  // for the pool, and for hooks
+        const detail::InScope outside(nullptr);  // the pool and the hooks run outside of any handler's scope
         protocol::Respond respond = protocol::run(exchange_, std::move(next), *this);
         exchange_.finish(context_);
         if (exception_without_key_) {
@@ -62,20 +62,21 @@ private:
         if (!exchange_.is_keyed()) {
             http::Response response = run_without_key();
             fate->end(response.status < 400);
-            // A Work can have committed before an error. Each hook asks its own fate.
+            // A Work can have committed before an error, so run all hooks. Each hook checks whether its own transaction
+            // has committed.
             return exchange_.handled(std::move(response), *context_, {.has_inner_commit = true});
         }
         http::Response response = session_ ? run_in_session() : code_();
-        fate->end(true);  // if the exchange commits
+        fate->end(true);  // the exchange runs the hooks only if it commits
         protocol::Seen seen = session_ ? session_->leave_handler() : protocol::Seen{};
         seen.may_be_temporary |= scope.has_lacked_connection;
-        if (session_ && seen.failure.empty() && response.status < 400) {  // else the rollback ends them
+        if (session_ && seen.failure.empty() && response.status < 400) {  // otherwise the rollback ends the settings
             session_->end_settings();
         }
         return exchange_.handled(std::move(response), *context_, std::move(seen));
     }
 
-    /// The exception waits until the hooks have run.
+    /// Runs the handler, and keeps its exception so that run() can throw it after the hooks.
     http::Response run_without_key() {
         try {
             return code_();
@@ -102,7 +103,7 @@ private:
 
     const Database& database_;
     protocol::Exchange& exchange_;
-    std::optional<Context>& context_;  ///< of the last run of the handler
+    std::optional<Context>& context_;  ///< the context of the last run of the handler
     Handler code_;
     bool is_step_;
     std::shared_ptr<detail::Session> session_;

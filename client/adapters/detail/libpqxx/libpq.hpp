@@ -1,5 +1,5 @@
-// Our own statements on a connection of libpqxx. They go through libpq, so libpqxx knows of no transaction, and no SQLSTATE is lost.
-// This is the only file that uses a private name of libpqxx.
+// Our own statements on a connection of libpqxx. They go through libpq, so libpqxx knows of no transaction, and no
+// SQLSTATE is lost. This is the only file that uses a private name of libpqxx.
 #pragma once
 
 #include <libpq-fe.h>
@@ -33,12 +33,13 @@ struct Expose {
 };
 extern template struct Expose<&Connection::raw_connection>;
 
-/// Null if the connection is closed. libpq takes that for a lost one.
+/// The connection of libpq, or null if the connection is closed. libpq treats null as a lost connection.
 inline PGconn* raw_of(Connection& connection) {
     return static_cast<PGconn*>((connection.*member_of(RawConnection{}))());
 }
 
-/// libpqxx 6 opens a lost connection again, and would commit the rest of a transaction statement by statement.
+/// Switches reconnection on or off, because libpqxx 6 would reopen a lost connection, and commit the rest of a
+/// transaction statement by statement.
 inline void allow_reconnecting([[maybe_unused]] Connection& connection, [[maybe_unused]] bool is_allowed) {
 #if PQXX_VERSION_MAJOR < 7
 #pragma GCC diagnostic push
@@ -48,7 +49,7 @@ inline void allow_reconnecting([[maybe_unused]] Connection& connection, [[maybe_
 #endif
 }
 
-/// A pool for libpqxx 6 can rely on that, and lend a connection that is closed.
+/// Opens a closed connection, which a pool for libpqxx 6 can lend because it relies on automatic reconnection.
 inline Connection& opened(Connection& connection) {
 #if PQXX_VERSION_MAJOR < 7
 #pragma GCC diagnostic push
@@ -64,7 +65,8 @@ inline Connection& opened(Connection& connection) {
 
 inline bool is_lost(const PGconn* connection) noexcept { return PQstatus(connection) != CONNECTION_OK; }
 
-/// libpqxx leaves the end of a COPY unread. Until it is read, the state of the transaction is not known, and no pipeline can begin.
+/// Reads the end of a COPY, which libpqxx leaves unread. Until then, the state of the transaction is not known, and no
+/// pipeline can begin.
 inline void finish_copy(PGconn* connection) noexcept {
     if (PQtransactionStatus(connection) == PQTRANS_ACTIVE) {
         PQclear(PQexec(connection, ""));
@@ -86,8 +88,8 @@ inline std::string field(const PGresult* result, int code) {
     return text != nullptr ? text : "";
 }
 
-/// Takes over the reply to a statement.
-/// @throws Error if it has failed
+/// Takes ownership of the reply to a statement.
+/// @throws Error if the statement has failed
 inline Result checked(const PGconn* connection, PGresult* reply, const char* sqlstate_if_lost) {
     Result result(reply, PQclear);
     const ExecStatusType status = PQresultStatus(result.get());
@@ -105,7 +107,7 @@ inline Result checked(const PGconn* connection, PGresult* reply, const char* sql
 /// A statement as libpq takes it. Its rows come in binary format, so each column that we read is a text or a record.
 class Arguments {
 public:
-    /// @param query must outlive it
+    /// @param query must outlive this object
     explicit Arguments(const protocol::Query& query)
         : sql_(query.sql.c_str()), count_(static_cast<int>(query.values.size())) {
         for (const std::optional<std::string>& value : query.values) {
@@ -119,7 +121,7 @@ public:
         }
     }
 
-    /// @param name of the prepared statement, or null
+    /// @param name the name of the prepared statement, or null
     [[nodiscard]] bool send(PGconn* connection, const std::string* name) const {
         return (name != nullptr ? PQsendQueryPrepared(connection, name->c_str(), count_, values_.data(),
                                                       lengths_.data(), formats_.data(), binary)
@@ -156,7 +158,7 @@ inline Result execute(PGconn* connection, const protocol::Query& query) {
     return checked(connection, Arguments(query).execute(connection, nullptr), "08006");
 }
 
-/// Empty if there is no row.
+/// The first row of a result, or no values if the result has no row.
 inline protocol::Values first_row(const Result& result) {
     protocol::Values row;
     for (int column = 0; PQntuples(result.get()) > 0 && column < PQnfields(result.get()); ++column) {

@@ -21,7 +21,7 @@
 
 namespace idempotency::libpqxx::detail {
 
-/// Use it from the thread that uses its connection, which has to outlive it.
+/// Use a WatchedConnection from the thread that uses its connection. The connection has to outlive it.
 class WatchedConnection : public std::enable_shared_from_this<WatchedConnection> {
 public:
     /// The replies to statements of ours.
@@ -45,7 +45,7 @@ public:
         WatchedConnection& connection_;
     };
 
-    /// Null if no handler has borrowed the connection.
+    /// The object that watches this connection, or null if no handler has borrowed the connection.
     [[nodiscard]] static std::shared_ptr<WatchedConnection> find(Connection& connection) {
         WatchedConnection* const watched = Watch<WatchedConnection>::owner_of(connection);
         return watched != nullptr ? watched->shared_from_this() : nullptr;
@@ -77,7 +77,7 @@ public:
     [[nodiscard]] const Marker& marker() const noexcept { return *marker_; }
     [[nodiscard]] PGTransactionStatusType status() const noexcept { return PQtransactionStatus(watch_.raw()); }
     [[nodiscard]] bool is_lost() const noexcept { return watch_.is_lost(); }
-    /// The open Work has an effect that PostgreSQL does not count as a write.
+    /// Whether the open Work has sent a notification, which is an effect that PostgreSQL does not count as a write.
     [[nodiscard]] bool has_notified() const noexcept { return has_notified_; }
 
     void begin_work() {
@@ -103,7 +103,8 @@ private:
         bool has_commit = false;
     };
 
-    /// Reads what has arrived. If the server has closed the connection in its pool, no statement of this handler can be the cause.
+    /// Reads what has arrived, so that we notice if PostgreSQL closed the connection while it was in the pool. No
+    /// statement of this handler can be the cause of that loss.
     static Connection& up_to_date(Connection& connection) {
         PGconn* const raw = raw_of(connection);
         pollfd input{PQsocket(raw), POLLIN, 0};
@@ -137,7 +138,8 @@ private:
         }
     }
 
-    /// An exception cuts the connection, so nothing more commits without the mark.
+    /// Marks the key if the message that has just ended calls for it. An exception cuts the connection, so nothing more
+    /// commits without the mark.
     void see_end(const Message& message, PGTransactionStatusType after) {
         if (after == PQTRANS_IDLE) {  // if there was a Work, SQL of the handler has ended it
             is_in_work_ = false;
@@ -151,14 +153,16 @@ private:
         }
     }
 
-    /// The tag is empty for an empty statement, and for one that is only prepared.
+    /// Whether a command with this tag cannot have written. The tag is empty for an empty statement, and for a
+    /// statement that is only prepared.
     static bool is_harmless(std::string_view tag) {
         constexpr std::array<std::string_view, 10> harmless{
             "", "SET", "RESET", "SHOW", "LISTEN", "UNLISTEN", "ROLLBACK", "PREPARE", "DEALLOCATE", "DISCARD ALL"};
         return std::ranges::find(harmless, tag) != harmless.end();
     }
 
-    /// A statement whose connection is lost has no result. Outside of a Work, it may have committed.
+    /// Notes a lost connection as a possible write, because its statement has no result, and may have committed outside
+    /// of a Work.
     void notice_loss() {
         if (is_lost() && !std::exchange(is_loss_explained_, true) && marker_->attempt().needs_mark()) {
             marker_->attempt().note_unmarked_write();
@@ -167,7 +171,7 @@ private:
 
     Connection& connection_;
     std::shared_ptr<const Marker> marker_;
-    Replies* our_replies_ = nullptr;  ///< during OurTurn
+    Replies* our_replies_ = nullptr;  ///< set during OurTurn
     Message message_;
     bool is_in_work_ = false;
     bool has_notified_ = false;

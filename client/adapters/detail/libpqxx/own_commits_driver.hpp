@@ -13,14 +13,14 @@
 
 namespace idempotency::libpqxx {
 
-/// One keyed request with own commits. It has no rules, and does what an exchange says.
+/// Runs one keyed request with own commits. It decides nothing, and does what an exchange says.
 class Database::OwnCommitsDriver {
 public:
     OwnCommitsDriver(const Database& database, own_commits::Exchange exchange, const Handler& handler)
         : database_(database), exchange_(std::move(exchange)), handler_(handler) {}
 
     http::Response run(own_commits::Next next) && {
-        const detail::InScope outside(nullptr);  // for the pool, and for hooks
+        const detail::InScope outside(nullptr);  // the pool and the hooks run outside of any handler's scope
         protocol::Respond respond =
             own_commits::run(exchange_, std::move(next), std::bind_front(&OwnCommitsDriver::query, this),
                              std::bind_front(&OwnCommitsDriver::handle, this));
@@ -64,7 +64,7 @@ private:
                             .marker = marker};
         const detail::InScope inside(&scope);
         http::Response response = handler_();
-        fate->end(true);  // if the exchange runs the hooks
+        fate->end(true);  // the exchange decides whether the hooks run
         return exchange_.handled(std::move(response), *context_, context_->body_);
     }
 

@@ -39,8 +39,8 @@ inline std::string conninfo_of(PGconn* connection) {
 }
 
 /// A connection beside the pool, which is opened when it is first needed. Threads can share it.
-/// A handler can need a mark while it holds a connection. If that came from the pool, four such handlers on a pool of four would wait
-/// for each other forever.
+/// A handler can need a mark while it holds a connection. If the mark's connection came from the pool, four such
+/// handlers on a pool of four would wait for each other forever.
 class SpareConnection {
 public:
     /// Runs statements that can be repeated, in a transaction of their own.
@@ -52,7 +52,7 @@ public:
                 send(message);
                 return;
             } catch (const Error&) {
-                if (!is_lost(connection_.get())) {  // else the server has closed it since its last use
+                if (!is_lost(connection_.get())) {  // a lost connection was closed since its last use, so reconnect
                     throw;
                 }
             }
@@ -85,7 +85,7 @@ public:
     /// How long a mark waits for the lock on its key.
     enum class Wait { as_usual, briefly };
 
-    /// @param conninfo of the connection that has claimed the key
+    /// @param conninfo the connection string of the connection that has claimed the key
     Marker(std::shared_ptr<own_commits::Attempt> attempt, std::shared_ptr<SpareConnection> spare, std::string conninfo)
         : attempt_(std::move(attempt)), spare_(std::move(spare)), conninfo_(std::move(conninfo)) {}
 
@@ -102,7 +102,7 @@ public:
             spare_->run(conninfo_, limit + attempt_->sql().mark_first);
             attempt_->note_mark();
         } catch (const Error& error) {
-            if (attempt_->needs_mark()) {  // else the response was stored meanwhile, or another thread has marked
+            if (attempt_->needs_mark()) {  // otherwise the response was stored, or another thread has marked
                 attempt_->note_error(error.sqlstate());
                 throw;
             }

@@ -10,7 +10,8 @@
 
 namespace idempotency::libpqxx::detail {
 
-/// It has the round trips and the exceptions of a pqxx::work. That one would roll back if the mark fails, so it cannot be used here.
+/// Has the round trips and the exceptions of a pqxx::work. We cannot use a pqxx::work here, because it would roll back
+/// if the mark fails.
 class MarkingTransaction {
 public:
     MarkingTransaction(Connection& connection, std::shared_ptr<WatchedConnection> watched)
@@ -51,7 +52,7 @@ public:
     }
 
     void roll_back() {
-        if (watched_->status() == PQTRANS_IDLE) {  // a COMMIT that fails has done it
+        if (watched_->status() == PQTRANS_IDLE) {  // a failed COMMIT has already rolled back
             return;
         }
         try {
@@ -62,15 +63,17 @@ public:
 private:
     [[nodiscard]] own_commits::Attempt& attempt() const noexcept { return watched_->marker().attempt(); }
 
-    /// Before the savepoint, a deferred constraint of the handler has failed. If COMMIT has, no transaction is left.
+    /// Whether the error came from the mark. An error before the savepoint comes from a deferred constraint of the
+    /// handler, and a failed COMMIT leaves no transaction.
     [[nodiscard]] bool has_mark_failed() const noexcept {
         return replies_.has_savepoint && watched_->status() == PQTRANS_INERROR;
     }
 
-    /// For a transaction that cannot mark: it is read-only by now, its role lacks privileges, a parallel one has marked, or it runs in
-    /// another database.
+    /// Marks on the spare connection, for a transaction that cannot mark the key itself: it is read-only by now, its
+    /// role lacks privileges, a parallel transaction has marked, or it runs in another database.
     void mark_apart(const pqxx::sql_error& refusal) {
-        // It may have deleted the key together with its user. Then it holds the lock that the other connection needs.
+        // The transaction may have deleted the key together with its user. Then it holds the lock that the spare
+        // connection needs.
         const bool may_hold_key = replies_.sqlstate == "IK008";
         const bool has_written = send(attempt().sql().recover)[0][0].as<bool>();
         if (!has_written && !watched_->has_notified()) {
@@ -108,8 +111,8 @@ private:
     }
 
     std::shared_ptr<WatchedConnection> watched_;
-    pqxx::nontransaction statements_;     ///< with it, libpqxx allows no other transaction on the connection
-    WatchedConnection::Replies replies_;  ///< to the last send()
+    pqxx::nontransaction statements_;     ///< while this exists, libpqxx allows no other transaction on the connection
+    WatchedConnection::Replies replies_;  ///< the replies to the last send()
 };
 
 }  // namespace idempotency::libpqxx::detail

@@ -19,7 +19,8 @@
 namespace idempotency::libpqxx::detail {
 
 /// Our prepared statements on one connection.
-/// Behind a pooler such as PgBouncer, the next transaction can get another session. So nothing is prepared before see_process().
+/// Behind a pooler such as PgBouncer, the next transaction can get another session. So nothing is prepared before
+/// see_process().
 class Prepared {
 public:
     /// libpq keeps the object until the connection ends.
@@ -39,13 +40,15 @@ public:
         return *prepared.release();
     }
 
-    /// A pooler gives libpq a process id of its own, since it has to pass requests to cancel on.
+    /// Finds out whether the connection is direct. A pooler gives libpq a process id of its own, because it has to
+    /// forward cancel requests.
     /// @param process the result of pg_backend_pid()
     void see_process(const PGconn* connection, std::string_view process) {
         is_direct_ = process == std::to_string(PQbackendPID(connection));
     }
 
-    /// The first request on a connection prepares nothing. It may be the only one, or a new attempt after our statements were dropped.
+    /// The first request on a connection prepares nothing, because it may be the only request, or a new attempt after
+    /// our statements were dropped.
     void begin_request() noexcept { is_on_ = is_direct_; }
 
     /// Prepares a statement that is new, which takes a round trip.
@@ -91,7 +94,7 @@ private:
         return 1;
     }
 
-    /// If the application drops prepared statements, it will do so again, and preparing is not worth it.
+    /// Stops preparing once the application has dropped prepared statements, because it will do so again.
     void see(PGresult* result) noexcept {
         const std::string_view tag = PQcmdStatus(result);
         const char* const sqlstate = PQresultErrorField(result, PG_DIAG_SQLSTATE);
@@ -111,14 +114,15 @@ class Pipeline {
 public:
     Pipeline(PGconn* connection, Prepared& prepared) : connection_(connection), prepared_(prepared) {}
 
-    /// @return its position among the results
+    /// @return the position of the query's result
     std::size_t add(protocol::Query query) {
         queries_.push_back(std::move(query));
         return queries_.size() - 1;
     }
 
-    /// @param sqlstate_if_lost for a connection that is lost after the statements were sent
-    /// @throws Error of the first statement that has failed. 40001 if it was no longer prepared, so that the exchange tries again.
+    /// @param sqlstate_if_lost the SQLSTATE to throw if the connection is lost after the statements were sent
+    /// @throws Error of the first statement that has failed, or 40001 if that statement was no longer prepared, so that
+    /// the exchange tries again
     std::vector<Result> run(const char* sqlstate_if_lost) {
         try {
             std::vector<const std::string*> names;
@@ -161,7 +165,8 @@ private:
     std::vector<Result> receive() {
         std::vector<Result> results;
         results.reserve(queries_.size());
-        for (int nothing = 0; nothing < 2;) {  // one ends each statement, two mean that nothing more will come
+        // One null ends each statement, and two in a row mean that nothing more will come.
+        for (int nothing = 0; nothing < 2;) {
             Result result(PQgetResult(connection_), PQclear);
             nothing = result ? 0 : nothing + 1;
             if (PQresultStatus(result.get()) == PGRES_PIPELINE_SYNC) {

@@ -33,7 +33,7 @@ concept PoolFunction = std::invocable<const T&> && detail::Loan<std::invoke_resu
 
 namespace detail {
 
-/// It returns null if the pool does.
+/// Borrows a connection, and returns null if the pool returns null.
 using Borrow = std::function<std::shared_ptr<pqxx::connection>()>;
 
 template <Loan T>
@@ -54,10 +54,10 @@ Borrow borrow_with([[maybe_unused]] Function function) {
                   " [&pool] { return pool.borrow(); }. It takes no arguments, and is not mutable. It returns a"
                   " pqxx::connection by value, or a smart pointer or a guard whose * is one, but no reference. For a"
                   " thread_local connection, return its address.");
-    if constexpr (PoolFunction<Function>) {  // so that the message is the only error
+    if constexpr (PoolFunction<Function>) {  // so that the static_assert is the only error
         return [function = std::move(function)] {
             const std::shared_ptr<std::remove_cv_t<decltype(function())>> loan(
-                new auto(function()));  // it may not be movable
+                new auto(function()));  // the loan may not be movable
             return std::shared_ptr<pqxx::connection>(loan, connection_of(*loan));
         };
     } else {

@@ -41,7 +41,8 @@ public:
     void roll_back() { statements_.exec("ROLLBACK TO " + name_ + "; RELEASE " + name_); }
 
 private:
-    /// Gives each advisory lock of the session to the transaction: the writes that it guards are not visible yet.
+    /// Makes the transaction hold each advisory lock of the session, because the writes that the lock guards are not
+    /// visible yet.
     /// A lock with an objsubid above 2 belongs to Citus.
     static constexpr const char* keep_advisory_locks = R"(, (
         SELECT pg_catalog.count(CASE
@@ -58,8 +59,8 @@ private:
         return session_.prepared("SELECT " + std::string(column) + session_.local_settings().columns() + from);
     }
 
-    /// Its first column says whether the session holds an advisory lock. Each commit has to ask, since we see no statement before it runs,
-    /// and the next one can release the lock.
+    /// A statement whose first column says whether the session holds an advisory lock. Each commit has to ask, because
+    /// we see no statement before it runs, and the next statement can release the lock.
     std::string read_state() {
         return select("held", R"(
             FROM (SELECT EXISTS (
@@ -86,7 +87,7 @@ private:
         return changes;
     }
 
-    pqxx::nontransaction statements_;  ///< with it, libpqxx allows no other transaction on the connection
+    pqxx::nontransaction statements_;  ///< while this exists, libpqxx allows no other transaction on the connection
     Session& session_;
     std::string name_ = "idempotency_libpqxx_work";
     protocol::Values settings_;  ///< the values of the local settings at the beginning

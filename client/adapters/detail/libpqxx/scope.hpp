@@ -23,9 +23,10 @@ struct Scope {
     bool is_between_steps;
     std::vector<std::shared_ptr<Fate>> fates;   ///< the handler's own fate, then one for each of its transactions
     std::shared_ptr<const Marker> marker = {};  ///< only with a key and own commits
-    bool has_lacked_connection = false;         ///< a pool had none for the handler
+    bool has_lacked_connection = false;         ///< a pool had no connection for the handler
 
-    /// The handler can hide this behind any response. A retry may get a connection, so that response is not final.
+    /// Notes that a pool had no connection. The handler can hide that behind any response, but a retry may get a
+    /// connection, so the response is not final.
     void note_missing_connection() {
         has_lacked_connection = true;
         if (marker) {

@@ -18,7 +18,7 @@
 
 namespace idempotency::libpqxx::detail {
 
-/// libpqxx knows of no transaction, so the handler can open its own.
+/// We begin the transaction behind the back of libpqxx, so the handler can still open its own transactions.
 class Session {
 public:
     /// The savepoint of a Work that comes before any other statement of the handler. It is set together with the claim.
@@ -76,7 +76,8 @@ public:
             watch_->cut();
         }
         if (has_begun_ && (is_refused() || PQtransactionStatus(watch_->raw()) != PQTRANS_IDLE)) {
-            PQclear(PQexec(watch_->raw(), "ROLLBACK"));  // after a cut, this shows the pool that it is closed
+            // After a cut, this shows the pool that the connection is closed.
+            PQclear(PQexec(watch_->raw(), "ROLLBACK"));
         }
         watch_.reset();
     }
@@ -107,7 +108,8 @@ public:
         return seen_;
     }
 
-    /// A setting of a pqxx::nontransaction lasts for the request. Its role and its timeout must not stop our own statements.
+    /// Undoes the role and the timeout that the handler has set in a pqxx::nontransaction. They would last for the
+    /// request, and could stop our own statements.
     /// @throws Error, also for a deferred constraint
     void end_settings() {
         if (!has_bare_statement_) {
@@ -129,7 +131,7 @@ public:
         query({"SELECT pg_catalog.set_config('role', $1, true)", {start_->role}});
     }
 
-    /// Throws the exception that the protocol needs for one of the handler. libpqxx drops some SQLSTATEs.
+    /// Rethrows a handler's exception as the protocol needs it, with the SQLSTATE that libpqxx may have dropped.
     [[noreturn]] void throw_for(const std::exception_ptr& exception) {
         is_in_handler_ = false;
         throw_refusal();
@@ -143,7 +145,7 @@ public:
         std::rethrow_exception(exception);
     }
 
-    /// The request fails, even if the handler catches this.
+    /// Fails the request, even if the handler catches the exception.
     [[noreturn]] void refuse(const char* reason) {
         note_refusal(reason);
         throw ProgramError(reason);
@@ -167,7 +169,7 @@ public:
         if (has_failed() && !has_temporary_error()) {
             refuse(why_it_cannot_go_on());
         }
-        // The server cannot take it back for two constraints that have one name and different modes.
+        // PostgreSQL cannot undo SET CONSTRAINTS for two constraints that have one name and different modes.
         if (has_set_constraints_) {
             refuse(
                 "SET CONSTRAINTS lasts until a keyed request ends, so no other transaction can follow it. Set atomic = false.");
@@ -195,7 +197,7 @@ public:
 
     [[nodiscard]] const LocalSettings& local_settings() const noexcept { return *local_settings_; }
 
-    /// The commit of a Work sets this local setting back.
+    /// Notes that the commit of a Work has set this local setting back.
     void see_undo(std::string_view name) noexcept { plain_set_.see_undo(name); }
 
     /// The cheapest SQL that runs this query, for libpqxx to send.
@@ -204,11 +206,11 @@ public:
             const std::string* const name = watch_ ? prepared_->name_of(watch_->raw(), sql) : nullptr;
             return name != nullptr ? "EXECUTE " + *name : sql;
         } catch (const Error&) {
-            return sql;  // it fails too, and with an exception of libpqxx
+            return sql;  // the plain SQL fails too, but with an exception of libpqxx
         }
     }
 
-    /// After this, nothing of this attempt can commit.
+    /// Cuts the connection, so that nothing of this attempt can commit.
     void cut() const noexcept {
         if (watch_) {
             watch_->cut();
@@ -226,7 +228,7 @@ private:
         protocol::Values local_settings;
     };
 
-    /// Runs the pipeline, and all that has to come before a handler.
+    /// Runs the pipeline together with the statements that have to come before a handler.
     std::vector<Result> prepare_handler_behind(Pipeline& pipeline) {
         pipeline.add({sent_ahead_});
         pipeline.add({std::string("SAVEPOINT ") + first_savepoint});
@@ -265,7 +267,7 @@ private:
         return checks_.statement(has_set_constraints_);
     }
 
-    /// The message of an exception of the database, or of such a cause of it.
+    /// The message of a database exception, which can also be nested in another exception.
     static std::optional<std::string> database_message_in(const std::exception_ptr& exception) {
         try {
             std::rethrow_exception(exception);
@@ -287,7 +289,7 @@ private:
         const std::string sqlstate = field(result, PG_DIAG_SQLSTATE);
         checks_.see_command(tag);
         look_for_plain_set(tag);
-        // The error of a deferred trigger has a context. Without one, our own statement has failed.
+        // The error of a deferred trigger has a context. An error without a context comes from our own statement.
         if (is_checking_ && checks_.see_error(sqlstate) && field(result, PG_DIAG_CONTEXT).empty()) {
             note_refusal(
                 "the functions that check deferred constraints have moved. The next request finds them again.");
@@ -301,7 +303,7 @@ private:
                 "a handler has begun or ended a transaction on the connection of its request. Use libpqxx::Work in place"
                 " of pqxx::work, and of BEGIN, COMMIT and ROLLBACK. If a plugin does use Work, link the program with"
                 " -rdynamic. If the handler needs its own commits, set atomic = false.");
-            watch_->cut();  // else its next statement would commit
+            watch_->cut();  // or the handler's next statement would commit
         } else if (Prepared::is_about_name(sqlstate, PQresultErrorMessage(result))) {
             watch_->cut();  // a function has dropped our statements, so the handler runs again on another connection
         } else if (!sqlstate.empty()) {
@@ -339,7 +341,8 @@ private:
         }
         if (sqlstate != "25P02") {
             seen_.sqlstates.push_back(sqlstate);
-        } else if (!has_work_) {  // it would have run without us, and it may have been pg_advisory_unlock
+            // Without a key this statement would have run, and it may have been pg_advisory_unlock.
+        } else if (!has_work_) {
             may_keep_lock_ = true;
             note_refusal(why_it_cannot_go_on());
         }
@@ -351,7 +354,8 @@ private:
         return Error(sqlstate, "").retryable() || sqlstate.starts_with("53") || sqlstate.starts_with("57");
     }
 
-    /// Outside of a Work there is no savepoint to return to, so an error there ends the transaction of the request.
+    /// The reason for refusing a handler that went on after an error. Outside of a Work there is no savepoint to return
+    /// to, so an error there ends the request's transaction.
     [[nodiscard]] const char* why_it_cannot_go_on() const {
         if (last_error() == "42P05") {
             return "a handler has prepared a statement that exists already, and went on after that error. Prepare it only"
@@ -363,10 +367,10 @@ private:
 
     [[nodiscard]] std::string last_error() const { return seen_.sqlstates.empty() ? "25P02" : seen_.sqlstates.back(); }
 
-    /// A statement of a pqxx::nontransaction. It has no commit at which we could keep the advisory locks.
+    /// Looks at a statement of a pqxx::nontransaction, which has no commit at which we could keep the advisory locks.
     void see_bare_statement(std::string_view tag, std::string_view column) {
         has_bare_statement_ = true;
-        if (tag == "SAVEPOINT") {  // it would have failed without us
+        if (tag == "SAVEPOINT") {  // without a key, this statement would have failed
             note_refusal(
                 "a handler has set a savepoint outside of a libpqxx::Work, or after the end of one. Open a Work, or set"
                 " atomic = false.");
@@ -392,7 +396,7 @@ private:
     }
 
     std::shared_ptr<pqxx::connection> loan_;
-    std::optional<Watch<Session>> watch_;  ///< until end()
+    std::optional<Watch<Session>> watch_;  ///< empty after end()
     std::shared_ptr<Prepared> prepared_;
     Checks checks_;
     std::shared_ptr<const LocalSettings> local_settings_;

@@ -14,12 +14,12 @@
 namespace idempotency::libpqxx::detail {
 
 /// While it exists, Owner::see(const PGresult*) gets each result of the connection before libpqxx does.
-/// If that throws, the connection is cut, since a request that has missed a result must not commit.
+/// If that function throws, the connection is cut, because a request that has missed a result must not commit.
 template <typename Owner>
 class Watch {
 public:
     Watch(Connection& connection, Owner& owner) : raw_(raw_of(connection)), owner_(owner) {
-        PQregisterEventProc(raw_, on_event, "idempotency", nullptr);  // fails if an earlier request has done it
+        PQregisterEventProc(raw_, on_event, "idempotency", nullptr);  // fails harmlessly if it is registered already
         if (raw_ != nullptr && PQsetInstanceData(raw_, on_event, this) == 0) {
             throw std::bad_alloc();
         }
@@ -38,19 +38,19 @@ public:
         return watch != nullptr ? &watch->owner_ : nullptr;
     }
 
-    /// Null after the application has closed the connection. libpq takes that for a lost one.
+    /// The connection of libpq, or null after the application has closed it. libpq treats null as a lost connection.
     [[nodiscard]] PGconn* raw() const noexcept { return raw_; }
     [[nodiscard]] bool is_lost() const noexcept { return detail::is_lost(raw_); }
 
-    /// The state of the transaction after the result that is being seen. The server sends it in its next message.
-    /// It is PQTRANS_ACTIVE if another result follows.
+    /// Waits for the state of the transaction after the current result, which PostgreSQL sends in its next message. The
+    /// state is PQTRANS_ACTIVE if another result follows.
     [[nodiscard]] PGTransactionStatusType await_status() const noexcept {
         pollfd input{PQsocket(raw_), POLLIN, 0};
         while (PQisBusy(raw_) != 0 && (poll(&input, 1, -1) >= 0 || errno == EINTR) && PQconsumeInput(raw_) != 0) {}
         return PQtransactionStatus(raw_);
     }
 
-    /// No further statement reaches the server, which rolls back and releases all locks.
+    /// Shuts the socket, so that no further statement reaches PostgreSQL, which rolls back and releases all locks.
     void cut() const noexcept { shutdown(PQsocket(raw_), SHUT_RDWR); }
 
 private:

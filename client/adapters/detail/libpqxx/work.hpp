@@ -14,7 +14,7 @@
 
 namespace idempotency::libpqxx {
 
-/// libpqxx.hpp has its contract.
+/// libpqxx.hpp documents this class.
 class Work final : public pqxx::dbtransaction {
 public:
 #if PQXX_VERSION_MAJOR >= 8
@@ -73,7 +73,8 @@ private:
         }
     }
 
-    /// Null without own commits. Another thread has no scope, but can use a connection that the handler has borrowed.
+    /// The watcher of this Work's connection, or null without own commits. Another thread has no scope, but can use a
+    /// connection that the handler has borrowed.
     std::shared_ptr<detail::WatchedConnection> watched_connection(const detail::Scope* scope) {
         if (scope != nullptr && scope->marker && scope->marker->attempt().needs_mark()) {
             return detail::WatchedConnection::of(conn(), scope->marker);
@@ -107,7 +108,7 @@ private:
         // The end of a COPY can still be unread.
         const PGTransactionStatusType state =
             savepoints_ ? savepoints_->await_status() : PQtransactionStatus(detail::raw_of(conn()));
-        savepoints_.reset();  // the next ones are ours
+        savepoints_.reset();  // the next savepoint commands are ours
         // COMMIT rolls a failed transaction back, and libpqxx does not throw then.
         if (state == PQTRANS_INERROR) {
             roll_back_work();
@@ -137,7 +138,7 @@ private:
                 savepoint_->roll_back();
             }
         } catch (const pqxx::failure&) {
-            session_->cut();  // its work must not commit with the request
+            session_->cut();  // the Work's writes must not commit with the request
         }
         end(false);
     }
@@ -158,7 +159,7 @@ private:
 
     std::shared_ptr<detail::Fate> fate_ = std::make_shared<detail::Fate>();
     std::optional<detail::Watch<Work>> savepoints_;  ///< shows the handler's savepoints to the fate
-    std::shared_ptr<detail::Session> session_;       ///< in a keyed request in one transaction
+    std::shared_ptr<detail::Session> session_;       ///< set in a keyed request that runs in one transaction
     std::optional<detail::Savepoint> savepoint_;
     std::optional<detail::MarkingTransaction> marking_;  ///< with own commits, until the key has a mark
     std::optional<pqxx::work> plain_;                    ///< anywhere else
