@@ -153,103 +153,99 @@ Setting ttl{"idempotency.key_ttl",
             read_seconds,
             seconds_max,
             a_duration,
-            "Life of an idempotency key.",
-            "A duration, such as 36 hours. After this time the same key starts a new request."};
+            "How long retries get the stored response.",
+            "A later retry runs again."};
 Setting format{"idempotency.key_format",
                "uuidv7",
                read_format,
                3,
                "uuidv7, uuid or text",
-               "Which values the header Idempotency-Key may have.",
-               "uuidv7, uuid (any version), or text (1 to 255 visible characters)."};
-Setting wait{
-    "idempotency.wait_timeout",
-    "10s",
-    read_milliseconds,
-    milliseconds_max,
-    a_duration,
-    "How long a retry waits for the first request if lock_timeout is 0.",
-    "A duration. After this time idempotency_begin raises IK001. idempotency_cleanup keeps expired keys for the same time."};
-Setting takeover{
-    "idempotency.takeover_after",
-    "5min",
-    read_seconds,
-    seconds_max,
-    a_duration,
-    "How long a handler with own commits counts as running.",
-    "A duration. After this time a retry takes its key over, or gets outcome_unknown if the handler has written."};
-Setting idle{
-    "idempotency.idle_timeout",
-    "30min",
-    read_seconds_or_off,
-    milliseconds_max,
-    "off, or a duration, such as 2 hours",
-    "How long the transaction of a request can be idle if idle_in_transaction_session_timeout is 0.",
-    "off, or a duration. After this time PostgreSQL ends the session, which frees the key and the locks of its handler."};
+               "Which keys clients may send.",
+               "Choose uuidv7, uuid (any version), or text (1 to 255 visible characters)."};
+Setting wait{"idempotency.wait_timeout",
+             "10s",
+             read_milliseconds,
+             milliseconds_max,
+             a_duration,
+             "How long a retry waits for the first request, unless lock_timeout is set.",
+             "The retry then gets a 409, or IK001 in SQL."};
+Setting takeover{"idempotency.takeover_after",
+                 "5min",
+                 read_seconds,
+                 seconds_max,
+                 a_duration,
+                 "How long a handler with own commits counts as running.",
+                 "After that, a retry runs in its place, or gets outcome_unknown if the handler has written."};
+Setting idle{"idempotency.idle_timeout",
+             "30min",
+             read_seconds_or_off,
+             milliseconds_max,
+             "off, or a duration, such as 2 hours",
+             "How long a request's transaction may be idle, unless idle_in_transaction_session_timeout is set.",
+             "PostgreSQL then ends the session, so a stuck handler frees its key and its locks. Use off for no limit."};
 Setting interval{"idempotency.cleanup_interval",
                  "5min",
                  read_seconds,
                  USECS_PER_DAY,
                  "a duration of at most one day",
-                 "Time between two scheduled cleanups.",
-                 "A duration of at most one day. Used by idempotency_schedule_cleanup."};
+                 "How often the scheduled cleanup runs, at least once a day.",
+                 "After a change, call idempotency_schedule_cleanup again."};
 Setting batch_size{"idempotency.cleanup_batch_size",
                    "1000",
                    read_count,
                    INT_MAX,
                    "a positive number",
-                   "Expired keys that idempotency_cleanup deletes in one transaction."};
+                   "How many expired keys the cleanup deletes in one transaction."};
 Setting partition{"idempotency.partition_interval",
                   "6h",
                   read_seconds,
                   seconds_max,
                   a_duration,
-                  "Time of the keys in one partition of the table idempotency_keys.",
-                  "A duration. Used by idempotency_cleanup for the partitions that it adds."};
+                  "The span of time that each new partition covers.",
+                  "It matters only if you have partitioned the keys."};
 Setting limit{"idempotency.response_limit",
               "64MB",
               read_size,
               INT_MAX,
               "a size below 2 GB, such as 64MB",
-              "Size of the largest response that can be stored.",
-              "A size, such as 10MB. A larger one is an error."};
+              "The largest response that can be stored.",
+              "Storing a larger response raises an error."};
 Setting reuse{"idempotency.reuse_status",
               "422",
               read_reuse_status,
               422,
               "422 or 409",
-              "Status of the response if a key belongs to another request.",
-              "422, as the IETF draft wants it, or 409."};
+              "The status for a key that is reused with a different request.",
+              "Choose 422, as in the IETF draft, or 409."};
 Setting url{"idempotency.error_url",
             "about:blank",
             read_url,
             1,
             "a URL, such as https://example.com/errors#{code}",
-            "Link to your documentation, in the member type of errors about keys.",
-            "A URL, such as https://example.com/errors#{code}. The code of the error replaces {code}."};
-Setting jsonb{
-    "idempotency.jsonb_limit",
-    "off",
-    read_size_or_off,
-    INT_MAX,
-    "off, or a size below 2 GB, such as 8kB",
-    "Size of the largest JSON response that is stored as jsonb.",
-    "off, or a size such as 8kB. A longer one is stored as it was sent, which takes less time. So is each one above 2 MB."};
+            "A link to your documentation, which errors about keys send as their type.",
+            "In https://example.com/errors#{code}, the error's code replaces {code}."};
+Setting jsonb{"idempotency.jsonb_limit",
+              "off",
+              read_size_or_off,
+              INT_MAX,
+              "off, or a size below 2 GB, such as 8kB",
+              "JSON responses above this size, such as 8kB, are stored as sent instead of as jsonb.",
+              "That is faster, and keeps their bytes. Even with off, it applies above 2 MB."};
 Setting late{"idempotency.refuse_late_retries",
              "off",
              read_switch,
              on,
              "on or off",
-             "Refuses an unknown UUIDv7 that is older than its ttl.",
-             "on or off. Such a key may have been forgotten, and its request would run again."};
+             "Whether to refuse an unknown UUIDv7 that is older than its ttl.",
+             "Such a key may have expired, so its request could run twice."};
 Setting bookkeeping{
     "idempotency.bookkeeping_tables",
     "",
     read_tables,
     on,
     "a list of tables, such as audit_log, cache.entries",
-    "With own commits, a transaction that writes only to these tables counts as a read.",
-    "A list such as audit_log, cache.entries. Never list the only trace of a job, a payment or a message."};
+    "With own commits, writes to these tables do not stop a retry from running.",
+    "Separate names with commas. Never list a table that is the only trace of a job, a payment or a message."};
 Setting* const all[] = {&ttl,       &format, &wait,  &takeover, &idle,  &interval, &batch_size,
                         &partition, &limit,  &reuse, &url,      &jsonb, &late,     &bookkeeping};
 
@@ -355,9 +351,9 @@ void define() {
     define_one<jsonb>();
     define_one<late>();
     define_one<bookkeeping>();
-    DefineCustomStringVariable("idempotency.version", "Version of the loaded library.", nullptr, &version,
-                               IDEMPOTENCY_VERSION, PGC_INTERNAL, GUC_NOT_IN_SAMPLE | GUC_DISALLOW_IN_FILE, nullptr,
-                               nullptr, nullptr);
+    DefineCustomStringVariable("idempotency.version", "The version of the extension's loaded library.", nullptr,
+                               &version, IDEMPOTENCY_VERSION, PGC_INTERNAL, GUC_NOT_IN_SAMPLE | GUC_DISALLOW_IN_FILE,
+                               nullptr, nullptr, nullptr);
     MarkGUCPrefixReserved("idempotency");
     is_loading = false;
 }
