@@ -106,6 +106,15 @@ for old in 1.4 1.5; do
   done
 done
 
+recorded_keys_replay() {
+  mkdir "$work/recorded"
+  tests/operations/upgrade/record.sh 1.5 "$work/recorded" &&
+    new_database recorded migrations && create_effects recorded &&
+    psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname recorded --file "$work/recorded/rows.sql" &&
+    use_services 1.5 && goes_on recorded "$work/recorded/responses"
+}
+test_that 'record.sh: the keys that it has recorded replay' recorded_keys_replay
+
 # The comparison sees each kind of difference.
 for change in "COMMENT ON FUNCTION idempotency_begin IS 'x'" 'GRANT EXECUTE ON FUNCTION idempotency_begin TO PUBLIC' 'ALTER FUNCTION idempotency_stats COST 1'; do
   sql postgres 'DROP DATABASE IF EXISTS changed' 'CREATE DATABASE changed TEMPLATE extension'
