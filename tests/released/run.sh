@@ -27,6 +27,7 @@ for folder in "$PWD"/tests/released/[0-9]*; do
     new_database "$database"
     migrations/migrate "$installation" "dbname=$database" >/dev/null
     [ ! -e "$folder/catalog.out" ] || test_that "${folder##*/}: catalog, $installation" catalog "$folder" "$database"
+    [ -d "$folder/tests/regress" ] || continue # this version added no behaviour in SQL
     psql --no-psqlrc --quiet --dbname "$database" --file "$folder/tests/regress/helpers.sql"
     for file in "$folder"/tests/regress/sql/*.sql; do
       name=$(basename "$file" .sql)
