@@ -176,6 +176,9 @@ test_that 'make demo' client/examples/demo.sh
 
 # The commands of CONTRIBUTING.md that run one test.
 commands=$(tests/support/manual.py rows one-test | awk -F '\t' '{ print $NF }')
+for task in task-adapter task-route-rule task-sql task-conformance-rule; do
+  commands+=$'\n'$(tests/support/manual.py example "$task")
+done
 while IFS= read -r line; do
   test_that "one test: $line" ends_with 0 '^ok \|\.\.\. ok \|\[       OK \]\| passed' bash -c "${line/#build/$build}"
 done <<<"$commands"
