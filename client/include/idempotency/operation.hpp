@@ -25,8 +25,8 @@ struct Operation {
     /// The Location header of the operation's 201 responses, e.g. "/api/v1/orders/{resource_id}". If this is empty,
     /// none is added.
     std::string location = {};
-    /// The operation as one SQL statement. No handler runs, and a new request needs one round trip to the database. See
-    /// run_statement.
+    /// The operation as one SQL statement. No handler runs, and a new request needs one round trip to the database.
+    /// See run_statement.
     std::string statement = {};
     /// Whether a redirect (301 to 303) is a success, so that the handler's work commits and a retry is redirected too.
     /// Otherwise the stage rolls the work back. With libpqxx and Drogon, a redirect is always a success.
@@ -36,8 +36,8 @@ struct Operation {
     bool in_steps = false;
     /// How long the operation's keys are kept. With 0, the setting idempotency.key_ttl decides.
     std::chrono::seconds ttl{0};
-    /// Members of a JSON body or fields of a form that can differ in a retry, as JSON Pointers: {"/sent_at",
-    /// "/items/*/nonce"}
+    /// Members of a JSON body or fields of a form that can differ in a retry, as JSON Pointers:
+    /// {"/sent_at", "/items/*/nonce"}
     std::vector<std::string> ignored_fields = {};
     /// Whether a request with a key can have a query string, which then counts in its fingerprint. With libpqxx, a
     /// query string is always allowed.
@@ -83,8 +83,8 @@ struct IDEMPOTENCY_EXPORT Actor {
 
     /// The actor for a visitor who has not signed in. A guest never gets the response of another guest, or of a user.
     /// All guests of a tenant have the same principal_id, so do not use it as the owner of your own rows. Without
-    /// create_principals, insert that id into principals once: idempotency_key('guests'), or idempotency_key('guests',
-    /// tenant).
+    /// create_principals, insert that id into principals once:
+    /// idempotency_key('guests'), or idempotency_key('guests', tenant).
     ///
     /// @param id a secret that is the same in each retry, such as the value of a session cookie. Only its hash reaches
     /// the database. If the id is empty, the actor is anonymous.
