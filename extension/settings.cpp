@@ -188,7 +188,7 @@ Setting interval{"idempotency.cleanup_interval",
                  read_seconds,
                  USECS_PER_DAY,
                  "a duration of at most one day",
-                 "How often the scheduled cleanup runs, at least once a day.",
+                 "The time between scheduled cleanups, at most one day.",
                  "After a change, call idempotency_schedule_cleanup again."};
 Setting batch_size{"idempotency.cleanup_batch_size",
                    "1000",
@@ -222,7 +222,7 @@ Setting url{"idempotency.error_url",
             read_url,
             1,
             "a URL, such as https://example.com/errors#{code}",
-            "A link to your documentation, which errors about keys send as their type.",
+            "A link to your documentation, for the JSON member type of errors about keys.",
             "In https://example.com/errors#{code}, the error's code replaces {code}."};
 Setting jsonb{"idempotency.jsonb_limit",
               "off",
@@ -230,13 +230,13 @@ Setting jsonb{"idempotency.jsonb_limit",
               INT_MAX,
               "off, or a size below 2 GB, such as 8kB",
               "JSON responses above this size, such as 8kB, are stored as sent instead of as jsonb.",
-              "That is faster, and keeps their bytes. Even with off, it applies above 2 MB."};
+              "That is faster, and keeps their bytes. The value off means 2 MB."};
 Setting late{"idempotency.refuse_late_retries",
              "off",
              read_switch,
              on,
              "on or off",
-             "Whether to refuse an unknown UUIDv7 that is older than its ttl.",
+             "Whether to refuse a UUIDv7 that is not stored and is older than its ttl.",
              "Such a key may have expired, so its request could run twice."};
 Setting bookkeeping{
     "idempotency.bookkeeping_tables",
@@ -351,7 +351,7 @@ void define() {
     define_one<jsonb>();
     define_one<late>();
     define_one<bookkeeping>();
-    DefineCustomStringVariable("idempotency.version", "The version of the extension's loaded library.", nullptr,
+    DefineCustomStringVariable("idempotency.version", "The version of the loaded extension. Read-only.", nullptr,
                                &version, IDEMPOTENCY_VERSION, PGC_INTERNAL, GUC_NOT_IN_SAMPLE | GUC_DISALLOW_IN_FILE,
                                nullptr, nullptr, nullptr);
     MarkGUCPrefixReserved("idempotency");
