@@ -1,11 +1,12 @@
--- Decides whether a transaction has only kept the books: whether all of its writes went to the
--- tables in the setting bookkeeping_tables. The mark of both installations asks this.
+-- Decides whether all writes of a transaction went to the tables in the setting bookkeeping_tables.
+-- idempotency_mark asks this in both installations, because such a transaction counts as a read.
 --
--- A write keeps its lock on the table until the commit, or until its savepoint is rolled back, also
--- if a trigger, a rule or a foreign key has made it. So the locks name each table with a write.
--- They can name more, such as that of an UPDATE of no rows, and then the transaction marks.
+-- A write keeps its lock on the table until the commit, or until its savepoint is rolled back, even
+-- if a trigger, a rule or a foreign key has made the write. So the locks name each table that was
+-- written. They can name more tables, as after an UPDATE of no rows, and then the transaction
+-- marks.
 
--- path is the search path of the caller, so a name means what it means to the application.
+-- path is the caller's search path, so that a table's name means what it means to the application.
 CREATE FUNCTION @extschema@.idempotency_wrote_only(
   tables text, path name[] DEFAULT pg_catalog.current_schemas(false))
 RETURNS boolean
@@ -20,7 +21,7 @@ DECLARE
   has_only_listed_locks boolean;
 BEGIN
   IF to_regclass('pg_catalog.pg_dist_object') IS NOT NULL THEN
-    RETURN false; -- a write on a worker of Citus has its locks there
+    RETURN false; -- a write on a Citus worker takes its locks on that worker
   END IF;
 
   -- to_regclass would raise an error for a schema that the role of the handler cannot use.
@@ -49,8 +50,8 @@ BEGIN
     RETURN false;
   END IF;
 
-  -- A change of a catalog, as by GRANT, keeps no lock. These counters can include the session's
-  -- transactions of the last seconds, which is one more reason to mark.
+  -- A change of a catalog, as by GRANT, keeps no lock, so we read the statistics counters. They can
+  -- include the session's transactions of the last seconds, which at worst causes a needless mark.
   RETURN current_setting('track_counts')::boolean AND NOT EXISTS (
     SELECT FROM pg_class
     WHERE oid < first_user_object AND relkind = 'r'
@@ -63,5 +64,5 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_wrote_only IS
 'Internal: whether this transaction has written to some of these tables, and to nothing else.';
 
--- It tells its caller only about the caller's own transaction.
+-- Every role may call the function, because it reveals only the caller's own transaction.
 GRANT EXECUTE ON FUNCTION @extschema@.idempotency_wrote_only TO PUBLIC;

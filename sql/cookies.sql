@@ -1,5 +1,5 @@
--- The cookies that a route has named for its retries. They stand in the member "cookies" of a whole
--- response, apart from its headers, so only a library that asks for them gets them.
+-- Stores and replays the cookies that a route names in replay_cookies. They are kept in the member
+-- "cookies" of the stored response, apart from its headers, so only a library that asks gets them.
 --
 -- Both installations call these functions, with the privileges of their own caller.
 
@@ -17,11 +17,12 @@ BEGIN
   IF response #> '{cookies,0}' IS NULL OR response @> '{"secret": true}' THEN
     RETURN;
   END IF;
-  -- Two statements, since Citus refuses these functions within an UPDATE.
+  -- The row is read and updated in two statements, because Citus refuses the JSON functions below
+  -- within an UPDATE.
   EXECUTE format('SELECT response_status, response_body FROM %s WHERE %s', keys, of_key)
   INTO status, body
   USING principal, id;
-  IF status > 0 THEN -- that of plain JSON, which has no place for them
+  IF status > 0 THEN -- plain JSON has no place for cookies, so store the whole response instead
     body := jsonb_strip_nulls(jsonb_build_object('headers', headers, 'body', body::text));
   END IF;
   EXECUTE format('UPDATE %s SET response_status = $3, response_body = $4 WHERE %s', keys, of_key)

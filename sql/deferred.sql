@@ -1,9 +1,13 @@
--- The check of deferred constraints where a handler would have committed. The release of a
--- savepoint does not run it, and SET CONSTRAINTS ALL cannot be taken back. So this names the
--- constraints of the tables that were written. Both installations have these functions.
+-- Checks deferred constraints where a handler would have committed. Releasing a savepoint does not
+-- check them, and SET CONSTRAINTS ALL cannot be taken back, so we name the constraints of the
+-- tables that were written. Both installations have these functions.
+--
+-- In the extension, idempotency_check_deferred calls idempotency_check_by_name only if some
+-- deferrable constraint is not INITIALLY DEFERRED, and is otherwise nearly free. A database without
+-- any deferrable constraint gets no check at all.
 
--- It has no SET clause, because the triggers need the settings of the handler. And it calls nothing
--- of ours, because a role without privileges on our schema runs its text in a DO block.
+-- This procedure has no SET clause, because the triggers need the handler's settings. It calls
+-- nothing of ours, because a role without privileges on our schema runs its text in a DO block.
 CREATE PROCEDURE @extschema@.idempotency_check_by_name(every boolean)
 LANGUAGE plpgsql
 AS $$
@@ -22,8 +26,9 @@ BEGIN
     PERFORM pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true);
     has_counters := current_setting('track_counts')::boolean;
 
-    -- There are two exact ways to the written tables, and this takes the cheaper one. pg_trigger
-    -- grows with the schema. pg_locks grows with the other transactions, and makes them wait.
+    -- Both pg_trigger and pg_locks can find the written tables, so we read the cheaper one.
+    -- pg_trigger grows with the schema. pg_locks grows with the other transactions, and makes them
+    -- wait.
     IF every THEN
       tables := ARRAY(SELECT DISTINCT tgrelid FROM pg_trigger WHERE tgdeferrable);
     ELSIF has_counters AND pg_relation_size('pg_trigger')
@@ -42,10 +47,12 @@ BEGIN
     END IF;
     EXIT WHEN cardinality(tables) = 0;
 
-    -- The next two plans are kept for the session, however the catalogs grow.
+    -- The plans of the next two queries are kept for the session, so they have to use indexes even
+    -- while the catalogs are small.
     PERFORM set_config('enable_seqscan', 'off', true),
       set_config('plan_cache_mode', 'force_generic_plan', true);
-    -- An INSERT leaves the foreign keys alone that refer to its table. 4 is the bit of INSERT.
+    -- An INSERT cannot break a foreign key that refers to its table, so triggers that do not fire
+    -- on INSERT count only after an UPDATE or DELETE. In tgtype, 4 is the bit of INSERT.
     due := ARRAY(
       SELECT tgconstraint
       FROM unnest(tables) AS written (oid),
@@ -59,8 +66,9 @@ BEGIN
     EXIT WHEN cardinality(due) = 0;
     checked := checked || due;
 
-    -- A name stands for all constraints of its schema that have it, and for those of the
-    -- partitions. A row that moves to another partition has its check at the top.
+    -- In SET CONSTRAINTS, a name stands for all constraints of that name in its schema, and for
+    -- those of the partitions. So we look for the topmost constraint, which also checks a row that
+    -- moves to another partition.
     WITH RECURSIVE upwards AS (
       SELECT c.*
       FROM unnest(due) AS own (oid), LATERAL (
@@ -95,8 +103,8 @@ BEGIN
     IF names.alike IS NOT NULL THEN
       EXECUTE pg_catalog.format('SET CONSTRAINTS %s IMMEDIATE', names.alike);
     END IF;
-    -- No command gives different modes to the constraints of one name, but a rollback brings them
-    -- back. Their checks are then due again, at the latest at the real commit.
+    -- If constraints of one name have different modes, no command can restore those modes, but a
+    -- rollback can. Their checks are then due again, at the latest at the real commit.
     IF names.unlike IS NOT NULL THEN
       BEGIN
         EXECUTE pg_catalog.format('SET CONSTRAINTS %s IMMEDIATE', names.unlike);
@@ -126,7 +134,7 @@ LANGUAGE plpgsql STABLE STRICT PARALLEL SAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  -- The schema of the extension can be renamed, and the name in this text stays.
+  -- The extension's schema can be renamed, so ask the catalog before using the name in this text.
   home regnamespace := coalesce(
     (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
     to_regnamespace('@extschema@'));
@@ -140,7 +148,8 @@ BEGIN
   THEN
     RETURN command;
   END IF;
-  -- The handler can take a role that may not call it. Every role may read its text.
+  -- The handler can switch to a role that may not call the procedure. Every role may read the
+  -- procedure's source, so such a role runs that source in a DO block.
   RETURN 'DO ' || quote_literal(format($block$
     BEGIN
       IF pg_catalog.has_schema_privilege(%1$L::pg_catalog.oid, 'USAGE')
@@ -163,8 +172,8 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_check_statement IS
-'A statement that does what idempotency_check_deferred does, and that every role may run. A '
-'library asks for it once, and sends it where a handler would have committed. '
+'Returns a statement that does the work of `idempotency_check_deferred`, and that every role may '
+'run. A library fetches the statement once, and sends it where a handler would have committed. '
 'Example: SELECT idempotency_check_statement();';
 
 GRANT EXECUTE ON ROUTINE

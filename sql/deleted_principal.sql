@@ -1,6 +1,6 @@
 -- A handler can delete the principal of its own request, as "delete my account" does if principals
 -- is the application's table. The foreign key then deletes the running key too, so nothing is left
--- to stop a retry. Both installations call these functions when they miss the row of a key.
+-- to stop a retry. Both installations call these functions when the row of a key is missing.
 
 CREATE FUNCTION @extschema@.idempotency_principal_is_deleted(keys regclass, principal uuid)
 RETURNS boolean
@@ -8,7 +8,7 @@ LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-  -- The caller may not be able to read the principals, so this asks the foreign key.
+  -- The caller may not be able to read principals, so a trial INSERT asks the foreign key instead.
   EXECUTE format($query$
     INSERT INTO %s (principal_id, key, action, request_sha256, expires_at)
     VALUES ($1, $2, '', '', '-infinity')$query$, keys)
@@ -23,7 +23,7 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_principal_is_deleted IS
 'Internal: whether the table of keys would refuse a key of this principal.';
 
--- claim is null for the functions that have none.
+-- claim is null if the caller is a function without a claim, such as idempotency_complete.
 CREATE FUNCTION @extschema@.idempotency_require_no_retry(
   home regnamespace, principal uuid, claim jsonb)
 RETURNS void
@@ -68,7 +68,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_require_no_retry IS
 'Internal: raises IK003 for a request that has deleted its principal, unless its retry is sure to '
 'get a 401.';
 
--- They have the privileges of their caller, and leave nothing behind.
+-- Every role may call these functions: they run with the caller's privileges and change nothing.
 GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_principal_is_deleted,
   @extschema@.idempotency_require_no_retry

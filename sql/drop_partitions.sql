@@ -1,8 +1,9 @@
 -- The part of the cleanup that drops empty partitions. Only the extension has it.
 
--- A DROP needs a moment without any request, and new requests queue up behind it while it waits.
--- A busy table has no such moment. So this waits once for several partitions, and notes the attempt
--- in a comment on the newest one. If the wait was in vain, the next one needs as many new ones.
+-- A DROP needs a moment without any request, and new requests queue up behind it while it waits. A
+-- busy table has no such moment. So this function waits only when four partitions are empty, and
+-- notes the attempt in a comment on the newest one. If the wait fails, the function does not wait
+-- again until four more partitions are empty.
 CREATE FUNCTION idempotency_drop_partitions(keys regclass, wait_ms integer DEFAULT 0)
 RETURNS void
 LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
@@ -50,14 +51,14 @@ BEGIN
     FOREACH partition IN ARRAY unused LOOP
       EXECUTE format('LOCK TABLE %s IN ACCESS EXCLUSIVE MODE', partition);
       EXECUTE format('SELECT EXISTS (SELECT FROM %s)', partition)
-      INTO found_keys; -- of a late retry
-      -- The size also tells of a key that the snapshot of the caller does not see.
+      INTO found_keys; -- a late retry may have added a key
+      -- The size also reveals a key that the caller's snapshot does not see.
       IF NOT found_keys AND pg_relation_size(partition) = 0 THEN
         EXECUTE format('DROP TABLE %s', partition);
       END IF;
     END LOOP;
   EXCEPTION WHEN lock_not_available OR deadlock_detected THEN
-    NULL; -- the note stays
+    NULL; -- the comment on the newest partition stays, and delays the next wait
   END;
 EXCEPTION WHEN lock_not_available OR deadlock_detected THEN
   NULL; -- another cleanup is at work
@@ -68,5 +69,5 @@ COMMENT ON FUNCTION idempotency_drop_partitions IS
 'Internal: drops up to 50 empty partitions of the past, and waits up to wait_ms for running '
 'requests if four have piled up since it last waited.';
 
--- It does nothing that its caller could not do with DROP TABLE.
+-- Every role may call the function, because it does only what its caller could do with DROP TABLE.
 GRANT EXECUTE ON FUNCTION idempotency_drop_partitions TO PUBLIC;

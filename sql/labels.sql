@@ -1,5 +1,5 @@
--- Rows of idempotency_keys that are more than the response to one request. A label before the
--- action says so, because the table cannot get another column:
+-- Handles rows of idempotency_keys that are not simply the response to one request. Such a row has
+-- a label before its action, because the table cannot get another column:
 --
 --   (header)   the client has chosen a key that could be that of a step
 --   (draft)    the response to a preview or an autosave, which does not spend the key of its form
@@ -22,19 +22,20 @@ BEGIN
   INTO stored, fingerprint
   USING principal, id;
 
-  -- The action of a step can be anything, since the C++ library of 1.2 used that of the request.
+  -- A step goes by the label alone, because a step's row can have any action: the C++ library of
+  -- 1.2 stored the action of the request there.
   IF is_step THEN
     RETURN (stored ~ labels) IS TRUE;
   END IF;
 
-  -- All other libraries add the name of the step to the action. Those of 1.2 pass the key of a step
-  -- as they pass a header, so either of the two can be the step.
+  -- All other libraries append the step's name to the action. Libraries of 1.2 pass a step's key as
+  -- if it were a header, so either the stored row or the caller can be the step.
   IF action IS NOT NULL THEN
     RETURN (starts_with(stored, action || ' ')
       OR starts_with(action, regexp_replace(stored, labels, '') || ' ')) IS TRUE;
   END IF;
 
-  -- A lookup has no action. It has found a step if there is a request that the row belongs to.
+  -- idempotency_find_request passes no action. The row is a step if another row is its request.
   IF stored ~ labels OR strpos(stored, ' ') = 0 THEN
     RETURN false;
   END IF;
@@ -50,10 +51,11 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_is_of_other_kind IS
-'Internal: whether a header has found the row of a step, or a step that of a header, since a '
-'client can compute the key of a step.';
+'Internal: whether a client''s key has hit the row of a step, or a step that of a client''s key, '
+'which can happen because a client can compute the key of a step.';
 
--- With was_draft but no draft, a concurrent request was faster.
+-- If was_draft is true and draft is null, nothing was deleted, as when a concurrent request was
+-- faster.
 CREATE FUNCTION @extschema@.idempotency_take_draft(
   keys regclass, principal uuid, id uuid, fingerprint bytea, OUT was_draft boolean, OUT draft text)
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
@@ -78,7 +80,7 @@ BEGIN
   INTO taken
   USING principal, id, fingerprint;
   IF taken.action IS NOT NULL THEN
-    -- The body is a string there, so that the JSON null stays apart from no body.
+    -- The body goes into the draft as a string, so that the JSON null differs from no body.
     draft := json_build_object('action', taken.action, 'request_sha256', taken.request_sha256,
       'response_status', taken.response_status, 'response_body', taken.response_body::text,
       'resource_id', taken.resource_id, 'created_at', taken.created_at,
@@ -88,7 +90,7 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_take_draft IS
-'Internal: deletes the draft of another request, and returns it.';
+'Internal: deletes a draft with this key and another fingerprint, and returns that draft.';
 
 CREATE FUNCTION @extschema@.idempotency_end_form(
   keys regclass, principal uuid, id uuid, status integer, by_script boolean, has_effect boolean,
@@ -98,7 +100,8 @@ LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-  -- A validation can come between the two clicks of a double click, and the second has to replay.
+  -- A request without an effect, such as a validation, can come between the two clicks of a double
+  -- click. The second click has to replay, so we bring back the draft that this request replaced.
   IF replaced_draft IS NOT NULL AND NOT has_effect THEN
     EXECUTE format('DELETE FROM %s WHERE principal_id = $1 AND key = $2', keys) USING principal, id;
     EXECUTE format($query$
@@ -110,7 +113,8 @@ BEGIN
         action text, request_sha256 bytea, response_status smallint, response_body text,
         resource_id uuid, created_at timestamptz, expires_at timestamptz)$query$, keys)
     USING principal, id, replaced_draft::json;
-  -- The person still sees the form, or nothing has happened.
+  -- The key stays usable if a script has sent the form, because the person still sees that form, or
+  -- if the request had no effect.
   ELSIF status < 300 AND (by_script OR NOT has_effect) THEN
     EXECUTE format($query$
       UPDATE %s

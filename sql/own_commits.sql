@@ -1,19 +1,20 @@
 -- The keys of handlers that keep their own commits. docs/protocol.md has the rules.
 --
--- Such a key is committed while it is in progress. The table cannot get another column, so its row
--- uses those that are empty until there is a response:
+-- Such a key is committed while it is in progress. The table cannot get another column, so the row
+-- uses the columns that are empty until there is a response:
 --
 --   resource_id      the random id of the attempt that holds the key
 --   response_status  100 at first, and 101 once the handler has committed a write: the mark
 --   response_body    expires_at    when a stored response will expire, by its ttl
---                    keep_until    how long the row stays if it gets none
---                    first_status  of a response that was not stored; the attempt has ended then
+--                    keep_until    how long the row stays if it gets no response
+--                    first_status  the status of an unstored response, which has ended the attempt
 --
--- However short the ttl is, neither a retry nor the cleanup may take a running attempt for gone. So
--- keep_until is at least a day after the time of a takeover, and the row begins with that expiry.
+-- However short the ttl is, neither a retry nor the cleanup may treat a running attempt as expired.
+-- So keep_until is at least a day after the time of a takeover, and a new row expires at
+-- keep_until.
 --
--- Both installations call these functions, with the privileges of their own caller. Their
--- statements are planned in each call, so each installation has those of the usual request itself:
+-- Both installations call these functions, with the privileges of their own caller. The statements
+-- here are planned anew in each call, so each installation has its own code for the usual request:
 -- the claim, the mark, and the storing of the response.
 
 CREATE FUNCTION @extschema@.idempotency_meet_attempt(
@@ -37,7 +38,7 @@ BEGIN
   INTO holder
   USING principal, id;
   IF holder.attempt IS NULL THEN
-    RETURN; -- it has ended just now, or the row is not that of an attempt
+    RETURN; -- the attempt has ended just now, or the row is not that of an attempt
   END IF;
   first_status := holder.first_status;
   is_silent := holder.created_at + make_interval(secs => takeover_seconds) <= clock_timestamp();
@@ -52,8 +53,8 @@ BEGIN
     RETURN;
   END IF;
 
-  -- Any request can follow a failure. Only one with own commits follows a silent attempt, or its
-  -- own claim whose reply was lost.
+  -- Any request can take over from an attempt that has failed. Only a request with own commits
+  -- takes over from a silent attempt, or from its own claim whose reply was lost.
   IF first_status IS NULL AND (attempt IS NULL OR NOT is_silent AND attempt <> holder.attempt) THEN
     RETURN;
   END IF;
@@ -78,18 +79,18 @@ COMMENT ON FUNCTION @extschema@.idempotency_meet_attempt IS
 'Internal: says whether the attempt of a key in progress is running or has ended, and frees the '
 'key if that attempt has committed nothing and a retry can take over.';
 
--- The caller has locked the row of the attempt, and has_mark is null if there is none. kind says
--- what one transaction would do with the response:
+-- The caller has locked the row of the attempt. has_mark is null if that row is gone. kind says
+-- what a request in one transaction would do with the response:
 --
 --   success       store it
---   page          store it if it has an effect; a redirect is one too
+--   page          store it if it has an effect; a redirect counts as a page
 --   final_error   store it, except for a form
 --   other         leave the key free
 --
--- The verdict is the reply of idempotency_close, send or watch, or else one of these:
+-- Returns send or watch, which idempotency_close passes on as its reply, or one of these:
 --
---   store           store it in that row
---   stored_before   an earlier call has stored it, whose reply was lost
+--   store           store the response in the attempt's row
+--   stored_before   an earlier call has stored the response, but its reply was lost
 --   replaced        this attempt has lost its key or its write, so it cannot have succeeded
 CREATE FUNCTION @extschema@.idempotency_end_attempt(
   keys regclass, claim jsonb, response jsonb, kind text, can_be_stored boolean, has_mark boolean)
@@ -103,12 +104,12 @@ DECLARE
   status integer := response ->> 'status';
   is_temporary boolean := status IN (401, 428, 429)
     OR status >= 400 AND response @> '{"temporary": true}';
-  -- The handler may have hidden it in any response, as GraphQL does.
+  -- The handler may have hidden a temporary error behind any status, as GraphQL does.
   had_temporary_error boolean := response @? '$.sqlstates[*] ? (
     @ like_regex "^(40001|40P01|55P03|25006|IK001|08...|53...|57...)$")';
   of_key text := 'principal_id = $1 AND key = $2';
   is_marked boolean := has_mark OR response @> '{"has_effect": true}' OR claim ? 'has_steps';
-  was_refused boolean := response @> '{"sqlstates": ["IK008"]}'; -- a commit of the handler
+  was_refused boolean := response @> '{"sqlstates": ["IK008"]}'; -- a mark has failed
   is_stored boolean;
   is_deleted boolean;
   expiry timestamptz;
@@ -119,7 +120,7 @@ BEGIN
       'SELECT state = ''completed'' FROM %s WHERE %s AND created_at = $3', keys, of_key)
     INTO is_stored
     USING principal, id, (claim ->> 'created_at')::timestamptz;
-    -- If the handler has deleted its user, the key went too, and no retry has replaced it.
+    -- If the handler has deleted its user, the key was deleted too, and no retry has taken over.
     IF is_stored IS NULL AND NOT was_refused THEN
       EXECUTE format('SELECT %s.idempotency_principal_is_deleted($1, $2)',
         (SELECT relnamespace::regnamespace FROM pg_class WHERE oid = keys))
@@ -186,7 +187,7 @@ LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  -- The schema of the extension can be renamed, and the name in this text stays.
+  -- The extension's schema can be renamed, so ask the catalog before using the name in this text.
   home regnamespace := coalesce(
     (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
     to_regnamespace('@extschema@'));
@@ -203,9 +204,9 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_unknown_outcomes IS
-'The keys whose handler has committed a write of its own, and has then failed or gone silent. '
-'Their retries get outcome_unknown. first_status is null if there was no response. It reads the '
-'whole table. Example: SELECT key, action FROM idempotency_unknown_outcomes();';
+'Lists the keys whose handler committed a write and then failed or went silent, so their retries '
+'get `outcome_unknown`. `first_status` is null if there was no response. Reads the whole table. '
+'Example: SELECT key, action FROM idempotency_unknown_outcomes();';
 
 CREATE FUNCTION @extschema@.idempotency_release(principal_id uuid, key uuid)
 RETURNS boolean
@@ -234,11 +235,11 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_release IS
-'Frees a key that idempotency_unknown_outcomes lists, so that its retry runs the handler again. '
-'Undo the writes of the first request before. Returns false for any other key. '
+'Frees a key that `idempotency_unknown_outcomes` lists. Its retry then runs the handler again, '
+'so undo the first request''s writes beforehand. Returns false for any other key. '
 'Example: see docs/own-commits.md.';
 
--- They need the privileges of their caller on the table.
+-- Every role may call these functions, because they need the caller's own privileges on the table.
 GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_meet_attempt,
   @extschema@.idempotency_end_attempt,

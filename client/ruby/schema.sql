@@ -13,7 +13,7 @@ SET LOCAL idempotency_migrate.wanted = 'portable';
 --   new_schema    where a new installation goes; empty for the first schema of the search path
 --   home          the schema of the installation, quoted
 --   installed     its kind: extension, portable or none
---   search_path   that of the caller
+--   search_path   the search path of the caller
 DO $$
 DECLARE
   search_path text := pg_catalog.current_setting('search_path');
@@ -22,28 +22,28 @@ DECLARE
   home text;
   installed text;
 BEGIN
-  -- A function of somebody else must not run with the privileges of the caller.
+  -- With the caller's search path, somebody else's function could run with the caller's privileges.
   SET LOCAL search_path = pg_catalog, pg_temp;
 
   SELECT quote_ident(nspname), kind INTO home, installed
   FROM (
     SELECT 1, 'extension', extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'
     UNION ALL
-    -- An application may have one of these names, but not a function and a type. One of each is
-    -- enough, so an installation that has lost an object is found too.
+    -- An application may use one of these names, but hardly both a function's and a type's. One of
+    -- each is enough, so an installation that has lost an object is found too.
     SELECT 2, 'portable', pronamespace
     FROM pg_proc
     JOIN pg_type ON typnamespace = pronamespace
     WHERE proname IN ('idempotency_check_completed', 'idempotency_objects')
     AND typname IN ('idempotency_begin_result', 'idempotency_end_result')
     UNION ALL
-    -- The keys have outlived their functions.
+    -- The table of keys is there, but its functions are gone.
     SELECT 3, 'none', relnamespace
     FROM pg_class
     WHERE relname = 'idempotency_keys'
     AND obj_description(oid, 'pg_class') LIKE '% the functions of pg_idempotency.'
     UNION ALL
-    -- Only the first migration is applied. That does not keep anybody from choosing another schema.
+    -- Only the first migration is applied. Its schema counts unless the caller has chosen one.
     SELECT 4, 'none', relnamespace
     FROM pg_class
     WHERE relname = 'principals' AND new_schema = ''
@@ -63,11 +63,11 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.6';
-SET LOCAL idempotency_migrate.portable_hash = 'cc864eabaed3e5c16d5e6e312baa897a6b158735e1150c2814900da0f0193de8';
+SET LOCAL idempotency_migrate.portable_hash = 'c10bd421c45df2ac3d09a3c7fa8bf510583b0df94a323a334d37d90cecb1ccfa';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
--- installations have these functions. The tables are no members of the extension, so dumps have
--- their rows.
+-- installations have these functions. The tables are not members of the extension, so that dumps
+-- include their rows.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_tables(home regnamespace)
 RETURNS SETOF text
@@ -82,8 +82,8 @@ DECLARE
   create_keys text;
   missing text;
 BEGIN
-  -- The comment of the migration says that the table is ours. A constraint says the same, and it
-  -- outlives another comment and a dump without comments.
+  -- The migration's comment on principals says that the table is ours. We add a constraint that
+  -- says the same, because it survives a changed comment and a dump without comments.
   IF obj_description(to_regclass(principals), 'pg_class')
       LIKE 'Who sends requests; idempotency keys %'
     AND NOT EXISTS (
@@ -94,7 +94,7 @@ BEGIN
       EXECUTE add_constraint;
       RETURN NEXT 'added the constraint made_by_pg_idempotency to ' || principals;
     EXCEPTION WHEN insufficient_privilege THEN
-      NULL; -- the comment still counts
+      NULL; -- without the constraint, the comment still says that the table is ours
     END;
   END IF;
 
@@ -114,7 +114,7 @@ BEGIN
     RETURN;
   END IF;
 
-  -- The comments are those of the migrations.
+  -- The tables get the same comments as in the migrations.
   IF to_regclass(principals) IS NULL THEN
     EXECUTE format('CREATE TABLE %s (id uuid PRIMARY KEY)', principals);
     EXECUTE format('COMMENT ON TABLE %s IS %L', principals,
@@ -138,8 +138,9 @@ BEGIN
       expires_at      timestamptz NOT NULL,
       PRIMARY KEY (principal_id, key)
     )$table$;
-  -- The server knows best whether the principals of an application fit. For a foreign key that is
-  -- added later, it would read them, and so run code of their owner with our privileges.
+  -- We simply try the foreign key, because PostgreSQL knows best whether the application's table
+  -- principals fits. The foreign key is part of CREATE TABLE, because adding it later would read
+  -- principals, and so run code of that table's owner with our privileges.
   BEGIN
     EXECUTE format(create_keys, keys, format('REFERENCES %s (id) ON DELETE CASCADE', principals));
   EXCEPTION WHEN undefined_column OR datatype_mismatch OR invalid_foreign_key OR wrong_object_type
@@ -209,7 +210,7 @@ AS $$
     SELECT unnest(ARRAY[app, worker]), 'idempotency_settings', 'SELECT' FROM role
     WHERE NOT EXISTS (SELECT FROM pg_extension WHERE extname = 'pg_idempotency')
   ), on_routine (grantee, signature) AS (
-    -- Only the SQL-only installation has the last one of each list.
+    -- Only the SQL-only installation has the last routine of each list.
     SELECT app, unnest(ARRAY[
       'begin(uuid, uuid, text, bytea, interval, timestamptz)',
       'complete(uuid, uuid, integer, jsonb, uuid)',
@@ -271,7 +272,7 @@ BEGIN
 
   EXECUTE format('SELECT %s.idempotency_own_principals()', home) INTO own_principals;
 
-  -- It looks like our table. It may have lost its comment before it got the constraint.
+  -- principals looks like our table, and may have lost its comment before it got the constraint.
   IF own_principals IS NULL
     AND NOT has_table_privilege(to_regrole('idempotency_app'), principals, 'INSERT')
     AND EXISTS (SELECT FROM pg_constraint WHERE conrelid = keys AND confrelid = principals)
@@ -285,7 +286,8 @@ BEGIN
         'CHECK (true) NOT VALID;', principals);
   END IF;
 
-  -- Services may depend on such privileges, so this takes none away.
+  -- Default privileges can open our tables to other roles. We only warn, because services may
+  -- depend on such privileges.
   FOR stranger IN
     SELECT coalesce(nullif(held.grantee, 0)::regrole::text, 'PUBLIC') AS name,
       string_agg(DISTINCT c.oid::regclass::text, ', ') AS tables
@@ -311,7 +313,7 @@ BEGIN
         'Otherwise run: REVOKE ALL ON %s FROM %s;', stranger.tables, stranger.name);
   END LOOP;
 
-  -- The cleanup needs no privilege on the table, because it runs with those of the owner.
+  -- EXECUTE on the cleanup is enough to delete keys, because it runs with the owner's privileges.
   FOR stranger IN
     SELECT grantee::regrole AS name,
       string_agg(DISTINCT p.oid::regprocedure::text, ', ') AS routines
@@ -372,7 +374,8 @@ BEGIN
     IF NOT is_refused THEN
       RETURN NEXT 'granted ' || missing;
     ELSIF missing LIKE 'USAGE %' THEN
-      -- Installations before 1.3 work without it, and must get their update.
+      -- Only a warning, because installations before 1.3 work without USAGE and must get their
+      -- update.
       RAISE WARNING 'you may not grant %', missing USING HINT = hint;
     ELSE
       RAISE insufficient_privilege USING MESSAGE = 'you may not grant ' || missing, HINT = hint;
@@ -384,11 +387,11 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_install IS
-'Creates the tables in the schema of the functions, and the roles idempotency_app and '
-'idempotency_worker with their privileges. You can run it again: it adds what is missing, and '
-'returns a row for each change. Example: SELECT idempotency_install();';
+'Creates the tables in the functions'' schema, and the roles `idempotency_app` and '
+'`idempotency_worker` with their privileges. You can run it again, because it adds only what is '
+'missing. Returns a row per change. Example: SELECT idempotency_install();';
 
--- They have the privileges of their caller.
+-- Every role may call these functions, because they run with the privileges of their caller.
 GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_install,
   @extschema@.idempotency_install_tables,
@@ -1019,8 +1022,9 @@ REVOKE ALL ON FUNCTION @extschema@.idempotency_begin, @extschema@.idempotency_co
 -- idempotency_close in PL/pgSQL: takes the response of a handler or the result of a step, and tells
 -- the library what to do next.
 
--- The key is bound only when a step ends, since steps can run beside and inside of each other.
--- Returns the response of the request if the step must not commit, or else NULL.
+-- Binds the request's key to its fingerprint. That happens only when a step ends, because steps can
+-- run beside and inside of each other. Returns the response of the request if the step must not
+-- commit, or else NULL.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_bind_request(principal uuid, id uuid, given jsonb)
 RETURNS @extschema@.idempotency_http_response
 LANGUAGE plpgsql
@@ -1056,7 +1060,8 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_bind_request IS
 'Internal: binds the key of a request with steps to its fingerprint.';
 
--- A savepoint that has written holds a lock on its number.
+-- A savepoint that has written holds a lock on its own transaction id, which is newer than
+-- claimed_by.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_savepoint_has_written(claimed_by xid)
 RETURNS boolean
 LANGUAGE plpgsql
@@ -1084,7 +1089,8 @@ DECLARE
   is_undone boolean := response @> '{"undone": true}';
   sqlstates text[] := ARRAY(
     SELECT jsonb_array_elements_text(nullif(response -> 'sqlstates', 'null')));
-  has_hook boolean := response @> '{"has_effect": true}' AND NOT claim ? 'has_steps'; -- steps stay
+  -- has_effect means a hook, unless the request has steps. A rollback does not undo those.
+  has_hook boolean := response @> '{"has_effect": true}' AND NOT claim ? 'has_steps';
   claimed_by xid := (SELECT k.xmin FROM @extschema@.idempotency_keys AS k WHERE k.ctid = place);
   is_not_modified boolean;
   has_written boolean;
@@ -1093,15 +1099,17 @@ BEGIN
     RETURN 'again';
   END IF;
 
-  -- Such a redirect is rolled back, but its client may end at a success.
+  -- A 3xx that is not a success is rolled back, but a client that follows it may end at a success.
+  -- So it is refused after a write.
   IF status / 100 = 3 THEN
     is_not_modified := status = 304
       AND NOT is_undone
       AND NOT @extschema@.idempotency_savepoint_has_written(claimed_by);
     has_written := @extschema@.idempotency_has_run_command(principal, id)
       AND (is_undone OR @extschema@.idempotency_may_have_written('@extschema@.idempotency_keys'));
-    -- An UPDATE may have found no row. The last check has written, and so shows whether the handler
-    -- had a savepoint at all.
+    -- A 304 can follow an UPDATE that found no row, so we ask whether the handler's savepoint has
+    -- written. That answer counts only if there is a savepoint. idempotency_has_run_command has
+    -- just written, so asking again shows whether there is one.
     is_not_modified := is_not_modified
       AND @extschema@.idempotency_savepoint_has_written(claimed_by);
     IF has_hook OR has_written AND NOT is_not_modified THEN
@@ -1184,19 +1192,19 @@ BEGIN
     given := @extschema@.idempotency_given_headers(
       coalesce(nullif(response -> 'headers', 'null'), '{}'));
   END IF;
-  IF is_secret THEN -- the library has the true headers
+  IF is_secret THEN -- the library keeps the real headers, and sends them itself
     given := jsonb_strip_nulls(jsonb_build_object('Location', given -> 'Location'));
     body := NULL;
   END IF;
   BEGIN
-    -- A body that is far too long to be stored passes as binary, which needs no copy.
+    -- A body that is far too long to be stored is treated as binary, which saves a copy.
     content := CASE
       WHEN length(body) <= 64 * 1024 * 1024
         OR length(body) <= pg_size_bytes(@extschema@.idempotency_setting('response_limit'))
       THEN convert_from(body, 'UTF8')
     END;
   EXCEPTION WHEN data_exception THEN
-    NULL; -- it is binary
+    NULL; -- the body is not UTF-8, so it is binary
   END;
   IF opened ? 'attempt' THEN
     RETURN @extschema@.idempotency_close_attempt(opened, response, status, given,
@@ -1216,15 +1224,16 @@ BEGIN
       HINT = 'Respond with an error, or run that statement in a savepoint.';
   ELSIF opened ? 'step_key' THEN
     IF @extschema@.idempotency_place(principal, id) IS NULL THEN
-      PERFORM @extschema@.idempotency_require_no_retry('@extschema@', principal, opened); -- fails
+      -- The step has deleted its principal, so this call always raises an error.
+      PERFORM @extschema@.idempotency_require_no_retry('@extschema@', principal, opened);
     END IF;
     refusal := @extschema@.idempotency_bind_request(principal, (opened ->> 'key')::uuid, opened);
     IF refusal.status IS NOT NULL THEN
       RETURN @extschema@.idempotency_with_response('send', refusal);
     END IF;
   ELSIF opened ? 'is_form' AND NOT opened ? 'has_steps' THEN
-    -- idempotency_end looks for the effect of a page or a redirect. That works only once, so it
-    -- gets this answer if there is one.
+    -- idempotency_end checks whether a page or a redirect had an effect. That check works only
+    -- once, so if we make it here, we pass the answer on.
     IF opened ? 'replaced_draft'
       OR status < 300 AND NOT opened ? 'by_script' AND NOT @extschema@.idempotency_is_page(given)
     THEN
@@ -1252,8 +1261,9 @@ BEGIN
       opened ? 'by_script', has_effect IS NOT FALSE, opened ->> 'replaced_draft');
   END IF;
 
-  -- A write that follows would commit although the response does not know of it. The end of the
-  -- savepoint lifts this, so deferred triggers can still write. Without a savepoint they could not.
+  -- Make the savepoint read-only, because a later write would commit although the stored response
+  -- does not know of it. The end of the savepoint lifts the setting, so deferred triggers can still
+  -- write. Without a savepoint they could not, so we set nothing then.
   ignored := CASE
     WHEN ending.is_in_savepoint THEN set_config('transaction_read_only', 'on', true)
   END;
@@ -1302,7 +1312,7 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_check_close IS
 'Internal: refuses the arguments of idempotency_close that make no sense.';
 
--- They need the privileges of their caller on the table.
+-- Every role may call these functions, because they need the caller's own privileges on the table.
 GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_bind_request,
   @extschema@.idempotency_savepoint_has_written,
@@ -1310,10 +1320,11 @@ GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_close,
   @extschema@.idempotency_check_close
 TO PUBLIC;
--- The check of deferred constraints. The extension has these two in C, and ../deferred.sql has what
--- both installations share.
+-- The check of deferred constraints. The extension has these two routines in C, and ../deferred.sql
+-- has what both installations share.
 
--- Each deferrable constraint has such a trigger. To read 4 MB of them costs more than the checks.
+-- Each deferrable constraint has a deferrable trigger. If pg_trigger is larger than 4 MB, we answer
+-- true without looking, because reading it would cost more than the checks.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_has_deferrable()
 RETURNS boolean
 LANGUAGE plpgsql STABLE PARALLEL SAFE
@@ -1340,7 +1351,7 @@ TO PUBLIC;
 -- The end of an HTTP request in PL/pgSQL: whether the response of its handler is stored, and in
 -- which form.
 
--- Several headers of one name mean the same as one (RFC 9110).
+-- Several headers of one name are joined with commas, which means the same (RFC 9110).
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_given_headers(headers jsonb)
 RETURNS jsonb
 LANGUAGE plpgsql IMMUTABLE
@@ -1366,12 +1377,12 @@ BEGIN
       HINT = 'Pass the headers of the response, such as {"Content-Type": "text/html"}.';
   END IF;
 
-  -- A query would take longer to start than these loops take.
+  -- We use loops, because a query would take longer to start than these loops take to run.
   spellings := jsonb_path_query_array(headers, '$.keyvalue().key');
   FOR n IN 0..jsonb_array_length(spellings) - 1 LOOP
     name := spellings ->> n;
     items := jsonb_path_query_array(headers -> name, 'lax $[*]'); -- one value, or those of an array
-    -- The locale of the database can have other capitals, as Turkish has for i.
+    -- Collation C, because the database's locale can have other capitals, as Turkish has for i.
     name := CASE lower(name COLLATE "C") WHEN 'etag' THEN 'ETag' ELSE initcap(name COLLATE "C") END;
     FOR m IN 0..jsonb_array_length(items) - 1 LOOP
       IF jsonb_typeof(items -> m) <> 'string' THEN
@@ -1405,12 +1416,12 @@ SET enable_seqscan = off
 AS $$
 DECLARE
   place tid := @extschema@.idempotency_place(principal, id);
-  -- The server numbers the commands that write or lock rows. The first ones are the INSERT of the
-  -- key, and the check of its principal.
+  -- PostgreSQL numbers the commands that write or lock rows. The first such commands are the INSERT
+  -- of the key, and the foreign key's check of its principal.
   first_command bigint := (
     SELECT k.cmin::text FROM @extschema@.idempotency_keys AS k WHERE k.ctid = place);
-  -- Only checks that have surely run as a command count, because one too many would hide a write.
-  -- From PostgreSQL 19 on, the check of a foreign key can do without a command.
+  -- We count only checks that have surely run as a command, because one too many would hide a
+  -- write. From PostgreSQL 19 on, the check of a foreign key can do without a command.
   checks bigint := (
     SELECT count(*)
     FROM pg_trigger
@@ -1426,7 +1437,7 @@ DECLARE
   ignored text;
 BEGIN
   IF place IS NULL THEN
-    RETURN true; -- the command that has deleted the principal
+    RETURN true; -- the row is gone, so a command has deleted the principal
   END IF;
   UPDATE @extschema@.idempotency_keys AS k
   SET response_status = 0
@@ -1441,7 +1452,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_has_run_command IS
 'Internal: whether a command has written or locked rows since a key was started, even if it was '
 'rolled back.';
 
--- Without an effect, the next request with the key runs. Returns what idempotency_store does.
+-- If the request had no effect, the key is deleted, so the next request with it runs. Returns the
+-- result of idempotency_store.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_store_page(
   principal uuid, id uuid, status integer, whole jsonb, resource_id uuid, claim jsonb)
 RETURNS boolean
@@ -1452,7 +1464,7 @@ DECLARE
   is_in_savepoint boolean :=
     @extschema@.idempotency_store(principal, id, -status, whole, resource_id, NULL, claim);
 BEGIN
-  -- Most redirects follow a write, so they are not worth the closer look.
+  -- Most redirects follow a write, so only a page is worth the costlier check of the locks.
   IF has_effect AND status < 300 THEN
     has_effect := @extschema@.idempotency_may_have_written('@extschema@.idempotency_keys');
   END IF;
@@ -1467,8 +1479,7 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_store_page IS
 'Internal: stores a page or a redirect, but only if the operation may have had an effect.';
 
--- The planner puts these expressions in the place of each call. given has the headers of the
--- handler, or is NULL.
+-- The planner inlines the next three functions. given has the handler's headers, or is NULL.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_is_page(given jsonb)
 RETURNS boolean
 LANGUAGE sql IMMUTABLE
@@ -1485,8 +1496,8 @@ RETURN status BETWEEN 200 AND 299 OR (status BETWEEN 301 AND 303 AND given ? 'Lo
 COMMENT ON FUNCTION @extschema@.idempotency_succeeds IS
 'Internal: whether a response is a success, which includes a redirect from 301 to 303.';
 
--- An error page leaves nothing behind, so the corrected form can use the key. Nor does an error
--- with a secret.
+-- An error page is not stored, so the corrected form can use the key. Nor is an error with a
+-- secret.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_is_final_error(
   status integer, given jsonb, is_secret boolean)
 RETURNS boolean
@@ -1498,14 +1509,14 @@ RETURN status = ANY (@extschema@.idempotency_final_errors())
 COMMENT ON FUNCTION @extschema@.idempotency_is_final_error IS
 'Internal: whether a response is an error that is stored.';
 
--- ours are the headers that are made from the JSON.
+-- given has the handler's headers, and ours has the headers that we would make from the JSON.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_is_plain(body text, document jsonb, given jsonb, ours json)
 RETURNS boolean
 LANGUAGE plpgsql
 AS $$
 BEGIN
   IF (document IS NULL) <> (body IS NULL) OR document -> 'one_time_secret' IS NOT NULL THEN
-    RETURN false; -- the second one could be taken for the mark of a spent secret
+    RETURN false; -- the member one_time_secret could be taken for the row of a spent secret
   END IF;
   RETURN given - 'Content-Type' <@ ours::jsonb
     AND (NOT given ? 'Content-Type'
@@ -1517,8 +1528,8 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_is_plain IS
 'Internal: whether a retry gets the same response from its JSON alone.';
 
--- The server takes 40 times the size of a text to make jsonb of it, and prints the zeros of each
--- exponent. The operator -> of the type json builds no tree.
+-- Avoids jsonb for a large body, because PostgreSQL takes 40 times the size of a text to make jsonb
+-- of it, and prints the zeros of each exponent. The operator -> of the type json builds no tree.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_members_if_large(body text)
 RETURNS jsonb
 LANGUAGE plpgsql IMMUTABLE
@@ -1526,7 +1537,7 @@ AS $$
 DECLARE
   ceiling CONSTANT integer := 2 * 1024 * 1024;
   size bigint := octet_length(body);
-  valid json := body::json;  -- first, since a string without an end would make the search slow
+  valid json := body::json;  -- parse first: a string without an end would make the search slow
 BEGIN
   IF size <= ceiling THEN
     SELECT size + coalesce(sum(left(token[1], 8)::integer), 0) INTO size
@@ -1549,8 +1560,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_members_if_large IS
 'Internal: the members of a body that decide about the response and its headers, or null if the '
 'body is small enough for jsonb.';
 
--- This reads the text twice, but builds no tree. It keeps all members of the outermost level for a
--- moment, so it is not for a body of several megabytes.
+-- This function reads the text twice, but builds no tree. It keeps all members of the outermost
+-- level for a moment, so it is not for a body of several megabytes.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_members_above_limit(body text)
 RETURNS jsonb
 LANGUAGE plpgsql STABLE
@@ -1573,8 +1584,8 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_members_above_limit IS
 'Internal: the members that decide about a response above jsonb_limit, and about its headers.';
 
--- id is NULL for a request without a key. given has the headers of the handler. Without them, the
--- response is JSON. The body is text or binary, and never empty. expiry and claim are those of
+-- id is NULL for a request without a key. given has the handler's headers, and if it is NULL, the
+-- response is JSON. The body is text or binary, and never empty. expiry and claim are passed on to
 -- idempotency_store.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_end(
   principal uuid, id uuid, status integer, body text, binary_body bytea, given jsonb,
@@ -1653,11 +1664,11 @@ BEGIN
     END IF;
   END IF;
 
-  -- An operation may pass on the problem of another service, whose request is still running. This
-  -- one has no final response yet either.
+  -- An operation may pass on the request_in_progress of another service. Our request then has no
+  -- final response yet either, so nothing is stored.
   IF id IS NULL OR status = 409 AND document ->> 'code' = 'request_in_progress' THEN
     RETURN (@extschema@.idempotency_succeeds(status, given), headers, NULL::text, NULL::boolean);
-  ELSIF is_secret THEN -- always with a status of 2xx, by which it is found
+  ELSIF is_secret THEN -- stored with a 2xx, because a replay recognizes a secret only then
     RETURN (true, headers, NULL::text,
       @extschema@.idempotency_store(principal, id, CASE WHEN status < 300 THEN status ELSE 200 END,
         '{"one_time_secret": true}', resource_id, expiry, claim));
@@ -1725,7 +1736,7 @@ BEGIN
   digits := ltrim(parts[1] || parts[2], '0');
   point := length(digits) - length(parts[2]) + coalesce(nullif(parts[3], ''), '0')::integer;
   digits := rtrim(digits, '0');
-  -- The server's digits are one too many if the shortest ones lie half way between two doubles.
+  -- PostgreSQL prints one digit too many if the shortest digits lie half way between two doubles.
   shorter := round(('0.' || digits)::numeric, greatest(length(digits) - 1, 1));
   IF length(digits) > 15
     AND point < 300
@@ -1874,7 +1885,7 @@ BEGIN
   BEGIN
     body := convert_to(@extschema@.idempotency_canonical_json(convert_from(body, 'UTF8')), 'UTF8');
   EXCEPTION WHEN data_exception OR statement_too_complex THEN
-    NULL; -- it counts as it is
+    NULL; -- a body without a canonical form is hashed as it is
   END;
   RETURN sha256(
     convert_to(upper(method COLLATE "C") || E'\n' || path || E'\n', 'UTF8') || coalesce(body, ''));
@@ -1902,7 +1913,7 @@ REVOKE ALL ON FUNCTION
 FROM PUBLIC;
 -- The header Idempotency-Key, and the HTTP functions of versions 1.0 and 1.2, in PL/pgSQL.
 
--- The planner puts this expression in the place of each call.
+-- The planner inlines this function.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_is_uuidv7(value text)
 RETURNS boolean
 LANGUAGE sql STABLE
@@ -1913,13 +1924,13 @@ RETURN value LIKE '______________7%'
 COMMENT ON FUNCTION @extschema@.idempotency_is_uuidv7 IS
 'Internal: whether a header is a bare UUIDv7, which is a key in every format.';
 
--- The value of a header Idempotency-Key, bare or as a quoted string (RFC 9651), whose parameters
--- are ignored. NULL if it does not have the format.
+-- Reads the value of a header Idempotency-Key, bare or as a quoted string (RFC 9651), whose
+-- parameters are ignored. Returns NULL if the value does not have the format.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_key_of_header(
   value text, format text DEFAULT @extschema@.idempotency_setting('key_format'))
 RETURNS uuid
 LANGUAGE plpgsql STABLE
--- With the paths of its callers in turn, the server would plan it again each time.
+-- A fixed path, or PostgreSQL would plan the function again whenever callers' paths alternate.
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
@@ -1933,7 +1944,8 @@ BEGIN
   bare := btrim(value, E' \t');
   is_quoted := bare LIKE '"%';
   IF is_quoted THEN
-    -- The string, the name of a parameter, and a line for each type that its value can have.
+    -- The pattern has a line for the string, for a parameter's name, and for each type of its
+    -- value.
     bare := substring(bare FROM
       E'^"((?:[ !#-\\[\\]-~]|\\\\["\\\\])*)"'
       '(?:; *[a-z*][a-z0-9_.*-]*(?:=(?:'
@@ -1968,10 +1980,11 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_key_of_header(text, text) IS
-'The key that a header Idempotency-Key means, or null if the header is not valid. '
+'Converts an `Idempotency-Key` header to its key. Returns null if the header is invalid. '
 'Example: SELECT idempotency_key_of_header(''"01890a5d-ac96-7b7c-8f89-37c3d0a6c001"'');';
 
--- A key of the format text has the same UUID version as that of a step, but it is a hash.
+-- A key in the format text becomes a hash with the same UUID version as a step's key. A client
+-- cannot choose that hash, so only a UUID that the client has sent itself counts.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_could_be_step(key uuid, given text)
 RETURNS boolean
 LANGUAGE sql IMMUTABLE
@@ -1981,7 +1994,7 @@ RETURN key::text LIKE '______________8%'
 COMMENT ON FUNCTION @extschema@.idempotency_could_be_step IS
 'Internal: whether the client has sent this very key, and it is of the kind that steps have.';
 
--- PostgreSQL on Windows refuses this parameter.
+-- PostgreSQL on Windows refuses client_connection_check_interval.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_watch_client()
 RETURNS text
 LANGUAGE sql
@@ -2082,13 +2095,12 @@ BEGIN
 END
 $$;
 
--- A function with the privileges of its owner cannot see who calls it. The check of its argument
--- can.
+-- A SECURITY DEFINER function cannot see who calls it, but the check of its argument's domain can.
 CREATE DOMAIN @extschema@.idempotency_id_from_reader AS uuid
 CONSTRAINT caller_may_read_idempotency_keys
 CHECK (pg_catalog.has_any_column_privilege('@extschema@.idempotency_keys'::text, 'SELECT'));
 
--- The caller may have no privileges on the table of principals.
+-- SECURITY DEFINER, because the caller may have no privileges on the table of principals.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_has_principal(id @extschema@.idempotency_id_from_reader)
 RETURNS boolean
 LANGUAGE plpgsql STABLE SECURITY DEFINER
@@ -2109,8 +2121,8 @@ BEGIN
     AND contype = 'f'
     AND conparentid = 0
     AND ours.attname = 'principal_id'
-    -- If the owner cannot see all principals, or must not run code of their owner, the claim of the
-    -- key decides.
+    -- We skip the check if our owner cannot see all principals, or must not run code of their
+    -- table's owner. The claim of the key then decides.
     AND has_column_privilege(confrelid, theirs.attnum, 'SELECT')
     AND NOT row_security_active(confrelid)
     AND pg_has_role(principals.relowner, CURRENT_USER, 'MEMBER')
@@ -2182,7 +2194,7 @@ BEGIN
       CASE WHEN stored.request_sha256 <> request_sha256 THEN 'reuse' ELSE 'replay' END,
       stored.response_status, stored.response_body, stored.resource_id, NULL, NULL, NULL);
     IF claim.outcome = 'replay' AND claim.response_status = 102 THEN
-      RETURN; -- its steps have begun
+      RETURN; -- the request has committed a step, but has no response yet
     ELSIF @extschema@.idempotency_could_be_step(id, key)
       AND @extschema@.idempotency_is_of_other_kind(
         '@extschema@.idempotency_keys', principal_id, id, NULL, false)
@@ -2196,7 +2208,7 @@ BEGIN
 END
 $$;
 
--- given has the headers of the handler. Without them, the response is JSON.
+-- given has the handler's headers. If it is NULL, the response is JSON.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_end_text(
   principal_id uuid, key text, status integer, body text, one_time_secret boolean,
   resource_id uuid, location text, given jsonb)
@@ -2283,11 +2295,12 @@ REVOKE ALL ON FUNCTION
 FROM PUBLIC;
 -- The cleanup in PL/pgSQL.
 
--- A retry may still wait for the request of a key that has just expired. This function uses the
--- settings that its caller has read.
+-- A key stays for wait_timeout after it has expired, because a retry may still wait for its
+-- request. This function uses the settings that its caller has read.
 --
--- While an old transaction runs, such as a dump, the index keeps the entries of deleted keys. So a
--- batch begins at the time in idempotency_cleanup.reached, and leaves its own end there.
+-- While an old transaction runs, such as a dump, the index keeps the entries of deleted keys. To
+-- skip them, a batch begins at the time in idempotency_cleanup.reached, and leaves its own end
+-- there.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_delete_expired(batch_size integer)
 RETURNS integer
 LANGUAGE plpgsql SECURITY DEFINER
@@ -2330,8 +2343,8 @@ BEGIN
       HINT = 'Run migrations/migrate up as a superuser, or as a member of both roles.';
   END IF;
 
-  -- Only the extension can pass a forced policy. One for a single principal would hide all keys
-  -- without an error, so the policies are tried on an expired key of a principal that nobody has.
+  -- Only the extension can bypass a forced policy. A policy for a single principal would hide all
+  -- keys without an error, so we try the policies on an expired key of a principal that nobody has.
   IF row_security_active('@extschema@.idempotency_keys') THEN
     SELECT string_agg(allows, ' AND ') INTO policies
     FROM unnest('{r, w, d}'::"char"[]) AS command, LATERAL (
@@ -2409,7 +2422,7 @@ REVOKE ALL ON PROCEDURE @extschema@.idempotency_cleanup(integer) FROM PUBLIC;
 -- idempotency_open in PL/pgSQL: claims the key of an HTTP request or of one of its steps, and tells
 -- the library what to do next.
 
--- Different values become a list, which is refused as two headers are.
+-- If the form has several different keys, they become a list, which is refused as two headers are.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_form_key(fields jsonb)
 RETURNS text
 LANGUAGE plpgsql IMMUTABLE
@@ -2428,13 +2441,14 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_form_key IS
 'Internal: the values of the hidden field of a form as one key.';
 
--- Default privileges or a restore can let every role call the next function. It has the privileges
--- of its owner and cannot see who calls it, but the check of its argument can.
+-- Default privileges or a restore can let every role call idempotency_add_own_principal. That
+-- function runs as its owner and cannot see who calls it, but the check of this domain can.
 CREATE DOMAIN @extschema@.idempotency_id_from_app AS uuid
 CONSTRAINT caller_is_idempotency_app
 CHECK (pg_catalog.pg_has_role(pg_catalog.to_regrole('idempotency_app'), 'USAGE') IS TRUE);
 
--- It has to check again that the table is ours, without idempotency_own_principals.
+-- This function checks again that the table is ours. It cannot use idempotency_own_principals,
+-- because a function with SECURITY DEFINER calls none of ours.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_add_own_principal(id @extschema@.idempotency_id_from_app)
 RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER
@@ -2485,7 +2499,8 @@ BEGIN
     SELECT * INTO was_draft, replaced_draft
     FROM @extschema@.idempotency_take_draft(
       '@extschema@.idempotency_keys', principal, id, fingerprint);
-    -- Also without a draft: the first click of a double click may have replaced it just now.
+    -- Claim again even without a draft, because the first click of a double click may have replaced
+    -- the draft just now.
     claim := @extschema@.idempotency_claim(
       principal, id, action, fingerprint, ttl, NULL, true, id, attempt);
     EXIT WHEN claim.outcome <> 'reuse' OR NOT was_draft;
@@ -2519,7 +2534,7 @@ BEGIN
     END IF;
   END IF;
 
-  -- After a failover, another transaction can have the number of the caller's.
+  -- We compare created_at too, because after a failover another transaction can have the same xid.
   IF claim.outcome = 'replay' AND claim.created_at = (previous ->> 'created_at')::timestamptz THEN
     IF pg_xact_status((previous ->> 'xid')::xid8) = 'committed' THEN
       RETURN @extschema@.idempotency_with_response('committed',
@@ -2629,7 +2644,7 @@ BEGIN
   ignored := set_config('app.principal', principal::text, true)
     || @extschema@.idempotency_watch_client();
 
-  -- The hidden field counts more than the header, which some browsers add by themselves.
+  -- The hidden field takes precedence over the header, which some browsers add by themselves.
   given_key := coalesce(form_key, request ->> 'key', '');
   IF key_format NOT IN ('uuidv7', 'uuid', 'text') THEN
     PERFORM @extschema@.idempotency_refuse_member('request', 'key_format', 'uuidv7, uuid or text');
@@ -2647,7 +2662,8 @@ BEGIN
     END IF;
   END IF;
   IF is_guest THEN
-    -- It keeps its time, its version and its variant, for partitions and late retries.
+    -- The guest's hashed key keeps the time, version and variant of the original key, because
+    -- partitions and the check for late retries read them.
     key := overlay(
       overlay(
         @extschema@.idempotency_key('guest', guest, key::text)::text
@@ -2719,8 +2735,8 @@ BEGIN
     END IF;
   END IF;
 
-  -- A handler can wait for something that waits for its locks, such as a second connection. The
-  -- server cannot see that deadlock.
+  -- Limit the idle time, because a handler can wait for something that waits for its locks, such as
+  -- a second connection. PostgreSQL cannot see that deadlock.
   IF attempt IS NULL AND current_setting('idle_in_transaction_session_timeout') = '0' THEN
     idle_timeout := '30min';
     IF NOT @extschema@.idempotency_setting_is('idle_timeout', '30min') THEN
@@ -2739,7 +2755,8 @@ BEGIN
   END IF;
   IF attempt IS NOT NULL AND NOT has_written_before THEN
     BEGIN
-      -- The trigger idempotency_check_completed compares this at COMMIT.
+      -- At COMMIT, the trigger idempotency_check_completed compares this position in the WAL, to
+      -- learn whether the transaction holds only the claim and so need not wait for the disk.
       ignored := set_config('idempotency_claim.end', pg_current_wal_insert_lsn()::text, true);
     EXCEPTION WHEN OTHERS THEN
       NULL; -- Aurora refuses that function, so there the claim waits for the disk
@@ -2749,7 +2766,7 @@ BEGIN
 END
 $$;
 
--- The end of a step needs most members, since it binds the key of the request.
+-- A step's claim needs most members, because the end of a step binds the key of the request.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_passed_on(
   request jsonb, step_key uuid, is_form boolean, has_steps boolean, replaced_draft text,
   attempt uuid)
@@ -2786,7 +2803,7 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_passed_on IS
 'Internal: the members that only some claims pass on to idempotency_close.';
 
--- They need the privileges of their caller on the table.
+-- Every role may call these functions, because they need the caller's own privileges on the table.
 GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_form_key,
   @extschema@.idempotency_claim_over_draft,
@@ -2798,15 +2815,15 @@ REVOKE ALL ON FUNCTION @extschema@.idempotency_add_own_principal FROM PUBLIC;
 -- Own commits in PL/pgSQL: the mark, and the ways from idempotency_open and idempotency_close to
 -- the rules in sql/own_commits.sql.
 
--- This part has the privileges and the search path of its caller, because a function with SECURITY
--- DEFINER calls none of ours.
+-- idempotency_mark runs with the privileges and the search path of its caller. It is apart from
+-- idempotency_set_mark, because a function with SECURITY DEFINER calls none of ours.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_mark(
   principal_id uuid, key uuid, attempt uuid, always boolean DEFAULT false)
 RETURNS boolean
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 AS $$
 BEGIN
-  -- idempotency_read_setting leaves a blank in a session that has found the list empty.
+  -- A shortcut: idempotency_read_setting stores a blank once the session has found the list empty.
   IF pg_catalog.current_setting('idempotency.bookkeeping_tables', true) IS DISTINCT FROM ' '
     AND always IS NOT TRUE
     AND pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL
@@ -2821,8 +2838,9 @@ BEGIN
 END
 $$;
 
--- Every role can call it, because a handler can change its role. The id of the attempt is the
--- permission. A scan of a small table would make SERIALIZABLE transactions conflict.
+-- Every role can call this function, because a handler can change its role. Knowing the attempt's
+-- id is the permission. Sequential scans are off, because a scan of a small table would make
+-- SERIALIZABLE transactions conflict.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_set_mark(
   principal_id uuid, key uuid, attempt uuid, always boolean)
 RETURNS boolean
@@ -2880,8 +2898,8 @@ BEGIN
     PERFORM set_config('app.principal', principal_id::text, true);
   END IF;
 
-  -- An open transaction of the same handler holds the row if it has deleted the principal. The
-  -- server cannot see that deadlock.
+  -- Limit the wait, because another open transaction of the same handler holds the row if it has
+  -- deleted the principal. PostgreSQL cannot see that deadlock.
   ignored := CASE earlier_timeout WHEN '0' THEN set_config('lock_timeout', '1min', true) END;
 
   UPDATE @extschema@.idempotency_keys AS k
@@ -2899,7 +2917,7 @@ BEGIN
       WHERE polrelid = '@extschema@.idempotency_keys'::regclass
       AND polpermissive AND polcmd IN ('w', '*')
       AND (role = 0 OR pg_has_role(role, 'USAGE'))
-      -- The policy for the cleanup shows only expired keys.
+      -- The cleanup's policy does not count, because it shows only expired keys.
       AND (condition NOT LIKE '%expires_at%' OR condition LIKE '%principal_id%'))
     THEN
       RAISE insufficient_privilege USING
@@ -3013,7 +3031,7 @@ DECLARE
   ignored text;
 BEGIN
   ignored := set_config('app.principal', principal::text, true);
-  -- This waits for a mark that is about to commit.
+  -- FOR UPDATE waits for a mark that is about to commit.
   SELECT k.response_status = 101, k.ctid, k.response_body INTO has_mark, place, times
   FROM @extschema@.idempotency_keys AS k
   WHERE k.principal_id = principal AND k.key = id
@@ -3039,7 +3057,7 @@ BEGIN
   ending := @extschema@.idempotency_end(principal, id, status, body, binary_body, given, is_secret,
     true, (response ->> 'resource_id')::uuid, claim ->> 'location',
     (times ->> 'expires_at')::timestamptz);
-  IF NOT ending.stored THEN -- it passes on the request_in_progress of another service
+  IF NOT ending.stored THEN -- the handler passes on another service's request_in_progress
     verdict := @extschema@.idempotency_end_attempt(keys, claim, response, kind, false, has_mark);
     RETURN (verdict, NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
   ELSIF is_secret AND given ? 'Location' THEN
@@ -3072,7 +3090,7 @@ TO PUBLIC;
 -- The parts that idempotency_open and idempotency_close share: the checks of their arguments, and
 -- their result. docs/protocol.md describes both functions.
 
--- kinds has the kind of each member, as the error names it.
+-- kinds maps each known member to its kind, in the words of the error message.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_check_members(argument text, object jsonb, kinds jsonb)
 RETURNS void
 LANGUAGE plpgsql IMMUTABLE
@@ -3112,7 +3130,7 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_check_members IS
 'Internal: refuses an argument that is not an object of known members.';
 
--- These two functions return text, so that they can stand for a value.
+-- The next two functions always raise. They return text, so that they can stand in an expression.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_refuse_member(argument text, name text, expected text)
 RETURNS text
 LANGUAGE plpgsql
@@ -3282,7 +3300,7 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_problem IS
 'Internal: the response for an error of pg_idempotency (RFC 9457).';
 
--- PostgreSQL would plan a function in SQL again in each request.
+-- In PL/pgSQL, because PostgreSQL would plan a function in the language sql again in each request.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_headers(
   status integer, body jsonb, resource_id uuid, location text, is_replay boolean)
 RETURNS json
@@ -3290,7 +3308,7 @@ LANGUAGE plpgsql IMMUTABLE
 AS $$
 BEGIN
   IF status / 100 = 2 AND NOT body ? 'version' AND location IS NULL THEN
-    -- The same as below, in less time.
+    -- A shortcut for the usual response, with the same result as the expression below.
     RETURN CASE
       WHEN is_replay THEN json
         '{"Content-Type":"application/json","Cache-Control":"no-store","Idempotent-Replay":"true"}'
@@ -3336,7 +3354,7 @@ BEGIN
       DETAIL = 'Somebody has changed response_status in the row of this key.',
       HINT = 'Correct the row in idempotency_keys. If you delete it, the request runs again.';
   ELSIF claim.response_status < 0 THEN
-    -- Some headers describe the request that they came with. A retry gets its own.
+    -- Headers such as Retry-After describe only the first request, so they are not replayed.
     SELECT coalesce(jsonb_object_agg(name, value), '{}')
       || CASE WHEN is_replay THEN jsonb '{"Idempotent-Replay": "true"}' ELSE '{}' END
     INTO result.headers
@@ -3428,7 +3446,7 @@ LANGUAGE plpgsql STABLE PARALLEL SAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  -- The schema of the extension can be renamed, and the name in this text stays.
+  -- The extension's schema can be renamed, so ask the catalog before using the name in this text.
   home regnamespace := coalesce(
     (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
     to_regnamespace('@extschema@'));
@@ -3444,8 +3462,8 @@ BEGIN
   FROM pg_class
   WHERE relkind = 'r' AND (oid = name OR oid IN (SELECT relid FROM pg_partition_tree(name)));
   expired := 0;
-  -- Back from now in growing steps, as the cleanup does: an old transaction keeps the index entries
-  -- of deleted keys, which take long to read.
+  -- We search backwards from now in growing steps, as the cleanup does, because an old transaction
+  -- keeps the index entries of deleted keys, which take long to read.
   WHILE until > '-infinity' LOOP
     began := clock_timestamp();
     EXECUTE format(
@@ -3481,7 +3499,7 @@ BEGIN
 END
 $$;
 
--- idempotency_install grants it to idempotency_worker.
+-- idempotency_install grants the function to idempotency_worker.
 REVOKE ALL ON FUNCTION @extschema@.idempotency_stats FROM PUBLIC;
 -- Schedules the cleanup as a job of pg_cron. Both installations have this function.
 
@@ -3491,17 +3509,17 @@ LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  -- The schema of the extension can be renamed, and the name in this text stays.
+  -- The extension's schema can be renamed, so ask the catalog before using the name in this text.
   home regnamespace := coalesce(
     (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
     to_regnamespace('@extschema@'));
   command text := format('CALL %s.idempotency_cleanup(NULL::integer)', home);
   cron_version text := (SELECT extversion FROM pg_extension WHERE extname = 'pg_cron');
   cron_database text := (SELECT setting FROM pg_settings WHERE name = 'cron.database_name');
-  -- Few roles may read that setting, but all may ask whether a library has defined it.
+  -- Few roles may read cron.database_name, but all may ask whether a library has defined it.
   cron_is_loaded boolean := 'NO_SHOW_ALL' <> ALL (pg_settings_get_flags('cron.database_name'));
-  -- pg_cron knows seconds since version 1.5. In another database, it has the version that the
-  -- server offers.
+  -- pg_cron accepts a schedule in seconds since version 1.5. If it is installed in another
+  -- database, we assume the version that the server offers.
   has_seconds boolean := string_to_array(
     substring(
       coalesce(
@@ -3567,7 +3585,8 @@ BEGIN
       DETAIL = 'pg_cron runs a job in a session of the role that scheduled it.',
       HINT = 'Schedule the cleanup as a role with LOGIN that is a member of idempotency_worker.';
   END IF;
-  -- pg_cron would keep an old job switched off, or in another database.
+  -- Remove an old job that is switched off or runs in another database, because cron.schedule would
+  -- leave it that way.
   PERFORM cron.unschedule(jobid)
   FROM cron.job
   WHERE jobname = 'idempotency_cleanup'
@@ -3577,7 +3596,7 @@ BEGIN
 END
 $$;
 
--- idempotency_install grants it to idempotency_worker.
+-- idempotency_install grants the function to idempotency_worker.
 REVOKE ALL ON FUNCTION @extschema@.idempotency_schedule_cleanup FROM PUBLIC;
 -- The SQL that is the same in the extension and in the SQL-only installation. The server, or
 -- migrations/migrate, fills in the schema.
@@ -3604,7 +3623,7 @@ BEGIN
   IF FOUND OR NOT current_setting('track_counts')::boolean THEN
     RETURN true;
   END IF;
-  -- A write to a system catalog may have released its lock. Their OIDs are below 16384.
+  -- A write to a system catalog may have released its lock. Catalogs have OIDs below 16384.
   RETURN EXISTS (
     SELECT FROM pg_class
     WHERE oid < 16384 AND relkind = 'r'
@@ -3626,7 +3645,7 @@ LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  -- The schema of the extension can be renamed, and the name in this text stays.
+  -- The extension's schema can be renamed, so ask the catalog before using the name in this text.
   home regnamespace := coalesce(
     (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
     to_regnamespace('@extschema@'));
@@ -3643,7 +3662,7 @@ BEGIN
   IF principals IS NULL THEN
     RETURN false;
   END IF;
-  -- For ON CONFLICT, Citus would want the privilege UPDATE too.
+  -- No ON CONFLICT, because Citus would then need the privilege UPDATE too.
   EXECUTE format('INSERT INTO %s (id) VALUES ($1)', principals) USING id;
   RETURN true;
 EXCEPTION WHEN unique_violation THEN
@@ -3667,7 +3686,7 @@ RETURNS regclass
 LANGUAGE sql STABLE PARALLEL SAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
-  -- If the application has made or extended the table, a row may be an account there.
+  -- If the application has made or extended the table, it is not ours: a row may be an account.
   SELECT confrelid
   FROM
     coalesce(
@@ -3690,7 +3709,7 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_own_principals IS
 'Internal: the table of principals if pg_idempotency has created it, or else null.';
 
--- A body without quotes is bound to the functions that it calls, not to their names.
+-- The body has no quotes, so it is bound to the functions that it calls, and not to their names.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_adds_as_owner()
 RETURNS boolean
 LANGUAGE sql STABLE PARALLEL SAFE
@@ -3723,7 +3742,7 @@ JOIN pg_catalog.pg_stat_activity AS activity ON activity.pid = waiting.pid
 WHERE NOT waiting.granted
 AND activity.datname = pg_catalog.current_database()
 AND (waiting.locktype = 'userlock' -- with Citus
-  OR waiting.locktype = 'transactionid' AND activity.backend_xid IS NULL) -- before begin writes
+  OR waiting.locktype = 'transactionid' AND activity.backend_xid IS NULL) -- has not written yet
 AND EXISTS (
   SELECT FROM pg_catalog.pg_locks AS used
   JOIN pg_catalog.pg_class AS keys ON keys.oid = used.relation AND keys.relname = 'idempotency_keys'
@@ -3731,9 +3750,10 @@ AND EXISTS (
 );
 
 COMMENT ON VIEW @extschema@.idempotency_waiting IS
-'Sessions of this database that wait in idempotency_begin, and the sessions that block them.';
--- Rows of idempotency_keys that are more than the response to one request. A label before the
--- action says so, because the table cannot get another column:
+'Each row is a session of this database that waits in `idempotency_begin`, with the sessions '
+'that block it.';
+-- Handles rows of idempotency_keys that are not simply the response to one request. Such a row has
+-- a label before its action, because the table cannot get another column:
 --
 --   (header)   the client has chosen a key that could be that of a step
 --   (draft)    the response to a preview or an autosave, which does not spend the key of its form
@@ -3756,19 +3776,20 @@ BEGIN
   INTO stored, fingerprint
   USING principal, id;
 
-  -- The action of a step can be anything, since the C++ library of 1.2 used that of the request.
+  -- A step goes by the label alone, because a step's row can have any action: the C++ library of
+  -- 1.2 stored the action of the request there.
   IF is_step THEN
     RETURN (stored ~ labels) IS TRUE;
   END IF;
 
-  -- All other libraries add the name of the step to the action. Those of 1.2 pass the key of a step
-  -- as they pass a header, so either of the two can be the step.
+  -- All other libraries append the step's name to the action. Libraries of 1.2 pass a step's key as
+  -- if it were a header, so either the stored row or the caller can be the step.
   IF action IS NOT NULL THEN
     RETURN (starts_with(stored, action || ' ')
       OR starts_with(action, regexp_replace(stored, labels, '') || ' ')) IS TRUE;
   END IF;
 
-  -- A lookup has no action. It has found a step if there is a request that the row belongs to.
+  -- idempotency_find_request passes no action. The row is a step if another row is its request.
   IF stored ~ labels OR strpos(stored, ' ') = 0 THEN
     RETURN false;
   END IF;
@@ -3784,10 +3805,11 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_is_of_other_kind IS
-'Internal: whether a header has found the row of a step, or a step that of a header, since a '
-'client can compute the key of a step.';
+'Internal: whether a client''s key has hit the row of a step, or a step that of a client''s key, '
+'which can happen because a client can compute the key of a step.';
 
--- With was_draft but no draft, a concurrent request was faster.
+-- If was_draft is true and draft is null, nothing was deleted, as when a concurrent request was
+-- faster.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_take_draft(
   keys regclass, principal uuid, id uuid, fingerprint bytea, OUT was_draft boolean, OUT draft text)
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
@@ -3812,7 +3834,7 @@ BEGIN
   INTO taken
   USING principal, id, fingerprint;
   IF taken.action IS NOT NULL THEN
-    -- The body is a string there, so that the JSON null stays apart from no body.
+    -- The body goes into the draft as a string, so that the JSON null differs from no body.
     draft := json_build_object('action', taken.action, 'request_sha256', taken.request_sha256,
       'response_status', taken.response_status, 'response_body', taken.response_body::text,
       'resource_id', taken.resource_id, 'created_at', taken.created_at,
@@ -3822,7 +3844,7 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_take_draft IS
-'Internal: deletes the draft of another request, and returns it.';
+'Internal: deletes a draft with this key and another fingerprint, and returns that draft.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_end_form(
   keys regclass, principal uuid, id uuid, status integer, by_script boolean, has_effect boolean,
@@ -3832,7 +3854,8 @@ LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-  -- A validation can come between the two clicks of a double click, and the second has to replay.
+  -- A request without an effect, such as a validation, can come between the two clicks of a double
+  -- click. The second click has to replay, so we bring back the draft that this request replaced.
   IF replaced_draft IS NOT NULL AND NOT has_effect THEN
     EXECUTE format('DELETE FROM %s WHERE principal_id = $1 AND key = $2', keys) USING principal, id;
     EXECUTE format($query$
@@ -3844,7 +3867,8 @@ BEGIN
         action text, request_sha256 bytea, response_status smallint, response_body text,
         resource_id uuid, created_at timestamptz, expires_at timestamptz)$query$, keys)
     USING principal, id, replaced_draft::json;
-  -- The person still sees the form, or nothing has happened.
+  -- The key stays usable if a script has sent the form, because the person still sees that form, or
+  -- if the request had no effect.
   ELSIF status < 300 AND (by_script OR NOT has_effect) THEN
     EXECUTE format($query$
       UPDATE %s
@@ -3865,20 +3889,21 @@ GRANT EXECUTE ON FUNCTION
 TO PUBLIC;
 -- The keys of handlers that keep their own commits. docs/protocol.md has the rules.
 --
--- Such a key is committed while it is in progress. The table cannot get another column, so its row
--- uses those that are empty until there is a response:
+-- Such a key is committed while it is in progress. The table cannot get another column, so the row
+-- uses the columns that are empty until there is a response:
 --
 --   resource_id      the random id of the attempt that holds the key
 --   response_status  100 at first, and 101 once the handler has committed a write: the mark
 --   response_body    expires_at    when a stored response will expire, by its ttl
---                    keep_until    how long the row stays if it gets none
---                    first_status  of a response that was not stored; the attempt has ended then
+--                    keep_until    how long the row stays if it gets no response
+--                    first_status  the status of an unstored response, which has ended the attempt
 --
--- However short the ttl is, neither a retry nor the cleanup may take a running attempt for gone. So
--- keep_until is at least a day after the time of a takeover, and the row begins with that expiry.
+-- However short the ttl is, neither a retry nor the cleanup may treat a running attempt as expired.
+-- So keep_until is at least a day after the time of a takeover, and a new row expires at
+-- keep_until.
 --
--- Both installations call these functions, with the privileges of their own caller. Their
--- statements are planned in each call, so each installation has those of the usual request itself:
+-- Both installations call these functions, with the privileges of their own caller. The statements
+-- here are planned anew in each call, so each installation has its own code for the usual request:
 -- the claim, the mark, and the storing of the response.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_meet_attempt(
@@ -3902,7 +3927,7 @@ BEGIN
   INTO holder
   USING principal, id;
   IF holder.attempt IS NULL THEN
-    RETURN; -- it has ended just now, or the row is not that of an attempt
+    RETURN; -- the attempt has ended just now, or the row is not that of an attempt
   END IF;
   first_status := holder.first_status;
   is_silent := holder.created_at + make_interval(secs => takeover_seconds) <= clock_timestamp();
@@ -3917,8 +3942,8 @@ BEGIN
     RETURN;
   END IF;
 
-  -- Any request can follow a failure. Only one with own commits follows a silent attempt, or its
-  -- own claim whose reply was lost.
+  -- Any request can take over from an attempt that has failed. Only a request with own commits
+  -- takes over from a silent attempt, or from its own claim whose reply was lost.
   IF first_status IS NULL AND (attempt IS NULL OR NOT is_silent AND attempt <> holder.attempt) THEN
     RETURN;
   END IF;
@@ -3943,18 +3968,18 @@ COMMENT ON FUNCTION @extschema@.idempotency_meet_attempt IS
 'Internal: says whether the attempt of a key in progress is running or has ended, and frees the '
 'key if that attempt has committed nothing and a retry can take over.';
 
--- The caller has locked the row of the attempt, and has_mark is null if there is none. kind says
--- what one transaction would do with the response:
+-- The caller has locked the row of the attempt. has_mark is null if that row is gone. kind says
+-- what a request in one transaction would do with the response:
 --
 --   success       store it
---   page          store it if it has an effect; a redirect is one too
+--   page          store it if it has an effect; a redirect counts as a page
 --   final_error   store it, except for a form
 --   other         leave the key free
 --
--- The verdict is the reply of idempotency_close, send or watch, or else one of these:
+-- Returns send or watch, which idempotency_close passes on as its reply, or one of these:
 --
---   store           store it in that row
---   stored_before   an earlier call has stored it, whose reply was lost
+--   store           store the response in the attempt's row
+--   stored_before   an earlier call has stored the response, but its reply was lost
 --   replaced        this attempt has lost its key or its write, so it cannot have succeeded
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_end_attempt(
   keys regclass, claim jsonb, response jsonb, kind text, can_be_stored boolean, has_mark boolean)
@@ -3968,12 +3993,12 @@ DECLARE
   status integer := response ->> 'status';
   is_temporary boolean := status IN (401, 428, 429)
     OR status >= 400 AND response @> '{"temporary": true}';
-  -- The handler may have hidden it in any response, as GraphQL does.
+  -- The handler may have hidden a temporary error behind any status, as GraphQL does.
   had_temporary_error boolean := response @? '$.sqlstates[*] ? (
     @ like_regex "^(40001|40P01|55P03|25006|IK001|08...|53...|57...)$")';
   of_key text := 'principal_id = $1 AND key = $2';
   is_marked boolean := has_mark OR response @> '{"has_effect": true}' OR claim ? 'has_steps';
-  was_refused boolean := response @> '{"sqlstates": ["IK008"]}'; -- a commit of the handler
+  was_refused boolean := response @> '{"sqlstates": ["IK008"]}'; -- a mark has failed
   is_stored boolean;
   is_deleted boolean;
   expiry timestamptz;
@@ -3984,7 +4009,7 @@ BEGIN
       'SELECT state = ''completed'' FROM %s WHERE %s AND created_at = $3', keys, of_key)
     INTO is_stored
     USING principal, id, (claim ->> 'created_at')::timestamptz;
-    -- If the handler has deleted its user, the key went too, and no retry has replaced it.
+    -- If the handler has deleted its user, the key was deleted too, and no retry has taken over.
     IF is_stored IS NULL AND NOT was_refused THEN
       EXECUTE format('SELECT %s.idempotency_principal_is_deleted($1, $2)',
         (SELECT relnamespace::regnamespace FROM pg_class WHERE oid = keys))
@@ -4051,7 +4076,7 @@ LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  -- The schema of the extension can be renamed, and the name in this text stays.
+  -- The extension's schema can be renamed, so ask the catalog before using the name in this text.
   home regnamespace := coalesce(
     (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
     to_regnamespace('@extschema@'));
@@ -4068,9 +4093,9 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_unknown_outcomes IS
-'The keys whose handler has committed a write of its own, and has then failed or gone silent. '
-'Their retries get outcome_unknown. first_status is null if there was no response. It reads the '
-'whole table. Example: SELECT key, action FROM idempotency_unknown_outcomes();';
+'Lists the keys whose handler committed a write and then failed or went silent, so their retries '
+'get `outcome_unknown`. `first_status` is null if there was no response. Reads the whole table. '
+'Example: SELECT key, action FROM idempotency_unknown_outcomes();';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_release(principal_id uuid, key uuid)
 RETURNS boolean
@@ -4099,25 +4124,26 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_release IS
-'Frees a key that idempotency_unknown_outcomes lists, so that its retry runs the handler again. '
-'Undo the writes of the first request before. Returns false for any other key. '
+'Frees a key that `idempotency_unknown_outcomes` lists. Its retry then runs the handler again, '
+'so undo the first request''s writes beforehand. Returns false for any other key. '
 'Example: see docs/own-commits.md.';
 
--- They need the privileges of their caller on the table.
+-- Every role may call these functions, because they need the caller's own privileges on the table.
 GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_meet_attempt,
   @extschema@.idempotency_end_attempt,
   @extschema@.idempotency_unknown_outcomes,
   @extschema@.idempotency_release
 TO PUBLIC;
--- Decides whether a transaction has only kept the books: whether all of its writes went to the
--- tables in the setting bookkeeping_tables. The mark of both installations asks this.
+-- Decides whether all writes of a transaction went to the tables in the setting bookkeeping_tables.
+-- idempotency_mark asks this in both installations, because such a transaction counts as a read.
 --
--- A write keeps its lock on the table until the commit, or until its savepoint is rolled back, also
--- if a trigger, a rule or a foreign key has made it. So the locks name each table with a write.
--- They can name more, such as that of an UPDATE of no rows, and then the transaction marks.
+-- A write keeps its lock on the table until the commit, or until its savepoint is rolled back, even
+-- if a trigger, a rule or a foreign key has made the write. So the locks name each table that was
+-- written. They can name more tables, as after an UPDATE of no rows, and then the transaction
+-- marks.
 
--- path is the search path of the caller, so a name means what it means to the application.
+-- path is the caller's search path, so that a table's name means what it means to the application.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_wrote_only(
   tables text, path name[] DEFAULT pg_catalog.current_schemas(false))
 RETURNS boolean
@@ -4132,7 +4158,7 @@ DECLARE
   has_only_listed_locks boolean;
 BEGIN
   IF to_regclass('pg_catalog.pg_dist_object') IS NOT NULL THEN
-    RETURN false; -- a write on a worker of Citus has its locks there
+    RETURN false; -- a write on a Citus worker takes its locks on that worker
   END IF;
 
   -- to_regclass would raise an error for a schema that the role of the handler cannot use.
@@ -4161,8 +4187,8 @@ BEGIN
     RETURN false;
   END IF;
 
-  -- A change of a catalog, as by GRANT, keeps no lock. These counters can include the session's
-  -- transactions of the last seconds, which is one more reason to mark.
+  -- A change of a catalog, as by GRANT, keeps no lock, so we read the statistics counters. They can
+  -- include the session's transactions of the last seconds, which at worst causes a needless mark.
   RETURN current_setting('track_counts')::boolean AND NOT EXISTS (
     SELECT FROM pg_class
     WHERE oid < first_user_object AND relkind = 'r'
@@ -4175,10 +4201,10 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_wrote_only IS
 'Internal: whether this transaction has written to some of these tables, and to nothing else.';
 
--- It tells its caller only about the caller's own transaction.
+-- Every role may call the function, because it reveals only the caller's own transaction.
 GRANT EXECUTE ON FUNCTION @extschema@.idempotency_wrote_only TO PUBLIC;
--- The cookies that a route has named for its retries. They stand in the member "cookies" of a whole
--- response, apart from its headers, so only a library that asks for them gets them.
+-- Stores and replays the cookies that a route names in replay_cookies. They are kept in the member
+-- "cookies" of the stored response, apart from its headers, so only a library that asks gets them.
 --
 -- Both installations call these functions, with the privileges of their own caller.
 
@@ -4196,11 +4222,12 @@ BEGIN
   IF response #> '{cookies,0}' IS NULL OR response @> '{"secret": true}' THEN
     RETURN;
   END IF;
-  -- Two statements, since Citus refuses these functions within an UPDATE.
+  -- The row is read and updated in two statements, because Citus refuses the JSON functions below
+  -- within an UPDATE.
   EXECUTE format('SELECT response_status, response_body FROM %s WHERE %s', keys, of_key)
   INTO status, body
   USING principal, id;
-  IF status > 0 THEN -- that of plain JSON, which has no place for them
+  IF status > 0 THEN -- plain JSON has no place for cookies, so store the whole response instead
     body := jsonb_strip_nulls(jsonb_build_object('headers', headers, 'body', body::text));
   END IF;
   EXECUTE format('UPDATE %s SET response_status = $3, response_body = $4 WHERE %s', keys, of_key)
@@ -4231,12 +4258,16 @@ GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_store_cookies,
   @extschema@.idempotency_with_cookies
 TO PUBLIC;
--- The check of deferred constraints where a handler would have committed. The release of a
--- savepoint does not run it, and SET CONSTRAINTS ALL cannot be taken back. So this names the
--- constraints of the tables that were written. Both installations have these functions.
+-- Checks deferred constraints where a handler would have committed. Releasing a savepoint does not
+-- check them, and SET CONSTRAINTS ALL cannot be taken back, so we name the constraints of the
+-- tables that were written. Both installations have these functions.
+--
+-- In the extension, idempotency_check_deferred calls idempotency_check_by_name only if some
+-- deferrable constraint is not INITIALLY DEFERRED, and is otherwise nearly free. A database without
+-- any deferrable constraint gets no check at all.
 
--- It has no SET clause, because the triggers need the settings of the handler. And it calls nothing
--- of ours, because a role without privileges on our schema runs its text in a DO block.
+-- This procedure has no SET clause, because the triggers need the handler's settings. It calls
+-- nothing of ours, because a role without privileges on our schema runs its text in a DO block.
 CREATE OR REPLACE PROCEDURE @extschema@.idempotency_check_by_name(every boolean)
 LANGUAGE plpgsql
 AS $$
@@ -4255,8 +4286,9 @@ BEGIN
     PERFORM pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true);
     has_counters := current_setting('track_counts')::boolean;
 
-    -- There are two exact ways to the written tables, and this takes the cheaper one. pg_trigger
-    -- grows with the schema. pg_locks grows with the other transactions, and makes them wait.
+    -- Both pg_trigger and pg_locks can find the written tables, so we read the cheaper one.
+    -- pg_trigger grows with the schema. pg_locks grows with the other transactions, and makes them
+    -- wait.
     IF every THEN
       tables := ARRAY(SELECT DISTINCT tgrelid FROM pg_trigger WHERE tgdeferrable);
     ELSIF has_counters AND pg_relation_size('pg_trigger')
@@ -4275,10 +4307,12 @@ BEGIN
     END IF;
     EXIT WHEN cardinality(tables) = 0;
 
-    -- The next two plans are kept for the session, however the catalogs grow.
+    -- The plans of the next two queries are kept for the session, so they have to use indexes even
+    -- while the catalogs are small.
     PERFORM set_config('enable_seqscan', 'off', true),
       set_config('plan_cache_mode', 'force_generic_plan', true);
-    -- An INSERT leaves the foreign keys alone that refer to its table. 4 is the bit of INSERT.
+    -- An INSERT cannot break a foreign key that refers to its table, so triggers that do not fire
+    -- on INSERT count only after an UPDATE or DELETE. In tgtype, 4 is the bit of INSERT.
     due := ARRAY(
       SELECT tgconstraint
       FROM unnest(tables) AS written (oid),
@@ -4292,8 +4326,9 @@ BEGIN
     EXIT WHEN cardinality(due) = 0;
     checked := checked || due;
 
-    -- A name stands for all constraints of its schema that have it, and for those of the
-    -- partitions. A row that moves to another partition has its check at the top.
+    -- In SET CONSTRAINTS, a name stands for all constraints of that name in its schema, and for
+    -- those of the partitions. So we look for the topmost constraint, which also checks a row that
+    -- moves to another partition.
     WITH RECURSIVE upwards AS (
       SELECT c.*
       FROM unnest(due) AS own (oid), LATERAL (
@@ -4328,8 +4363,8 @@ BEGIN
     IF names.alike IS NOT NULL THEN
       EXECUTE pg_catalog.format('SET CONSTRAINTS %s IMMEDIATE', names.alike);
     END IF;
-    -- No command gives different modes to the constraints of one name, but a rollback brings them
-    -- back. Their checks are then due again, at the latest at the real commit.
+    -- If constraints of one name have different modes, no command can restore those modes, but a
+    -- rollback can. Their checks are then due again, at the latest at the real commit.
     IF names.unlike IS NOT NULL THEN
       BEGIN
         EXECUTE pg_catalog.format('SET CONSTRAINTS %s IMMEDIATE', names.unlike);
@@ -4359,7 +4394,7 @@ LANGUAGE plpgsql STABLE STRICT PARALLEL SAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  -- The schema of the extension can be renamed, and the name in this text stays.
+  -- The extension's schema can be renamed, so ask the catalog before using the name in this text.
   home regnamespace := coalesce(
     (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
     to_regnamespace('@extschema@'));
@@ -4373,7 +4408,8 @@ BEGIN
   THEN
     RETURN command;
   END IF;
-  -- The handler can take a role that may not call it. Every role may read its text.
+  -- The handler can switch to a role that may not call the procedure. Every role may read the
+  -- procedure's source, so such a role runs that source in a DO block.
   RETURN 'DO ' || quote_literal(format($block$
     BEGIN
       IF pg_catalog.has_schema_privilege(%1$L::pg_catalog.oid, 'USAGE')
@@ -4396,8 +4432,8 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_check_statement IS
-'A statement that does what idempotency_check_deferred does, and that every role may run. A '
-'library asks for it once, and sends it where a handler would have committed. '
+'Returns a statement that does the work of `idempotency_check_deferred`, and that every role may '
+'run. A library fetches the statement once, and sends it where a handler would have committed. '
 'Example: SELECT idempotency_check_statement();';
 
 GRANT EXECUTE ON ROUTINE
@@ -4406,8 +4442,9 @@ GRANT EXECUTE ON ROUTINE
 TO PUBLIC;
 -- Erases what the table of keys holds about one person. Both installations have these functions.
 --
--- They derive principals and keys as idempotency_open does. They never delete from principals: that
--- would cascade to the keys of running requests, and maybe to rows of the application.
+-- The functions derive principals and keys as idempotency_open does. They never delete from
+-- principals, because that would cascade to the keys of running requests, and maybe to rows of the
+-- application.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_keys_of_guest(home regnamespace, guest text, headers text[])
 RETURNS uuid[]
@@ -4419,7 +4456,7 @@ DECLARE
   given uuid[];
   stored uuid[];
 BEGIN
-  -- A service may have another format than this session. This one accepts the keys of all.
+  -- A service may use another key_format than this session, so use text, which accepts every key.
   EXECUTE format('SELECT %s.idempotency_setting(''key_format'')', home) INTO key_format;
   PERFORM set_config('idempotency.key_format', 'text', true);
   EXECUTE format('SELECT ARRAY(SELECT %s.idempotency_key_of_header(unnest($1)))', home)
@@ -4433,7 +4470,8 @@ BEGIN
       HINT = 'Pass each key as the guest has sent it, in the header or in the hidden field.';
   END IF;
 
-  -- The libraries pass the hash of the id, and the caller may have either.
+  -- The libraries pass the hash of a guest's id. The caller may have the id or the hash, so try
+  -- both.
   EXECUTE format($query$
     SELECT array_agg(
       overlay(overlay(hash::text PLACING left(key, 15) FROM 1) PLACING substr(key, 20, 1) FROM 20))
@@ -4448,7 +4486,7 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_keys_of_guest IS
 'Internal: the keys under which these headers of a guest can be stored.';
 
--- A request that is running keeps what stops a concurrent retry from repeating its work:
+-- A running request keeps the rows that stop a concurrent retry from repeating its work:
 --
 --   a row in progress   until its attempt has ended, however long that takes. It has no response.
 --   its steps           until none has begun for takeover_after. Only time tells a request between
@@ -4465,12 +4503,14 @@ DECLARE
   actions text[];
   candidates record;
   steps record;
-  -- The parts of a request are its own key and those of its steps. Two columns of one list.
+  -- The parts of a request are its own key and the keys of its steps. These two arrays are the
+  -- columns of one list of parts.
   part_requests uuid[];
   part_keys uuid[];
   silent_since timestamptz;
 BEGIN
-  -- Only these keys can go, so a request that commits its first step meanwhile loses nothing.
+  -- Only the keys that exist now are deleted, so a request that commits its first step meanwhile
+  -- loses nothing.
   IF requests IS NULL THEN
     EXECUTE format($query$
       SELECT coalesce(array_agg(key), '{}'), array_agg(key) FILTER (WHERE %s)
@@ -4482,8 +4522,9 @@ BEGIN
   part_requests := requests;
   part_keys := requests;
 
-  -- The key of a step is a hash, of version 8, and the name of the step follows one of the spaces
-  -- in its action. All guests share one principal, so there can be many actions to try.
+  -- Finds the steps of each request. A step's key is a hash of the step's name, with UUID version
+  -- 8, and that name follows one of the spaces in the action. All guests share one principal, so
+  -- there can be many actions to try.
   FOR actions IN EXECUTE format($query$
     SELECT array_agg(action)
     FROM (
@@ -4523,7 +4564,7 @@ BEGIN
   INTO silent_since
   USING clock_timestamp();
 
-  -- With ANY in place of a join, it stays fast even if the statistics expect few keys.
+  -- ANY in place of a join keeps this statement fast even if the statistics expect few keys.
   EXECUTE format($query$
     WITH running AS (
       SELECT unnest(array_agg(key))
@@ -4556,7 +4597,7 @@ LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  -- The schema of the extension can be renamed, and the name in this text stays.
+  -- The extension's schema can be renamed, so ask the catalog before using the name in this text.
   home regnamespace := coalesce(
     (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
     to_regnamespace('@extschema@'));
@@ -4592,8 +4633,9 @@ BEGIN
       DETAIL = format('The role %I may not delete from idempotency_keys.', CURRENT_USER),
       HINT = 'Call the function as a member of idempotency_app.';
   ELSIF has_policies AND NOT (
-    -- The owner could switch the policies off, so it may pose as each principal. That shows all of
-    -- their keys if a policy asks only for app.principal, and no other one takes rows away.
+    -- The table's owner could switch the policies off, so we let it pose as each principal. It then
+    -- sees all keys of that principal if one policy asks only for app.principal, and no other
+    -- policy hides rows.
     SELECT coalesce(
       bool_and(polpermissive AND pg_has_role(relowner, 'USAGE'))
         AND bool_or(polcmd = '*' AND (condition = 'true'
@@ -4634,7 +4676,7 @@ BEGIN
     EXECUTE format('SELECT * FROM %s.idempotency_erase_keys($1, $2, $3)', home)
     INTO erased, kept
     USING home, principal, requests;
-    principal_id := CASE WHEN NOT guest THEN principal END; -- all guests share theirs
+    principal_id := CASE WHEN NOT guest THEN principal END; -- all guests share one principal
     RETURN NEXT;
   END LOOP;
   PERFORM set_config('app.principal', earlier_principal, true) WHERE has_policies;
@@ -4642,12 +4684,12 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_erase IS
-'Deletes the stored responses of a user, in these tenants and without a tenant. For a guest, pass '
-'the keys that it has sent. Returns a row for each tenant. kept counts the keys of requests that '
-'may be running, so call it again later. A retry of an erased request runs again. '
+'Deletes a user''s stored responses, both in `tenants` and without a tenant, so their retries '
+'run again. For a guest, pass the `keys` that it sent. Returns a row per tenant. Requests that '
+'may be running are counted in `kept`, so erase them later. '
 'Example: SELECT erased, kept FROM idempotency_erase(''4711'', ARRAY[''acme'']);';
 
--- They do nothing that their caller could not do with DELETE.
+-- Every role may call these functions, because they do only what the caller could do with DELETE.
 GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_keys_of_guest,
   @extschema@.idempotency_erase_keys,
@@ -4655,7 +4697,7 @@ GRANT EXECUTE ON FUNCTION
 TO PUBLIC;
 -- A handler can delete the principal of its own request, as "delete my account" does if principals
 -- is the application's table. The foreign key then deletes the running key too, so nothing is left
--- to stop a retry. Both installations call these functions when they miss the row of a key.
+-- to stop a retry. Both installations call these functions when the row of a key is missing.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_principal_is_deleted(keys regclass, principal uuid)
 RETURNS boolean
@@ -4663,7 +4705,7 @@ LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-  -- The caller may not be able to read the principals, so this asks the foreign key.
+  -- The caller may not be able to read principals, so a trial INSERT asks the foreign key instead.
   EXECUTE format($query$
     INSERT INTO %s (principal_id, key, action, request_sha256, expires_at)
     VALUES ($1, $2, '', '', '-infinity')$query$, keys)
@@ -4678,7 +4720,7 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_principal_is_deleted IS
 'Internal: whether the table of keys would refuse a key of this principal.';
 
--- claim is null for the functions that have none.
+-- claim is null if the caller is a function without a claim, such as idempotency_complete.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_require_no_retry(
   home regnamespace, principal uuid, claim jsonb)
 RETURNS void
@@ -4723,7 +4765,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_require_no_retry IS
 'Internal: raises IK003 for a request that has deleted its principal, unless its retry is sure to '
 'get a 401.';
 
--- They have the privileges of their caller, and leave nothing behind.
+-- Every role may call these functions: they run with the caller's privileges and change nothing.
 GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_principal_is_deleted,
   @extschema@.idempotency_require_no_retry
@@ -4734,110 +4776,112 @@ TO PUBLIC;
 
 COMMENT ON FUNCTION @extschema@.idempotency_begin(
   uuid, uuid, text, bytea, interval, timestamptz) IS
-'Claims an idempotency key for this transaction. outcome is started (run the operation, then call '
-'idempotency_complete), replay (send the stored response), reuse (the key belongs to another '
-'request) or in_progress. Example: see README.md.';
+'Claims a key for this transaction. `outcome` is `started` (run the operation, then call '
+'`idempotency_complete`), `replay` (send the stored response), `reuse` (the key belongs to '
+'another request) or `in_progress`. Example: see README.md.';
 
 COMMENT ON FUNCTION @extschema@.idempotency_complete(uuid, uuid, integer, jsonb, uuid) IS
 'Stores the final response of a key that this transaction started: a success, or a final error '
-'after you rolled the effect back to a savepoint. Returns the body as stored. Send exactly that to '
-'the client. Example: see README.md.';
+'after you rolled the operation back to a savepoint. Returns the stored body. Send that body, so '
+'that retries match. Example: see README.md.';
 
 COMMENT ON FUNCTION @extschema@.idempotency_save_final(
   uuid, uuid, text, bytea, integer, jsonb, uuid, interval, timestamptz) IS
-'Stores a final error after you rolled back the whole transaction. Another request with the key '
-'may have been faster: send the response that this function returns. Example: see README.md.';
+'Stores a final error after you rolled back the whole transaction. Send the response that the '
+'function returns, because another request with the key may have been faster. '
+'Example: see README.md.';
 
 COMMENT ON FUNCTION @extschema@.idempotency_key(text[]) IS
 'Makes a key from other values. The same values always give the same key. '
 'Example: SELECT idempotency_key(''stripe'', ''evt_1042'');';
 
 COMMENT ON FUNCTION @extschema@.idempotency_open(jsonb, json) IS
-'Begins an HTTP request or one of its steps. request has the user, the key, the action and the '
-'fingerprint. next says what to do: run, send, skip, wait, committed or commit_and_again. '
-'Example: see docs/protocol.md.';
+'Claims the key of an HTTP request or step. `request` holds the user, key, action and '
+'fingerprint. `next` tells you what to do, such as `run` the handler or `send` the returned '
+'response. Example: see docs/protocol.md.';
 
 COMMENT ON FUNCTION @extschema@.idempotency_close(json, jsonb, bytea) IS
-'Ends what idempotency_open has begun. response has the status and the headers of the handler. '
-'next says what to do: commit, undo, send or again. With own commits: stored, send or watch. '
-'Example: see docs/protocol.md.';
+'Reports the handler''s response for the `claim` that `idempotency_open` returned. `response` '
+'holds the status and headers. `next` tells you what to do, such as `commit` because the '
+'response is stored. Example: see docs/protocol.md.';
 
 COMMENT ON FUNCTION @extschema@.idempotency_mark(uuid, uuid, uuid, boolean) IS
-'Notes in the key of an attempt with own commits that its handler has written, if the calling '
-'transaction has, or always. A write to one of the bookkeeping_tables does not count. Returns '
-'whether it has marked. Raises IK008 if the key no longer belongs to this attempt. '
-'Example: see docs/protocol.md.';
+'With own commits, records in the key that the handler has written, so that a retry does not '
+'repeat the write. Marks only if the calling transaction has written outside of '
+'`bookkeeping_tables`, or if `always` is true, and returns whether it has marked. Raises IK008 '
+'if the key no longer belongs to this attempt. Example: see docs/protocol.md.';
 
 COMMENT ON FUNCTION @extschema@.idempotency_has_deferrable() IS
-'Whether this database may have a deferrable constraint. If not, a library need not check any. '
-'Example: SELECT idempotency_has_deferrable();';
+'Whether this database may have a deferrable constraint. If not, a library can skip '
+'`idempotency_check_deferred`. Example: SELECT idempotency_has_deferrable();';
 
 COMMENT ON PROCEDURE @extschema@.idempotency_check_deferred(boolean) IS
 'Runs the deferred checks that are due, as COMMIT would, and leaves their constraints in their '
-'initial modes. After a SET CONSTRAINTS, every also resets those of tables that were not written. '
-'Example: CALL idempotency_check_deferred();';
+'initial modes. Pass `every` after a SET CONSTRAINTS, to also reset the constraints of tables '
+'that were not written. Example: CALL idempotency_check_deferred();';
 
 COMMENT ON FUNCTION @extschema@.idempotency_begin_request(
   uuid, text, text, bytea, text, text, interval, timestamptz) IS
-'Begins an HTTP request. key is the value of the header Idempotency-Key. If status is null, run '
-'the operation, then call idempotency_end_request. Otherwise send this response. An error with a '
-'JSON object as its detail has the response there. Example: see client/examples/story.sql.';
+'Begins an HTTP request. `key` is the `Idempotency-Key` header. If `status` is null, run the '
+'operation, then call `idempotency_end_request`. Otherwise send the returned response. If an '
+'error''s detail is a JSON object, roll back and send the response in it. '
+'Example: see client/examples/story.sql.';
 
 COMMENT ON FUNCTION @extschema@.idempotency_end_request(
   uuid, text, integer, text, boolean, uuid, text) IS
-'Ends an HTTP request with the response of its operation. If the status is an error, roll the '
-'effect back to a savepoint first. If stored is true, COMMIT, else ROLLBACK. Then send the headers '
-'and the body that this function returns. Example: see client/examples/story.sql.';
+'Ends an HTTP request with your JSON response. If `status` is an error, roll back to a savepoint '
+'first. Commit if `stored` is true, and otherwise roll back. Then send the returned `headers` '
+'and `body`. Example: see client/examples/story.sql.';
 
 COMMENT ON FUNCTION @extschema@.idempotency_end_with_headers(
   uuid, text, integer, text, boolean, uuid, text, json) IS
-'Like idempotency_end_request, for any text: pages, redirects and plain text too. headers are '
-'those that the operation set, such as {"Content-Type": "text/html"}. A retry gets the same '
-'status, headers and body. Example: see client/examples/recipes/postgrest.sql.';
+'Like `idempotency_end_request`, but also for pages, redirects and plain text. Pass your '
+'response''s `headers`, such as its `Content-Type`. A retry gets the same status, headers and '
+'body. Example: see client/examples/recipes/postgrest.sql.';
 
 COMMENT ON FUNCTION @extschema@.idempotency_find_request(
   uuid, text, bytea, text, text, timestamptz) IS
-'Looks a key up, like idempotency_begin_request, but claims nothing and waits for nobody. Works on '
-'a standby too. A null status means that no response is committed: the request may be unknown, or '
-'still running. Without request_sha256, any request with the key is found. '
+'Looks a key up like `idempotency_begin_request`, but neither claims nor waits, so it works on a '
+'standby. A null `status` means that no response is committed: the request is unknown or still '
+'running. Without `request_sha256`, any request with the key matches. '
 'Example: SELECT status, body FROM idempotency_find_request(idempotency_key(''partner''), '
 '''01890a5d-ac96-7b7c-8f89-37c3d0a6c001'');';
 
 COMMENT ON FUNCTION @extschema@.idempotency_fingerprint(text, text, bytea) IS
-'The SHA-256 of a request, to pass as request_sha256: the method in upper case, the path as sent '
-'and without its query, and the body as canonical JSON (RFC 8785). A body without a canonical form '
-'counts as it is. '
+'With a `bytea` body: hashes a request for `request_sha256`. The hash covers the method in upper '
+'case, the path as sent without its query, and the body as canonical JSON (RFC 8785). A body '
+'without a canonical form is hashed unchanged. '
 'Example: SELECT idempotency_fingerprint(''PUT'', ''/logo'', decode(''ffd8'', ''hex''));';
 
 COMMENT ON FUNCTION @extschema@.idempotency_fingerprint(text, text, text) IS
-'The SHA-256 of a request whose body you have as text. '
+'With a `text` body or none: the same hash, of the body in UTF-8. '
 'Example: SELECT idempotency_fingerprint(''POST'', ''/orders'', ''{"sku": "A-1"}'');';
 
 COMMENT ON FUNCTION @extschema@.idempotency_configure(text, text) IS
-'Stores a setting for this database. Null resets it. It holds in this session and in new ones, so '
-'let your services reconnect. Only the owner of the database, or of the SQL-only installation, can '
-'do that. Example: SELECT idempotency_configure(''key_ttl'', ''2 days'');';
+'Stores a setting for this database, or resets it if `value` is null. The change applies to this '
+'session and new ones, so reconnect your services. You must own the database, or the SQL-only '
+'installation. Example: SELECT idempotency_configure(''key_ttl'', ''2 days'');';
 
 COMMENT ON FUNCTION @extschema@.idempotency_setting(text) IS
-'The value of a setting as the functions use it. A value that is not valid is an error. '
+'Returns a setting as the functions use it, or raises an error if its value is invalid. '
 'Example: SELECT idempotency_setting(''key_ttl'')::interval;';
 
 COMMENT ON FUNCTION @extschema@.idempotency_version() IS
 'The version of the functions in this database. Example: SELECT idempotency_version();';
 
 COMMENT ON PROCEDURE @extschema@.idempotency_cleanup(integer) IS
-'Deletes expired keys in batches and commits after each. For a partitioned table the extension '
-'adds partitions and empties expired ones. Runs with the privileges of the owner of the table. '
-'Example: CALL idempotency_cleanup(batch_size => 500);';
+'Deletes expired keys in batches, and commits after each batch. If the table is partitioned, the '
+'extension also adds partitions and empties expired ones. Runs with the privileges of the '
+'table''s owner. Example: CALL idempotency_cleanup(batch_size => 500);';
 
 COMMENT ON FUNCTION @extschema@.idempotency_schedule_cleanup() IS
-'Runs idempotency_cleanup every idempotency.cleanup_interval, as the pg_cron job '
-'idempotency_cleanup. Returns its job id. cron.unschedule(''idempotency_cleanup'') ends it. '
+'Schedules the cleanup with pg_cron, every `idempotency.cleanup_interval`, and returns the '
+'job''s id. `cron.unschedule(''idempotency_cleanup'')` removes the job. '
 'Example: see docs/operating.md.';
 
 COMMENT ON FUNCTION @extschema@.idempotency_stats() IS
-'How many keys there are (estimated by the last ANALYZE), how many of them have expired (counted '
-'up to 10,000) and since when, and their size. '
+'Reports the table''s size and its number of keys, as estimated by the last `ANALYZE`. `expired` '
+'is counted up to 10,000, and `earliest_expiry` is when the oldest expired key expired. '
 'Example: SELECT keys, expired FROM idempotency_stats();';
 $portable$;
 -- The objects of the SQL-only installations 1.0 and 1.2, which had no list of their own. This file
@@ -4901,7 +4945,7 @@ $$;
 -- An application may have others whose names begin with idempotency_ too.
 --
 --   catalog   a query for all such objects in the schema $1; xmin changes with their definition
---   before    its rows as JSON, each with is_ours
+--   before    the rows of that query as JSON, each with is_ours
 --   lost      whether an object of the SQL-only installation is missing
 SET LOCAL idempotency_migrate.catalog = $$
   SELECT oid, xmin::text, kind, name, object, replace(object, $1 || '.', '') AS signature,
@@ -4933,8 +4977,8 @@ DO $$
 DECLARE
   home text := current_setting('idempotency_migrate.home');
   is_portable boolean := current_setting('idempotency_migrate.installed') = 'portable';
-  -- Since 1.3, the SQL-only installation lists its objects. This reads the list, and runs no code
-  -- of it.
+  -- Since 1.3, the function idempotency_objects lists the objects of the SQL-only installation. We
+  -- read the list from that function's source, so that none of its code runs.
   listed text[] := (
     SELECT string_to_array(split_part(prosrc, '''', 2), E'\n')
     FROM pg_proc
@@ -4965,12 +5009,13 @@ DO $$
 DECLARE
   home text := current_setting('idempotency_migrate.home');
 BEGIN
-  -- Such a name would end a string in the functions. The server has this rule for extensions.
+  -- A name with such characters would end a string in our functions. PostgreSQL has the same rule
+  -- for the schemas of extensions.
   IF (parse_ident(home))[1] ~ E'["$''\\\\]' THEN
     RAISE invalid_name USING MESSAGE = format('pg_idempotency cannot use the schema %s', home),
       HINT = 'Choose a name without quotes, dollar signs and backslashes.';
   END IF;
-  -- IF NOT EXISTS would need the privilege to create it in any case.
+  -- IF NOT EXISTS would need the privilege to create the schema even if the schema exists.
   IF to_regnamespace(home) IS NULL THEN
     EXECUTE format('CREATE SCHEMA %s', home);
   END IF;
@@ -4979,17 +5024,17 @@ $$;
 -- Decides whether the functions have to be replaced.
 --
 --   wanted    the kind of a new installation, or "any" for the extension if the caller can have it;
---             afterwards, the one that this database will have
---   switch    whether an installation of the other kind changes to it
---   version   of the functions that this SQL brings
---   replace   the decision
+--             afterwards, the kind that this database will have
+--   switch    whether an installation of the other kind changes to the wanted kind
+--   version   the version of the functions that this SQL brings
+--   replace   the result: whether to replace the functions
 DO $$
 DECLARE
   home text := current_setting('idempotency_migrate.home');
   installed text := current_setting('idempotency_migrate.installed');
   wanted text := current_setting('idempotency_migrate.wanted');
   our_version text := current_setting('idempotency_migrate.version');
-  -- Null before 1.4. Those versions are older in any case.
+  -- The version is null before 1.4, and such an installation is older in any case.
   installed_version text := (
     SELECT conname
     FROM pg_constraint
@@ -5000,7 +5045,7 @@ BEGIN
     wanted := installed;
   ELSIF wanted = 'any' THEN
     wanted := 'portable';
-    -- Only a trial tells whether a managed server lets this role create it.
+    -- Only a trial tells whether a managed server lets this role create the extension.
     IF EXISTS (
       SELECT FROM pg_available_extensions
       WHERE name = 'pg_idempotency'
@@ -5017,7 +5062,8 @@ BEGIN
     END IF;
   END IF;
 
-  -- An SQL-only installation that was there first still gets its updates, with a warning.
+  -- With Citus we refuse a new SQL-only installation. An existing one still gets its updates, with
+  -- a warning.
   IF wanted = 'portable' AND installed <> 'portable'
     AND EXISTS (SELECT FROM pg_extension WHERE extname = 'citus')
   THEN
@@ -5034,16 +5080,16 @@ BEGIN
   IF installed <> wanted THEN
     is_current := false;
   ELSIF installed = 'extension' THEN
-    -- Commits before 1.0 had other functions, and no update script leads away from them.
+    -- Builds from before 1.0 had other functions, and no update script starts from them.
     is_current := to_regprocedure(home || '.idempotency_begin_request'
       '(uuid, text, text, bytea, text, text, interval, timestamptz)') IS NOT NULL;
     IF NOT is_current THEN
-      SET LOCAL idempotency_migrate.before = '[]'; -- their privileges had another meaning
+      SET LOCAL idempotency_migrate.before = '[]'; -- the old privileges had another meaning
     END IF;
   ELSIF string_to_array(installed_version, '.')::integer[]
     > string_to_array(our_version, '.')::integer[]
   THEN
-    -- Each service brings a copy of this SQL, and one that is updated later must not go back.
+    -- Each service brings a copy of this SQL, and an older copy must not downgrade the functions.
     RAISE NOTICE 'the functions have version %, which is newer, so they stay', installed_version;
     is_current := true;
   ELSE
@@ -5066,11 +5112,11 @@ BEGIN
 END
 $$;
 -- Locks the table of keys, if the functions have to be replaced. Requests wait from here on. After
--- a switch, those that have begun with the old functions run again.
+-- a switch between the installations, requests that have begun with the old functions run again.
 --
--- While a statement waits for this lock, all new requests queue up behind it. Beside a dump that
--- would take hours. So each try is short, and the next one comes when the transactions that were in
--- the way have ended. The lock_timeout of the caller limits all tries together.
+-- While a statement waits for this lock, all new requests queue up behind it, and during a dump
+-- that could last for hours. So each try is short, and the next try comes when the transactions
+-- that were in the way have ended. The caller's lock_timeout limits all tries together.
 DO $$
 DECLARE
   keys regclass := to_regclass(current_setting('idempotency_migrate.home') || '.idempotency_keys');
@@ -5107,8 +5153,8 @@ BEGIN
       JOIN pg_database AS d ON d.oid = database
       WHERE datname = current_database() AND relation = keys
       AND pid IS DISTINCT FROM pg_backend_pid());
-    -- A holder that waits for a lock may be waiting for this transaction. The server finds such a
-    -- deadlock only during a try.
+    -- We stop waiting for a holder that waits for a lock, because it may be waiting for us.
+    -- PostgreSQL finds such a deadlock only while we try to lock the table.
     WHILE clock_timestamp() < deadline AND EXISTS (
       SELECT FROM pg_locks
       WHERE virtualtransaction = ANY (holders)
@@ -5117,20 +5163,20 @@ BEGIN
     LOOP
       PERFORM pg_sleep(0.1);
     END LOOP;
-    -- Slow requests that overlap leave no gap for a short try.
+    -- Each try is longer, because slow requests that overlap leave no gap for a short try.
     patience := least(2 * patience, '1 minute');
   END LOOP;
 END
 $$;
 -- Removes the functions of either installation. The keys and the settings stay. An update of the
--- SQL-only installation removes only inner functions, whose arguments and results can differ in
+-- SQL-only installation removes only internal functions, whose arguments and results can differ in
 -- each version.
 DO $$
 DECLARE
   installed text := current_setting('idempotency_migrate.installed');
   is_update boolean := installed = 'portable'
     AND current_setting('idempotency_migrate.wanted', true) IS NOT DISTINCT FROM 'portable';
-  -- Programs use these, so they are replaced in place. Each name lacks its prefix idempotency_.
+  -- Programs use these objects, so they are replaced in place. The names omit idempotency_.
   released text[] := '{begin, begin_request, check_deferred, check_statement, cleanup, close,
     complete, configure, end_request, end_with_headers, erase, find_request, fingerprint,
     has_deferrable, install, key, key_of_header, mark, open, release, save_final, schedule_cleanup,
@@ -5157,13 +5203,13 @@ BEGIN
       WHERE is_ours
       AND (substr(name, length('idempotency_') + 1) <> ALL (released)
         OR signature = 'idempotency_key_of_header(text)' -- an inner function of 1.0
-        OR NOT pg_has_role(owner, 'USAGE')) -- the owner of the schema may only drop it
+        OR NOT pg_has_role(owner, 'USAGE')) -- the schema's owner may drop it, but not replace it
       ORDER BY array_position('{TRIGGER, VIEW, ROUTINE, TYPE}', kind), oid DESC
     LOOP
       BEGIN
         EXECUTE statement;
       EXCEPTION WHEN dependent_objects_still_exist THEN
-        NULL; -- so it is replaced in place too
+        NULL; -- something depends on this object, so it is replaced in place too
       END;
     END LOOP;
     RETURN;
@@ -5180,7 +5226,7 @@ BEGIN
     EXECUTE statement;
   END LOOP;
 EXCEPTION WHEN dependent_objects_still_exist THEN
-  -- The hint of the server would remove a policy or a view of the application.
+  -- PostgreSQL's own hint, CASCADE, would remove a policy or a view of the application.
   GET STACKED DIAGNOSTICS dependents = PG_EXCEPTION_DETAIL;
   RAISE dependent_objects_still_exist USING
     MESSAGE = 'the functions of pg_idempotency cannot be dropped, '
@@ -5236,13 +5282,13 @@ $$;
 -- Creates or replaces the SQL-only installation, lists its objects, and gives them to the owner of
 -- the table.
 --
---   portable        its SQL
---   portable_hash   tells one version of that from another
+--   portable        the SQL of that installation
+--   portable_hash   tells one version of that SQL from another
 DO $$
 DECLARE
   home text := current_setting('idempotency_migrate.home');
   settings regclass := to_regclass(home || '.idempotency_settings');
-  -- These two queries get the schema as $1, and the objects from before as $2.
+  -- These two queries get the schema as $1, and the objects that existed before this run as $2.
   strangers text := 'SELECT oid, xmin, object
     FROM json_to_recordset($2) AS before (oid oid, xmin text, object text, is_ours boolean)
     WHERE NOT is_ours';
@@ -5264,7 +5310,7 @@ BEGIN
     RETURN;
   END IF;
 
-  -- Everybody may read our settings, so that must not be a table of the application.
+  -- Every role may read idempotency_settings, so it must not be a table of the application.
   IF settings IS NOT NULL AND '{name, value}' <> ARRAY(
     SELECT attname FROM pg_attribute WHERE attrelid = settings AND attnum BETWEEN 1 AND 2
     ORDER BY attnum)
@@ -5288,20 +5334,21 @@ BEGIN
         MESSAGE = format('%s is not an object of pg_idempotency', overwritten);
     END IF;
   EXCEPTION WHEN OTHERS THEN
-    -- The context of the first error would be all of that SQL.
+    -- Raise a new error, because the first error's context would be the whole installation's SQL.
     GET STACKED DIAGNOSTICS detail = PG_EXCEPTION_DETAIL, hint = PG_EXCEPTION_HINT;
     RAISE USING ERRCODE = SQLSTATE, MESSAGE = SQLERRM,
       DETAIL = coalesce(nullif(detail, ''), format('The schema is %s.', home)),
       HINT = coalesce(nullif(hint, ''), 'Use a schema that you own, and in which the application '
         'has no such name: migrations/migrate portable --schema idempotency');
   END;
-  -- The functions have the name of the schema in their text, so a new name needs an update too.
+  -- The functions have the schema's name in their text, so we record that name too. A renamed
+  -- schema then causes an update.
   EXECUTE format('COMMENT ON FUNCTION %s.idempotency_version() IS %L', home,
     format('%s Installed build: %s in %s',
       obj_description(to_regprocedure(home || '.idempotency_version()'), 'pg_proc'),
       current_setting('idempotency_migrate.portable_hash'), home));
 
-  -- The list is a function, so that it is also in a dump without data or comments.
+  -- The list of our objects is a function, so that a dump without data or comments has it too.
   EXECUTE format('SELECT string_agg(signature, $3 ORDER BY signature) FROM (%s) AS o', our_objects)
   INTO list
   USING home, before, E'\n';
@@ -5312,7 +5359,8 @@ BEGIN
     home, 'Internal: lists the objects of the SQL-only installation, which an update replaces.');
   EXECUTE format('GRANT EXECUTE ON FUNCTION %s.idempotency_objects() TO PUBLIC', home);
 
-  -- The cleanup has the privileges of its owner. Somebody else may be running this update.
+  -- The cleanup runs with the privileges of its owner, so our objects have to belong to the table's
+  -- owner, even if somebody else runs this update.
   SELECT relowner INTO owner FROM pg_class WHERE oid = to_regclass(home || '.idempotency_keys');
   BEGIN
     FOR made IN EXECUTE our_objects || ' AND owner <> $3' USING home, before, owner LOOP
@@ -5326,8 +5374,8 @@ BEGIN
   END;
 END
 $$;
--- After the functions were replaced, each role can use what it could use before, and no more.
--- Our two roles keep a function that PUBLIC loses.
+-- Restores the privileges after the functions were replaced, so each role can use what it could use
+-- before, and no more. If PUBLIC loses a function, idempotency_app and idempotency_worker keep it.
 DO $$
 DECLARE
   ours regrole[] := array_remove(
@@ -5339,7 +5387,8 @@ BEGIN
     RETURN;
   END IF;
 
-  -- The name is the same in every version and installation, even where the arguments differ.
+  -- Old and new objects are paired by name, because arguments differ between versions and
+  -- installations.
   FOR pair IN EXECUTE format($query$
     WITH before AS (
       SELECT * FROM json_to_recordset($2)
@@ -5382,8 +5431,8 @@ BEGIN
   END LOOP;
 END
 $$;
--- Moves the settings when the kind of installation changes. The extension keeps those of a database
--- where ALTER DATABASE does, and the SQL-only installation keeps them in a table.
+-- Moves the settings when the kind of installation changes. The extension stores a database's
+-- settings with ALTER DATABASE, and the SQL-only installation stores them in a table.
 DO $$
 DECLARE
   settings regclass := to_regclass(
@@ -5402,7 +5451,7 @@ DECLARE
 BEGIN
   IF installed = 'portable' AND wanted = 'extension' AND settings IS NOT NULL THEN
     FOR name, value IN EXECUTE format('DELETE FROM %s RETURNING name, value', settings) LOOP
-      CONTINUE WHEN of_database ? name; -- a value from ALTER DATABASE came first, and still does
+      CONTINUE WHEN of_database ? name; -- a value from ALTER DATABASE keeps its precedence
       EXECUTE format('ALTER DATABASE %I SET idempotency.%I = %L', current_database(), name, value);
       SET LOCAL idempotency_migrate.changes =
         'the settings hold in new connections, so let your services reconnect';
@@ -5476,11 +5525,11 @@ DECLARE
   -- A UUIDv7 of this moment, for which a partitioned table needs a partition.
   key uuid := lpad(to_hex((extract(epoch FROM now()) * 1000)::bigint), 12, '0')
     || '70008000000000000000';
-  -- Policies and triggers of the application may expect a real request.
+  -- The application's policies and triggers may expect a real request, so they rule out the trial.
   is_guarded boolean := row_security_active(keys) OR EXISTS (
     SELECT FROM pg_trigger
     WHERE tgrelid = keys AND NOT tgisinternal AND tgname <> 'idempotency_check_completed');
-  -- A default or a check of another owner must not run with the privileges of the caller.
+  -- If the table has another owner, its defaults and checks must not run with our privileges.
   is_trusted boolean := (
     SELECT pg_has_role(relowner, CURRENT_USER, 'MEMBER') FROM pg_class WHERE oid = keys);
 BEGIN
@@ -5497,7 +5546,8 @@ BEGIN
     EXECUTE format('SELECT %s.idempotency_complete($1, $2, 204)', home) USING principal, key;
     RAISE transaction_rollback;
   EXCEPTION
-    -- The server checks the foreign key last, so the table has taken the row by then.
+    -- Our principal does not exist. But PostgreSQL checks the foreign key last, so the table has
+    -- accepted the row by then.
     WHEN foreign_key_violation OR transaction_rollback THEN
       NULL;
     -- The owner of the table need not be allowed to call the extension.

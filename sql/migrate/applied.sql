@@ -1,5 +1,6 @@
--- The numbers of our migrations whose result is in the database, however it got there. A history
--- could be that of the application, or tell of a table that somebody has dropped since.
+-- Lists the numbers of our migrations whose result is in the database, however it got there. We do
+-- not trust a history table, because it could belong to the application, or list a table that
+-- somebody has dropped since.
 DO $$
 DECLARE
   is_distributed boolean := false;
@@ -28,8 +29,8 @@ WITH installation AS (
 SELECT ARRAY(
   SELECT number
   FROM installation, LATERAL (VALUES
-    -- Without the keys, principals count only while they are ours to drop: the application has
-    -- neither made nor extended the table.
+    -- Without the table of keys, migration 1 counts only while principals is ours to drop: the
+    -- application has neither made nor extended that table.
     (1, keys IS NOT NULL
       OR (obj_description(principals, 'pg_class') LIKE 'Who sends requests; idempotency keys %'
         OR EXISTS (

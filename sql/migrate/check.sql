@@ -7,11 +7,11 @@ DECLARE
   -- A UUIDv7 of this moment, for which a partitioned table needs a partition.
   key uuid := lpad(to_hex((extract(epoch FROM now()) * 1000)::bigint), 12, '0')
     || '70008000000000000000';
-  -- Policies and triggers of the application may expect a real request.
+  -- The application's policies and triggers may expect a real request, so they rule out the trial.
   is_guarded boolean := row_security_active(keys) OR EXISTS (
     SELECT FROM pg_trigger
     WHERE tgrelid = keys AND NOT tgisinternal AND tgname <> 'idempotency_check_completed');
-  -- A default or a check of another owner must not run with the privileges of the caller.
+  -- If the table has another owner, its defaults and checks must not run with our privileges.
   is_trusted boolean := (
     SELECT pg_has_role(relowner, CURRENT_USER, 'MEMBER') FROM pg_class WHERE oid = keys);
 BEGIN
@@ -28,7 +28,8 @@ BEGIN
     EXECUTE format('SELECT %s.idempotency_complete($1, $2, 204)', home) USING principal, key;
     RAISE transaction_rollback;
   EXCEPTION
-    -- The server checks the foreign key last, so the table has taken the row by then.
+    -- Our principal does not exist. But PostgreSQL checks the foreign key last, so the table has
+    -- accepted the row by then.
     WHEN foreign_key_violation OR transaction_rollback THEN
       NULL;
     -- The owner of the table need not be allowed to call the extension.

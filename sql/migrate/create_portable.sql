@@ -1,13 +1,13 @@
 -- Creates or replaces the SQL-only installation, lists its objects, and gives them to the owner of
 -- the table.
 --
---   portable        its SQL
---   portable_hash   tells one version of that from another
+--   portable        the SQL of that installation
+--   portable_hash   tells one version of that SQL from another
 DO $$
 DECLARE
   home text := current_setting('idempotency_migrate.home');
   settings regclass := to_regclass(home || '.idempotency_settings');
-  -- These two queries get the schema as $1, and the objects from before as $2.
+  -- These two queries get the schema as $1, and the objects that existed before this run as $2.
   strangers text := 'SELECT oid, xmin, object
     FROM json_to_recordset($2) AS before (oid oid, xmin text, object text, is_ours boolean)
     WHERE NOT is_ours';
@@ -29,7 +29,7 @@ BEGIN
     RETURN;
   END IF;
 
-  -- Everybody may read our settings, so that must not be a table of the application.
+  -- Every role may read idempotency_settings, so it must not be a table of the application.
   IF settings IS NOT NULL AND '{name, value}' <> ARRAY(
     SELECT attname FROM pg_attribute WHERE attrelid = settings AND attnum BETWEEN 1 AND 2
     ORDER BY attnum)
@@ -53,20 +53,21 @@ BEGIN
         MESSAGE = format('%s is not an object of pg_idempotency', overwritten);
     END IF;
   EXCEPTION WHEN OTHERS THEN
-    -- The context of the first error would be all of that SQL.
+    -- Raise a new error, because the first error's context would be the whole installation's SQL.
     GET STACKED DIAGNOSTICS detail = PG_EXCEPTION_DETAIL, hint = PG_EXCEPTION_HINT;
     RAISE USING ERRCODE = SQLSTATE, MESSAGE = SQLERRM,
       DETAIL = coalesce(nullif(detail, ''), format('The schema is %s.', home)),
       HINT = coalesce(nullif(hint, ''), 'Use a schema that you own, and in which the application '
         'has no such name: migrations/migrate portable --schema idempotency');
   END;
-  -- The functions have the name of the schema in their text, so a new name needs an update too.
+  -- The functions have the schema's name in their text, so we record that name too. A renamed
+  -- schema then causes an update.
   EXECUTE format('COMMENT ON FUNCTION %s.idempotency_version() IS %L', home,
     format('%s Installed build: %s in %s',
       obj_description(to_regprocedure(home || '.idempotency_version()'), 'pg_proc'),
       current_setting('idempotency_migrate.portable_hash'), home));
 
-  -- The list is a function, so that it is also in a dump without data or comments.
+  -- The list of our objects is a function, so that a dump without data or comments has it too.
   EXECUTE format('SELECT string_agg(signature, $3 ORDER BY signature) FROM (%s) AS o', our_objects)
   INTO list
   USING home, before, E'\n';
@@ -77,7 +78,8 @@ BEGIN
     home, 'Internal: lists the objects of the SQL-only installation, which an update replaces.');
   EXECUTE format('GRANT EXECUTE ON FUNCTION %s.idempotency_objects() TO PUBLIC', home);
 
-  -- The cleanup has the privileges of its owner. Somebody else may be running this update.
+  -- The cleanup runs with the privileges of its owner, so our objects have to belong to the table's
+  -- owner, even if somebody else runs this update.
   SELECT relowner INTO owner FROM pg_class WHERE oid = to_regclass(home || '.idempotency_keys');
   BEGIN
     FOR made IN EXECUTE our_objects || ' AND owner <> $3' USING home, before, owner LOOP

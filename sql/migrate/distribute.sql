@@ -1,7 +1,7 @@
--- Migration 00005, also for a table of principals that the application has distributed, and for
--- keys without a foreign key.
+-- Does the work of migration 00005, and also handles a table principals that the application has
+-- distributed, and a table of keys without a foreign key.
 
--- A foreign key to a reference table takes one connection a worker for the whole transaction.
+-- A foreign key to a reference table needs one connection per worker for the whole transaction.
 SET LOCAL citus.multi_shard_modify_mode = 'sequential';
 DO $$
 DECLARE
@@ -10,7 +10,8 @@ DECLARE
   placement record;
   colocate_with text := 'default';
 BEGIN
-  -- Citus would advise to drop the trigger that keeps a key from committing without its response.
+  -- Without this error, Citus would advise dropping the trigger that keeps a key from committing
+  -- without its response.
   IF current_setting('idempotency_migrate.installed') = 'portable' THEN
     RAISE feature_not_supported USING
       MESSAGE = 'Citus needs the extension pg_idempotency',

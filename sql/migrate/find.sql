@@ -5,7 +5,7 @@
 --   new_schema    where a new installation goes; empty for the first schema of the search path
 --   home          the schema of the installation, quoted
 --   installed     its kind: extension, portable or none
---   search_path   that of the caller
+--   search_path   the search path of the caller
 DO $$
 DECLARE
   search_path text := pg_catalog.current_setting('search_path');
@@ -14,28 +14,28 @@ DECLARE
   home text;
   installed text;
 BEGIN
-  -- A function of somebody else must not run with the privileges of the caller.
+  -- With the caller's search path, somebody else's function could run with the caller's privileges.
   SET LOCAL search_path = pg_catalog, pg_temp;
 
   SELECT quote_ident(nspname), kind INTO home, installed
   FROM (
     SELECT 1, 'extension', extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'
     UNION ALL
-    -- An application may have one of these names, but not a function and a type. One of each is
-    -- enough, so an installation that has lost an object is found too.
+    -- An application may use one of these names, but hardly both a function's and a type's. One of
+    -- each is enough, so an installation that has lost an object is found too.
     SELECT 2, 'portable', pronamespace
     FROM pg_proc
     JOIN pg_type ON typnamespace = pronamespace
     WHERE proname IN ('idempotency_check_completed', 'idempotency_objects')
     AND typname IN ('idempotency_begin_result', 'idempotency_end_result')
     UNION ALL
-    -- The keys have outlived their functions.
+    -- The table of keys is there, but its functions are gone.
     SELECT 3, 'none', relnamespace
     FROM pg_class
     WHERE relname = 'idempotency_keys'
     AND obj_description(oid, 'pg_class') LIKE '% the functions of pg_idempotency.'
     UNION ALL
-    -- Only the first migration is applied. That does not keep anybody from choosing another schema.
+    -- Only the first migration is applied. Its schema counts unless the caller has chosen one.
     SELECT 4, 'none', relnamespace
     FROM pg_class
     WHERE relname = 'principals' AND new_schema = ''

@@ -1,6 +1,6 @@
--- Whether goose_db_version is the history of our migrations, and not that of the application.
--- It is if the transaction that created one of our tables recorded that there. A restore can write
--- everything in one transaction, but then also the first row.
+-- Whether goose_db_version is the history of our migrations, and not that of the application. It is
+-- ours if the transaction that created one of our tables also recorded that migration. A restore
+-- can write everything in one transaction, so the transaction of goose's first row does not count.
 SELECT EXISTS (
   SELECT FROM goose_db_version AS recorded
   JOIN pg_catalog.pg_type AS made ON made.xmin = recorded.xmin

@@ -1,5 +1,5 @@
--- After the functions were replaced, each role can use what it could use before, and no more.
--- Our two roles keep a function that PUBLIC loses.
+-- Restores the privileges after the functions were replaced, so each role can use what it could use
+-- before, and no more. If PUBLIC loses a function, idempotency_app and idempotency_worker keep it.
 DO $$
 DECLARE
   ours regrole[] := array_remove(
@@ -11,7 +11,8 @@ BEGIN
     RETURN;
   END IF;
 
-  -- The name is the same in every version and installation, even where the arguments differ.
+  -- Old and new objects are paired by name, because arguments differ between versions and
+  -- installations.
   FOR pair IN EXECUTE format($query$
     WITH before AS (
       SELECT * FROM json_to_recordset($2)

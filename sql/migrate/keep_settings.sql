@@ -1,5 +1,5 @@
--- Moves the settings when the kind of installation changes. The extension keeps those of a database
--- where ALTER DATABASE does, and the SQL-only installation keeps them in a table.
+-- Moves the settings when the kind of installation changes. The extension stores a database's
+-- settings with ALTER DATABASE, and the SQL-only installation stores them in a table.
 DO $$
 DECLARE
   settings regclass := to_regclass(
@@ -18,7 +18,7 @@ DECLARE
 BEGIN
   IF installed = 'portable' AND wanted = 'extension' AND settings IS NOT NULL THEN
     FOR name, value IN EXECUTE format('DELETE FROM %s RETURNING name, value', settings) LOOP
-      CONTINUE WHEN of_database ? name; -- a value from ALTER DATABASE came first, and still does
+      CONTINUE WHEN of_database ? name; -- a value from ALTER DATABASE keeps its precedence
       EXECUTE format('ALTER DATABASE %I SET idempotency.%I = %L', current_database(), name, value);
       SET LOCAL idempotency_migrate.changes =
         'the settings hold in new connections, so let your services reconnect';

@@ -1,9 +1,9 @@
 -- Locks the table of keys, if the functions have to be replaced. Requests wait from here on. After
--- a switch, those that have begun with the old functions run again.
+-- a switch between the installations, requests that have begun with the old functions run again.
 --
--- While a statement waits for this lock, all new requests queue up behind it. Beside a dump that
--- would take hours. So each try is short, and the next one comes when the transactions that were in
--- the way have ended. The lock_timeout of the caller limits all tries together.
+-- While a statement waits for this lock, all new requests queue up behind it, and during a dump
+-- that could last for hours. So each try is short, and the next try comes when the transactions
+-- that were in the way have ended. The caller's lock_timeout limits all tries together.
 DO $$
 DECLARE
   keys regclass := to_regclass(current_setting('idempotency_migrate.home') || '.idempotency_keys');
@@ -40,8 +40,8 @@ BEGIN
       JOIN pg_database AS d ON d.oid = database
       WHERE datname = current_database() AND relation = keys
       AND pid IS DISTINCT FROM pg_backend_pid());
-    -- A holder that waits for a lock may be waiting for this transaction. The server finds such a
-    -- deadlock only during a try.
+    -- We stop waiting for a holder that waits for a lock, because it may be waiting for us.
+    -- PostgreSQL finds such a deadlock only while we try to lock the table.
     WHILE clock_timestamp() < deadline AND EXISTS (
       SELECT FROM pg_locks
       WHERE virtualtransaction = ANY (holders)
@@ -50,7 +50,7 @@ BEGIN
     LOOP
       PERFORM pg_sleep(0.1);
     END LOOP;
-    -- Slow requests that overlap leave no gap for a short try.
+    -- Each try is longer, because slow requests that overlap leave no gap for a short try.
     patience := least(2 * patience, '1 minute');
   END LOOP;
 END

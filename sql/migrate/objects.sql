@@ -2,7 +2,7 @@
 -- An application may have others whose names begin with idempotency_ too.
 --
 --   catalog   a query for all such objects in the schema $1; xmin changes with their definition
---   before    its rows as JSON, each with is_ours
+--   before    the rows of that query as JSON, each with is_ours
 --   lost      whether an object of the SQL-only installation is missing
 SET LOCAL idempotency_migrate.catalog = $$
   SELECT oid, xmin::text, kind, name, object, replace(object, $1 || '.', '') AS signature,
@@ -34,8 +34,8 @@ DO $$
 DECLARE
   home text := current_setting('idempotency_migrate.home');
   is_portable boolean := current_setting('idempotency_migrate.installed') = 'portable';
-  -- Since 1.3, the SQL-only installation lists its objects. This reads the list, and runs no code
-  -- of it.
+  -- Since 1.3, the function idempotency_objects lists the objects of the SQL-only installation. We
+  -- read the list from that function's source, so that none of its code runs.
   listed text[] := (
     SELECT string_to_array(split_part(prosrc, '''', 2), E'\n')
     FROM pg_proc

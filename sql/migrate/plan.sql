@@ -1,17 +1,17 @@
 -- Decides whether the functions have to be replaced.
 --
 --   wanted    the kind of a new installation, or "any" for the extension if the caller can have it;
---             afterwards, the one that this database will have
---   switch    whether an installation of the other kind changes to it
---   version   of the functions that this SQL brings
---   replace   the decision
+--             afterwards, the kind that this database will have
+--   switch    whether an installation of the other kind changes to the wanted kind
+--   version   the version of the functions that this SQL brings
+--   replace   the result: whether to replace the functions
 DO $$
 DECLARE
   home text := current_setting('idempotency_migrate.home');
   installed text := current_setting('idempotency_migrate.installed');
   wanted text := current_setting('idempotency_migrate.wanted');
   our_version text := current_setting('idempotency_migrate.version');
-  -- Null before 1.4. Those versions are older in any case.
+  -- The version is null before 1.4, and such an installation is older in any case.
   installed_version text := (
     SELECT conname
     FROM pg_constraint
@@ -22,7 +22,7 @@ BEGIN
     wanted := installed;
   ELSIF wanted = 'any' THEN
     wanted := 'portable';
-    -- Only a trial tells whether a managed server lets this role create it.
+    -- Only a trial tells whether a managed server lets this role create the extension.
     IF EXISTS (
       SELECT FROM pg_available_extensions
       WHERE name = 'pg_idempotency'
@@ -39,7 +39,8 @@ BEGIN
     END IF;
   END IF;
 
-  -- An SQL-only installation that was there first still gets its updates, with a warning.
+  -- With Citus we refuse a new SQL-only installation. An existing one still gets its updates, with
+  -- a warning.
   IF wanted = 'portable' AND installed <> 'portable'
     AND EXISTS (SELECT FROM pg_extension WHERE extname = 'citus')
   THEN
@@ -56,16 +57,16 @@ BEGIN
   IF installed <> wanted THEN
     is_current := false;
   ELSIF installed = 'extension' THEN
-    -- Commits before 1.0 had other functions, and no update script leads away from them.
+    -- Builds from before 1.0 had other functions, and no update script starts from them.
     is_current := to_regprocedure(home || '.idempotency_begin_request'
       '(uuid, text, text, bytea, text, text, interval, timestamptz)') IS NOT NULL;
     IF NOT is_current THEN
-      SET LOCAL idempotency_migrate.before = '[]'; -- their privileges had another meaning
+      SET LOCAL idempotency_migrate.before = '[]'; -- the old privileges had another meaning
     END IF;
   ELSIF string_to_array(installed_version, '.')::integer[]
     > string_to_array(our_version, '.')::integer[]
   THEN
-    -- Each service brings a copy of this SQL, and one that is updated later must not go back.
+    -- Each service brings a copy of this SQL, and an older copy must not downgrade the functions.
     RAISE NOTICE 'the functions have version %, which is newer, so they stay', installed_version;
     is_current := true;
   ELSE

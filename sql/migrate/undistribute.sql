@@ -1,10 +1,10 @@
--- Takes back distribute.sql. A table of principals that is not ours stays where it is.
+-- Undoes distribute.sql. If the table principals is not ours, it stays as it is.
 SET LOCAL citus.multi_shard_modify_mode = 'sequential';
 DO $$
 DECLARE
   principals regclass;
   foreign_key text;
-  is_ours boolean := idempotency_own_principals() IS NOT NULL; -- while the foreign key is there
+  is_ours boolean := idempotency_own_principals() IS NOT NULL; -- ask before the foreign key is gone
 BEGIN
   SELECT confrelid, pg_get_constraintdef(oid) INTO principals, foreign_key
   FROM pg_constraint

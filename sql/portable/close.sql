@@ -1,8 +1,9 @@
 -- idempotency_close in PL/pgSQL: takes the response of a handler or the result of a step, and tells
 -- the library what to do next.
 
--- The key is bound only when a step ends, since steps can run beside and inside of each other.
--- Returns the response of the request if the step must not commit, or else NULL.
+-- Binds the request's key to its fingerprint. That happens only when a step ends, because steps can
+-- run beside and inside of each other. Returns the response of the request if the step must not
+-- commit, or else NULL.
 CREATE FUNCTION @extschema@.idempotency_bind_request(principal uuid, id uuid, given jsonb)
 RETURNS @extschema@.idempotency_http_response
 LANGUAGE plpgsql
@@ -38,7 +39,8 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_bind_request IS
 'Internal: binds the key of a request with steps to its fingerprint.';
 
--- A savepoint that has written holds a lock on its number.
+-- A savepoint that has written holds a lock on its own transaction id, which is newer than
+-- claimed_by.
 CREATE FUNCTION @extschema@.idempotency_savepoint_has_written(claimed_by xid)
 RETURNS boolean
 LANGUAGE plpgsql
@@ -66,7 +68,8 @@ DECLARE
   is_undone boolean := response @> '{"undone": true}';
   sqlstates text[] := ARRAY(
     SELECT jsonb_array_elements_text(nullif(response -> 'sqlstates', 'null')));
-  has_hook boolean := response @> '{"has_effect": true}' AND NOT claim ? 'has_steps'; -- steps stay
+  -- has_effect means a hook, unless the request has steps. A rollback does not undo those.
+  has_hook boolean := response @> '{"has_effect": true}' AND NOT claim ? 'has_steps';
   claimed_by xid := (SELECT k.xmin FROM @extschema@.idempotency_keys AS k WHERE k.ctid = place);
   is_not_modified boolean;
   has_written boolean;
@@ -75,15 +78,17 @@ BEGIN
     RETURN 'again';
   END IF;
 
-  -- Such a redirect is rolled back, but its client may end at a success.
+  -- A 3xx that is not a success is rolled back, but a client that follows it may end at a success.
+  -- So it is refused after a write.
   IF status / 100 = 3 THEN
     is_not_modified := status = 304
       AND NOT is_undone
       AND NOT @extschema@.idempotency_savepoint_has_written(claimed_by);
     has_written := @extschema@.idempotency_has_run_command(principal, id)
       AND (is_undone OR @extschema@.idempotency_may_have_written('@extschema@.idempotency_keys'));
-    -- An UPDATE may have found no row. The last check has written, and so shows whether the handler
-    -- had a savepoint at all.
+    -- A 304 can follow an UPDATE that found no row, so we ask whether the handler's savepoint has
+    -- written. That answer counts only if there is a savepoint. idempotency_has_run_command has
+    -- just written, so asking again shows whether there is one.
     is_not_modified := is_not_modified
       AND @extschema@.idempotency_savepoint_has_written(claimed_by);
     IF has_hook OR has_written AND NOT is_not_modified THEN
@@ -166,19 +171,19 @@ BEGIN
     given := @extschema@.idempotency_given_headers(
       coalesce(nullif(response -> 'headers', 'null'), '{}'));
   END IF;
-  IF is_secret THEN -- the library has the true headers
+  IF is_secret THEN -- the library keeps the real headers, and sends them itself
     given := jsonb_strip_nulls(jsonb_build_object('Location', given -> 'Location'));
     body := NULL;
   END IF;
   BEGIN
-    -- A body that is far too long to be stored passes as binary, which needs no copy.
+    -- A body that is far too long to be stored is treated as binary, which saves a copy.
     content := CASE
       WHEN length(body) <= 64 * 1024 * 1024
         OR length(body) <= pg_size_bytes(@extschema@.idempotency_setting('response_limit'))
       THEN convert_from(body, 'UTF8')
     END;
   EXCEPTION WHEN data_exception THEN
-    NULL; -- it is binary
+    NULL; -- the body is not UTF-8, so it is binary
   END;
   IF opened ? 'attempt' THEN
     RETURN @extschema@.idempotency_close_attempt(opened, response, status, given,
@@ -198,15 +203,16 @@ BEGIN
       HINT = 'Respond with an error, or run that statement in a savepoint.';
   ELSIF opened ? 'step_key' THEN
     IF @extschema@.idempotency_place(principal, id) IS NULL THEN
-      PERFORM @extschema@.idempotency_require_no_retry('@extschema@', principal, opened); -- fails
+      -- The step has deleted its principal, so this call always raises an error.
+      PERFORM @extschema@.idempotency_require_no_retry('@extschema@', principal, opened);
     END IF;
     refusal := @extschema@.idempotency_bind_request(principal, (opened ->> 'key')::uuid, opened);
     IF refusal.status IS NOT NULL THEN
       RETURN @extschema@.idempotency_with_response('send', refusal);
     END IF;
   ELSIF opened ? 'is_form' AND NOT opened ? 'has_steps' THEN
-    -- idempotency_end looks for the effect of a page or a redirect. That works only once, so it
-    -- gets this answer if there is one.
+    -- idempotency_end checks whether a page or a redirect had an effect. That check works only
+    -- once, so if we make it here, we pass the answer on.
     IF opened ? 'replaced_draft'
       OR status < 300 AND NOT opened ? 'by_script' AND NOT @extschema@.idempotency_is_page(given)
     THEN
@@ -234,8 +240,9 @@ BEGIN
       opened ? 'by_script', has_effect IS NOT FALSE, opened ->> 'replaced_draft');
   END IF;
 
-  -- A write that follows would commit although the response does not know of it. The end of the
-  -- savepoint lifts this, so deferred triggers can still write. Without a savepoint they could not.
+  -- Make the savepoint read-only, because a later write would commit although the stored response
+  -- does not know of it. The end of the savepoint lifts the setting, so deferred triggers can still
+  -- write. Without a savepoint they could not, so we set nothing then.
   ignored := CASE
     WHEN ending.is_in_savepoint THEN set_config('transaction_read_only', 'on', true)
   END;
@@ -284,7 +291,7 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_check_close IS
 'Internal: refuses the arguments of idempotency_close that make no sense.';
 
--- They need the privileges of their caller on the table.
+-- Every role may call these functions, because they need the caller's own privileges on the table.
 GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_bind_request,
   @extschema@.idempotency_savepoint_has_written,

@@ -1,7 +1,8 @@
--- The check of deferred constraints. The extension has these two in C, and ../deferred.sql has what
--- both installations share.
+-- The check of deferred constraints. The extension has these two routines in C, and ../deferred.sql
+-- has what both installations share.
 
--- Each deferrable constraint has such a trigger. To read 4 MB of them costs more than the checks.
+-- Each deferrable constraint has a deferrable trigger. If pg_trigger is larger than 4 MB, we answer
+-- true without looking, because reading it would cost more than the checks.
 CREATE FUNCTION @extschema@.idempotency_has_deferrable()
 RETURNS boolean
 LANGUAGE plpgsql STABLE PARALLEL SAFE

@@ -31,7 +31,7 @@ BEGIN
   digits := ltrim(parts[1] || parts[2], '0');
   point := length(digits) - length(parts[2]) + coalesce(nullif(parts[3], ''), '0')::integer;
   digits := rtrim(digits, '0');
-  -- The server's digits are one too many if the shortest ones lie half way between two doubles.
+  -- PostgreSQL prints one digit too many if the shortest digits lie half way between two doubles.
   shorter := round(('0.' || digits)::numeric, greatest(length(digits) - 1, 1));
   IF length(digits) > 15
     AND point < 300
@@ -180,7 +180,7 @@ BEGIN
   BEGIN
     body := convert_to(@extschema@.idempotency_canonical_json(convert_from(body, 'UTF8')), 'UTF8');
   EXCEPTION WHEN data_exception OR statement_too_complex THEN
-    NULL; -- it counts as it is
+    NULL; -- a body without a canonical form is hashed as it is
   END;
   RETURN sha256(
     convert_to(upper(method COLLATE "C") || E'\n' || path || E'\n', 'UTF8') || coalesce(body, ''));

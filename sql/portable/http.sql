@@ -1,6 +1,6 @@
 -- The header Idempotency-Key, and the HTTP functions of versions 1.0 and 1.2, in PL/pgSQL.
 
--- The planner puts this expression in the place of each call.
+-- The planner inlines this function.
 CREATE FUNCTION @extschema@.idempotency_is_uuidv7(value text)
 RETURNS boolean
 LANGUAGE sql STABLE
@@ -11,13 +11,13 @@ RETURN value LIKE '______________7%'
 COMMENT ON FUNCTION @extschema@.idempotency_is_uuidv7 IS
 'Internal: whether a header is a bare UUIDv7, which is a key in every format.';
 
--- The value of a header Idempotency-Key, bare or as a quoted string (RFC 9651), whose parameters
--- are ignored. NULL if it does not have the format.
+-- Reads the value of a header Idempotency-Key, bare or as a quoted string (RFC 9651), whose
+-- parameters are ignored. Returns NULL if the value does not have the format.
 CREATE FUNCTION @extschema@.idempotency_key_of_header(
   value text, format text DEFAULT @extschema@.idempotency_setting('key_format'))
 RETURNS uuid
 LANGUAGE plpgsql STABLE
--- With the paths of its callers in turn, the server would plan it again each time.
+-- A fixed path, or PostgreSQL would plan the function again whenever callers' paths alternate.
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
@@ -31,7 +31,8 @@ BEGIN
   bare := btrim(value, E' \t');
   is_quoted := bare LIKE '"%';
   IF is_quoted THEN
-    -- The string, the name of a parameter, and a line for each type that its value can have.
+    -- The pattern has a line for the string, for a parameter's name, and for each type of its
+    -- value.
     bare := substring(bare FROM
       E'^"((?:[ !#-\\[\\]-~]|\\\\["\\\\])*)"'
       '(?:; *[a-z*][a-z0-9_.*-]*(?:=(?:'
@@ -66,10 +67,11 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_key_of_header(text, text) IS
-'The key that a header Idempotency-Key means, or null if the header is not valid. '
+'Converts an `Idempotency-Key` header to its key. Returns null if the header is invalid. '
 'Example: SELECT idempotency_key_of_header(''"01890a5d-ac96-7b7c-8f89-37c3d0a6c001"'');';
 
--- A key of the format text has the same UUID version as that of a step, but it is a hash.
+-- A key in the format text becomes a hash with the same UUID version as a step's key. A client
+-- cannot choose that hash, so only a UUID that the client has sent itself counts.
 CREATE FUNCTION @extschema@.idempotency_could_be_step(key uuid, given text)
 RETURNS boolean
 LANGUAGE sql IMMUTABLE
@@ -79,7 +81,7 @@ RETURN key::text LIKE '______________8%'
 COMMENT ON FUNCTION @extschema@.idempotency_could_be_step IS
 'Internal: whether the client has sent this very key, and it is of the kind that steps have.';
 
--- PostgreSQL on Windows refuses this parameter.
+-- PostgreSQL on Windows refuses client_connection_check_interval.
 CREATE FUNCTION @extschema@.idempotency_watch_client()
 RETURNS text
 LANGUAGE sql
@@ -180,13 +182,12 @@ BEGIN
 END
 $$;
 
--- A function with the privileges of its owner cannot see who calls it. The check of its argument
--- can.
+-- A SECURITY DEFINER function cannot see who calls it, but the check of its argument's domain can.
 CREATE DOMAIN @extschema@.idempotency_id_from_reader AS uuid
 CONSTRAINT caller_may_read_idempotency_keys
 CHECK (pg_catalog.has_any_column_privilege('@extschema@.idempotency_keys'::text, 'SELECT'));
 
--- The caller may have no privileges on the table of principals.
+-- SECURITY DEFINER, because the caller may have no privileges on the table of principals.
 CREATE FUNCTION @extschema@.idempotency_has_principal(id @extschema@.idempotency_id_from_reader)
 RETURNS boolean
 LANGUAGE plpgsql STABLE SECURITY DEFINER
@@ -207,8 +208,8 @@ BEGIN
     AND contype = 'f'
     AND conparentid = 0
     AND ours.attname = 'principal_id'
-    -- If the owner cannot see all principals, or must not run code of their owner, the claim of the
-    -- key decides.
+    -- We skip the check if our owner cannot see all principals, or must not run code of their
+    -- table's owner. The claim of the key then decides.
     AND has_column_privilege(confrelid, theirs.attnum, 'SELECT')
     AND NOT row_security_active(confrelid)
     AND pg_has_role(principals.relowner, CURRENT_USER, 'MEMBER')
@@ -280,7 +281,7 @@ BEGIN
       CASE WHEN stored.request_sha256 <> request_sha256 THEN 'reuse' ELSE 'replay' END,
       stored.response_status, stored.response_body, stored.resource_id, NULL, NULL, NULL);
     IF claim.outcome = 'replay' AND claim.response_status = 102 THEN
-      RETURN; -- its steps have begun
+      RETURN; -- the request has committed a step, but has no response yet
     ELSIF @extschema@.idempotency_could_be_step(id, key)
       AND @extschema@.idempotency_is_of_other_kind(
         '@extschema@.idempotency_keys', principal_id, id, NULL, false)
@@ -294,7 +295,7 @@ BEGIN
 END
 $$;
 
--- given has the headers of the handler. Without them, the response is JSON.
+-- given has the handler's headers. If it is NULL, the response is JSON.
 CREATE FUNCTION @extschema@.idempotency_end_text(
   principal_id uuid, key text, status integer, body text, one_time_secret boolean,
   resource_id uuid, location text, given jsonb)

@@ -1,7 +1,7 @@
 -- The parts that idempotency_open and idempotency_close share: the checks of their arguments, and
 -- their result. docs/protocol.md describes both functions.
 
--- kinds has the kind of each member, as the error names it.
+-- kinds maps each known member to its kind, in the words of the error message.
 CREATE FUNCTION @extschema@.idempotency_check_members(argument text, object jsonb, kinds jsonb)
 RETURNS void
 LANGUAGE plpgsql IMMUTABLE
@@ -41,7 +41,7 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_check_members IS
 'Internal: refuses an argument that is not an object of known members.';
 
--- These two functions return text, so that they can stand for a value.
+-- The next two functions always raise. They return text, so that they can stand in an expression.
 CREATE FUNCTION @extschema@.idempotency_refuse_member(argument text, name text, expected text)
 RETURNS text
 LANGUAGE plpgsql

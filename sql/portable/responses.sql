@@ -103,7 +103,7 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_problem IS
 'Internal: the response for an error of pg_idempotency (RFC 9457).';
 
--- PostgreSQL would plan a function in SQL again in each request.
+-- In PL/pgSQL, because PostgreSQL would plan a function in the language sql again in each request.
 CREATE FUNCTION @extschema@.idempotency_headers(
   status integer, body jsonb, resource_id uuid, location text, is_replay boolean)
 RETURNS json
@@ -111,7 +111,7 @@ LANGUAGE plpgsql IMMUTABLE
 AS $$
 BEGIN
   IF status / 100 = 2 AND NOT body ? 'version' AND location IS NULL THEN
-    -- The same as below, in less time.
+    -- A shortcut for the usual response, with the same result as the expression below.
     RETURN CASE
       WHEN is_replay THEN json
         '{"Content-Type":"application/json","Cache-Control":"no-store","Idempotent-Replay":"true"}'
@@ -157,7 +157,7 @@ BEGIN
       DETAIL = 'Somebody has changed response_status in the row of this key.',
       HINT = 'Correct the row in idempotency_keys. If you delete it, the request runs again.';
   ELSIF claim.response_status < 0 THEN
-    -- Some headers describe the request that they came with. A retry gets its own.
+    -- Headers such as Retry-After describe only the first request, so they are not replayed.
     SELECT coalesce(jsonb_object_agg(name, value), '{}')
       || CASE WHEN is_replay THEN jsonb '{"Idempotent-Replay": "true"}' ELSE '{}' END
     INTO result.headers
