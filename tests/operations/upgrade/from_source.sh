@@ -88,7 +88,7 @@ for commit in "$@"; do
     done
   fi
   calls="BEGIN; $begin; ROLLBACK; $replay"
-  [[ $services != 1.[345] ]] || calls+="; BEGIN; $open_and_close; ROLLBACK; BEGIN; $add_a_user; ROLLBACK"
+  [[ $services != 1.[3-9] ]] || calls+="; BEGIN; $open_and_close; ROLLBACK; BEGIN; $add_a_user; ROLLBACK"
   pools=(plain ${services:+portable})
   for database in "${pools[@]}"; do
     open_pooled_session "$database"
@@ -137,9 +137,9 @@ for commit in "$@"; do
   fi
   for database in "${pools[@]}"; do
     test_that "$commit, $database: a pooled session goes on" pooled_session_says "$(cat "$work/answers-$database")" "$database" "$calls"
-    [[ $services != 1.[45] ]] || test_that "$commit, $database: it closes the claim of a new session" two_versions_serve_one_request "$database"
+    [[ $services != 1.[4-9] ]] || test_that "$commit, $database: it closes the claim of a new session" two_versions_serve_one_request "$database"
   done
-  if [[ $services == 1.[345] ]]; then
+  if [[ $services == 1.[3-9] ]]; then
     migrations/migrate portable dbname=plain >/dev/null
     test_that "$commit: it goes on after a switch to the SQL-only installation" pooled_session_says "$(cat "$work/answers-plain")" plain "$calls"
   fi
