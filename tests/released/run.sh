@@ -36,6 +36,8 @@ for folder in "$PWD"/tests/released/[0-9]*; do
     done
   done
 done
+print_the_catalog() { bash -ec "$(tests/support/manual.py block tests/released/README.md sh 1)"; }
+test_that 'the README prints the catalog' ends_with 0 '^FUNCTION idempotency_begin(' print_the_catalog
 test_that 'IK005: the table is missing' refuses IK005 extension 'BEGIN; ALTER TABLE idempotency_keys RENAME TO others; SELECT start(1)'
 schedules() {
   is '*/10 * * * *' postgres 'CREATE EXTENSION pg_cron' "SET idempotency.cleanup_interval = '10min'" 'DO $$ BEGIN PERFORM idempotency_schedule_cleanup(); END $$' \
