@@ -242,9 +242,12 @@ class Exchange {
     const isStream = hasStream(request); // before the fingerprint reads it
     try {
       // The body comes before the turn, so that an upload that stalls does not block its retry.
-      const fingerprints = await fingerprintsOf(request, [...(route.rules.ignoredFields ?? [])]);
+      const ignoredFields = [...(route.rules.ignoredFields ?? [])];
+      const fingerprints = await fingerprintsOf(request, ignoredFields);
       this.#isSeenInPart = await isSeenInPart(request);
-      const opening = { ...identity, ...route.members, ...fingerprints };
+      // The server replaces a script's draft instead of refusing its key, which repeats its write.
+      const holdsBackOlder = ignoredFields.length > 0 && !identity.by_script;
+      const opening = { ...identity, ...route.members, ...fingerprints, holdsBackOlder };
       return await this.#inTurn(identity, (turn) => {
         if (this.hasOwnCommits) return new OwnCommitsRequest(parts, opening).respond(turn);
         const body = { isStream, snapshot: snapshotOf(request) };

@@ -24,6 +24,7 @@ const {
  * @property {string} action
  * @property {string} fingerprint
  * @property {string[]} [older_fingerprints]
+ * @property {boolean} [holdsBackOlder] It is for openWith(), and the server does not get it.
  * @property {string} [key]
  * @property {string} [key_format]
  * @property {string[]} [form_keys]
@@ -112,6 +113,28 @@ function replyOf([next, status, headers, body, claim]) {
 const isUnknownMember = (error) =>
   error.code === INVALID_ARGUMENT && error.message.includes('has the unknown member');
 
+/**
+ * Whether the key belongs to another request. The status of that problem is a setting.
+ * @param {Reply} reply of idempotency_open
+ */
+const isReuse = ({ next, headers, body }) =>
+  next === 'send' &&
+  !headers['Idempotent-Replay'] &&
+  JSON.parse(String(body)).code === 'idempotency_key_reuse';
+
+/**
+ * Older fingerprints cover a route's ignored fields, so they could reveal a card number in
+ * PostgreSQL's log. The server gets those only after it has refused the key without them.
+ * @param {Opening} request
+ * @param {(json: string, isSecond: boolean) => Promise<Reply>} open calls idempotency_open
+ */
+async function openWith({ holdsBackOlder, ...members }, open) {
+  const isHeldBack = holdsBackOlder && members.older_fingerprints !== undefined;
+  const first = isHeldBack ? { ...members, older_fingerprints: undefined } : members;
+  const reply = await open(JSON.stringify(first), false);
+  return isHeldBack && isReuse(reply) ? open(JSON.stringify(members), true) : reply;
+}
+
 class Store {
   /** @type {ReturnType<typeof textsFor> | undefined} */
   #texts;
@@ -132,10 +155,12 @@ class Store {
   async open(transaction, request, previous) {
     try {
       const text = (this.#texts ?? (await this.#findFunctions(transaction.connection))).open;
-      const values = [JSON.stringify(request), previous ?? null];
-      const row = await transaction.open({ name: 'idempotency_open', text, values });
-      transaction.connection.driver.allowPrepared(Number(row.at(-1)));
-      const reply = replyOf(row);
+      const reply = await openWith(request, async (json, isSecond) => {
+        const values = [json, previous ?? null];
+        const row = await transaction.open({ name: 'idempotency_open', text, values }, isSecond);
+        transaction.connection.driver.allowPrepared(Number(row.at(-1)));
+        return replyOf(row);
+      });
       if (reply.next === 'run') await transaction.deferred.requireChecks();
       return reply;
     } catch (/** @type {any} */ error) {
@@ -181,14 +206,15 @@ class Store {
    */
   async claim(transactions, request) {
     const texts = this.#texts ?? (await this.#findFunctions(transactions));
-    const values = [JSON.stringify(request), null];
     try {
-      const [row] = await transactions.run(
-        [{ name: 'idempotency_open', text: texts.open, values }],
-        (driver, [first]) => driver.allowPrepared(Number(first.at(-1))),
-      );
-      this.#mark = texts.mark;
-      return replyOf(row);
+      return await openWith(request, async (json) => {
+        const [row] = await transactions.run(
+          [{ name: 'idempotency_open', text: texts.open, values: [json, null] }],
+          (driver, [first]) => driver.allowPrepared(Number(first.at(-1))),
+        );
+        this.#mark = texts.mark;
+        return replyOf(row);
+      });
     } catch (/** @type {any} */ error) {
       if (error.code !== INVALID_ARGUMENT || isUnknownMember(error)) throw this.#explained(error);
       const [[count]] = await transactions.run([{ text: HAS_OWN_COMMITS, values: [texts.schema] }]);

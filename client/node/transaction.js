@@ -194,15 +194,16 @@ class Transaction {
   /**
    * Runs our first statement and sets the savepoint of the operation, in one round trip.
    * @param {Statement} statement
+   * @param {boolean} [isSecond] whether an earlier call has set that savepoint already
    */
-  async open(statement) {
-    const [row] = await this.deferred.ask({
-      before: [statement],
+  async open(statement, isSecond = false) {
+    const rows = await this.deferred.ask({
+      before: isSecond ? [{ text: 'RELEASE operation' }, statement] : [statement],
       name: 'idempotency_has_deferrable',
       after: [{ text: 'SAVEPOINT operation' }],
     });
     this.session.statementSavepoint.useOperation();
-    return row;
+    return rows[rows.length - 1];
   }
 
   /** Waits for the statements that the handler has sent and has not awaited. */

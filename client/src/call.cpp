@@ -72,8 +72,20 @@ std::optional<Problem> Call::find_key() {
         return Problem{400, "validation_failed", "A request with an Idempotency-Key cannot have a query."};
     }
     key = header.value_or("");  // the server refuses an empty one
-    facts = store::facts_of(operation, http, actor, *key, correlation_id, service->options);
+    Fingerprints fingerprints = fingerprints_of(http, operation.ignored_fields);
+    if (!operation.ignored_fields.empty()) {
+        held_back_ = std::exchange(fingerprints.older, {});
+    }
+    facts = store::facts_of(operation, fingerprints, actor, *key, correlation_id, service->options);
     return std::nullopt;
+}
+
+bool Call::add_older_fingerprints(const store::Result& opened) {
+    if (held_back_.empty() || !store::is_reuse(opened)) {
+        return false;
+    }
+    facts = store::with_older(std::move(facts), std::exchange(held_back_, {}));
+    return true;
 }
 
 BasicContext Call::context(int attempt) const { return {operation, actor, correlation_id, key, attempt, id}; }

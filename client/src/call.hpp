@@ -10,9 +10,11 @@
 #include <string_view>
 #include <utility>
 #include <variant>
+#include <vector>
 
 #include "idempotency/context.hpp"
 #include "service.hpp"
+#include "store.hpp"
 
 namespace idempotency::protocol {
 
@@ -37,6 +39,10 @@ struct Call {
     /// Finds out whether the request has a key that counts.
     /// @return the response, if the request is refused
     [[nodiscard]] std::optional<http::Response> admit(const std::variant<Actor, Problem>& sender);
+
+    /// Adds the fingerprints that were held back to `facts`, if idempotency_open has refused the key without them.
+    /// @return whether it has added any, so that the exchange has to open again
+    [[nodiscard]] bool add_older_fingerprints(const store::Result& opened);
 
     [[nodiscard]] BasicContext context(int attempt) const;
 
@@ -72,6 +78,9 @@ struct Call {
 private:
     std::optional<Problem> find_key();
 
+    /// The older fingerprints of an operation with ignored fields. They cover those fields, so they could reveal a
+    /// card number in PostgreSQL's log.
+    std::vector<std::string> held_back_;
     std::shared_ptr<const Operation> kept_operation_;
     std::shared_ptr<const http::Request> kept_request_;
 };

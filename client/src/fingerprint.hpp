@@ -1,5 +1,5 @@
 // The fingerprints of an HTTP request: that of today, and those that older versions of this library made.
-// Called by the store.
+// Called by call.cpp.
 #pragma once
 
 #include <string>

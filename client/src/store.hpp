@@ -9,6 +9,7 @@
 #include <string>
 #include <string_view>
 
+#include "fingerprint.hpp"
 #include "idempotency/operation.hpp"
 #include "idempotency/service.hpp"
 
@@ -40,13 +41,15 @@ struct Result {
 void add_settings(Installation& installation, const protocol::Values& row);
 
 /// The argument of idempotency_open for a keyed request, as JSON.
-[[nodiscard]] std::string facts_of(const Operation& operation, const http::Request& request, const Actor& actor,
+[[nodiscard]] std::string facts_of(const Operation& operation, const Fingerprints& fingerprints, const Actor& actor,
                                    std::string_view key, const std::string& correlation_id,
                                    const protocol::Options& options);
 /// Adds the name of a step to the result of facts_of().
 [[nodiscard]] std::string with_step(std::string facts, std::string_view name);
 /// Adds the id of an attempt with own commits to the result of facts_of().
 [[nodiscard]] std::string with_attempt(std::string facts, const Uuid& attempt);
+/// Adds older fingerprints to a result of facts_of() that has none.
+[[nodiscard]] std::string with_older(std::string facts, const std::vector<std::string>& fingerprints);
 
 /// @param previous the claim of an attempt whose COMMIT had no reply
 [[nodiscard]] protocol::Query open(const Installation& installation, const std::string& facts,
@@ -92,6 +95,8 @@ struct Ending {
 inline constexpr std::string_view key_is_not_new = "22004";
 
 [[nodiscard]] Result result_in(const Installation& installation, protocol::Values row);
+/// Whether idempotency_open says that the key belongs to another request. The status of that problem is a setting.
+[[nodiscard]] bool is_reuse(const Result& result);
 
 /// Gives a response the body that the server has stored. Its length can differ, because jsonb has its own spacing.
 void replace_body(http::Response& response, std::string stored);

@@ -413,7 +413,7 @@ void describe(const HttpRequestPtr& request, idempotency::Operation& operation) 
         operation.location = "/orders/{resource_id}";
     } else if (route == "ttl") {
         operation.ttl = std::chrono::days(30);
-    } else if (route == "ignore") {
+    } else if (route == "ignore" || route == "own_ignore") {
         operation.ignored_fields = {"/sent_at"};
     } else if (route == "any/plain") {
         operation.atomic = true;
@@ -473,7 +473,7 @@ int main(int argc, char** argv) {
         pool->setTimeout(std::stod(seconds));
     }
     for (const char* path : {"/plain", "/required", "/secret", "/location", "/ttl", "/known", "/ignore", "/steps",
-                             "/listed", "/own", "/own_secret", "/any/plain", "/any/own"}) {
+                             "/listed", "/own", "/own_ignore", "/own_secret", "/any/plain", "/any/own"}) {
         add_script_route(path);
     }
     app().registerHandler("/drain", [](HttpRequestPtr request) { return drain(std::move(request)); });

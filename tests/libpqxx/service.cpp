@@ -318,13 +318,14 @@ idempotency::Operation operation(const std::string& name) {
         return {.action = name, .in_steps = name == "any/steps", .atomic = true};
     }
     const bool is_own = name.starts_with("own");
+    const bool has_ignored = name == "ignore" || name == "own_ignore";
     const bool has_lists = name == "listed" || name == "own";
     return {.action = "conformance." + name,
             .keyed = name == "required",
             .location = name == "location" ? "/orders/{resource_id}" : "",
             .in_steps = name == "steps",
             .ttl = name == "own_short" ? std::chrono::seconds(1) : std::chrono::days(name == "ttl" ? 30 : 0),
-            .ignored_fields = name == "ignore" ? std::vector<std::string>{"/sent_at"} : std::vector<std::string>{},
+            .ignored_fields = has_ignored ? std::vector<std::string>{"/sent_at"} : std::vector<std::string>{},
             .temporary_statuses = has_lists ? std::vector{410, 423, 503} : std::vector<int>{},
             .replay_cookies = has_lists ? std::vector<std::string>{"basket", "theme"} : std::vector<std::string>{},
             .atomic = is_own ? std::optional(false) : std::nullopt};
@@ -482,7 +483,7 @@ int main(int, char** arguments) {
     for (const char* name : {"plain", "required", "secret", "location", "ttl", "ignore", "steps", "stream"}) {
         add_route(server, name, database, pool);
     }
-    for (const char* name : {"copy", "listed", "own", "own_secret", "own_short", "own_stream"}) {
+    for (const char* name : {"copy", "listed", "own", "own_ignore", "own_secret", "own_short", "own_stream"}) {
         add_route(server, name, database, pool);
     }
     for (const char* name : {"any/plain", "any/steps", "any/own"}) {

@@ -53,6 +53,9 @@ FROM {schema}.idempotency_close(
   CAST(:body AS bytea))"""
 SHORT_LOCK_TIMEOUT = "pg_catalog.set_config('lock_timeout', '200ms', true) IS NOT NULL"
 
+# A member of a request that only _open_with reads. The server does not get it.
+HOLDS_BACK_OLDER = "holds_back_older"
+
 MISSING_OBJECT = ("42883", "42P01", "3F000", "IK005")
 INVALID_ARGUMENT = "22023"
 UNKNOWN_MEMBER = "unknown member"
@@ -148,8 +151,8 @@ class Store:
             statement = OPEN.format(
                 schema=functions.schema, has_deferrable=functions.has_deferrable
             )
-            (row,) = query(statement, {"request": json.dumps(request), "previous": previous})
-        reply = dataclasses.replace(_reply_of(*row), checks=functions.checks)
+            reply = _open_with(query, statement, request, previous=previous)
+        reply = dataclasses.replace(reply, checks=functions.checks)
         self._need_checks(reply.has_deferrable_constraints, reply.checks)
         return reply
 
@@ -175,8 +178,7 @@ class Store:
     def claim(self, query: Query, request: Members) -> Reply:
         """Opens a request with own commits."""
         with self._needing_installation():
-            statement = CLAIM.format(schema=self._schema_of(query))
-            return _reply_of(*query(statement, {"request": json.dumps(request)})[0])
+            return _open_with(query, CLAIM.format(schema=self._schema_of(query)), request)
 
     def marks_of(self, claim: str) -> Marks:
         members = json.loads(claim)
@@ -241,6 +243,28 @@ class Store:
             return None
         ((usual, after_set_constraints),) = query(CHECK_STATEMENTS.format(schema=schema), {})
         return Checks(usual, after_set_constraints, self._forget)
+
+
+def _open_with(query: Query, statement: str, request: Members, **values: object) -> Reply:
+    """Calls idempotency_open, and calls it again if it may need the older fingerprints.
+
+    Those cover a route's ignored fields, so they could reveal a card number in PostgreSQL's log.
+    """
+
+    def call(members: Members) -> Reply:
+        return _reply_of(*query(statement, {"request": json.dumps(members), **values})[0])
+
+    members = dict(request)
+    older = members.pop("older_fingerprints", []) if members.pop(HOLDS_BACK_OLDER, False) else []
+    reply = call(members)
+    return call({**members, "older_fingerprints": older}) if older and _is_reuse(reply) else reply
+
+
+def _is_reuse(reply: Reply) -> bool:
+    """Whether the key belongs to another request. The status of that problem is a setting."""
+    if reply.next != "send" or "Idempotent-Replay" in reply.headers:
+        return False
+    return bool(json.loads(reply.body or b"{}").get("code") == "idempotency_key_reuse")
 
 
 def _is_unknown_member(error: Exception) -> bool:

@@ -153,6 +153,21 @@ def test_key_from_before_an_ignored_field_still_replays(start, kind):
     assert response.is_replay
 
 
+def test_steps_from_before_an_ignored_field_are_not_repeated(start, kind):
+    key, runs = new_key(), []
+
+    def handler(context):
+        context.step("one", lambda: runs.append("step"))
+        runs.append("handler")
+        assert len(runs) > 2, "the first request fails after its step"
+
+    for routes in {}, {"/**": {"ignored_fields": ["/at"]}}:
+        service = start(kind, path="/before", routes=routes)
+        service.handle_in_steps(handler)
+        response = service.post(key, b'{"at": 1}')
+    assert (response.status, runs) == (201, ["step", "handler", "handler"])
+
+
 def test_single_attempt_ends_with_a_503(with_rules):
     service = with_rules(single_attempt=True)
     service.handle(lambda context: context.execute(CONFLICT))

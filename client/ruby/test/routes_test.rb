@@ -82,6 +82,19 @@ class RoutesTest < RequestTest
     assert_equal 'true', post(app: with_rules(ignored_fields: ['/sent_at']), **request)['Idempotent-Replay']
   end
 
+  def test_a_step_from_before_ignored_fields_is_not_repeated
+    key = new_key
+    runs = []
+    statuses = [{}, { ignored_fields: ['/at'] }].map do |rules|
+      env = { input: '{"at": 1}', 'CONTENT_TYPE' => 'application/json' }
+      post('/payments', app: with_rules(rules), key: key, env: env) do
+        step(:only) { runs.push('step').size }
+        head(runs.push('handler').size > 2 ? :created : :service_unavailable)
+      end.status
+    end
+    assert_equal [[503, 201], %w[step handler handler]], [statuses, runs]
+  end
+
   {
     a_conflict: proc { fail_with('serialization_failure') },
     a_lost_connection: proc { lose_connection },

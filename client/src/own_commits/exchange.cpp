@@ -132,6 +132,9 @@ Next Exchange::Machine::opened() {
         }
         return open();
     }
+    if (call_.add_older_fingerprints(result)) {
+        return open();
+    }
     const bool is_patient = Clock::now() - started_at_ < installation_->wait_limit && !is_past_deadline();
     if (result.next == "wait" && is_patient) {
         return then(Pause{retry::pause_after(++waits_)}, &Machine::open);

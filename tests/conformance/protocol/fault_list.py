@@ -77,7 +77,9 @@ FAULTS = [
     Fault("unknown_principal_gets_401_if_none_is_created", "route.create_principal", "None"),
     Fault("two_header_lines_get_400", '",".join(request.key_lines)', "request.key_lines[0]"),
     Fault("hidden_field_is_a_key", "form_keys(request),", "[],"),
-    Fault("autosave_does_not_spend_the_key_of_its_form", "is_by_script(request.headers)", "False"),
+    Fault(
+        "autosave_does_not_spend_the_key_of_its_form", "is_by_script(request.headers),", "False,"
+    ),
     Fault("different_hidden_fields_get_400", "form_keys(request),", "form_keys(request)[:1],"),
     Fault("hidden_field_of_an_upload_is_a_key", 'media_type == "multipart/form-data"', "False"),
     Fault(
@@ -125,7 +127,16 @@ FAULTS = [
     Fault("other_body_gets_422", "request.body, request.content_type", 'b"", request.content_type'),
     Fault("other_query_gets_422", "request.target", 'request.target.partition("?")[0]'),
     Fault("boundary_of_an_upload_does_not_count", "request.content_type, route", '"", route'),
-    Fault("ignored_field_does_not_count", "route.ignore", "()"),
+    Fault("ignored_field_does_not_count", "route.ignore,", "(),"),
+    *(
+        Fault(mode + test, right, wrong)
+        for mode in ("", "own_")
+        for test, right, wrong in [
+            ("hash_of_ignored_fields_stays_out_of_the_database", "if may_replace_draft", "if True"),
+            ("key_from_before_the_ignored_fields_is_replayed", "reply.is_reuse", "False"),
+            ("draft_from_before_the_ignored_fields_is_replayed", "if may_replace_draft", "if 0"),
+        ]
+    ),
     # Close
     Fault(
         "first_response_has_the_bytes_of_the_replay",

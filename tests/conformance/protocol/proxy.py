@@ -42,6 +42,8 @@ from collections.abc import Callable, Sequence
 
 # A connection on which the service sends this word is cut, so the word never reaches the server.
 FORBIDDEN = b"ConformanceForbiddenWord"
+# A notice with this text forbids the word after it as well, on all connections.
+FORBID = b"conformance: forbid "
 # A notice with one of these texts decides what happens to the reply to the next COMMIT.
 LOSE_REPLY = b"conformance: lose the reply to COMMIT"
 REPLY_ROLLBACK = b"conformance: reply ROLLBACK to COMMIT"
@@ -82,6 +84,7 @@ class Proxy:
         self.round_trips = 0  # requests without a reply between them count once
         self.sent: list[bytes] = []  # the requests since the last call of watch
         self.kinds: list[bytes] = []  # of the messages since then, except for those of a login
+        self._forbidden = list(SPELLINGS)
         self._is_watching = False
         self._cut_at: int | None = None
         self._lock = threading.Lock()
@@ -232,7 +235,7 @@ class Connection:
             self._meet_fate(b"".join(messages))
         for message in messages:
             self._count(message)
-            if any(spelling in message for spelling in SPELLINGS):
+            if any(spelling in message for spelling in self._proxy._forbidden):
                 raise ConnectionAbortedError
             self._unsent += message
 
@@ -268,6 +271,9 @@ class Connection:
         """Returns what the service gets in place of the message."""
         if message.startswith(b"N") and any(accident in message for accident in ACCIDENTS):
             self._notice = message
+            return b""
+        if message.startswith(b"N") and FORBID in message:
+            self._proxy._forbidden.append(message.partition(FORBID)[2].partition(b"\0")[0])
             return b""
         if message == COMMITTED:
             if LOSE_REPLY in self._notice:

@@ -218,7 +218,7 @@ Operation operation_of(const std::string& route) {
         operation.location = "/orders/{resource_id}";
     } else if (route == "ttl") {
         operation.ttl = std::chrono::days(30);
-    } else if (route == "ignore") {
+    } else if (route == "ignore" || route == "own_ignore") {
         operation.ignored_fields = {"/sent_at"};
     } else if (route == "listed" || route == "own") {
         operation.temporary_statuses = {410, 423, 503};
@@ -303,7 +303,7 @@ int main(int count, char** arguments) {
     for (const std::string route : {"plain", "steps"}) {
         server.Post("/any/" + route, serve(route, for_any_key, pool));
     }
-    for (const std::string route : {"own", "own_secret", "any/own"}) {
+    for (const std::string route : {"own", "own_ignore", "own_secret", "any/own"}) {
         server.Post("/" + route, serve_at_most_once(route, route == "any/own" ? once_for_any_key : once, pool));
     }
     std::printf("listening on http://127.0.0.1:%d\n", server.bind_to_any_port("127.0.0.1"));

@@ -15,7 +15,7 @@ from pg_idempotency._exchange.routes import KeyFormat, Rules
 from pg_idempotency._fingerprint.partial_bodies import is_partial
 from pg_idempotency.fingerprint import Request, fingerprints_of
 from pg_idempotency.keys import UUID, Guest
-from pg_idempotency.store import Facts, Members, Reply
+from pg_idempotency.store import HOLDS_BACK_OLDER, Facts, Members, Reply
 
 SAFE_METHODS = ("GET", "HEAD", "OPTIONS", "TRACE")
 PROBLEM = "application/problem+json"
@@ -285,6 +285,7 @@ class WholeBody:
 
 
 def request_members(route: Route, request: KeyedRequest, correlation_id: str) -> Members:
+    by_script = request.is_form and request.is_by_script
     members = {
         "user": request.user,
         "guest": isinstance(request.user, Guest),
@@ -293,10 +294,12 @@ def request_members(route: Route, request: KeyedRequest, correlation_id: str) ->
         "ttl": route.rules.ttl,
         "fingerprint": request.fingerprint,
         "older_fingerprints": list(request.older_fingerprints),
+        # The server replaces a script's draft instead of refusing its key, which repeats its write.
+        HOLDS_BACK_OLDER: bool(route.rules.ignored_fields) and not by_script,
         "key": _passable(request.header or ""),
         "key_format": route.key_format,
         "form_keys": [_passable(key) for key in request.form_keys],
-        "by_script": request.is_form and request.is_by_script,
+        "by_script": by_script,
         "location": request.location,
         "replay_cookies": bool(route.rules.replay_cookies),
         "correlation_id": correlation_id.replace("\0", "\ufffd"),

@@ -45,6 +45,22 @@ class PgIdempotency
       end
 
       def replay? = self.next == 'skip' || headers.key?('Idempotent-Replay')
+
+      # Whether the key belongs to another request. The status of that problem is a setting.
+      def reuse?
+        self.next == 'send' && !replay? && JSON.parse(body)['code'] == 'idempotency_key_reuse'
+      end
+    end
+
+    # Yields the members for idempotency_open and whether this is the second call, and returns the
+    # block's last Reply. Older fingerprints cover a route's ignored fields, so they could reveal a
+    # card number in PostgreSQL's log. The server gets those only after it has refused the key.
+    def self.open_with(request)
+      return yield request, false unless request[:holds_back_older]
+
+      members = request.except(:holds_back_older)
+      reply = yield members.except(:older_fingerprints), false
+      reply.reuse? ? yield(members, true) : reply
     end
 
     # Looks for the functions once per pool. Raises an error that says what to do if there are none.

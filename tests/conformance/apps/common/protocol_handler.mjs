@@ -27,6 +27,7 @@ const OPTIONS = {
   steps: {},
   listed: { routes: { '/listed': LISTED } },
   own: { routes: { '/own': { ...LISTED, atomic: false } } },
+  own_ignore: { atomic: false, routes: { '/own_ignore': { ignoredFields: ['/sent_at'] } } },
   own_secret: { atomic: false },
   'any/own': ANY_KEY,
   'any/plain': ANY_KEY,

@@ -10,7 +10,7 @@ import pg_idempotency
 from pg_idempotency._exchange.messages import Route
 
 ROUTES = ("plain", "secret", "location", "steps", "required", "ttl", "ignore")
-ROUTES += ("listed", "own", "own_secret")
+ROUTES += ("listed", "own", "own_ignore", "own_secret")
 LISTED = {"temporary_statuses": [410, 423, 503], "replay_cookies": ["basket", "theme"]}
 RULES = {
     "/required": {"key_required": True},
@@ -18,6 +18,7 @@ RULES = {
     "/ignore": {"ignored_fields": ["/sent_at"]},
     "/listed": LISTED,
     "/own": {"atomic": False, **LISTED},
+    "/own_ignore": {"atomic": False, "ignored_fields": ["/sent_at"]},
     "/own_secret": {"atomic": False},
 }
 # A second instance of the package serves these routes, with the options of the first example.

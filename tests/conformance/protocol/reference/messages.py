@@ -2,11 +2,11 @@
 import hashlib
 import json
 import re
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from http import HTTPStatus
 
 import covered_body
-from store import Headers, Members, Reply
+from store import HELD_BACK, Headers, Members, Reply
 
 
 @dataclass(frozen=True)
@@ -106,6 +106,16 @@ def fingerprint(request: Request, route: Route) -> str:
     return str(covered_body.vector_of("", covered)["sha256"])
 
 
+def older_members(request: Request, route: Route) -> Members:
+    """A key can be older than the ignored fields, but a hash of those can reveal a card number."""
+    older = route.older_fingerprints
+    if not route.ignore:
+        return {"older_fingerprints": older}
+    older = (*older, fingerprint(request, replace(route, ignore=())))
+    may_replace_draft = any(form_keys(request)) and is_by_script(request.headers)
+    return {"older_fingerprints" if may_replace_draft else HELD_BACK: older}
+
+
 def sender_members(request: Request) -> Members:
     if request.user is None and request.guest is not None:
         return {"user": hashlib.sha256(request.guest.encode()).hexdigest(), "guest": True}
@@ -118,6 +128,7 @@ def request_members(request: Request, route: Route) -> Members:
     key_format = {"key_format": route.key_format} if route.key_format else {}  # since 1.5
     return {
         **sender_members(request),
+        **older_members(request, route),
         **cookies,
         **key_format,
         "action": route.action,
@@ -127,7 +138,6 @@ def request_members(request: Request, route: Route) -> Members:
         "by_script": is_by_script(request.headers),
         "tenant": request.tenant,
         "ttl": route.ttl,
-        "older_fingerprints": route.older_fingerprints,
         "location": route.location,
         "correlation_id": request.correlation_id,
         "create_principal": route.create_principal,

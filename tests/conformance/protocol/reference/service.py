@@ -34,6 +34,7 @@ ROUTES = {
     "/steps": Route("conformance.steps", has_steps=True),
     "/listed": Route("conformance.listed", **LISTS),
     "/own": Route("conformance.own", is_atomic=False, **LISTS),
+    "/own_ignore": Route("conformance.own_ignore", is_atomic=False, ignore=("/sent_at",)),
     "/own_secret": Route("conformance.own_secret", is_atomic=False, has_secret=True),
     "/any/plain": Route("conformance.any_plain", key_format="text"),
     "/any/steps": Route("conformance.any_steps", key_format="text", has_steps=True),

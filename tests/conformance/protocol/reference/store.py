@@ -15,6 +15,8 @@ Headers = dict[str, str | list[str]]
 Members = dict[str, Any]
 Slots = queue.LifoQueue[Connection | None]  # None stands for one that is not connected yet
 
+# The member of a request with the older fingerprints that are sent only after a refusal.
+HELD_BACK = "held_back"
 FIND_SCHEMA = """
 SELECT pronamespace::regnamespace AS schema
 FROM pg_catalog.pg_proc
@@ -33,6 +35,13 @@ class Reply:
     headers: Headers | None
     body: bytes | None
     claim: Members | None
+
+    @property
+    def is_reuse(self) -> bool:
+        """The status of this problem is a setting, so only its code tells."""
+        if self.next != "send" or "Idempotent-Replay" in (self.headers or {}):
+            return False
+        return bool(json.loads(self.body or b"{}").get("code") == "idempotency_key_reuse")
 
 
 def new_slots(count: int) -> Slots:
@@ -109,8 +118,13 @@ class Store:
 
     def open(self, connection: Connection, request: Members, previous: Members | None) -> Reply:
         call = f"SELECT * FROM {self._prefix}idempotency_open(%s, %s)"
-        arguments = [json.dumps(request), previous and json.dumps(previous)]
-        return Reply(*connection.execute(call, arguments).fetchall()[0])
+        members = dict(request)
+        older = members.pop(HELD_BACK, None)
+        arguments = [json.dumps(members), previous and json.dumps(previous)]
+        reply = Reply(*connection.execute(call, arguments).fetchall()[0])
+        if older and reply.is_reuse:
+            return self.open(connection, members | {"older_fingerprints": older}, previous)
+        return reply
 
     def close(
         self, connection: Connection, claim: Members, response: Members, body: bytes | None

@@ -13,10 +13,10 @@ FEATURES = """catch causes command_tags correlation_id create_principal derived_
     optional_key proxy queries required_key resource_id second_attempt secrets sessions steps tenant
     transactions ttl uploads watching""".split()
 # These came with version 1.4 or later. A service that was written before does not offer them.
-FEATURES_ON_REQUEST = """bookkeeping early_connection early_transaction idle_timeout key_format
-    late_users late_work native own_commits replay_cookies response_object roles side_work
-    temporary_statuses thrown_errors thrown_redirects thrown_values time_limits transfer_encoding
-    untyped_bodies""".split()
+FEATURES_ON_REQUEST = """added_ignored_fields bookkeeping early_connection early_transaction
+    idle_timeout key_format late_users late_work native own_commits replay_cookies response_object
+    roles side_work temporary_statuses thrown_errors thrown_redirects thrown_values time_limits
+    transfer_encoding untyped_bodies""".split()
 FEATURES += FEATURES_ON_REQUEST
 
 
@@ -45,13 +45,15 @@ def rule(*needs: str, name: str | None = None) -> Callable[[Test], Test]:
     return add
 
 
-def rule_for_both(*needs: str, name: str | None = None) -> Callable[[RouteTest], RouteTest]:
-    """Adds a test for the route /plain, and one with the prefix own_ for the route /own."""
+def rule_for_both(
+    *needs: str, name: str | None = None, routes: tuple[str, str] = ("/plain", "/own")
+) -> Callable[[RouteTest], RouteTest]:
+    """Adds a test for the first route, and one with the prefix own_ for the second."""
 
     def add(test: RouteTest) -> RouteTest:
         plain_name = name or test.__name__
-        rule(*needs, name=plain_name)(lambda t: test(t, "/plain"))
-        rule("own_commits", *needs, name=f"own_{plain_name}")(lambda t: test(t, "/own"))
+        rule(*needs, name=plain_name)(lambda t: test(t, routes[0]))
+        rule("own_commits", *needs, name=f"own_{plain_name}")(lambda t: test(t, routes[1]))
         return test
 
     return add

@@ -2,12 +2,13 @@
 import hashlib
 
 from client import Response
-from proxy import FORBIDDEN
+from proxy import FORBID, FORBIDDEN
 from rules import rule, rule_for_both
-from script import HTML, ORDER, script, write
+from script import HTML, ORDER, notice, script, sql, write
 from trial import Trial, expect, expect_fresh, expect_problem, expect_replay, new_key
 
 FORM = "application/x-www-form-urlencoded"
+IGNORING = ("/ignore", "/own_ignore")
 
 
 def post_form(t: Trial, fields: str, handler: str = ORDER, key: str | None = None) -> Response:
@@ -35,8 +36,17 @@ def expect_reuse(response: Response) -> None:
     expect_problem(response, 422, "idempotency_key_reuse")
 
 
+def hash_of(t: Trial, route: str, covered_body: str) -> bytes:
+    return hashlib.sha256(f"POST\n{t.path(route)}\n{covered_body}".encode()).digest()
+
+
+def store_fingerprint(t: Trial, digest: bytes) -> None:
+    update = "UPDATE idempotency_keys SET request_sha256 = %s WHERE key = %s RETURNING key"
+    t.value(update, digest, t.key)
+
+
 def expect_fingerprint(t: Trial, route: str, covered_body: str, query: bytes = b"") -> None:
-    digest = hashlib.sha256(f"POST\n{t.path(route)}\n{covered_body}".encode()).digest()
+    digest = hash_of(t, route, covered_body)
     if query:
         digest = hashlib.sha256(digest + query).digest()
     expect(t.stored("encode(request_sha256, 'hex')"), digest.hex(), "stored fingerprint")
@@ -103,9 +113,42 @@ def ignored_field_does_not_count(t: Trial) -> None:
 @rule("older_fingerprints")
 def key_with_an_older_fingerprint_is_replayed(t: Trial) -> None:
     first = t.post(ORDER, "/older")
-    update = "UPDATE idempotency_keys SET request_sha256 = %s WHERE key = %s RETURNING key"
-    t.value(update, bytes(32), t.key)
+    store_fingerprint(t, bytes(32))
     expect_replay(t.post(ORDER, "/older"), first)
+
+
+@rule_for_both("added_ignored_fields", "proxy", routes=IGNORING)
+def hash_of_ignored_fields_stays_out_of_the_database(t: Trial, route: str) -> None:
+    t.expect_proxy(route)
+    body = f'{{"sent_at":"{t.key}","sku":"A"}}'
+    forbid = notice(FORBID + hash_of(t, route, body).hex().encode())
+    expect_fresh(t.post(script(sql(forbid)), route, key=new_key()))
+    first = t.post(ORDER, route, body=body.encode())
+    expect_fresh(first)
+    expect_replay(t.post(ORDER, route, body=body.encode()), first)
+
+
+@rule_for_both("added_ignored_fields", routes=IGNORING)
+def key_from_before_the_ignored_fields_is_replayed(t: Trial, route: str) -> None:
+    body = '{"sent_at":1,"sku":"A"}'
+    first = t.post(ORDER, route, body=body.encode())
+    store_fingerprint(t, hash_of(t, route, body))
+    expect_replay(t.post(ORDER, route, body=body.encode()), first)
+    expect_reuse(t.post(ORDER, route, body=b'{"sent_at":1,"sku":"B"}'))
+    t.expect_effects("order")
+
+
+@rule_for_both("added_ignored_fields", "form_keys", routes=IGNORING)
+def draft_from_before_the_ignored_fields_is_replayed(t: Trial, route: str) -> None:
+    def autosave() -> Response:
+        body = f"idempotency_key={t.key}&sent_at=1".encode()
+        headers = [("Sec-Fetch-Mode", "cors")]
+        return t.post(ORDER, route, body=body, content_type=FORM, key="", headers=headers)
+
+    first = autosave()
+    store_fingerprint(t, hash_of(t, route, "field 10:sent_at[0] 1:1\n"))
+    expect_replay(autosave(), first)
+    t.expect_effects("order")
 
 
 @rule("proxy")

@@ -28,7 +28,17 @@ class PgIdempotency
 
       # Returns the last reply of idempotency_open, and the key if the handler has to run.
       def open(request)
-        statement = @store.open(request.merge(attempt: SecureRandom.uuid), nil)
+        key = nil
+        reply = Store.open_with(request.merge(attempt: SecureRandom.uuid)) do |members|
+          last, key = open_and_wait(@store.open(members, nil))
+          last
+        end
+        [reply, key]
+      end
+
+      private
+
+      def open_and_wait(statement)
         loop do
           reply, key = open_with_attempts(statement)
           case reply.next
@@ -40,8 +50,6 @@ class PgIdempotency
       ensure
         release_later(statement) if @is_in_doubt
       end
-
-      private
 
       def now = Process.clock_gettime(Process::CLOCK_MONOTONIC)
 
