@@ -31,10 +31,20 @@ target_include_directories(hidden_library PRIVATE ../client ../client/include ${
 target_link_libraries(hidden_library PRIVATE PkgConfig::HTTPLIB)
 
 file(GLOB integration_sources CONFIGURE_DEPENDS integration/*_test.cpp)
+set(boost_sources integration/asio_example_test.cpp integration/at_most_once_beast_test.cpp integration/http_servers_test.cpp)
+list(TRANSFORM boost_sources PREPEND ${CMAKE_CURRENT_SOURCE_DIR}/)
+list(REMOVE_ITEM integration_sources ${boost_sources})
 add_test_program(integration_tests ${integration_sources})
 target_link_libraries(integration_tests PRIVATE hidden_library GTest::gtest_main)
 add_dependencies(integration_tests orders_server)
 set_target_properties(integration_tests PROPERTIES UNITY_BUILD_BATCH_SIZE 14) # two units, for two cores
+
+# make test goes without these integration tests, because Boost takes long to install and to compile.
+if(BEAST_HEADERS)
+  add_test_program(boost_tests ${boost_sources})
+  target_include_directories(boost_tests SYSTEM PRIVATE ${BEAST_HEADERS})
+  target_link_libraries(boost_tests PRIVATE GTest::gtest_main)
+endif()
 
 # A client's view, for any server that speaks the orders contract.
 file(GLOB conformance_sources CONFIGURE_DEPENDS conformance/*.cpp)
@@ -42,7 +52,10 @@ add_test_program(conformance_tests ${conformance_sources})
 
 # Everything that cmake --install copies.
 add_custom_target(installed)
-add_dependencies(installed idempotency idempotency_protocol idempotency-doctor idempotency-fingerprint idempotency-openapi idempotency-verify)
+add_dependencies(installed idempotency idempotency_protocol idempotency-doctor idempotency-fingerprint idempotency-openapi)
+if(TARGET idempotency-verify) # it needs Boost
+  add_dependencies(installed idempotency-verify)
+endif()
 
 add_custom_target(tests_of_make_test)
 add_dependencies(tests_of_make_test unit_tests integration_tests conformance_tests idempotency-openapi)

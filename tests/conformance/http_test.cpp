@@ -1,6 +1,11 @@
 // Conformance: the header Idempotency-Key, and what a client of HTTP expects around it.
 // Run by tests/conformance/run; needs a server that speaks the orders contract.
-#include <boost/asio/ip/tcp.hpp>
+#include <netdb.h>
+#include <sys/socket.h>
+#include <unistd.h>
+
+#include <array>
+#include <memory>
 
 #include "conformance_test.hpp"
 
@@ -13,15 +18,40 @@ protected:
     /// @param key the whole value of the header
     [[nodiscard]] std::string create_by_hand(const std::string& key, const std::string& body) const {
         const std::string host = authority();
-        const auto colon = host.rfind(':');
-        boost::asio::ip::tcp::iostream server(host.substr(0, colon), host.substr(colon + 1));
-        server << "POST /api/v1/orders HTTP/1.1\r\nHost: " << host << "\r\nAuthorization: Bearer " << principal
-               << "\r\nIdempotency-Key: " << key
-               << "\r\nContent-Type: application/json\r\nContent-Length: " << body.size()
-               << "\r\nConnection: close\r\n\r\n"
-               << body << std::flush;
-        server.clear();  // the response is there, even if the server refused the rest of the request
-        return {std::istreambuf_iterator<char>(server), {}};
+        const std::string request =
+            "POST /api/v1/orders HTTP/1.1\r\nHost: " + host + "\r\nAuthorization: Bearer " + principal +
+            "\r\nIdempotency-Key: " + key +
+            "\r\nContent-Type: application/json\r\nContent-Length: " + std::to_string(body.size()) +
+            "\r\nConnection: close\r\n\r\n" + body;
+        const int server = connect_to(host);
+        // The response is there even if the server refuses the rest of the request.
+        (void)::send(server, request.data(), request.size(), MSG_NOSIGNAL);
+        std::string response;
+        std::array<char, 4096> piece{};
+        for (ssize_t size = 0; (size = ::read(server, piece.data(), piece.size())) > 0;) {
+            response.append(piece.data(), static_cast<std::size_t>(size));
+        }
+        ::close(server);
+        return response;
+    }
+
+private:
+    /// @return a socket that is connected to HOST:PORT
+    static int connect_to(const std::string& authority) {
+        const auto colon = authority.rfind(':');
+        addrinfo wanted{};
+        wanted.ai_socktype = SOCK_STREAM;
+        addrinfo* found = nullptr;
+        (void)getaddrinfo(authority.substr(0, colon).c_str(), authority.substr(colon + 1).c_str(), &wanted, &found);
+        const std::unique_ptr<addrinfo, void (*)(addrinfo*)> addresses(found, freeaddrinfo);
+        for (const addrinfo* address = found; address != nullptr; address = address->ai_next) {
+            const int server = ::socket(address->ai_family, SOCK_STREAM, 0);
+            if (::connect(server, address->ai_addr, address->ai_addrlen) == 0) {
+                return server;
+            }
+            ::close(server);
+        }
+        throw std::runtime_error("cannot connect to " + authority);
     }
 };
 

@@ -15,7 +15,7 @@ mkdir -p "$build"
 find "$build" -name '*.gcda' -delete
 { cmake -S client -B "$build" -DIDEMPOTENCY_TESTS=ON -DCMAKE_UNITY_BUILD=ON -DCMAKE_BUILD_TYPE=None -DCMAKE_CXX_FLAGS="-O0 $flags" -DCMAKE_C_FLAGS="-O0 $flags" &&
   cmake --build "$build" --parallel "$jobs" --target unit_tests idempotency-doctor idempotency-fingerprint idempotency-openapi \
-    idempotency-verify orders_server integration_tests; } >"$work/log" 2>&1 || { tail -n 100 "$work/log"; exit 1; }
+    idempotency-verify orders_server integration_tests boost_tests; } >"$work/log" 2>&1 || { tail -n 100 "$work/log"; exit 1; }
 
 # The extension is built in a copy of the sources. Its counts are written by the server's user, so to a folder that is open to him.
 copy=$(realpath "$build")/server
@@ -33,6 +33,7 @@ export PGHOST=$cluster PGPORT=5432 PGUSER=postgres
 test_that 'unit' "$build/tests/unit_tests"
 test_that 'regress and isolation' make -s -C "$copy/extension" installcheck
 IDEMPOTENCY_TEST_CONNINFO=$conninfo test_that 'integration' "$build/tests/integration_tests"
+IDEMPOTENCY_TEST_CONNINFO=$conninfo test_that 'boost' "$build/tests/boost_tests"
 test_that 'fingerprint' tests/tools/fingerprint.sh
 test_that 'openapi' tests/tools/openapi/run.sh
 test_that 'doctor' tests/tools/doctor/run.sh

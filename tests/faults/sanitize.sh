@@ -64,10 +64,11 @@ if want server; then
 fi
 if want client; then
   compile "$build/asan" address,undefined unit_tests idempotency-fingerprint idempotency-openapi orders_server integration_tests \
-    conformance_tests idempotency-verify
+    boost_tests conformance_tests idempotency-verify
   export UBSAN_OPTIONS=print_stacktrace=1
   test_that 'unit, client' "$build/asan/tests/unit_tests"
   test_that 'integration, client' "$build/asan/tests/integration_tests"
+  test_that 'boost, client' "$build/asan/tests/boost_tests"
   test_that 'conformance, orders server' env BUILD="$build/asan" tests/conformance/run.sh cpp
   test_that 'conformance, adapters' env BUILD="$build/asan" tests/conformance/run.sh adapters
   test_that 'openapi' env BUILD="$build/asan" tests/tools/openapi/run.sh

@@ -2,7 +2,6 @@
 // Run by tests/integration/run.sh.
 #include <thread>
 
-#include "adapters/at_most_once_beast.hpp"
 #include "adapters/at_most_once_httplib.hpp"
 #include "proxy.hpp"
 #include "stage_fixture.hpp"
@@ -173,32 +172,6 @@ TEST_F(AtMostOnceTest, PoolNeedsThreeRoundTripsAndOneForAReplay) {
     EXPECT_EQ(proxy.round_trips(), 3);
     order(request(key), on_pool);
     EXPECT_EQ(proxy.round_trips(), 1);
-}
-
-TEST_F(AtMostOnceTest, BeastGetsTheResponseOfItsHandlerAndAReplay) {
-    namespace beast = boost::beast::http;
-    beast::request<beast::string_body> made(beast::verb::post, "/orders?now", 11, "sku=A");
-    const auto send = [&] {
-        return protect(*once, operation, actor, made, [this] {
-            beast::response<beast::string_body> own(beast::status::created, 11, "order " + std::to_string(++runs));
-            own.set("Shop", "north");
-            own.keep_alive(false);
-            own.prepare_payload();
-            return own;
-        });
-    };
-    EXPECT_EQ(send().count("Correlation-Id"), 0U);
-    made.set("Idempotency-Key", key);
-    for (const bool is_replay : {false, true}) {
-        const auto response = send();
-        EXPECT_EQ(response.result_int(), 201U);
-        EXPECT_EQ(response.body(), "order 2");
-        EXPECT_EQ(response["Shop"], "north");
-        EXPECT_EQ(response.count("Content-Length"), 1U);
-        EXPECT_EQ(response.count("Content-Type"), 0U);
-        EXPECT_EQ(response.count("Idempotent-Replay") == 1, is_replay);
-        EXPECT_EQ(response.keep_alive(), is_replay);
-    }
 }
 
 TEST_F(AtMostOnceTest, HttplibSendsAStreamOnceAndItsRetryLearnsTheStatus) {

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs the integration tests: the C++ library on a real server.
-# Called by tests/run.sh. The arguments are for GoogleTest.
+# Called by tests/run.sh. The arguments are for GoogleTest. TEST_PROGRAM=boost_tests runs the tests that need Boost.
 . "$(dirname "$0")/../support/lib.sh"
 
 start_server
-IDEMPOTENCY_TEST_CONNINFO=$conninfo "$build/tests/integration_tests" "$@" || failed=1
+IDEMPOTENCY_TEST_CONNINFO=$conninfo "$build/tests/${TEST_PROGRAM:-integration_tests}" "$@" || failed=1
