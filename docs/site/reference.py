@@ -74,7 +74,10 @@ def rows(conninfo: str, query: str) -> list[Row]:
 
 
 def paragraph(text: str) -> str:
-    return textwrap.fill(text, 120, break_on_hyphens=False) + "\n\n"
+    """Wraps the text, but keeps each piece of code on one line."""
+    joined = re.sub("`[^`]*`", lambda code: code[0].replace(" ", "\0"), text)
+    wrapped = textwrap.fill(joined, 100, break_on_hyphens=False, break_long_words=False)
+    return wrapped.replace("\0", " ") + "\n\n"
 
 
 def names(words: str) -> list[str]:
