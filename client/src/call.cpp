@@ -55,14 +55,15 @@ std::optional<Problem> Call::find_key() {
     const std::optional<std::string> header = key_of(http, service->header);
     const bool wants_key = operation.in_steps || (operation.keyed && (header || operation.key_required));
     if (!wants_key) {
-        // A driver that leaves requests without a key alone makes operations keyed by default, so there it is a choice.
+        // A driver that leaves requests without a key alone makes operations keyed by default. With such a driver, an
+        // operation that is not keyed is deliberate, so we do not warn.
         if (header && service->options.transaction_without_key && !is_safe(http.method)) {
             warn(
                 "this operation ignores the idempotency key of a request, so its retries run again. To act on the key, set Operation::keyed to true.");
         }
         return std::nullopt;
     }
-    if (!actor.principal_id) {  // it runs as a request without a key does
+    if (!actor.principal_id) {  // the request runs as if it had no key
         warn(
             "a keyed request has no principal, so its retries run again. If your users have ids that are not UUIDs,"
             " authenticate them as Actor{Uuid::of(\"user\", id)}. For a visitor, use Actor::guest(id).");
@@ -71,7 +72,7 @@ std::optional<Problem> Call::find_key() {
     if (!operation.allows_query && http.target.find('?') != std::string::npos) {
         return Problem{400, "validation_failed", "A request with an Idempotency-Key cannot have a query."};
     }
-    key = header.value_or("");  // the server refuses an empty one
+    key = header.value_or("");  // idempotency_open refuses an empty key
     Fingerprints fingerprints = fingerprints_of(http, operation.ignored_fields);
     if (!operation.ignored_fields.empty()) {
         held_back_ = std::exchange(fingerprints.older, {});
@@ -91,7 +92,7 @@ bool Call::add_older_fingerprints(const store::Result& opened) {
 BasicContext Call::context(int attempt) const { return {operation, actor, correlation_id, key, attempt, id}; }
 
 void Call::complete(http::Response& response) const {
-    drop_forbidden_body(response);  // of a response that was stored with one
+    drop_forbidden_body(response);  // a replayed response may have been stored with a body
     // A 401 has to name a way to authenticate (RFC 9110 section 11.6.1).
     if (response.status == 401 && !response.headers.get("WWW-Authenticate")) {
         response.headers.set("WWW-Authenticate", "Bearer");
@@ -103,7 +104,8 @@ void Call::run_hooks(BasicContext& context, std::size_t first, const std::functi
     std::vector<std::function<void()>>& hooks = context.calls_;
     for (std::size_t next = first; next < hooks.size(); ++next) {
         try {
-            std::exchange(hooks[next], nullptr)();  // out of the vector first, since it can add a hook
+            // Move the hook out of the vector first, because it can add another hook.
+            std::exchange(hooks[next], nullptr)();
         } catch (...) {
             report(Event::Kind::failed, 0, "on_commit: " + describe(std::current_exception()));
         }

@@ -1,4 +1,4 @@
-// One call of an operation: who has sent it, whether its key counts, and its way to the log.
+// One call of an operation: who has sent it, whether its key counts, and how it reports to the log.
 // Used by the exchanges.
 #pragma once
 
@@ -55,10 +55,11 @@ struct Call {
 
     void report(Event::Kind kind, int status = 0, std::string_view detail = {},
                 Clock::duration claim_duration = {}) const;
-    /// Reports a response of the server: a replay, or a problem with the key.
+    /// Reports a response of idempotency_open or idempotency_close: a replay, or a problem with the key.
     void report_refusal(const http::Response& response, Clock::duration claim_duration) const;
     void warn(std::string_view text) const;
-    /// Call it for a response that is stored. The basket of a guest may exist only in its cookie.
+    /// Warns if a stored response sets a guest's cookie that retries do not get, because the guest's basket may exist
+    /// only in that cookie.
     void warn_of_lost_cookie(const http::Response& response) const;
     /// An exception as the options allow it in the log.
     [[nodiscard]] std::string describe(const std::exception_ptr& exception) const;

@@ -15,12 +15,12 @@
 
 namespace idempotency::store {
 
-/// The functions in one database.
+/// Where our functions are in one database, and the settings that we have read there.
 struct Installation {
     std::string schema;                            ///< quoted
     bool is_binary = false;                        ///< see protocol::Options
     std::chrono::milliseconds wait_limit{10'000};  ///< how long a concurrent retry waits for the first request
-    std::string in_progress_url = "about:blank";   ///< the type of the 409 after that
+    std::string in_progress_url = "about:blank";   ///< the problem type of the 409 after that wait
 };
 
 /// The row of idempotency_open and idempotency_close.
@@ -35,7 +35,7 @@ struct Result {
 };
 
 [[nodiscard]] protocol::Query find_schema();
-/// @throws ProgramError that says what to type if there is no row
+/// @throws ProgramError if there is no row. Its message says how to install the functions.
 [[nodiscard]] Installation installation_in(const protocol::Values& row, bool is_binary);
 [[nodiscard]] protocol::Query read_settings(const Installation& installation);
 void add_settings(Installation& installation, const protocol::Values& row);
@@ -86,8 +86,8 @@ struct Ending {
 [[nodiscard]] protocol::Query close(const Installation& installation, const std::string& claim,
                                     const http::Response& response, const Ending& ending);
 
-/// An operation that is one statement needs one round trip with these two. They raise an error unless the key is new and the response is an
-/// ordinary success, so that nothing else can commit.
+/// With these two statements, an operation that is one statement needs one round trip. They raise an error unless the
+/// key is new and the response is an ordinary success, so that nothing else can commit.
 [[nodiscard]] protocol::Command open_for_statement(const Installation& installation, const std::string& facts);
 [[nodiscard]] protocol::Query close_with_statement(const Installation& installation, const Operation& operation,
                                                    const http::Request& request, const Uuid& principal_id);

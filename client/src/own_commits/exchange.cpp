@@ -1,5 +1,5 @@
-// The way of a request with own commits, from top to bottom: open, run the handler, close, and respond. The server decides about
-// every response. failure.cpp takes over after an error.
+// The path of a request with own commits, from top to bottom: open, run the handler, close, and respond.
+// idempotency_close decides about every response. failure.cpp takes over after an error.
 #include <algorithm>
 #include <utility>
 
@@ -91,7 +91,7 @@ Next Exchange::Machine::start(const std::variant<Actor, Problem>& sender) {
         phase_ = Phase::handling;
         return Handle{};
     }
-    // Each open has the same id, so the server recognises a claim whose reply was lost.
+    // Each idempotency_open of this request has the same attempt id, so it recognises a claim whose reply was lost.
     call_.facts = store::with_attempt(std::move(call_.facts), random_uuid());
     return open();
 }
@@ -244,7 +244,8 @@ Next Exchange::Machine::closed() {
     return respond(std::move(outcome_.response));
 }
 
-/// If a success without a mark has an effect, the driver has not seen it, and so cannot keep a retry from repeating it.
+/// Warns of a success without a mark. If the handler had an effect, the driver has not seen it, and so cannot keep a
+/// retry from repeating it.
 void Exchange::Machine::warn_of_unseen_effect() const {
     const Attempt::Notes notes = attempt_->notes();
     const bool may_have_mark = notes.has_mark || has_temporary_error(notes.sqlstates);  // a COMMIT can lose its reply
@@ -256,7 +257,8 @@ void Exchange::Machine::warn_of_unseen_effect() const {
     }
 }
 
-/// After a mark, the server stores even an error response that a later retry would not have met.
+/// Warns of a stored error response that a later retry would not have met. After a mark, idempotency_close stores even
+/// such a response.
 void Exchange::Machine::warn_of_stored_error() const {
     const Attempt::Notes notes = attempt_->notes();
     if (outcome_.response.status < 400 || !has_temporary_error(notes.sqlstates)) {
@@ -270,7 +272,7 @@ void Exchange::Machine::warn_of_stored_error() const {
                " setting bookkeeping_tables, so that retries run.");
 }
 
-/// Sends a response of the server: a replay, or a problem with the key.
+/// Sends a response of idempotency_open or idempotency_close: a replay, or a problem with the key.
 Next Exchange::Machine::refuse(http::Response response) {
     call_.report_refusal(response, Clock::now() - started_at_);
     return respond(std::move(response));

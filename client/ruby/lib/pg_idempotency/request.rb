@@ -14,7 +14,7 @@ class PgIdempotency
     CONSUMED = 'An earlier middleware has read the body of the request, and the server cannot ' \
                'rewind it. Put Rack::RewindableInput::Middleware before that middleware.'.freeze
 
-    # JSON in PostgreSQL is UTF-8 without NUL.
+    # Makes text that JSON in PostgreSQL can hold: UTF-8 without NUL.
     def self.text(value) = value.to_s.dup.force_encoding(Encoding::UTF_8).scrub.tr("\0", "\uFFFD")
 
     # The name of a header in the Rack environment.
@@ -68,10 +68,10 @@ class PgIdempotency
         correlation_id: correlation_id }
     end
 
-    # Whether the fingerprint of members may lack a part of the body.
+    # Whether the fingerprint that members has computed may lack a part of the body.
     def partial? = @is_partial
 
-    # Call it before each run of the handler, which then gets the request as the client sent it.
+    # Call reset before each run of the handler, which then gets the request as the client sent it.
     def reset
       return restore if @original
 
@@ -90,7 +90,8 @@ class PgIdempotency
       @env['rack.input'].try(:rewind)
     end
 
-    # The response does not come from the handler. Its cookie could replace that of the first one.
+    # For a response that does not come from the handler. Skips the session's cookie, which could
+    # replace the cookie of the first response.
     def forget_handler
       restore if @original
       @env['rack.session.options'][:skip] = true if @env['rack.session.options']
@@ -98,8 +99,8 @@ class PgIdempotency
 
     private
 
-    # Rack sends the cookie of a loaded session again, and that can undo a logout in another request.
-    # So only a copy is loaded.
+    # Loads only a copy of the session, because Rack sends the cookie of a loaded session again,
+    # which can undo a logout in another request.
     def session_values = @env['rack.session']&.dup&.to_hash
 
     def header_key = @env[@header]
@@ -108,7 +109,8 @@ class PgIdempotency
     def body_from(rewound, ignored_fields = []) = Body.new(@env['CONTENT_TYPE'].to_s, rewound, ignored_fields: ignored_fields)
     def fingerprint_of(body) = Fingerprint.of(@env['REQUEST_METHOD'], "#{path}?#{@env['QUERY_STRING'].to_s.b}", body.covered)
 
-    # The first one is stored. The others are those of older versions, or of other ignored fields.
+    # The first fingerprint is stored. The others match keys from older versions, or from before
+    # the route had ignored fields.
     def fingerprints(ignored_fields)
       as_sent = [fingerprint_of(body), OlderFingerprint.of(@env, body)]
       as_sent.unshift(fingerprint_of(body_from(-> { input }, ignored_fields))) if ignored_fields.present?
@@ -157,7 +159,8 @@ class PgIdempotency
       @env['rack.input']&.tap(&:rewind) || StringIO.new
     end
 
-    # Rack 3 also allows an input that can be read only once. Only a keyed request has a limit.
+    # Copies the input to a file if it can be read only once, as Rack 3 allows. Only a keyed request
+    # has a limit.
     def copy_input(limit: Float::INFINITY)
       stream = @env['rack.input']
       return if stream.nil? || stream.respond_to?(:rewind)

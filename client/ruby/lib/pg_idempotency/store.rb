@@ -18,7 +18,7 @@ class PgIdempotency
         pronamespace::regnamespace::text = 'idempotency' DESC
       LIMIT 1
     SQL
-    # A database before version 1.4 has no function for this question.
+    # Replaces idempotency_has_deferrable(), which a database before version 1.4 lacks.
     HAS_DEFERRABLE = <<~SQL.freeze
       EXISTS (SELECT FROM pg_catalog.pg_constraint
         WHERE condeferrable AND conname <> 'idempotency_check_completed')
@@ -77,7 +77,7 @@ class PgIdempotency
     # The turns of the requests that this process runs in this database.
     attr_reader :turns
 
-    # The type of a problem, with {code} in it.
+    # The URL for the member type of a problem. {code} in it stands for the problem's code.
     attr_reader :error_url
 
     def initialize(driver)
@@ -91,8 +91,8 @@ class PgIdempotency
       find_checks(driver)
     end
 
-    # Raises an error that says what to do if the database is older than version 1.4. It asks until
-    # the answer is yes, so an update needs no restart.
+    # Raises an error that says what to do if the database is older than version 1.4. An old
+    # database is asked again on each call, so an update needs no restart.
     def check_version(lease, log)
       checks(lease.driver(log), needed: true) unless @checks
     ensure
@@ -100,7 +100,7 @@ class PgIdempotency
     end
 
     # Returns the CheckStatements. A database before version 1.4 has none, which is an error if they
-    # are needed. Call it under the role of the service.
+    # are needed. Call checks under the role of the service, because only that role can fetch them.
     def checks(driver, needed:)
       find_checks(driver) if @may_be_outdated || (needed && @checks.nil?)
       raise MISSING if needed && @checks.nil?
@@ -108,7 +108,7 @@ class PgIdempotency
       @checks
     end
 
-    # Statements of a request have failed with these.
+    # Takes the SQLSTATEs of a request's failed statements, to learn when to fetch the checks again.
     def note_errors(sqlstates)
       @may_be_outdated = true if (sqlstates & CheckStatements::OUTDATED).any?
     end
@@ -116,7 +116,8 @@ class PgIdempotency
     # An expression for whether the database may have a deferrable constraint other than ours.
     def deferrable_text = @checks ? "#{@schema}.idempotency_has_deferrable()" : HAS_DEFERRABLE
 
-    # columns are expressions that the row gets besides the Reply.
+    # The call of idempotency_open. columns are further expressions to select beside those of the
+    # Reply.
     def open(request, previous, *columns)
       Driver::Statement.new("#{[REPLY, *columns].join(', ')} FROM #{@schema}.idempotency_open($1, $2)",
                             [JSON.generate(request), previous&.json])
@@ -127,7 +128,8 @@ class PgIdempotency
                             [claim.json, JSON.generate(response), { value: body, format: 1 }])
     end
 
-    # It has no parameters, so that it can travel with the COMMIT of a handler.
+    # The call of idempotency_mark. It has no parameters, so that it can travel in one text with the
+    # COMMIT of a handler.
     def mark_text(claim, always: false, lock_timeout: nil)
       ids = [claim.principal_id, claim.key, claim.attempt].map { |uuid| "'#{uuid}'" }
       setting = " FROM pg_catalog.set_config('lock_timeout', '#{lock_timeout}', true)" if lock_timeout

@@ -93,7 +93,8 @@ class PgIdempotency
         @pause = [@pause * 2, LONGEST_PAUSE_SECONDS].min
       end
 
-      # Otherwise retries would wait for a handler that has never started.
+      # Releases a claim that may have committed without a reply. Otherwise retries would wait for a
+      # handler that has never started.
       def release_later(statement)
         on_failure = ->(error) { @log.error("#{NOT_RELEASED} #{error.class}: #{error.message}") }
         Background.keep_trying(on_failure: on_failure) do
