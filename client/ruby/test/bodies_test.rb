@@ -15,7 +15,8 @@ class BodiesTest < RequestTest
   def test_long_requests_and_responses_need_little_memory
     # Ruby usually lets 32 MB of garbage pile up.
     environment = Size.of({ 'RUBY_GC_MALLOC_LIMIT' => '4000000', 'RUBY_GC_MALLOC_LIMIT_MAX' => '4000000' }, full: {})
-    assert_equal <<~TEXT, Server.run(environment, RbConfig.ruby, File.join(__dir__, 'support/with_little_memory.rb'))
+    program = File.join(__dir__, 'support/with_little_memory.rb')
+    assert_equal <<~TEXT, Server.run(environment, RbConfig.ruby, program)
       bytes 201
       file 201
       broken_upload 201

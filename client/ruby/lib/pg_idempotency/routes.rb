@@ -73,7 +73,9 @@ class PgIdempotency
     end
 
     def boolean(name, value)
-      [true, false].include?(value) ? value : raise(ArgumentError, "#{name} has to be true or false")
+      return value if [true, false].include?(value)
+
+      raise ArgumentError, "#{name} has to be true or false"
     end
 
     def interval(value)

@@ -55,7 +55,8 @@ module RandomHandlers
       @database.take_rows
       return 'rows have no mark' if has_rows && !is_marked
 
-      "the retry ran #{again.runs} times, and the mark is #{is_marked}" if again.runs != (is_marked ? 0 : 1)
+      runs = is_marked ? 0 : 1
+      "the retry ran #{again.runs} times, and the mark is #{is_marked}" if again.runs != runs
     end
 
     private
@@ -71,7 +72,8 @@ module RandomHandlers
       return if first.ending.first == 429 # the handler has asked for the retry
       return 'a retry ran after a write' if again.runs.positive? && first.rows.any?
 
-      'a retry has another response' if again.ending != first.ending && first.ending.first.is_a?(Integer)
+      has_responded = first.ending.first.is_a?(Integer)
+      'a retry has another response' if again.ending != first.ending && has_responded
     end
 
     def send_request(program, key)
