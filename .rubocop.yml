@@ -9,7 +9,9 @@ AllCops:
   SuggestExtensions: false
   TargetRubyVersion: 3.0
 Layout/LineLength:
-  Max: 160
+  Max: 100
+  Exclude:
+    - tests/docs/languages/main.rb # it is in tests/static/older_files
 Metrics:
   Enabled: false
 Style/Documentation:

@@ -1,5 +1,6 @@
 // The rules for JavaScript and TypeScript. tests/static/javascript.sh runs them. For your editor, run
 // npm ci --prefix tests, and let it find ESLint in tests/node_modules.
+import { readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 
 // The package.json beside this file is for users, so the tools have one of their own.
@@ -9,6 +10,7 @@ const globals = require('globals');
 const typescript = require('typescript-eslint');
 
 const unused = ['error', { args: 'none' }]; // Express counts the arguments of a function
+const olderFiles = readFileSync(new URL('tests/static/older_files', import.meta.url), 'utf8');
 
 export default typescript.config(
   { ignores: ['build/', 'tests/released/[0-9]*/'] },
@@ -20,6 +22,16 @@ export default typescript.config(
     rules: {
       'no-unused-vars': unused,
       '@typescript-eslint/ban-ts-comment': 'error', // no file turns the type checker off
+    },
+  },
+  {
+    // Prettier does not wrap comments. It keeps the title of a test on one line, however long.
+    ignores: olderFiles.match(/^\S+js$/gm),
+    rules: {
+      'max-len': [
+        'error',
+        { code: 100, ignorePattern: '^ *test\\(', ignoreTemplateLiterals: true },
+      ],
     },
   },
   {

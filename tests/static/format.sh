@@ -1,10 +1,14 @@
 #!/usr/bin/env bash
-# Formats the files whose format the linters check. SQL has no formatter: lint.sh checks its width.
+# Formats all sources except those in older_files: C++ at 120 columns, and JavaScript, Python and Ruby at 100.
+# Go and shell keep their lines. SQL has no formatter, so lint.sh only checks its width.
+# The formatters do not break strings, and most do not break comments. The linters name the lines that you have to wrap.
 # Called by make format.
 . "$(dirname "$0")/lib.sh"
 
-files_like '\.(cpp|hpp)$' | xargs clang-format -i
+new_files_like '\.(cpp|hpp)$' | xargs clang-format -i
 scripts_to_format | xargs shfmt --write
-black --quiet client/python/pg_idempotency
-rubocop --fix-layout --format quiet
+! command -v gofmt >/dev/null || new_files_like '\.go$' | xargs gofmt -w
+black_on_new_files
 tests/static/javascript.sh format
+# RuboCop comes last, because it fails on a line that it cannot break.
+new_files_like '\.(rb|ru|gemspec)$' | xargs rubocop --fix-layout --format quiet

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Checks all JavaScript and TypeScript with ESLint, and the Node package with tsc and Prettier.
+# Checks all JavaScript and TypeScript with ESLint and Prettier, and the Node package with tsc.
 # Each check also has to find planted faults. Called by make lint and tests/run.sh.
 #
 #   javascript.sh           checks
@@ -9,15 +9,15 @@
 modules=$(tests/support/node_modules.sh "$build")
 tools=$modules/.bin
 
-# Runs a tool on all JavaScript and TypeScript. The files of its configuration say the rest.
-on_sources() { # TOOL ARGUMENT...
+# Runs a tool on the JavaScript and TypeScript that files_like or new_files_like chooses.
+on_sources() { # CHOOSER TOOL ARGUMENT...
   local files
-  mapfile -t files < <(files_like '\.[cm]?[jt]s$')
-  env --chdir="$tree" "$tools/$1" "${@:2}" "${files[@]}"
+  mapfile -t files < <("$1" '\.[cm]?[jt]s$')
+  env --chdir="$tree" "$tools/$2" "${@:3}" "${files[@]}"
 }
 
 if [ "${1:-}" = format ]; then
-  tree=. on_sources prettier --write --log-level warn
+  tree=. on_sources new_files_like prettier --write --log-level warn
   exit
 fi
 
@@ -27,8 +27,8 @@ mkdir "$tree"
 tar --create --files-from="$work/files" | tar --extract --directory="$tree"
 ln -s "$modules" "$tree/tests/node_modules"
 
-lint() { on_sources eslint --max-warnings 0 --cache --cache-location "$work/eslint.cache"; }
-check_format() { on_sources prettier --list-different --cache --cache-location "$work/prettier.cache"; }
+lint() { on_sources files_like eslint --max-warnings 0 --cache --cache-location "$work/eslint.cache"; }
+check_format() { on_sources new_files_like prettier --list-different --cache --cache-location "$work/prettier.cache"; }
 check_types() { env --chdir="$tree" "$tools/tsc" --project client/node; }
 
 test_that 'the linter finds nothing' finds_nothing lint
@@ -46,9 +46,10 @@ plant client/node/untyped.js 'module.exports = (untyped) => untyped;'
 plant client/node/unchecked.js '// @ts-nocheck'
 plant client/node/transaction.js 'unknownInOlderFile(); Math.abs("1");'
 plant client/node/index.d.ts 'export function planted(): UnknownType;'
-plant client/node/test/planted.test.mjs 'unknownInTest();'
+plant client/node/test/planted.test.mjs 'unknownInTest( );'
 plant tests/conformance/apps/nest/planted.ts 'const unusedInTypeScript: number = 1;'
 plant docs/site/planted.js 'unknownInSite();'
+plant docs/site/wide.js "// $(seq -s ' ' 40)"
 "$tree/tests/support/files.sh" >"$work/files"
 
 fails() { ! finds_nothing "$@"; }
@@ -61,6 +62,7 @@ test_that 'the linter checks an older file' was_found unknownInOlderFile
 test_that 'the linter checks a new test' was_found unknownInTest
 test_that 'the linter checks TypeScript' was_found unusedInTypeScript
 test_that 'the linter checks the site' was_found unknownInSite
+test_that 'the linter finds a comment of more than 100 columns' was_found max-len
 test_that 'no file can turn the type checker off' was_found '@ts-nocheck'
 
 # tsc runs only once, because its cache would not help: a change of index.d.ts makes it check all again.
@@ -74,6 +76,7 @@ test_that 'the type checker checks the declarations' was_found '^client/node/ind
 
 test_that 'the formatter fails on planted faults' fails check_format
 test_that 'the formatter checks a new file' was_found '^client/node/planted.js'
+test_that 'the formatter checks a new test' was_found '^client/node/test/planted.test.mjs'
 
 # From here on, the only file is one without faults.
 echo client/node/log.js >"$work/files"

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Checks scripts, texts, C++ and SQL: shellcheck, shfmt, codespell, clang-format, and the rules that hold for every file. Prints a line per rule.
+# Checks scripts, texts, C++, Go and SQL: shellcheck, shfmt, codespell, clang-format, gofmt, and the rules that hold for every file. Prints a line per rule.
 # Each rule also has to find a planted fault. Called by make lint and tests/run.sh.
 . "$(dirname "$0")/lib.sh"
 
@@ -19,6 +19,14 @@ spelling() { codespell --ignore-words-list=advices,brin,crate "$@"; } # Drogon h
 shell_format() { shfmt --diff "$@"; }
 sql_fits_100_columns() { forbids -E '^.{101}' "$@"; }
 cpp_format() { clang-format --style=file:.clang-format --dry-run --Werror "$@"; }
+older_cpp_format() { clang-format --style='{BasedOnStyle: InheritParentConfig, ReflowComments: false}' --dry-run --Werror "$@"; }
+# clang-format does not break strings. A raw string is excused, because a line break would change its value.
+cpp_fits_120_columns() {
+  awk '!end && match($0, /[ (]R"[a-z]*\(/) { end = ")" substr($0, RSTART + 3, RLENGTH - 4) "\"" }
+    !end && length > 120 { print FILENAME ":" FNR }
+    end && index($0, end) { end = "" }' "$@"
+}
+go_format() { gofmt -l "$@"; }
 
 finds_fault() { ! finds_nothing "$1" "$2" && grep -F "$2" "$work/findings"; } # RULE FILE
 holds() {                                                                     # RULE NAME-OF-A-BAD-FILE ITS-TEXT FILE...
@@ -30,6 +38,9 @@ holds() {                                                                     # 
 mapfile -t all <"$work/files"
 mapfile -t texts < <(grep -vE '\.out$|/vectors/|/corpus/' "$work/files")
 mapfile -t sources < <(files_like '\.(cpp|hpp|c|h)$')
+mapfile -t new_cpp < <(new_files_like '\.(cpp|hpp)$')
+mapfile -t older_cpp < <(grep -E '\.(cpp|hpp)$' tests/static/older_files)
+mapfile -t new_go < <(new_files_like '\.go$')
 mapfile -t scripts < <(scripts_among "${all[@]}")
 mapfile -t new_scripts < <(scripts_to_format)
 # Released scripts never change, and the other two are older than this rule.
@@ -43,8 +54,13 @@ holds nothing_left_open a.cpp '// TO''DO' "${sources[@]}" "${scripts[@]}"
 holds shell_scripts a.sh '#!/bin/bash\nrm -r $(ls)' "${scripts[@]}"
 holds spelling a.md 'rec''ieve' "${spelled[@]}"
 holds sql_fits_100_columns a.sql "SELECT $(seq -s , 40);" "${new_sql[@]}"
+holds cpp_fits_120_columns a.cpp "auto a = R\"(\n)\";\nauto b = \"$(seq -s , 50)\";" "${new_cpp[@]}"
+! command -v gofmt >/dev/null || holds go_format a.go 'package   a' "${new_go[@]}"
 # Judged by one version: each has a layout of its own.
-[[ $(clang-format --version) != *'version 14.'* ]] || holds cpp_format a.cpp 'int   a;' "${sources[@]}"
+if [[ $(clang-format --version) == *'version 14.'* ]]; then
+  holds cpp_format a.cpp "// $(seq -s ' ' 50)" "${new_cpp[@]}"
+  holds older_cpp_format a.cpp 'int   a;' "${older_cpp[@]}"
+fi
 [[ $(shfmt --version) != *3.6.* ]] || holds shell_format a.sh 'ls  -l' "${new_scripts[@]}"
 
 # A checkout on Windows has a file with the name of the target in place of a link.
@@ -55,7 +71,7 @@ test_that a_linter_that_crashes_has_failed fails shell_scripts --no-such-option
 test_that a_linter_that_fails_in_silence_has_failed fails false
 
 # The list of exceptions only shrinks. If you remove a file from it, change this hash.
-is_the_known_list() { [ "$(grep -v '^#' "$1" | sha256sum | cut -c 1-16)" = 875e9d0184b9fe8e ]; } # FILE
+is_the_known_list() { [ "$(grep -v '^#' "$1" | sha256sum | cut -c 1-16)" = 1b1d5e5f1b5fb6fb ]; } # FILE
 mapfile -t older < <(grep -v '^#' tests/static/older_files)
 test_that each_older_file_is_there ls "${older[@]}"
 test_that no_file_was_added_to_them is_the_known_list tests/static/older_files

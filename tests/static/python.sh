@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Checks all files in Python with flake8, the format of the package with black, and the package and the programs that judge it with mypy. Prints a line per check.
-# Their options are in .flake8, client/python/pyproject.toml and mypy.ini. Each check also has to find planted faults.
+# Checks all files in Python with flake8 and black, and the package and the programs that judge it with mypy. Prints a line per check.
+# Their options are in .flake8, lib.sh and mypy.ini. Each check also has to find planted faults.
 # Called by make lint and tests/run.sh.
 . "$(dirname "$0")/lib.sh"
 
@@ -13,7 +13,7 @@ typed+='|^client/examples/languages/.*\.py$|^tests/docs/languages/main\.py$'
 on_each() { xargs --delimiter='\n' "$@"; }
 style() { files_like '\.py$' | on_each flake8; }
 only_older_files_are_excused() { diff <(grep '\.py$' tests/static/older_files) <(sed -n 's/^ \+\(.*\):.*/\1/p' .flake8); }
-format() { files_like "$package" | on_each black --quiet --check --diff; }
+format() { black_on_new_files --check --diff; }
 types() { new_files_like "$typed" | on_each mypy; }
 
 # All checks run in a copy, so that faults can be planted there.
@@ -34,9 +34,10 @@ new=client/python/pg_idempotency/planted.py known=client/python/pg_idempotency/l
 plant "$new" 'import os\n\n\ndef untyped(value):\n    return len(1)'
 plant client/python/tests/test_planted.py 'value=1'
 plant docs/site/planted.py 'print(missing)'
+plant client/examples/planted.py "value = 'a'\n# $(seq -s ' ' 40)"
 for folder in conformance docs histories; do plant "tests/$folder/planted_in_$folder.py" 'number: int = "one"'; done
 plant "$known" "\n\ndef planted() -> None:\n    printable(200, missing)\n    warn_once(1, 'text')"
-plant tests/bench/one_key.py 'print(missing)'
+plant tests/bench/one_key.py 'print( missing )'
 plant .flake8 '    docs/site/planted.py:E1'
 for check in "${checks[@]}"; do in_copy "$check" >"$work/$check" 2>&1 && not_ok "$check fails if there is a fault"; done
 
@@ -53,7 +54,11 @@ finds types 'a function without types in a new file of the package' "^$new:.*\[n
 finds types 'a wrong argument in a new file of the package' "^$new:.*\[arg-type\]"
 for folder in conformance docs histories; do finds types "a wrong type in tests/$folder" "/planted_in_$folder.py:.*\[assignment\]"; done
 finds types 'a surplus argument' "^$known:.*\[call-arg\]"
+finds style 'a comment of more than 100 columns' '^client/examples/planted.py:.* E501 '
 finds format 'single quotes' "^--- $known"
+finds format 'a missing space in a new test' '^--- client/python/tests/test_planted.py'
+finds format 'single quotes in an example' '^--- client/examples/planted.py'
+test_nothing 'format leaves an older program alone' "$(grep '^--- tests/bench/one_key.py' "$work/format")"
 
 # From here on the checks get two files without a fault, so only the tool can fail.
 printf '%s\n' client/python/pg_idempotency/keys.py tests/vectors/strict_json.py >"$work/files"

@@ -36,10 +36,11 @@ finds() { # CHECK FAULT PATTERN
 gem=client/ruby/lib/pg_idempotency signature=client/ruby/sig/pg_idempotency.rbs
 printf '%s\n' "$gem/planted.rb" tests/static/planted.ru >"$work/files"
 plant "$gem/planted.rb" 'def unused = (value = 1; 2)'
-plant tests/static/planted.ru 'run  App'
+plant tests/static/planted.ru "run  App\n# $(seq -s ' ' 40)"
 run_with_faults style
 finds style 'an unused variable in the gem' "$gem/planted.rb:.* Lint/UselessAssignment"
 finds style 'a surplus space in another folder' 'tests/static/planted.ru:.* Layout/ExtraSpacing'
+finds style 'a comment of more than 100 columns' 'tests/static/planted.ru:.* Layout/LineLength'
 
 plant "$signature" 'class PgIdempotency\n  LIMIT: Integer\n  class Planted\n  end\n  def self.uninstall: () -> void\nend'
 plant "$gem/context.rb" 'class PgIdempotency::Context\n  def planted = 1\n  def self.planted = 1\n  private :one_time_secret\nend'
