@@ -1,5 +1,5 @@
-// The rules for JavaScript and TypeScript. tests/static/javascript.sh runs them. For your editor, run
-// npm ci --prefix tests, and let it find ESLint in tests/node_modules.
+// The rules for JavaScript and TypeScript. tests/static/javascript.sh runs them. For your editor,
+// run npm ci --prefix tests, and let it find ESLint in tests/node_modules.
 import { readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 

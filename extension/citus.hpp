@@ -1,7 +1,8 @@
 // What this server knows of rows that Citus keeps on its workers.
 // Used by key_table, mark, effect and rest_of_message.
 //
-// A write on a worker gives the transaction no id here, and a wait on a worker ignores the lock_timeout of this session.
+// A write on a worker gives the transaction no id here, and a wait on a worker ignores the lock_timeout
+// of this session.
 #pragma once
 
 #include <vector>
@@ -20,8 +21,8 @@ void watch_transactions();
 /// Whether Citus manages the rows of this table.
 [[nodiscard]] bool manages(Oid table);
 
-/// The tables that this transaction has locked for a write that was not rolled back. Such a lock is the only trace of COPY, and of an UPDATE
-/// within WITH. This reads the locks of all sessions, so ask only when nothing else tells.
+/// The tables that this transaction has locked for a write that was not rolled back. Such a lock is the only trace of
+/// COPY, and of an UPDATE within WITH. This reads the locks of all sessions, so ask only when nothing else tells.
 [[nodiscard]] std::vector<Oid> written_tables();
 
 /// Whether a function can have run on a worker as part of this transaction. Its writes leave no trace on this server.
@@ -31,8 +32,8 @@ void watch_transactions();
 /// @param since a savepoint that began before this command does not count
 [[nodiscard]] bool has_written_in_savepoint(CommandId since);
 
-/// Makes the requests with one key wait for each other on this server, where lock_timeout counts and pg_locks shows them.
-/// The primary key on the worker still decides, so a request without this lock is safe.
+/// Makes the requests with one key wait for each other on this server, where lock_timeout counts and pg_locks shows
+/// them. The primary key on the worker still decides, so a request without this lock is safe.
 class KeyLock {
 public:
     /// @throws pg::ServerError 55P03 if the wait reached lock_timeout

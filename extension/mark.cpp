@@ -1,4 +1,5 @@
-// idempotency_mark: notes in the key of an attempt with own commits that its handler has written. sql/own_commits.sql describes the row.
+// idempotency_mark: notes in the key of an attempt with own commits that its handler has written. sql/own_commits.sql
+// describes the row.
 #include "citus.hpp"
 #include "key_table.hpp"
 #include "pg/as_owner.hpp"
@@ -47,7 +48,8 @@ bool has_only_kept_the_books(const char* schema) {
 
 bool is_on_workers(const LockedTable& table) { return citus::is_installed() && citus::manages(table.id); }
 
-/// The owner, except with Citus. That has a connection to a worker for each role, and lets only one of them write to the same shards.
+/// The owner, except with Citus. That has a connection to a worker for each role, and lets only one of them write to
+/// the same shards.
 Oid role_for(const LockedTable& table) {
     if (!is_on_workers(table)) {
         return table.owner;
@@ -58,7 +60,8 @@ Oid role_for(const LockedTable& table) {
     return may_mark ? GetUserId() : table.owner;
 }
 
-/// Locks the row if it still needs its mark. A wait on a worker of Citus would ignore lock_timeout, so this asks again and again.
+/// Locks the row if it still needs its mark. A wait on a worker of Citus would ignore lock_timeout,
+/// so this asks again and again.
 void lock_on_worker(const LockedTable& table, const Uuid& principal_id, const Uuid& key, const Uuid& attempt) {
     static pg::Statement try_lock(
         "SELECT FROM %s.idempotency_keys"
@@ -66,7 +69,8 @@ void lock_on_worker(const LockedTable& table, const Uuid& principal_id, const Uu
         " FOR UPDATE SKIP LOCKED");
     static pg::Statement find(
         "SELECT FROM %s.idempotency_keys"
-        " WHERE principal_id = $1 AND key = $2 AND resource_id = $3 AND state = 'in_progress' AND response_status = 100");
+        " WHERE principal_id = $1 AND key = $2 AND resource_id = $3"
+        " AND state = 'in_progress' AND response_status = 100");
     const TimestampTz deadline = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), LockTimeout);
     while (try_lock.execute(table.schema, {principal_id, key, attempt}, pg::Sees::now) == 0 &&
            find.execute(table.schema, {principal_id, key, attempt}, pg::Sees::now) > 0) {
@@ -104,13 +108,15 @@ void mark(const LockedTable& table, const Uuid& principal_id, const Uuid& key, c
         "UPDATE %s.idempotency_keys SET expires_at = $3::timestamptz WHERE principal_id = $1 AND key = $2");
     static pg::Statement earlier_mark(
         "SELECT FROM %s.idempotency_keys"
-        " WHERE principal_id = $1 AND key = $2 AND resource_id = $3 AND state = 'in_progress' AND response_status = 101");
+        " WHERE principal_id = $1 AND key = $2 AND resource_id = $3"
+        " AND state = 'in_progress' AND response_status = 101");
     const pg::Spi spi;
     const pg::AsOwner as_owner(role_for(table), SECURITY_NOFORCE_RLS);
     const pg::LocalSettings settings;
     // A scan of a small table would make SERIALIZABLE transactions conflict with the requests of other keys.
     settings.set("enable_seqscan", "off");
-    // An open transaction of the same handler holds the row if it has deleted the principal. The server cannot see that deadlock.
+    // An open transaction of the same handler holds the row if it has deleted the principal.
+    // The server cannot see that deadlock.
     if (LockTimeout == 0) {
         settings.set("lock_timeout", "1min");
     }

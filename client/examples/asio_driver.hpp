@@ -4,7 +4,8 @@
 //     example::Database database("dbname=shop");
 //     const http::Response response = co_await database.handle(operation, Actor::of(user), request, create_order);
 //
-// It leaves out steps, savepoints for a handler's own transactions, COPY, time limits, and a limit for the number of connections.
+// It leaves out steps, savepoints for a handler's own transactions, COPY, time limits,
+// and a limit for the number of connections.
 #pragma once
 
 #include <libpq-fe.h>

@@ -67,7 +67,8 @@ export async function write(url, body, key = newKey(), options = {}) {
   const { headers, timeout = TIMEOUT, lifetime = LIFETIME, since = Date.now(), ...rest } = options;
   const init = { method: 'POST', ...rest, body: JSON.stringify(body) };
   const end = since + lifetime;
-  new Request(url, init); // throws if they are not valid, which fetch() reports like a lost response
+  // Throws if they are not valid, which fetch() reports like a lost response.
+  new Request(url, init);
 
   for (let pause = 500; Date.now() < end; pause = Math.min(2 * pause, LONGEST_PAUSE)) {
     const current = new Headers(typeof headers === 'function' ? await headers() : headers);

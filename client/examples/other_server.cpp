@@ -1,4 +1,5 @@
-// A service on libpqxx and a server that has no adapter, here POCO. Copy the part "The glue", and change its first three functions.
+// A service on libpqxx and a server that has no adapter, here POCO. Copy the part "The glue", and change its first
+// three functions.
 // If your server streams a body later, call Database::context().mark_streamed_response(). Usage: other_server CONNINFO
 //
 //   Here                                   In Crow
@@ -23,8 +24,8 @@ namespace net = Poco::Net;
 using idempotency::libpqxx::Database;
 using idempotency::libpqxx::Work;
 
-// POCO has streams for the bodies. A handler can run again, and its response waits for the commit, so both have to be in memory.
-// Crow's request and response have this shape already.
+// POCO has streams for the bodies. A handler can run again, and its response waits for the commit, so both have to be
+// in memory. Crow's request and response have this shape already.
 struct Request {
     const net::HTTPRequest& head;
     std::string body;

@@ -43,10 +43,14 @@ const { andThen } = require('./waiting.js');
  * @property {import('./exchange/turns.js').Turns} turns
  */
 /** @typedef {{ user?: string, tenant?: string, guest?: true }} Sender */
-/** @typedef {Sender & { user: string, key?: string, form_keys?: string[], by_script?: true }} Identity */
+/**
+ * @typedef {Sender & { user: string, key?: string, form_keys?: string[], by_script?: true }}
+ *   Identity
+ */
 /**
  * Each way to run a handler gets these.
- * @typedef {{ shared: Shared, request: Request, route: Route, context: Context, handler: Handler }} Parts
+ * @typedef {{ shared: Shared, request: Request, route: Route, context: Context, handler: Handler }}
+ *   Parts
  */
 
 const NO_USER =
@@ -156,7 +160,9 @@ class Exchange {
     return this.isKeyed && !this.#isAtomic;
   }
 
-  /** If so, the adapter calls the handler itself with inScope(), and then endWithoutTransaction(). */
+  /**
+   * If so, the adapter calls the handler itself with inScope(), and then endWithoutTransaction().
+   */
   get isLeftAlone() {
     if (this.isKeyed) return false;
     if (this.#route.rules.exclude || !this.#isAtomic) return true;

@@ -23,7 +23,8 @@ function print({ message, code, detail, hint }) {
 }
 
 /**
- * Runs a text, and prints the warnings of the server. Only a client gets those, so a pool lends one.
+ * Runs a text, and prints the warnings of the server. Only a client gets those,
+ * so a pool lends one.
  * @param {any} database
  * @param {string} text
  */

@@ -46,7 +46,8 @@ function textOfId(id, option) {
   if (!hasOwnText(id)) {
     const owner = option === 'principal' ? 'user' : option;
     throw new TypeError(
-      `pg-idempotency: ${option}() returned a value whose text is the same for different ${owner}s. ` +
+      `pg-idempotency: ${option}() returned a value whose text is the same for ` +
+        `different ${owner}s. ` +
         `Return the id of the ${owner}, such as req.${owner}.id.`,
     );
   }

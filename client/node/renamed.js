@@ -1,6 +1,7 @@
 'use strict';
-// The names that earlier versions exported, and that are now different or spread over several files.
-// The member "exports" of package.json leads their import paths here. No other file requires this one.
+// The names that earlier versions exported, and that are now different or spread over several
+// files. The member "exports" of package.json leads their import paths here.
+// No other file requires this one.
 const { KeyedTransaction } = require('./exchange/keyed_transaction.js');
 const { PATIENCE_WITH_KEY, hideHangUp } = require('./internal/hang_up.js');
 const {

@@ -10,8 +10,8 @@ const NO_CONNECTION = '08001';
 const LOST = '08006';
 const TIMEOUT = '57014';
 const CAUSES_MAX = 10;
-// A time limit, of PostgreSQL or of a pooler, can look like any other lost connection. A handler that
-// has run for this many milliseconds may have met one, and would meet it again.
+// A time limit, of PostgreSQL or of a pooler, can look like any other lost connection. A handler
+// that has run for this many milliseconds may have met one, and would meet it again.
 const LONG_ATTEMPT = 1000;
 
 // Another transaction was in the way, or the session has ended. A new attempt starts afresh.

@@ -182,7 +182,8 @@ class Store {
     /** @type {Statement} */
     const statement = { name: 'idempotency_close', text, values, onRow: (one) => (row = one) };
     try {
-      // COMMIT shares the round trip of a success. The server refuses it if it has not asked for it.
+      // COMMIT shares the round trip of a success.
+      // The server refuses it if it has not asked for it.
       await (undone ? transaction.undo(statement) : transaction.commit([statement]));
       if (undone && replyOf(row).next === 'commit') await transaction.commit();
     } catch (/** @type {any} */ error) {

@@ -73,7 +73,8 @@ async function resultOf(response) {
 /**
  * Returns the function that runs a call once.
  * @param {Shared} shared
- * @returns {(call: Call, parsed: unknown, handler: (request: Request) => Promise<Response>) => Promise<Response>}
+ * @returns {(call: Call, parsed: unknown, handler: (request: Request) => Promise<Response>) =>
+ *   Promise<Response>}
  */
 function runnerOf(shared) {
   const nothing = () => undefined;
@@ -102,7 +103,8 @@ function runnerOf(shared) {
 /**
  * Returns idempotentTool().
  * @param {Shared} shared
- * @returns {(server: any) => (name: string, config: unknown, callback: (...args: any[]) => any) => unknown}
+ * @returns {(server: any) => (name: string, config: unknown, callback: (...args: any[]) => any) =>
+ *   unknown}
  */
 function toolWrapper(shared) {
   const runOnce = runnerOf(shared);

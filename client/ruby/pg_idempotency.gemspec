@@ -2,7 +2,8 @@
 Gem::Specification.new do |spec|
   spec.name = 'pg_idempotency'
   spec.version = '1.6.0'
-  spec.summary = 'The HTTP header Idempotency-Key for Rails, in the same PostgreSQL transaction as your own writes'
+  spec.summary = 'The HTTP header Idempotency-Key for Rails, in the same PostgreSQL transaction ' \
+                 'as your own writes'
   spec.authors = ['the pg_idempotency authors']
   spec.license = 'PostgreSQL'
   spec.files = Dir['lib/**/*.{rb,tt}', 'sig/*.rbs', 'README.md', 'LICENSE', 'schema.sql']

@@ -16,20 +16,20 @@ std::optional<std::string_view> advice_for(const http::Response& refusal, bool m
     if (is_unknown && marks_first) {
         return "a handler has failed or its process has died, so retries with its key get a 409 outcome_unknown. If"
                " the handler sends some status only before it has done anything, add that status to"
-               " Operation::temporary_statuses, so that the retry runs. idempotency_unknown_outcomes() lists these keys,"
-               " and idempotency_release() frees one.";
+               " Operation::temporary_statuses, so that the retry runs. idempotency_unknown_outcomes() lists these"
+               " keys, and idempotency_release() frees one.";
     }
     if (is_unknown) {
-        return "a request has failed after a write, so retries with its key get a 409 outcome_unknown. If that write only"
-               " counts or logs requests, put the library behind your rate limiter, which then counts replays too, or"
-               " list the table in the setting bookkeeping_tables, so that a retry writes to it again. Otherwise add 500"
-               " to Operation::temporary_statuses, with which a retry repeats all writes. Or set Operation::atomic to"
-               " true, which undoes the writes even after a crash, but also undoes counters, holds locks until the"
+        return "a request has failed after a write, so retries with its key get a 409 outcome_unknown. If that write"
+               " only counts or logs requests, put the library behind your rate limiter, which then counts replays too,"
+               " or list the table in the setting bookkeeping_tables, so that a retry writes to it again. Otherwise add"
+               " 500 to Operation::temporary_statuses, with which a retry repeats all writes. Or set Operation::atomic"
+               " to true, which undoes the writes even after a crash, but also undoes counters, holds locks until the"
                " response, and needs jobs and emails to wait for on_commit.";
     }
     if (problem.value("code", "") == "unknown_principal") {
-        return "a request got a 401, because its user has no row in the table principals. To add such users, set the option"
-               " create_principals to true.";
+        return "a request got a 401, because its user has no row in the table principals. To add such users, set the"
+               " option create_principals to true.";
     }
     const bool has_wrong_format = problem.value(json::json_pointer("/errors/0/code"), "") == "invalid_format";
     const bool accepts_text = problem.value("detail", "").ends_with("visible characters.");

@@ -59,7 +59,8 @@ std::optional<Problem> Call::find_key() {
         // operation that is not keyed is deliberate, so we do not warn.
         if (header && service->options.transaction_without_key && !is_safe(http.method)) {
             warn(
-                "this operation ignores the idempotency key of a request, so its retries run again. To act on the key, set Operation::keyed to true.");
+                "this operation ignores the idempotency key of a request, so its retries run again. To act on the key, "
+                "set Operation::keyed to true.");
         }
         return std::nullopt;
     }
@@ -133,7 +134,8 @@ void Call::warn(std::string_view text) const { service->warn(operation.action, t
 void Call::warn_of_lost_cookie(const http::Response& response) const {
     if (actor.as_guest && operation.replay_cookies.empty() && response.headers.get("Set-Cookie")) {
         warn(
-            "a response sets a cookie for a guest, and a retry does not get it. If the guest needs it, name it in Operation::replay_cookies.");
+            "a response sets a cookie for a guest, and a retry does not get it. If the guest needs it, "
+            "name it in Operation::replay_cookies.");
     }
 }
 

@@ -132,8 +132,8 @@ std::string remedy_for(const Error& error) {
     }
     const bool is_key_lost = code == sqlstate::key_left_in_progress || code == sqlstate::key_not_in_progress;
     if (code == "25P01" || (is_key_lost && !has_deleted_its_principal(error))) {
-        return "A handler must not end the transaction of its request. Open an inner one as your driver does (Transaction::begin with Stage),"
-               " and end it before you use the outer one again.";
+        return "A handler must not end the transaction of its request. Open an inner one as your driver does"
+               " (Transaction::begin with Stage), and end it before you use the outer one again.";
     }
     return "";
 }

@@ -92,7 +92,8 @@ void require_text(const http::Response& response) {
     }
     if (!has_own_headers(response) && !may_be_jsonb(response.body)) {
         throw ProgramError(
-            "22P02: the response body is not JSON that PostgreSQL can store. Set its Content-Type, or Operation::binary.");
+            "22P02: the response body is not JSON that PostgreSQL can store. Set its Content-Type, "
+            "or Operation::binary.");
     }
     if (!is_text(response.body)) {
         throw ProgramError("the response body is not text in UTF-8. To store it, set Operation::binary.");

@@ -1,4 +1,5 @@
-// idempotency-verify: a proxy that sends each write of your tests twice, and says for each route whether its key protects it.
+// idempotency-verify: a proxy that sends each write of your tests twice, and says for each route whether
+// its key protects it.
 // Called by people and by CI.
 #include <CLI/CLI.hpp>
 #include <csignal>
@@ -101,7 +102,8 @@ int run(const Arguments& arguments, const verify::Application& application) {
 int main(int argc, char** argv) try {
     std::signal(SIGPIPE, SIG_IGN);  // Ctrl+C also ends the reader of our output, and the triggers have to go
     CLI::App app(
-        "A proxy for the tests of an application. It gives each write a key, sends it twice, and prints a verdict per route.",
+        "A proxy for the tests of an application. It gives each write a key, sends it twice, "
+        "and prints a verdict per route.",
         "idempotency-verify");
     Arguments arguments;
     add_options(app, arguments);

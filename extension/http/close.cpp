@@ -81,8 +81,8 @@ HandlerResponse handler_response(const Members& claim, const Members& response, 
     return given;
 }
 
-/// A write that follows would commit although the response does not know of it. The end of the savepoint lifts this, so deferred triggers
-/// can still write. Without a savepoint they could not.
+/// A write that follows would commit although the response does not know of it. The end of the savepoint lifts this, so
+/// deferred triggers can still write. Without a savepoint they could not.
 void forbid_writes() {
     if (IsSubTransaction()) {
         pg::call([] {
@@ -92,7 +92,8 @@ void forbid_writes() {
     }
 }
 
-/// Binds a key to the fingerprint of its request, which has no response yet. Only the same request can claim it from then on.
+/// Binds a key to the fingerprint of its request, which has no response yet.
+/// Only the same request can claim it from then on.
 /// @param is_form whether the request takes the place of a draft
 /// @return started if the key is bound now, or was before
 Claim bind_to_steps(const KeyTable& table, const Request& request, bool is_form) {
@@ -184,7 +185,8 @@ private:
                                    replaced_draft};
     }
 
-    /// Binds the key of the request to its fingerprint. That waits until now, since steps can run beside and inside of each other.
+    /// Binds the key of the request to its fingerprint.
+    /// That waits until now, since steps can run beside and inside of each other.
     /// @return the response of the request, if this step must not commit
     [[nodiscard]] std::optional<HttpResponse> bind_request() const {
         const Request request = request_of(claim_, principal_id_, claim_.required_uuid("key"));

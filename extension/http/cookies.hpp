@@ -9,7 +9,8 @@
 
 namespace idempotency::cookies {
 
-/// Adds the cookies of a response to its row, which this transaction has just completed. Does nothing without any, or with a secret.
+/// Adds the cookies of a response to its row, which this transaction has just completed. Does nothing without any,
+/// or with a secret.
 /// @param headers of the response, as a JSON object
 /// @param response the argument of idempotency_close
 void store(const char* schema, const Uuid& principal_id, const Uuid& key, const std::string& headers,

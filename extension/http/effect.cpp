@@ -19,7 +19,8 @@ bool has_run_command(const StartedRow& started) {
     return next_command != started.next_command;
 }
 
-/// The server shows pending notifications in one place only: it refuses to prepare such a transaction. That check changes nothing.
+/// The server shows pending notifications in one place only: it refuses to prepare such a transaction. That check
+/// changes nothing.
 bool has_notified() {
     try {
         pg::call([] { AtPrepare_Notify(); });
@@ -42,7 +43,8 @@ bool may_have_written(const char* schema) {
     return statement.execute(schema, {{REGCLASSOID, ObjectIdGetDatum(keys)}}, pg::Sees::now) > 0;
 }
 
-/// A write on a worker of Citus that the server may not have counted as a command. One from before the key was started counts too.
+/// A write on a worker of Citus that the server may not have counted as a command.
+/// One from before the key was started counts too.
 bool may_be_on_worker(const char* schema) {
     if (!citus::is_installed()) {
         return false;
@@ -62,7 +64,8 @@ bool may_remain(const StartedRow& started, const char* schema) {
     return has_notified() || (has_run_command(started) && may_have_written(schema)) || may_be_on_worker(schema);
 }
 
-// The server lists the subtransactions that have written, and takes one off when it is rolled back. The list ends after 64.
+// The server lists the subtransactions that have written, and takes one off when it is rolled back.
+// The list ends after 64.
 bool is_in_savepoint(const StartedRow& started) {
     if (citus::is_installed() && citus::has_written_in_savepoint(started.next_command)) {
         return true;

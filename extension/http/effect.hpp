@@ -1,4 +1,5 @@
-// Whether an operation has had an effect since its key was started. A page or a redirect without one leaves the key free.
+// Whether an operation has had an effect since its key was started.
+// A page or a redirect without one leaves the key free.
 // Used by ending and close.
 #pragma once
 
@@ -6,7 +7,8 @@
 
 namespace idempotency::effect {
 
-/// Whether the operation has sent a notification, or has run a command that writes or locks rows. It counts even if it was rolled back.
+/// Whether the operation has sent a notification, or has run a command that writes or locks rows. It counts even if it
+/// was rolled back.
 /// @param schema of the extension
 [[nodiscard]] bool was_attempted(const StartedRow& started, const char* schema);
 
@@ -14,7 +16,8 @@ namespace idempotency::effect {
 /// This reads pg_locks, which takes longer.
 [[nodiscard]] bool may_remain(const StartedRow& started, const char* schema);
 
-/// Whether a savepoint has written or locked rows since the key was started, and was not rolled back. In doubt it is false.
+/// Whether a savepoint has written or locked rows since the key was started, and was not rolled back.
+/// In doubt it is false.
 [[nodiscard]] bool is_in_savepoint(const StartedRow& started);
 
 /// Whether the savepoint of the operation has surely changed no row, even if it has run an UPDATE.

@@ -40,7 +40,8 @@ struct Parsed {
     bool is_kept_as_sent = false;
 };
 
-/// The status, the resource, and the body if it is JSON. Of a body that is kept as it was sent, it has only the outline.
+/// The status, the resource, and the body if it is JSON. Of a body that is kept as it was sent,
+/// it has only the outline.
 /// @param needs_json whether any other body is an error
 Parsed parse(const HandlerResponse& given, bool needs_json) {
     Parsed parsed{{static_cast<std::int16_t>(given.status), {}, given.resource_id}};

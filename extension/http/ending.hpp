@@ -27,7 +27,8 @@ struct HandlerResponse {
     /// Whether its effect commits.
     [[nodiscard]] bool succeeds() const;
     [[nodiscard]] bool is_page() const;
-    /// Whether it is the problem of another service, whose request is still running. This one has no final response yet either.
+    /// Whether it is the problem of another service, whose request is still running.
+    /// This one has no final response yet either.
     [[nodiscard]] bool passes_on_request_in_progress() const;
     /// False if it leaves the key free, whatever its body says.
     [[nodiscard]] bool may_be_final() const;

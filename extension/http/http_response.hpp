@@ -1,4 +1,5 @@
-// Responses over HTTP: their headers, our own errors as problem documents (RFC 9457), and how a whole response is stored.
+// Responses over HTTP: their headers, our own errors as problem documents (RFC 9457),
+// and how a whole response is stored.
 // Used by ending, refusals and the HTTP functions.
 #pragma once
 
@@ -51,14 +52,16 @@ struct Problem {
 /// The headers that the handler of a request set, by their names.
 using Headers = std::map<std::string, std::string, std::less<>>;
 
-/// Reads an argument such as {"Content-Type": "text/html", "Link": ["<a>", "<b>"]}. Leaves out what belongs to one connection, or to one browser.
+/// Reads an argument such as {"Content-Type": "text/html", "Link": ["<a>", "<b>"]}. Leaves out what belongs to one
+/// connection, or to one browser.
 /// @throws pg::ServerError 22023 if it is something else
 [[nodiscard]] Headers headers_argument(std::string_view json);
 
 /// Reads headers from an object in jsonb, by the rules of headers_argument().
 [[nodiscard]] Headers headers_in(JsonbContainer* object);
 
-/// The headers that the first response and its replays have in common: those of the handler, and ours that it did not set.
+/// The headers that the first response and its replays have in common: those of the handler,
+/// and ours that it did not set.
 [[nodiscard]] JsonObject headers_of(const Response& response, std::string_view location, const Headers& given = {});
 
 /// The body of a response as jsonb, as it will be stored and sent.
@@ -80,8 +83,8 @@ using Headers = std::map<std::string, std::string, std::less<>>;
 [[nodiscard]] bool is_plain(const Response& response, std::string_view body, const Headers& given,
                             std::string_view ours);
 
-/// A response that is not plain, in the form that the table has for it: a negative status, and {"headers": {...}, "body": "..."}.
-/// A binary body is in the member "base64".
+/// A response that is not plain, in the form that the table has for it: a negative status, and {"headers": {...},
+/// "body": "..."}. A binary body is in the member "base64".
 [[nodiscard]] Response whole_response(const Response& response, const std::string& headers,
                                       const std::optional<Datum>& body, bool is_binary);
 

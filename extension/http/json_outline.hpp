@@ -46,8 +46,8 @@ inline constexpr std::size_t jsonb_ceiling = std::size_t{2} * 1024 * 1024;
     return size > jsonb_ceiling;
 }
 
-/// An object with its inner objects and arrays made empty, such as {"id": 7, "lines": []}. An array becomes an empty one.
-/// It checks nothing: what it leaves out may not be JSON.
+/// An object with its inner objects and arrays made empty, such as {"id": 7, "lines": []}. An array becomes an empty
+/// one. It checks nothing: what it leaves out may not be JSON.
 [[nodiscard]] inline std::string outline_of(std::string_view json) {
     std::string outline;
     std::size_t kept_from = 0;

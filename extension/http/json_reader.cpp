@@ -1,5 +1,6 @@
-// Builds a tree of JsonbValue whose strings point into the input, and prints the text on the way. JsonbValueToJsonb then writes the format, so
-// this file does not know it. The parser of the fingerprint cannot do this, since it rounds numbers and sorts members in another way.
+// Builds a tree of JsonbValue whose strings point into the input, and prints the text on the way. JsonbValueToJsonb
+// then writes the format, so this file does not know it. The parser of the fingerprint cannot do this, since it rounds
+// numbers and sorts members in another way.
 // Called by http_response.
 //
 // Any allocation here can raise a server error, so no object has a destructor.
@@ -52,7 +53,8 @@ private:
 /// Reads tokens, and prints each one as jsonb_out does. False means that the input is left to jsonb_in.
 class Scanner {
 public:
-    /// The copy of the input ends with NULs, at which every loop stops. The text gets at most one space for each byte, and no escape grows.
+    /// The copy of the input ends with NULs, at which every loop stops. The text gets at most one space for each byte,
+    /// and no escape grows.
     explicit Scanner(std::string_view json)
         : in_(allocate<char>(json.size() + json_bytes::slack)),
           end_(in_ + json.size()),

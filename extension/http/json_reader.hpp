@@ -16,7 +16,8 @@ struct ReadJson {
 
 /// The two functions of the server take about three times as long.
 /// @param json in the encoding of the database
-/// @return nothing if it is invalid or unusual: a scalar, an exponent, a duplicate member, more than 1 MB. Leave that to jsonb_in.
+/// @return nothing if it is invalid or unusual: a scalar, an exponent, a duplicate member, more than 1 MB. Leave that
+///   to jsonb_in.
 [[nodiscard]] std::optional<ReadJson> read_usual_json(std::string_view json);
 
 }  // namespace idempotency

@@ -31,7 +31,8 @@ struct Meeting {
 
 [[nodiscard]] Meeting meet_attempt(const char* schema, const Request& request);
 
-/// Stores the response of an attempt, frees its key, or notes that it has ended. The arguments are those of idempotency_close.
+/// Stores the response of an attempt, frees its key, or notes that it has ended. The arguments are those of
+/// idempotency_close.
 [[nodiscard]] protocol::Next close_attempt(Oid function, const Members& claim, const Members& response,
                                            HandlerResponse given);
 

@@ -10,7 +10,8 @@ namespace idempotency {
 /// @param schema of the table idempotency_keys, which has to exist
 [[nodiscard]] bool has_principal(const char* schema, const Uuid& principal_id);
 
-/// Inserts a principal. For the role idempotency_app and our own table, it does so with the privileges of that table's owner.
+/// Inserts a principal. For the role idempotency_app and our own table, it does so with the privileges of that
+/// table's owner.
 /// @return false if that is not possible; a warning says why
 [[nodiscard]] bool add_principal(const char* schema, const Uuid& principal_id);
 

@@ -33,7 +33,8 @@ HttpResponse key_from_future(std::string_view correlation_id) {
                       correlation_id);
 }
 
-/// The member hint, if the client has sent a key that only has the wrong format. The library tells the operator how to accept it.
+/// The member hint, if the client has sent a key that only has the wrong format.
+/// The library tells the operator how to accept it.
 std::string_view hint_for(std::string_view value, KeyFormat format) {
     if (!parse_key(value, KeyFormat::text)) {
         return {};

@@ -17,7 +17,8 @@ MemoryContextCallback end_of_message{};
 
 void on_end_of_message(void*) {
     end_of_message.func = nullptr;
-    // A transaction that is open now has begun after the rollback. One that has failed as a whole cannot commit, and has reported its end.
+    // A transaction that is open now has begun after the rollback. One that has failed as a whole cannot commit, and
+    // has reported its end.
     const bool may_commit_later = IsTransactionBlock() && (IsTransactionState() || IsSubTransaction());
     if (state == State::rolled_back && !may_commit_later) {
         state = State::no_handler;

@@ -8,11 +8,12 @@
 
 namespace pg {
 
-/// As for VACUUM, code of the owner, such as a trigger, runs with no other privileges, finds no function of the caller, and leaves no setting
-/// behind. If an exception leaves the scope, the server ends all that with the failed (sub)transaction.
+/// As for VACUUM, code of the owner, such as a trigger, runs with no other privileges, finds no function of the caller,
+/// and leaves no setting behind. If an exception leaves the scope, the server ends all that with the failed
+/// (sub)transaction.
 ///
-/// The owner of the schema can rename it and replace any table in it. So lock the table first, take the owner and the name from the locked
-/// table, and use no other name in this scope.
+/// The owner of the schema can rename it and replace any table in it. So lock the table first, take the owner and the
+/// name from the locked table, and use no other name in this scope.
 class AsOwner {
 public:
     /// @param options 0, or SECURITY_NOFORCE_RLS

@@ -8,7 +8,8 @@
 
 namespace pg {
 
-/// Puts the settings back at the end of the scope. If an exception leaves it, the server does that at the end of the failed (sub)transaction.
+/// Puts the settings back at the end of the scope. If an exception leaves it, the server does that at the end of the
+/// failed (sub)transaction.
 class LocalSettings {
 public:
     LocalSettings() noexcept : exceptions_(std::uncaught_exceptions()), level_(NewGUCNestLevel()) {}

@@ -6,7 +6,8 @@
 
 namespace pg {
 
-/// Runs `work` as PL/pgSQL runs a block with EXCEPTION. If it throws, all that it did is rolled back, and the exception goes on.
+/// Runs `work` as PL/pgSQL runs a block with EXCEPTION. If it throws, all that it did is rolled back,
+/// and the exception goes on.
 /// @param work must end its connections to SPI, and put its result into the entry memory
 template <typename Work>
 auto in_subtransaction(Work work) {

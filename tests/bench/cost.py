@@ -231,8 +231,9 @@ def passes(server: Server, installation: str, cases: list[Case], watches: bool) 
 
 def main(pattern: str = "") -> None:
     cases = [case for case in CASES if re.search(pattern, case.title)]
-    # AtMostOnce does not watch the handler, so other tables cannot matter. It gets a database of its
-    # own, because the session of its pool would report its reads during the turn of another case.
+    # AtMostOnce does not watch the handler, so other tables cannot matter. It gets a database of
+    # its own, because the session of its pool would report its reads during the turn of
+    # another case.
     groups = {
         True: [case for case in cases if case.way != AT_MOST_ONCE],
         False: [case for case in cases if case.way == AT_MOST_ONCE],

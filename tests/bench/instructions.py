@@ -63,7 +63,10 @@ def by_hand(connection: Connection, request: Request) -> None:
         response_body = %s WHERE principal_id = %s AND key = %s"""
     fingerprint = hashlib.sha256(request.body).digest()
     round_trip(
-        connection, "BEGIN", (delete + " AND expires_at <= now()", ids), (insert, [*ids, fingerprint])
+        connection,
+        "BEGIN",
+        (delete + " AND expires_at <= now()", ids),
+        (insert, [*ids, fingerprint]),
     )
     round_trip(connection, INSERT)
     round_trip(connection, (update, [request.response.decode(), *ids]), "COMMIT")
@@ -130,11 +133,13 @@ def with_own_commits(connection: Connection, request: Request) -> None:
 
 def by_older_functions(connection: Connection, request: Request) -> None:
     """The statements of the Node package 1.2. The server computes the fingerprint."""
-    begin = """SELECT (r).status, (r).headers, (r).body, pg_backend_pid(), idempotency_key_of_header(%s)
+    begin = """SELECT (r).status, (r).headers, (r).body, pg_backend_pid(), \
+idempotency_key_of_header(%s)
         FROM (SELECT set_config('app.principal', %s, true), idempotency_begin_request(%s, %s,
         'orders.create', idempotency_fingerprint('POST', '/orders', %b)) AS r OFFSET 0) AS begun"""
     end = """SELECT (r).stored, (r).headers, (r).body FROM (SELECT
-        idempotency_end_with_headers(%s, %s, 201, %s, false, NULL, NULL, %s) AS r OFFSET 0) AS ended"""
+        idempotency_end_with_headers(%s, %s, 201, %s, false, NULL, NULL, %s) \
+AS r OFFSET 0) AS ended"""
     principal, key = request.principal, str(request.key)
     values = [key, str(principal), principal, key, request.body]
     round_trip(connection, "BEGIN", (begin, values), "SAVEPOINT operation")
@@ -161,7 +166,13 @@ WAYS = [
     Way("protocol, request of 2 KB", by_protocol, request_bytes=2_000),
     Way("protocol, response of 2 KB", by_protocol, response_bytes=2_000),
     Way("protocol, response of 60 KB", by_protocol, response_bytes=60_000),
-    Way("the same with `jsonb_limit = 8kB`", by_protocol, 1, 60_000, "-c idempotency.jsonb_limit=8kB"),
+    Way(
+        "the same with `jsonb_limit = 8kB`",
+        by_protocol,
+        1,
+        60_000,
+        "-c idempotency.jsonb_limit=8kB",
+    ),
     Way("own commits", with_own_commits),
     Way("older functions", by_older_functions),
     Way("older functions, request of 2 KB", by_older_functions, request_bytes=2_000),
@@ -169,10 +180,15 @@ WAYS = [
 
 
 def copy_of(installation: str) -> str:
-    """Each way begins with the same table. Else the first one would split its full pages for the others."""
+    """Each way begins with the same table.
+
+    Else the first one would split its full pages for the others.
+    """
     name = f"{installation}_{uuid.uuid4().hex}"
     with psycopg.connect(dbname="postgres", autocommit=True) as connection:
-        connection.execute(f"CREATE DATABASE {name} TEMPLATE {installation} STRATEGY file_copy".encode())
+        connection.execute(
+            f"CREATE DATABASE {name} TEMPLATE {installation} STRATEGY file_copy".encode()
+        )
     return name
 
 

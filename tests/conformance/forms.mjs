@@ -27,7 +27,10 @@ async function fillInFormsOfDjango() {
   await page.type('#id_username', 'admin');
   await page.type('#id_password', 'secret');
   await submit('[type=submit]');
-  for (const [kind, first] of [['without a key', ''], ['with a key of the browser', 4611686018427387]]) {
+  for (const [kind, first] of [
+    ['without a key', ''],
+    ['with a key of the browser', 4611686018427387],
+  ]) {
     key = first;
     await test(`the admin site adds a group ${kind}`, async () => {
       await page.goto(`${url}/admin/auth/group/add/`);
@@ -50,14 +53,21 @@ async function fillInFormsOfDjango() {
   }
 }
 
-/** Clicks twice, and waits for the next page. The first request ends after the second one has begun, because another session has locked the table. */
+/**
+ * Clicks twice, and waits for the next page. The first request ends after the second one has begun,
+ * because another session has locked the table.
+ */
 async function doubleClick(selector) {
   const other = spawn('psql', ['--no-psqlrc', '--quiet'], { stdio: ['pipe', 'pipe', 'inherit'] });
   other.stdin.write('BEGIN; LOCK TABLE conformance.effects IN SHARE MODE;\n\\echo locked\n');
   await once(other.stdout, 'data');
   const { x, y } = await (await page.$(selector)).clickablePoint();
   const next = page.waitForNavigation();
-  for (let click = 0; click < 2; click++) await Promise.all([page.waitForRequest((request) => request.method() === 'POST'), page.mouse.click(x, y)]);
+  for (let click = 0; click < 2; click++)
+    await Promise.all([
+      page.waitForRequest((request) => request.method() === 'POST'),
+      page.mouse.click(x, y),
+    ]);
   other.stdin.end('COMMIT;\n');
   await next;
 }

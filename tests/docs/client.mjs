@@ -14,7 +14,8 @@ const UUID_V7 = /^[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f
 
 /**
  * Deals with one request. commit() stores its key, and returns the status and the headers.
- * @typedef {(response: import('node:http').ServerResponse, commit: () => [number, object]) => void} Turn
+ * @typedef {(response: import('node:http').ServerResponse, commit: () => [number, object]) => void}
+ *   Turn
  */
 
 /**

@@ -23,7 +23,9 @@ class Program:
         self.start()
 
     def start(self) -> None:
-        self.process = subprocess.Popen(self.command, env=self.environment, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        self.process = subprocess.Popen(
+            self.command, env=self.environment, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
+        )
 
     def kill(self) -> None:
         self.process.kill()
@@ -31,7 +33,11 @@ class Program:
 
     def post(self, path: str, body: object, **headers: str) -> Optional[tuple[int, Any, bytes]]:
         """The status, the headers and the body of the response. None if there was none."""
-        request = urllib.request.Request(f"http://127.0.0.1:{self.port}{path}", json.dumps(body).encode(), {"Content-Type": "application/json", **headers})
+        request = urllib.request.Request(
+            f"http://127.0.0.1:{self.port}{path}",
+            json.dumps(body).encode(),
+            {"Content-Type": "application/json", **headers},
+        )
         try:
             with urllib.request.urlopen(request) as response:
                 return response.status, response.headers, response.read()

@@ -15,8 +15,8 @@ from proxy import Proxy
 from trial import Target, expect
 
 DATABASE = "dbname=shop"
-# In Debian's Drogon the sanitizer sees calls such as free and memset, but not the atomics that order them.
-# And Drogon allocates in its handler for SIGTERM.
+# In Debian's Drogon the sanitizer sees calls such as free and memset, but not the atomics that
+# order them. And Drogon allocates in its handler for SIGTERM.
 THREAD_SANITIZER = (
     "ignore_interceptors_accesses=1 report_signal_unsafe=0"
     " suppressions=tests/drogon/thread_sanitizer.supp"

@@ -1,4 +1,7 @@
-"""What is special about Drogon. The server's messages are German, so no test can pass by reading one."""
+"""What is special about Drogon.
+
+The server's messages are German, so no test can pass by reading one.
+"""
 import contextlib
 from collections.abc import Callable, Iterator
 
@@ -297,7 +300,9 @@ def only_connection_taken(t: Trial) -> Iterator[None]:
 
 
 def queue_up(t: Trial, handler: str, route: str, key: str) -> Call:
-    """Returns when the service has read the request, because its one thread has read a later one."""
+    """Returns when the service has read the request,
+    because its one thread has read a later one.
+    """
     call = t.start(handler, route, key=key)
     expect_fresh(t.post(route="/health", key=""), 200)
     return call
@@ -318,7 +323,9 @@ def requests_with_keys_do_not_overtake_a_statement(t: Trial) -> None:
 
 
 def blocking_handler_does_not_wait_for_each_request_with_a_key(t: Trial) -> None:
-    """If each of them held the connection for two seconds, the last ones would miss their deadline."""
+    """If each of them held the connection for two seconds,
+    the last ones would miss their deadline.
+    """
     with only_connection_taken(t):
         calls = [queue_up(t, script(write()), "/plain", new_key()) for _ in range(20)]
         calls.append(t.start(route="/late?status=201", key=""))  # it blocks the event loop

@@ -1,4 +1,7 @@
-"""A keyed success has committed what the handler commits without a key. Else the request commits nothing."""
+"""A keyed success has committed what the handler commits without a key.
+
+Else the request commits nothing.
+"""
 import collections
 import contextlib
 import itertools
@@ -9,7 +12,10 @@ from script import RANDOM, Action, action, failure, insert, script, write
 from trial import Trial, expect, expect_problem, expect_replay, new_key
 
 # Each name shows which rows its transaction had before, so the order of statements counts too.
-TALLY = "INSERT INTO conformance.effects SELECT '{0} ' || count(*) FROM conformance.effects WHERE name LIKE '{0} %'"
+TALLY = (
+    "INSERT INTO conformance.effects SELECT '{0} ' || count(*) FROM conformance.effects WHERE "
+    "name LIKE '{0} %'"
+)
 
 
 class Programs:
@@ -40,7 +46,9 @@ class Programs:
             inner = self.actions(depth + 1, verb != "outside")
             # After an error, Drogon never calls the commit callback.
             may_wait = "'catch'" not in str(inner)
-            return action(verb, self.chance.choice(["drop", "wait"]) if may_wait else "drop", *inner)
+            return action(
+                verb, self.chance.choice(["drop", "wait"]) if may_wait else "drop", *inner
+            )
         return {
             "sql": action("sql", TALLY.format(owner)),
             "send": action("send", insert(f"sent{next(self.numbers)}")),
@@ -98,7 +106,9 @@ def own_commits_change_nothing(t: Trial, count: int) -> None:
 
 
 def cut_at_any_message_has_one_effect(program: str) -> None:
-    """Each cut gets a new process, since Drogon 1.9.0 can lose the connection's place in its pool."""
+    """Each cut gets a new process, since Drogon 1.9.0 can lose the connection's place
+    in its pool.
+    """
     handler = script(write(), action("rollback", "", write("undone")), RANDOM)
     proxy, conninfo = start_proxy()
     statuses: collections.Counter[int] = collections.Counter()

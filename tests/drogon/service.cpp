@@ -59,7 +59,8 @@ struct Commit : drogon::CallbackAwaiter<bool> {
     }
 
     TransactionPtr& transaction;
-    /// Never blocks. The count of references orders the threads too, but the thread sanitizer does not see it inside of Drogon.
+    /// Never blocks. The count of references orders the threads too, but the thread sanitizer does not see it
+    /// inside of Drogon.
     std::atomic<bool> is_dropped = false;
 };
 

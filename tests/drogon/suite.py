@@ -1,5 +1,8 @@
 #!/usr/bin/python3
-"""Runs the tests of the driver for Drogon, and prints a line per test. inside.sh prepares the server."""
+"""Runs the tests of the driver for Drogon, and prints a line per test.
+
+inside.sh prepares the server.
+"""
 import argparse
 import contextlib
 import functools
@@ -22,7 +25,8 @@ from trial import POOL_SIZE, Target, Trial, expect, expect_fresh, expect_replay
 
 Test = tuple[str, Callable[[], None]]
 
-# After these rules, Drogon 1.9.0 aborts at its next reconnect, even without this library. So each gets its own process.
+# After these rules, Drogon 1.9.0 aborts at its next reconnect, even without this library. So each
+# gets its own process.
 LOSE_A_CONNECTION = [
     "killed_session_runs_again",
     "session_killed_during_commit_runs_again",
@@ -46,7 +50,10 @@ LOSES_MANY_CONNECTIONS = "own_response_is_stored_when_the_database_is_back"
 
 class TrustingTrial(Trial):
     def expect_proxy(self) -> None:
-        """The check would cause a reconnect. Other tests make it, with the same connection string."""
+        """The check would cause a reconnect.
+
+        Other tests make it, with the same connection string.
+        """
 
 
 def try_on(target: Target, test: Callable[[Trial], None]) -> None:

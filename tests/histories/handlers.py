@@ -44,7 +44,9 @@ def script_with_own_commits(key: str, behaviour: str) -> str:
         case "refuse":
             return script(status=int(value), body=_problem("demo_status"))
         case "status":
-            return script(*_writes(key), status=int(value), body=_problem("demo_status_after_write"))
+            return script(
+                *_writes(key), status=int(value), body=_problem("demo_status_after_write")
+            )
     return script(*_writes(key))
 
 

@@ -1,11 +1,15 @@
 #!/usr/bin/env python3
-"""Judges what clients saw: judge.py FILE... Each line of a file is a request or, at the end, the effects of a key. README.md describes them.
+"""Judges what clients saw: judge.py FILE... Each line of a file is a request or, at the end, the
+effects of a key. README.md describes them.
 
-The rule: a key is unused, or it has the response of its first request. Its effect is in the table once, if and only if that response is a success.
-With own commits, an error can follow the effect. The key then has it once, and never becomes free again. A key without an effect has no unknown outcome.
-A library that marks first runs the handler of a key only once, whatever it does. So there any failure can leave an unknown outcome.
-A history is right if one request of each key can have been the first, so that all responses of the key make sense. Otherwise the smallest part of the
-history that cannot be right is printed, and the exit status is 1."""
+The rule: a key is unused, or it has the response of its first request. Its effect is in the table
+once, if and only if that response is a success. With own commits, an error can follow the effect.
+The key then has it once, and never becomes free again. A key without an effect has no unknown
+outcome. A library that marks first runs the handler of a key only once, whatever it does. So there
+any failure can leave an unknown outcome. A history is right if one request of each key can have
+been the first, so that all responses of the key make sense. Otherwise the smallest part of the
+history that cannot be right is printed, and the exit status is 1.
+"""
 import argparse
 import collections
 import json
@@ -18,11 +22,17 @@ ID = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")  # of an order, 
 
 
 def problem_of(request: Line) -> Line:
-    return {"code": "", "detail": "", **(json.loads(request["response"]) if request["response"].startswith("{") else {})}
+    return {
+        "code": "",
+        "detail": "",
+        **(json.loads(request["response"]) if request["response"].startswith("{") else {}),
+    }
 
 
 def meaning(request: Line) -> str:
-    """The meaning of a response for its client: final, reused, spent, failed, unchanged or unknown."""
+    """The meaning of a response for its client: final, reused, spent, failed,
+    unchanged or unknown.
+    """
     if request["status"] is None:
         return "unknown"  # the request may have taken effect, or may do so later
     if request["status"] < 400:
@@ -40,14 +50,23 @@ def meaning(request: Line) -> str:
 
 
 def can_be_right(requests: list[Line], effects: Optional[list[str]], first: Optional[Line]) -> bool:
-    """Whether all responses of a key make sense if this request was the first to get a final one, or if none was."""
-    seen = {name: [request for request in requests if meaning(request) == name] for name in ("final", "reused", "failed")}
+    """Whether all responses of a key make sense if this request was the first to get a
+    final one, or if none was.
+    """
+    seen = {
+        name: [request for request in requests if meaning(request) == name]
+        for name in ("final", "reused", "failed")
+    }
     if first is None:
         return not seen["final"] and not seen["reused"] and not effects
     responses = {(request["status"], request["response"]) for request in seen["final"]}
-    if len(responses) > 1 or not all(request["replay"] or request is first for request in seen["final"]):
+    if len(responses) > 1 or not all(
+        request["replay"] or request is first for request in seen["final"]
+    ):
         return False
-    if any(request["body"] != first["body"] for request in seen["final"]) or any(request["body"] == first["body"] for request in seen["reused"]):
+    if any(request["body"] != first["body"] for request in seen["final"]) or any(
+        request["body"] == first["body"] for request in seen["reused"]
+    ):
         return False
     if effects is not None:
         for status, response in responses:
@@ -55,41 +74,75 @@ def can_be_right(requests: list[Line], effects: Optional[list[str]], first: Opti
                 return False
         if len(effects) > 1:
             return False
-    # It was stored after it was sent and after each handler that failed had begun, and before anybody knew of it.
+    # It was stored after it was sent and after each handler that failed had begun, and before
+    # anybody knew of it.
     earliest = max(request["sent"] for request in [first, *seen["failed"]])
     # In steps, an earlier request with its body can have bound the key.
-    bound = min(request["sent"] for request in requests if request["body"] == first["body"]) if first.get("steps") else earliest
-    return all(earliest <= request["received"] for request in seen["final"]) and all(bound <= request["received"] for request in seen["reused"])
+    bound = (
+        min(request["sent"] for request in requests if request["body"] == first["body"])
+        if first.get("steps")
+        else earliest
+    )
+    return all(earliest <= request["received"] for request in seen["final"]) and all(
+        bound <= request["received"] for request in seen["reused"]
+    )
 
 
 def follows_a_write(request: Line) -> bool:
     """Whether this response is that of a handler with own commits whose order has committed."""
-    return request["status"] is not None and (request["status"] < 400 or problem_of(request)["code"] == "demo_status_after_write")
+    return request["status"] is not None and (
+        request["status"] < 400 or problem_of(request)["code"] == "demo_status_after_write"
+    )
 
 
 def follows_the_mark(request: Line) -> bool:
-    """Whether this response is that of a handler which has had the mark, so that no other handler of its key may have it."""
-    if request.get("marks_first") and request["status"] is not None and problem_of(request)["code"] == "demo_status":
+    """Whether this response is that of a handler which has had the mark, so that no other handler
+    of its key may have it.
+    """
+    if (
+        request.get("marks_first")
+        and request["status"] is not None
+        and problem_of(request)["code"] == "demo_status"
+    ):
         return True
     return follows_a_write(request)
 
 
 def is_right_with_own_commits(requests: list[Line], effects: Optional[list[str]]) -> bool:
-    """An error without the mark proves nothing unless it is replayed, because a retry may have taken the key over meanwhile."""
-    replays = [request for request in requests if request["status"] is not None and request["replay"]]
-    marked = [request for request in requests if follows_the_mark(request) and not request["replay"]]
+    """An error without the mark proves nothing unless it is replayed, because a retry may have
+    taken the key over meanwhile.
+    """
+    replays = [
+        request for request in requests if request["status"] is not None and request["replay"]
+    ]
+    marked = [
+        request for request in requests if follows_the_mark(request) and not request["replay"]
+    ]
     spent = [request for request in requests if meaning(request) == "spent"]
-    if len(marked) > 1 or len({(request["status"], request["response"]) for request in marked + replays}) > 1:
+    if (
+        len(marked) > 1
+        or len({(request["status"], request["response"]) for request in marked + replays}) > 1
+    ):
         return False
     if any(request["received"] < first["sent"] for first in marked for request in replays + spent):
         return False
-    if spent and not marked and all(request["status"] is not None and request["status"] < 500 for request in requests):
+    if (
+        spent
+        and not marked
+        and all(request["status"] is not None and request["status"] < 500 for request in requests)
+    ):
         return False  # no request can have left the mark
 
-    bodies = {request["body"] for request in marked + replays + spent}  # of the request that has the key for good
-    if len(bodies) > 1 or any(request["body"] in bodies for request in requests if meaning(request) == "reused"):
+    bodies = {
+        request["body"] for request in marked + replays + spent
+    }  # of the request that has the key for good
+    if len(bodies) > 1 or any(
+        request["body"] in bodies for request in requests if meaning(request) == "reused"
+    ):
         return False
-    has_effect = any(not request.get("marks_first") for request in spent) or any(map(follows_a_write, marked + replays))
+    has_effect = any(not request.get("marks_first") for request in spent) or any(
+        map(follows_a_write, marked + replays)
+    )
     is_refused = not all(map(follows_a_write, marked + replays))
     if effects is None:
         return not (has_effect and is_refused)
@@ -97,7 +150,10 @@ def is_right_with_own_commits(requests: list[Line], effects: Optional[list[str]]
         return not has_effect
     if len(effects) > 1 or is_refused:
         return False
-    if any(request["status"] < 400 and ID.findall(request["response"]) != effects for request in marked + replays):
+    if any(
+        request["status"] < 400 and ID.findall(request["response"]) != effects
+        for request in marked + replays
+    ):
         return False
     return bool(marked) or any(meaning(request) == "unknown" for request in requests)
 
@@ -106,14 +162,23 @@ def is_right(requests: list[Line], effects: Optional[list[str]]) -> bool:
     """Whether there is an order in which all responses of a key make sense."""
     if any(request.get("own_commits") for request in requests):
         return is_right_with_own_commits(requests, effects)
-    firsts = [request for request in requests if meaning(request) == "final" and not request["replay"]]
+    firsts = [
+        request for request in requests if meaning(request) == "final" and not request["replay"]
+    ]
     # If a service loses the response to its COMMIT, it asks again, and its client gets a replay.
-    candidates = firsts or [request for request in requests if meaning(request) in ("final", "unknown")]
-    return any(can_be_right(requests, effects, first) for first in candidates) or can_be_right(requests, effects, None)
+    candidates = firsts or [
+        request for request in requests if meaning(request) in ("final", "unknown")
+    ]
+    return any(can_be_right(requests, effects, first) for first in candidates) or can_be_right(
+        requests, effects, None
+    )
 
 
 def smallest_part(key: str, requests: list[Line], effects: Optional[list[str]]) -> list[Line]:
-    """The responses that cannot be right together. The history would be right if one of them had not arrived."""
+    """The responses that cannot be right together.
+
+    The history would be right if one of them had not arrived.
+    """
     if effects is not None and not is_right(requests, None):
         effects = None
     for request in list(requests):
@@ -134,8 +199,14 @@ def judge(lines: Iterable[Line]) -> dict[str, list[Line]]:
         else:
             requests[line["key"]].append(line)
     if not requests or requests.keys() - effects.keys():
-        raise ValueError("it has no line with the effects of some keys" if requests else "it has no request")
-    return {key: smallest_part(key, requests[key], effects[key]) for key in effects if not is_right(requests[key], effects[key])}
+        raise ValueError(
+            "it has no line with the effects of some keys" if requests else "it has no request"
+        )
+    return {
+        key: smallest_part(key, requests[key], effects[key])
+        for key in effects
+        if not is_right(requests[key], effects[key])
+    }
 
 
 def main() -> None:

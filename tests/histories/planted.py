@@ -1,5 +1,7 @@
 #!/usr/bin/env python3
-"""Plants faults into a history that is right, one at a time, and shows that the judge finds each one: planted.py FILE"""
+"""Plants faults into a history that is right, one at a time, and shows that the judge finds each
+one: planted.py FILE
+"""
 import copy
 import json
 import sys
@@ -58,7 +60,9 @@ def refusal_of_the_same_body(history: History) -> None:
 
 
 def replay_before_the_first_request(history: History) -> None:
-    next(filter(is_replay, finals(history)))["received"] = min(line["sent"] for line in history[:-1]) - 1
+    next(filter(is_replay, finals(history)))["received"] = (
+        min(line["sent"] for line in history[:-1]) - 1
+    )
 
 
 def handler_that_ran_again(history: History) -> None:
@@ -68,19 +72,41 @@ def handler_that_ran_again(history: History) -> None:
 
 
 def write_that_ran_again(history: History) -> None:
-    history.insert(0, {**history[0], "status": 500, "response": '{"code": "demo_status_after_write"}', "replay": False})
+    history.insert(
+        0,
+        {
+            **history[0],
+            "status": 500,
+            "response": '{"code": "demo_status_after_write"}',
+            "replay": False,
+        },
+    )
 
 
 def unknown_outcome_without_a_write(history: History) -> None:
-    history[:-1] = [{**history[0], "status": 409, "response": '{"code": "outcome_unknown"}', "replay": False}]
+    history[:-1] = [
+        {**history[0], "status": 409, "response": '{"code": "outcome_unknown"}', "replay": False}
+    ]
     lost_effect(history)
 
 
 FAULTS: list[tuple[Callable[[History], None], bool]] = [  # with whether the key needs a success
-    (second_effect, True), (lost_effect, True), (effect_of_a_refusal, False), (replay_of_another_response, True), (replay_with_another_status, True),
-    (second_first_response, True), (success_for_another_body, True), (refusal_of_the_same_body, True), (replay_before_the_first_request, True),
-    (handler_that_ran_again, True)]
-FAULTS_OF_OWN_COMMITS = [*FAULTS[:-1], (write_that_ran_again, True), (unknown_outcome_without_a_write, True)]
+    (second_effect, True),
+    (lost_effect, True),
+    (effect_of_a_refusal, False),
+    (replay_of_another_response, True),
+    (replay_with_another_status, True),
+    (second_first_response, True),
+    (success_for_another_body, True),
+    (refusal_of_the_same_body, True),
+    (replay_before_the_first_request, True),
+    (handler_that_ran_again, True),
+]
+FAULTS_OF_OWN_COMMITS = [
+    *FAULTS[:-1],
+    (write_that_ran_again, True),
+    (unknown_outcome_without_a_write, True),
+]
 FAULTS_OF_MARKING_FIRST = [*FAULTS_OF_OWN_COMMITS, (handler_that_ran_again, True)]
 
 
@@ -89,7 +115,11 @@ def fitting(histories: list[History], needs_success: bool) -> Optional[History]:
     for history in histories:
         seen = {is_replay(line) for line in finals(history)}
         has_one_response = len({line["response"] for line in finals(history)}) == 1
-        if seen == {True, False} and has_one_response and bool(history[-1]["effects"]) == needs_success:
+        if (
+            seen == {True, False}
+            and has_one_response
+            and bool(history[-1]["effects"]) == needs_success
+        ):
             return history
     return None
 

@@ -1,13 +1,17 @@
 #!/usr/bin/python3
-"""Records what clients see while everything around them fails: record.py [--own-commits [--marks-first]] [--citus] FILE SECONDS FOLDER [COMMAND...]
+"""Records what clients see while everything around them fails: record.py [--own-commits
+[--marks-first]] [--citus] FILE SECONDS FOLDER [COMMAND...]
 
-Twelve clients share keys. Some send other bodies, hang up, or come back later. At the same time sessions are ended, the service is killed, PostgreSQL crashes,
-its standby is promoted, and tables are vacuumed. It goes on for SECONDS, and until each of these has happened. FOLDER/db is a link to the cluster that is the
-primary. COMMAND starts a service of the conformance program. Without one, the clients call the SQL functions.
-With --own-commits, the service runs twice, and a retry in one process takes a key over from a slow handler in the other.
-With --marks-first, the service marks each key before its handler runs, so that retry has to be refused.
-With --citus, the service runs twice too, and workers are killed in place of the crash and the promotion. FOLDER has their clusters.
-Called by tests/histories/run.sh and tests/operations/citus/history.sh."""
+Twelve clients share keys. Some send other bodies, hang up, or come back later. At the same time
+sessions are ended, the service is killed, PostgreSQL crashes, its standby is promoted, and tables
+are vacuumed. It goes on for SECONDS, and until each of these has happened. FOLDER/db is a link to
+the cluster that is the primary. COMMAND starts a service of the conformance program. Without one,
+the clients call the SQL functions. With --own-commits, the service runs twice, and a retry in one
+process takes a key over from a slow handler in the other. With --marks-first, the service marks
+each key before its handler runs, so that retry has to be refused. With --citus, the service runs
+twice too, and workers are killed in place of the crash and the promotion. FOLDER has their
+clusters. Called by tests/histories/run.sh and tests/operations/citus/history.sh.
+"""
 import argparse
 import collections
 import http.client
@@ -30,8 +34,16 @@ from handlers import GATE_LOCK, PRINCIPAL, is_in_steps, script_for, script_with_
 
 CLIENTS = 12
 PATH = "/api/v1/orders"
-# Most handlers succeed. The others take some time, refuse or fail after their write, or have a conflict that will pass.
-BEHAVIOURS = [""] * 12 + ["sleep=10", "sleep=50", "status=409", "status=409", "status=500", "error=once"]
+# Most handlers succeed. The others take some time, refuse or fail after their write, or have a
+# conflict that will pass.
+BEHAVIOURS = [""] * 12 + [
+    "sleep=10",
+    "sleep=50",
+    "status=409",
+    "status=409",
+    "status=500",
+    "error=once",
+]
 # With own commits, a handler can also refuse before its write, or lose the reply to its own COMMIT.
 OWN_BEHAVIOURS = BEHAVIOURS + ["refuse=409"] * 4 + ["refuse=500"] * 2 + ["cut"]
 
@@ -43,8 +55,14 @@ NO_RESPONSE: Response = (None, "", False)
 class SqlClient:
     """Calls the SQL functions in transactions of its own, as a library does."""
 
-    BEGIN = "SELECT status, headers::text, body FROM idempotency_begin_request(%s, %s, 'orders.create', idempotency_fingerprint('POST', %s, %s))"
-    INSERT = "INSERT INTO orders (principal_id, sku, quantity) VALUES (%s, %s, %s) RETURNING json_build_object('id', id, 'quantity', quantity)::text"
+    BEGIN = (
+        "SELECT status, headers::text, body FROM idempotency_begin_request(%s, %s, "
+        "'orders.create', idempotency_fingerprint('POST', %s, %s))"
+    )
+    INSERT = (
+        "INSERT INTO orders (principal_id, sku, quantity) VALUES (%s, %s, "
+        "%s) RETURNING json_build_object('id', id, 'quantity', quantity)::text"
+    )
     END = "SELECT stored, body FROM idempotency_end_request(%s, %s, %s, %s)"
 
     def __init__(self, conninfo: str) -> None:
@@ -76,19 +94,27 @@ class SqlClient:
         self.connection = None
 
     def request(self, key: str, body: str, behaviour: str) -> tuple[Response, bool]:
-        status, headers, text = self.connection.execute(self.BEGIN, [PRINCIPAL, key, PATH, body.encode()]).fetchone()
+        status, headers, text = self.connection.execute(
+            self.BEGIN, [PRINCIPAL, key, PATH, body.encode()]
+        ).fetchone()
         if status is not None:
             return (status, text, "Idempotent-Replay" in headers), True
         self.connection.execute("SAVEPOINT operation")
-        (text,) = self.connection.execute(self.INSERT, [PRINCIPAL, *json.loads(body).values()]).fetchone()
+        (text,) = self.connection.execute(
+            self.INSERT, [PRINCIPAL, *json.loads(body).values()]
+        ).fetchone()
         status = 201
         name, _, value = behaviour.partition("=")
         if name == "sleep":
             self.connection.execute("SELECT pg_sleep(%s / 1000.0)", [int(value)])
         if name == "status":
-            status, text = int(value), json.dumps({"code": "demo_status", "detail": "", "correlation_id": str(uuid.uuid4())})
+            status, text = int(value), json.dumps(
+                {"code": "demo_status", "detail": "", "correlation_id": str(uuid.uuid4())}
+            )
             self.connection.execute("ROLLBACK TO operation")
-        is_stored, sent = self.connection.execute(self.END, [PRINCIPAL, key, status, text]).fetchone()
+        is_stored, sent = self.connection.execute(
+            self.END, [PRINCIPAL, key, status, text]
+        ).fetchone()
         return (status, sent if is_stored else text, False), is_stored
 
 
@@ -102,8 +128,16 @@ class Service:
 
     def start(self) -> None:
         with self.log.open("w", encoding="utf-8") as log:
-            self.process = subprocess.Popen(self.command, stdout=log, stderr=log, start_new_session=True)
-        while not (address := re.search(r"listening (?:on|at:) http://[^ ]*:(\d+)", self.log.read_text(encoding="utf-8"), re.IGNORECASE)):
+            self.process = subprocess.Popen(
+                self.command, stdout=log, stderr=log, start_new_session=True
+            )
+        while not (
+            address := re.search(
+                r"listening (?:on|at:) http://[^ ]*:(\d+)",
+                self.log.read_text(encoding="utf-8"),
+                re.IGNORECASE,
+            )
+        ):
             if self.process.poll() is not None:
                 sys.exit(self.log.read_text(encoding="utf-8"))
             time.sleep(0.02)
@@ -119,7 +153,12 @@ class Service:
             route, handler = "/own", script_with_own_commits(key, behaviour)
         else:
             route, handler = "/steps" if is_in_steps(key) else "/plain", script_for(key, behaviour)
-        headers = {"User": PRINCIPAL, "Content-Type": "application/json", "Idempotency-Key": key, "Script": handler}
+        headers = {
+            "User": PRINCIPAL,
+            "Content-Type": "application/json",
+            "Idempotency-Key": key,
+            "Script": handler,
+        }
         try:
             connection.connect()
         except OSError:
@@ -129,7 +168,11 @@ class Service:
             response = connection.getresponse()
             if response.length is None and not response.chunked:
                 self.has_sent_no_length = True
-            return response.status, response.read().decode(), response.getheader("Idempotent-Replay") == "true"
+            return (
+                response.status,
+                response.read().decode(),
+                response.getheader("Idempotent-Replay") == "true",
+            )
         except (OSError, http.client.HTTPException):
             return NO_RESPONSE
         finally:
@@ -139,14 +182,23 @@ class Service:
 class Recorder:
     """Clients that send requests until they are stopped, and the file with what they saw."""
 
-    def __init__(self, file: Any, senders: Sequence[Send], has_steps: bool, has_own_commits: bool, marks_first: bool) -> None:
+    def __init__(
+        self,
+        file: Any,
+        senders: Sequence[Send],
+        has_steps: bool,
+        has_own_commits: bool,
+        marks_first: bool,
+    ) -> None:
         self.file, self.has_steps, self.has_own_commits = file, has_steps, has_own_commits
         self.marks_first = marks_first
         self.lock, self.is_over = threading.Condition(), False
         self.keys = [self.new_key() for _ in range(CLIENTS // 2)]
         self.old_keys: collections.deque[str] = collections.deque(maxlen=200)
         self.seen: collections.Counter[str] = collections.Counter()
-        self.threads = [threading.Thread(target=self.client, args=[send], daemon=True) for send in senders]
+        self.threads = [
+            threading.Thread(target=self.client, args=[send], daemon=True) for send in senders
+        ]
         for thread in self.threads:
             thread.start()
 
@@ -166,11 +218,18 @@ class Recorder:
     def client(self, send: Send) -> None:
         behaviours = OWN_BEHAVIOURS if self.has_own_commits else BEHAVIOURS
         while not self.is_over:
-            quantity, patience = random.choice([1, 1, 1, 1, 1, 1, 2]), random.choice([0.02, 0.2, *[60] * 10])
-            if self.request(send, self.choose_key(), random.choice(behaviours), quantity, patience) is None:
+            quantity, patience = random.choice([1, 1, 1, 1, 1, 1, 2]), random.choice(
+                [0.02, 0.2, *[60] * 10]
+            )
+            if (
+                self.request(send, self.choose_key(), random.choice(behaviours), quantity, patience)
+                is None
+            ):
                 time.sleep(0.05)  # the service starts again
 
-    def request(self, send: Send, key: str, behaviour: str, quantity: int = 1, patience: float = 60) -> Optional[Response]:
+    def request(
+        self, send: Send, key: str, behaviour: str, quantity: int = 1, patience: float = 60
+    ) -> Optional[Response]:
         """Sends a request, and adds it to the history."""
         body = json.dumps({"sku": key, "quantity": quantity})
         sent = time.monotonic()
@@ -179,7 +238,15 @@ class Recorder:
         if response is None:
             return None
         status, text, is_replay = response
-        line = {"key": key, "sent": sent, "received": received, "body": body, "status": status, "response": text, "replay": is_replay}
+        line = {
+            "key": key,
+            "sent": sent,
+            "received": received,
+            "body": body,
+            "status": status,
+            "response": text,
+            "replay": is_replay,
+        }
         if self.has_steps and is_in_steps(key):
             line["steps"] = True
         if self.has_own_commits:
@@ -210,14 +277,22 @@ def is_decided(response: Optional[Response]) -> bool:
 
 
 def overtake(recorder: Recorder, database: Database, slow: Service, other: Service) -> None:
-    """Holds a handler before its write until a retry in the other process is decided. Then lets it go on."""
+    """Holds a handler before its write until a retry in the other process is decided.
+
+    Then lets it go on.
+    """
     with psycopg.connect(database.conninfo, autocommit=True) as gate:
         gate.execute("SELECT pg_advisory_lock(%s)", [GATE_LOCK])
         handler = threading.Thread()
-        while not gate.execute("SELECT FROM pg_locks WHERE locktype = 'advisory' AND objid = %s AND NOT granted", [GATE_LOCK]).rowcount:
+        while not gate.execute(
+            "SELECT FROM pg_locks WHERE locktype = 'advisory' AND objid = %s AND NOT granted",
+            [GATE_LOCK],
+        ).rowcount:
             if not handler.is_alive():  # it can fail on a connection that was lost earlier
                 key = recorder.new_key()
-                handler = threading.Thread(target=recorder.request, args=[slow.send, key, "gate"], daemon=True)
+                handler = threading.Thread(
+                    target=recorder.request, args=[slow.send, key, "gate"], daemon=True
+                )
                 handler.start()
             time.sleep(0.02)
         while handler.is_alive() and not is_decided(recorder.request(other.send, key, "")):
@@ -237,11 +312,20 @@ def main() -> None:
     parser.add_argument("folder", type=pathlib.Path)
     parser.add_argument("command", nargs=argparse.REMAINDER)
     arguments = parser.parse_args()
-    name, folder, command, has_own_commits = arguments.file, arguments.folder, arguments.command, arguments.own_commits
+    name, folder, command, has_own_commits = (
+        arguments.file,
+        arguments.folder,
+        arguments.command,
+        arguments.own_commits,
+    )
     if has_own_commits and not command:
         parser.error("own commits need the command of a service")
     database = Citus(folder) if arguments.citus else Replicated(folder)
-    logs = ["service.log", "other_service.log"] if has_own_commits or arguments.citus else ["service.log"]
+    logs = (
+        ["service.log", "other_service.log"]
+        if has_own_commits or arguments.citus
+        else ["service.log"]
+    )
     services = [Service(command, folder / log, has_own_commits) for log in logs if command]
     faults: collections.Counter[str] = collections.Counter()
 
@@ -257,7 +341,10 @@ def main() -> None:
     with open(name, "w", encoding="utf-8") as file:
         end = time.monotonic() + arguments.seconds
         clients = [SqlClient(database.conninfo) for _ in range(CLIENTS)]
-        senders = [services[number % len(services)].send if services else client.send for number, client in enumerate(clients)]
+        senders = [
+            services[number % len(services)].send if services else client.send
+            for number, client in enumerate(clients)
+        ]
         has_steps = bool(services) and not has_own_commits
         recorder = Recorder(file, senders, has_steps, has_own_commits, arguments.marks_first)
         while not faults or time.monotonic() < end:
@@ -284,10 +371,18 @@ def main() -> None:
             keys = {json.loads(line)["key"] for line in written}
         for key in keys | effects.keys():
             file.write(json.dumps({"key": key, "effects": effects.get(key, [])}) + "\n")
-    counts = {"requests": recorder.seen.total(), "keys": len(keys), **faults, "responses": recorder.seen}
+    counts = {
+        "requests": recorder.seen.total(),
+        "keys": len(keys),
+        **faults,
+        "responses": recorder.seen,
+    }
     print("#", json.dumps(counts))
     if any(service.has_sent_no_length for service in services):
-        sys.exit("a response had no Content-Length, so a body that a kill has cut off would count as a whole one")
+        sys.exit(
+            "a response had no Content-Length, so a body that a kill has cut off would count "
+            "as a whole one"
+        )
 
 
 main()

@@ -74,7 +74,8 @@ private:
     std::thread thread_;
 };
 
-/// Refuses /orders/purge, and a body that asks for a purge. httplib 0.11 has no check between its routing and a handler.
+/// Refuses /orders/purge, and a body that asks for a purge.
+/// httplib 0.11 has no check between its routing and a handler.
 template <typename Server>
 void guard_purges(Server& server) {
     const auto guard = [](const auto& request, httplib::Response& response) {

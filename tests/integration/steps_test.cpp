@@ -249,7 +249,8 @@ TEST_F(Steps, ThatAreRunningElsewhereAre409) {
     const std::string principal = actor.principal_id->to_string();
     pool.run([&](Transaction& transaction) {
         transaction.execute(
-            "SELECT idempotency_save_final($1::text::uuid, idempotency_key($1::text, $2, 'step reserve'), 'x', sha256(''), 404)",
+            "SELECT idempotency_save_final($1::text::uuid, idempotency_key($1::text, $2, 'step reserve'), 'x', "
+            "sha256(''), 404)",
             {principal, key});
         const Response response = send(request(key), paying());
         EXPECT_EQ(response.status, 409);

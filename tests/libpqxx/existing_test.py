@@ -201,7 +201,9 @@ def test_hook_of_a_failed_transaction_does_not_run(t: Trial, route: str, key: st
 # --- A plain SET. The driver cannot tell it from SET LOCAL until the handler resets it.
 
 
-@pytest.mark.parametrize("setting, name", [("search_path = other", "search_path"), ("ROLE clerk", "ROLE")])
+@pytest.mark.parametrize(
+    "setting, name", [("search_path = other", "search_path"), ("ROLE clerk", "ROLE")]
+)
 def test_plain_set_that_was_undone_too_early_is_refused(
     t: Trial, log: Path, setting: str, name: str
 ) -> None:

@@ -1,4 +1,5 @@
-// The route /hooked of service.cpp, whose response the hooks of the server fill before and after the handler. See httplib_test.py.
+// The route /hooked of service.cpp, whose response the hooks of the server fill before and after the handler. See
+// httplib_test.py.
 #pragma once
 
 #include <httplib.h>
@@ -51,7 +52,8 @@ inline void add_hooks(httplib::Server& server) {
     server.Post("/streams", [](const auto&, auto& response) { response.body = std::to_string(open_streams); });
 }
 
-/// Shows in the header Seen what the first hook has left, and changes the user. The header Erase names a header to remove.
+/// Shows in the header Seen what the first hook has left, and changes the user.
+/// The header Erase names a header to remove.
 inline void use_hooks(const httplib::Request& request, httplib::Response& response) {
     const nlohmann::json seen = {user_of(response), response.status, response.get_header_value("Trace")};
     response.set_header("Seen", seen.dump());

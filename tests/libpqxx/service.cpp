@@ -1,4 +1,5 @@
-// The service of tests/conformance/protocol/README.md on libpqxx and cpp-httplib, with more actions for the files *_test.py.
+// The service of tests/conformance/protocol/README.md on libpqxx and cpp-httplib, with more actions for
+// the files *_test.py.
 // /bare runs the same scripts on pqxx::work, without the library. Usage: service CONNINFO
 #include <idempotency/adapters/libpqxx_httplib.hpp>
 
@@ -366,7 +367,8 @@ private:
     rlimit before_{};
 };
 
-/// The middleware for the header Prepare. It takes a connection before the library does, and keeps it for the whole request.
+/// The middleware for the header Prepare. It takes a connection before the library does,
+/// and keeps it for the whole request.
 class EarlyConnection {
 public:
     EarlyConnection(Pool& pool, const std::string& statement) {

@@ -12,20 +12,24 @@ from pg_idempotency.django import IdempotencyMiddleware
 
 class Keyed(IdempotencyMiddleware):
     atomic = True
-    key_format = 'text'
+    key_format = "text"
 
     def principal(self, request: HttpRequest) -> str:
-        return 'the only user'
+        return "the only user"
 
 
 def create_order(request: HttpRequest) -> JsonResponse:
     order = json.loads(request.body)
     with connection.cursor() as cursor:
-        cursor.execute('INSERT INTO orders VALUES (%(sku)s, %(quantity)s)', order)
+        cursor.execute("INSERT INTO orders VALUES (%(sku)s, %(quantity)s)", order)
     return JsonResponse(order, status=201)
 
 
-urlpatterns = [path('orders', create_order)]
-settings.configure(ROOT_URLCONF=__name__, ALLOWED_HOSTS=['*'], MIDDLEWARE=['__main__.Keyed'],
-                   DATABASES={'default': {'ENGINE': 'django.db.backends.postgresql', 'NAME': 'shop'}})
+urlpatterns = [path("orders", create_order)]
+settings.configure(
+    ROOT_URLCONF=__name__,
+    ALLOWED_HOSTS=["*"],
+    MIDDLEWARE=["__main__.Keyed"],
+    DATABASES={"default": {"ENGINE": "django.db.backends.postgresql", "NAME": "shop"}},
+)
 execute_from_command_line(sys.argv)

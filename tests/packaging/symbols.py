@@ -33,7 +33,9 @@ def is_public(symbol: str, names: set[str]) -> bool:
 
 def main(library: str, headers: str) -> None:
     names = public_names(Path(headers))
-    table = subprocess.check_output(["readelf", "--syms", "--wide", "--demangle", library], text=True)
+    table = subprocess.check_output(
+        ["readelf", "--syms", "--wide", "--demangle", library], text=True
+    )
     symbols = SYMBOL.findall(table)
     if not symbols:
         sys.exit(f"{library} has no symbols")

@@ -62,7 +62,9 @@ SETTINGS = {
     "response_limit": "30 bytes",
     "reuse_status": "409",
 }
-COLUMNS = "principal_id, key, action, request_sha256, state, response_status, response_body, resource_id"
+COLUMNS = (
+    "principal_id, key, action, request_sha256, state, response_status, response_body, resource_id"
+)
 ROWS = f"SELECT {COLUMNS}, (SELECT count(*) FROM effects) FROM idempotency_keys ORDER BY 1, 2"
 
 
@@ -130,7 +132,9 @@ class Generator(random.Random):
         key = self.key(number)
         options = {
             "user": self.choice(["4711", PRINCIPAL.upper(), f"user {number}"]),
-            "key": self.choice([f'"{key}"', f'"{key}";v=1.5', key.upper(), "order-1", f"{key}, {key}"]),
+            "key": self.choice(
+                [f'"{key}"', f'"{key}";v=1.5', key.upper(), "order-1", f"{key}, {key}"]
+            ),
             "tenant": self.choice(["a", ""]),
             "form_keys": self.choices(["", key, key, self.key(number)], k=2),
             "ttl": "2 hours",
@@ -212,7 +216,9 @@ def compare_installations(installations: Installations, requests: int) -> None:
             installations.run("DELETE FROM idempotency_keys")
     steps = [f"open {step}" for step in ("run", "send", "skip", "committed", "commit_and_again")]
     steps += [f"close {step}" for step in ("commit", "undo", "send", "again")]
-    agreed("steps that no request took", [], [step for step in steps if not installations.seen[step]])
+    agreed(
+        "steps that no request took", [], [step for step in steps if not installations.seen[step]]
+    )
 
 
 def compare_with_released(installations: Installations, requests: int) -> None:
@@ -224,7 +230,9 @@ def compare_with_released(installations: Installations, requests: int) -> None:
     replays = 0
     for _ in range(requests):
         key = str(uuid.UUID(int=generator.getrandbits(48) | uuid.UUID(RESOURCE).int))
-        headers = {name: value for name, value in generator.headers().items() if name != "Retry-After"}
+        headers = {
+            name: value for name, value in generator.headers().items() if name != "Retry-After"
+        }
         response = generator.choice(STATUSES), generator.choice(TEXTS), generator.random() < 0.1
         released.run("BEGIN")
         released.run(begin, PRINCIPAL, key, fingerprint, location)
@@ -239,7 +247,9 @@ def compare_with_released(installations: Installations, requests: int) -> None:
             before = agreed(row, released.run(begin, *values), installations.run(begin, *values))
             status, sent, text = before[0]
             facts = {"user": PRINCIPAL, "key": key, "action": "a", "location": location}
-            now = [one.open({**facts, "fingerprint": fingerprint.hex()}) for one in installations.both]
+            now = [
+                one.open({**facts, "fingerprint": fingerprint.hex()}) for one in installations.both
+            ]
             agreed(row, ("send", status, sent, text and text.encode(), None), *now)
             replays += 1
     agreed("a third of the responses is stored", True, replays > requests / 3)

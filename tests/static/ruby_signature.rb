@@ -19,35 +19,54 @@ class Signature
   def differences
     classes, missing_classes = ours(@environment.class_decls).partition { |name| exists?(name) }
     missing_constants = ours(@environment.constant_decls).reject { |name| exists?(name) }
-    missing = (missing_classes + missing_constants).map { |name| "#{name.relative!} is declared, but does not exist" }
+    missing = (missing_classes + missing_constants).map do |name|
+      "#{name.relative!} is declared, but does not exist"
+    end
     missing + classes.flat_map { |name| differences_in(name) } + differences_in_rules
   end
 
   private
 
-  def ours(declarations) = declarations.keys.select { |name| name.to_s.start_with?('::PgIdempotency') }
+  def ours(declarations)
+    declarations.keys.select { |name| name.to_s.start_with?('::PgIdempotency') }
+  end
+
   def exists?(name) = Object.const_defined?(name.relative!.to_s, false)
 
   def differences_in(name)
     type = Object.const_get(name.to_s)
     # A Struct has class methods that are written in C.
-    class_methods = type.singleton_methods(false).select { |method| type.method(method).source_location }
+    class_methods = type.singleton_methods(false).select do |method|
+      type.method(method).source_location
+    end
     instance_methods = type.public_instance_methods(false) - Object.instance_methods
     compare("#{type}#", declared_in(@builder.build_instance(name)), type, instance_methods) +
-      compare("#{type}.", declared_in(@builder.build_singleton(name)).except(:new), type.singleton_class, class_methods)
+      compare("#{type}.", declared_in(@builder.build_singleton(name)).except(:new),
+              type.singleton_class, class_methods)
   end
 
-  def declared_in(definition) = definition.methods.select { |_, method| method.defined_in == definition.type_name }
+  def declared_in(definition)
+    definition.methods.select { |_, method| method.defined_in == definition.type_name }
+  end
 
   def compare(prefix, declared, owner, public_names)
-    undeclared = (public_names - declared.keys).map { |name| "#{prefix}#{name} is public, but not declared" }
+    undeclared = (public_names - declared.keys).map do |name|
+      "#{prefix}#{name} is public, but not declared"
+    end
     undeclared + declared.flat_map do |name, method|
       label = "#{prefix}#{name}"
-      next "#{label} is declared, but is not a public method" unless name == :initialize || public_names.include?(name)
+      unless name == :initialize || public_names.include?(name)
+        next "#{label} is declared, but is not a public method"
+      end
 
       actual = parameters_in_code(label, owner.instance_method(name))
-      wrong = method.method_types.map { |type| parameters_in_signature(type) }.reject { |parameters| parameters == actual }
-      wrong.map { |parameters| "#{label} takes (#{actual.join(', ')}), but is declared with (#{parameters.join(', ')})" }
+      wrong = method.method_types.map { |type| parameters_in_signature(type) }
+                    .reject do |parameters|
+        parameters == actual
+      end
+      wrong.map do |parameters|
+        "#{label} takes (#{actual.join(', ')}), but is declared with (#{parameters.join(', ')})"
+      end
     end
   end
 
@@ -55,8 +74,11 @@ class Signature
   def parameters_in_code(label, method)
     parameters = method.parameters
     options = PgIdempotency::Options.method(:of).parameters
-    parameters = parameters.reject { |kind, _| kind == :keyrest } | options if WITH_OPTIONS.include?(label)
-    parameters.map { |kind, name| %i[key keyreq].include?(kind) ? "#{kind} #{name}" : kind.to_s }.sort
+    if WITH_OPTIONS.include?(label)
+      parameters = parameters.reject { |kind, _| kind == :keyrest } | options
+    end
+    parameters.map { |kind, name| %i[key keyreq].include?(kind) ? "#{kind} #{name}" : kind.to_s }
+              .sort
   end
 
   def parameters_in_signature(method_type)
@@ -74,7 +96,11 @@ class Signature
     name = RBS::TypeName.new(namespace: RBS::Namespace.parse('::PgIdempotency'), name: :rule)
     declared = @builder.expand_alias1(name).types.map(&:literal).sort
     actual = PgIdempotency::Routes::Rules.members.sort
-    declared == actual ? [] : ["the rules are #{actual.join(', ')}, but the type rule has #{declared.join(', ')}"]
+    if declared == actual
+      []
+    else
+      ["the rules are #{actual.join(', ')}, but the type rule has #{declared.join(', ')}"]
+    end
   end
 end
 

@@ -1,7 +1,10 @@
 // A page in a real browser, and tests that print a line. Used by shop.mjs and forms.mjs.
 import puppeteer from 'puppeteer-core';
 
-const browser = await puppeteer.launch({ executablePath: '/usr/bin/chromium', args: ['--no-sandbox'] });
+const browser = await puppeteer.launch({
+  executablePath: '/usr/bin/chromium',
+  args: ['--no-sandbox'],
+});
 export const page = await browser.newPage();
 let failed = false;
 
@@ -11,7 +14,9 @@ export async function test(name, run) {
     console.log(`ok ${name}`);
   } catch (error) {
     failed = true;
-    console.log(`not ok ${name}\n${error.message}\n${await page.evaluate(() => document.body.innerText)}`);
+    console.log(
+      `not ok ${name}\n${error.message}\n${await page.evaluate(() => document.body.innerText)}`,
+    );
   }
 }
 

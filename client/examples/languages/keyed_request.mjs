@@ -1,8 +1,12 @@
-// Idempotency-Key for Node with postgres.js 4. Copy this file. docs/languages.md says how to call it.
+// Idempotency-Key for Node with postgres.js 4. Copy this file.
+// docs/languages.md says how to call it.
 import { setTimeout as sleep } from 'node:timers/promises';
 import { coveredBody, fingerprintOf } from 'pg-idempotency/fingerprint';
 
-/** @typedef {Record<'user' | 'key' | 'action' | 'method' | 'path', string> & { body: Buffer }} Request */
+/**
+ * @typedef {Record<'user' | 'key' | 'action' | 'method' | 'path', string> & { body: Buffer }}
+ *   Request
+ */
 /** @typedef {Record<string, string | string[]>} Headers */
 /** @typedef {{ status: number, headers: Headers, body: Buffer | string }} Response */
 /** @typedef {import('postgres').ReservedSql} Connection */

@@ -2,7 +2,8 @@
 require 'json'
 require 'pg'
 
-# Runs a request so that it takes effect once. It returns a status, headers and a body, as the block does. The block gets the connection.
+# Runs a request so that it takes effect once. It returns a status, headers and a body, as the block
+# does. The block gets the connection.
 def keyed_request(connection, **request, &handler)
   1.step do |attempt|
     return attempt_request(connection, **request, &handler)
@@ -22,8 +23,12 @@ def attempt_request(connection, user:, key:, action:, method:, path:, body:)
     SELECT encode(coalesce(sha256(f || convert_to(substring($2, '[?](.+)'), 'UTF8')), f), 'hex') AS hex
     FROM idempotency_fingerprint($1, split_part($2, '?', 1), $3::bytea) AS f
   SQL
-  request = { user: user, key: key.b.encode('UTF-8', undef: :replace), action: action, fingerprint: fingerprint }
-  open = ->(create_principal) { row.call('SELECT * FROM idempotency_open($1)', JSON.generate({ **request, create_principal: create_principal })) }
+  request = { user: user, key: key.b.encode('UTF-8', undef: :replace), action: action,
+              fingerprint: fingerprint }
+  open = lambda do |create_principal|
+    row.call('SELECT * FROM idempotency_open($1)',
+             JSON.generate({ **request, create_principal: create_principal }))
+  end
 
   connection.exec('BEGIN')
   opened = open.call(true)
@@ -31,14 +36,18 @@ def attempt_request(connection, user:, key:, action:, method:, path:, body:)
     connection.exec('COMMIT AND CHAIN')
     opened = open.call(false)
   end
-  return [opened['status'].to_i, JSON.parse(opened['headers']), connection.unescape_bytea(opened['body'] || '')] if opened['next'] != 'run'
+  if opened['next'] != 'run'
+    return [opened['status'].to_i, JSON.parse(opened['headers']),
+            connection.unescape_bytea(opened['body'] || '')]
+  end
 
   connection.exec('SAVEPOINT idempotency_handler')
   status, headers, content = yield connection
   undone = status >= 400
   connection.exec('ROLLBACK TO idempotency_handler') if undone
   response = JSON.generate({ status: status, headers: headers, undone: undone })
-  closed = row.call('SELECT * FROM idempotency_close($1, $2, $3)', opened['claim'], response, { value: content, format: 1 })
+  closed = row.call('SELECT * FROM idempotency_close($1, $2, $3)', opened['claim'], response,
+                    { value: content, format: 1 })
   return [status, headers, content] if closed['next'] != 'commit'
 
   connection.exec('COMMIT')

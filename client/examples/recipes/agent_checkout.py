@@ -13,62 +13,62 @@ from pg_idempotency.flask import idempotency
 from sqlalchemy import create_engine, text
 
 CODES = {
-    'validation_failed': 'idempotency_key_required',
-    'idempotency_key_reuse': 'idempotency_conflict',
-    'request_in_progress': 'idempotency_in_flight',
+    "validation_failed": "idempotency_key_required",
+    "idempotency_key_reuse": "idempotency_conflict",
+    "request_in_progress": "idempotency_in_flight",
 }
-TYPES = {500: 'processing_error', 503: 'service_unavailable'}
+TYPES = {500: "processing_error", 503: "service_unavailable"}
 
 app = Flask(__name__)
 Session = idempotency(
     app,
-    create_engine('postgresql:///shop'),
+    create_engine("postgresql:///shop"),
     atomic=True,
     transaction_without_key=False,
-    principal=lambda request: 'the only agent',  # look up the access token here
+    principal=lambda request: "the only agent",  # look up the access token here
 )
 
 
 @app.before_request
 def read_key() -> None:
-    g.key = request.headers.get('Idempotency-Key', '')
+    g.key = request.headers.get("Idempotency-Key", "")
     # An empty key gets a 400.
-    request.environ['HTTP_IDEMPOTENCY_KEY'] = g.key and str(
-        uuid.uuid5(uuid.NAMESPACE_URL, f'{request.path} {g.key}')
+    request.environ["HTTP_IDEMPOTENCY_KEY"] = g.key and str(
+        uuid.uuid5(uuid.NAMESPACE_URL, f"{request.path} {g.key}")
     )
 
 
 @app.after_request
 def rename(response: Response) -> Response:
-    if response.mimetype == 'application/problem+json':
+    if response.mimetype == "application/problem+json":
         problem = response.get_json()
         error = {
-            'type': TYPES.get(response.status_code, 'invalid_request'),
-            'code': CODES.get(problem['code'], problem['code']),
-            'message': problem['detail'],
+            "type": TYPES.get(response.status_code, "invalid_request"),
+            "code": CODES.get(problem["code"], problem["code"]),
+            "message": problem["detail"],
         }
-        response.data, response.mimetype = json.dumps(error), 'application/json'
-    if 'Idempotent-Replay' in response.headers:
-        response.headers['Idempotent-Replayed'] = 'true'
-    response.headers['Idempotency-Key'] = g.key
+        response.data, response.mimetype = json.dumps(error), "application/json"
+    if "Idempotent-Replay" in response.headers:
+        response.headers["Idempotent-Replayed"] = "true"
+    response.headers["Idempotency-Key"] = g.key
     return response
 
 
-@app.post('/checkout_sessions')
+@app.post("/checkout_sessions")
 def create() -> tuple[dict, int]:
     with Session.begin() as session:
         order = session.execute(
-            text('INSERT INTO orders (sku, quantity) VALUES (:id, :quantity) RETURNING id'),
-            request.json['items'][0],
+            text("INSERT INTO orders (sku, quantity) VALUES (:id, :quantity) RETURNING id"),
+            request.json["items"][0],
         ).scalar()
-    return {'id': str(order), 'status': 'ready_for_payment'}, 201
+    return {"id": str(order), "status": "ready_for_payment"}, 201
 
 
-@app.post('/checkout_sessions/<order>/cancel')
+@app.post("/checkout_sessions/<order>/cancel")
 def cancel(order: str) -> dict:
     with Session.begin() as session:
-        session.execute(text('DELETE FROM orders WHERE id = :id'), {'id': order})
-    return {'id': order, 'status': 'canceled'}
+        session.execute(text("DELETE FROM orders WHERE id = :id"), {"id": order})
+    return {"id": order, "status": "canceled"}
 
 
-app.run('127.0.0.1', 8080)
+app.run("127.0.0.1", 8080)

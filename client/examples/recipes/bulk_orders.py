@@ -14,11 +14,11 @@ app = Flask(__name__)
 
 
 def key_of(item: dict) -> str:
-    return str(item.get('key') or '')  # an empty key gets a 400
+    return str(item.get("key") or "")  # an empty key gets a 400
 
 
 def create(database: psycopg.Connection, item: dict) -> dict:
-    arguments = {'key': key_of(item), 'item': json.dumps(item)}
+    arguments = {"key": key_of(item), "item": json.dumps(item)}
     status, body = database.execute(
         """
         SELECT status, body::json
@@ -41,20 +41,20 @@ def create(database: psycopg.Connection, item: dict) -> dict:
                 ).fetchone()
             status = 201
         except (psycopg.DataError, psycopg.IntegrityError):
-            status, body = 400, {'code': 'invalid_order'}
+            status, body = 400, {"code": "invalid_order"}
         database.execute(
             "SELECT idempotency_end_request(idempotency_key('partner'), %s, %s, %s)",
-            [arguments['key'], status, json.dumps(body)],
+            [arguments["key"], status, json.dumps(body)],
         )
-    return {'key': arguments['key'], 'status': status, 'body': body}
+    return {"key": arguments["key"], "status": status, "body": body}
 
 
-@app.post('/orders/bulk')
+@app.post("/orders/bulk")
 def create_orders() -> list[dict]:
-    with psycopg.connect('dbname=shop') as database:
+    with psycopg.connect("dbname=shop") as database:
         # Two requests with the same items take them in the same order. Otherwise, each could
         # wait for the other.
         return [create(database, item) for item in sorted(request.get_json(), key=key_of)]
 
 
-app.run('127.0.0.1', 8080)
+app.run("127.0.0.1", 8080)

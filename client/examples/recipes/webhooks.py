@@ -7,17 +7,17 @@ from flask import Flask, request
 app = Flask(__name__)
 
 
-@app.post('/webhooks/stripe')
+@app.post("/webhooks/stripe")
 def receive() -> tuple[str, int]:
     event = request.get_json()
     arguments = {
-        'event': event['id'],
-        'type': event.get('type', ''),
-        'order': event['data']['order'],
+        "event": event["id"],
+        "type": event.get("type", ""),
+        "order": event["data"]["order"],
     }
     # The transaction commits at the end of the block. An exception rolls it back, and the
     # provider sends the event again.
-    with psycopg.connect('dbname=shop') as database:
+    with psycopg.connect("dbname=shop") as database:
         (outcome,) = database.execute(
             """
             SELECT outcome FROM idempotency_begin(
@@ -27,18 +27,18 @@ def receive() -> tuple[str, int]:
             """,
             arguments,
         ).fetchone()
-        if outcome == 'reuse':
+        if outcome == "reuse":
             raise ValueError(f"another event had the id {event['id']}")
-        if outcome == 'started':
-            pay = 'UPDATE orders SET payments = payments + 1 WHERE id = %(order)s'
+        if outcome == "started":
+            pay = "UPDATE orders SET payments = payments + 1 WHERE id = %(order)s"
             if not database.execute(pay, arguments).rowcount:
-                raise ValueError('the event came before its order')
+                raise ValueError("the event came before its order")
             database.execute(
                 """SELECT idempotency_complete(
                   idempotency_key('stripe'), idempotency_key('stripe', %(event)s), 204)""",
                 arguments,
             )
-    return '', 204
+    return "", 204
 
 
-app.run('127.0.0.1', 8080)
+app.run("127.0.0.1", 8080)

@@ -1,6 +1,6 @@
 'use strict';
-// Canonical JSON by RFC 8785. JSON.stringify() writes strings and numbers as it demands. JSON.parse()
-// accepts some texts that have no canonical form, so this file looks for those.
+// Canonical JSON by RFC 8785. JSON.stringify() writes strings and numbers as it demands.
+// JSON.parse() accepts some texts that have no canonical form, so this file looks for those.
 const { isUtf8 } = require('node:buffer');
 
 const DEPTH_MAX = 1000;
@@ -93,7 +93,8 @@ function canonicalJson(bytes, ignored) {
 }
 
 /**
- * Whether JSON.parse() could have made a value. Middleware may have put a Date into it, for example.
+ * Whether JSON.parse() could have made a value. Middleware may have put a Date into it,
+ * for example.
  * @param {any} value
  * @returns {boolean}
  */

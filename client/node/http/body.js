@@ -17,9 +17,9 @@ const { coveredStream, largeUploadOf } = require('./upload.js');
 /** @typedef {import('./messages.js').Request} Request */
 
 const BODY_IS_GONE =
-  'the body of this request is not available. Parse it before this package runs, or keep its bytes in ' +
-  'req.rawBody. If your parser keeps its result elsewhere, put the fields into req.body, and list ' +
-  'the files in req.files as [{ fieldname, originalname, path }].';
+  'the body of this request is not available. Parse it before this package runs, or keep its ' +
+  'bytes in req.rawBody. If your parser keeps its result elsewhere, put the fields into ' +
+  'req.body, and list the files in req.files as [{ fieldname, originalname, path }].';
 const DECODERS = new Map([
   ['gzip', promisify(gunzip)],
   ['x-gzip', promisify(gunzip)],
@@ -88,7 +88,8 @@ async function spoolFor(stream, source) {
  * @param {Buffer[]} chunks that were read from it
  */
 async function divert(stream, chunks) {
-  // Node pushes into this source instead, because the request must not end before the handler reads it.
+  // Node pushes into this source instead, because the request must not end before the
+  // handler reads it.
   const source = new Readable({ read: (size) => stream._read(size), highWaterMark: CHUNK_SIZE });
   source.on('error', () => {}); // its reader gets the error too
   const abort = () => source.destroy(aborted());

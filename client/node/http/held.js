@@ -8,7 +8,9 @@ const { canBeTimeout, isTimeoutResponse } = require('../internal/timeouts.js');
 
 /** @typedef {import('./messages.js').Response} Response */
 /** @typedef {import('./messages.js').NodeResponse} NodeResponse */
-/** @typedef {{ resolve: (response?: Response) => void, reject: (error: unknown) => void }} Settlers */
+/**
+ * @typedef {{ resolve: (response?: Response) => void, reject: (error: unknown) => void }} Settlers
+ */
 
 const BODY_MAX = 64 * 1024 * 1024;
 /** The milliseconds for which a request with a key waits for the end of a stream. */

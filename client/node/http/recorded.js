@@ -76,7 +76,8 @@ async function room(stream) {
 }
 
 /**
- * Reads a body that a handler has returned as a stream. Rejects if that fails before its first byte.
+ * Reads a body that a handler has returned as a stream.
+ * Rejects if that fails before its first byte.
  * @param {import('node:stream').Readable} source
  * @param {unknown} contentType
  * @param {(stream: PassThrough) => void} send gets all of it, unless it ends soon
@@ -278,7 +279,9 @@ class RecordedResponse {
     else this.#original.flushHeaders.call(response);
   }
 
-  /** The retry wants the rest of the response. But some handlers stop, and some streams never end. */
+  /**
+   * The retry wants the rest of the response. But some handlers stop, and some streams never end.
+   */
   #onHangUp() {
     const response = this.#response;
     if (this.isGiven) return;

@@ -79,7 +79,8 @@ function readableOf(source) {
   const readable = new PassThrough({ writableObjectMode: true });
   const end = [source.destroy, source.close, source.abort].find((one) => typeof one === 'function');
   finished(source, { writable: false }, (error) => {
-    if (error) setImmediate(() => readable.destroy(error)); // the reader gets the earlier parts first
+    // The reader gets the earlier parts first.
+    if (error) setImmediate(() => readable.destroy(error));
   });
   finished(readable, (error) => error && end?.call(source));
   source.pipe(readable);

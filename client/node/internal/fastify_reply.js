@@ -102,8 +102,8 @@ function hasValidHeaders(reply) {
 }
 
 /**
- * Node sends the head as UTF-8 if the body is a string, and else as Latin-1. A replay can be a string
- * although the first response was a Buffer, so both leave as bytes if that changes a header.
+ * Node sends the head as UTF-8 if the body is a string, and else as Latin-1. A replay can be a
+ * string although the first response was a Buffer, so both leave as bytes if that changes a header.
  * @param {Reply} reply
  */
 function keepLatin1(reply) {

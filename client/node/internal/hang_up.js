@@ -1,5 +1,6 @@
 'use strict';
-// Lets a keyed handler run to its end after its client has hung up, so that the retry gets a response.
+// Lets a keyed handler run to its end after its client has hung up, so that the retry
+// gets a response.
 //
 // Whatever tells a handler of a hang-up has learnt of it from the connection: the request, the
 // response, their signals, pipeline() and the package on-finished. So we postpone the events of the

@@ -16,8 +16,8 @@ function isETagOfExpress(etag, body = '') {
 }
 
 /**
- * The headers that a handler has added to those that were there, except the length. The type belongs
- * to the body, whoever has set it.
+ * The headers that a handler has added to those that were there, except the length. The type
+ * belongs to the body, whoever has set it.
  * @param {Record<string, unknown>} headers
  * @param {Record<string, unknown>} before
  */
@@ -90,8 +90,9 @@ function applyHead(response, status, rest) {
 }
 
 /**
- * Node reads a file name as UTF-8 if it knows the length of the body at that moment, which changes its
- * bytes. So this writes such a head before the body, with the length last. Returns the body to send.
+ * Node reads a file name as UTF-8 if it knows the length of the body at that moment, which changes
+ * its bytes. So this writes such a head before the body, with the length last.
+ * Returns the body to send.
  * @param {NodeResponse} response
  * @param {Buffer | string | undefined} body
  */

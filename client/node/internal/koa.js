@@ -46,7 +46,8 @@ function standInFor(ctx) {
 }
 
 /**
- * If a stream fails after its first part, Koa 2 leaves the response open, and so the key would be too.
+ * If a stream fails after its first part, Koa 2 leaves the response open,
+ * and so the key would be too.
  * @param {any} ctx
  */
 function breakWithBody({ body, res }) {

@@ -1,7 +1,7 @@
 'use strict';
-// An application can be mounted below a path prefix that its own code does not know. These functions
-// count the segments of that prefix, so that the option routes can match the path without it.
-// A request that has never met the package lacks the member "asked", so its prefix is unknown.
+// An application can be mounted below a path prefix that its own code does not know. These
+// functions count the segments of that prefix, so that the option routes can match the path without
+// it. A request that has never met the package lacks the member "asked", so its prefix is unknown.
 const { segmentsOf } = require('../exchange/route.js');
 
 /** @typedef {import('../exchange.js').Shared} Shared */

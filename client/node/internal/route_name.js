@@ -100,8 +100,8 @@ function patternWith(parameters, path) {
 }
 
 /**
- * Searches a router of Express, because a request knows neither the patterns of the mount paths, nor
- * its route before it has got there.
+ * Searches a router of Express, because a request knows neither the patterns of the mount paths,
+ * nor its route before it has got there.
  * @param {any[]} stack of the router
  * @param {string} path below its mount path
  * @param {(route: any) => boolean} isWanted

@@ -1,6 +1,6 @@
 'use strict';
-// Tells the response of a timeout from the handler's. After a timeout the handler still runs. Its key
-// is free, so the retry would repeat all that it commits from then on.
+// Tells the response of a timeout from the handler's. After a timeout the handler still runs. Its
+// key is free, so the retry would repeat all that it commits from then on.
 const { executionAsyncResource } = require('node:async_hooks');
 const { current } = require('../transaction.js');
 

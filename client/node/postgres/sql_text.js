@@ -5,7 +5,8 @@
 
 /**
  * @typedef {object} Control
- * @property {'BEGIN' | 'COMMIT' | 'ROLLBACK' | 'SAVEPOINT' | 'RELEASE' | 'ROLLBACK TO' | 'unknown'} command
+ * @property {'BEGIN' | 'COMMIT' | 'ROLLBACK' | 'SAVEPOINT' | 'RELEASE' | 'ROLLBACK TO' | 'unknown'}
+ *   command
  * @property {string} [modes] of BEGIN, such as READ ONLY
  * @property {string} [name] of the savepoint
  */

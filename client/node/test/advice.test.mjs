@@ -74,7 +74,9 @@ test('an unknown outcome names its remedies once, the cheapest first', async () 
   const { send } = serviceOf(({ write }) => write().then(() => 500));
   const unknown = '409 outcome_unknown';
   assert.deepEqual([await send(), await send(), await send()], ['500', unknown, unknown]);
-  await assertOneWarning(/rate limiter.*bookkeeping_tables.*temporaryStatuses: \[500\].*atomic: true/);
+  await assertOneWarning(
+    /rate limiter.*bookkeeping_tables.*temporaryStatuses: \[500\].*atomic: true/,
+  );
 });
 
 test('a temporary 500 also covers an exception that ends in a redirect', async () => {
@@ -125,7 +127,8 @@ test('the package and the server call the same errors temporary', async () => {
 
 const HARMLESS = {
   'a write': ({ write }) => write(),
-  'a text with several statements': ({ pool }) => pool.query("SELECT 1; INSERT INTO effects VALUES ('')"),
+  'a text with several statements': ({ pool }) =>
+    pool.query("SELECT 1; INSERT INTO effects VALUES ('')"),
   'a hook': ({ onCommit }) => onCommit(() => {}),
   'a 200 that hides a temporary error': ({ pool }) =>
     pool.query('DO $$ BEGIN RAISE query_canceled; END $$').catch(() => 200),

@@ -280,7 +280,8 @@ for (const size of [2, 65]) {
     const stored = [
       [content, [size], {}],
       [`file 7:file[0] 5:a.txt 64:${hash}\n`, [FILE, size, END], UPLOAD],
-      [JSON.stringify([['file', 'a.txt', 'text/plain', hash]]), [FILE, size, END], UPLOAD], // by 1.2
+      // By 1.2.
+      [JSON.stringify([['file', 'a.txt', 'text/plain', hash]]), [FILE, size, END], UPLOAD],
     ];
     for (const [covered, parts, headers] of stored) {
       const request = webRequest(post(await storeKeyFor(covered), streamOf(...parts), headers));

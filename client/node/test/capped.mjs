@@ -68,7 +68,8 @@ async function response() {
 }
 
 // What Node reserves at its start counts too, and depends on its version.
-const reserved = 1024 * Number(/VmData:\s*(\d+)/.exec(readFileSync('/proc/self/status', 'utf8'))[1]);
+const reserved =
+  1024 * Number(/VmData:\s*(\d+)/.exec(readFileSync('/proc/self/status', 'utf8'))[1]);
 execFileSync('prlimit', [`--pid=${process.pid}`, `--data=${reserved + MEMORY_TO_ADD}`]);
 
 const results = await { upload, response }[kind]();

@@ -54,13 +54,17 @@ for (const [name, query] of Object.entries(localSettings)) {
       seen.push(await valueOf(pool, name));
       await pool.query('SELECT 1 / 0').catch(ignore);
       seen.push(await valueOf(pool, name));
-      return [!before.match(/pg_monitor|pg_catalog|Tokyo|yes|7/), ...seen.map((value) => value !== before)];
+      return [
+        !before.match(/pg_monitor|pg_catalog|Tokyo|yes|7/),
+        ...seen.map((value) => value !== before),
+      ];
     }));
 }
 
 const texts = {
   "SET LOCAL app.one = 'on'; /* and */ SET LOCAL lock_timeout = '9s';": 'on',
-  "SELECT set_config('app.two', 'a, b', true) AS a, pg_catalog.set_config('app.one', 'on', true)": 'on',
+  "SELECT set_config('app.two', 'a, b', true) AS a, pg_catalog.set_config('app.one', 'on', true)":
+    'on',
   "SELECT set_config('app.one', value, true) FROM (VALUES (1, 'on')) AS users (id, value)": 'on',
   "SET LOCAL app.one = 'on'; SELECT 1": '',
   "SELECT set_config('app.one', 'on', true), 1": '',
@@ -75,7 +79,9 @@ for (const [text, result] of Object.entries(texts)) {
 
 test('a setting for the request is refused if an open transaction would undo it', async () => {
   const send = await serve(async (req, res, pool) => {
-    await inTransaction(pool, () => pool.query('SET LOCAL ROLE pg_monitor').catch(ignore)).catch(ignore);
+    await inTransaction(pool, () => pool.query('SET LOCAL ROLE pg_monitor').catch(ignore)).catch(
+      ignore,
+    );
     res.json({});
   });
   assert.match((await send(newKey())).json.error, /Send it before that transaction/);
@@ -93,7 +99,10 @@ for (const entry of someEntries('NestJS')) {
     const { send, original } = await serveIn(entry, handler, {}, { poolOptions: { max: 1 } });
     const key = newKey();
     const responses = [await send(), await send(key), await send(key)];
-    assert.deepEqual(responses.map(({ text }) => text), Array(3).fill('1 row'));
+    assert.deepEqual(
+      responses.map(({ text }) => text),
+      Array(3).fill('1 row'),
+    );
     assert.equal(responses[2].headers.get('idempotent-replay'), 'true');
     assert.equal(await valueOf(original, 'role'), 'none');
   });
@@ -108,7 +117,9 @@ test('a role that a function has set ends with its transaction', () =>
   }));
 
 test('a transaction can name the isolation level that its request has', () =>
-  check({ result: 'ok' }, (pool) => codeOf(pool.query('BEGIN ISOLATION LEVEL READ COMMITTED; COMMIT'))));
+  check({ result: 'ok' }, (pool) =>
+    codeOf(pool.query('BEGIN ISOLATION LEVEL READ COMMITTED; COMMIT')),
+  ));
 
 test('SET without LOCAL outlives its transaction', () =>
   check({ result: 'pg_catalog' }, async (pool) => {
@@ -121,7 +132,8 @@ const PARENT = 'INSERT INTO tree VALUES (-1, NULL)';
 const sendDdl = await serve(
   async (req, res, pool) => {
     await pool.query(
-      'CREATE TABLE tree (id integer UNIQUE, parent integer REFERENCES tree (id) INITIALLY DEFERRED)',
+      'CREATE TABLE tree (id integer UNIQUE, parent integer REFERENCES tree (id) ' +
+        'INITIALLY DEFERRED)',
     );
     await pool.query(`
       CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE ''unlucky''; END';

@@ -23,9 +23,12 @@ async function newService(database, user) {
   pools.push(admin);
   let work;
   let trips = 0;
-  const send = await serve(async (req, res, pool) => res.json({ result: await work(pool, () => trips) }), {
-    poolOptions: { database, user, max: 1, Client: countingClient(() => trips++) },
-  });
+  const send = await serve(
+    async (req, res, pool) => res.json({ result: await work(pool, () => trips) }),
+    {
+      poolOptions: { database, user, max: 1, Client: countingClient(() => trips++) },
+    },
+  );
   /** Resolves with the result of a handler, or with the message of the error of its request. */
   async function run(handler, key) {
     work = handler;
@@ -72,16 +75,33 @@ for (const [name, { admin, run, check }] of Object.entries(installations)) {
   });
 
   test(`${name}: each form of a query is checked, and keeps its result`, () =>
-    check([['23503', '23503', '23503', '23503', '23503'], ['INSERT', 1, [{ parent: null }]], [null, []]], async (pool) => {
-      const named = { name: 'orphan', text: orphan('tree') };
-      const hidden = `WITH added AS (${orphan('tree')}) SELECT 1`;
-      const codes = [];
-      for (const query of [named, named, hidden, `SELECT 1; ${orphan('tree')}`, { text: orphan('tree'), rows: 5 }])
-        codes.push(await codeOf(pool.query(query)));
-      const added = await pool.query('INSERT INTO tree VALUES ($1) RETURNING parent', [null]);
-      const nothing = await pool.query('-- only a comment');
-      return [codes, [added.command, added.rowCount, added.rows], [nothing.command, nothing.rows]];
-    }));
+    check(
+      [
+        ['23503', '23503', '23503', '23503', '23503'],
+        ['INSERT', 1, [{ parent: null }]],
+        [null, []],
+      ],
+      async (pool) => {
+        const named = { name: 'orphan', text: orphan('tree') };
+        const hidden = `WITH added AS (${orphan('tree')}) SELECT 1`;
+        const codes = [];
+        for (const query of [
+          named,
+          named,
+          hidden,
+          `SELECT 1; ${orphan('tree')}`,
+          { text: orphan('tree'), rows: 5 },
+        ])
+          codes.push(await codeOf(pool.query(query)));
+        const added = await pool.query('INSERT INTO tree VALUES ($1) RETURNING parent', [null]);
+        const nothing = await pool.query('-- only a comment');
+        return [
+          codes,
+          [added.command, added.rowCount, added.rows],
+          [nothing.command, nothing.rows],
+        ];
+      },
+    ));
 
   test(`${name}: a check takes no round trip`, async () => {
     const handler = async (pool, trips) => {
@@ -100,7 +120,10 @@ for (const [name, { admin, run, check }] of Object.entries(installations)) {
   test(`${name}: a role without privileges on our schema is checked`, () =>
     check(['ok', '23503'], async (pool) => {
       await pool.query('SET LOCAL ROLE pg_monitor');
-      return [await codeOf(pool.query('INSERT INTO tree VALUES (NULL)')), await codeOf(pool.query(orphan('tree')))];
+      return [
+        await codeOf(pool.query('INSERT INTO tree VALUES (NULL)')),
+        await codeOf(pool.query(orphan('tree'))),
+      ];
     }));
 
   test(`${name}: two constraints of one name keep their own modes`, async () => {

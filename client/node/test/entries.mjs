@@ -11,7 +11,9 @@ import { closeServer, principal } from './support.mjs';
 
 /** @typedef {{ status?: number, headers?: Record<string, string>, body?: string }} Reply */
 /** @typedef {(idempotency: import('pg-idempotency').Idempotency) => Promise<Reply>} Run */
-/** @typedef {(respond: (status: number) => void, socket: import('node:net').Socket) => void} Hook */
+/**
+ * @typedef {(respond: (status: number) => void, socket: import('node:net').Socket) => void} Hook
+ */
 /** @typedef {(init: RequestInit, target: string) => Promise<Response>} Fetch */
 
 const toClose = [];
@@ -38,8 +40,8 @@ export async function listen(app) {
 }
 
 /**
- * Resolves when the client of a socket or of a stream of HTTP/2 has gone. While a keyed handler runs,
- * no listener learns of that, so this sees the events before the package does.
+ * Resolves when the client of a socket or of a stream of HTTP/2 has gone. While a keyed handler
+ * runs, no listener learns of that, so this sees the events before the package does.
  * @param {import('node:events').EventEmitter} connection
  * @param {string[]} [events]
  */
@@ -59,7 +61,11 @@ export async function nestWith(Orders) {
   const { NestFactory } = await import('@nestjs/core');
   class Shop {}
   const { prototype } = Orders;
-  Post(['/', '/:first', '/:first/:second'])(prototype, 'create', Object.getOwnPropertyDescriptor(prototype, 'create'));
+  Post(['/', '/:first', '/:first/:second'])(
+    prototype,
+    'create',
+    Object.getOwnPropertyDescriptor(prototype, 'create'),
+  );
   Controller()(Orders);
   Module({ controllers: [Orders] })(Shop);
   return NestFactory.create(Shop, { logger: false });
@@ -78,7 +84,8 @@ const onExpress = (run) => async (req, res) => {
 };
 
 /**
- * The hook runs in front of the package. It gets a function that responds with a status, and the socket.
+ * The hook runs in front of the package. It gets a function that responds with a status,
+ * and the socket.
  * @type {Record<string, (made: any, run: Run, hook: Hook) => Promise<Fetch>>}
  */
 const services = {
@@ -94,7 +101,9 @@ const services = {
     const form = 'application/x-www-form-urlencoded';
     app.addContentTypeParser(form, { parseAs: 'string' }, async (request, text) => parse(text));
     await app.register(import('@fastify/multipart'), { attachFieldsToBody: true });
-    app.addHook('onRequest', async (request, reply) => hook((status) => reply.code(status).send('too slow'), request.socket));
+    app.addHook('onRequest', async (request, reply) =>
+      hook((status) => reply.code(status).send('too slow'), request.socket),
+    );
     await app.register(fastify);
     const respond = async (request, reply) => {
       const { status, headers, body } = await run(request.idempotency);
@@ -140,9 +149,11 @@ export const entries = Object.keys(services);
 export const someEntries = (usual) => (process.env.COMBINATIONS === 'all' ? entries : [usual]);
 
 /**
- * Serves POST. Returns send(key, form, { target, headers, signal }), the errors that were reported, and the original pool.
+ * Serves POST. Returns send(key, form, { target, headers, signal }), the errors that were reported,
+ * and the original pool.
  * @param {string} entry
- * @param {(context: { pool: pg.Pool } & import('pg-idempotency').Idempotency) => Promise<Reply | void>} handler
+ * @param {(context: { pool: pg.Pool } & import('pg-idempotency').Idempotency) => Promise<Reply |
+ *   void>} handler
  * @param {Partial<import('pg-idempotency').Options>} [options]
  * @param {{ hook?: Hook, poolOptions?: pg.PoolConfig }} [settings] keyed() has no hook
  */
@@ -151,7 +162,13 @@ export async function serveIn(entry, handler, options, { hook = () => {}, poolOp
   toClose.push(() => original.end());
   const errors = [];
   const onEvent = ({ event, error }) => event === 'failed' && errors.push(error.message);
-  const made = idempotency(original, { principal: () => principal, onEvent, atomic: true, transactionWithoutKey: true, ...options });
+  const made = idempotency(original, {
+    principal: () => principal,
+    onEvent,
+    atomic: true,
+    transactionWithoutKey: true,
+    ...options,
+  });
   const run = async (own) => ({
     status: 201,
     headers: {},
@@ -160,7 +177,10 @@ export async function serveIn(entry, handler, options, { hook = () => {}, poolOp
   const request = await services[entry](made, run, hook);
   const send = async (key, body, { target = '/', headers: others, signal } = {}) => {
     const headers = { ...(key && { 'Idempotency-Key': key }), ...others };
-    const response = await request({ method: 'POST', headers, body, signal, redirect: 'manual' }, target);
+    const response = await request(
+      { method: 'POST', headers, body, signal, redirect: 'manual' },
+      target,
+    );
     return { status: response.status, headers: response.headers, text: await response.text() };
   };
   return { send, errors, original };

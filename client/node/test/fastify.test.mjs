@@ -1,4 +1,5 @@
-// What is special to Fastify: its hooks, its kinds of payloads, and what it makes of a handler's result.
+// What is special to Fastify: its hooks, its kinds of payloads, and what it makes of a
+// handler's result.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import diagnostics from 'node:diagnostics_channel';
@@ -15,9 +16,13 @@ after(() => Promise.all(apps.map((app) => app.close())));
 
 /**
  * Serves POST / with a handler, which gets a function that writes a row as its third argument.
- * The functions "earlier" and "later" add hooks around the plugin, and "route" has the options of the route.
+ * The functions "earlier" and "later" add hooks around the plugin, and "route" has the
+ * options of the route.
  */
-async function serve(handler, { earlier = () => {}, later = () => {}, route = {}, ...options } = {}) {
+async function serve(
+  handler,
+  { earlier = () => {}, later = () => {}, route = {}, ...options } = {},
+) {
   const name = randomUUID();
   const write = () => insert(pool, name);
   const logged = [];
@@ -285,7 +290,8 @@ for (const [mode, atomic] of [
       { atomic, earlier },
     );
     const headers = { 'Idempotency-Key': newKey(), 'Content-Type': 'text/csv' };
-    const upload = async () => (await fetch(address, { method: 'POST', headers, body: 'a,b' })).text();
+    const upload = async () =>
+      (await fetch(address, { method: 'POST', headers, body: 'a,b' })).text();
     assert.deepEqual([await upload(), await upload()], ['a,b', 'a,b']);
   });
 

@@ -149,7 +149,8 @@ test('random requests have the fingerprint that the C++ tool prints', () => {
 /** The covered body of a multipart request that arrives in chunks of this size. */
 async function coveredInChunks(body, contentType, size) {
   const chunks = [];
-  for (let start = 0; start < body.length; start += size) chunks.push(body.subarray(start, start + size));
+  for (let start = 0; start < body.length; start += size)
+    chunks.push(body.subarray(start, start + size));
   const boundary = uploadBoundaryOf(contentType);
   const upload = boundary && (await readUploadStream(chunks, boundary));
   return upload ? coveredForm(upload.form, []) : buffer(coveredStream(chunks, contentType));
@@ -165,7 +166,10 @@ test('a multipart stream has the covered body of its bytes, wherever its chunks 
   for (const [contentType, body] of all.filter(([type]) => /^multipart/i.test(type))) {
     for (const size of [1, 7, 1000]) {
       const covered = await coveredInChunks(body, contentType, size);
-      assert.equal(covered.toString('latin1'), coveredBody({ body, contentType }).toString('latin1'));
+      assert.equal(
+        covered.toString('latin1'),
+        coveredBody({ body, contentType }).toString('latin1'),
+      );
     }
   }
 });

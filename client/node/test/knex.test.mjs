@@ -13,7 +13,13 @@ after(() => Promise.all(pools.map((pool) => pool.end())));
 function make(config, poolOptions) {
   pools.push(new pg.Pool({ max: 2, ...poolOptions }));
   const { pool, keyed } = idempotency(pools.at(-1), { principal: () => principal, onEvent() {} });
-  const send = (handler) => keyed(handler)(new Request('http://shop.test/', { method: 'POST', headers: { 'Idempotency-Key': newKey() } }));
+  const send = (handler) =>
+    keyed(handler)(
+      new Request('http://shop.test/', {
+        method: 'POST',
+        headers: { 'Idempotency-Key': newKey() },
+      }),
+    );
   return { pool, send, connect: () => connectKnex(knex({ client: 'pg', ...config }), pool) };
 }
 
@@ -22,7 +28,10 @@ const show = async (db, name) => (await db.raw(`SHOW ${name}`)).rows[0][name];
 test('Knex writes in the transaction of the request', async () => {
   const { send, connect } = make();
   const db = connect();
-  for (const [status, count] of [[201, 2], [422, 0]]) {
+  for (const [status, count] of [
+    [201, 2],
+    [422, 0],
+  ]) {
     const name = randomUUID();
     await send(async () => {
       await db('effects').insert({ name });
@@ -37,19 +46,30 @@ test('searchPath holds in a request that rolls back, and after it', async () => 
   const { pool, send, connect } = make({ searchPath: ['shop', 'public'] });
   await pool.query('SELECT 1'); // this connection is older than Knex
   const db = connect();
-  const response = await send(async () => new Response(await show(db, 'search_path'), { status: 500 }));
-  assert.deepEqual([await response.text(), await show(db, 'search_path')], ['shop, public', 'shop, public']);
+  const response = await send(
+    async () => new Response(await show(db, 'search_path'), { status: 500 }),
+  );
+  assert.deepEqual(
+    [await response.text(), await show(db, 'search_path')],
+    ['shop, public', 'shop, public'],
+  );
 });
 
 test('afterCreate runs once per connection', async () => {
   let calls = 0;
-  const afterCreate = (connection, done) => connection.query(`SET application_name = 'call ${++calls}'`, done);
+  const afterCreate = (connection, done) =>
+    connection.query(`SET application_name = 'call ${++calls}'`, done);
   const db = make({ pool: { afterCreate } }).connect();
-  assert.deepEqual([await show(db, 'application_name'), await show(db, 'application_name')], ['call 1', 'call 1']);
+  assert.deepEqual(
+    [await show(db, 'application_name'), await show(db, 'application_name')],
+    ['call 1', 'call 1'],
+  );
 });
 
 test('a failed afterCreate fails the query, and keeps no connection', async () => {
-  const { pool, connect } = make({ pool: { afterCreate: (connection, done) => done(new Error('planned')) } });
+  const { pool, connect } = make({
+    pool: { afterCreate: (connection, done) => done(new Error('planned')) },
+  });
   await assert.rejects(connect().raw('SELECT 1'), /planned/);
   assert.equal(pool.totalCount, 0);
 });
@@ -70,17 +90,27 @@ test('the pool gets the timeout of Knex, unless it has one', () => {
 });
 
 test('a transaction that waits for a second connection of a full pool fails in time', async () => {
-  const { pool, connect } = make({ acquireConnectionTimeout: 50 }, { max: 1, idleTimeoutMillis: 0 });
+  const { pool, connect } = make(
+    { acquireConnectionTimeout: 50 },
+    { max: 1, idleTimeoutMillis: 0 },
+  );
   await pool.query('SELECT 1'); // opening the connection may take longer than that timeout
   const db = connect();
-  await assert.rejects(db.transaction(() => db.raw('SELECT 1')), /timeout/);
+  await assert.rejects(
+    db.transaction(() => db.raw('SELECT 1')),
+    /timeout/,
+  );
   assert.equal((await db.raw('SELECT 1')).rowCount, 1);
 });
 
 test('connectKnex() refuses the original pool', () => {
-  assert.throws(() => connectKnex(knex({ client: 'pg' }), new pg.Pool()), /the pool that idempotency\(\) returns/);
+  assert.throws(
+    () => connectKnex(knex({ client: 'pg' }), new pg.Pool()),
+    /the pool that idempotency\(\) returns/,
+  );
 });
 
 test('connectKnex() refuses anything but Knex on pg', () => {
-  for (const db of [{}, knex({ client: 'mysql' })]) assert.throws(() => connectKnex(db, make().pool), /needs Knex with the client pg/);
+  for (const db of [{}, knex({ client: 'mysql' })])
+    assert.throws(() => connectKnex(db, make().pool), /needs Knex with the client pg/);
 });

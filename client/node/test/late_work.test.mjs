@@ -14,7 +14,9 @@ const { write } = rows;
 await sqlRow(`CREATE FUNCTION run(statement text) RETURNS void LANGUAGE plpgsql
   AS 'BEGIN EXECUTE statement; END'`);
 let cursors = 0;
-/** Only the real COMMIT fills such a cursor. A deferred trigger would run at that of the handler. */
+/**
+ * Only the real COMMIT fills such a cursor. A deferred trigger would run at that of the handler.
+ */
 const atCommit = (pool, statement) =>
   pool.query(`DECLARE at_commit_${++cursors} CURSOR WITH HOLD FOR SELECT run($1)`, [statement]);
 

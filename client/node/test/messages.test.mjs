@@ -14,7 +14,12 @@ import { insert, newKey, newPath, principal, serve, sqlRow } from './support.mjs
 
 /** Serves a route of Express, and returns a function that sends a keyed request to a path. */
 async function serveRoute(route, handler, options) {
-  const made = idempotency(newPool(), { principal: () => principal, atomic: true, transactionWithoutKey: true, ...options });
+  const made = idempotency(newPool(), {
+    principal: () => principal,
+    atomic: true,
+    transactionWithoutKey: true,
+    ...options,
+  });
   const app = express().use(made.idempotent(express.Router().post(route, handler)));
   const request = await listen(app);
   return async (path) => {
@@ -49,7 +54,11 @@ test('a warning comes once per route, not once per path', async (t) => {
 
 test('paths that a client makes up cause a limited number of warnings', async (t) => {
   const warnings = collectWarnings(t);
-  const { keyed } = idempotency(new pg.Pool(), { principal: () => undefined, atomic: true, transactionWithoutKey: true });
+  const { keyed } = idempotency(new pg.Pool(), {
+    principal: () => undefined,
+    atomic: true,
+    transactionWithoutKey: true,
+  });
   const POST = keyed(async () => new Response());
   const headers = { 'Idempotency-Key': newKey() };
   const send = (path) => POST(new Request(`http://shop.test/${path}`, { method: 'POST', headers }));
@@ -76,7 +85,11 @@ test('a path in the log is no format string, and cannot begin a line', async (t)
 
 test('the header X-Idempotency-Key causes a warning', async (t) => {
   const warnings = collectWarnings(t);
-  const { keyed } = idempotency(new pg.Pool(), { principal: () => principal, atomic: true, transactionWithoutKey: true });
+  const { keyed } = idempotency(new pg.Pool(), {
+    principal: () => principal,
+    atomic: true,
+    transactionWithoutKey: true,
+  });
   const init = { method: 'POST', headers: { 'X-Idempotency-Key': newKey() } };
   await keyed(async () => new Response())(new Request('http://shop.test/orders', init));
   assert.match(warnings.join(), /POST \/orders got the header X-Idempotency-Key.*Send Idem/);
@@ -104,10 +117,17 @@ for (const [kind, [statements, count]] of Object.entries(failedLogins)) {
   });
 }
 
-for (const [options, count] of [['{}', 1], ['{ transactionWithoutKey: true }', 0], ['{ transactionWithoutKey: false }', 0]]) {
+for (const [options, count] of [
+  ['{}', 1],
+  ['{ transactionWithoutKey: true }', 0],
+  ['{ transactionWithoutKey: false }', 0],
+]) {
   test(`the options ${options} cause ${count ? 'one' : 'no'} warning at the start`, () => {
     const start = `require('pg-idempotency').idempotency(new (require('pg').Pool)(), ${options});`;
-    const { stderr } = spawnSync(process.execPath, ['--eval', start + start], { cwd: new URL('.', import.meta.url), encoding: 'utf8' });
+    const { stderr } = spawnSync(process.execPath, ['--eval', start + start], {
+      cwd: new URL('.', import.meta.url),
+      encoding: 'utf8',
+    });
     assert.equal(stderr.match(/failed logins.*transactionWithoutKey/g)?.length ?? 0, count, stderr);
   });
 }
@@ -140,14 +160,21 @@ for (const [kind, statements] of Object.entries(databases)) {
 
 test('after the error handler, a warning names the route with its mount path', async (t) => {
   const warnings = collectWarnings(t);
-  const { pool, idempotent } = idempotency(newPool(), { principal: () => principal, atomic: true, transactionWithoutKey: true });
+  const { pool, idempotent } = idempotency(newPool(), {
+    principal: () => principal,
+    atomic: true,
+    transactionWithoutKey: true,
+  });
   const fail = async () => {
     await insert(pool, 'undone');
     throw new Error('failed');
   };
   const app = express()
     .use('/handler', express.Router().post('/:name', idempotent(fail)))
-    .use('/router', idempotent(express.Router().use('/shops', express.Router().post('/:name/orders', fail))))
+    .use(
+      '/router',
+      idempotent(express.Router().use('/shops', express.Router().post('/:name/orders', fail))),
+    )
     .use('/optional', express.Router().post('/:name{/:part}', idempotent(fail)))
     .use((error, req, res, next) => res.status(500).end());
   const request = await listen(app);
@@ -163,21 +190,41 @@ const times = async (count, work) => {
   for (let n = 0; n < count; n++) await work();
 };
 const write = (client) => insert(client, 'one of many');
-const rolledBack = (pool) => inTransaction(pool, (client) => write(client).then(() => client.query('SELECT 1 / 0'))).catch(ignore);
+const rolledBack = (pool) =>
+  inTransaction(pool, (client) => write(client).then(() => client.query('SELECT 1 / 0'))).catch(
+    ignore,
+  );
 // With the two savepoints of the package, the server has room for 62 of the handler.
 const bulkHandlers = {
-  '62 transactions with two writes each': [0, (pool) => times(62, () => inTransaction(pool, (client) => times(2, () => write(client))))],
+  '62 transactions with two writes each': [
+    0,
+    (pool) => times(62, () => inTransaction(pool, (client) => times(2, () => write(client)))),
+  ],
   '63 writing transactions': [1, (pool) => times(63, () => inTransaction(pool, write))],
-  '32 writing transactions and 32 single writes': [1, (pool) => times(32, () => inTransaction(pool, write).then(() => write(pool)))],
-  '62 writing savepoints in a transaction': [1, (pool) => inTransaction(pool, (client) => times(62, () => client.query("SAVEPOINT a; INSERT INTO effects VALUES (''); RELEASE a")))],
+  '32 writing transactions and 32 single writes': [
+    1,
+    (pool) => times(32, () => inTransaction(pool, write).then(() => write(pool))),
+  ],
+  '62 writing savepoints in a transaction': [
+    1,
+    (pool) =>
+      inTransaction(pool, (client) =>
+        times(62, () => client.query("SAVEPOINT a; INSERT INTO effects VALUES (''); RELEASE a")),
+      ),
+  ],
   '70 single writes': [0, (pool) => times(70, () => write(pool))],
-  '70 reading transactions': [0, (pool) => times(70, () => inTransaction(pool, (client) => client.query('SELECT 1')))],
+  '70 reading transactions': [
+    0,
+    (pool) => times(70, () => inTransaction(pool, (client) => client.query('SELECT 1'))),
+  ],
   '70 transactions that roll back': [0, (pool) => times(70, () => rolledBack(pool))],
 };
 for (const [kind, [count, work]] of Object.entries(bulkHandlers)) {
   test(`${kind} cause ${count ? 'one' : 'no'} warning of too many savepoints`, async (t) => {
     const warnings = collectWarnings(t);
-    const send = await serve((req, res, pool) => work(pool).then(() => res.json({})), { path: newPath() });
+    const send = await serve((req, res, pool) => work(pool).then(() => res.json({})), {
+      path: newPath(),
+    });
     for (let n = 0; n <= count; n++) assert.equal((await send(newKey())).status, 200);
     assert.equal(warnings.filter((text) => /more than 64.*atomic: false/.test(text)).length, count);
   });

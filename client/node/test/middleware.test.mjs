@@ -37,7 +37,9 @@ for (const atomic of [true, false]) {
   test(`node:http runs a request with a key once (atomic: ${atomic})`, async () => {
     const [name, key, middleware] = [randomUUID(), newKey(), protection(atomic)];
     const respond = (res) => insert(pool, name).then(() => res.writeHead(201).end('made'));
-    const send = await senderTo(createServer((req, res) => middleware(req, res, () => respond(res))));
+    const send = await senderTo(
+      createServer((req, res) => middleware(req, res, () => respond(res))),
+    );
     for (const one of [undefined, key, key]) assert.equal((await send(one, 'A-1')).status, 201);
     assert.equal(await effects(name), 2);
   });

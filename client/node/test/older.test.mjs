@@ -46,7 +46,8 @@ if (process.env.OLDER_KEYS) {
   const rows = JSON.stringify(stored.map((row) => ({ ...row, ...life })));
   await sqlRow('INSERT INTO principals VALUES ($1)', principal);
   await sqlRow(
-    'INSERT INTO idempotency_keys SELECT * FROM json_populate_recordset(NULL::idempotency_keys, $1)',
+    'INSERT INTO idempotency_keys SELECT * FROM json_populate_recordset(NULL::idempotency_keys, ' +
+      '$1)',
     rows,
   );
 }

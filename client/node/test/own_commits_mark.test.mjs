@@ -179,7 +179,9 @@ test('a read and a commit take one round trip each, and after the mark nothing i
   );
 });
 
-/** Resolves with the first word of each reply that a query of a keyed handler gets from PostgreSQL. */
+/**
+ * Resolves with the first word of each reply that a query of a keyed handler gets from PostgreSQL.
+ */
 async function repliesTo(query, pool = shared) {
   const replies = [];
   const record = ({ text, code }) => replies.push(code ?? text.split(' ')[0]);

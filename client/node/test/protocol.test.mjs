@@ -35,16 +35,26 @@ for (const entry of someEntries('Express')) {
     const { status, text } = await send(key);
     finished.happen();
     await first;
-    assert.deepEqual([status, JSON.parse(text).type, original.totalCount], [409, 'https://example.com/request_in_progress', 1]);
+    assert.deepEqual(
+      [status, JSON.parse(text).type, original.totalCount],
+      [409, 'https://example.com/request_in_progress', 1],
+    );
   });
 
   test(`${entry}: the id of a guest does not reach the server in a request without a key`, async () => {
     const cookie = `session ${newKey()}`;
     const options = { principal: () => undefined, guest: () => cookie };
-    const { send, original } = await serveIn(entry, ({ pool }) => rows.write(pool, 'basket'), options);
+    const { send, original } = await serveIn(
+      entry,
+      ({ pool }) => rows.write(pool, 'basket'),
+      options,
+    );
     const sent = recordWire(original);
     await send();
-    assert.deepEqual(['basket', cookie].map((text) => sent().includes(text)), [true, false]);
+    assert.deepEqual(
+      ['basket', cookie].map((text) => sent().includes(text)),
+      [true, false],
+    );
   });
 }
 
@@ -66,7 +76,9 @@ test('the SQLSTATE is found in the errors of ORMs, and not in those of Node', ()
   assert.equal(retry.decideAfter({ code: 'EPIPE', cause: conflict }, { isLost: false }), 'again');
 });
 
-/** Sends a request twice, each with a new key or none. Resolves with the round trips of the second. */
+/**
+ * Sends a request twice, each with a new key or none. Resolves with the round trips of the second.
+ */
 async function roundTrips(t, { keyOf, options, queries }) {
   const original = new pg.Pool({ max: 1 });
   t.after(() => original.end());

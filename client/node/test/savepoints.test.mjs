@@ -1,5 +1,5 @@
-// A success has committed exactly what its handler would have committed without the package. If that
-// is impossible, the request fails and commits nothing.
+// A success has committed exactly what its handler would have committed without the package. If
+// that is impossible, the request fails and commits nothing.
 import assert from 'node:assert/strict';
 import { Readable } from 'node:stream';
 import { pipeline } from 'node:stream/promises';
@@ -228,7 +228,11 @@ const LIMITS = {
   'a procedure that commits': ['DO $$ BEGIN COMMIT; END $$'],
   VACUUM: ['VACUUM effects'],
   'an isolation level in BEGIN': ['BEGIN ISOLATION LEVEL SERIALIZABLE', 'COMMIT'],
-  'an isolation level after BEGIN': ['BEGIN', 'SET TRANSACTION ISOLATION LEVEL SERIALIZABLE', 'COMMIT'],
+  'an isolation level after BEGIN': [
+    'BEGIN',
+    'SET TRANSACTION ISOLATION LEVEL SERIALIZABLE',
+    'COMMIT',
+  ],
   'a syntax error after a COMMIT in one text': ['BEGIN; COMMIT; SELEC'],
 };
 for (const [limit, queries] of Object.entries(LIMITS)) {

@@ -101,7 +101,10 @@ for (const atomic of [true, false]) {
 
   const earlyWrites = {
     'at once': (name) => insert(pool, name),
-    'a moment later': (name) => Promise.resolve().then(nextTurn).then(() => insert(pool, name)),
+    'a moment later': (name) =>
+      Promise.resolve()
+        .then(nextTurn)
+        .then(() => insert(pool, name)),
   };
   for (const [moment, write] of Object.entries(earlyWrites)) {
     test(`Express: a route that passes on and writes ${moment} blocks nothing ${mode}`, async () => {
@@ -158,7 +161,10 @@ for (const atomic of [true, false]) {
       ];
       assert.deepEqual(shown(await send()), [`${status}`, ...expected(1)]);
       assert.deepEqual(shown(await send()), [`${status} replay`, ...expected(2)]);
-      const { row } = await sqlRow('SELECT k::text AS row FROM idempotency_keys k WHERE key = $1', key);
+      const { row } = await sqlRow(
+        'SELECT k::text AS row FROM idempotency_keys k WHERE key = $1',
+        key,
+      );
       assert.equal(row.includes(token), false);
     });
   }
@@ -168,7 +174,10 @@ for (const atomic of [true, false]) {
     const send = await senderTo(renewing((ctx) => (ctx.body = 'made'), { routes }).app);
     await send();
     const replay = await send();
-    assert.deepEqual([summaryOf(replay), replay.headers.get('set-cookie')], ['200 replay', 'visit=2, visit=1']);
+    assert.deepEqual(
+      [summaryOf(replay), replay.headers.get('set-cookie')],
+      ['200 replay', 'visit=2, visit=1'],
+    );
   });
 
   test(`Koa: a replay keeps the headers of a thrown error ${mode}`, async () => {
@@ -232,14 +241,21 @@ test('without a key, Express and Koa reach the handler in the same tick', async 
   let hasRun = false;
   const check = (result) => assert.ok(hasRun) ?? result;
   const apps = [
-    newExpress().use((req, res, next) => check(next()), made, (req, res) => {
-      hasRun = true;
-      setImmediate(() => res.end());
-    }),
-    newKoa().use((ctx, next) => check(next())).use(made.koa).use((ctx) => {
-      hasRun = true;
-      ctx.body = 'made';
-    }),
+    newExpress().use(
+      (req, res, next) => check(next()),
+      made,
+      (req, res) => {
+        hasRun = true;
+        setImmediate(() => res.end());
+      },
+    ),
+    newKoa()
+      .use((ctx, next) => check(next()))
+      .use(made.koa)
+      .use((ctx) => {
+        hasRun = true;
+        ctx.body = 'made';
+      }),
   ];
   for (const app of apps) {
     hasRun = false;

@@ -23,7 +23,9 @@ async function statusesAfter(change, { inSteps } = {}) {
     if (++runs === 1) await conflict(pool);
   };
   const handler = async (req, res, pool) => {
-    await (inSteps ? req.idempotency.step('one', () => work(req, res, pool)) : work(req, res, pool));
+    await (inSteps
+      ? req.idempotency.step('one', () => work(req, res, pool))
+      : work(req, res, pool));
     res.status(201).json({});
   };
   const send = await serve(handler, { before: [express.json(), authenticate], inSteps });
@@ -67,7 +69,10 @@ test('keyed() looks at the locals of SvelteKit and the variables of Hono', async
       if ((first[name].user.credits += 10) === 10) await conflict(pool);
       return Response.json({});
     });
-    const request = new Request('http://shop.test/', { method: 'POST', headers: { 'Idempotency-Key': newKey() } });
+    const request = new Request('http://shop.test/', {
+      method: 'POST',
+      headers: { 'Idempotency-Key': newKey() },
+    });
     assert.equal((await handler({ request, [name]: { user: { credits: 0 } } })).status, 503);
   }
 });

@@ -8,8 +8,11 @@ import { idempotency } from 'pg-idempotency';
 import { stopClock } from './rows.mjs';
 import { errorUrl, newKey, principal, serve, sqlRow } from './support.mjs';
 
-await sqlRow('CREATE TABLE IF NOT EXISTS payments (id uuid PRIMARY KEY, amount integer, charge text)');
-const payments = async (id) => Number((await sqlRow('SELECT count(*) FROM payments WHERE id = $1', id)).count);
+await sqlRow(
+  'CREATE TABLE IF NOT EXISTS payments (id uuid PRIMARY KEY, amount integer, charge text)',
+);
+const payments = async (id) =>
+  Number((await sqlRow('SELECT count(*) FROM payments WHERE id = $1', id)).count);
 
 /** A bank that remembers keys. It can wait, and do something else instead of a charge. */
 function makeBank() {
@@ -25,33 +28,55 @@ function makeBank() {
   return bank;
 }
 
-const pay = (bank, at = {}) => async (req, res, pool) => {
-  const { step, key } = req.idempotency;
-  const id = key('payment');
-  at.id = id;
-  await step('reserve', () => pool.query('INSERT INTO payments VALUES ($1, $2) ON CONFLICT DO NOTHING', [id, req.body.amount]));
-  const { charge } = await bank.charge(id, req.body.amount);
-  at.charged?.();
-  const paid = await step('finish', async () => {
-    const { rows } = await pool.query('UPDATE payments SET charge = $2 WHERE id = $1 RETURNING charge, amount', [id, charge]);
-    return rows[0];
-  });
-  at.finished?.();
-  res.status(201).json(paid);
-};
+const pay =
+  (bank, at = {}) =>
+  async (req, res, pool) => {
+    const { step, key } = req.idempotency;
+    const id = key('payment');
+    at.id = id;
+    await step('reserve', () =>
+      pool.query('INSERT INTO payments VALUES ($1, $2) ON CONFLICT DO NOTHING', [
+        id,
+        req.body.amount,
+      ]),
+    );
+    const { charge } = await bank.charge(id, req.body.amount);
+    at.charged?.();
+    const paid = await step('finish', async () => {
+      const { rows } = await pool.query(
+        'UPDATE payments SET charge = $2 WHERE id = $1 RETURNING charge, amount',
+        [id, charge],
+      );
+      return rows[0];
+    });
+    at.finished?.();
+    res.status(201).json(paid);
+  };
 const failure = (fields) => Object.assign(new Error('the bank'), fields);
 
 for (const inSteps of ['alone', 'inside']) {
   test(`${inSteps}: no connection is held while the bank thinks`, async () => {
     const bank = makeBank();
     let open;
-    const asked = new Promise((resolve) => { bank.wait = () => new Promise((go) => { open = go; resolve(); }); });
+    const asked = new Promise((resolve) => {
+      bank.wait = () =>
+        new Promise((go) => {
+          open = go;
+          resolve();
+        });
+    });
     const handler = pay(bank);
-    const send = await serve(async (req, res, pool, original) => {
-      if (req.body.amount) return handler(req, res, pool);
-      await req.idempotency.step('note', () => pool.query('SELECT 1'));
-      return res.json({ idle: original.idleCount, busy: original.totalCount - original.idleCount });
-    }, { inSteps, poolOptions: { max: 1 } });
+    const send = await serve(
+      async (req, res, pool, original) => {
+        if (req.body.amount) return handler(req, res, pool);
+        await req.idempotency.step('note', () => pool.query('SELECT 1'));
+        return res.json({
+          idle: original.idleCount,
+          busy: original.totalCount - original.idleCount,
+        });
+      },
+      { inSteps, poolOptions: { max: 1 } },
+    );
     const payment = send(newKey(), { amount: 5 });
     await asked;
     assert.deepEqual((await send(newKey())).json, { idle: 1, busy: 0 });
@@ -61,10 +86,18 @@ for (const inSteps of ['alone', 'inside']) {
 
   test(`${inSteps}: concurrent retries in two processes make one charge, and get one response`, async () => {
     const bank = makeBank();
-    const services = await Promise.all([serve(pay(bank), { inSteps }), serve(pay(bank), { inSteps })]);
+    const services = await Promise.all([
+      serve(pay(bank), { inSteps }),
+      serve(pay(bank), { inSteps }),
+    ]);
     const key = newKey();
-    const responses = await Promise.all(Array.from({ length: 8 }, (_, n) => services[n % 2](key, { amount: 7 })));
-    assert.deepEqual(responses.map(({ status, text }) => `${status} ${text}`), Array(8).fill(`201 ${responses[0].text}`));
+    const responses = await Promise.all(
+      Array.from({ length: 8 }, (_, n) => services[n % 2](key, { amount: 7 })),
+    );
+    assert.deepEqual(
+      responses.map(({ status, text }) => `${status} ${text}`),
+      Array(8).fill(`201 ${responses[0].text}`),
+    );
     assert.equal(bank.charges.size, 1);
   });
 
@@ -73,13 +106,18 @@ for (const inSteps of ['alone', 'inside']) {
     const at = {};
     const send = await serve(pay(bank, at), { inSteps });
     const key = newKey();
-    const fail = (fields) => () => { throw failure(fields); };
+    const fail = (fields) => () => {
+      throw failure(fields);
+    };
     bank.decide = fail({ name: 'TimeoutError' });
     assert.equal((await send(key, { amount: 9 })).status, 500);
     for (const status of [402, 409, 429]) {
       bank.decide = fail({ status });
       const response = await send(key, { amount: 9 });
-      assert.deepEqual([response.status, response.json.error], [503, 'The request is not finished. Retry later with the same key.']);
+      assert.deepEqual(
+        [response.status, response.json.error],
+        [503, 'The request is not finished. Retry later with the same key.'],
+      );
     }
     bank.decide = () => {};
     at.charged = fail({});
@@ -96,14 +134,29 @@ for (const inSteps of ['alone', 'inside']) {
   test(`${inSteps}: another amount with the same key never reaches the bank`, async () => {
     const bank = makeBank();
     let open;
-    const asked = new Promise((resolve) => { bank.wait = () => new Promise((go) => { open = go; resolve(); }); });
-    const settings = { inSteps, poolOptions: { options: `-c idempotency.reuse_status=409 ${errorUrl}` } };
-    const [send, sendToOther] = await Promise.all([serve(pay(bank), settings), serve(pay(bank), settings)]);
+    const asked = new Promise((resolve) => {
+      bank.wait = () =>
+        new Promise((go) => {
+          open = go;
+          resolve();
+        });
+    });
+    const settings = {
+      inSteps,
+      poolOptions: { options: `-c idempotency.reuse_status=409 ${errorUrl}` },
+    };
+    const [send, sendToOther] = await Promise.all([
+      serve(pay(bank), settings),
+      serve(pay(bank), settings),
+    ]);
     const key = newKey();
     const first = send(key, { amount: 1 });
     await asked;
     const other = await sendToOther(key, { amount: 100 });
-    assert.deepEqual([other.status, other.json.type, bank.calls], [409, 'https://example.com/idempotency_key_reuse', 1]);
+    assert.deepEqual(
+      [other.status, other.json.type, bank.calls],
+      [409, 'https://example.com/idempotency_key_reuse', 1],
+    );
     open();
     assert.equal((await first).status, 201);
     assert.deepEqual([(await send(key, { amount: 100 })).status, bank.calls], [409, 1]);
@@ -111,27 +164,49 @@ for (const inSteps of ['alone', 'inside']) {
 
   test(`${inSteps}: a refusal and a redirect of the handler are stored`, async () => {
     let runs = 0;
-    const respond = [(res) => res.status(422).json({ code: 'card_declined' }), (res) => res.redirect(303, '/payments/1'),
-      () => { throw failure({ status: 404, expose: true }); }];
+    const respond = [
+      (res) => res.status(422).json({ code: 'card_declined' }),
+      (res) => res.redirect(303, '/payments/1'),
+      () => {
+        throw failure({ status: 404, expose: true });
+      },
+    ];
     for (const [n, status] of [422, 303, 404].entries()) {
-      const send = await serve(async (req, res) => {
-        runs++;
-        await req.idempotency.step('reserve', () => ({ some: 'json' }));
-        respond[n](res);
-      }, { inSteps });
+      const send = await serve(
+        async (req, res) => {
+          runs++;
+          await req.idempotency.step('reserve', () => ({ some: 'json' }));
+          respond[n](res);
+        },
+        { inSteps },
+      );
       const key = newKey();
       runs = 0;
-      assert.deepEqual([(await send(key)).status, (await send(key)).status, runs], [status, status, 1]);
+      assert.deepEqual(
+        [(await send(key)).status, (await send(key)).status, runs],
+        [status, status, 1],
+      );
     }
   });
 
   test(`${inSteps}: it needs a key and a user`, async () => {
     const bank = makeBank();
     const options = [{}, { transactionWithoutKey: false }];
-    for (const option of options) assert.equal((await (await serve(pay(bank), { inSteps, options: option }))(undefined, { amount: 1 })).status, 400);
+    for (const option of options)
+      assert.equal(
+        (await (await serve(pay(bank), { inSteps, options: option }))(undefined, { amount: 1 }))
+          .status,
+        400,
+      );
     const nobody = await serve(pay(bank), { inSteps, options: { principal: () => undefined } });
-    assert.match((await nobody(newKey(), { amount: 1 })).json.error, /principal\(\) has to return the user/);
-    const unknown = await serve(pay(bank), { inSteps, options: { principal: () => randomUUID(), createPrincipals: false } });
+    assert.match(
+      (await nobody(newKey(), { amount: 1 })).json.error,
+      /principal\(\) has to return the user/,
+    );
+    const unknown = await serve(pay(bank), {
+      inSteps,
+      options: { principal: () => randomUUID(), createPrincipals: false },
+    });
     assert.equal((await unknown(newKey(), { amount: 1 })).status, 401);
     assert.equal(bank.calls, 0);
   });
@@ -139,13 +214,20 @@ for (const inSteps of ['alone', 'inside']) {
 
 test('a service in another language goes on with the steps', async () => {
   let key;
-  const send = await serve(async (req, res) => {
-    key = req.idempotency.key('step reserve');
-    await req.idempotency.step('reserve', () => ({}));
-    res.json({});
-  }, { inSteps: 'alone' });
+  const send = await serve(
+    async (req, res) => {
+      key = req.idempotency.key('step reserve');
+      await req.idempotency.step('reserve', () => ({}));
+      res.json({});
+    },
+    { inSteps: 'alone' },
+  );
   await send(newKey(), { amount: 1 });
-  const { same } = await sqlRow("SELECT request_sha256 = idempotency_fingerprint('POST', '/', '{\"amount\": 1}') AS same FROM idempotency_keys WHERE key = $1", key);
+  const { same } = await sqlRow(
+    "SELECT request_sha256 = idempotency_fingerprint('POST', '/', '{\"amount\": " +
+      "1}') AS same FROM idempotency_keys WHERE key = $1",
+    key,
+  );
   assert.equal(same, true);
 });
 
@@ -155,47 +237,79 @@ test('an expired key leads to no second payment', async () => {
   const send = await serve(pay(bank, at), { inSteps: 'alone' });
   const key = newKey();
   const first = await send(key, { amount: 3 });
-  await sqlRow("UPDATE idempotency_keys SET created_at = created_at - interval '2 days', expires_at = expires_at - interval '2 days' WHERE principal_id = $1", principal);
+  await sqlRow(
+    "UPDATE idempotency_keys SET created_at = created_at - interval '2 days', " +
+      "expires_at = expires_at - interval '2 days' WHERE principal_id = $1",
+    principal,
+  );
   const retry = await send(key, { amount: 3 });
-  assert.deepEqual([retry.text, retry.headers.get('idempotent-replay'), bank.charges.size, await payments(at.id)], [first.text, null, 1, 1]);
+  assert.deepEqual(
+    [retry.text, retry.headers.get('idempotent-replay'), bank.charges.size, await payments(at.id)],
+    [first.text, null, 1, 1],
+  );
 });
 
 test('a step whose transaction fails runs again', async (t) => {
   stopClock(t);
   let runs = 0;
-  const send = await serve(async (req, res, pool) => {
-    const value = await req.idempotency.step('write', async () => {
-      if (++runs === 1) await pool.query('SELECT pg_terminate_backend(pg_backend_pid())');
-      return runs;
-    });
-    res.json({ value });
-  }, { inSteps: 'alone' });
+  const send = await serve(
+    async (req, res, pool) => {
+      const value = await req.idempotency.step('write', async () => {
+        if (++runs === 1) await pool.query('SELECT pg_terminate_backend(pg_backend_pid())');
+        return runs;
+      });
+      res.json({ value });
+    },
+    { inSteps: 'alone' },
+  );
   assert.deepEqual((await send(newKey())).json, { value: 2 });
 });
 
 test('writes that begin while a step commits go to the pool', async () => {
   const ids = [randomUUID(), randomUUID()];
-  const send = await serve(async (req, res, pool, original) => {
-    let late;
-    await req.idempotency.step('first', () => {
-      late = pool.query('SELECT 1').then(() => Promise.allSettled(ids.map((id) => pool.query('INSERT INTO payments VALUES ($1)', [id]))));
-    });
-    await late;
-    res.json({ inUse: original.totalCount - original.idleCount });
-  }, { inSteps: 'alone' });
-  assert.deepEqual([(await send(newKey())).json, await Promise.all(ids.map(payments))], [{ inUse: 0 }, [1, 1]]);
+  const send = await serve(
+    async (req, res, pool, original) => {
+      let late;
+      await req.idempotency.step('first', () => {
+        late = pool
+          .query('SELECT 1')
+          .then(() =>
+            Promise.allSettled(
+              ids.map((id) => pool.query('INSERT INTO payments VALUES ($1)', [id])),
+            ),
+          );
+      });
+      await late;
+      res.json({ inUse: original.totalCount - original.idleCount });
+    },
+    { inSteps: 'alone' },
+  );
+  assert.deepEqual(
+    [(await send(newKey())).json, await Promise.all(ids.map(payments))],
+    [{ inUse: 0 }, [1, 1]],
+  );
 });
 
 test('only a handler of inSteps() has steps', async () => {
-  const response = await (await serve(async (req) => { await req.idempotency.step('x', () => {}); }))(newKey());
+  const response = await (
+    await serve(async (req) => {
+      await req.idempotency.step('x', () => {});
+    })
+  )(newKey());
   assert.match(response.json.error, /wrap it in inSteps\(\)/);
 });
 
 test('Fastify: a handler in steps needs a key', async (t) => {
-  const { pool, fastify, inSteps } = idempotency(new pg.Pool(), { principal: () => principal, onEvent() {} });
+  const { pool, fastify, inSteps } = idempotency(new pg.Pool(), {
+    principal: () => principal,
+    onEvent() {},
+  });
   t.after(() => pool.end());
   const app = Fastify();
   await app.register(fastify);
-  app.post('/', inSteps(async () => ({})));
+  app.post(
+    '/',
+    inSteps(async () => ({})),
+  );
   assert.equal((await app.inject({ method: 'POST', url: '/' })).statusCode, 400);
 });

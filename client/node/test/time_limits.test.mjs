@@ -1,4 +1,5 @@
-// When a handler that has lost its connection runs again. The conformance rules have the usual cases.
+// When a handler that has lost its connection runs again.
+// The conformance rules have the usual cases.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { protect } from 'pg-idempotency';

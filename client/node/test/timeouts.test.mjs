@@ -183,7 +183,9 @@ function racing(payment, timeOut) {
 
 const failWith = (status) => Promise.reject(Object.assign(new Error('too slow'), { status }));
 
-/** Each serves a racing handler that throws a status, and returns a function that sends a request. */
+/**
+ * Each serves a racing handler that throws a status, and returns a function that sends a request.
+ */
 const throwers = {
   async Express(handlerWith) {
     const handler = handlerWith(failWith);
@@ -238,7 +240,10 @@ for (const [framework, serveRace] of Object.entries(throwers)) {
 for (const entry of servers) {
   test(`${entry}: a 504 that has won a race with the handler stops its commits`, async () => {
     const payment = slowPayment();
-    const { send } = await serveIn(entry, racing(payment, () => ({ status: 504 })));
+    const { send } = await serveIn(
+      entry,
+      racing(payment, () => ({ status: 504 })),
+    );
     const key = newKey();
     await checkTimeout(payment, 504, () => send(key));
   });

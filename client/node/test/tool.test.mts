@@ -22,8 +22,17 @@ async function order(pool: pg.Pool, name: string) {
 }
 
 /** Serves two tools, and returns a function that calls them. */
-async function connect({ sessionId, program = '', after = (result) => result, ...options }: any = {}) {
-  const { pool, idempotentTool } = idempotency(original, { principal: () => principal, onEvent() {}, ...options });
+async function connect({
+  sessionId,
+  program = '',
+  after = (result) => result,
+  ...options
+}: any = {}) {
+  const { pool, idempotentTool } = idempotency(original, {
+    principal: () => principal,
+    onEvent() {},
+    ...options,
+  });
   const server = new McpServer({ name: 'shop', version: '1' });
   const registerTool = idempotentTool(server);
   const inputSchema = { name: z.string(), options: z.record(z.string(), z.any()).optional() };
@@ -40,7 +49,11 @@ async function connect({ sessionId, program = '', after = (result) => result, ..
   forServer.sessionId = sessionId;
   await Promise.all([server.connect(forServer), client.connect(forClient)]);
   return async (input: Record<string, unknown>, run?: string, name = 'order') => {
-    const { isError, content }: any = await client.callTool({ name, arguments: input, ...(run && { _meta: { run } }) });
+    const { isError, content }: any = await client.callTool({
+      name,
+      arguments: input,
+      ...(run && { _meta: { run } }),
+    });
     return isError ? { error: content[0].text } : content[0].text;
   };
 }
@@ -48,7 +61,9 @@ async function connect({ sessionId, program = '', after = (result) => result, ..
 test('a tool runs once for the same arguments in a run, also at the same time', async () => {
   const call = await connect();
   const name = newKey();
-  const results = await Promise.all([1, 2, 3].map(() => call({ name, options: { a: 1, b: 2 } }, 'run 1')));
+  const results = await Promise.all(
+    [1, 2, 3].map(() => call({ name, options: { a: 1, b: 2 } }, 'run 1')),
+  );
   const later = await (await connect())({ options: { b: 2, a: 1 }, name }, 'run 1');
   assert.deepEqual([new Set([...results, later]).size, await effects(name)], [1, 1]);
   assert.notEqual(await call({ name, options: { a: 2 } }, 'run 1'), later);
@@ -60,18 +75,29 @@ test('a session is a run, and an unknown run is an error', async () => {
   const name = newKey();
   const call = await connect({ sessionId: newKey() });
   assert.equal(await call({ name }), await call({ name }));
-  assert.match((await (await connect())({ name })).error, /order was called without the id of a run.*_meta\.run/);
+  assert.match(
+    (await (await connect())({ name })).error,
+    /order was called without the id of a run.*_meta\.run/,
+  );
   const own = await connect({ run: ({ _meta }) => _meta.run.slice(0, 1) });
   assert.equal(await own({ name }, 'a1'), await own({ name }, 'a2'));
   assert.equal(await effects(name), 2);
 });
 
 test('an error rolls back, and the next call runs again', async () => {
-  for (const fail of [() => ({ ...say('sold out'), isError: true }), () => { throw new Error('sold out'); }]) {
+  for (const fail of [
+    () => ({ ...say('sold out'), isError: true }),
+    () => {
+      throw new Error('sold out');
+    },
+  ]) {
     let isSoldOut = true;
     const name = newKey();
     const call = await connect({ after: (result) => (isSoldOut ? fail() : result) });
-    assert.deepEqual([await call({ name }, 'run'), await effects(name)], [{ error: 'sold out' }, 0]);
+    assert.deepEqual(
+      [await call({ name }, 'run'), await effects(name)],
+      [{ error: 'sold out' }, 0],
+    );
     isSoldOut = false;
     assert.equal(await call({ name }, 'run'), await call({ name }, 'run'));
     assert.equal(await effects(name), 1);
@@ -93,7 +119,8 @@ async function serveTool(config: any, callback: (pool: pg.Pool, input: any) => P
   const client = new Client({ name: 'agent', version: '1' });
   const [forClient, forServer] = InMemoryTransport.createLinkedPair();
   await Promise.all([server.connect(forServer), client.connect(forClient)]);
-  return (input: Record<string, unknown>, run: string): Promise<any> => client.callTool({ name: 'own', arguments: input, _meta: { run } });
+  return (input: Record<string, unknown>, run: string): Promise<any> =>
+    client.callTool({ name: 'own', arguments: input, _meta: { run } });
 }
 
 test('a replayed result says that it is an old one', async () => {
@@ -106,7 +133,9 @@ test('a replayed result says that it is an old one', async () => {
 
 test('a default of the schema does not change the key', async () => {
   const name = newKey();
-  const call = await serveTool({ inputSchema: { at: z.string().default(newKey) } }, (pool) => order(pool, name));
+  const call = await serveTool({ inputSchema: { at: z.string().default(newKey) } }, (pool) =>
+    order(pool, name),
+  );
   await call({}, name);
   await call({}, name);
   assert.equal(await effects(name), 1);
@@ -114,7 +143,10 @@ test('a default of the schema does not change the key', async () => {
 
 test('a transform of the schema does not make different calls one', async () => {
   const name = newKey();
-  const inputSchema = { tags: z.array(z.string()).transform((tags) => new Set(tags)), id: z.string().transform(BigInt) };
+  const inputSchema = {
+    tags: z.array(z.string()).transform((tags) => new Set(tags)),
+    id: z.string().transform(BigInt),
+  };
   const call = await serveTool({ inputSchema }, (pool) => order(pool, name));
   for (const tag of ['a', 'b']) await call({ tags: [tag], id: '7' }, name);
   assert.equal(await effects(name), 2);
@@ -122,7 +154,9 @@ test('a transform of the schema does not make different calls one', async () => 
 
 test('a key that was made of the arguments after the schema still replays', async () => {
   const name = newKey();
-  const call = await serveTool({ inputSchema: { count: z.number().default(1) } }, (pool) => order(pool, name));
+  const call = await serveTool({ inputSchema: { count: z.number().default(1) } }, (pool) =>
+    order(pool, name),
+  );
   await call({ count: 1 }, name); // version 1.2 made this key of the next call too
   await call({}, name);
   assert.equal(await effects(name), 1);
@@ -130,10 +164,18 @@ test('a key that was made of the arguments after the schema still replays', asyn
 
 test('a result that does not fit outputSchema rolls back', async () => {
   const name = newKey();
-  const call = await serveTool({ inputSchema: { id: z.any() }, outputSchema: { id: z.number() } }, async (pool, { id }) => ({
-    ...(await order(pool, name)), structuredContent: { id } }));
+  const call = await serveTool(
+    { inputSchema: { id: z.any() }, outputSchema: { id: z.number() } },
+    async (pool, { id }) => ({
+      ...(await order(pool, name)),
+      structuredContent: { id },
+    }),
+  );
   assert.deepEqual([(await call({ id: '7' }, name)).isError, await effects(name)], [true, 0]);
-  assert.deepEqual([(await call({ id: 7 }, name)).structuredContent, await effects(name)], [{ id: 7 }, 1]);
+  assert.deepEqual(
+    [(await call({ id: 7 }, name)).structuredContent, await effects(name)],
+    [{ id: 7 }, 1],
+  );
 });
 
 test('with own commits, a tool that fails after its write does not run again', async () => {
@@ -148,21 +190,32 @@ test('protect(), current() and the rules for own commits have types', async (t) 
   const own = new pg.Pool();
   t.after(() => own.end());
   const rules: Rules = { atomic: false, temporaryStatuses: [409], replayCookies: ['basket'] };
-  const { keyed, drain } = protect([own], { principal: () => principal, atomic: false, routes: async () => rules });
+  const { keyed, drain } = protect([own], {
+    principal: () => principal,
+    atomic: false,
+    routes: async () => rules,
+  });
   const POST = keyed(async (request: Request) => {
     await current()?.markEffect();
     return Response.json(current() === request.idempotency);
   });
-  const response = await POST(new Request('http://shop.test/', { method: 'POST', headers: { 'Idempotency-Key': newKey() } }));
+  const response = await POST(
+    new Request('http://shop.test/', { method: 'POST', headers: { 'Idempotency-Key': newKey() } }),
+  );
   await drain();
   assert.equal(await response.text(), 'true');
 });
 
 test('the tool of the manual runs once', async () => {
-  const call = await connect({ program: example('node-tool').replace('INTO orders', 'INTO ordered') });
+  const call = await connect({
+    program: example('node-tool').replace('INTO orders', 'INTO ordered'),
+  });
   await sqlRow('CREATE TABLE IF NOT EXISTS ordered (sku text, quantity integer)');
   const [run, sku] = [newKey(), newKey()];
-  const results = [await call({ sku, quantity: 2 }, run, 'create_order'), await call({ quantity: 2, sku }, run, 'create_order')];
+  const results = [
+    await call({ sku, quantity: 2 }, run, 'create_order'),
+    await call({ quantity: 2, sku }, run, 'create_order'),
+  ];
   assert.deepEqual(results, Array(2).fill(JSON.stringify({ sku, quantity: 2 })));
   assert.equal((await sqlRow('SELECT count(*) FROM ordered WHERE sku = $1', sku)).count, '1');
 });

@@ -1,4 +1,5 @@
-// Tests of the package: the transaction of a request, and the ways in which handlers and ORMs use it.
+// Tests of the package: the transaction of a request, and the ways in which handlers and
+// ORMs use it.
 import assert from 'node:assert/strict';
 import { AsyncLocalStorage, AsyncResource } from 'node:async_hooks';
 import { randomUUID } from 'node:crypto';
@@ -18,17 +19,25 @@ test('a handler can run queries in parallel', async () => {
   const name = randomUUID();
   const warnings = [];
   process.on('warning', (warning) => warnings.push(warning));
-  const send = await serve(async (req, res, pool) => {
-    await Promise.all([1, 2, 3, 4].map(() => insert(pool, name)));
-    res.status(201).json({});
-  }, { options: { transactionWithoutKey: false } });
+  const send = await serve(
+    async (req, res, pool) => {
+      await Promise.all([1, 2, 3, 4].map(() => insert(pool, name)));
+      res.status(201).json({});
+    },
+    { options: { transactionWithoutKey: false } },
+  );
   assert.equal((await send(newKey())).status, 201);
   assert.equal(await effects(name), 4);
   assert.deepEqual(warnings, []); // pg 9 will refuse what pg 8 warns of
 });
 
 test('writes that the handler does not wait for end with its transaction', async () => {
-  for (const [key, status, count] of [[newKey(), 201, 2], [undefined, 201, 2], [newKey(), 500, 0], [undefined, 500, 0]]) {
+  for (const [key, status, count] of [
+    [newKey(), 201, 2],
+    [undefined, 201, 2],
+    [newKey(), 500, 0],
+    [undefined, 500, 0],
+  ]) {
     const name = randomUUID();
     let inUse;
     const send = await serve((req, res, pool, original) => {
@@ -36,7 +45,10 @@ test('writes that the handler does not wait for end with its transaction', async
       inUse = () => writes.then(() => original.totalCount - original.idleCount);
       res.status(status).json({});
     });
-    assert.deepEqual([(await send(key)).status, await inUse(), await effects(name)], [status, 0, count]);
+    assert.deepEqual(
+      [(await send(key)).status, await inUse(), await effects(name)],
+      [status, 0, count],
+    );
   }
 });
 
@@ -58,7 +70,10 @@ test('the first statement of a handler can be BEGIN', async () => {
     await pool.query('COMMIT');
     res.status(201).json({});
   });
-  assert.deepEqual([(await send()).status, (await send(newKey())).status, await effects(name)], [201, 201, 2]);
+  assert.deepEqual(
+    [(await send()).status, (await send(newKey())).status, await effects(name)],
+    [201, 201, 2],
+  );
 });
 
 test('a query that waits for a cursor that was left open runs before the commit', async () => {
@@ -71,51 +86,82 @@ test('a query that waits for a cursor that was left open runs before the commit'
     outcome = async () => [await late, original.totalCount - original.idleCount];
     res.status(201).json({});
   });
-  assert.deepEqual([(await send(newKey())).status, ...await outcome()], [201, 1, 0]);
+  assert.deepEqual([(await send(newKey())).status, ...(await outcome())], [201, 1, 0]);
 });
 
 test('a request that waits for a connection asks the pool in its own context', async () => {
   const tenant = new AsyncLocalStorage();
   const asking = [];
   let arrive;
-  const allArrived = new Promise((resolve) => { arrive = resolve; });
+  const allArrived = new Promise((resolve) => {
+    arrive = resolve;
+  });
   let count = 0;
-  const send = await serve(async (req, res, pool, original) => {
-    original.connect = () => asking.push(tenant.getStore()) && pg.Pool.prototype.connect.call(original);
-    const query = pool.query('SELECT 1');
-    if (count === 3) arrive();
-    await Promise.all([query, allArrived]);
-    res.json({});
-  }, { before: [express.json(), (req, res, next) => tenant.run(++count, next)], poolOptions: { max: 1 } });
+  const send = await serve(
+    async (req, res, pool, original) => {
+      original.connect = () =>
+        asking.push(tenant.getStore()) && pg.Pool.prototype.connect.call(original);
+      const query = pool.query('SELECT 1');
+      if (count === 3) arrive();
+      await Promise.all([query, allArrived]);
+      res.json({});
+    },
+    {
+      before: [express.json(), (req, res, next) => tenant.run(++count, next)],
+      poolOptions: { max: 1 },
+    },
+  );
   await Promise.all([send(), send(), send()]);
   assert.deepEqual(asking, [1, 2, 3]);
 });
 
 test('a key works on a pool in pipeline mode', async () => {
   const name = randomUUID();
-  const send = await serve(async (req, res, pool) => {
-    await Promise.all([insert(pool, name), insert(pool, name)]);
-    res.status(201).json({});
-  }, { poolOptions: { pipeline: true } });
+  const send = await serve(
+    async (req, res, pool) => {
+      await Promise.all([insert(pool, name), insert(pool, name)]);
+      res.status(201).json({});
+    },
+    { poolOptions: { pipeline: true } },
+  );
   const key = newKey();
-  assert.deepEqual([(await send(key)).status, (await send(key)).headers.get('idempotent-replay'), await effects(name)], [201, 'true', 2]);
+  assert.deepEqual(
+    [
+      (await send(key)).status,
+      (await send(key)).headers.get('idempotent-replay'),
+      await effects(name),
+    ],
+    [201, 'true', 2],
+  );
 });
 
 test('the server parses the statements of the package once a connection', async () => {
   const name = randomUUID();
   let prepared;
-  const send = await serve(async (req, res, pool) => {
-    const { rows } = await pool.query('SELECT name FROM pg_prepared_statements ORDER BY name');
-    prepared = rows.map((row) => row.name);
-    await insert(pool, name);
-    if (req.body.forget && req.idempotency.attempt === 1) await pool.query('DEALLOCATE ALL');
-    res.status(201).json({});
-  }, { poolOptions: { max: 1 } });
-  for (const forget of [false, false, false, true]) assert.equal((await send(newKey(), { forget })).status, 201);
-  assert.deepEqual([prepared, await effects(name)], [['idempotency_has_deferrable', 'idempotency_open'], 4]);
+  const send = await serve(
+    async (req, res, pool) => {
+      const { rows } = await pool.query('SELECT name FROM pg_prepared_statements ORDER BY name');
+      prepared = rows.map((row) => row.name);
+      await insert(pool, name);
+      if (req.body.forget && req.idempotency.attempt === 1) await pool.query('DEALLOCATE ALL');
+      res.status(201).json({});
+    },
+    { poolOptions: { max: 1 } },
+  );
+  for (const forget of [false, false, false, true])
+    assert.equal((await send(newKey(), { forget })).status, 201);
+  assert.deepEqual(
+    [prepared, await effects(name)],
+    [['idempotency_has_deferrable', 'idempotency_open'], 4],
+  );
   await send(newKey());
-  assert.deepEqual(prepared, ['idempotency_close', 'idempotency_has_deferrable', 'idempotency_open']);
-  assert.equal((await send(undefined, { forget: true })).status, 201); // without a key, nothing can run again
+  assert.deepEqual(prepared, [
+    'idempotency_close',
+    'idempotency_has_deferrable',
+    'idempotency_open',
+  ]);
+  // Without a key, nothing can run again.
+  assert.equal((await send(undefined, { forget: true })).status, 201);
   assert.equal((await send(newKey())).status, 201);
   assert.equal(await effects(name), 7);
 });
@@ -123,18 +169,27 @@ test('the server parses the statements of the package once a connection', async 
 test('a first statement that fails leaves the key, and the next ones keep their effect', async () => {
   const name = randomUUID();
   const onError = () => (error, req, res, next) => res.status(409).json({ error: error.message });
-  const send = await serve(async (req, res, pool) => {
-    await pool.query('SELECT 1 / 0').catch(() => {});
-    await insert(pool, name);
-    await pool.query('SELECT 1 / 0').catch(() => {});
-    if (req.body.fails) await pool.query('SELECT 1 / 0');
-    res.status(201).json({});
-  }, { onError });
-  for (const [fails, status, count] of [[false, 201, 1], [true, 409, 1]]) {
+  const send = await serve(
+    async (req, res, pool) => {
+      await pool.query('SELECT 1 / 0').catch(() => {});
+      await insert(pool, name);
+      await pool.query('SELECT 1 / 0').catch(() => {});
+      if (req.body.fails) await pool.query('SELECT 1 / 0');
+      res.status(201).json({});
+    },
+    { onError },
+  );
+  for (const [fails, status, count] of [
+    [false, 201, 1],
+    [true, 409, 1],
+  ]) {
     const key = newKey();
     assert.equal((await send(key, { fails })).status, status);
     const retry = await send(key, { fails });
-    assert.deepEqual([retry.status, retry.headers.get('idempotent-replay'), await effects(name)], [status, 'true', count]);
+    assert.deepEqual(
+      [retry.status, retry.headers.get('idempotent-replay'), await effects(name)],
+      [status, 'true', count],
+    );
   }
 });
 
@@ -166,11 +221,18 @@ test('Knex works through the pool, also if it responds before its transaction en
 });
 
 test('a conflict in a transaction of the handler is retried, and a bug is not', async () => {
-  for (const [sqlstate, status, attempts] of [['40001', 201, 2], ['23505', 500, 1]]) {
+  for (const [sqlstate, status, attempts] of [
+    ['40001', 201, 2],
+    ['23505', 500, 1],
+  ]) {
     let attempt;
     const send = await serve(async (req, res, pool) => {
       ({ attempt } = req.idempotency);
-      await drizzle(pool).transaction((tx) => attempt > 1 || tx.execute(`DO $$ BEGIN RAISE EXCEPTION 'demo' USING ERRCODE = '${sqlstate}'; END $$`));
+      await drizzle(pool).transaction(
+        (tx) =>
+          attempt > 1 ||
+          tx.execute(`DO $$ BEGIN RAISE EXCEPTION 'demo' USING ERRCODE = '${sqlstate}'; END $$`),
+      );
       res.status(201).json({});
     });
     assert.equal((await send(newKey())).status, status);
@@ -203,7 +265,10 @@ test('an attempt that was given up leaves no effect', async () => {
   let late;
   const send = await serve(async (req, res, pool) => {
     if (req.idempotency.attempt === 1) {
-      late = assert.rejects(once(res, 'finish').then(() => insert(pool, name)), /has ended/);
+      late = assert.rejects(
+        once(res, 'finish').then(() => insert(pool, name)),
+        /has ended/,
+      );
       await pool.query("DO $$ BEGIN RAISE EXCEPTION 'demo' USING ERRCODE = '40001'; END $$");
     }
     res.status(201).json({});
@@ -216,7 +281,8 @@ test('an attempt that was given up leaves no effect', async () => {
 test('functions of a shared queue need the context of their request', async () => {
   const tasks = [];
   let isRunning = false;
-  const next = async () => { // as p-queue does it, a task starts in the context of the one before it
+  const next = async () => {
+    // as p-queue does it, a task starts in the context of the one before it
     const task = tasks.shift();
     if (!task) return;
     isRunning = true;
@@ -224,31 +290,42 @@ test('functions of a shared queue need the context of their request', async () =
     isRunning = false;
     next();
   };
-  const add = (run) => new Promise((resolve) => {
-    tasks.push(async () => { resolve(await run()); });
-    if (!isRunning) next();
-  });
+  const add = (run) =>
+    new Promise((resolve) => {
+      tasks.push(async () => {
+        resolve(await run());
+      });
+      if (!isRunning) next();
+    });
   const name = randomUUID();
   const send = await serve(async (req, res, pool) => {
-    await add(AsyncResource.bind(async () => {
-      await pool.query('SELECT pg_sleep(0.1)');
-      await insert(pool, `${name} ${req.body.status}`);
-    }));
+    await add(
+      AsyncResource.bind(async () => {
+        await pool.query('SELECT pg_sleep(0.1)');
+        await insert(pool, `${name} ${req.body.status}`);
+      }),
+    );
     if (req.body.status === 409) await pool.query('SELECT pg_sleep(0.3)');
     res.status(req.body.status).json({});
   });
   const responses = await Promise.all([409, 201].map((status) => send(newKey(), { status })));
-  assert.deepEqual(responses.map(({ status }) => status), [409, 201]);
+  assert.deepEqual(
+    responses.map(({ status }) => status),
+    [409, 201],
+  );
   assert.deepEqual([await effects(`${name} 409`), await effects(`${name} 201`)], [0, 1]);
 });
 
 test('a time limit of the application ends a statement once', async () => {
   let runs = 0;
-  const send = await serve(async (req, res, pool) => {
-    runs++;
-    await pool.query('SELECT pg_sleep(0.5)');
-    res.json({});
-  }, { poolOptions: { query_timeout: 200 } });
+  const send = await serve(
+    async (req, res, pool) => {
+      runs++;
+      await pool.query('SELECT pg_sleep(0.5)');
+      res.json({});
+    },
+    { poolOptions: { query_timeout: 200 } },
+  );
   assert.match((await send(newKey())).json.error, /Query read timeout/);
   assert.equal(runs, 1);
 });
@@ -282,11 +359,22 @@ test('a cursor that waits for another query is an error', async () => {
 
 test('the transaction of requests without a key can be turned off', async () => {
   const name = randomUUID();
-  const send = await serve(async (req, res, pool) => {
-    await insert(pool, name);
-    res.status(401).json({});
-  }, { options: { transactionWithoutKey: false } });
-  assert.deepEqual([(await send()).status, await effects(name), (await send(newKey())).status, await effects(name)], [401, 1, 401, 1]);
+  const send = await serve(
+    async (req, res, pool) => {
+      await insert(pool, name);
+      res.status(401).json({});
+    },
+    { options: { transactionWithoutKey: false } },
+  );
+  assert.deepEqual(
+    [
+      (await send()).status,
+      await effects(name),
+      (await send(newKey())).status,
+      await effects(name),
+    ],
+    [401, 1, 401, 1],
+  );
 });
 
 test('a request that never ends gives its connection back when its client has gone', async (t) => {
@@ -294,15 +382,29 @@ test('a request that never ends gives its connection back when its client has go
   const name = `gone ${randomUUID()}`;
   const original = new pg.Pool({ application_name: name });
   const { idempotent } = idempotency(original, { principal: () => principal, onEvent() {} });
-  const server = express().use(express.json(), idempotent(() => {})).listen(0, '127.0.0.1');
+  const server = express()
+    .use(
+      express.json(),
+      idempotent(() => {}),
+    )
+    .listen(0, '127.0.0.1');
   await once(server, 'listening');
   const transactions = async (count) => {
-    const text = "SELECT count(*) FROM pg_stat_activity WHERE application_name = $1 AND state = 'idle in transaction'";
-    while ((await sqlRow(text, name)).count !== String(count)) await new Promise((resolve) => { setTimeout(resolve, 50); });
+    const text =
+      "SELECT count(*) FROM pg_stat_activity WHERE application_name = $1 AND state = 'idle " +
+      "in transaction'";
+    while ((await sqlRow(text, name)).count !== String(count))
+      await new Promise((resolve) => {
+        setTimeout(resolve, 50);
+      });
   };
   const gone = new AbortController();
   const headers = { 'Idempotency-Key': newKey() };
-  const request = fetch(`http://127.0.0.1:${server.address().port}/`, { method: 'POST', headers, signal: gone.signal });
+  const request = fetch(`http://127.0.0.1:${server.address().port}/`, {
+    method: 'POST',
+    headers,
+    signal: gone.signal,
+  });
   await transactions(1);
   gone.abort();
   await assert.rejects(request);
@@ -329,14 +431,21 @@ test('error handlers can use the pool, however many there are', async () => {
     await insert(pool, name);
     res.status(409).json({ error: error.message });
   };
-  const send = await serve(async () => { throw new Error('refused'); }, { onError });
+  const send = await serve(
+    async () => {
+      throw new Error('refused');
+    },
+    { onError },
+  );
   const responses = await Promise.all(Array.from({ length: 20 }, () => send(newKey())));
   assert.ok(responses.every(({ status }) => status === 409));
   assert.equal(await effects(name), 20);
 });
 
 test('a handler that uses the original pool causes a warning', async () => {
-  const send = await serve(async (req, res, pool, original) => res.status(201).json((await original.query('SELECT 1 AS one')).rows));
+  const send = await serve(async (req, res, pool, original) =>
+    res.status(201).json((await original.query('SELECT 1 AS one')).rows),
+  );
   const warning = once(process, 'warning');
   await send(newKey());
   assert.match((await warning)[0].message, /original pool/);
@@ -354,24 +463,38 @@ test('if the response to COMMIT is lost, a retry has no second effect, but with 
     res.status(201).json({});
   };
   const [ours, theirs] = [randomUUID(), randomUUID()];
-  const theirHandler = (req, res, pool) => others.getSharedIdempotencyService().isHit(req) || handler(theirs)(req, res, pool);
+  const theirHandler = (req, res, pool) =>
+    others.getSharedIdempotencyService().isHit(req) || handler(theirs)(req, res, pool);
   const poolOptions = { host: '127.0.0.1', port: Number(process.env.PROXY_PORT) };
   const events = [];
   const services = [
-    await serve(handler(ours), { poolOptions, options: { onEvent: ({ event }) => events.push(event) } }),
-    await serve(theirHandler, { poolOptions, before: [express.json(), others.idempotency()], wrap: (router) => router }),
+    await serve(handler(ours), {
+      poolOptions,
+      options: { onEvent: ({ event }) => events.push(event) },
+    }),
+    await serve(theirHandler, {
+      poolOptions,
+      before: [express.json(), others.idempotency()],
+      wrap: (router) => router,
+    }),
   ];
   for (const send of services) {
     const key = newKey();
     while ((await send(key)).status !== 201);
   }
-  assert.deepEqual([events.includes('in_doubt'), await effects(ours), await effects(theirs)], [true, 1, 2]);
+  assert.deepEqual(
+    [events.includes('in_doubt'), await effects(ours), await effects(theirs)],
+    [true, 1, 2],
+  );
 });
 
 test('a server that takes no connection for the moment gives a 503, and a wrong database does not', async () => {
   const user = `full_${randomUUID().slice(0, 8)}`;
   await sqlRow(`CREATE ROLE ${user} LOGIN CONNECTION LIMIT 0`);
-  for (const [poolOptions, status, retryAfter] of [[{ user }, 503, '1'], [{ database: 'no such database' }, 500, null]]) {
+  for (const [poolOptions, status, retryAfter] of [
+    [{ user }, 503, '1'],
+    [{ database: 'no such database' }, 500, null],
+  ]) {
     const send = await serve((req, res) => res.json({}), { poolOptions });
     const response = await send(newKey());
     assert.deepEqual([response.status, response.headers.get('retry-after')], [status, retryAfter]);

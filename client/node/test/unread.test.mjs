@@ -37,16 +37,25 @@ for (const size of [1, 1_000_000]) {
     };
     const send = await serve(handler, { before });
     const key = newKey();
-    const [first, retry] = [await send(key, upload('a'.repeat(size))), await send(key, upload('a'.repeat(size)))];
+    const [first, retry] = [
+      await send(key, upload('a'.repeat(size))),
+      await send(key, upload('a'.repeat(size))),
+    ];
     const other = await send(key, upload('b'.repeat(size)));
-    assert.deepEqual([first.json, retry.json, retry.headers.get('idempotent-replay')], [{ size }, { size }, 'true']);
+    assert.deepEqual(
+      [first.json, retry.json, retry.headers.get('idempotent-replay')],
+      [{ size }, { size }, 'true'],
+    );
     assert.deepEqual([other.status, await effects(name)], [422, 1]);
   });
 }
 
 test('the work after a parser inside of idempotent() is in the transaction', async () => {
   const name = randomUUID();
-  const handler = (req, res, pool) => express.json()(req, res, () => insert(pool, req.body.name).then(() => res.status(409).json({})));
+  const handler = (req, res, pool) =>
+    express.json()(req, res, () =>
+      insert(pool, req.body.name).then(() => res.status(409).json({})),
+    );
   const send = await serve(handler, { before });
   assert.deepEqual([(await send(newKey(), { name })).status, await effects(name)], [409, 0]);
 });
@@ -110,7 +119,9 @@ for (const atomic of [true, false]) {
 }
 
 test('a body that a middleware has read and not kept is refused', async () => {
-  const send = await serve((req, res) => res.json({}), { before: [(req, res, next) => buffer(req).then(() => next())] });
+  const send = await serve((req, res) => res.json({}), {
+    before: [(req, res, next) => buffer(req).then(() => next())],
+  });
   const response = await send(newKey());
   assert.equal(response.status, 415);
   assert.match(response.json.error, /rawBody/);

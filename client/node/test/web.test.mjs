@@ -12,11 +12,17 @@ import { effects, insert, newKey, principal } from './support.mjs';
 
 const original = new pg.Pool({ max: 3 });
 after(() => original.end());
-const make = (options) => idempotency(original, { principal: () => principal, onEvent() {}, ...options });
+const make = (options) =>
+  idempotency(original, { principal: () => principal, onEvent() {}, ...options });
 const { pool, keyed, inSteps } = make();
 
-const request = (key, { body = {}, path = 'orders', ...init } = {}) => new Request(`http://shop.test/${path}`, {
-  method: 'POST', headers: { 'Content-Type': 'application/json', ...(key && { 'Idempotency-Key': key }) }, body: JSON.stringify(body), ...init });
+const request = (key, { body = {}, path = 'orders', ...init } = {}) =>
+  new Request(`http://shop.test/${path}`, {
+    method: 'POST',
+    headers: { 'Content-Type': 'application/json', ...(key && { 'Idempotency-Key': key }) },
+    body: JSON.stringify(body),
+    ...init,
+  });
 const isReplay = (response) => response.headers.get('idempotent-replay') === 'true';
 
 setFlagsFromString('--expose-gc');
@@ -37,15 +43,33 @@ for (const [kind, makeRequest] of Object.entries({
 }
 
 test('each cookie reaches the first client', async () => {
-  for (const [key, status] of [[newKey(), 201], [newKey(), 503], [undefined, 201], [undefined, 403]]) {
-    const response = await keyed(async () => new Response('', { status, headers: [['Set-Cookie', 'a=1'], ['Set-Cookie', 'b=2']] }))(request(key));
+  for (const [key, status] of [
+    [newKey(), 201],
+    [newKey(), 503],
+    [undefined, 201],
+    [undefined, 403],
+  ]) {
+    const response = await keyed(
+      async () =>
+        new Response('', {
+          status,
+          headers: [
+            ['Set-Cookie', 'a=1'],
+            ['Set-Cookie', 'b=2'],
+          ],
+        }),
+    )(request(key));
     assert.deepEqual([response.status, response.headers.get('set-cookie')], [status, 'a=1, b=2']);
   }
 });
 
 test('a handler gets its own arguments and this, and principal() gets the Request', async () => {
   const asked = [];
-  const POST = make({ principal: (...given) => asked.push(...given) && principal }).keyed(async function handler() { return Response.json(this.name); });
+  const POST = make({ principal: (...given) => asked.push(...given) && principal }).keyed(
+    async function handler() {
+      return Response.json(this.name);
+    },
+  );
   const event = { request: request(newKey()), name: 'unchanged' };
   let received;
   const same = keyed(async (...args) => {
@@ -60,8 +84,14 @@ test('a handler gets its own arguments and this, and principal() gets the Reques
 });
 
 test('an error of a handler rolls back, and reaches the framework', async () => {
-  const errors = [Object.assign(new Error('refused'), { status: 404 }), new Response('refused', { status: 404 })];
-  for (const [key, error] of errors.flatMap((one) => [[newKey(), one], [undefined, one]])) {
+  const errors = [
+    Object.assign(new Error('refused'), { status: 404 }),
+    new Response('refused', { status: 404 }),
+  ];
+  for (const [key, error] of errors.flatMap((one) => [
+    [newKey(), one],
+    [undefined, one],
+  ])) {
     const name = newKey();
     const POST = keyed(async () => {
       await insert(pool, name);
@@ -76,7 +106,9 @@ test('a redirect that is thrown keeps the work of its handler', async () => {
   const redirects = {
     Remix: new Response(null, { status: 302, headers: { Location: '/thanks' } }),
     SvelteKit: { status: 303, location: '/thanks' },
-    'Next.js': Object.assign(new Error('NEXT_REDIRECT'), { digest: 'NEXT_REDIRECT;replace;/thanks;303;' }),
+    'Next.js': Object.assign(new Error('NEXT_REDIRECT'), {
+      digest: 'NEXT_REDIRECT;replace;/thanks;303;',
+    }),
   };
   for (const [framework, redirect] of Object.entries(redirects)) {
     for (const key of [newKey(), undefined]) {
@@ -86,14 +118,23 @@ test('a redirect that is thrown keeps the work of its handler', async () => {
         throw redirect;
       });
       const responses = [await POST(request(key)), ...(key ? [await POST(request(key))] : [])];
-      assert.deepEqual([framework, await effects(name), ...new Set(responses.map((one) => one.headers.get('location')))], [framework, 1, '/thanks']);
+      assert.deepEqual(
+        [
+          framework,
+          await effects(name),
+          ...new Set(responses.map((one) => one.headers.get('location'))),
+        ],
+        [framework, 1, '/thanks'],
+      );
     }
   }
 });
 
 test('a stream is sent as it comes without a key, and is a clear error with one', async (t) => {
   const { setTimeout: start } = globalThis;
-  t.mock.method(globalThis, 'setTimeout', (call, time, ...rest) => start(call, time === 10_000 ? 50 : time, ...rest)); // the limit for a stream
+  t.mock.method(globalThis, 'setTimeout', (call, time, ...rest) =>
+    start(call, time === 10_000 ? 50 : time, ...rest),
+  ); // the limit for a stream
   const streams = {
     events: (data) => new Response(data, { headers: { 'Content-Type': 'text/event-stream' } }),
     text: (data) => new Response(data),
@@ -103,15 +144,24 @@ test('a stream is sent as it comes without a key, and is a clear error with one'
     const name = newKey();
     const POST = keyed(async () => {
       await insert(pool, name);
-      return respond(new ReadableStream({
-        start: (stream) => stream.enqueue(new TextEncoder().encode('data: 1\n\n')),
-        cancel: () => { wasCancelled = true; },
-      }));
+      return respond(
+        new ReadableStream({
+          start: (stream) => stream.enqueue(new TextEncoder().encode('data: 1\n\n')),
+          cancel: () => {
+            wasCancelled = true;
+          },
+        }),
+      );
     });
-    await assert.rejects(POST(request(newKey(), { path })), ({ message }) => message.includes(`POST /${path} responds with a stream`));
+    await assert.rejects(POST(request(newKey(), { path })), ({ message }) =>
+      message.includes(`POST /${path} responds with a stream`),
+    );
     assert.deepEqual([await effects(name), wasCancelled], [0, true]);
     const reader = (await POST(request(undefined, { path }))).body.getReader();
-    assert.deepEqual([new TextDecoder().decode((await reader.read()).value), await effects(name)], ['data: 1\n\n', 1]);
+    assert.deepEqual(
+      [new TextDecoder().decode((await reader.read()).value), await effects(name)],
+      ['data: 1\n\n', 1],
+    );
     await reader.cancel();
   }
 });
@@ -119,10 +169,21 @@ test('a stream is sent as it comes without a key, and is a clear error with one'
 test('without a key, the options count', async () => {
   const id = '01890a5d-ac96-7b7c-8f89-37c3d0a6c0aa';
   const options = make({ location: (one) => `${new URL(one.url).pathname}/{resource_id}` });
-  const response = await options.keyed(async () => Response.json({ id, version: 3 }, { status: 201 }))(request());
-  assert.deepEqual(['location', 'etag'].map((name) => response.headers.get(name)), [`/orders/${id}`, '"3"']);
-  assert.equal((await make({ keyRequired: true }).keyed(async () => new Response())(request())).status, 400);
-  for (const [transactionWithoutKey, count] of [[true, 0], [false, 1]]) {
+  const response = await options.keyed(async () =>
+    Response.json({ id, version: 3 }, { status: 201 }),
+  )(request());
+  assert.deepEqual(
+    ['location', 'etag'].map((name) => response.headers.get(name)),
+    [`/orders/${id}`, '"3"'],
+  );
+  assert.equal(
+    (await make({ keyRequired: true }).keyed(async () => new Response())(request())).status,
+    400,
+  );
+  for (const [transactionWithoutKey, count] of [
+    [true, 0],
+    [false, 1],
+  ]) {
     const name = newKey();
     const made = make({ transactionWithoutKey });
     await made.keyed(async () => {
@@ -135,7 +196,10 @@ test('without a key, the options count', async () => {
 
 test('a handler that reads, or returns something else, or gets no Request', async () => {
   assert.equal(await keyed(() => 'anything')(new Request('http://shop.test/')), 'anything');
-  await assert.rejects(keyed(async () => ({ id: 1 }))(request(newKey())), /POST \/orders returned no Response\. For form actions/);
+  await assert.rejects(
+    keyed(async () => ({ id: 1 }))(request(newKey())),
+    /POST \/orders returned no Response\. For form actions/,
+  );
   await assert.rejects(keyed(async () => {})({ url: '/' }), /In Express, use idempotent\(\)/);
 });
 
@@ -144,15 +208,26 @@ test('a body that was read before is an error, but Hono can read it again', asyn
   await read.text();
   await assert.rejects(keyed(async () => new Response())(read), /was read before keyed\(\)/);
   const app = new Hono();
-  app.post('/orders', validator('json', (value) => value), keyed(async (c) => {
-    const { name } = await c.req.json();
-    await insert(pool, name);
-    if (c.req.raw.idempotency.attempt === 1) await pool.query("DO $$ BEGIN RAISE EXCEPTION 'conflict' USING ERRCODE = '40001'; END $$");
-    return c.json({ name, valid: c.req.valid('json') }, 201);
-  }));
+  app.post(
+    '/orders',
+    validator('json', (value) => value),
+    keyed(async (c) => {
+      const { name } = await c.req.json();
+      await insert(pool, name);
+      if (c.req.raw.idempotency.attempt === 1)
+        await pool.query("DO $$ BEGIN RAISE EXCEPTION 'conflict' USING ERRCODE = '40001'; END $$");
+      return c.json({ name, valid: c.req.valid('json') }, 201);
+    }),
+  );
   const key = newKey();
-  const [first, retry] = [await app.fetch(request(key, { body: { name: key } })), await app.fetch(request(key, { body: { name: key } }))];
-  assert.deepEqual([first.status, isReplay(retry), await first.text(), await effects(key)], [201, true, await retry.text(), 1]);
+  const [first, retry] = [
+    await app.fetch(request(key, { body: { name: key } })),
+    await app.fetch(request(key, { body: { name: key } })),
+  ];
+  assert.deepEqual(
+    [first.status, isReplay(retry), await first.text(), await effects(key)],
+    [201, true, await retry.text(), 1],
+  );
 });
 
 test('a handler runs in steps, also inside of keyed()', async () => {

@@ -53,7 +53,9 @@ class Guard {
   #savepoints;
   #deferred;
   #send;
-  /** @type {Set<object>} The links that were released in a transaction, which we have rolled back. */
+  /**
+   * @type {Set<object>} The links that were released in a transaction, which we have rolled back.
+   */
   #rolledBack = new Set();
 
   /**

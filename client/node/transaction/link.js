@@ -77,7 +77,8 @@ class Link {
 
   /**
    * The client of the request, with the query() and the release() of this link. Properties that the
-   * handler sets stay with the link, because query builders note there whether a transaction is open.
+   * handler sets stay with the link, because query builders note there whether a
+   * transaction is open.
    * @param {any} client
    */
   asClient(client) {
@@ -91,7 +92,8 @@ class Link {
   }
 
   /**
-   * A pool gives the next borrower a client with its notes, such as which statements it has prepared.
+   * A pool gives the next borrower a client with its notes, such as which statements
+   * it has prepared.
    * @param {object} client
    */
   leaveNotesOn(client) {

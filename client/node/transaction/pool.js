@@ -181,7 +181,8 @@ function originalOf(pool) {
   const original = originals.get(pool);
   if (original) return original;
   throw new TypeError(
-    'pg-idempotency: call protect(pool) first, or give your ORM the pool that idempotency() returns.',
+    'pg-idempotency: call protect(pool) first, ' +
+      'or give your ORM the pool that idempotency() returns.',
   );
 }
 

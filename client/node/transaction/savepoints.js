@@ -286,8 +286,8 @@ class Savepoints {
   }
 
   /**
-   * Checks the deferred constraints, and ends a transaction in the same round trip. As a COMMIT does,
-   * this rolls the transaction back if a constraint fails.
+   * Checks the deferred constraints, and ends a transaction in the same round trip. As a COMMIT
+   * does, this rolls the transaction back if a constraint fails.
    * @param {Level} level
    * @param {Statement[]} ending
    */

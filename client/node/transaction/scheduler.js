@@ -7,7 +7,9 @@
  * @property {object} [link] of the handler. The jobs of one link keep their order.
  * @property {boolean} [begins] whether it begins a transaction of the handler
  */
-/** @typedef {{ job: Job, resolve: (result: any) => void, reject: (error: unknown) => void }} Waiting */
+/**
+ * @typedef {{ job: Job, resolve: (result: any) => void, reject: (error: unknown) => void }} Waiting
+ */
 /**
  * @typedef {object} Rules
  * @property {(job: Job) => boolean} isFree whether no transaction of another link is in its way
@@ -18,10 +20,10 @@
 const TRANSACTION_PATIENCE = 1000;
 
 /**
- * Other work waits while a transaction of the handler is open. But if that transaction stops sending
- * statements, it may be waiting for this work, which then has to run inside of it. The timers only
- * decide when that happens, never what is committed: savepoints.js fails the request if a rollback
- * would take that work along.
+ * Other work waits while a transaction of the handler is open. But if that transaction stops
+ * sending statements, it may be waiting for this work, which then has to run inside of it. The
+ * timers only decide when that happens, never what is committed: savepoints.js fails the request if
+ * a rollback would take that work along.
  */
 class Scheduler {
   #rules;

@@ -31,8 +31,8 @@ const limitError = (reason, options) =>
 /** Why a request cannot have the effect that it would have without this package. */
 const reasons = {
   lostWork:
-    'a transaction of the handler has failed, and its rollback would undo a write from outside of ' +
-    'it. Write before or after that transaction, or on its client.',
+    'a transaction of the handler has failed, and its rollback would undo a write from outside ' +
+    'of it. Write before or after that transaction, or on its client.',
   overlap: 'two transactions of one request overlap. Run one after the other.',
   usedAfterRelease:
     'the handler has released a client in the middle of its transaction, which rolled that back, ' +
@@ -100,7 +100,8 @@ class StatementSavepoint {
 
   /**
    * The commands that go before a single statement.
-   * @param {{ commands: string[], isRequired: boolean }} needs commands that go before the savepoint
+   * @param {{ commands: string[], isRequired: boolean }} needs commands that go before the
+   *   savepoint
    */
   enter({ commands, isRequired }) {
     if (this.#savepoint === 'ready' && commands.length === 0) {
@@ -135,7 +136,9 @@ class Session {
   usesLocks = false;
   /** Whether it has written something that would be committed by now without this package. */
   hasCommittedWrite = false;
-  /** Settings changed outside of the handler's transactions. They must not affect our statements. */
+  /**
+   * Settings changed outside of the handler's transactions. They must not affect our statements.
+   */
   requestSettings = new LocalState();
 
   /** @param {import('./connection.js').Connection} connection */

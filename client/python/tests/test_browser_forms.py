@@ -32,8 +32,8 @@ from pg_idempotency import forms
 from pg_idempotency.keys import principal_id
 
 PAGE = '<form method="post"><input name="sku">{{ FIELD }}{{ FIELD }}</form>'
-FIELD, MISSING = 'idempotency_key', 'missing'
-URLENCODED, MULTIPART = 'application/x-www-form-urlencoded', 'multipart/form-data'
+FIELD, MISSING = "idempotency_key", "missing"
+URLENCODED, MULTIPART = "application/x-www-form-urlencoded", "multipart/form-data"
 
 
 class Response(NamedTuple):
@@ -45,96 +45,141 @@ class Response(NamedTuple):
 Send = Callable[..., Response]
 
 flask_app = Flask(__name__)
-flask_engine = create_engine('postgresql+psycopg2://')
+flask_engine = create_engine("postgresql+psycopg2://")
 Session = pg_idempotency.flask.idempotency(flask_app, flask_engine, principal=lambda request: 42)
 
 
-@flask_app.route('/form', methods=['GET', 'POST'])
+@flask_app.route("/form", methods=["GET", "POST"])
 def flask_form() -> ResponseReturnValue:
-    sku = request.form.get('sku')
+    sku = request.form.get("sku")
     if sku == MISSING:
         abort(404)
     if not sku:
-        return render_template_string(PAGE.replace('FIELD', 'idempotency_field()'))
+        return render_template_string(PAGE.replace("FIELD", "idempotency_field()"))
     with Session.begin() as session:
-        session.execute(text('INSERT INTO records VALUES (:sku)'), {'sku': sku})
-    return redirect('/thanks', 303)
+        session.execute(text("INSERT INTO records VALUES (:sku)"), {"sku": sku})
+    return redirect("/thanks", 303)
 
 
-@flask_app.post('/raw')
+@flask_app.post("/raw")
 def flask_raw() -> str:
     return str(len(request.stream.read()))
 
 
-def log_in(get_response: Callable[[HttpRequest], HttpResponse]) -> Callable[[HttpRequest], HttpResponse]:
+def log_in(
+    get_response: Callable[[HttpRequest], HttpResponse]
+) -> Callable[[HttpRequest], HttpResponse]:
     def middleware(request: HttpRequest) -> HttpResponse:
         request.user = types.SimpleNamespace(pk=42, is_authenticated=True)
         return get_response(request)
+
     return middleware
 
 
 def django_form(request: HttpRequest) -> HttpResponse:
-    sku = request.POST.get('sku')
+    sku = request.POST.get("sku")
     if sku == MISSING:
         raise Http404
     if not sku:
-        return HttpResponse(engines['django'].from_string(PAGE.replace('FIELD', 'request.idempotency_field')).render({}, request))
+        return HttpResponse(
+            engines["django"]
+            .from_string(PAGE.replace("FIELD", "request.idempotency_field"))
+            .render({}, request)
+        )
     with connection.cursor() as cursor:
-        cursor.execute('INSERT INTO records VALUES (%s)', [sku])
-    return django_redirect('/thanks')
+        cursor.execute("INSERT INTO records VALUES (%s)", [sku])
+    return django_redirect("/thanks")
 
 
 @csrf_exempt
 def django_upload(request: HttpRequest) -> HttpResponse:
     request.upload_handlers = [MemoryFileUploadHandler(request)]
-    return HttpResponse(request.POST['sku'])
+    return HttpResponse(request.POST["sku"])
 
 
-urlpatterns = [path('form', django_form), path('upload', django_upload), path('ignore', lambda request: HttpResponse('ignored'))]
+urlpatterns = [
+    path("form", django_form),
+    path("upload", django_upload),
+    path("ignore", lambda request: HttpResponse("ignored")),
+]
 
 
 # Clients. The boundary of an upload differs in each request, as that of a browser does.
 def encoded(values: dict[str, str], kind: str) -> dict[str, str]:
     if kind == MULTIPART:
         boundary = uuid.uuid4().hex
-        parts = [f'--{boundary}\r\nContent-Disposition: form-data; name="{name}"' + '; filename="a.txt"' * (name == 'file') + f'\r\n\r\n{value}\r\n'
-                 for name, value in values.items()]
-        return {'data': ''.join(parts) + f'--{boundary}--\r\n', 'content_type': f'{kind}; boundary={boundary}'}
-    return {'data': json.dumps(values) if 'json' in kind else urlencode(values), 'content_type': kind}
+        parts = [
+            f'--{boundary}\r\nContent-Disposition: form-data; name="{name}"'
+            + '; filename="a.txt"' * (name == "file")
+            + f"\r\n\r\n{value}\r\n"
+            for name, value in values.items()
+        ]
+        return {
+            "data": "".join(parts) + f"--{boundary}--\r\n",
+            "content_type": f"{kind}; boundary={boundary}",
+        }
+    return {
+        "data": json.dumps(values) if "json" in kind else urlencode(values),
+        "content_type": kind,
+    }
 
 
-def send_to_flask(values: dict[str, str] | None = None, kind: str = URLENCODED, header: str | None = None) -> Response:
+def send_to_flask(
+    values: dict[str, str] | None = None, kind: str = URLENCODED, header: str | None = None
+) -> Response:
     client = flask_app.test_client()
-    response = client.get('/form') if values is None else client.post('/form', **encoded(values, kind), headers={'Idempotency-Key': header} if header else {})
+    response = (
+        client.get("/form")
+        if values is None
+        else client.post(
+            "/form", **encoded(values, kind), headers={"Idempotency-Key": header} if header else {}
+        )
+    )
     return Response(response.status_code, response.content_type, response.text)
 
 
-def send_to_django(values: dict[str, str] | None = None, kind: str = URLENCODED, header: str | None = None) -> Response:
-    headers = {'HTTP_IDEMPOTENCY_KEY': header} if header else {}
-    response = Client().get('/form') if values is None else Client().post('/form', **encoded(values, kind), **headers)
-    return Response(response.status_code, response.headers.get('Content-Type', ''), response.content.decode())
+def send_to_django(
+    values: dict[str, str] | None = None, kind: str = URLENCODED, header: str | None = None
+) -> Response:
+    headers = {"HTTP_IDEMPOTENCY_KEY": header} if header else {}
+    response = (
+        Client().get("/form")
+        if values is None
+        else Client().post("/form", **encoded(values, kind), **headers)
+    )
+    return Response(
+        response.status_code, response.headers.get("Content-Type", ""), response.content.decode()
+    )
 
 
 def keys_in(response: Response) -> list[str]:
-    version_7 = '[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}'
-    return re.findall(f'<input type="hidden" name="idempotency_key" value="({version_7})">', response.text)
+    version_7 = "[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}"
+    return re.findall(
+        f'<input type="hidden" name="idempotency_key" value="({version_7})">', response.text
+    )
 
 
 def records() -> list[str]:
-    return sql('SELECT sku FROM records ORDER BY sku')
+    return sql("SELECT sku FROM records ORDER BY sku")
 
 
-@pytest.fixture(params=['django', 'flask'])
+@pytest.fixture(params=["django", "flask"])
 def send(request: pytest.FixtureRequest) -> Send:
-    return {'django': send_to_django, 'flask': send_to_flask}[request.param]
+    return {"django": send_to_django, "flask": send_to_flask}[request.param]
 
 
 @pytest.fixture(autouse=True)
 def project(own_database: None) -> Iterator[None]:
-    sql('CREATE TABLE IF NOT EXISTS records (sku text); TRUNCATE records')
-    templates = {'BACKEND': 'django.template.backends.django.DjangoTemplates',
-                 'OPTIONS': {'context_processors': ['django.template.context_processors.request']}}
-    with override_settings(ROOT_URLCONF=__name__, MIDDLEWARE=[f'{__name__}.log_in', 'pg_idempotency.django.IdempotencyMiddleware'], TEMPLATES=[templates]):
+    sql("CREATE TABLE IF NOT EXISTS records (sku text); TRUNCATE records")
+    templates = {
+        "BACKEND": "django.template.backends.django.DjangoTemplates",
+        "OPTIONS": {"context_processors": ["django.template.context_processors.request"]},
+    }
+    with override_settings(
+        ROOT_URLCONF=__name__,
+        MIDDLEWARE=[f"{__name__}.log_in", "pg_idempotency.django.IdempotencyMiddleware"],
+        TEMPLATES=[templates],
+    ):
         yield
 
 
@@ -144,33 +189,45 @@ def test_each_field_has_a_key_of_its_own(send: Send) -> None:
 
 
 def test_large_upload_makes_one_record(send: Send) -> None:
-    values = {FIELD: keys_in(send())[0], 'sku': 'large', 'file': 'x' * 3_000_000}
-    assert [send(values, MULTIPART).status // 100 for _ in range(2)] == [3, 3] and records() == ['large']
+    values = {FIELD: keys_in(send())[0], "sku": "large", "file": "x" * 3_000_000}
+    assert [send(values, MULTIPART).status // 100 for _ in range(2)] == [3, 3] and records() == [
+        "large"
+    ]
 
 
-@pytest.mark.parametrize('send', ['flask'], indirect=True)
+@pytest.mark.parametrize("send", ["flask"], indirect=True)
 def test_flask_warns_of_a_field_behind_a_large_file(send: Send) -> None:
-    with unittest.TestCase().assertLogs('pg_idempotency') as log:
-        send({'sku': 'large', 'file': 'x' * 3_000_000, FIELD: keys_in(send())[0]}, MULTIPART)
-    assert 'before the files' in log.output[0]
+    with unittest.TestCase().assertLogs("pg_idempotency") as log:
+        send({"sku": "large", "file": "x" * 3_000_000, FIELD: keys_in(send())[0]}, MULTIPART)
+    assert "before the files" in log.output[0]
 
 
 def test_a_view_of_flask_can_read_a_large_upload_itself() -> None:
-    body = b'--b\r\nContent-Disposition: form-data; name="file"; filename="a"\r\n\r\n' + b'x' * 3_000_000 + b'\r\n--b--\r\n'
-    response = flask_app.test_client().post('/raw', data=body, content_type=f'{MULTIPART}; boundary=b')
+    body = (
+        b'--b\r\nContent-Disposition: form-data; name="file"; filename="a"\r\n\r\n'
+        + b"x" * 3_000_000
+        + b"\r\n--b--\r\n"
+    )
+    response = flask_app.test_client().post(
+        "/raw", data=body, content_type=f"{MULTIPART}; boundary=b"
+    )
     assert response.text == str(len(body))
 
 
 def test_another_value_gets_a_page(send: Send) -> None:
     key = keys_in(send())[0]
-    send({'sku': 'A-1', FIELD: key})
-    status, kind, page = send({'sku': 'B-2', FIELD: key})
-    assert (status, kind) == (422, 'text/html; charset=utf-8') and '<h1>You have already sent this form</h1>' in page and records() == ['A-1']
+    send({"sku": "A-1", FIELD: key})
+    status, kind, page = send({"sku": "B-2", FIELD: key})
+    assert (
+        (status, kind) == (422, "text/html; charset=utf-8")
+        and "<h1>You have already sent this form</h1>" in page
+        and records() == ["A-1"]
+    )
     ours = dict(forms.pages)
-    exec(manual.example('python-form-pages'))
-    page = send({'sku': 'B-2', FIELD: key}).text
+    exec(manual.example("python-form-pages"))
+    page = send({"sku": "B-2", FIELD: key}).text
     forms.pages.update(ours)
-    assert '<h1>Vous avez déjà envoyé ce formulaire</h1>' in page
+    assert "<h1>Vous avez déjà envoyé ce formulaire</h1>" in page
 
 
 def set_wait_timeout(duration: str) -> None:
@@ -182,38 +239,51 @@ def set_wait_timeout(duration: str) -> None:
 
 def test_request_that_is_still_running_gets_a_page(send: Send) -> None:
     key = keys_in(send())[0]
-    set_wait_timeout('50ms')
-    with psycopg2.connect('') as other:
-        other.cursor().execute("SELECT idempotency_begin(%s, %s, 'x', sha256(''))", [principal_id(42), key])
-        status, kind, page = send({'sku': 'A-1', FIELD: key})
+    set_wait_timeout("50ms")
+    with psycopg2.connect("") as other:
+        other.cursor().execute(
+            "SELECT idempotency_begin(%s, %s, 'x', sha256(''))", [principal_id(42), key]
+        )
+        status, kind, page = send({"sku": "A-1", FIELD: key})
         other.rollback()
-    set_wait_timeout('10s')
-    assert (status, kind) == (409, 'text/html; charset=utf-8') and '<h1>Your request is still running</h1>' in page
-    assert send({'sku': 'A-1', FIELD: key}).status // 100 == 3 and records() == ['A-1']
+    set_wait_timeout("10s")
+    assert (status, kind) == (
+        409,
+        "text/html; charset=utf-8",
+    ) and "<h1>Your request is still running</h1>" in page
+    assert send({"sku": "A-1", FIELD: key}).status // 100 == 3 and records() == ["A-1"]
 
 
 def test_json_has_no_such_field(send: Send) -> None:
     key = keys_in(send())[0]
-    assert send({'sku': 'A-1', FIELD: key}, 'application/json').status == 200 and not sql('SELECT key FROM idempotency_keys')
+    assert send({"sku": "A-1", FIELD: key}, "application/json").status == 200 and not sql(
+        "SELECT key FROM idempotency_keys"
+    )
 
 
 def test_error_page_stays_a_page(send: Send) -> None:
     key = keys_in(send())[0]
-    status, kind, _ = send({'sku': MISSING, FIELD: key})
-    assert status == 404 and kind.startswith('text/html') and send({'sku': 'A-1', FIELD: key}).status // 100 == 3
+    status, kind, _ = send({"sku": MISSING, FIELD: key})
+    assert (
+        status == 404
+        and kind.startswith("text/html")
+        and send({"sku": "A-1", FIELD: key}).status // 100 == 3
+    )
 
 
 def test_django_view_has_upload_handlers_of_its_own() -> None:
     for size in 10, 3_000_000:
-        response = Client().post('/upload', **encoded({'sku': 'A-1', 'file': 'x' * size}, MULTIPART))
-        assert (response.status_code, response.content) == (200, b'A-1')
+        response = Client().post(
+            "/upload", **encoded({"sku": "A-1", "file": "x" * size}, MULTIPART)
+        )
+        assert (response.status_code, response.content) == (200, b"A-1")
 
 
 def test_django_click_that_another_one_has_ended() -> None:
     class Ended(io.BytesIO):
         def read(self, size: int | None = -1) -> bytes:
-            raise OSError('the client has gone')
+            raise OSError("the client has gone")
 
     for size in 10, 3_000_000:
-        options = {**encoded({'file': 'x' * size}, MULTIPART), 'wsgi.input': Ended()}
-        assert Client().post('/ignore', **options).content == b'ignored'
+        options = {**encoded({"file": "x" * size}, MULTIPART), "wsgi.input": Ended()}
+        assert Client().post("/ignore", **options).content == b"ignored"

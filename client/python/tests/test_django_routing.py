@@ -21,7 +21,9 @@ def kind() -> str:
 @pytest.fixture
 def searches() -> Iterator[mock.Mock]:
     """The route of the newest service comes first, so each search tries one pattern."""
-    with mock.patch.object(RoutePattern, "match", autospec=True, side_effect=RoutePattern.match) as match:
+    with mock.patch.object(
+        RoutePattern, "match", autospec=True, side_effect=RoutePattern.match
+    ) as match:
         yield match
 
 
@@ -30,13 +32,17 @@ def passing(get_response: Callable[..., Any]) -> Callable[..., Any]:
 
 
 @pytest.mark.parametrize("atomic", [True, False])
-def test_only_a_key_causes_a_second_search(start: Any, searches: mock.Mock, keyed: bool, atomic: bool) -> None:
+def test_only_a_key_causes_a_second_search(
+    start: Any, searches: mock.Mock, keyed: bool, atomic: bool
+) -> None:
     service = start("django", atomic=atomic)
     service.handle(lambda context: context.write("order"))
     assert (service.post(keyed).status, searches.call_count) == (201, 2 if keyed else 1)
 
 
-def test_routes_are_searched_again_after_a_later_middleware(service: Any, searches: mock.Mock) -> None:
+def test_routes_are_searched_again_after_a_later_middleware(
+    service: Any, searches: mock.Mock
+) -> None:
     """That middleware may choose the language of the patterns, or the tenant for a converter."""
     service.handle(lambda context: None)
     with override_settings(MIDDLEWARE=[*settings.MIDDLEWARE, f"{__name__}.passing"]):

@@ -35,7 +35,9 @@ class Checksum(FileUploadHandler):
 
 
 def part(parameters: str, content: bytes) -> bytes:
-    return f"--b\r\nContent-Disposition: form-data; {parameters}\r\n\r\n".encode() + content + b"\r\n"
+    return (
+        f"--b\r\nContent-Disposition: form-data; {parameters}\r\n\r\n".encode() + content + b"\r\n"
+    )
 
 
 def upload(content: bytes, name: str = "scan.pdf", key: str | None = None) -> bytes:

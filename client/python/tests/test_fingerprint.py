@@ -69,7 +69,9 @@ def test_ignored_field_has_to_point_to_a_member(pointer):
 @pytest.mark.parametrize("depth", [997, 1000])
 def test_deep_documents_agree_with_the_cpp_code(inner, depth):
     body = ("[ " * depth + inner + " ]" * depth).encode()
-    assert fingerprint(Request("POST", "/", body=Body(body))) == of_the_tool("POST", "/", "a/b", body)
+    assert fingerprint(Request("POST", "/", body=Body(body))) == of_the_tool(
+        "POST", "/", "a/b", body
+    )
 
 
 @pytest.mark.parametrize("opener, closer", [("[", "]"), ('{"a":', "}")])
@@ -111,7 +113,9 @@ def test_random_numbers_agree_with_the_cpp_code():
     numbers += [generator.random() * 10 ** generator.randint(-9, 23) for _ in range(3000)]
     body = json.dumps([number for number in numbers if abs(number) < float("inf")]).encode()
     assert canonical(body) is not None
-    assert fingerprint(Request("POST", "/", body=Body(body))) == of_the_tool("POST", "/", "a/b", body)
+    assert fingerprint(Request("POST", "/", body=Body(body))) == of_the_tool(
+        "POST", "/", "a/b", body
+    )
 
 
 @pytest.fixture

@@ -53,7 +53,10 @@ def test_view_raises_the_limit_without_a_key(start: Start, size: int) -> None:
 
 def test_long_body_with_a_key_is_not_kept_beyond_the_limit_of_the_application(start: Start) -> None:
     service = limited_service(start, of_application=500, of_view=2**22)
-    assert (service.post(True, UPLOAD % (b"x" * 2**21), MULTIPART).status, service.runs) == (413, 0)
+    assert (service.post(True, UPLOAD % (b"x" * 2**21), MULTIPART).status, service.runs) == (
+        413,
+        0,
+    )
 
 
 def test_view_chooses_where_its_files_go(start: Start, keyed: bool) -> None:

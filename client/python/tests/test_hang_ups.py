@@ -235,7 +235,10 @@ def test_handler_without_a_key_learns_of_a_hang_up(service):
 
 
 async def with_timeout(scope, work, late_response):
-    """A timeout with an event in place of a clock. It does not wait for the work that it cancels."""
+    """A timeout with an event in place of a clock.
+
+    It does not wait for the work that it cancels.
+    """
     task = asyncio.ensure_future(work)
     timer = asyncio.ensure_future(scope.get(TIMEOUT, asyncio.Event().wait)())
     await asyncio.wait([task, timer], return_when=asyncio.FIRST_COMPLETED)

@@ -64,7 +64,9 @@ def test_pool_of_a_driver_is_refused_by_name(install):
 def on_sqlite(start, kind, monkeypatch):
     if kind != "django":
         return start(kind, engine_options={"url": "sqlite://"})
-    sqlite = ConnectionHandler({"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}})
+    sqlite = ConnectionHandler(
+        {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}}
+    )
     monkeypatch.setattr(connections._connections, "default", sqlite["default"], raising=False)
     return start(kind)
 
@@ -97,7 +99,9 @@ class Extension:
     """Like Flask-SQLAlchemy, it has an engine only inside of an application context."""
 
     def init_app(self, app):
-        app.extensions["sqlalchemy"] = sqlalchemy.create_engine(URL, poolclass=sqlalchemy.pool.NullPool)
+        app.extensions["sqlalchemy"] = sqlalchemy.create_engine(
+            URL, poolclass=sqlalchemy.pool.NullPool
+        )
 
     @property
     def engine(self):

@@ -1,4 +1,7 @@
-"""Keys that version 1.2 stored with Flask. Each framework replays them, and finishes their steps."""
+"""Keys that version 1.2 stored with Flask.
+
+Each framework replays them, and finishes their steps.
+"""
 import pathlib
 import re
 

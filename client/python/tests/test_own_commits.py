@@ -42,7 +42,9 @@ def test_rule_of_a_route_overrides_the_option(start, kind):
     for atomic in True, False:
         service = start(kind, routes=routes, atomic=atomic)
         service.handle(lambda context: context.write("failed login") or Response(401))
-        kept = {name: service.post(name=name) and take_effects() != [] for name in ("own", "one", "a")}
+        kept = {
+            name: service.post(name=name) and take_effects() != [] for name in ("own", "one", "a")
+        }
         assert kept == {"own": True, "one": False, "a": not atomic}
 
 

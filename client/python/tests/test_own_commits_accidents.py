@@ -284,7 +284,9 @@ def test_mark_works_behind_pgbouncer(pgbouncer, service):
 
 @pytest.mark.parametrize("kind", ["fastapi-async"])
 def test_asyncpg_sends_our_statements_only_in_transactions(proxy, service):
-    """asyncpg prepares a statement in its own round trip, after which a pooler can switch sessions."""
+    """asyncpg prepares a statement in its own round trip,
+    after which a pooler can switch sessions.
+    """
     service.handle(lambda context: context.mark_effect())
     assert service.post().status == 201
     is_in_transaction, calls = False, []

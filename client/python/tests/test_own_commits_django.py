@@ -91,7 +91,9 @@ def names_in_readme(label, **names):
 def test_setting_and_view_of_the_readme_charge_once(start):
     charges = []
     pay = names_in_readme("python-mark-effect", charge_card=charges.append)["pay"]
-    atomic = names_in_readme("django-settings", INSTALLED_APPS=[], MIDDLEWARE=[])["IDEMPOTENCY_ATOMIC"]
+    atomic = names_in_readme("django-settings", INSTALLED_APPS=[], MIDDLEWARE=[])[
+        "IDEMPOTENCY_ATOMIC"
+    ]
     with override_settings(IDEMPOTENCY_ATOMIC=atomic):
         assert is_spent_by(start("django"), lambda context: pay(context.request))
     assert len(charges) == 1
@@ -199,7 +201,10 @@ WAYS = {
     "connection": (lambda cursor: write_with_the_driver(connection.connection), True),
     "connection of a cursor": (lambda cursor: write_with_the_driver(cursor.connection), True),
     "cursor of the driver": (lambda cursor: cursor.cursor.execute(insert("order")), True),
-    "executemany": (lambda cursor: cursor.executemany("INSERT INTO effects VALUES (%s)", [["a"]]), True),
+    "executemany": (
+        lambda cursor: cursor.executemany("INSERT INTO effects VALUES (%s)", [["a"]]),
+        True,
+    ),
     "copy": (lambda cursor: copy_with_psycopg(cursor, [1]), True),
     "several statements": (lambda cursor: cursor.execute(f"SELECT 1; {insert('a')}"), True),
 }

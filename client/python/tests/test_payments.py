@@ -110,7 +110,9 @@ def shop(service: Any, bank: Bank) -> Any:
 
 @contextlib.contextmanager
 def writer_of(service: Any) -> Iterator[Callable[[str], None]]:
-    """With SQLAlchemy, all steps share a session that holds the connection before the first step."""
+    """With SQLAlchemy, all steps share a session that holds the connection before
+    the first step.
+    """
     if isinstance(service, Django):
         yield service.execute
         return
@@ -341,7 +343,9 @@ def test_step_can_use_the_open_async_session_of_a_dependency(service: Any) -> No
 
     @service.app.post(service.path + "/a")
     @in_steps
-    async def endpoint(request: fastapi.Request, session: Any = fastapi.Depends(open_session)) -> int:
+    async def endpoint(
+        request: fastapi.Request, session: Any = fastapi.Depends(open_session)
+    ) -> int:
         async def work() -> None:
             await session.execute(text(insert("reserved")))
             await session.commit()

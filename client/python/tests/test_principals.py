@@ -73,7 +73,9 @@ def user_of_token(request):
     return {"user": types.SimpleNamespace(pk=ID), "id": ID, "anonymous": None}[token]
 
 
-@pytest.mark.parametrize("setting", [user_of_token, f"{__name__}.user_of_token"], ids=["object", "path"])
+@pytest.mark.parametrize(
+    "setting", [user_of_token, f"{__name__}.user_of_token"], ids=["object", "path"]
+)
 @pytest.mark.parametrize(
     ("token", "status", "runs", "stored"),
     [

@@ -24,7 +24,9 @@ def orders():
 
 def execute(statement, *values):
     """Returns all that a view of Django can learn from a statement."""
-    with CaptureQueriesContext(django.db.connection) as log, django.db.connection.cursor() as cursor:
+    with CaptureQueriesContext(
+        django.db.connection
+    ) as log, django.db.connection.cursor() as cursor:
         try:
             cursor.execute(statement, values or None)
             rows = cursor.fetchall() if cursor.description else None

@@ -220,7 +220,9 @@ def test_guest_gets_its_own_replays_and_nobody_elses(start, kind):
     service.handle(write)
     key, without_id = new_key(), [{"Cart": ""}, {"Cart": ""}, {}]
     new = [{"Cart": "7"}, {"Cart": "8"}, {"User": "7", "Cart": "7"}, *without_id]
-    replays = [service.post(key, headers=one).is_replay for one in [*new, {"Cart": "7"}, {"User": "7"}]]
+    replays = [
+        service.post(key, headers=one).is_replay for one in [*new, {"Cart": "7"}, {"User": "7"}]
+    ]
     assert replays == [False] * len(new) + [True, True]
 
 

@@ -190,6 +190,9 @@ def test_role_that_cannot_add_a_principal_gets_a_warning(start, kind, caplog, mo
 def test_unknown_outcome_gets_one_warning_with_its_remedies(start, kind, caplog):
     service, key = start(kind, atomic=False), new_key()
     service.handle(lambda context: context.write("address") or 1 / 0)
-    assert ([service.post(key).status for _ in range(3)], effects()) == ([500, 409, 409], ["address"])
+    assert ([service.post(key).status for _ in range(3)], effects()) == (
+        [500, 409, 409],
+        ["address"],
+    )
     (line,) = [line for line in warnings_in(caplog) if "outcome_unknown" in line]
     assert "atomic: True" in line and "temporary_statuses" in line

@@ -3,7 +3,8 @@ require_relative 'test_helper'
 
 class AttachmentsTest < RequestTest
   ActiveRecord::Migration.verbose = false
-  load ActiveStorage::Engine.root.join('db/migrate/20170806125915_create_active_storage_tables.rb').to_s
+  load ActiveStorage::Engine.root.join('db/migrate/20170806125915_create_active_storage_tables.rb')
+                            .to_s
   CreateActiveStorageTables.new.change
   ActiveRecord::Base.connection_pool.release_connection
   OBSERVER.exec('CREATE TABLE invoices (id serial PRIMARY KEY, state text)')
@@ -51,7 +52,9 @@ class AttachmentsTest < RequestTest
       invoice.reload
     end,
     a_transaction: lambda do |invoice|
-      Invoice.transaction { Invoice.transaction(requires_new: true) { invoice.pdf.attach(file('new')) } }
+      Invoice.transaction do
+        Invoice.transaction(requires_new: true) { invoice.pdf.attach(file('new')) }
+      end
       invoice.reload
     end,
     a_rollback: lambda do |invoice|
@@ -130,7 +133,8 @@ class AttachmentsTest < RequestTest
 
   def test_each_attempt_can_attach_the_upload_of_the_request
     upload = { 'CONTENT_TYPE' => 'multipart/form-data; boundary=x',
-               input: %(--x\r\nContent-Disposition: form-data; name="page"; filename="a"\r\n\r\none\r\n--x--\r\n) }
+               input: "--x\r\nContent-Disposition: form-data; name=\"page\"; filename=\"a\"\r\n" \
+                      "\r\none\r\n--x--\r\n" }
     result = result_of(env: upload) do |invoice|
       invoice.pages.attach(params[:page])
       fail_with('serialization_failure') if first_attempt?
@@ -167,9 +171,13 @@ class AttachmentsTest < RequestTest
   # Runs the block in a controller, with the invoice.
   def result_of(path: '/items', invoice: new_invoice, **options, &work)
     response = post(path, **options) { instance_exec(Invoice.find(invoice.id), &work) }
-    keys = observe('SELECT key FROM active_storage_attachments JOIN active_storage_blobs AS b ON b.id = blob_id')
+    keys = observe(
+      'SELECT key FROM active_storage_attachments JOIN active_storage_blobs AS b ON b.id = blob_id'
+    )
     attached = keys.map { |key| storage.exist?(key) ? storage.download(key) : 'no file' }
-    files = Dir["#{Shop::FILES}/**/*"].select { |name| File.file?(name) }.map { |name| File.read(name) }
+    files = Dir["#{Shop::FILES}/**/*"].select { |name| File.file?(name) }.map do |name|
+      File.read(name)
+    end
     Result.new(response.status, attached.sort, files.sort, jobs.map { |job| job[:job].name })
   end
 

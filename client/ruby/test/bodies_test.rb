@@ -14,7 +14,9 @@ class BodiesTest < RequestTest
 
   def test_long_requests_and_responses_need_little_memory
     # Ruby usually lets 32 MB of garbage pile up.
-    environment = Size.of({ 'RUBY_GC_MALLOC_LIMIT' => '4000000', 'RUBY_GC_MALLOC_LIMIT_MAX' => '4000000' }, full: {})
+    environment = Size.of(
+      { 'RUBY_GC_MALLOC_LIMIT' => '4000000', 'RUBY_GC_MALLOC_LIMIT_MAX' => '4000000' }, full: {}
+    )
     program = File.join(__dir__, 'support/with_little_memory.rb')
     assert_equal <<~TEXT, Server.run(environment, RbConfig.ruby, program)
       bytes 201
@@ -30,17 +32,21 @@ class BodiesTest < RequestTest
   end
 
   def test_a_length_above_the_limit_is_refused_without_reading
-    env = { 'CONTENT_TYPE' => 'multipart/form-data; boundary=x', 'CONTENT_LENGTH' => ((2048 * MEGABYTE) + 1).to_s,
-            'rack.input' => Object.new }
+    env = { 'CONTENT_TYPE' => 'multipart/form-data; boundary=x',
+            'CONTENT_LENGTH' => ((2048 * MEGABYTE) + 1).to_s, 'rack.input' => Object.new }
     status, headers, body = call(env.merge('HTTP_IDEMPOTENCY_KEY' => new_key))
     assert_equal [413, 'application/problem+json'], [status, headers['Content-Type']]
-    assert_equal ['content_too_large', 'Content Too Large'], JSON.parse(body.first).values_at('code', 'title')
+    assert_equal ['content_too_large', 'Content Too Large'],
+                 JSON.parse(body.first).values_at('code', 'title')
   end
 
   def test_the_limit_applies_to_an_upload_only_if_it_has_the_field
     statuses = %w[idempotency_key about_idempotency_key].map do |name|
-      input = StringIO.new(%(--x\r\nContent-Disposition: form-data; name="#{name}"\r\n\r\n#{new_key}\r\n--x--\r\n))
-      call('CONTENT_TYPE' => 'multipart/form-data; boundary=x', 'CONTENT_LENGTH' => (3000 * MEGABYTE).to_s, 'rack.input' => input).first
+      input = StringIO.new(
+        %(--x\r\nContent-Disposition: form-data; name="#{name}"\r\n\r\n#{new_key}\r\n--x--\r\n)
+      )
+      call('CONTENT_TYPE' => 'multipart/form-data; boundary=x',
+           'CONTENT_LENGTH' => (3000 * MEGABYTE).to_s, 'rack.input' => input).first
     end
     assert_equal [413, 201], statuses
   end
@@ -51,22 +57,29 @@ class BodiesTest < RequestTest
 
   def test_a_body_without_a_length_counts
     key = new_key
-    assert_equal([201, 422], %w[[1] [2]].map { |text| call('HTTP_IDEMPOTENCY_KEY' => key, 'rack.input' => StringIO.new(text)).first })
+    assert_equal([201, 422], %w[[1] [2]].map do |text|
+      call('HTTP_IDEMPOTENCY_KEY' => key, 'rack.input' => StringIO.new(text)).first
+    end)
   end
 
   def test_a_long_body_is_covered_as_its_bytes
     body = "--x--x#{'a' * ((64 * MEGABYTE) - 7)}--x-"
-    { 'text/plain' => body, 'multipart/mixed; boundary=x' => body.gsub('--x', '--') }.each do |type, covered|
+    { 'text/plain' => body,
+      'multipart/mixed; boundary=x' => body.gsub('--x', '--') }.each do |type, covered|
       key = new_key
       send_body(key, body, 'CONTENT_TYPE' => type)
-      assert_equal [OpenSSL::Digest.hexdigest('SHA256', "POST\n/items\n#{covered}")], fingerprints_of(key)
+      assert_equal [OpenSSL::Digest.hexdigest('SHA256', "POST\n/items\n#{covered}")],
+                   fingerprints_of(key)
     end
   end
 
   def test_the_copy_of_an_input_leaves_no_file
     text = StringIO.new('[1]')
-    input = Object.new.tap { |once| once.define_singleton_method(:read) { |*arguments| text.read(*arguments) } }
-    env = { 'HTTP_IDEMPOTENCY_KEY' => new_key, 'rack.input' => input, 'rack.response_finished' => [] }
+    input = Object.new.tap do |once|
+      once.define_singleton_method(:read) { |*arguments| text.read(*arguments) }
+    end
+    env = { 'HTTP_IDEMPOTENCY_KEY' => new_key, 'rack.input' => input,
+            'rack.response_finished' => [] }
     copy = nil
     call(env, ->(given) { (copy = given['rack.input']) && [201, {}, []] })
     assert_equal 0, copy.stat.nlink
@@ -82,7 +95,8 @@ class BodiesTest < RequestTest
   def test_a_response_can_refill_its_buffer
     buffer = +''
     body = Enumerator.new { |parts| %w[aa bb].each { |text| parts << buffer.replace(text) } }
-    assert_equal %w[aabb], call({ 'HTTP_IDEMPOTENCY_KEY' => new_key }, ->(_env) { [200, {}, body] }).last
+    assert_equal %w[aabb],
+                 call({ 'HTTP_IDEMPOTENCY_KEY' => new_key }, ->(_env) { [200, {}, body] }).last
   end
 
   %w[gzip x-gzip GZIP].each do |encoding|
@@ -103,13 +117,16 @@ class BodiesTest < RequestTest
 
   def test_another_compressed_body_is_refused
     key = new_key
-    statuses = %w[A B].map { |sku| send_body(key, gzip(ORDER) + gzip(sku), 'HTTP_CONTENT_ENCODING' => 'gzip').status }
+    statuses = %w[A B].map do |sku|
+      send_body(key, gzip(ORDER) + gzip(sku), 'HTTP_CONTENT_ENCODING' => 'gzip').status
+    end
     assert_equal [201, 422], statuses
   end
 
   def test_the_handler_gets_the_compressed_body
     body = gzip(ORDER)
-    echo = PgIdempotency.new(->(env) { [201, {}, [env['rack.input'].read]] }, principal: ->(_env) { 42 })
+    echo = PgIdempotency.new(->(env) { [201, {}, [env['rack.input'].read]] },
+                             principal: ->(_env) { 42 })
     assert_equal body, send_body(new_key, body, { 'HTTP_CONTENT_ENCODING' => 'gzip' }, echo).body.b
   end
 
@@ -118,16 +135,20 @@ class BodiesTest < RequestTest
   end
 
   def test_a_body_that_cannot_be_decoded_counts_as_it_was_sent
-    ['plain', '', gzip(ORDER)[..-3], "#{gzip(ORDER)}more", gzip("\0" * ((64 * MEGABYTE) + 1))].each do |body|
+    ['plain', '', gzip(ORDER)[..-3], "#{gzip(ORDER)}more",
+     gzip("\0" * ((64 * MEGABYTE) + 1))].each do |body|
       key = new_key
       send_body(key, body, 'HTTP_CONTENT_ENCODING' => 'gzip')
-      assert_equal [OpenSSL::Digest.hexdigest('SHA256', "POST\n/items\n#{body}")], fingerprints_of(key)
+      assert_equal [OpenSSL::Digest.hexdigest('SHA256', "POST\n/items\n#{body}")],
+                   fingerprints_of(key)
     end
   end
 
   private
 
-  def fingerprints_of(key) = observe("SELECT encode(request_sha256, 'hex') FROM idempotency_keys WHERE key = '#{key}'")
+  def fingerprints_of(key)
+    observe("SELECT encode(request_sha256, 'hex') FROM idempotency_keys WHERE key = '#{key}'")
+  end
 
   def call(env, handler = ->(_env) { [201, {}, ['{}']] })
     app = PgIdempotency.new(handler, principal: ->(_env) { 42 })
@@ -135,7 +156,9 @@ class BodiesTest < RequestTest
   end
 
   def send_body(key, body, env = {}, app = rack_app)
-    post(key: key, app: app, env: { 'CONTENT_TYPE' => 'application/json', input: body.b }.merge(env))
+    post(
+      key: key, app: app, env: { 'CONTENT_TYPE' => 'application/json', input: body.b }.merge(env)
+    )
   end
 
   def gzip(text, time: 1)
@@ -148,7 +171,10 @@ class BodiesTest < RequestTest
   # Each request is a body and its encoding.
   def assert_replay(*requests, app: rack_app)
     key = new_key
-    responses = requests.map { |body, encoding| send_body(key, body, { 'HTTP_CONTENT_ENCODING' => encoding }, app) }
-    assert_equal([[201, nil], [201, 'true']], responses.map { |response| [response.status, response['Idempotent-Replay']] })
+    responses = requests.map do |body, encoding|
+      send_body(key, body, { 'HTTP_CONTENT_ENCODING' => encoding }, app)
+    end
+    assert_equal([[201, nil], [201, 'true']],
+                 responses.map { |response| [response.status, response['Idempotent-Replay']] })
   end
 end

@@ -13,7 +13,9 @@ class CachesTest < OwnCommitsCase
     establish_connection('postgresql:///cache')
   end
 
-  [SharedRow, ApartRow].each { |model| model.connection.execute('CREATE TABLE cache_rows (name text PRIMARY KEY, entry bytea)') }
+  [SharedRow, ApartRow].each do |model|
+    model.connection.execute('CREATE TABLE cache_rows (name text PRIMARY KEY, entry bytea)')
+  end
 
   class Job < ActiveJob::Base
     def perform = nil
@@ -43,7 +45,11 @@ class CachesTest < OwnCommitsCase
     private
 
     def read_entry(key, **) = @model.find_by(name: key)&.then { |row| Marshal.load(row.entry) } # rubocop:disable Security/MarshalLoad
-    def write_entry(key, entry, **) = @model.upsert({ name: key, entry: Marshal.dump(entry) }, unique_by: :name)
+
+    def write_entry(key, entry, **)
+      @model.upsert({ name: key, entry: Marshal.dump(entry) }, unique_by: :name)
+    end
+
     def delete_entry(key, **) = @model.where(name: key).delete_all.positive?
   end
 
@@ -83,11 +89,19 @@ class CachesTest < OwnCommitsCase
     { a_write_after_the_cache: proc { cache.write('a', 1) && add('a') },
       a_write_in_a_fetch: proc { cache.fetch('a') { Item.insert({ name: 'a' }) && 1 } },
       a_write_in_a_fetch_multi: proc { cache.fetch_multi('a') { Item.insert({ name: 'a' }) && 1 } },
-      a_write_in_a_nested_fetch: proc { cache.fetch('a') { cache.fetch('b') { Item.insert({ name: 'a' }) && 1 } } },
+      a_write_in_a_nested_fetch: proc do
+        cache.fetch('a') { cache.fetch('b') { Item.insert({ name: 'a' }) && 1 } }
+      end,
       a_job_in_a_fetch: proc { cache.fetch('a') { Job.perform_later && 1 } },
-      a_write_after_an_error_of_the_cache: proc { ignoring { cache.write('a', -> {}) } || Item.insert({ name: 'a' }) },
-      a_transaction_that_writes_first: proc { Item.transaction { Item.insert({ name: 'a' }) && cache.increment('a') } },
-      a_transaction_that_writes_last: proc { Item.transaction { cache.increment('a') && Item.insert({ name: 'a' }) } } }.each do |name, handler|
+      a_write_after_an_error_of_the_cache: proc do
+        ignoring { cache.write('a', -> {}) } || Item.insert({ name: 'a' })
+      end,
+      a_transaction_that_writes_first: proc do
+        Item.transaction { Item.insert({ name: 'a' }) && cache.increment('a') }
+      end,
+      a_transaction_that_writes_last: proc do
+        Item.transaction { cache.increment('a') && Item.insert({ name: 'a' }) }
+      end }.each do |name, handler|
       define_method("test_#{name}_marks_with_a_cache_in_#{place}") do
         assert_equal :outcome_unknown, retry_after_failure(&handler)
       end
@@ -102,7 +116,9 @@ class CachesTest < OwnCommitsCase
   end
 
   def test_a_cache_in_another_database_gets_no_warning_in_one_transaction
-    post { add('a') && OPERATIONS.each_value { |operation| operation.call(TableStore.new(ApartRow)) } }
+    post do
+      add('a') && OPERATIONS.each_value { |operation| operation.call(TableStore.new(ApartRow)) }
+    end
     assert_equal [%w[a], ''], [items, log]
   end
 

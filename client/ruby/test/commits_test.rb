@@ -24,8 +24,12 @@ class CommitsTest < RequestTest
       assert_equal before, after
     end
 
-    define_method("test_a_local_setting_with_#{name}_outside_of_a_transaction_lasts_for_the_request") do
-      look = -> { Item.connection.execute("SELECT current_setting('#{setting}', true)").getvalue(0, 0).to_s }
+    define_method(
+      "test_a_local_setting_with_#{name}_outside_of_a_transaction_lasts_for_the_request"
+    ) do
+      look = lambda do
+        Item.connection.execute("SELECT current_setting('#{setting}', true)").getvalue(0, 0).to_s
+      end
       before = look.call
       seen = []
       response = post do
@@ -42,29 +46,40 @@ class CommitsTest < RequestTest
 
   {
     "SET LOCAL app.flag = 'on'; SET LOCAL app.other = 'on';" => 'on',
-    "SELECT set_config('app.other', 'a', true) AS a, pg_catalog.set_config('app.flag', lower('ON'), true)" => 'on',
+    "SELECT set_config('app.other', 'a', true) AS a, pg_catalog.set_config('app.flag', " \
+    "lower('ON'), true)" => 'on',
     "SELECT set_config('app.flag', flag, true) FROM (VALUES ('on')) AS users (flag)" => 'on',
     "SET LOCAL app.flag = 'on'; UPDATE items SET name = 'a'" => '',
     "SELECT set_config('app.flag', 'on', true), count(*) FROM items" => '',
     "UPDATE items SET name = 'a' RETURNING 1; SELECT set_config('app.flag', 'on', true)" => ''
   }.each_with_index do |(text, value), number|
     define_method("test_a_local_setting_lasts_only_if_its_statement_does_nothing_else_#{number}") do
-      assert_equal "flag:#{value}", post { sql(text) && render(plain: "flag:#{sql('SHOW app.flag').getvalue(0, 0)}") }.body
+      assert_equal(
+        "flag:#{value}",
+        post { sql(text) && render(plain: "flag:#{sql('SHOW app.flag').getvalue(0, 0)}") }.body
+      )
     end
   end
 
   def test_a_setting_of_the_request_does_not_reach_the_close
-    response = post { add('a') && sql('SET LOCAL SESSION AUTHORIZATION pg_monitor') && render(plain: sql('SELECT session_user').getvalue(0, 0)) }
+    response = post do
+      add('a') && sql('SET LOCAL SESSION AUTHORIZATION pg_monitor') &&
+        render(plain: sql('SELECT session_user').getvalue(0, 0))
+    end
     assert_outcome 200, %w[a], response
     assert_equal 'pg_monitor', response.body
   end
 
   def test_a_statement_timeout_of_the_request_stops_a_later_statement
-    assert_outcome(503, [], post { sql("SET LOCAL statement_timeout = '200ms'") && sql('SELECT pg_sleep(5)') })
+    assert_outcome(
+      503, [], post { sql("SET LOCAL statement_timeout = '200ms'") && sql('SELECT pg_sleep(5)') }
+    )
   end
 
   def test_a_local_setting_before_the_first_step_is_not_dropped_in_silence
-    assert_outcome(500, [], post('/payments') { sql("SET LOCAL app.flag = 'on'") && step('add') { add('a') } })
+    assert_outcome(
+      500, [], post('/payments') { sql("SET LOCAL app.flag = 'on'") && step('add') { add('a') } }
+    )
     assert_includes log, 'before its first step'
   end
 
@@ -112,7 +127,13 @@ class CommitsTest < RequestTest
   end
 
   def test_the_log_warns_once_if_the_commits_overflow_the_cache_of_subtransactions
-    writing = ->(count) { post { count.times { |number| Item.count && (number.even? ? add(nil) : sql('INSERT INTO items DEFAULT VALUES')) } } }
+    writing = lambda do |count|
+      post do
+        count.times do |number|
+          Item.count && (number.even? ? add(nil) : sql('INSERT INTO items DEFAULT VALUES'))
+        end
+      end
+    end
     assert_equal [201, ''], [writing.call(62).status, log]
     assert_equal [201, 201], Array.new(2) { writing.call(63).status }
     assert_equal 1, log.scan(%r{POST /items committed more than 62 .*atomic: false}).size, log
@@ -127,7 +148,9 @@ class CommitsTest < RequestTest
     response = post do
       Item.transaction(isolation: :read_committed) { add('a') }
       Item.transaction { sql('SET TRANSACTION ISOLATION LEVEL READ COMMITTED') && add('b') }
-      Item.transaction { sql('set transaction isolation level read uncommitted, read write') && add('c') }
+      Item.transaction do
+        sql('set transaction isolation level read uncommitted, read write') && add('c')
+      end
       render plain: sql("SELECT 'é; SET TRANSACTION ISOLATION LEVEL READ COMMITTED'").getvalue(0, 0)
     end
     assert_outcome 200, %w[a b c], response
@@ -142,19 +165,27 @@ class CommitsTest < RequestTest
       define_method("test_a_default_isolation_level_for_#{name}_works_unless_it_is_stricter") do
         assert_outcome(500, [], post { with_level.call(:serializable) { add('a') } })
         assert_includes log, 'POST /items asks for a stricter'
-        response = post { with_level.call(:read_committed) { add('a') && Item.transaction { add('b') } } && add('c') }
+        response = post do
+          with_level.call(:read_committed) { add('a') && Item.transaction { add('b') } } && add('c')
+        end
         assert_outcome 201, %w[a b c], response
       end
     end
 
     def test_a_transaction_can_join_one_with_the_same_isolation_level
-      response = post { Item.transaction(isolation: :read_committed) { Item.transaction(isolation: :read_committed) { add('a') } } }
+      response = post do
+        Item.transaction(isolation: :read_committed) do
+          Item.transaction(isolation: :read_committed) { add('a') }
+        end
+      end
       assert_outcome 201, %w[a], response
     end
   end
 
   def test_a_stricter_isolation_level_in_sql_fails_the_request
-    assert_outcome(500, [], post { Item.transaction { sql('SET TRANSACTION ISOLATION LEVEL SERIALIZABLE') && add('a') } })
+    assert_outcome(500, [], post do
+      Item.transaction { sql('SET TRANSACTION ISOLATION LEVEL SERIALIZABLE') && add('a') }
+    end)
     assert_includes log, 'POST /items asks for a stricter'
   end
 

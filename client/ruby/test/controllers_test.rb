@@ -14,7 +14,8 @@ class ControllersTest < RequestTest
 
     before_action :authenticate
     after_action { request.env['test.trace'] << :outer_after }
-    idempotent principal: -> { Current.user }, routes: { '/orders/required' => { key_required: true } }
+    idempotent principal: -> { Current.user },
+               routes: { '/orders/required' => { key_required: true } }
     before_action { request.env['test.trace'] << :inner_before }
     around_action(if: -> { false }) { |_controller, action| action.call }
     before_action { instance_exec(&request.env['test.before']) if request.env['test.before'] }
@@ -23,7 +24,9 @@ class ControllersTest < RequestTest
       request.env['test.trace'] << :rescued
       raise error
     end
-    rescue_from(PgIdempotency::Refused, ActiveRecord::SerializationFailure) { |error| render plain: error.message, status: 500 }
+    rescue_from(PgIdempotency::Refused, ActiveRecord::SerializationFailure) do |error|
+      render plain: error.message, status: 500
+    end
 
     private
 
@@ -56,9 +59,13 @@ class ControllersTest < RequestTest
 
   ROUTES = ActionDispatch::Routing::RouteSet.new
   ROUTES.draw do
-    %w[orders steps late live api].each { |name| match "#{name}(/:id)", to: "controllers_test/#{name}#create", via: %i[get post] }
+    %w[orders steps late live api].each do |name|
+      match "#{name}(/:id)", to: "controllers_test/#{name}#create", via: %i[get post]
+    end
   end
-  STACK = ActionDispatch::Cookies.new(ActionDispatch::Session::CookieStore.new(ROUTES, key: 'session'))
+  STACK = ActionDispatch::Cookies.new(
+    ActionDispatch::Session::CookieStore.new(ROUTES, key: 'session')
+  )
   APP = ->(env) { STACK.call(Shop.env_config.merge(env)) }
 
   def setup
@@ -68,13 +75,19 @@ class ControllersTest < RequestTest
   end
 
   def test_a_retry_gets_the_first_response
-    first, retried = Array.new(2) { order { render json: add('a'), status: :created, location: '/orders/1' } }
+    first, retried = Array.new(2) do
+      order { render json: add('a'), status: :created, location: '/orders/1' }
+    end
     assert_equal [201, 'true', %w[a]], [retried.status, retried['Idempotent-Replay'], items]
-    assert_equal(*[first, retried].map { |one| [one.body, one['Content-Type'], one['Location'], one['Access-Control-Allow-Origin']] })
+    assert_equal(*[first, retried].map do |one|
+      [one.body, one['Content-Type'], one['Location'], one['Access-Control-Allow-Origin']]
+    end)
   end
 
   def test_the_cache_control_of_the_action_stays
-    assert_equal(['max-age=60, public'] * 2, Array.new(2) { order { add('a') && expires_in(60, public: true) }['Cache-Control'] })
+    assert_equal(['max-age=60, public'] * 2, Array.new(2) do
+      order { add('a') && expires_in(60, public: true) }['Cache-Control']
+    end)
   end
 
   def test_a_request_without_valid_credentials_gets_no_replay
@@ -94,21 +107,26 @@ class ControllersTest < RequestTest
 
   def test_a_refusal_keeps_the_headers_of_the_callbacks_above
     response = order('/orders/required', key: nil)
-    assert_equal [400, 'application/problem+json', '*'], [response.status, response['Content-Type'], response['Access-Control-Allow-Origin']]
+    assert_equal [400, 'application/problem+json', '*'], [response.status, response['Content-Type'],
+                                                          response['Access-Control-Allow-Origin']]
   end
 
   def test_without_a_key_and_in_a_get_there_is_no_transaction
     handler = proc { render plain: Item.connection.open_transactions }
-    assert_equal %w[0 0], [order(key: nil, &handler).body, order(env: { 'REQUEST_METHOD' => 'GET' }, &handler).body]
+    assert_equal %w[0 0], [order(key: nil, &handler).body,
+                           order(env: { 'REQUEST_METHOD' => 'GET' }, &handler).body]
     assert_equal %i[inner_before outer_after] * 2, @trace
   end
 
   def test_after_a_conflict_a_new_controller_gets_the_request_as_it_was_sent
-    response = order('/api/7', env: { input: '{"name": "a"}', 'CONTENT_TYPE' => 'application/json' }) do
+    response = order('/api/7',
+                     env: { input: '{"name": "a"}', 'CONTENT_TYPE' => 'application/json' }) do
       @runs = @runs.to_i + 1
       Item.create!(name: params[:item].delete(:name))
       render plain: [params[:id], @runs, request.idempotency.attempt].join(' ')
-      Item.connection.execute('DO $$ BEGIN RAISE serialization_failure; END $$') if request.idempotency.attempt < 3
+      if request.idempotency.attempt < 3
+        Item.connection.execute('DO $$ BEGIN RAISE serialization_failure; END $$')
+      end
     end
     assert_equal ['7 1 3', %w[a]], [response.body, items]
   end
@@ -122,7 +140,8 @@ class ControllersTest < RequestTest
   end
 
   def test_a_conflict_that_rescue_from_handles_runs_each_callback_again
-    assert_outcome(201, %w[a], order { add('a') && first_attempt? && fail_with('serialization_failure') })
+    assert_outcome(201, %w[a],
+                   order { add('a') && first_attempt? && fail_with('serialization_failure') })
     assert_equal %i[inner_before inner_before outer_after], @trace
   end
 
@@ -133,7 +152,8 @@ class ControllersTest < RequestTest
   def test_the_response_of_rescue_from_is_stored
     order { add('a') && raise(ItemsController::SoldOut) }
     retried = order
-    assert_equal [409, 'true', [], %i[inner_before]], [retried.status, retried['Idempotent-Replay'], items, @trace]
+    assert_equal [409, 'true', [], %i[inner_before]],
+                 [retried.status, retried['Idempotent-Replay'], items, @trace]
   end
 
   def test_an_error_that_rescue_from_raises_again_is_handled_once
@@ -152,7 +172,8 @@ class ControllersTest < RequestTest
   def test_a_form_sets_its_session_flash_and_cookies_once
     browser = ActionDispatch::Integration::Session.new(APP)
     visit = lambda do |method, &handler|
-      browser.process(method, '/orders', params: { idempotency_key: @key }, env: environment.merge('test.handler' => handler))
+      browser.process(method, '/orders', params: { idempotency_key: @key },
+                                         env: environment.merge('test.handler' => handler))
       browser.response
     end
     responses = Array.new(2) do
@@ -162,13 +183,21 @@ class ControllersTest < RequestTest
         redirect_to '/thanks', notice: 'Saved.'
       end
     end
-    assert_equal([[302, true], [302, false]], responses.map { |response| [response.status, response.headers.key?('Set-Cookie')] })
-    assert_equal ['Saved. 1 1', %w[a]], [visit.call(:get) { render plain: "#{notice} #{session[:visits]} #{cookies[:visits]}" }.body, items]
+    assert_equal([[302, true], [302, false]], responses.map do |response|
+      [response.status, response.headers.key?('Set-Cookie')]
+    end)
+    assert_equal(
+      ['Saved. 1 1', %w[a]],
+      [visit.call(:get) { render plain: "#{notice} #{session[:visits]} #{cookies[:visits]}" }.body,
+       items]
+    )
   end
 
   def test_a_retry_runs_only_the_steps_that_are_left
     order('/steps') { request.idempotency.step('a') { add('a') } && head(:bad_gateway) }
-    assert_outcome 201, %w[a b], order('/steps') { %w[a b].each { |name| request.idempotency.step(name) { add(name) } } }
+    assert_outcome 201, %w[a b], order('/steps') {
+      %w[a b].each { |name| request.idempotency.step(name) { add(name) } }
+    }
   end
 
   def test_steps_need_a_key
@@ -177,12 +206,14 @@ class ControllersTest < RequestTest
 
   def test_the_line_in_a_subclass_takes_the_place_of_the_inherited_one
     order('/late')
-    assert_equal observe("SELECT idempotency_key('user', 'eve')"), observe('SELECT principal_id FROM idempotency_keys')
+    assert_equal observe("SELECT idempotency_key('user', 'eve')"),
+                 observe('SELECT principal_id FROM idempotency_keys')
   end
 
   def test_the_tenant_comes_from_the_controller
     order('/api') { head :created }
-    assert_equal observe("SELECT idempotency_key('user', 'example.org', 'ada')"), observe('SELECT principal_id FROM idempotency_keys')
+    assert_equal observe("SELECT idempotency_key('user', 'example.org', 'ada')"),
+                 observe('SELECT principal_id FROM idempotency_keys')
   end
 
   def test_a_key_that_the_middleware_has_claimed_is_an_error
@@ -207,7 +238,9 @@ class ControllersTest < RequestTest
     test.setup_controller_request_and_response
     test.request.env.update(environment, { 'HTTP_IDEMPOTENCY_KEY' => @key })
     responses = Array.new(2) { test.post(:create) }
-    assert_equal([[{}, nil], [{}, 'true']], responses.map { |response| [response.parsed_body, response.headers['Idempotent-Replay']] })
+    assert_equal([[{}, nil], [{}, 'true']], responses.map do |response|
+      [response.parsed_body, response.headers['Idempotent-Replay']]
+    end)
   end
 
   private

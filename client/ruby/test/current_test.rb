@@ -6,7 +6,8 @@ class CurrentTest < RequestTest
     idempotent principal: -> { 'ada' }
   end
 
-  { one_transaction: ['/items', true], own_commits: ['/own', true], no_key: ['/items', false] }.each do |name, (path, has_key)|
+  { one_transaction: ['/items', true], own_commits: ['/own', true],
+    no_key: ['/items', false] }.each do |name, (path, has_key)|
     define_method("test_it_is_the_object_of_the_request_with_#{name}") do
       response = post(path, key: (new_key if has_key)) do
         found = [PgIdempotency.current, Thread.new { PgIdempotency.current }.value]
@@ -18,7 +19,9 @@ class CurrentTest < RequestTest
 
   def test_it_is_the_object_of_a_controller
     [new_key, nil].each do |key|
-      assert_equal 'true', post(key: key, app: OrdersController.action(:create)) { render plain: PgIdempotency.current.equal?(request.idempotency) }.body
+      assert_equal('true', post(key: key, app: OrdersController.action(:create)) do
+        render plain: PgIdempotency.current.equal?(request.idempotency)
+      end.body)
     end
   end
 

@@ -42,7 +42,9 @@ class DatabasesTest < RequestTest
       connect_to_new_database("checked_#{installation}")
       Server.run('migrations/migrate', installation, "dbname=checked_#{installation}")
       assert_equal [201, ''], check_all_after('SELECT 1')
-      OtherRecord.connection.execute('CREATE TABLE "Seats" (number integer UNIQUE INITIALLY DEFERRED)')
+      OtherRecord.connection.execute(
+        'CREATE TABLE "Seats" (number integer UNIQUE INITIALLY DEFERRED)'
+      )
       assert_equal [201, ''], check_all_after('INSERT INTO "Seats" VALUES (1)')
       assert_equal [201, 'taken'], check_all_after('INSERT INTO "Seats" VALUES (1)')
     end
@@ -74,7 +76,9 @@ class DatabasesTest < RequestTest
       OtherRecord.connection.execute('SET CONSTRAINTS ALL DEFERRED')
       [201, {}, [found]]
     end
-    response = post(app: PgIdempotency.new(handler, principal: ->(_env) { 42 }, connection_class: OtherRecord.name))
+    response = post(app: PgIdempotency.new(
+      handler, principal: ->(_env) { 42 }, connection_class: OtherRecord.name
+    ))
     [response.status, response.body]
   end
 

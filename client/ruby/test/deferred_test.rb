@@ -55,8 +55,11 @@ class DeferredTest < RequestTest
       CREATE TABLE desks (id integer PRIMARY KEY, next integer CONSTRAINT link REFERENCES desks DEFERRABLE);
       CREATE TABLE seats (number integer CONSTRAINT link REFERENCES desks INITIALLY DEFERRED)
     SQL
-    seat_before_desk = ->(id) { ["INSERT INTO seats VALUES (#{id})", "INSERT INTO desks VALUES (#{id})"] }
-    assert_equal %w[ok ok 23503], outcomes(seat_before_desk.call(1), seat_before_desk.call(2), 'INSERT INTO seats VALUES (3)')
+    seat_before_desk = lambda do |id|
+      ["INSERT INTO seats VALUES (#{id})", "INSERT INTO desks VALUES (#{id})"]
+    end
+    assert_equal %w[ok ok 23503], outcomes(seat_before_desk.call(1), seat_before_desk.call(2),
+                                           'INSERT INTO seats VALUES (3)')
   end
 
   in_both(:a_constraint_that_is_initially_immediate_stays_so) do
@@ -67,11 +70,14 @@ class DeferredTest < RequestTest
   in_both(:set_constraints_ends_with_its_transaction) do
     execute('CREATE TABLE seats (number integer UNIQUE DEFERRABLE)')
     defer = 'SET CONSTRAINTS ALL DEFERRED'
-    assert_equal %w[ok 23505 ok 23505], outcomes([defer], [TWICE, REPAIR], [defer, TWICE, REPAIR], [TWICE, REPAIR])
+    assert_equal %w[ok 23505 ok 23505],
+                 outcomes([defer], [TWICE, REPAIR], [defer, TWICE, REPAIR], [TWICE, REPAIR])
   end
 
   in_both(:the_check_is_fetched_again_after_it_has_lost_its_privileges) do
-    execute("#{SEATS}; GRANT ALL ON seats TO pg_monitor; GRANT USAGE ON SCHEMA idempotency TO PUBLIC")
+    execute(
+      "#{SEATS}; GRANT ALL ON seats TO pg_monitor; GRANT USAGE ON SCHEMA idempotency TO PUBLIC"
+    )
     unit = ['SET LOCAL ROLE pg_monitor', TWICE]
     assert_equal %w[23505], outcomes(unit)
     execute('REVOKE USAGE ON SCHEMA idempotency FROM PUBLIC')
@@ -84,14 +90,20 @@ class DeferredTest < RequestTest
 
   def respond(&handler)
     app = ->(_env) { [201, {}, [handler.call]] }
-    post(app: PgIdempotency.new(app, principal: ->(_env) { 42 }, connection_class: OtherRecord.name)).body
+    post(
+      app: PgIdempotency.new(app, principal: ->(_env) { 42 }, connection_class: OtherRecord.name)
+    ).body
   end
 
   # Runs the units in one request. Returns "ok" or the SQLSTATE for each.
   def outcomes(*units) = respond { units.map { |unit| outcome(unit) }.join(' ') }.split
 
   def outcome(unit)
-    unit.is_a?(Array) ? OtherRecord.transaction { unit.each { |text| execute(text) } } : execute(unit)
+    if unit.is_a?(Array)
+      OtherRecord.transaction { unit.each { |text| execute(text) } }
+    else
+      execute(unit)
+    end
     'ok'
   rescue ActiveRecord::StatementInvalid => e
     PgIdempotency::Failure.of(e).sqlstate

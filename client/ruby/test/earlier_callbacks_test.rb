@@ -22,9 +22,12 @@ class EarlierCallbacksTest < RequestTest
   end
 
   %w[own atomic].each do |guarantee|
-    define_method("test_an_error_that_rescue_from_handles_rolls_their_transaction_back_#{guarantee}") do
+    define_method(
+      "test_an_error_that_rescue_from_handles_rolls_their_transaction_back_#{guarantee}"
+    ) do
       around = proc { |action| Item.transaction { add('a') && action.call } }
-      assert_outcome 409, [], order(guarantee, around) { add('b') && raise(ItemsController::SoldOut) }
+      assert_outcome 409, [],
+                     order(guarantee, around) { add('b') && raise(ItemsController::SoldOut) }
       assert_outcome 201, %w[b], order(guarantee, TRANSACTION) { add('b') }
     end
 
@@ -38,19 +41,27 @@ class EarlierCallbacksTest < RequestTest
     end
 
     define_method("test_the_response_of_rescue_from_is_stored_#{guarantee}") do
-      responses = Array.new(2) { order(guarantee, TOKEN) { add('a') && raise(ItemsController::SoldOut) } }
-      assert_equal([[409, nil], [409, 'true']], responses.map { |one| [one.status, one['Idempotent-Replay']] })
+      responses = Array.new(2) do
+        order(guarantee, TOKEN) { add('a') && raise(ItemsController::SoldOut) }
+      end
+      assert_equal([[409, nil], [409, 'true']],
+                   responses.map { |one| [one.status, one['Idempotent-Replay']] })
       assert_match(/token/, responses.first['X-Token'])
     end
 
     define_method("test_their_headers_belong_to_each_request_#{guarantee}") do
-      first, retried = Array.new(2) { order(guarantee, TOKEN) { headers['X-Order'] = add('a').name } }
-      assert_equal ['true', 'a', 2], [retried['Idempotent-Replay'], retried['X-Order'], tokens_of(first, retried).size]
+      first, retried = Array.new(2) do
+        order(guarantee, TOKEN) { headers['X-Order'] = add('a').name }
+      end
+      assert_equal ['true', 'a', 2], [retried['Idempotent-Replay'], retried['X-Order'],
+                                      tokens_of(first, retried).size]
       refute_match(/token|audit/i, stored_responses)
     end
 
     define_method("test_a_header_of_theirs_that_the_action_changes_is_stored_#{guarantee}") do
-      assert_equal %w[mine], tokens_of(*Array.new(2) { order(guarantee, TOKEN) { headers['X-Token'] = 'mine' } })
+      assert_equal %w[mine], tokens_of(
+        *Array.new(2) { order(guarantee, TOKEN) { headers['X-Token'] = 'mine' } }
+      )
     end
 
     define_method("test_their_type_and_cache_control_stay_#{guarantee}") do
@@ -69,7 +80,9 @@ class EarlierCallbacksTest < RequestTest
   end
 
   def test_their_headers_are_not_stored_after_a_new_attempt
-    response = order('atomic', TOKEN) { add('a') && first_attempt? && fail_with('serialization_failure') }
+    response = order('atomic', TOKEN) do
+      add('a') && first_attempt? && fail_with('serialization_failure')
+    end
     assert_equal [201, 1, 32], [response.status, tokens_of(response).size, response['X-Audit'].size]
     refute_match(/token|audit/i, stored_responses)
   end
@@ -86,7 +99,8 @@ class EarlierCallbacksTest < RequestTest
 
   def test_their_headers_come_with_a_file
     responses = Array.new(2) { order('own', TOKEN) { add('a') && send_file(__FILE__) } }
-    assert_equal [[File.binread(__FILE__)], 2], [responses.map(&:body).uniq, tokens_of(*responses).size]
+    assert_equal [[File.binread(__FILE__)], 2],
+                 [responses.map(&:body).uniq, tokens_of(*responses).size]
   end
 
   def test_they_can_read_a_file_or_a_stream_that_the_client_then_gets

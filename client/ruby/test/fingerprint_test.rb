@@ -47,9 +47,11 @@ class FingerprintTest < Minitest::Test
     assert_equal document.delete(' '), Thread.new { covered('application/json', document) }.value
   end
 
-  # Most of the time for a long document goes into objects, and their number is the same on each machine.
+  # Most of the time for a long document goes into objects,
+  # and their number is the same on each machine.
   def test_values_that_are_canonical_already_take_few_objects
-    { '1' => 0.1, '-12.5' => 0.1, '"a\n"' => 0.1, '{"b": 1, "a": 2.5}' => 15 }.each do |element, objects_max|
+    { '1' => 0.1, '-12.5' => 0.1, '"a\n"' => 0.1,
+      '{"b": 1, "a": 2.5}' => 15 }.each do |element, objects_max|
       document = "[#{Array.new(2000, element).join(',')}]"
       before = GC.stat(:total_allocated_objects)
       covered('application/json', document)
@@ -59,7 +61,9 @@ class FingerprintTest < Minitest::Test
 
   def test_random_requests_agree_with_the_tool
     generator = RandomRequests.new(Integer(ENV.fetch('RANDOM_SEED', 1)))
-    requests = Array.new(Integer(ENV.fetch('RANDOM_REQUESTS', Size.of(100, full: 300)))) { generator.next }
+    requests = Array.new(Integer(ENV.fetch('RANDOM_REQUESTS', Size.of(100, full: 300)))) do
+      generator.next
+    end
     requests.zip(ask_tool(requests)) do |request, expected|
       covered = covered(request.content_type, request.body, request.ignore)
       assert_equal expected, fingerprint('POST', request.target, covered), request.inspect

@@ -34,7 +34,8 @@ class GemTest < Minitest::Test
   end
 
   def test_the_gem_has_the_generator_and_its_template
-    assert_equal %w[install_generator.rb migration.rb.tt], Dir.children(File.join(installed, 'lib/generators/pg_idempotency')).sort
+    assert_equal %w[install_generator.rb migration.rb.tt],
+                 Dir.children(File.join(installed, 'lib/generators/pg_idempotency')).sort
   end
 
   def test_the_gem_has_no_tests

@@ -6,7 +6,8 @@ class InstallTest < RequestTest
     self.abstract_class = true
   end
 
-  PLACE = "SELECT pronamespace::regnamespace::text FROM pg_proc WHERE proname = 'idempotency_open'".freeze
+  PLACE =
+    "SELECT pronamespace::regnamespace::text FROM pg_proc WHERE proname = 'idempotency_open'".freeze
 
   def teardown
     OtherRecord.remove_connection
@@ -18,7 +19,8 @@ class InstallTest < RequestTest
     PgIdempotency.install(new_database)
     send_request(key)
     PgIdempotency.install(connection)
-    assert_equal [%w[idempotency], 'true'], [connection.select_values(PLACE), send_request(key)['Idempotent-Replay']]
+    assert_equal [%w[idempotency], 'true'],
+                 [connection.select_values(PLACE), send_request(key)['Idempotent-Replay']]
   end
 
   def test_it_is_part_of_the_transaction_of_the_caller
@@ -30,25 +32,34 @@ class InstallTest < RequestTest
   end
 
   def test_an_owner_who_cannot_create_the_extension_gets_the_functions
-    new_database.execute("CREATE ROLE owner CREATEROLE; GRANT CREATE ON DATABASE #{connection.current_database} TO owner; SET ROLE owner")
+    new_database.execute(
+      "CREATE ROLE owner CREATEROLE; GRANT CREATE ON DATABASE #{connection.current_database} TO " \
+      'owner; SET ROLE owner'
+    )
     PgIdempotency.install(connection, schema: 'Our keys')
     assert_equal [[%("Our keys")], 201], [connection.select_values(PLACE), send_request.status]
     assert_includes dump, %(PgIdempotency.install(connection, schema: "Our keys"))
   end
 
   def test_a_migration_on_another_database_only_warns
-    assert_output('', /needs PostgreSQL.*SQLite/) { PgIdempotency.install(Struct.new(:adapter_name).new('SQLite')) }
+    assert_output('', /needs PostgreSQL.*SQLite/) do
+      PgIdempotency.install(Struct.new(:adapter_name).new('SQLite'))
+    end
   end
 
   def test_the_warnings_of_the_server_reach_the_terminal
-    new_database.execute('CREATE ROLE stranger; ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO stranger')
+    new_database.execute(
+      'CREATE ROLE stranger; ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO stranger'
+    )
     _output, errors = capture_subprocess_io { PgIdempotency.install(connection) }
     assert_match(/WARNING: .* stranger .*HINT: /m, errors)
   end
 
   # Rails 8.2 has such a receiver.
   def test_the_warnings_pass_a_notice_receiver_which_is_back_afterwards
-    new_database.execute('CREATE ROLE outsider; ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO outsider')
+    new_database.execute(
+      'CREATE ROLE outsider; ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO outsider'
+    )
     notices = []
     connection.raw_connection.set_notice_receiver { |notice| notices << notice.error_message }
     assert_output('', /WARNING: .* outsider /) { PgIdempotency.install(connection) }
@@ -58,7 +69,8 @@ class InstallTest < RequestTest
 
   def test_schema_rb_has_one_line_for_the_installation
     PgIdempotency.install(new_database)
-    assert_equal [%(  PgIdempotency.install(connection, schema: "idempotency")\n)], dump.lines.grep(/idempotency|principals/i)
+    assert_equal [%(  PgIdempotency.install(connection, schema: "idempotency")\n)],
+                 dump.lines.grep(/idempotency|principals/i)
   end
 
   def test_schema_rb_of_a_database_without_an_installation_has_no_such_line
@@ -77,7 +89,9 @@ class InstallTest < RequestTest
     new_database.execute('CREATE TABLE principals (id uuid PRIMARY KEY, name text)')
     PgIdempotency.install(connection, schema: 'public')
     assert_same_after_loading
-    assert_equal [%w[principals], %w[id name]], [connection.foreign_keys('idempotency_keys').map(&:to_table), connection.columns('principals').map(&:name)]
+    assert_equal [%w[principals], %w[id name]],
+                 [connection.foreign_keys('idempotency_keys').map(&:to_table),
+                  connection.columns('principals').map(&:name)]
   end
 
   # Rails 8.1 does this for each schema that it dumps.
@@ -94,7 +108,9 @@ class InstallTest < RequestTest
   if ActiveRecord.version >= Gem::Version.new('8.1')
     def test_schema_rb_with_all_schemas_leaves_out_only_our_tables
       PgIdempotency.install(new_database)
-      connection.execute('CREATE TABLE idempotency.notes (name text); CREATE TABLE public.principals (name text)')
+      connection.execute(
+        'CREATE TABLE idempotency.notes (name text); CREATE TABLE public.principals (name text)'
+      )
       with_all_schemas do
         assert_equal %w[notes principals], dump.scan(/create_table "(?:\w+\.)?(\w+)"/).flatten.sort
         assert_same_after_loading
@@ -104,7 +120,8 @@ class InstallTest < RequestTest
 
   def test_the_generated_migration_reaches_the_test_database
     Dir.mktmpdir do |root|
-      output = Server.run({ 'DATABASE_URL' => nil, 'RAILS_ENV' => 'development' }, RbConfig.ruby, File.join(__dir__, 'support/new_application.rb'), chdir: root)
+      output = Server.run({ 'DATABASE_URL' => nil, 'RAILS_ENV' => 'development' }, RbConfig.ruby,
+                          File.join(__dir__, 'support/new_application.rb'), chdir: root)
       assert_includes output, "atomic: false, routes: { 'POST /orders' => { atomic: true } }"
       assert_equal 1, Dir[File.join(root, 'db/migrate/*')].size
     end
@@ -115,7 +132,11 @@ class InstallTest < RequestTest
   private
 
   def connection = OtherRecord.connection
-  def send_request(key = new_key) = post(app: rack_app(connection_class: OtherRecord.name), key: key)
+
+  def send_request(key = new_key)
+    post(app: rack_app(connection_class: OtherRecord.name), key: key)
+  end
+
   def dump = StringIO.new.tap { |stream| connection.create_schema_dumper({}).dump(stream) }.string
 
   def with_all_schemas

@@ -30,7 +30,8 @@ class LateUsersTest < RequestTest
     define_method("test_the_#{place}_names_a_late_user_once_and_claims_nothing") do
       2.times { send_to(place, &SIGN_IN) }
       assert_equal [1, []], [log.lines.size, stored_keys]
-      assert_match(%r{\APOST /items .*only after.*#{remedy}.*idempotent principal.*login.*exclude}, log)
+      assert_match(%r{\APOST /items .*only after.*#{remedy}.*idempotent principal.*login.*exclude},
+                   log)
     end
 
     define_method("test_the_#{place}_asks_again_until_it_has_found_a_user_on_the_route") do
@@ -62,19 +63,29 @@ class LateUsersTest < RequestTest
 
   def test_the_line_in_the_log_protects_the_route
     key = new_key
-    replays = Array.new(2) { post(app: RepairedController.action(:create), key: key, user: nil) { add('a') }['Idempotent-Replay'] }
+    replays = Array.new(2) do
+      post(app: RepairedController.action(:create), key: key,
+           user: nil) { add('a') }['Idempotent-Replay']
+    end
     assert_equal [[nil, 'true'], ''], [replays, log]
   end
 
   def test_the_middleware_is_silent_if_a_controller_has_claimed_the_key
-    post(app: PgIdempotency.new(RepairedController.action(:create), principal: @principal, atomic: false), user: nil) { add('a') }
+    post(app: PgIdempotency.new(RepairedController.action(:create),
+                                principal: @principal, atomic: false), user: nil) do
+      add('a')
+    end
     assert_equal [1, ''], [stored_keys.size, log]
   end
 
   private
 
   def send_to(place, user: nil, **request, &handler)
-    app = place == :line ? EarlyController.action(:create) : routes_with(principal: @principal, atomic: false)
+    app = if place == :line
+            EarlyController.action(:create)
+          else
+            routes_with(principal: @principal, atomic: false)
+          end
     post(app: app, user: user, env: { 'test.principal' => @principal }, **request, &handler)
   end
 end

@@ -27,7 +27,10 @@ class MissedRoutesTest < RequestTest
 
   def test_a_controller_without_the_line_is_named_once
     %w[a b].each { |id| visit("/plain/#{id}") }
-    assert_match(%r{\APOST /plain/:id .*never met.* line idempotent to MissedRoutesTest::ApiController.*exclude.*\n\z}, log)
+    assert_match(
+      %r{\APOST /plain/:id .*never met.* line idempotent to MissedRoutesTest::ApiController.*exclude.*\n\z}, # rubocop:disable Layout/LineLength
+      log
+    )
   end
 
   def test_a_mounted_application_is_named
@@ -38,8 +41,10 @@ class MissedRoutesTest < RequestTest
   def test_the_readme_protects_a_mounted_application
     routes = ActionDispatch::Routing::RouteSet.new
     routes.draw { instance_eval(Manual.example('rails-mount')) }
-    request = { app: routes, key: 'order-1', env: { 'warden' => Struct.new(:user).new(Item.new(id: 7)) } }
-    assert_equal([nil, 'true'], Array.new(2) { visit('/api/orders', **request)['Idempotent-Replay'] })
+    request = { app: routes, key: 'order-1',
+                env: { 'warden' => Struct.new(:user).new(Item.new(id: 7)) } }
+    assert_equal([nil, 'true'],
+                 Array.new(2) { visit('/api/orders', **request)['Idempotent-Replay'] })
     refute_includes log, 'never met'
   end
 
@@ -54,7 +59,8 @@ class MissedRoutesTest < RequestTest
   end
 
   def test_a_member_of_json_is_no_key
-    visit('/plain', key: nil, env: { input: '{"idempotency_key": "a"}', 'CONTENT_TYPE' => 'application/json' })
+    visit('/plain', key: nil, env: { input: '{"idempotency_key": "a"}',
+                                     'CONTENT_TYPE' => 'application/json' })
     assert_empty log
   end
 
@@ -80,7 +86,10 @@ class MissedRoutesTest < RequestTest
   end
 
   def test_a_route_that_another_controller_excludes_is_not_named
-    Class.new(ItemsController) { idempotent principal: -> { 42 }, atomic: false, routes: { 'POST /plain/:id' => { exclude: true } } }
+    Class.new(ItemsController) do
+      idempotent principal: -> { 42 }, atomic: false,
+                 routes: { 'POST /plain/:id' => { exclude: true } }
+    end
     visit('/plain/1')
     assert_empty log
   end
@@ -100,7 +109,11 @@ class MissedRoutesTest < RequestTest
   private
 
   # Other tests have passed options of all kinds to the gem in this process.
-  def forget_options = [PgIdempotency::MissedRoutes::HEADERS, PgIdempotency::MissedRoutes::ROUTES].each(&:clear)
+  def forget_options
+    [PgIdempotency::MissedRoutes::HEADERS, PgIdempotency::MissedRoutes::ROUTES].each(&:clear)
+  end
 
-  def visit(path, app: ROUTES, **request, &handler) = post(path, app: PgIdempotency::MissedRoutes.new(app), **request, &handler)
+  def visit(path, app: ROUTES, **request, &handler)
+    post(path, app: PgIdempotency::MissedRoutes.new(app), **request, &handler)
+  end
 end

@@ -1,9 +1,11 @@
-# The rule replay_cookies with the cookie jar and the session, invalid lists, and rules from a function.
+# The rule replay_cookies with the cookie jar and the session, invalid lists,
+# and rules from a function.
 require_relative 'test_helper'
 
 class MoreRulesTest < RequestTest
   class GraphqlController < ItemsController
-    idempotent principal: -> { 'ada' }, routes: -> { { atomic: false } if params[:operation] == 'Checkout' }
+    idempotent principal: -> { 'ada' },
+               routes: -> { { atomic: false } if params[:operation] == 'Checkout' }
   end
 
   def setup
@@ -21,14 +23,17 @@ class MoreRulesTest < RequestTest
         response.set_cookie('theme', 'dark')
         response.set_cookie('token', 'hush')
       end
-      assert_equal [5, cookies_of(first).grep_v(/hush/)], [cookies_of(first).size, cookies_of(send_to(app))]
+      assert_equal [5, cookies_of(first).grep_v(/hush/)],
+                   [cookies_of(first).size, cookies_of(send_to(app))]
     end
 
     define_method("test_other_cookies_do_not_reach_the_server_with_#{guarantee}") do
       app = shop(atomic: atomic, replay_cookies: %w[basket])
       text = logging_statements do
         send_to(app) { response.set_cookie('token', 'hush') && (cookies[:basket] = 'seven') }
-        send_to(app, key: new_key) { request.idempotency.one_time_secret && (cookies[:basket] = 'hush') }
+        send_to(app, key: new_key) do
+          request.idempotency.one_time_secret && (cookies[:basket] = 'hush')
+        end
       end
       assert_equal [true, false], [text.include?('basket=seven'), text.include?('hush')]
     end
@@ -37,14 +42,19 @@ class MoreRulesTest < RequestTest
       app = shop(atomic: atomic, replay_cookies: %w[session])
       send_to(app) { session[:basket] = 7 }
       cookie = cookies_of(send_to(app)).first[/[^;]*/]
-      assert_equal '7', send_to(app, key: nil, env: { 'HTTP_COOKIE' => cookie }) { render plain: session[:basket] }.body
+      assert_equal('7', send_to(app, key: nil, env: { 'HTTP_COOKIE' => cookie }) do
+        render plain: session[:basket]
+      end.body)
     end
 
-    { cookie: proc { cookies[:basket] = '7' }, session: proc { session[:basket] = 7 } }.each do |place, handler|
+    { cookie: proc { cookies[:basket] = '7' },
+      session: proc { session[:basket] = 7 } }.each do |place, handler|
       define_method("test_the_log_warns_about_the_#{place}_of_a_guest_with_#{guarantee}") do
         send_to(shop(atomic: atomic), key: new_key, &handler)
         send_to(shop(atomic: atomic), key: new_key, user: nil)
-        send_to(shop(atomic: atomic), key: new_key, user: nil) { instance_exec(&handler) && head(:unauthorized) }
+        send_to(shop(atomic: atomic), key: new_key, user: nil) do
+          instance_exec(&handler) && head(:unauthorized)
+        end
         send_to(shop(atomic: atomic, replay_cookies: []), key: new_key, user: nil, &handler)
         refute_includes log, 'replay_cookies'
         2.times { send_to(shop(atomic: atomic), key: new_key, user: nil, &handler) }
@@ -54,29 +64,37 @@ class MoreRulesTest < RequestTest
   end
 
   def test_invalid_rules_are_errors_at_the_start
-    [{ temporary_statuses: 409 }, { temporary_statuses: [200] }, { temporary_statuses: [600] }, { temporary_statuses: ['409'] },
-     { replay_cookies: 'basket' }, { replay_cookies: [''] }, { replay_cookies: [1] }].each do |rules|
-      assert_includes assert_raises(ArgumentError) { shop(**rules) }.message, "#{rules.keys.first} has to be"
+    [{ temporary_statuses: 409 }, { temporary_statuses: [200] }, { temporary_statuses: [600] },
+     { temporary_statuses: ['409'] }, { replay_cookies: 'basket' }, { replay_cookies: [''] },
+     { replay_cookies: [1] }].each do |rules|
+      assert_includes assert_raises(ArgumentError) { shop(**rules) }.message,
+                      "#{rules.keys.first} has to be"
     end
   end
 
   def test_a_function_can_read_the_body_and_choose_the_rules
     app = routes_with(routes: ->(env) { { atomic: false } if env['rack.input'].read == 'Checkout' })
     %w[Checkout Rename].each do |operation|
-      post(app: app, env: { input: operation, 'CONTENT_TYPE' => 'text/plain' }) { add(request.body.read) && head(:conflict) }
+      post(app: app, env: { input: operation, 'CONTENT_TYPE' => 'text/plain' }) do
+        add(request.body.read) && head(:conflict)
+      end
     end
     assert_equal %w[Checkout], items
   end
 
   def test_the_function_of_a_controller_runs_in_it
     %w[Checkout Rename].each do |operation|
-      post("/graphql?operation=#{operation}", app: GraphqlController.action(:create)) { add(operation) && head(:conflict) }
+      post("/graphql?operation=#{operation}", app: GraphqlController.action(:create)) do
+        add(operation) && head(:conflict)
+      end
     end
     assert_equal %w[Checkout], items
   end
 
   def test_invalid_rules_of_a_function_are_an_error_before_any_work
-    error = assert_raises(ArgumentError) { post(app: routes_with(routes: ->(_env) { { atomik: false } })) { add('a') } }
+    error = assert_raises(ArgumentError) do
+      post(app: routes_with(routes: ->(_env) { { atomik: false } })) { add('a') }
+    end
     assert_equal [true, []], [error.message.include?('atomik is not a rule'), items]
   end
 
@@ -84,10 +102,15 @@ class MoreRulesTest < RequestTest
 
   def shop(**rules)
     keyed = routes_with(guest: ->(_env) { 'visitor' }, routes: { '/**' => rules })
-    stack = ActionDispatch::Cookies.new(ActionDispatch::Session::CookieStore.new(keyed, key: 'session'))
+    stack = ActionDispatch::Cookies.new(
+      ActionDispatch::Session::CookieStore.new(keyed, key: 'session')
+    )
     ->(env) { stack.call(Shop.env_config.merge(env)) }
   end
 
   def send_to(app, key: @key, **options, &handler) = post(app: app, key: key, **options, &handler)
-  def cookies_of(response) = Array(response['Set-Cookie']).flat_map { |header| header.split("\n") }.sort
+
+  def cookies_of(response)
+    Array(response['Set-Cookie']).flat_map { |header| header.split("\n") }.sort
+  end
 end

@@ -37,7 +37,9 @@ class OtherConnectionsTest < RequestTest
   def test_the_keys_can_be_in_another_database
     app = routes_with(connection_class: OtherRecord.name)
     key = new_key
-    responses = Array.new(2) { post(key: key, app: app) { Note.create!(name: 'elsewhere') && head(:ok) } }
+    responses = Array.new(2) do
+      post(key: key, app: app) { Note.create!(name: 'elsewhere') && head(:ok) }
+    end
     assert_equal [[200, 200], %w[elsewhere]], [responses.map(&:status), Note.pluck(:name)]
     assert_equal 1, OtherRecord.connection.select_value('SELECT count(*) FROM idempotency_keys')
   end

@@ -5,7 +5,8 @@ class OwnCommitsAccidentsTest < OwnCommitsCase
   CLAIM = 'idempotency_open('.freeze
   CLOSE = 'idempotency_close('.freeze
   MARK = 'idempotency_mark('.freeze
-  # The gem pg can send a pipeline in pieces, so a cut at an earlier statement could lose the COMMIT.
+  # The gem pg can send a pipeline in pieces,
+  # so a cut at an earlier statement could lose the COMMIT.
   COMMIT = "COMMIT\0".freeze
 
   { claim: CLAIM, close: CLOSE }.each do |call, text|
@@ -42,14 +43,17 @@ class OwnCommitsAccidentsTest < OwnCommitsCase
     with_known_user do |proxy|
       Item.connection.execute("SET app.tenant = 'acme'")
       proxy.once(COMMIT, :lose_reply)
-      assert_outcome(503, %w[step], post('/payments') { step('add') { add('step') } && add('between') })
+      assert_outcome(503, %w[step],
+                     post('/payments') { step('add') { add('step') } && add('between') })
     end
   end
 
   def test_a_transaction_whose_snapshot_is_older_than_the_claim_marks
     other = PG.connect(dbname: 'shop', host: Item.connection.raw_connection.host)
     other.exec('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1')
-    outcome = retry_after_failure { other.exec("INSERT INTO items (name) VALUES ('a')") && other.exec('COMMIT') }
+    outcome = retry_after_failure do
+      other.exec("INSERT INTO items (name) VALUES ('a')") && other.exec('COMMIT')
+    end
     assert_equal [:outcome_unknown, %w[a]], [outcome, items]
   ensure
     other&.close
@@ -84,7 +88,9 @@ class OwnCommitsAccidentsTest < OwnCommitsCase
   def test_the_response_is_sent_at_once_and_stored_when_the_database_is_back
     with_known_user do |proxy|
       hooks = []
-      assert_outcome(201, %w[a], own { add('a') && proxy.go_down && request.idempotency.on_commit { hooks << :ran } })
+      assert_outcome(201, %w[a], own do
+        add('a') && proxy.go_down && request.idempotency.on_commit { hooks << :ran }
+      end)
       assert_empty hooks
       come_back(proxy)
       assert_equal [:replayed, %i[ran]], [retried, hooks]
@@ -115,7 +121,8 @@ class OwnCommitsAccidentsTest < OwnCommitsCase
 
   private
 
-  # The first request of a user opens twice. The first save reads the columns, and each read has a mark.
+  # The first request of a user opens twice. The first save reads the columns,
+  # and each read has a mark.
   def with_known_user
     with_proxy do |proxy|
       own(key: new_key) { head :unauthorized }

@@ -5,7 +5,10 @@ class OwnCommitsLogTest < OwnCommitsCase
   INSERT = "INSERT INTO items (name) VALUES ('a')".freeze
   DEADLOCK = 'SELECT deadlock()'.freeze
 
-  OBSERVER.exec("CREATE FUNCTION deadlock() RETURNS void LANGUAGE plpgsql AS 'BEGIN RAISE deadlock_detected; END'")
+  OBSERVER.exec(
+    "CREATE FUNCTION deadlock() RETURNS void LANGUAGE plpgsql AS 'BEGIN RAISE deadlock_detected; " \
+    "END'"
+  )
 
   class OwnController < ItemsController
     idempotent principal: -> { 42 }, atomic: false
@@ -22,7 +25,9 @@ class OwnCommitsLogTest < OwnCommitsCase
     end
 
     { before: [DEADLOCK, INSERT], after: [INSERT, DEADLOCK] }.each do |order, statements|
-      define_method("test_the_#{place}_names_a_response_that_keeps_a_temporary_error_from_#{order}_the_mark") do
+      define_method(
+        "test_the_#{place}_names_a_response_that_keeps_a_temporary_error_from_#{order}_the_mark"
+      ) do
         own(app: app) { statements.each { |text| ignoring { sql(text) } } && head(:conflict) }
         assert_match(%r{\APOST /own .*temporary database error.*bookkeeping_tables.*5xx.*\n\z}, log)
       end
@@ -30,7 +35,10 @@ class OwnCommitsLogTest < OwnCommitsCase
 
     define_method("test_the_#{place}_names_the_remedies_for_an_unknown_outcome_once") do
       3.times { own(app: app) { add('a') && head(:bad_gateway) } }
-      assert_match(%r{\APOST /own .*outcome_unknown.*rate limiter.*bookkeeping_tables.*temporary_statuses.*atomic.*\n\z}, log)
+      assert_match(
+        %r{\APOST /own .*outcome_unknown.*rate limiter.*bookkeeping_tables.*temporary_statuses.*atomic.*\n\z}, # rubocop:disable Layout/LineLength
+        log
+      )
     end
   end
 
@@ -40,10 +48,16 @@ class OwnCommitsLogTest < OwnCommitsCase
     a_job: proc { Job.perform_later },
     an_error: proc { head :conflict },
     a_form: proc { render html: '<form></form>'.html_safe },
-    a_form_for_turbo: proc { render plain: '<form></form>', content_type: 'text/vnd.turbo-stream.html' },
-    a_final_error_of_the_database: proc { sql(INSERT) && (ignoring { sql(INSERT) } || head(:conflict)) },
+    a_form_for_turbo: proc do
+      render plain: '<form></form>', content_type: 'text/vnd.turbo-stream.html'
+    end,
+    a_final_error_of_the_database: proc do
+      sql(INSERT) && (ignoring { sql(INSERT) } || head(:conflict))
+    end,
     a_temporary_error_that_is_not_stored: proc { ignoring { sql(DEADLOCK) } || head(:conflict) },
-    a_success_after_a_temporary_error: proc { sql(INSERT) && ignoring { sql(DEADLOCK) } } }.each do |name, handler|
+    a_success_after_a_temporary_error: proc do
+      sql(INSERT) && ignoring { sql(DEADLOCK) }
+    end }.each do |name, handler|
     define_method("test_#{name}_gets_no_warning") do
       own(&handler)
       assert_empty log

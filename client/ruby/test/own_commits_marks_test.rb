@@ -31,32 +31,58 @@ class OwnCommitsMarksTest < OwnCommitsCase
   end
 
   { a_model: proc { add('a') },
-    a_query_that_writes: proc { Item.connection.select_value("WITH added AS (#{INSERT} RETURNING 1) SELECT 1") },
+    a_query_that_writes: proc do
+      Item.connection.select_value("WITH added AS (#{INSERT} RETURNING 1) SELECT 1")
+    end,
     two_statements: proc { sql("SELECT ';'; #{INSERT}") },
-    a_transaction_in_sql: proc { ['BEGIN', INSERT, '/* done */ end work; -- yes'].each { |text| sql(text) } },
+    a_transaction_in_sql: proc do
+      ['BEGIN', INSERT, '/* done */ end work; -- yes'].each { |text| sql(text) }
+    end,
     a_transaction_in_one_text: proc { sql("BEGIN; #{INSERT}; COMMIT") },
-    a_chain: proc { ['BEGIN', 'COMMIT AND CHAIN', INSERT, 'COMMIT AND CHAIN', 'ROLLBACK'].each { |text| sql(text) } },
+    a_chain: proc do
+      ['BEGIN', 'COMMIT AND CHAIN', INSERT, 'COMMIT AND CHAIN', 'ROLLBACK'].each do |text|
+        sql(text)
+      end
+    end,
     a_write_behind_a_rollback: proc { sql('BEGIN') && sql("ROLLBACK; #{INSERT}") },
     a_transaction_of_the_driver: proc { raw.transaction { |driver| driver.exec(INSERT) } },
     a_block_of_the_driver: proc { raw.exec('SELECT 2') { raw.exec_params(INSERT, []) } },
-    a_prepared_statement: proc { raw.prepare('adds', INSERT) && raw.exec_prepared('adds') && sql('DEALLOCATE adds') },
-    a_statement_without_a_name: proc { raw.tap { |driver| driver.prepare('', INSERT) }.exec_prepared('') },
-    a_statement_that_is_only_sent: proc { raw.tap { |driver| driver.send_query(INSERT) }.get_last_result },
-    copy: proc { raw.then { |driver| driver.copy_data('COPY items (name) FROM STDIN') { driver.put_copy_data("a\n") } } },
+    a_prepared_statement: proc do
+      raw.prepare('adds', INSERT) && raw.exec_prepared('adds') && sql('DEALLOCATE adds')
+    end,
+    a_statement_without_a_name: proc do
+      raw.tap { |driver| driver.prepare('', INSERT) }.exec_prepared('')
+    end,
+    a_statement_that_is_only_sent: proc do
+      raw.tap { |driver| driver.send_query(INSERT) }.get_last_result
+    end,
+    copy: proc do
+      raw.then do |driver|
+        driver.copy_data('COPY items (name) FROM STDIN') { driver.put_copy_data("a\n") }
+      end
+    end,
     a_pipeline: proc { PgIdempotency::Driver.new(raw).batch(INSERT) { nil } },
     a_thread: proc { Thread.new { Item.connection_pool.with_connection { add('a') } }.join },
     a_fiber: proc { Enumerator.new { |values| values << add('a') }.next },
     another_pool: proc { OtherPool.create!(name: 'a') },
-    a_private_connection: proc { PG.connect(dbname: 'shop').tap { |driver| driver.exec(INSERT) }.close },
-    a_role_without_privileges: proc { Item.transaction { add('a') && sql('SET LOCAL ROLE pg_monitor') } },
-    a_warm_query_cache: proc { Item.cache { Item.count && add('a') && Item.count } } }.each do |name, handler|
+    a_private_connection: proc do
+      PG.connect(dbname: 'shop').tap { |driver| driver.exec(INSERT) }.close
+    end,
+    a_role_without_privileges: proc do
+      Item.transaction { add('a') && sql('SET LOCAL ROLE pg_monitor') }
+    end,
+    a_warm_query_cache: proc do
+      Item.cache { Item.count && add('a') && Item.count }
+    end }.each do |name, handler|
     define_method("test_a_write_with_#{name}_marks") do
       assert_equal [:outcome_unknown, %w[a]], [retry_after_failure(&handler), items]
     end
   end
 
   { a_notification: proc { Item.transaction { sql("SELECT pg_notify('orders', '')") } },
-    a_concurrent_index: proc { sql('CREATE INDEX CONCURRENTLY by_id ON items (id)') && sql('DROP INDEX by_id') },
+    a_concurrent_index: proc do
+      sql('CREATE INDEX CONCURRENTLY by_id ON items (id)') && sql('DROP INDEX by_id')
+    end,
     a_large_object: proc { raw.lo_creat },
     a_write_to_another_database: proc { Second.create!(name: 'a') },
     a_job: proc { Job.perform_later },
@@ -76,9 +102,12 @@ class OwnCommitsMarksTest < OwnCommitsCase
     a_lazy_transaction: proc { Item.transaction { nil } },
     a_save_without_a_change_or_a_callback: proc { Plain.first.save! },
     a_failed_statement: proc { ignoring { sql("INSERT INTO items (name) VALUES ('a'), ('a')") } },
-    the_commit_of_a_failed_transaction: proc { Item.transaction { sql(INSERT) && ignoring { sql('SELECT 1 / 0') } } },
+    the_commit_of_a_failed_transaction: proc do
+      Item.transaction { sql(INSERT) && ignoring { sql('SELECT 1 / 0') } }
+    end,
     a_read_of_another_database: proc { Second.count },
-    a_read_in_another_role: proc { Item.transaction { sql('SET LOCAL ROLE pg_monitor') } } }.each do |name, handler|
+    a_read_in_another_role:
+      proc { Item.transaction { sql('SET LOCAL ROLE pg_monitor') } } }.each do |name, handler|
     define_method("test_#{name}_does_not_mark") do
       OBSERVER.exec("INSERT INTO items (name) VALUES ('old')")
       assert_equal [:ran, %w[old]], [retry_after_failure(&handler), items]
@@ -88,26 +117,33 @@ class OwnCommitsMarksTest < OwnCommitsCase
   def test_only_a_write_to_a_database_on_postgresql_12_marks
     Server.create_database('older', migrate: false)
     older = PG.connect(dbname: 'older')
-    older.exec('CREATE TABLE notes (); ALTER FUNCTION pg_current_xact_id_if_assigned RENAME TO is_missing')
+    older.exec(
+      'CREATE TABLE notes (); ALTER FUNCTION pg_current_xact_id_if_assigned RENAME TO is_missing'
+    )
     older.define_singleton_method(:server_version) { 120_000 }
     assert_equal(:ran, retry_after_failure { older.exec('TABLE notes') })
     @key = new_key
-    assert_equal(:outcome_unknown, retry_after_failure { older.exec('INSERT INTO notes DEFAULT VALUES') })
+    assert_equal(:outcome_unknown,
+                 retry_after_failure { older.exec('INSERT INTO notes DEFAULT VALUES') })
   ensure
     older&.close
   end
 
   if ActiveRecord.respond_to?(:after_all_transactions_commit)
     def test_a_block_after_all_transactions_marks
-      assert_equal(:outcome_unknown, retry_after_failure { ActiveRecord.after_all_transactions_commit { nil } })
+      assert_equal(:outcome_unknown,
+                   retry_after_failure { ActiveRecord.after_all_transactions_commit { nil } })
     end
 
     def test_a_block_of_a_transaction_marks
-      assert_equal(:outcome_unknown, retry_after_failure { Item.transaction { |current| current.after_commit { nil } } })
+      assert_equal(:outcome_unknown, retry_after_failure do
+        Item.transaction { |current| current.after_commit { nil } }
+      end)
     end
   end
 
-  { without_a_key: ['/items', false], in_one_transaction: ['/items', true], with_own_commits: ['/own', true] }.each do |name, (path, has_key)|
+  { without_a_key: ['/items', false], in_one_transaction: ['/items', true],
+    with_own_commits: ['/own', true] }.each do |name, (path, has_key)|
     define_method("test_a_request_#{name}_that_the_handler_sends_marks") do
       send_inner = -> { post(path, key: (new_key if has_key)) { add('a') } }
       assert_equal [:outcome_unknown, %w[a]], [retry_after_failure { send_inner.call }, items]
@@ -116,7 +152,10 @@ class OwnCommitsMarksTest < OwnCommitsCase
 
   def test_a_thread_of_a_pool_works_for_the_request_that_gives_it_a_task
     pool = Concurrent::FixedThreadPool.new(1)
-    in_pool = ->(&task) { Concurrent::Future.execute(executor: pool) { Item.connection_pool.with_connection(&task) }.value! }
+    in_pool = lambda do |&task|
+      Concurrent::Future.execute(executor: pool) { Item.connection_pool.with_connection(&task) }
+                        .value!
+    end
     assert_equal(:ran, retry_after_failure { in_pool.call { Item.count } })
     in_pool.call { Item.create!(name: 'without a request') }
     @key = new_key
@@ -126,7 +165,8 @@ class OwnCommitsMarksTest < OwnCommitsCase
   end
 
   def test_the_mark_commits_with_the_write_and_nothing_follows_it
-    Item.create!(name: 'first') # Active Record reads the schema, and each of those queries asks for the mark
+    # Active Record reads the schema, and each of those queries asks for the mark.
+    Item.create!(name: 'first')
     text = logging_statements { own { add('a') && add('b') && Item.count } }
     assert_equal 1, text.scan(/idempotency_mark\(/).size
     assert_match(/idempotency_mark\(.*; COMMIT/, text)
@@ -139,7 +179,9 @@ class OwnCommitsMarksTest < OwnCommitsCase
 
   def test_the_mark_of_an_effect_survives_a_rollback
     outcome = retry_after_failure do
-      Item.transaction { Item.count && (request.idempotency.mark_effect || raise(ActiveRecord::Rollback)) }
+      Item.transaction do
+        Item.count && (request.idempotency.mark_effect || raise(ActiveRecord::Rollback))
+      end
     end
     assert_equal :outcome_unknown, outcome
   end
@@ -182,7 +224,9 @@ class OwnCommitsMarksTest < OwnCommitsCase
   def test_a_deferred_constraint_can_wait_for_a_parallel_transaction
     OBSERVER.exec('CREATE TABLE seats (number integer UNIQUE INITIALLY DEFERRED)')
     start = method(:in_thread)
-    waits = -> { observe("SELECT 1 FROM pg_locks WHERE locktype = 'transactionid' AND NOT granted").any? }
+    waits = lambda do
+      observe("SELECT 1 FROM pg_locks WHERE locktype = 'transactionid' AND NOT granted").any?
+    end
     response = own do
       other = nil
       Item.transaction do
@@ -213,7 +257,9 @@ class OwnCommitsMarksTest < OwnCommitsCase
     with_database(host: folder, port: 6432, prepared_statements: false) do
       assert_equal(:ran, retry_after_failure { Item.count })
       @key = new_key
-      assert_equal(:outcome_unknown, retry_after_failure { Item.transaction { add('a') && sql('SET TRANSACTION READ ONLY') } })
+      assert_equal(:outcome_unknown, retry_after_failure do
+        Item.transaction { add('a') && sql('SET TRANSACTION READ ONLY') }
+      end)
       @key = new_key
       assert_outcome(201, %w[a b], own { add('b') })
       assert_equal :replayed, retried

@@ -35,7 +35,9 @@ class OwnCommitsRandomTest < OwnCommitsCase
     with_database(min_messages: 'error') do
       programs(COUNT).each do |program|
         fault = @judge.difference(program)
-        assert_nil fault, -> { described(Shrinker.shrink(program) { |smaller| @judge.difference(smaller) }) }
+        assert_nil fault, lambda {
+          described(Shrinker.shrink(program) { |smaller| @judge.difference(smaller) })
+        }
       end
     end
   end
@@ -56,8 +58,12 @@ class OwnCommitsRandomTest < OwnCommitsCase
     kinds = PgIdempotency::OwnCommits::StatementKind
     original = kinds.method(:of)
     with_database(min_messages: 'error') do
-      kinds.stub(:of, ->(text) { original.call(text).then { |kind| kind == :query ? :harmless : kind } }) do
-        faults = programs(100).lazy.filter_map { |program| @judge.fault_after_accident(program) { -> {} } }
+      kinds.stub(
+        :of, ->(text) { original.call(text).then { |kind| kind == :query ? :harmless : kind } }
+      ) do
+        faults = programs(100).lazy.filter_map do |program|
+          @judge.fault_after_accident(program) { -> {} }
+        end
         assert_equal 'rows have no mark', faults.first
       end
     end
@@ -76,7 +82,8 @@ class OwnCommitsRandomTest < OwnCommitsCase
   # Counts the messages from the claim on.
   def arm(proxy, accident, position)
     if accident == :kill
-      proxy.once(CLAIM, :pass, skip: position, run: ['psql', '--no-psqlrc', '--command', KILL, 'postgres'])
+      proxy.once(CLAIM, :pass,
+                 skip: position, run: ['psql', '--no-psqlrc', '--command', KILL, 'postgres'])
     else
       proxy.once(CLAIM, accident, skip: position)
     end

@@ -10,7 +10,8 @@ class OwnCommitsTest < OwnCommitsCase
   # The status, and what the retry does without a write and after one.
   { 201 => %i[replayed replayed], 409 => %i[replayed replayed], 402 => %i[ran replayed],
     307 => %i[ran replayed], 401 => %i[ran ran], 429 => %i[ran ran],
-    500 => %i[ran outcome_unknown], 503 => %i[ran outcome_unknown] }.each do |status, (after_read, after_write)|
+    500 => %i[ran outcome_unknown],
+    503 => %i[ran outcome_unknown] }.each do |status, (after_read, after_write)|
     define_method("test_the_retry_of_a_#{status}") do
       assert_outcome(status, [], own { Item.count && render(json: {}, status: status) })
       assert_equal after_read, retried
@@ -29,12 +30,16 @@ class OwnCommitsTest < OwnCommitsCase
   def test_an_exception_goes_on_to_rails
     app = routes_with(atomic: false)
     assert_raises(IndexError) { own(app: app) { raise IndexError } }
-    assert_raises(ActiveRecord::QueryCanceled) { own(app: app) { add('a') && fail_with('query_canceled') } }
+    assert_raises(ActiveRecord::QueryCanceled) do
+      own(app: app) { add('a') && fail_with('query_canceled') }
+    end
     assert_equal [:outcome_unknown, %w[a]], [retried, items]
   end
 
   def test_a_failed_login_with_warden_is_counted_and_can_be_retried
-    thrown = catch(:warden) { own(app: routes_with(atomic: false)) { add('failure') && throw(:warden, scope: :user) } }
+    thrown = catch(:warden) do
+      own(app: routes_with(atomic: false)) { add('failure') && throw(:warden, scope: :user) }
+    end
     assert_equal [{ scope: :user }, %w[failure], :ran], [thrown, items, retried]
   end
 
@@ -46,7 +51,8 @@ class OwnCommitsTest < OwnCommitsCase
       second = in_thread { own { add('b') } }
       Thread.pass until second.backtrace&.first&.include?('sleep') || !second.alive?
       proceed.push(true)
-      assert_equal [nil, 'true', %w[a]], [first.value['Idempotent-Replay'], second.value['Idempotent-Replay'], items]
+      assert_equal [nil, 'true', %w[a]],
+                   [first.value['Idempotent-Replay'], second.value['Idempotent-Replay'], items]
     end
   end
 
@@ -82,18 +88,24 @@ class OwnCommitsTest < OwnCommitsCase
   end
 
   def test_an_exception_that_is_not_a_standard_error_closes_the_key
-    assert_raises(NotImplementedError) { own(app: routes_with(atomic: false)) { raise NotImplementedError } }
+    assert_raises(NotImplementedError) do
+      own(app: routes_with(atomic: false)) { raise NotImplementedError }
+    end
     assert_equal :ran, retried
   end
 
   def test_mark_effect_does_nothing_in_other_requests
     handler = proc { request.idempotency.mark_effect || head(:service_unavailable) }
-    assert_equal [503, 503, []], [own(key: nil, &handler).status, post(&handler).status, stored_keys]
+    assert_equal [503, 503, []],
+                 [own(key: nil, &handler).status, post(&handler).status, stored_keys]
   end
 
   def test_hooks_run_once_after_the_close_without_a_connection
     seen = []
-    hook = -> { seen << [observe('SELECT state FROM idempotency_keys'), !Item.connection_pool.active_connection?] }
+    hook = lambda do
+      seen << [observe('SELECT state FROM idempotency_keys'),
+               !Item.connection_pool.active_connection?]
+    end
     Item.connection_pool.release_connection
     2.times do
       own do
@@ -108,7 +120,9 @@ class OwnCommitsTest < OwnCommitsCase
   end
 
   def test_guests_and_tenants_have_keys_of_their_own
-    app = routes_with(atomic: false, guest: ->(env) { env['test.guest'] }, tenant: ->(env) { env['test.tenant'] })
+    app = routes_with(
+      atomic: false, guest: ->(env) { env['test.guest'] }, tenant: ->(env) { env['test.tenant'] }
+    )
     outcomes = [%w[a x], %w[b x], %w[a y], %w[a x]].map do |guest, tenant|
       retried(app: app, user: nil, env: { 'test.guest' => guest, 'test.tenant' => tenant })
     end
@@ -116,9 +130,13 @@ class OwnCommitsTest < OwnCommitsCase
   end
 
   def test_a_form_can_be_corrected_and_has_one_effect
-    send_form = ->(name, &handler) { own(key: nil, env: { params: { idempotency_key: @key, name: name } }, &handler) }
+    send_form = lambda do |name, &handler|
+      own(key: nil, env: { params: { idempotency_key: @key, name: name } }, &handler)
+    end
     send_form.call('') { render html: 'Name is missing' }
-    responses = Array.new(2) { send_form.call('a') { add(params[:name]) && redirect_to('/thanks', status: :see_other) } }
+    responses = Array.new(2) do
+      send_form.call('a') { add(params[:name]) && redirect_to('/thanks', status: :see_other) }
+    end
     assert_equal [[303, 303], %w[a]], [responses.map(&:status), items]
     assert_includes send_form.call('b').body, 'You have already sent this form'
   end
@@ -128,7 +146,8 @@ class OwnCommitsTest < OwnCommitsCase
     app = routes_with(atomic: false, on_event: ->(event) { events << [event.kind, event.status] })
     own(app: app) { head :service_unavailable }
     2.times { own(app: app) }
-    assert_equal [[:started, nil], [:not_stored, 503], [:started, nil], [:stored, 201], [:replayed, 201]], events
+    assert_equal [[:started, nil], [:not_stored, 503], [:started, nil], [:stored, 201],
+                  [:replayed, 201]], events
   end
 
   def test_the_line_of_the_readme
@@ -136,7 +155,8 @@ class OwnCommitsTest < OwnCommitsCase
     Struct.new(:config).new(config).instance_eval(Manual.example('rails-middleware'))
     app = config.middleware.build(->(_env) { Item.create!(name: 'a') && [500, {}, []] })
     env = { 'warden' => Struct.new(:user).new(Item.new(id: 7)) }
-    assert_equal [500, 409], Array.new(2) { post('/checkout/pay', key: @key, app: app, env: env).status }
+    assert_equal [500, 409],
+                 Array.new(2) { post('/checkout/pay', key: @key, app: app, env: env).status }
   end
 
   def test_a_listed_500_frees_the_key_after_a_timeout
@@ -151,7 +171,9 @@ class OwnCommitsTest < OwnCommitsCase
   end
 
   def test_a_request_without_a_key_is_left_alone
-    assert_raises(ActiveRecord::ActiveRecordError) { own(key: nil, app: routes_with(atomic: false)) { lose_connection } }
+    assert_raises(ActiveRecord::ActiveRecordError) do
+      own(key: nil, app: routes_with(atomic: false)) { lose_connection }
+    end
   end
 
   def test_steps_are_refused_before_any_work
@@ -167,13 +189,16 @@ class OwnCommitsTest < OwnCommitsCase
 
   def test_a_controller_can_stream
     app = OrdersController.action(:create)
-    bodies = Array.new(2) { own(app: app) { add('a') && (self.response_body = %w[one two].each) }.body }
+    bodies = Array.new(2) do
+      own(app: app) { add('a') && (self.response_body = %w[one two].each) }.body
+    end
     assert_equal [%w[onetwo onetwo], %w[a]], [bodies, items]
   end
 
   def test_the_transaction_around_a_test_takes_the_key_along
     Item.connection.begin_transaction(joinable: false)
-    outcomes = [proc { Item.count }, proc { add('a') }, proc { request.idempotency.mark_effect }].map do |handler|
+    outcomes = [proc { Item.count }, proc { add('a') },
+                proc { request.idempotency.mark_effect }].map do |handler|
       @key = new_key
       retry_after_failure(&handler)
     end

@@ -60,7 +60,8 @@ class PoolTest < RequestTest
   end
 
   def test_a_retry_that_waits_in_the_process_follows_the_settings_of_the_server
-    options = '-c lock_timeout=200ms -c idempotency.wait_timeout=1h -c idempotency.error_url=https://shop.test/{code}'
+    options = '-c lock_timeout=200ms -c idempotency.wait_timeout=1h -c ' \
+              'idempotency.error_url=https://shop.test/{code}'
     ImpatientRecord.establish_connection(adapter: 'postgresql', database: 'shop', options: options)
     may_respond = Queue.new
     handler = ->(_env) { may_respond.pop && [201, {}, ['{}']] }
@@ -97,6 +98,7 @@ class PoolTest < RequestTest
         post(key: yield, user: "burst #{number}") { add("a#{number}") { add("b#{number}") } }
       end
     end
-    assert_equal [[201], 2 * count], [requests.map { |thread| thread.value.status }.uniq, items.size], log
+    assert_equal [[201], 2 * count],
+                 [requests.map { |thread| thread.value.status }.uniq, items.size], log
   end
 end

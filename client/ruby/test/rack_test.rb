@@ -43,18 +43,22 @@ class RackTest < RequestTest
     an_input_that_was_replaced: -> { StringIO.new('name=a') } }.each do |name, input|
     define_method("test_#{name}_gets_one_warning") do
       2.times { call(ECHO, keyed('rack.input' => input.call, 'CONTENT_LENGTH' => '100')) }
-      assert_equal 1, log.scan(%r{^POST /items got less of its body.*another file.*RewindableInput}).size
+      assert_equal 1, log.scan(%r{^POST /items got less of its body.*another file.*RewindableInput})
+                         .size
     end
   end
 
   def test_an_upload_in_chunks_that_was_taken_out_of_the_input_gets_a_warning
-    upload = { 'CONTENT_TYPE' => 'multipart/form-data; boundary=a', 'rack.request.form_hash' => { 'file' => {} } }
+    upload = { 'CONTENT_TYPE' => 'multipart/form-data; boundary=a',
+               'rack.request.form_hash' => { 'file' => {} } }
     call(ECHO, keyed(upload.merge('rack.input' => StringIO.new)))
     assert_includes log, 'less of its body'
   end
 
   def test_a_whole_body_and_a_decompressed_one_get_no_warning
-    %w[6 2].each { |length| call(ECHO, keyed('rack.input' => Once.new('[1, 1]'), 'CONTENT_LENGTH' => length)) }
+    %w[6 2].each do |length|
+      call(ECHO, keyed('rack.input' => Once.new('[1, 1]'), 'CONTENT_LENGTH' => length))
+    end
     refute_includes log, 'less of its body'
   end
 

@@ -12,7 +12,8 @@ require_relative 'random_handlers/shrinker'
 class RandomHandlersTest < RequestTest
   include RandomHandlers
 
-  COUNT = Integer(ENV.fetch('RANDOM_HANDLERS', Size.of(200, full: 600))) # 200 have each kind of program
+  # 200 have each kind of program.
+  COUNT = Integer(ENV.fetch('RANDOM_HANDLERS', Size.of(200, full: 600)))
   SEED = Integer(ENV.fetch('RANDOM_SEED', 1))
 
   def teardown

@@ -12,13 +12,15 @@ class RequiresTest < Minitest::Test
   end
 
   def test_files_that_need_active_record_have_their_constants
-    assert_empty faults_in(FILES.fetch('after_active_record'), '-rlogger', '-ractive_record', '-rpg', '-rrack')
+    assert_empty faults_in(FILES.fetch('after_active_record'), '-rlogger', '-ractive_record',
+                           '-rpg', '-rrack')
   end
 
   private
 
   def faults_in(files, *options)
     lists = files.map { |file, constants| [file, *constants].join(' ') }
-    Server.run(RbConfig.ruby, '-Iclient/ruby/lib', *options, 'client/ruby/test/support/require_each.rb', *lists)
+    Server.run(RbConfig.ruby, '-Iclient/ruby/lib', *options,
+               'client/ruby/test/support/require_each.rb', *lists)
   end
 end

@@ -41,7 +41,8 @@ class ResponsesTest < RequestTest
     first, retried = Array.new(2) do
       post(key: key) do
         request.idempotency.one_time_secret
-        render json: { id: SecureRandom.uuid, name: add('a').name, secret: SECRET }, status: :created
+        render json: { id: SecureRandom.uuid, name: add('a').name, secret: SECRET },
+               status: :created
       end
     end
     assert_includes first.body, SECRET

@@ -33,7 +33,11 @@ class RoundTripsTest < OwnCommitsCase
     end
 
     define_method("test_a_handler_#{name}_goes_on_after_it_has_cancelled_a_slow_query") do
-      is_sleeping = -> { PgIdempotency::Current.with(nil) { observe("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'PgSleep'").any? } }
+      is_sleeping = lambda do
+        PgIdempotency::Current.with(nil) do
+          observe("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'PgSleep'").any?
+        end
+      end
       response = post(path) do
         Item.count
         handler = Thread.current
@@ -47,7 +51,12 @@ class RoundTripsTest < OwnCommitsCase
     end
 
     define_method("test_a_result_#{name}_has_the_types_of_the_connection") do
-      response = post(path) { render json: [raw.exec('SELECT 2').values, raw.exec_params('SELECT $1::int', [3], 1, PG::TypeMapAllStrings.new).fformat(0)] }
+      response = post(path) do
+        render json: [raw.exec('SELECT 2').values,
+                      raw.exec_params('SELECT $1::int', [3], 1, PG::TypeMapAllStrings.new).fformat(
+                        0
+                      )]
+      end
       assert_equal '[[[2]],1]', response.body
     end
   end
@@ -63,7 +72,9 @@ class RoundTripsTest < OwnCommitsCase
 
   def test_a_tracer_that_wraps_the_driver_sees_the_statements_of_the_handler
     seen = []
-    tracer = Module.new { define_method(:exec_params) { |text, *others| super(text, *others).tap { seen << text } } }
+    tracer = Module.new do
+      define_method(:exec_params) { |text, *others| super(text, *others).tap { seen << text } }
+    end
     with_database do
       Item.connection.raw_connection.extend(tracer)
       assert_outcome(201, %w[a], post { raw.exec_params(INSERT, %w[a]) })

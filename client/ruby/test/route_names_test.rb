@@ -30,7 +30,8 @@ class RouteNamesTest < RequestTest
   # The name of each route, with paths that lead to it.
   NAMES = {
     'POST /orders' => %w[/orders /orders.json /orders/ /orders?a=1],
-    'POST /orders/:order_id/lines/:id' => %w[/orders/1/lines/2 /orders/lines/lines/orders /orders/a%20b/lines/%C3%A4.json],
+    'POST /orders/:order_id/lines/:id' => %w[/orders/1/lines/2 /orders/lines/lines/orders
+                                             /orders/a%20b/lines/%C3%A4.json],
     'POST /carts' => %w[/carts],
     'POST /:locale/carts/:id' => %w[/de/carts/mine /en/carts/7],
     'POST /people/:name' => %w[/people/@a /people/@b],
@@ -53,7 +54,11 @@ class RouteNamesTest < RequestTest
       end
 
       define_method("test_the_logged_name_of_#{expected}_works_as_a_rule") do
-        paths.each { |path| PgIdempotency.new(Site, principal: ->(_env) {}, atomic: false).call(environment(path, prefix)) }
+        paths.each do |path|
+          PgIdempotency.new(Site, principal: ->(_env) {}, atomic: false).call(
+            environment(path, prefix)
+          )
+        end
         names = log.scan(/^(.*) got an Idempotency-Key/).flatten
         assert_equal [expected], names
         paths.each { |path| assert requires_key?(names.first, environment(path, prefix)), path }
@@ -77,7 +82,9 @@ class RouteNamesTest < RequestTest
   end
 
   def test_a_path_that_is_no_valid_text_has_a_name
-    env = environment('/', '').merge('PATH_INFO' => "/no/such/\xFF".b, 'REQUEST_URI' => "/no/such/\xFF".b)
+    env = environment('/', '').merge(
+      'PATH_INFO' => "/no/such/\xFF".b, 'REQUEST_URI' => "/no/such/\xFF".b
+    )
     assert_match %r{\APOST /no/such/}, PgIdempotency::Log.new(env).route
   end
 
@@ -85,13 +92,16 @@ class RouteNamesTest < RequestTest
 
   # As the middleware of a Rails application gets it.
   def environment(path, prefix)
-    request = { method: 'POST', script_name: prefix, 'REQUEST_URI' => prefix + path, 'HTTP_IDEMPOTENCY_KEY' => new_key }
+    request = { method: 'POST', script_name: prefix, 'REQUEST_URI' => prefix + path,
+                'HTTP_IDEMPOTENCY_KEY' => new_key }
     rails = { 'action_dispatch.routes' => Site.routes, Site.routes.env_key => prefix }
     Shop.env_config.merge(Rack::MockRequest.env_for(path, request), rails)
   end
 
   def requires_key?(pattern, env)
-    app = PgIdempotency.new(RACK_APP, principal: ->(_env) { 42 }, routes: { pattern => { key_required: true } })
+    app = PgIdempotency.new(
+      RACK_APP, principal: ->(_env) { 42 }, routes: { pattern => { key_required: true } }
+    )
     app.call(env.except('HTTP_IDEMPOTENCY_KEY')).first == 400
   end
 end

@@ -6,13 +6,15 @@ class RoutesTest < RequestTest
 
   def test_patterns_match_as_the_vectors_say
     VECTORS['matches'].each do |vector|
-      assert_equal vector['matches'], excludes?(*vector.values_at('pattern', 'method', 'target')), vector.inspect
+      assert_equal vector['matches'], excludes?(*vector.values_at('pattern', 'method', 'target')),
+                   vector.inspect
     end
   end
 
   def test_patterns_match_below_a_prefix_as_the_vectors_say
     VECTORS['prefixed'].each do |vector|
-      matches = excludes?(*vector.values_at('pattern', 'method', 'target'), 'SCRIPT_NAME' => vector['prefix'])
+      matches = excludes?(*vector.values_at('pattern', 'method', 'target'),
+                          'SCRIPT_NAME' => vector['prefix'])
       assert_equal vector['matches'], matches, vector.inspect
     end
   end
@@ -26,7 +28,9 @@ class RoutesTest < RequestTest
   end
 
   def test_a_pattern_also_matches_with_a_format
-    assert_equal([true, true, false], %w[/items.json /items.json/ /items.json/1].map { |path| excludes?('/items', 'POST', path) })
+    assert_equal([true, true, false], %w[/items.json /items.json/ /items.json/1].map do |path|
+      excludes?('/items', 'POST', path)
+    end)
   end
 
   def test_a_pattern_has_the_whole_path_of_a_mounted_application
@@ -35,27 +39,36 @@ class RoutesTest < RequestTest
   end
 
   def test_an_invalid_pattern_is_an_error_at_the_start
-    (VECTORS['invalid'] + [:items, /items/]).each { |pattern| assert_invalid(pattern, exclude: true) }
+    (VECTORS['invalid'] + [:items, /items/]).each do |pattern|
+      assert_invalid(pattern, exclude: true)
+    end
   end
 
   def test_an_invalid_rule_is_an_error_at_the_start
-    [{ excluded: true }, { exclude: 'yes' }, { ttl: 30 }, { ttl: '' }, { ttl: -1.day }, { ignored_fields: '/a' },
-     { ignored_fields: ['a'] }, { ignored_fields: [1] }, true].each { |rules| assert_invalid('/items', rules) }
+    [{ excluded: true }, { exclude: 'yes' }, { ttl: 30 }, { ttl: '' }, { ttl: -1.day },
+     { ignored_fields: '/a' }, { ignored_fields: ['a'] }, { ignored_fields: [1] },
+     true].each { |rules| assert_invalid('/items', rules) }
   end
 
   def test_a_later_pattern_overrides_rule_by_rule
-    app = routes_with(routes: { '/**' => { exclude: true, key_required: true }, '/items' => { exclude: false } })
+    app = routes_with(
+      routes: { '/**' => { exclude: true, key_required: true }, '/items' => { exclude: false } }
+    )
     assert_equal 400, post(app: app, key: nil).status
   end
 
   def test_an_excluded_route_ignores_the_key_and_the_principal
     app = routes_with(routes: { '/items' => { exclude: true } }, principal: ->(_env) { flunk })
-    response = post(app: app) { render plain: [request.idempotency.attempt, Item.connection.open_transactions].join(' ') }
+    response = post(app: app) do
+      render plain: [request.idempotency.attempt, Item.connection.open_transactions].join(' ')
+    end
     assert_equal ['0 0', [], ''], [response.body, stored_keys, log]
   end
 
   def test_an_excluded_route_cannot_have_steps
-    error = assert_raises(PgIdempotency::Refused) { post('/payments', app: with_rules(exclude: true)) }
+    error = assert_raises(PgIdempotency::Refused) do
+      post('/payments', app: with_rules(exclude: true))
+    end
     assert_match(/steps.*exclude/, error.message)
   end
 
@@ -67,7 +80,9 @@ class RoutesTest < RequestTest
 
   def test_a_ttl_can_be_a_duration
     post(app: with_rules(ttl: 30.days))
-    assert_equal %w[30], observe('SELECT round(extract(epoch FROM expires_at - created_at) / 86400) FROM idempotency_keys')
+    assert_equal %w[30], observe(
+      'SELECT round(extract(epoch FROM expires_at - created_at) / 86400) FROM idempotency_keys'
+    )
   end
 
   def test_a_one_time_secret_is_not_stored
@@ -77,9 +92,11 @@ class RoutesTest < RequestTest
   end
 
   def test_a_key_from_before_ignored_fields_is_replayed
-    request = { key: new_key, env: { input: '{"a": 1, "sent_at": 2}', 'CONTENT_TYPE' => 'application/json' } }
+    request = { key: new_key,
+                env: { input: '{"a": 1, "sent_at": 2}', 'CONTENT_TYPE' => 'application/json' } }
     post(**request)
-    assert_equal 'true', post(app: with_rules(ignored_fields: ['/sent_at']), **request)['Idempotent-Replay']
+    assert_equal 'true',
+                 post(app: with_rules(ignored_fields: ['/sent_at']), **request)['Idempotent-Replay']
   end
 
   def test_a_step_from_before_ignored_fields_is_not_repeated
@@ -98,11 +115,15 @@ class RoutesTest < RequestTest
   {
     a_conflict: proc { fail_with('serialization_failure') },
     a_lost_connection: proc { lose_connection },
-    a_rescued_conflict: proc { ignoring { fail_with('lock_not_available') } || head(:internal_server_error) }
+    a_rescued_conflict: proc do
+      ignoring { fail_with('lock_not_available') } || head(:internal_server_error)
+    end
   }.each do |name, accident|
     define_method("test_a_single_attempt_ends_with_#{name}") do
       runs = 0
-      response = post(app: with_rules(single_attempt: true), user: name) { (runs += 1) && instance_exec(&accident) }
+      response = post(app: with_rules(single_attempt: true), user: name) do
+        (runs += 1) && instance_exec(&accident)
+      end
       assert_equal [503, 1], [response.status, runs]
     end
   end
@@ -113,7 +134,11 @@ class RoutesTest < RequestTest
       CREATE CONSTRAINT TRIGGER quit AFTER INSERT ON idempotency_keys INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION quit()
     SQL
     kinds = []
-    post(app: routes_with(routes: { '/**' => { single_attempt: true } }, on_event: ->(event) { kinds << event.kind }))
+    post(
+      app: routes_with(
+        routes: { '/**' => { single_attempt: true } }, on_event: ->(event) { kinds << event.kind }
+      )
+    )
     assert_equal %i[started in_doubt retried failed], kinds
   ensure
     OBSERVER.exec('DROP FUNCTION quit CASCADE')
@@ -145,14 +170,16 @@ class RoutesTest < RequestTest
   end
 
   def test_an_unknown_key_format_is_an_error_at_the_start
-    assert_match(/key_format has to be/, assert_raises(ArgumentError) { rack_app(key_format: :any) }.message)
+    assert_match(/key_format has to be/,
+                 assert_raises(ArgumentError) { rack_app(key_format: :any) }.message)
   end
 
   def test_the_rules_of_the_readme
     config = Struct.new(:middleware).new(ActionDispatch::MiddlewareStack.new)
     Struct.new(:config).new(config).instance_eval(Manual.example('rails-middleware'))
     warden = Struct.new(:user).new(Item.new(id: 7))
-    assert_equal 400, post('/orders/1/payments.json', app: config.middleware.build(Shop.routes), key: nil, env: { 'warden' => warden }).status
+    assert_equal 400, post('/orders/1/payments.json', app: config.middleware.build(Shop.routes),
+                                                      key: nil, env: { 'warden' => warden }).status
   end
 
   private
@@ -161,8 +188,11 @@ class RoutesTest < RequestTest
 
   def excludes?(pattern, method, target, prefixes = {})
     is_excluded = true
-    app = rack_app(routes: { pattern => { exclude: true } }, principal: ->(_env) { is_excluded = false })
-    app.call(Rack::MockRequest.env_for('/', method: method, 'REQUEST_URI' => target, 'HTTP_IDEMPOTENCY_KEY' => new_key).merge(prefixes))
+    app = rack_app(
+      routes: { pattern => { exclude: true } }, principal: ->(_env) { is_excluded = false }
+    )
+    app.call(Rack::MockRequest.env_for('/', method: method, 'REQUEST_URI' => target,
+                                            'HTTP_IDEMPOTENCY_KEY' => new_key).merge(prefixes))
     is_excluded
   end
 

@@ -3,7 +3,8 @@ require_relative 'test_helper'
 require_relative 'support/proxy_control'
 
 class TimeLimitsTest < RequestTest
-  LIMITS = /idempotency.idle_timeout.*idle_in_transaction_session_timeout.*transaction_timeout.*pooler/
+  LIMITS =
+    /idempotency.idle_timeout.*idle_in_transaction_session_timeout.*transaction_timeout.*pooler/
 
   def setup
     super

@@ -50,12 +50,15 @@ class TimeoutsTest < RequestTest
     in_a_statement: proc { sql('SELECT pg_sleep(1)') && sleep(30) },
     in_a_transaction: proc { Item.transaction { add('b') && sleep(30) } } }.each do |place, wait|
     { rack_timeout: ->(app) { Rack::Timeout.new(app, service_timeout: 0.3) },
-      timeout: ->(app) { ->(env) { Timeout.timeout(0.3) { app.call(env) } } } }.each do |name, with_timeout|
+      timeout: lambda do |app|
+        ->(env) { Timeout.timeout(0.3) { app.call(env) } }
+      end }.each do |name, with_timeout|
       { above: ->(test) { with_timeout.call(test.keyed(Shop.routes)) },
         below: ->(test) { test.keyed(with_timeout.call(Shop.routes)) } }.each do |order, stack|
         define_method("test_#{name}_#{order}_the_middleware_#{place}_commits_nothing") do
           key = new_key
-          assert_raises(Rack::Timeout::RequestTimeoutError, Rack::Timeout::RequestTimeoutException, Timeout::Error) do
+          assert_raises(Rack::Timeout::RequestTimeoutError, Rack::Timeout::RequestTimeoutException,
+                        Timeout::Error) do
             post(key: key, app: stack.call(self)) do
               add('a')
               instance_exec(&wait)
@@ -73,7 +76,11 @@ class TimeoutsTest < RequestTest
     key = new_key
     item = nil
     with_commits_held do |wait_for_commit|
-      request = Thread.new { post(key: key, app: keyed(Shop.routes)) { Item.find_by(name: 'prepared') || (item = add('a')) } }
+      request = Thread.new do
+        post(key: key, app: keyed(Shop.routes)) do
+          Item.find_by(name: 'prepared') || (item = add('a'))
+        end
+      end
       request.report_on_exception = false
       wait_for_commit.call
       request.raise(Timeout::Error)
@@ -96,7 +103,10 @@ class TimeoutsTest < RequestTest
     key = new_key
     timeout = InThread.new(keyed(Shop.routes))
     may_go_on = Queue.new
-    assert_equal 503, post(key: key, app: timeout) { timeout.time_is_up && may_go_on.pop && add('a') }.status
+    assert_equal 503, post(key: key, app: timeout) {
+                        timeout.time_is_up && may_go_on.pop &&
+                          add('a')
+                      }.status
     may_go_on.push(true)
     assert_equal ['true', %w[a]], [post(key: key) { add('b') }['Idempotent-Replay'], items]
     timeout.thread.join
@@ -110,9 +120,13 @@ class TimeoutsTest < RequestTest
   end
 
   { a_write: ->(&wait) { wait.call && Item.create!(name: 'late') },
-    an_open_transaction: ->(&wait) { Item.transaction { Item.create!(name: 'late') && wait.call } } }.each do |name, work|
+    an_open_transaction: lambda do |&wait|
+      Item.transaction { Item.create!(name: 'late') && wait.call }
+    end }.each do |name, work|
     { responded: proc {}, raised: proc { raise Timeout::Error } }.each do |ending, on_timeout|
-      define_method("test_#{name}_in_a_thread_below_the_middleware_fails_after_the_timeout_has_#{ending}") do
+      define_method(
+        "test_#{name}_in_a_thread_below_the_middleware_fails_after_the_timeout_has_#{ending}"
+      ) do
         key = new_key
         timeout = InThread.new(Shop.routes, &on_timeout)
         may_go_on = Queue.new
@@ -169,14 +183,19 @@ class TimeoutsTest < RequestTest
 
   private
 
-  # A commit with a stored response waits until the block ends. The block gets a lambda that waits for such a commit.
+  # A commit with a stored response waits until the block ends. The block gets a lambda that waits
+  # for such a commit.
   def with_commits_held
     OBSERVER.exec(<<~SQL)
       CREATE FUNCTION hold() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_advisory_xact_lock(7); RETURN NULL; END';
       CREATE CONSTRAINT TRIGGER hold AFTER UPDATE ON idempotency_keys INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION hold();
       SELECT pg_advisory_lock(7)
     SQL
-    yield -> { sleep 0.01 while observe("SELECT 1 FROM pg_locks WHERE locktype = 'advisory' AND NOT granted").empty? }
+    yield lambda {
+      while observe("SELECT 1 FROM pg_locks WHERE locktype = 'advisory' AND NOT granted").empty?
+        sleep 0.01
+      end
+    }
   ensure
     OBSERVER.exec('SELECT pg_advisory_unlock(7)')
     OBSERVER.exec('DROP FUNCTION hold CASCADE')

@@ -15,7 +15,8 @@ class UnchangedExchangeTest < RequestTest
   CHUNKED = { 'content-type' => 'text/plain', 'transfer-encoding' => 'chunked' }.freeze
   CHUNKS = ["a\r\n0123\r\n6789\r\n", "2;note=x\r\n\xC3\xA9\r\n", "0\r\n\r\n"].freeze
   TAKE_SOCKET = ->(socket) { socket.close }
-  UPLOAD = "--x\r\ncontent-disposition: form-data; name=\"file\"; filename=\"a\"\r\n\r\nabc\r\n--x--\r\n".freeze
+  UPLOAD = "--x\r\ncontent-disposition: form-data; name=\"file\"; " \
+           "filename=\"a\"\r\n\r\nabc\r\n--x--\r\n".freeze
 
   def setup
     super
@@ -26,23 +27,33 @@ class UnchangedExchangeTest < RequestTest
     path = atomic ? '/items' : '/own'
 
     define_method("test_an_empty_body_keeps_its_type_with_#{guarantee}") do
-      responses = Array.new(2) { post(path, key: @key) { add('a') && head(:ok, content_type: 'application/pdf') } }
+      responses = Array.new(2) do
+        post(path, key: @key) { add('a') && head(:ok, content_type: 'application/pdf') }
+      end
       assert_equal([['application/pdf', nil], ['application/pdf', 'true']],
-                   responses.map { |response| [response['Content-Type'], response['Idempotent-Replay']] })
+                   responses.map do |response|
+                     [response['Content-Type'], response['Idempotent-Replay']]
+                   end)
     end
 
     define_method("test_an_empty_error_is_not_taken_for_a_page_with_#{guarantee}") do
       first, retried = Array.new(2) { post(path, key: @key) { head :conflict } }
-      assert_equal ['text/html', 409, 'true'], [first['Content-Type'], retried.status, retried['Idempotent-Replay']]
+      assert_equal ['text/html', 409, 'true'],
+                   [first['Content-Type'], retried.status, retried['Idempotent-Replay']]
     end
 
-    define_method("test_a_body_without_a_type_gets_the_type_of_earlier_middleware_with_#{guarantee}") do
+    define_method(
+      "test_a_body_without_a_type_gets_the_type_of_earlier_middleware_with_#{guarantee}"
+    ) do
       app = Rack::ContentType.new(keyed(atomic) { [200, {}, ['4821e07']] }, 'text/csv')
       responses = Array.new(2) { post(key: @key, app: app) }
-      assert_equal([%w[text/csv 4821e07]] * 2, responses.map { |response| [response['Content-Type'], response.body] })
+      assert_equal([%w[text/csv 4821e07]] * 2,
+                   responses.map { |response| [response['Content-Type'], response.body] })
     end
 
-    define_method("test_chunks_that_the_application_frames_are_stored_as_content_with_#{guarantee}") do
+    define_method(
+      "test_chunks_that_the_application_frames_are_stored_as_content_with_#{guarantee}"
+    ) do
       app = keyed(atomic) { [200, CHUNKED.dup, CHUNKS] }
       2.times do
         response = post(key: @key, app: app)
@@ -56,8 +67,11 @@ class UnchangedExchangeTest < RequestTest
     end
 
     define_method("test_a_file_is_replayed_with_#{guarantee}") do
-      responses = Array.new(2) { post(path, key: @key) { add('a') && send_file(__FILE__, type: 'text/csv') } }
-      assert_equal([['text/csv', File.binread(__FILE__)]] * 2, responses.map { |one| [one['Content-Type'], one.body.b] })
+      responses = Array.new(2) do
+        post(path, key: @key) { add('a') && send_file(__FILE__, type: 'text/csv') }
+      end
+      assert_equal([['text/csv', File.binread(__FILE__)]] * 2,
+                   responses.map { |one| [one['Content-Type'], one.body.b] })
     end
 
     define_method("test_an_action_sees_that_it_has_responded_with_#{guarantee}") do
@@ -65,12 +79,16 @@ class UnchangedExchangeTest < RequestTest
     end
 
     define_method("test_an_exception_gets_the_error_page_of_the_application_with_#{guarantee}") do
-      page = ->(env) { [404, { 'content-type' => 'text/html' }, ["Our page for #{env['PATH_INFO']}"]] }
+      page = lambda do |env|
+        [404, { 'content-type' => 'text/html' }, ["Our page for #{env['PATH_INFO']}"]]
+      end
       app = ActionDispatch::ShowExceptions.new(routes_with(atomic: atomic), page)
       assert_equal 'Our page for /404', post(app: app) { add('a') && Item.find(0) }.body
     end
 
-    define_method("test_a_session_that_the_action_leaves_alone_sends_no_cookie_with_#{guarantee}") do
+    define_method(
+      "test_a_session_that_the_action_leaves_alone_sends_no_cookie_with_#{guarantee}"
+    ) do
       cookie = { 'HTTP_COOKIE' => post(key: nil) { session[:user] = 7 }['Set-Cookie'][/\A[^;]*/] }
       assert_nil post(path, env: cookie) { add('a') }['Set-Cookie']
       assert_equal '7', post(path, env: cookie) { render plain: session[:user] }.body
@@ -104,8 +122,12 @@ class UnchangedExchangeTest < RequestTest
   end
 
   def test_another_transfer_encoding_gets_no_length
-    _, headers, = keyed(true) { [200, { 'content-type' => 'application/json', 'transfer-encoding' => 'identity' }, ['{}']] }.call(environment)
-    assert_equal ['identity', nil], headers.to_h.transform_keys(&:downcase).values_at('transfer-encoding', 'content-length')
+    _, headers, = keyed(true) do
+      [200, { 'content-type' => 'application/json', 'transfer-encoding' => 'identity' }, ['{}']]
+    end.call(environment)
+    assert_equal ['identity', nil], headers.to_h.transform_keys(&:downcase).values_at(
+      'transfer-encoding', 'content-length'
+    )
   end
 
   def test_with_own_commits_the_application_can_take_the_socket
@@ -123,7 +145,8 @@ class UnchangedExchangeTest < RequestTest
   def test_with_own_commits_a_proxy_can_send_a_file
     app = Rack::Sendfile.new(routes_with(atomic: false), 'X-Sendfile')
     first, retried = Array.new(2) { post(key: @key, app: app) { add('a') && send_file(__FILE__) } }
-    assert_equal [File.expand_path(__FILE__), '', File.binread(__FILE__)], [first['X-Sendfile'], first.body, retried.body.b]
+    assert_equal [File.expand_path(__FILE__), '', File.binread(__FILE__)],
+                 [first['X-Sendfile'], first.body, retried.body.b]
   end
 
   def test_a_live_action_runs_to_its_end_after_a_hang_up
@@ -149,6 +172,8 @@ class UnchangedExchangeTest < RequestTest
   def keyed(atomic, &app) = PgIdempotency.new(app, principal: ->(_env) { 42 }, atomic: atomic)
 
   def environment
-    Rack::MockRequest.env_for('/items', method: 'POST', 'HTTP_IDEMPOTENCY_KEY' => @key, 'SERVER_PROTOCOL' => 'HTTP/1.1')
+    Rack::MockRequest.env_for(
+      '/items', method: 'POST', 'HTTP_IDEMPOTENCY_KEY' => @key, 'SERVER_PROTOCOL' => 'HTTP/1.1'
+    )
   end
 end

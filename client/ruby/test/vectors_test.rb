@@ -3,7 +3,9 @@ require_relative 'test_helper'
 
 class VectorsTest < RequestTest
   def test_derived_keys
-    assert_vectors('keys', 'derived', 'key') { |vector| PgIdempotency::Keys.derived(*vector['parts']) }
+    assert_vectors('keys', 'derived', 'key') do |vector|
+      PgIdempotency::Keys.derived(*vector['parts'])
+    end
   end
 
   def test_the_ids_of_users
@@ -25,15 +27,21 @@ class VectorsTest < RequestTest
   end
 
   def test_the_keys_in_headers
-    assert_vectors('keys', 'headers', 'key') { |vector| PgIdempotency::Keys.passable(vector['header'].encode('ISO-8859-1')) }
+    assert_vectors('keys', 'headers', 'key') do |vector|
+      PgIdempotency::Keys.passable(vector['header'].encode('ISO-8859-1'))
+    end
   end
 
   def test_local_settings
-    assert_vectors('local_state', 'settings', 'local') { |vector| PgIdempotency::SqlText.settings(vector['sql']).select(&:local).map(&:name) }
+    assert_vectors('local_state', 'settings', 'local') do |vector|
+      PgIdempotency::SqlText.settings(vector['sql']).select(&:local).map(&:name)
+    end
   end
 
   def test_statements_that_only_set
-    assert_vectors('local_state', 'settings', 'only_sets') { |vector| PgIdempotency::SqlText.only_sets?(vector['sql']) }
+    assert_vectors('local_state', 'settings', 'only_sets') do |vector|
+      PgIdempotency::SqlText.only_sets?(vector['sql'])
+    end
   end
 
   def test_advisory_locks
@@ -48,19 +56,23 @@ class VectorsTest < RequestTest
     vectors('responses', 'problems').each do |vector|
       status, headers, body = PgIdempotency::Response.problem(vector['code'].to_sym, 'id').to_a
       assert_equal vector.values_at('status', 'retry_after'), [status, headers['Retry-After']]
-      assert_equal vector.slice('code', 'status', 'title'), JSON.parse(body.first).slice('code', 'status', 'title')
+      assert_equal vector.slice('code', 'status', 'title'),
+                   JSON.parse(body.first).slice('code', 'status', 'title')
     end
   end
 
   def test_pages
-    assert_vectors('responses', 'pages', 'heading') { |vector| PgIdempotency::Form.page(vector['code'])&.slice(%r{<h1>(.*)</h1>}, 1) }
+    assert_vectors('responses', 'pages', 'heading') do |vector|
+      PgIdempotency::Form.page(vector['code'])&.slice(%r{<h1>(.*)</h1>}, 1)
+    end
   end
 
   def test_secrets
     vectors('responses', 'secrets').each do |vector|
       response = PgIdempotency::Response.new(201, vector['headers'], vector['body'])
       response.secret = true
-      passed = [response.facts[:headers].transform_keys(&:downcase), response.facts[:resource_id], response.content]
+      passed = [response.facts[:headers].transform_keys(&:downcase), response.facts[:resource_id],
+                response.content]
       assert_equal [vector['passed_headers'], vector['resource_id'], nil], passed, vector['name']
     end
   end
@@ -75,10 +87,14 @@ class VectorsTest < RequestTest
 
   private
 
-  def vectors(file, list) = JSON.parse(File.read(File.join(Server::ROOT, "tests/vectors/#{file}.json"))).fetch(list)
+  def vectors(file, list)
+    JSON.parse(File.read(File.join(Server::ROOT, "tests/vectors/#{file}.json"))).fetch(list)
+  end
 
   # The block computes this member of a vector.
   def assert_vectors(file, list, member)
-    vectors(file, list).each { |vector| assert_equal [vector.fetch(member)], [yield(vector)], vector.inspect }
+    vectors(file, list).each do |vector|
+      assert_equal [vector.fetch(member)], [yield(vector)], vector.inspect
+    end
   end
 end

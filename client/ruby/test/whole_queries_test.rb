@@ -8,7 +8,9 @@ class WholeQueriesTest < OwnCommitsCase
     include PgIdempotency::Compat::Adapter
     prepend PgIdempotency::Compat::WholeQueries::Adapter
 
-    def self.run(text, *values) = new.send(:perform_query, Item.connection.raw_connection, text, values)
+    def self.run(text, *values)
+      new.send(:perform_query, Item.connection.raw_connection, text, values)
+    end
 
     def idempotency = PgIdempotency::Compat.guard_of(Item.connection)
 
@@ -22,7 +24,9 @@ class WholeQueriesTest < OwnCommitsCase
   end
 
   def test_a_read_does_not_mark
-    assert_equal(:ran, retry_after_failure { TwoCalls.run('TABLE items') && TwoCalls.run('SELECT $1::text', 'a') })
+    assert_equal(:ran, retry_after_failure do
+      TwoCalls.run('TABLE items') && TwoCalls.run('SELECT $1::text', 'a')
+    end)
   end
 
   def test_a_write_marks

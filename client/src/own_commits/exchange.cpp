@@ -184,8 +184,8 @@ Next Exchange::Machine::handled(http::Response response, const BasicContext& con
     }
     if (attempt_->notes().has_unmarked_write) {
         call_.warn(
-            "a statement committed by itself before its key had a mark. If the process dies at that moment, a retry repeats it."
-            " Run it in a transaction, or call mark_effect() first.");
+            "a statement committed by itself before its key had a mark. If the process dies at that moment, a retry"
+            " repeats it. Run it in a transaction, or call mark_effect() first.");
     }
     drop_forbidden_body(response);
     const bool is_storable = body == Body::whole && response.body.size() <= longest_body;
@@ -201,8 +201,8 @@ Next Exchange::Machine::close() {
     }
     if (std::ranges::find(notes.sqlstates, sqlstate::attempt_replaced) != notes.sqlstates.end()) {
         call_.warn(
-            "a commit was refused, because its idempotency key was gone (IK008). Either a retry had taken the key over, or the"
-            " handler deleted its own user. Before such a delete, call mark_effect().");
+            "a commit was refused, because its idempotency key was gone (IK008). Either a retry had taken the key over,"
+            " or the handler deleted its own user. Before such a delete, call mark_effect().");
     }
     const store::Ending ending{.operation = operation_,
                                .sqlstates = notes.sqlstates,

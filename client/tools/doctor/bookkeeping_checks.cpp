@@ -1,4 +1,5 @@
-// Checks the names in the setting bookkeeping_tables. The server ignores a name that is no table, and nobody would notice.
+// Checks the names in the setting bookkeeping_tables. The server ignores a name that is no table,
+// and nobody would notice.
 // Read by examine.cpp.
 #include "check.hpp"
 
@@ -6,7 +7,8 @@ namespace doctor {
 namespace {
 
 // sql/bookkeeping.sql looks a name up on the search path of its caller, so this tries the path of each service.
-// A service can also set its path itself. So a name that several schemas have, as with one for each tenant, is no fault.
+// A service can also set its path itself. So a name that several schemas have, as with one for each tenant,
+// is no fault.
 constexpr std::string_view bookkeeping_sql = R"sql(
 WITH {key_table}, {stored_setting}, writer AS (
   SELECT r.oid, r.rolname, r.rolsuper FROM key_table AS t, pg_roles AS r

@@ -1,4 +1,5 @@
-// Sees which tables the application changes. It puts a trigger on each one, and keeps all else in the schema idempotency_verify.
+// Sees which tables the application changes. It puts a trigger on each one, and keeps all else in the schema
+// idempotency_verify.
 #pragma once
 
 #include <set>

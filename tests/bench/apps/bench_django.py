@@ -84,7 +84,9 @@ def by_hand(get_response: View) -> View:
         cursor.execute("BEGIN; EXECUTE claim(%s, %s, %s)", [*ids, digest]).nextset()
         if cursor.rowcount == 0:
             row = cursor.execute("EXECUTE find(%s, %s, %s); ROLLBACK", [*ids, digest]).fetchone()
-            return HttpResponse(row[0], "application/json", 201) if row else HttpResponse(status=422)
+            return (
+                HttpResponse(row[0], "application/json", 201) if row else HttpResponse(status=422)
+            )
         response = get_response(request)
         cursor.execute("EXECUTE store(%s, %s, %s); COMMIT", [*ids, response.content.decode()])
         return response

@@ -3,9 +3,12 @@ require 'active_record/railtie'
 require 'action_controller/railtie'
 
 WAY = ENV.fetch('WAY')
-HANDLERS = JSON.parse(File.read(ENV.fetch('HANDLERS'))).to_h { |handler| [handler['name'], handler] }
+HANDLERS = JSON.parse(File.read(ENV.fetch('HANDLERS'))).to_h do |handler|
+  [handler['name'], handler]
+end
 ORDERS = HANDLERS.transform_values { |handler| JSON.parse(handler['response']) }
-ENV['DATABASE_URL'] = "postgresql:///#{ENV.fetch('PGDATABASE')}?pool=#{ENV.fetch('CONNECTIONS')}&idle_timeout=0"
+ENV['DATABASE_URL'] =
+  "postgresql:///#{ENV.fetch('PGDATABASE')}?pool=#{ENV.fetch('CONNECTIONS')}&idle_timeout=0"
 
 require 'pg_idempotency' unless WAY == 'no key'
 
@@ -16,7 +19,10 @@ class Bench < Rails::Application
   config.logger = Logger.new($stderr)
   config.log_level = :warn
   config.secret_key_base = 'bench'
-  config.middleware.use PgIdempotency, principal: ->(env) { env['HTTP_USER'] }, atomic: WAY != 'own commits' unless WAY == 'no key'
+  unless WAY == 'no key'
+    config.middleware.use PgIdempotency,
+                          principal: ->(env) { env['HTTP_USER'] }, atomic: WAY != 'own commits'
+  end
 end
 
 class OrdersController < ActionController::API

@@ -273,7 +273,8 @@ FAULTS = [
     Fault(
         "commit_as_text_is_not_undone_in_silence",
         "if controls_transaction(statement):",
-        "if statement == 'COMMIT':\n            return self._connection.execute('SELECT')\n        if False:",
+        "if statement == 'COMMIT':\n            return self._connection.execute('SELECT')\n        "
+        "if False:",
     ),
     Fault("transaction_control_in_a_string_is_only_a_string", "    | '[^']*'\n", ""),
     Fault("set_local_ends_where_the_handler_commits", "settings.end()", "pass"),
@@ -306,7 +307,8 @@ FAULTS = [
     Fault(
         "own_handlers_have_the_whole_pool",
         "response = handler(session)\n        except",
-        "with self._store.connection():\n                response = handler(session)\n        except",
+        "with self._store.connection():\n                response = handler(session)\n        "
+        "except",
     ),
     Fault(
         "own_retry_gets_409_until_it_can_take_over",
@@ -489,11 +491,15 @@ FAULTS = [
         'self._request | {"step": name}',
         'self._request | {"step": name, "key_format": None}',
     ),
-    Fault("key_format_holds_only_for_its_service", "if route.key_format else {}", 'if route.key_format else {"key_format": "text"}'),
+    Fault(
+        "key_format_holds_only_for_its_service",
+        "if route.key_format else {}",
+        'if route.key_format else {"key_format": "text"}',
+    ),
     Fault("own_listed_500_frees_the_key", "status in route.temporary_statuses", "status == 503"),
     Fault(
         "own_listed_500_frees_the_key_after_an_exception",
-        'self._route.action)\n            response = problem(',
+        "self._route.action)\n            response = problem(",
         "self._route.action)\n            self._route = Route('')\n            response = problem(",
     ),
     Fault(

@@ -1,4 +1,6 @@
-"""Gives each test a database of its own on the cluster of run.sh, whose ports are in CITUS_PORTS."""
+"""Gives each test a database of its own on the cluster of run.sh,
+whose ports are in CITUS_PORTS.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +35,10 @@ def succeeds(result: Result) -> str:
 
 
 class Database:
-    """It belongs to a role of the same name, which is no superuser. Citus comes with add_citus()."""
+    """It belongs to a role of the same name, which is no superuser.
+
+    Citus comes with add_citus().
+    """
 
     def __init__(self, name: str) -> None:
         self.name = name

@@ -20,8 +20,9 @@ def add_keys(database: Database, expire_in: str = "1 hour") -> None:
         "INSERT INTO principals SELECT md5(n::text)::uuid FROM generate_series(1, 100) AS n"
     )
     database.sql(
-        "INSERT INTO idempotency_keys (principal_id, key, action, request_sha256, state, expires_at)"
-        f" SELECT id, id, 'a', sha256('a'), 'completed', now() + '{expire_in}' FROM principals"
+        "INSERT INTO idempotency_keys (principal_id, key, action, request_sha256, state,"
+        " expires_at) SELECT id, id, 'a', sha256('a'), 'completed',"
+        f" now() + '{expire_in}' FROM principals"
     )
 
 

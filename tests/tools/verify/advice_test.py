@@ -21,20 +21,27 @@ WITHOUT_WARNING = (
 )
 
 
-@pytest.mark.parametrize("installation, copies", [("extension", "1"), ("portable", "1"), ("extension", "3")])
+@pytest.mark.parametrize(
+    "installation, copies", [("extension", "1"), ("portable", "1"), ("extension", "3")]
+)
 def test_several_commits_and_a_commit_behind_an_error_get_a_warning(start, copies):
     proxy = start("--json", "--copies", copies)
     for path in *WARNINGS, *WITHOUT_WARNING:
         proxy.post(path)
     report = proxy.report()
-    assert sorted(warnings_of(report)) == sorted((f"POST {path}", *warning) for path, warning in WARNINGS.items())
+    assert sorted(warnings_of(report)) == sorted(
+        (f"POST {path}", *warning) for path, warning in WARNINGS.items()
+    )
     assert all("atomic: false" in warning["remedy"] for warning in report["warnings"])
 
 
 def test_commits_of_a_view_in_django_are_counted(django_proxy):
     for view in "two_statements", "two_transactions", "one_transaction":
         django_proxy.post(f"/{view}")
-    assert [warning[0] for warning in warnings_of(django_proxy.report())] == ["POST /two_statements", "POST /two_transactions"]
+    assert [warning[0] for warning in warnings_of(django_proxy.report())] == [
+        "POST /two_statements",
+        "POST /two_transactions",
+    ]
 
 
 def test_warning_does_not_fail_the_run(start):

@@ -13,7 +13,9 @@ from django.urls import path
 def sign_in(get_response):
     def middleware(request):
         is_guest = request.path.startswith("/guest")
-        request.user = types.SimpleNamespace(pk=None if is_guest else 7, is_authenticated=not is_guest)
+        request.user = types.SimpleNamespace(
+            pk=None if is_guest else 7, is_authenticated=not is_guest
+        )
         return get_response(request)
 
     return middleware
@@ -75,6 +77,8 @@ def create_app():
         django.setup()
         call_command("migrate", verbosity=0)
         with connection.cursor() as cursor:
-            cursor.execute("GRANT ALL ON django_session, django_migrations TO service")  # as on the other tables
+            cursor.execute(
+                "GRANT ALL ON django_session, django_migrations TO service"
+            )  # as on the other tables
         connection.close()
     return get_wsgi_application()

@@ -14,7 +14,10 @@ WITHOUT_FIELD = {
     "redirect": ("/form/redirect", {"data": FORM}),
     "page": ("/form/page", {"data": FORM}),
     "empty field": ("/form/redirect", {"data": {"idempotency_key": ""}}),
-    "header of one browser": ("/orders", {"data": FORM, "headers": {**NAVIGATION, "Idempotency-Key": '"4711"'}}),
+    "header of one browser": (
+        "/orders",
+        {"data": FORM, "headers": {**NAVIGATION, "Idempotency-Key": '"4711"'}},
+    ),
 }
 
 
@@ -30,9 +33,17 @@ def test_form_without_the_field_is_a_fault(start, path, options):
 @pytest.mark.parametrize("number, files", [(2, None), (3, UPLOAD)])
 def test_form_with_the_field_is_protected_by_it_alone(start, app, number, files):
     proxy = start("--json")
-    proxy.post("/form/redirect", data={"idempotency_key": KEY.format(number)}, files=files, headers=NAVIGATION)
+    proxy.post(
+        "/form/redirect",
+        data={"idempotency_key": KEY.format(number)},
+        files=files,
+        headers=NAVIGATION,
+    )
     report = proxy.report()
-    assert (verdicts_of(report), warnings_of(report)) == ([("POST /form/redirect", "protected", [])], [])
+    assert (verdicts_of(report), warnings_of(report)) == (
+        [("POST /form/redirect", "protected", [])],
+        [],
+    )
     assert ["Idempotency-Key" in headers for headers in app.seen] == [False, False]
 
 
@@ -53,7 +64,10 @@ def test_upload_to_an_api_passes_with_a_warning(start):
     proxy = start("--json")
     proxy.post("/orders", files=UPLOAD)
     report = proxy.report()
-    assert (report["passed"], warnings_of(report)) == (True, [("POST /orders", "key added to a form", [])])
+    assert (report["passed"], warnings_of(report)) == (
+        True,
+        [("POST /orders", "key added to a form", [])],
+    )
 
 
 def test_form_that_writes_nothing_needs_no_field(start):

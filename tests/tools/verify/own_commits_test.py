@@ -31,12 +31,16 @@ def url(serve):
     return serve(own_service.create_app())
 
 
-@pytest.mark.parametrize("installation, copies", [("extension", "1"), ("portable", "1"), ("extension", "3")])
+@pytest.mark.parametrize(
+    "installation, copies", [("extension", "1"), ("portable", "1"), ("extension", "3")]
+)
 def test_each_route_with_own_commits_gets_its_verdict(start, url, copies):
     proxy = start("--json", "--copies", copies, url=url)
     for path in VERDICTS:
         proxy.post(path)
-    assert sorted(proxy.verdicts()) == sorted((f"POST {path}", *verdict) for path, verdict in VERDICTS.items())
+    assert sorted(proxy.verdicts()) == sorted(
+        (f"POST {path}", *verdict) for path, verdict in VERDICTS.items()
+    )
 
 
 def test_run_with_own_commits_passes_and_says_which_routes_need_them(start, url):
@@ -56,16 +60,24 @@ def test_route_that_asks_for_its_retry_is_no_success_by_itself(start, url):
     proxy = start(url=url)
     proxy.post("/login")
     status, out = proxy.stop()
-    assert (status, "runs again        1 POST /login: public.orders, status 401\n" in out) == (1, True)
+    assert (status, "runs again        1 POST /login: public.orders, status 401\n" in out) == (
+        1,
+        True,
+    )
 
 
 def test_key_with_an_unknown_outcome_protects_no_other_request(start, url):
-    requests.post(url + "/half-done", headers={"Idempotency-Key": "01890a5d-ac96-7b7c-8f89-37c3d0a6c101"})
+    requests.post(
+        url + "/half-done", headers={"Idempotency-Key": "01890a5d-ac96-7b7c-8f89-37c3d0a6c101"}
+    )
     assert sql("SELECT count(*) FROM idempotency_keys WHERE state = 'in_progress'") > 0
     proxy = start("--json")
     for path in "/orders", "/audited":
         proxy.post(path)
-    assert proxy.verdicts() == [("POST /audited", "wrote outside", ["public.audit"]), ("POST /orders", "protected", [])]
+    assert proxy.verdicts() == [
+        ("POST /audited", "wrote outside", ["public.audit"]),
+        ("POST /orders", "protected", []),
+    ]
 
 
 @pytest.fixture

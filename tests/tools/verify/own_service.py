@@ -1,4 +1,7 @@
-"""An application with own commits. It calls the functions of docs/protocol.md itself, so that it can also leave out the mark."""
+"""An application with own commits.
+
+It calls the functions of docs/protocol.md itself, so that it can also leave out the mark.
+"""
 import contextlib
 import hashlib
 import json
@@ -12,7 +15,9 @@ from psycopg2.extras import Json
 
 @contextlib.contextmanager
 def transaction():
-    with contextlib.closing(psycopg2.connect(user="service", options="-c search_path=public,idempotency")) as connection:
+    with contextlib.closing(
+        psycopg2.connect(user="service", options="-c search_path=public,idempotency")
+    ) as connection:
         with connection, connection.cursor() as cursor:
             yield cursor
 
@@ -52,7 +57,9 @@ class Attempt:
 
     def audit_without_search_path(self):
         """As a function with SECURITY DEFINER does."""
-        self.commit("SET search_path = ''; INSERT INTO public.audit VALUES ('written'); RESET search_path")
+        self.commit(
+            "SET search_path = ''; INSERT INTO public.audit VALUES ('written'); RESET search_path"
+        )
 
     def audit_beside_write(self):
         self.commit("INSERT INTO audit VALUES ('written'); INSERT INTO orders VALUES ('written')")
@@ -75,7 +82,9 @@ class Attempt:
 
     def free_earlier_keys(self):
         with transaction() as cursor:
-            cursor.execute("DELETE FROM idempotency_keys WHERE state = 'in_progress' AND action = 'half-done'")
+            cursor.execute(
+                "DELETE FROM idempotency_keys WHERE state = 'in_progress' AND action = 'half-done'"
+            )
 
     def write_after_close(self):
         self.after_close = self.write_unwatched
@@ -103,7 +112,10 @@ HANDLERS = {
     "audited-at-once": ([Attempt.audit_beside_write], {"status": 201}),
     "audited-search": ([Attempt.audit], {"status": 200}),
     "audited-login": ([Attempt.audit], {"status": 401}),
-    "audited-failure": ([Attempt.audit, Attempt.audit_without_search_path, Attempt.count_visit], {"status": 500}),
+    "audited-failure": (
+        [Attempt.audit, Attempt.audit_without_search_path, Attempt.count_visit],
+        {"status": 500},
+    ),
     "audited-half-done": ([Attempt.audit_beside_write], {"status": 500}),
     "counted-search": ([Attempt.count_visit], {"status": 200}),
     "new-user": ([Attempt.write], {"status": 201}),
@@ -134,7 +146,12 @@ def run(claim, steps, facts):
     headers = {"Content-Type": "application/json"}
     body = json.dumps({"number": uuid.uuid4().hex}).encode()
     stored_body = None if facts.get("incomplete") else body
-    _, _, more_headers, new_body, _ = call("idempotency_close(%s, %s, %s)", Json(claim), Json({**facts, "headers": headers}), stored_body)
+    _, _, more_headers, new_body, _ = call(
+        "idempotency_close(%s, %s, %s)",
+        Json(claim),
+        Json({**facts, "headers": headers}),
+        stored_body,
+    )
     if attempt.after_close:
         attempt.after_close()
     return bytes(new_body or body), facts["status"], {**headers, **(more_headers or {})}

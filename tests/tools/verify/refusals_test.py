@@ -20,7 +20,9 @@ def test_json_has_the_statuses(start):
     assert [line["statuses"] for line in report["routes"]] == [[403, 404], [201]]
 
 
-@pytest.mark.parametrize("status", [200, 302, 400, 401, 403, 404, 429])  # 200 has the errors of GraphQL
+@pytest.mark.parametrize(
+    "status", [200, 302, 400, 401, 403, 404, 429]
+)  # 200 has the errors of GraphQL
 def test_run_that_was_mostly_turned_away_does_not_pass(start, status):
     exit_status, out = after_one_order(start(), *[f"/status/{status}"] * 2).stop()
     assert (exit_status, "turned away 2 of 3 requests" in out) == (1, True)
@@ -40,7 +42,10 @@ def test_route_that_has_served_a_request_can_reject_others_but_not_the_login(sta
 
 
 def test_status_can_be_expected(start):
-    assert after_one_order(start("--expect-status", "403"), "/status/403", "/status/403").stop()[0] == 0
+    assert (
+        after_one_order(start("--expect-status", "403"), "/status/403", "/status/403").stop()[0]
+        == 0
+    )
 
 
 def test_changes_between_the_requests_are_named(start):

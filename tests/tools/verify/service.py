@@ -30,7 +30,9 @@ def write(engine, table="orders"):
 
 def create_app(url):
     app = flask.Flask(__name__)
-    engine, other = (sqlalchemy.create_engine(url, poolclass=sqlalchemy.pool.NullPool) for _ in range(2))
+    engine, other = (
+        sqlalchemy.create_engine(url, poolclass=sqlalchemy.pool.NullPool) for _ in range(2)
+    )
     idempotency(app, engine, principal, transaction_without_key=False)
     app.seen = []  # the headers of each request
     app.ended = threading.Event()
@@ -90,7 +92,10 @@ def create_app(url):
         return {}, 201
 
     def exception_blocks():
-        block = "BEGIN INSERT INTO orders VALUES ('written'); EXCEPTION WHEN unique_violation THEN NULL; END;"
+        block = (
+            "BEGIN INSERT INTO orders VALUES ('written'); EXCEPTION WHEN unique_violation "
+            "THEN NULL; END;"
+        )
         execute(f"DO $$ BEGIN {block * 2} END $$")
         return {}, 201
 
@@ -109,7 +114,15 @@ def create_app(url):
         yield "data: first\n\n"
         app.ended.wait()
 
-    for path in "/orders", "/orders/<id>/lines", "/new-header", "/new-body", "/logout", "/guest/orders", "/graphql":
+    for path in (
+        "/orders",
+        "/orders/<id>/lines",
+        "/new-header",
+        "/new-body",
+        "/logout",
+        "/guest/orders",
+        "/graphql",
+    ):
         route(path, lambda **_: write(engine))
     route("/tables/<name>", lambda name: write(engine, name))
     route("/audited", lambda: write(other, "audit") and write(engine))

@@ -13,14 +13,18 @@ FLAG = "--database-is-for-tests"
 
 
 def sql(statement):
-    with contextlib.closing(psycopg2.connect("")) as connection, connection, connection.cursor() as cursor:
+    with contextlib.closing(
+        psycopg2.connect("")
+    ) as connection, connection, connection.cursor() as cursor:
         cursor.execute(statement)
         return cursor.fetchone()[0] if cursor.description else None
 
 
 class Proxy:
     def __init__(self, arguments):
-        self.process = subprocess.Popen([TOOL, *arguments], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+        self.process = subprocess.Popen(
+            [TOOL, *arguments], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
+        )
         line = self.process.stderr.readline()
         assert "listening on http://127.0.0.1:" in line
         self.url = line.split()[-1]

@@ -37,24 +37,32 @@ VERDICTS = {
 }
 
 
-@pytest.mark.parametrize("installation, copies", [("extension", "1"), ("portable", "1"), ("extension", "4")])
+@pytest.mark.parametrize(
+    "installation, copies", [("extension", "1"), ("portable", "1"), ("extension", "4")]
+)
 def test_each_route_gets_its_verdict(start, copies):
     proxy = start("--json", "--copies", copies)
     for path in VERDICTS:
         proxy.post(path)
-    assert sorted(proxy.verdicts()) == sorted((f"POST {path}", *verdict) for path, verdict in VERDICTS.items())
+    assert sorted(proxy.verdicts()) == sorted(
+        (f"POST {path}", *verdict) for path, verdict in VERDICTS.items()
+    )
 
 
 def test_retry_that_is_refused_before_its_key_is_read_differs(start):
     proxy = start("--json")
     proxy.post("/logout")
-    assert proxy.verdicts() == [("POST /logout", "replay differs", ["not a replay", "status 401 after 201"])]
+    assert proxy.verdicts() == [
+        ("POST /logout", "replay differs", ["not a replay", "status 401 after 201"])
+    ]
 
 
 def test_retry_that_is_not_replayed_and_writes_nothing_has_not_run_twice(start):
     proxy = start("--json")
     proxy.post("/sign-out")
-    assert proxy.verdicts() == [("POST /sign-out", "replay differs", ["body", "header Cache-Control", "not a replay"])]
+    assert proxy.verdicts() == [
+        ("POST /sign-out", "replay differs", ["body", "header Cache-Control", "not a replay"])
+    ]
 
 
 def test_ignored_route_gets_one_request_as_it_is(start, app):
@@ -75,7 +83,11 @@ def test_each_mutation_of_graphql_is_a_route(start):
     )
     for query in queries:
         proxy.post("/graphql", json={"query": query})
-    assert [route for route, _, _ in proxy.verdicts()] == ["POST /graphql", "POST /graphql addItem", "POST /graphql pay"]
+    assert [route for route, _, _ in proxy.verdicts()] == [
+        "POST /graphql",
+        "POST /graphql addItem",
+        "POST /graphql pay",
+    ]
 
 
 def test_copies_at_the_same_time_find_a_race(start):
@@ -129,9 +141,15 @@ def test_table_without_the_privilege_for_a_trigger_is_named(start):
 
 @pytest.mark.parametrize("is_chunked", [False, True])
 def test_upload_arrives_unchanged(start, is_chunked):
-    body = b'--b\r\nContent-Disposition: form-data; name="f"; filename="f"\r\n\r\n' + bytes(range(256)) * 8000 + b"\r\n--b--\r\n"
+    body = (
+        b'--b\r\nContent-Disposition: form-data; name="f"; filename="f"\r\n\r\n'
+        + bytes(range(256)) * 8000
+        + b"\r\n--b--\r\n"
+    )
     headers = {"Content-Type": "multipart/form-data; boundary=b", "Expect": "100-continue"}
-    response = requests.put(start().url + "/upload", iter([body]) if is_chunked else body, headers=headers)
+    response = requests.put(
+        start().url + "/upload", iter([body]) if is_chunked else body, headers=headers
+    )
     assert response.json() == {"sha256": hashlib.sha256(body).hexdigest()}
 
 
@@ -147,7 +165,11 @@ def test_open_stream_holds_up_neither_a_write_nor_the_end(start, app):
 def test_report_has_no_body_and_no_credential(start):
     proxy = start("--conninfo", "password=hunter2")
     for id in "hunter2@example.com", "4711", "Zx81hunter2Q":
-        proxy.post(f"/orders/{id}/lines?token=hunter2", json={"card": "hunter2"}, headers={"Authorization": "hunter2"})
+        proxy.post(
+            f"/orders/{id}/lines?token=hunter2",
+            json={"card": "hunter2"},
+            headers={"Authorization": "hunter2"},
+        )
     _, out = proxy.stop()
     assert "3 POST /orders/*/lines\n" in out and "hunter2" not in out
 
@@ -164,9 +186,13 @@ def test_application_that_hangs_is_not_checked(start, app):
     assert proxy.post("/hanging").status_code == 502
     status, out = proxy.stop()
     report, end = json.JSONDecoder().raw_decode(out)
-    assert (status, [line[:2] for line in verdicts_of(report)]) == (1, [("POST /hanging", "not checked")])
+    assert (status, [line[:2] for line in verdicts_of(report)]) == (
+        1,
+        [("POST /hanging", "not checked")],
+    )
 
-    # The request has a lock on the keys. That leaves their trigger, and does not hold up the next run.
+    # The request has a lock on the keys. That leaves their trigger,
+    # and does not hold up the next run.
     assert "the trigger on the keys stays" in out[end:] and sql(OUR_OBJECTS) == 2
     proxy = start("--json")
     proxy.post("/orders")
@@ -179,7 +205,9 @@ def test_application_that_is_down_gives_a_502(start):
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         proxy = start(url=f"127.0.0.1:{closed.getsockname()[1]}")
-        assert [requests.request(method, proxy.url).json()["status"] for method in ("GET", "POST")] == [502, 502]
+        assert [
+            requests.request(method, proxy.url).json()["status"] for method in ("GET", "POST")
+        ] == [502, 502]
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
@@ -214,7 +242,15 @@ def test_schema_of_the_application_stays(app):
     sql("DROP SCHEMA idempotency_verify")
 
 
-@pytest.mark.parametrize("arguments", [["http://127.0.0.1:1"], [FLAG], [FLAG, "https://127.0.0.1"], [FLAG, "--copies", "0", "127.0.0.1:1"]])
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        ["http://127.0.0.1:1"],
+        [FLAG],
+        [FLAG, "https://127.0.0.1"],
+        [FLAG, "--copies", "0", "127.0.0.1:1"],
+    ],
+)
 def test_wrong_arguments_get_the_usage(arguments):
     result = run(*arguments)
     assert (result.returncode, "[OPTIONS] URL" in result.stderr) == (2, True)
@@ -222,9 +258,19 @@ def test_wrong_arguments_get_the_usage(arguments):
 
 def test_manual_shows_a_real_report(app):
     shown = manual.example("verify-report")
-    command, report = re.match(r"\$ idempotency-verify (.*?)\n.*?\^C\n(.*)", shown, re.DOTALL).groups()
+    command, report = re.match(
+        r"\$ idempotency-verify (.*?)\n.*?\^C\n(.*)", shown, re.DOTALL
+    ).groups()
     ours = {"dbname=shop_test": "", "8001": "0", "http://127.0.0.1:8000": app.url}
     proxy = Proxy([ours.get(word, word) for word in shlex.split(command)])
-    for path in "/guest/sign-up", "/audited", "/orders", "/orders", "/orders/7/lines", "/search", "/checkout":
+    for path in (
+        "/guest/sign-up",
+        "/audited",
+        "/orders",
+        "/orders",
+        "/orders/7/lines",
+        "/search",
+        "/checkout",
+    ):
         proxy.post(path)
     assert proxy.stop() == (1, report)

@@ -128,8 +128,8 @@ private:
         }
         if (has_principal(keyed.sender) && has_streamed_body(request)) {
             throw ProgramError(
-                "a body that the handler reads as a stream has no fingerprint. Remove the parameter RequestStreamPtr, or set"
-                " Operation::keyed to false.");
+                "a body that the handler reads as a stream has no fingerprint. Remove the parameter RequestStreamPtr,"
+                " or set Operation::keyed to false.");
         }
     }
 

@@ -60,7 +60,8 @@ public:
         }
         if (std::count(first, owners_.end(), owner.number) != owners_.end() - first) {
             refuse(
-                "a rollback would also undo a statement outside of its transaction. Run that statement before or after the transaction.");
+                "a rollback would also undo a statement outside of its transaction. "
+                "Run that statement before or after the transaction.");
             return end.on_error(rolled_back());
         }
         owners_.erase(first, owners_.end());
@@ -113,7 +114,8 @@ private:
         if (const std::optional<Error>& failure = link_->failure()) {
             if (failure->sqlstate() == Link::unknown_error && !has_run(owner)) {
                 refuse(
-                    "the handler went on after a failed statement, but Drogon had rolled back. Use ON CONFLICT, or check first.");
+                    "the handler went on after a failed statement, but Drogon had rolled back. Use ON CONFLICT, "
+                    "or check first.");
             }
             return;
         }
@@ -126,7 +128,8 @@ private:
         }
         if (std::ranges::find(owners_without_role_, owner.number) != owners_without_role_.end()) {
             refuse(
-                "a transaction with SET LOCAL ROLE went on after a statement outside of it. Run that statement after the transaction.");
+                "a transaction with SET LOCAL ROLE went on after a statement outside of it. "
+                "Run that statement after the transaction.");
         }
         if (owner_of_setting_ && owner_of_setting_ != owner.number) {
             end_setting_of_transaction();

@@ -158,8 +158,8 @@ public:
     void require_no_work() {
         if (has_work_) {
             refuse(
-                "a keyed request has one connection, and a libpqxx::Work is open on it. Pass that transaction on, or end"
-                " it first, or set atomic = false.");
+                "a keyed request has one connection, and a libpqxx::Work is open on it. Pass that transaction on, or"
+                " end it first, or set atomic = false.");
         }
     }
 
@@ -172,7 +172,8 @@ public:
         // PostgreSQL cannot undo SET CONSTRAINTS for two constraints that have one name and different modes.
         if (has_set_constraints_) {
             refuse(
-                "SET CONSTRAINTS lasts until a keyed request ends, so no other transaction can follow it. Set atomic = false.");
+                "SET CONSTRAINTS lasts until a keyed request ends, so no other transaction can follow it. "
+                "Set atomic = false.");
         }
         has_work_ = true;
         if (std::exchange(seen_.has_statement, true)) {
@@ -300,9 +301,9 @@ private:
             tag == "BEGIN" || tag == "START TRANSACTION" || tag == "COMMIT" || tag == "PREPARE TRANSACTION";
         if (is_control || (may_have_ended && watch_->await_status() == PQTRANS_IDLE)) {
             note_refusal(
-                "a handler has begun or ended a transaction on the connection of its request. Use libpqxx::Work in place"
-                " of pqxx::work, and of BEGIN, COMMIT and ROLLBACK. If a plugin does use Work, link the program with"
-                " -rdynamic. If the handler needs its own commits, set atomic = false.");
+                "a handler has begun or ended a transaction on the connection of its request. Use libpqxx::Work in"
+                " place of pqxx::work, and of BEGIN, COMMIT and ROLLBACK. If a plugin does use Work, link the program"
+                " with -rdynamic. If the handler needs its own commits, set atomic = false.");
             watch_->cut();  // or the handler's next statement would commit
         } else if (Prepared::is_about_name(sqlstate, PQresultErrorMessage(result))) {
             watch_->cut();  // a function has dropped our statements, so the handler runs again on another connection
@@ -358,11 +359,11 @@ private:
     /// to, so an error there ends the request's transaction.
     [[nodiscard]] const char* why_it_cannot_go_on() const {
         if (last_error() == "42P05") {
-            return "a handler has prepared a statement that exists already, and went on after that error. Prepare it only"
-                   " when your pool opens a connection, or set atomic = false.";
+            return "a handler has prepared a statement that exists already, and went on after that error. Prepare it"
+                   " only when your pool opens a connection, or set atomic = false.";
         }
-        return "a handler went on after an error in a pqxx::nontransaction or in prepare(). Use a libpqxx::Work for that"
-               " statement, or set atomic = false.";
+        return "a handler went on after an error in a pqxx::nontransaction or in prepare(). Use a libpqxx::Work for"
+               " that statement, or set atomic = false.";
     }
 
     [[nodiscard]] std::string last_error() const { return seen_.sqlstates.empty() ? "25P02" : seen_.sqlstates.back(); }

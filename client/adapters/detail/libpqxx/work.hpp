@@ -87,7 +87,8 @@ private:
         if (&conn() != session.loan().get()) {
             session.refuse(
                 "a libpqxx::Work of a keyed request is on another connection. Get it from Database::borrow. For a write"
-                " that is not part of the request, use pqxx::work on a connection of a second pool, or set atomic = false.");
+                " that is not part of the request, use pqxx::work on a connection of a second pool,"
+                " or set atomic = false.");
         }
         std::optional<protocol::Values> at_start = session.begin_work();
         try {
@@ -95,8 +96,8 @@ private:
         } catch (const pqxx::usage_error&) {
             session.end_work(false);
             session.refuse(
-                "a keyed request has one connection, and another transaction of libpqxx is open on it. End that transaction"
-                " first, or set atomic = false.");
+                "a keyed request has one connection, and another transaction of libpqxx is open on it. End that"
+                " transaction first, or set atomic = false.");
         } catch (...) {
             session.end_work(false);
             throw;

@@ -15,7 +15,11 @@ import { example } from '../manual.mjs';
 
 const original = new pg.Pool();
 after(() => original.end());
-const { pool, keyed } = idempotency(original, { principal: () => principal, transactionWithoutKey: false, onEvent() {} });
+const { pool, keyed } = idempotency(original, {
+  principal: () => principal,
+  transactionWithoutKey: false,
+  onEvent() {},
+});
 
 /** Writes a row, and ends as the form says. */
 async function act(request, { refuse, redirectTo }) {
@@ -32,10 +36,13 @@ async function svelteKit() {
   globalThis.shop = { keyed, act };
   const files = {
     'package.json': '{ "type": "module" }',
-    'vite.config.js': "import { sveltekit } from '@sveltejs/kit/vite'; export default { plugins: [sveltekit()] };",
-    'src/app.html': '<html><head>%sveltekit.head%</head><body><div>%sveltekit.body%</div></body></html>',
+    'vite.config.js':
+      "import { sveltekit } from '@sveltejs/kit/vite'; export default { plugins: [sveltekit()] };",
+    'src/app.html':
+      '<html><head>%sveltekit.head%</head><body><div>%sveltekit.body%</div></body></html>',
     'src/hooks.server.js': `const keyed = (handler) => globalThis.shop.keyed(handler); export const handleError = () => {}; ${example('node-sveltekit')}`,
-    'src/routes/orders/+page.svelte': '<script>let { form } = $props();</script><p>{form?.name}</p>',
+    'src/routes/orders/+page.svelte':
+      '<script>let { form } = $props();</script><p>{form?.name}</p>',
     'src/routes/orders/+page.server.js': `import { fail, redirect } from '@sveltejs/kit';
       const ways = { refuse: () => fail(422), redirectTo: (path) => redirect(303, path) };
       export const actions = { default: ({ request }) => globalThis.shop.act(request, ways) };`,
@@ -54,13 +61,22 @@ async function svelteKit() {
 
 /** The server of React Router, with the modules that its build would give it. */
 function reactRouter() {
-  const middleware = new Function('keyed', example('node-react-router').replace('export const middleware =', 'return'))(keyed);
+  const middleware = new Function(
+    'keyed',
+    example('node-react-router').replace('export const middleware =', 'return'),
+  )(keyed);
   const ways = { refuse: () => data({}, 422), redirectTo: (path) => redirect(path, 303) };
   const routes = {
     root: { id: 'root', path: '', module: { default: () => null, middleware } },
-    orders: { id: 'orders', parentId: 'root', path: 'orders', module: { default: () => null, action: ({ request }) => act(request, ways) } },
+    orders: {
+      id: 'orders',
+      parentId: 'root',
+      path: 'orders',
+      module: { default: () => null, action: ({ request }) => act(request, ways) },
+    },
   };
-  const render = (request, status, headers, { staticHandlerContext }) => new Response(JSON.stringify(staticHandlerContext.actionData), { status, headers });
+  const render = (request, status, headers, { staticHandlerContext }) =>
+    new Response(JSON.stringify(staticHandlerContext.actionData), { status, headers });
   return createRequestHandler({
     routes,
     entry: { module: { default: render, handleError() {} } },
@@ -73,12 +89,24 @@ function reactRouter() {
 }
 
 const servers = { SvelteKit: await svelteKit(), 'React Router': reactRouter() };
-const endings = { data: 200, nothing: 200, 'a redirect': 303, 'a refusal': 422, 'an exception': 500 };
+const endings = {
+  data: 200,
+  nothing: 200,
+  'a redirect': 303,
+  'a refusal': 422,
+  'an exception': 500,
+};
 
 for (const [framework, respond] of Object.entries(servers)) {
   const send = async (fields) => {
     const headers = { Accept: 'text/html', Origin: 'http://shop.test' };
-    const response = await respond(new Request('http://shop.test/orders', { method: 'POST', headers, body: new URLSearchParams(fields) }));
+    const response = await respond(
+      new Request('http://shop.test/orders', {
+        method: 'POST',
+        headers,
+        body: new URLSearchParams(fields),
+      }),
+    );
     return { status: response.status, text: await response.text() };
   };
 
@@ -86,7 +114,10 @@ for (const [framework, respond] of Object.entries(servers)) {
     test(`${framework}: an action that ends with ${ending} ${status < 400 ? 'writes once' : 'rolls back'}`, async () => {
       const fields = { name: randomUUID(), ending, idempotency_key: newKey() };
       const [first, retry] = [await send(fields), await send(fields)];
-      assert.deepEqual([first.status, retry.status, await effects(fields.name)], [status, status, status < 400 ? 1 : 0]);
+      assert.deepEqual(
+        [first.status, retry.status, await effects(fields.name)],
+        [status, status, status < 400 ? 1 : 0],
+      );
       if (status < 400) assert.equal(retry.text, first.text);
     });
   }

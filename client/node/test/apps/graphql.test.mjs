@@ -19,7 +19,13 @@ after(() => Promise.all(toClose.map((close) => close())));
 
 async function serve({ routes, hasMiddleware, first = () => {} } = {}) {
   const original = new pg.Pool();
-  const { pool, middleware, interceptor } = idempotency(original, { principal: () => principal, routes, atomic: true, transactionWithoutKey: true, onEvent() {} });
+  const { pool, middleware, interceptor } = idempotency(original, {
+    principal: () => principal,
+    routes,
+    atomic: true,
+    transactionWithoutKey: true,
+    onEvent() {},
+  });
   const name = randomUUID();
   class Orders {
     count() {
@@ -36,15 +42,31 @@ async function serve({ routes, hasMiddleware, first = () => {} } = {}) {
   Mutation()(prototype, 'order', Object.getOwnPropertyDescriptor(prototype, 'order'));
   Resolver()(Orders);
   const typeDefs = 'type Query { count: Int } type Mutation { order: Int }';
-  Module({ imports: [GraphQLModule.forRoot({ driver: ApolloDriver, typeDefs })], providers: [Orders] })(Shop);
+  Module({
+    imports: [GraphQLModule.forRoot({ driver: ApolloDriver, typeDefs })],
+    providers: [Orders],
+  })(Shop);
   const app = await NestFactory.create(Shop, { logger: false });
   app.useGlobalInterceptors(interceptor);
-  if (hasMiddleware) new Function('app', 'express', 'authenticate', 'middleware', example('node-graphql'))(app, express, (req, res, next) => next(), middleware);
+  if (hasMiddleware)
+    new Function('app', 'express', 'authenticate', 'middleware', example('node-graphql'))(
+      app,
+      express,
+      (req, res, next) => next(),
+      middleware,
+    );
   const server = await app.listen(0, '127.0.0.1');
-  toClose.push(() => app.close(), () => original.end());
+  toClose.push(
+    () => app.close(),
+    () => original.end(),
+  );
   const send = async (query, key = newKey()) => {
     const headers = { 'Content-Type': 'application/json', 'Idempotency-Key': key };
-    const response = await fetch(`http://127.0.0.1:${server.address().port}/graphql`, { method: 'POST', headers, body: JSON.stringify({ query }) });
+    const response = await fetch(`http://127.0.0.1:${server.address().port}/graphql`, {
+      method: 'POST',
+      headers,
+      body: JSON.stringify({ query }),
+    });
     return { status: response.status, json: await response.json() };
   };
   return { send, name };
@@ -73,8 +95,14 @@ for (const condition of ['deadlock_detected', 'query_canceled']) {
     const first = (pool) => ++runs === 1 && pool.query(`DO $$ BEGIN RAISE ${condition}; END $$`);
     const { send, name } = await serve({ hasMiddleware: true, first });
     const key = newKey();
-    const [failed, retry] = [await send('mutation { order }', key), await send('mutation { order }', key)];
-    assert.deepEqual([failed.status, retry.json, await effects(name)], [503, { data: { order: 1 } }, 1]);
+    const [failed, retry] = [
+      await send('mutation { order }', key),
+      await send('mutation { order }', key),
+    ];
+    assert.deepEqual(
+      [failed.status, retry.json, await effects(name)],
+      [503, { data: { order: 1 } }, 1],
+    );
   });
 }
 

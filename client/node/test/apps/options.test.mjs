@@ -4,7 +4,14 @@ import { randomUUID } from 'node:crypto';
 import { after, test } from 'node:test';
 import { MikroORM, Utils } from '@mikro-orm/postgresql';
 import pg from 'pg';
-import { connectKnex, idempotency, install, mikroOrmOptions, protect, typeOrmOptions } from 'pg-idempotency';
+import {
+  connectKnex,
+  idempotency,
+  install,
+  mikroOrmOptions,
+  protect,
+  typeOrmOptions,
+} from 'pg-idempotency';
 import { DataSource } from 'typeorm';
 import { example } from '../manual.mjs';
 import { effects, newKey, principal, sqlRow } from '../support.mjs';
@@ -22,7 +29,8 @@ function sessionOfMikroOrm(orm) {
   const connection = orm.em.getConnection();
   return {
     query: (text) => connection.execute(text),
-    inTransaction: (text) => connection.transactional((context) => connection.execute(text, [], 'all', context)),
+    inTransaction: (text) =>
+      connection.transactional((context) => connection.execute(text, [], 'all', context)),
     close: () => orm.close(),
   };
 }
@@ -30,7 +38,13 @@ function sessionOfMikroOrm(orm) {
 // Without a pool, each ORM makes its own connections.
 const orms = {
   async TypeORM(pool, options) {
-    const source = new DataSource({ type: 'postgres', host, database: dbName, ...options, ...(pool && typeOrmOptions(pool)) });
+    const source = new DataSource({
+      type: 'postgres',
+      host,
+      database: dbName,
+      ...options,
+      ...(pool && typeOrmOptions(pool)),
+    });
     await source.initialize();
     return {
       query: (text) => source.query(text),
@@ -51,11 +65,19 @@ async function make(connect, options) {
   const { pool, keyed } = idempotency(original, { principal: () => principal, onEvent() {} });
   const db = await connect(pool, options);
   toClose.push(db.close, () => original.end());
-  const send = (handler) => keyed(handler)(new Request('http://shop.test/', { method: 'POST', headers: { 'Idempotency-Key': newKey() } }));
+  const send = (handler) =>
+    keyed(handler)(
+      new Request('http://shop.test/', {
+        method: 'POST',
+        headers: { 'Idempotency-Key': newKey() },
+      }),
+    );
   return { db, pool, send };
 }
 
-const VALUES = "SELECT date '2000-01-02' AS day, ARRAY[timestamp '2000-01-02 03:04'] AS times, interval '1 day' AS span";
+const VALUES =
+  "SELECT date '2000-01-02' AS day, ARRAY[timestamp '2000-01-02 03:04'] AS times, " +
+  "interval '1 day' AS span";
 
 const TIMEOUTS = {
   TypeORM: { connectTimeoutMS: 70_000 },
@@ -72,7 +94,10 @@ for (const [name, connect] of Object.entries(orms)) {
 
   test(`${name} writes in the transaction of the request`, async () => {
     const { db, send } = await make(connect);
-    for (const [status, count] of [[201, 2], [422, 0]]) {
+    for (const [status, count] of [
+      [201, 2],
+      [422, 0],
+    ]) {
       const effect = randomUUID();
       await send(async () => {
         await db.query(`INSERT INTO effects VALUES ('${effect}')`);
@@ -122,9 +147,21 @@ test('the schema tools of MikroORM drop other tables, but not ours', async () =>
   const { pool } = idempotency(original, { principal: () => principal });
   await install(pool);
   await pool.query('CREATE TABLE stray (); CREATE SCHEMA reports; CREATE TABLE reports.kept ()');
-  const orm = await MikroORM.init(mikroOrmOptions(pool, { ...mikroOptions, dbName: database, schemaGenerator: { ignoreSchema: ['reports'] } }));
-  toClose.push(() => orm.close(), () => original.end());
-  assert.match((await orm.schema.getUpdateSchemaSQL({ wrap: false })).trim(), /^drop table if exists "stray" cascade;$/);
+  const orm = await MikroORM.init(
+    mikroOrmOptions(pool, {
+      ...mikroOptions,
+      dbName: database,
+      schemaGenerator: { ignoreSchema: ['reports'] },
+    }),
+  );
+  toClose.push(
+    () => orm.close(),
+    () => original.end(),
+  );
+  assert.match(
+    (await orm.schema.getUpdateSchemaSQL({ wrap: false })).trim(),
+    /^drop table if exists "stray" cascade;$/,
+  );
 });
 
 test('the option parseInt8 of TypeORM applies', async (t) => {
@@ -134,21 +171,32 @@ test('the option parseInt8 of TypeORM applies', async (t) => {
 });
 
 test('both functions refuse the original pool', () => {
-  for (const optionsFor of [typeOrmOptions, mikroOrmOptions]) assert.throws(() => optionsFor(new pg.Pool()), /the pool that idempotency\(\) returns/);
+  for (const optionsFor of [typeOrmOptions, mikroOrmOptions])
+    assert.throws(() => optionsFor(new pg.Pool()), /the pool that idempotency\(\) returns/);
 });
 
 for (const atomic of [true, false]) {
   test(`protect() takes the pool that TypeORM has made (atomic: ${atomic})`, async () => {
-    const dataSource = await new DataSource({ type: 'postgres', host, database: dbName }).initialize();
+    const dataSource = await new DataSource({
+      type: 'postgres',
+      host,
+      database: dbName,
+    }).initialize();
     toClose.push(() => dataSource.destroy());
     const pool = new Function('dataSource', `return ${example('node-typeorm-pool')}`)(dataSource);
     const { keyed } = protect(pool, { principal: () => principal, atomic });
     const [name, headers] = [randomUUID(), { 'Idempotency-Key': newKey() }];
     const POST = keyed(async () => {
-      await dataSource.transaction((manager) => manager.query('INSERT INTO effects VALUES ($1)', [name]));
+      await dataSource.transaction((manager) =>
+        manager.query('INSERT INTO effects VALUES ($1)', [name]),
+      );
       return new Response(null, { status: 500 });
     });
-    const send = async () => (await POST(new Request('http://shop.test/', { method: 'POST', headers }))).status;
-    assert.deepEqual([await send(), await send(), await effects(name)], atomic ? [500, 500, 0] : [500, 409, 1]);
+    const send = async () =>
+      (await POST(new Request('http://shop.test/', { method: 'POST', headers }))).status;
+    assert.deepEqual(
+      [await send(), await send(), await effects(name)],
+      atomic ? [500, 500, 0] : [500, 409, 1],
+    );
   });
 }

@@ -9,7 +9,11 @@ import { newKey, principal } from '../support.mjs';
 const toClose = [];
 after(() => Promise.all(toClose.map((close) => close())));
 
-const columns = { roles: DataTypes.ARRAY(DataTypes.ENUM('admin', 'shop_admin')), ages: DataTypes.RANGE(DataTypes.INTEGER), born: DataTypes.DATEONLY };
+const columns = {
+  roles: DataTypes.ARRAY(DataTypes.ENUM('admin', 'shop_admin')),
+  ages: DataTypes.RANGE(DataTypes.INTEGER),
+  born: DataTypes.DATEONLY,
+};
 const values = { roles: ['shop_admin'], ages: [1, 5], born: '2000-01-02' };
 
 function make(options, { isConnected = true } = {}) {
@@ -18,8 +22,17 @@ function make(options, { isConnected = true } = {}) {
   const { PGHOST: host, PGDATABASE: database } = process.env;
   const db = new Sequelize({ dialect: 'postgres', host, database, logging: false, ...options });
   if (isConnected) connectSequelize(db, pool);
-  toClose.push(() => db.close(), () => original.end());
-  const send = (handler) => keyed(handler)(new Request('http://shop.test/', { method: 'POST', headers: { 'Idempotency-Key': newKey() } }));
+  toClose.push(
+    () => db.close(),
+    () => original.end(),
+  );
+  const send = (handler) =>
+    keyed(handler)(
+      new Request('http://shop.test/', {
+        method: 'POST',
+        headers: { 'Idempotency-Key': newKey() },
+      }),
+    );
   return { db, pool, send, Member: db.define('member', columns, { timestamps: false }) };
 }
 
@@ -30,7 +43,8 @@ const expected = (await make({}, { isConnected: false }).Member.findByPk(id)).to
 
 test('a model reads the same values as without the package', async () => {
   assert.deepEqual(expected.roles, ['shop_admin']);
-  for (const { Member } of [make(), migrating]) assert.deepEqual((await Member.findByPk(id)).toJSON(), expected);
+  for (const { Member } of [make(), migrating])
+    assert.deepEqual((await Member.findByPk(id)).toJSON(), expected);
 });
 
 test('it does so too if its first query is in a request', async () => {
@@ -47,7 +61,10 @@ test('queries on the pool keep the types of pg', async () => {
 
 test('Sequelize writes in the transaction of the request', async () => {
   const { db, send, Member } = make();
-  for (const [status, count] of [[201, 2], [422, 0]]) {
+  for (const [status, count] of [
+    [201, 2],
+    [422, 0],
+  ]) {
     const before = await Member.count();
     await send(async () => {
       await Member.create(values);
@@ -71,19 +88,30 @@ test('a handler runs once, because a model that it has saved would find nothing 
 });
 
 test('the time zone and the hook afterConnect apply', async () => {
-  const text = "SELECT '2000-01-01 00:00Z'::timestamptz::text AS time, current_setting('application_name') AS name";
+  const text =
+    "SELECT '2000-01-01 00:00Z'::timestamptz::text AS time, " +
+    "current_setting('application_name') AS name";
   const afterConnect = (connection) => connection.query("SET application_name = 'shop'");
-  for (const [timezone, time] of [['+02:00', '2000-01-01 02:00:00+02'], ['Asia/Tokyo', '2000-01-01 09:00:00+09']]) {
+  for (const [timezone, time] of [
+    ['+02:00', '2000-01-01 02:00:00+02'],
+    ['Asia/Tokyo', '2000-01-01 09:00:00+09'],
+  ]) {
     const { db } = make({ timezone, hooks: { afterConnect } });
     assert.deepEqual(await db.query(text, { plain: true }), { time, name: 'shop' });
   }
 });
 
 test('the pool gets the timeout of Sequelize', () => {
-  for (const [options, expected] of [[{}, 60_000], [{ pool: { acquire: 7000 } }, 7000]])
+  for (const [options, expected] of [
+    [{}, 60_000],
+    [{ pool: { acquire: 7000 } }, 7000],
+  ])
     assert.equal(make(options).pool.options.connectionTimeoutMillis, expected);
 });
 
 test('connectSequelize() refuses anything but Sequelize on PostgreSQL', () => {
-  assert.throws(() => connectSequelize({}, make().pool), /needs Sequelize 6 with the dialect postgres/);
+  assert.throws(
+    () => connectSequelize({}, make().pool),
+    /needs Sequelize 6 with the dialect postgres/,
+  );
 });

@@ -6,7 +6,9 @@ import { Planned, Run } from './interpreter.mjs';
 import { uses } from './programs.mjs';
 import { READ, TAKE } from './tables.mjs';
 
-/** @typedef {{ kind: 'same' | 'refused' | 'different', reason?: string, facts?: unknown }} Verdict */
+/**
+ * @typedef {{ kind: 'same' | 'refused' | 'different', reason?: string, facts?: unknown }} Verdict
+ */
 
 /** The limits for which a sequential program may be refused, with their ids in the manual. */
 export const LIMITS = [

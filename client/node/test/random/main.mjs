@@ -22,7 +22,9 @@ globalThis.setTimeout = (call, time, ...rest) => start(call, time === 1000 ? 20 
 process.removeAllListeners('warning');
 console.warn = () => {}; // Sequelize reports each rollback that fails
 
-/** Behind the package, SET LOCAL on the pool lasts for the request. This pool gets that effect too. */
+/**
+ * Behind the package, SET LOCAL on the pool lasts for the request. This pool gets that effect too.
+ */
 function settingsFor(pool) {
   const none = "RESET ROLE; RESET search_path; SET app.flag = ''";
   const applied = new WeakMap();

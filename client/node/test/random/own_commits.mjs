@@ -153,7 +153,8 @@ async function runWithCut(world, program, { at, cut }, position) {
 }
 
 async function cutEverywhere(world, program) {
-  // pg-cursor waits for ever if its connection ends during close(). All writes of the other are alike.
+  // pg-cursor waits for ever if its connection ends during close().
+  // All writes of the other are alike.
   if (uses(program, 'cursor', 'many writes')) return;
   for (const way of Object.values(CUTS)) {
     for (let position = 0; await runWithCut(world, program, way, position); position++);

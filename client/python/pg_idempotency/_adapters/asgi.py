@@ -242,7 +242,10 @@ async def send_stream(response: Response, request: Request) -> StreamEnd:
 
 
 async def _start_of(request: Request) -> tuple[bytes, bool]:
-    """Returns the beginning of the body, and whether that is all. The endpoint can still read it."""
+    """Returns the beginning of the body, and whether that is all.
+
+    The endpoint can still read it.
+    """
     body = private.starlette_read_body(request)
     if body is not None:
         return body, True

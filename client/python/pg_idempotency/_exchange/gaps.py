@@ -8,9 +8,9 @@ from pg_idempotency.keys import identifies
 from pg_idempotency.log import RequestLog
 
 LATE_USER = (
-    "got an Idempotency-Key, which had no effect, because its user was known only after the package "
-    "had called principal(). So a retry writes again. {remedy} If this route is a login, give it "
-    "the rule exclude."
+    "got an Idempotency-Key, which had no effect, because its user was known only after the "
+    "package had called principal(). So a retry writes again. {remedy} If this route is a login, "
+    "give it the rule exclude."
 )
 NEVER_MET = (
     "succeeded with an Idempotency-Key, but never met the package, so a retry runs it again. "

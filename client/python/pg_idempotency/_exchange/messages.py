@@ -276,7 +276,8 @@ class WholeBody:
             if len(self._content) + len(part) > STREAM_SIZE or time.monotonic() > self._deadline:
                 raise TypeError(
                     f"{self._action}: the response is a stream that does not end, so a retry could "
-                    "not get it. Send it in a GET, or give this route the rule exclude or atomic: False."
+                    "not get it. Send it in a GET, or give this route the rule exclude or atomic: "
+                    "False."
                 )
             self._content += part
 

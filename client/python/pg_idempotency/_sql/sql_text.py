@@ -161,7 +161,9 @@ class Text:
 
 
 def text_of(sql: str) -> Text:
-    """Handlers repeat their statements, so it keeps the latest ones with all that they have read."""
+    """Handlers repeat their statements, so it keeps the latest ones with all that
+    they have read.
+    """
     return _cached_text_of(sql) if len(sql) <= CACHED_LENGTH else Text(sql)
 
 

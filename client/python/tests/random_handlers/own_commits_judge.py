@@ -10,8 +10,11 @@ from .judge import RESPONSES, TAKE_ROWS, Difference, expect
 from .programs import PARALLEL, UNAWAITED
 
 KILL = "kill"
-END_SESSIONS = """SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity
-WHERE datname = current_database() AND pid <> pg_backend_pid() AND backend_type = 'client backend'"""
+END_SESSIONS = (
+    "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity\n"
+    "WHERE datname = current_database() AND pid <> pg_backend_pid()"
+    " AND backend_type = 'client backend'"
+)
 
 
 class OwnCommitsJudge:

@@ -6,7 +6,8 @@ class PgIdempotency
   class Bundle
     SIMPLE = %i[exec query async_exec async_query].freeze
     SENDERS = { exec_params: :send_query_params, async_exec_params: :send_query_params,
-                exec_prepared: :send_query_prepared, async_exec_prepared: :send_query_prepared }.freeze
+                exec_prepared: :send_query_prepared,
+                async_exec_prepared: :send_query_prepared }.freeze
     QUERY = /\A\s*(?:SELECT|INSERT|UPDATE|DELETE|MERGE|WITH|VALUES)\b/i
     # A pipeline takes one statement at a time and reads $1 as a parameter, so such a text stays
     # out.
@@ -32,7 +33,11 @@ class PgIdempotency
     def run(before, after)
       @pipeline.run do
         before.each { |command| @raw.send_query_params(command, []) }
-        simple? ? @raw.send_query_params(@arguments.first, []) : @raw.public_send(SENDERS.fetch(@name), *@arguments)
+        if simple?
+          @raw.send_query_params(@arguments.first, [])
+        else
+          @raw.public_send(SENDERS.fetch(@name), *@arguments)
+        end
         after.each { |command| @raw.send_query_params(command, []) }
       end
       @pipeline.check if @pipeline.lost? || @pipeline.results.size <= before.size + 1

@@ -18,7 +18,9 @@ class PgIdempotency
     def self.install
       base = ActiveSupport::Cache::Store
       FIRST_USE.synchronize do
-        [*base.descendants, base].each { |store| store.prepend(Operations) } unless base < Operations
+        unless base < Operations
+          [*base.descendants, base].each { |store| store.prepend(Operations) }
+        end
       end
     end
 

@@ -8,8 +8,8 @@ class PgIdempotency
   class Context
     # Thrown by a handler that cannot run without a key.
     NEEDS_KEY = Object.new
-    STEPS_WITH_OWN_COMMITS = 'A controller in steps cannot have atomic: false. Give its route the ' \
-                             'rule atomic: true.'.freeze
+    STEPS_WITH_OWN_COMMITS = 'A controller in steps cannot have atomic: false. Give its route ' \
+                             'the rule atomic: true.'.freeze
 
     # The number of this run of the handler, starting at 1. It is 0 in a request without a key.
     attr_reader :attempt

@@ -24,7 +24,9 @@ class PgIdempotency
       @request = controller.request
       @env = @request.env
       @options = options.dup
-      %i[principal guest tenant action routes].each { |name| @options[name] = in_controller(options[name]) }
+      %i[principal guest tenant action routes].each do |name|
+        @options[name] = in_controller(options[name])
+      end
       @rest = rest
       @path_parameters = @request.path_parameters.deep_dup
       @headers = controller.response.headers.to_hash.deep_dup

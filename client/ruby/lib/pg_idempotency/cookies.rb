@@ -9,7 +9,9 @@ class PgIdempotency
     # Returns the Set-Cookie values of the cookies that have these names.
     def named(names, env, response)
       Compat.write_session_cookie(env) if names.include?(Compat.session_cookie_name(env))
-      all(env, response).select { |line| names.include?(Rack::Utils.unescape(line[/\A[^=]*/].strip)) }
+      all(env, response).select do |line|
+        names.include?(Rack::Utils.unescape(line[/\A[^=]*/].strip))
+      end
     end
 
     def all(env, response)

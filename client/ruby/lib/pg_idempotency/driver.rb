@@ -34,7 +34,8 @@ class PgIdempotency
         names.select { |name| PG::Connection.method_defined?(name) }.each do |name|
           define_method(name) do |*arguments, &block|
             bundle = Bundle.new(self, name, arguments) if idempotency && !block
-            instance_exec(arguments, ->(sent = arguments) { super(*sent, &block) }, bundle, &wrapper)
+            instance_exec(arguments, ->(sent = arguments) { super(*sent, &block) }, bundle,
+                          &wrapper)
           end
         end
       end
@@ -153,7 +154,9 @@ class PgIdempotency
       return statements.each { |statement| yield query(statement) } unless pipelines?
 
       pipeline = Pipeline.new(@raw)
-      pipeline.run { statements.each { |one| @raw.send_query_params(one.text, one.parameters, BINARY, STRINGS) } }
+      pipeline.run do
+        statements.each { |one| @raw.send_query_params(one.text, one.parameters, BINARY, STRINGS) }
+      end
       pipeline.check { |result| yield result.map_types!(STRINGS) }
     end
 

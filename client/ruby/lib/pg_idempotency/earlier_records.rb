@@ -11,26 +11,36 @@ class PgIdempotency
     def self.of_request(env) = new(roots_of(env), env)
 
     # A step that runs again keeps its controller, so the controller's instance variables count too.
-    def self.of_step(env) = new([*env['action_controller.instance']&.view_assigns&.values, *roots_of(env)], env)
+    def self.of_step(env)
+      new([*env['action_controller.instance']&.view_assigns&.values, *roots_of(env)], env)
+    end
 
     def self.roots_of(env)
-      env.reject { |name, _| NOT_OF_APPLICATION.match?(name.to_s) }.values + Compat.current_attributes
+      env.reject { |name, _| NOT_OF_APPLICATION.match?(name.to_s) }.values +
+        Compat.current_attributes
     end
     private_class_method :new, :roots_of
 
     def initialize(roots, env)
-      @states = reachable(roots, env).grep(ActiveRecord::Base).map { |record| [record, state_of(record)] }
+      @states = reachable(roots, env).grep(ActiveRecord::Base).map do |record|
+        [record, state_of(record)]
+      end
     end
 
     def unchanged? = @states.all? { |record, state| state_of(record) == state }
 
     private
 
-    def state_of(record) = [record.attributes.deep_dup, record.destroyed?, targets_of(record).transform_values { |list| list.map(&:object_id) }]
+    def state_of(record)
+      [record.attributes.deep_dup, record.destroyed?,
+       targets_of(record).transform_values { |list| list.map(&:object_id) }]
+    end
 
     # The associations that are in memory.
     def targets_of(record)
-      names = record.class.reflect_on_all_associations.map(&:name).select { |name| record.association_cached?(name) }
+      names = record.class.reflect_on_all_associations.map(&:name).select do |name|
+        record.association_cached?(name)
+      end
       names.to_h { |name| [name, Array.wrap(record.association(name).target)] }
     end
 

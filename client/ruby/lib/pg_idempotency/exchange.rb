@@ -17,18 +17,22 @@ require 'pg_idempotency/unclaimed_key'
 class PgIdempotency
   class Exchange
     NO_STATEMENT = KeyedTransaction::NO_STATEMENT # its name in version 1.3
-    WRONG_FORMAT = 'refused a key because of its format. To accept any key, pass the option key_format: :text.'.freeze
-    UNKNOWN_OUTCOME = 'failed after a write, so its retries get a 409 outcome_unknown. If that write was only ' \
-                      'bookkeeping, put the gem behind your rate limiter, which then counts replays too. Or list ' \
-                      'the table in the setting bookkeeping_tables, so that a retry may write it again, but never ' \
-                      'one that records jobs, payments or messages. If the route can safely run again, give it the ' \
-                      'rule temporary_statuses: [500], which repeats its writes and does not help after a crash. ' \
-                      'Or give it the rule atomic: true, which undoes the writes of a failure, but also its counts ' \
-                      'of a rate limit, holds locks longer, and needs jobs and emails to wait for after_commit.'.freeze
-    PARTIAL_BODY = 'got less of its body than the client had announced, so the same key with another file or ' \
-                   'field can get a replay. Earlier middleware has to leave the whole body in rack.input: put ' \
-                   'Rack::RewindableInput::Middleware before one that reads it, and let one that rewrites it ' \
-                   'set CONTENT_LENGTH.'.freeze
+    WRONG_FORMAT = 'refused a key because of its format. To accept any key, pass the option ' \
+                   'key_format: :text.'.freeze
+    UNKNOWN_OUTCOME = 'failed after a write, so its retries get a 409 outcome_unknown. If that ' \
+                      'write was only bookkeeping, put the gem behind your rate limiter, which ' \
+                      'then counts replays too. Or list the table in the setting ' \
+                      'bookkeeping_tables, so that a retry may write it again, but never one ' \
+                      'that records jobs, payments or messages. If the route can safely run ' \
+                      'again, give it the rule temporary_statuses: [500], which repeats its ' \
+                      'writes and does not help after a crash. Or give it the rule atomic: true, ' \
+                      'which undoes the writes of a failure, but also its counts of a rate ' \
+                      'limit, holds locks longer, and needs jobs and emails to wait for ' \
+                      'after_commit.'.freeze
+    PARTIAL_BODY = 'got less of its body than the client had announced, so the same key with ' \
+                   'another file or field can get a replay. Earlier middleware has to leave the ' \
+                   'whole body in rack.input: put Rack::RewindableInput::Middleware before one ' \
+                   'that reads it, and let one that rewrites it set CONTENT_LENGTH.'.freeze
 
     # late_user_remedy is for the log, in case the application authenticates after this exchange.
     def initialize(app, env, options, late_user_remedy: UnclaimedKey::MOVE_MIDDLEWARE)
@@ -65,7 +69,9 @@ class PgIdempotency
 
     def find_rules
       routes = @options.routes
-      return routes.rules_for(@env['REQUEST_METHOD'], @request.path, Compat.prefixes(@env)) if routes.is_a?(Routes)
+      if routes.is_a?(Routes)
+        return routes.rules_for(@env['REQUEST_METHOD'], @request.path, Compat.prefixes(@env))
+      end
 
       Routes.rules_of(@request.lend_input { routes.call(@env) })
     end
@@ -73,7 +79,9 @@ class PgIdempotency
     # Keeps the current attempt, because a handler with own commits can send this request itself,
     # and the writes of this request then have to mark that handler's key.
     def call_without_key
-      Current.with(Current::Request.new(@context_without_key, Current.request&.attempt)) { @app.call(@env) }
+      Current.with(Current::Request.new(@context_without_key, Current.request&.attempt)) do
+        @app.call(@env)
+      end
     end
 
     def atomic? = @rules.atomic.nil? ? @options.atomic : @rules.atomic
@@ -95,16 +103,28 @@ class PgIdempotency
 
     def id_from(option, owner)
       id = @options[option]&.call(@env) or return
-      remedy = "Return the id of the #{owner}. If there are several models, give each a prefix, as in \"admin:7\"."
-      raise TypeError, "#{route}: #{option} returned a #{id.class}, whose text does not identify a #{owner}. #{remedy}" unless Keys.identifies?(id)
+      remedy = "Return the id of the #{owner}. If there are several models, give each a prefix, " \
+               'as in "admin:7".'
+      unless Keys.identifies?(id)
+        raise TypeError,
+              "#{route}: #{option} returned a #{id.class}, whose text does not identify a " \
+              "#{owner}. #{remedy}"
+      end
 
-      @log.warn("got a record from #{option}, so all records with the same to_s share their keys. #{remedy}") if id.is_a?(ActiveRecord::Base)
+      if id.is_a?(ActiveRecord::Base)
+        @log.warn(
+          "got a record from #{option}, so all records with the same to_s share their keys. " \
+          "#{remedy}"
+        )
+      end
       id
     end
 
     def without_key
       response = call_without_key
-      UnclaimedKey.new(@env, @options, @log, @late_user_remedy).explain if unprotected_success?(response)
+      if unprotected_success?(response)
+        UnclaimedKey.new(@env, @options, @log, @late_user_remedy).explain
+      end
       response
     rescue StandardError => e
       raise unless atomic? && Failure.of(e)&.lost?
@@ -127,7 +147,8 @@ class PgIdempotency
 
     def in_one_transaction(user)
       or_problem(user) do |store, members|
-        keyed = KeyedTransaction.new(store, @lease, members, @events, @log, single_attempt: @rules.single_attempt)
+        keyed = KeyedTransaction.new(store, @lease, members, @events, @log,
+                                     single_attempt: @rules.single_attempt)
         turn = members.values_at(:tenant, :guest, :user, :key, :form_keys)
         store.turns.take(turn) { run_in(keyed, handler_for(user)) }
       end
@@ -164,9 +185,13 @@ class PgIdempotency
       after_error(e)
     end
 
-    def needs_current_version? = !atomic? || @rules.temporary_statuses.present? || @rules.replay_cookies.present?
+    def needs_current_version?
+      !atomic? || @rules.temporary_statuses.present? || @rules.replay_cookies.present?
+    end
 
-    def handler_for(user) = Handler.new(@app, @request, @options, @rules, @log, for_guest: user.key?(:guest))
+    def handler_for(user)
+      Handler.new(@app, @request, @options, @rules, @log, for_guest: user.key?(:guest))
+    end
 
     def run_in(keyed, handler)
       outcome = keyed.run_handler(handler)

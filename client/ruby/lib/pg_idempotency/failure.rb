@@ -39,7 +39,8 @@ class PgIdempotency
 
     # Whether the functions in the database are too old to know this member of a request.
     def unknown_member?(name)
-      sqlstate == '22023' && field(PG::PG_DIAG_MESSAGE_PRIMARY).include?(%(unknown member "#{name}"))
+      sqlstate == '22023' &&
+        field(PG::PG_DIAG_MESSAGE_PRIMARY).include?(%(unknown member "#{name}"))
     end
 
     # Whether a migration has changed a table since the statement was prepared.

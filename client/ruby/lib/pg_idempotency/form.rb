@@ -30,7 +30,8 @@ class PgIdempotency
       return true if env.key?('HTTP_HX_REQUEST') || env.key?('HTTP_X_TURBO_REQUEST_ID')
       return true if env['HTTP_X_REQUESTED_WITH'] == 'XMLHttpRequest'
 
-      env.key?('HTTP_ORIGIN') && env.key?('HTTP_ACCEPT') && !env['HTTP_ACCEPT'].b.include?('text/html')
+      env.key?('HTTP_ORIGIN') && env.key?('HTTP_ACCEPT') &&
+        !env['HTTP_ACCEPT'].b.include?('text/html')
     end
 
     # Returns the HTML page for the problem with this code, or nil if the problem has no page.

@@ -28,9 +28,9 @@ class PgIdempotency
                    'block is rolled back. Rescue outside of it, or use requires_new: true.'.freeze
     # A session caches the ids of 64 subtransactions, and two of them are ours.
     CACHED_COMMITS = 62
-    OVERFLOW = "committed more than #{CACHED_COMMITS} writes in one request. Each is a savepoint, and so many " \
-               'slow down the other sessions of the database. Wrap them in one transaction, or give ' \
-               'the route the rule atomic: false.'.freeze
+    OVERFLOW = "committed more than #{CACHED_COMMITS} writes in one request. Each is a " \
+               'savepoint, and so many slow down the other sessions of the database. Wrap them ' \
+               'in one transaction, or give the route the rule atomic: false.'.freeze
 
     # The exception that ends the request, if it is doomed.
     attr_reader :verdict
@@ -71,7 +71,9 @@ class PgIdempotency
       doom(:control) if SqlText.control?(text)
       @is_used = true
       @locks.see(text)
-      return unwatched { run_bundled(text, bundle) } if bundle && plain?(text) && bundle.possible?(text)
+      if bundle && plain?(text) && bundle.possible?(text)
+        return unwatched { run_bundled(text, bundle) }
+      end
 
       adapted = unwatched do
         prepare_for(text)

@@ -8,8 +8,8 @@ require 'pg_idempotency/timeouts'
 class PgIdempotency
   # A handler can run more than once. Call prepare before each run.
   class Handler
-    GUEST_COOKIE = 'sets a cookie for a guest, which a retry does not get. If the guest needs it, ' \
-                   'name it in the rule replay_cookies.'.freeze
+    GUEST_COOKIE = 'sets a cookie for a guest, which a retry does not get. If the guest needs ' \
+                   'it, name it in the rule replay_cookies.'.freeze
 
     attr_reader :env
 
@@ -50,7 +50,9 @@ class PgIdempotency
     # The block runs code of the handler.
     def in_request(&block) = Current.with(@current, &block)
 
-    def response_of(status, headers, bytes) = with_rules(Response.of_handler(status, headers, bytes))
+    def response_of(status, headers, bytes)
+      with_rules(Response.of_handler(status, headers, bytes))
+    end
 
     # The argument response of idempotency_close for a run that has ended without a response. Rails
     # makes the body later, so the body cannot be stored. A 500 in temporary_statuses stands for all
@@ -78,7 +80,9 @@ class PgIdempotency
     def with_rules(response)
       response.secret = @has_secret
       response.temporary = true if temporary?(response.status)
-      response.cookies = Cookies.named(@rules.replay_cookies, @env, response) if @rules.replay_cookies.present?
+      if @rules.replay_cookies.present?
+        response.cookies = Cookies.named(@rules.replay_cookies, @env, response)
+      end
       response
     end
   end

@@ -20,11 +20,15 @@ class PgIdempotency
     def decode(headers)
       return headers if headers.values.flatten.none?(STAND_IN)
 
-      headers.transform_values { |value| value.is_a?(Array) ? value.map { |text| bytes_of(text) } : bytes_of(value) }
+      headers.transform_values do |value|
+        value.is_a?(Array) ? value.map { |text| bytes_of(text) } : bytes_of(value)
+      end
     end
 
     def bytes_of(text)
-      text.each_char.map { |character| STAND_IN.match?(character) ? [character.ord - OFFSET].pack('C') : character.b }.join
+      text.each_char.map do |character|
+        STAND_IN.match?(character) ? [character.ord - OFFSET].pack('C') : character.b
+      end.join
     end
   end
 end

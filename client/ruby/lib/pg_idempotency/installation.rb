@@ -32,13 +32,17 @@ class PgIdempotency
 
     def self.run(connection, schema)
       # An application can support several databases, and has to start on all of them.
-      unless connection.respond_to?(:raw_connection) && connection.raw_connection.is_a?(PG::Connection)
-        return warn("pg_idempotency is not installed, because it needs PostgreSQL and the adapter is #{connection.adapter_name}. " \
-                    'A request with a key will fail, so turn the gem off for this database.')
+      unless connection.respond_to?(:raw_connection) &&
+             connection.raw_connection.is_a?(PG::Connection)
+        return warn('pg_idempotency is not installed, because it needs PostgreSQL and the ' \
+                    "adapter is #{connection.adapter_name}. A request with a key will fail, so " \
+                    'turn the gem off for this database.')
       end
 
       connection.transaction do
-        connection.execute("SET LOCAL idempotency_migrate.new_schema = #{connection.quote(schema.to_s)}")
+        connection.execute(
+          "SET LOCAL idempotency_migrate.new_schema = #{connection.quote(schema.to_s)}"
+        )
         connection.execute("SET LOCAL idempotency_migrate.wanted = 'any'")
         showing_warnings(connection.raw_connection) { connection.execute(text) }
       end
@@ -66,7 +70,9 @@ class PgIdempotency
     # Returns the installation in this database, or nil.
     def self.find(connection)
       schema, is_visible = connection.select_rows(FIND, 'SCHEMA').first
-      schema && new(schema, is_visible, connection.select_values(TABLES.sub('$1') { connection.quote(schema) }, 'SCHEMA'))
+      schema && new(schema, is_visible, connection.select_values(
+                                          TABLES.sub('$1') { connection.quote(schema) }, 'SCHEMA'
+                                        ))
     end
 
     # tables has the names of the tables that the installation has made, if the search path finds

@@ -18,10 +18,11 @@ class PgIdempotency
                     'below that line.'.freeze
     ADD_LINE = 'Add the line idempotent to %<controller>s or its base class, below the ' \
                'authentication.'.freeze
-    ADD_MIDDLEWARE = 'If you mount a Rack application there, wrap it: mount PgIdempotency.new(TheApp, ' \
-                     "**options), at: '/path'. If a middleware responds, put ours before it with " \
-                     'config.middleware.insert_before ThatMiddleware, PgIdempotency, **options, and ' \
-                     'exclude there the routes that have the line idempotent.'.freeze
+    ADD_MIDDLEWARE = 'If you mount a Rack application there, wrap it: mount ' \
+                     "PgIdempotency.new(TheApp, **options), at: '/path'. If a middleware " \
+                     'responds, put ours before it with config.middleware.insert_before ' \
+                     'ThatMiddleware, PgIdempotency, **options, and exclude there the routes ' \
+                     'that have the line idempotent.'.freeze
     FORMS = [Body::URLENCODED, Body::UPLOAD].freeze
 
     # The headers and routes of all options that the application has passed to the gem. A reloaded
@@ -44,7 +45,9 @@ class PgIdempotency
 
       meetings = Meetings.of(env)
       response = @app.call(env)
-      warn_of(env) if meetings.count.zero? && key?(env) && write?(env, response[0].to_i) && !excluded?(env)
+      if meetings.count.zero? && key?(env) && write?(env, response[0].to_i) && !excluded?(env)
+        warn_of(env)
+      end
       response
     end
 
@@ -60,7 +63,8 @@ class PgIdempotency
     # Only a form that the application has parsed counts, so no body is read for this warning.
     def form_key?(env)
       fields = Compat.parsed_fields(env)
-      fields&.key?(Form::FIELD) && fields[Form::FIELD].present? && FORMS.include?(Rack::Request.new(env).media_type)
+      fields&.key?(Form::FIELD) && fields[Form::FIELD].present? &&
+        FORMS.include?(Rack::Request.new(env).media_type)
     end
 
     # The method is checked again, because the form field _method can have turned it into GET.
@@ -72,7 +76,9 @@ class PgIdempotency
 
     # A redirect from a middleware, from Devise or from a callback above the line idempotent leads
     # to a login or to another host, and the route has not run.
-    def turned_away?(env) = Compat.path_parameters(env).empty? || env.key?('warden.options') || line_in?(env)
+    def turned_away?(env)
+      Compat.path_parameters(env).empty? || env.key?('warden.options') || line_in?(env)
+    end
 
     def line_in?(env) = Compat.controller(env).respond_to?(:idempotency_options, true)
 
@@ -88,7 +94,11 @@ class PgIdempotency
       return MOVE_CALLBACK if line_in?(env)
 
       controller = Compat.controller(env).class
-      controller.respond_to?(:idempotent) ? format(ADD_LINE, controller: controller) : ADD_MIDDLEWARE
+      if controller.respond_to?(:idempotent)
+        format(ADD_LINE, controller: controller)
+      else
+        ADD_MIDDLEWARE
+      end
     end
   end
 end

@@ -14,24 +14,32 @@ require 'pg_idempotency/routes'
 
 class PgIdempotency
   KEY_FORMATS = %w[uuidv7 uuid text].freeze
-  NOT_CHOSEN = 'pg_idempotency runs each request with a key in one transaction, because the option atomic is not set. ' \
-               'An error response then undoes all writes of the request, even a count of failed logins, and its ' \
-               'locks are held until it responds. Pass atomic: false, and give the rule atomic: true to the routes ' \
-               'that you have checked. Or pass atomic: true to keep one transaction for all routes.'.freeze
+  NOT_CHOSEN = 'pg_idempotency runs each request with a key in one transaction, because the ' \
+               'option atomic is not set. An error response then undoes all writes of the ' \
+               'request, even a count of failed logins, and its locks are held until it ' \
+               'responds. Pass atomic: false, and give the rule atomic: true to the routes that ' \
+               'you have checked. Or pass atomic: true to keep one transaction for all ' \
+               'routes.'.freeze
   private_constant :KEY_FORMATS, :NOT_CHOSEN
 
   Options = Struct.new(:principal, :guest, :tenant, :connection_class, :create_principals, :action,
                        :on_event, :routes, :header, :atomic, :key_format, keyword_init: true) do
     # Raises an ArgumentError if an option is missing, unknown or invalid.
-    def self.of(principal:, guest: nil, tenant: nil, connection_class: 'ActiveRecord::Base', create_principals: true,
-                action: nil, on_event: nil, routes: {}, header: 'Idempotency-Key', key_format: nil, atomic: true)
-      raise ArgumentError, "header: #{header.inspect} is not the name of a header" unless header.is_a?(String) && header.match?(/\A[\w-]+\z/)
+    def self.of(principal:, guest: nil, tenant: nil, connection_class: 'ActiveRecord::Base',
+                create_principals: true, action: nil, on_event: nil, routes: {},
+                header: 'Idempotency-Key', key_format: nil, atomic: true)
+      unless header.is_a?(String) && header.match?(/\A[\w-]+\z/)
+        raise ArgumentError, "header: #{header.inspect} is not the name of a header"
+      end
       raise ArgumentError, 'atomic has to be true or false' unless [true, false].include?(atomic)
-      raise ArgumentError, 'key_format has to be :uuidv7, :uuid or :text' unless key_format.nil? || KEY_FORMATS.include?(key_format.to_s)
+      unless key_format.nil? || KEY_FORMATS.include?(key_format.to_s)
+        raise ArgumentError, 'key_format has to be :uuidv7, :uuid or :text'
+      end
 
-      new(principal: principal, guest: guest, tenant: tenant, connection_class: connection_class, create_principals: create_principals,
-          action: action, on_event: on_event, routes: routes.respond_to?(:call) ? routes : Routes.new(routes), header: header, atomic: atomic,
-          key_format: key_format&.to_s)
+      new(principal: principal, guest: guest, tenant: tenant, connection_class: connection_class,
+          create_principals: create_principals, action: action, on_event: on_event,
+          routes: routes.respond_to?(:call) ? routes : Routes.new(routes), header: header,
+          atomic: atomic, key_format: key_format&.to_s)
     end
 
     def pool = Object.const_get(connection_class.to_s).connection_pool

@@ -15,7 +15,9 @@ class PgIdempotency
     # Raises an ArgumentError if the text is not a pattern.
     def initialize(text)
       parts = FORM.match(text) if text.is_a?(String)
-      raise ArgumentError, 'a pattern is a string such as "/hooks/**" or "POST /orders/*"' unless parts
+      unless parts
+        raise ArgumentError, 'a pattern is a string such as "/hooks/**" or "POST /orders/*"'
+      end
 
       segments = parts[:path].split('/').reject(&:empty?)
       @method = parts[:method]&.upcase
@@ -25,7 +27,9 @@ class PgIdempotency
 
     def match?(method, segments)
       return false if @method && @method != method
-      return false unless @has_rest ? segments.size >= @segments.size : segments.size == @segments.size
+      unless @has_rest ? segments.size >= @segments.size : segments.size == @segments.size
+        return false
+      end
 
       @segments.zip(segments).all? { |own, other| own == :any || own == other }
     end
@@ -34,7 +38,9 @@ class PgIdempotency
 
     def expected(segment)
       return :any if ONE_SEGMENT.match?(segment)
-      raise ArgumentError, '* has to be a whole segment, and ** the last one' if segment.include?('*')
+      if segment.include?('*')
+        raise ArgumentError, '* has to be a whole segment, and ** the last one'
+      end
 
       Pattern.plain(segment)
     end

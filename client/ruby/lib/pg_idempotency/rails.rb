@@ -59,7 +59,9 @@ class PgIdempotency
 
   if defined?(::Rails::Railtie)
     class Railtie < ::Rails::Railtie
-      initializer('pg_idempotency.missed_routes') { |app| app.config.middleware.unshift(MissedRoutes) }
+      initializer('pg_idempotency.missed_routes') do |app|
+        app.config.middleware.unshift(MissedRoutes)
+      end
     end
   end
 end

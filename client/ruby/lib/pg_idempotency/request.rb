@@ -106,21 +106,31 @@ class PgIdempotency
     def header_key = @env[@header]
     def too_long? = @env['CONTENT_LENGTH'].to_i > Input::LENGTH_MAX
     def body = @body ||= body_from(-> { input })
-    def body_from(rewound, ignored_fields = []) = Body.new(@env['CONTENT_TYPE'].to_s, rewound, ignored_fields: ignored_fields)
-    def fingerprint_of(body) = Fingerprint.of(@env['REQUEST_METHOD'], "#{path}?#{@env['QUERY_STRING'].to_s.b}", body.covered)
+
+    def body_from(rewound, ignored_fields = [])
+      Body.new(@env['CONTENT_TYPE'].to_s, rewound, ignored_fields: ignored_fields)
+    end
+
+    def fingerprint_of(body)
+      Fingerprint.of(@env['REQUEST_METHOD'], "#{path}?#{@env['QUERY_STRING'].to_s.b}", body.covered)
+    end
 
     # The first fingerprint is stored. The others match keys from older versions, or from before
     # the route had ignored fields.
     def fingerprints(ignored_fields)
       as_sent = [fingerprint_of(body), OlderFingerprint.of(@env, body)]
-      as_sent.unshift(fingerprint_of(body_from(-> { input }, ignored_fields))) if ignored_fields.present?
+      if ignored_fields.present?
+        as_sent.unshift(fingerprint_of(body_from(-> { input }, ignored_fields)))
+      end
       (decoded_fingerprints(ignored_fields) + as_sent).uniq
     end
 
     def decoded_fingerprints(ignored_fields)
       encoding = @env['HTTP_CONTENT_ENCODING'] or return []
       decoded = ContentEncoding.decode(encoding, Input.new(-> { input })) or return []
-      [ignored_fields.to_a, []].uniq.map { |fields| fingerprint_of(body_from(-> { StringIO.new(decoded) }, fields)) }
+      [ignored_fields.to_a, []].uniq.map do |fields|
+        fingerprint_of(body_from(-> { StringIO.new(decoded) }, fields))
+      end
     end
 
     def form_keys

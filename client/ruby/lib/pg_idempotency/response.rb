@@ -19,7 +19,9 @@ class PgIdempotency
       ),
       content_too_large: Problem.new(
         413, 'Content Too Large',
-        'A request with an Idempotency-Key can have at most 2 GB, and its form fields at most 64 MB.', {}
+        'A request with an Idempotency-Key can have at most 2 GB, and its form fields at most 64 ' \
+        'MB.',
+        {}
       ),
       outcome_unknown: Problem.new(
         500, 'Internal Server Error',
@@ -36,8 +38,8 @@ class PgIdempotency
     FORM_TYPES = %w[text/html text/vnd.turbo-stream.html].freeze
     # A cookie can be a credential, and Rack's own headers speak to the HTTP server.
     NOT_STORED = /\A(?:set-cookie\z|rack\.)/i
-    HIJACKED = 'writes its response to the socket, so a retry could not get it. Give the route the ' \
-               'rule atomic: false or exclude.'.freeze
+    HIJACKED = 'writes its response to the socket, so a retry could not get it. Give the route ' \
+               'the rule atomic: false or exclude.'.freeze
 
     # Collects a body. It is also the stream for a body of Rack 3 that has only the method call.
     class Buffer < StringIO
@@ -135,7 +137,9 @@ class PgIdempotency
 
     # Whether the response is a page with a form. A controller shows a form again after invalid
     # input, which needs no write.
-    def page_with_form? = headers['Content-Type'].to_s.start_with?(*FORM_TYPES) && @body.b.match?(/<form[\s>]/i)
+    def page_with_form?
+      headers['Content-Type'].to_s.start_with?(*FORM_TYPES) && @body.b.match?(/<form[\s>]/i)
+    end
 
     # Whether no route has matched, so that another application may get the request.
     def unrouted? = headers['X-Cascade'] == 'pass'
@@ -145,7 +149,11 @@ class PgIdempotency
 
     # The argument response of idempotency_close.
     def facts
-      facts = @secret ? facts_without_secret : { headers: with_stored_type(header_lists), cookies: @cookies.presence }
+      facts = if @secret
+                facts_without_secret
+              else
+                { headers: with_stored_type(header_lists), cookies: @cookies.presence }
+              end
       flags = { has_effect: @effect, temporary: @temporary, incomplete: @incomplete }
       facts.merge(flags.select { |_name, is_set| is_set }, { status: status }).compact
     end
@@ -167,7 +175,9 @@ class PgIdempotency
     def replace(body, type = nil)
       @body = body
       headers['Content-Type'] = type if type
-      headers['Content-Length'] = body.bytesize.to_s unless body.empty? || headers.key?('Transfer-Encoding')
+      unless body.empty? || headers.key?('Transfer-Encoding')
+        headers['Content-Length'] = body.bytesize.to_s
+      end
       self
     end
 
@@ -182,7 +192,8 @@ class PgIdempotency
     def needs_uuid?
       return false unless status == 400 && problem_code
 
-      Array(member('errors')).any? { |error| error['code'] == 'invalid_format' } && !@body.include?('visible characters')
+      Array(member('errors')).any? { |error| error['code'] == 'invalid_format' } &&
+        !@body.include?('visible characters')
     end
 
     # The Rack response. A body that is not valid UTF-8 is binary, because later middleware can

@@ -41,7 +41,9 @@ class PgIdempotency
 
     # A pattern has no parameters within a segment, so "@*name" becomes ":name".
     def declared(segments)
-      segments.map { |segment| segment.include?('**') ? '**' : segment.b.sub(/\A.*?\*(\w+).*/, ':\1') }
+      segments.map do |segment|
+        segment.include?('**') ? '**' : segment.b.sub(/\A.*?\*(\w+).*/, ':\1')
+      end
     end
 
     def up_to_wildcard(segments) = segments[0..segments.index('**')]

@@ -19,7 +19,9 @@ class PgIdempotency
 
     # Raises an ArgumentError that names the pattern, if a pattern or one of its rules is invalid.
     def initialize(routes)
-      raise ArgumentError, 'routes has to be a hash from patterns to rules, or a function' unless routes.is_a?(Hash)
+      unless routes.is_a?(Hash)
+        raise ArgumentError, 'routes has to be a hash from patterns to rules, or a function'
+      end
 
       @definition = routes
       @routes = routes.map do |pattern, rules|
@@ -53,12 +55,16 @@ class PgIdempotency
       [whole, *below].uniq.flat_map { |segments| [segments, without_format(segments)] }
     end
 
-    def without_format(segments) = segments[..-2] + segments.last(1).map { |last| last.sub(FORMAT, '') }
+    def without_format(segments)
+      segments[..-2] + segments.last(1).map { |last| last.sub(FORMAT, '') }
+    end
 
     def checked(rules)
       raise ArgumentError, 'its rules have to be a hash' unless rules.is_a?(Hash)
 
-      rules.transform_keys { |name| name.to_s.to_sym }.to_h { |name, value| [name, value_of(name, value)] }
+      rules.transform_keys { |name| name.to_s.to_sym }.to_h do |name, value|
+        [name, value_of(name, value)]
+      end
     end
 
     def value_of(name, value)
@@ -98,7 +104,9 @@ class PgIdempotency
     end
 
     def pointers(value)
-      raise ArgumentError, 'ignored_fields has to be an array of strings' unless value.is_a?(Array) && value.all?(String)
+      unless value.is_a?(Array) && value.all?(String)
+        raise ArgumentError, 'ignored_fields has to be an array of strings'
+      end
 
       value.each { |pointer| Body.steps_of(pointer) }
     end

@@ -43,7 +43,8 @@ class PgIdempotency
     PLAIN_NAME = /\A"[\w.$]+"\z/
     PARENTHESES = /(?<group>\((?>[^()]+|\g<group>)*\))/
     # A call of set_config whose arguments have been removed, with an optional cast and alias.
-    SETTING_CALL = /\s*(?:pg_catalog\s*\.\s*)?set_config\s*\(\)(?:\s*::\s*\w+)?(?:\s*\b\w+){0,2}\s*/i
+    SETTING_CALL =
+      /\s*(?:pg_catalog\s*\.\s*)?set_config\s*\(\)(?:\s*::\s*\w+)?(?:\s*\b\w+){0,2}\s*/i
     ONLY_SETS = /
       \A\s*(?:(?:RE)?SET\b
         |SELECT\b#{SETTING_CALL}(?:,#{SETTING_CALL})*(?:\bFROM\b|\bWHERE\b|\z)
@@ -68,7 +69,9 @@ class PgIdempotency
     def declares_cursor?(text) = /\bDECLARE\b/i.match?(text.b)
 
     # Whether a statement in the text can create a constraint.
-    def can_define?(text) = DEFINING_KEYWORD.match?(text.b) && DEFINITION.match?(text.b.gsub(QUOTED, ' '))
+    def can_define?(text)
+      DEFINING_KEYWORD.match?(text.b) && DEFINITION.match?(text.b.gsub(QUOTED, ' '))
+    end
 
     # Whether the text has SET CONSTRAINTS, even in the body of DO or with a comment between the
     # words.

@@ -26,7 +26,8 @@ class PgIdempotency
     REPLY = 'SELECT next, status::text, headers::text, body, claim::text'.freeze
     FIRST_USE = Mutex.new
 
-    Claim = Struct.new(:json, :principal_id, :key, :attempt, :takeover_seconds, keyword_init: true) do
+    Claim = Struct.new(:json, :principal_id, :key, :attempt, :takeover_seconds,
+                       keyword_init: true) do
       def self.parse(json)
         members = JSON.parse(json)
         new(json: json, principal_id: members['principal_id'], key: members['key'],
@@ -119,7 +120,8 @@ class PgIdempotency
     # The call of idempotency_open. columns are further expressions to select beside those of the
     # Reply.
     def open(request, previous, *columns)
-      Driver::Statement.new("#{[REPLY, *columns].join(', ')} FROM #{@schema}.idempotency_open($1, $2)",
+      Driver::Statement.new("#{[REPLY, *columns].join(', ')} FROM " \
+                            "#{@schema}.idempotency_open($1, $2)",
                             [JSON.generate(request), previous&.json])
     end
 
@@ -132,7 +134,9 @@ class PgIdempotency
     # COMMIT of a handler.
     def mark_text(claim, always: false, lock_timeout: nil)
       ids = [claim.principal_id, claim.key, claim.attempt].map { |uuid| "'#{uuid}'" }
-      setting = " FROM pg_catalog.set_config('lock_timeout', '#{lock_timeout}', true)" if lock_timeout
+      if lock_timeout
+        setting = " FROM pg_catalog.set_config('lock_timeout', '#{lock_timeout}', true)"
+      end
       "SELECT #{@schema}.idempotency_mark(#{ids.join(', ')}, #{always})#{setting}"
     end
 

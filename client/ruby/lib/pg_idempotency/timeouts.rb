@@ -9,8 +9,9 @@ class PgIdempotency
     # The key of this object in the Rack environment, and in the controller's thread.
     NAME = 'pg_idempotency.timeouts'.freeze
     ROLLBACK = /\A\s*ROLLBACK\b/i
-    STOPPED = 'was still running in another thread after its request had failed, so its statement ' \
-              'was refused. Put the middleware that starts this thread above PgIdempotency.'.freeze
+    STOPPED = 'was still running in another thread after its request had failed, so its ' \
+              'statement was refused. Put the middleware that starts this thread above ' \
+              'PgIdempotency.'.freeze
 
     # The block runs the handler, and returns its Response.
     def self.watch(env, log, &handler) = new(env, log).watch(&handler)

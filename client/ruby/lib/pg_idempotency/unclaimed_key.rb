@@ -8,10 +8,11 @@ class PgIdempotency
     LATE_USER = 'succeeded without protection, because principal found its user only after the ' \
                 'request had run.'.freeze
     LOGIN = 'If this route is a login, give it the rule exclude: true.'.freeze
-    MOVE_MIDDLEWARE = 'If a controller authenticates, replace the middleware with this line below that ' \
-                      'callback, and keep your other options: idempotent principal: -> { current_user&.id }. ' \
-                      'If a middleware authenticates, add ours with config.middleware.insert_after ' \
-                      'ThatMiddleware, PgIdempotency. Elsewhere, let principal check the credentials.'.freeze
+    MOVE_MIDDLEWARE = 'If a controller authenticates, replace the middleware with this line ' \
+                      'below that callback, and keep your other options: idempotent principal: ' \
+                      '-> { current_user&.id }. If a middleware authenticates, add ours with ' \
+                      'config.middleware.insert_after ThatMiddleware, PgIdempotency. Elsewhere, ' \
+                      'let principal check the credentials.'.freeze
     MOVE_LINE = 'Authenticate in a before_action, and repeat this line below it, with all your ' \
                 'options: idempotent principal: -> { current_user&.id }.'.freeze
 

@@ -63,7 +63,9 @@ module RandomHandlers
 
     def compare(plain, first)
       %i[ending seen rows hooks].each do |member|
-        return "#{member}: #{first[member]} in place of #{plain[member]}" if first[member] != plain[member]
+        if first[member] != plain[member]
+          return "#{member}: #{first[member]} in place of #{plain[member]}"
+        end
       end
       nil
     end
@@ -80,14 +82,22 @@ module RandomHandlers
       handler = PlainInterpreter.new(program.merge('in_steps' => false))
       runs = 0
       counted = ->(env) { (runs += 1) && handler.call(env) }
-      app = key ? PgIdempotency.new(counted, principal: ->(_env) { 'random' }, atomic: false) : counted
+      app = if key
+              PgIdempotency.new(counted, principal: ->(_env) { 'random' }, atomic: false)
+            else
+              counted
+            end
       ending = ending_of(app, key)
       finish(handler)
-      Run.new(ending: ending, seen: handler.seen, hooks: handler.hooks, rows: @database.rows, runs: runs)
+      Run.new(
+        ending: ending, seen: handler.seen, hooks: handler.hooks, rows: @database.rows, runs: runs
+      )
     end
 
     def ending_of(app, key)
-      status, _headers, body = app.call({ 'REQUEST_METHOD' => 'POST', 'PATH_INFO' => '/', 'HTTP_IDEMPOTENCY_KEY' => key })
+      status, _headers, body = app.call(
+        { 'REQUEST_METHOD' => 'POST', 'PATH_INFO' => '/', 'HTTP_IDEMPOTENCY_KEY' => key }
+      )
       [status, body.to_enum(:each).to_a.join.b]
     rescue StandardError => e
       [e.class, PgIdempotency::Failure.of(e)&.sqlstate]
@@ -99,7 +109,9 @@ module RandomHandlers
       Thing.connection_pool.connections.each do |adapter| # the gem has put the handler's back
         PgIdempotency::Compat::OwnCommits.peek_at_raw_connection(adapter)&.discard_results
       end
-      Thing.connection.execute('SELECT pg_advisory_unlock_all()') if Thing.connection_pool.active_connection?
+      if Thing.connection_pool.active_connection?
+        Thing.connection.execute('SELECT pg_advisory_unlock_all()')
+      end
     rescue ActiveRecord::ActiveRecordError, PG::Error
       nil # its connection was cut
     ensure

@@ -53,7 +53,9 @@ class OwnCommitsCase < RequestTest
   end
 
   def with_database(**configuration)
-    ActiveRecord::Base.establish_connection(adapter: 'postgresql', database: 'shop', checkout_timeout: 120, **configuration)
+    ActiveRecord::Base.establish_connection(
+      adapter: 'postgresql', database: 'shop', checkout_timeout: 120, **configuration
+    )
     yield
   ensure
     background.wait

@@ -8,7 +8,8 @@ class ProxyControl
   # Yields the control and the folder of the proxy's socket.
   def self.open
     Dir.mktmpdir do |folder|
-      IO.popen([PROGRAM, ENV.fetch('PGHOST'), '5432', '--folder', folder, '--control'], 'r+') do |pipe|
+      IO.popen([PROGRAM, ENV.fetch('PGHOST'), '5432', '--folder', folder, '--control'],
+               'r+') do |pipe|
         pipe.readline # the proxy listens
         yield new(pipe), folder
       end

@@ -33,7 +33,8 @@ module Server
   # Returns the output of the command, and raises an error if it fails.
   def run(*command, chdir: ROOT)
     environment = command.first.is_a?(Hash) ? command.shift : {}
-    output = IO.popen(environment, command, chdir: chdir, in: File::NULL, err: %i[child out], &:read)
+    output = IO.popen(environment, command, chdir: chdir, in: File::NULL, err: %i[child out],
+                      &:read)
     raise "#{command.join(' ')} failed:\n#{output}" unless $CHILD_STATUS.success?
 
     output

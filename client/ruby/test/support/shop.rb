@@ -27,9 +27,11 @@ class Shop < Rails::Application
   config.active_job.queue_adapter = :test
   config.active_storage.draw_routes = false
   config.active_storage.service = :disk
-  config.active_storage.service_configurations = { 'disk' => { 'service' => 'Disk', 'root' => FILES } }
+  config.active_storage.service_configurations =
+    { 'disk' => { 'service' => 'Disk', 'root' => FILES } }
   config.middleware.use EarlyRoutes
-  config.middleware.use PgIdempotency, principal: ->(env) { env['test.user'] }, routes: { '/own/**' => { atomic: false } }
+  config.middleware.use PgIdempotency, principal: ->(env) { env['test.user'] },
+                                       routes: { '/own/**' => { atomic: false } }
 end
 
 class Item < ActiveRecord::Base

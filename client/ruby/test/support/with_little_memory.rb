@@ -9,7 +9,8 @@ LENGTH = Size.of(40, full: 200) * MEGABYTE
 
 # The limits of 64 MB shrink with the bodies.
 unless Size::FULL
-  { PgIdempotency::Input => :MEMORY_MAX, PgIdempotency::Response::Buffer => :SIZE_MAX }.each do |owner, name|
+  { PgIdempotency::Input => :MEMORY_MAX,
+    PgIdempotency::Response::Buffer => :SIZE_MAX }.each do |owner, name|
     owner.send(:remove_const, name)
     owner.const_set(name, 4 * MEGABYTE)
   end
@@ -25,7 +26,9 @@ def long_file(first, last)
   end
 end
 
-def part(parameters) = long_file(%(--x\r\nContent-Disposition: form-data; #{parameters}\r\n\r\n), "\r\n--x--\r\n")
+def part(parameters)
+  long_file(%(--x\r\nContent-Disposition: form-data; #{parameters}\r\n\r\n), "\r\n--x--\r\n")
+end
 
 def status_of(type, input, key: PgIdempotency::Keys.random, body: ['{}'])
   app = PgIdempotency.new(->(_env) { [201, {}, body] }, principal: ->(_env) { 42 })
@@ -38,7 +41,10 @@ end
 ActiveRecord::Base.logger = Logger.new(nil)
 ActiveRecord::Base.establish_connection
 status_of('text/plain', StringIO.new) # loads all code
-Process.setrlimit(:DATA, (File.read('/proc/self/status')[/VmData:\s*(\d+)/, 1].to_i * 1024) + LENGTH - (10 * MEGABYTE))
+Process.setrlimit(
+  :DATA,
+  (File.read('/proc/self/status')[/VmData:\s*(\d+)/, 1].to_i * 1024) + LENGTH - (10 * MEGABYTE)
+)
 
 upload = 'multipart/form-data; boundary=x'
 form = 'application/x-www-form-urlencoded'
@@ -55,7 +61,9 @@ end
   broken_upload: -> { status_of(upload, long_file('--y', '--y')) },
   text_field: -> { status_of(upload, part('name="a"')) },
   form: -> { status_of(form, long_file('a=', '&b=1')) },
-  form_with_the_field: -> { status_of(form, long_file('a=', "&idempotency_key=#{PgIdempotency::Keys.random}"), key: nil) },
+  form_with_the_field: lambda do
+    status_of(form, long_file('a=', "&idempotency_key=#{PgIdempotency::Keys.random}"), key: nil)
+  end,
   form_without_a_key: -> { status_of(form, long_file('a=', '&b=1'), key: nil) },
   endless_response: -> { status_of('text/plain', StringIO.new, body: ['a' * MEGABYTE].cycle) },
   response_that_ignores_errors: -> { status_of('text/plain', StringIO.new, body: stubborn) }

@@ -6,7 +6,9 @@ const require = createRequire(import.meta.url);
 const { MONITORING } = process.env;
 const PROBE = 'SELECT 1 AS monitored';
 
-/** Each starts a library that reports to this function. It returns a function that traces some work. */
+/**
+ * Each starts a library that reports to this function. It returns a function that traces some work.
+ */
 const LIBRARIES = {
   async sentry(report) {
     const Sentry = await import('@sentry/node');

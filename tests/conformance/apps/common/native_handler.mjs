@@ -1,4 +1,5 @@
-// What the native handlers in Node do in the database. Each service brings an ORM and its responses.
+// What the native handlers in Node do in the database.
+// Each service brings an ORM and its responses.
 import { dirname, join } from 'node:path';
 import { Readable } from 'node:stream';
 import { fileURLToPath } from 'node:url';

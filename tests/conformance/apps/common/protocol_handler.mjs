@@ -1,4 +1,5 @@
-// The handler of the conformance services in Node. tests/conformance/protocol/README.md describes it.
+// The handler of the conformance services in Node.
+// tests/conformance/protocol/README.md describes it.
 import { setTimeout as sleep } from 'node:timers/promises';
 import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
@@ -69,8 +70,8 @@ export function routesWith(principal) {
 }
 
 /**
- * Takes a client before the package runs, as a middleware for row-level security would, and keeps it
- * until the response has finished. Resolves with a pool that lends only that client.
+ * Takes a client before the package runs, as a middleware for row-level security would, and keeps
+ * it until the response has finished. Resolves with a pool that lends only that client.
  * @param {string | undefined} statement the header Prepare
  * @param {import('node:http').ServerResponse} response
  */
@@ -193,8 +194,8 @@ function leadingStatements(actions) {
 }
 
 /**
- * Wraps the handler in inSteps() if its route has steps. The statements before the first step run in
- * front of inSteps(), as a middleware's would, because inside of it they would commit at once.
+ * Wraps the handler in inSteps() if its route has steps. The statements before the first step run
+ * in front of inSteps(), as a middleware's would, because inside of it they would commit at once.
  */
 export function withSteps(route, handler, scriptOf = (request) => request.headers.script) {
   if (!route.hasSteps) return handler;

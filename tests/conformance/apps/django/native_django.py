@@ -92,7 +92,9 @@ def native(request: HttpRequest, kind: str) -> HttpResponse:
             go_on_after_errors()
         case "job":
             write("order")
-            request.idempotency.on_commit(lambda: connection.cursor().execute("SELECT conformance.job()"))
+            request.idempotency.on_commit(
+                lambda: connection.cursor().execute("SELECT conformance.job()")
+            )
         case "changed":
             write(json.loads(request.body)["name"] + "!", statement)
         case "upload":

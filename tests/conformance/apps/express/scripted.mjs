@@ -1,6 +1,13 @@
 // The handler and the middleware that the services on Express and NestJS share.
 import { once } from 'node:events';
-import { groupHeaders, prepareEarly, runScript, signInLate, watchClient, withSteps } from '../common/protocol_handler.mjs';
+import {
+  groupHeaders,
+  prepareEarly,
+  runScript,
+  signInLate,
+  watchClient,
+  withSteps,
+} from '../common/protocol_handler.mjs';
 
 /** A middleware for sessions adds its headers in this way. */
 function addTokenAtTheEnd(token, res) {

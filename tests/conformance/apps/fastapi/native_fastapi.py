@@ -3,7 +3,16 @@ import asyncio
 import os
 from collections.abc import AsyncIterator, Callable
 
-from fastapi import Depends, FastAPI, Header, HTTPException, Request, Response, UploadFile, responses
+from fastapi import (
+    Depends,
+    FastAPI,
+    Header,
+    HTTPException,
+    Request,
+    Response,
+    UploadFile,
+    responses,
+)
 from native_models import CSV_FILE, RULES, Customer, go_on_after_errors, write, write_and_roll_back
 from pydantic import BaseModel
 from sqlalchemy import text

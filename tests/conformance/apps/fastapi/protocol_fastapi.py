@@ -9,7 +9,15 @@ import fastapi
 import monitoring
 import sqlalchemy.ext.asyncio
 from fastapi import Request, Response
-from protocol_script import ANY_OPTIONS, ANY_ROUTES, ROUTES, RULES, EngineScript, for_route, location
+from protocol_script import (
+    ANY_OPTIONS,
+    ANY_ROUTES,
+    ROUTES,
+    RULES,
+    EngineScript,
+    for_route,
+    location,
+)
 from protocol_script import responded
 from sqlalchemy.util import await_only, greenlet_spawn
 
@@ -46,7 +54,9 @@ def around_request(app):
     async def middleware(scope, receive, send):
         responded.set(asyncio.Event())
         statement = dict(scope.get("headers", [])).get(b"prepare", b"").decode()
-        async with prepared_connection(statement) if statement else contextlib.nullcontext() as early:
+        async with prepared_connection(
+            statement
+        ) if statement else contextlib.nullcontext() as early:
             await app(scope | {"prepared": early}, receive, send)
         responded.get().set()
 

@@ -3,9 +3,20 @@ import { createReadStream } from 'node:fs';
 import { Kysely, PostgresDialect, sql } from 'kysely-0.27';
 import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
-import { ATTACHMENT, PAGE, RULES, csvFile, isRefusal, lines, work } from '../common/native_handler.mjs';
+import {
+  ATTACHMENT,
+  PAGE,
+  RULES,
+  csvFile,
+  isRefusal,
+  lines,
+  work,
+} from '../common/native_handler.mjs';
 
-const { pool, fastify } = idempotency(new pg.Pool(), { principal: ({ headers }) => headers.user, routes: RULES });
+const { pool, fastify } = idempotency(new pg.Pool(), {
+  principal: ({ headers }) => headers.user,
+  routes: RULES,
+});
 /** @returns {import('../common/native_handler.mjs').Orm} */
 const ormOf = (db) => ({
   insert: (table, name) => db.insertInto(`conformance.${table}`).values({ name }).execute(),

@@ -6,7 +6,15 @@ import flask
 import monitoring
 import sqlalchemy
 from flask import Response, g, request
-from protocol_script import ANY_OPTIONS, ANY_ROUTES, ROUTES, RULES, EngineScript, for_route, location
+from protocol_script import (
+    ANY_OPTIONS,
+    ANY_ROUTES,
+    ROUTES,
+    RULES,
+    EngineScript,
+    for_route,
+    location,
+)
 from protocol_script import announcing_responses
 from werkzeug.exceptions import HTTPException
 

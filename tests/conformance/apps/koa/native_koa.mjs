@@ -3,13 +3,25 @@ import { createReadStream } from 'node:fs';
 import { readFile } from 'node:fs/promises';
 import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
-import { PAGE, RULES, csvFile, isRefusal, lines, withoutOrm, work } from '../common/native_handler.mjs';
+import {
+  PAGE,
+  RULES,
+  csvFile,
+  isRefusal,
+  lines,
+  withoutOrm,
+  work,
+} from '../common/native_handler.mjs';
 
-const { pool, koa } = idempotency(new pg.Pool(), { principal: (ctx) => ctx.headers.user, routes: RULES });
+const { pool, koa } = idempotency(new pg.Pool(), {
+  principal: (ctx) => ctx.headers.user,
+  routes: RULES,
+});
 
 const RESPONSES = {
   // For an object, Koa 2 replaces the type that earlier middleware has set.
-  json: (ctx) => Object.assign(ctx, { status: 201, body: { name: 'order' }, type: ctx.type || 'json' }),
+  json: (ctx) =>
+    Object.assign(ctx, { status: 201, body: { name: 'order' }, type: ctx.type || 'json' }),
   text: (ctx) => (ctx.status = 200),
   html: (ctx) => (ctx.body = PAGE),
   redirect: (ctx) => Object.assign(ctx, { status: 303 }).redirect('/thanks'),

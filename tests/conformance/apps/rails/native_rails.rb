@@ -15,7 +15,9 @@ class NativeController < ActionController::API
   class Refused < StandardError; end
 
   rescue_from(Refused) { render json: { code: 'refused' }, status: :conflict }
-  before_action { response.content_type = request.headers['Response-Type'] if request.headers['Response-Type'] }
+  before_action do
+    response.content_type = request.headers['Response-Type'] if request.headers['Response-Type']
+  end
   before_action(only: %i[json text html redirect empty file stream refused]) { write('order') }
 
   def json = render(json: { name: 'order' }, status: :created)
@@ -49,7 +51,8 @@ class NativeController < ActionController::API
       raise ActiveRecord::Rollback
     end
     write('kept')
-    Array.new(3) { Thread.new { Effect.connection_pool.with_connection { write('parallel') } } }.each(&:join)
+    Array.new(3) { Thread.new { Effect.connection_pool.with_connection { write('parallel') } } }
+         .each(&:join)
     json
   end
 
@@ -93,7 +96,8 @@ end
 # The form has the key in a hidden field.
 class FormsController < ActionController::Base
   def new
-    render inline: '<%= form_with url: "/form" do |form| %><%= idempotency_field %><%= form.text_field :sku %><%= form.button %><% end %>'
+    render inline: '<%= form_with url: "/form" do |form| %><%= idempotency_field %><%= ' \
+                   'form.text_field :sku %><%= form.button %><% end %>'
   end
 
   def create

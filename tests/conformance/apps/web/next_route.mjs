@@ -1,11 +1,18 @@
 // The only route of the service on Next.js. It takes all paths.
 import { once } from 'node:events';
 import { notFound } from 'next/navigation';
-import { prepareEarly, routesWith, runScript, signInLate, withSteps } from '../common/protocol_handler.mjs';
+import {
+  prepareEarly,
+  routesWith,
+  runScript,
+  signInLate,
+  withSteps,
+} from '../common/protocol_handler.mjs';
 import { native, respondNatively } from './native_web.mjs';
 
 const scriptOf = (request) => request.headers.get('script');
-// redirect() of Next.js has the status 303 only in a server action, so this makes its error by hand.
+// redirect() of Next.js has the status 303 only in a server action, so this makes its
+// error by hand.
 const thrown = {
   redirect: (location) =>
     Object.assign(new Error('NEXT_REDIRECT'), { digest: `NEXT_REDIRECT;replace;${location};303;` }),

@@ -1,4 +1,6 @@
-"""The pool as an application has it: real transactions, and statements that commit by themselves."""
+"""The pool as an application has it: real transactions,
+and statements that commit by themselves.
+"""
 import contextlib
 from collections.abc import Callable, Iterator
 

@@ -1,4 +1,6 @@
-"""The law of own commits: the first write of a handler commits together with the mark of its key."""
+"""The law of own commits: the first write of a handler commits together with the mark
+of its key.
+"""
 import math
 import re
 import time

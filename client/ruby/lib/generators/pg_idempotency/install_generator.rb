@@ -26,13 +26,17 @@ class PgIdempotency
 
     desc 'Writes a migration that installs or updates the functions and tables of pg_idempotency.'
     source_root __dir__
-    class_option :schema, type: :string, default: Installation::SCHEMA, desc: 'The schema of a new installation'
-    class_option :database, type: :string, aliases: '--db', desc: 'The database with the keys, if you have several'
+    class_option :schema, type: :string, default: Installation::SCHEMA,
+                          desc: 'The schema of a new installation'
+    class_option :database, type: :string, aliases: '--db',
+                            desc: 'The database with the keys, if you have several'
 
     # The name ends with a digest, because a newer gem needs a second migration, and Rails refuses
     # two with the same name.
     def write_migration
-      migration_template 'migration.rb.tt', File.join(db_migrate_path, "install_pg_idempotency_#{Installation.digest}.rb")
+      migration_template 'migration.rb.tt', File.join(
+        db_migrate_path, "install_pg_idempotency_#{Installation.digest}.rb"
+      )
     end
 
     def show_next_step

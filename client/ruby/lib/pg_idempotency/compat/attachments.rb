@@ -25,7 +25,9 @@ class PgIdempotency
 
         def upload_without_unfurling(...)
           if RANDOM_KEY.match?(key)
-            keyed_adapter&.add_transaction_record(Undo.new { service.delete(key) unless key_in_use? })
+            keyed_adapter&.add_transaction_record(
+              Undo.new { service.delete(key) unless key_in_use? }
+            )
           end
           super
         end
@@ -76,5 +78,7 @@ class PgIdempotency
   end
 end
 
-ActiveSupport.on_load(:active_storage_attachment) { include PgIdempotency::Compat::Attachments::Attachment }
+ActiveSupport.on_load(:active_storage_attachment) do
+  include PgIdempotency::Compat::Attachments::Attachment
+end
 ActiveSupport.on_load(:active_storage_blob) { prepend PgIdempotency::Compat::Attachments::Blob }

@@ -11,7 +11,8 @@ class PgIdempotency
       # Returns the PG::Connection or nil. Unlike raw_connection, this method neither connects nor
       # begins a lazy transaction.
       def peek_at_raw_connection(adapter)
-        adapter.instance_variable_get(:@raw_connection) || adapter.instance_variable_get(:@connection)
+        adapter.instance_variable_get(:@raw_connection) ||
+          adapter.instance_variable_get(:@connection)
       end
 
       # Returns a connection that the pool does not count. The caller disconnects it.
@@ -35,7 +36,9 @@ class PgIdempotency
         ActiveRecord::Base.prepend(record_that_calls(announce))
         return unless ActiveRecord.respond_to?(:after_all_transactions_commit) # Rails 7.2
 
-        ActiveRecord.singleton_class.prepend(block_that_calls(announce, :after_all_transactions_commit))
+        ActiveRecord.singleton_class.prepend(
+          block_that_calls(announce, :after_all_transactions_commit)
+        )
         ActiveRecord::Transaction.prepend(block_that_calls(announce, :after_commit))
       end
 

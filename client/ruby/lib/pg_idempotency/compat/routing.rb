@@ -29,7 +29,11 @@ class PgIdempotency
       def matches_of(route, path, env)
         found = route.path.match(path)
         segments = segments_of(route, found)
-        inner = route.app.engine? ? matches_in(route.app.rack_app.routes, found.post_match, env) : []
+        inner = if route.app.engine?
+                  matches_in(route.app.rack_app.routes, found.post_match, env)
+                else
+                  []
+                end
         return [Match.new(path, segments, found.post_match)] if inner.empty?
 
         inner.map { |match| Match.new(path, segments + match.segments, match.rest) }

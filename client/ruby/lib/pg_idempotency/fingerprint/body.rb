@@ -74,7 +74,9 @@ class PgIdempotency
 
     # Returns nil for a broken upload.
     def upload_parts(&on_part)
-      @upload_parts = Multipart.new(@input.stream, @boundary).parts(&on_part) unless defined?(@upload_parts)
+      unless defined?(@upload_parts)
+        @upload_parts = Multipart.new(@input.stream, @boundary).parts(&on_part)
+      end
       @upload_parts
     end
 
@@ -86,11 +88,14 @@ class PgIdempotency
     end
 
     def urlencoded_values(name, is_too_long)
-      letters = name.bytes.map { |byte| format('(?:\x%<byte>02x|(?i:%%%<byte>02x))', byte: byte) }.join
+      letters = name.bytes.map { |byte| format('(?:\x%<byte>02x|(?i:%%%<byte>02x))', byte: byte) }
+                    .join
       return [] unless @input.match?(/&#{letters}=[^&]/, (3 * name.bytesize) + 3, first: '&')
       raise TooLarge if is_too_long || @input.long?
 
-      @input.bytes.scan(/(?:\A|&)#{letters}=([^&]*)/).map { |(value)| Multipart.unescape(value.tr('+', ' ')) }
+      @input.bytes.scan(/(?:\A|&)#{letters}=([^&]*)/).map do |(value)|
+        Multipart.unescape(value.tr('+', ' '))
+      end
     end
   end
 end

@@ -48,7 +48,9 @@ class PgIdempotency
     def initialize(text)
       @scanner = StringScanner.new(text)
       # A document repeats few escapes, so each is decoded once.
-      @characters = Hash.new { |known, escape| known[escape] = CHARACTERS[escape] || character_of(escape) }
+      @characters = Hash.new do |known, escape|
+        known[escape] = CHARACTERS[escape] || character_of(escape)
+      end
       @canonical_escapes = Hash.new { |known, escape| known[escape] = escaped(@characters[escape]) }
     end
 
@@ -129,7 +131,11 @@ class PgIdempotency
 
     def write_object(members)
       names = members.keys
-      sorted = names.all?(&:ascii_only?) ? names.sort : names.sort_by { |name| name.encode(Encoding::UTF_16BE).b }
+      sorted = if names.all?(&:ascii_only?)
+                 names.sort
+               else
+                 names.sort_by { |name| name.encode(Encoding::UTF_16BE).b }
+               end
       "{#{sorted.map! { |name| members[name] }.join(',')}}"
     end
 
@@ -152,7 +158,9 @@ class PgIdempotency
     end
 
     def escaped(text)
-      text.gsub(NEEDS_ESCAPE) { |character| SHORT_ESCAPES[character] || format('\u%04x', character.ord) }
+      text.gsub(NEEDS_ESCAPE) do |character|
+        SHORT_ESCAPES[character] || format('\u%04x', character.ord)
+      end
     end
   end
 end

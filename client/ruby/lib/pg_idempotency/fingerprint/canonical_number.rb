@@ -24,7 +24,11 @@ class PgIdempotency
       return '0' if double.zero?
 
       shortest = double.abs.to_s
-      unsigned = shortest.include?('e') ? layout(decimal_of(shortest)) : shortest.delete_suffix('.0')
+      unsigned = if shortest.include?('e')
+                   layout(decimal_of(shortest))
+                 else
+                   shortest.delete_suffix('.0')
+                 end
       text.start_with?('-') ? "-#{unsigned}" : unsigned
     end
 

@@ -22,7 +22,10 @@ class PgIdempotency
       # connected to another database.
       def mark_text(driver) = (@store.mark_text(claim) if driver.database == @database)
 
-      def mark(lock_timeout) = commit(@store.mark_text(claim, always: true, lock_timeout: lock_timeout))
+      def mark(lock_timeout)
+        commit(@store.mark_text(claim, always: true, lock_timeout: lock_timeout))
+      end
+
       def close(facts, body) = Store::Reply.of(commit(@store.close(claim, facts, body)))
 
       private

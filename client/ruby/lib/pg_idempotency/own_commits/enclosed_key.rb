@@ -11,7 +11,8 @@ class PgIdempotency
       # transaction.
       def self.in_savepoint(driver, statement)
         rows = []
-        driver.batch('SAVEPOINT idempotency_call', statement, 'RELEASE idempotency_call') do |result|
+        driver.batch('SAVEPOINT idempotency_call', statement,
+                     'RELEASE idempotency_call') do |result|
           rows.concat(result.to_a)
         end
         rows.first

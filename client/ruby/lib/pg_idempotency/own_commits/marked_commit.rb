@@ -86,7 +86,11 @@ class PgIdempotency
       # before the claim.
       def after_failed_mark(result, text)
         if true?(@driver.run("ROLLBACK TO #{SAVEPOINT}", HAS_WRITTEN))
-          result.error_field(PG::PG_DIAG_SQLSTATE) == KEY_NOT_FOUND ? mark_briefly(result) : @attempt.mark
+          if result.error_field(PG::PG_DIAG_SQLSTATE) == KEY_NOT_FOUND
+            mark_briefly(result)
+          else
+            @attempt.mark
+          end
         end
         @driver.run(text)
       end
