@@ -152,3 +152,14 @@ test_that '1.5: key_format in C++' key_format
 test_that '1.5: key_format in Django' \
   env PGDATABASE=key_format_django PYTHONPATH=client/python PYTHONDONTWRITEBYTECODE=1 /usr/bin/python3 "$added/options.py"
 run_commands "$added/commands"
+
+# Version 1.6 added AtMostOnce, the setting bookkeeping_tables, and two targets for a release.
+added=$PWD/tests/released/1.6
+new_database at_most_once migrations
+at_most_once() {
+  compile_with_a_driver "$added/at_most_once.cpp" "$work/at_most_once" idempotency cpp-httplib && PGDATABASE=at_most_once "$work/at_most_once"
+}
+test_that '1.6: AtMostOnce in C++' at_most_once
+run_commands "$added/commands"
+targets='begin-version freeze-version'
+test_nothing '1.6: make has its targets' "$(unknown_targets)"
