@@ -47,6 +47,8 @@ class Server:
 
     def stop_writers(self) -> None:
         """The background writer also stops, because it adds WAL of its own."""
+        # The first claim of a session reads the catalogs, and pruning their pages adds WAL too.
+        self.session.execute(opening())
         self.session.execute("TRUNCATE orders; CHECKPOINT")
         query = """SELECT pid FROM pg_stat_activity
                    WHERE backend_type IN ('walwriter', 'background writer')
