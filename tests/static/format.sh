@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Formats all sources except those in older_files: C++ at 120 columns, and JavaScript, Python and Ruby at 100.
-# Go and shell keep their lines. SQL has no formatter, so lint.sh only checks its width.
+# Go and shell keep their lines. SQL and the examples in Java, PHP and Rust have no formatter here, so lint.sh only checks their width.
 # The formatters do not break strings, and most do not break comments. The linters name the lines that you have to wrap.
 # Called by make format.
 . "$(dirname "$0")/lib.sh"

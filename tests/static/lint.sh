@@ -17,6 +17,7 @@ sources_begin_with_a_comment() { awk 'FNR == 1 && !/^\/\// { print FILENAME }' "
 shell_scripts() { shellcheck --severity=warning --exclude=SC2034,SC2154,SC2164,SC2120 "$@"; }
 spelling() { codespell --ignore-words-list=advices,brin,crate "$@"; } # Drogon has advices
 shell_format() { shfmt --diff "$@"; }
+examples_fit_100_columns() { forbids -E '^.{101}' "$@"; }
 sql_fits_100_columns() { forbids -E '^.{101}' "$@"; }
 cpp_format() { clang-format --style=file:.clang-format --dry-run --Werror "$@"; }
 older_cpp_format() { clang-format --style='{BasedOnStyle: InheritParentConfig, ReflowComments: false}' --dry-run --Werror "$@"; }
@@ -54,6 +55,8 @@ holds nothing_left_open a.cpp '// TO''DO' "${sources[@]}" "${scripts[@]}"
 holds shell_scripts a.sh '#!/bin/bash\nrm -r $(ls)' "${scripts[@]}"
 holds spelling a.md 'rec''ieve' "${spelled[@]}"
 holds sql_fits_100_columns a.sql "SELECT $(seq -s , 40);" "${new_sql[@]}"
+mapfile -t examples < <(new_files_like '^client/examples/.*\.(go|java|php|rs)$')
+holds examples_fit_100_columns a.php "# $(seq -s , 40)" "${examples[@]}"
 holds cpp_fits_120_columns a.cpp "auto a = R\"(\n)\";\nauto b = \"$(seq -s , 50)\";" "${new_cpp[@]}"
 ! command -v gofmt >/dev/null || holds go_format a.go 'package   a' "${new_go[@]}"
 # Judged by one version: each has a layout of its own.

@@ -3,14 +3,16 @@ import java.sql.*;
 import javax.sql.DataSource;
 
 class KeyedRequest {
-    record Request(String user, String key, String action, String method, String path, byte[] body) {}
+    record Request(
+        String user, String key, String action, String method, String path, byte[] body) {}
     /** The headers are a JSON object. */
     record Response(int status, String headers, byte[] body) {}
     interface Handler { Response handle(Connection connection) throws SQLException; }
     private record Reply(String next, Response response, String claim) {}
 
     /** Runs a request so that it takes effect once. */
-    static Response keyedRequest(DataSource source, Request r, Handler handler) throws SQLException, InterruptedException {
+    static Response keyedRequest(DataSource source, Request r, Handler handler)
+            throws SQLException, InterruptedException {
         for (int attempt = 1;; attempt++) {
             try (Connection connection = source.getConnection()) {
                 connection.setAutoCommit(false);
@@ -31,17 +33,21 @@ class KeyedRequest {
         }
     }
 
-    private static Response attemptRequest(Connection connection, Request r, Handler handler) throws SQLException {
+    private static Response attemptRequest(Connection connection, Request r, Handler handler)
+            throws SQLException {
         String fingerprint;
         try (PreparedStatement statement = prepare(connection, """
-            SELECT encode(coalesce(sha256(f || convert_to(substring(?, '[?](.+)'), 'UTF8')), f), 'hex')
-            FROM idempotency_fingerprint(?, split_part(?, '?', 1), ?) AS f""", r.path, r.method, r.path, r.body)) {
+            SELECT encode(
+              coalesce(sha256(f || convert_to(substring(?, '[?](.+)'), 'UTF8')), f), 'hex')
+            FROM idempotency_fingerprint(?, split_part(?, '?', 1), ?) AS f""",
+            r.path, r.method, r.path, r.body)) {
             ResultSet row = statement.executeQuery();
             row.next();
             fingerprint = row.getString(1);
         }
         String open = """
-            SELECT * FROM idempotency_open(jsonb_build_object('user', ?, 'key', ?, 'action', ?, 'fingerprint', ?, 'create_principal', ?))""";
+            SELECT * FROM idempotency_open(jsonb_build_object(
+              'user', ?, 'key', ?, 'action', ?, 'fingerprint', ?, 'create_principal', ?))""";
         Reply opened = call(connection, open, r.user, r.key, r.action, fingerprint, true);
         if (opened.next.equals("commit_and_again")) {
             connection.commit();
@@ -60,14 +66,17 @@ class KeyedRequest {
         Reply closed = call(connection, """
             SELECT next, status, (
               SELECT jsonb_object_agg(lower(key), value)
-              FROM (SELECT * FROM json_each(?::json) UNION ALL SELECT * FROM json_each(headers)) AS h), body, claim
-            FROM idempotency_close(?::json, jsonb_build_object('status', ?, 'headers', ?::json, 'undone', ?), ?)""",
+              FROM (SELECT * FROM json_each(?::json) UNION ALL SELECT * FROM json_each(headers)) h
+            ), body, claim
+            FROM idempotency_close(
+              ?::json, jsonb_build_object('status', ?, 'headers', ?::json, 'undone', ?), ?)""",
             made.headers, opened.claim, made.status, made.headers, undone, made.body);
         if (!closed.next.equals("commit")) {
             return made;
         }
         connection.commit();
-        return new Response(made.status, closed.response.headers, closed.response.body == null ? made.body : closed.response.body);
+        byte[] body = closed.response.body == null ? made.body : closed.response.body;
+        return new Response(made.status, closed.response.headers, body);
     }
 
     /** JdbcTemplate, JPA and jOOQ wrap the SQLException. */
@@ -78,15 +87,18 @@ class KeyedRequest {
         return error != null && isTemporary(error.getCause());
     }
 
-    private static Reply call(Connection connection, String sql, Object... values) throws SQLException {
+    private static Reply call(Connection connection, String sql, Object... values)
+            throws SQLException {
         try (PreparedStatement statement = prepare(connection, sql, values)) {
             ResultSet row = statement.executeQuery();
             row.next();
-            return new Reply(row.getString(1), new Response(row.getInt(2), row.getString(3), row.getBytes(4)), row.getString(5));
+            Response response = new Response(row.getInt(2), row.getString(3), row.getBytes(4));
+            return new Reply(row.getString(1), response, row.getString(5));
         }
     }
 
-    private static PreparedStatement prepare(Connection connection, String sql, Object... values) throws SQLException {
+    private static PreparedStatement prepare(Connection connection, String sql, Object... values)
+            throws SQLException {
         PreparedStatement statement = connection.prepareStatement(sql);
         for (int i = 0; i < values.length; i++) {
             statement.setObject(i + 1, values[i]);

@@ -28,7 +28,8 @@ type Handler func(pgx.Tx) (Response, error)
 var conflicts = map[string]bool{"40001": true, "40P01": true, "55P03": true}
 
 // KeyedRequest runs a request so that it takes effect once.
-func KeyedRequest(ctx context.Context, pool *pgxpool.Pool, r Request, handler Handler) (response Response, err error) {
+func KeyedRequest(ctx context.Context, pool *pgxpool.Pool, r Request,
+	handler Handler) (response Response, err error) {
 	for attempt := 1; ; attempt++ {
 		isLost := false
 		err = pool.AcquireFunc(ctx, func(connection *pgxpool.Conn) error {
@@ -45,10 +46,13 @@ func KeyedRequest(ctx context.Context, pool *pgxpool.Pool, r Request, handler Ha
 	}
 }
 
-func attemptRequest(ctx context.Context, connection *pgxpool.Conn, r Request, handler Handler) (response Response, err error) {
+func attemptRequest(ctx context.Context, connection *pgxpool.Conn, r Request,
+	handler Handler) (response Response, err error) {
 	var fingerprint, next string
-	err = connection.QueryRow(ctx, `SELECT encode(coalesce(sha256(f || convert_to(substring($2, '[?](.+)'), 'UTF8')), f), 'hex')
-		FROM idempotency_fingerprint($1, split_part($2, '?', 1), coalesce($3::bytea, '')) AS f`, r.Method, r.Path, r.Body).Scan(&fingerprint)
+	err = connection.QueryRow(ctx, `
+		SELECT encode(coalesce(sha256(f || convert_to(substring($2, '[?](.+)'), 'UTF8')), f), 'hex')
+		FROM idempotency_fingerprint($1, split_part($2, '?', 1), coalesce($3::bytea, '')) AS f`,
+		r.Method, r.Path, r.Body).Scan(&fingerprint)
 	if err != nil {
 		return response, err
 	}
@@ -60,8 +64,12 @@ func attemptRequest(ctx context.Context, connection *pgxpool.Conn, r Request, ha
 
 	var claim []byte
 	open := func(create bool) error {
-		request := map[string]any{"user": r.User, "key": r.Key, "action": r.Action, "fingerprint": fingerprint, "create_principal": create}
-		return tx.QueryRow(ctx, "SELECT next, coalesce(status, 0), headers, body, claim FROM idempotency_open($1)", request).
+		request := map[string]any{
+			"user": r.User, "key": r.Key, "action": r.Action, "fingerprint": fingerprint,
+			"create_principal": create,
+		}
+		query := "SELECT next, coalesce(status, 0), headers, body, claim FROM idempotency_open($1)"
+		return tx.QueryRow(ctx, query, request).
 			Scan(&next, &response.Status, &response.Headers, &response.Body, &claim)
 	}
 	if err = open(true); err == nil && next == "commit_and_again" {
@@ -86,8 +94,11 @@ func attemptRequest(ctx context.Context, connection *pgxpool.Conn, r Request, ha
 		}
 	}
 	var added Response
-	facts := map[string]any{"status": response.Status, "headers": response.Headers, "undone": undone}
-	err = tx.QueryRow(ctx, "SELECT next, headers, body FROM idempotency_close($1, $2, $3)", claim, facts, response.Body).
+	facts := map[string]any{
+		"status": response.Status, "headers": response.Headers, "undone": undone,
+	}
+	query := "SELECT next, headers, body FROM idempotency_close($1, $2, $3)"
+	err = tx.QueryRow(ctx, query, claim, facts, response.Body).
 		Scan(&next, &added.Headers, &added.Body)
 	if err != nil || next != "commit" {
 		return response, err

@@ -1,7 +1,10 @@
 <?php
 // Idempotency-Key for PHP with PDO. Copy this file. docs/languages.md says how to call it.
 
-/** Runs a request so that it takes effect once. It returns [status, headers, body], as $handler($db) does. */
+/**
+ * Runs a request so that it takes effect once. It returns [status, headers, body], as
+ * $handler($db) does.
+ */
 function keyed_request(callable $connect, array $request, callable $handler): array
 {
     for ($attempt = 1; ; $attempt++) {
@@ -30,12 +33,22 @@ function attempt_request(PDO $db, array $r, callable $handler): array
         $statement->execute($values);
         return $statement->fetchObject();
     };
-    $fingerprint = $row("SELECT encode(coalesce(sha256(f || convert_to(substring(:path, '[?](.+)'), 'UTF8')), f), 'hex') AS hex
-        FROM idempotency_fingerprint(:method, split_part(:path, '?', 1), decode(:body, 'hex')) AS f",
-        ['method' => $r['method'], 'path' => $r['path'], 'body' => bin2hex($r['body'])])->hex;
-    $request = ['user' => $r['user'], 'key' => $r['key'], 'action' => $r['action'], 'fingerprint' => $fingerprint];
-    $open = fn (bool $create) => $row("SELECT next, status, headers, encode(body, 'hex') AS body, claim FROM idempotency_open(?)",
-        [json_encode($request + ['create_principal' => $create], JSON_INVALID_UTF8_SUBSTITUTE)]);
+    $fingerprint = $row(
+        "SELECT encode(
+          coalesce(sha256(f || convert_to(substring(:path, '[?](.+)'), 'UTF8')), f), 'hex') AS hex
+        FROM idempotency_fingerprint(:method, split_part(:path, '?', 1), decode(:body, 'hex')) f",
+        ['method' => $r['method'], 'path' => $r['path'], 'body' => bin2hex($r['body'])],
+    )->hex;
+    $request = [
+        'user' => $r['user'],
+        'key' => $r['key'],
+        'action' => $r['action'],
+        'fingerprint' => $fingerprint,
+    ];
+    $open = fn (bool $create) => $row(
+        "SELECT next, status, headers, encode(body, 'hex') AS body, claim FROM idempotency_open(?)",
+        [json_encode($request + ['create_principal' => $create], JSON_INVALID_UTF8_SUBSTITUTE)],
+    );
 
     $db->beginTransaction();
     $opened = $open(true);
@@ -53,21 +66,26 @@ function attempt_request(PDO $db, array $r, callable $handler): array
     if ($undone) {
         $db->exec('ROLLBACK TO idempotency_handler');
     }
-    $response = json_encode(['status' => $status, 'headers' => (object) $headers, 'undone' => $undone], JSON_THROW_ON_ERROR);
-    $closed = $row("SELECT next, headers, encode(body, 'hex') AS body FROM idempotency_close(?, ?, decode(?, 'hex'))",
-        [$opened->claim, $response, bin2hex($body)]);
+    $response = ['status' => $status, 'headers' => (object) $headers, 'undone' => $undone];
+    $closed = $row(
+        "SELECT next, headers, encode(body, 'hex') AS body
+        FROM idempotency_close(?, ?, decode(?, 'hex'))",
+        [$opened->claim, json_encode($response, JSON_THROW_ON_ERROR), bin2hex($body)],
+    );
     if ($closed->next !== 'commit') {
         return [$status, $headers, $body];
     }
     $db->commit();
     $added = json_decode($closed->headers, true);
-    return [$status, array_diff_ukey($headers, $added, 'strcasecmp') + $added, $closed->body === null ? $body : hex2bin($closed->body)];
+    $headers = array_diff_ukey($headers, $added, 'strcasecmp') + $added;
+    return [$status, $headers, $closed->body === null ? $body : hex2bin($closed->body)];
 }
 
 function is_temporary(?Throwable $error): bool
 {
     if ($error instanceof PDOException && isset($error->errorInfo[0])) {
-        return preg_match('/^(40001|40P01|55P03|08|57P|HY000)/', $error->errorInfo[0]); // HY000 is a lost connection
+        // HY000 is a lost connection.
+        return preg_match('/^(40001|40P01|55P03|08|57P|HY000)/', $error->errorInfo[0]);
     }
     return $error !== null && is_temporary($error->getPrevious());
 }

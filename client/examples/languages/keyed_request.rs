@@ -37,13 +37,15 @@ async fn attempt_request(
     r: &Request<'_>,
     handler: &mut impl for<'t> FnMut(&'t Transaction<'t>) -> Work<'t>,
 ) -> Result<Response, Error> {
-    let hash = "SELECT encode(coalesce(sha256(f || convert_to(substring($2, '[?](.+)'), 'UTF8')), f), 'hex')
+    let hash = "SELECT encode(
+          coalesce(sha256(f || convert_to(substring($2, '[?](.+)'), 'UTF8')), f), 'hex')
         FROM idempotency_fingerprint($1, split_part($2, '?', 1), $3::bytea) AS f";
     let fingerprint: String = client.query_one(hash, &[&r.method, &r.path, &r.body]).await?.get(0);
 
     let transaction = client.transaction().await?; // rolls back if it is dropped
-    let open = "SELECT next, status, headers::text, coalesce(body, ''), claim::text FROM idempotency_open(jsonb_build_object(
-        'user', $1::text, 'key', $2::text, 'action', $3::text, 'fingerprint', $4::text, 'create_principal', $5::boolean))";
+    let open = "SELECT next, status, headers::text, coalesce(body, ''), claim::text
+        FROM idempotency_open(jsonb_build_object('user', $1::text, 'key', $2::text,
+          'action', $3::text, 'fingerprint', $4::text, 'create_principal', $5::boolean))";
     let mut opened =
         transaction.query_one(open, &[&r.user, &r.key, &r.action, &fingerprint, &true]).await?;
     if opened.get::<_, &str>("next") == "commit_and_again" {
@@ -64,8 +66,10 @@ async fn attempt_request(
     }
     let close = "SELECT next, (
           SELECT coalesce(jsonb_object_agg(lower(key), value), '{}')::text
-          FROM (SELECT * FROM json_each($3::text::json) UNION ALL SELECT * FROM json_each(headers)) AS h), body
-        FROM idempotency_close($1::text::json, jsonb_build_object('status', $2::integer, 'headers', $3::text::json, 'undone', $4::boolean), $5)";
+          FROM (SELECT * FROM json_each($3::text::json)
+            UNION ALL SELECT * FROM json_each(headers)) AS h), body
+        FROM idempotency_close($1::text::json, jsonb_build_object(
+          'status', $2::integer, 'headers', $3::text::json, 'undone', $4::boolean), $5)";
     let claim: &str = opened.get("claim");
     let closed = transaction.query_one(close, &[&claim, &status, &headers, &undone, &body]).await?;
     if closed.get::<_, &str>("next") != "commit" {
