@@ -27,6 +27,11 @@ void post_order(const httplib::Request& request, httplib::Response& response) {
 
 int main() {
     httplib::Server server;
+    // Otherwise the port stays blocked for a minute after another example has used it.
+    server.set_socket_options([](int socket) {
+        const int on = 1;
+        setsockopt(socket, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on);
+    });
 
     idempotency::Pool pool("dbname=shop");
     const idempotency::AtMostOnce once(pool, {.key_format = "text"});
