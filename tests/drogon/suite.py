@@ -49,7 +49,7 @@ LOSES_MANY_CONNECTIONS = "own_response_is_stored_when_the_database_is_back"
 
 
 class TrustingTrial(Trial):
-    def expect_proxy(self) -> None:
+    def expect_proxy(self, route: str = "/plain") -> None:
         """The check would cause a reconnect.
 
         Other tests make it, with the same connection string.
