@@ -99,7 +99,8 @@ result("no_dash_but_the_hyphen", [f"{file.name}: {line}" for file, page in pages
 headers = [*pathlib.Path("client/include/idempotency").glob("*.h*"), *pathlib.Path("client/adapters").glob("*.hpp")]
 result("every_public_header_has_a_page", missing({header.name for header in headers}, "reference/cpp.html"))
 result("every_public_class_is_there", [name for header in headers if header.suffix == ".hpp" for name in missing(
-    names_in(r"(?m)^(?:class|struct|enum class) (?:IDEMPOTENCY_EXPORT )?(\w+)[^;]*$", header) or names_in(r"(?m)^#define (\w+)", header),
+    names_in(r"(?m)^(?:class|struct|enum class) (?:IDEMPOTENCY_EXPORT )?(\w+)[^;]*$", header) or names_in(r"(?m)^#define (\w+)", header)
+    or names_in(r"(?m)^\[\[nodiscard\]\] \S+ (\w+)\(", header),
     f"reference/{header.stem}.html")])
 result("every_setting_is_there", missing(names_in(r'"(idempotency\.[a-z_]+)"', "extension/settings.cpp"), "docs/configuration.html"))
 result("every_sqlstate_is_there", missing(names_in(r'"(IK\d{3})"', "client/core/sqlstate.hpp"), "docs/errors.html"))
