@@ -33,7 +33,11 @@ find "$source/docs" "$source/client" "$source/CONTRIBUTING.md" -name '*.md' -exe
     while IFS= read -r header; do
       page=$(basename "${header%.*}")
       echo "$page"
-      printf '# %s\n\n```{doxygenfile} %s\n:project: cpp\n```\n' "${header##*/}" "$header" >"$source/reference/$page.md"
+      case $page in
+        # These pages show the whole header, because Doxygen would drop its tutorial and its free functions.
+        at_most_once*) printf '# %s\n\n```{literalinclude} ../client/%s\n:language: cpp\n```\n' "${header##*/}" "$header" ;;
+        *) printf '# %s\n\n```{doxygenfile} %s\n:project: cpp\n```\n' "${header##*/}" "$header" ;;
+      esac >"$source/reference/$page.md"
     done
   printf '```\n'
 } >"$source/reference/cpp.md"
