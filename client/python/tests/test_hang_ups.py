@@ -2,6 +2,7 @@
 import asyncio
 import contextlib
 import contextvars
+import importlib.metadata
 import threading
 
 import django
@@ -22,6 +23,7 @@ from pg_idempotency._transaction.scheduler import running_task
 ASGI = ["django", "fastapi", "fastapi-async"]
 DISCONNECT = {"type": "http.disconnect"}
 TIMEOUT = "test.timeout"  # in the scope: a function that waits until the time is over
+ANYIO_VERSION = tuple(map(int, importlib.metadata.version("anyio").split(".")[:2]))
 
 
 class Visit:
@@ -331,14 +333,18 @@ def test_handler_commits_behind_a_middleware_that_accepts_it_early(visit):
 
 
 @pytest.mark.parametrize("kind", ASGI)
-def test_handler_commits_nothing_after_a_timeout_around_the_application(visit):
-    """The thread of a plain endpoint cannot be cancelled, so it goes on."""
+def test_handler_commits_nothing_after_a_timeout_around_the_application(visit, kind):
+    """The thread of a plain endpoint cannot be cancelled, so it goes on.
+
+    From AnyIO 4.17 on, the cancelled request waits for that thread.
+    """
     visit.service.handle(visit.pay)
+    ends_before_handler = kind == "fastapi-async" or (kind == "fastapi" and ANYIO_VERSION < (4, 17))
 
     async def scenario(app):
         task = await visit.begin(app)
         task.cancel()
-        if hasattr(visit.service, "app"):
+        if ends_before_handler:
             await asyncio.wait([task])
         await visit.finish(task)
 

@@ -1,7 +1,8 @@
 """Cancels an application of FastAPI in the same way as its request was cancelled.
 
 A cancellation of AnyIO waits for threads and for shielded code, such as the end of a dependency.
-Task.cancel() interrupts both, so it must not take the place of AnyIO's cancellation.
+Task.cancel() interrupts such code, and before AnyIO 4.17 leaves a thread behind. So it must not
+take the place of AnyIO's cancellation.
 """
 
 from __future__ import annotations
