@@ -36,13 +36,14 @@ from_conda_forge() { # ARGUMENT...: for micromamba
 }
 
 # Writes the g++ of the row. That of conda-forge gets the C library of this machine, on which our library was built.
+# It restores the PATH, because ccache looks there for the real compiler, and would call this one for ever.
 write_compiler() {
   local compiler=("$(command -v g++)") multiarch
   multiarch=$(gcc -print-multiarch)
   [ ! -e "$prefix/bin/g++" ] ||
     compiler=("$prefix/bin/g++" --sysroot=/ -idirafter "/usr/include/$multiarch" "-B/usr/lib/$multiarch" "-Wl,-rpath-link,/usr/lib/$multiarch")
   mkdir "$prefix/compiler"
-  printf '#!/usr/bin/env bash\nexec %s "$@"\n' "${compiler[*]@Q} -isystem '$prefix/include' -L'$prefix/lib' -Wl,-rpath,'$prefix/lib'" >"$prefix/compiler/g++"
+  printf '#!/usr/bin/env bash\nPATH=%q exec %s "$@"\n' "$PATH" "${compiler[*]@Q} -isystem '$prefix/include' -L'$prefix/lib' -Wl,-rpath,'$prefix/lib'" >"$prefix/compiler/g++"
   chmod +x "$prefix/compiler/g++"
 }
 
