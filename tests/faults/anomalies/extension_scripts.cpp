@@ -156,7 +156,8 @@ void add_maintenance(std::vector<Script>& scripts) {
     scripts.push_back(
         {.name = "maintain_partitions",
          .before =
-             {"DO $$ DECLARE p regclass; BEGIN FOR p IN SELECT inhrelid FROM pg_inherits WHERE inhparent ="
+             {"DELETE FROM idempotency_keys_default",  // or a key of the last run can lie in a new partition
+              "DO $$ DECLARE p regclass; BEGIN FOR p IN SELECT inhrelid FROM pg_inherits WHERE inhparent ="
               " 'idempotency_keys'::regclass LOOP IF p <> 'idempotency_keys_default'::regclass THEN EXECUTE"
               " 'DROP TABLE ' || p; END IF; END LOOP; EXECUTE format('CREATE TABLE idempotency_keys_old PARTITION"
               " OF idempotency_keys FOR VALUES FROM (MINVALUE) TO (%L)', " +
@@ -167,7 +168,6 @@ void add_maintenance(std::vector<Script>& scripts) {
               // A gap, so that the first runs plan the statements for it too. Later they would look like a leak.
               "CREATE TABLE idempotency_keys_far PARTITION OF idempotency_keys FOR VALUES"
               " FROM ('fff00000-0000-0000-0000-000000000000') TO ('fff10000-0000-0000-0000-000000000000')",
-              "DELETE FROM idempotency_keys_default",
               "INSERT INTO idempotency_keys (principal_id, key, action, request_sha256, expires_at) VALUES"
               " ('<principal>', '00000000-0000-7000-8000-000000000001', 'a', sha256('x'), now() - interval '1 h'),"
               " ('<principal>', " +
