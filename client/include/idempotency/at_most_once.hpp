@@ -52,9 +52,10 @@
 // YOUR OWN CONNECTIONS
 //
 // A Pool opens a few connections beside yours. To use yours instead, pass a function that runs one statement. The
-// statement always has one string as its parameter and one as its result. With SOCI, that is:
+// statement always has one string as its parameter $1, and one as its result. With SOCI, that is:
 //
-//     const idempotency::AtMostOnce on_soci([&sessions](const std::string& sql, const std::string& parameter) {
+//     const idempotency::AtMostOnce on_soci([&sessions](std::string sql, const std::string& parameter) {
+//         sql.replace(sql.rfind("$1"), 2, ":parameter");  // SOCI's own kind of placeholder
 //         std::string result;
 //         soci::session(sessions) << sql, soci::use(parameter), soci::into(result);
 //         return result;
