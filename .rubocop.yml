@@ -18,3 +18,5 @@ Style/Documentation:
   Enabled: false
 Style/FrozenStringLiteralComment:
   Enabled: false
+Style/ZeroLengthPredicate:
+  Enabled: false # it asks for empty? on objects that have only a length

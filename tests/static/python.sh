@@ -21,7 +21,11 @@ mkdir "$work/copy"
 { files_like '\.py$|(^|/)(\.flake8|setup\.cfg|mypy\.ini|pyproject\.toml)$' && echo tests/static/older_files; } | on_each cp --parents --target-directory="$work/copy"
 in_copy() { (cd "$work/copy" && "$@"); }
 checks=(style only_older_files_are_excused format types)
-for check in "${checks[@]}"; do test_that "$check" finds_nothing in_copy "$check"; done
+for check in "${checks[@]}"; do
+  # One version of black judges the format, because the layout changes each year.
+  [[ $check != format || $(black --version) == 'black, 23.'* ]] || continue
+  test_that "$check" finds_nothing in_copy "$check"
+done
 
 # From here on the checks get only the files with a fault.
 : >"$work/files"

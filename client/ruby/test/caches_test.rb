@@ -44,7 +44,10 @@ class CachesTest < OwnCommitsCase
 
     private
 
-    def read_entry(key, **) = @model.find_by(name: key)&.then { |row| Marshal.load(row.entry) } # rubocop:disable Security/MarshalLoad
+    def read_entry(key, **)
+      row = @model.find_by(name: key)
+      Marshal.load(row.entry) if row # rubocop:disable Security/MarshalLoad
+    end
 
     def write_entry(key, entry, **)
       @model.upsert({ name: key, entry: Marshal.dump(entry) }, unique_by: :name)

@@ -14,7 +14,7 @@ class UnchangedExchangeTest < RequestTest
 
   CHUNKED = { 'content-type' => 'text/plain', 'transfer-encoding' => 'chunked' }.freeze
   CHUNKS = ["a\r\n0123\r\n6789\r\n", "2;note=x\r\n\xC3\xA9\r\n", "0\r\n\r\n"].freeze
-  TAKE_SOCKET = ->(socket) { socket.close }
+  TAKE_SOCKET = :close.to_proc
   UPLOAD = "--x\r\ncontent-disposition: form-data; name=\"file\"; " \
            "filename=\"a\"\r\n\r\nabc\r\n--x--\r\n".freeze
 
