@@ -130,7 +130,7 @@ SELECT open(13);
 SELECT response_status FROM idempotency_keys WHERE key IN (key(13), key(14)) ORDER BY key;
 -- The limit changes neither the resource nor the ETag, however the members are spelled.
 BEGIN;
-CREATE FUNCTION pg_temp.ending(body text, jsonb_limit text) RETURNS text LANGUAGE plpgsql AS $$
+CREATE FUNCTION ending(body text, jsonb_limit text) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
   claim json;
   etag text;
@@ -142,7 +142,7 @@ BEGIN
     convert_to(body, 'UTF8'))).headers ->> 'ETag';
   RETURN (SELECT concat_ws(' ', right(resource_id::text, 2), etag) FROM idempotency_keys WHERE key = (claim ->> 'key')::uuid);
 END $$;
-SELECT pg_temp.ending(body, 'off') AS within, pg_temp.ending(body, '1') AS above
+SELECT ending(body, 'off') AS within, ending(body, '1') AS above
 FROM unnest(ARRAY[
     '{"\u0069d": "@7", "\u0076ersion": 1e2}', '{"id": "@7", "id": "@8", "version": "1"}', '{"a": {"id": "@7"}, "version": [1]}',
     '{"id": "@7", "version": 1', '[{"id": "@7", "version": 1}]', '{"id": 7, "code": {}, "version": -1}', '"@7"']) AS pattern,
