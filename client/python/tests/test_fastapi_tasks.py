@@ -1,6 +1,7 @@
 """Background tasks of FastAPI, and when dependencies that yield end."""
 import inspect
 
+import fastapi
 import pytest
 from database import effects, insert, new_key
 from fastapi import BackgroundTasks, Depends, Request, Response, UploadFile
@@ -8,8 +9,12 @@ from fastapi.responses import StreamingResponse
 from services import parts_of
 from sqlalchemy import text
 from sqlalchemy.util import greenlet_spawn
+from starlette.background import BackgroundTask
 
 HAS_SCOPES = "scope" in inspect.signature(Depends).parameters  # since FastAPI 0.121
+# These versions end the dependencies and close the uploads before the response, and so before the
+# tasks. That is the same without our package.
+ENDS_EARLY = (0, 106) <= tuple(map(int, fastapi.__version__.split(".")[:2])) < (0, 118)
 
 
 @pytest.fixture(params=["fastapi", "fastapi-async"])
@@ -40,6 +45,17 @@ async def write(session, name):
     await greenlet_spawn(getattr(session, "sync_session", session).execute, text(insert(name)))
 
 
+async def commit(session):
+    await greenlet_spawn(getattr(session, "sync_session", session).commit)
+
+
+async def write_in_task(session, name):
+    """If the dependency has already ended, a task has to commit for itself."""
+    await write(session, name)
+    if ENDS_EARLY:
+        await commit(session)
+
+
 def fail():
     raise ZeroDivisionError
 
@@ -65,7 +81,7 @@ def test_task_writes_in_the_session_of_its_request(service, key):
     @route(service)
     async def endpoint(tasks: BackgroundTasks, session=committing_session(service)):
         await write(session, "order")
-        tasks.add_task(write, session, "receipt")
+        tasks.add_task(write_in_task, session, "receipt")
 
     assert (post(service, key), effects()) == (201, ["order", "receipt"])
     if key:
@@ -79,7 +95,7 @@ def test_commit_that_waits_for_tasks_gets_a_warning(service, caplog):
         tasks.add_task(lambda: None)
 
     service.post()
-    assert "before it had committed" in caplog.text
+    assert ("before it had committed" in caplog.text) == (not ENDS_EARLY)
 
 
 def test_dependencies_end_in_the_same_order_as_without_a_key(service):
@@ -114,14 +130,14 @@ def test_task_can_read_an_upload(service, key):
 
     @route(service)
     def endpoint(file: UploadFile, tasks: BackgroundTasks):
-        tasks.add_task(lambda: seen.append(file.file.read()))
+        tasks.add_task(lambda: seen.append("closed" if file.file.closed else file.file.read()))
 
     head = b'--b\r\nContent-Disposition: form-data; name="file"; filename="a"\r\n\r\n'
     headers = {"Content-Type": "multipart/form-data; boundary=b"}
     headers.update({"Idempotency-Key": key} if key else {})
     parts = parts_of(head + b"rows\r\n--b--\r\n")
     service.wait_for(service.call("POST", service.path + "/a", headers, parts))
-    assert seen == [b"rows"]
+    assert seen == ["closed" if ENDS_EARLY else b"rows"]
 
 
 def test_hook_waits_for_the_commit_after_the_tasks(service, key):
@@ -136,7 +152,8 @@ def test_hook_waits_for_the_commit_after_the_tasks(service, key):
         tasks.add_task(request.idempotency.on_commit, lambda: seen.append("hook of the task"))
 
     post(service, key)
-    assert seen == [["order"], "hook of the task"]
+    # A hook that comes after the commit never runs.
+    assert seen == ([["order"]] if ENDS_EARLY else [["order"], "hook of the task"])
 
 
 def test_failed_task_rolls_the_dependency_back_and_runs_no_hook(service, key):
@@ -151,7 +168,8 @@ def test_failed_task_rolls_the_dependency_back_and_runs_no_hook(service, key):
         tasks.add_task(fail)
 
     post(service, key)
-    assert (effects(), seen, service.engine.pool.checkedout()) == ([], [], 0)
+    assert (effects(), seen) == ((["order"], ["hook"]) if ENDS_EARLY else ([], []))
+    assert service.engine.pool.checkedout() == 0
 
 
 def test_broken_stream_rolls_the_dependency_back(service, key):
@@ -166,7 +184,8 @@ def test_broken_stream_rolls_the_dependency_back(service, key):
 
     with pytest.raises(Exception):
         service.post(key)
-    assert (effects(), service.engine.pool.checkedout()) == ([], 0)
+    assert effects() == (["order"] if ENDS_EARLY else [])
+    assert service.engine.pool.checkedout() == 0
 
 
 @pytest.mark.parametrize("writer", ["endpoint", "task"])
@@ -180,7 +199,7 @@ def test_retry_of_an_error_does_not_repeat_what_commits_after_the_tasks(service,
         tasks.add_task(seen.append, "task")
         request.idempotency.on_commit(lambda: seen.append("hook"))
         if writer == "task":
-            tasks.add_task(write, session, "order")
+            tasks.add_task(write_in_task, session, "order")
         else:
             await write(session, "order")
         return Response(status_code=502)
@@ -188,6 +207,22 @@ def test_retry_of_an_error_does_not_repeat_what_commits_after_the_tasks(service,
     key = new_key()
     assert [post(service, key), post(service, key)] == [502, 409]
     assert (effects(), seen) == (["order"], ["task"])
+
+
+def test_retry_does_not_repeat_what_a_task_of_an_exception_handler_writes(service):
+    async def report():
+        session = service.Session()
+        await write(session, "report")
+        await commit(session)
+
+    @service.app.exception_handler(ZeroDivisionError)
+    async def handle(request, error):
+        return Response(status_code=502, background=BackgroundTask(report))
+
+    route(service)(fail)
+    key = new_key()
+    assert [post(service, key), post(service, key)] == [502, 409]
+    assert effects() == ["report"]
 
 
 def test_error_page_with_a_task_is_stored_if_a_write_is_still_to_commit(service):

@@ -52,6 +52,6 @@ arguments=("${@:2}") has_chosen_tests=${2:+yes}
 if [ "${1:-newest}" = newest ] && [ $# -le 1 ]; then
   passes_between fastapi==0.141.1 test_fastapi_protect.py router # 0.137 to 0.141 serve included routers in their own way
   passes_between fastapi==0.115.11 test_bodies.py fastapi        # 0.106 to 0.117 have no stack that ends after the response
-  passes_between fastapi==0.115.11 test_fastapi_tasks.py same_order
+  passes_between fastapi==0.115.11 test_fastapi_tasks.py fastapi
   passes_between fastapi==0.120.4 test_fastapi_tasks.py fastapi # 0.118 to 0.120 have one scope for dependencies
 fi

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import collections
 import contextlib
-from typing import Any, AsyncIterator
+from typing import Any, AsyncIterator, ContextManager
 
 from starlette.background import BackgroundTask, BackgroundTasks
 from starlette.concurrency import run_in_threadpool
@@ -60,11 +60,11 @@ class Recording:
         return Request(self._request.scope, receive)
 
 
-def closing_after(background: BackgroundTask, body: Body) -> BackgroundTasks:
-    """The same tasks. The body is closed after them, also if one fails."""
+def tasks_inside_of(context: ContextManager[object], background: BackgroundTask) -> BackgroundTasks:
+    """The same tasks. The context begins before them, and ends after them even if one fails."""
 
     async def run() -> None:
-        with contextlib.closing(body):
+        with context:
             await background()
 
     return BackgroundTasks([BackgroundTask(run)])
