@@ -108,6 +108,22 @@ def follows_the_mark(request: Line) -> bool:
     return follows_a_write(request)
 
 
+def may_have_met_a_passing_mark(refused: Line, requests: list[Line], settled: list[Line]) -> bool:
+    """A library that marks first frees the key and sends 503 if the reply to its mark is lost.
+
+    Until then, that mark refuses other bodies. settled has the responses which show that the key
+    is taken for good, so the refused request must not come after one of them.
+    """
+    if not refused.get("marks_first"):
+        return False
+    return all(refused["sent"] <= request["received"] for request in settled) and any(
+        request["body"] != refused["body"]
+        and request["status"] in (None, 503)
+        and request["sent"] <= refused["received"]
+        for request in requests
+    )
+
+
 def is_right_with_own_commits(requests: list[Line], effects: Optional[list[str]]) -> bool:
     """An error without the mark proves nothing unless it is replayed, because a retry may have
     taken the key over meanwhile.
@@ -137,7 +153,10 @@ def is_right_with_own_commits(requests: list[Line], effects: Optional[list[str]]
         request["body"] for request in marked + replays + spent
     }  # of the request that has the key for good
     if len(bodies) > 1 or any(
-        request["body"] in bodies for request in requests if meaning(request) == "reused"
+        request["body"] in bodies
+        and not may_have_met_a_passing_mark(request, requests, marked + replays + spent)
+        for request in requests
+        if meaning(request) == "reused"
     ):
         return False
     has_effect = any(not request.get("marks_first") for request in spent) or any(

@@ -57,6 +57,9 @@ def success_for_another_body(history: History) -> None:
 def refusal_of_the_same_body(history: History) -> None:
     replay = next(filter(is_replay, finals(history)))
     replay.update(status=422, response='{"code": "idempotency_key_reuse", "detail": ""}')
+    if replay.get("marks_first"):  # until the first response, a passing mark could explain it
+        late = max(line["received"] for line in history[:-1]) + 1
+        replay.update(sent=late, received=late + 1)
 
 
 def replay_before_the_first_request(history: History) -> None:

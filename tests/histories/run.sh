@@ -111,3 +111,10 @@ died_before_its_write() { # MEMBERS
 test_that 'an unknown outcome needs an effect' judge_says 1 '^not ok' "$(died_before_its_write '"own_commits": true')"
 test_that 'an unknown outcome needs no effect after an early mark' \
   judge_says 0 '^ok' "$(died_before_its_write '"own_commits": true, "marks_first": true')"
+refused_and_then_run() { # STATUS: of the earlier request with another body
+  printf '{"key": "a", "own_commits": true, "marks_first": true, "sent": %s, "received": %s, "body": "%s", "status": %s, "response": "%s", "replay": false}\n' \
+    1 4 other "$1" '' 2 3 first 422 '{\"code\": \"idempotency_key_reuse\"}' 5 6 first 201 $order
+  echo "{\"key\": \"a\", \"effects\": [\"$order\"]}"
+}
+test_that 'an early mark without a reply binds the key only for a while' judge_says 0 '^ok' "$(refused_and_then_run 503)"
+test_that 'any other early mark binds the key for good' judge_says 1 '^not ok' "$(refused_and_then_run 500)"
