@@ -62,8 +62,8 @@ END
 $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
-SET LOCAL idempotency_migrate.version = '1.6';
-SET LOCAL idempotency_migrate.portable_hash = 'c10bd421c45df2ac3d09a3c7fa8bf510583b0df94a323a334d37d90cecb1ccfa';
+SET LOCAL idempotency_migrate.version = '1.7';
+SET LOCAL idempotency_migrate.portable_hash = 'c69317e4c45bc021ac2b958124d266534dc6cc083f26b69ef874bdc136ecebd8';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are not members of the extension, so that dumps
@@ -441,10 +441,10 @@ COMMENT ON FUNCTION @extschema@.idempotency_is_uuid IS
 -- Settings.
 
 -- Services of 1.3 and idempotency-doctor read the version from the text of this function, so its body keeps this shape.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_version() RETURNS text LANGUAGE sql STABLE AS $$SELECT '1.6'$$;
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_version() RETURNS text LANGUAGE sql STABLE AS $$SELECT '1.7'$$;
 
 -- migrate reads the version from the name of this constraint. That runs no code, and works after a dump without data or comments.
-CREATE DOMAIN @extschema@.idempotency_installed_version AS text CONSTRAINT "1.6" CHECK (true);
+CREATE DOMAIN @extschema@.idempotency_installed_version AS text CONSTRAINT "1.7" CHECK (true);
 
 -- Only a superuser can store settings that PostgreSQL does not know with ALTER DATABASE.
 CREATE TABLE IF NOT EXISTS @extschema@.idempotency_settings (name text PRIMARY KEY, value text NOT NULL);
