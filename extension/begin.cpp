@@ -57,7 +57,7 @@ Claim start(const KeyTable& table, const Request& request, const StartedRow& row
 
 Claim outcome_of(const StoredKey& row) {
     if (!row.completed) {
-        return {Outcome::in_progress, {}, std::nullopt};
+        return {Outcome::in_progress, {}, std::nullopt, row.created_at};
     }
     return row.same_request ? Claim{Outcome::replay, row.response, row.expires_at, row.created_at}
                             : Claim{Outcome::reuse, {}, std::nullopt};

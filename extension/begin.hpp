@@ -21,7 +21,7 @@ struct Claim {
     Outcome outcome;
     Response response;                      ///< only for replay
     std::optional<TimestampTz> expires_at;  ///< only for started and replay
-    TimestampTz created_at = 0;             ///< likewise
+    TimestampTz created_at = 0;             ///< also for in_progress
     bool has_steps = false;                 ///< only for started: steps of the request have committed
 };
 

@@ -79,6 +79,34 @@ COMMENT ON FUNCTION @extschema@.idempotency_meet_attempt IS
 'Internal: says whether the attempt of a key in progress is running or has ended, and frees the '
 'key if that attempt has committed nothing and a retry can take over.';
 
+-- A retry waits for a running attempt only while that attempt is younger than the wait limit. An
+-- older one may have died with its process, and in most servers a waiting retry holds a thread. So
+-- its client is told to come back after half of the attempt's age, but within a minute, and in time
+-- for the takeover. running_ms is the attempt's age, or null if the retry must not wait.
+CREATE FUNCTION @extschema@.idempotency_pace_retry(
+  began timestamptz, wait_timeout interval, takeover_seconds integer,
+  OUT running_ms bigint, OUT retry_after integer)
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  wait_limit interval :=
+    coalesce(nullif(current_setting('lock_timeout')::interval, '0'), wait_timeout);
+  seconds numeric := greatest(extract(epoch FROM clock_timestamp()) - extract(epoch FROM began), 0);
+BEGIN
+  IF seconds < extract(epoch FROM wait_limit) THEN
+    running_ms := floor(1000 * seconds);
+    retry_after := 1;
+  ELSE
+    retry_after := greatest(1, least(floor(seconds / 2), 60, ceil(takeover_seconds - seconds)));
+  END IF;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_pace_retry IS
+'Internal: says whether a retry may wait for a running attempt, and when its client should come '
+'back.';
+
 -- The caller has locked the row of the attempt. has_mark is null if that row is gone. kind says
 -- what a request in one transaction would do with the response:
 --
@@ -92,6 +120,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_meet_attempt IS
 --   store           store the response in the attempt's row
 --   stored_before   an earlier call has stored the response, but its reply was lost
 --   replaced        this attempt has lost its key or its write, so it cannot have succeeded
+--   unknown         this attempt has lost a write, and may have had other effects
 CREATE FUNCTION @extschema@.idempotency_end_attempt(
   keys regclass, claim jsonb, response jsonb, kind text, can_be_stored boolean, has_mark boolean)
 RETURNS text
@@ -110,6 +139,8 @@ DECLARE
   of_key text := 'principal_id = $1 AND key = $2';
   is_marked boolean := has_mark OR response @> '{"has_effect": true}' OR claim ? 'has_steps';
   was_refused boolean := response @> '{"sqlstates": ["IK008"]}'; -- a mark has failed
+  has_lost_mark boolean :=
+    response @> '{"marked": true}' AND has_mark IS NOT TRUE AND NOT is_temporary;
   is_stored boolean;
   is_deleted boolean;
   expiry timestamptz;
@@ -120,6 +151,25 @@ BEGIN
       'SELECT state = ''completed'' FROM %s WHERE %s AND created_at = $3', keys, of_key)
     INTO is_stored
     USING principal, id, (claim ->> 'created_at')::timestamptz;
+    IF is_stored THEN
+      RETURN 'stored_before';
+    END IF;
+  END IF;
+
+  IF has_lost_mark THEN
+    EXECUTE format('SELECT %s.idempotency_end_lost_attempt($1, $2, $3)',
+      (SELECT relnamespace::regnamespace FROM pg_class WHERE oid = keys))
+    INTO verdict
+    USING keys, claim, response;
+    IF verdict <> 'free' OR has_mark IS NULL THEN
+      RETURN CASE
+        WHEN verdict = 'deleted' THEN 'send'
+        WHEN status >= 500 THEN 'watch'
+        WHEN verdict = 'unknown' THEN 'unknown'
+        ELSE 'replaced'
+      END;
+    END IF;
+  ELSIF has_mark IS NULL THEN
     -- If the handler has deleted its user, the key was deleted too, and no retry has taken over.
     IF is_stored IS NULL AND NOT was_refused THEN
       EXECUTE format('SELECT %s.idempotency_principal_is_deleted($1, $2)',
@@ -128,7 +178,6 @@ BEGIN
       USING keys, principal;
     END IF;
     RETURN CASE
-      WHEN is_stored THEN 'stored_before'
       WHEN is_temporary OR is_deleted THEN 'send'
       WHEN status < 400 THEN 'replaced'
       ELSE 'watch'
@@ -136,7 +185,7 @@ BEGIN
   END IF;
 
   verdict := CASE
-    WHEN is_temporary THEN 'free'
+    WHEN is_temporary OR has_lost_mark THEN 'free'
     WHEN is_marked AND status < 500 AND can_be_stored THEN 'store'
     WHEN is_marked THEN 'send'
     WHEN was_refused AND status < 400 THEN 'replaced'
@@ -164,16 +213,19 @@ BEGIN
         expires_at = $5
       WHERE %s$query$, keys, of_key)
     USING principal, id, is_marked, status, expiry;
+    RETURN verdict;
   ELSIF claim ? 'replaced_draft' AND NOT is_marked THEN
     EXECUTE format('SELECT %s.idempotency_end_form($1, $2, $3, $4, false, false, $5)',
       (SELECT relnamespace::regnamespace FROM pg_class WHERE oid = keys))
     USING keys, principal, id, status, claim ->> 'replaced_draft';
-    verdict := 'send';
   ELSE
     EXECUTE format('DELETE FROM %s WHERE %s', keys, of_key) USING principal, id;
-    verdict := 'send';
   END IF;
-  RETURN verdict;
+  RETURN CASE
+    WHEN NOT has_lost_mark THEN 'send'
+    WHEN status >= 500 THEN 'watch'
+    ELSE 'replaced'
+  END;
 END
 $$;
 
@@ -242,6 +294,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_release IS
 -- Every role may call these functions, because they need the caller's own privileges on the table.
 GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_meet_attempt,
+  @extschema@.idempotency_pace_retry,
   @extschema@.idempotency_end_attempt,
   @extschema@.idempotency_unknown_outcomes,
   @extschema@.idempotency_release

@@ -8,8 +8,8 @@
 set -euo pipefail
 cd "$(dirname "$0")"
 
-parts=(pg_idempotency stats schedule partitions shared install labels own_commits bookkeeping
-  cookies deferred drop_partitions erase deleted_principal comments)
+parts=(pg_idempotency stats schedule partitions shared install labels own_commits lost_mark
+  bookkeeping cookies deferred drop_partitions erase deleted_principal comments)
 
 install_script() { cat "${parts[@]/%/.sql}"; }
 

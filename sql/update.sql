@@ -6,3 +6,8 @@
 \echo Use "ALTER EXTENSION pg_idempotency UPDATE" to load this file. \quit
 
 -- @changes@
+
+GRANT EXECUTE ON FUNCTION
+  @extschema@.idempotency_pace_retry,
+  @extschema@.idempotency_end_lost_attempt
+TO PUBLIC;

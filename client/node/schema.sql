@@ -63,7 +63,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.7';
-SET LOCAL idempotency_migrate.portable_hash = 'c69317e4c45bc021ac2b958124d266534dc6cc083f26b69ef874bdc136ecebd8';
+SET LOCAL idempotency_migrate.portable_hash = '57cc7b373821855effe1dd0f9ac9f52a91dc2541372cbf2db08648e46fce6e4c';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are not members of the extension, so that dumps
@@ -752,6 +752,7 @@ BEGIN
     END IF;
     result.outcome := CASE WHEN stored.state <> 'completed' THEN 'in_progress' WHEN stored.request_sha256 <> sha256 THEN 'reuse' ELSE 'replay' END;
     IF result.outcome <> 'replay' THEN
+      result.created_at := stored.created_at;
       RETURN result;
     ELSIF stored.response_status IS DISTINCT FROM 102 THEN
       result := ('replay', stored.response_status, stored.response_body, stored.resource_id, stored.expires_at, stored.created_at, NULL);
@@ -1291,10 +1292,13 @@ BEGIN
     "has_effect": "true or false",
     "temporary": "true or false",
     "incomplete": "true or false",
+    "marked": "true or false",
+    "single_commit": "true or false",
     "cookies": "an array of strings"}');
-  IF NOT claim ? 'attempt' AND response @> '{"incomplete": true}' THEN
-    PERFORM @extschema@.idempotency_refuse_member(
-      'response', 'incomplete', 'left out in one transaction');
+  IF NOT claim ? 'attempt' THEN
+    PERFORM @extschema@.idempotency_refuse_member('response', name, 'left out in one transaction')
+    FROM unnest(ARRAY['incomplete', 'marked', 'single_commit']) AS name
+    WHERE response -> name = 'true';
   END IF;
   IF NOT claim ? 'step_key' AND response ->> 'status' IS NULL THEN
     PERFORM @extschema@.idempotency_miss_member('response', 'status');
@@ -2521,7 +2525,9 @@ DECLARE
   response @extschema@.idempotency_http_response;
   is_added boolean;
 BEGIN
-  IF claim.outcome = 'unknown_principal'
+  IF claim.outcome = 'in_progress' THEN
+    RETURN @extschema@.idempotency_during_attempt(claim.created_at, request);
+  ELSIF claim.outcome = 'unknown_principal'
     AND request -> 'create_principal' IS DISTINCT FROM 'false'
   THEN
     IF @extschema@.idempotency_adds_as_owner() THEN
@@ -2548,11 +2554,7 @@ BEGIN
       response.headers, claim.response_status, claim.response_body);
   END IF;
   RETURN @extschema@.idempotency_with_response(
-    CASE
-      WHEN request ->> 'step' IS NOT NULL AND response.status = 200 THEN 'skip'
-      WHEN request ->> 'attempt' IS NOT NULL AND claim.outcome = 'in_progress' THEN 'wait'
-      ELSE 'send'
-    END,
+    CASE WHEN request ->> 'step' IS NOT NULL AND response.status = 200 THEN 'skip' ELSE 'send' END,
     response);
 END
 $$;
@@ -2751,7 +2753,8 @@ BEGIN
     principal, key, pg_current_xact_id(), to_json(claim.created_at));
   IF request ?| '{location,step,form_keys,attempt,create_principal}' OR claim.has_steps THEN
     opened := opened::jsonb || @extschema@.idempotency_passed_on(
-      request, step_key, form_key IS NOT NULL, claim.has_steps, replaced_draft, attempt);
+      request, step_key, form_key IS NOT NULL, claim.has_steps, replaced_draft, attempt)
+      || CASE WHEN attempt IS NULL THEN '{}' ELSE jsonb_build_object('action', action) END;
   END IF;
   IF attempt IS NOT NULL AND NOT has_written_before THEN
     BEGIN
@@ -2766,7 +2769,8 @@ BEGIN
 END
 $$;
 
--- A step's claim needs most members, because the end of a step binds the key of the request.
+-- A step's claim needs most members, because the end of a step binds the key of the request. So
+-- does an attempt's claim, because its end puts the key back if a crash has lost it.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_passed_on(
   request jsonb, step_key uuid, is_form boolean, has_steps boolean, replaced_draft text,
   attempt uuid)
@@ -2793,6 +2797,8 @@ BEGIN
   ELSIF attempt IS NOT NULL THEN
     members := members || jsonb_build_object(
       'attempt', attempt,
+      'fingerprint', request -> 'fingerprint',
+      'ttl', request -> 'ttl',
       'takeover_seconds', @extschema@.idempotency_takeover_seconds(),
       'correlation_id', request -> 'correlation_id');
   END IF;
@@ -3000,6 +3006,30 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_after_attempt IS
 'Internal: the next step of a request that has met an attempt which has written and ended.';
 
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_during_attempt(began timestamptz, request jsonb)
+RETURNS @extschema@.idempotency_next
+LANGUAGE plpgsql
+AS $$
+DECLARE
+  problem @extschema@.idempotency_http_response :=
+    @extschema@.idempotency_problem('request_in_progress', request ->> 'correlation_id');
+  wait_timeout text := @extschema@.idempotency_setting('wait_timeout');
+  pace record := @extschema@.idempotency_pace_retry(
+    began, wait_timeout::interval, @extschema@.idempotency_takeover_seconds());
+BEGIN
+  problem.headers := format(
+    '{"Content-Type":"application/problem+json","Retry-After":"%s"}', pace.retry_after);
+  IF request ->> 'attempt' IS NULL OR pace.running_ms IS NULL THEN
+    RETURN @extschema@.idempotency_with_response('send', problem);
+  END IF;
+  problem.body := format('%s,"running_ms":%s}', left(problem.body, -1), pace.running_ms);
+  RETURN @extschema@.idempotency_with_response('wait', problem);
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_during_attempt IS
+'Internal: the next step of a request that has met an attempt which is still running.';
+
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_close_attempt(
   claim jsonb, response jsonb, status integer, given jsonb, body text, binary_body bytea)
 RETURNS @extschema@.idempotency_next
@@ -3028,6 +3058,7 @@ DECLARE
   place tid;
   ending @extschema@.idempotency_ending;
   stored @extschema@.idempotency_claim_result;
+  reply @extschema@.idempotency_next;
   ignored text;
 BEGIN
   ignored := set_config('app.principal', principal::text, true);
@@ -3042,6 +3073,11 @@ BEGIN
   IF verdict = 'replaced' THEN
     RETURN @extschema@.idempotency_with_response('watch',
       @extschema@.idempotency_problem('request_in_progress', claim ->> 'correlation_id'));
+  ELSIF verdict = 'unknown' THEN
+    reply := @extschema@.idempotency_after_attempt(
+      'outcome_unknown', 500, claim ->> 'correlation_id');
+    reply.next := 'watch';
+    RETURN reply;
   ELSIF verdict = 'stored_before' THEN
     SELECT k.response_status, k.response_body, k.resource_id
     INTO stored.response_status, stored.response_body, stored.resource_id
@@ -3085,6 +3121,7 @@ GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_takeover_seconds,
   @extschema@.idempotency_attempt_of,
   @extschema@.idempotency_after_attempt,
+  @extschema@.idempotency_during_attempt,
   @extschema@.idempotency_close_attempt
 TO PUBLIC;
 -- The parts that idempotency_open and idempotency_close share: the checks of their arguments, and
@@ -3968,6 +4005,34 @@ COMMENT ON FUNCTION @extschema@.idempotency_meet_attempt IS
 'Internal: says whether the attempt of a key in progress is running or has ended, and frees the '
 'key if that attempt has committed nothing and a retry can take over.';
 
+-- A retry waits for a running attempt only while that attempt is younger than the wait limit. An
+-- older one may have died with its process, and in most servers a waiting retry holds a thread. So
+-- its client is told to come back after half of the attempt's age, but within a minute, and in time
+-- for the takeover. running_ms is the attempt's age, or null if the retry must not wait.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_pace_retry(
+  began timestamptz, wait_timeout interval, takeover_seconds integer,
+  OUT running_ms bigint, OUT retry_after integer)
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  wait_limit interval :=
+    coalesce(nullif(current_setting('lock_timeout')::interval, '0'), wait_timeout);
+  seconds numeric := greatest(extract(epoch FROM clock_timestamp()) - extract(epoch FROM began), 0);
+BEGIN
+  IF seconds < extract(epoch FROM wait_limit) THEN
+    running_ms := floor(1000 * seconds);
+    retry_after := 1;
+  ELSE
+    retry_after := greatest(1, least(floor(seconds / 2), 60, ceil(takeover_seconds - seconds)));
+  END IF;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_pace_retry IS
+'Internal: says whether a retry may wait for a running attempt, and when its client should come '
+'back.';
+
 -- The caller has locked the row of the attempt. has_mark is null if that row is gone. kind says
 -- what a request in one transaction would do with the response:
 --
@@ -3981,6 +4046,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_meet_attempt IS
 --   store           store the response in the attempt's row
 --   stored_before   an earlier call has stored the response, but its reply was lost
 --   replaced        this attempt has lost its key or its write, so it cannot have succeeded
+--   unknown         this attempt has lost a write, and may have had other effects
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_end_attempt(
   keys regclass, claim jsonb, response jsonb, kind text, can_be_stored boolean, has_mark boolean)
 RETURNS text
@@ -3999,6 +4065,8 @@ DECLARE
   of_key text := 'principal_id = $1 AND key = $2';
   is_marked boolean := has_mark OR response @> '{"has_effect": true}' OR claim ? 'has_steps';
   was_refused boolean := response @> '{"sqlstates": ["IK008"]}'; -- a mark has failed
+  has_lost_mark boolean :=
+    response @> '{"marked": true}' AND has_mark IS NOT TRUE AND NOT is_temporary;
   is_stored boolean;
   is_deleted boolean;
   expiry timestamptz;
@@ -4009,6 +4077,25 @@ BEGIN
       'SELECT state = ''completed'' FROM %s WHERE %s AND created_at = $3', keys, of_key)
     INTO is_stored
     USING principal, id, (claim ->> 'created_at')::timestamptz;
+    IF is_stored THEN
+      RETURN 'stored_before';
+    END IF;
+  END IF;
+
+  IF has_lost_mark THEN
+    EXECUTE format('SELECT %s.idempotency_end_lost_attempt($1, $2, $3)',
+      (SELECT relnamespace::regnamespace FROM pg_class WHERE oid = keys))
+    INTO verdict
+    USING keys, claim, response;
+    IF verdict <> 'free' OR has_mark IS NULL THEN
+      RETURN CASE
+        WHEN verdict = 'deleted' THEN 'send'
+        WHEN status >= 500 THEN 'watch'
+        WHEN verdict = 'unknown' THEN 'unknown'
+        ELSE 'replaced'
+      END;
+    END IF;
+  ELSIF has_mark IS NULL THEN
     -- If the handler has deleted its user, the key was deleted too, and no retry has taken over.
     IF is_stored IS NULL AND NOT was_refused THEN
       EXECUTE format('SELECT %s.idempotency_principal_is_deleted($1, $2)',
@@ -4017,7 +4104,6 @@ BEGIN
       USING keys, principal;
     END IF;
     RETURN CASE
-      WHEN is_stored THEN 'stored_before'
       WHEN is_temporary OR is_deleted THEN 'send'
       WHEN status < 400 THEN 'replaced'
       ELSE 'watch'
@@ -4025,7 +4111,7 @@ BEGIN
   END IF;
 
   verdict := CASE
-    WHEN is_temporary THEN 'free'
+    WHEN is_temporary OR has_lost_mark THEN 'free'
     WHEN is_marked AND status < 500 AND can_be_stored THEN 'store'
     WHEN is_marked THEN 'send'
     WHEN was_refused AND status < 400 THEN 'replaced'
@@ -4053,16 +4139,19 @@ BEGIN
         expires_at = $5
       WHERE %s$query$, keys, of_key)
     USING principal, id, is_marked, status, expiry;
+    RETURN verdict;
   ELSIF claim ? 'replaced_draft' AND NOT is_marked THEN
     EXECUTE format('SELECT %s.idempotency_end_form($1, $2, $3, $4, false, false, $5)',
       (SELECT relnamespace::regnamespace FROM pg_class WHERE oid = keys))
     USING keys, principal, id, status, claim ->> 'replaced_draft';
-    verdict := 'send';
   ELSE
     EXECUTE format('DELETE FROM %s WHERE %s', keys, of_key) USING principal, id;
-    verdict := 'send';
   END IF;
-  RETURN verdict;
+  RETURN CASE
+    WHEN NOT has_lost_mark THEN 'send'
+    WHEN status >= 500 THEN 'watch'
+    ELSE 'replaced'
+  END;
 END
 $$;
 
@@ -4131,10 +4220,101 @@ COMMENT ON FUNCTION @extschema@.idempotency_release IS
 -- Every role may call these functions, because they need the caller's own privileges on the table.
 GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_meet_attempt,
+  @extschema@.idempotency_pace_retry,
   @extschema@.idempotency_end_attempt,
   @extschema@.idempotency_unknown_outcomes,
   @extschema@.idempotency_release
 TO PUBLIC;
+-- A crash can lose an asynchronous commit, and a failover can lose any commit that the standby had
+-- not received. If a library has seen the mark of its attempt commit, and the key has no mark, the
+-- handler's write is gone too. sql/own_commits.sql describes the row of an attempt.
+
+-- Such an attempt must not succeed. If the lost commit was all that its handler did, nothing is
+-- left of it, and the retry can run. Otherwise a later write or a call to another service may have
+-- stayed, so the key becomes an unknown outcome, as after a 500.
+--
+-- Returns one of these:
+--
+--   free      free the key, and tell the client to retry
+--   unknown   the outcome is unknown
+--   replaced  a retry has written under this key meanwhile, so its response counts
+--   deleted   nothing was lost: the handler has deleted its own principal, and the key with it
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_end_lost_attempt(keys regclass, claim jsonb, response jsonb)
+RETURNS text
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  home regnamespace := (SELECT relnamespace FROM pg_class WHERE oid = keys);
+  principal uuid := claim ->> 'principal_id';
+  id uuid := claim ->> 'key';
+  claimed_at timestamptz := claim ->> 'created_at';
+  claimed_by xid8 := claim ->> 'xid';
+  is_single_commit boolean := response @> '{"single_commit": true}'
+    AND NOT response @> '{"has_effect": true}' AND NOT claim ? 'has_steps';
+  has_no_principal boolean;
+  ttl interval;
+  keep_until timestamptz;
+  body jsonb;
+  is_ours boolean;
+BEGIN
+  EXECUTE format('SELECT %s.idempotency_principal_is_deleted($1, $2)', home)
+  INTO has_no_principal
+  USING keys, principal;
+  -- A failover can lose a new principal too, but then it has also lost the transaction of the claim.
+  IF has_no_principal AND NOT is_single_commit
+    AND claimed_by < pg_snapshot_xmax(pg_current_snapshot())
+  THEN
+    IF pg_xact_status(claimed_by) = 'committed' THEN
+      RETURN 'deleted';
+    END IF;
+  END IF;
+
+  RAISE WARNING 'the idempotency key of a request has lost its mark' USING
+    DETAIL = format('The request with the key %s of the principal %s has committed, '
+      'but its key was deleted, or a crash or a failover has lost that commit.', id, principal),
+    HINT = 'To lose no commit, leave synchronous_commit on, and use a synchronous standby.';
+  IF has_no_principal THEN
+    RETURN 'unknown'; -- the table cannot hold the key
+  ELSIF is_single_commit THEN
+    RETURN 'free';
+  END IF;
+
+  EXECUTE format('SELECT coalesce($1, %s.idempotency_setting(''key_ttl''))', home)
+  INTO ttl
+  USING claim ->> 'ttl';
+  keep_until := greatest(
+    (claimed_at AT TIME ZONE 'UTC' + ttl) AT TIME ZONE 'UTC',
+    claimed_at + make_interval(hours => 24, secs => (claim ->> 'takeover_seconds')::integer));
+  body := jsonb_build_object(
+    'first_status', 500, 'keep_until', keep_until, 'expires_at', keep_until);
+
+  -- The row gets a new attempt id, so a repeated close cannot take its mark for the lost one. A row
+  -- without a mark can also be that of a retry, which then fails before it writes. The claim of a
+  -- session before version 1.7 has no action and no fingerprint.
+  EXECUTE format($query$
+    INSERT INTO %s AS k (principal_id, key, action, request_sha256, response_status, response_body,
+      resource_id, created_at, expires_at)
+    VALUES ($1, $2, $3, $4, 101, $5, $6, $7, $8)
+    ON CONFLICT (principal_id, key) DO UPDATE
+    SET response_status = 101, response_body = $5, resource_id = $6, created_at = $7,
+      expires_at = $8
+    WHERE k.state = 'in_progress' AND k.response_status = 100$query$, keys)
+  USING principal, id, coalesce(claim ->> 'action', '(unknown)'),
+    decode(coalesce(claim ->> 'fingerprint', repeat('0', 64)), 'hex'),
+    body, gen_random_uuid(), claimed_at, keep_until;
+  EXECUTE format('SELECT created_at = $3 FROM %s WHERE principal_id = $1 AND key = $2', keys)
+  INTO is_ours
+  USING principal, id, claimed_at;
+  RETURN CASE WHEN is_ours THEN 'unknown' ELSE 'replaced' END;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_end_lost_attempt IS
+'Internal: decides what becomes of the key of an attempt whose committed mark is gone.';
+
+-- Every role may call this function, because it needs the caller's own privileges on the table.
+GRANT EXECUTE ON FUNCTION @extschema@.idempotency_end_lost_attempt TO PUBLIC;
 -- Decides whether all writes of a transaction went to the tables in the setting bookkeeping_tables.
 -- idempotency_mark asks this in both installations, because such a transaction counts as a read.
 --

@@ -24,7 +24,7 @@ using enum Members::Kind;
 constexpr Members::Known response_members[] = {{"status", number},      {"headers", object},    {"sqlstates", strings},
                                                {"undone", boolean},     {"secret", boolean},    {"resource_id", string},
                                                {"has_effect", boolean}, {"temporary", boolean}, {"incomplete", boolean},
-                                               {"cookies", strings}};
+                                               {"cookies", strings},    {"marked", boolean},    {"single_commit", boolean}};
 
 /// A new attempt can succeed at once.
 bool is_conflict(std::string_view sqlstate) {
@@ -256,8 +256,10 @@ Next close(FunctionCallInfo fcinfo) {
         return own_commits::close_attempt(fcinfo->flinfo->fn_oid, claim, response,
                                           handler_response(claim, response, arguments));
     }
-    if (response.boolean("incomplete")) {
-        response.refuse("incomplete", "left out in one transaction");
+    for (const std::string_view name : {"incomplete", "marked", "single_commit"}) {
+        if (response.boolean(name)) {
+            response.refuse(name, "left out in one transaction");
+        }
     }
     if (!claim.string("step_key")) {
         const HandlerResponse given = handler_response(claim, response, arguments);

@@ -57,8 +57,12 @@ public:
             const StoredKey row = KeyTable(function_).find(principal_id_, key_, std::nullopt).value();
             return with_response("stored", first_response(row.response, claim_.string("location").value_or("")));
         }
+        const std::string_view correlation_id = claim_.string("correlation_id").value_or("");
         if (verdict == "replaced") {
-            return with_response("watch", request_in_progress(claim_.string("correlation_id").value_or("")));
+            return with_response("watch", request_in_progress(correlation_id));
+        }
+        if (verdict == "unknown") {
+            return with_response("watch", outcome_unknown(500, correlation_id));
         }
         return {verdict == "send" ? "send" : "watch"};
     }
@@ -136,6 +140,23 @@ Meeting meet_attempt(const char* schema, const Request& request) {
     const std::optional<Datum> first_status = pg::column(2);
     return {static_cast<Meeting::Verdict>(verdict),
             first_status ? std::optional(DatumGetInt32(*first_status)) : std::nullopt};
+}
+
+Pace pace_retry(const char* schema, TimestampTz began) {
+    static pg::Statement statement(
+        "SELECT * FROM %s.idempotency_pace_retry($1, pg_catalog.make_interval(secs => $2), $3)");
+    const pg::Spi spi;
+    if (!has_sql_of("1.7")) {
+        return {.running_ms = 0};  // until the update of the SQL objects, a retry waits for any attempt
+    }
+    statement.execute(schema,
+                      {{TIMESTAMPTZOID, TimestampTzGetDatum(began)},
+                       {FLOAT8OID, Float8GetDatum(settings::wait_timeout() / 1000.0)},
+                       {INT4OID, Int32GetDatum(takeover_seconds())}},
+                      pg::Sees::now);
+    const std::optional<Datum> running_ms = pg::column(1);
+    return {running_ms ? std::optional(DatumGetInt64(*running_ms)) : std::nullopt,
+            DatumGetInt32(pg::column(2).value())};
 }
 
 Next close_attempt(Oid function, const Members& claim, const Members& response, HandlerResponse given) {

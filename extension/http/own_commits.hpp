@@ -2,6 +2,7 @@
 // Used by open and close.
 #pragma once
 
+#include <cstdint>
 #include <optional>
 
 #include "http/ending.hpp"
@@ -30,6 +31,15 @@ struct Meeting {
 };
 
 [[nodiscard]] Meeting meet_attempt(const char* schema, const Request& request);
+
+/// What a retry does about an attempt that is still running.
+struct Pace {
+    std::optional<std::int64_t> running_ms;  ///< the attempt's age, or nothing if it is too old to wait for
+    int retry_after = 1;                     ///< in seconds
+};
+
+/// @param began when the running attempt claimed its key
+[[nodiscard]] Pace pace_retry(const char* schema, TimestampTz began);
 
 /// Stores the response of an attempt, frees its key, or notes that it has ended. The arguments are those of
 /// idempotency_close.

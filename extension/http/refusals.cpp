@@ -44,6 +44,15 @@ std::string_view hint_for(std::string_view value, KeyFormat format) {
                : R"("hint":"Make the key with a generator of UUIDv7. Most generators make version 4 by default.")";
 }
 
+/// @param members more of them, as JSON without the braces
+HttpResponse in_progress(int retry_after, std::string_view members, std::string_view correlation_id) {
+    const std::string header = R"("Retry-After":")" + std::to_string(retry_after) + '"';
+    return response_of({409, "Conflict", "request_in_progress",
+                        "The first request with this Idempotency-Key is still running. Retry later with the same key.",
+                        members, header},
+                       correlation_id);
+}
+
 std::string member_for(std::optional<int> first_status) {
     return first_status ? "\"first_status\":" + std::to_string(*first_status) : "";
 }
@@ -64,14 +73,12 @@ HttpResponse key_reuse(std::string_view correlation_id) {
                        correlation_id);
 }
 
-HttpResponse request_in_progress(std::string_view correlation_id) {
-    return response_of({409,
-                        "Conflict",
-                        "request_in_progress",
-                        "The first request with this Idempotency-Key is still running. Retry later with the same key.",
-                        {},
-                        R"("Retry-After":"1")"},
-                       correlation_id);
+HttpResponse request_in_progress(std::string_view correlation_id, int retry_after) {
+    return in_progress(retry_after, {}, correlation_id);
+}
+
+HttpResponse attempt_in_progress(std::int64_t running_ms, std::string_view correlation_id) {
+    return in_progress(1, "\"running_ms\":" + std::to_string(running_ms), correlation_id);
 }
 
 HttpResponse unknown_principal(std::string_view correlation_id) {

@@ -270,10 +270,13 @@ BEGIN
     "has_effect": "true or false",
     "temporary": "true or false",
     "incomplete": "true or false",
+    "marked": "true or false",
+    "single_commit": "true or false",
     "cookies": "an array of strings"}');
-  IF NOT claim ? 'attempt' AND response @> '{"incomplete": true}' THEN
-    PERFORM @extschema@.idempotency_refuse_member(
-      'response', 'incomplete', 'left out in one transaction');
+  IF NOT claim ? 'attempt' THEN
+    PERFORM @extschema@.idempotency_refuse_member('response', name, 'left out in one transaction')
+    FROM unnest(ARRAY['incomplete', 'marked', 'single_commit']) AS name
+    WHERE response -> name = 'true';
   END IF;
   IF NOT claim ? 'step_key' AND response ->> 'status' IS NULL THEN
     PERFORM @extschema@.idempotency_miss_member('response', 'status');
