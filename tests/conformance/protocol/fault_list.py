@@ -540,4 +540,27 @@ FAULTS = [
     Fault("thrown_redirect_keeps_the_write_and_is_replayed", *FAIL_IF_THROWN),
     Fault("own_thrown_redirect_keeps_the_write_and_is_replayed", *FAIL_IF_THROWN),
     Fault("own_thrown_429_lets_the_retry_run", *FAIL_IF_THROWN),
+    # An empty id
+    Fault("empty_user_id_is_no_user", "request.user or None", "request.user"),
+    Fault("own_empty_user_id_is_no_user", "and request.guest:", "and request.guest is not None:"),
+    # An old attempt
+    Fault(
+        "own_retry_does_not_wait_for_an_old_attempt",
+        'opened.next == "wait" and',
+        "opened.status == 409 and",
+    ),
+    # A lost mark
+    Fault("own_retry_runs_if_the_only_commit_was_lost", "watcher.is_single_commit}", "False}"),
+    Fault(
+        "own_write_after_a_lost_commit_is_not_repeated",
+        "-> Cursor:\n        self.is_single_commit = False",
+        "-> Cursor:",
+    ),
+    Fault("own_effect_before_a_lost_commit_is_not_repeated", "watcher.is_single_commit}", "True}"),
+    Fault(
+        "own_effect_after_a_lost_commit_is_not_repeated",
+        'takeover."""\n        self.is_single_commit = False',
+        'takeover."""',
+    ),
+    Fault("own_hook_is_dropped_after_a_lost_commit", "if watcher.has_marked:", "if False:"),
 ]

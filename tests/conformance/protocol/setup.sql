@@ -68,12 +68,22 @@ END $$;
 CREATE CONSTRAINT TRIGGER run_statement AFTER INSERT ON conformance.at_commit
 DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION conformance.run_statement();
 
--- For a trigger that check.py puts on the table of keys during one test.
+-- For the triggers that check.py puts on the table of keys during one test.
 CREATE FUNCTION conformance.run_argument() RETURNS trigger
 LANGUAGE plpgsql AS $$
 BEGIN
   EXECUTE TG_ARGV[0];
   RETURN NULL;
+END $$;
+
+CREATE FUNCTION conformance.lose_mark() RETURNS trigger
+LANGUAGE plpgsql AS 'BEGIN RETURN OLD; END';
+
+CREATE FUNCTION conformance.count_attempt() RETURNS trigger
+LANGUAGE plpgsql AS $$
+BEGIN
+  PERFORM nextval('conformance.attempts');
+  RETURN NEW;
 END $$;
 
 -- One principal is deleted whenever it is added, so open says commit_and_again each time.

@@ -247,12 +247,26 @@ class Trial:
             "mark": ("UPDATE", "NEW.response_status = 101"),
             "close": ("UPDATE", "NEW.state = 'completed'"),
         }[moment]
+        with self._trigger(f"AFTER {event}", condition, f"run_argument({quote(statement)})"):
+            yield
+
+    def losing_marks(self) -> contextlib.AbstractContextManager[None]:
+        """Each mark of the test's user seems to succeed, but does not stay in the row."""
+        is_mark = "NEW.response_status = 101 AND NOT NEW.response_body ? 'first_status'"
+        return self._trigger("BEFORE UPDATE", is_mark, "lose_mark()")
+
+    def counting_opens(self) -> contextlib.AbstractContextManager[None]:
+        """Each call of idempotency_open for the test's user counts as an attempt."""
+        return self._trigger("BEFORE INSERT", "true", "count_attempt()")
+
+    @contextlib.contextmanager
+    def _trigger(self, event: str, condition: str, call: str) -> Iterator[None]:
         if self.value("SELECT to_regproc('run_command_on_workers')"):  # Citus runs it on a worker
             self.value("SELECT count(*) FROM run_command_on_workers(%s)", RESET_ATTEMPTS)
         self._target.database.execute(
-            f"""CREATE TRIGGER conformance AFTER {event} ON idempotency_keys FOR EACH ROW
+            f"""CREATE TRIGGER conformance {event} ON idempotency_keys FOR EACH ROW
                 WHEN (NEW.principal_id = '{self.user}' AND {condition})
-                EXECUTE FUNCTION conformance.run_argument({quote(statement)})"""
+                EXECUTE FUNCTION conformance.{call}"""
         )
         try:
             yield

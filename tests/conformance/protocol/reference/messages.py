@@ -117,9 +117,9 @@ def older_members(request: Request, route: Route) -> Members:
 
 
 def sender_members(request: Request) -> Members:
-    if request.user is None and request.guest is not None:
+    if not request.user and request.guest:
         return {"user": hashlib.sha256(request.guest.encode()).hexdigest(), "guest": True}
-    return {"user": request.user, "guest": False}
+    return {"user": request.user or None, "guest": False}
 
 
 def request_members(request: Request, route: Route) -> Members:

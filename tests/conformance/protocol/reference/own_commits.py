@@ -86,6 +86,8 @@ class OwnCommits:
     ) -> Response:
         members, body = response_members(response, self._route)
         members |= {"sqlstates": watcher.sqlstates, "has_effect": bool(hooks)}
+        if watcher.has_marked:
+            members |= {"marked": True, "single_commit": watcher.is_single_commit}
         with self._store.connection() as connection:
             closed = self._store.close(connection, claim, members, body)
         if closed.next == "watch":

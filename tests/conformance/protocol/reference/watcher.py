@@ -37,6 +37,7 @@ class Watcher:
     def __init__(self, store: Store, claim: Members) -> None:
         self.sqlstates: list[str] = []
         self.has_marked = False
+        self.is_single_commit = False  # the transaction of the mark is all that the handler did
         self._store = store
         self._claim = claim
         self._watch_until = math.inf
@@ -49,6 +50,7 @@ class Watcher:
         self._watch_until = min(self._watch_until, time.monotonic() + after_seconds)
 
     def send(self, connection: Connection, text: str) -> Cursor:
+        self.is_single_commit = False
         try:
             return self._watch(connection, text) if self._is_watching else connection.execute(text)
         except psycopg.Error as error:
@@ -58,6 +60,7 @@ class Watcher:
 
     def mark_first(self, lock_timeout: str | None = None) -> None:
         """Commits the mark on a connection of its own. Raises IK008 after a takeover."""
+        self.is_single_commit = False
         if not self._is_watching:
             return
         try:
@@ -112,6 +115,7 @@ class Watcher:
             raise
         result = connection.execute("COMMIT")
         if has_marked:
+            self.is_single_commit = not self.has_marked
             self._note_mark()
         return result
 

@@ -2,7 +2,7 @@
 import json
 import uuid
 
-from rules import rule
+from rules import rule, rule_for_both
 from script import COUNT, GATE, ORDER, action, failure, in_attempts, script, sql, write
 from trial import DAY, Trial, expect, expect_fresh, expect_problem, expect_replay, new_key
 
@@ -37,6 +37,17 @@ def request_without_a_user_claims_no_key(t: Trial) -> None:
     for key in t.key, "no UUID":
         expect(t.post(user="", key=key).status in (201, 401), True, "the status is 201 or 401")
     expect(t.stored(PRINCIPAL), None, "principal")
+
+
+@rule_for_both("empty_users")
+def empty_user_id_is_no_user(t: Trial, route: str) -> None:
+    """Otherwise all visitors would be one user, and could get each other's responses."""
+    for headers in [("User", "")], [("User", ""), ("Tenant", "shop")], [("Guest", "")]:
+        for _ in range(2):
+            response = t.post(ORDER, route, user="", headers=headers)
+            expect(response.status in (201, 401), True, f"a 201 or 401 in {response}")
+            expect(response.is_replay, False, f"replay with {headers}")
+    expect(t.value("SELECT count(*) FROM idempotency_keys WHERE key = %s", t.key), 0, "keys")
 
 
 @rule("required_key")

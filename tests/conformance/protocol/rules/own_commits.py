@@ -39,11 +39,15 @@ def claim_in_another_process(t: Trial) -> None:
     expect(next_step, "run", "next in the other process")
 
 
-def let_takeover_time_pass(t: Trial) -> None:
+def make_attempt_older(t: Trial, age: str) -> None:
     # Two statements, since Citus refuses this arithmetic within an UPDATE.
-    earlier = t.value("SELECT now() - idempotency_setting('takeover_after')::interval")
+    earlier = t.value("SELECT now() - %s::interval", age)
     update = "UPDATE idempotency_keys SET created_at = %s WHERE key = %s RETURNING true"
     expect(t.value(update, earlier, t.key), True, "the key is committed")
+
+
+def let_takeover_time_pass(t: Trial) -> None:
+    make_attempt_older(t, t.value("SELECT idempotency_setting('takeover_after')"))
 
 
 @rule("own_commits")
