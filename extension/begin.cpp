@@ -26,8 +26,9 @@ TimestampTz end_of_life(TimestampTz begin, std::optional<Datum> ttl) {
         }
         return end;
     }
-    const TimestampTz end = DatumGetTimestampTz(
-        pg::call([&] { return DirectFunctionCall2(timestamptz_pl_interval, TimestampTzGetDatum(begin), *ttl); }));
+    // The sum of a timestamp without a zone is that in UTC, where each day has 24 hours.
+    const TimestampTz end = DatumGetTimestamp(
+        pg::call([&] { return DirectFunctionCall2(timestamp_pl_interval, TimestampGetDatum(begin), *ttl); }));
     if (end <= begin) {
         pg::fail(ERRCODE_INVALID_PARAMETER_VALUE, "ttl must be positive", {},
                  "Pass an interval such as '24 hours', or leave it out to use idempotency.key_ttl.");
@@ -52,7 +53,7 @@ Claim start(const KeyTable& table, const Request& request, const StartedRow& row
     if (!row.is_attempt) {  // which commits in progress
         started_keys::add(request.principal_id, request.key, row);
     }
-    return {Outcome::started, {}, request.expires_at, request.called_at, has_steps};
+    return {Outcome::started, {}, request.expires_at, request.called_at, has_steps, row.partition};
 }
 
 Claim outcome_of(const StoredKey& row) {

@@ -23,6 +23,7 @@ struct Claim {
     std::optional<TimestampTz> expires_at;  ///< only for started and replay
     TimestampTz created_at = 0;             ///< also for in_progress
     bool has_steps = false;                 ///< only for started: steps of the request have committed
+    Oid partition = InvalidOid;             ///< only for a started attempt: as in StartedRow
 };
 
 /// Claims a key for this transaction, or finds out what happened to it. If another transaction is using the key, this waits for its end.

@@ -108,6 +108,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_schedule_cleanup() IS
 'Example: see docs/operating.md.';
 
 COMMENT ON FUNCTION @extschema@.idempotency_stats() IS
-'Reports the table''s size and its number of keys, as estimated by the last `ANALYZE`. `expired` '
-'is counted up to 10,000, and `earliest_expiry` is when the oldest expired key expired. '
+'Reports the table''s size, and in `keys` PostgreSQL''s estimate of its rows. `expired` is counted '
+'up to 10,000, and `earliest_expiry` is when the oldest expired key expired. If that search takes '
+'over two seconds, the function warns, and leaves null what it does not know. '
 'Example: SELECT keys, expired FROM idempotency_stats();';

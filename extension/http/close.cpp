@@ -21,10 +21,10 @@ namespace {
 
 using enum Members::Kind;
 
-constexpr Members::Known response_members[] = {{"status", number},      {"headers", object},    {"sqlstates", strings},
-                                               {"undone", boolean},     {"secret", boolean},    {"resource_id", string},
-                                               {"has_effect", boolean}, {"temporary", boolean}, {"incomplete", boolean},
-                                               {"cookies", strings},    {"marked", boolean},    {"single_commit", boolean}};
+constexpr Members::Known response_members[] = {
+    {"status", number},      {"headers", object},     {"sqlstates", strings},  {"undone", boolean},
+    {"secret", boolean},     {"resource_id", string}, {"has_effect", boolean}, {"temporary", boolean},
+    {"incomplete", boolean}, {"cookies", strings},    {"marked", boolean},     {"single_commit", boolean}};
 
 /// A new attempt can succeed at once.
 bool is_conflict(std::string_view sqlstate) {

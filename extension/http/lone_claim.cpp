@@ -2,7 +2,10 @@
 // Called by open, and by the server's callbacks.
 #include "http/lone_claim.hpp"
 
+#include <algorithm>
+
 #include "citus.hpp"
+#include "key_table.hpp"
 #include "pg/boundary.hpp"
 
 namespace idempotency::lone_claim {
@@ -10,11 +13,19 @@ namespace {
 
 XLogRecPtr end_of_claim = InvalidXLogRecPtr;
 
+/// Whether a table that this transaction has locked has a trigger besides those of its foreign keys. May raise a
+/// server error.
+bool has_trigger_of_user(Oid table_id) {
+    Relation table = table_open(table_id, NoLock);
+    const TriggerDesc* const triggers = table->trigdesc;
+    const bool found =
+        triggers != nullptr && std::any_of(triggers->triggers, triggers->triggers + triggers->numtriggers,
+                                           [](const Trigger& one) { return !one.tgisinternal; });
+    table_close(table, NoLock);
+    return found;
+}
+
 void skip_the_wait() {
-    // With Citus, a write on a worker leaves no WAL here, and this commit decides whether that write commits.
-    if (citus::is_installed()) {
-        return;
-    }
     pg::call([] {
         (void)set_config_option("synchronous_commit", "off", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_LOCAL, true, 0,
                                 false);
@@ -34,6 +45,14 @@ void on_transaction_event(XactEvent event, void* /*argument*/) {
 
 void watch_transactions() { RegisterXactCallback(on_transaction_event, nullptr); }
 
-void note() noexcept { end_of_claim = XactLastRecEnd; }
+void note(const char* schema, Oid partition) {
+    // With Citus, a write on a worker leaves no WAL here, and this commit decides whether that write commits.
+    if (citus::is_installed() || !OidIsValid(partition)) {
+        return;
+    }
+    if (!pg::call([&] { return has_trigger_of_user(keys_of(schema)) || has_trigger_of_user(partition); })) {
+        end_of_claim = XactLastRecEnd;
+    }
+}
 
 }  // namespace idempotency::lone_claim

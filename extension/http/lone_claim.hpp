@@ -3,12 +3,16 @@
 // has asked, and it can still follow the claim, so the decision is made at COMMIT.
 #pragma once
 
+#include "pg/server.hpp"
+
 namespace idempotency::lone_claim {
 
 /// Starts to listen to the server's transaction events. Called by _PG_init.
 void watch_transactions();
 
 /// Says that all which this transaction has written so far is the claim of an attempt. Called by open.
-void note() noexcept;
+/// The claim still waits if a user's trigger on the table of keys may have written too.
+/// @param partition the table or partition that has the row. If it is invalid, the claim waits.
+void note(const char* schema, Oid partition);
 
 }  // namespace idempotency::lone_claim

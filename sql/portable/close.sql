@@ -7,6 +7,8 @@
 CREATE FUNCTION @extschema@.idempotency_bind_request(principal uuid, id uuid, given jsonb)
 RETURNS @extschema@.idempotency_http_response
 LANGUAGE plpgsql
+SET enable_seqscan = off
+SET jit = off
 AS $$
 DECLARE
   fingerprint bytea := decode(given ->> 'fingerprint', 'hex');
@@ -16,7 +18,7 @@ BEGIN
   WHERE k.principal_id = principal AND k.key = id
   AND k.response_status = 102
   AND k.request_sha256 = fingerprint
-  AND k.expires_at > clock_timestamp();
+  AND k.expires_at > clock_timestamp(); -- a volatile value, so not by the index on expires_at
   IF FOUND THEN
     RETURN NULL;
   END IF;

@@ -239,6 +239,8 @@ CREATE FUNCTION @extschema@.idempotency_find_request(
 )
 LANGUAGE plpgsql STABLE
 SET search_path = pg_catalog, pg_temp
+SET enable_seqscan = off
+SET jit = off
 AS $$
 #variable_conflict use_variable
 DECLARE

@@ -77,8 +77,8 @@ CASES = [
     Case("Rails", "Rails", ONE, "autocommit", RAILS),
     Case("Rails in a transaction", "Rails", ONE, "transaction", RAILS_IN_TRANSACTION),
 ]
-# Waits for the disk, without and with a key. The claim does not wait, but the close does, and so
-# does a mark that is not part of a commit of the handler.
+# Waits for the disk, without and with a key. The close waits, and so does a mark that is not part
+# of a commit of the handler. The claim adds a wait only in the SQL-only installation.
 WAITS = {
     ("Stage", "transaction"): (1, 1),
     (ONE, "transaction"): (1, 1),
@@ -142,12 +142,12 @@ class Trial:
     def check_waits_for_disk(self, server: Server) -> None:
         with server.holding_commits():
             for case, service in self._services.items():
-                expected = WAITS[case.way, case.mode]
+                without_key, with_key = WAITS[case.way, case.mode]
+                claim_waits = self._installation != "extension" and case.way in (OWN, AT_MOST_ONCE)
+                expected = without_key, with_key + claim_waits
                 path = f"/{case.mode}/typical"
-                # The SQL-only claim does wait if a background process writes WAL at that moment.
                 counts = tuple(
-                    min(service.count_waits_for_disk(server, path, has_key) for _ in range(3))
-                    for has_key in (False, True)
+                    service.count_waits_for_disk(server, path, has_key) for has_key in (False, True)
                 )
                 claim = (
                     f"{expected[0]} waits for the disk without a key, and {expected[1]} with one"

@@ -1,4 +1,4 @@
-"""The claim of own commits does not wait for the disk, and every other commit does.
+"""With the extension, the claim of own commits does not wait for the disk. All other commits do.
 
 The WAL writer is stopped, so WAL reaches the disk only if a commit waits for it.
 """
@@ -27,6 +27,8 @@ SETUP = f"""
     CREATE TABLE orders ();
     CREATE SEQUENCE numbers;
     CREATE FUNCTION write() RETURNS void LANGUAGE sql AS '{WRITE}';
+    CREATE FUNCTION audit() RETURNS trigger LANGUAGE plpgsql SET search_path = public
+      AS 'BEGIN {WRITE}; RETURN NULL; END';
     CREATE FUNCTION check_now() RETURNS void LANGUAGE sql AS 'SET CONSTRAINTS ALL IMMEDIATE'"""
 
 
@@ -34,6 +36,9 @@ class Server:
     def __init__(self, conninfo: str) -> None:
         self.conninfo = conninfo
         self.session = self._connect()
+        self.has_extension: bool = value(
+            self.session, "SELECT EXISTS (SELECT FROM pg_extension WHERE extname ~ 'idempotency')"
+        )
         self._stopped: list[int] = []
 
     def _connect(self) -> Session:
@@ -106,6 +111,13 @@ def opening(key: str = "") -> str:
     return OPEN.format(request=json.dumps(request))
 
 
+@contextlib.contextmanager
+def without_waiting(session: Session) -> Iterator[None]:
+    session.execute("SET synchronous_commit = off")
+    yield
+    session.execute("RESET synchronous_commit")
+
+
 def write_with_mark(session: Session, claim: dict[str, Any]) -> None:
     with session.transaction():
         session.execute(WRITE)
@@ -116,11 +128,13 @@ def write_with_mark(session: Session, claim: dict[str, Any]) -> None:
     "messages", [["{open}"], ["BEGIN", "{open}", "COMMIT"], ["BEGIN; {open}; COMMIT"]], ids=str
 )
 @pytest.mark.parametrize("prepare", [False, True], ids=["simple", "extended"])
-def test_claim_alone_does_not_wait(server: Server, messages: list[str], prepare: bool) -> None:
+def test_claim_alone_waits_only_without_the_extension(
+    server: Server, messages: list[str], prepare: bool
+) -> None:
     for message in messages:
         statement = message.format(open=opening())
         server.session.execute(statement, prepare=prepare and ";" not in message)
-    assert not server.is_on_disk()
+    assert server.is_on_disk() != server.has_extension
     server.session.execute(WRITE)
     assert server.is_on_disk()
 
@@ -151,8 +165,40 @@ def test_claim_beside_another_write_waits(server: Server, messages: list[str]) -
     assert server.is_on_disk()
 
 
+@pytest.mark.parametrize("level", ["ROW", "STATEMENT"])
+def test_claim_waits_beside_a_trigger_of_the_user(server: Server, level: str) -> None:
+    server.session.execute(
+        f"CREATE TRIGGER audit AFTER INSERT ON idempotency_keys FOR EACH {level} EXECUTE"
+        " FUNCTION audit()"
+    )
+    server.session.execute(opening())
+    is_on_disk = server.is_on_disk()
+    server.session.execute("DROP TRIGGER audit ON idempotency_keys")
+    assert is_on_disk
+
+
+@pytest.mark.parametrize("installed", ["up"], indirect=True)
+def test_claim_waits_beside_a_trigger_on_its_partition(server: Server) -> None:
+    server.session.execute("CREATE DATABASE partitioned")
+    conninfo = f"{server.conninfo} dbname=partitioned"
+    run("migrations/migrate", "up", conninfo)
+    run("migrations/migrate", "up", conninfo, "migrations/partitioned")
+    with psycopg.connect(conninfo, autocommit=True) as session:
+        session.execute(SETUP)
+        session.execute(opening("first"))
+        session.execute(opening())
+        assert not server.is_on_disk()
+        partition = value(session, "SELECT tableoid::regclass::text FROM idempotency_keys")
+        session.execute(
+            f"CREATE TRIGGER audit AFTER INSERT ON {partition} FOR EACH ROW EXECUTE FUNCTION audit()"
+        )
+        session.execute(opening())
+        assert server.is_on_disk()
+
+
 def test_attempt_whose_claim_a_crash_has_lost_cannot_write(server: Server) -> None:
-    lost = value(server.session, opening("lost"))
+    with without_waiting(server.session):
+        lost = value(server.session, opening("lost"))
     server.crash()
     with pytest.raises(psycopg.Error, match="crash") as before_the_retry:
         write_with_mark(server.session, lost)
@@ -178,3 +224,26 @@ def test_mark_and_response_survive_a_crash(server: Server) -> None:
     assert value(server.session, CLOSE, json.dumps(claim)) == "stored"
     server.crash()
     assert value(server.session, opening("kept").replace("claim", "status")) == 201
+
+
+@pytest.mark.parametrize("loses_claim", [False, True], ids=["mark", "claim_and_mark"])
+@pytest.mark.parametrize(
+    ("single_commit", "code", "retry"),
+    [(True, "request_in_progress", "run"), (False, "outcome_unknown", "send")],
+)
+def test_success_is_refused_after_a_crash_has_lost_its_write(
+    server: Server, loses_claim: bool, single_commit: bool, code: str, retry: str
+) -> None:
+    key = uuid.uuid4().hex
+    with without_waiting(server.session):
+        claim = value(server.session, opening(key))
+        if not loses_claim:
+            server.session.execute("CHECKPOINT")
+        write_with_mark(server.session, claim)
+    server.crash()
+    assert value(server.session, "SELECT count(*) FROM orders") == 0
+
+    response = {"status": 201, "marked": True, "single_commit": single_commit}
+    close = "SELECT convert_from(body, 'UTF8')::json ->> 'code' FROM idempotency_close(%s, %s)"
+    assert value(server.session, close, json.dumps(claim), json.dumps(response)) == code
+    assert value(server.session, opening(key).replace("claim", "next")) == retry

@@ -63,7 +63,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.7';
-SET LOCAL idempotency_migrate.portable_hash = '57cc7b373821855effe1dd0f9ac9f52a91dc2541372cbf2db08648e46fce6e4c';
+SET LOCAL idempotency_migrate.portable_hash = 'd1c95cd04bfb1e6da91d3dd57784a304a20179736fb6902cb0d947689db56434';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are not members of the extension, so that dumps
@@ -607,10 +607,13 @@ COMMENT ON FUNCTION @extschema@.idempotency_time_in IS
 --
 -- Besides the outcomes of idempotency_begin there are too_old and too_new, by the time in dated_key. For HTTP there are waited and unknown_principal, in
 -- place of errors. PL/pgSQL prepares each expression again in each transaction, so a new key passes few of them.
+--
+-- Here and in the other functions that search the table, sequential scans are off. The session keeps its plans until the next ANALYZE, and a plan from
+-- a time when the table was small would scan it. JIT is off because a scan in a trigger of the owner then looks expensive.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_claim(
   principal uuid, id uuid, action text, sha256 bytea, ttl interval, at timestamptz, is_http boolean,
   dated_key uuid, attempt uuid DEFAULT NULL)
-RETURNS @extschema@.idempotency_claim_result LANGUAGE plpgsql AS $$
+RETURNS @extschema@.idempotency_claim_result LANGUAGE plpgsql SET enable_seqscan = off SET jit = off AS $$
 DECLARE
   result @extschema@.idempotency_claim_result;
   called_at timestamptz;
@@ -667,7 +670,7 @@ BEGIN
     ttl := make_interval(
       secs => extract(epoch FROM @extschema@.idempotency_setting('key_ttl')::interval));
   END IF;
-  ends_at := called_at + ttl;
+  ends_at := (called_at AT TIME ZONE 'UTC' + ttl) AT TIME ZONE 'UTC'; -- where each day has 24 hours
   IF ends_at <= called_at THEN
     IF NOT isfinite(called_at) THEN
       RAISE invalid_parameter_value USING MESSAGE = '"at" must be finite', HINT = 'Leave it out to use the server''s clock.';
@@ -680,7 +683,7 @@ BEGIN
       -- is neither known nor refused.
       made_at := @extschema@.idempotency_time_in(dated_key);
       is_too_new := made_at > ends_at;
-      deadline := made_at + ttl;
+      deadline := (made_at AT TIME ZONE 'UTC' + ttl) AT TIME ZONE 'UTC';
       ends_at := greatest(ends_at, deadline);
     END IF;
   END IF;
@@ -747,7 +750,8 @@ BEGIN
       CONTINUE; -- it was deleted in between
     ELSIF stored.expires_at <= called_at AND NOT stored.is_ours
       AND (stored.created_at = before OR current_setting('transaction_isolation') = 'serializable') THEN
-      DELETE FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = principal AND k.key = id AND k.expires_at <= called_at;
+      -- The function keeps the planner from the index on expires_at, in which it would read all expired keys.
+      DELETE FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = principal AND k.key = id AND timestamptz_le(k.expires_at, called_at);
       CONTINUE;
     END IF;
     result.outcome := CASE WHEN stored.state <> 'completed' THEN 'in_progress' WHEN stored.request_sha256 <> sha256 THEN 'reuse' ELSE 'replay' END;
@@ -853,7 +857,7 @@ BEGIN
     SET state = 'completed', response_status = $3, response_body = $4, resource_id = $5,
       expires_at = CASE
         WHEN coalesce(expiry, k.expires_at) > clock_timestamp() THEN coalesce(expiry, k.expires_at)
-        ELSE clock_timestamp() + (coalesce(expiry, k.expires_at) - k.created_at)
+        ELSE clock_timestamp() + make_interval(secs => extract(epoch FROM coalesce(expiry, k.expires_at) - k.created_at))
       END
     WHERE k.ctid = place AND k.principal_id = $1 AND k.key = $2
     AND (k.response_status = 0 OR expiry IS NOT NULL)
@@ -928,31 +932,7 @@ DECLARE
   place tid;
   has_policies boolean;
   earlier_principal text;
-  callers text;
-  ignored text;
 BEGIN
-  -- An attempt with own commits may commit in progress. Its claim need not wait for the disk, since
-  -- the commit of its mark does. But any other write must, and SQL cannot see which session has
-  -- added WAL. So the claim skips the wait only if the whole server has added none since.
-  IF NEW.response_status = 100 THEN
-    BEGIN
-      GET DIAGNOSTICS callers = PG_CONTEXT;
-      IF current_setting('idempotency_claim.end', true) = pg_current_wal_insert_lsn()::text
-        -- A write can still follow after SET CONSTRAINTS, whether a function or the client ran it.
-        AND strpos(callers, E'\n') = 0
-        AND (strpos(lower(current_query() COLLATE "C"), 'constraints') > 0) IS NOT TRUE
-        -- COMMIT runs the query of a held cursor after the triggers, and Citus its commits.
-        AND NOT EXISTS (SELECT FROM pg_cursors WHERE is_holdable)
-        AND to_regclass('pg_catalog.pg_dist_object') IS NULL
-      THEN
-        ignored := set_config('synchronous_commit', 'off', true);
-      END IF;
-    EXCEPTION WHEN OTHERS THEN
-      NULL; -- as in idempotency_open
-    END;
-    RETURN NULL;
-  END IF;
-
   has_policies := row_security_active(TG_RELID);
   PERFORM FROM pg_class WHERE oid = TG_RELID AND pg_has_role(relowner, CURRENT_USER, 'MEMBER');
   IF NOT FOUND OR TG_RELID IS DISTINCT FROM to_regclass('@extschema@.idempotency_keys') THEN
@@ -987,11 +967,10 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_check_completed IS
-'Internal: the trigger that refuses a COMMIT while a started key has no response, and lets the '
-'claim of own commits skip the wait for the disk.';
+'Internal: the trigger that refuses a COMMIT while a started key has no response.';
 
 CREATE CONSTRAINT TRIGGER idempotency_check_completed AFTER INSERT OR UPDATE ON @extschema@.idempotency_keys DEFERRABLE INITIALLY DEFERRED
-FOR EACH ROW WHEN (NEW.response_status IN (0, 100)) EXECUTE FUNCTION @extschema@.idempotency_check_completed();
+FOR EACH ROW WHEN (NEW.response_status = 0) EXECUTE FUNCTION @extschema@.idempotency_check_completed();
 
 -- A UUIDv8 with bits of the SHA-256 of the parts, each with its length.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_key(VARIADIC parts text[]) RETURNS uuid LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
@@ -1029,6 +1008,8 @@ REVOKE ALL ON FUNCTION @extschema@.idempotency_begin, @extschema@.idempotency_co
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_bind_request(principal uuid, id uuid, given jsonb)
 RETURNS @extschema@.idempotency_http_response
 LANGUAGE plpgsql
+SET enable_seqscan = off
+SET jit = off
 AS $$
 DECLARE
   fingerprint bytea := decode(given ->> 'fingerprint', 'hex');
@@ -1038,7 +1019,7 @@ BEGIN
   WHERE k.principal_id = principal AND k.key = id
   AND k.response_status = 102
   AND k.request_sha256 = fingerprint
-  AND k.expires_at > clock_timestamp();
+  AND k.expires_at > clock_timestamp(); -- a volatile value, so not by the index on expires_at
   IF FOUND THEN
     RETURN NULL;
   END IF;
@@ -1462,6 +1443,8 @@ CREATE OR REPLACE FUNCTION @extschema@.idempotency_store_page(
   principal uuid, id uuid, status integer, whole jsonb, resource_id uuid, claim jsonb)
 RETURNS boolean
 LANGUAGE plpgsql
+SET enable_seqscan = off
+SET jit = off
 AS $$
 DECLARE
   has_effect boolean := @extschema@.idempotency_has_run_command(principal, id);
@@ -2156,6 +2139,8 @@ CREATE OR REPLACE FUNCTION @extschema@.idempotency_find_request(
 )
 LANGUAGE plpgsql STABLE
 SET search_path = pg_catalog, pg_temp
+SET enable_seqscan = off
+SET jit = off
 AS $$
 #variable_conflict use_variable
 DECLARE
@@ -2578,7 +2563,6 @@ DECLARE
   key uuid;
   step_key uuid;
   attempt uuid;
-  has_written_before boolean;
   meeting record;
   action text;
   fingerprint bytea;
@@ -2625,7 +2609,6 @@ BEGIN
   END IF;
   IF request ? 'attempt' THEN
     attempt := @extschema@.idempotency_attempt_of(request);
-    has_written_before := pg_current_xact_id_if_assigned() IS NOT NULL;
   END IF;
 
   IF @extschema@.idempotency_is_uuid(user_id) THEN
@@ -2755,15 +2738,6 @@ BEGIN
     opened := opened::jsonb || @extschema@.idempotency_passed_on(
       request, step_key, form_key IS NOT NULL, claim.has_steps, replaced_draft, attempt)
       || CASE WHEN attempt IS NULL THEN '{}' ELSE jsonb_build_object('action', action) END;
-  END IF;
-  IF attempt IS NOT NULL AND NOT has_written_before THEN
-    BEGIN
-      -- At COMMIT, the trigger idempotency_check_completed compares this position in the WAL, to
-      -- learn whether the transaction holds only the claim and so need not wait for the disk.
-      ignored := set_config('idempotency_claim.end', pg_current_wal_insert_lsn()::text, true);
-    EXCEPTION WHEN OTHERS THEN
-      NULL; -- Aurora refuses that function, so there the claim waits for the disk
-    END;
   END IF;
   RETURN ('run', NULL, NULL, NULL, opened::json)::@extschema@.idempotency_next;
 END
@@ -3034,6 +3008,8 @@ CREATE OR REPLACE FUNCTION @extschema@.idempotency_close_attempt(
   claim jsonb, response jsonb, status integer, given jsonb, body text, binary_body bytea)
 RETURNS @extschema@.idempotency_next
 LANGUAGE plpgsql
+SET enable_seqscan = off
+SET jit = off
 AS $$
 DECLARE
   keys regclass := '@extschema@.idempotency_keys';
@@ -3490,11 +3466,13 @@ DECLARE
   name regclass := home || '.idempotency_keys';
   until timestamptz := now();
   step interval := '5 minutes';
-  began timestamptz;
+  give_up_at timestamptz := clock_timestamp() + interval '2 seconds';
   found bigint;
   earliest timestamptz;
 BEGIN
-  SELECT sum(greatest(reltuples, 0)), sum(pg_table_size(oid)), sum(pg_indexes_size(oid))
+  -- reltuples is negative until the first ANALYZE.
+  SELECT sum(CASE WHEN reltuples < 0 THEN pg_stat_get_live_tuples(oid) ELSE reltuples END),
+    sum(pg_table_size(oid)), sum(pg_indexes_size(oid))
   INTO keys, table_bytes, index_bytes
   FROM pg_class
   WHERE relkind = 'r' AND (oid = name OR oid IN (SELECT relid FROM pg_partition_tree(name)));
@@ -3502,7 +3480,6 @@ BEGIN
   -- We search backwards from now in growing steps, as the cleanup does, because an old transaction
   -- keeps the index entries of deleted keys, which take long to read.
   WHILE until > '-infinity' LOOP
-    began := clock_timestamp();
     EXECUTE format(
       'SELECT count(*), min(expires_at) FROM ('
         'SELECT expires_at FROM %s WHERE expires_at > $1 AND expires_at <= $2 '
@@ -3513,11 +3490,18 @@ BEGIN
       CASE WHEN step < '1 year' THEN until - step ELSE '-infinity' END,
       until,
       greatest(10000 - expired, 1);
-    EXIT WHEN found = 0 AND clock_timestamp() - began > '100 milliseconds';
     expired := least(expired + found, 10000);
     earliest_expiry := coalesce(earliest, earliest_expiry);
     until := CASE WHEN step < '1 year' THEN until - step ELSE '-infinity' END;
     step := step * 2;
+    IF until > '-infinity' AND clock_timestamp() > give_up_at THEN
+      RAISE WARNING 'could not count the expired idempotency keys in time' USING
+        DETAIL = 'Their index is slow to read, as when an old transaction keeps many deleted keys.',
+        HINT = 'End that transaction, and run VACUUM on the table idempotency_keys.';
+      expired := CASE expired WHEN 10000 THEN expired END;
+      earliest_expiry := NULL;
+      EXIT;
+    END IF;
   END LOOP;
 
   -- Citus keeps the rows in shards. The inner query cannot be planned without Citus.
@@ -5060,8 +5044,9 @@ COMMENT ON FUNCTION @extschema@.idempotency_schedule_cleanup() IS
 'Example: see docs/operating.md.';
 
 COMMENT ON FUNCTION @extschema@.idempotency_stats() IS
-'Reports the table''s size and its number of keys, as estimated by the last `ANALYZE`. `expired` '
-'is counted up to 10,000, and `earliest_expiry` is when the oldest expired key expired. '
+'Reports the table''s size, and in `keys` PostgreSQL''s estimate of its rows. `expired` is counted '
+'up to 10,000, and `earliest_expiry` is when the oldest expired key expired. If that search takes '
+'over two seconds, the function warns, and leaves null what it does not know. '
 'Example: SELECT keys, expired FROM idempotency_stats();';
 $portable$;
 -- The objects of the SQL-only installations 1.0 and 1.2, which had no list of their own. This file

@@ -14,11 +14,16 @@ constexpr std::string_view expired_sql = R"(
 WITH {key_table}, lag AS (
   SELECT now() - stats.earliest_expiry AS lag, CASE WHEN stats.expired < 10000 THEN stats.expired::text ELSE '10,000 or more' END AS expired,
     greatest(2 * coalesce(current_setting('idempotency.cleanup_interval', true), '5min')::interval, interval '1 minute') AS allowed,
-    CASE WHEN partitioned THEN coalesce(current_setting('idempotency.partition_interval', true), '6h')::interval + '24 hours' ELSE '0' END AS for_partition
+    CASE WHEN partitioned THEN coalesce(current_setting('idempotency.partition_interval', true), '6h')::interval + '24 hours' ELSE '0' END AS for_partition,
+    stats.expired IS DISTINCT FROM 0 AND stats.earliest_expiry IS NULL AS has_given_up
   FROM key_table, idempotency_stats() AS stats
 )
 SELECT 'ok', format('expired keys that wait for the cleanup: %s', expired) || CASE WHEN partitioned THEN '; most go with their partition' ELSE '' END, ''
 FROM key_table, lag
+UNION ALL
+SELECT 'unknown', 'the expired keys could not be counted in time, as when an old transaction keeps many deleted keys',
+  format(E'-- First end the old transaction, if the check vacuum names one.\nVACUUM %s;', name)
+FROM key_table, lag WHERE has_given_up
 UNION ALL
 SELECT CASE WHEN lag > for_partition + '1 day' THEN 'critical' ELSE 'warning' END,
   format('the cleanup does not keep up; expired keys: %s, the oldest %s ago', expired, date_trunc('second', lag)),

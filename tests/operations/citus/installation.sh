@@ -26,7 +26,6 @@ test_that 'its remedy works' "${doctor[@]}"
 note="SELECT FROM idempotency_begin(idempotency_key('a'), idempotency_key('b'), 'a', sha256('a')); INSERT INTO notes VALUES (1);
   SELECT FROM idempotency_complete(idempotency_key('a'), idempotency_key('b'), 204)"
 test_that 'then the commit has two phases' ends_with 0 'PREPARE TRANSACTION' psql --no-psqlrc ours --command 'SET citus.log_remote_commands = on' --command "$note"
-# On a slow machine, idempotency_stats looks back only five minutes, so the key expires within that time.
 sql ours 'DROP TABLE notes' "UPDATE idempotency_keys SET expires_at = now() - interval '2 minutes'"
 test_that 'the doctor finds expired keys on the workers' ends_with 1 'the cleanup does not keep up; expired keys: 1' \
   env PGOPTIONS='-c idempotency.cleanup_interval=30s' "${doctor[@]}"

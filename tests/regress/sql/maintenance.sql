@@ -34,4 +34,14 @@ CALL idempotency_cleanup();
 SELECT add_keys(2, '1 hour'), add_keys(4, '-20 years');
 ANALYZE idempotency_keys;
 SELECT keys, expired, earliest_expiry < now() - interval '19 years', table_bytes > 0, index_bytes > 0 FROM idempotency_stats();
+-- A search that takes too long gives no count. Here a policy makes it slow.
+BEGIN;
+SELECT add_keys(1, '-1 minute');
+CREATE FUNCTION slowly() RETURNS boolean LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(2.1); RETURN true; END';
+ALTER TABLE idempotency_keys ENABLE ROW LEVEL SECURITY;
+CREATE POLICY slow ON idempotency_keys USING (slowly());
+SET LOCAL enable_seqscan = off;
+SET LOCAL ROLE idempotency_worker;
+SELECT keys, expired IS NULL, earliest_expiry IS NULL FROM idempotency_stats();
+ROLLBACK;
 TRUNCATE idempotency_keys;

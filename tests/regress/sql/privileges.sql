@@ -23,6 +23,8 @@ INSERT INTO attempts (statement) VALUES
   ($$SELECT idempotency_wrote_only('audit')$$),
   ($$SELECT idempotency_meet_attempt('idempotency_keys', key(1), key(1), '', key(1), 1)$$),
   ($$SELECT idempotency_end_attempt('idempotency_keys', '{}', '{}', 'other', false, NULL)$$),
+  ($$SELECT idempotency_pace_retry(now(), '10s', 300)$$),
+  ($$SELECT idempotency_end_lost_attempt('idempotency_keys', NULL, '{}')$$),
   ($$SELECT idempotency_principal_is_deleted('idempotency_keys', key(1))$$),
   ($$SELECT idempotency_require_no_retry('public', key(1), '{}')$$),
   ($$SELECT idempotency_unknown_outcomes()$$),

@@ -6,6 +6,8 @@ CREATE TABLE before AS SELECT id FROM principals;
 SET ROLE regress_service;
 -- A new user gets a principal in a transaction of its own.
 SELECT open(1, '{"user": "4711", "create_principal": false}');
+-- An empty id is no user, or all visitors would share their responses.
+SELECT try(format('SELECT open(1, %L)', sender)) FROM unnest(ARRAY['{"user": ""}', '{"user": "", "tenant": "a"}', '{"user": "", "guest": true}']) AS sender;
 SELECT open(1, '{"user": "4711"}');
 SELECT open(1, '{"user": "4711"}'), close('{"status": 200}', '"without a tenant"');
 SELECT principal_id = idempotency_key('user', '4711') FROM idempotency_keys;

@@ -137,6 +137,10 @@ sql postgres 'ALTER TABLE idempotency_keys ENABLE ROW LEVEL SECURITY' 'REVOKE id
 test_that hidden_rows_are_unknown ends_with 3 'unknown  expired .*row-level security hides rows' diagnose
 test_that hidden_rows_are_shown_by_what_it_says mends expired
 sql postgres 'ALTER TABLE idempotency_keys DISABLE ROW LEVEL SECURITY'
+sql postgres 'ALTER FUNCTION idempotency_stats RENAME TO stats' "CREATE FUNCTION idempotency_stats(OUT expired bigint, OUT earliest_expiry timestamptz)
+  LANGUAGE sql AS 'SELECT NULL::bigint, NULL::timestamptz'"
+test_that keys_that_were_not_counted_are_unknown ends_with 3 'unknown  expired .*could not be counted' diagnose_only expired
+sql postgres 'DROP FUNCTION idempotency_stats' 'ALTER FUNCTION stats RENAME TO idempotency_stats'
 database=shop
 test_that where_pg_cron_is_takes_a_right ends_with 3 'unknown  cleanup_job .*cron.database_name' diagnose
 test_that it_finds_pg_cron_elsewhere_by_typing_what_it_says mends cleanup_job
