@@ -30,6 +30,11 @@ std::optional<http::Response> Call::admit(const std::variant<Actor, Problem>& se
     if (const auto* const known = std::get_if<Actor>(&sender)) {
         actor = *known;
     }
+    // An application that makes the principal itself gets this one for each visitor.
+    static const Uuid principal_of_empty_id = Uuid::of("user", "");
+    if (actor.principal_id == principal_of_empty_id) {
+        actor.principal_id.reset();
+    }
     const auto* const unknown = std::get_if<Problem>(&sender);
     const std::optional<Problem> problem = unknown != nullptr ? *unknown : find_key();
     if (!problem) {
@@ -67,7 +72,7 @@ std::optional<Problem> Call::find_key() {
     if (!actor.principal_id) {  // the request runs as if it had no key
         warn(
             "a keyed request has no principal, so its retries run again. If your users have ids that are not UUIDs,"
-            " authenticate them as Actor{Uuid::of(\"user\", id)}. For a visitor, use Actor::guest(id).");
+            " authenticate them as Actor::of(id). For a visitor, use Actor::guest(id).");
         return std::nullopt;
     }
     if (!operation.allows_query && http.target.find('?') != std::string::npos) {

@@ -67,6 +67,9 @@ std::string savepoint_name(std::size_t level) {
 }
 
 Actor Actor::of(std::string_view user, std::optional<std::string_view> tenant) {
+    if (user.empty()) {
+        return {};
+    }
     const std::optional<Uuid> uuid = Uuid::parse(user);
     if (!tenant) {
         return {uuid ? *uuid : Uuid::of("user", user)};

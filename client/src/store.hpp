@@ -65,6 +65,7 @@ struct Marks {
     std::string recover;
     protocol::Query always;              ///< the mark as one statement
     std::chrono::seconds takeover_time;  ///< after this time, a retry can take a key without a mark
+    bool can_report_mark;                ///< whether the claim comes from a version that knows Ending::has_mark
 };
 
 [[nodiscard]] Marks marks_of(const Installation& installation, const std::string& claim);
@@ -78,6 +79,7 @@ struct Ending {
     bool has_effect = false;
     bool is_incomplete = false;  ///< only with own commits
     bool frees_key = false;      ///< the status is temporary, although the operation does not list it
+    bool has_mark = false;       ///< a mark has committed, so a key without it has lost a write
 };
 
 /// Whether Operation::temporary_statuses has this status.
@@ -97,6 +99,9 @@ inline constexpr std::string_view key_is_not_new = "22004";
 [[nodiscard]] Result result_in(const Installation& installation, protocol::Values row);
 /// Whether idempotency_open says that the key belongs to another request. The status of that problem is a setting.
 [[nodiscard]] bool is_reuse(const Result& result);
+
+/// The age of the attempt that idempotency_open tells us to wait for. It is 0 if the database is too old to say.
+[[nodiscard]] std::chrono::milliseconds age_of_attempt(const Result& result);
 
 /// Gives a response the body that the server has stored. Its length can differ, because jsonb has its own spacing.
 void replace_body(http::Response& response, std::string stored);

@@ -82,6 +82,13 @@ TEST_F(Admission, AKeyWithoutAPrincipalGetsOneWarning) {
     EXPECT_THAT(log.warnings, ElementsAre(HasSubstr("no principal")));
 }
 
+TEST_F(Admission, AnEmptyUserIdIsAnonymous) {
+    EXPECT_EQ(Actor::of("").principal_id, std::nullopt);
+    EXPECT_EQ(Actor::of("", "tenant").principal_id, std::nullopt);
+    another().start(Actor{Uuid::of("user", "")});
+    EXPECT_THAT(log.warnings, ElementsAre(HasSubstr("no principal")));
+}
+
 TEST_F(Admission, AnActorHasThePrincipalOfTheProtocol) {
     const std::string uuid = "0a000000-0000-7000-8000-000000000001";
     EXPECT_EQ(Actor::of("4711").principal_id, Uuid::of("user", 4711));

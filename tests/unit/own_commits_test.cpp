@@ -65,7 +65,8 @@ protected:
 
     static Values row_of(const std::string& next_step, std::optional<std::string> status = {}) {
         const std::string id = user.principal_id->to_string();
-        const json claim{{"principal_id", id}, {"key", id}, {"attempt", id}, {"takeover_seconds", 300}};
+        const json claim{
+            {"principal_id", id}, {"key", id}, {"attempt", id}, {"takeover_seconds", 300}, {"fingerprint", "ab"}};
         return {next_step, std::move(status), std::nullopt, std::nullopt, claim.dump()};
     }
 
@@ -119,6 +120,53 @@ TEST_F(OwnCommits, RedirectWithoutAWriteWarnsAlthoughItIsNotStored) {
     claims();
     ends(303, "send");
     EXPECT_THAT(log.warnings, ElementsAre(HasSubstr("without a write")));
+}
+
+TEST_F(OwnCommits, CloseLearnsOfACommittedMark) {
+    claims();
+    handles(201);
+    EXPECT_FALSE(argument(1).contains("marked"));
+    says("stored");
+
+    claims();
+    attempt->note_mark();
+    handles(201);
+    EXPECT_EQ(argument(1).at("marked"), true);
+    EXPECT_EQ(says("watch", "409"), "respond 409");
+    EXPECT_EQ(finish(), 0);
+}
+
+TEST_F(OwnCommits, OlderDatabaseIsNotToldOfTheMark) {
+    start();
+    Values row = row_of("run");
+    json claim = json::parse(row.back().value());
+    claim.erase("fingerprint");
+    row.back() = claim.dump();
+    done(row);
+    attempt->note_mark();
+    handles(201);
+    EXPECT_FALSE(argument(1).contains("marked"));
+}
+
+TEST_F(OwnCommits, OlderSessionGetsTheWholeResponseWithoutTheMark) {
+    claims();
+    attempt->note_mark();
+    handles(201);
+    EXPECT_EQ(fails("22023"), "close");
+    EXPECT_FALSE(argument(1).contains("marked"));
+    EXPECT_FALSE(argument(1).contains("incomplete"));
+    EXPECT_EQ(says("stored"), "respond 201");
+}
+
+TEST_F(OwnCommits, RetryDoesNotWaitForAnAttemptFromBeforeThisProcess) {
+    const auto meets_attempt = [this](std::chrono::milliseconds age) {
+        start();
+        Values row = row_of("wait", "409");
+        row.at(3) = in_hex(json{{"running_ms", age.count()}}.dump());
+        return done(row);
+    };
+    EXPECT_EQ(meets_attempt(std::chrono::milliseconds(0)), "pause");
+    EXPECT_EQ(meets_attempt(std::chrono::hours(24)), "respond 409");
 }
 
 TEST_F(OwnCommits, MarkOrHookOrErrorResponseOrFormNeedsNoWarning) {

@@ -78,6 +78,7 @@ struct IDEMPOTENCY_EXPORT Actor {
     std::optional<Guest> as_guest = {};  ///< set by guest()
 
     /// The actor for any id of a user, with the principal that the libraries in other languages give it.
+    /// @param user if it is empty, the request is anonymous
     /// @param tenant separates the keys of one user
     [[nodiscard]] static Actor of(std::string_view user, std::optional<std::string_view> tenant = std::nullopt);
 

@@ -16,6 +16,14 @@ namespace {
 /// A body travels as twice as many hexadecimal digits, and PostgreSQL takes no message above 1 GB.
 constexpr std::size_t longest_body = std::size_t{256} * 1024 * 1024;
 
+const Clock::time_point process_began_at = Clock::now();
+
+/// Whether the attempt that holds the key began before this process. Then it has probably died with the previous
+/// process, and its retries would take the threads of the restarted service for nothing.
+bool is_from_before_restart(const store::Result& opened) {
+    return store::age_of_attempt(opened) > Clock::now() - process_began_at;
+}
+
 /// Whether one of these errors would leave a key without a mark free. sql/own_commits.sql has the same list.
 bool has_temporary_error(const std::vector<std::string>& sqlstates) {
     return std::ranges::any_of(sqlstates, [](std::string_view sqlstate) {
@@ -136,7 +144,7 @@ Next Exchange::Machine::opened() {
         return open();
     }
     const bool is_patient = Clock::now() - started_at_ < installation_->wait_limit && !is_past_deadline();
-    if (result.next == "wait" && is_patient) {
+    if (result.next == "wait" && is_patient && !is_from_before_restart(result)) {
         return then(Pause{retry::pause_after(++waits_)}, &Machine::open);
     }
     return refuse(store::response_in(std::move(result)));
@@ -146,6 +154,7 @@ Next Exchange::Machine::claimed(const std::string& claim) {
     const store::Marks marks = store::marks_of(*installation_, claim);
     claim_ = claim;
     takeover_time_ = marks.takeover_time;
+    can_report_mark_ = marks.can_report_mark;
     attempt_ = std::make_shared<Attempt>(
         MarkSql{marks.first, marks.commit, marks.commit_with_effect, marks.recover, marks.always});
     is_unsettled_ = true;
@@ -209,7 +218,8 @@ Next Exchange::Machine::close() {
                                .is_secret = outcome_.is_secret,
                                .has_effect = outcome_.has_hooks,
                                .is_incomplete = !outcome_.is_storable,
-                               .frees_key = !outcome_.has_run};
+                               .frees_key = !outcome_.has_run,
+                               .has_mark = notes.has_mark && can_report_mark_};
     if (!outcome_.is_storable) {
         return then(store::close(*installation_, claim_, {outcome_.response.status, {}, {}}, ending), &Machine::closed);
     }

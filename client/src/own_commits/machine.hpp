@@ -94,7 +94,8 @@ private:
     std::shared_ptr<Attempt> attempt_;
     Outcome outcome_;
     Hooks hooks_ = Hooks::dropped;
-    bool is_replaced_ = false;  ///< a retry has taken the key over, so there is nothing to mark
+    bool is_replaced_ = false;      ///< a retry has taken the key over, so there is nothing to mark
+    bool can_report_mark_ = false;  ///< idempotency_close knows the member `marked`
 
     bool is_unsettled_ = false;                             ///< this attempt may hold the key
     std::optional<Clock::time_point> in_background_until_;  ///< when to give up; set by resume()
