@@ -28,11 +28,11 @@ class Database(abc.ABC):
     def outages(self) -> list[Outage]:
         """Returns those of one round."""
 
-    def execute(self, *statements: str) -> Any:
+    def execute(self, *statements: str, conninfo: str = "") -> Any:
         """Waits for the server, runs the statements, and returns the value of the last one."""
         while True:
             try:
-                with psycopg.connect(self.conninfo, autocommit=True) as connection:
+                with psycopg.connect(conninfo or self.conninfo, autocommit=True) as connection:
                     for statement in statements:
                         result = connection.execute(statement)
                     return (result.fetchone() or [None])[0] if result.description else None
@@ -53,9 +53,12 @@ class Database(abc.ABC):
         query = f"SELECT count(*) FROM {OTHER_SESSIONS} AND application_name NOT LIKE 'citus%'"
         return bool(self.execute(query))
 
-    def effects(self) -> dict[str, list[str]]:
+    def wait_for_last_commit(self) -> None:
         while self.may_still_commit():
             time.sleep(0.05)
+
+    def effects(self) -> dict[str, list[str]]:
+        self.wait_for_last_commit()
         query = "SELECT sku, array_agg(id::text) FROM orders GROUP BY sku"
         with psycopg.connect(self.conninfo) as connection:
             return {sku: ids for sku, ids in connection.execute(query)}
@@ -89,21 +92,47 @@ class Replicated(Database):
 
     def promote(self) -> None:
         """An ended session may have committed without the standby, so that one has to catch up."""
+        self._let_standby_catch_up()
+        cluster("stop", str((self.folder / "db").resolve()))
+        self._lead_clients_to_standby()
+        self._promote_standby()
+        self.add_standby()
+
+    def cut_off_standby(self) -> None:
+        """From here on, commits do not wait for the standby, and never reach it."""
+        self._let_standby_catch_up()
+        self.execute("ALTER SYSTEM RESET synchronous_standby_names", "SELECT pg_reload_conf()")
+        self._on_standby("ALTER SYSTEM RESET primary_conninfo", "SELECT pg_reload_conf()")
+        while self.execute("SELECT count(*) FROM pg_stat_replication"):
+            time.sleep(0.01)
+
+    def promote_lagging_standby(self) -> None:
+        """The old primary stops last, so a handler that fails there finds the new one at once."""
+        old = (self.folder / "db").resolve()
+        self._promote_standby()
+        self._lead_clients_to_standby()
+        cluster("stop", str(old))
+
+    def _let_standby_catch_up(self) -> None:
         self.execute("SELECT pg_switch_wal()")
         caught_up = "SELECT bool_and(replay_lsn >= pg_current_wal_lsn()) FROM pg_stat_replication"
         while not self.execute(caught_up):
             time.sleep(0.01)
-        old = (self.folder / "db").resolve()
-        cluster("stop", str(old))
+
+    def _lead_clients_to_standby(self) -> None:
         link = self.folder / "new"
         link.symlink_to(self.standby)
         link.replace(self.folder / "db")
-        self.execute(
+
+    def _promote_standby(self) -> None:
+        self._on_standby(
             "SELECT pg_promote()",
             "ALTER SYSTEM RESET synchronous_standby_names",
             "SELECT pg_reload_conf()",
         )
-        self.add_standby()
+
+    def _on_standby(self, *statements: str) -> None:
+        self.execute(*statements, conninfo=f"{self.conninfo} host={self.standby}")
 
 
 class Citus(Database):

@@ -8,7 +8,8 @@ from script import Action, action, commit, failure, notice, script, sql, step
 
 PRINCIPAL = "01890a5d-ac96-7b7c-8f89-37c3d0a6c0aa"
 CONFLICT = "DO $$ BEGIN IF random() < 0.5 THEN RAISE serialization_failure; END IF; END $$"
-GATE_LOCK = 4711
+GATE_LOCK = 4711  # holds a handler before its write
+LAST_GATE_LOCK = 4712  # holds it after its write
 
 
 def is_in_steps(key: str) -> bool:
@@ -36,7 +37,10 @@ def script_with_own_commits(key: str, behaviour: str) -> str:
         case "sleep":
             return script(sql(f"SELECT pg_sleep({value} / 1000.0)"), *_writes(key))
         case "gate":
-            return script(sql(f"SELECT pg_advisory_xact_lock_shared({GATE_LOCK})"), *_writes(key))
+            return script(sql(_wait_at(GATE_LOCK)), *_writes(key))
+        case "gates":
+            last_gate = action("catch", _wait_at(LAST_GATE_LOCK))
+            return script(sql(_wait_at(GATE_LOCK)), order, last_gate)
         case "error":
             return script(commit(order, sql(CONFLICT)))
         case "cut":
@@ -48,6 +52,10 @@ def script_with_own_commits(key: str, behaviour: str) -> str:
                 *_writes(key), status=int(value), body=_problem("demo_status_after_write")
             )
     return script(*_writes(key))
+
+
+def _wait_at(gate: int) -> str:
+    return f"SELECT pg_advisory_xact_lock_shared({gate})"
 
 
 def _problem(code: str) -> bytes:

@@ -177,8 +177,19 @@ def is_right_with_own_commits(requests: list[Line], effects: Optional[list[str]]
     return bool(marked) or any(meaning(request) == "unknown" for request in requests)
 
 
+def is_right_after_a_lost_write(requests: list[Line], effects: Optional[list[str]]) -> bool:
+    """A failover has lost the write of a handler that went on afterwards, so no retry may run it
+    again or get a success. The handler's own response proves nothing, because a library sends it
+    if it cannot reach the database.
+    """
+    retries = [request for request in requests if not request.get("write_is_lost")]
+    return not effects and all(meaning(request) in ("spent", "unknown") for request in retries)
+
+
 def is_right(requests: list[Line], effects: Optional[list[str]]) -> bool:
     """Whether there is an order in which all responses of a key make sense."""
+    if any(request.get("write_is_lost") for request in requests):
+        return is_right_after_a_lost_write(requests, effects)
     if any(request.get("own_commits") for request in requests):
         return is_right_with_own_commits(requests, effects)
     firsts = [

@@ -8,9 +8,10 @@ are vacuumed. It goes on for SECONDS, and until each of these has happened. FOLD
 the cluster that is the primary. COMMAND starts a service of the conformance program. Without one,
 the clients call the SQL functions. With --own-commits, the service runs twice, and a retry in one
 process takes a key over from a slow handler in the other. With --marks-first, the service marks
-each key before its handler runs, so that retry has to be refused. With --citus, the service runs
-twice too, and workers are killed in place of the crash and the promotion. FOLDER has their
-clusters. Called by tests/histories/run.sh and tests/operations/citus/history.sh.
+each key before its handler runs, so that retry has to be refused. Both end with a failover to a
+standby that lags. With --citus, the service runs twice too, and workers are killed in place of the
+crash and the promotions. FOLDER has their clusters. Called by tests/histories/run.sh and
+tests/operations/citus/history.sh.
 """
 import argparse
 import collections
@@ -30,7 +31,8 @@ from typing import Any, Callable, Optional, Sequence
 
 import psycopg
 from databases import Citus, Database, Replicated
-from handlers import GATE_LOCK, PRINCIPAL, is_in_steps, script_for, script_with_own_commits
+from handlers import GATE_LOCK, LAST_GATE_LOCK, PRINCIPAL
+from handlers import is_in_steps, script_for, script_with_own_commits
 
 CLIENTS = 12
 PATH = "/api/v1/orders"
@@ -253,6 +255,8 @@ class Recorder:
             line["own_commits"] = True
         if self.marks_first:
             line["marks_first"] = True
+        if behaviour == "gates":
+            line["write_is_lost"] = True
         with self.lock:
             self.file.write(json.dumps(line) + "\n")
             self.seen["replay" if is_replay else str(status or "no response")] += 1
@@ -300,6 +304,49 @@ def overtake(recorder: Recorder, database: Database, slow: Service, other: Servi
         if not handler.is_alive():
             sys.exit("the slow handler has ended before a retry was decided")
     handler.join()
+
+
+def lose_writes(recorder: Recorder, database: Replicated, service: Service) -> None:
+    """Fails over to a standby that lacks the writes of running handlers, and then retries them.
+
+    The standby has the claim of one handler, and nothing of the other. Nobody else may use the
+    database meanwhile, because no library can make up for a lost response.
+    """
+    waiting = (
+        "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND NOT granted AND objid = "
+    )
+    handlers: dict[str, threading.Thread] = {}
+
+    def start_handler() -> None:
+        key = recorder.new_key()
+        handlers[key] = threading.Thread(target=recorder.request, args=[service.send, key, "gates"])
+        handlers[key].start()
+
+    def wait_at(gate: int) -> None:
+        while database.execute(f"{waiting}{gate}") < len(handlers):
+            if not all(handler.is_alive() for handler in handlers.values()):
+                sys.exit("a handler has ended before the failover")
+            time.sleep(0.02)
+
+    with psycopg.connect(database.conninfo, autocommit=True) as gates:
+        gates.execute(f"SELECT pg_advisory_lock({GATE_LOCK}), pg_advisory_lock({LAST_GATE_LOCK})")
+        if not recorder.marks_first:  # else the standby would have the mark too
+            start_handler()
+            wait_at(GATE_LOCK)
+        database.cut_off_standby()
+        start_handler()
+        gates.execute(f"SELECT pg_advisory_unlock({GATE_LOCK})")
+        wait_at(LAST_GATE_LOCK)
+        database.promote_lagging_standby()
+
+    is_closed = """SELECT state = 'completed' OR response_body ? 'first_status'
+                   FROM idempotency_keys WHERE key = '{}'"""
+    for key, handler in handlers.items():
+        handler.join()
+        deadline = time.monotonic() + 60  # the service may close the key in the background
+        while not database.execute(is_closed.format(key)) and time.monotonic() < deadline:
+            time.sleep(0.02)
+        recorder.request(service.send, key, "")
 
 
 def main() -> None:
@@ -365,6 +412,11 @@ def main() -> None:
             client.close()
         for service in services:
             service.kill()
+        if has_own_commits and isinstance(database, Replicated):
+            database.wait_for_last_commit()
+            services[0].start()
+            strike("lagging standbys", lambda: lose_writes(recorder, database, services[0]))
+            services[0].kill()
         effects = database.effects()
         file.flush()
         with open(name, encoding="utf-8") as written:

@@ -111,6 +111,14 @@ died_before_its_write() { # MEMBERS
 test_that 'an unknown outcome needs an effect' judge_says 1 '^not ok' "$(died_before_its_write '"own_commits": true')"
 test_that 'an unknown outcome needs no effect after an early mark' \
   judge_says 0 '^ok' "$(died_before_its_write '"own_commits": true, "marks_first": true')"
+retry_after_a_lost_write() { # STATUS RESPONSE REPLAY EFFECTS
+  printf '{"key": "a", "own_commits": true, %s "sent": %s, "received": %s, "body": "", "status": %s, "response": "%s", "replay": %s}\n' \
+    '"write_is_lost": true,' 1 2 null '' false '' 3 4 "${@:1:3}"
+  echo "{\"key\": \"a\", \"effects\": [$4]}"
+}
+test_that 'a lost write has an unknown outcome' judge_says 0 '^ok' "$(retry_after_a_lost_write 409 '{\"code\": \"outcome_unknown\"}' false '')"
+test_that 'the replay of a lost write is found' judge_says 1 '^not ok' "$(retry_after_a_lost_write 201 $order true '')"
+test_that 'a second run after a lost write is found' judge_says 1 '^not ok' "$(retry_after_a_lost_write 201 $order false "\"$order\"")"
 refused_and_then_run() { # STATUS: of the earlier request with another body
   printf '{"key": "a", "own_commits": true, "marks_first": true, "sent": %s, "received": %s, "body": "%s", "status": %s, "response": "%s", "replay": false}\n' \
     1 4 other "$1" '' 2 3 first 422 '{\"code\": \"idempotency_key_reuse\"}' 5 6 first 201 $order
