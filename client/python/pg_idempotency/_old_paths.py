@@ -51,7 +51,7 @@ MODULES = {
 NAMES = {
     "asgi.again": "_retired.again",
     "attempts.failed": "_exchange.handler.failed",
-    "attempts.run_hooks": "_exchange.handler.run_hooks",
+    "attempts.run_hooks": "_retired.run_hooks",
     "attempts.unavailable": "_exchange.handler.unavailable",
     "commits.HAS_DEFERRABLE_CONSTRAINTS": "store.HAS_DEFERRABLE_CONSTRAINTS",
     "commits.IS_WRITTEN": "_retired.IS_WRITTEN",

@@ -51,3 +51,11 @@ def again(request: Request, body: bytes) -> Request:
 
 def django_set_form(request: Any, fields: Any, files: Any) -> None:
     request._post, request._files = fields, files
+
+
+async def run_hooks(hooks: list[Any], runner: Any, log: Any) -> None:
+    while hooks:
+        try:
+            await runner.call_hook(hooks.pop(0))
+        except Exception as error:
+            log.error("a function of on_commit() failed", error)

@@ -86,7 +86,8 @@ class Idempotency:
         """Calls a function after the commit, for jobs and emails.
 
         It never runs for an error, and never twice. After a crash it may not run at all. In a
-        step, it runs when that step commits.
+        step, it runs when that step commits. If a thread or a task adds it after the commit, it
+        starts at once.
         """
         self._exchange.add_hook(function)
 

@@ -7,8 +7,7 @@ import json
 from typing import Callable, Generic
 
 from pg_idempotency._exchange.handler import Attempt, Ending, Handler, Handling, Outcome
-from pg_idempotency._exchange.handler import LOST_SESSION, Unavailable, failed, run_hooks
-from pg_idempotency._exchange.handler import unavailable
+from pg_idempotency._exchange.handler import LOST_SESSION, Unavailable, failed, unavailable
 from pg_idempotency._exchange.keyed_transaction import KeyedTransaction
 from pg_idempotency._exchange.messages import R, HandlerResponse, OwnResponse, response_in
 from pg_idempotency._exchange.runner import Runner
@@ -62,7 +61,7 @@ class Steps(Generic[R]):
             return failed(self._log, 503, "service_unavailable", detail, response.error)
         return await self._store(response)
 
-    def running_attempt(self) -> Attempt[bytes] | None:
+    def _running_attempt(self) -> Attempt[bytes] | None:
         """The attempt of the caller's step. A task can outlive the step that started it."""
         running = _running.get()
         if running is None or running[0] is not self:
@@ -78,7 +77,7 @@ class Steps(Generic[R]):
         async def operation(attempt: Attempt[bytes]) -> Facts:
             token = _running.set((self, attempt))
             try:
-                with self._handling.unless_timed_out():
+                with self._handling.unless_timed_out(), self._handling.collecting(attempt.hooks):
                     attempt.result = json.dumps(await runner.call_step(function)).encode()
             finally:
                 _running.reset(token)
@@ -108,7 +107,7 @@ class Steps(Generic[R]):
         outside = self._handling.attempt
 
         async def operation(attempt: Attempt[HandlerResponse[R]]) -> Facts:
-            attempt.hooks, attempt.has_secret = list(outside.hooks), outside.has_secret
+            attempt.hooks, attempt.has_secret = outside.hooks, outside.has_secret
             return self._handling.finish(attempt, response).adding(has_effect=self._has_effect)
 
         await self._handling.runner.query(self._database.discard_open_work)
@@ -141,13 +140,13 @@ class Steps(Generic[R]):
             log.report("refused", reply.status)
             raise self._stop(log, response_in(reply))
         self._has_effect = True
-        outer = self.running_attempt()
+        outer = self._running_attempt()
         if not outcome.has_committed:
             log.report("replayed", reply.status)
         elif outer is not None and self._database.has_connection_per_thread:
-            outer.hooks += attempt.hooks  # this step was a savepoint, and commits with that one
+            attempt.hooks.move_to(outer.hooks)  # this step was a savepoint of the outer one
         else:
-            await run_hooks(attempt.hooks, runner, log)
+            await attempt.hooks.run(runner, log)
         return json.loads(reply.body or attempt.result or b"null")
 
     def _stop(self, log: RequestLog, refusal: OwnResponse) -> Stopped:

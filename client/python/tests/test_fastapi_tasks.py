@@ -152,8 +152,7 @@ def test_hook_waits_for_the_commit_after_the_tasks(service, key):
         tasks.add_task(request.idempotency.on_commit, lambda: seen.append("hook of the task"))
 
     post(service, key)
-    # A hook that comes after the commit never runs.
-    assert seen == ([["order"]] if ENDS_EARLY else [["order"], "hook of the task"])
+    assert seen == [["order"], "hook of the task"]
 
 
 def test_failed_task_rolls_the_dependency_back_and_runs_no_hook(service, key):

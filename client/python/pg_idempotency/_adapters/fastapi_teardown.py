@@ -30,11 +30,11 @@ class LateTeardown:
         self._outer_stack = outer_stack
         self._handling = handling
         self._is_success = status < 400
-        self._hooks = handling.attempt.hooks.copy() if self._is_success else []
-        handling.attempt.hooks.clear()
+        self._hooks = handling.attempt.hooks
+        self._hooks.is_held = True
         has_open_writes = watcher.has_open_writes or sessions.has_unsaved_objects()
         # If so, the key needs its mark now, so that no retry repeats that work.
-        self.has_work_left = has_open_writes or bool(self._hooks)
+        self.has_work_left = has_open_writes or (self._is_success and not self._hooks.is_empty)
 
     def hand_over(self) -> None:
         """Call this when the key is closed, or after an exception. FastAPI then ends them."""
@@ -46,5 +46,5 @@ class LateTeardown:
         self, kind: object, error: BaseException | None, traceback: object
     ) -> None:
         if error is None and self._is_success:
-            self._handling.attempt.hooks[:0] = self._hooks
+            self._hooks.is_held = False
             await self._handling.run_hooks()

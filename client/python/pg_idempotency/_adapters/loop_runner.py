@@ -12,13 +12,15 @@ from sqlalchemy.util import greenlet_spawn
 from starlette.concurrency import run_in_threadpool
 
 from pg_idempotency._adapters import hang_ups, threads
-from pg_idempotency._exchange.runner import Runner
-from pg_idempotency._transaction.scheduler import is_on_event_loop, running_task
+from pg_idempotency._exchange.runner import Report, Runner
+from pg_idempotency._transaction.event_loops import is_on_event_loop, running_task
 
 T = TypeVar("T")
 
 
 class LoopRunner(Runner):
+    _backend = "asyncio"  # as AnyIO calls it
+
     def __init__(self, has_async_engine: bool, admit: Callable[[], Awaitable[None]]) -> None:
         self._begin: Any = greenlet_spawn if has_async_engine else threads.run_to_begin
         self._query: Any = greenlet_spawn if has_async_engine else threads.run_at_once
@@ -65,6 +67,30 @@ class LoopRunner(Runner):
     async def call_hook(self, function: Callable[[], object]) -> object:
         return await _call(function, run_in_threadpool)
 
+    def start_late_hook(self, function: Callable[[], object], report: Report) -> None:
+        """A plain function runs in the caller's thread, because all others may be taken."""
+
+        async def finish(result: Awaitable[object]) -> None:
+            try:
+                await result
+            except Exception as error:
+                report(error)
+
+        def call_in_thread() -> None:
+            result = function()
+            if not inspect.isawaitable(result):
+                return
+            loop = self._task.get_loop() if self._task else None  # the connections belong to it
+            if loop is not None and loop.is_running():
+                loop.call_soon_threadsafe(hang_ups.start_task, finish(result))
+            else:
+                anyio.run(finish, result, backend=self._backend)
+
+        if hang_ups.is_on_asyncio():
+            hang_ups.start_task(finish(self.call_hook(function)))
+        else:
+            super().start_late_hook(call_in_thread, report)
+
     async def pause(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
 
@@ -74,6 +100,8 @@ class LoopRunner(Runner):
 
 class TrioRunner(LoopRunner):
     """For requests without a key on Trio. No engine of SQLAlchemy is asynchronous there."""
+
+    _backend = "trio"
 
     async def clean_up(self, function: Callable[[], None]) -> None:
         with anyio.CancelScope(shield=True):

@@ -11,7 +11,10 @@ import threading
 import time
 from typing import Any, Callable, Coroutine, TypeVar, cast
 
+from pg_idempotency._transaction.event_loops import is_on_event_loop
+
 T = TypeVar("T")
+Report = Callable[[Exception], None]  # logs the error of a hook
 
 
 class Runner:
@@ -48,10 +51,7 @@ class Runner:
 
     def in_background(self, coroutine: Coroutine[Any, Any, None]) -> None:
         """Lets the response leave before a coroutine ends. A graceful shutdown waits for it."""
-        run, name = contextvars.copy_context().run, "pg_idempotency"
-        threading.Thread(
-            target=run, args=(run_blocking, coroutine), name=name, daemon=False
-        ).start()
+        _start_thread(lambda: run_blocking(coroutine))
 
     async def call_step(self, function: Callable[[], object]) -> object:
         return function()
@@ -59,12 +59,32 @@ class Runner:
     async def call_hook(self, function: Callable[[], object]) -> object:
         return function()
 
+    def start_late_hook(self, function: Callable[[], object], report: Report) -> None:
+        """Calls a hook that came after the commit. A hook can block, so not on an event loop."""
+
+        def call() -> None:
+            try:
+                function()
+            except Exception as error:
+                report(error)
+
+        if is_on_event_loop():
+            _start_thread(call)
+        else:
+            call()
+
     async def pause(self, seconds: float) -> None:
         time.sleep(seconds)
 
     async def wait_for(self, future: concurrent.futures.Future[None], seconds: float) -> None:
         """Returns when the future is done or the time is over."""
         concurrent.futures.wait([future], seconds)
+
+
+def _start_thread(function: Callable[[], None]) -> None:
+    """The thread has the caller's context, and the exit of the process waits for it."""
+    run = contextvars.copy_context().run
+    threading.Thread(target=run, args=(function,), name="pg_idempotency", daemon=False).start()
 
 
 def run_blocking(coroutine: Coroutine[Any, Any, T]) -> T:

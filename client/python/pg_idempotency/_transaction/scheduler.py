@@ -8,12 +8,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import contextvars
-import sys
 import threading
 from typing import Any, Callable, ContextManager, Iterable
 
 from sqlalchemy.util import await_only
 
+from pg_idempotency._transaction.event_loops import is_on_event_loop, running_task
 from pg_idempotency._transaction.savepoints import Work
 
 # Seconds without any statement. After them, we assume that two tasks wait for each other.
@@ -22,24 +22,6 @@ PATIENCE_AT_END = 10
 
 # The transactions of this task, and of those that started it. They may be waiting for this task.
 _around: contextvars.ContextVar[tuple[Work, ...]] = contextvars.ContextVar("works", default=())
-
-
-def running_task() -> asyncio.Task[Any] | None:
-    try:
-        return asyncio.current_task()
-    except RuntimeError:  # this thread has no event loop
-        return None
-
-
-def is_on_event_loop() -> bool:
-    """Whether the caller is a task of asyncio or of Trio, which can await and must not block."""
-    if running_task() is not None:
-        return True
-    trio = sys.modules.get("trio")
-    try:
-        return trio is not None and trio.lowlevel.current_task() is not None
-    except RuntimeError:  # this thread does not run Trio
-        return False
 
 
 class Scheduler:
