@@ -35,6 +35,13 @@ def identifies(user_id: object) -> bool:
     return not (is_anonymous or text in ("True", "False", "None") or ADDRESS.search(text))
 
 
+def is_empty(user_id: object) -> bool:
+    """Whether an id is missing. All visitors would share an empty one, as of an absent header."""
+    if isinstance(user_id, (bytes, bytearray, list, tuple, dict)):  # their text is never empty
+        return not user_id
+    return user_id is None or str(user_id) == ""
+
+
 def principal_id(user_id: object) -> str:
     """The principal of a user. An id that is not a UUID becomes one."""
     text = str(user_id)
@@ -66,13 +73,13 @@ class Models:
 
 def checked_user(principal: object, log: RequestLog) -> str | None:
     """Takes the result of principal(). Returns None if there is no user."""
-    return _never_empty(_text_of(principal, "principal", "user", log))
+    return None if is_empty(principal) else _text_of(principal, "principal", "user", log)
 
 
 def checked_guest(guest: object, log: RequestLog) -> Guest | None:
     """Takes the result of guest(). Returns None if the visitor has no id."""
-    text = _text_of(guest, "guest", "visitor", log)
-    if not text:
+    text = None if is_empty(guest) else _text_of(guest, "guest", "visitor", log)
+    if text is None:
         return None
     return Guest(hashlib.sha256(text.encode(errors="surrogatepass")).hexdigest())
 
@@ -94,5 +101,5 @@ def _text_of(value: object, function: str, noun: str, log: RequestLog) -> str | 
 
 
 def _never_empty(text: str | None) -> str | None:
-    """The server takes no empty id."""
+    """The server takes no empty tenant."""
     return derived_key("user", "") if text == "" else text

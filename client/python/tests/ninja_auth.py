@@ -125,7 +125,7 @@ def test_user_that_the_authentication_sets_counts_more_than_its_result():
     assert (replays("ada", "ada"), principals()) == ([False, True], [principal_id(7)])
 
 
-@pytest.mark.parametrize("result", [True, {"sub": "ada"}])
+@pytest.mark.parametrize("result", [True, {"sub": "ada"}, Group(pk="")])
 def test_result_that_identifies_nobody_is_no_principal(result):
     results["ada"] = result
     assert (replays("ada", "ada"), stored_keys()) == ([False, False], 0)

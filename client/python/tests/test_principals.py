@@ -51,6 +51,38 @@ def test_false_means_no_user(start, kind):
     assert (service.post().status, effects(), stored_keys()) == (201, ["order"], 0)
 
 
+class Blank:
+    def __str__(self):
+        return ""
+
+
+@pytest.mark.parametrize("empty", ["", b"", Blank(), [], {}], ids=lambda one: type(one).__name__)
+@pytest.mark.parametrize("tenant", [None, "shop"])
+def test_empty_id_means_no_user_and_no_guest(start, kind, empty, tenant, caplog):
+    service = start(kind, principal=lambda _: empty, guest=lambda _: empty, tenant=lambda _: tenant)
+    service.handle(lambda context: context.write(f"order {service.runs}"))
+    key = new_key()
+    assert [service.post(key).status for _ in range(2)] == [201, 201]
+    assert (service.runs, stored_keys(), len(caplog.records)) == (2, 0, 1)
+    assert "To protect visitors" in caplog.text
+
+
+def test_visitor_with_an_empty_user_id_can_be_a_guest(start, kind):
+    service = start(kind, principal=lambda _: "", guest=lambda request: request.headers["Visitor"])
+    service.handle(lambda context: context.write(f"order {service.runs}"))
+    key = new_key()
+    replays = [service.post(key, headers={"Visitor": name}).is_replay for name in "aba"]
+    assert replays == [False, False, True]
+
+
+def test_user_of_django_with_an_empty_primary_key_is_a_visitor(start, caplog):
+    service = start("django", principal=None)
+    service.handle(lambda context: None)
+    with override_settings(IDEMPOTENCY_PRINCIPAL=lambda request: types.SimpleNamespace(pk="")):
+        assert (service.post().status, stored_keys()) == (201, 0)
+    assert "anonymous request" in caplog.text and "method guest" in caplog.text
+
+
 def test_id_of_a_guest_does_not_reach_the_server_in_steps(server_log, start, kind):
     cookie = uuid.uuid4().hex
     service = start(kind, principal=lambda request: None, guest=lambda request: cookie)

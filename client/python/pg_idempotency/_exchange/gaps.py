@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Callable
 
-from pg_idempotency.keys import identifies
+from pg_idempotency.keys import identifies, is_empty
 from pg_idempotency.log import RequestLog
 
 LATE_USER = (
@@ -51,7 +51,7 @@ class MissingUser:
 
 def user_in(answer: object) -> object:
     """Takes the result of principal(). Returns None if it is no id of a user."""
-    return answer if identifies(answer) else None
+    return answer if identifies(answer) and not is_empty(answer) else None
 
 
 def is_clear_success(status: int) -> bool:

@@ -53,7 +53,7 @@ class Keyed(IdempotencyMiddleware):
     atomic = True
 
     def principal(self, request):
-        return request.headers.get("User") or getattr(request, "late_user", None)
+        return getattr(request, "late_user", None) or request.headers.get("User")
 
     def guest(self, request):
         return request.headers.get("Guest")

@@ -125,7 +125,7 @@ def endpoint_of(route):
 def add_routes(names, **options):
     _, app.router.route_class = idempotency(
         engine,
-        principal=lambda request: request.headers.get("User") or request.scope.get("late_user"),
+        principal=lambda request: request.scope.get("late_user") or request.headers.get("User"),
         location=lambda request: location(request.url.path),
         transaction_without_key=False,
         guest=lambda request: request.headers.get("Guest"),

@@ -64,7 +64,7 @@ def application(names, **options):
     idempotency(
         app,
         engine,
-        principal=lambda request: request.headers.get("User") or g.get("late_user"),
+        principal=lambda request: g.get("late_user") or request.headers.get("User"),
         location=lambda request: location(request.path),
         transaction_without_key=False,
         guest=lambda request: request.headers.get("Guest"),
