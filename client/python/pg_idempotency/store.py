@@ -56,6 +56,9 @@ SHORT_LOCK_TIMEOUT = "pg_catalog.set_config('lock_timeout', '200ms', true) IS NO
 # A member of a request that only _open_with reads. The server does not get it.
 HOLDS_BACK_OLDER = "holds_back_older"
 
+# The members of a response that a database before version 1.7 refuses.
+ABOUT_THE_MARK = ("marked", "single_commit")
+
 MISSING_OBJECT = ("42883", "42P01", "3F000", "IK005")
 INVALID_ARGUMENT = "22023"
 UNKNOWN_MEMBER = "unknown member"
@@ -199,6 +202,17 @@ class Store:
             if sqlstate_of(error) == "IK004":
                 raise Doomed(REDIRECT_AFTER_WRITE) from error
             raise
+
+    def close_attempt(self, query: Query, claim: str, facts: Facts) -> Reply:
+        """Closes a request with own commits, where each query has a transaction of its own."""
+        try:
+            return self.close(query, claim, facts)
+        except Exception as error:
+            if sqlstate_of(error) != INVALID_ARGUMENT or "marked" not in facts.members:
+                raise
+        # We do not remember the refusal, because a pooler can have old sessions beside new ones.
+        members = {name: one for name, one in facts.members.items() if name not in ABOUT_THE_MARK}
+        return self.close(query, claim, Facts(members, facts.body))
 
     @contextlib.contextmanager
     def _needing_installation(self) -> Iterator[None]:
