@@ -71,8 +71,7 @@ class Steps(Generic[R]):
 
     async def run(self, name: str, function: Callable[[], object], runner: Runner) -> object:
         self._admit(name)
-        outer = self._log
-        log = RequestLog(f"{outer.action} {name}", outer.correlation_id, f"{outer.name} {name}")
+        log = self._log.for_step(name)
 
         async def operation(attempt: Attempt[bytes]) -> Facts:
             token = _running.set((self, attempt))

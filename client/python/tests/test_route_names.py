@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Callable
+from typing import Any, Callable, Iterable
 
 import django.http
 import django.urls
@@ -15,6 +15,7 @@ from test_warnings import warnings_in
 
 import pg_idempotency.fastapi
 import pg_idempotency.log
+from pg_idempotency._exchange.route_names import RouteName
 from pg_idempotency._exchange.routes import Routes
 
 Start = Callable[..., Any]
@@ -56,6 +57,77 @@ def test_blueprint_of_flask(
     blueprint.post(rule)(lambda **_: {})
     service.app.register_blueprint(blueprint, url_prefix="/api")
     expect_name(service, [f"/api{path}" for path in paths], f"/api{name}", caplog)
+
+
+def serve_every_path(start: Start, kind: str, monkeypatch: Any) -> Any:
+    service = start(kind, principal=nobody, path="")
+    if kind == "django":
+        services.urlpatterns.insert(0, django.urls.re_path(r"^(.*)$", view))
+        django.urls.clear_url_caches()
+        monkeypatch.setattr(services.Middleware, "principal", staticmethod(nobody))
+    elif kind == "flask":
+        service.app.post("/<path:rest>")(lambda rest: {})
+    else:
+        service.app.post("/{rest:path}")(lambda: {})
+    return service
+
+
+def names_after(service: Any, paths: Iterable[str], caplog: Any) -> list[str]:
+    for path in paths:
+        assert service.post(name=path).status == 200
+    return [line.partition(" got an ")[0] for line in warnings_in(caplog)]
+
+
+def test_each_page_of_a_catch_all_route_gets_one_line(
+    start: Start, kind: str, own_urls: None, monkeypatch: Any, caplog: Any
+) -> None:
+    paths = ["contact-us/", "contact-us/", "jobs/7/apply", "jobs/8/apply", "%C3%BCber-uns"]
+    assert names_after(serve_every_path(start, kind, monkeypatch), paths, caplog) == [
+        "POST /** (path /contact-us)",
+        "POST /** (path /jobs/*/apply)",
+        "POST /** (path /über-uns)",
+    ]
+
+
+def test_invented_pages_fill_neither_the_log_nor_the_memory(
+    start: Start, kind: str, own_urls: None, monkeypatch: Any, caplog: Any
+) -> None:
+    monkeypatch.setattr(pg_idempotency.log, "PAGES_MAX", 3)
+    service = serve_every_path(start, kind, monkeypatch)
+    names = names_after(service, ["long/" * 1000, *"abcdefabcdef"], caplog)
+    assert (len(names), max(map(len, pg_idempotency.log._warned.values()))) == (3, 3)
+    assert len(names[0]) < 300
+
+
+@pytest.mark.parametrize(
+    "token",
+    [
+        "0198c5a2-7c1e-7b52-9f0e-3f6b6f3c1a47",
+        "eyJhbGciOiJub25lIn0.eyJzdWIiOiJhZGEifQ.c2ln",
+        "ada:1tQxYz:kTq-Zp",
+        "c2VjcmV0IQ==",
+        "x7k2p",
+        "kTqZpW",
+        "qwhzkvbnmtrplsdx",
+        "ada@example.com",
+        "a\nb",
+    ],
+)
+def test_page_has_nothing_that_could_be_a_token(token: str) -> None:
+    assert RouteName("POST", "/<path:rest>", f"/v2/reset/{token}").page == "/v2/reset/*"
+
+
+def test_page_hides_a_parameter_that_is_called_a_token() -> None:
+    assert RouteName("POST", "/<action>/<token>", "/reset/qwhzkvbn").page == "/reset/*"
+
+
+def test_errors_of_a_step_name_the_page(
+    start: Start, kind: str, own_urls: None, caplog: Any
+) -> None:
+    service = start(kind, path="")
+    service.handle_in_steps(lambda one: one.step("pay", lambda: one.on_commit(lambda: 1 / 0)))
+    assert service.post(name="checkout").status == 201
+    assert " pay (path /checkout): a function of on_commit() failed" in caplog.text
 
 
 def view(request: Any, *_: object, **__: object) -> Any:

@@ -20,7 +20,6 @@ from pg_idempotency._exchange.gaps import is_clear_success
 from pg_idempotency._exchange.messages import SAFE_METHODS
 from pg_idempotency._exchange.route_names import RouteName, template_of
 from pg_idempotency._exchange.routes import Rules
-from pg_idempotency.log import warn_once
 
 # In the scope. It is an object, so that a middleware's copy of the scope shares it.
 VISIT = "pg_idempotency.visit"
@@ -60,7 +59,7 @@ class Visit:
             watch, request = watches[0]
             path = routed_paths_of(request.scope, None)[0]
             name = RouteName(request.method, template_of(path, parameters), path)
-            warn_once(str(name), watch.warning)
+            name.warn_once(watch.warning)
 
 
 def watch_in(owner: object, watch: Watch) -> None:

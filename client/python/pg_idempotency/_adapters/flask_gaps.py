@@ -13,7 +13,6 @@ from pg_idempotency._exchange.gaps import NEVER_MET, is_clear_success
 from pg_idempotency._exchange.messages import SAFE_METHODS
 from pg_idempotency._exchange.route_names import RouteName, template_of
 from pg_idempotency._exchange.routes import Routes
-from pg_idempotency.log import warn_once
 
 # In the environ. It is an object, so that a middleware's copy of the environ shares it.
 VISIT = "pg_idempotency.visit"
@@ -61,4 +60,4 @@ class Misses:
         request = flask.request if is_ours else self._app.request_class(environ, shallow=True)
         if not flask_request.rules_of(self._routes, request).exclude:
             template = str(request.url_rule or template_of(request.path, {}))
-            warn_once(str(RouteName(request.method, template, request.path)), NO_VIEW)
+            RouteName(request.method, template, request.path).warn_once(NO_VIEW)

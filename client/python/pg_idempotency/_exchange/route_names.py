@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import dataclasses
+import itertools
 import re
 from typing import Iterator, Mapping
 
-from pg_idempotency._exchange.routes import Pattern
+from pg_idempotency._exchange.routes import INNER_PLACEHOLDER, Pattern
+from pg_idempotency.log import warn_once
 
 # The parts of a template, which can be a regular expression. Only a bare slash ends a segment.
 ESCAPE, CLASS, PARAMETER = r"\\.", r"\[(?:\\.|[^]\\])*\]", r"<[^<>]*>|\{[^{}]*\}"
@@ -16,6 +18,12 @@ GROUP = re.compile(rf"\((?:\?P<(\w+)>)?(?:{ESCAPE}|{CLASS}|[^()]|\([^()]*\))*\)"
 ANCHOR = re.compile(r"\A\^|(\$|\\Z)\Z")
 RESERVED = re.compile(r"[\s?#*%]")
 LOOKS_LIKE_ID = re.compile(r"[0-9]+|(?=.*[0-9])[\w-]{16,}")
+# A catch-all route cannot tell us where a path has a token, so the log shows only words.
+BETWEEN_WORDS = re.compile(r"[-_.]")
+VERSION = re.compile(r"v[0-9]{1,2}")
+WORD_MAX = 15  # letters
+SECRET_PARAMETER = re.compile(r"token|secret|key|code", re.IGNORECASE)
+PAGE_MAX = 200  # characters
 
 
 @dataclasses.dataclass(frozen=True)
@@ -28,6 +36,24 @@ class RouteName:
 
     def __str__(self) -> str:
         return f"{self.method} /{'/'.join(self._segments())}"
+
+    @property
+    def page(self) -> str | None:
+        """The path without its ids and tokens, if the pattern has no fixed segment. Else None."""
+        patterns = list(self._segments())
+        if not all(one in ("*", "**") or INNER_PLACEHOLDER.search(one) for one in patterns):
+            return None
+        segments = [one for one in self.path.split("/") if one]
+        shown = [
+            segment if _is_words(segment) and not SECRET_PARAMETER.search(pattern) else "*"
+            for segment, pattern in itertools.zip_longest(segments, patterns, fillvalue="")
+            if segment
+        ]
+        return None if shown == patterns else f"/{'/'.join(shown)}"[:PAGE_MAX]
+
+    def warn_once(self, text: str) -> None:
+        """For a request that has no RequestLog, because it has never met the package."""
+        warn_once(str(self), text, self.page)
 
     def _segments(self) -> Iterator[str]:
         parts, actual = _split(self.template), [one for one in self.path.split("/") if one]
@@ -53,6 +79,14 @@ def template_of(path: str, parameters: Mapping[str, object]) -> str:
         names.get(segment, "*" if LOOKS_LIKE_ID.fullmatch(segment) else segment)
         for segment in path.split("/")
         if segment
+    )
+
+
+def _is_words(segment: str) -> bool:
+    """Such as contact-us, Contact or v2. A random text has digits, signs or capitals within it."""
+    return bool(VERSION.fullmatch(segment)) or all(
+        word.isalpha() and len(word) <= WORD_MAX and word[1:] == word[1:].lower()
+        for word in BETWEEN_WORDS.split(segment)
     )
 
 

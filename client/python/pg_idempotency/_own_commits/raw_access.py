@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Any, Callable
 
 from pg_idempotency._own_commits.watcher import Watcher
-from pg_idempotency.log import warn_once
 
 # The members of a connection of psycopg 2 or 3 that lead to no statement.
 FACTS = {
@@ -17,11 +16,10 @@ FACTS = {
 
 def mark_for(watcher: Watcher, module: str) -> None:
     """Marks before a module uses the connection, and tells the operator which one it was."""
-    warn_once(
-        watcher.action,
+    watcher.log.warn(
         f"counts as having written, because {module} used the connection of the driver, where the "
         "package sees no statements. So a retry after a failure gets outcome_unknown. If that "
-        "module only reads, let it use a Django cursor or an SQLAlchemy Connection.",
+        "module only reads, let it use a Django cursor or an SQLAlchemy Connection."
     )
     watcher.mark_first()
 
