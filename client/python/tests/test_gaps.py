@@ -349,6 +349,74 @@ def test_route_without_our_class_is_named_if_its_application_has_that_class(
     expect_misses(service, 200, count, caplog, "{number}")
 
 
+def advice_to_exclude(caplog: Any) -> list[bool]:
+    return ["exclude" in line for line in warnings_in(caplog)]
+
+
+# A 303 can also follow a write, so it gets a line.
+LOGINS = pytest.mark.parametrize("status, lines", [(302, []), (303, [False]), (200, [False])])
+
+
+@LOGINS
+@pytest.mark.parametrize("is_wsgi", [False, True], ids=["before_request", "WSGI"])
+def test_way_to_the_login_of_flask_is_no_reason_to_exclude(
+    start: Start, status: int, lines: list[bool], is_wsgi: bool, caplog: Any
+) -> None:
+    service, login = start("flask"), flask.Response(status=status, headers={"Location": "/login"})
+    service.app = flask.Flask("shop")
+    if is_wsgi:
+        service.app.wsgi_app = login
+    else:
+        service.app.before_request(lambda: login)
+    pg_idempotency.flask.idempotency(service.app, service.engine, lambda request: 1, atomic=False)
+    service.handle(write)
+    assert (service.post().status, advice_to_exclude(caplog)) == (status, lines)
+
+
+def test_path_without_a_view_of_flask_can_be_excluded(start: Start, caplog: Any) -> None:
+    service = start("flask")
+    service.app.before_request(lambda: ({}, 201))
+    assert (service.post().status, advice_to_exclude(caplog)) == (201, [True])
+
+
+@LOGINS
+@pytest.mark.parametrize("kind", ["django", "flask"])
+def test_way_to_the_login_above_our_decorator_is_no_reason_to_exclude(
+    start: Start, kind: str, status: int, lines: list[bool], caplog: Any
+) -> None:
+    def login_required(view: Any) -> Any:
+        make: Any = flask.Response if kind == "flask" else django.http.HttpResponse
+        keyed = getattr(pg_idempotency, kind).idempotent(lambda request: 1)(view)
+        return functools.wraps(keyed)(lambda *_, **__: make(status=status))
+
+    service = start(kind)
+    service.add_route(write, login_required)
+    assert (service.post().status, advice_to_exclude(caplog)) == (status, lines)
+
+
+@LOGINS
+@pytest.mark.parametrize("place", ["application", "mounted application", "around a mounted one"])
+def test_way_to_the_login_of_fastapi_is_no_reason_to_exclude(
+    start: Start, status: int, lines: list[bool], place: str, caplog: Any
+) -> None:
+    def login(app: Any) -> Any:
+        response: Any = JSONResponse({}, status, {"Location": "/login"})
+        response.app = app
+        return response
+
+    service, inner = protected(start, atomic=False), fastapi.FastAPI()
+    inner.post("/a")(service.endpoint_of(write))
+    (service.app if place == "application" else inner).add_middleware(login)
+    service.app.mount(service.path, login(inner) if place == "around a mounted one" else inner)
+    assert (service.post().status, advice_to_exclude(caplog)) == (status, lines)
+
+
+def test_redirect_of_a_route_of_starlette_can_be_excluded(start: Start, caplog: Any) -> None:
+    service = protected(start, atomic=False)
+    service.app.add_route(service.path + "/a", lambda request: JSONResponse({}, 302), ["POST"])
+    assert (service.post().status, advice_to_exclude(caplog)) == (302, [True])
+
+
 def test_protect_in_the_lifespan_and_again_after_a_restart(start: Start, caplog: Any) -> None:
     service, asked = start("fastapi"), []
     service.app = fastapi.FastAPI()

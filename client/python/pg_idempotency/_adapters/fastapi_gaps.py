@@ -13,10 +13,12 @@ from typing import Any, Awaitable, Callable, Iterable, Iterator
 
 import fastapi.routing
 from fastapi import FastAPI, Request
+from starlette.applications import Starlette
+from starlette.routing import Router
 from starlette.types import Message, Receive, Scope, Send
 
 from pg_idempotency._adapters.fastapi_routing import routed_paths_of
-from pg_idempotency._exchange.gaps import is_clear_success
+from pg_idempotency._exchange.gaps import ANSWERED_EARLY, is_clear_success
 from pg_idempotency._exchange.messages import SAFE_METHODS
 from pg_idempotency._exchange.route_names import RouteName, template_of
 from pg_idempotency._exchange.routes import Rules
@@ -24,6 +26,11 @@ from pg_idempotency._exchange.routes import Rules
 # In the scope. It is an object, so that a middleware's copy of the scope shares it.
 VISIT = "pg_idempotency.visit"
 WATCH = "idempotency_watch"  # an attribute of a protected application, and of our route class
+LAYERS_MAX = 20  # of middleware around a mounted application
+BY_MIDDLEWARE = ANSWERED_EARLY.format(
+    cause_and_remedy="A middleware has responded. If it writes, move that work into a FastAPI "
+    "route."
+)
 
 _headers: set[bytes] = set()  # that can carry a key
 
@@ -48,7 +55,7 @@ class Visit:
         root_path = app.root_path or scope.get("root_path", "")
         self._entered.append((app, {**scope, "app": app, "root_path": root_path}))
 
-    async def warn(self, parameters: dict[str, Any]) -> None:
+    async def warn(self, parameters: dict[str, Any], is_by_middleware: bool) -> None:
         watches = [
             (watch, Request(scope))  # without its body, which is gone
             for app, scope in self._entered
@@ -59,7 +66,7 @@ class Visit:
             watch, request = watches[0]
             path = routed_paths_of(request.scope, None)[0]
             name = RouteName(request.method, template_of(path, parameters), path)
-            name.warn_once(watch.warning)
+            name.warn_once(BY_MIDDLEWARE if is_by_middleware else watch.warning)
 
 
 def watch_in(owner: object, watch: Watch) -> None:
@@ -112,11 +119,23 @@ def _replace_call() -> None:
     setattr(FastAPI, "__call__", call)
 
 
+def _has_reached_endpoint(scope: Scope) -> bool:
+    """A mounted application is the endpoint until it has chosen one of its own routes."""
+    layer = scope.get("endpoint")
+    if layer is None:
+        return False
+    for _ in range(LAYERS_MAX):
+        if isinstance(layer, (Starlette, Router)):
+            return False
+        layer = getattr(layer, "app", None)  # a middleware keeps the application that it wraps here
+    return True
+
+
 async def _send_and_warn(scope: Scope, send: Send, message: Message) -> None:
     visit: Visit = scope[VISIT]
     if message["type"] == "http.response.start" and not visit.has_arrived:
-        status = message["status"]
-        if is_clear_success(status) or (status in (301, 302) and "endpoint" in scope):
+        status, is_by_middleware = message["status"], not _has_reached_endpoint(scope)
+        if is_clear_success(status) or (status in (301, 302) and not is_by_middleware):
             with contextlib.suppress(Exception):  # the function routes() may need the body
-                await visit.warn(scope.get("path_params", {}))
+                await visit.warn(scope.get("path_params", {}), is_by_middleware)
     await send(message)

@@ -9,7 +9,7 @@ from typing import Any, Callable
 import flask
 
 from pg_idempotency._adapters import flask_request, wsgi_input
-from pg_idempotency._exchange.gaps import NEVER_MET, is_clear_success
+from pg_idempotency._exchange.gaps import ANSWERED_EARLY, NEVER_MET, is_clear_success
 from pg_idempotency._exchange.messages import SAFE_METHODS
 from pg_idempotency._exchange.route_names import RouteName, template_of
 from pg_idempotency._exchange.routes import Routes
@@ -20,6 +20,10 @@ NO_VIEW = NEVER_MET.format(
     cause_and_remedy="A before_request function, an error handler, a WSGI middleware or a mounted "
     "application has responded. Move that work into a view, or call idempotency() for the mounted "
     "application too."
+)
+BEFORE_VIEW = ANSWERED_EARLY.format(
+    cause_and_remedy="A before_request function, an error handler or a WSGI middleware has "
+    "responded in place of the view. If that code writes, move its work into the view."
 )
 
 StartResponse = Callable[..., Any]
@@ -60,4 +64,12 @@ class Misses:
         request = flask.request if is_ours else self._app.request_class(environ, shallow=True)
         if not flask_request.rules_of(self._routes, request).exclude:
             template = str(request.url_rule or template_of(request.path, {}))
-            RouteName(request.method, template, request.path).warn_once(NO_VIEW)
+            name = RouteName(request.method, template, request.path)
+            name.warn_once(BEFORE_VIEW if self._has_view(request) else NO_VIEW)
+
+    def _has_view(self, request: flask.Request) -> bool:
+        """If a WSGI middleware has responded, Flask has not looked for the view."""
+        if request.url_rule is not None:
+            return True
+        urls = self._app.create_url_adapter(request)
+        return urls is not None and urls.test()

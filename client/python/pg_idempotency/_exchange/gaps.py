@@ -16,7 +16,13 @@ NEVER_MET = (
     "succeeded with an Idempotency-Key, but never met the package, so a retry runs it again. "
     "{cause_and_remedy} If it needs no protection, give it the rule exclude."
 )
-DECORATOR_NOT_REACHED = NEVER_MET.format(
+# For a route that may be protected. The rule exclude would end that for all of its requests.
+ANSWERED_EARLY = (
+    "succeeded with an Idempotency-Key, but never met the package, so a retry runs it again. "
+    "{cause_and_remedy} If that code only turns the request away, as with a redirect to a login, "
+    "nothing is wrong."
+)
+DECORATOR_NOT_REACHED = ANSWERED_EARLY.format(
     cause_and_remedy="Other code responded before the decorator idempotent had run. Put idempotent "
     "above that code, and below the authentication."
 )
