@@ -37,12 +37,13 @@ func (a AtMostOnce) Wrap(handler http.Handler) http.Handler {
 		} else if user := a.User(r); user == "" {
 			logKeyed(r, "the request has a key but no user, so it is not protected")
 			handler.ServeHTTP(w, r)
-		} else {
-			a.serve(w, r, user, handler).send(w, r)
+		} else if reply := a.serve(w, r, user, handler); reply.status != 0 {
+			reply.send(w, r)
 		}
 	})
 }
 
+// serve returns the response to send. It has no status if the handler has written nothing.
 func (a AtMostOnce) serve(w http.ResponseWriter, r *http.Request, user string,
 	handler http.Handler) keyReply {
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxKeyedBody))
@@ -125,26 +126,34 @@ func (a AtMostOnce) mark(r *http.Request, claim string) error {
 // run holds the handler's response back until it is stored. A panic closes the key, and goes on.
 func (a AtMostOnce) run(w http.ResponseWriter, r *http.Request, claim string,
 	handler http.Handler) keyReply {
+	earlier, held := w.Header().Clone(), &heldResponse{ResponseWriter: w}
 	hasReturned := false
 	defer func() {
 		if !hasReturned {
 			a.close(r, claim, map[string]any{"status": 500}, nil)
+			held.isReleased = true
+			if held.status >= 400 { // Echo would not respond again, so the client would get a 200
+				keyReply{status: held.status, body: held.body.Bytes()}.send(w, r)
+			}
 		}
 	}()
 	hasSecret := a.HasSecret != nil && a.HasSecret(r)
-	earlier, held := w.Header().Clone(), &heldResponse{ResponseWriter: w}
 	handler.ServeHTTP(held, r)
 	hasReturned = true
-	held.WriteHeader(http.StatusOK)
 
 	headers, body := headersToStore(w.Header(), earlier), held.body.Bytes()
 	if hasSecret {
 		headers, body = nil, nil
 	}
 	response := map[string]any{"status": held.status, "headers": headers, "secret": hasSecret}
+	if held.status == 0 { // net/http will send a 200, unless a framework sends an error first
+		logKeyed(r, "the handler wrote no response, so retries get outcome_unknown; "+
+			"call WriteHeader, and let your framework write its errors behind AtMostOnce")
+		response = map[string]any{"status": 500}
+	}
 	reply := a.close(r, claim, response, body)
 	if reply.status == 0 {
-		reply.status = held.status
+		reply.status, held.isReleased = held.status, held.status == 0
 	}
 	if reply.body == nil {
 		reply.body = held.body.Bytes()
@@ -242,20 +251,27 @@ func logKeyed(r *http.Request, event any) {
 	log.Printf("idempotency: %s %s: %v", r.Method, r.URL.EscapedPath(), event)
 }
 
-// heldResponse has the headers of the real response, and sends nothing.
+// heldResponse has the headers of the real response, and sends nothing until it is released. Echo
+// keeps it after the middleware has returned, and writes the response of an error to it.
 type heldResponse struct {
 	http.ResponseWriter
-	status int
-	body   bytes.Buffer
+	status     int
+	body       bytes.Buffer
+	isReleased bool
 }
 
 func (h *heldResponse) WriteHeader(status int) {
-	if h.status == 0 && status >= 200 {
+	if h.isReleased {
+		h.ResponseWriter.WriteHeader(status)
+	} else if h.status == 0 && status >= 200 {
 		h.status = status
 	}
 }
 
 func (h *heldResponse) Write(data []byte) (int, error) {
+	if h.isReleased {
+		return h.ResponseWriter.Write(data)
+	}
 	h.WriteHeader(http.StatusOK)
 	return h.body.Write(data)
 }

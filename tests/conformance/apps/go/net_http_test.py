@@ -3,7 +3,7 @@ from middleware_test import trial  # noqa: F401 (a fixture)
 from rules.own_commits import OWN
 from rules.requests import FORM
 from script import ORDER
-from trial import Trial, expect_problem
+from trial import Trial, expect_fresh, expect_problem
 
 
 def test_body_that_earlier_code_has_read_is_refused(t: Trial) -> None:
@@ -12,3 +12,11 @@ def test_body_that_earlier_code_has_read_is_refused(t: Trial) -> None:
     expect_problem(response, 500, "internal_error")
     t.expect_nothing_committed()
     assert any("has read the body" in line for line in t.log_lines())
+
+
+def test_handler_that_writes_nothing_sends_a_200_that_is_not_replayed(t: Trial) -> None:
+    """The middleware cannot tell this handler from one whose framework sends an error later."""
+    expect_fresh(t.post(ORDER, "/silent"), 200)
+    expect_problem(t.post(ORDER, "/silent"), 409, "outcome_unknown")
+    t.expect_effects("order")
+    assert any("POST /silent" in line and "wrote no response" in line for line in t.log_lines())

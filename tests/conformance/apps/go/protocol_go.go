@@ -111,6 +111,9 @@ func handle(w http.ResponseWriter, r *http.Request) {
 	check(json.Unmarshal([]byte(r.Header.Get("Script")), &s))
 	results := []string{}
 	perform(r, r.Context().Value(prepared{}).(session), s.Actions, &results)
+	if r.URL.Path == "/silent" {
+		return
+	}
 	body := must(json.Marshal(results))
 	if s.Body != nil {
 		body = must(hex.DecodeString(*s.Body))
@@ -169,7 +172,11 @@ func main() {
 	keys.SetMaxOpenConns(2)
 	handler := AtMostOnce{DB: keys, User: userID, HasSecret: createsAPIKey}.Wrap(routes)
 
+	all := http.NewServeMux()
+	all.Handle("/echo/", echoRoutes(AtMostOnce{DB: keys, User: userID}))
+	all.Handle("/", handler)
+
 	listener := must(net.Listen("tcp", "127.0.0.1:0"))
 	fmt.Printf("listening on http://%s\n", listener.Addr())
-	check(http.Serve(listener, outer(handler)))
+	check(http.Serve(listener, outer(all)))
 }
