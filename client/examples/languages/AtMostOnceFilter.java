@@ -72,7 +72,11 @@ public final class AtMostOnceFilter extends OncePerRequestFilter {
       held.setHeader("Retry-After", "1");
       reply = problem(503, "Service Unavailable", "The server is busy. Retry later.");
     }
-    send(reply.next.equals("run") ? run(reply.claim, request, held, chain) : reply, held);
+    if (reply.next.equals("run")) {
+      run(reply.claim, request, held, chain);
+    } else {
+      send(reply, held);
+    }
   }
 
   /** Claims the key, and waits while another request is using it. */
@@ -127,19 +131,27 @@ public final class AtMostOnceFilter extends OncePerRequestFilter {
     }
   }
 
-  /** Runs the handler, and stores its response. An exception closes the key, and goes on. */
-  private Reply run(
-      String claim, ReadRequest request, ContentCachingResponseWrapper held, FilterChain chain)
+  /** Runs the handler, stores its response and sends it. An exception closes the key too. */
+  private void run(String claim, ReadRequest request, HeldResponse held, FilterChain chain)
       throws IOException, ServletException {
     Map<String, String> earlier = headersOf(held);
     boolean isSecret;
     try {
       isSecret = hasSecret.test(request);
-      chain.doFilter(request, held);
+      chain.doFilter(closingAfterAsync(claim, request, held), held);
     } catch (Throwable error) {
       close(claim, "{\"status\": 500}", Map.of(), null);
       throw error;
     }
+    if (held.isReleased) {
+      logger.warn(request.getRequestURI() + " responds asynchronously, so retries get a 409");
+    } else {
+      send(store(claim, held, earlier, isSecret), held);
+    }
+  }
+
+  private Reply store(
+      String claim, HeldResponse held, Map<String, String> earlier, boolean isSecret) {
     boolean isIncomplete = held.isCommitted() && held.getStatus() < 300; // sendError() came late
     String json = "{\"status\": %s, \"secret\": %s, \"incomplete\": %s}";
     String facts = json.formatted(held.getStatus(), isSecret, isIncomplete);
@@ -154,6 +166,51 @@ public final class AtMostOnceFilter extends OncePerRequestFilter {
       headers.put(ERROR_PAGE, "true");
     }
     return close(claim, facts, headers, held.getContentAsByteArray());
+  }
+
+  /**
+   * No filter sees the end of an asynchronous response, such as that of a future. So the response
+   * leaves as it would without a key, and only its status is kept for retries.
+   */
+  private ServletRequest closingAfterAsync(String claim, ReadRequest request, HeldResponse held) {
+    var listener =
+        new AsyncListener() {
+          private volatile boolean isCutOff; // by an error, a hang-up or a timeout
+
+          @Override
+          public void onComplete(AsyncEvent event) {
+            int status = isCutOff && held.getStatus() < 400 ? 500 : held.getStatus();
+            String json = "{\"status\": %s, \"incomplete\": true}";
+            close(claim, json.formatted(status), Map.of(), null);
+          }
+
+          @Override
+          public void onError(AsyncEvent event) {
+            isCutOff = true;
+          }
+
+          @Override
+          public void onTimeout(AsyncEvent event) {
+            isCutOff = true;
+          }
+
+          @Override
+          public void onStartAsync(AsyncEvent event) {}
+        };
+    return new HttpServletRequestWrapper(request) {
+      @Override
+      public AsyncContext startAsync() {
+        return startAsync(this, held);
+      }
+
+      @Override
+      public AsyncContext startAsync(ServletRequest in, ServletResponse out) {
+        AsyncContext context = super.startAsync(in, out);
+        context.addListener(listener);
+        held.release();
+        return context;
+      }
+    };
   }
 
   /** Ends the attempt. If PostgreSQL is gone, this returns an empty reply and keeps trying. */
@@ -172,7 +229,7 @@ public final class AtMostOnceFilter extends OncePerRequestFilter {
   }
 
   /** Puts the reply on top of what the handler has made. */
-  private static void send(Reply reply, ContentCachingResponseWrapper held) throws IOException {
+  private static void send(Reply reply, HeldResponse held) throws IOException {
     if (held.isCommitted()) {
       return; // the handler has called sendError() or sendRedirect()
     }
@@ -247,7 +304,7 @@ public final class AtMostOnceFilter extends OncePerRequestFilter {
    * Holds the body back, so a hang-up cannot stop the handler. The proxy hides the real response,
    * which Tomcat would close after a forward, and keeps the session's id out of stored links.
    */
-  private static ContentCachingResponseWrapper hold(HttpServletResponse response) {
+  private static HeldResponse hold(HttpServletResponse response) {
     InvocationHandler passOn =
         (proxy, method, arguments) ->
             method.getName().matches("encodeURL|encodeRedirectURL")
@@ -255,7 +312,94 @@ public final class AtMostOnceFilter extends OncePerRequestFilter {
                 : ReflectionUtils.invokeMethod(method, response, arguments);
     Class<?>[] types = {HttpServletResponse.class};
     Object hidden = Proxy.newProxyInstance(types[0].getClassLoader(), types, passOn);
-    return new ContentCachingResponseWrapper((HttpServletResponse) hidden);
+    return new HeldResponse((HttpServletResponse) hidden);
+  }
+
+  /** Once it is released, it passes each write on, also from a stream that the handler has kept. */
+  private static final class HeldResponse extends ContentCachingResponseWrapper {
+    volatile boolean isReleased;
+
+    HeldResponse(HttpServletResponse response) {
+      super(response);
+    }
+
+    void release() {
+      isReleased = true;
+      try {
+        passOn();
+      } catch (IOException error) {
+        throw new UncheckedIOException(error);
+      }
+    }
+
+    private void passOn() throws IOException {
+      if (isReleased) {
+        copyBodyToResponse(false);
+      }
+    }
+
+    @Override
+    public void flushBuffer() throws IOException {
+      if (isReleased) {
+        getResponse().flushBuffer();
+      }
+    }
+
+    @Override
+    public ServletOutputStream getOutputStream() throws IOException {
+      ServletOutputStream cache = super.getOutputStream();
+      return new ServletOutputStream() {
+        @Override
+        public void write(int oneByte) throws IOException {
+          cache.write(oneByte);
+          passOn();
+        }
+
+        @Override
+        public void write(byte[] bytes, int offset, int length) throws IOException {
+          cache.write(bytes, offset, length);
+          passOn();
+        }
+
+        @Override
+        public void flush() throws IOException {
+          flushBuffer();
+        }
+
+        @Override
+        public boolean isReady() {
+          return cache.isReady();
+        }
+
+        @Override
+        public void setWriteListener(WriteListener listener) {
+          cache.setWriteListener(listener);
+        }
+      };
+    }
+
+    @Override
+    public PrintWriter getWriter() throws IOException {
+      PrintWriter cache = super.getWriter();
+      return new PrintWriter(
+          new Writer() {
+            @Override
+            public void write(char[] text, int offset, int length) throws IOException {
+              cache.write(text, offset, length);
+              passOn();
+            }
+
+            @Override
+            public void flush() throws IOException {
+              flushBuffer();
+            }
+
+            @Override
+            public void close() {
+              cache.close();
+            }
+          });
+    }
   }
 
   /** A request whose whole body has arrived. The container parses a form, as it always does. */
@@ -319,7 +463,7 @@ public final class AtMostOnceFilter extends OncePerRequestFilter {
 
         @Override
         public void setReadListener(ReadListener listener) {
-          startAsync();
+          throw new IllegalStateException("With a key, read the body without a ReadListener.");
         }
       };
     }
@@ -331,16 +475,6 @@ public final class AtMostOnceFilter extends OncePerRequestFilter {
         reader = new BufferedReader(new InputStreamReader(getInputStream(), charset));
       }
       return reader;
-    }
-
-    @Override
-    public AsyncContext startAsync() {
-      throw new IllegalStateException("Keep AtMostOnceFilter away from asynchronous routes.");
-    }
-
-    @Override
-    public AsyncContext startAsync(ServletRequest request, ServletResponse response) {
-      return startAsync();
     }
   }
 }

@@ -70,6 +70,10 @@ public class ProtocolService extends HttpServlet {
     servlet.setMultipartConfig(new MultipartConfigElement(""));
     servlet.setAsyncSupported(true);
     servlet.addMapping("/*");
+
+    var spring = context.addServlet("spring", SpringRoutes.servlet(service.pool));
+    spring.setAsyncSupported(true);
+    spring.addMapping("/spring/*");
   }
 
   /** With the header Earlier, it also reads the request, as a check of a CSRF token does. */

@@ -1,7 +1,7 @@
 // The ways of a servlet to read and to respond, below /servlet. servlet_test.py calls them.
 import jakarta.servlet.*;
 import jakarta.servlet.http.*;
-import java.io.IOException;
+import java.io.*;
 
 final class ServletFeatures {
   static void use(HttpServletRequest request, HttpServletResponse response)
@@ -46,8 +46,21 @@ final class ServletFeatures {
         response.sendError(500);
       }
       case "error_page" -> response.getWriter().print("page for " + response.getStatus());
-      case "async" -> request.startAsync().complete();
+      case "async" -> {
+        response.getOutputStream().print("early,");
+        AsyncContext later = request.startAsync();
+        later.start(() -> finish(later));
+      }
       default -> throw new ServletException("there is no route " + path);
     }
+  }
+
+  private static void finish(AsyncContext later) {
+    try {
+      later.getRequest().getInputStream().transferTo(later.getResponse().getOutputStream());
+    } catch (IOException error) {
+      throw new UncheckedIOException(error);
+    }
+    later.complete();
   }
 }

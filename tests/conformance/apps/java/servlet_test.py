@@ -91,14 +91,17 @@ def test_body_that_an_earlier_filter_has_used_up_is_refused(t: Trial, sent: dict
     t.expect_effects()
 
 
-@pytest.mark.parametrize(
-    ("route", "sent", "remedy"), [("stream", A_FORM, "getParameter()"), ("async", {}, "away from")]
-)
-def test_what_cannot_work_with_a_key_throws(
-    t: Trial, route: str, sent: dict[str, Any], remedy: str
-) -> None:
-    expect_fresh(t.post(ORDER, f"/servlet/{route}", key="", **sent), 200)
-    expect_fresh(t.post(ORDER, f"/servlet/{route}", **sent), 500)
-    assert any(remedy in line for line in t.log_lines())
-    expect_problem(t.post(ORDER, f"/servlet/{route}", **sent), 409, "outcome_unknown")
+def test_form_cannot_be_read_as_a_stream(t: Trial) -> None:
+    expect_fresh(t.post(ORDER, "/servlet/stream", key="", **A_FORM), 200)
+    expect_fresh(t.post(ORDER, "/servlet/stream", **A_FORM), 500)
+    assert any("getParameter()" in line for line in t.log_lines())
+    expect_problem(t.post(ORDER, "/servlet/stream", **A_FORM), 409, "outcome_unknown")
     t.expect_effects("order", "order")
+
+
+def test_asynchronous_servlet_responds_and_is_not_replayed(t: Trial) -> None:
+    plain, first, retry = (t.post(ORDER, "/servlet/async", key=key) for key in ("", t.key, t.key))
+    assert (plain.status, plain.body) == (first.status, first.body) == (200, b"early,{}")
+    expect_problem(retry, 409, "response_not_kept")
+    t.expect_effects("order", "order")
+    assert any("/servlet/async responds asynchronously" in line for line in t.log_lines())
