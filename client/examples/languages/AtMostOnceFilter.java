@@ -6,6 +6,7 @@ import jakarta.servlet.*;
 import jakarta.servlet.http.*;
 import java.io.*;
 import java.lang.reflect.*;
+import java.sql.SQLException;
 import java.util.*;
 import java.util.concurrent.locks.LockSupport;
 import java.util.function.*;
@@ -134,36 +135,45 @@ public final class AtMostOnceFilter extends OncePerRequestFilter {
   /** Runs the handler, stores its response and sends it. An exception closes the key too. */
   private void run(String claim, ReadRequest request, HeldResponse held, FilterChain chain)
       throws IOException, ServletException {
-    Map<String, String> earlier = headersOf(held);
+    Map<String, List<String>> earlier = headersOf(held);
     boolean isSecret;
     try {
       isSecret = hasSecret.test(request);
       chain.doFilter(closingAfterAsync(claim, request, held), held);
     } catch (Throwable error) {
-      close(claim, "{\"status\": 500}", Map.of(), null);
+      close(claim, "{\"status\": 500, \"marked\": true}", Map.of(), null);
       throw error;
     }
     if (held.isReleased) {
       logger.warn(request.getRequestURI() + " responds asynchronously, so retries get a 409");
-    } else {
-      send(store(claim, held, earlier, isSecret), held);
+      return;
     }
+    Reply reply = store(claim, held, earlier, isSecret);
+    if (reply.next.equals("watch") && reply.status != null) { // a crash can lose the writes too
+      logger.warn(request.getRequestURI() + " has lost the mark of its key, so it has failed");
+      if (held.isCommitted()) { // only an exception can take sendRedirect() back
+        throw new ServletException("The outcome of the request is unknown.");
+      }
+      held.reset();
+      earlier.forEach((name, values) -> values.forEach(value -> held.addHeader(name, value)));
+    }
+    send(reply, held);
   }
 
   private Reply store(
-      String claim, HeldResponse held, Map<String, String> earlier, boolean isSecret) {
+      String claim, HeldResponse held, Map<String, List<String>> earlier, boolean isSecret) {
     boolean isIncomplete = held.isCommitted() && held.getStatus() < 300; // sendError() came late
-    String json = "{\"status\": %s, \"secret\": %s, \"incomplete\": %s}";
+    String json = "{\"status\": %s, \"secret\": %s, \"incomplete\": %s, \"marked\": true}";
     String facts = json.formatted(held.getStatus(), isSecret, isIncomplete);
     if (isSecret) {
       return close(claim, facts, Map.of(), null);
     }
-    Map<String, String> headers = headersOf(held);
+    Map<String, List<String>> headers = headersOf(held);
     headers.entrySet().removeIf(earlier.entrySet()::contains); // each retry gets those anew
     headers.remove("Set-Cookie");
-    headers.put("Content-Type", Objects.toString(held.getContentType(), ""));
+    headers.put("Content-Type", List.of(Objects.toString(held.getContentType(), "")));
     if (held.isCommitted() && held.getStatus() >= 400) {
-      headers.put(ERROR_PAGE, "true");
+      headers.put(ERROR_PAGE, List.of("true"));
     }
     return close(claim, facts, headers, held.getContentAsByteArray());
   }
@@ -180,7 +190,7 @@ public final class AtMostOnceFilter extends OncePerRequestFilter {
           @Override
           public void onComplete(AsyncEvent event) {
             int status = isCutOff && held.getStatus() < 400 ? 500 : held.getStatus();
-            String json = "{\"status\": %s, \"incomplete\": true}";
+            String json = "{\"status\": %s, \"incomplete\": true, \"marked\": true}";
             close(claim, json.formatted(status), Map.of(), null);
           }
 
@@ -214,16 +224,29 @@ public final class AtMostOnceFilter extends OncePerRequestFilter {
   }
 
   /** Ends the attempt. If PostgreSQL is gone, this returns an empty reply and keeps trying. */
-  private Reply close(String claim, String facts, Map<String, String> headers, byte[] body) {
+  private Reply close(String claim, String facts, Map<String, List<String>> headers, byte[] body) {
     String function =
-        "idempotency_close(?::json, jsonb_set(?::jsonb, '{headers}', jsonb_object(?, ?)), ?)";
+        "idempotency_close(?::json, jsonb_set(?::jsonb - ?, '{headers}', jsonb_object(?, ?)), ?)";
     String[] names = headers.keySet().toArray(String[]::new);
-    Object[] values = {claim, facts, names, headers.values().toArray(String[]::new), body};
+    String[] lines =
+        headers.values().stream().map(values -> String.join(", ", values)).toArray(String[]::new);
+    IntFunction<Reply> tryUpTo =
+        tries -> {
+          try {
+            return call(tries, function, claim, facts, "", names, lines, body);
+          } catch (RuntimeException error) {
+            if (!isRefused(error)) {
+              throw error;
+            }
+            // A database before version 1.7 does not know the member "marked", so remove it.
+            return call(tries, function, claim, facts, "marked", names, lines, body);
+          }
+        };
     try {
-      return call(4, function, values);
+      return tryUpTo.apply(4);
     } catch (RuntimeException error) {
       logger.warn("could not close an idempotency key, and will try for a minute", error);
-      new Thread(() -> call(12, function, values)).start();
+      new Thread(() -> tryUpTo.apply(12)).start();
       return new Reply("send", null, "", null, null);
     }
   }
@@ -280,7 +303,7 @@ public final class AtMostOnceFilter extends OncePerRequestFilter {
         return transaction.execute(
             status -> JdbcClient.create(pool).sql(sql).params(values).query(row).single());
       } catch (RuntimeException error) {
-        if (tried == tries) {
+        if (tried == tries || isRefused(error)) {
           throw error;
         }
         pause(15 << tried);
@@ -288,14 +311,19 @@ public final class AtMostOnceFilter extends OncePerRequestFilter {
     }
   }
 
+  /** Whether a function has refused its arguments, so that another try cannot help. */
+  private static boolean isRefused(RuntimeException error) {
+    return error.getCause() instanceof SQLException cause && "22023".equals(cause.getSQLState());
+  }
+
   private static void pause(int milliseconds) {
     LockSupport.parkNanos(milliseconds * 1_000_000L);
   }
 
-  private static Map<String, String> headersOf(HttpServletResponse response) {
-    var headers = new TreeMap<String, String>(String.CASE_INSENSITIVE_ORDER);
+  private static Map<String, List<String>> headersOf(HttpServletResponse response) {
+    var headers = new TreeMap<String, List<String>>(String.CASE_INSENSITIVE_ORDER);
     for (String name : response.getHeaderNames()) {
-      headers.put(name, String.join(", ", response.getHeaders(name)));
+      headers.put(name, List.copyOf(response.getHeaders(name)));
     }
     return headers;
   }

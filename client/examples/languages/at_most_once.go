@@ -130,7 +130,7 @@ func (a AtMostOnce) run(w http.ResponseWriter, r *http.Request, claim string,
 	hasReturned := false
 	defer func() {
 		if !hasReturned {
-			a.close(r, claim, map[string]any{"status": 500}, nil)
+			a.close(r, claim, map[string]any{"status": 500, "marked": true}, nil)
 			held.isReleased = true
 			if held.status >= 400 { // Echo would not respond again, so the client would get a 200
 				keyReply{status: held.status, body: held.body.Bytes()}.send(w, r)
@@ -151,14 +151,30 @@ func (a AtMostOnce) run(w http.ResponseWriter, r *http.Request, claim string,
 			"call WriteHeader, and let your framework write its errors behind AtMostOnce")
 		response = map[string]any{"status": 500}
 	}
+	response["marked"] = true
 	reply := a.close(r, claim, response, body)
-	if reply.status == 0 {
-		reply.status, held.isReleased = held.status, held.status == 0
+	if reply.next == "watch" && held.status < 500 { // a crash can lose the handler's writes too
+		logKeyed(r, "the key has lost its mark, so the client gets a 409")
+		if reply.status == 0 {
+			reply = keyProblem(409, "outcome_unknown", "Check whether the request took effect.")
+		}
+		restoreHeaders(w.Header(), earlier)
+		return reply
 	}
+	reply.status, held.isReleased = held.status, held.status == 0
 	if reply.body == nil {
 		reply.body = held.body.Bytes()
 	}
 	return reply
+}
+
+func restoreHeaders(all, earlier http.Header) {
+	for name := range all {
+		delete(all, name)
+	}
+	for name, values := range earlier {
+		all[name] = values
+	}
 }
 
 // headersToStore leaves out cookies, and what earlier middleware sets anew for each request.
@@ -175,10 +191,17 @@ func headersToStore(all, earlier http.Header) http.Header {
 }
 
 // close ends the attempt. If PostgreSQL is gone, it returns an empty reply and keeps trying.
-func (a AtMostOnce) close(r *http.Request, claim string, response any, body []byte) keyReply {
+func (a AtMostOnce) close(r *http.Request, claim string, response map[string]any,
+	body []byte) keyReply {
+	const function = "idempotency_close($2, $1, $3)"
 	var reply keyReply
 	try := func() (err error) {
-		reply, err = a.call("idempotency_close($2, $1, $3)", response, claim, body)
+		reply, err = a.call(function, response, claim, body)
+		var cause interface{ SQLState() string }
+		if errors.As(err, &cause) && cause.SQLState() == "22023" && response["marked"] != nil {
+			delete(response, "marked") // a database before version 1.7 does not know it
+			reply, err = a.call(function, response, claim, body)
+		}
 		return err
 	}
 	if tryUpTo(4, try) == nil {

@@ -83,6 +83,15 @@ def test_handler_runs_once_after_a_lost_reply_to_the_mark(t: Trial) -> None:
     t.expect_effects("order")
 
 
+def test_refusal_after_a_lost_mark_has_no_header_of_the_handler(t: Trial) -> None:
+    own = [("Location", "/orders/1"), ("Content-Encoding", "gzip"), ("Set-Cookie", "order=1")]
+    with t.losing_marks():
+        response = t.post(script(write(), headers=[*JSON, *own]), OWN, headers=[("Token", "a")])
+    expect_problem(response, 409, "outcome_unknown")
+    assert [response.header(name) for name, _ in own] == [None] * len(own)
+    assert response.header("Token") == "a"
+
+
 def test_database_that_refuses_the_claim_gives_503(t: Trial) -> None:
     with t.trigger_on_key("claim", "SELECT 1 / 0"):
         response = t.post(ORDER, OWN)

@@ -20,3 +20,8 @@ def test_handler_that_writes_nothing_sends_a_200_that_is_not_replayed(t: Trial) 
     expect_problem(t.post(ORDER, "/silent"), 409, "outcome_unknown")
     t.expect_effects("order")
     assert any("POST /silent" in line and "wrote no response" in line for line in t.log_lines())
+
+
+def test_handler_that_writes_nothing_sends_no_200_after_a_lost_mark(t: Trial) -> None:
+    with t.losing_marks():
+        expect_problem(t.post(ORDER, "/silent"), 409, "outcome_unknown")

@@ -105,3 +105,9 @@ def test_asynchronous_servlet_responds_and_is_not_replayed(t: Trial) -> None:
     expect_problem(retry, 409, "response_not_kept")
     t.expect_effects("order", "order")
     assert any("/servlet/async responds asynchronously" in line for line in t.log_lines())
+
+
+def test_redirect_does_not_leave_after_a_lost_mark(t: Trial) -> None:
+    with t.losing_marks():
+        expect_fresh(t.post(ORDER, "/servlet/redirect"), 500)
+    expect_problem(t.post(ORDER, "/servlet/redirect"), 409, "outcome_unknown")
