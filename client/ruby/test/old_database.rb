@@ -38,6 +38,20 @@ class OldDatabaseTest < RequestTest
     end
   end
 
+  def test_a_database_of_version_1_6_stores_the_whole_response_of_own_commits
+    connect_to_version('1.6')
+    execute('CREATE TABLE seats (number integer)')
+    handler = lambda do |_env|
+      execute('INSERT INTO seats VALUES (1)') && [201, { 'location' => '/seats/1' }, ['one']]
+    end
+    app = PgIdempotency.new(handler, principal: ->(_env) { 42 }, connection_class: OldRecord,
+                                     atomic: false)
+    key = new_key
+    replay = Array.new(2) { post(app: app, key: key) }.last
+    assert_equal ['true', '/seats/1', 'one', ''],
+                 [replay['Idempotent-Replay'], replay['Location'], replay.body, log]
+  end
+
   private
 
   def execute(text) = OldRecord.connection.execute(text)

@@ -11,9 +11,12 @@ class PgIdempotency
       TEMPORARY = /\A(40001|40P01|55P03|25006|IK001|08...|53...|57...)\z/
       HOOKS_LOST = 'did not run its hooks.'.freeze
 
+      # The attempt of the running code, or nil.
+      def self.current = Current.request&.attempt
+
       # The attempt of the running code, if its effects still need a mark.
       def self.watching
-        attempt = Current.request&.attempt
+        attempt = current
         attempt if attempt&.watching?
       end
 
@@ -26,6 +29,7 @@ class PgIdempotency
         @log = log
         @watch_until = Float::INFINITY
         @is_marked = false
+        @has_other_work = false # beside the one transaction that has carried the mark
         @sqlstates = []
         @hooks = []
         @hooks_state = :waiting # then :due or :dropped
@@ -42,12 +46,22 @@ class PgIdempotency
 
       # Call note_mark when a mark has committed.
       def note_mark
-        @is_marked = true
+        @state_lock.synchronize do
+          note_other_work if @is_marked
+          @is_marked = true
+        end
         stop_watching
+      end
+
+      # Call note_other_work before anything that a crash could spare although it loses the mark.
+      # A retry would repeat such work, so the key is then not freed after a lost mark.
+      def note_other_work
+        @has_other_work = true
       end
 
       # Marks the key in a transaction of its own. Raises IK008 if a retry has taken it over.
       def mark(lock_timeout: nil)
+        note_other_work
         return unless watching?
 
         @key.mark(lock_timeout)
@@ -81,7 +95,9 @@ class PgIdempotency
       def close(facts, body)
         facts = facts.merge(sqlstates: @sqlstates) if @sqlstates.any?
         @close_lock.synchronize do
-          reply = @key.close(facts, body)
+          of_mark = facts_of_mark
+          reply = close_key(facts, of_mark, body)
+          watch_again if reply.next == 'watch' && of_mark[:single_commit]
           reply.next == 'watch' ? watch_for(@key.claim.takeover_seconds) : stop_watching
           reply
         end
@@ -115,6 +131,24 @@ class PgIdempotency
       private
 
       def now = Process.clock_gettime(Process::CLOCK_MONOTONIC)
+
+      # Lets the server notice if a crash or a failover has lost the mark, and so the write.
+      def facts_of_mark
+        return {} unless @is_marked && @key.committed?
+
+        @has_other_work ? { marked: true } : { marked: true, single_commit: true }
+      end
+
+      def close_key(facts, of_mark, body)
+        @key.close(facts.merge(of_mark), body)
+      rescue PG::InvalidParameterValue
+        raise if of_mark.empty?
+
+        @key.close(facts, body) # a database before version 1.7 does not know those members
+      end
+
+      # The key is free after a lost mark, so a late write has to fail at a mark of its own.
+      def watch_again = @state_lock.synchronize { @watch_until = Float::INFINITY }
 
       def add_sqlstate(sqlstate)
         @state_lock.synchronize { @sqlstates |= [sqlstate].compact }

@@ -43,6 +43,8 @@ class PgIdempotency
         raw = Compat::OwnCommits.peek_at_raw_connection(adapter) or return
         driver = Driver.new(raw)
         Connections.commit(adapter, driver, statement) if driver.idle? && !driver.pipeline?
+      rescue PG::InvalidParameterValue
+        raise # each connection would refuse these arguments
       rescue PG::Error
         nil
       end

@@ -12,14 +12,14 @@ class PgIdempotency
 
       def self.install
         NOTIFICATIONS.each { |name| ActiveSupport::Notifications.subscribe(name, Subscriber) }
-        Compat::OwnCommits.before_commit_callbacks { Attempt.watching&.mark }
+        Compat::OwnCommits.before_commit_callbacks { Attempt.current&.mark }
         [Concurrent::ThreadPoolExecutor, Concurrent::SingleThreadExecutor].each do |executor|
           executor.prepend(Executor)
         end
       end
 
       module Subscriber
-        def self.start(*) = Attempt.watching&.mark
+        def self.start(*) = Attempt.current&.mark
         def self.finish(*) = nil
       end
 
