@@ -1,4 +1,5 @@
 # Claims the key of a request with own commits, and waits while another attempt has it.
+require 'json'
 require 'securerandom'
 require 'pg_idempotency/own_commits/background'
 require 'pg_idempotency/own_commits/committed_key'
@@ -12,6 +13,7 @@ class PgIdempotency
     class Claims
       FIRST_PAUSE_SECONDS = 0.02
       LONGEST_PAUSE_SECONDS = 0.25
+      LOADED_AT = Process.clock_gettime(Process::CLOCK_MONOTONIC)
       NOT_RELEASED = 'may have claimed its key, and could not release it.'.freeze
 
       def initialize(store, lease, events, log)
@@ -41,10 +43,10 @@ class PgIdempotency
       def open_and_wait(statement)
         loop do
           reply, key = open_with_attempts(statement)
-          case reply.next
-          when 'commit_and_again' then @retry.after_new_principal
-          when 'wait' then wait
-          else return [reply, key]
+          if reply.next == 'commit_and_again' then @retry.after_new_principal
+          elsif reply.next == 'wait' && !older_than_process?(reply) then wait
+          else
+            return [reply, key]
           end
         end
       ensure
@@ -84,6 +86,13 @@ class PgIdempotency
       def open_enclosed(driver, statement)
         reply = Store::Reply.of(EnclosedKey.in_savepoint(driver, statement))
         [reply, (EnclosedKey.new(reply.claim, @store, driver) if reply.next == 'run')]
+      end
+
+      # An attempt that began before this process has most likely died with the process's
+      # predecessor. After a crash, retries that waited for such attempts would take every thread.
+      def older_than_process?(reply)
+        milliseconds = JSON.parse(reply.body)['running_ms'] # missing before version 1.7
+        !milliseconds.nil? && milliseconds > (now - LOADED_AT) * 1000
       end
 
       def wait
