@@ -49,6 +49,19 @@ class PrincipalsTest < RequestTest
     assert_empty stored_keys
   end
 
+  { text: '', symbol: :'', object: Id.new('') }.each do |name, user|
+    define_method("test_an_empty_#{name}_is_no_user") do
+      key = new_key
+      assert_equal [[false, false], []], [Array.new(2) { replay?(key, user: user) }, stored_keys]
+      assert_match(/\A.*principal returned nil.*option guest.*\n\z/, log)
+    end
+  end
+
+  def test_an_empty_user_leaves_the_key_to_the_guest
+    key = new_key
+    assert_equal([false, false, true], %w[a b a].map { |cart| replay?(key, user: '', cart: cart) })
+  end
+
   def test_a_user_keeps_its_keys_with_another_cart
     key = new_key
     assert_equal([false, true], %w[first second].map { |cart| replay?(key, user: 42, cart: cart) })

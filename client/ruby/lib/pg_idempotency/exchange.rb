@@ -95,7 +95,7 @@ class PgIdempotency
     def identify
       @lease ||= Lease.new(@options.pool) # before principal can take a connection
       user = id_from(:principal, 'user')
-      return { user: Keys.user(user) } if user
+      return { user: Keys.user(user) } unless user.to_s.empty?
 
       guest = id_from(:guest, 'visitor').to_s
       { user: Keys.guest(guest), guest: true } unless guest.empty?

@@ -37,7 +37,10 @@ class PgIdempotency
     # Whether principal finds a user now. The response already exists, so nothing that principal
     # raises or throws may replace it.
     def user_now?
-      catch(:warden) { return @options.principal&.call(@env) }
+      catch(:warden) do
+        user = @options.principal&.call(@env)
+        return user && !user.to_s.empty?
+      end
       false
     rescue StandardError
       false
