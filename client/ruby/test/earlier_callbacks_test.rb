@@ -2,7 +2,10 @@
 require_relative 'test_helper'
 
 class EarlierCallbacksTest < RequestTest
+  class Unavailable < StandardError; end
+
   class OrdersController < ItemsController
+    rescue_from(Unavailable) { head :service_unavailable }
     around_action { |_controller, action| instance_exec(action, &request.env['test.around']) }
     after_action { headers['X-Audit'] = SecureRandom.hex }
     idempotent principal: -> { 42 }, atomic: false, routes: { '/atomic' => { atomic: true } }
@@ -31,13 +34,37 @@ class EarlierCallbacksTest < RequestTest
       assert_outcome 201, %w[b], order(guarantee, TRANSACTION) { add('b') }
     end
 
-    define_method("test_they_can_rescue_an_error_before_rescue_from_#{guarantee}") do
-      around = proc do |action|
-        action.call
-      rescue ItemsController::SoldOut
-        render plain: 'gone', status: :gone
+    {
+      respond_to: proc { render plain: 'gone', status: :gone },
+      swallow: proc {},
+      replace: proc { raise IOError, 'planned' },
+      replace_with_a_known: proc { raise Unavailable },
+      hand_on: proc { |error| rescue_with_handler(error) }
+    }.each do |verb, reaction|
+      define_method("test_the_stored_response_leaves_if_they_#{verb}_error_#{guarantee}") do
+        first, retried = Array.new(2) do
+          order(guarantee, rescuing(&reaction)) { raise ItemsController::SoldOut }
+        end
+        assert_equal [409, 409, first.body, 'true'],
+                     [first.status, retried.status, retried.body, retried['Idempotent-Replay']]
+        assert_equal verb != :hand_on, log.include?('callback above the line idempotent'), log
       end
-      assert_equal 'gone', order(guarantee, around) { raise ItemsController::SoldOut }.body
+    end
+
+    define_method("test_they_can_respond_to_an_error_that_is_not_stored_#{guarantee}") do
+      around = rescuing { render plain: 'gone', status: :gone }
+      [Unavailable, IOError].each do |error|
+        assert_equal 'gone', order(guarantee, around) { raise error }.body
+      end
+    end
+
+    define_method("test_their_header_from_the_body_fits_the_replay_#{guarantee}") do
+      around = proc { |action| action.call.then { headers['X-Signature'] = response.body.reverse } }
+      2.times do
+        response = order(guarantee, around) { render json: { name: add('a').name, id: 1 } }
+        assert_equal [2, response.body.reverse],
+                     [JSON.parse(response.body).size, response['X-Signature']]
+      end
     end
 
     define_method("test_the_response_of_rescue_from_is_stored_#{guarantee}") do
@@ -113,6 +140,14 @@ class EarlierCallbacksTest < RequestTest
   end
 
   private
+
+  def rescuing(&reaction)
+    proc do |action|
+      action.call
+    rescue StandardError => e
+      instance_exec(e, &reaction)
+    end
+  end
 
   def tokens_of(*responses) = responses.filter_map { |response| response['X-Token'] }.uniq
   def stored_responses = observe('SELECT response_body FROM idempotency_keys').join

@@ -12,6 +12,10 @@ class PgIdempotency
     LIVE = 'includes ActionController::Live, which responds before the commit. Use the ' \
            'middleware with atomic: false for this controller, or exclude this route.'.freeze
 
+    INTERCEPTED = 'sends the response of rescue_from, which retries get too, although a callback ' \
+                  'above the line idempotent has handled the error. To let that callback ' \
+                  'respond, move it below the line.'.freeze
+
     # The controller has made its response without a key, and keeps it.
     Rendered = Struct.new(:status)
 
@@ -60,7 +64,21 @@ class PgIdempotency
       return false unless @rescued_response
 
       respond_with(@rescued_response)
+      @rescued_response = nil
       true
+    end
+
+    # Sends the stored response of rescue_from if an earlier callback has stopped offered_error,
+    # because the first response has to agree with its replay. error is what that callback has
+    # raised instead, or nil. Returns whether the response was sent.
+    def send_stored_response_despite(error)
+      return false if !holds_stored_response? || error.equal?(@offered_error)
+      return false unless error.nil? || error.is_a?(StandardError) # such as a timeout
+
+      log = Log.new(@env)
+      log.warn(INTERCEPTED)
+      log.error("an earlier callback raised #{error.class}: #{error.message}") if error
+      send_rescued_response
     end
 
     # Exceptions print `inspect`, so leave out the Rack environment.
@@ -78,6 +96,10 @@ class PgIdempotency
     end
 
     private
+
+    def holds_stored_response?
+      !@rescued_response.nil? && (stream?(@rescued_response) || !@rescued_response.not_stored)
+    end
 
     def claimed? = @env['idempotency']&.attempt&.positive?
     def refuse(reason) = raise(Refused, "#{Log.new(@env).route} #{reason}")

@@ -199,7 +199,7 @@ class PgIdempotency
       when :committed, :found_committed
         handler.stored(outcome.result)
         outcome.result.amend(outcome.reply)
-      when :not_stored then outcome.result
+      when :not_stored then outcome.result.tap { |response| response.not_stored = true }
       when :replaced then in_place_of_handler(Response.of(outcome.reply))
       end
     end

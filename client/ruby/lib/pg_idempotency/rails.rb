@@ -10,12 +10,20 @@ class PgIdempotency
     # Keeps rescue_from from handling an error of the handler twice. It has seen the error once
     # already, because the response that it makes has to be stored.
     def rescue_with_handler(error)
+      return error if @_idempotency&.send_stored_response_despite(error)
       return super unless error.equal?(@_idempotency&.offered_error)
 
       error if @_idempotency.send_rescued_response
     end
 
     private
+
+    # A callback above the line idempotent can rescue the handler's error, which then never comes
+    # back to rescue_with_handler. Only this method ends after all callbacks.
+    def process_action(*)
+      super.tap { @_idempotency&.send_stored_response_despite(nil) }
+    end
+    ruby2_keywords :process_action
 
     def claim_idempotency_key(&rest)
       @_idempotency = ControllerExchange.new(self, idempotency_options, &rest)

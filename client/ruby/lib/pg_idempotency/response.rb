@@ -119,6 +119,9 @@ class PgIdempotency
     # The values of Set-Cookie that a retry gets.
     attr_writer :cookies
 
+    # Whether the server has said that no retry will get this response.
+    attr_accessor :not_stored
+
     def initialize(status, headers, body, from_handler: false)
       @from_handler = from_handler
       @status = status
@@ -129,6 +132,7 @@ class PgIdempotency
       @temporary = false
       @incomplete = false
       @cookies = []
+      @not_stored = false
     end
 
     def from_handler? = @from_handler
