@@ -41,6 +41,7 @@ class PgIdempotency
       @is_rescued = false # whether rescue_from has made the response of the last attempt
       @rescued_response = nil
       @earlier_headers = nil # the EarlierHeaders of the last attempt
+      @error_after_part = nil # an error of the last attempt, after it wrote to response.stream
       @unstored_headers = {}
     end
 
@@ -91,7 +92,12 @@ class PgIdempotency
       return yield if @earlier_headers # the action has called another controller
 
       @earlier_headers = EarlierHeaders.new(controller)
-      yield
+      begin
+        yield
+      rescue StandardError => e
+        @error_after_part = e if controller.response.committed?
+        raise
+      end
       @earlier_headers.handler_returned
     end
 
@@ -133,6 +139,9 @@ class PgIdempotency
     def attempt
       refuse(LIVE) if live?
       status, headers, body = @has_run ? in_new_controller : in_first_controller
+      # After a part, rescue_from cannot change the status, which would commit half of the work.
+      raise @error_after_part if @error_after_part && status < 400 && !OwnCommits::Attempt.current
+
       @unstored_headers = @earlier_headers&.among(headers) || {}
       [status, headers.except(*@unstored_headers.keys), body]
     rescue StandardError => e
@@ -157,7 +166,7 @@ class PgIdempotency
     # state from an attempt that was rolled back.
     def in_new_controller
       @has_returned = @is_rescued = false
-      @offered_error = @earlier_headers = nil
+      @offered_error = @earlier_headers = @error_after_part = nil
       request = ActionDispatch::Request.new(@env)
       request.path_parameters = @path_parameters.deep_dup
       type = @controller.class
