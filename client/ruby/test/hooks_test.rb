@@ -92,6 +92,31 @@ class HooksTest < RequestTest
     assert_equal %i[hook handler], seen
   end
 
+  { one_transaction: '/items', own_commits: '/own' }.each do |mode, path|
+    define_method("test_on_commit_runs_if_a_thread_calls_it_after_the_response_#{mode}") do
+      go = Queue.new
+      seen = []
+      late = nil
+      post(path) do
+        idempotency = request.idempotency
+        late = Thread.new { go.pop && idempotency.on_commit { seen << :late } }
+        add('a')
+      end
+      go << true
+      late.join
+      assert_equal [:late], seen
+    end
+
+    define_method("test_a_block_of_on_commit_can_add_another_#{mode}") do
+      seen = []
+      post(path) do
+        idempotency = request.idempotency
+        idempotency.on_commit { idempotency.on_commit { seen << :inner } }
+      end
+      assert_equal [:inner], seen
+    end
+  end
+
   def test_a_page_with_a_hook_is_stored
     post { request.idempotency.on_commit { nil } || render(html: 'Sent') }
     assert_equal 1, stored_keys.size
