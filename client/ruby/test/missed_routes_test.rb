@@ -18,6 +18,11 @@ class MissedRoutesTest < RequestTest
     post 'orders', to: 'missed_routes_test/base#create'
     match 'plain(/:id)', to: 'missed_routes_test/api#create', via: :all
     mount Api, at: 'api'
+    constraints(->(request) { request.env['test.signed_in'] }) do
+      post 'members/orders', to: 'missed_routes_test/base#create'
+      mount PgIdempotency.new(Api, principal: ->(_env) { 42 }, atomic: false), at: 'members/api'
+    end
+    post 'members/*path', to: 'missed_routes_test/api#create'
   end
 
   def setup
@@ -104,6 +109,24 @@ class MissedRoutesTest < RequestTest
   def test_a_success_of_a_callback_above_the_line_is_named
     visit('/orders', env: { 'test.before' => proc { add('a') && head(:ok) } })
     assert_match(/never met.*callback above the line/, log)
+    refute_includes log, 'exclude: true'
+  end
+
+  def test_a_redirect_of_the_route_for_visitors_is_not_named
+    %w[orders api/orders].each { |path| visit("/members/#{path}?status=302") }
+    assert_empty log
+  end
+
+  def test_a_login_page_in_place_of_a_protected_route_gets_no_advice_to_exclude_it
+    visit('/members/orders?status=200')
+    visit('/orders', app: ->(_env) { [200, {}, ['Sign in']] })
+    assert_equal ['POST /members/orders', 'POST /orders'], log.scan(/^POST \S+/)
+    refute_includes log, 'exclude: true'
+  end
+
+  def test_a_login_page_of_devise_is_not_named
+    visit('/plain?status=200', env: { 'warden.options' => {} })
+    assert_empty log
   end
 
   private
@@ -113,7 +136,8 @@ class MissedRoutesTest < RequestTest
     [PgIdempotency::MissedRoutes::HEADERS, PgIdempotency::MissedRoutes::ROUTES].each(&:clear)
   end
 
-  def visit(path, app: ROUTES, **request, &handler)
-    post(path, app: PgIdempotency::MissedRoutes.new(app), **request, &handler)
+  def visit(path, app: ROUTES, env: {}, **request, &handler)
+    env = { 'action_dispatch.routes' => ROUTES }.merge(env)
+    post(path, app: PgIdempotency::MissedRoutes.new(app), env: env, **request, &handler)
   end
 end

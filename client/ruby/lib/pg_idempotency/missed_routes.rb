@@ -1,6 +1,7 @@
 # Warns if a write with a key succeeds, and has met neither the middleware nor the line idempotent.
 require 'concurrent'
 require 'pg_idempotency/compat'
+require 'pg_idempotency/compat/routing'
 require 'pg_idempotency/fingerprint/body'
 require 'pg_idempotency/form'
 require 'pg_idempotency/log'
@@ -70,14 +71,34 @@ class PgIdempotency
     # The method is checked again, because the form field _method can have turned it into GET.
     def write?(env, status)
       return false if SAFE_METHODS.include?(env['REQUEST_METHOD']) || Compat.error_page?(env)
+      return false if env.key?('warden.options') # Devise has refused the user
 
       Response.success?(status) && (status < 300 || !turned_away?(env))
     end
 
-    # A redirect from a middleware, from Devise or from a callback above the line idempotent leads
-    # to a login or to another host, and the route has not run.
+    # A redirect from a middleware, or in place of a protected route, leads to a login or to another
+    # host, and the route has not run.
     def turned_away?(env)
-      Compat.path_parameters(env).empty? || env.key?('warden.options') || line_in?(env)
+      Compat.path_parameters(env).empty? || protected_route?(env)
+    end
+
+    # Whether other requests for this path may meet the gem, such as those of signed-in users. A
+    # middleware can have responded before the router, or a constraint has chosen another route.
+    def protected_route?(env)
+      return true if line_in?(env)
+
+      targets = Compat::Routing.matches(env).map(&:target)
+      return true if Compat.path_parameters(env).empty? && targets.any?(String)
+
+      targets.any? { |target| protects?(target) }
+    rescue StandardError, ScriptError
+      true # the router refuses some paths, and a controller may fail to load
+    end
+
+    def protects?(target)
+      return target.is_a?(PgIdempotency) unless target.is_a?(String)
+
+      "#{target.camelize}Controller".safe_constantize&.private_method_defined?(:idempotency_options)
     end
 
     def line_in?(env) = Compat.controller(env).respond_to?(:idempotency_options, true)
@@ -87,7 +108,10 @@ class PgIdempotency
       ROUTES.values.any? { |routes| routes.rules_for(*request).exclude }
     end
 
-    def warn_of(env) = Log.new(env).warn("#{MISSED} #{remedy(env)} #{EXCLUDE}")
+    # The rule exclude would silence the warning, but also take the protection from such a route.
+    def warn_of(env)
+      Log.new(env).warn([MISSED, remedy(env), *(EXCLUDE unless protected_route?(env))].join(' '))
+    end
 
     # ActionController::Metal has no callbacks, so we advise wrapping it like any Rack application.
     def remedy(env)

@@ -3,8 +3,9 @@ class PgIdempotency
   module Compat
     module Routing
       # A route that fits path. In segments, a parameter is a star and its name, and a wildcard is
-      # **. rest is the end of the path, which the route leaves to a mounted application.
-      Match = Struct.new(:path, :segments, :rest)
+      # **. rest is the end of the path, which the route leaves to a mounted application. target is
+      # that application, or the name of a controller, such as "admin/orders".
+      Match = Struct.new(:path, :segments, :rest, :target)
 
       module_function
 
@@ -34,9 +35,10 @@ class PgIdempotency
                 else
                   []
                 end
-        return [Match.new(path, segments, found.post_match)] if inner.empty?
+        target = route.defaults[:controller] || route.app.rack_app
+        return [Match.new(path, segments, found.post_match, target)] if inner.empty?
 
-        inner.map { |match| Match.new(path, segments + match.segments, match.rest) }
+        inner.map { |match| Match.new(path, segments + match.segments, match.rest, match.target) }
       end
 
       def segments_of(route, found)
