@@ -26,6 +26,7 @@ class RequestTest < Minitest::Test
     OBSERVER.exec('DELETE FROM items; DELETE FROM idempotency_keys')
     Shop::LOG.string = +''
     PgIdempotency::Log::WARNED.clear
+    PgIdempotency::Log::WARNED_PAGES.clear
   end
 
   def teardown

@@ -9,8 +9,12 @@ class PgIdempotency
   class Log
     WARNED = Concurrent::Set.new
     WARNED_MAX = 1000
+    WARNED_PAGES = Concurrent::Set.new
+    PAGES_MAX = 100
     WARNED_AT_START = Concurrent::Set.new
     ROUTE_LENGTH_MAX = 200
+    BROAD_PATTERN = "A rule should name the path, because this route's pattern also matches " \
+                    'other routes.'.freeze
     ID_IN_PATH = RouteName::ID_IN_PATH # its name in version 1.3
 
     def self.printable(text)
@@ -32,27 +36,43 @@ class PgIdempotency
     end
 
     # A pattern for the option routes that matches this request.
-    def route = Log.printable(RouteName.new(@env))[0, ROUTE_LENGTH_MAX]
+    def route = shortened(RouteName.new(@env))
 
-    # Logs the warning once per route.
+    # Logs the warning once per route, or once per page if the route has no fixed segment.
     def warn(text)
-      line = line_of(text)
-      return if WARNED.include?(line)
+      lines, line = line_of(text)
+      return if lines.include?(line)
 
       WARNED.clear if WARNED.size >= WARNED_MAX
-      logger.warn(line) if WARNED.add?(line)
+      logger.warn(line) if lines.add?(line)
     end
 
-    def warned?(text) = WARNED.include?(line_of(text))
+    def warned?(text) = line_of(text).then { |lines, line| lines.include?(line) }
 
-    def error(text) = logger.error("#{route}: #{Log.printable(text)}")
+    def error(text)
+      name = RouteName.new(@env)
+      page = " The path was #{shortened(name.page)}." if name.page
+      logger.error("#{shortened(name)}: #{Log.printable(text)}#{page}")
+    end
 
     # Exceptions print `inspect`, so leave out the Rack environment.
     def inspect = "#<#{self.class} #{route}>"
 
     private
 
-    def line_of(text) = "#{route} #{Log.printable(text)}"
+    # Returns the set that remembers a warning, and the warning's line. A client can invent pages,
+    # so after PAGES_MAX lines a new page gets only the line of its route.
+    def line_of(text)
+      name = RouteName.new(@env)
+      line = "#{shortened(name)} #{Log.printable(text)}"
+      page = name.page or return [WARNED, line]
+
+      with_page = "#{line} The path was #{shortened(page)}. #{BROAD_PATTERN}"
+      has_room = WARNED_PAGES.size < PAGES_MAX || WARNED_PAGES.include?(with_page)
+      has_room ? [WARNED_PAGES, with_page] : [WARNED, "#{line} #{BROAD_PATTERN}"]
+    end
+
+    def shortened(name) = Log.printable(name)[0, ROUTE_LENGTH_MAX]
     def logger = ActiveRecord::Base.logger || Logger.new($stderr)
   end
 end

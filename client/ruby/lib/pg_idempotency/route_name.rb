@@ -7,30 +7,45 @@ class PgIdempotency
   # tell which of its segments are parameters, even before the request has reached the router.
   class RouteName
     ID_IN_PATH = %r{(?<=/)(?:\d+|[\h-]{16,})(?=/|\z)}
+    # A token can look like anything, so a page shows only short words in lower case.
+    WORDS = /\A[a-z]{1,15}(?:[-_][a-z]{1,15})*(?:\.[a-z]{1,4})?\z/
 
     def initialize(env)
       @env = env
     end
 
-    def to_s
-      sent = split(Compat.sent_path(@env))
-      "#{@env['REQUEST_METHOD'].to_s.b} /#{(routed(sent) || guessed(sent)).join('/')}"
+    def to_s = "#{@env['REQUEST_METHOD'].to_s.b} /#{(routed || guessed(sent)).join('/')}"
+
+    # The request's path without ids and tokens, if its route has no fixed segment and so serves
+    # many pages. Returns nil for any other route.
+    def page
+      return unless match && split(match.rest).empty?
+      return if match.segments.empty? || !match.segments.all?(/\*/)
+
+      "/#{sent.map { |segment| WORDS.match?(segment) ? segment : ':id' }.join('/')}"
     end
 
     private
 
+    def sent = split(Compat.sent_path(@env))
     def split(path) = path.to_s.b.split('/').reject(&:empty?)
 
     # Returns nil if no route of Rails fits. Of several routes the narrowest counts, so that a rule
     # with this name does not also cover its neighbours.
-    def routed(sent)
-      matches = Compat::Routing.matches(@env).select { |match| ends_with?(sent, match.path) }
-      match = matches.max_by { |one| one.segments.grep_v(/\*/).size } or return
+    def match
+      return @match if defined?(@match)
+
+      matches = Compat::Routing.matches(@env).select { |one| ends_with?(sent, one.path) }
+      @match = matches.max_by { |one| one.segments.grep_v(/\*/).size }
+    rescue StandardError
+      nil # the router refuses some paths, and a line in the log must not fail the request
+    end
+
+    def routed
+      return unless match
 
       prefix = sent.first(sent.size - split(match.path).size)
       guessed(prefix) + up_to_wildcard(declared(match.segments) + guessed(split(match.rest)))
-    rescue StandardError
-      nil # the router refuses some paths, and a line in the log must not fail the request
     end
 
     # Whether the sent path ends with the routed path. It does not if a middleware has rewritten it.
