@@ -116,6 +116,7 @@ class PgIdempotency
       # Work that goes on after the response can add a hook too, which then runs at once if the
       # other hooks have run.
       def add_hook(hook)
+        note_other_work
         is_due = @state_lock.synchronize do
           @hooks << hook if @hooks_state == :waiting
           @hooks_state == :due
