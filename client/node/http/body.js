@@ -61,6 +61,27 @@ const isUnread = (stream) =>
   !stream.readableFlowing;
 
 /**
+ * serverless-express marks its request as unreadable as soon as the application waits for the first
+ * time, so a parser behind this package would skip the body because we have waited. Returns a
+ * function that makes a call with the request as readable as it is now.
+ * @param {any} stream the request of Node
+ * @returns {<Value>(call: () => Value) => Value}
+ */
+function keepReadable(stream) {
+  const wasReadable = stream.readable;
+  return (call) => {
+    const isOnlyMarked = !stream.readable && !stream.readableEnded && !stream.destroyed;
+    if (!wasReadable || !isOnlyMarked) return call();
+    stream.readable = true;
+    try {
+      return call();
+    } finally {
+      stream.readable = false;
+    }
+  };
+}
+
+/**
  * Whether all bytes have arrived. In HTTP/2, the member "complete" waits until they were read.
  * @param {IncomingMessage | Http2ServerRequest} stream
  */
@@ -139,6 +160,8 @@ function peek(stream) {
     }
 
     function read() {
+      // The request of an adapter for AWS Lambda is complete, but fills its buffer only on demand.
+      if (length > 0 && size === 0 && stream.readableLength === 0) stream.read(0);
       while (stream.readableLength > 0) {
         const chunk = stream.read();
         chunks.push(chunk);
@@ -318,6 +341,7 @@ module.exports = {
   hasOnlyParsedBody,
   hasStream,
   isUnread,
+  keepReadable,
   peek,
   snapshotOf,
 };

@@ -5,6 +5,7 @@
 // Whatever tells a handler of a hang-up has learnt of it from the connection: the request, the
 // response, their signals, pipeline() and the package on-finished. So we postpone the events of the
 // connection, and let it look open, until the handler has responded.
+const { Duplex } = require('node:stream');
 const { intercept, pin } = require('./overrides.js');
 
 /** @typedef {import('../http/messages.js').NodeResponse} NodeResponse */
@@ -37,6 +38,14 @@ const hiddenConnections = new WeakMap();
  */
 const connectionOf = (request) =>
   request.httpVersionMajor === 2 ? request.stream : request.socket;
+
+/**
+ * Adapters for AWS Lambda and for tests have a plain object in place of a socket, or nothing.
+ * No client can hang up there.
+ * @param {unknown} connection
+ * @returns {boolean}
+ */
+const isReal = (connection) => connection instanceof Duplex;
 
 /**
  * Whether the whole body has arrived.
@@ -114,6 +123,7 @@ class HiddenConnection {
  */
 function whenGone(request, call) {
   const connection = connectionOf(request.raw ?? request);
+  if (!request.isWeb && !isReal(connection)) return () => {};
   const hidden = hiddenConnections.get(connection);
   if (hidden?.isGone ?? connection.destroyed) call();
   else if (hidden) hidden.listeners.add(call);
@@ -157,6 +167,7 @@ function hideHangUp(response, onHangUp = () => {}) {
   /** @type {any} */
   const request = response.req;
   const connection = connectionOf(request);
+  if (!isReal(connection)) return () => {};
   // A socket forgets the address of its client when it closes, unless somebody has asked for it.
   void request.socket.remoteAddress;
   const hidden =

@@ -3,7 +3,8 @@
 // after the last middleware has returned, so we hold it back there, as in Express.
 const { Exchange, isProtected, isWrite } = require('../exchange.js');
 const { heldFor } = require('../express.js');
-const { afterEnd } = require('../http/held.js');
+const { keepReadable } = require('../http/body.js');
+const { BODY_MAX, afterEnd } = require('../http/held.js');
 const { andThen } = require('../waiting.js');
 const { withAskedArguments } = require('./asked.js');
 const { setHeaders } = require('./headers.js');
@@ -128,9 +129,11 @@ async function handle(exchange, ctx, { next, resolve, reject }) {
  */
 function koaMiddleware(shared) {
   const own = withAskedArguments(shared);
-  return (ctx, next) => {
+  return (ctx, runRest) => {
     watchServerOf(shared, ctx.req);
-    if (isProtected() || !isWrite(ctx)) return next();
+    if (isProtected() || !isWrite(ctx)) return runRest();
+    const whileReadable = keepReadable(ctx.req);
+    const next = () => whileReadable(runRest);
     const request = standInFor(ctx);
     return andThen(Exchange.begin(own, request), (exchange) => {
       ctx.idempotency = request.idempotency;
