@@ -93,6 +93,11 @@ class HeldResponse {
     return this.#chunks.length > 0 && !this.#hasEnded;
   }
 
+  /** Whether the handler has written its status and its headers. */
+  get hasHead() {
+    return this.#shown.hasHead;
+  }
+
   /** The headers that the handler has set so far. */
   get addedHeaders() {
     return this.#shown.addedHeaders;
@@ -178,6 +183,8 @@ class HeldResponse {
   }
 
   /**
+   * The member headersSent stays false until the status decides about the commit. Otherwise an
+   * error handler would just end the response, and we would commit half of the work as a success.
    * @param {number} status
    * @param {any[]} rest a reason, the headers, or both
    */
@@ -221,6 +228,7 @@ class HeldResponse {
     this.#shown.beginHead();
     if (!this.#isKeyed) {
       this.#isFlowing = true;
+      this.#shown.showHeadAsSent();
       this.#settle?.resolve({ status: this.#response.statusCode, headers: {}, isStream: true });
     } else if (this.#hasEvents) {
       this.#refuseStream();

@@ -158,6 +158,11 @@ class RecordedResponse {
     return this.#recording.size > 0 && !this.isGiven;
   }
 
+  /** Whether the handler has written its status and its headers. */
+  get hasHead() {
+    return this.#shown.hasHead;
+  }
+
   get isGiven() {
     return this.#given !== undefined;
   }
@@ -208,7 +213,9 @@ class RecordedResponse {
     const response = this.#response;
     if (this.#isReleased || this.#isFlowing)
       return this.#original.writeHead.call(response, status, ...rest);
-    if (!this.#shown.hasHead) this.#shown.takeHead(status, rest);
+    if (this.#shown.hasHead) return response;
+    this.#shown.takeHead(status, rest);
+    this.#shown.showHeadAsSent();
     return response;
   }
 

@@ -168,6 +168,11 @@ class HeldReply {
     return typeof this.#given === 'object';
   }
 
+  /** Whether the handler has begun a response on reply.raw. */
+  get hasRawHead() {
+    return this.#raw.hasHead || this.#reply.raw.headersSent;
+  }
+
   /** @type {import('../http/messages.js').Held['next']} */
   next(start) {
     if (this.#early) return this.#early;

@@ -88,8 +88,13 @@ class ShownResponse {
     checkStatus(status);
     applyHead(response, status, rest);
     if (typeof rest[0] === 'string') response.statusMessage = rest[0];
-    if (!this.hasHead) this.#progress.push(pin(response, { headersSent: true }));
     this.hasHead = true;
+  }
+
+  /** Tells the handler that it can no longer change its status and its headers. */
+  showHeadAsSent() {
+    const response = this.#response;
+    if (!response.headersSent) this.#progress.push(pin(response, { headersSent: true }));
   }
 
   /** Before a part of the body. Some middleware adds its headers in writeHead(). */
@@ -100,6 +105,7 @@ class ShownResponse {
   /** The handler has ended its response, and later changes of the headers do not count. */
   takeEnd() {
     this.#lastHeaders = this.#response.getHeaders();
+    this.showHeadAsSent();
     this.#progress.push(pin(this.#response, { writableEnded: true }));
   }
 
@@ -159,7 +165,7 @@ class ShownResponse {
   }
 
   /**
-   * If a handler throws after it has begun its response, Express destroys the socket. A timer that
+   * If a handler throws after its head seems to be sent, Express destroys the socket. A timer that
    * destroys it is a time limit, which is like a hang-up, because the handler still runs.
    */
   #watchDestroy() {

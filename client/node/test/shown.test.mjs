@@ -42,7 +42,8 @@ for (const atomic of [true, false]) {
       }
     });
     assert.equal((await (await senderTo(app))()).text, 'one two');
-    assert.deepEqual(seen, ['false false', 'true false', 'true true']);
+    // In one transaction, an error handler has to be able to set its status until the end.
+    assert.deepEqual(seen, ['false false', `${!atomic} false`, 'true true']);
   });
 
   test(`Express: an error after the response changes nothing ${mode}`, async () => {
@@ -66,7 +67,9 @@ for (const atomic of [true, false]) {
       res.write('one ');
       throw new Error('planned');
     });
-    await assert.rejects((await senderTo(app))());
+    const responding = (await senderTo(app))();
+    if (atomic) assert.equal((await responding).status, 500);
+    else await assert.rejects(responding);
     await made.drain();
     assert.equal(await effects(name), atomic ? 0 : 1);
   });
