@@ -1,6 +1,8 @@
 'use strict';
 // Koa: protects all that follows a middleware. Koa writes its response to Node's ServerResponse
 // after the last middleware has returned, so we hold it back there, as in Express.
+const { isUtf8 } = require('node:buffer');
+const { brotliDecompressSync, unzipSync } = require('node:zlib');
 const { Exchange, isProtected, isWrite } = require('../exchange.js');
 const { heldFor } = require('../express.js');
 const { keepReadable } = require('../http/body.js');
@@ -10,6 +12,7 @@ const { withAskedArguments } = require('./asked.js');
 const { setHeaders } = require('./headers.js');
 const { WithoutLateHeaders } = require('./late_headers.js');
 const { watchServerOf } = require('./missed.js');
+const { pin } = require('./overrides.js');
 
 /** @typedef {import('../http/messages.js').Response} Response */
 /**
@@ -18,6 +21,12 @@ const { watchServerOf } = require('./missed.js');
  * @property {(value: unknown) => void} resolve lets earlier middleware go on
  * @property {(error: unknown) => void} reject
  */
+
+const DECODERS = new Map([
+  ['br', brotliDecompressSync],
+  ['deflate', unzipSync],
+  ['gzip', unzipSync],
+]);
 
 /**
  * A request with the members that an exchange reads in one of Express.
@@ -59,15 +68,36 @@ function breakWithBody({ body, res }) {
 }
 
 /**
- * Shows earlier middleware a response of ours, without its body. That body has passed through this
- * middleware already, and must not be wrapped or compressed again.
+ * The value that ctx.body probably had before Koa serialized it, and a middleware compressed it.
+ * @param {any} response of Koa, which has the headers of these bytes
+ * @param {Buffer} stored
+ * @returns {unknown}
+ */
+function likelyBodyOf(response, stored) {
+  const decode = DECODERS.get(response.get('Content-Encoding'));
+  try {
+    const bytes = decode?.(stored, { maxOutputLength: BODY_MAX }) ?? stored;
+    if (!isUtf8(bytes) || response.type === 'application/octet-stream') return bytes;
+    const wasJson = response.get('Idempotent-Replay') && /[/+]json$/.test(response.type);
+    const value = wasJson && JSON.parse(String(bytes));
+    return value && typeof value === 'object' ? value : String(bytes);
+  } catch {
+    return stored; // the headers do not describe these bytes
+  }
+}
+
+/**
+ * Shows earlier middleware a response of ours, so that a header such as a signature fits its body.
+ * A stored body has passed through that middleware already. So ctx.body keeps its value if one
+ * middleware wraps it again, and the next one still sees what the client will get.
  * @param {any} ctx
  * @param {Response} ours
  */
-function showHead(ctx, { status, headers }) {
+function show(ctx, { status, headers, body }) {
   const others = Object.entries(headers).filter(([name]) => name !== 'Set-Cookie');
   ctx.status = status;
   setHeaders(ctx.res, Object.fromEntries(others));
+  if (body?.length) pin(ctx.response, { body: likelyBodyOf(ctx.response, Buffer.from(body)) });
 }
 
 /**
@@ -109,7 +139,7 @@ async function handle(exchange, ctx, { next, resolve, reject }) {
     skip(ours, done) {
       if (hasResumed || held.hasEnded) return done();
       // Earlier middleware has to go on: it logs, renews sessions, and removes temporary files.
-      showHead(ctx, ours);
+      show(ctx, ours);
       return resume();
     },
   };
