@@ -14,7 +14,6 @@ const { isWrite, meet } = require('./internal/missed.js');
 const { isSeenInPart } = require('./internal/partial_body.js');
 const { ContentTooLarge } = require('./http/spool.js');
 const { guestOf, passable, principalOf, principalOfGuests, textOfId } = require('./key.js');
-const { isNews } = require('./log.js');
 const { Unavailable } = require('./retry.js');
 const { scope } = require('./scope.js');
 const { isInside } = require('./transaction.js');
@@ -328,7 +327,7 @@ class Exchange {
   async #warnOfMissingUser() {
     const { options, advice } = this.#shared;
     const route = this.#route;
-    if (route.rules.exclude || !isNews(route.name, advice.lateUser)) return;
+    if (!route.isNews(advice.lateUser)) return;
     let user;
     try {
       user = textOfId(await options.principal(this.#request), 'principal');

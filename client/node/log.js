@@ -2,6 +2,7 @@
 // Warnings, and text from clients in the log.
 
 const ROUTES_MAX = 200;
+const PAGES_MAX = 200;
 const LENGTH_MAX = 300;
 
 /**
@@ -9,6 +10,12 @@ const LENGTH_MAX = 300;
  * @type {Map<string, Set<string>>}
  */
 const warned = new Map();
+/**
+ * For each warning, the pages of catch-all routes that have had it. They have their own limit, so
+ * that they cannot silence other routes.
+ * @type {Map<string, Set<string>>}
+ */
+const warnedPages = new Map();
 
 /**
  * A text that cannot begin a new line in a log, or control a terminal.
@@ -35,24 +42,50 @@ function withoutIds(route) {
 const shown = (route) => printable(route).slice(0, LENGTH_MAX);
 
 /**
+ * @param {Set<string> | undefined} known
+ * @param {string} name
+ * @param {number} max
+ */
+const hasRoomFor = (known, name, max) => !known || (known.size < max && !known.has(name));
+
+/**
+ * @param {string} route
+ * @param {string} page
+ */
+const withPage = (route, page) => `${shown(route)} (path ${shown(page)})`;
+
+/**
  * Whether this warning would still be logged. Clients can make up paths, so each one has a limit.
  * @param {string} route
  * @param {string} text
+ * @param {string} [page]
  */
-function isNews(route, text) {
-  const routes = warned.get(text);
-  return !routes || (routes.size < ROUTES_MAX && !routes.has(withoutIds(shown(route))));
+function isNews(route, text, page) {
+  if (hasRoomFor(warned.get(text), withoutIds(shown(route)), ROUTES_MAX)) return true;
+  return page !== undefined && hasRoomFor(warnedPages.get(text), withPage(route, page), PAGES_MAX);
 }
 
 /**
- * Warns once per route.
+ * @param {Map<string, Set<string>>} known
+ * @param {{ text: string, name: string, max: number }} warning
+ */
+function remember(known, { text, name, max }) {
+  const names = known.get(text) ?? new Set();
+  if (names.size < max) known.set(text, names.add(name));
+}
+
+/**
+ * Warns once per route, or once per page if the route serves many.
  * @param {string} route
  * @param {string} text
+ * @param {string} [page] from pageOf()
  */
-function warn(route, text) {
-  if (!isNews(route, text)) return;
-  warned.set(text, (warned.get(text) ?? new Set()).add(withoutIds(shown(route))));
-  process.emitWarning(`pg-idempotency: ${shown(route)} ${text}`);
+function warn(route, text, page) {
+  if (!isNews(route, text, page)) return;
+  const subject = page === undefined ? shown(route) : withPage(route, page);
+  remember(warned, { text, name: withoutIds(shown(route)), max: ROUTES_MAX });
+  if (page !== undefined) remember(warnedPages, { text, name: subject, max: PAGES_MAX });
+  process.emitWarning(`pg-idempotency: ${subject} ${text}`);
 }
 
 module.exports = { isNews, printable, warn };

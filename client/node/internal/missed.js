@@ -3,7 +3,7 @@
 // a request, so this follows the requests of each HTTP server on which an adapter has run.
 const { keysInForm, isForm } = require('../http/form.js');
 const { warn } = require('../log.js');
-const { nameOf } = require('./route_name.js');
+const { nameOf, pageOf } = require('./route_name.js');
 
 /** @typedef {import('../exchange.js').Shared} Shared */
 /** @typedef {import('node:http').IncomingMessage} IncomingMessage */
@@ -79,7 +79,8 @@ async function warnIfMissed({ request, watchers, hasMet }, { statusCode, writabl
     if (!knowsRules(shared, request) || (await shared.rulesFor(seen)).exclude) return;
   }
   const [{ advice }] = watchers;
-  warn(nameOf(request), advice.neverMet);
+  const name = nameOf(request);
+  warn(name, advice.neverMet, pageOf(name, request));
 }
 
 /**

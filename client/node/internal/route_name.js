@@ -1,6 +1,7 @@
 'use strict';
 // The name of a route in the log. It is a pattern of the option routes that matches this route, so
 // that an operator can copy it into a rule.
+const { unescape } = require('node:querystring');
 
 // Routers also serve a target that begins with a host, or ends with a fragment.
 const AROUND_PATH = /^[a-z]+:\/\/[^/?#]*|[?#].*/gis;
@@ -14,6 +15,14 @@ const WITH_REST = /^(.*[^/])\/+(?:\*\w*|\{\*\w+\})$/;
 const HAS_PARAMETER = /(?<![\\:]):\w/;
 // What the option routes would refuse in a pattern, or would take for a parameter.
 const SPECIAL = /^[:{<]|[*\s]/g;
+const EMAIL_ADDRESS = /\w(@|%40)\w/;
+// A word, an acronym or a number. A random text has many short ones.
+const PIECE = /[A-Z]?[a-z]+|[A-Z]+(?![a-z])|\d+/g;
+// These have short pieces too, as in "addTagToPost" and "v1beta2".
+const CAMEL_CASE_OR_VERSION = /^([a-z]{3,}([A-Z][a-z]+)+|v\d+[a-z]+\d)$/;
+// A part of a slug, such as "contact", "über" or "v2".
+const SLUG_WORD = /^[\p{Ll}\p{Lo}\p{M}]{0,15}\d{0,2}$/u;
+const SECRET_PARAMETER = /^:\w*(code|hash|key|password|secret|signature|token)/i;
 
 /** @param {string} path */
 const split = (path) => path.split('/').filter(Boolean);
@@ -25,11 +34,26 @@ const split = (path) => path.split('/').filter(Boolean);
 const sentSegmentsOf = (target) => split(target.replace(AROUND_PATH, ''));
 
 /**
+ * Whether a text changes between lower case, upper case and digits more often than words do, or has
+ * a longer run of letters.
+ * @param {string} text
+ */
+function looksRandom(text) {
+  const pieces = text.match(PIECE) ?? [];
+  if (pieces.some((piece) => piece.length > 24)) return true;
+  const changes = pieces.length - (text.match(/[a-z\d]+/gi) ?? []).length;
+  return changes >= 3 && text.length / (changes + 1) < (text.length >= 16 ? 4.2 : 2.7);
+}
+
+/**
  * A rule with a parameter in place of "oauth2" would cover other routes, so few segments are ids.
  * @param {string} segment
  */
-const isId = (segment) =>
-  /^\d+$/.test(segment) || (segment.length >= 12 && segment.replace(/\D/g, '').length >= 3);
+function isId(segment) {
+  if (/^\d+$/.test(segment) || EMAIL_ADDRESS.test(segment)) return true;
+  if (segment.length >= 12 && segment.replace(/\D/g, '').length >= 3) return true;
+  return !CAMEL_CASE_OR_VERSION.test(segment) && looksRandom(segment.replace(/%../g, '-'));
+}
 
 /**
  * A segment for which the framework has no pattern.
@@ -166,4 +190,29 @@ function nameOf(request, params = request.params) {
   return `${method} /${(names.find(Boolean) ?? segments.map(guessed)).join('/')}`;
 }
 
-module.exports = { nameOf, patternWith, sentSegmentsOf, split };
+/**
+ * No rule is made of a page, so a page shows only what looks like words, and hides the rest.
+ * @param {string} segment
+ */
+function isSlug(segment) {
+  const words = unescape(segment).split(/[-_.]/);
+  return !isId(segment) && words.every((word) => SLUG_WORD.test(word));
+}
+
+/**
+ * A name without a fixed segment does not say which page of a site is meant, so the log adds the
+ * path, without its ids and tokens.
+ * @param {string} name from nameOf()
+ * @param {{ originalUrl?: string, url?: string }} request
+ * @returns {string | undefined} nothing if the name says as much
+ */
+function pageOf(name, { originalUrl, url = '' }) {
+  const parts = split(name.slice(name.indexOf('/')));
+  if (!parts.every((part) => /^[:*]/.test(part))) return undefined;
+  const page = sentSegmentsOf(originalUrl ?? url).map((segment, index) =>
+    isSlug(segment) && !SECRET_PARAMETER.test(parts[index]) ? segment : ':id',
+  );
+  return page.every((segment) => segment === ':id') ? undefined : `/${page.join('/')}`;
+}
+
+module.exports = { nameOf, pageOf, patternWith, sentSegmentsOf, split };

@@ -155,3 +155,92 @@ test('a refusal in front of the routes has the name of its route', async () => {
   for (const path of SHOPS) assert.equal(await post(request, prefix + path, { key: 'a' }), '400');
   assert.deepEqual((await logged(prefix)).map(nameIn), [`POST ${prefix}/:shop/orders`]);
 });
+
+/** These serve all pages of a site from one route. Each has the name that the log gives a page. */
+const CATCH_ALL = {
+  'parameters of Express': [
+    inExpress('/:section/:slug'),
+    (page) => `/:section/:slug (path ${page})`,
+  ],
+  'a wildcard after a parameter': [
+    inExpress('/:section/*rest'),
+    (page) => `/:section/** (path ${page})`,
+  ],
+  'a wildcard of Express': [inExpress('/*rest'), (page) => page],
+  'a regular expression of Express': [inExpress(/^\/(.*)$/), (page) => page],
+  'parameters of Fastify': [
+    inFastify('/:section/:slug'),
+    (page) => `/:section/:slug (path ${page})`,
+  ],
+  'a wildcard of Fastify': [inFastify('/*'), (page) => page],
+  'parameters of Hono': [inHono('/:section/:slug'), (page) => `/:section/:slug (path ${page})`],
+  'a wildcard of Hono': [inHono('*'), (page) => page],
+  'parameters of NestJS': [inNest, (page) => `/:first/:second (path ${page})`],
+  'Koa without a router': [inKoa, (page) => page],
+};
+
+const TOKENS = [
+  '4711',
+  randomUUID(),
+  'kXqTzRbWnLpAvHcYeMfJsD',
+  'Zk_qTz-RbW8LpAvHcYeMfJ',
+  'qxvbnkwzjtrplmhdgsfcyaeuio',
+  'ada%40example.com',
+  'aB3xK9',
+];
+
+const namesWith = async (text) =>
+  (await logged(text)).map((warning) => /^pg-idempotency: POST (.*?) has /.exec(warning)[1]);
+
+for (const [kind, [serve, nameOf]] of Object.entries(CATCH_ALL)) {
+  test(`${kind}: the log names each page once, without its token`, async () => {
+    const section = newPath();
+    const request = await serve(protection({ principal: () => principal }), '/');
+    for (const page of ['contact-us', 'jobs', 'contact-us?from=ad', ...TOKENS])
+      await post(request, `${section}/${page}`);
+    const pages = ['contact-us', 'jobs', ':id'].map((page) => `${section}/${page}`);
+    assert.deepEqual(await namesWith(section), pages.map(nameOf));
+  });
+}
+
+test('a page hides even a short code, because no rule is made of it', async () => {
+  const section = newPath();
+  const request = await inHono('/:section/:page')(protection({ principal: () => principal }), '/');
+  for (const code of ['k7pw', 'Qwertz', 'qwhzkvbnmtrplsdx'])
+    await post(request, `${section}/${code}`);
+  assert.deepEqual(await namesWith(section), [`/:section/:page (path ${section}/:id)`]);
+});
+
+test('a page hides a parameter that is called a token', async () => {
+  const section = newPath();
+  const request = await inHono('/:section/:token')(protection({ principal: () => principal }), '/');
+  await post(request, `${section}/qwhzkvbn`);
+  assert.deepEqual(await namesWith(section), [`/:section/:token (path ${section}/:id)`]);
+});
+
+test('a name keeps the words of a procedure', async () => {
+  const section = newPath();
+  const procedures = [
+    'createPaymentIntent',
+    'user.updateProfile',
+    'rotateAPIKeys',
+    'RESET_PASSWORD',
+    'addTagToPostById',
+    'how-to-do-it',
+    'v1beta2',
+  ];
+  const request = await inKoa(protection({ principal: () => principal }), '/');
+  const paths = procedures.map((procedure) => `${section}/${procedure}`);
+  for (const path of paths) await post(request, path);
+  assert.deepEqual(await namesWith(section), paths);
+});
+
+test('made-up pages get a limited number of lines, and silence no other route', async () => {
+  const [section, other] = [newPath(), newPath()];
+  const made = protection();
+  const request = await inHono('/:section/:slug')(made, '/');
+  for (let count = 0; count < 300; count++) await post(request, `${section}${newPath()}`);
+  assert.equal((await logged(section)).length, 200);
+  await post(await inHono(other)(made, '/'), other);
+  assert.equal((await logged(other)).length, 1);
+});
