@@ -34,6 +34,7 @@ const { andThen } = require('./waiting.js');
  * @property {import('./exchange/route.js').RuleFinder} rulesFor
  * @property {boolean} hasRuleFunction whether the option routes is a function
  * @property {import('./internal/advice.js').Advice} advice for the framework of the adapter
+ * @property {boolean} [hasGuards] whether the framework authenticates inside of a route, before us
  * @property {boolean} asksWithoutKey whether principal() is called for each request that writes
  * @property {import('./transaction/pool.js').Database} database
  * @property {import('./own_commits/short_transactions.js').ShortTransactions} shortTransactions

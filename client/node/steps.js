@@ -4,6 +4,7 @@
 const { Context } = require('./exchange/context.js');
 const { responseOfServer, unavailable } = require('./exchange/responses.js');
 const { requestOf } = require('./http/web_request.js');
+const { asProtector } = require('./internal/missed.js');
 const { printable } = require('./log.js');
 const { Unavailable } = require('./retry.js');
 
@@ -153,11 +154,11 @@ const stepsWrapper = (idempotent, keyed) => (/** @type {AnyHandler} */ handler) 
   };
   const onExpress = idempotent(run);
   const onWeb = keyed(run);
-  return (/** @type {any[]} */ ...args) => {
+  return asProtector((/** @type {any[]} */ ...args) => {
     const request = requestOf(args[0]);
     if ((request ?? args[0]).idempotency) return run(...args);
     return (request ? onWeb : onExpress)(...args);
-  };
+  });
 };
 
 module.exports = { Steps, refusalError, stepsWrapper };

@@ -20,7 +20,7 @@ const STREAM_PATIENCE = 10_000;
 const PAUSE_SIZE = 1024 * 1024;
 const STREAMED =
   'pg-idempotency: this response is a stream, and retries could not get it. ' +
-  'Give this route the rule atomic: false, or the rule exclude.';
+  'Give this route the rule atomic: false.';
 
 /**
  * After the response was sent: anything else that is done to it has no effect, and is no error.

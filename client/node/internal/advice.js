@@ -9,11 +9,14 @@ const lateUser = (remedy) =>
   `this package had run, so a retry writes again. ${remedy} If this route is a login, give it ` +
   'the rule exclude: true.';
 
-/** @param {string} remedy */
+/**
+ * It does not offer the rule exclude, because we cannot always tell that the route is unprotected.
+ * @param {string} remedy
+ */
 const neverMet = (remedy) =>
   'got an Idempotency-Key, which has no effect, because its handler never met this package, so ' +
-  `a retry writes again. ${remedy} If this route needs no protection, give it the rule ` +
-  'exclude: true.';
+  `a retry writes again. ${remedy} But if earlier middleware has responded in place of a ` +
+  'protected handler, as with a login page, nothing is wrong.';
 
 const ASK_IN_PRINCIPAL = 'principal: async (request) => (await authenticate(request))?.id.';
 

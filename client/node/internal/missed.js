@@ -14,6 +14,7 @@ const { nameOf, pageOf } = require('./route_name.js');
  * @property {any} request that of the framework if we know it, and else that of Node
  * @property {Set<Shared>} watchers each of them can exclude the route
  * @property {boolean} hasMet
+ * @property {boolean} [isWrappedInFastify] whether the plugin has wrapped the handler of its route
  */
 
 // An application can call protect() again and again, as for the pool of each tenant.
@@ -29,8 +30,18 @@ const visits = new WeakMap();
  * @type {Map<string, Set<Visit>>}
  */
 const visitsWithKey = new Map();
-/** @type {WeakSet<object>} The routes of Express whose handlers are wrapped. */
-const wrappedRoutes = new WeakSet();
+/** @type {WeakSet<object>} Our middleware for Express, and the handlers that we have wrapped. */
+const protectors = new WeakSet();
+
+/**
+ * Notes that a function protects each route of Express that has it.
+ * @template {object} Middleware
+ * @param {Middleware} middleware
+ */
+function asProtector(middleware) {
+  protectors.add(middleware);
+  return middleware;
+}
 
 /**
  * Whether a request writes. Others run as if this package was not there.
@@ -67,13 +78,40 @@ const knowsRules = ({ hasRuleFunction }, request) =>
   !hasRuleFunction || Boolean(request.app ?? request.routeOptions);
 
 /**
+ * What we know of the route that a request has reached. Koa and Hono do not tell us their routes,
+ * and in NestJS a guard responds inside of a route that the interceptor may protect.
+ * @param {Visit} visit
+ * @returns {'protected' | 'unprotected' | 'unknown'}
+ */
+function routeOf({ request: { method, route, routeOptions }, watchers, isWrappedInFastify }) {
+  if (routeOptions?.url) return isWrappedInFastify ? 'protected' : 'unprotected';
+  /** @type {{ method?: string, handle: object }[] | undefined} */
+  const stack = route?.stack;
+  if (!stack) return 'unknown';
+  const layers = stack.filter((layer) => !layer.method || layer.method === method.toLowerCase());
+  if (layers.some(({ handle }) => protectors.has(handle))) return 'protected';
+  return [...watchers].some(({ hasGuards }) => hasGuards) ? 'unknown' : 'unprotected';
+}
+
+/**
+ * Whether we take a response for that of an authentication, which sends the client to a login. A
+ * form's handler redirects too, and with 303 more often than an authentication does.
+ * @param {Visit} visit
+ * @param {number} status
+ */
+function leadsToLogin(visit, status) {
+  if (status < 300) return false;
+  const route = routeOf(visit);
+  return route === 'protected' || (route === 'unknown' && status !== 303);
+}
+
+/**
  * @param {Visit} visit
  * @param {ServerResponse} response
  */
-async function warnIfMissed({ request, watchers, hasMet }, { statusCode, writableEnded }) {
-  if (hasMet || !writableEnded || statusCode > 303) return;
-  // The authentication of a protected route has sent the client to a login.
-  if (statusCode >= 300 && wrappedRoutes.has(request.route)) return;
+async function warnIfMissed(visit, { statusCode, writableEnded }) {
+  const { request, watchers, hasMet } = visit;
+  if (hasMet || !writableEnded || statusCode > 303 || leadsToLogin(visit, statusCode)) return;
   const seen = request.originalUrl ? request : { method: request.method, originalUrl: request.url };
   for (const shared of watchers) {
     if (!knowsRules(shared, request) || (await shared.rulesFor(seen)).exclude) return;
@@ -108,14 +146,16 @@ function beginVisit(raw, response, key) {
  * @param {Shared} shared
  * @param {any} request of Node, Express or Fastify
  * @param {any} response of Node
+ * @returns {Visit | undefined}
  */
 function watchRequest(shared, request, response) {
   const key = request.headers?.[shared.options.header];
-  if (!(key || isForm(request.headers?.['content-type'])) || !isWrite(request)) return;
+  if (!(key || isForm(request.headers?.['content-type'])) || !isWrite(request)) return undefined;
   const raw = request.routeOptions ? request.raw : request;
   const visit = visits.get(raw) ?? beginVisit(raw, response, key);
   visit.request = request;
   visit.watchers.add(shared);
+  return visit;
 }
 
 /**
@@ -145,4 +185,4 @@ function watchServer(shared, server) {
  */
 const watchServerOf = (shared, request) => watchServer(shared, request?.socket?.server);
 
-module.exports = { isWrite, meet, passOn, watchRequest, watchServer, watchServerOf, wrappedRoutes };
+module.exports = { asProtector, isWrite, meet, passOn, watchRequest, watchServer, watchServerOf };

@@ -103,6 +103,7 @@ for (const [name, [remedy, serve]] of Object.entries(APPLICATIONS)) {
     const [warning, ...others] = await logged(path);
     assert.match(warning, /never met/);
     assert.match(warning, remedy);
+    assert.doesNotMatch(warning, /exclude/);
     assert.deepEqual([nameIn(warning), others, await logged(excluded)], [`POST ${path}`, [], []]);
   });
 }
@@ -127,12 +128,128 @@ test('a form with the hidden field is named', async () => {
   assert.match((await logged(path)).join(), /never met/);
 });
 
-test('a protected route that sends a visitor to the login is not named', async () => {
-  const path = newPath();
-  const app = express().post(path, (req, res) => res.redirect('/login'), create);
-  assert.equal(await post(await listen(signedIn().idempotentRoutes(app)), path), '302');
-  assert.deepEqual(await logged(path), []);
-});
+/** The authentication responds with the status in the query. */
+const statusIn = (url) => Number(/status=(\d+)/.exec(url)?.[1]);
+const authenticate = (req, res, next) =>
+  statusIn(req.url) ? res.status(statusIn(req.url)).location('/login').end() : next();
+const authenticateInFastify = async ({ url }, reply) =>
+  statusIn(url) ? reply.code(statusIn(url)).header('Location', '/login').send() : undefined;
+
+const REDIRECTS = [301, 302];
+const ALL_REDIRECTS = [301, 302, 303];
+
+/** Protected routes, each with the statuses of its authentication that are not logged. */
+const AUTHENTICATED = {
+  'middleware of Express': [
+    REDIRECTS,
+    (made, path) => listen(express().use(authenticate, made).post(path, create)),
+  ],
+  'a route with the middleware of Express': [
+    ALL_REDIRECTS,
+    (made, path) => listen(express().post(path, authenticate, made, create)),
+  ],
+  'a route with a wrapped handler': [
+    ALL_REDIRECTS,
+    (made, path) => listen(express().post(path, authenticate, made.idempotent(create))),
+  ],
+  'a route with steps': [
+    ALL_REDIRECTS,
+    (made, path) => listen(express().post(path, authenticate, made.inSteps(create))),
+  ],
+  'idempotentRoutes()': [
+    ALL_REDIRECTS,
+    (made, path) => listen(made.idempotentRoutes(express().post(path, authenticate, create))),
+  ],
+  'a guard of NestJS': [
+    REDIRECTS,
+    async ({ interceptor }) => {
+      const app = await nestWith(
+        class {
+          create() {}
+        },
+      );
+      app.useGlobalGuards({ canActivate: (execution) => !statusIn(execution.getArgs()[0].url) });
+      app.useGlobalFilters({ catch: (error, host) => authenticate(...host.getArgs()) });
+      return fetchFrom(await app.useGlobalInterceptors(interceptor).listen(0, '127.0.0.1'));
+    },
+  ],
+  'a hook before the plugin of Fastify': [
+    REDIRECTS,
+    ({ fastify }, path) =>
+      fastifyWith(async (app, respond) => {
+        await app.addHook('onRequest', authenticateInFastify).register(fastify);
+        app.post(path, respond);
+      }),
+  ],
+  'a hook of a route of Fastify': [
+    ALL_REDIRECTS,
+    ({ fastify }, path) =>
+      fastifyWith(async (app, respond) => {
+        await app.register(fastify);
+        app.post(path, { preHandler: authenticateInFastify }, respond);
+      }),
+  ],
+  'middleware of Koa': [
+    REDIRECTS,
+    ({ koa }) =>
+      listen(
+        new Koa()
+          .use((ctx, next) => (statusIn(ctx.url) ? (ctx.status = statusIn(ctx.url)) : next()))
+          .use(koa)
+          .use((ctx) => write().then(() => (ctx.status = 201))),
+      ),
+  ],
+  'middleware of Hono': [
+    REDIRECTS,
+    ({ hono }, path) => {
+      const app = new Hono().use(async (c, next) =>
+        statusIn(c.req.url) ? c.body(null, statusIn(c.req.url)) : next(),
+      );
+      app.use(hono).post(path, (c) => write().then(() => c.body(null, 201)));
+      return listen(createAdaptorServer(app));
+    },
+  ],
+};
+
+for (const [name, [silent, serve]] of Object.entries(AUTHENTICATED)) {
+  test(`${name}: the way to a login is not logged, or at least not with the rule exclude`, async () => {
+    const path = `${newPath()}/orders`;
+    const request = await serve(signedIn(), path);
+    const missed = async () => (await logged(path)).filter((line) => line.includes('never met'));
+    assert.equal(await post(request, path), '201');
+    for (const status of silent)
+      assert.equal(await post(request, `${path}?status=${status}`), `${status}`);
+    assert.deepEqual(await missed(), []);
+
+    // A login page with the status 200 looks like the success of an unprotected handler.
+    for (const status of [303, 200]) await post(request, `${path}?status=${status}`);
+    for (const warning of await missed()) {
+      assert.match(warning, /in place of a protected handler.*nothing is wrong/);
+      assert.doesNotMatch(warning, /exclude/);
+    }
+  });
+}
+
+const redirect = (req, res) => write().then(() => res.redirect('/thanks'));
+const UNPROTECTED = {
+  Express: (made, path) => listen(express().post(path, redirect).use(made)),
+  'Express with another method that is protected'(made, path) {
+    const app = express();
+    app.route(path).put(made, create).post(redirect);
+    return listen(app.use(made));
+  },
+  Fastify: ({ fastify }, path) =>
+    fastifyWith((app) => app.post(path, (_, reply) => reply.redirect('/thanks')).register(fastify)),
+};
+for (const [framework, serve] of Object.entries(UNPROTECTED)) {
+  test(`${framework}: an unprotected route that redirects with 302 is named`, async () => {
+    const path = newPath();
+    const request = await serve(signedIn(), path);
+    await post(request, '/other', { key: null }); // it shows the package its server
+    assert.equal(await post(request, path), '302');
+    assert.match((await logged(path)).join(), /never met/);
+  });
+}
 
 test('a route in the second of two wrapped routers is not named', async () => {
   const [path, { idempotent }] = [newPath(), signedIn()];
