@@ -52,16 +52,19 @@ function textOfId(id, option) {
     );
   }
   const text = String(id);
+  // All visitors would be one user, and get each other's responses. An empty tenant only names a
+  // space of keys.
+  if (text === '' && option !== 'tenant') return undefined;
   const isRefusedByServer = text === '' || text.includes('\0') || /\p{Surrogate}/u.test(text);
   return isRefusedByServer ? principalOf(text) : text;
 }
 
 /**
- * The id of a visitor can be a credential, so the server gets its hash. An empty one is nobody's.
+ * The id of a visitor can be a credential, so the server gets its hash.
  * @param {unknown} id
  */
 function guestOf(id) {
-  const text = id === '' ? undefined : textOfId(id, 'guest');
+  const text = textOfId(id, 'guest');
   return text && createHash('sha256').update(text).digest('hex');
 }
 

@@ -4,7 +4,7 @@ import { randomUUID } from 'node:crypto';
 import { test } from 'node:test';
 import { serveIn, someEntries } from './entries.mjs';
 import { collectWarnings } from './rows.mjs';
-import { newKey, serve, sqlRow } from './support.mjs';
+import { newKey, newPath, serve, sqlRow } from './support.mjs';
 
 const read = async ({ pool }) => void (await pool.query('SELECT 1'));
 
@@ -42,6 +42,41 @@ test('false means that there is no user', async (t) => {
   await send(key);
   assert.equal((await send(key)).headers.get('idempotent-replay'), null);
   assert.match(warnings.join(), /principal\(\) returned nothing/);
+});
+
+const EMPTY_IDS = {
+  string: '',
+  array: [],
+  Buffer: Buffer.alloc(0),
+  object: { toString: () => '' },
+};
+for (const [kind, id] of Object.entries(EMPTY_IDS)) {
+  test(`an empty ${kind} is neither a user nor a guest`, async (t) => {
+    const warnings = collectWarnings(t);
+    const ways = [
+      { principal: () => id },
+      { principal: () => id, tenant: () => 'shop' },
+      { principal: () => undefined, guest: () => id },
+    ];
+    for (const options of ways) {
+      const { send } = await serveIn('keyed()', read, options);
+      const [key, target] = [newKey(), newPath()];
+      await send(key, undefined, { target });
+      const { headers } = await send(key, undefined, { target });
+      assert.equal(headers.get('idempotent-replay'), null);
+      await new Promise(setImmediate);
+      assert.match(warnings.join(), new RegExp(`${target} .*principal\\(\\) returned nothing`));
+    }
+  });
+}
+
+test('an empty user id lets the option guest name the visitor', async () => {
+  let visitor;
+  const { send } = await serveIn('keyed()', read, { principal: () => '', guest: () => visitor });
+  const [key, replays] = [newKey(), []];
+  for (visitor of ['ada', 'bob', 'ada'])
+    replays.push((await send(key)).headers.has('idempotent-replay'));
+  assert.deepEqual(replays, [false, false, true]);
 });
 
 test('a role needs only INSERT on principals to add one', async () => {

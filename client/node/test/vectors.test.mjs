@@ -24,6 +24,10 @@ const localNamesIn = (sql, values = []) =>
 testEach('keys.json', 'derived', ({ parts, key }) => assert.equal(derivedKey(...parts), key));
 
 testEach('keys.json', 'users', ({ id, tenant, user, principal }) => {
+  if (id === '') {
+    assert.equal(textOfId(id, 'principal'), undefined);
+    return;
+  }
   assert.equal(textOfId(id, 'principal'), user);
   assert.equal(principalOf(user, tenant ?? undefined), principal);
 });
