@@ -64,6 +64,33 @@ test('a hook can add a hook, at once or later', async () => {
   assert.deepEqual(calls, ['second', 'at once', 'later']);
 });
 
+for (const entry of entries) {
+  for (const atomic of [true, false]) {
+    test(`${entry}: a hook that is added after the commit runs at once (atomic: ${atomic})`, async () => {
+      const responded = newEvent();
+      let status;
+      let ranAtOnce;
+      const handler = async ({ pool, onCommit }) => {
+        await insert(pool, 'order');
+        ranAtOnce = responded.happened.then(() => {
+          let hasRun = false;
+          onCommit(() => (hasRun = true));
+          return hasRun;
+        });
+        return { status };
+      };
+      const { send } = await serveIn(entry, handler, { atomic });
+      const results = [];
+      for (status of [500, 201]) {
+        await send(newKey());
+        results.push(ranAtOnce);
+      }
+      responded.happen();
+      assert.deepEqual(await Promise.all(results), [false, true]);
+    });
+  }
+}
+
 test('a hook of an attempt that was given up does not run, even if it is added late', async () => {
   const calls = [];
   const secondAttempt = newEvent();
