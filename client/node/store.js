@@ -48,6 +48,8 @@ const {
  * @property {boolean} [temporary]
  * @property {string[]} [cookies]
  * @property {boolean} [incomplete] only with own commits
+ * @property {boolean} [marked] only with own commits
+ * @property {boolean} [single_commit] only with marked
  */
 /**
  * @typedef {object} Reply
@@ -241,9 +243,19 @@ class Store {
    */
   async closeAttempt(transactions, { claim, response, body }) {
     const text = (this.#texts ?? (await this.#findFunctions(transactions))).close;
-    const values = [claim, JSON.stringify(response), body ?? null];
-    const [row] = await transactions.run([{ name: 'idempotency_close', text, values }]);
-    return replyOf(row);
+    const close = async (/** @type {Closing} */ members) => {
+      const values = [claim, JSON.stringify(members), body ?? null];
+      const [row] = await transactions.run([{ name: 'idempotency_close', text, values }]);
+      return replyOf(row);
+    };
+    try {
+      return await close(response);
+    } catch (/** @type {any} */ error) {
+      if (!response.marked || error.code !== INVALID_ARGUMENT) throw error;
+      // Before 1.7, the server refuses these members. Behind a pooler, the next session may be a
+      // newer one, so we do not remember the refusal.
+      return close({ ...response, marked: undefined, single_commit: undefined });
+    }
   }
 
   /** @param {any} error of idempotency_open */

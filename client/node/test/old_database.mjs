@@ -1,5 +1,5 @@
-// The package on a database of version 1.3. That schema comes from the git history, so run.sh loads
-// this file only if it is named, as the suite released.node does.
+// The package on databases of older versions. Their schemas come from the git history, so run.sh
+// loads this file only if it is named, as the suite released.node does.
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { test } from 'node:test';
@@ -7,16 +7,16 @@ import { install } from 'pg-idempotency';
 import { newPool, service } from './own_commits.mjs';
 import { newKey, serve, sqlRow } from './support.mjs';
 
-const SCHEMA = 'tests/released/1.3/client/node/schema.sql';
-
 /**
  * Creates a database whose owner is no superuser. Resolves with the options for a pool.
  * @param {string} name the name of the database and of its owner
+ * @param {string} [version]
  */
-async function newOldDatabase(name) {
+async function newOldDatabase(name, version = '1.3') {
+  const schema = `tests/released/${version}/client/node/schema.sql`;
   await sqlRow(`CREATE ROLE ${name} LOGIN`);
   await sqlRow(`CREATE DATABASE ${name} OWNER ${name}`);
-  const options = ['--no-psqlrc', '--quiet', '--set=ON_ERROR_STOP=1', '--file', SCHEMA];
+  const options = ['--no-psqlrc', '--quiet', '--set=ON_ERROR_STOP=1', '--file', schema];
   execFileSync('psql', [...options, name, name]);
   return { database: name, user: name };
 }
@@ -51,4 +51,15 @@ test('it works until it has a deferrable constraint, and again after its update'
 
   await install(admin);
   await assertCode('INSERT INTO tree VALUES (NULL, -1)', '23503');
+});
+
+test('a database of 1.6 is not told of the mark, and stores the whole response', async () => {
+  const pool = newPool(await newOldDatabase('before_lost_marks', '1.6'));
+  await pool.query('CREATE TABLE effects (name text)');
+  const { request, errors, runs } = service(({ write }) => write(), { pool });
+  const [first, retry] = [await request(), await request()];
+  assert.deepEqual(
+    [first.status, retry.status, await retry.text(), runs(), errors],
+    [201, 201, await first.text(), 1, []],
+  );
 });
