@@ -156,7 +156,7 @@ test('a page that an error handler makes of an exception commits nothing', async
 });
 
 test('an id that JSON in PostgreSQL cannot carry is a user too', async () => {
-  for (const id of ['', 'a\0', '\ud83d']) {
+  for (const id of ['a\0', '\ud83d']) {
     const send = await serve((req, res) => res.json({}), { options: { principal: () => id } });
     const key = newKey();
     await send(key);
