@@ -205,12 +205,14 @@ class Store:
 
     def close_attempt(self, query: Query, claim: str, facts: Facts) -> Reply:
         """Closes a request with own commits, where each query has a transaction of its own."""
-        try:
-            return self.close(query, claim, facts)
-        except Exception as error:
-            if sqlstate_of(error) != INVALID_ARGUMENT or "marked" not in facts.members:
-                raise
-        # We do not remember the refusal, because a pooler can have old sessions beside new ones.
+        # PostgreSQL logs a statement that it refuses, and psycopg 2 writes the body into its text.
+        # So we do not even try with a database before 1.7, whose claims have no fingerprint.
+        if "fingerprint" in json.loads(claim):
+            try:
+                return self.close(query, claim, facts)
+            except Exception as error:  # a pooler can have old sessions beside new ones
+                if sqlstate_of(error) != INVALID_ARGUMENT or "marked" not in facts.members:
+                    raise
         members = {name: one for name, one in facts.members.items() if name not in ABOUT_THE_MARK}
         return self.close(query, claim, Facts(members, facts.body))
 

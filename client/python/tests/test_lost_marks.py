@@ -240,3 +240,16 @@ def test_older_database_gets_the_whole_response_without_the_new_members(
     first, retry = service.post(key), service.post(key)
     assert (first.status, retry.is_replay, retry.text) == (201, True, first.text)
     assert ("total" in retry.text, caplog.records) == (True, [])
+
+
+def test_older_database_is_not_told_of_the_mark() -> None:
+    """It would refuse the statement, and log it with the response."""
+    told = []
+
+    class Store(store.Store):
+        def close(self, query: Any, claim: str, facts: store.Facts) -> Any:
+            told.append(facts.members)
+
+    facts = store.Facts({"status": 201, "marked": True, "single_commit": True}, None)
+    Store().close_attempt(None, '{"attempt": "a"}', facts)
+    assert told == [{"status": 201}]
