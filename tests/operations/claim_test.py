@@ -76,6 +76,15 @@ class Server:
             self.session.execute("SELECT pg_sleep(120)")
         self.session = self._connect()
 
+    @contextlib.contextmanager
+    def expecting_wait(self, waits: bool) -> Iterator[None]:
+        """Unlike is_on_disk, this ignores the WAL that a later read adds when it prunes a page."""
+        before = value(self.session, "SELECT pg_current_wal_insert_lsn()::text")
+        yield
+        assert (
+            value(self.session, "SELECT pg_current_wal_flush_lsn() > %s::pg_lsn", before) == waits
+        )
+
     def is_on_disk(self) -> bool:
         # The insert position also counts the header of a page that has no record yet.
         gap = value(self.session, "SELECT pg_current_wal_insert_lsn() - pg_current_wal_flush_lsn()")
@@ -131,12 +140,12 @@ def write_with_mark(session: Session, claim: dict[str, Any]) -> None:
 def test_claim_alone_waits_only_without_the_extension(
     server: Server, messages: list[str], prepare: bool
 ) -> None:
-    for message in messages:
-        statement = message.format(open=opening())
-        server.session.execute(statement, prepare=prepare and ";" not in message)
-    assert server.is_on_disk() != server.has_extension
-    server.session.execute(WRITE)
-    assert server.is_on_disk()
+    with server.expecting_wait(not server.has_extension):
+        for message in messages:
+            statement = message.format(open=opening())
+            server.session.execute(statement, prepare=prepare and ";" not in message)
+    with server.expecting_wait(True):
+        server.session.execute(WRITE)
 
 
 @pytest.mark.parametrize(
@@ -171,10 +180,11 @@ def test_claim_waits_beside_a_trigger_of_the_user(server: Server, level: str) ->
         f"CREATE TRIGGER audit AFTER INSERT ON idempotency_keys FOR EACH {level} EXECUTE"
         " FUNCTION audit()"
     )
-    server.session.execute(opening())
-    is_on_disk = server.is_on_disk()
-    server.session.execute("DROP TRIGGER audit ON idempotency_keys")
-    assert is_on_disk
+    try:
+        with server.expecting_wait(True):
+            server.session.execute(opening())
+    finally:
+        server.session.execute("DROP TRIGGER audit ON idempotency_keys")
 
 
 @pytest.mark.parametrize("installed", ["up"], indirect=True)
@@ -186,14 +196,14 @@ def test_claim_waits_beside_a_trigger_on_its_partition(server: Server) -> None:
     with psycopg.connect(conninfo, autocommit=True) as session:
         session.execute(SETUP)
         session.execute(opening("first"))
-        session.execute(opening())
-        assert not server.is_on_disk()
+        with server.expecting_wait(False):
+            session.execute(opening())
         partition = value(session, "SELECT tableoid::regclass::text FROM idempotency_keys")
         session.execute(
             f"CREATE TRIGGER audit AFTER INSERT ON {partition} FOR EACH ROW EXECUTE FUNCTION audit()"
         )
-        session.execute(opening())
-        assert server.is_on_disk()
+        with server.expecting_wait(True):
+            session.execute(opening())
 
 
 def test_attempt_whose_claim_a_crash_has_lost_cannot_write(server: Server) -> None:

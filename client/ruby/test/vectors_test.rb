@@ -14,8 +14,6 @@ class VectorsTest < RequestTest
 
   def test_the_principals_of_users
     assert_vectors('keys', 'users', 'principal') do |vector|
-      next vector['principal'] if vector['id'].empty? # no user, as principals_test.rb shows
-
       post(user: vector['id'], app: rack_app(tenant: ->(_env) { vector['tenant'] }))
       observe('DELETE FROM idempotency_keys RETURNING principal_id').first
     end
