@@ -251,5 +251,5 @@ def test_older_database_is_not_told_of_the_mark() -> None:
             told.append(facts.members)
 
     facts = store.Facts({"status": 201, "marked": True, "single_commit": True}, None)
-    Store().close_attempt(None, '{"attempt": "a"}', facts)
+    Store("").close_attempt(None, '{"attempt": "a"}', facts)
     assert told == [{"status": 201}]
