@@ -16,6 +16,7 @@ tests/operations/citus/history.sh.
 import argparse
 import collections
 import http.client
+import functools
 import json
 import os
 import pathlib
@@ -415,7 +416,9 @@ def main() -> None:
         if has_own_commits and isinstance(database, Replicated):
             database.wait_for_last_commit()
             services[0].start()
-            strike("lagging standbys", lambda: lose_writes(recorder, database, services[0]))
+            strike(
+                "lagging standbys", functools.partial(lose_writes, recorder, database, services[0])
+            )
             services[0].kill()
         effects = database.effects()
         file.flush()

@@ -200,7 +200,8 @@ def test_claim_waits_beside_a_trigger_on_its_partition(server: Server) -> None:
             session.execute(opening())
         partition = value(session, "SELECT tableoid::regclass::text FROM idempotency_keys")
         session.execute(
-            f"CREATE TRIGGER audit AFTER INSERT ON {partition} FOR EACH ROW EXECUTE FUNCTION audit()"
+            f"CREATE TRIGGER audit AFTER INSERT ON {partition}"
+            " FOR EACH ROW EXECUTE FUNCTION audit()"
         )
         with server.expecting_wait(True):
             session.execute(opening())
