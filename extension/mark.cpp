@@ -10,25 +10,6 @@
 namespace idempotency {
 namespace {
 
-struct LockedTable {
-    const char* schema = nullptr;  ///< by its present name
-    Oid id = InvalidOid;
-    Oid owner = InvalidOid;
-};
-
-/// May raise a server error.
-/// @return no schema if there is no such table
-LockedTable lock_table(const char* schema) {
-    const Oid keys = lock_keys(schema);
-    if (!OidIsValid(keys)) {
-        return {};
-    }
-    Relation table = table_open(keys, NoLock);
-    const LockedTable locked{get_namespace_name(RelationGetNamespace(table)), keys, table->rd_rel->relowner};
-    table_close(table, NoLock);
-    return locked;
-}
-
 /// In doubt it is true.
 bool has_written() {
     return TransactionIdIsValid(GetTopTransactionIdIfAny()) ||
@@ -46,11 +27,11 @@ bool has_only_kept_the_books(const char* schema) {
     return wrote_only.execute(schema, {tables}, pg::Sees::now) > 0;
 }
 
-bool is_on_workers(const LockedTable& table) { return citus::is_installed() && citus::manages(table.id); }
+bool is_on_workers(const OwnedTable& table) { return citus::is_installed() && citus::manages(table.id); }
 
 /// The owner, except with Citus. That has a connection to a worker for each role, and lets only one of them write to
 /// the same shards.
-Oid role_for(const LockedTable& table) {
+Oid role_for(const OwnedTable& table) {
     if (!is_on_workers(table)) {
         return table.owner;
     }
@@ -62,7 +43,7 @@ Oid role_for(const LockedTable& table) {
 
 /// Locks the row if it still needs its mark. A wait on a worker of Citus would ignore lock_timeout,
 /// so this asks again and again.
-void lock_on_worker(const LockedTable& table, const Uuid& principal_id, const Uuid& key, const Uuid& attempt) {
+void lock_on_worker(const OwnedTable& table, const Uuid& principal_id, const Uuid& key, const Uuid& attempt) {
     static pg::Statement try_lock(
         "SELECT FROM %s.idempotency_keys"
         " WHERE principal_id = $1 AND key = $2 AND resource_id = $3 AND state = 'in_progress' AND response_status = 100"
@@ -83,7 +64,7 @@ void lock_on_worker(const LockedTable& table, const Uuid& principal_id, const Uu
     }
 }
 
-[[noreturn]] void fail_without_key(const LockedTable& table, const Uuid& principal_id, const Uuid& key) {
+[[noreturn]] void fail_without_key(const OwnedTable& table, const Uuid& principal_id, const Uuid& key) {
     static pg::Statement any_attempt("SELECT FROM %s.idempotency_keys WHERE principal_id = $1 AND key = $2");
     if (any_attempt.execute(table.schema, {principal_id, key}, pg::Sees::now) == 0) {
         pg::fail(sqlstates::attempt_replaced, "the idempotency key of this attempt is gone",
@@ -98,7 +79,7 @@ void lock_on_worker(const LockedTable& table, const Uuid& principal_id, const Uu
 /// It works for every role, because a handler can change its role. The id of the attempt is the permission.
 /// @param always as a library passes it for a mark on a second connection, beside an open transaction of the handler
 /// @throws pg::ServerError IK008 if the key does not belong to this attempt
-void mark(const LockedTable& table, const Uuid& principal_id, const Uuid& key, const Uuid& attempt, bool always) {
+void mark(const OwnedTable& table, const Uuid& principal_id, const Uuid& key, const Uuid& attempt, bool always) {
     static pg::Statement first_mark(
         "UPDATE %s.idempotency_keys SET response_status = 101"
         " WHERE principal_id = $1 AND key = $2 AND resource_id = $3 AND state = 'in_progress' AND response_status = 100"
@@ -149,10 +130,6 @@ PG_ENTRY(idempotency_mark, BOOLOID, UUIDOID, UUIDOID, UUIDOID, BOOLOID) {
     if (!always && has_only_kept_the_books(schema)) {
         return BoolGetDatum(false);
     }
-    const LockedTable table = pg::call([&] { return lock_table(schema); });
-    if (table.schema == nullptr) {
-        pg::fail(sqlstates::table_not_expected, "table idempotency_keys is missing", {}, hint_to_install(schema));
-    }
-    mark(table, principal_id, key, attempt, always);
+    mark(lock_owned_table(schema, RowExclusiveLock), principal_id, key, attempt, always);
     return BoolGetDatum(true);
 }

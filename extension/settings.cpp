@@ -64,6 +64,12 @@ std::optional<std::int64_t> read_duration(std::string& value, const char* unit) 
 std::optional<std::int64_t> read_seconds(std::string& value) { return read_duration(value, " s"); }
 std::optional<std::int64_t> read_milliseconds(std::string& value) { return read_duration(value, " ms"); }
 
+/// A running attempt must not expire, and a day is longer than any handler.
+std::optional<std::int64_t> read_a_day_or_more(std::string& value) {
+    const std::optional<std::int64_t> duration = read_seconds(value);
+    return duration >= USECS_PER_DAY ? duration : std::nullopt;
+}
+
 /// One more than the KeyFormat.
 std::optional<std::int64_t> read_format(std::string& value) {
     std::ranges::transform(value, value.begin(), [](unsigned char c) { return pg_ascii_tolower(c); });
@@ -176,6 +182,13 @@ Setting takeover{"idempotency.takeover_after",
                  a_duration,
                  "How long a handler with own commits counts as running.",
                  "After that, a retry runs in its place, or gets outcome_unknown if the handler has written."};
+Setting unknown_ttl{"idempotency.unknown_outcome_ttl",
+                    "1d",
+                    read_a_day_or_more,
+                    seconds_max,
+                    "a duration of at least one day",
+                    "How long a key with an unknown outcome stays after takeover_after, unless its ttl is longer.",
+                    "A later retry runs again. A change applies to new keys."};
 Setting idle{"idempotency.idle_timeout",
              "30min",
              read_seconds_or_off,
@@ -247,7 +260,7 @@ Setting bookkeeping{
     "With own commits, writes to these tables do not stop a retry from running.",
     "Separate names with commas. Never list a table that is the only trace of a job, a payment or a message."};
 Setting* const all[] = {&ttl,       &format, &wait,  &takeover, &idle,  &interval, &batch_size,
-                        &partition, &limit,  &reuse, &url,      &jsonb, &late,     &bookkeeping};
+                        &partition, &limit,  &reuse, &url,      &jsonb, &late,     &bookkeeping, &unknown_ttl};
 
 /// @param value gets the form that SQL can cast
 std::optional<std::int64_t> read(const Setting& setting, std::string& value) {
@@ -341,6 +354,7 @@ void define() {
     define_one<format>();
     define_one<wait>();
     define_one<takeover>();
+    define_one<unknown_ttl>();
     define_one<idle>();
     define_one<interval>();
     define_one<batch_size>();
@@ -368,6 +382,7 @@ std::int64_t key_ttl() { return value_of(ttl); }
 KeyFormat key_format() { return static_cast<KeyFormat>(value_of(format) - 1); }
 int wait_timeout() { return static_cast<int>((value_of(wait) + 999) / 1000); }
 std::int64_t takeover_after() { return value_of(takeover); }
+std::int64_t unknown_outcome_ttl() { return value_of(unknown_ttl); }
 int idle_timeout() { return value_of(idle) == milliseconds_max ? 0 : static_cast<int>((value_of(idle) + 999) / 1000); }
 int cleanup_batch_size() { return static_cast<int>(value_of(batch_size)); }
 std::int64_t response_limit() { return value_of(limit); }

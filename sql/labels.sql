@@ -3,6 +3,7 @@
 --
 --   (header)   the client has chosen a key that could be that of a step
 --   (draft)    the response to a preview or an autosave, which does not spend the key of its form
+--   (settled)  the response that an operator has given to a request whose outcome was unknown
 --
 -- Both installations call these functions, with the privileges of their own caller.
 
@@ -13,7 +14,7 @@ LANGUAGE plpgsql STABLE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  labels text := '^([(](header|draft)[)] )+';
+  labels text := '^([(](header|draft|settled)[)] )+';
   stored text;
   fingerprint bytea;
   has_request boolean;

@@ -27,6 +27,8 @@ DECLARE
     AND NOT response @> '{"has_effect": true}' AND NOT claim ? 'has_steps';
   has_no_principal boolean;
   ttl interval;
+  unknown_outcome_ttl interval;
+  expiry timestamptz;
   keep_until timestamptz;
   body jsonb;
   is_ours boolean;
@@ -53,14 +55,15 @@ BEGIN
     RETURN 'free';
   END IF;
 
-  EXECUTE format('SELECT coalesce($1, %s.idempotency_setting(''key_ttl''))', home)
-  INTO ttl
+  EXECUTE format($query$
+    SELECT coalesce($1, %1$s.idempotency_setting('key_ttl')),
+      %1$s.idempotency_setting('unknown_outcome_ttl')$query$, home)
+  INTO ttl, unknown_outcome_ttl
   USING claim ->> 'ttl';
-  keep_until := greatest(
-    (claimed_at AT TIME ZONE 'UTC' + ttl) AT TIME ZONE 'UTC',
-    claimed_at + make_interval(hours => 24, secs => (claim ->> 'takeover_seconds')::integer));
-  body := jsonb_build_object(
-    'first_status', 500, 'keep_until', keep_until, 'expires_at', keep_until);
+  expiry := (claimed_at AT TIME ZONE 'UTC' + ttl) AT TIME ZONE 'UTC';
+  keep_until := greatest(expiry, claimed_at + make_interval(
+    secs => (claim ->> 'takeover_seconds')::integer + extract(epoch FROM unknown_outcome_ttl)));
+  body := jsonb_build_object('first_status', 500, 'keep_until', keep_until, 'expires_at', expiry);
 
   -- The row gets a new attempt id, so a repeated close cannot take its mark for the lost one. A row
   -- without a mark can also be that of a retry, which then fails before it writes. The claim of a

@@ -10,8 +10,8 @@
 --                    first_status  the status of an unstored response, which has ended the attempt
 --
 -- However short the ttl is, neither a retry nor the cleanup may treat a running attempt as expired.
--- So keep_until is at least a day after the time of a takeover, and a new row expires at
--- keep_until.
+-- So keep_until is unknown_outcome_ttl, which is at least a day, after the time of a takeover, and
+-- a new row expires at keep_until.
 --
 -- Both installations call these functions, with the privileges of their own caller. The statements
 -- here are planned anew in each call, so each installation has its own code for the usual request:
@@ -142,16 +142,22 @@ DECLARE
   has_lost_mark boolean :=
     response @> '{"marked": true}' AND has_mark IS NOT TRUE AND NOT is_temporary;
   is_stored boolean;
+  is_settled boolean;
   is_deleted boolean;
+  times jsonb;
   expiry timestamptz;
   verdict text;
 BEGIN
   IF has_mark IS NULL THEN
-    EXECUTE format(
-      'SELECT state = ''completed'' FROM %s WHERE %s AND created_at = $3', keys, of_key)
-    INTO is_stored
+    EXECUTE format($query$
+      SELECT state = 'completed', starts_with(action, '(settled) ')
+      FROM %s
+      WHERE %s AND created_at = $3$query$, keys, of_key)
+    INTO is_stored, is_settled
     USING principal, id, (claim ->> 'created_at')::timestamptz;
-    IF is_stored THEN
+    IF is_settled THEN -- an operator took the attempt for dead, so its client has to get that response
+      RETURN CASE WHEN status < 500 THEN 'replaced' ELSE 'watch' END;
+    ELSIF is_stored THEN
       RETURN 'stored_before';
     END IF;
   END IF;
@@ -163,7 +169,7 @@ BEGIN
     USING keys, claim, response;
     IF verdict <> 'free' OR has_mark IS NULL THEN
       RETURN CASE
-        WHEN verdict = 'deleted' THEN 'send'
+        WHEN verdict = 'deleted' OR verdict = 'unknown' AND status >= 500 THEN 'send'
         WHEN status >= 500 THEN 'watch'
         WHEN verdict = 'unknown' THEN 'unknown'
         ELSE 'replaced'
@@ -199,10 +205,15 @@ BEGIN
   IF verdict = 'store' THEN
     RETURN verdict;
   ELSIF verdict <> 'free' THEN
-    IF is_marked THEN -- a statement of its own, since Citus refuses this cast within an UPDATE
-      EXECUTE format('SELECT response_body ->> ''keep_until'' FROM %s WHERE %s', keys, of_key)
-      INTO expiry
+    IF is_marked THEN -- a statement of its own, since Citus refuses these casts within an UPDATE
+      EXECUTE format('SELECT response_body FROM %s WHERE %s', keys, of_key)
+      INTO times
       USING principal, id;
+      expiry := times ->> 'keep_until';
+      IF status < 500 THEN -- the outcome is known, so the key does not wait for an operator
+        expiry := least(expiry, greatest((times ->> 'expires_at')::timestamptz,
+          clock_timestamp() + interval '24 hours'));
+      END IF;
     ELSE -- the key is free, but its row stays for a late write of the handler
       expiry := clock_timestamp() + make_interval(secs => (claim ->> 'takeover_seconds')::integer);
     END IF;
@@ -232,70 +243,9 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_end_attempt IS
 'Internal: decides what becomes of the key of an attempt with own commits.';
 
-CREATE FUNCTION @extschema@.idempotency_unknown_outcomes()
-RETURNS TABLE (
-  principal_id uuid, key uuid, action text, created_at timestamptz, first_status integer)
-LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
-SET search_path = pg_catalog, pg_temp
-AS $$
-DECLARE
-  -- The extension's schema can be renamed, so ask the catalog before using the name in this text.
-  home regnamespace := coalesce(
-    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
-    to_regnamespace('@extschema@'));
-BEGIN
-  RETURN QUERY EXECUTE format($query$
-    SELECT principal_id, key, action, created_at, first_status
-    FROM %1$s.idempotency_keys, CAST(response_body ->> 'first_status' AS integer) AS first_status
-    WHERE state = 'in_progress' AND response_status = 101
-    AND coalesce(first_status >= 500, created_at <= $1 - (
-      SELECT %1$s.idempotency_setting('takeover_after')::interval))
-    ORDER BY created_at$query$, home)
-  USING clock_timestamp();
-END
-$$;
-
-COMMENT ON FUNCTION @extschema@.idempotency_unknown_outcomes IS
-'Lists the keys whose handler committed a write and then failed or went silent, so their retries '
-'get `outcome_unknown`. `first_status` is null if there was no response. Reads the whole table. '
-'Example: SELECT key, action FROM idempotency_unknown_outcomes();';
-
-CREATE FUNCTION @extschema@.idempotency_release(principal_id uuid, key uuid)
-RETURNS boolean
-LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
-SET search_path = pg_catalog, pg_temp
-AS $$
-DECLARE
-  home regnamespace := coalesce(
-    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
-    to_regnamespace('@extschema@'));
-  earlier_principal text := current_setting('app.principal', true);
-  takeover_after interval;
-  deleted bigint;
-BEGIN
-  PERFORM set_config('app.principal', principal_id::text, true); -- for row-level security
-  EXECUTE format('SELECT %s.idempotency_setting(''takeover_after'')', home) INTO takeover_after;
-  EXECUTE format($query$
-    DELETE FROM %s.idempotency_keys
-    WHERE principal_id = $1 AND key = $2 AND state = 'in_progress' AND response_status = 101
-    AND coalesce((response_body ->> 'first_status')::integer >= 500, created_at <= $3)$query$, home)
-  USING principal_id, key, clock_timestamp() - takeover_after;
-  GET DIAGNOSTICS deleted = ROW_COUNT;
-  PERFORM set_config('app.principal', earlier_principal, true);
-  RETURN deleted > 0;
-END
-$$;
-
-COMMENT ON FUNCTION @extschema@.idempotency_release IS
-'Frees a key that `idempotency_unknown_outcomes` lists. Its retry then runs the handler again, '
-'so undo the first request''s writes beforehand. Returns false for any other key. '
-'Example: see docs/own-commits.md.';
-
 -- Every role may call these functions, because they need the caller's own privileges on the table.
 GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_meet_attempt,
   @extschema@.idempotency_pace_retry,
-  @extschema@.idempotency_end_attempt,
-  @extschema@.idempotency_unknown_outcomes,
-  @extschema@.idempotency_release
+  @extschema@.idempotency_end_attempt
 TO PUBLIC;

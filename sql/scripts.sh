@@ -9,7 +9,8 @@ set -euo pipefail
 cd "$(dirname "$0")"
 
 parts=(pg_idempotency stats schedule partitions shared install labels own_commits lost_mark
-  bookkeeping cookies deferred drop_partitions erase deleted_principal comments)
+  unknown_outcomes lookup stored_secrets bookkeeping cookies deferred drop_partitions erase
+  deleted_principal comments)
 
 install_script() { cat "${parts[@]/%/.sql}"; }
 

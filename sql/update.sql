@@ -9,5 +9,17 @@
 
 GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_pace_retry,
-  @extschema@.idempotency_end_lost_attempt
+  @extschema@.idempotency_end_lost_attempt,
+  @extschema@.idempotency_silent_since,
+  @extschema@.idempotency_count_open_cases,
+  @extschema@.idempotency_stored_form,
+  @extschema@.idempotency_read_request,
+  @extschema@.idempotency_search_secrets
 TO PUBLIC;
+
+REVOKE ALL ON FUNCTION
+  @extschema@.idempotency_resolve,
+  @extschema@.idempotency_lookup,
+  @extschema@.idempotency_open_cases,
+  @extschema@.idempotency_stored_secrets
+FROM PUBLIC;

@@ -63,7 +63,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.7';
-SET LOCAL idempotency_migrate.portable_hash = 'd1c95cd04bfb1e6da91d3dd57784a304a20179736fb6902cb0d947689db56434';
+SET LOCAL idempotency_migrate.portable_hash = 'e54266ea68d3934056c1cc8c31bd764c374ec7ab3ee7d0034f2f5a91c22f8aaf';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are not members of the extension, so that dumps
@@ -185,7 +185,9 @@ BEGIN
         NULL; -- roles belong to the cluster, and another database was faster
       WHEN insufficient_privilege THEN
         RAISE WARNING 'the role % does not exist, and you may not create it', role
-          USING DETAIL = 'Only the owner of the table can use the functions.';
+          USING DETAIL = 'Only the owner of the table can use the functions.',
+          HINT = format('If another role needs them, let an administrator run CREATE ROLE %I '
+            'NOLOGIN; and then install again.', role);
     END;
   END LOOP;
 END
@@ -220,12 +222,19 @@ AS $$
       'end_request(uuid, text, integer, text, boolean, uuid, text)',
       'fingerprint(text, text, bytea)',
       'fingerprint(text, text, text)',
+      'lookup(text, text, text, boolean)',
+      'resolve(uuid, uuid, integer, jsonb, jsonb, uuid)',
       'add_own_principal(' || to_regtype(home || '.idempotency_id_from_app') || ')'])
     FROM role
     UNION ALL
     SELECT worker, unnest(ARRAY[
+      'lookup(text, text, text, boolean)',
       'stats()', 'schedule_cleanup()', 'cleanup(integer)', 'delete_expired(integer)'])
     FROM role
+    UNION ALL
+    -- These reports show no response and no key, so every role that monitors the server gets them.
+    SELECT grantee, unnest(ARRAY['open_cases()', 'stored_secrets(integer)'])
+    FROM role, unnest(ARRAY[worker, 'pg_monitor'::regrole]) AS grantee
   )
   SELECT format('USAGE ON SCHEMA %s TO %s', home, grantee)
   FROM role, unnest(ARRAY[app, worker]) AS grantee
@@ -241,7 +250,7 @@ AS $$
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_install_grants IS
-'Internal: lists the privileges that idempotency_app and idempotency_worker lack.';
+'Internal: lists the privileges that idempotency_app, idempotency_worker and pg_monitor lack.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_warnings(home regnamespace)
 RETURNS void
@@ -455,7 +464,7 @@ DECLARE
   setting text := 'idempotency.' || name;
   defaults jsonb := '{"key_ttl": "1d", "key_format": "uuidv7", "wait_timeout": "10s", "cleanup_interval": "5min", "cleanup_batch_size": "1000", "response_limit": "64MB",
     "reuse_status": "422", "error_url": "about:blank", "jsonb_limit": "off", "refuse_late_retries": "off", "takeover_after": "5min", "idle_timeout": "30min",
-    "bookkeeping_tables": ""}';
+    "bookkeeping_tables": "", "unknown_outcome_ttl": "1d"}';
   value text := nullif(current_setting(setting, true), '');
   -- The session has the library of the extension if the server preloads it, or from before a switch.
   -- That library brings defaults of its own, and refuses the settings of later versions.
@@ -498,7 +507,7 @@ BEGIN
         ELSIF value ~* '^[+]?[0-9.]+(e[-+]?[0-9]+)?$' THEN
           value := value::numeric || CASE name WHEN 'wait_timeout' THEN ' ms' ELSE ' s' END;
         END IF;
-        is_valid := extract(epoch FROM value::interval) BETWEEN 1e-6 AND CASE
+        is_valid := extract(epoch FROM value::interval) BETWEEN CASE name WHEN 'unknown_outcome_ttl' THEN 86400 ELSE 1e-6 END AND CASE
           WHEN name IN ('wait_timeout', 'idle_timeout') THEN 2147483.647 WHEN name = 'cleanup_interval' THEN 86400 ELSE 2147483647 END;
     END CASE;
   EXCEPTION WHEN data_exception THEN
@@ -509,7 +518,7 @@ BEGIN
       DETAIL = format('It must be %s.', CASE name WHEN 'key_format' THEN 'uuidv7, uuid or text' WHEN 'cleanup_batch_size' THEN 'a positive number'
         WHEN 'reuse_status' THEN '422 or 409' WHEN 'error_url' THEN 'a URL, such as https://example.com/errors#{code}'
         WHEN 'jsonb_limit' THEN 'off, or a size below 2 GB, such as 8kB' WHEN 'refuse_late_retries' THEN 'on or off' WHEN 'idle_timeout' THEN 'off, or a duration, such as 2 hours'
-        WHEN 'bookkeeping_tables' THEN 'a list of tables, such as audit_log, cache.entries'
+        WHEN 'bookkeeping_tables' THEN 'a list of tables, such as audit_log, cache.entries' WHEN 'unknown_outcome_ttl' THEN 'a duration of at least one day'
         WHEN 'response_limit' THEN 'a size below 2 GB, such as 64MB' WHEN 'cleanup_interval' THEN 'a duration of at most one day' ELSE 'a duration, such as 36 hours' END),
       HINT = format('Set it to another value where you have set this one, for example: SELECT %s.idempotency_configure(%L, %L);',
         '@extschema@', name, defaults ->> name);
@@ -688,8 +697,8 @@ BEGIN
     END IF;
   END IF;
   IF attempt IS NOT NULL THEN
-    keep_until := greatest(ends_at,
-      called_at + make_interval(hours => 24, secs => @extschema@.idempotency_takeover_seconds()));
+    keep_until := greatest(ends_at, called_at + make_interval(secs => @extschema@.idempotency_takeover_seconds()
+      + extract(epoch FROM @extschema@.idempotency_setting('unknown_outcome_ttl')::interval)));
     times := jsonb_build_object('expires_at', ends_at, 'keep_until', keep_until);
     status := 100;
   END IF;
@@ -999,6 +1008,493 @@ GRANT EXECUTE ON FUNCTION @extschema@.idempotency_require, @extschema@.idempoten
   @extschema@.idempotency_claim, @extschema@.idempotency_check_size, @extschema@.idempotency_store, @extschema@.idempotency_final_errors,
   @extschema@.idempotency_check_completed, @extschema@.idempotency_setting_is TO PUBLIC;
 REVOKE ALL ON FUNCTION @extschema@.idempotency_begin, @extschema@.idempotency_complete, @extschema@.idempotency_save_final, @extschema@.idempotency_key FROM PUBLIC;
+-- Lists, counts, releases and resolves the keys whose outcome is unknown. Such a key has a mark, and
+-- its attempt has failed with a 5xx, or has been silent for idempotency.takeover_after.
+-- sql/own_commits.sql describes its row.
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_unknown_outcomes()
+RETURNS TABLE (
+  principal_id uuid, key uuid, action text, created_at timestamptz, first_status integer)
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  -- The extension's schema can be renamed, so ask the catalog before using the name in this text.
+  home regnamespace := coalesce(
+    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
+    to_regnamespace('@extschema@'));
+  silent_since timestamptz;
+BEGIN
+  EXECUTE format('SELECT %s.idempotency_silent_since()', home) INTO silent_since;
+  RETURN QUERY EXECUTE format($query$
+    SELECT principal_id, key, action, created_at, first_status
+    FROM %s.idempotency_keys, CAST(response_body ->> 'first_status' AS integer) AS first_status
+    WHERE state = 'in_progress' AND response_status = 101
+    AND coalesce(first_status >= 500, created_at <= $1)
+    ORDER BY created_at$query$, home)
+  USING silent_since;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_unknown_outcomes IS
+'Lists the keys whose handler committed a write and then failed or went silent, so their retries '
+'get `outcome_unknown`. `first_status` is null if there was no response. Reads the whole table. '
+'Example: SELECT key, action FROM idempotency_unknown_outcomes();';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_silent_since()
+RETURNS timestamptz
+LANGUAGE sql VOLATILE PARALLEL UNSAFE
+RETURN pg_catalog.timezone('UTC', pg_catalog.timezone('UTC', pg_catalog.clock_timestamp())
+  OPERATOR(pg_catalog.-) @extschema@.idempotency_setting('takeover_after')::pg_catalog.interval);
+
+COMMENT ON FUNCTION @extschema@.idempotency_silent_since IS
+'Internal: an attempt that began at this time or earlier no longer counts as running.';
+
+-- idempotency_open_cases calls this function with the privileges of the table's owner, so it must
+-- not call another one of ours.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_count_open_cases(keys regclass, silent_since timestamptz)
+RETURNS TABLE (cases bigint, oldest_age interval, first_expiry timestamptz)
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+SET jit = off
+AS $$
+BEGIN
+  RETURN QUERY EXECUTE format($query$
+    SELECT count(*), $2 - min(created_at), min(expires_at)
+    FROM %s
+    WHERE response_status = 101 AND state = 'in_progress'
+    AND coalesce((response_body ->> 'first_status')::integer >= 500, created_at <= $1)$query$, keys)
+  USING silent_since, clock_timestamp();
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_count_open_cases IS
+'Internal: the part of idempotency_open_cases that both installations share.';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_release(principal_id uuid, key uuid)
+RETURNS boolean
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  home regnamespace := coalesce(
+    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
+    to_regnamespace('@extschema@'));
+  earlier_principal text := current_setting('app.principal', true);
+  silent_since timestamptz;
+  deleted bigint;
+BEGIN
+  PERFORM set_config('app.principal', principal_id::text, true); -- for row-level security
+  EXECUTE format('SELECT %s.idempotency_silent_since()', home) INTO silent_since;
+  EXECUTE format($query$
+    DELETE FROM %s.idempotency_keys
+    WHERE principal_id = $1 AND key = $2 AND state = 'in_progress' AND response_status = 101
+    AND coalesce((response_body ->> 'first_status')::integer >= 500, created_at <= $3)$query$, home)
+  USING principal_id, key, silent_since;
+  GET DIAGNOSTICS deleted = ROW_COUNT;
+  PERFORM set_config('app.principal', earlier_principal, true);
+  RETURN deleted > 0;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_release IS
+'Frees a key whose outcome is unknown. Its retry then runs the handler again, so undo the first '
+'request''s writes beforehand. Returns false for any other key. Example: see docs/own-commits.md.';
+
+-- Returns response_status and response_body for the row, as idempotency_close would make them.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_stored_form(
+  status integer, body jsonb, headers jsonb, OUT response_status smallint, OUT response_body jsonb)
+LANGUAGE plpgsql IMMUTABLE PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  given jsonb := '{"Cache-Control": "no-store"}';
+  name text;
+  value jsonb;
+BEGIN
+  IF jsonb_typeof(headers) <> 'object' THEN
+    RAISE invalid_parameter_value USING
+      MESSAGE = 'headers must be a JSON object',
+      DETAIL = format('It is of the type %s.', jsonb_typeof(headers)),
+      HINT = 'Pass the headers of the response, such as {"Location": "/orders/7"}.';
+  ELSIF body IS NOT NULL THEN
+    given := given || jsonb_build_object('Content-Type',
+      CASE WHEN status < 300 THEN 'application/json' ELSE 'application/problem+json' END);
+  END IF;
+  FOR name, value IN SELECT * FROM jsonb_each(headers) LOOP
+    name := replace(initcap(name COLLATE "C"), 'Etag', 'ETag');
+    IF name COLLATE "C" !~ '^[A-Za-z0-9_-]+$'
+      OR name IN ('Set-Cookie', 'Content-Length', 'Transfer-Encoding', 'Connection')
+      OR jsonb_typeof(value) <> 'string'
+      OR value #>> '{}' COLLATE "C" !~ '^[ -~]*$'
+    THEN
+      RAISE invalid_parameter_value USING
+        MESSAGE = format('the header "%s" cannot be replayed', name),
+        DETAIL = 'A header needs a value of printable ASCII, and must not be a cookie or belong to '
+          'one connection.',
+        HINT = 'Correct the header, or leave it out.';
+    END IF;
+    given := given || jsonb_build_object(name, value);
+  END LOOP;
+
+  IF (status BETWEEN 200 AND 299
+    OR status BETWEEN 301 AND 303 AND given ? 'Location'
+    OR status BETWEEN 400 AND 499 AND status NOT IN (401, 428, 429)) IS NOT TRUE
+  THEN
+    RAISE SQLSTATE 'IK004' USING
+      MESSAGE = format('status %s is not final', coalesce(status::text, 'null')),
+      DETAIL = 'Final are 2xx, 301 to 303 with a Location, and 4xx except for 401, 428 and 429.',
+      HINT = 'To let the retry run the handler again, call idempotency_release.';
+  ELSIF status IN (204, 205) AND body IS NOT NULL THEN
+    RAISE invalid_parameter_value USING
+      MESSAGE = format('a response with the status %s has no body', status),
+      DETAIL = 'HTTP does not allow one.',
+      HINT = 'Leave the body out, or use the status 200.';
+  END IF;
+
+  IF coalesce(headers, '{}') = '{}' THEN
+    response_status := status;
+    response_body := body;
+  ELSE
+    response_status := -status;
+    response_body := jsonb_strip_nulls(jsonb_build_object('headers', given, 'body',
+      CASE WHEN given ->> 'Content-Type' LIKE '%json%' THEN body::text ELSE body #>> '{}' END));
+  END IF;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_stored_form IS
+'Internal: checks the response that an operator has given to idempotency_resolve.';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_resolve(
+  principal_id uuid, key uuid, status integer, body jsonb DEFAULT NULL, headers jsonb DEFAULT NULL,
+  resource_id uuid DEFAULT NULL)
+RETURNS void
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  home regnamespace := coalesce(
+    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
+    to_regnamespace('@extschema@'));
+  earlier_principal text := current_setting('app.principal', true);
+  silent_since timestamptz;
+  response record;
+  held record;
+  refusal text;
+BEGIN
+  EXECUTE format('SELECT * FROM %s.idempotency_stored_form($1, $2, $3)', home)
+  INTO response
+  USING status, body, headers;
+  IF body ->> 'id' COLLATE "C" ~* '^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$' THEN
+    resource_id := coalesce(resource_id, (body ->> 'id')::uuid);
+  END IF;
+
+  -- A close, a release and another resolve need this lock too, so the first of them decides.
+  PERFORM set_config('app.principal', principal_id::text, true); -- for row-level security
+  EXECUTE format('SELECT %s.idempotency_silent_since()', home) INTO silent_since;
+  EXECUTE format($query$
+    SELECT state, response_status, action, created_at, expires_at,
+      CASE state WHEN 'in_progress' THEN response_body ->> 'first_status' END AS first_status,
+      CASE state WHEN 'in_progress' THEN response_body ->> 'expires_at' END AS end_of_ttl
+    FROM %s.idempotency_keys
+    WHERE principal_id = $1 AND key = $2
+    FOR UPDATE$query$, home)
+  INTO held
+  USING principal_id, key;
+  refusal := CASE
+    WHEN held.state IS NULL THEN 'There is no such key. It may have expired, or been released.'
+    WHEN starts_with(held.action, '(settled) ') THEN 'The key has been settled already.'
+    WHEN held.response_status = 102 THEN 'Its request runs in steps, which a retry finishes.'
+    WHEN held.state = 'completed' OR held.first_status::integer < 500 AND held.response_status = 101
+    THEN 'Its request has finished.'
+    WHEN held.first_status IS NULL AND held.created_at > silent_since
+    THEN 'Its request may still be running, until idempotency.takeover_after has passed.'
+    WHEN held.response_status IS DISTINCT FROM 101
+    THEN 'Its request has committed nothing, so a retry runs it.'
+  END;
+  IF refusal IS NOT NULL THEN
+    RAISE object_not_in_prerequisite_state USING
+      MESSAGE = 'the key has no unknown outcome',
+      DETAIL = refusal,
+      HINT = 'Pass principal_id and key as idempotency_lookup or idempotency_unknown_outcomes '
+        'returns them.';
+  END IF;
+
+  -- The client gets at least a whole ttl to fetch the response.
+  EXECUTE format($query$
+    UPDATE %s.idempotency_keys
+    SET state = 'completed', action = $3, response_status = $4, response_body = $5,
+      resource_id = $6, expires_at = $7
+    WHERE principal_id = $1 AND key = $2$query$, home)
+  USING principal_id, key, '(settled) ' || held.action,
+    response.response_status, response.response_body, resource_id,
+    greatest(held.expires_at, clock_timestamp()
+      + make_interval(secs => extract(epoch FROM held.end_of_ttl::timestamptz - held.created_at)));
+  PERFORM set_config('app.principal', earlier_principal, true);
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_resolve IS
+'Stores a response for a key whose outcome is unknown, so that its retries get that response. '
+'Raises 55000 for any other key. For a body that is not JSON, pass a JSON string, and its '
+'`Content-Type` in `headers`. Example: see docs/own-commits.md.';
+
+-- Every role may call these functions, because they need the caller's own privileges on the table.
+GRANT EXECUTE ON FUNCTION
+  @extschema@.idempotency_unknown_outcomes,
+  @extschema@.idempotency_silent_since,
+  @extschema@.idempotency_count_open_cases,
+  @extschema@.idempotency_release,
+  @extschema@.idempotency_stored_form
+TO PUBLIC;
+
+-- idempotency_install grants this function to idempotency_app.
+REVOKE ALL ON FUNCTION @extschema@.idempotency_resolve FROM PUBLIC;
+-- Finds the request of a support ticket, and says what has become of it.
+--
+-- idempotency_lookup calls this function with the privileges of the table's owner, so it must not
+-- call another one of ours. That is why it derives principals and keys by itself, as
+-- idempotency_open does with the key_format text. Every other format stores its keys in the same way.
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_read_request(
+  keys regclass, silent_since timestamptz, user_id text, header text, tenant text, guest boolean)
+RETURNS TABLE (
+  outcome text, action text, created_at timestamptz, status integer, resource_id uuid,
+  principal_id uuid, stored_key uuid, meaning text)
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  a_uuid constant text := '^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$';
+  -- What idempotency_key makes of the parts in $1.
+  derive constant text := $query$
+    SELECT encode(substr(set_byte(set_byte(hash,
+      6, get_byte(hash, 6) & 15 | 128), 8, get_byte(hash, 8) & 63 | 128), 1, 16), 'hex')::uuid
+    FROM (
+      SELECT sha256(string_agg(convert_to(length(bytes) || ':', 'UTF8') || bytes, '' ORDER BY place))
+      FROM unnest($1) WITH ORDINALITY AS parts (part, place), convert_to(part, 'UTF8') AS bytes
+      WHERE part IS NOT NULL) AS hashed (hash)$query$;
+  given text := btrim(header, E' \t\r\n');
+  is_uuid boolean := user_id COLLATE "C" ~* a_uuid;
+  key uuid;
+  id text;
+  derived uuid;
+  principals uuid[];
+  stored_keys uuid[];
+  earlier_principal text := current_setting('app.principal', true);
+  found record;
+BEGIN
+  IF coalesce(user_id, '') = '' OR coalesce(given, '') = '' THEN
+    RAISE null_value_not_allowed USING
+      MESSAGE = 'user_id and key must not be null or empty',
+      DETAIL = 'A key belongs to a user, so it takes both to find a request.',
+      HINT = 'Pass the id that your service passes, and the key as the client has sent it.';
+  END IF;
+
+  -- A quoted key (RFC 9651) can have escapes, and parameters after it.
+  given := coalesce(
+    regexp_replace(substring(given FROM E'^"((?:[^"\\\\]|\\\\.)*)"'), E'\\\\(.)', E'\\1', 'g'),
+    given);
+  IF given COLLATE "C" ~* a_uuid AND given <> '00000000-0000-0000-0000-000000000000' THEN
+    key := given;
+  ELSE
+    EXECUTE derive INTO key USING ARRAY[given];
+  END IF;
+
+  tenant := nullif(tenant, '');
+  IF guest THEN
+    EXECUTE derive INTO principal_id USING ARRAY['guests', tenant];
+    principals := ARRAY[principal_id];
+    -- The libraries pass the hash of a guest's id. The caller may have the id or the hash.
+    FOREACH id IN ARRAY ARRAY[encode(sha256(convert_to(user_id, 'UTF8')), 'hex'), user_id] LOOP
+      EXECUTE derive INTO derived USING ARRAY['guest', id, key::text];
+      stored_keys := stored_keys || overlay(overlay(derived::text
+        PLACING left(key::text, 15) FROM 1) PLACING substr(key::text, 20, 1) FROM 20)::uuid;
+    END LOOP;
+  ELSE
+    EXECUTE derive INTO derived
+    USING ARRAY['user', tenant, CASE WHEN is_uuid THEN user_id::uuid::text ELSE user_id END];
+    -- A UUID is usually the principal itself, but an application may derive each principal.
+    principals := CASE
+      WHEN is_uuid AND tenant IS NULL THEN ARRAY[user_id::uuid, derived]
+      ELSE ARRAY[derived]
+    END;
+    stored_keys := ARRAY[key];
+  END IF;
+
+  FOREACH principal_id IN ARRAY principals LOOP
+    PERFORM set_config('app.principal', principal_id::text, true); -- for row-level security
+    EXECUTE format($query$
+      SELECT key::uuid, action::text, created_at::timestamptz, state = 'completed' AS is_completed,
+        response_status::integer, resource_id::uuid,
+        CASE state WHEN 'in_progress' THEN (response_body ->> 'first_status')::integer END
+          AS first_status
+      FROM %s
+      WHERE principal_id = $1 AND key = ANY ($2)$query$, keys)
+    INTO found
+    USING principal_id, stored_keys;
+    EXIT WHEN found.key IS NOT NULL;
+  END LOOP;
+  PERFORM set_config('app.principal', earlier_principal, true);
+
+  IF found.key IS NULL THEN
+    principal_id := NULL;
+    outcome := 'not_found';
+    meaning := 'This does not show that nothing has happened. The request may be running in one '
+      'transaction, have failed or expired, or have another user or tenant.';
+  ELSIF starts_with(found.action, '(settled) ') THEN
+    outcome := 'settled';
+    meaning := 'Its outcome was unknown, and an operator has stored this response.';
+  ELSIF found.is_completed AND found.response_status = 102 THEN
+    outcome := 'in_progress';
+    meaning := 'Some of its steps are done, and a retry runs the others.';
+  ELSIF found.is_completed THEN
+    outcome := 'completed';
+    meaning := 'The request has finished with this status, and retries do not run it again.';
+  ELSIF found.response_status = 101 AND found.first_status < 500 THEN
+    outcome := 'completed';
+    meaning := 'The request has finished with this status, but its response could not be stored.';
+  ELSIF found.first_status IS NULL AND found.created_at > silent_since THEN
+    outcome := 'in_progress';
+    meaning := 'The request is running, or its process has died a short time ago.';
+  ELSIF found.response_status = 101 THEN
+    outcome := 'unknown';
+    meaning := 'The request may have changed something, and did not finish. Check your data, '
+      'then resolve or release the key.';
+  ELSE
+    outcome := 'in_progress';
+    meaning := 'The request did not finish, and we saw no write. A retry runs it again.';
+  END IF;
+
+  stored_key := found.key;
+  action := regexp_replace(found.action, '^([(](settled|header)[)] )+', '');
+  created_at := found.created_at;
+  status := CASE
+    WHEN found.is_completed THEN nullif(abs(found.response_status), 102)
+    ELSE found.first_status
+  END;
+  -- In progress, this column has the attempt's id, which is the permission to mark the key.
+  resource_id := CASE WHEN found.is_completed THEN found.resource_id END;
+  RETURN NEXT;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_read_request IS
+'Internal: the part of idempotency_lookup that both installations share.';
+
+-- Every role may call this function, because it needs the caller's own privileges on the table.
+GRANT EXECUTE ON FUNCTION @extschema@.idempotency_read_request TO PUBLIC;
+-- Looks for secrets in the stored responses. An application that never stored its tokens does so
+-- once it has keys, unless their routes have the rule one_time_secret.
+--
+-- idempotency_stored_secrets calls this function with the privileges of the table's owner, so it
+-- must not call another one of ours. Nor may it return anything that comes from a response.
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_search_secrets(keys regclass, sample integer)
+RETURNS TABLE (action text, reason text, responses bigint)
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+SET jit = off
+AS $$
+DECLARE
+  -- A busy route must not crowd out a rare one, and a few large responses must not take long.
+  responses_per_action constant integer := 10;
+  responses_in_all constant integer := 1000;
+  characters_per_response constant integer := 65536;
+  stored_bytes_per_response constant integer := 262144;
+  -- A path can have a token itself, so we hide each segment that could be an id, except for "v1".
+  an_id constant text := '/(?!v[0-9]+(?:[/ ]|$))(?:[^/ ]*[0-9][^/ ]*|[^/ ]{20,})';
+  -- Each reason, with a pattern for the text of a response. Capitals do not matter.
+  signs constant jsonb := jsonb_build_object(
+    'a member or header whose name suggests a secret',
+      '"[\w-]*(token|secret|passw|passphrase|api.?key|private.?key|credential|jwt|invit'
+      '|recovery.?code|backup.?code)[\w-]*": *(\[\s*)?"[^"]',
+    'a JSON Web Token', 'eyJ[\w-]{8,}\.[\w-]{8,}\.',
+    'a password hash', '\$(2[aby]|[56y]|argon2|scrypt|bcrypt|pbkdf2)[\w-]*\$|pbkdf2[_:]sha|scrypt:\d',
+    'a private key', '-----BEGIN [A-Z ]*PRIVATE KEY',
+    'the key of a known service', '\m([sr]k_(live|test)_|whsec_|gh[pousr]_|xox[bp]-|AKIA)\w{12}',
+    'a link with a credential',
+      'otpauth://|://[^/\s:"]+:[^/\s@"]+@|[?&][\w-]*(token|signature|secret|key)=[^&"\s]{12}');
+  telling_name constant text :=
+    'token|secret|passw|credential|\mkeys?\M|api.?key|invit|export|backup|config';
+  a_file constant text := 'attachment|csv|zip|pdf|octet-stream|spreadsheet';
+  chosen record;
+  stored record;
+  actions text[];
+  reasons text[];
+  found text[];
+  read bigint := 0;
+BEGIN
+  IF (sample > 0) IS NOT TRUE THEN
+    RAISE invalid_parameter_value USING
+      MESSAGE = 'sample must be positive',
+      DETAIL = 'It is the number of recent keys among which the function looks.',
+      HINT = 'Leave it out to use 20,000.';
+  END IF;
+
+  FOR chosen IN EXECUTE format($query$
+    SELECT principal_id, key, route
+    FROM (
+      SELECT principal_id, key, route,
+        row_number() OVER (PARTITION BY route ORDER BY response_status / 100 <> 2, expires_at DESC)
+      FROM (
+        SELECT principal_id, key, response_status, expires_at, regexp_replace(regexp_replace(
+          action COLLATE "C", '^([(](settled|header|draft)[)] )+', ''), $2, '/*', 'g') AS route
+        FROM (
+          SELECT principal_id, key, action, abs(response_status) AS response_status, expires_at,
+            state = 'completed' AND response_body IS NOT NULL AS has_response
+          FROM %s
+          ORDER BY expires_at DESC
+          LIMIT $1) AS recent
+        WHERE has_response) AS named) AS numbered
+    WHERE row_number <= $3
+    ORDER BY row_number
+    LIMIT $4$query$, keys)
+    USING sample, an_id, responses_per_action, responses_in_all
+  LOOP
+    -- A whole response has a negative status, and its text in the member "body".
+    EXECUTE format($query$
+      SELECT body IS NULL AS is_large, body = '{"one_time_secret": true}' AS is_withheld,
+        is_whole AND (body ? 'base64' OR concat(body #>> '{headers,Content-Type}',
+          body #>> '{headers,Content-Disposition}') ~* $3) AS is_file,
+        left(CASE WHEN is_whole THEN concat(body -> 'headers', body ->> 'body') ELSE body::text END,
+          $4) AS content
+      FROM (
+        SELECT response_status < 0 AS is_whole,
+          CASE WHEN pg_column_size(response_body) <= $5 THEN response_body END AS body
+        FROM %s
+        WHERE principal_id = $1 AND key = $2) AS response$query$, keys)
+    INTO stored
+    USING chosen.principal_id, chosen.key, a_file, characters_per_response,
+      stored_bytes_per_response;
+    CONTINUE WHEN stored.is_large IS NULL OR stored.is_withheld;
+
+    read := read + 1;
+    found := array_remove(ARRAY[
+        CASE WHEN stored.is_large THEN 'a response that is too large to be read' END,
+        CASE WHEN stored.is_file THEN 'a file' END,
+        CASE WHEN chosen.route ~* telling_name THEN 'the name of the action' END], NULL)
+      || ARRAY(SELECT key FROM jsonb_each_text(signs) WHERE stored.content COLLATE "C" ~* value);
+    reasons := reasons || found;
+    actions := actions || array_fill(chosen.route::text, ARRAY[cardinality(found)]);
+  END LOOP;
+
+  RETURN QUERY
+  SELECT hit.action, hit.reason, count(*)
+  FROM unnest(actions, reasons) AS hit (action, reason)
+  GROUP BY 1, 2
+  ORDER BY hit.action COLLATE "C", hit.reason COLLATE "C";
+  RETURN QUERY
+  SELECT NULL, 'only these responses were read, and a secret can look like any other value', read;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_search_secrets IS
+'Internal: the part of idempotency_stored_secrets that both installations share.';
+
+-- Every role may call this function, because it needs the caller's own privileges on the table.
+GRANT EXECUTE ON FUNCTION @extschema@.idempotency_search_secrets TO PUBLIC;
 -- idempotency_close in PL/pgSQL: takes the response of a handler or the result of a step, and tells
 -- the library what to do next.
 
@@ -2150,11 +2646,16 @@ DECLARE
 BEGIN
   IF principal_id IS NULL OR key IS NULL THEN
     RETURN; -- the header has no effect
-  ELSIF id IS NULL THEN
-    SELECT p.status, p.headers, p.body INTO status, headers, body
-    FROM @extschema@.idempotency_problem('validation_failed', correlation_id, key) AS p;
-    RETURN;
-  ELSIF length(request_sha256) <> 32 THEN
+  ELSIF id IS NULL THEN -- a service can have another key_format than this session
+    id := @extschema@.idempotency_key_of_header(key, 'text');
+    PERFORM FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = principal_id AND k.key = id;
+    IF NOT FOUND THEN
+      SELECT p.status, p.headers, p.body INTO status, headers, body
+      FROM @extschema@.idempotency_problem('validation_failed', correlation_id, key) AS p;
+      RETURN;
+    END IF;
+  END IF;
+  IF length(request_sha256) <> 32 THEN
     RAISE invalid_parameter_value USING
       MESSAGE = 'request_sha256 must have 32 bytes',
       DETAIL = format('It has %s.', length(request_sha256)),
@@ -3208,6 +3709,94 @@ GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_fingerprint_of,
   @extschema@.idempotency_with_response
 TO PUBLIC;
+-- The functions that report on the keys to roles which may not read the table.
+--
+-- They run with the privileges of their owner. The owner of the schema can replace what we call by
+-- name, so their bodies are in standard SQL, which PostgreSQL binds when it creates a function.
+-- Whoever drops one of the functions that they call has to drop them too.
+
+-- A forced policy can show the keys of one principal, but a report on all keys needs a policy that
+-- hides nothing. Otherwise the report would miss keys in silence.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_keys_to_read(needs_all_keys boolean)
+RETURNS regclass
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  keys regclass := to_regclass('@extschema@.idempotency_keys');
+BEGIN
+  IF (
+    SELECT count(*) < 2
+    FROM pg_class
+    WHERE oid IN (keys, to_regclass('@extschema@.idempotency_settings'))
+    AND pg_has_role(relowner, CURRENT_USER, 'MEMBER'))
+  THEN
+    RAISE insufficient_privilege USING
+      MESSAGE = 'the functions of pg_idempotency do not belong to '
+        'the owner of the table idempotency_keys',
+      HINT = 'Run migrations/migrate up as a superuser, or as a member of both roles.';
+  ELSIF row_security_active(keys) AND NOT (
+    SELECT coalesce(bool_and(polpermissive) AND bool_or(
+      condition = 'true' OR NOT needs_all_keys AND condition LIKE '%''app.principal''%'), false)
+    FROM pg_policy, pg_get_expr(polqual, polrelid) AS condition
+    WHERE polrelid = keys AND polcmd IN ('r', '*')
+    AND EXISTS (SELECT FROM unnest(polroles) AS role WHERE role = 0 OR pg_has_role(role, 'USAGE')))
+  THEN
+    RAISE insufficient_privilege USING
+      MESSAGE = 'row-level security hides keys from the owner of their table',
+      DETAIL = 'The policies of idempotency_keys are forced on its owner, who reads it for you.',
+      HINT = format('Run: CREATE POLICY reports ON %s FOR SELECT TO %I USING (true);',
+        keys, CURRENT_USER);
+  END IF;
+  RETURN keys;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_keys_to_read IS
+'Internal: the table of keys, if it is ours and no policy hides the keys that a report needs.';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_lookup(
+  user_id text, key text, tenant text DEFAULT NULL, guest boolean DEFAULT false)
+RETURNS TABLE (
+  outcome text, action text, created_at timestamptz, status integer, resource_id uuid,
+  principal_id uuid, stored_key uuid, meaning text)
+LANGUAGE sql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+  SELECT request.*
+  FROM @extschema@.idempotency_keys_to_read(false) AS keys,
+    @extschema@.idempotency_read_request(
+      keys, @extschema@.idempotency_silent_since(), user_id, key, tenant, guest) AS request;
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_open_cases()
+RETURNS TABLE (cases bigint, oldest_age interval, first_expiry timestamptz)
+LANGUAGE sql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+  SELECT counted.*
+  FROM @extschema@.idempotency_keys_to_read(true) AS keys,
+    @extschema@.idempotency_count_open_cases(
+      keys, @extschema@.idempotency_silent_since()) AS counted;
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_stored_secrets(sample integer DEFAULT 20000)
+RETURNS TABLE (action text, reason text, responses bigint)
+LANGUAGE sql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+  SELECT *
+  FROM @extschema@.idempotency_search_secrets(@extschema@.idempotency_keys_to_read(true), sample);
+END;
+
+GRANT EXECUTE ON FUNCTION @extschema@.idempotency_keys_to_read TO PUBLIC;
+
+-- idempotency_install grants these functions.
+REVOKE ALL ON FUNCTION
+  @extschema@.idempotency_lookup,
+  @extschema@.idempotency_open_cases,
+  @extschema@.idempotency_stored_secrets
+FROM PUBLIC;
 -- The responses that the server makes, in PL/pgSQL: our problem documents, and stored responses
 -- with their headers.
 
@@ -3778,6 +4367,7 @@ COMMENT ON VIEW @extschema@.idempotency_waiting IS
 --
 --   (header)   the client has chosen a key that could be that of a step
 --   (draft)    the response to a preview or an autosave, which does not spend the key of its form
+--   (settled)  the response that an operator has given to a request whose outcome was unknown
 --
 -- Both installations call these functions, with the privileges of their own caller.
 
@@ -3788,7 +4378,7 @@ LANGUAGE plpgsql STABLE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  labels text := '^([(](header|draft)[)] )+';
+  labels text := '^([(](header|draft|settled)[)] )+';
   stored text;
   fingerprint bytea;
   has_request boolean;
@@ -3920,8 +4510,8 @@ TO PUBLIC;
 --                    first_status  the status of an unstored response, which has ended the attempt
 --
 -- However short the ttl is, neither a retry nor the cleanup may treat a running attempt as expired.
--- So keep_until is at least a day after the time of a takeover, and a new row expires at
--- keep_until.
+-- So keep_until is unknown_outcome_ttl, which is at least a day, after the time of a takeover, and
+-- a new row expires at keep_until.
 --
 -- Both installations call these functions, with the privileges of their own caller. The statements
 -- here are planned anew in each call, so each installation has its own code for the usual request:
@@ -4052,16 +4642,22 @@ DECLARE
   has_lost_mark boolean :=
     response @> '{"marked": true}' AND has_mark IS NOT TRUE AND NOT is_temporary;
   is_stored boolean;
+  is_settled boolean;
   is_deleted boolean;
+  times jsonb;
   expiry timestamptz;
   verdict text;
 BEGIN
   IF has_mark IS NULL THEN
-    EXECUTE format(
-      'SELECT state = ''completed'' FROM %s WHERE %s AND created_at = $3', keys, of_key)
-    INTO is_stored
+    EXECUTE format($query$
+      SELECT state = 'completed', starts_with(action, '(settled) ')
+      FROM %s
+      WHERE %s AND created_at = $3$query$, keys, of_key)
+    INTO is_stored, is_settled
     USING principal, id, (claim ->> 'created_at')::timestamptz;
-    IF is_stored THEN
+    IF is_settled THEN -- an operator took the attempt for dead, so its client has to get that response
+      RETURN CASE WHEN status < 500 THEN 'replaced' ELSE 'watch' END;
+    ELSIF is_stored THEN
       RETURN 'stored_before';
     END IF;
   END IF;
@@ -4073,7 +4669,7 @@ BEGIN
     USING keys, claim, response;
     IF verdict <> 'free' OR has_mark IS NULL THEN
       RETURN CASE
-        WHEN verdict = 'deleted' THEN 'send'
+        WHEN verdict = 'deleted' OR verdict = 'unknown' AND status >= 500 THEN 'send'
         WHEN status >= 500 THEN 'watch'
         WHEN verdict = 'unknown' THEN 'unknown'
         ELSE 'replaced'
@@ -4109,10 +4705,15 @@ BEGIN
   IF verdict = 'store' THEN
     RETURN verdict;
   ELSIF verdict <> 'free' THEN
-    IF is_marked THEN -- a statement of its own, since Citus refuses this cast within an UPDATE
-      EXECUTE format('SELECT response_body ->> ''keep_until'' FROM %s WHERE %s', keys, of_key)
-      INTO expiry
+    IF is_marked THEN -- a statement of its own, since Citus refuses these casts within an UPDATE
+      EXECUTE format('SELECT response_body FROM %s WHERE %s', keys, of_key)
+      INTO times
       USING principal, id;
+      expiry := times ->> 'keep_until';
+      IF status < 500 THEN -- the outcome is known, so the key does not wait for an operator
+        expiry := least(expiry, greatest((times ->> 'expires_at')::timestamptz,
+          clock_timestamp() + interval '24 hours'));
+      END IF;
     ELSE -- the key is free, but its row stays for a late write of the handler
       expiry := clock_timestamp() + make_interval(secs => (claim ->> 'takeover_seconds')::integer);
     END IF;
@@ -4142,72 +4743,11 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_end_attempt IS
 'Internal: decides what becomes of the key of an attempt with own commits.';
 
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_unknown_outcomes()
-RETURNS TABLE (
-  principal_id uuid, key uuid, action text, created_at timestamptz, first_status integer)
-LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
-SET search_path = pg_catalog, pg_temp
-AS $$
-DECLARE
-  -- The extension's schema can be renamed, so ask the catalog before using the name in this text.
-  home regnamespace := coalesce(
-    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
-    to_regnamespace('@extschema@'));
-BEGIN
-  RETURN QUERY EXECUTE format($query$
-    SELECT principal_id, key, action, created_at, first_status
-    FROM %1$s.idempotency_keys, CAST(response_body ->> 'first_status' AS integer) AS first_status
-    WHERE state = 'in_progress' AND response_status = 101
-    AND coalesce(first_status >= 500, created_at <= $1 - (
-      SELECT %1$s.idempotency_setting('takeover_after')::interval))
-    ORDER BY created_at$query$, home)
-  USING clock_timestamp();
-END
-$$;
-
-COMMENT ON FUNCTION @extschema@.idempotency_unknown_outcomes IS
-'Lists the keys whose handler committed a write and then failed or went silent, so their retries '
-'get `outcome_unknown`. `first_status` is null if there was no response. Reads the whole table. '
-'Example: SELECT key, action FROM idempotency_unknown_outcomes();';
-
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_release(principal_id uuid, key uuid)
-RETURNS boolean
-LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
-SET search_path = pg_catalog, pg_temp
-AS $$
-DECLARE
-  home regnamespace := coalesce(
-    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
-    to_regnamespace('@extschema@'));
-  earlier_principal text := current_setting('app.principal', true);
-  takeover_after interval;
-  deleted bigint;
-BEGIN
-  PERFORM set_config('app.principal', principal_id::text, true); -- for row-level security
-  EXECUTE format('SELECT %s.idempotency_setting(''takeover_after'')', home) INTO takeover_after;
-  EXECUTE format($query$
-    DELETE FROM %s.idempotency_keys
-    WHERE principal_id = $1 AND key = $2 AND state = 'in_progress' AND response_status = 101
-    AND coalesce((response_body ->> 'first_status')::integer >= 500, created_at <= $3)$query$, home)
-  USING principal_id, key, clock_timestamp() - takeover_after;
-  GET DIAGNOSTICS deleted = ROW_COUNT;
-  PERFORM set_config('app.principal', earlier_principal, true);
-  RETURN deleted > 0;
-END
-$$;
-
-COMMENT ON FUNCTION @extschema@.idempotency_release IS
-'Frees a key that `idempotency_unknown_outcomes` lists. Its retry then runs the handler again, '
-'so undo the first request''s writes beforehand. Returns false for any other key. '
-'Example: see docs/own-commits.md.';
-
 -- Every role may call these functions, because they need the caller's own privileges on the table.
 GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_meet_attempt,
   @extschema@.idempotency_pace_retry,
-  @extschema@.idempotency_end_attempt,
-  @extschema@.idempotency_unknown_outcomes,
-  @extschema@.idempotency_release
+  @extschema@.idempotency_end_attempt
 TO PUBLIC;
 -- A crash can lose an asynchronous commit, and a failover can lose any commit that the standby had
 -- not received. If a library has seen the mark of its attempt commit, and the key has no mark, the
@@ -4238,6 +4778,8 @@ DECLARE
     AND NOT response @> '{"has_effect": true}' AND NOT claim ? 'has_steps';
   has_no_principal boolean;
   ttl interval;
+  unknown_outcome_ttl interval;
+  expiry timestamptz;
   keep_until timestamptz;
   body jsonb;
   is_ours boolean;
@@ -4264,14 +4806,15 @@ BEGIN
     RETURN 'free';
   END IF;
 
-  EXECUTE format('SELECT coalesce($1, %s.idempotency_setting(''key_ttl''))', home)
-  INTO ttl
+  EXECUTE format($query$
+    SELECT coalesce($1, %1$s.idempotency_setting('key_ttl')),
+      %1$s.idempotency_setting('unknown_outcome_ttl')$query$, home)
+  INTO ttl, unknown_outcome_ttl
   USING claim ->> 'ttl';
-  keep_until := greatest(
-    (claimed_at AT TIME ZONE 'UTC' + ttl) AT TIME ZONE 'UTC',
-    claimed_at + make_interval(hours => 24, secs => (claim ->> 'takeover_seconds')::integer));
-  body := jsonb_build_object(
-    'first_status', 500, 'keep_until', keep_until, 'expires_at', keep_until);
+  expiry := (claimed_at AT TIME ZONE 'UTC' + ttl) AT TIME ZONE 'UTC';
+  keep_until := greatest(expiry, claimed_at + make_interval(
+    secs => (claim ->> 'takeover_seconds')::integer + extract(epoch FROM unknown_outcome_ttl)));
+  body := jsonb_build_object('first_status', 500, 'keep_until', keep_until, 'expires_at', expiry);
 
   -- The row gets a new attempt id, so a repeated close cannot take its mark for the lost one. A row
   -- without a mark can also be that of a retry, which then fails before it writes. The claim of a
@@ -4652,7 +5195,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_keys_of_guest IS
 
 -- A running request keeps the rows that stop a concurrent retry from repeating its work:
 --
---   a row in progress   until its attempt has ended, however long that takes. It has no response.
+--   a row in progress   until its attempt has ended, or has been silent for a day. It has no response.
 --   its steps           until none has begun for takeover_after. Only time tells a request between
 --                       two steps (status 102) from one that was given up.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_erase_keys(
@@ -4673,6 +5216,8 @@ DECLARE
   part_keys uuid[];
   silent_since timestamptz;
 BEGIN
+  EXECUTE format('SELECT %s.idempotency_silent_since()', home) INTO silent_since;
+
   -- Only the keys that exist now are deleted, so a request that commits its first step meanwhile
   -- loses nothing.
   IF requests IS NULL THEN
@@ -4724,9 +5269,6 @@ BEGIN
     part_keys := part_keys || steps.keys;
   END LOOP;
 
-  EXECUTE format('SELECT $1 - %s.idempotency_setting(''takeover_after'')::interval', home)
-  INTO silent_since
-  USING clock_timestamp();
 
   -- ANY in place of a join keeps this statement fast even if the statistics expect few keys.
   EXECUTE format($query$
@@ -4739,14 +5281,16 @@ BEGIN
       HAVING bool_or(%2$s) AND max(created_at) > $5
     ), deleted AS (
       DELETE FROM %1$s.idempotency_keys
-      WHERE principal_id = $1 AND key = ANY ($2) AND key NOT IN (TABLE running) AND NOT %3$s
+      WHERE principal_id = $1 AND key = ANY ($2) AND key NOT IN (TABLE running)
+      AND (NOT %3$s OR created_at <= $6)
       RETURNING key
     )
     SELECT (SELECT count(*) FROM deleted), count(*) - (SELECT count(*) FROM deleted)
     FROM %1$s.idempotency_keys
     WHERE principal_id = $1 AND key = ANY ($2)$query$, home, is_unfinished, is_held)
   INTO erased, kept
-  USING principal, coalesce(all_keys, part_keys), part_requests, part_keys, silent_since;
+  USING principal, coalesce(all_keys, part_keys), part_requests, part_keys, silent_since,
+    silent_since - interval '24 hours';
 END
 $$;
 
@@ -5048,6 +5592,23 @@ COMMENT ON FUNCTION @extschema@.idempotency_stats() IS
 'up to 10,000, and `earliest_expiry` is when the oldest expired key expired. If that search takes '
 'over two seconds, the function warns, and leaves null what it does not know. '
 'Example: SELECT keys, expired FROM idempotency_stats();';
+
+COMMENT ON FUNCTION @extschema@.idempotency_lookup IS
+'Finds a request by the id of its user and its key as the client sent it, under every '
+'`key_format`. Returns one row, whose `outcome` is `completed`, `in_progress`, `unknown`, `settled` '
+'or `not_found`. Its caller needs no privilege on the table. '
+'Example: SELECT outcome, status FROM idempotency_lookup(''4711'', ''order-1'');';
+
+COMMENT ON FUNCTION @extschema@.idempotency_open_cases IS
+'Counts the keys whose outcome is unknown, and says how old the oldest is and when the first '
+'expires. Reads the whole table, on which its caller needs no privilege. '
+'Example: SELECT cases, oldest_age FROM idempotency_open_cases();';
+
+COMMENT ON FUNCTION @extschema@.idempotency_stored_secrets IS
+'Lists the actions whose stored responses seem to hold a secret, with the reasons and never the '
+'secret. It reads ten responses per action among the latest `sample` keys, and at most 1,000. The '
+'last row has no action, and says how many it has read. Its caller needs no privilege on the table. '
+'Example: SELECT action, reason FROM idempotency_stored_secrets();';
 $portable$;
 -- The objects of the SQL-only installations 1.0 and 1.2, which had no list of their own. This file
 -- never grows. Each name lacks its prefix idempotency_.
@@ -5344,8 +5905,8 @@ DECLARE
   -- Programs use these objects, so they are replaced in place. The names omit idempotency_.
   released text[] := '{begin, begin_request, check_deferred, check_statement, cleanup, close,
     complete, configure, end_request, end_with_headers, erase, find_request, fingerprint,
-    has_deferrable, install, key, key_of_header, mark, open, release, save_final, schedule_cleanup,
-    setting, stats, unknown_outcomes, version, waiting,
+    has_deferrable, install, key, key_of_header, lookup, mark, open, open_cases, release, resolve,
+    save_final, schedule_cleanup, setting, stats, stored_secrets, unknown_outcomes, version, waiting,
     begin_result, claim_result, end_result, ending, http_response, next}';
   before json := current_setting('idempotency_migrate.before');
   statement text;

@@ -21,7 +21,8 @@ TASKS = {
     "Handle an HTTP request": "open close begin_request end_request end_with_headers find_request",
     "Make keys and fingerprints": "key key_of_header fingerprint",
     "Install and configure": "install version configure setting",
-    "Clean up and monitor": "cleanup schedule_cleanup erase stats unknown_outcomes release",
+    "Clean up and monitor": "cleanup schedule_cleanup erase stats stored_secrets",
+    "Find and settle a request": "lookup open_cases unknown_outcomes resolve release",
 }
 # Applications do not call these, so the page only names them.
 OTHERS = {

@@ -119,7 +119,8 @@ private:
 int takeover_seconds() { return static_cast<int>((settings::takeover_after() + USECS_PER_SEC - 1) / USECS_PER_SEC); }
 
 Attempt attempt_of(const Request& request, const Uuid& id) {
-    return {id, std::max(request.expires_at, request.called_at + settings::takeover_after() + USECS_PER_DAY)};
+    const TimestampTz silent_at = request.called_at + settings::takeover_after();
+    return {id, std::max(request.expires_at, silent_at + settings::unknown_outcome_ttl())};
 }
 
 Meeting meet_attempt(const char* schema, const Request& request) {

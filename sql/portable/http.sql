@@ -250,11 +250,16 @@ DECLARE
 BEGIN
   IF principal_id IS NULL OR key IS NULL THEN
     RETURN; -- the header has no effect
-  ELSIF id IS NULL THEN
-    SELECT p.status, p.headers, p.body INTO status, headers, body
-    FROM @extschema@.idempotency_problem('validation_failed', correlation_id, key) AS p;
-    RETURN;
-  ELSIF length(request_sha256) <> 32 THEN
+  ELSIF id IS NULL THEN -- a service can have another key_format than this session
+    id := @extschema@.idempotency_key_of_header(key, 'text');
+    PERFORM FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = principal_id AND k.key = id;
+    IF NOT FOUND THEN
+      SELECT p.status, p.headers, p.body INTO status, headers, body
+      FROM @extschema@.idempotency_problem('validation_failed', correlation_id, key) AS p;
+      RETURN;
+    END IF;
+  END IF;
+  IF length(request_sha256) <> 32 THEN
     RAISE invalid_parameter_value USING
       MESSAGE = 'request_sha256 must have 32 bytes',
       DETAIL = format('It has %s.', length(request_sha256)),

@@ -68,6 +68,11 @@ plant idempotency_keys "$columns"
 as shop "INSERT INTO idempotency_keys $attempt" 2>/dev/null
 test_that 'extension: the mark of a superuser, in a table of the shop' \
   gains_nothing '^t$' sql "$database" "SELECT idempotency_mark($id, $id, $id, true)"
+reports=("SELECT count(*) FROM idempotency_lookup('a', 'b')" 'SELECT count(*) FROM idempotency_open_cases()'
+  'SELECT count(*) FROM idempotency_stored_secrets()')
+for report in "${reports[@]}"; do
+  test_that "extension: $report, in a table of the shop" gains_nothing '^1$' sql "$database" "$report"
+done
 
 install extension migrations/partitioned
 as shop 'DROP TABLE idempotency_keys_default'
@@ -126,6 +131,8 @@ replace_function idempotency_setting text text 1
 test_that 'SQL-only: a new principal, with functions of the shop' \
   gains_nothing '^t$' as shop "SELECT idempotency_add_own_principal($id)"
 test_that 'SQL-only: the cleanup, with functions of the shop' gains_nothing '^0$' as shop 'SELECT idempotency_delete_expired(1)'
+test_that 'SQL-only: the reports go with a function that the shop replaces' \
+  gains_nothing 42883 as shop "${reports[0]}"
 
 install portable
 sql "$database" "INSERT INTO principals VALUES ($id)"
@@ -138,6 +145,9 @@ test_that 'SQL-only: the cleanup, in a swapped schema' \
   gains_nothing 42501 as shop 'SELECT installed.idempotency_delete_expired(1)'
 test_that 'SQL-only: the mark, in a swapped schema' \
   gains_nothing 42501 as shop "SELECT installed.idempotency_set_mark($id, $id, $id, true)"
+for report in "${reports[@]}"; do
+  test_that "SQL-only: $report, in a swapped schema" gains_nothing 42501 as shop "${report/FROM /FROM installed.}"
+done
 in_progress="(principal_id, key, action, request_sha256, response_status, expires_at) VALUES ($id, $id, 'a', '', 0, now())"
 test_that 'SQL-only: the check before COMMIT, in a swapped schema' \
   gains_nothing 42501 as shop "INSERT INTO installed.idempotency_keys $in_progress"

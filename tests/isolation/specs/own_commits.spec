@@ -35,6 +35,15 @@ step retry_fails   { ROLLBACK; }
 session other_retry
 step retries_too   { SELECT attempt(1, 13); }
 
+session operator
+step resolves      { BEGIN; SELECT idempotency_resolve('00000000-0000-7000-8000-000000000001', key(1), 402); }
+step releases      { BEGIN; SELECT idempotency_release('00000000-0000-7000-8000-000000000001', key(1)); }
+step is_done       { COMMIT; }
+
+session other_operator
+step resolves_too  { SELECT split_part(try('SELECT idempotency_resolve(''00000000-0000-7000-8000-000000000001'', key(1), 200)'), ' | ', 3); }
+step releases_too  { SELECT idempotency_release('00000000-0000-7000-8000-000000000001', key(1)); }
+
 # A takeover waits for a mark, and happens only if that rolls back.
 permutation is_silent writes marks retries commits count_sales
 permutation is_silent writes marks retries rolls_back count_sales
@@ -55,3 +64,11 @@ permutation fails writes takes_over marks retry_commits commits count_sales
 # Parallel transactions of one handler both commit. Under a stricter isolation level, the second mark has to be undone.
 permutation writes writes_too marks marks_too commits commits_too count_sales succeeds
 permutation writes writes_strict marks marks_too commits undoes_mark commits_too count_sales succeeds
+
+# Whoever has the lock on an unknown outcome first decides it: a resolve, a release, or its own response.
+permutation writes marks commits fails resolves retries is_done
+permutation writes marks commits fails resolves releases_too is_done retries
+permutation writes marks commits fails resolves resolves_too is_done retries
+permutation writes marks commits fails releases resolves_too is_done retries
+permutation writes marks commits is_silent resolves succeeds is_done retries
+permutation writes marks commits is_silent begin_to_end resolves_too end_commits retries

@@ -1,0 +1,134 @@
+-- Finds the request of a support ticket, and says what has become of it.
+--
+-- idempotency_lookup calls this function with the privileges of the table's owner, so it must not
+-- call another one of ours. That is why it derives principals and keys by itself, as
+-- idempotency_open does with the key_format text. Every other format stores its keys in the same way.
+
+CREATE FUNCTION @extschema@.idempotency_read_request(
+  keys regclass, silent_since timestamptz, user_id text, header text, tenant text, guest boolean)
+RETURNS TABLE (
+  outcome text, action text, created_at timestamptz, status integer, resource_id uuid,
+  principal_id uuid, stored_key uuid, meaning text)
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  a_uuid constant text := '^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$';
+  -- What idempotency_key makes of the parts in $1.
+  derive constant text := $query$
+    SELECT encode(substr(set_byte(set_byte(hash,
+      6, get_byte(hash, 6) & 15 | 128), 8, get_byte(hash, 8) & 63 | 128), 1, 16), 'hex')::uuid
+    FROM (
+      SELECT sha256(string_agg(convert_to(length(bytes) || ':', 'UTF8') || bytes, '' ORDER BY place))
+      FROM unnest($1) WITH ORDINALITY AS parts (part, place), convert_to(part, 'UTF8') AS bytes
+      WHERE part IS NOT NULL) AS hashed (hash)$query$;
+  given text := btrim(header, E' \t\r\n');
+  is_uuid boolean := user_id COLLATE "C" ~* a_uuid;
+  key uuid;
+  id text;
+  derived uuid;
+  principals uuid[];
+  stored_keys uuid[];
+  earlier_principal text := current_setting('app.principal', true);
+  found record;
+BEGIN
+  IF coalesce(user_id, '') = '' OR coalesce(given, '') = '' THEN
+    RAISE null_value_not_allowed USING
+      MESSAGE = 'user_id and key must not be null or empty',
+      DETAIL = 'A key belongs to a user, so it takes both to find a request.',
+      HINT = 'Pass the id that your service passes, and the key as the client has sent it.';
+  END IF;
+
+  -- A quoted key (RFC 9651) can have escapes, and parameters after it.
+  given := coalesce(
+    regexp_replace(substring(given FROM E'^"((?:[^"\\\\]|\\\\.)*)"'), E'\\\\(.)', E'\\1', 'g'),
+    given);
+  IF given COLLATE "C" ~* a_uuid AND given <> '00000000-0000-0000-0000-000000000000' THEN
+    key := given;
+  ELSE
+    EXECUTE derive INTO key USING ARRAY[given];
+  END IF;
+
+  tenant := nullif(tenant, '');
+  IF guest THEN
+    EXECUTE derive INTO principal_id USING ARRAY['guests', tenant];
+    principals := ARRAY[principal_id];
+    -- The libraries pass the hash of a guest's id. The caller may have the id or the hash.
+    FOREACH id IN ARRAY ARRAY[encode(sha256(convert_to(user_id, 'UTF8')), 'hex'), user_id] LOOP
+      EXECUTE derive INTO derived USING ARRAY['guest', id, key::text];
+      stored_keys := stored_keys || overlay(overlay(derived::text
+        PLACING left(key::text, 15) FROM 1) PLACING substr(key::text, 20, 1) FROM 20)::uuid;
+    END LOOP;
+  ELSE
+    EXECUTE derive INTO derived
+    USING ARRAY['user', tenant, CASE WHEN is_uuid THEN user_id::uuid::text ELSE user_id END];
+    -- A UUID is usually the principal itself, but an application may derive each principal.
+    principals := CASE
+      WHEN is_uuid AND tenant IS NULL THEN ARRAY[user_id::uuid, derived]
+      ELSE ARRAY[derived]
+    END;
+    stored_keys := ARRAY[key];
+  END IF;
+
+  FOREACH principal_id IN ARRAY principals LOOP
+    PERFORM set_config('app.principal', principal_id::text, true); -- for row-level security
+    EXECUTE format($query$
+      SELECT key::uuid, action::text, created_at::timestamptz, state = 'completed' AS is_completed,
+        response_status::integer, resource_id::uuid,
+        CASE state WHEN 'in_progress' THEN (response_body ->> 'first_status')::integer END
+          AS first_status
+      FROM %s
+      WHERE principal_id = $1 AND key = ANY ($2)$query$, keys)
+    INTO found
+    USING principal_id, stored_keys;
+    EXIT WHEN found.key IS NOT NULL;
+  END LOOP;
+  PERFORM set_config('app.principal', earlier_principal, true);
+
+  IF found.key IS NULL THEN
+    principal_id := NULL;
+    outcome := 'not_found';
+    meaning := 'This does not show that nothing has happened. The request may be running in one '
+      'transaction, have failed or expired, or have another user or tenant.';
+  ELSIF starts_with(found.action, '(settled) ') THEN
+    outcome := 'settled';
+    meaning := 'Its outcome was unknown, and an operator has stored this response.';
+  ELSIF found.is_completed AND found.response_status = 102 THEN
+    outcome := 'in_progress';
+    meaning := 'Some of its steps are done, and a retry runs the others.';
+  ELSIF found.is_completed THEN
+    outcome := 'completed';
+    meaning := 'The request has finished with this status, and retries do not run it again.';
+  ELSIF found.response_status = 101 AND found.first_status < 500 THEN
+    outcome := 'completed';
+    meaning := 'The request has finished with this status, but its response could not be stored.';
+  ELSIF found.first_status IS NULL AND found.created_at > silent_since THEN
+    outcome := 'in_progress';
+    meaning := 'The request is running, or its process has died a short time ago.';
+  ELSIF found.response_status = 101 THEN
+    outcome := 'unknown';
+    meaning := 'The request may have changed something, and did not finish. Check your data, '
+      'then resolve or release the key.';
+  ELSE
+    outcome := 'in_progress';
+    meaning := 'The request did not finish, and we saw no write. A retry runs it again.';
+  END IF;
+
+  stored_key := found.key;
+  action := regexp_replace(found.action, '^([(](settled|header)[)] )+', '');
+  created_at := found.created_at;
+  status := CASE
+    WHEN found.is_completed THEN nullif(abs(found.response_status), 102)
+    ELSE found.first_status
+  END;
+  -- In progress, this column has the attempt's id, which is the permission to mark the key.
+  resource_id := CASE WHEN found.is_completed THEN found.resource_id END;
+  RETURN NEXT;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_read_request IS
+'Internal: the part of idempotency_lookup that both installations share.';
+
+-- Every role may call this function, because it needs the caller's own privileges on the table.
+GRANT EXECUTE ON FUNCTION @extschema@.idempotency_read_request TO PUBLIC;

@@ -1,0 +1,88 @@
+-- The functions that report on the keys to roles which may not read the table.
+--
+-- They run with the privileges of their owner. The owner of the schema can replace what we call by
+-- name, so their bodies are in standard SQL, which PostgreSQL binds when it creates a function.
+-- Whoever drops one of the functions that they call has to drop them too.
+
+-- A forced policy can show the keys of one principal, but a report on all keys needs a policy that
+-- hides nothing. Otherwise the report would miss keys in silence.
+CREATE FUNCTION @extschema@.idempotency_keys_to_read(needs_all_keys boolean)
+RETURNS regclass
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  keys regclass := to_regclass('@extschema@.idempotency_keys');
+BEGIN
+  IF (
+    SELECT count(*) < 2
+    FROM pg_class
+    WHERE oid IN (keys, to_regclass('@extschema@.idempotency_settings'))
+    AND pg_has_role(relowner, CURRENT_USER, 'MEMBER'))
+  THEN
+    RAISE insufficient_privilege USING
+      MESSAGE = 'the functions of pg_idempotency do not belong to '
+        'the owner of the table idempotency_keys',
+      HINT = 'Run migrations/migrate up as a superuser, or as a member of both roles.';
+  ELSIF row_security_active(keys) AND NOT (
+    SELECT coalesce(bool_and(polpermissive) AND bool_or(
+      condition = 'true' OR NOT needs_all_keys AND condition LIKE '%''app.principal''%'), false)
+    FROM pg_policy, pg_get_expr(polqual, polrelid) AS condition
+    WHERE polrelid = keys AND polcmd IN ('r', '*')
+    AND EXISTS (SELECT FROM unnest(polroles) AS role WHERE role = 0 OR pg_has_role(role, 'USAGE')))
+  THEN
+    RAISE insufficient_privilege USING
+      MESSAGE = 'row-level security hides keys from the owner of their table',
+      DETAIL = 'The policies of idempotency_keys are forced on its owner, who reads it for you.',
+      HINT = format('Run: CREATE POLICY reports ON %s FOR SELECT TO %I USING (true);',
+        keys, CURRENT_USER);
+  END IF;
+  RETURN keys;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_keys_to_read IS
+'Internal: the table of keys, if it is ours and no policy hides the keys that a report needs.';
+
+CREATE FUNCTION @extschema@.idempotency_lookup(
+  user_id text, key text, tenant text DEFAULT NULL, guest boolean DEFAULT false)
+RETURNS TABLE (
+  outcome text, action text, created_at timestamptz, status integer, resource_id uuid,
+  principal_id uuid, stored_key uuid, meaning text)
+LANGUAGE sql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+  SELECT request.*
+  FROM @extschema@.idempotency_keys_to_read(false) AS keys,
+    @extschema@.idempotency_read_request(
+      keys, @extschema@.idempotency_silent_since(), user_id, key, tenant, guest) AS request;
+END;
+
+CREATE FUNCTION @extschema@.idempotency_open_cases()
+RETURNS TABLE (cases bigint, oldest_age interval, first_expiry timestamptz)
+LANGUAGE sql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+  SELECT counted.*
+  FROM @extschema@.idempotency_keys_to_read(true) AS keys,
+    @extschema@.idempotency_count_open_cases(
+      keys, @extschema@.idempotency_silent_since()) AS counted;
+END;
+
+CREATE FUNCTION @extschema@.idempotency_stored_secrets(sample integer DEFAULT 20000)
+RETURNS TABLE (action text, reason text, responses bigint)
+LANGUAGE sql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+  SELECT *
+  FROM @extschema@.idempotency_search_secrets(@extschema@.idempotency_keys_to_read(true), sample);
+END;
+
+GRANT EXECUTE ON FUNCTION @extschema@.idempotency_keys_to_read TO PUBLIC;
+
+-- idempotency_install grants these functions.
+REVOKE ALL ON FUNCTION
+  @extschema@.idempotency_lookup,
+  @extschema@.idempotency_open_cases,
+  @extschema@.idempotency_stored_secrets
+FROM PUBLIC;
