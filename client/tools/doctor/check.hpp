@@ -30,6 +30,7 @@ enum class Needs {
     local_table,  ///< one whose rows are on this server
     citus,        ///< and the table, whether Citus manages it or not
     bookkeeping,  ///< that setting, which came with version 1.6, and the table
+    reports,      ///< idempotency_open_cases and the other functions that came with version 1.7, and the table
 };
 
 struct Check {
@@ -63,6 +64,7 @@ struct Options {
 [[nodiscard]] std::vector<Check> configuration_checks();
 [[nodiscard]] std::vector<Check> bookkeeping_checks();
 [[nodiscard]] std::vector<Check> cleanup_checks(std::chrono::seconds patience);
+[[nodiscard]] std::vector<Check> stored_keys_checks();
 [[nodiscard]] std::vector<Check> running_checks(std::chrono::seconds patience);
 
 /// Where pg_cron is: a row as a check gives it, or with the status "look in", the database that holds the jobs, what schedules the cleanup there, then

@@ -124,7 +124,7 @@ sql postgres 'CREATE ROLE monitor LOGIN'
 gets_there() {
   local round check
   for round in 1 2 3 4; do
-    for check in version settings cleanup_job partitions expired waiting multixacts; do types "$check"; done
+    for check in version settings cleanup_job partitions expired open_cases secrets waiting multixacts; do types "$check"; done
   done
   diagnose
 }

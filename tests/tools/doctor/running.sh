@@ -15,6 +15,18 @@ fault expired_keys_are_left warning expired 'the cleanup does not keep up; expir
 fault expired_keys_are_left_for_days critical expired 'the cleanup does not keep up; expired keys: 1, the oldest 2 days' "$(expired '2 days')"
 sql postgres 'DELETE FROM idempotency_keys' "UPDATE cron.job SET schedule = '*/5 * * * *'"
 
+stored() { # COLUMNS VALUES
+  sql postgres "INSERT INTO idempotency_keys (principal_id, key, action, request_sha256, expires_at, $1) VALUES ($(key 1), 'POST /a', '', now() + '1 day', $2)"
+}
+stored 'response_status, response_body, created_at' "101, '{}', now() - interval '2 hours'"
+test_that an_unknown_outcome_is_told ends_with 1 'warning  open_cases .*unknown outcome: 1, the oldest 02:00' diagnose_only open_cases
+test_that what_it_says_lists_the_unknown_outcome ends_with 0 'POST /a' types open_cases
+sql postgres "SELECT idempotency_resolve($(key 1), 200, '{\"access_token\": \"abc\"}')" >/dev/null
+test_that a_settled_case_is_no_fault is_ok open_cases
+test_that a_stored_secret_is_told ends_with 1 'warning  secrets .*POST /a may hold a secret' diagnose_only secrets
+sql postgres 'DELETE FROM idempotency_keys'
+test_that no_stored_secret_is_no_proof ends_with 0 'ok  *secrets .*no proof' diagnose_only secrets
+
 # Ten thousand expired keys become dead rows. Something that can still see them keeps them on disk.
 session() { # STATEMENT: a psql that stays in its transaction until it is ended
   mkfifo "$work/input"

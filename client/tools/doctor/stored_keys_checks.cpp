@@ -1,0 +1,48 @@
+// Checks of what the table of keys holds: unknown outcomes that wait for a person, and secrets in responses.
+// Read by examine.cpp.
+#include "check.hpp"
+
+namespace doctor {
+namespace {
+
+constexpr std::string_view open_cases_sql = R"(
+WITH {installed}
+SELECT CASE cases WHEN 0 THEN 'ok' ELSE 'warning' END,
+  CASE cases WHEN 0 THEN 'no request has an unknown outcome' ELSE format(
+    'requests with an unknown outcome: %s, the oldest %s ago; the first one can run again from %s',
+    cases, date_trunc('second', oldest_age), date_trunc('second', first_expiry)) END,
+  CASE WHEN cases > 0 THEN format(
+    E'-- Check what each request has done. Then call idempotency_resolve or idempotency_release.\n'
+    'SELECT * FROM %I.idempotency_unknown_outcomes();', nspname) END
+FROM installed, idempotency_open_cases())";
+
+// The row without an action says how many responses were read.
+constexpr std::string_view secrets_sql = R"(
+WITH found AS (SELECT * FROM idempotency_stored_secrets())
+SELECT 'ok', format('no sign of a secret in a sample of %s responses, which is no proof', responses), ''
+FROM found WHERE action IS NULL
+UNION ALL
+SELECT 'warning', format('the stored responses of %s may hold a secret: %s', action, string_agg(reason, ', ')),
+  '-- If they do, give that route the rule one_time_secret. If no route has a secret, use --skip secrets.'
+FROM found WHERE action IS NOT NULL GROUP BY action)";
+
+}  // namespace
+
+std::vector<Check> stored_keys_checks() {
+    return {
+        {.name = "open_cases",
+         .about = "no request has an unknown outcome",
+         .needs = Needs::reports,
+         .in_schema = true,
+         .sql = open_cases_sql,
+         .rights = "GRANT EXECUTE ON FUNCTION {schema}.idempotency_open_cases TO {role};"},
+        {.name = "secrets",
+         .about = "no sampled response seems to hold a secret",
+         .needs = Needs::reports,
+         .in_schema = true,
+         .sql = secrets_sql,
+         .rights = "GRANT EXECUTE ON FUNCTION {schema}.idempotency_stored_secrets TO {role};"},
+    };
+}
+
+}  // namespace doctor
