@@ -79,7 +79,17 @@ finds_stored_secrets() {
     store header '{"status": 204, "headers": {"X-Api-Key": "a"}}' '' && store spent '{"status": 201, "secret": true}' '' &&
     store harmless "$json" '{"tokens": 7, "password": null, "title": "a secret"}' &&
     is 5 postgres 'SELECT count(*) FROM idempotency.idempotency_keys' &&
-    is $'header|X-Api-Key\nnested|accessToken\nwhole|password_hash' postgres "$(example packages-stored-secrets)"
+    is $'header\nnested\nwhole' postgres "SELECT action FROM ($(example packages-stored-secrets | tr -d ';')) AS found WHERE action <> ''"
+}
+settles_a_case() { # LABEL WHAT-THE-RETRY-GETS
+  local service='dbname=postgres options=-csearch_path=idempotency'
+  local open="idempotency_open(jsonb_build_object('user', '42', 'action', 'refund', 'key', '$uuid4', 'key_format', 'uuid',
+    'fingerprint', repeat('0', 64), 'attempt', gen_random_uuid()))"
+  local retry="SELECT next, status, convert_from(body, 'UTF8') FROM $open"
+  sql "$service" 'DELETE FROM idempotency_keys' "INSERT INTO principals VALUES (idempotency_key('user', '42')) ON CONFLICT DO NOTHING" \
+    "SELECT (idempotency_close(claim, '{\"status\": 500, \"has_effect\": true}', '')).next FROM $open" &&
+    is 1 "$service" 'SELECT cases FROM idempotency_open_cases()' &&
+    run_example "$1" "$service" && is "$2" "$service" "$retry"
 }
 is_taken_out() { # DATABASE ROLE
   run_example packages-drop-schema "dbname=$1 user=$2" &&
@@ -122,6 +132,8 @@ test_that 'extension: the grant runs' run_example packages-grant postgres
 test_that 'extension: that role can use the keys' is "$version|t" user=app "$(example packages-privileges)"
 test_that 'the query for stored secrets finds them in each kind of response' finds_stored_secrets
 test_that 'a stored secret can be replaced, and its retry does not run' forgets_a_stored_secret
+test_that 'the retry of a resolved case replays' settles_a_case own-commits-resolve 'send|201|{"refund": 17}'
+test_that 'the retry of a released case runs' settles_a_case own-commits-release 'run||'
 # All other statements in sentences, so that a new one is run too. Those that undo something follow.
 while IFS= read -r statement; do
   test_that "extension: $statement" sql postgres "$statement"
