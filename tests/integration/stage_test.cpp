@@ -346,7 +346,7 @@ TEST_F(Ignored, AnonymousActor) {
     send(request(key), creating());
     EXPECT_EQ(effects(), 2);
     EXPECT_EQ(keys(), 0);
-    EXPECT_THAT(observer.events(), ::testing::ElementsAre(::testing::HasSubstr("Uuid::of"))) << "once";
+    EXPECT_THAT(observer.events(), ::testing::ElementsAre(::testing::HasSubstr("Actor::of(id)"))) << "once";
 }
 
 TEST_F(Authentication, ThatThrowsIs500) {

@@ -11,13 +11,25 @@ catalog() { # FOLDER DATABASE
   sql "$2" "$(cat "$released/catalog.sql")" >"$work/catalog"
   ! grep -vxFf "$work/catalog" "$1/catalog.out"
 }
+# What a released test has to print today. Since 1.7, nobody waits for an attempt that is older than the wait limit,
+# and the claim of own commits also has the two members with which a lost row is written again.
+expected_today() { # FOLDER TEST
+  local changes='' fingerprint
+  if [ "${1##*/}/$2" = 1.4/own_commits ]; then
+    fingerprint=$(printf x | sha256sum | cut -d ' ' -f 1)
+    changes="137s/^wait 409/send 409/
+      10s/\"attempt\":/\"action\": \"orders.create\", &/
+      10s/\"principal_id\":/\"fingerprint\": \"$fingerprint\", &/"
+  fi
+  sed "$changes" "$1/tests/regress/expected/$2.out"
+}
 regress() {                    # FOLDER DATABASE TEST
   local style=postgres_verbose # as pg_regress sets it
   [ "$1" != "$released" ] || style=postgres
   PG_ABS_SRCDIR=$1/tests/regress PGDATABASE=$2 PGTZ=PST8PDT PGDATESTYLE='Postgres, MDY' PGOPTIONS="-c intervalstyle=$style" \
     psql --no-psqlrc --echo-all --quiet <"$1/tests/regress/sql/$3.sql" >"$work/$3.out" 2>&1
   # Since 1.2, a key in quotes can have spaces, as RFC 9651 says.
-  same_facts <(grep -vF '"a \" b"|' "$1/tests/regress/expected/$3.out") <(grep -vF '"a \" b"|' "$work/$3.out")
+  same_facts <(expected_today "$1" "$3" | grep -vF '"a \" b"|') <(grep -vF '"a \" b"|' "$work/$3.out")
 }
 for folder in "$PWD"/tests/released/[0-9]*; do
   for installation in extension portable; do
