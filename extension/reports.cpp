@@ -1,7 +1,7 @@
 // idempotency_lookup, idempotency_open_cases and idempotency_stored_secrets, which report on the keys to roles that may
 // not read the table. Each runs a function that both installations share, with the privileges of the table's owner.
 // SECURITY DEFINER would run it as a superuser, and even a read of the table can run code of that owner.
-#include <string>
+#include <optional>
 
 #include "key_table.hpp"
 #include "pg/as_owner.hpp"
@@ -21,14 +21,13 @@ void return_rows(FunctionCallInfo fcinfo) {
 }
 
 /// Returns the rows of a statement that runs as the owner of the table of keys. No policy applies, even a forced one.
-/// @param run gets the quoted schema and the table, and runs the statement
-template <typename Run>
-Datum report(FunctionCallInfo fcinfo, Run run) {
+/// @param statement has the table as its first parameter, before the arguments
+template <typename... Parameter>
+Datum report(FunctionCallInfo fcinfo, pg::Statement& statement, const Parameter&... arguments) {
     const OwnedTable table = lock_owned_table(schema_of(fcinfo->flinfo->fn_oid), AccessShareLock);
-    const std::string schema = pg::call([&] { return quote_identifier(table.schema); });
     const pg::Spi spi;
     const pg::AsOwner as_owner(table.owner, SECURITY_NOFORCE_RLS);
-    run(schema, pg::Parameter(REGCLASSOID, ObjectIdGetDatum(table.id)));
+    statement.execute(table.schema, {{REGCLASSOID, ObjectIdGetDatum(table.id)}, arguments...}, pg::Sees::now);
     pg::call([&] { return_rows(fcinfo); });
     return Datum{};
 }
@@ -43,26 +42,19 @@ pg::Parameter argument(FunctionCallInfo fcinfo, int index, Oid type) {
 
 PG_ENTRY(idempotency_lookup, RECORDOID, TEXTOID, TEXTOID, TEXTOID, BOOLOID) {
     using namespace idempotency;
-    return report(fcinfo, [&](const std::string& schema, const pg::Parameter& keys) {
-        pg::execute("SELECT * FROM " + schema + ".idempotency_read_request($1, " + schema +
-                        ".idempotency_silent_since(), $2, $3, $4, $5)",
-                    {keys, argument(fcinfo, 0, TEXTOID), argument(fcinfo, 1, TEXTOID), argument(fcinfo, 2, TEXTOID),
-                     argument(fcinfo, 3, BOOLOID)});
-    });
+    static pg::Statement read(
+        "SELECT * FROM %1$s.idempotency_read_request($1, %1$s.idempotency_silent_since(), $2, $3, $4, $5)");
+    return report(fcinfo, read, argument(fcinfo, 0, TEXTOID), argument(fcinfo, 1, TEXTOID),
+                  argument(fcinfo, 2, TEXTOID), argument(fcinfo, 3, BOOLOID));
 }
 
 PG_ENTRY(idempotency_open_cases, RECORDOID) {
-    return idempotency::report(fcinfo, [](const std::string& schema, const pg::Parameter& keys) {
-        pg::execute(
-            "SELECT * FROM " + schema + ".idempotency_count_open_cases($1, " + schema + ".idempotency_silent_since())",
-            {keys});
-    });
+    static pg::Statement count("SELECT * FROM %1$s.idempotency_count_open_cases($1, %1$s.idempotency_silent_since())");
+    return idempotency::report(fcinfo, count);
 }
 
 PG_ENTRY(idempotency_stored_secrets, RECORDOID, INT4OID) {
     using namespace idempotency;
-    return report(fcinfo, [&](const std::string& schema, const pg::Parameter& keys) {
-        pg::execute("SELECT * FROM " + schema + ".idempotency_search_secrets($1, $2)",
-                    {keys, argument(fcinfo, 0, INT4OID)});
-    });
+    static pg::Statement search("SELECT * FROM %s.idempotency_search_secrets($1, $2)");
+    return report(fcinfo, search, argument(fcinfo, 0, INT4OID));
 }

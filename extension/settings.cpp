@@ -259,8 +259,8 @@ Setting bookkeeping{
     "a list of tables, such as audit_log, cache.entries",
     "With own commits, writes to these tables do not stop a retry from running.",
     "Separate names with commas. Never list a table that is the only trace of a job, a payment or a message."};
-Setting* const all[] = {&ttl,       &format, &wait,  &takeover, &idle,  &interval, &batch_size,
-                        &partition, &limit,  &reuse, &url,      &jsonb, &late,     &bookkeeping, &unknown_ttl};
+Setting* const all[] = {&ttl,   &format, &wait, &takeover, &idle, &interval,    &batch_size, &partition,
+                        &limit, &reuse,  &url,  &jsonb,    &late, &bookkeeping, &unknown_ttl};
 
 /// @param value gets the form that SQL can cast
 std::optional<std::int64_t> read(const Setting& setting, std::string& value) {

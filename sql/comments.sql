@@ -115,8 +115,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_stats() IS
 
 COMMENT ON FUNCTION @extschema@.idempotency_lookup IS
 'Finds a request by the id of its user and its key as the client sent it, under every '
-'`key_format`. Returns one row, whose `outcome` is `completed`, `in_progress`, `unknown`, `settled` '
-'or `not_found`. Its caller needs no privilege on the table. '
+'`key_format`. Returns one row, whose `outcome` is `completed`, `in_progress`, `unknown`, '
+'`settled` or `not_found`. Its caller needs no privilege on the table. '
 'Example: SELECT outcome, status FROM idempotency_lookup(''4711'', ''order-1'');';
 
 COMMENT ON FUNCTION @extschema@.idempotency_open_cases IS
@@ -127,5 +127,5 @@ COMMENT ON FUNCTION @extschema@.idempotency_open_cases IS
 COMMENT ON FUNCTION @extschema@.idempotency_stored_secrets IS
 'Lists the actions whose stored responses seem to hold a secret, with the reasons and never the '
 'secret. It reads ten responses per action among the latest `sample` keys, and at most 1,000. The '
-'last row has no action, and says how many it has read. Its caller needs no privilege on the table. '
-'Example: SELECT action, reason FROM idempotency_stored_secrets();';
+'last row has no action, and says how many it has read. Its caller needs no privilege on the '
+'table. Example: SELECT action, reason FROM idempotency_stored_secrets();';

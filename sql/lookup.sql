@@ -2,7 +2,7 @@
 --
 -- idempotency_lookup calls this function with the privileges of the table's owner, so it must not
 -- call another one of ours. That is why it derives principals and keys by itself, as
--- idempotency_open does with the key_format text. Every other format stores its keys in the same way.
+-- idempotency_open does with the key_format text. The other formats store their keys alike.
 
 CREATE FUNCTION @extschema@.idempotency_read_request(
   keys regclass, silent_since timestamptz, user_id text, header text, tenant text, guest boolean)
@@ -19,7 +19,8 @@ DECLARE
     SELECT encode(substr(set_byte(set_byte(hash,
       6, get_byte(hash, 6) & 15 | 128), 8, get_byte(hash, 8) & 63 | 128), 1, 16), 'hex')::uuid
     FROM (
-      SELECT sha256(string_agg(convert_to(length(bytes) || ':', 'UTF8') || bytes, '' ORDER BY place))
+      SELECT sha256(
+        string_agg(convert_to(length(bytes) || ':', 'UTF8') || bytes, '' ORDER BY place))
       FROM unnest($1) WITH ORDINALITY AS parts (part, place), convert_to(part, 'UTF8') AS bytes
       WHERE part IS NOT NULL) AS hashed (hash)$query$;
   given text := btrim(header, E' \t\r\n');

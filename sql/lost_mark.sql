@@ -36,7 +36,7 @@ BEGIN
   EXECUTE format('SELECT %s.idempotency_principal_is_deleted($1, $2)', home)
   INTO has_no_principal
   USING keys, principal;
-  -- A failover can lose a new principal too, but then it has also lost the transaction of the claim.
+  -- A failover can lose a new principal too, but then it has also lost the claim.
   IF has_no_principal AND NOT is_single_commit
     AND claimed_by < pg_snapshot_xmax(pg_current_snapshot())
   THEN

@@ -155,7 +155,8 @@ BEGIN
       WHERE %s AND created_at = $3$query$, keys, of_key)
     INTO is_stored, is_settled
     USING principal, id, (claim ->> 'created_at')::timestamptz;
-    IF is_settled THEN -- an operator took the attempt for dead, so its client has to get that response
+    IF is_settled THEN
+      -- An operator took the attempt for dead, so its client has to get that response.
       RETURN CASE WHEN status < 500 THEN 'replaced' ELSE 'watch' END;
     ELSIF is_stored THEN
       RETURN 'stored_before';

@@ -24,7 +24,8 @@ DECLARE
       '"[\w-]*(token|secret|passw|passphrase|api.?key|private.?key|credential|jwt|invit'
       '|recovery.?code|backup.?code)[\w-]*": *(\[\s*)?"[^"]',
     'a JSON Web Token', 'eyJ[\w-]{8,}\.[\w-]{8,}\.',
-    'a password hash', '\$(2[aby]|[56y]|argon2|scrypt|bcrypt|pbkdf2)[\w-]*\$|pbkdf2[_:]sha|scrypt:\d',
+    'a password hash',
+      '\$(2[aby]|[56y]|argon2|scrypt|bcrypt|pbkdf2)[\w-]*\$|pbkdf2[_:]sha|scrypt:\d',
     'a private key', '-----BEGIN [A-Z ]*PRIVATE KEY',
     'the key of a known service', '\m([sr]k_(live|test)_|whsec_|gh[pousr]_|xox[bp]-|AKIA)\w{12}',
     'a link with a credential',

@@ -1,5 +1,5 @@
--- Lists, counts, releases and resolves the keys whose outcome is unknown. Such a key has a mark, and
--- its attempt has failed with a 5xx, or has been silent for idempotency.takeover_after.
+-- Lists, counts, releases and resolves the keys whose outcome is unknown. Such a key has a mark,
+-- and its attempt has failed with a 5xx, or has been silent for idempotency.takeover_after.
 -- sql/own_commits.sql describes its row.
 
 CREATE FUNCTION @extschema@.idempotency_unknown_outcomes()

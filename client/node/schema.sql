@@ -63,7 +63,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.7';
-SET LOCAL idempotency_migrate.portable_hash = 'e54266ea68d3934056c1cc8c31bd764c374ec7ab3ee7d0034f2f5a91c22f8aaf';
+SET LOCAL idempotency_migrate.portable_hash = 'afd94e5af34de3903636476fae3b8715ea2b5e6b6cebcb6e6bd9213877437bfb';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are not members of the extension, so that dumps
@@ -1008,8 +1008,8 @@ GRANT EXECUTE ON FUNCTION @extschema@.idempotency_require, @extschema@.idempoten
   @extschema@.idempotency_claim, @extschema@.idempotency_check_size, @extschema@.idempotency_store, @extschema@.idempotency_final_errors,
   @extschema@.idempotency_check_completed, @extschema@.idempotency_setting_is TO PUBLIC;
 REVOKE ALL ON FUNCTION @extschema@.idempotency_begin, @extschema@.idempotency_complete, @extschema@.idempotency_save_final, @extschema@.idempotency_key FROM PUBLIC;
--- Lists, counts, releases and resolves the keys whose outcome is unknown. Such a key has a mark, and
--- its attempt has failed with a 5xx, or has been silent for idempotency.takeover_after.
+-- Lists, counts, releases and resolves the keys whose outcome is unknown. Such a key has a mark,
+-- and its attempt has failed with a 5xx, or has been silent for idempotency.takeover_after.
 -- sql/own_commits.sql describes its row.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_unknown_outcomes()
@@ -1255,7 +1255,7 @@ REVOKE ALL ON FUNCTION @extschema@.idempotency_resolve FROM PUBLIC;
 --
 -- idempotency_lookup calls this function with the privileges of the table's owner, so it must not
 -- call another one of ours. That is why it derives principals and keys by itself, as
--- idempotency_open does with the key_format text. Every other format stores its keys in the same way.
+-- idempotency_open does with the key_format text. The other formats store their keys alike.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_read_request(
   keys regclass, silent_since timestamptz, user_id text, header text, tenant text, guest boolean)
@@ -1272,7 +1272,8 @@ DECLARE
     SELECT encode(substr(set_byte(set_byte(hash,
       6, get_byte(hash, 6) & 15 | 128), 8, get_byte(hash, 8) & 63 | 128), 1, 16), 'hex')::uuid
     FROM (
-      SELECT sha256(string_agg(convert_to(length(bytes) || ':', 'UTF8') || bytes, '' ORDER BY place))
+      SELECT sha256(
+        string_agg(convert_to(length(bytes) || ':', 'UTF8') || bytes, '' ORDER BY place))
       FROM unnest($1) WITH ORDINALITY AS parts (part, place), convert_to(part, 'UTF8') AS bytes
       WHERE part IS NOT NULL) AS hashed (hash)$query$;
   given text := btrim(header, E' \t\r\n');
@@ -1411,7 +1412,8 @@ DECLARE
       '"[\w-]*(token|secret|passw|passphrase|api.?key|private.?key|credential|jwt|invit'
       '|recovery.?code|backup.?code)[\w-]*": *(\[\s*)?"[^"]',
     'a JSON Web Token', 'eyJ[\w-]{8,}\.[\w-]{8,}\.',
-    'a password hash', '\$(2[aby]|[56y]|argon2|scrypt|bcrypt|pbkdf2)[\w-]*\$|pbkdf2[_:]sha|scrypt:\d',
+    'a password hash',
+      '\$(2[aby]|[56y]|argon2|scrypt|bcrypt|pbkdf2)[\w-]*\$|pbkdf2[_:]sha|scrypt:\d',
     'a private key', '-----BEGIN [A-Z ]*PRIVATE KEY',
     'the key of a known service', '\m([sr]k_(live|test)_|whsec_|gh[pousr]_|xox[bp]-|AKIA)\w{12}',
     'a link with a credential',
@@ -2648,7 +2650,8 @@ BEGIN
     RETURN; -- the header has no effect
   ELSIF id IS NULL THEN -- a service can have another key_format than this session
     id := @extschema@.idempotency_key_of_header(key, 'text');
-    PERFORM FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = principal_id AND k.key = id;
+    PERFORM FROM @extschema@.idempotency_keys AS k
+    WHERE k.principal_id = principal_id AND k.key = id;
     IF NOT FOUND THEN
       SELECT p.status, p.headers, p.body INTO status, headers, body
       FROM @extschema@.idempotency_problem('validation_failed', correlation_id, key) AS p;
@@ -4655,7 +4658,8 @@ BEGIN
       WHERE %s AND created_at = $3$query$, keys, of_key)
     INTO is_stored, is_settled
     USING principal, id, (claim ->> 'created_at')::timestamptz;
-    IF is_settled THEN -- an operator took the attempt for dead, so its client has to get that response
+    IF is_settled THEN
+      -- An operator took the attempt for dead, so its client has to get that response.
       RETURN CASE WHEN status < 500 THEN 'replaced' ELSE 'watch' END;
     ELSIF is_stored THEN
       RETURN 'stored_before';
@@ -4787,7 +4791,7 @@ BEGIN
   EXECUTE format('SELECT %s.idempotency_principal_is_deleted($1, $2)', home)
   INTO has_no_principal
   USING keys, principal;
-  -- A failover can lose a new principal too, but then it has also lost the transaction of the claim.
+  -- A failover can lose a new principal too, but then it has also lost the claim.
   IF has_no_principal AND NOT is_single_commit
     AND claimed_by < pg_snapshot_xmax(pg_current_snapshot())
   THEN
@@ -5195,7 +5199,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_keys_of_guest IS
 
 -- A running request keeps the rows that stop a concurrent retry from repeating its work:
 --
---   a row in progress   until its attempt has ended, or has been silent for a day. It has no response.
+--   a row in progress   until its attempt has ended, or has been silent for a day. It has no
+--                       response.
 --   its steps           until none has begun for takeover_after. Only time tells a request between
 --                       two steps (status 102) from one that was given up.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_erase_keys(
@@ -5595,8 +5600,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_stats() IS
 
 COMMENT ON FUNCTION @extschema@.idempotency_lookup IS
 'Finds a request by the id of its user and its key as the client sent it, under every '
-'`key_format`. Returns one row, whose `outcome` is `completed`, `in_progress`, `unknown`, `settled` '
-'or `not_found`. Its caller needs no privilege on the table. '
+'`key_format`. Returns one row, whose `outcome` is `completed`, `in_progress`, `unknown`, '
+'`settled` or `not_found`. Its caller needs no privilege on the table. '
 'Example: SELECT outcome, status FROM idempotency_lookup(''4711'', ''order-1'');';
 
 COMMENT ON FUNCTION @extschema@.idempotency_open_cases IS
@@ -5607,8 +5612,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_open_cases IS
 COMMENT ON FUNCTION @extschema@.idempotency_stored_secrets IS
 'Lists the actions whose stored responses seem to hold a secret, with the reasons and never the '
 'secret. It reads ten responses per action among the latest `sample` keys, and at most 1,000. The '
-'last row has no action, and says how many it has read. Its caller needs no privilege on the table. '
-'Example: SELECT action, reason FROM idempotency_stored_secrets();';
+'last row has no action, and says how many it has read. Its caller needs no privilege on the '
+'table. Example: SELECT action, reason FROM idempotency_stored_secrets();';
 $portable$;
 -- The objects of the SQL-only installations 1.0 and 1.2, which had no list of their own. This file
 -- never grows. Each name lacks its prefix idempotency_.
@@ -5906,8 +5911,8 @@ DECLARE
   released text[] := '{begin, begin_request, check_deferred, check_statement, cleanup, close,
     complete, configure, end_request, end_with_headers, erase, find_request, fingerprint,
     has_deferrable, install, key, key_of_header, lookup, mark, open, open_cases, release, resolve,
-    save_final, schedule_cleanup, setting, stats, stored_secrets, unknown_outcomes, version, waiting,
-    begin_result, claim_result, end_result, ending, http_response, next}';
+    save_final, schedule_cleanup, setting, stats, stored_secrets, unknown_outcomes, version,
+    waiting, begin_result, claim_result, end_result, ending, http_response, next}';
   before json := current_setting('idempotency_migrate.before');
   statement text;
   dependents text;

@@ -55,7 +55,7 @@ enum class Sees { now, as_caller };
 /// A statement whose plan is kept for the session.
 class Statement {
 public:
-    /// @param sql with %s in place of the schema
+    /// @param sql with %s in place of the schema, or %1$s if it has several such places
     constexpr explicit Statement(const char* sql) noexcept : sql_(sql) {}
 
     /// As pg::execute.

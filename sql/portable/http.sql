@@ -252,7 +252,8 @@ BEGIN
     RETURN; -- the header has no effect
   ELSIF id IS NULL THEN -- a service can have another key_format than this session
     id := @extschema@.idempotency_key_of_header(key, 'text');
-    PERFORM FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = principal_id AND k.key = id;
+    PERFORM FROM @extschema@.idempotency_keys AS k
+    WHERE k.principal_id = principal_id AND k.key = id;
     IF NOT FOUND THEN
       SELECT p.status, p.headers, p.body INTO status, headers, body
       FROM @extschema@.idempotency_problem('validation_failed', correlation_id, key) AS p;

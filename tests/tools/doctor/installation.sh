@@ -19,7 +19,7 @@ test_that it_tells_its_version ends_with 0 "idempotency-doctor $(sed -n 's/^proj
 database=postgres
 fault nothing_is_installed critical extension 'pg_idempotency is not installed' 'SELECT'
 fault pg_cron_is_not_created warning cleanup_job 'pg_cron is loaded, but not created in this database' 'SELECT'
-test_that a_healthy_database_is_ok ends_with 0 'ok: 0 critical, 0 warning, 0 unknown, 19 ok' diagnose
+test_that a_healthy_database_is_ok ends_with 0 'ok: 0 critical, 0 warning, 0 unknown, 21 ok' diagnose
 gives_no_advice() {
   diagnose --json | python3 -c 'import json, sys; advised = [f for f in json.load(sys.stdin)["findings"] if f["remedy"]]; assert not advised, advised'
 }
@@ -33,7 +33,7 @@ sql postgres 'CREATE DATABASE shop'
 database=shop
 migrate >/dev/null
 migrations/migrate portable dbname=shop >/dev/null
-test_that the_functions_in_plpgsql_are_fine_too ends_with 1 'warning: 0 critical, 1 warning, 0 unknown, 18 ok' diagnose # there is no job yet
+test_that the_functions_in_plpgsql_are_fine_too ends_with 1 'warning: 0 critical, 1 warning, 0 unknown, 20 ok' diagnose # there is no job yet
 fault a_duration_that_is_none_in_plpgsql critical settings 'set for DATABASE shop: invalid value for the setting idempotency.key_ttl: "two days"' \
   "ALTER DATABASE shop SET idempotency.key_ttl = 'two days'"
 fault a_setting_that_does_not_exist_in_plpgsql warning settings 'set for DATABASE shop: there is no setting idempotency.key_tll' \

@@ -82,7 +82,7 @@ SQL
 "$(cat "$cluster/bindir")/pgbench" --no-vacuum --client 4 --transactions 1000000000 --file "$work/request.sql" "$(conninfo)" >"$work/load" 2>&1 &
 load=$!
 becomes t postgres 'SELECT count(*) > 1000 FROM idempotency_keys'
-test_that ordinary_load_is_no_fault ends_with 0 '^ok: 0 critical, 0 warning, 0 unknown, 19 ok' diagnose
+test_that ordinary_load_is_no_fault ends_with 0 '^ok: 0 critical, 0 warning, 0 unknown, 21 ok' diagnose
 test_that requests_went_on_meanwhile kill -0 "$load"
 kill "$load"
 wait "$load" || true
@@ -133,7 +133,7 @@ rows_read() { # by the sessions that have ended
     FROM pg_stat_user_tables AS t WHERE relname = 'idempotency_keys_old'"
 }
 before=$(rows_read)
-diagnose >/dev/null || true
+diagnose --skip open_cases --skip secrets >/dev/null || true # those two are about the rows themselves
 test_that it_reads_few_rows_of_a_large_partition [ $(($(rows_read) - before)) -lt 1000 ]
 fault a_live_key_keeps_expired_ones warning expired 'the cleanup does not keep up; expired keys: 1, the oldest 1 day 12:00' \
   "UPDATE idempotency_keys SET expires_at = now() - interval '36 hours' WHERE expires_at < now()"
