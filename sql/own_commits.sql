@@ -170,7 +170,7 @@ BEGIN
     USING keys, claim, response;
     IF verdict <> 'free' OR has_mark IS NULL THEN
       RETURN CASE
-        WHEN verdict = 'deleted' OR verdict = 'unknown' AND status >= 500 THEN 'send'
+        WHEN verdict = 'deleted' THEN 'send'
         WHEN status >= 500 THEN 'watch'
         WHEN verdict = 'unknown' THEN 'unknown'
         ELSE 'replaced'

@@ -63,7 +63,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.7';
-SET LOCAL idempotency_migrate.portable_hash = 'afd94e5af34de3903636476fae3b8715ea2b5e6b6cebcb6e6bd9213877437bfb';
+SET LOCAL idempotency_migrate.portable_hash = 'b3a3a02fb3bd22b0d6bf175320c850ba30d2e1aa7213ca551e218fd3bd52d7ea';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are not members of the extension, so that dumps
@@ -4673,7 +4673,7 @@ BEGIN
     USING keys, claim, response;
     IF verdict <> 'free' OR has_mark IS NULL THEN
       RETURN CASE
-        WHEN verdict = 'deleted' OR verdict = 'unknown' AND status >= 500 THEN 'send'
+        WHEN verdict = 'deleted' THEN 'send'
         WHEN status >= 500 THEN 'watch'
         WHEN verdict = 'unknown' THEN 'unknown'
         ELSE 'replaced'
