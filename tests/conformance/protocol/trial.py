@@ -174,6 +174,9 @@ class Trial:
         row = self._target.database.execute(query, parameters).fetchone()
         return None if row is None else row[0]
 
+    def execute(self, statement: str) -> None:
+        self._target.database.execute(statement)
+
     def stored(self, expression: str) -> Any:
         """Evaluates SQL on the row of the test's key. Returns None if there is no row."""
         query = f"SELECT {expression} FROM idempotency_keys WHERE key = %s"

@@ -3,8 +3,12 @@
 check.py runs these rules first, so that no other one has used up a line that must not come yet.
 """
 import re
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 from rules import rule, rule_for_both
+from rules.guests import hash_of, new_guest
+from rules.listed import NAMED, setting
 from rules.own_commits import OWN, expect_failure, expect_outcome_unknown
 from script import ALWAYS, ORDER, RANDOM, THROW, action, failure, hook, in_attempts, script, write
 from trial import Failure, Trial, expect, expect_fresh, expect_replay, new_key
@@ -86,3 +90,94 @@ def late_user_is_logged_and_gets_no_replay(t: Trial, route: str) -> None:
         expect_fresh(t.post(ORDER, route, user="", headers=[("Late-User", t.user)]))
     line = the_line_with(t, route, "only after")
     expect_in_order(line, f"POST {route}", "exclude")
+
+
+def the_line_about_the_case(t: Trial, principal: str, key: str) -> str:
+    def lines() -> list[str]:
+        return [line for line in lines_with(t, OWN, "unknown outcome") if f"key {key}" in line]
+
+    t.wait_until(lines, f'a line with "unknown outcome" and the key {key}')
+    let_the_log_settle(t, OWN)
+    [line] = lines()
+    expect_in_order(line, f"principal_id {principal}", f"key {key}")
+    return line
+
+
+def the_latest_case(t: Trial) -> tuple[str, str]:
+    query = """SELECT ARRAY[principal_id, key]::text[] FROM idempotency_unknown_outcomes()
+               ORDER BY created_at DESC LIMIT 1"""
+    principal, key = t.value(query)
+    return principal, key
+
+
+@rule("log", "own_commits", "logged_cases")
+def own_each_failure_after_the_mark_is_logged_with_its_key(t: Trial) -> None:
+    """No client retries here."""
+    for handler in script(write(), THROW), script(write(), status=502):
+        key = new_key()
+        t.post(handler, OWN, key=key)
+        the_line_about_the_case(t, t.user, key)
+
+
+@rule("log", "own_commits", "logged_cases", "logged_users", "tenant")
+def own_line_about_a_case_names_its_user(t: Trial) -> None:
+    expect_failure(t.post(script(write(), THROW), OWN, user="4217", headers=[("Tenant", "north")]))
+    principal = t.value("SELECT idempotency_key('user', 'north', '4217')")
+    expect_in_order(the_line_about_the_case(t, principal, t.key), 'user "4217"', 'tenant "north"')
+
+
+@rule("log", "own_commits", "logged_cases", "guests")
+def own_line_about_a_case_lacks_the_id_of_its_guest(t: Trial) -> None:
+    guest = new_guest()
+    expect_failure(t.post(script(write(), THROW), OWN, user="", headers=[("Guest", guest)]))
+    the_line_about_the_case(t, *the_latest_case(t))
+    leaks = [line for line in t.log_lines() if guest in line or hash_of(guest) in line]
+    expect(leaks, [], "lines with the id of the guest")
+
+
+@rule_for_both("log", "logged_cookies")
+def cookie_that_a_replay_drops_is_logged(t: Trial, route: str) -> None:
+    words = "replay lacks the cookie"
+    earlier = lines_with(t, route, words)
+    unstored = script(write(), status=429, headers=setting(["visit=1"]))
+    expect_fresh(t.post(unstored, route, key=new_key()), 429)
+    let_the_log_settle(t, route)
+    expect(lines_with(t, route, words), earlier, "lines after a response that was not stored")
+
+    for name in "login", "token":
+        handler = script(write(), headers=setting([f"{name}=hush-hush; Path=/"]))
+        expect_fresh(t.post(handler, route, key=new_key()))
+    line = the_line_with(t, route, words)
+    expect("hush-hush" in line, False, f"the value of the cookie in {line!r}")
+    if not earlier:
+        expect_in_order(line, "login")
+
+
+@rule("log", "logged_cookies", "replay_cookies")
+def cookie_that_is_replayed_is_not_logged(t: Trial) -> None:
+    earlier = lines_with(t, "/listed", "cookie")
+    expect_fresh(t.post(script(write(), headers=setting(NAMED)), "/listed"))
+    let_the_log_settle(t, "/listed")
+    expect(lines_with(t, "/listed", "cookie"), earlier, "lines about cookies")
+
+
+@contextmanager
+def without_the_grant(t: Trial, route: str) -> Iterator[str]:
+    """Takes idempotency_app from the role of the service, and yields the name of that role."""
+    ask = script(write(), action("query", "SELECT quote_ident(current_user)"))
+    [role] = t.post(ask, route, key=new_key()).json()
+    t.execute(f"REVOKE idempotency_app FROM {role}")
+    try:
+        yield role
+    finally:
+        t.execute(f"GRANT idempotency_app TO {role}")
+
+
+@rule_for_both("log", "grants")
+def missing_grant_is_logged_with_its_role(t: Trial, route: str) -> None:
+    earlier_lines = len(t.log_lines())
+    with without_the_grant(t, route) as role:
+        expect(t.post(ORDER, route).status, 500, "status")
+    grant = f"GRANT idempotency_app TO {role}"
+    t.wait_until(lambda: grant in "\n".join(t.log_lines()[earlier_lines:]), f'a line with "{grant}"')
+    expect_fresh(t.post(ORDER, route))
